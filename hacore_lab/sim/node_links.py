@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 
+from hacore.core.documents.schema import lrm_key
 from hacore.core.evidence.reset import Device, explain_doubtful_switch, explain_remaining_power
 from hacore.core.manager.node_lifecycle import MachineBoot, MachineRefusedError, Registration
 from hacore.core.protocol.properties import ONE_LOCK_OWNER
@@ -129,8 +130,8 @@ class PeerNetwork:
 class Clones:
     """Runs the registrations of cloned nodes and of their clones, which compete for the node's name.
 
-    A node registers only once it has been cloned. Until then its daemons start as soon as it boots, which leaves more
-    room for races with the fencing of its last boot.
+    A node registers only once it has been cloned, or if that ends its report of side effects. Otherwise its daemons
+    start as soon as it boots, which leaves more room for races with the fencing of its last boot.
     """
 
     def __init__(self, sim: SimulatorControl) -> None:
@@ -153,7 +154,8 @@ class Clones:
         self._register(name, clone, _identify(clone, name if shares_hardware_ids else clone.name), fail)
 
     def boot_original(self, node: Node, start_daemons: Callable[[], None]) -> None:
-        if node.name in self.registering:
+        has_side_effects = (self.sim.store[lrm_key(node.name)].value or {}).get("side_effects")
+        if node.name in self.registering or has_side_effects:
             self._register(node.name, node, _identify(node, node.name), start_daemons)
         else:
             start_daemons()

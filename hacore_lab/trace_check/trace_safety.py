@@ -24,9 +24,8 @@ from math import inf
 from typing import Any
 
 from hacore.core.daemons.job_queue import is_retried
-from hacore.core.documents.schema import COMMANDS, PROPOSAL_PREFIX, RESOURCES, STATUS, lrm_key
+from hacore.core.documents.schema import COMMANDS, PROPOSAL_PREFIX, RESOURCES, STATUS, lrm_key, machine_key
 from hacore.core.documents.validation import valid_value
-from hacore.core.manager.node_lifecycle import machine_key
 from hacore.core.protocol import properties
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock, agent_lock_key, expiry_key

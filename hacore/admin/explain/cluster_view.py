@@ -45,6 +45,7 @@ from hacore.core.documents.schema import (
     Status,
     admitted_of,
     commands_of,
+    is_from_this_boot,
     lrm_key,
     lrm_of,
     member_key,
@@ -66,7 +67,7 @@ from hacore.core.manager.dry_run import (
     read_memory,
 )
 from hacore.core.manager.node_checks import NO_REPORT, read_checks
-from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES, find_refused_machines, is_from_this_boot
+from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES, find_refused_machines
 from hacore.core.manager.placement.filters import ROOM, Rejection, get_reason
 from hacore.core.manager.remedies import explain_quorum_cost
 from hacore.core.manager.start_order import describe_waits

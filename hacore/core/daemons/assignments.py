@@ -399,7 +399,7 @@ class StatusChanges:
     def record_problem(self, job: Job, outcome: Outcome, duties: NodeDuties) -> None:
         """Keep why the job failed, for operators; forget a problem after a start, stop or check that succeeds."""
         if outcome.code == "success":
-            is_resolved = outcome.started or job.state in {"watch", "request_stop", "stopped"}
+            is_resolved = outcome.started or job.state in {"new", "watch", "request_stop", "stopped"}
             if is_resolved and (job.sid in self.problems or job.sid in duties.lrm_status.problems):
                 self.problems[job.sid] = None
         elif outcome.problem:

@@ -29,8 +29,9 @@ def is_retried(state: str, code: str) -> bool:
     """Whether a job with this outcome is executed again, instead of being answered.
 
     After a live move with an unknown outcome, the service may run on either node, so the master must get no answer.
+    For a new service, it waits for a success, so one failed probe would keep that service down for good.
     """
-    return code in {"retry", "busy"} or (state, code) == ("migrate", "unknown")
+    return code in {"retry", "busy"} or (code == "unknown" and state in {"migrate", "new"})
 
 
 class RunningJobs:

@@ -37,15 +37,16 @@ from hacore.core.documents.schema import (
     LrmStatus,
     admitted_of,
     dump,
+    is_from_this_boot,
     lrm_key,
     lrm_of,
+    machine_key,
     members_of,
     resources_of,
     settings_of,
     status_of,
 )
 from hacore.core.manager.node_checks import check_reports_of
-from hacore.core.manager.node_lifecycle import is_from_this_boot, machine_key
 from hacore.core.manager.start_order import find_ordered_starts, start_orders_of
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import Lock, agent_lock_key, heartbeat_key

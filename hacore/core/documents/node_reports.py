@@ -220,6 +220,8 @@ def collect_reports(snapshot: Snapshot, status: Status, request_id: str, home: s
 def describe_failed_check(snapshot: Snapshot, status: Status, sid: str, record: ServiceRecord) -> str:
     """Return why a node cannot check whether the new service runs there; "" if no node reports a reason."""
     reasons = collect_reports(snapshot, status, reason_entry(record.request_id), record.node)
+    if record.node in status.nodes and (problem := lrm_of(snapshot, record.node).problems.get(sid)):
+        reasons = {record.node: problem.reason} | reasons
     return next((f"the check of {sid} fails on {node}: {reason}" for node, reason in reasons.items() if reason), "")
 
 

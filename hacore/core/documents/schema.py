@@ -791,6 +791,16 @@ def dump(value: object) -> JSON:
     return msgspec.to_builtins(value)
 
 
+def machine_key(node: str) -> str:
+    """The key of the machine that is registered for a node."""
+    return f"machine/{node}"
+
+
+def is_from_this_boot(snapshot: Snapshot, key: str, node: str) -> bool:
+    """Whether the document was written since the node's machine has registered."""
+    return snapshot[key].revision >= snapshot[machine_key(node)].revision
+
+
 def lrm_key(node: str) -> str:
     """The key of a node's LRM status."""
     return f"lrm/{node}"

@@ -16,7 +16,16 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from hacore.core.documents.schema import LrmStatus, Resource, ServiceRecord, lrm_of, resources_of, status_of
+from hacore.core.documents.schema import (
+    LrmStatus,
+    Resource,
+    ServiceRecord,
+    is_from_this_boot,
+    lrm_key,
+    lrm_of,
+    resources_of,
+    status_of,
+)
 from hacore.core.protocol.requests import Snapshot
 
 FENCED_STATES = frozenset({"fence", "recovery"})
@@ -61,12 +70,19 @@ def select_unowned(
 
 
 def join_unowned(
-    lrms: Mapping[str, LrmStatus], records: Mapping[str, ServiceRecord], resources: Mapping[str, Resource]
+    snapshot: Snapshot,
+    lrms: Mapping[str, LrmStatus],
+    records: Mapping[str, ServiceRecord],
+    resources: Mapping[str, Resource],
 ) -> dict[str, Unowned]:
-    """Return the services that must stay on their node, by the reports of all these LRMs."""
+    """Return the services that must stay on their node, by the reports of all these LRMs.
+
+    A report from before a boot does not count. The LRM withdraws it, but only if it can become active.
+    """
     found: dict[str, Unowned] = {}
     for node, lrm in sorted(lrms.items()):
-        found |= select_unowned(node, lrm.side_effects, records, resources)
+        if lrm.side_effects and is_from_this_boot(snapshot, lrm_key(node), node):
+            found |= select_unowned(node, lrm.side_effects, records, resources)
     return {sid: unowned for sid, unowned in found.items() if records[sid].state not in FENCED_STATES}
 
 
@@ -74,7 +90,7 @@ def unowned_of(snapshot: Snapshot) -> dict[str, Unowned]:
     """Return the services that must stay on their node. Raises DocumentError."""
     records = status_of(snapshot).services
     lrms = {node: lrm_of(snapshot, node) for node in {record.node for record in records.values()}}
-    return join_unowned(lrms, records, resources_of(snapshot))
+    return join_unowned(snapshot, lrms, records, resources_of(snapshot))
 
 
 def add_dismissals(

@@ -221,7 +221,7 @@ class DecisionCache(DocumentCache):
     def find_unowned(self, snapshot: Snapshot, status: Status) -> dict[str, Unowned]:
         """The services that side effects keep on their node. Raises DocumentError."""
         lrms = {node: self.lrm(snapshot, node) for node in status.nodes}
-        return join_unowned(lrms, status.services, self.resources(snapshot))
+        return join_unowned(snapshot, lrms, status.services, self.resources(snapshot))
 
     def _find_busy(self, snapshot: Snapshot, status: Status) -> dict[str, Busy]:
         """Return the locks that nodes in operation report for their own services."""

@@ -30,8 +30,15 @@ from hacore.core.documents.node_reports import (
     read_current,
 )
 from hacore.core.documents.rules import NO_RULES, CompiledRules, compile_rules, rules_of
-from hacore.core.documents.schema import CheckReport, NodeFailure, Status, dump, members_of, status_summary_of
-from hacore.core.manager.node_lifecycle import is_from_this_boot
+from hacore.core.documents.schema import (
+    CheckReport,
+    NodeFailure,
+    Status,
+    dump,
+    is_from_this_boot,
+    members_of,
+    status_summary_of,
+)
 from hacore.core.protocol.requests import JSON, Snapshot
 
 NO_REPORT = CheckReport("pending")

@@ -27,7 +27,16 @@ from types import SimpleNamespace
 
 import msgspec
 
-from hacore.core.documents.schema import dump, lrm_of, members_of, resources_of, settings_of, status_of, update_of
+from hacore.core.documents.schema import (
+    dump,
+    lrm_of,
+    machine_key,
+    members_of,
+    resources_of,
+    settings_of,
+    status_of,
+    update_of,
+)
 from hacore.core.errors import RefusedError
 from hacore.core.protocol.durations import (
     REQUIREMENTS,
@@ -284,15 +293,6 @@ class RefusedMachine(msgspec.Struct, frozen=True):
     """The machine's time of day. It is only displayed."""
     has_seen_node: bool
     """Whether the node ran elsewhere during this boot of the machine, which therefore is no reboot of the node."""
-
-
-def machine_key(node: str) -> str:
-    return f"machine/{node}"
-
-
-def is_from_this_boot(snapshot: Snapshot, key: str, node: str) -> bool:
-    """Whether the document was written since the node's machine has registered."""
-    return snapshot[key].revision >= snapshot[machine_key(node)].revision
 
 
 def refused_key(node: str) -> str:

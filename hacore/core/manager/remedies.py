@@ -24,13 +24,13 @@ from hacore.core.documents.schema import (
     NodeFailure,
     Resource,
     Status,
+    is_from_this_boot,
     lrm_of,
     members_of,
     settings_of,
     status_summary_of,
     timing_or_default,
 )
-from hacore.core.manager.node_lifecycle import is_from_this_boot
 from hacore.core.protocol.durations import Timing, start_pause_s
 from hacore.core.protocol.requests import Snapshot, Votes
 

@@ -17,13 +17,13 @@ from contextlib import closing
 from functools import cached_property
 from pathlib import Path
 
+from hacore.core.documents.schema import machine_key
 from hacore.core.manager.commands import end_shutdown
 from hacore.core.manager.node_lifecycle import (
     MachineBoot,
     MachineRefusedError,
     Registration,
     TimingChange,
-    machine_key,
     machine_of,
     timing_key,
 )

@@ -76,7 +76,7 @@ from hacore_lab.sim.faults.real_state import RealState
 from hacore_lab.sim.faults.truth_checker import TruthChecker, list_warnings
 from hacore_lab.sim.node_state import Node, SimProcess
 from hacore_lab.sim.operators import Operator
-from hacore_lab.sim.part_faults import OPERATIONS
+from hacore_lab.sim.part_faults import AGENT_TIMEOUT_S, OPERATIONS
 from hacore_lab.sim.simulator import Simulator
 from hacore_lab.sim.skip_idle import state_fingerprint
 
@@ -90,11 +90,14 @@ FIXED_BY_HAND = frozenset(
         WarningCode.NODE_SHUTTING_DOWN,
         WarningCode.SERVICE_PROBLEM,
         WarningCode.REPORT_OUTDATED,
+        WarningCode.MOVE_FAILED,
     }
 )
 """The warnings that need not name a command. A fencing may cost the quorum, and no command repairs a monitor."""
 MAX_REMEDIES = 8
 """How often in a row an operator follows the warnings: an arm may uncover a frozen service, and that an error."""
+MAX_REPEATS = 3
+"""How often an operator follows the same warning, before turning to the next one."""
 MAX_LAG_S = 10
 """How long a statement may lag behind a cluster that never becomes idle, because it repeats a stop."""
 MAX_IDLE_WATCH_S = 80.0
@@ -257,6 +260,8 @@ class OperationChecker:
         self._hung_nodes: set[str] = set()
         """The nodes on which something has ever hung."""
         self._fenced_by_hand: set[str] = set()
+        self._followed: Counter[tuple[WarningCode, str]] = Counter()
+        """By code and subject: how often the operator has followed a warning during this check."""
 
     def read_view(self) -> ClusterView:
         """Return what a command would show on a machine that reaches the store."""
@@ -289,6 +294,7 @@ class OperationChecker:
     def check_availability(self) -> None:
         """Check that each service runs if it could, at the latest after the commands that its warnings name."""
         sim, remedies_left = self.sim, MAX_REMEDIES
+        self._followed.clear()
         end_s = sim.now + self.limit_s
         while True:
             self._await_idle(end_s)
@@ -303,7 +309,7 @@ class OperationChecker:
             if any(map(self._follow_warning, conditions)) or self._fix_cause(view, down[0], conditions):
                 self.disturbances.begin(SETTLING_S)
                 end_s, remedies_left = sim.now + self.limit_s, remedies_left - 1
-            elif timeout_s := self._find_stop_delay_s(view, down[0]):
+            elif timeout_s := self._find_stop_delay_s(view, down[0]) or self._find_monitor_delay_s(view, down[0]):
                 sim.run(timeout_s)
                 end_s, remedies_left = sim.now + self.limit_s, remedies_left - 1
             elif sim.now >= end_s:
@@ -319,6 +325,11 @@ class OperationChecker:
         if not is_held or WarningCode.WAITS_FOR_DEPENDENTS not in {it.code for it in list_warnings(view, sid)}:
             return 0.0
         return max(rule.timeout_s for rule in rules_of(view.snapshot).values() if isinstance(rule, StartOrder))
+
+    def _find_monitor_delay_s(self, view: ClusterView, sid: str) -> float:
+        """Return how long the next crash takes where each monitor times out. Only its crashes move such a service."""
+        is_slow = "times_out" in self.real.find_symptoms(view.services[sid].node, sid, "monitor")
+        return 3 * AGENT_TIMEOUT_S if is_slow and sid in view.manager.crash_loops else 0.0
 
     def _is_excuse(self, view: ClusterView, sid: str, code: WarningCode) -> bool:
         """Whether the cause of a warning really exists, and leaves hacore no safe way to run the service."""
@@ -346,6 +357,7 @@ class OperationChecker:
             WarningCode.STOP_FAILED: True,
             WarningCode.SERVICE_PROBLEM: is_held and not hangs,
             WarningCode.REPORT_OUTDATED: is_held and not hangs,
+            WarningCode.MOVE_FAILED: is_held and not hangs,
             WarningCode.SIDE_EFFECT: bool(node.side_effects.present) or not node.powered,
         }.get(code, False)
 
@@ -412,6 +424,9 @@ class OperationChecker:
 
     def _follow_warning(self, condition: Condition) -> bool:
         """Do as the warning advises, and return whether it names a command that changes something."""
+        self._followed[condition.code, condition.subject] += 1
+        if self._followed[condition.code, condition.subject] > MAX_REPEATS:
+            return False
         commands = re.findall(r"`hacore ([^`]*)`", condition.text)
         return any([self._run_command(*command.split()) for command in commands])  # noqa: C419 - run all of them
 

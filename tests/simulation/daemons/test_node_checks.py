@@ -13,8 +13,7 @@ from hacore.admin.api.status_reader import ClusterStatus, build_status
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.node_reports import CHECKS_REPORT
 from hacore.core.documents.rules import CheckOfNode, NodeAffinity, NodeCheck, ResourceAffinity, Rule
-from hacore.core.documents.schema import RULES, Resource, dump
-from hacore.core.manager.node_lifecycle import machine_key
+from hacore.core.documents.schema import RULES, Resource, dump, machine_key
 from hacore.core.protocol.requests import Request, Start, Stop
 from hacore.linux.clock import time_of_day_s
 from hacore_lab.sim.faults.fault_injection import FaultRun

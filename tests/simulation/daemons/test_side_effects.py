@@ -148,6 +148,14 @@ def test_warning_ends_with_a_reboot() -> None:
     cluster.wait_until(PATIENCE_S, lambda: not list_warned(cluster))
 
 
+def test_warning_ends_with_a_boot_after_which_the_lrm_cannot_work() -> None:
+    cluster = LeakingCluster()
+    cluster.await_stop()
+    cluster.sim.nodes["n1"].has_watchdog = False
+    cluster.sim.shut_down("n1", "reboot")
+    cluster.wait_until(PATIENCE_S, lambda: not list_warned(cluster))
+
+
 def test_declared_container_is_no_warning_but_fails_the_stop() -> None:
     cluster = LeakingCluster(CONTAINER)
     assert not list_warned(cluster)

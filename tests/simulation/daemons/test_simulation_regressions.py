@@ -9,6 +9,7 @@ import pytest
 from hacore.core.documents.schema import Resource
 from hacore.core.protocol.requests import Transact
 from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
+from hacore_lab.sim.faults.truth_checker import TruthChecker, list_warnings
 from hacore_lab.sim.node_state import Deferral, SimProcess
 from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.simulator import Simulator
@@ -224,3 +225,16 @@ def test_trace_explains_each_reset(seed: int, duration_s: float, extra_kinds: tu
     FaultRun(seed, assign_round_robin(2, 3), duration_s, fault_kinds=("cut", "pause", "hanging", *extra_kinds)).run(
         converge=False
     )
+
+
+def test_new_service_starts_although_its_first_probe_has_failed() -> None:
+    """Nothing repeated that probe, and no warning told of it (seed 435)."""
+    cluster = SimulatedCluster()
+    faults = cluster.sim.services.faults.operations
+    faults["n1", "ct:new", "ct:new", "monitor"] = "fails"
+    cluster.operator.configure("ct:new", Resource("n1"))
+    cluster.sim.run(20)
+    warnings = list_warnings(TruthChecker(cluster.sim).read_view(), "ct:new")
+    assert any("the check of ct:new fails on n1" in it.text for it in warnings)
+    faults.clear()
+    cluster.wait_until(60, lambda: cluster.operator.is_running("ct:new"))

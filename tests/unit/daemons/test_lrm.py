@@ -24,8 +24,8 @@ from hacore.core.documents.schema import (
     ServiceRecord,
     Settings,
     Status,
+    machine_key,
 )
-from hacore.core.manager.node_lifecycle import machine_key
 from hacore.core.protocol import requests
 from hacore.core.protocol.locks import FENCING_OWNER, Lock
 from hacore.core.protocol.requests import (
