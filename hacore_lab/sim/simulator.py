@@ -468,6 +468,8 @@ class Simulator(SimulatorControl):
             lrm = process.root
             if process.machine.state == "unknown":
                 result = replace(result, problem=Problem("it could not be stopped", self.now, is_cleanup=True))
+            elif result.code in {"retry", "failed"} and process.machine.job.state == "started":
+                result = replace(result, problem=Problem("its start has failed", self.now))
             if process.operations:
                 result = process.operations.finish(process.operations.add_holder(result))
             lrm.outcomes.append(result)

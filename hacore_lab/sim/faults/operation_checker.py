@@ -340,6 +340,9 @@ class OperationChecker:
         is_spared = self._must_spare(view, sid)
         is_held = real.cannot_end(name, sid)
         hangs = "hangs" in real.find_symptoms(name, sid, *OPERATIONS)
+        # A short failback delay returns the service for ever to a node whose failure is forgotten during the start.
+        is_slow = "times_out" in real.find_symptoms(name, sid, "start")
+        is_forgotten = is_slow and self.sim.timing.failure_memory_s < AGENT_TIMEOUT_S
         is_faulty = not real.is_healthy(node) or bool(HANGS_REPORT.read(view.snapshot, name))
         return {
             WarningCode.DISARMED: True,
@@ -355,7 +358,7 @@ class OperationChecker:
             WarningCode.MAY_RUN_ELSEWHERE: is_unsearched or any(sid in it.copies for it in others),
             WarningCode.SERVICE_ERROR: True,  # its cause is checked when a master decides it
             WarningCode.STOP_FAILED: True,
-            WarningCode.SERVICE_PROBLEM: is_held and not hangs,
+            WarningCode.SERVICE_PROBLEM: (is_held and not hangs) or is_forgotten,
             WarningCode.REPORT_OUTDATED: is_held and not hangs,
             WarningCode.MOVE_FAILED: is_held and not hangs,
             WarningCode.SIDE_EFFECT: bool(node.side_effects.present) or not node.powered,
@@ -406,7 +409,8 @@ class OperationChecker:
         passes_checks = all(self.real.passes(name, check) for check in rules.select(NodeCheck, companions))
         occupants = node.running | {it for it, record in view.manager.services.items() if _holds_place(record, name)}
         wanted = {it for it in companions & view.resources.keys() if view.resources[it].state == "started"}
-        has_place = occupants.isdisjoint(rules.find_rivals(sid)) and _has_room(view, name, occupants - wanted, wanted)
+        claimants = occupants | _find_claimants(view, sid)
+        has_place = occupants.isdisjoint(rules.find_rivals(sid)) and _has_room(view, name, claimants - wanted, wanted)
         can_run = all(self.real.can_run(name, it) for it in wanted)
         return self.real.is_healthy(node) and has_data and can_run and is_allowed and passes_checks and has_place
 
@@ -589,12 +593,18 @@ class OperationChecker:
     def on_node_off(self, node: Node, reason: str) -> None:
         self._truth.record_power_loss(node)
         if reason in {"watchdog", "fencing device"}:
-            self.disturbances.record_reset(node)
+            self.disturbances.record_reset(node, is_by_device=reason != "watchdog")
 
 
 def _holds_place(record: ServiceRecord, node: str) -> bool:
     """Whether the service may run on the node, or start there without another decision of the master."""
     return record.state not in NOT_RUNNING_STATES and node in {record.node, record.target}
+
+
+def _find_claimants(view: ClusterView, sid: str) -> set[str]:
+    """Return the services of a higher priority for which room is kept, because they wait for a fencing."""
+    waiting = {it for it, record in view.manager.services.items() if record.state == "fence"} & view.resources.keys()
+    return {it for it in waiting if view.resources[it].priority > view.resources[sid].priority}
 
 
 def _has_room(view: ClusterView, node: str, present: Collection[str], added: Collection[str]) -> bool:

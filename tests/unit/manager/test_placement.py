@@ -127,6 +127,12 @@ def test_without_failback_a_service_stays_on_a_node_that_is_allowed_though_not_p
     assert choose_for_vm("stay", record("n1"), rules=[keep_on({"n1": 1, "n3": 2}, strict=True)], failback=False) == "n1"
 
 
+def test_service_is_tried_on_its_new_node_before_it_returns_to_one_on_which_it_has_failed() -> None:
+    rules = [keep_on({"n3": 1})]
+    assert choose_for_vm("stay", record("n1", failed_nodes=["n3"]), rules=rules) == "n1"
+    assert choose_for_vm("stay", record("n1"), rules=rules) == "n3"
+
+
 def keep_apart(*others: str) -> ResourceAffinity:
     return ResourceAffinity([VM, *others], "negative")
 

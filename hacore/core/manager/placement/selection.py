@@ -64,7 +64,8 @@ def choose_node(
         candidates = placement.keep_least_failed(sid, untried) if sid in placement.crashing else untried
     candidates = _keep_equipped(strategy, sid, current, candidates, placement)
     if strategy == "stay":
-        avoided = placement.avoided_nodes(sid)
+        # The failback delay may end before the service has had its try on this node.
+        avoided = placement.avoided_nodes(sid).union(record.failed_nodes)
         if placement.can_stay(sid, current):
             candidates = candidates - placement.find_unproven_nodes(sid) | {current}
             if not companions.keys() - {current}:
