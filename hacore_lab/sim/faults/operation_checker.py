@@ -368,7 +368,11 @@ class OperationChecker:
         """Whether a fencing of the service's node could cost the quorum, or may not help."""
         record, nodes = view.manager.services.get(sid), self.sim.nodes
         others = [node for name, node in nodes.items() if name != view.services[sid].node]
-        voters = [it for it in others if self.real.is_healthy(it) and it.name not in view.manager.maintenance]
+        leaving = {
+            *view.manager.maintenance,
+            *(name for name in nodes if lrm_of(view.snapshot, name).mode == "restart"),
+        }
+        voters = [it for it in others if self.real.is_healthy(it) and it.name not in leaving]
         costs_quorum = self.sim.needs_majority and 2 * len(voters) <= len(nodes)
         is_shared = any(it.name in self._hung_nodes or it.failing_requests for it in others)
         may_not_help = record is None or record.recovered or record.state in {"new", "migrate"}
