@@ -122,6 +122,8 @@ class NodeWatch:
         self.observations = NodeObservations()
         """The last result of :meth:`observe`."""
         self._failure_timer = FailureTimer()
+        self._pause_timer = FailureTimer()
+        """For the pause after a failed move, which ends also during a crash loop: the service may be down meanwhile."""
         self.outage_since_s: float | None = None
         """If the last heartbeat was not written: when its round began."""
         self._last_outage_s = -inf
@@ -146,12 +148,14 @@ class NodeWatch:
         switched_off = {node for node in departed if is_switched_off(snapshot, node)}
         failing_checks = read_checks(snapshot, rules).find_failures(online)
         lasting = failing_checks - self.observations.overcome_failures  # the master counts the others again
-        timer.observe(status_summary_of(snapshot).failures, online, now_s, lasting | find_lasting_failures(snapshot))
+        failures = status_summary_of(snapshot).failures
+        timer.observe(failures, online, now_s, lasting | find_lasting_failures(snapshot))
+        self._pause_timer.observe(failures, online, now_s)
         return NodeObservations(
             online=online,
             departed=departed - switched_off,  # a takeover counts as a failure, so that a failback waits
             failing_checks=failing_checks,
-            fresh_failures=timer.find_running(partial(start_pause_s, timing), online, now_s),
+            fresh_failures=self._pause_timer.find_running(partial(start_pause_s, timing), online, now_s),
             overcome_failures=timer.find_elapsed(timing.failback_wait_s, now_s),
             forgotten_failures=timer.find_elapsed(lambda _: timing.failure_memory_s, now_s),
             lost=frozenset(node for node in nodes if silent_s[node] >= timing.offline_delay_s) | switched_off,

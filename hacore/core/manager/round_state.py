@@ -324,16 +324,16 @@ class RoundState:
             self.add_event("move_cancelled", sid=sid, target=record.target, reason=reason)
 
     def is_move_held(self, sid: str) -> bool:
-        """Whether the service waits for an operator, because it or a companion could not be stopped to leave its node.
-
-        A service that is down, and would not be started there again, has nothing to lose by another attempt.
-        """
+        """Whether the service waits for an operator, because it or a companion could not be stopped for a move."""
         records = self.status.services
         own, companions = records[sid], (records[it] for it in self.rules.companions(sid) if it in records)
-        if not any(it.is_move_held and it.node == own.node for it in companions):
-            return False
-        is_kept_down = not own.running and self.placement.checks.find_failed(sid, own.node)
-        return not (is_kept_down or own.request_id in self.lrm(own.node).not_running)
+        return any(it.is_move_held and it.node == own.node for it in companions) and not self.is_kept_down(sid)
+
+    def is_kept_down(self, sid: str) -> bool:
+        """Whether the service is down, and would not be started on its node again, so a move cannot interrupt it."""
+        record = self.status.services[sid]
+        fails_check = not record.running and bool(self.placement.checks.find_failed(sid, record.node))
+        return fails_check or record.request_id in self.lrm(record.node).not_running
 
     def release_moves(self, node: str) -> None:
         """Let the master move those services of the node again whose stop has failed."""

@@ -163,7 +163,9 @@ class ServiceStep:
             return True
         is_shutting_down = self.condition.in_maintenance and not self.condition.is_maintenance_requested
         waits_long = self.old.was_stopped_for_move or (self.old.cancellation != "" and not is_shutting_down)
-        return waits_long and NodeFailure(self.find_node(), self.sid) in state.placement.recent_failures
+        if not waits_long or state.is_kept_down(self.sid):
+            return False
+        return NodeFailure(self.find_node(), self.sid) in state.placement.recent_failures
 
     def should_move(self, choose: NodeChooser = choose_node) -> bool:
         return self.find_node(choose) not in {"", self.old.node}

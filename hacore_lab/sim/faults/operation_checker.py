@@ -91,9 +91,12 @@ FIXED_BY_HAND = frozenset(
         WarningCode.SERVICE_PROBLEM,
         WarningCode.REPORT_OUTDATED,
         WarningCode.MOVE_FAILED,
+        WarningCode.LAST_FAILURE,
     }
 )
 """The warnings that need not name a command. A fencing may cost the quorum, and no command repairs a monitor."""
+AWAITING_OTHER_NODES = frozenset({WarningCode.MAY_RUN_ELSEWHERE, WarningCode.SERVICE_CONFLICT})
+"""The warnings that last until each other node has searched for the service, for which it may need a repair."""
 MAX_REMEDIES = 8
 """How often in a row an operator follows the warnings: an arm may uncover a frozen service, and that an error."""
 MAX_REPEATS = 3
@@ -356,11 +359,13 @@ class OperationChecker:
             WarningCode.SERVICE_FROZEN: is_faulty or name in view.restart_blockers,
             WarningCode.WAITS_FOR_NODE: is_faulty,
             WarningCode.MAY_RUN_ELSEWHERE: is_unsearched or any(sid in it.copies for it in others),
+            WarningCode.SERVICE_CONFLICT: is_unsearched,
             WarningCode.SERVICE_ERROR: True,  # its cause is checked when a master decides it
             WarningCode.STOP_FAILED: True,
             WarningCode.SERVICE_PROBLEM: (is_held and not hangs) or is_forgotten,
             WarningCode.REPORT_OUTDATED: is_held and not hangs,
             WarningCode.MOVE_FAILED: is_held and not hangs,
+            WarningCode.LAST_FAILURE: is_held and not hangs and view.services[sid].state == "migrate",
             WarningCode.SIDE_EFFECT: bool(node.side_effects.present) or not node.powered,
         }.get(code, False)
 
@@ -441,13 +446,19 @@ class OperationChecker:
     def _fix_cause(self, view: ClusterView, sid: str, conditions: Collection[Condition]) -> bool:
         """End the fault that a warning has named without a command, as when a fencing would cost the quorum."""
         codes, node = {it.code for it in conditions}, self.sim.nodes[view.services[sid].node]
-        if codes.isdisjoint(FIXED_BY_HAND):
+        if codes.isdisjoint(FIXED_BY_HAND | AWAITING_OTHER_NODES):
             return False
-        has_fault = bool(node.hanging or node.failing_requests) or node.has_hanging_mount
-        node.has_hanging_mount = False
+        nodes = [node] if codes.isdisjoint(AWAITING_OTHER_NODES) else list(self.sim.nodes.values())
+        return any([self._repair_service(sid), *map(self._repair_node, nodes)])
+
+    def _repair_node(self, node: Node) -> bool:
+        """End the faults of the node's disks and daemons, and return whether it had any."""
+        has_fault = bool(node.hanging or node.failing_requests) or node.has_hanging_mount or not node.can_start_lrm
+        node.has_hanging_mount, node.can_start_lrm = False, True
         node.hanging.clear()
         node.failing_requests.clear()
-        return self._repair_service(sid) or has_fault
+        self.sim.enable_daemon(node.name, "lrm")
+        return has_fault
 
     def _run_command(self, *words: str) -> bool:
         sim, operator = self.sim, self.operator

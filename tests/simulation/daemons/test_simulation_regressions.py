@@ -6,7 +6,8 @@ from functools import partial
 
 import pytest
 
-from hacore.core.documents.schema import Resource
+from hacore.core.documents.rules import CheckOfNode, NodeCheck
+from hacore.core.documents.schema import RULES, STATUS, CrashLoop, Resource, dump
 from hacore.core.protocol.requests import Transact
 from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
 from hacore_lab.sim.faults.truth_checker import TruthChecker, list_warnings
@@ -238,3 +239,21 @@ def test_new_service_starts_although_its_first_probe_has_failed() -> None:
     assert any("the check of ct:new fails on n1" in it.text for it in warnings)
     faults.clear()
     cluster.wait_until(60, lambda: cluster.operator.is_running("ct:new"))
+
+
+@pytest.mark.thorough
+def test_crash_loop_does_not_pause_the_move_of_a_service_that_a_check_keeps_down() -> None:
+    """Only a stable run ends a crash loop, and only the move could lead to one (seed 1029)."""
+    cluster = SimulatedCluster("ct:1", nodes=3)
+    sim, check = cluster.sim, NodeCheck(["ct:1"], CheckOfNode("true", interval_s=2, timeout_s=1))
+    sim.write(RULES, {"uplink": dump(check)})
+    sim.run(20)
+    sim.services.stuck.add("ct:1")
+    cluster.operator.give_command("relocate ct:1 n2")
+    cluster.wait_until(30, lambda: cluster.operator.status["services"]["ct:1"].get("failed_target") == "n2")
+    sim.services.stuck.clear()
+    sim.services.check_outcomes["n1", "uplink"] = "failed"
+    status = cluster.operator.status
+    sim.write(STATUS, status | {"crash_loops": {"ct:1": dump(CrashLoop(3, "exit", is_looping=True))}})
+    sim.services.crash("n1", "ct:1", "ct:1")
+    cluster.wait_until(120, lambda: cluster.operator.find_nodes("ct:1") in (["n2"], ["n3"]))
