@@ -215,8 +215,11 @@ class StartGate:
         ]
 
     def list_held(self) -> list[str]:
-        """The services that wait for node checks, and are known not to run."""
-        return [job.sid for job in self.list_unchecked() if job.tries or self._found.get(job.request_id) == "absent"]
+        """The services that wait for node checks, and that their search has not found running.
+
+        A search that has failed counts, too. It is not repeated, so the service would wait without any warning.
+        """
+        return [job.sid for job in self.list_unchecked() if job.tries or job.request_id in self._found]
 
     def record_searches(self, answers: Mapping[str, str], duties: NodeDuties) -> None:
         """Keep the answers for this node's current requests."""

@@ -506,7 +506,7 @@ class CheckReport(msgspec.Struct, frozen=True, omit_defaults=True):
     failed_after: list[str] = []
     """The nodes that had passed after this failure when the last run began."""
     held: list[str] = []
-    """The services that do not run, and whose start waits for the check."""
+    """The services that were not found running, and whose start waits for the check."""
 
     def describe(self, name: str, node: str) -> str:
         """Describe a check that does not pass."""

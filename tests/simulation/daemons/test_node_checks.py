@@ -290,3 +290,14 @@ def test_plan_assumes_that_a_new_check_passes() -> None:
 def test_random_faults(seed: int) -> None:
     kinds = ["node_check", "node_check", "crash", "power", "update", "kill", "relocate", "maintenance", "outage"]
     FaultRun(seed, fault_kinds=kinds).run()
+
+
+@pytest.mark.thorough
+def test_start_that_waits_after_a_failed_search_is_a_warning() -> None:
+    cluster = CheckedCluster()
+    cluster.operator.request(APP, "stopped")
+    cluster.wait_until(30, lambda: cluster.operator.service_state(APP) == "stopped")
+    cluster.fail(*NODES)
+    cluster.sim.services.faults.operations["*", APP, APP, "monitor"] = "fails"
+    cluster.operator.request(APP, "started")
+    cluster.wait_until(60, lambda: bool(cluster.list_warnings("waits_for_node_check")))
