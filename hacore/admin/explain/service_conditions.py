@@ -13,7 +13,7 @@ from hacore.admin.explain.cluster_view import (
     ServiceStatus,
 )
 from hacore.admin.explain.codes import OFFLINE_STATES, Condition, WarningCode, format_age
-from hacore.core.documents.checks import FAILED, STARTING, STUCK, UNHEALTHY, UNKNOWN
+from hacore.core.documents.checks import FAILED, STARTING, STUCK, UNHEALTHY, UNKNOWN, is_ready
 from hacore.core.documents.node_reports import (
     HANGS_REPORT,
     PREREQUISITES_REPORT,
@@ -85,6 +85,21 @@ def _check_transition(view: ClusterView, sid: str, service: ServiceStatus) -> It
         yield Condition(WarningCode.NODE_UNRESPONSIVE, sid, problem)
     elif (evidence := view.find_evidence(sid)) and evidence.reason:
         yield _describe_evidence(sid, node, evidence)
+    elif cause := _find_early_crash(view, sid):
+        problem = f"{sid} is not ready on {node}, and has crashed during its start: {cause}"
+        yield Condition(WarningCode.SERVICE_PROBLEM, sid, problem, f"see `hacore logs {sid}`")
+
+
+def _find_early_crash(view: ClusterView, sid: str) -> str:
+    """Return why a group was repaired before all its members were ready, while they are still not; else ""."""
+    record = view.manager.services.get(sid)
+    if record is None or record.state != "started" or record.running:
+        return ""
+    lrm, id_ = view.lrms[record.node], record.request_id
+    loop, is_started = lrm.crash_loops.get(id_), lrm.results.get(id_) == "success"
+    if loop is None or loop.is_looping or not is_started or is_ready(lrm.health.get(id_, {})):
+        return ""
+    return loop.first_cause
 
 
 def _describe_evidence(sid: str, node: str, evidence: RunEvidence) -> Condition:

@@ -38,9 +38,9 @@ from hacore.core.protocol.requests import Snapshot, Votes
 
 _RECOVERABLE_STATES = frozenset({"started", "request_stop", "relocate", "freeze"})
 """The states in which the end of a hanging job may let its service run again. During a live move, it still runs."""
-_FAULT_PREFIX = "fault "
+FAULT_PREFIX = "fault "
 """Followed by the kind of a fault, it stands for that fault in ``NodeFailure.sid``."""
-FAILED_STOP = _FAULT_PREFIX + HANG
+FAILED_STOP = FAULT_PREFIX + HANG
 """A stop for which a node is fenced counts as a hang, because a stalled file server causes both."""
 
 
@@ -71,7 +71,7 @@ def list_failures(snapshot: Snapshot, faults: Mapping[str, Collection[str]]) -> 
         if any(kind == name_stall(daemon) for _, kind in found):
             timing = timing_or_default(snapshot)
             found += [(node, name_stall(daemon)) for node in faults if is_stalled(snapshot, node, daemon, timing)]
-    return [NodeFailure(node, _FAULT_PREFIX + kind) for node, kind in found]
+    return [NodeFailure(node, FAULT_PREFIX + kind) for node, kind in found]
 
 
 def explain_sparing(
@@ -117,7 +117,7 @@ def explain_sparing_for_stop(
 
 def _explain_shared_cause(status: Status, node: str, kinds: Collection[str]) -> str:
     for other in sorted(status.failures):
-        if other != node and any(_FAULT_PREFIX + kind in status.failures[other] for kind in kinds):
+        if other != node and any(FAULT_PREFIX + kind in status.failures[other] for kind in kinds):
             return f"{other} has had the same fault recently, so the cause may be one that the nodes share"
     return ""
 
@@ -202,5 +202,5 @@ def find_lasting_failures(snapshot: Snapshot) -> set[NodeFailure]:
         NodeFailure(node, sid)
         for node, counts in status.failures.items()
         for sid in counts
-        if sid in crashing or (status.spared and sid.startswith(_FAULT_PREFIX))
+        if sid in crashing or (status.spared and sid.startswith(FAULT_PREFIX))
     }

@@ -257,3 +257,16 @@ def test_crash_loop_does_not_pause_the_move_of_a_service_that_a_check_keeps_down
     sim.write(STATUS, status | {"crash_loops": {"ct:1": dump(CrashLoop(3, "exit", is_looping=True))}})
     sim.services.crash("n1", "ct:1", "ct:1")
     cluster.wait_until(120, lambda: cluster.operator.find_nodes("ct:1") in (["n2"], ["n3"]))
+
+
+@pytest.mark.thorough
+def test_group_that_is_repaired_before_it_has_ever_been_ready_has_a_warning() -> None:
+    cluster = SimulatedCluster("group:1")
+    sim, sid = cluster.sim, "group:1"
+    sim.services.faults.operations["*", sid, "ocf:disk", "monitor"] = "times_out"
+    sim.power_off("n1", "power")
+
+    def is_warned() -> bool:
+        return any("crashed during its start" in it.text for it in list_warnings(TruthChecker(sim).read_view(), sid))
+
+    assert any(sim.run(10) or is_warned() for _ in range(40))

@@ -42,6 +42,14 @@ def test_imbalance_is_the_deviation_as_a_part_of_the_mean(loads: list[int]) -> N
 # ------------------------------------------------------------------------------------------------------------ when
 
 
+def test_node_that_was_fenced_for_a_fault_gets_nothing_while_that_is_remembered() -> None:
+    cluster = crowded_cluster()
+    placement = cluster.placement()
+    placement.failures = {"n2": {"fault hang": 1}, "n3": {"": 1}}
+    move = rebalance(REBALANCE_NOW, cluster.records, placement, 0, move_pending=False)[1]
+    assert (describe_move(cluster)[-2:], move and move.target) == ("n2", "n3")
+
+
 def test_rebalancing_must_be_enabled() -> None:
     assert run_rebalance(crowded_cluster())
     assert not run_rebalance(crowded_cluster(), Settings(scheduler="static", rebalance_hold_rounds=0))

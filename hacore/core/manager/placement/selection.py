@@ -42,6 +42,7 @@ from typing import NamedTuple, TypeAlias
 from hacore.core.documents.schema import NodeFailure, ServiceRecord, Settings
 from hacore.core.manager.placement.capacity import Loads, topsis_scores
 from hacore.core.manager.placement.filters import APART, CERTAIN_LACK, LIKELY_LACK, ROOM, UPGRADE, Placement, Strategy
+from hacore.core.manager.remedies import FAULT_PREFIX
 
 
 def choose_node(
@@ -248,6 +249,10 @@ def _relative_deviation(count: int, total: int, squares: int) -> float:
 def _possible_moves(bundles: Bundles, placement: Placement, cpu: Loads, mem: Loads) -> Iterator[Move]:
     """All moves of a bundle to a preferred node with room, and without services that it must be kept apart from."""
     indices = {node: index for index, node in enumerate(placement.load.nodes)}
+    # A fault may show only when the node has work again. An even load is not worth finding that out.
+    suspects = {
+        node for node, counts in placement.failures.items() if any(it.startswith(FAULT_PREFIX) for it in counts)
+    }
     for sid, bundle, source in bundles:
         equipped = _keep_without_outage(sid, placement.allowed_nodes(sid), placement)
         preferred = placement.keep_preferred(sid, placement.keep_least_shared(sid, equipped | {source}))
@@ -257,7 +262,7 @@ def _possible_moves(bundles: Bundles, placement: Placement, cpu: Loads, mem: Loa
         cpu_share, mem_share = shares[source_index]
         # The node's load cannot decrease by more than was measured on it.
         decrease = min(cpu_share, cpu.loads[source_index]), min(mem_share, mem.loads[source_index])
-        for target in sorted(preferred - placement.avoided_nodes(sid) - {source}):
+        for target in sorted(preferred - placement.avoided_nodes(sid) - suspects - {source}):
             yield Move(sid, source_index, indices[target], decrease, shares[indices[target]])
 
 
