@@ -323,7 +323,8 @@ class PveLrm(Lrm):
 
     @performs(substitution.CHOOSE_ANY_JOB)
     def _choose_any_job(self) -> None:
-        job = self.jobs.backlog.waiting[0]
+        backlog = self.jobs.backlog  # Proxmox VE HA does not put the services last that have failed
+        job = min(backlog.waiting, key=lambda it: (backlog.since_s[it.sid, it.request_id], it.sid))
         # Unlike hacore, it also refuses the live move of a service that is configured on another node.
         is_here = job.here and self.duties.resource_or_default(job.sid).node == self.node
         self.jobs.chosen_job = replace(job, here=is_here)

@@ -438,6 +438,7 @@ class JobQueue:
         self.backlog.early.clear()
         self.start_gate.searches.clear()
         self.start_gate.checked.clear()
+        free = duties.count_free_workers(self.workers.running.values())
         jobs: list[tuple[tuple[bool, float, int], Job]] = []
         for sid, record in duties.local_records:
             if (job := self._make_due_job(sid, record, duties, now_s, round_start_s)) is None:
@@ -456,7 +457,9 @@ class JobQueue:
             elif is_delayed or self.retries.is_start_paused(job, record, since_s, now_s):
                 self.backlog.early.add(sid)
             has_failed = bool(job.tries or record.failed_nodes or record.failed_cycles)
-            jobs.append(((has_failed, since_s, -duties.resource_or_default(sid).priority), job))
+            # A spare worker takes the newest job: the older ones may share the cause that makes the running ones slow.
+            turn = since_s if free[duties.find_pool(job)] > 0 else -since_s
+            jobs.append(((has_failed, turn, -duties.resource_or_default(sid).priority), job))
         self.backlog.since_s = waiting_since_s
         return [job for _, job in sorted(jobs, key=lambda entry: entry[0])]
 

@@ -9,7 +9,6 @@ from collections import Counter
 from math import inf, log2
 
 from hacore.core.protocol import properties
-from hacore_lab.sim.node_links import MAX_LATE_S
 from hacore_lab.sim.node_state import Node
 from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.simulator import Simulator
@@ -27,7 +26,6 @@ class DisturbanceCounter:
         self._sim, self._since_s = sim, inf
         self._moves, self._failed_drains = Counter[str](), set[str]()
         self._resets_left = 0
-        self._watchdog_resets_s: dict[Node, float] = {}
 
     def begin(self, settling_s: float) -> None:
         """Count from zero, after the time in which the last faults and commands may still have effects."""
@@ -66,11 +64,9 @@ class DisturbanceCounter:
     def record_reset(self, node: Node, *, is_by_device: bool) -> None:
         """Count that a watchdog or a fence device ends a node."""
         sim = self._sim
-        # A device that was asked during the same fencing may hit the boot that follows the watchdog's reset.
-        is_same_fencing = is_by_device and sim.now - self._watchdog_resets_s.pop(node, -inf) < MAX_LATE_S
-        if not is_by_device:
-            self._watchdog_resets_s[node] = sim.now
-        if is_same_fencing or sim.unskipped_s < self._since_s or not sim.can_reach_store(node):
+        # A slow device may act when the fencing has ended otherwise. That is its fault, and no further remedy.
+        is_late = is_by_device and Operator(sim).status["nodes"].get(node.name) != "fence"
+        if is_late or sim.unskipped_s < self._since_s or not sim.can_reach_store(node):
             return
         others = [other for other in sim.nodes.values() if other is not node and other.powered and not other.cut_off]
         if sim.needs_majority and 2 * len(others) <= len(sim.nodes):

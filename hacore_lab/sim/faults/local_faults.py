@@ -273,14 +273,17 @@ class LocalFaultRun(FaultRun):
         self.operation.disturbances.begin(0.0)
         end_s = sim.now + faults.watch_s
         stops = self._count_needless_stops()
+        boots = {node: (node.boot_id, {*node.running}) for node in sim.nodes.values()}
         sim.run(self._rng.uniform(0, 2 * sim.timing.monitor_s) + sim.timing.monitor_s)
         crashed = self._check_restart()
         if faults.is_looping:
             sim.run(end_s - LAST_MINUTE_S - sim.now)
             self._check_loop()
         self.operation.watch(end_s - sim.now)
+        # A reset ends healthy services, too. Whether it was justified is counted elsewhere.
+        reset = {sid for node, (id_, sids) in boots.items() if node.boot_id != id_ or not node.powered for sid in sids}
         for (sid, part), count in self._count_needless_stops().items():
-            if sid != crashed and count > stops.get((sid, part), count):
+            if sid not in {crashed, *reset} and count > stops.get((sid, part), count):
                 sim.checker.fail(properties.CALM, f"{part} of {sid} is healthy, but was stopped for another's fault")
         self.operation.check_availability()
         self.operation.disturbances.end()

@@ -270,3 +270,20 @@ def test_group_that_is_repaired_before_it_has_ever_been_ready_has_a_warning() ->
         return any("crashed during its start" in it.text for it in list_warnings(TruthChecker(sim).read_view(), sid))
 
     assert any(sim.run(10) or is_warned() for _ in range(40))
+
+
+@pytest.mark.thorough
+def test_spare_worker_goes_to_the_service_that_has_crashed_after_the_slow_ones() -> None:
+    """It waited 10 s for each sick service that was queued before it (seed 1589)."""
+    sick = [f"ct:sick{number}" for number in range(9)]
+    cluster = SimulatedCluster("ct:1")
+    sim = cluster.sim
+    for sid in sick:
+        cluster.operator.configure(sid, Resource("n1"))
+    cluster.wait_until(60, lambda: cluster.operator.is_running(*sick))
+    for sid in sick:
+        sim.services.faults.operations["*", sid, sid, "start"] = "hangs"
+        sim.services.crash("n1", sid, sid)
+    sim.run(2 * sim.timing.monitor_s)
+    sim.services.crash("n1", "ct:1", "ct:1")
+    assert sim.run(25, lambda: cluster.operator.is_running("ct:1"))
