@@ -512,7 +512,7 @@ class CheckReport(msgspec.Struct, frozen=True, omit_defaults=True):
     failed_after: list[str] = []
     """The nodes that had passed after this failure when the last run began."""
     held: list[str] = []
-    """The services that do not run, and whose start waits for the check."""
+    """The services that were not found running, and whose start waits for the check."""
 
     def describe(self, name: str, node: str) -> str:
         """Describe a check that does not pass."""
@@ -795,6 +795,16 @@ def working_copy(status: Status) -> Status:
 def dump(value: object) -> JSON:
     """Encode a value for the store."""
     return msgspec.to_builtins(value)
+
+
+def machine_key(node: str) -> str:
+    """The key of the machine that is registered for a node."""
+    return f"machine/{node}"
+
+
+def is_from_this_boot(snapshot: Snapshot, key: str, node: str) -> bool:
+    """Whether the document was written since the node's machine has registered."""
+    return snapshot[key].revision >= snapshot[machine_key(node)].revision
 
 
 def lrm_key(node: str) -> str:

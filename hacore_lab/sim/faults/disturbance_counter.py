@@ -61,10 +61,12 @@ class DisturbanceCounter:
         if is_failing_drain:
             self._failed_drains.add(sid)
 
-    def record_reset(self, node: Node) -> None:
+    def record_reset(self, node: Node, *, is_by_device: bool) -> None:
         """Count that a watchdog or a fence device ends a node."""
         sim = self._sim
-        if sim.unskipped_s < self._since_s or not sim.can_reach_store(node):
+        # A slow device may act when the fencing has ended otherwise. That is its fault, and no further remedy.
+        is_late = is_by_device and Operator(sim).status["nodes"].get(node.name) != "fence"
+        if is_late or sim.unskipped_s < self._since_s or not sim.can_reach_store(node):
             return
         others = [other for other in sim.nodes.values() if other is not node and other.powered and not other.cut_off]
         if sim.needs_majority and 2 * len(others) <= len(sim.nodes):

@@ -76,7 +76,7 @@ from hacore_lab.sim.faults.real_state import RealState
 from hacore_lab.sim.faults.truth_checker import TruthChecker, list_warnings
 from hacore_lab.sim.node_state import Node, SimProcess
 from hacore_lab.sim.operators import Operator
-from hacore_lab.sim.part_faults import OPERATIONS
+from hacore_lab.sim.part_faults import AGENT_TIMEOUT_S, OPERATIONS
 from hacore_lab.sim.simulator import Simulator
 from hacore_lab.sim.skip_idle import state_fingerprint
 
@@ -90,11 +90,17 @@ FIXED_BY_HAND = frozenset(
         WarningCode.NODE_SHUTTING_DOWN,
         WarningCode.SERVICE_PROBLEM,
         WarningCode.REPORT_OUTDATED,
+        WarningCode.MOVE_FAILED,
+        WarningCode.LAST_FAILURE,
     }
 )
 """The warnings that need not name a command. A fencing may cost the quorum, and no command repairs a monitor."""
+AWAITING_OTHER_NODES = frozenset({WarningCode.MAY_RUN_ELSEWHERE, WarningCode.SERVICE_CONFLICT})
+"""The warnings that last until each other node has searched for the service, for which it may need a repair."""
 MAX_REMEDIES = 8
 """How often in a row an operator follows the warnings: an arm may uncover a frozen service, and that an error."""
+MAX_REPEATS = 3
+"""How often an operator follows the same warning, before turning to the next one."""
 MAX_LAG_S = 10
 """How long a statement may lag behind a cluster that never becomes idle, because it repeats a stop."""
 MAX_IDLE_WATCH_S = 80.0
@@ -257,6 +263,8 @@ class OperationChecker:
         self._hung_nodes: set[str] = set()
         """The nodes on which something has ever hung."""
         self._fenced_by_hand: set[str] = set()
+        self._followed: Counter[tuple[WarningCode, str]] = Counter()
+        """By code and subject: how often the operator has followed a warning during this check."""
 
     def read_view(self) -> ClusterView:
         """Return what a command would show on a machine that reaches the store."""
@@ -289,6 +297,7 @@ class OperationChecker:
     def check_availability(self) -> None:
         """Check that each service runs if it could, at the latest after the commands that its warnings name."""
         sim, remedies_left = self.sim, MAX_REMEDIES
+        self._followed.clear()
         end_s = sim.now + self.limit_s
         while True:
             self._await_idle(end_s)
@@ -303,7 +312,7 @@ class OperationChecker:
             if any(map(self._follow_warning, conditions)) or self._fix_cause(view, down[0], conditions):
                 self.disturbances.begin(SETTLING_S)
                 end_s, remedies_left = sim.now + self.limit_s, remedies_left - 1
-            elif timeout_s := self._find_stop_delay_s(view, down[0]):
+            elif timeout_s := self._find_stop_delay_s(view, down[0]) or self._find_monitor_delay_s(view, down[0]):
                 sim.run(timeout_s)
                 end_s, remedies_left = sim.now + self.limit_s, remedies_left - 1
             elif sim.now >= end_s:
@@ -320,6 +329,11 @@ class OperationChecker:
             return 0.0
         return max(rule.timeout_s for rule in rules_of(view.snapshot).values() if isinstance(rule, StartOrder))
 
+    def _find_monitor_delay_s(self, view: ClusterView, sid: str) -> float:
+        """Return how long the next crash takes where each monitor times out. Only its crashes move such a service."""
+        is_slow = "times_out" in self.real.find_symptoms(view.services[sid].node, sid, "monitor")
+        return 3 * AGENT_TIMEOUT_S if is_slow and sid in view.manager.crash_loops else 0.0
+
     def _is_excuse(self, view: ClusterView, sid: str, code: WarningCode) -> bool:
         """Whether the cause of a warning really exists, and leaves hacore no safe way to run the service."""
         real, name = self.real, view.services[sid].node
@@ -329,6 +343,9 @@ class OperationChecker:
         is_spared = self._must_spare(view, sid)
         is_held = real.cannot_end(name, sid)
         hangs = "hangs" in real.find_symptoms(name, sid, *OPERATIONS)
+        # A short failback delay returns the service for ever to a node whose failure is forgotten during the start.
+        is_slow = "times_out" in real.find_symptoms(name, sid, "start")
+        is_forgotten = is_slow and self.sim.timing.failure_memory_s < AGENT_TIMEOUT_S
         is_faulty = not real.is_healthy(node) or bool(HANGS_REPORT.read(view.snapshot, name))
         return {
             WarningCode.DISARMED: True,
@@ -342,10 +359,13 @@ class OperationChecker:
             WarningCode.SERVICE_FROZEN: is_faulty or name in view.restart_blockers,
             WarningCode.WAITS_FOR_NODE: is_faulty,
             WarningCode.MAY_RUN_ELSEWHERE: is_unsearched or any(sid in it.copies for it in others),
+            WarningCode.SERVICE_CONFLICT: is_unsearched,
             WarningCode.SERVICE_ERROR: True,  # its cause is checked when a master decides it
             WarningCode.STOP_FAILED: True,
-            WarningCode.SERVICE_PROBLEM: is_held and not hangs,
+            WarningCode.SERVICE_PROBLEM: (is_held and not hangs) or is_forgotten,
             WarningCode.REPORT_OUTDATED: is_held and not hangs,
+            WarningCode.MOVE_FAILED: is_held and not hangs,
+            WarningCode.LAST_FAILURE: is_held and not hangs and view.services[sid].state == "migrate",
             WarningCode.SIDE_EFFECT: bool(node.side_effects.present) or not node.powered,
         }.get(code, False)
 
@@ -353,7 +373,11 @@ class OperationChecker:
         """Whether a fencing of the service's node could cost the quorum, or may not help."""
         record, nodes = view.manager.services.get(sid), self.sim.nodes
         others = [node for name, node in nodes.items() if name != view.services[sid].node]
-        voters = [it for it in others if self.real.is_healthy(it) and it.name not in view.manager.maintenance]
+        leaving = {
+            *view.manager.maintenance,
+            *(name for name in nodes if lrm_of(view.snapshot, name).mode == "restart"),
+        }
+        voters = [it for it in others if self.real.is_healthy(it) and it.name not in leaving]
         costs_quorum = self.sim.needs_majority and 2 * len(voters) <= len(nodes)
         is_shared = any(it.name in self._hung_nodes or it.failing_requests for it in others)
         may_not_help = record is None or record.recovered or record.state in {"new", "migrate"}
@@ -394,7 +418,8 @@ class OperationChecker:
         passes_checks = all(self.real.passes(name, check) for check in rules.select(NodeCheck, companions))
         occupants = node.running | {it for it, record in view.manager.services.items() if _holds_place(record, name)}
         wanted = {it for it in companions & view.resources.keys() if view.resources[it].state == "started"}
-        has_place = occupants.isdisjoint(rules.find_rivals(sid)) and _has_room(view, name, occupants - wanted, wanted)
+        claimants = occupants | _find_claimants(view, sid)
+        has_place = occupants.isdisjoint(rules.find_rivals(sid)) and _has_room(view, name, claimants - wanted, wanted)
         can_run = all(self.real.can_run(name, it) for it in wanted)
         return self.real.is_healthy(node) and has_data and can_run and is_allowed and passes_checks and has_place
 
@@ -412,19 +437,28 @@ class OperationChecker:
 
     def _follow_warning(self, condition: Condition) -> bool:
         """Do as the warning advises, and return whether it names a command that changes something."""
+        self._followed[condition.code, condition.subject] += 1
+        if self._followed[condition.code, condition.subject] > MAX_REPEATS:
+            return False
         commands = re.findall(r"`hacore ([^`]*)`", condition.text)
         return any([self._run_command(*command.split()) for command in commands])  # noqa: C419 - run all of them
 
     def _fix_cause(self, view: ClusterView, sid: str, conditions: Collection[Condition]) -> bool:
         """End the fault that a warning has named without a command, as when a fencing would cost the quorum."""
         codes, node = {it.code for it in conditions}, self.sim.nodes[view.services[sid].node]
-        if codes.isdisjoint(FIXED_BY_HAND):
+        if codes.isdisjoint(FIXED_BY_HAND | AWAITING_OTHER_NODES):
             return False
-        has_fault = bool(node.hanging or node.failing_requests) or node.has_hanging_mount
-        node.has_hanging_mount = False
+        nodes = [node] if codes.isdisjoint(AWAITING_OTHER_NODES) else list(self.sim.nodes.values())
+        return any([self._repair_service(sid), *map(self._repair_node, nodes)])
+
+    def _repair_node(self, node: Node) -> bool:
+        """End the faults of the node's disks and daemons, and return whether it had any."""
+        has_fault = bool(node.hanging or node.failing_requests) or node.has_hanging_mount or not node.can_start_lrm
+        node.has_hanging_mount, node.can_start_lrm = False, True
         node.hanging.clear()
         node.failing_requests.clear()
-        return self._repair_service(sid) or has_fault
+        self.sim.enable_daemon(node.name, "lrm")
+        return has_fault
 
     def _run_command(self, *words: str) -> bool:
         sim, operator = self.sim, self.operator
@@ -574,12 +608,18 @@ class OperationChecker:
     def on_node_off(self, node: Node, reason: str) -> None:
         self._truth.record_power_loss(node)
         if reason in {"watchdog", "fencing device"}:
-            self.disturbances.record_reset(node)
+            self.disturbances.record_reset(node, is_by_device=reason != "watchdog")
 
 
 def _holds_place(record: ServiceRecord, node: str) -> bool:
     """Whether the service may run on the node, or start there without another decision of the master."""
     return record.state not in NOT_RUNNING_STATES and node in {record.node, record.target}
+
+
+def _find_claimants(view: ClusterView, sid: str) -> set[str]:
+    """Return the services of a higher priority for which room is kept, because they wait for a fencing."""
+    waiting = {it for it, record in view.manager.services.items() if record.state == "fence"} & view.resources.keys()
+    return {it for it in waiting if view.resources[it].priority > view.resources[sid].priority}
 
 
 def _has_room(view: ClusterView, node: str, present: Collection[str], added: Collection[str]) -> bool:

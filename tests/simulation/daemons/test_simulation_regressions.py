@@ -6,9 +6,11 @@ from functools import partial
 
 import pytest
 
-from hacore.core.documents.schema import Resource
+from hacore.core.documents.rules import CheckOfNode, NodeCheck
+from hacore.core.documents.schema import RULES, STATUS, CrashLoop, Resource, dump
 from hacore.core.protocol.requests import Transact
 from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
+from hacore_lab.sim.faults.truth_checker import TruthChecker, list_warnings
 from hacore_lab.sim.node_state import Deferral, SimProcess
 from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.simulator import Simulator
@@ -224,3 +226,64 @@ def test_trace_explains_each_reset(seed: int, duration_s: float, extra_kinds: tu
     FaultRun(seed, assign_round_robin(2, 3), duration_s, fault_kinds=("cut", "pause", "hanging", *extra_kinds)).run(
         converge=False
     )
+
+
+def test_new_service_starts_although_its_first_probe_has_failed() -> None:
+    """Nothing repeated that probe, and no warning told of it (seed 435)."""
+    cluster = SimulatedCluster()
+    faults = cluster.sim.services.faults.operations
+    faults["n1", "ct:new", "ct:new", "monitor"] = "fails"
+    cluster.operator.configure("ct:new", Resource("n1"))
+    cluster.sim.run(20)
+    warnings = list_warnings(TruthChecker(cluster.sim).read_view(), "ct:new")
+    assert any("the check of ct:new fails on n1" in it.text for it in warnings)
+    faults.clear()
+    cluster.wait_until(60, lambda: cluster.operator.is_running("ct:new"))
+
+
+@pytest.mark.thorough
+def test_crash_loop_does_not_pause_the_move_of_a_service_that_a_check_keeps_down() -> None:
+    """Only a stable run ends a crash loop, and only the move could lead to one (seed 1029)."""
+    cluster = SimulatedCluster("ct:1", nodes=3)
+    sim, check = cluster.sim, NodeCheck(["ct:1"], CheckOfNode("true", interval_s=2, timeout_s=1))
+    sim.write(RULES, {"uplink": dump(check)})
+    sim.run(20)
+    sim.services.stuck.add("ct:1")
+    cluster.operator.give_command("relocate ct:1 n2")
+    cluster.wait_until(30, lambda: cluster.operator.status["services"]["ct:1"].get("failed_target") == "n2")
+    sim.services.stuck.clear()
+    sim.services.check_outcomes["n1", "uplink"] = "failed"
+    status = cluster.operator.status
+    sim.write(STATUS, status | {"crash_loops": {"ct:1": dump(CrashLoop(3, "exit", is_looping=True))}})
+    sim.services.crash("n1", "ct:1", "ct:1")
+    cluster.wait_until(120, lambda: cluster.operator.find_nodes("ct:1") in (["n2"], ["n3"]))
+
+
+@pytest.mark.thorough
+def test_group_that_is_repaired_before_it_has_ever_been_ready_has_a_warning() -> None:
+    cluster = SimulatedCluster("group:1")
+    sim, sid = cluster.sim, "group:1"
+    sim.services.faults.operations["*", sid, "ocf:disk", "monitor"] = "times_out"
+    sim.power_off("n1", "power")
+
+    def is_warned() -> bool:
+        return any("crashed during its start" in it.text for it in list_warnings(TruthChecker(sim).read_view(), sid))
+
+    assert any(sim.run(10) or is_warned() for _ in range(40))
+
+
+@pytest.mark.thorough
+def test_spare_worker_goes_to_the_service_that_has_crashed_after_the_slow_ones() -> None:
+    """It waited 10 s for each sick service that was queued before it (seed 1589)."""
+    sick = [f"ct:sick{number}" for number in range(9)]
+    cluster = SimulatedCluster("ct:1")
+    sim = cluster.sim
+    for sid in sick:
+        cluster.operator.configure(sid, Resource("n1"))
+    cluster.wait_until(60, lambda: cluster.operator.is_running(*sick))
+    for sid in sick:
+        sim.services.faults.operations["*", sid, sid, "start"] = "hangs"
+        sim.services.crash("n1", sid, sid)
+    sim.run(2 * sim.timing.monitor_s)
+    sim.services.crash("n1", "ct:1", "ct:1")
+    assert sim.run(25, lambda: cluster.operator.is_running("ct:1"))
