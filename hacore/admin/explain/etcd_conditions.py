@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, WarningCode, format_age
 from hacore.core.documents.schema import PAIR_SIZE, members_of
+from hacore.core.documents.shape import etcd_urls_of
 from hacore.core.evidence.etcd_verdicts import (
     MemberVerdict,
     has_leader,
@@ -115,14 +116,21 @@ def check_votes(view: ClusterView, health: EtcdHealth) -> Iterator[Condition]:
             remedy = f"start the other machine; a new one needs `hacore join root@{names[0]}`"
         remedy += "; add --replace if the machine replaces a member"
         yield Condition(WarningCode.ETCD_TOO_FEW_MEMBERS, "", problem, remedy)
-    for name in nodes:
-        if view.is_pair and not view.list_voters_on(name):
-            yield _describe_missing_vote(name)
+    for name in sorted(etcd_urls_of(view.snapshot)):
+        if not view.list_voters_on(name):
+            yield _describe_missing_vote(view, name, f"hacore join root@{names[0]}")
 
 
-def _describe_missing_vote(name: str) -> Condition:
-    remedy = "if it has joined before, it rejoins by itself: see `systemctl status hacore-takeover` there"
-    return Condition(WarningCode.NODE_WITHOUT_VOTE, name, f"{name} has no vote in etcd, so it cannot take over", remedy)
+def _describe_missing_vote(view: ClusterView, name: str, join: str) -> Condition:
+    effect = "it does not count for the store's quorum"
+    if name not in members_of(view.snapshot):
+        remedy = f"run `{join} --witness` there, with --replace if it was a member"
+    elif view.is_pair:
+        effect = "it cannot take over"
+        remedy = "if it has joined before, it rejoins by itself: see `systemctl status hacore-takeover` there"
+    else:
+        remedy = f"run `{join}` there, with --replace if it was a member"
+    return Condition(WarningCode.NODE_WITHOUT_VOTE, name, f"{name} has no vote in etcd, so {effect}", remedy)
 
 
 def _describe_failing_member(health: EtcdHealth, member: EtcdMemberHealth) -> Condition:

@@ -13,6 +13,7 @@ from hacore.admin.api.doctor import check_store
 from hacore.admin.cli import main
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.machine.credentials import LIFETIME, CertificateAuthority
+from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.protocol.requests import Votes
 from hacore.node.config.machine import CONFIG_NAME, load_config, open_store
 from hacore.node.runtime.lease_messages import listener_key
@@ -92,6 +93,20 @@ def test_members_whose_large_packets_are_lost_are_not_called_down(cluster: EtcdC
     assert "nothing was changed" in failed.output
     cluster.net.heal()
     assert run(tmp_path, add).exit_code == 0
+
+
+def test_missing_votes_are_reported_wherever_they_matter(tmp_path: Path) -> None:
+    with one_member(tmp_path) as member:
+        (tmp_path / CONFIG_NAME).write_text(f'{RISKS}\n[store]\nengine = "etcd"\nendpoints = ["{member.url}"]')
+        with closing(open_store(tmp_path, 5)) as store:
+            wait_for_answer(store)
+            assert run(tmp_path, "create --node only --node beta --node other").exit_code == 0
+            store.transact({}, {ETCD_KEY: {"only": member.url, "beta": ""}})
+        warnings = list_warnings(tmp_path)
+        assert [*warnings] == [("etcd_too_few_members", ""), ("node_without_vote", "beta")]
+        metrics, plan = run(tmp_path, "metrics").stdout, run(tmp_path, "plan node-down other").stdout
+    for (code, subject), text in warnings.items():
+        assert (f'hacore_warning{{code="{code}",subject="{subject}"}} 1.0' in metrics, text in plan) == (True, True)
 
 
 @pytest.mark.parametrize(("expiring", "subject"), [("member", "only"), ("client", "{}/client.pem")])

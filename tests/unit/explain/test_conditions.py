@@ -22,6 +22,7 @@ from hacore.admin.explain.request_conditions import find_request_warnings
 from hacore.admin.explain.state_metrics import list_state_samples
 from hacore.core.documents.checks import UNMONITORED
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY, RESOURCES, RULES, STATIC_STATS, STATUS
+from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
 from hacore.core.manager.node_lifecycle import timing_key
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
@@ -156,7 +157,7 @@ EXAMPLES: dict[WarningCode, Example] = {
     WarningCode.PAIR_WITHOUT_FENCE_DEVICE: Example(documents={PAIR_KEY: True}),
     WarningCode.FENCE_DEVICE_FAILED: Example(documents={"devices/node2": {"node1": ["fence_x status timed out"]}}),
     WarningCode.NODE_WITHOUT_VOTE: Example(
-        documents={PAIR_KEY: True}, view={"etcd": EtcdHealth([EtcdMemberHealth("node2", "", "")], {})}
+        documents={ETCD_KEY: {"node1": ""}}, view={"etcd": EtcdHealth([EtcdMemberHealth("node2", "", "")], {})}
     ),
     WarningCode.CERTIFICATE_EXPIRING: Example(view={"etcd": make_etcd(expiry_s=NOW_S + 86400)}),
     WarningCode.RULE_INFEASIBLE: Example(documents=make_rule("resource-affinity", affinity="positive")),

@@ -17,6 +17,7 @@ from hacore.admin.explain.request_conditions import warn_of_lost_redundancy
 from hacore.admin.machine.credentials import create_credentials
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY, SETTINGS
+from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
 from hacore.core.protocol.locks import agent_lock_key
 from hacore.node.config.store_backends import EtcdBackend
@@ -43,6 +44,10 @@ def fence_pair(*agents: str, errors: tuple[str, ...] = ()) -> dict[str, object]:
     levels = [[{"agent": agent, "parameters": {}}] for agent in agents]
     report = {"node1": [*errors]} if errors else {}
     return {**PAIR, SETTINGS: {"fencing": dict.fromkeys(NODES[:2], levels)}, "devices/node2": report}
+
+
+def plan_votes(names: str) -> dict[str, object]:
+    return {ETCD_KEY: dict.fromkeys(names.split(), "")}
 
 
 FENCED_PAIR = fence_pair("fence_ipmilan")
@@ -142,8 +147,11 @@ def test_pair_does_not_fence_a_node_that_it_cannot_switch_off() -> None:
         ({}, "elsewhere", []),
         ({}, "node1", ["etcd_too_few_members "]),
         ({}, "node1 node2", ["etcd_too_few_members "]),
-        (FENCED_PAIR, "node1 node2", []),
-        (FENCED_PAIR, "node1", ["etcd_too_few_members ", "node_without_vote node2"]),
+        (plan_votes("node1 node2 witness"), "node1 node2 witness", []),
+        (plan_votes("node1 node2 node3 witness"), "node1 node2 witness", ["node_without_vote node3"]),
+        (plan_votes("node1 node2 witness"), "node1 node2", ["etcd_too_few_members ", "node_without_vote witness"]),
+        (FENCED_PAIR | plan_votes("node1 node2"), "node1 node2", []),
+        (FENCED_PAIR | plan_votes("node1 node2"), "node1", ["etcd_too_few_members ", "node_without_vote node2"]),
     ],
 )
 def test_missing_votes_are_warnings(documents: dict[str, object], voters: str, warned: list[str]) -> None:
