@@ -128,7 +128,7 @@ def test_without_failback_a_service_stays_on_a_node_that_is_allowed_though_not_p
 
 
 def test_service_is_tried_on_its_new_node_before_it_returns_to_one_on_which_it_has_failed() -> None:
-    rules = [keep_on({"n3": 1})]
+    rules: list[Rule] = [keep_on({"n3": 1})]
     assert choose_for_vm("stay", record("n1", failed="n3"), rules=rules) == "n1"
     assert choose_for_vm("stay", record("n1"), rules=rules) == "n3"
 
