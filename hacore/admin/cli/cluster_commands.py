@@ -6,6 +6,7 @@ import dataclasses
 import json
 import textwrap
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from pkgutil import resolve_name
 from typing import Any
@@ -30,9 +31,10 @@ from hacore.admin.cli.output import field_docs, format_columns, format_value, pr
 from hacore.admin.cli.plan_commands import report_change
 from hacore.core.documents.redaction import mask_secrets
 from hacore.core.documents.schema import CLUSTER_SETTINGS, Secret, dump
-from hacore.core.errors import OperationFailedError, WaitTimeoutError
+from hacore.core.errors import OperationFailedError, StoreUnavailableError, WaitTimeoutError
 from hacore.core.protocol.durations import SAFETY_INEQUALITY, Timing
 from hacore.linux.clock import now_s
+from hacore.node.config.machine import load_config
 
 
 def _list_settings() -> str:
@@ -198,6 +200,8 @@ watchdog resets it, and it rejoins. That holds even if its services are declared
 the store: it then acts as any isolated node. A node whose services are all stopped is not reset, because its
 watchdog is closed.
 
+In a pair, this also works while the store is down. Run it on the other machine, as root; it then takes the store over.
+
 \b
 Example:
   hacore fencing off node3 --wait 60
@@ -270,12 +274,28 @@ def remove(node: str, level: int | None) -> None:
 @click.argument("node")
 @yes_option
 @wait_option
-def off(node: str, yes: bool, wait_s: float | None) -> None:
-    cluster = open_cluster()
-    here = ", ".join(cluster.check_fencing(node)) or "no services"
+@click.pass_obj
+def off(directory: Path, node: str, yes: bool, wait_s: float | None) -> None:
+    try:
+        cluster = open_cluster()
+        here = ", ".join(cluster.check_fencing(node)) or "no services"
+    except StoreUnavailableError:
+        if not load_config(directory).is_pair:
+            raise
+        _fence_without_store(directory, node, yes=yes)
+        return
     if not yes:
         click.confirm(f"Everything on {node} will end by force ({here}). Continue?", abort=True)
     report(cluster.fence(node), wait_s)
+
+
+def _fence_without_store(directory: Path, node: str, *, yes: bool) -> None:
+    from hacore.admin.api.setup.recover import fence_peer
+
+    if not yes:
+        click.confirm(f"The store is down. Switch {node} off, and continue on this machine alone?", abort=True)
+    fence_peer(directory, node, partial(click.echo, err=True))
+    click.echo(f"{node} is off, and this machine has taken over; {node} rejoins when you switch it on")
 
 
 @fencing.command(help=CONFIRM_HELP, short_help="Tell the cluster that a node is off, after you have checked.")

@@ -30,6 +30,7 @@ from hacore.core.evidence.observations import EtcdMember
 from hacore.core.membership import departure, etcd_member, generations, recovery, shape_changes
 from hacore.core.membership.etcd_member import CURRENT_FILE, format_url
 from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT, MachineRequest
+from hacore.core.membership.manual_takeover import ManualTakeover, take_over_from
 from hacore.core.membership.takeover_steps import ROUND_S, TakeoverSteps
 from hacore.core.membership.unit_control import start_unit
 from hacore.core.protocol import properties
@@ -481,6 +482,11 @@ class MachineSimulator(MachineControl):
         if machine.is_in_pair:
             self.start_unit(machine, "hacore-takeover")
         return self._run_command(name, "recover", lambda host: self._lock_member(machine, "command", host, steps))
+
+    def fence_peer(self, name: str, peer: str) -> OperatorCommand:
+        """Run `hacore fencing off --yes` while the store is down."""
+        machine, steps = self.machines[name], take_over_from(peer, use_table_stepper(ManualTakeover(self._tables)))
+        return self._run_command(name, "fencing off", lambda host: self._lock_member(machine, "command", host, steps))
 
     def save_backup(self) -> SimBackup:
         """Run `hacore backup`."""

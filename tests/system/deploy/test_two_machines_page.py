@@ -96,6 +96,15 @@ def test_outdated_password_is_reported(pair: Site) -> None:
         pair.cluster.run_ok("beta", f"cp {file}.right {file}")
 
 
+def test_fencing_by_hand_needs_no_store(pair: Site) -> None:
+    (command,) = read_blocks(GUIDE, "Fence by hand")
+    with pair.expect_failover("beta"):
+        pair.cluster.run_ok("beta", "systemctl kill --signal=STOP etcd")
+        assert "can fence only alpha" in pair.cluster.run("beta", command).stderr
+        assert "beta is off" in pair.cluster.run_ok("alpha", command)
+    assert "beta was fenced by an operator" in pair.cluster.run_ok("alpha", "hacore history")
+
+
 def test_member_that_does_not_stop_is_killed(pair: Site) -> None:
     path = "/etc/systemd/system/etcd.service.d/test.conf"
     endless_stop = "[Service]\nKillSignal=SIGCONT\nTimeoutStopSec=infinity"

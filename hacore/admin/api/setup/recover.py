@@ -22,6 +22,7 @@ from hacore.core.documents.schema import commands_of, status_of
 from hacore.core.errors import OperationFailedError, RefusedError, StoreError
 from hacore.core.membership.etcd_member import format_url, read_own_address, read_setting
 from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
+from hacore.core.membership.manual_takeover import ManualTakeover, take_over_from
 from hacore.core.membership.recovery import change_address, recover_member
 from hacore.core.membership.shape_changes import enter_voter
 from hacore.core.membership.unit_control import control_unit
@@ -58,9 +59,7 @@ def recover_store(directory: Path, report: Report = lambda _: None, *, address: 
     settle_shape(directory, report)
     if load_config(directory).node:
         start_daemons(directory, report)
-        report("waiting for the master")
-        if not wait_until(lambda: _has_master_followed(directory), START_TIMEOUT_S, POLL_INTERVAL_S):
-            raise OperationFailedError("the store works, but no master has fenced the other nodes; see `hacore status`")
+        _wait_for_master(directory, report)
     return finish_patiently(lambda: summarise(directory, [name]))
 
 
@@ -81,6 +80,23 @@ def _announce_address(directory: Path, name: str, address: str) -> None:
     follow_shape(directory, {url, *load_backend(directory).endpoints}, is_pair=config.is_pair)
     open_admin(directory, [url]).update_peer_url(name, format_url(address, PEER_PORT))
     run_steps(directory, enter_voter(name, address))
+
+
+def fence_peer(directory: Path, peer: str, report: Report = lambda _: None) -> None:
+    """In a pair whose store is down, switch the other machine off, and have its services recovered. Needs root.
+
+    Raises RefusedError before anything is changed, and OperationFailedError.
+    """
+    check_system(directory)
+    with lock_member():
+        run_steps(directory, take_over_from(peer, ManualTakeover()), report, PeerDevices(directory).handlers)
+    _wait_for_master(directory, report)
+
+
+def _wait_for_master(directory: Path, report: Report) -> None:
+    report("waiting for the master")
+    if not wait_until(lambda: _has_master_followed(directory), START_TIMEOUT_S, POLL_INTERVAL_S):
+        raise OperationFailedError("the store was taken over, but no master has fenced the others; see `hacore status`")
 
 
 def _has_master_followed(directory: Path) -> bool:
