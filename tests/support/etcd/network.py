@@ -72,6 +72,10 @@ class Network:
         """Drop all packets from ``sources`` to ``at``."""
         self._filter(receiver, [f"ip saddr {self.address(source)} drop" for source in sources])
 
+    def drop_all(self, receiver: int) -> None:
+        """Drop all frames to ``receiver``, which keeps its carrier."""
+        self._filter(receiver, ["drop"])
+
     def drop_port(self, receiver: int, port: int) -> None:
         """Drop all packets to a TCP port of ``receiver``."""
         self._filter(receiver, [f"tcp dport {port} drop"])
@@ -124,6 +128,10 @@ class Network:
     def unplug(self, number: int) -> None:
         """Unplug its network cable."""
         _set_link(self._cables[number], is_up=False)
+
+    def plug(self, number: int) -> None:
+        """Plug its network cable in again."""
+        _set_link(self._cables[number], is_up=True)
 
     def heal(self) -> None:
         """End all faults."""

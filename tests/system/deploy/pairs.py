@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from functools import partial
 from statistics import median
 
+from hacore.core.membership.etcd_member import CURRENT_FILE
 from tests.support.bmc import PowerSwitch
 from tests.support.waiting import wait_for, wait_until
 from tests.system.deploy.machines import HOWTO, MAX_WAIT_S, NAMES, DeployedCluster
@@ -39,9 +40,10 @@ class Site:
     def add_services(self) -> None:
         (self.cluster.shared / "service").write_text(SERVICE)
         for name in PEERS:
+            (self.cluster.shared / f"{name}.starts").touch()
             command = f"exec sh /srv/shared/service {name}"
             self.cluster.run_ok(name, f"hacore add proc:{name} --node {name} --command '{command}' --wait 120")
-        wait_until(lambda: all((self.cluster.shared / f"{name}.starts").exists() for name in PEERS))
+        wait_until(lambda: all(map(self.list_starts, PEERS)))
 
     def list_starts(self, service: str) -> list[str]:
         return (self.cluster.shared / f"{service}.starts").read_text().split()
@@ -54,6 +56,12 @@ class Site:
         self.cluster.machines[name].power_off()
         self.in_firmware.discard(name)
 
+    def cut_link(self, *, alpha_turn: int = 0) -> None:
+        """Cut the link between the machines, once alpha has counted the services, and so has this turn."""
+        has_turn = partial(self.cluster.machines["alpha"].has, f"grep '\"turn\":{alpha_turn}' {CURRENT_FILE}")
+        self.cluster.wait_for(f"turn {alpha_turn} on alpha", has_turn)
+        self.cluster.net.isolate(0)
+
     def break_bmc(self, name: str) -> None:
         self.cluster.net.drop_datagrams(NAMES.index(PEERS[name]), self.switches[name].port)
 
@@ -61,14 +69,23 @@ class Site:
         show = "systemctl show hacore-takeover --property StatusText"
         self.cluster.run_ok(name, f"timeout 120 sh -c 'until {show} | grep \"{text}\"; do sleep 1; done'")
 
+    def wait_for_failover(self, lost: str, label: str, began_s: float) -> None:
+        """Wait until the service of ``lost`` runs elsewhere, and record the time since ``began_s`` under the label."""
+
+        def has_moved() -> bool:
+            assert self.is_on(PEERS[lost]), f"{PEERS[lost]} has lost its power"
+            return self.list_starts(lost)[-1] != lost
+
+        wait_for("the failover", has_moved, MAX_FAILOVER_S)
+        if label:
+            self.failovers_s.setdefault(label, []).append(time.monotonic() - began_s)
+
     @contextmanager
     def expect_failover(self, lost: str, label: str = "") -> Iterator[None]:
         """Check that the fault moves the service of ``lost``, and leaves the other alone until all is repaired."""
         own_starts, began_s = self.list_starts(PEERS[lost]), time.monotonic()
         yield
-        wait_for("the failover", lambda: self.list_starts(lost)[-1] != lost, MAX_FAILOVER_S)
-        if label:
-            self.failovers_s.setdefault(label, []).append(time.monotonic() - began_s)
+        self.wait_for_failover(lost, label, began_s)
         assert not self.is_on(lost)
         self.repair()
         assert self.list_starts(PEERS[lost]) == own_starts

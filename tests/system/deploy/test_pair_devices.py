@@ -1,6 +1,6 @@
 """Pairs with three kinds of fence devices, each with five faults, HACORE_TEST_ROUNDS times and with the default timing.
 
-No service may run twice, and one machine must stay on. The agents are real; the BMCs and virsh are emulated.
+No service may run twice, and one machine must stay on. The agents and libvirt are real; the BMCs are emulated.
 """
 
 import re
@@ -11,13 +11,14 @@ from pathlib import Path
 
 import pytest
 
-from hacore.core.protocol.durations import Timing
 from tests.support.bmc import PASSWORD, serve_bmcs
 from tests.support.machine import StallingMachine
-from tests.support.needs import needs
+from tests.support.needs import needs, report_missing
 from tests.support.redfish import SYSTEMS_URI, serve_redfish
+from tests.system.deploy.hypervisor import GuestSite, attach_hypervisor
 from tests.system.deploy.machines import DEPLOY_MARKS, NAMES, DeployedCluster, read_steps
 from tests.system.deploy.pairs import GUIDE, PEERS, ROUNDS, Site
+from tests.system.engines.lab import ENGINE_ROOT
 
 pytestmark = [
     *DEPLOY_MARKS,
@@ -31,18 +32,6 @@ OUTAGE_S = 60.0
 AFTERMATH_S = 30.0
 """For how long a pair is watched after it should have acted: longer than a query of a device may hang."""
 LOGIN = 'username = "admin", password.file = "/etc/hacore/bmc-password"'
-VIRSH = """#!/bin/sh
-system() {{ curl --silent --insecure "$@"; }}
-case $1 in
-destroy) system --data '{{"ResetType": "ForceOff"}}' {url}/$2 && exit ;;
-domstate) answer=$(system {url}/$2) ;;
-esac
-case $answer in
-*'"On"'*) echo "running${{3:+ (booted)}}" ;;
-*'"Off"'*) echo "shut off${{3:+ (crashed)}}" ;;
-*) echo "error: failed to get domain '$2'" ;;
-esac
-"""
 
 
 class StallingCluster(DeployedCluster):
@@ -62,17 +51,6 @@ def attach_redfish(site: Site, cleanup: ExitStack) -> dict[str, str]:
     return {name: f'{common}, systems_uri = "{SYSTEMS_URI}/{name}"' for name in PEERS}
 
 
-def attach_hypervisor(site: Site, cleanup: ExitStack) -> dict[str, str]:
-    """Add gamma as the host of both guests. Its virsh reaches their power through Redfish."""
-    cluster, address = site.cluster, site.cluster.net.outside
-    port = cleanup.enter_context(serve_redfish(site.switches, address, cluster.shared, 0.0))
-    cluster.add_empty_machine("gamma")
-    cluster.machines["gamma"].write("/usr/bin/virsh", VIRSH.format(url=f"https://{address}:{port}{SYSTEMS_URI}"))
-    cluster.run_ok("gamma", "chmod +x /usr/bin/virsh")
-    common = 'ip = "gamma", username = "root", identity_file = "/root/.ssh/id_ed25519"'
-    return {name: f'{common}, plug = "{name}"' for name in PEERS}
-
-
 DEVICES: dict[str, Callable[[Site, ExitStack], dict[str, str]]] = {
     "ipmilan": attach_ipmi,
     "redfish": attach_redfish,
@@ -84,11 +62,14 @@ DEVICES: dict[str, Callable[[Site, ExitStack], dict[str, str]]] = {
 @pytest.fixture(scope="module", params=DEVICES)
 def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, package: Path) -> Iterator[Site]:
     with ExitStack() as cleanup:
-        site = Site(StallingCluster(tmp_path_factory.mktemp("pair"), cleanup, package, 13, len(PEERS)))
+        if request.param == "virsh" and not ENGINE_ROOT.exists():
+            report_missing("the root file system with the engines")
+        cluster = StallingCluster(tmp_path_factory.mktemp("pair"), cleanup, package, 13, len(PEERS))
+        site = GuestSite(cluster) if request.param == "virsh" else Site(cluster)
         parameters = iter(DEVICES[request.param](site, cleanup).values())
         for title, (block,) in read_steps(GUIDE):
             script = re.sub(r"parameters = .*", lambda _: f"parameters = {{ {next(parameters)} }}", block)
-            site.cluster.run_section(title, [script.replace("ipmilan", request.param).replace("change-me", PASSWORD)])
+            cluster.run_section(title, [script.replace("ipmilan", request.param).replace("change-me", PASSWORD)])
         site.add_services()
         yield site
         site.print_times()
@@ -122,19 +103,30 @@ def test_power_loss(pair: Site, victim: str) -> None:
     assert list_switched(pair) == []
 
 
-def test_cut_link(pair: Site) -> None:
-    with pair.expect_failover("beta", "cut link"):
-        pair.cluster.net.isolate(0)
-    assert list_switched(pair) == ["beta"]
+def test_cut_link(pair: Site, victim: str) -> None:
+    """The first name survives, unless the other machine has more services."""
+    if victim == "alpha":
+        pair.cluster.run_ok("beta", "hacore add proc:extra --node beta --command 'exec sleep 1d' --wait 120")
+    with pair.expect_failover(victim, f"cut link that {victim} loses"):
+        pair.cut_link(alpha_turn=2 if victim == "alpha" else 0)
+    if victim == "alpha":
+        pair.cluster.run_ok("beta", "hacore remove proc:extra --stop")
+    assert list_switched(pair) == [victim]
 
 
 def test_switch_outage(pair: Site) -> None:
-    """Neither machine has a carrier, so neither reaches its peer or a device."""
-    starts = {name: pair.list_starts(name) for name in PEERS}
-    for name in PEERS:
-        pair.cluster.net.unplug(NAMES.index(name))
-    time.sleep(OUTAGE_S)
-    pair.cluster.net.heal()
+    """Neither machine reaches its peer or a device. As with a real switch, the carrier returns before the traffic."""
+    net, starts = pair.cluster.net, {name: pair.list_starts(name) for name in PEERS}
+    ports = range(len(PEERS))
+    for port in ports:
+        net.unplug(port)
+    for port in ports:
+        net.drop_all(port)
+    time.sleep(OUTAGE_S / 2)
+    for port in ports:
+        net.plug(port)
+    time.sleep(OUTAGE_S / 2)
+    net.heal()
     time.sleep(AFTERMATH_S)
     assert list_switched(pair) == []
     pair.repair()
@@ -150,13 +142,13 @@ def test_stalled_disk(pair: Site, victim: str) -> None:
 
 
 def test_slow_reboot(pair: Site, victim: str) -> None:
-    """The machine stays in its firmware for longer than reboot_s, as during an update of the firmware."""
-    starts = pair.list_starts(PEERS[victim])
+    """The machine stays in its firmware, as during an update of that, until reboot_s is over and its service moves."""
+    stayer, began_s = PEERS[victim], time.monotonic()
+    starts = pair.list_starts(stayer)
     pair.in_firmware.add(victim)
     pair.cluster.take_down(victim, "systemctl reboot")
     pair.cluster.net.unplug(NAMES.index(victim))
-    time.sleep(Timing().reboot_s + AFTERMATH_S)
-    assert list_switched(pair) == []
-    pair.cluster.run_ok(PEERS[victim], f"hacore set proc:{PEERS[victim]} --comment 'during the reboot of {victim}'")
+    pair.cluster.run_ok(stayer, f"hacore set proc:{stayer} --comment 'during the reboot of {victim}'")
+    pair.wait_for_failover(victim, "slow reboot", began_s)
     pair.repair()
-    assert pair.list_starts(PEERS[victim]) == starts
+    assert (list_switched(pair), pair.list_starts(stayer)) == ([], starts)

@@ -55,12 +55,12 @@ class TestFaults:
 
     def test_cut_link(self, pair: Site, round_number: int) -> None:
         with pair.expect_failover("beta", "cut link in a pair"):
-            pair.cluster.net.isolate(0)
+            pair.cut_link()
 
     def test_cut_link_with_a_dead_bmc(self, pair: Site, round_number: int) -> None:
         with pair.expect_failover("alpha", "cut link in a pair, with a dead BMC"):
             pair.break_bmc("beta")
-            pair.cluster.net.isolate(0)
+            pair.cut_link()
 
     def test_power_failure_of_both(self, pair: Site, round_number: int) -> None:
         with pair.expect_restarts():
