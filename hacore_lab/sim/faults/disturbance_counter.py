@@ -26,6 +26,7 @@ class DisturbanceCounter:
         self._sim, self._since_s = sim, inf
         self._moves, self._failed_drains = Counter[str](), set[str]()
         self._resets_left = 0
+        self._starts_until_reset: dict[Node, int] = {}
 
     def begin(self, settling_s: float) -> None:
         """Count from zero, after the time in which the last faults and commands may still have effects."""
@@ -71,6 +72,11 @@ class DisturbanceCounter:
         others = [other for other in sim.nodes.values() if other is not node and other.powered and not other.cut_off]
         if sim.needs_majority and 2 * len(others) <= len(sim.nodes):
             sim.checker.fail(properties.CALM, f"{node.name} is reset, although the store's quorum needs it")
+        # If a service fits nowhere else, each reset gives it another chance, and ends nothing that has started there.
+        starts = sum(count for key, count in sim.services.driver_calls.items() if key[:2] == ("start", node.name))
+        if self._starts_until_reset.get(node) == starts:
+            return
+        self._starts_until_reset[node] = starts
         self._resets_left -= 1
         if self._resets_left < 0:
             sim.checker.fail(properties.CALM, f"{node.name} is reset without a cause, or again for the same one")
