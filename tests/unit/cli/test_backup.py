@@ -1,6 +1,8 @@
 """`hacore backup`, and what `hacore restore` and `hacore create` refuse before they change anything."""
 
+import json
 from collections.abc import Callable
+from hashlib import sha256
 from pathlib import Path
 
 import pytest
@@ -66,6 +68,16 @@ def test_damaged_or_foreign_file_changes_nothing(old: Path, damage: Callable[[by
     saved.write_bytes(damage(saved.read_bytes()))
     answer = run_hacore(new, "restore", str(saved), "--yes")
     assert (answer.exit_code, error in answer.stderr, new.exists()) == (1, True, False)
+
+
+def test_backup_from_before_the_generations_can_be_read(old: Path) -> None:
+    saved = old.with_name("saved")
+    content = json.loads(saved.read_bytes().partition(b"\n")[2])
+    del content["generation"]
+    content["peers"]["keys"] = content["peers"]["keys"][:2]
+    text = json.dumps(content)
+    saved.write_text(f"hacore-backup 1 {sha256(text.encode()).hexdigest()}\n{text}")
+    assert read_backup(saved).generation == 0
 
 
 def test_backup_replaces_no_other_file_and_no_better_backup(old: Path) -> None:

@@ -62,9 +62,10 @@ class Backup(msgspec.Struct, frozen=True):
     """Of the etcd members, by node or witness."""
     peers: PeerDirectory
     """For checking that the old nodes are silent, and for telling those that return about the new cluster."""
-    generation: int
     common: CommonSettings
     documents: dict[str, Any]
+    generation: int = 0
+    """Absent in the backups of 0.2.0."""
 
 
 class SavedBackup(NamedTuple):
@@ -92,7 +93,7 @@ def save_backup(directory: Path, path: Path) -> SavedBackup:
     documents = select_documents(snapshot)
     made_at = datetime.fromtimestamp(time_of_day_s(), UTC)
     backup = Backup(
-        made_at, members_of(valid), addresses, peers.for_successor(), generation_of(snapshot).number, common, documents
+        made_at, members_of(valid), addresses, peers.for_successor(), common, documents, generation_of(snapshot).number
     )
     content = msgspec.json.encode(backup)
     replace_private(path, _format_heading(content) + b"\n" + content)
