@@ -252,13 +252,15 @@ def find_member(members: list[EtcdMember], address: str) -> EtcdMember | None:
 
 
 def discard_failing_member(endpoints: Sequence[str], address: str) -> RequestGenerator[None]:
-    """Remove this machine's member and put its data aside, unless it works."""
-    if (yield from HasPath(DATA_DIRECTORY)) and not (yield from _is_working(address)):
-        # The removal needs a quorum, so it shows that the others have all data.
-        if damaged := find_member((yield from ListMembers(endpoints)), address):
-            yield from RemoveMember(endpoints, damaged.id)
-        aside = yield from put_data_aside()
-        yield from ReportStep(f"the data of the old etcd member is now in {aside}")
+    """Remove this machine's member and put its data aside, unless it works in the store at these endpoints."""
+    if not (yield from HasPath(DATA_DIRECTORY)):
+        return
+    if listed := find_member((yield from ListMembers(endpoints)), address):
+        if (yield from _is_working(address, listed.id)):
+            return
+        yield from RemoveMember(endpoints, listed.id)  # this needs a quorum, so it shows that the others have all data
+    aside = yield from put_data_aside()
+    yield from ReportStep(f"the data of the old etcd member is now in {aside}")
 
 
 def drop_outdated_member() -> RequestGenerator[None]:
@@ -272,10 +274,10 @@ def drop_outdated_member() -> RequestGenerator[None]:
     yield from _clear_outdated_mark()  # last, because the mark keeps the old member from starting
 
 
-def _is_working(address: str) -> RequestGenerator[bool]:
-    """Whether this machine's etcd member confirms calls, or runs as the learner of an interrupted join."""
+def _is_working(address: str, member_id: str) -> RequestGenerator[bool]:
+    """Whether this machine's etcd member has this id, and confirms calls or is the learner of an interrupted join."""
     own = find_member((yield from AskMembers(address)), address)
-    return own is not None and (own.is_learner or (yield from has_quorum(address)))
+    return own is not None and own.id == member_id and (own.is_learner or (yield from has_quorum(address)))
 
 
 def add_learner(endpoints: Sequence[str], name: str, address: str) -> RequestGenerator[None]:

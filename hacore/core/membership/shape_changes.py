@@ -19,7 +19,7 @@ from hacore.core.documents.shape import (
     withdrawn_of,
 )
 from hacore.core.documents.validation import leave_out_invalid
-from hacore.core.errors import OperationFailedError, StoreUnavailableError
+from hacore.core.errors import OperationFailedError, RefusedError, StoreUnavailableError
 from hacore.core.membership import etcd_member
 from hacore.core.membership.etcd_member import find_host, format_url
 from hacore.core.membership.machine_requests import (
@@ -44,6 +44,7 @@ def join_member(endpoints: Sequence[str], name: str, address: str, *, replaces: 
     ``replaces``: discard a member of this name that does not work, or has another address. A pair ends only when the
     learner runs, so a machine that cannot reach the others leaves the pair as it is.
     """
+    yield from _refuse_endless_pair(name)
     if replaces:
         for member in (yield from ListMembers(endpoints)):
             if member.name == name and find_host(member.peer_url) != address:
@@ -53,6 +54,17 @@ def join_member(endpoints: Sequence[str], name: str, address: str, *, replaces: 
     yield from enter_voter(name, address)
     yield from settle_pair(endpoints)
     yield from PromoteLearner(endpoints, format_url(address, PEER_PORT))
+
+
+def _refuse_endless_pair(name: str) -> RequestGenerator[None]:
+    """Raise RefusedError for a third machine of a pair that lacks ETCD_KEY. Both others could still take over."""
+    if not (snapshot := (yield from _read_shape())):
+        raise StoreUnavailableError("the store does not answer; see `hacore status`, then repeat this command")
+    if snapshot[PAIR_KEY].value and not etcd_urls_of(snapshot) and name not in members_of(snapshot):
+        raise RefusedError(
+            f"this pair can get no third machine, because its document {ETCD_KEY} is missing or damaged, as after an "
+            "upgrade from 0.2.0; rebuild the cluster as docs/howto/backup.md shows"
+        )
 
 
 def enter_voter(name: str, address: str) -> RequestGenerator[None]:

@@ -5,6 +5,8 @@ from typing import Any
 
 import pytest
 
+from hacore.core.documents.schema import MEMBERS, PAIR_KEY
+from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.membership.etcd_member import DECISION_FILE, OUTDATED_FILE
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.properties import ONE_STORE
@@ -209,3 +211,30 @@ def test_outdated_machine_is_recovered_when_the_newer_store_is_lost() -> None:
     room.boot("n1")
     room.assert_no_daemons("n1")
     assert room.is_outdated("n1")
+
+
+def test_join_replaces_a_member_whose_old_store_has_a_quorum() -> None:
+    room = Room(nodes=3)
+    room.switch_off("n1", "n3")
+    room.recover("n2")
+    room.switch_off("n2")
+    room.boot("n1")
+    room.recover("n1")
+    room.sim.machines["n2"].enabled_units.remove("hacore")  # like a witness, it never learns the new generation
+    room.boot("n2")
+    room.sim.run(5)
+    assert not room.finish(room.sim.join("n2", "n1"))
+    assert room.sim.is_current(room.sim.machines["n2"])
+
+
+def test_pair_without_a_list_of_its_voters_gets_no_third_one() -> None:
+    """hacore 0.2.0 wrote no such list, and without it the pair cannot end."""
+    room = Room(nodes=3)
+    room.sim.replace_machine("n3")
+    room.sim.write(MEMBERS, ["n1", "n2"])
+    assert not room.finish(room.sim.remove_voter("n1", "n3"))
+    assert room.sim.store[PAIR_KEY].value is True
+    room.sim.write(ETCD_KEY, None)
+    error = room.finish(room.sim.join("n3", "n1"))
+    assert [member.name for member in room.sim.newest_log.state.list_voters()] == ["n1", "n2"]
+    assert "no third machine" in error
