@@ -92,8 +92,9 @@ MESSAGES = {
 
 
 def _find_peer_address() -> RequestGenerator[str]:
+    """Return the address of the peer's member; "" if this machine has taken it, and the peer has not joined again."""
     config, address = (yield from LoadConfig()), (yield from etcd_member.read_own_address())
-    return next(host for host in map(etcd_member.find_host, config.endpoints) if host != address)
+    return next((host for host in map(etcd_member.find_host, config.endpoints) if host != address), "")
 
 
 def read_note() -> RequestGenerator[PairSettings | None]:
@@ -107,6 +108,8 @@ def read_note() -> RequestGenerator[PairSettings | None]:
 def _compare_with_peer(seen: PairObservation) -> RequestGenerator[PairObservation]:
     """Return the observation with what the peer's member shows, if that confirms a call."""
     address, own = (yield from _find_peer_address()), (yield from etcd_member.read_generation())
+    if not address:
+        return seen
     other = yield from etcd_member.ask_for_generation(address)
     if other is None or other < own:  # of two stores, only the older one gives way
         return seen
