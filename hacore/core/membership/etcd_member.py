@@ -212,6 +212,7 @@ def move_to_address(address: str) -> RequestGenerator[None]:
             for port in (CLIENT_PORT, PEER_PORT, FORCED_PORT):
                 text = text.replace(format_url(old, port), format_url(address, port))
             yield from WriteFile(path, text)
+            yield from SyncDirectory(path.rpartition("/")[0])  # otherwise a power loss could bring the old one back
 
 
 def read_generation() -> RequestGenerator[int]:

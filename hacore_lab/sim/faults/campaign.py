@@ -19,6 +19,7 @@ from hacore_lab.sim.faults.fault_actions import MIN_STORE_MEMBERS
 from hacore_lab.sim.faults.fault_injection import ALL_KINDS, Fault, FaultRun, assign_round_robin
 from hacore_lab.sim.faults.local_faults import RUNS_PER_SEED, LocalFaultRun
 from hacore_lab.sim.faults.member_faults import MemberFaultRun
+from hacore_lab.sim.faults.member_sequences import MemberSequenceRun
 from hacore_lab.sim.members.machine_simulator import MachineSimulator
 from hacore_lab.sim.simulator import Simulator
 from hacore_lab.sim.state_checker import ConvergenceError, ViolationError
@@ -170,6 +171,10 @@ class Campaign:
         options = {"tables": self.load_tables()} if self.load_tables else {}
         return MemberFaultRun(seed, assign_round_robin(self.services, self.nodes), "", self.nodes, keep=keep, **options)
 
+    def _make_sequence_run(self, seed: int, keep: Sequence[str] | None = None) -> FaultRun:
+        options = {"tables": self.load_tables()} if self.load_tables else {}
+        return MemberSequenceRun(seed, assign_round_robin(self.services, self.nodes), self.nodes, keep=keep, **options)
+
     def _list_runs(self, seed: int) -> dict[str, Callable[[Sequence[str] | None], FaultRun]]:
         """Return a factory for each run of the seed, by the directory of its traces."""
         has_local_runs = ALL_KINDS in self.kinds and self.services and not (self.pair or self.load_tables)
@@ -178,6 +183,7 @@ class Campaign:
         has_disaster = has_local_runs and self.nodes >= MIN_STORE_MEMBERS and seed % DISASTER_PERIOD == 0
         if has_disaster or (self.pair and {*self.kinds} <= {ALL_KINDS}):
             runs[f"seed-{seed}-members"] = partial(self._make_member_run, seed)
+            runs[f"seed-{seed}-sequence"] = partial(self._make_sequence_run, seed)
         return {**runs, f"seed-{seed}": partial(self._make_run, seed)}
 
     def _run_seed(self, seed: int) -> SeedResult:

@@ -465,7 +465,7 @@ class FaultInjector(GuestFaults):
                 return f"{sid} has the requested state {resource.state}"
         if outdated := self.sim.list_outdated_timings():
             return f"{outdated} use an old timing"
-        states = operator.status.get("nodes", {})
+        states = {name: it for name, it in operator.status.get("nodes", {}).items() if name in operator.members}
         unexpected = {name: state for name, state in states.items() if state != "online"}
         problem = self.sim.replicas.find_problem() or self.sim.find_store_problem()
         return f"node states {unexpected}" if unexpected or not states else problem

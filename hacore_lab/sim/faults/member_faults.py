@@ -18,11 +18,11 @@ from typing import Any, NamedTuple
 
 from hacore.core.daemons.takeover import QueryPeerPower
 from hacore.core.documents.node_reports import record_key
-from hacore.core.documents.schema import MEMBERS, PAIR_SIZE
+from hacore.core.documents.schema import PAIR_SIZE
 from hacore.core.errors import RefusedError
-from hacore.core.manager.dry_run import check_change, with_documents
+from hacore.core.manager.dry_run import check_node_can_leave
 from hacore.core.membership import machine_requests as requests
-from hacore.core.membership.etcd_member import PROBE_FILE
+from hacore.core.membership.etcd_member import HOLD_FILE, PROBE_FILE
 from hacore.core.protocol import properties
 from hacore.core.protocol.requests import STATE_DISK, WORKED_FILE, Request, Transact
 from hacore_lab.sim.faults.fault_injection import Fault, FaultRun
@@ -30,12 +30,12 @@ from hacore_lab.sim.faults.local_faults import DEFAULT_TIMING
 from hacore_lab.sim.members.machine_handlers import Wait
 from hacore_lab.sim.members.machine_simulator import MachineSimulator, OperatorCommand
 from hacore_lab.sim.node_state import SimProcess
-from hacore_lab.sim.simulated_host import describe_service
 from hacore_lab.sim.state_checker import ConvergenceError
 
 PAIR_FAULTS = (
     "power_loss",
     "cut_link",
+    "late_repair",
     "switch_outage",
     "stalled_disk",
     "full_disk",
@@ -46,8 +46,9 @@ PAIR_FAULTS = (
     "lone_boot",
     "lost_data",
     "lost_all",
+    "new_addresses",
 )
-CLUSTER_FAULTS = ("lost_majority", "lost_all", "lost_majority", "lost_data", "shape_change")
+CLUSTER_FAULTS = ("lost_majority", "lost_all", "lost_majority", "lost_data", "shape_change", "new_addresses")
 POWER_LAGS_S = ((0.0, 1.5), (5.0, 5.0), (9.0, 15.0))
 """Each run draws one. A Redfish device has needed 11 s, and the agents allow 20 s."""
 JOIN_S = 6.0
@@ -98,6 +99,8 @@ class MemberFaultRun(FaultRun):
         self.crash: Crash | None = None
         if rng.random() < CRASH_PROBABILITY:
             self.crash = Crash(1 + int(rng.expovariate(1 / MEAN_CRASH_CALLS)), rng.choice(CRASH_EFFECTS))
+        self._cuts_returning = seed % 2 == 0
+        """Whether a machine that returns during a paused takeover is cut off before that continues."""
         self.calls = 0
         """The changing calls since the fault."""
         self._is_excused = False
@@ -152,9 +155,15 @@ class MemberFaultRun(FaultRun):
             self._cycle_power(process.node.name)
             return f"{process.node.name} loses its power for a moment {call}"
         self.sim.pause(process, PAUSE_S)
-        for name in self._list_returning():
+        returning = [name for name in self._list_returning() if not self.sim.machines[name].is_on]
+        for name in returning:
             self.sim.boot(name)
-        return f"{process} is paused {call}, and the power of {self._list_returning()} returns"
+        text = f"{process} is paused {call}, and the power of {returning} returns"
+        is_confirmed = any(machine.is_confirmed for machine in self.sim.machines.values())  # a cut would make it untrue
+        if is_confirmed or not (returning and self._cuts_returning):
+            return text
+        self.sim.schedule(PAUSE_S - 1, partial(process.node.unreachable_peers.update, returning))
+        return f"{text}, until the link is cut"
 
     def _list_returning(self) -> list[str]:
         """Return as many lost machines as may return. Nothing can stop a majority that never meets the new store."""
@@ -180,6 +189,15 @@ class MemberFaultRun(FaultRun):
         peers = self.sim.nodes[self._survivor].unreachable_peers
         self._inject("the link between the machines is cut", partial(peers.update, self._others))
         self._wait_for(lambda: not all(node.powered for node in self.sim.nodes.values()))
+        self._expect_service()
+
+    def _strike_late_repair(self) -> None:
+        """Cut the link, and repair it when a machine is about to switch the other one off."""
+        sim, peers = self.sim, self.sim.nodes[self._survivor].unreachable_peers
+        self._inject("the link between the machines is cut", partial(peers.update, self._others))
+        sim.run(PATIENCE_S, lambda: any(HOLD_FILE in machine.disk.files for machine in sim.machines.values()))
+        self._inject("the link is repaired", peers.clear)
+        self._expect_no_power_off(RETURN_S)
         self._expect_service()
 
     def _strike_switch_outage(self) -> None:
@@ -216,7 +234,7 @@ class MemberFaultRun(FaultRun):
     def _expect_no_power_off(self, duration_s: float) -> None:
         self.sim.run(duration_s)
         if not self.crash and (off := [name for name, machine in self.sim.machines.items() if not machine.is_on]):
-            self.sim.checker.fail(properties.CALM, f"{off} switched off in the firmware")
+            self.sim.checker.fail(properties.CALM, f"{off} switched off without need")
 
     def _strike_slow_reboot(self) -> None:
         sim, firmware_s = self.sim, self._reboot_slowly(0.0)
@@ -287,14 +305,18 @@ class MemberFaultRun(FaultRun):
         self._survivor, other = self._rng.sample(remaining, 2)
         self._others = [name for name in sim.nodes if name != self._survivor]
         self._inject(f"{last} is replaced by an empty machine", partial(sim.replace_machine, last))
-        self._expect(lambda: self._is_serving() and self._try_to_write_nodes(remaining), f"{last} cannot be removed")
-        self._repeat_command(self._survivor, partial(sim.remove_voter, self._survivor, last))
+        self._expect(lambda: self._is_serving() and self._can_remove(last), f"{last} cannot be removed")
+        self._repeat_command(self._survivor, partial(sim.remove_member, self._survivor, last))
         sim.run(self._rng.uniform(0, RETURN_S / 4))
         self._wait_for(lambda: sim.nodes[last].powered)
         if (takeover := sim.machines[other].processes.get("takeover")) and self._rng.random() < 1 / 2:
             sim.pause(takeover, JOIN_S)  # so it has not read that the pair ends
         command = sim.join(last, self._survivor)
-        sim.run(self._rng.uniform(0, JOIN_S))
+        server = sim.machines[last].server
+        limit_s = JOIN_S if sim.seed % 2 == 0 else self._rng.uniform(0, JOIN_S)
+        sim.run(limit_s, lambda: bool(server.data and server.data.is_voter))
+        if sim.seed % 2 == 0:  # a machine that could still take over would do so before its watchdog fires
+            self._inject(f"{self._survivor} loses its power", partial(sim.power_off, self._survivor, "power"))
         peers = sim.nodes[other].unreachable_peers
         self._inject(f"{other} reaches only the fence devices", partial(peers.update, {*sim.nodes} - {other}))
         sim.run(3 * RETURN_S)
@@ -305,25 +327,29 @@ class MemberFaultRun(FaultRun):
         sim.run(RETURN_S)
         inviter = next((name for name in remaining if sim.is_current(sim.machines[name])), self._survivor)
         self._repeat_command(last, partial(sim.join, last, inviter))
-        self._expect(partial(self._try_to_write_nodes, sorted(sim.nodes)), f"{last} cannot be added")
         self._old_machines = [name for name in remaining if name != inviter]  # it may have lost a takeover
 
+    def _strike_new_addresses(self) -> None:
+        sim, name = self.sim, self._survivor
+        for machine in sim.machines.values():
+            sim.power_off(machine.node.name, "shutdown")
+            machine.server.address = machine.server.address.replace("10.0.", "10.1.")
+        self._inject(f"all machines have new addresses, and {name} boots", partial(sim.boot, name))
+        self._recover(name)
+
     # ---------------------------------------------------------------------------------------------------- operator
+
+    def _can_remove(self, name: str) -> bool:
+        try:
+            check_node_can_leave(self.sim.store.read(("",)), name)
+        except RefusedError:
+            return False
+        return True
 
     def _recover(self, name: str) -> None:
         self._old_machines = [other for other in self.sim.nodes if other != name]
         self._repeat_command(name, partial(self._confirm, partial(self.sim.recover, name)))
         self._expect(self._is_serving, f"{name} does not serve after `hacore recover`")
-
-    def _try_to_write_nodes(self, nodes: list[str]) -> bool:
-        """Change the nodes, unless a command would refuse that."""
-        before = self.sim.store.read(("",))
-        try:
-            check_change(before, with_documents(before, {MEMBERS: nodes}), describe_service)
-        except RefusedError:
-            return False
-        self.sim.write(MEMBERS, nodes)
-        return True
 
     def _confirm(self, run_command: Callable[[], OperatorCommand]) -> OperatorCommand:
         for name in self._old_machines:
@@ -341,14 +367,18 @@ class MemberFaultRun(FaultRun):
         if not command.has_succeeded:
             self.sim.checker.fail(properties.AVAILABILITY, f"the command on {name} does not succeed: {command.error}")
 
-    def _bring_back(self) -> None:
-        """End the faults, and boot the other machines."""
-        sim = self.sim
-        for name, machine in sim.machines.items():
-            sim.heal(name)
+    def _repair(self) -> None:
+        for name, machine in self.sim.machines.items():
+            if not self.sim.are_devices_cut:
+                self.sim.heal(name)
             machine.node.unreachable_peers.clear()
             machine.node.hanging.clear()
             machine.has_device, machine.is_full = True, False
+
+    def _bring_back(self) -> None:
+        """End the faults, and boot the other machines."""
+        sim = self.sim
+        self._repair()
         self._return_old_machines()
         for name in sim.nodes:
             sim.boot(name)
@@ -367,9 +397,11 @@ class MemberFaultRun(FaultRun):
         for name in names:
             if self._rng.random() < 1 / 2:
                 self._inject(f"{name} is cut off", partial(sim.cut, name))
+                sim.are_devices_cut = sim.seed % 2 == 0
             self._inject(f"the power of {name} returns", partial(sim.boot, name))
         if names:
             sim.run(RETURN_S)
+        sim.are_devices_cut = False
         for name in names:
             sim.heal(name)
         if names:

@@ -12,8 +12,16 @@ from urllib.parse import urlsplit
 
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY, members_of
 from hacore.core.evidence.observations import EtcdMember
-from hacore.core.membership.etcd_member import DATA_DIRECTORY, DATA_PARENT, SETTINGS_FILE, UNIT_FILE, find_member
-from hacore.core.membership.machine_requests import CLIENT_PORT
+from hacore.core.evidence.reset import PowerHistory
+from hacore.core.membership.etcd_member import (
+    DATA_DIRECTORY,
+    DATA_PARENT,
+    SETTINGS_FILE,
+    UNIT_FILE,
+    find_host,
+    find_member,
+)
+from hacore.core.membership.machine_requests import CLIENT_PORT, MachineConfig
 from hacore.core.protocol import properties
 from hacore.core.protocol.locks import heartbeat_key, is_switched_off
 from hacore.core.protocol.requests import STATE_DISK
@@ -25,6 +33,7 @@ from hacore_lab.sim.simulator_control import SimulatorControl
 
 ETCD_START_S = (0.5, 1.7)
 ETCD_RESTART_S = 2.0
+NO_CONFIG = MachineConfig("", (), is_pair=False)
 
 
 @dataclass(eq=False)
@@ -33,6 +42,8 @@ class SimMachine:
 
     node: Node
     server: EtcdServer
+    config: MachineConfig = NO_CONFIG
+    """Its hacore.toml. A witness has no node there."""
     disk: FakeDisk = field(default_factory=FakeDisk)
     enabled_units: set[str] = field(default_factory=set)
     etcd_drop_in: str = ""
@@ -52,10 +63,12 @@ class SimMachine:
     """When the member was last within reach of the others."""
     firmware_job: int = 0
     """Not 0 during a reboot: nothing runs, but the device reports on."""
+    is_switched_off: bool = False
+    """A takeover has switched the machine off, and it has not booted since."""
     has_device: bool = True
     """False: the fence device that switches this machine does not answer."""
-    has_seen_peer_on: bool = False
-    """The device of the other machine has reported on since this one booted."""
+    peer_history: PowerHistory = field(default_factory=PowerHistory)
+    """What the device of the other machine has reported since this one booted."""
     highest_notice: int = 0
     """The highest generation that the process ``node`` has received since it last looked."""
     is_full: bool = False
@@ -66,11 +79,6 @@ class SimMachine:
     @property
     def is_on(self) -> bool:
         return self.node.powered or bool(self.firmware_job)
-
-    @property
-    def is_in_pair(self) -> bool:
-        """The setting ``pair`` in hacore.toml."""
-        return "hacore-takeover" in self.enabled_units
 
     @property
     def is_stalled(self) -> bool:
@@ -132,7 +140,7 @@ class EtcdUnits:
 
     def _launch(self, machine: SimMachine, settings: dict[str, str]) -> bool:
         """Return whether etcd runs now."""
-        if "ETCD_NAME" not in settings:
+        if find_host(settings.get("ETCD_LISTEN_PEER_URLS", "")) != machine.server.address:
             return False
         server, is_forced = machine.server, settings.get("ETCD_FORCE_NEW_CLUSTER") == "true"
         server.port = urlsplit(settings["ETCD_LISTEN_CLIENT_URLS"]).port or CLIENT_PORT

@@ -18,7 +18,8 @@ from hacore.core.errors import HacoreError, OperationFailedError, StoreError
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.evidence.reset import explain_doubtful_switch
 from hacore.core.membership import machine_requests as requests
-from hacore.core.membership.etcd_member import find_host, find_member, format_url
+from hacore.core.membership.etcd_member import find_host, find_member
+from hacore.core.protocol.locks import has_departed, heartbeat_key
 from hacore.core.protocol.requests import (
     WORKED_FILE,
     Clock,
@@ -43,6 +44,7 @@ A = TypeVar("A")
 POLL_INTERVAL_S = 0.25
 SYNC_S, STOP_S = 0.01, 0.1
 COPY_S = (0.1, 6.0)
+MONITOR_INTERVAL_S, RETRY_INTERVAL_S = 60.0, 10.0
 PING_TIMEOUT_S, CONNECT_TIMEOUT_S, QUERY_TIMEOUT_S, ADMIN_TIMEOUT_S, UNIT_TIMEOUT_S = 0.5, 2.0, 20.0, 60.0, 90.0
 
 
@@ -90,8 +92,7 @@ class MachineHandlers:
         """The cluster whose key for pings the process has, if that is not the machine's."""
         self._target: SimMachine | None = None
         """The machine whose device is monitored."""
-        self._last_row = ""
-        endpoints = [format_url(it.server.address, requests.CLIENT_PORT) for it in sim.machines.values()]
+        self._last_row, self._heartbeat_revision, self._monitored_s = "", 0, -inf
         self.handlers: Handlers = {
             requests.ReadFile: lambda it: machine.disk.read(it.path),
             requests.HasPath: lambda it: it.path.removesuffix("/member/wal") in machine.disk.files,
@@ -101,7 +102,7 @@ class MachineHandlers:
             requests.CopyPath: self._copy_data,
             requests.MakeDirectory: lambda _: None,
             requests.SyncDirectory: self._sync,
-            requests.LoadConfig: lambda _: requests.MachineConfig(machine.node.name, endpoints, machine.is_in_pair),
+            requests.LoadConfig: lambda _: machine.config,
             requests.Systemctl: self._run_systemctl,
             requests.Pause: lambda it: iter(Wait(it.duration_s)),
             requests.ReportStep: lambda it: sim.log(machine.node.name, it.text),
@@ -329,12 +330,28 @@ class MachineHandlers:
         return behaviour if is_reached else ""
 
     def _monitor_devices(self, request: requests.MonitorDevices) -> None:
+        """Note the peer's signs of life, and query its device when that is due. This query takes no time."""
+        machine, now_s = self._machine, self._sim.read_clock(self._machine.node)
         self._target = self._sim.machines.get(request.target) if request.levels else None
-        if self._target and self._target.is_on and self._is_device_reached(self._target):
-            self._machine.has_seen_peer_on = True
+        had_been_on, alive_s = machine.peer_history.has_been_on(), max(machine.peer_history.alive_s, request.answered_s)
+        if request.snapshot and not has_departed(request.snapshot, request.target):
+            revision = request.snapshot[heartbeat_key(request.target)].revision
+            alive_s = now_s if revision != self._heartbeat_revision else alive_s
+            self._heartbeat_revision = revision
+        machine.peer_history = machine.peer_history._replace(alive_s=alive_s)
+        is_credible = machine.peer_history.has_been_on()
+        interval_s = MONITOR_INTERVAL_S if is_credible else RETRY_INTERVAL_S
+        if self._target and (had_been_on != is_credible or now_s >= self._monitored_s + interval_s):
+            self._monitored_s = now_s
+            if self._is_device_reached(self._target):
+                self._add_report("on" if self._target.is_on else "off")
+
+    def _add_report(self, state: str) -> None:
+        now_s = self._sim.read_clock(self._machine.node)
+        self._machine.peer_history = self._machine.peer_history.add_report(state, now_s, now_s)
 
     def _explain_doubt(self, *, was_off: bool) -> str:
-        if was_off and not self._machine.has_seen_peer_on:
+        if was_off and not self._machine.peer_history.has_been_on():
             return "the device has not reported on"
         return explain_doubtful_switch(self._sim.handler.fence_devices.device, was_off=was_off)
 
@@ -352,7 +369,8 @@ class MachineHandlers:
         return states
 
     def _query_power(self, _: QueryPeerPower) -> RequestGenerator[frozenset[str]]:
-        state = yield from self._query(self._target)
+        if state := (yield from self._query(self._target)):
+            self._add_report(state)
         return frozenset([state] if state and not self._explain_doubt(was_off=state == "off") else [])
 
     def _switch_off(self, request: requests.SwitchOff) -> RequestGenerator[str]:

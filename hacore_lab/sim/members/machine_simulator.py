@@ -22,14 +22,24 @@ from typing import Any
 from hacore.core.daemons.takeover import QueryPeerPower, Takeover
 from hacore.core.documents.generation import GENERATION_KEY, Generation, choose_generation, generation_of, is_missing
 from hacore.core.documents.node_reports import read_current, record_key
-from hacore.core.documents.schema import MEMBERS, PAIR_KEY, PAIR_SIZE, SETTINGS, STATUS, dump
-from hacore.core.documents.shape import ETCD_KEY
+from hacore.core.documents.schema import MEMBERS, PAIR_KEY, PAIR_SIZE, SETTINGS, STATUS, dump, members_of
+from hacore.core.documents.shape import ETCD_KEY, endpoints_of, etcd_urls_of
 from hacore.core.documents.validation import leave_out_invalid
-from hacore.core.errors import HacoreError
+from hacore.core.errors import HacoreError, StoreError
 from hacore.core.evidence.observations import EtcdMember
+from hacore.core.evidence.reset import PowerHistory
+from hacore.core.manager.dry_run import check_change, with_documents
 from hacore.core.membership import departure, etcd_member, generations, recovery, shape_changes
 from hacore.core.membership.etcd_member import CURRENT_FILE, format_url
-from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT, MachineRequest
+from hacore.core.membership.machine_requests import (
+    CLIENT_PORT,
+    PEER_PORT,
+    CallStore,
+    FindListening,
+    ListMembers,
+    MachineConfig,
+    MachineRequest,
+)
 from hacore.core.membership.manual_takeover import ManualTakeover, take_over_from
 from hacore.core.membership.takeover_steps import ROUND_S, TakeoverSteps
 from hacore.core.membership.unit_control import start_unit
@@ -40,6 +50,7 @@ from hacore.core.protocol.requests import (
     WORKED_FILE,
     Committed,
     Conflict,
+    Read,
     RequestGenerator,
     Snapshot,
     Transact,
@@ -47,11 +58,12 @@ from hacore.core.protocol.requests import (
 )
 from hacore_lab.sim.cluster_state import MemoryStore
 from hacore_lab.sim.members.fake_disk import FakeDisk
-from hacore_lab.sim.members.fake_etcd import EtcdServer, FakeEtcd, MemberData, RaftLog, RaftState
-from hacore_lab.sim.members.fake_systemd import EtcdUnits, SimMachine
+from hacore_lab.sim.members.fake_etcd import EtcdServer, FakeEtcd, MemberData, RaftLog, RaftState, change_members
+from hacore_lab.sim.members.fake_systemd import NO_CONFIG, EtcdUnits, SimMachine
 from hacore_lab.sim.members.machine_handlers import MachineControl, MachineHandlers, Wait
 from hacore_lab.sim.node_links import MAX_SWITCH_S
 from hacore_lab.sim.node_state import ANSWER_LATER, Node, SimProcess
+from hacore_lab.sim.simulated_host import describe_service
 from hacore_lab.sim.simulator import RESTART_DELAY_S
 from hacore_lab.table_stepper import use_table_stepper
 
@@ -95,14 +107,16 @@ class MachineSimulator(MachineControl):
         self.unsynced_loss_probability = 0.7
         self.newest_log = self._create_members()
         """The last store that daemons have begun to use."""
+        self.accepts_old_stores = False
+        """Whether a superseded store may serve again, while no other one does. That can follow a pair's recovery."""
         if self.is_pair:
             self.require_devices()
         seen_only = (*MachineRequest.__subclasses__(), QueryPeerPower)
         self.handler.add_handlers({**dict.fromkeys(seen_only, lambda *_: None), Wait: self._wait})
 
     def require_devices(self) -> None:
-        """Give each node a fence device when the cluster starts."""
-        devices: JSON = {name: [[{"agent": "fence_ipmilan", "parameters": {"ip": name}}]] for name in self.nodes}
+        """Give each machine a fence device, before the cluster is started."""
+        devices = {name: [[{"agent": "fence_ipmilan", "parameters": {"ip": name}}]] for name in self.nodes}
         self.required_settings = {"fencing": devices}
 
     def _create_members(self) -> RaftLog:
@@ -120,11 +134,9 @@ class MachineSimulator(MachineControl):
                     etcd_member.DATA_DIRECTORY: log.add_follower(MemberData(name, log)),
                 }
             )
-            machine.enabled_units = {"etcd", *self._list_own_units()}
+            machine.config = MachineConfig(name, [*self._list_client_urls().values()], self.is_pair)
+            machine.enabled_units = {"etcd", *_list_own_units(machine)}
         return log
-
-    def _list_own_units(self) -> list[str]:
-        return ["hacore-takeover", "hacore"] if self.is_pair else ["hacore"]
 
     def _list_client_urls(self) -> dict[str, str]:
         return {name: format_url(machine.server.address, CLIENT_PORT) for name, machine in self.machines.items()}
@@ -136,7 +148,8 @@ class MachineSimulator(MachineControl):
         super().start_cluster(services, **self.required_settings | settings)
 
     def find_store_problem(self) -> str:
-        lagging = [name for name, machine in self.machines.items() if not self.is_current(machine)]
+        voters = etcd_urls_of(self.store.read((ETCD_KEY,)))
+        lagging = [name for name in voters if not self.is_current(self.machines[name])]
         return f"the members of {lagging} are not current" if lagging else ""
 
     def is_current(self, machine: SimMachine) -> bool:
@@ -186,8 +199,11 @@ class MachineSimulator(MachineControl):
         return self._apply(group, request, partial(super().commit, process, request, token))
 
     def write_through(self, group: list[MemberData], request: Transact) -> Committed | Conflict:
+        log = group[0].log
         for name, machine in self.machines.items():
-            if SWITCHED_OFF in (request.writes.get(heartbeat_key(name)) or ()) and machine.has_written:
+            has_rival_store = self.accepts_old_stores and machine.log not in {log, log.origin and log.origin[0]}
+            is_confirmed_off = SWITCHED_OFF in (request.writes.get(heartbeat_key(name)) or ())
+            if is_confirmed_off and machine.has_written and not has_rival_store:
                 self.checker.fail(properties.TRUE_CONFIRMATION, f"{name} runs, and has used the store")
         return self._apply(group, request, partial(super().commit, None, request))
 
@@ -205,17 +221,19 @@ class MachineSimulator(MachineControl):
     def _use_log(self, machine: SimMachine, log: RaftLog) -> None:
         """Check that the machine's daemons may use this store."""
         name, newest = machine.node.name, self.newest_log
-        if log.is_used and log is not newest:
-            self.checker.fail(properties.ONE_STORE, f"{name} serves a store that another one has superseded")
-        elif not log.is_used:
-            if log.origin != (newest, newest.state.writes):
+        if log is not newest:
+            rivals = [other.node.name for other in self.machines.values() if other is not machine and other.log]
+            if log.is_used and not self.accepts_old_stores:
+                self.checker.fail(properties.ONE_STORE, f"{name} serves a store that another one has superseded")
+            if rivals:
+                self.checker.fail(properties.ONE_STORE, f"{name} serves another store than {rivals[0]}")
+            if log.is_used or log.origin != (newest, newest.state.writes):
                 self.checker.on_writes_lost()
-                if problem := self._explain_loss(machine, log):
+                if not self.accepts_old_stores and (problem := self._explain_loss(machine, log)):
                     self.checker.fail(properties.NO_LOST_WRITE, f"the store of {name} lacks writes, but {problem}")
             self.newest_log, log.is_used = log, True
             self.store = self.services.store = log.state.store
-            for each in self.machines.values():
-                each.is_confirmed = False
+            machine.is_confirmed = False
         machine.log = log
 
     def _explain_loss(self, machine: SimMachine, log: RaftLog) -> str:
@@ -233,7 +251,7 @@ class MachineSimulator(MachineControl):
     def boot(self, name: str) -> None:
         machine = self.machines[name]
         if not (machine.node.powered or machine.node.is_defective):
-            machine.firmware_job, machine.booted_s = 0, self.now
+            machine.firmware_job, machine.booted_s, machine.is_switched_off = 0, self.now, False
             machine.reload_units()
             super().boot(name)
             for unit in sorted(machine.enabled_units - {"hacore"}):
@@ -252,22 +270,27 @@ class MachineSimulator(MachineControl):
         machine.processes.clear()
         machine.stop_etcd(self.now)
         machine.log, machine.firmware_job, machine.highest_notice = None, 0, 0
-        machine.has_written = machine.has_seen_peer_on = False
+        machine.has_written, machine.peer_history = False, PowerHistory()
         is_orderly = reason in {"reboot", "shutdown"}
         machine.disk.lose_power(lambda: is_orderly or self.rng.random() >= self.unsynced_loss_probability)
 
     def shut_down(self, name: str, how: str) -> None:
         """Stop the units. That of the takeover daemon waits for no other, and its directory ends with it."""
         machine = self.machines[name]
-        for kind in machine.processes.keys() & {"takeover", "node"}:
+        for kind in machine.processes.keys() & {"command", "node"}:
             machine.processes.pop(kind).alive = False
-        machine.disk.change({CURRENT_FILE: None, WORKED_FILE: None})
+        self._stop_takeover(machine)
         super().shut_down(name, how)
+
+    def _stop_takeover(self, machine: SimMachine) -> None:
+        if process := machine.processes.pop("takeover", None):
+            process.alive = False
+        machine.disk.change({CURRENT_FILE: None, WORKED_FILE: None})
 
     def _end_shutdown(self, node: Node) -> None:
         """Run `hacore takeover --leave`, whose end continues the shutdown."""
         machine, steps = self.machines[node.name], departure.leave_pair(self._make_takeover())
-        if machine.is_in_pair:
+        if machine.config.is_pair:
             self._spawn(machine, "departure", lambda host: self._lock_member(machine, "departure", host, steps))
         else:
             super()._end_shutdown(node)
@@ -276,6 +299,9 @@ class MachineSimulator(MachineControl):
         if machine.is_on:
             self.log(machine.node.name, "is switched off by its device")
             self.power_off(machine.node.name, "fencing device")
+            machine.is_switched_off = True
+            if all(it.is_switched_off for it in self.machines.values()):
+                self.checker.fail(properties.CALM, "the machines have switched each other off")
             self.power_on_later(machine.node.name)
 
     def cut_switch(self, duration_s: float) -> None:
@@ -294,6 +320,7 @@ class MachineSimulator(MachineControl):
         self.power_off(name, "power")
         machine = self.machines[name]
         machine.disk, machine.enabled_units, machine.server.authority = FakeDisk(), set(), -self.next_number()
+        machine.config, machine.is_confirmed = NO_CONFIG, False
         self.boot(name)
 
     def start_unit(self, machine: SimMachine, unit: str) -> None:
@@ -374,7 +401,7 @@ class MachineSimulator(MachineControl):
         machine.lock_owner = machine.processes[kind]
         try:
             yield from host.run(steps)
-        except HacoreError:
+        except (HacoreError, OSError):
             machine.lock_owner = None
             raise
         machine.lock_owner = None
@@ -401,7 +428,7 @@ class MachineSimulator(MachineControl):
                 with suppress(HacoreError, OSError):
                     yield from self._lock_member(machine, "node", host, generations.give_up_store(number))
             if (
-                not snapshot[MEMBERS].revision
+                machine.node.name not in members_of(snapshot)
                 or self._send_notices(machine, snapshot)
                 or (yield from host.run(generations.explain_refusal(snapshot, needs_note=True)))
             ):
@@ -431,14 +458,16 @@ class MachineSimulator(MachineControl):
             yield Wait(NOTICE_INTERVAL_S)
 
     def _follow_shape(self, machine: SimMachine, snapshot: Snapshot) -> None:
-        if snapshot[PAIR_KEY].value and not machine.is_in_pair:
+        old, is_pair = machine.config, bool(snapshot[PAIR_KEY].value and machine.config.node)
+        if not (endpoints := endpoints_of(snapshot)):
+            return
+        machine.config = MachineConfig(old.node, endpoints, is_pair)
+        if is_pair and not old.is_pair:
             machine.enabled_units.add("hacore-takeover")
             self.start_unit(machine, "hacore-takeover")
-        elif snapshot[ETCD_KEY].value and not snapshot[PAIR_KEY].value and machine.is_in_pair:
-            machine.enabled_units.remove("hacore-takeover")
-            if process := machine.processes.get("takeover"):
-                self.finish(process, None)
-            machine.disk.change({CURRENT_FILE: None, WORKED_FILE: None})
+        elif old.is_pair and not is_pair:
+            machine.enabled_units.discard("hacore-takeover")
+            self._stop_takeover(machine)
 
     def _send_notices(self, machine: SimMachine, snapshot: Snapshot) -> bool:
         """Send the generation to the lost machines. Returns whether the daemons of one of them have a lower one."""
@@ -461,7 +490,7 @@ class MachineSimulator(MachineControl):
         def run(host: MachineHandlers) -> RequestGenerator[None]:
             try:
                 yield from program(host)
-                for unit in self._list_own_units():
+                for unit in _list_own_units(machine):
                     yield from host.run(start_unit(unit))
             except (HacoreError, OSError) as problem:
                 if isinstance(problem, AssertionError):  # a violation
@@ -476,12 +505,30 @@ class MachineSimulator(MachineControl):
         return command
 
     def recover(self, name: str) -> OperatorCommand:
-        """Run `hacore recover --yes`."""
-        machine, steps = self.machines[name], recovery.recover_member(self._make_takeover())
+        """Run `hacore recover --yes`, with --address if the machine has a new one."""
+        machine, address = self.machines[name], self.machines[name].server.address
         machine.is_confirmed = True
-        if machine.is_in_pair:
+
+        def recover_member() -> RequestGenerator[None]:
+            if (yield from etcd_member.read_own_address()) not in {"", address}:
+                yield from recovery.change_address(address)
+            yield from recovery.recover_member(self._make_takeover())
+
+        def run(host: MachineHandlers) -> RequestGenerator[None]:
+            yield from self._lock_member(machine, "command", host, recover_member())
+            self._announce_address(machine)
+            yield from host.run(shape_changes.enter_voter(name, address))
+            yield from self._settle_shape(machine, host)
+
+        if machine.config.is_pair:
             self.start_unit(machine, "hacore-takeover")
-        return self._run_command(name, "recover", lambda host: self._lock_member(machine, "command", host, steps))
+        return self._run_command(name, "recover", run)
+
+    def _announce_address(self, machine: SimMachine) -> None:
+        peer_url, client_url = (format_url(machine.server.address, port) for port in (PEER_PORT, CLIENT_PORT))
+        machine.config = machine.config._replace(endpoints=sorted({client_url, *machine.config.endpoints}))
+        if (group := self.etcd.find_quorum(machine.server)) and (data := machine.server.data):
+            change_members(group, data.state.members[data.id]._replace(peer_url=peer_url, client_url=client_url))
 
     def fence_peer(self, name: str, peer: str) -> OperatorCommand:
         """Run `hacore fencing off --yes` while the store is down."""
@@ -501,6 +548,7 @@ class MachineSimulator(MachineControl):
 
         def create_store(host: MachineHandlers, _: recovery.CreateStore) -> RequestGenerator[list[str]]:
             server.authority = backup.authority + 1
+            machine.config = MachineConfig(name, [*self._list_client_urls().values()], is_pair=False)
             peer_urls = {name: format_url(server.address, PEER_PORT)}
             yield from host.run(etcd_member.start_etcd_member(name, server.address, peer_urls))
             return [name]
@@ -514,24 +562,69 @@ class MachineSimulator(MachineControl):
                 GENERATION_KEY: dump(Generation(choose_generation(backup.generation, self.now))),
             }
             yield from host.run(recovery.restore_store(addresses, documents, "restore", is_repeated=is_repeated))
-            yield from host.run(shape_changes.settle_pair([format_url(server.address, CLIENT_PORT)]))
+            yield from self._settle_shape(machine, host)
 
         return self._run_command(name, "restore", run)
 
-    def remove_voter(self, name: str, removed: str) -> OperatorCommand:
-        """Run `hacore member remove` for a machine that is off, and is no node any more."""
-        endpoints = [format_url(self.machines[name].server.address, CLIENT_PORT)]
+    def join(self, name: str, inviter: str, *, is_witness: bool = False) -> OperatorCommand:
+        """Run `hacore join INVITER --replace`."""
+        machine, other = self.machines[name], self.machines[inviter].server
 
         def run(host: MachineHandlers) -> RequestGenerator[None]:
-            yield from host.run(shape_changes.remove_voter(endpoints, removed))
-            yield from host.run(shape_changes.settle_pair(endpoints))
+            machine.server.authority = other.authority
+            members = yield from host.run(iter(ListMembers([format_url(other.address, CLIENT_PORT)])))
+            endpoints = [member.client_url for member in members if member.client_url and not member.is_learner]
+            machine.config = MachineConfig("" if is_witness else name, endpoints, machine.config.is_pair)
+            if is_witness:
+                machine.enabled_units.discard("hacore")
+                yield from host.wait_for(partial(self.stop_daemons, machine))
+            steps = shape_changes.join_member(endpoints, name, machine.server.address, replaces=True)
+            yield from self._lock_member(machine, "command", host, steps)
+            if not is_witness:
+                yield from host.run(_change_nodes(lambda snapshot: {*members_of(snapshot), name}))
+            yield from self._settle_shape(machine, host)
+
+        return self._run_command(name, "join --witness" if is_witness else "join", run)
+
+    def remove_member(self, name: str, removed: str) -> OperatorCommand:
+        """Run `hacore member remove REMOVED`."""
+        machine = self.machines[name]
+
+        def drop(snapshot: Snapshot) -> set[str]:
+            return {*members_of(snapshot)} - {removed}
+
+        def run(host: MachineHandlers) -> RequestGenerator[None]:
+            yield from host.run(_change_nodes(drop))
+            yield from self._settle_shape(machine, host)
+            if not (yield from host.run(iter(FindListening([self.machines[removed].server.address])))):
+                yield from host.run(shape_changes.remove_voter(machine.config.endpoints, removed))
+                yield from self._settle_shape(machine, host)
 
         return self._run_command(name, f"member remove {removed}", run)
 
-    def join(self, name: str, inviter: str) -> OperatorCommand:
-        """Run `hacore join INVITER --replace`."""
-        machine = self.machines[name]
-        machine.server.authority = self.machines[inviter].server.authority
-        endpoints = [format_url(self.machines[inviter].server.address, CLIENT_PORT)]
-        steps = shape_changes.join_member(endpoints, name, machine.server.address, replaces=True)
-        return self._run_command(name, "join", lambda host: self._lock_member(machine, "command", host, steps))
+    def _settle_shape(self, machine: SimMachine, host: MachineHandlers) -> RequestGenerator[None]:
+        yield from host.run(shape_changes.settle_pair(machine.config.endpoints))
+        self._follow_shape(machine, (yield from host.run(_read_store())))
+
+
+def _list_own_units(machine: SimMachine) -> list[str]:
+    if machine.config.is_pair:
+        return ["hacore-takeover", "hacore"]
+    return ["hacore"] if machine.config.node else []
+
+
+def _read_store() -> RequestGenerator[Snapshot]:
+    snapshot = yield from CallStore(Read(("",)))
+    if not isinstance(snapshot, Snapshot):
+        raise StoreError("the store does not answer")
+    return snapshot
+
+
+def _change_nodes(change: Callable[[Snapshot], set[str]]) -> RequestGenerator[None]:
+    snapshot = yield from _read_store()
+    nodes = sorted(change(snapshot))
+    if nodes != sorted(members_of(snapshot)):
+        check_change(snapshot, with_documents(snapshot, {MEMBERS: nodes}), describe_service)
+        write = Transact({key: snapshot[key].revision for key in shape_changes.SHAPE_KEYS}, {MEMBERS: nodes})
+        if not isinstance((yield from CallStore(write)), Committed):
+            raise StoreError("the store has not confirmed the new nodes")

@@ -12,8 +12,6 @@ from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.properties import ONE_STORE
 from hacore.core.protocol.tables.takeover_table import TAKEOVER
 from hacore_lab.sim.faults.local_faults import DEFAULT_TIMING
-from hacore_lab.sim.members.fake_etcd import RaftLog
-from hacore_lab.sim.members.fake_systemd import SimMachine
 from hacore_lab.sim.members.machine_simulator import MachineSimulator, OperatorCommand
 from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.state_checker import ViolationError
@@ -24,23 +22,13 @@ pytestmark = [untraced, pytest.mark.thorough]
 SERVICES = {"ct:1": "n1", "ct:2": "n2"}
 
 
-class AlternatingStores(MachineSimulator):
-    """Accepts that a superseded store serves again, but not while another one does."""
-
-    def _use_log(self, machine: SimMachine, log: RaftLog) -> None:
-        if log.is_used and log is not self.newest_log:
-            assert not any(other.log for other in self.machines.values() if other is not machine), self.format_log()
-            log.is_used, log.is_confirmed = False, True
-        super()._use_log(machine, log)
-
-
 class Room(SimulatedCluster):
     """Machines that hold the store. Each one stays off until the test boots it."""
 
     sim: MachineSimulator
 
-    def __init__(self, simulator: type[MachineSimulator] = MachineSimulator, **options: Any) -> None:
-        self.sim = simulator(1, timing=DEFAULT_TIMING, **options)
+    def __init__(self, **options: Any) -> None:
+        self.sim = MachineSimulator(1, timing=DEFAULT_TIMING, **options)
         self.operator, self.sim.max_off_time_s = Operator(self.sim), 0.0
         self.sim.handler.fence_devices.behaviours = ["works"]
         self.sim.start_cluster(SERVICES, timing=DEFAULT_TIMING.settings())
@@ -160,8 +148,9 @@ def test_recovery_is_refused_while_a_device_reports_on() -> None:
 
 
 def test_older_store_that_has_resumed_gives_way() -> None:
-    room = Room(AlternatingStores)
+    room = Room()
     room.make_two_stores()
+    room.sim.accepts_old_stores = True
     newer = room.sim.store
     room.switch_off("n2")
     room.boot("n1")

@@ -5,6 +5,7 @@ from itertools import product
 import pytest
 
 from hacore_lab.sim.faults.member_faults import CLUSTER_FAULTS, CRASH_EFFECTS, PAIR_FAULTS, Crash, MemberFaultRun
+from hacore_lab.sim.faults.member_sequences import MemberSequenceRun
 from hacore_lab.sim.members.machine_simulator import MachineSimulator
 from tests.simulation.tracing import untraced
 
@@ -56,3 +57,10 @@ def test_recover_names_the_survivor_with_the_newest_data(asked: str) -> None:
     command = sim.recover(asked)
     sim.run(30)
     assert "`systemctl poweroff` on n1, and then `hacore recover` on n2" in command.error
+
+
+@pytest.mark.parametrize("seeds", [SEEDS, pytest.param(range(100, 150), marks=pytest.mark.slow)])
+@pytest.mark.parametrize("nodes", [2, 3, 5])
+def test_one_store_serves_after_random_faults_and_commands(nodes: int, seeds: range) -> None:
+    for seed in seeds:
+        MemberSequenceRun(seed, SERVICES, nodes).run()

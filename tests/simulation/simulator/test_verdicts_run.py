@@ -3,16 +3,20 @@
 import fnmatch
 import inspect
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from importlib import import_module
 from types import CodeType
 
+import pytest
+
 from hacore.core.documents.schema import SETTINGS, Resource
+from hacore.core.evidence.reset import PowerHistory
 from hacore.core.operations.searches import CopySearch
 from hacore.core.supervision.jobs import JobOperations
 from hacore_lab.sim.cluster_state import GROUP_PARTS
 from hacore_lab.sim.faults.fault_actions import QUICK_CHECK
 from hacore_lab.sim.node_links import fencing_setting
+from tests.simulation.daemons import test_generations, test_member_faults
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import untraced
 from tools.trusted_base import VERDICT_PACKAGES, build_graph, find_node_modules
@@ -24,19 +28,24 @@ NOT_CALLED = {
     "units.explain_failed_start": "it words the error of a start; the probe after the start decides",
 }
 """Patterns of the public functions that the simulator need not call, each with the reason."""
+STEPS_NOT_CALLED = {
+    "reset.*cover*_crash": "they only lead to a warning",
+    "etcd_member.is_etcd_configured": "only the checks of `create` and `join` use it",
+}
+MEMBER_FAULTS = {"lone_boot": 2, "slow_reboot": 2, "new_addresses": 3, "shape_change": 3}
 
 
-def list_functions() -> Iterator[tuple[str, CodeType]]:
-    """Yield the public functions of the modules with verdicts that nodes use, and the methods of their operations."""
-    modules = [import_module(name) for name in find_node_modules(build_graph()) if name.startswith(VERDICT_PACKAGES)]
+def list_functions(prefixes: tuple[str, ...], *classes: type) -> Iterator[tuple[str, CodeType]]:
+    """Yield the public functions of those of these modules that nodes use, and the methods of the classes."""
+    modules = [import_module(name) for name in find_node_modules(build_graph()) if name.startswith(prefixes)]
     functions = [
         function
         for module in modules
         for _, function in inspect.getmembers(module, inspect.isfunction)
         if function.__module__ == module.__name__
     ]
-    for operations in (JobOperations, CopySearch):
-        functions += [method for _, method in inspect.getmembers(operations, inspect.isfunction)]
+    for each in classes:
+        functions += [method for _, method in inspect.getmembers(each, inspect.isfunction)]
     for function in functions:
         if not function.__name__.startswith("_"):
             name = f"{function.__module__.rpartition('.')[2]}.{function.__qualname__}"
@@ -71,15 +80,34 @@ def run_each_operation() -> None:
     settle()
 
 
-@untraced
-def test_simulator_calls_each_verdict_and_operation() -> None:
+def run_each_step() -> None:
+    run_each_operation()
+    for kind, nodes in MEMBER_FAULTS.items():
+        test_member_faults.run(0, kind, nodes, None)
+    test_generations.test_older_store_that_has_resumed_gives_way()
+
+
+def check_calls(run: Callable[[], None], functions: Mapping[str, CodeType], exceptions: Iterable[str]) -> None:
     called: set[CodeType] = set()
     sys.setprofile(lambda frame, *_: called.add(frame.f_code))
     try:
-        run_each_operation()
+        run()
     finally:
         sys.setprofile(None)
-    uncalled = {name for name, code in list_functions() if code not in called}
-    excepted = [fnmatch.filter(uncalled, pattern) for pattern in NOT_CALLED]
+    uncalled = {name for name, code in functions.items() if code not in called}
+    excepted = [fnmatch.filter(uncalled, pattern) for pattern in exceptions]
     assert uncalled.difference(*excepted) == set()
     assert all(excepted), "an exception is no longer needed"
+
+
+@untraced
+def test_simulator_calls_each_verdict_and_operation() -> None:
+    functions = list_functions(VERDICT_PACKAGES, JobOperations, CopySearch)
+    check_calls(run_each_operation, {name: it for name, it in functions if not name.startswith("reset.")}, NOT_CALLED)
+
+
+@untraced
+@pytest.mark.thorough
+def test_simulator_calls_each_step_of_a_member_and_each_verdict_about_a_reset() -> None:
+    functions = list_functions(("hacore.core.membership.", "hacore.core.evidence.reset"), PowerHistory)
+    check_calls(run_each_step, dict(functions), STEPS_NOT_CALLED)
