@@ -5,13 +5,13 @@ from typing import Any
 
 import pytest
 
+from hacore.core.documents.schema import MEMBERS, PAIR_KEY
+from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.membership.etcd_member import DECISION_FILE, OUTDATED_FILE
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.properties import ONE_STORE
 from hacore.core.protocol.tables.takeover_table import TAKEOVER
 from hacore_lab.sim.faults.local_faults import DEFAULT_TIMING
-from hacore_lab.sim.members.fake_etcd import RaftLog
-from hacore_lab.sim.members.fake_systemd import SimMachine
 from hacore_lab.sim.members.machine_simulator import MachineSimulator, OperatorCommand
 from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.state_checker import ViolationError
@@ -22,23 +22,13 @@ pytestmark = [untraced, pytest.mark.thorough]
 SERVICES = {"ct:1": "n1", "ct:2": "n2"}
 
 
-class AlternatingStores(MachineSimulator):
-    """Accepts that a superseded store serves again, but not while another one does."""
-
-    def _use_log(self, machine: SimMachine, log: RaftLog) -> None:
-        if log.is_used and log is not self.newest_log:
-            assert not any(other.log for other in self.machines.values() if other is not machine), self.format_log()
-            log.is_used, log.is_confirmed = False, True
-        super()._use_log(machine, log)
-
-
 class Room(SimulatedCluster):
     """Machines that hold the store. Each one stays off until the test boots it."""
 
     sim: MachineSimulator
 
-    def __init__(self, simulator: type[MachineSimulator] = MachineSimulator, **options: Any) -> None:
-        self.sim = simulator(1, timing=DEFAULT_TIMING, **options)
+    def __init__(self, **options: Any) -> None:
+        self.sim = MachineSimulator(1, timing=DEFAULT_TIMING, **options)
         self.operator, self.sim.max_off_time_s = Operator(self.sim), 0.0
         self.sim.handler.fence_devices.behaviours = ["works"]
         self.sim.start_cluster(SERVICES, timing=DEFAULT_TIMING.settings())
@@ -158,8 +148,9 @@ def test_recovery_is_refused_while_a_device_reports_on() -> None:
 
 
 def test_older_store_that_has_resumed_gives_way() -> None:
-    room = Room(AlternatingStores)
+    room = Room()
     room.make_two_stores()
+    room.sim.accepts_old_stores = True
     newer = room.sim.store
     room.switch_off("n2")
     room.boot("n1")
@@ -209,3 +200,30 @@ def test_outdated_machine_is_recovered_when_the_newer_store_is_lost() -> None:
     room.boot("n1")
     room.assert_no_daemons("n1")
     assert room.is_outdated("n1")
+
+
+def test_join_replaces_a_member_whose_old_store_has_a_quorum() -> None:
+    room = Room(nodes=3)
+    room.switch_off("n1", "n3")
+    room.recover("n2")
+    room.switch_off("n2")
+    room.boot("n1")
+    room.recover("n1")
+    room.sim.machines["n2"].enabled_units.remove("hacore")  # like a witness, it never learns the new generation
+    room.boot("n2")
+    room.sim.run(5)
+    assert not room.finish(room.sim.join("n2", "n1"))
+    assert room.sim.is_current(room.sim.machines["n2"])
+
+
+def test_pair_without_a_list_of_its_voters_gets_no_third_one() -> None:
+    """hacore 0.2.0 wrote no such list, and without it the pair cannot end."""
+    room = Room(nodes=3)
+    room.sim.replace_machine("n3")
+    room.sim.write(MEMBERS, ["n1", "n2"])
+    assert not room.finish(room.sim.remove_voter("n1", "n3"))
+    assert room.sim.store[PAIR_KEY].value is True
+    room.sim.write(ETCD_KEY, None)
+    error = room.finish(room.sim.join("n3", "n1"))
+    assert [member.name for member in room.sim.newest_log.state.list_voters()] == ["n1", "n2"]
+    assert "no third machine" in error
