@@ -293,6 +293,11 @@ class TakeoverSteps:
             generation = raise_generation(snapshot, self._node, number)
             yield from etcd_member.write_generation(generation.number)
             writes[GENERATION_KEY] = dump(generation)
+            # Daemons call each member in this document, and the lost ones may return with a quorum of their own.
+            # The machines of a pair need the addresses to find each other, and to compare their generations.
+            if (urls := etcd_urls_of(snapshot)) and not snapshot[PAIR_KEY].value:
+                own_url = etcd_member.format_url(self._address, CLIENT_PORT)
+                writes[ETCD_KEY] = {name: url if url == own_url else "" for name, url in urls.items()}
         for key, value in writes.items():  # one by one, because etcd limits the size of a transaction
             if not isinstance((yield from CallStore(Transact({}, {key: value}), *forced)), Committed):
                 raise StoreError(f"the forced etcd member has not confirmed the write of {key}")

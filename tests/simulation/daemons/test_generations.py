@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY
-from hacore.core.documents.shape import ETCD_KEY
+from hacore.core.documents.shape import ETCD_KEY, endpoints_of, etcd_urls_of
 from hacore.core.membership.etcd_member import DECISION_FILE, OUTDATED_FILE
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.properties import ONE_STORE
@@ -187,6 +187,17 @@ def test_old_machine_remembers_a_higher_generation() -> None:
     for name in old:
         assert not room.finish(room.sim.join(name, "n1"))
     room.wait_until(60, lambda: all(room.sim.nodes[name].daemons for name in old))
+
+
+def test_daemons_call_no_lost_member_until_it_has_joined_again() -> None:
+    room = Room(nodes=3)
+    urls = etcd_urls_of(room.sim.store.read((ETCD_KEY,)))
+    room.switch_off("n2", "n3")
+    room.recover("n1")
+    assert room.sim.store[ETCD_KEY].value == {"n1": urls["n1"], "n2": "", "n3": ""}
+    room.boot("n2")
+    assert not room.finish(room.sim.join("n2", "n1"))
+    assert endpoints_of(room.sim.store.read((ETCD_KEY,))) == [urls["n1"], urls["n2"]]
 
 
 def test_outdated_machine_is_recovered_when_the_newer_store_is_lost() -> None:
