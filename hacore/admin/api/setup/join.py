@@ -70,7 +70,7 @@ def join_cluster(
     """Set this machine up as a node, or as a witness, which runs only a member of etcd. Needs root and systemd.
 
     A node also runs an etcd member if `hacore create` was given its address, if etcd has fewer than three, or in place
-    of a member that is down. A third machine ends a pair. A witness can join as a node, and a removed node as a
+    of a node that is down. A third machine ends a pair. A witness can join as a node, and a removed node as a
     witness. Without an invitation, hacore.toml must name the store, and etcd is left alone.
 
     ``replaces`` confirms that an earlier machine with this name is off; otherwise its services run twice. It also
@@ -174,10 +174,7 @@ def _choose_vote(
     address = next((host for host in hosts if host in find_addresses()), "")
     voters = [member for member in members if not member.is_learner]
     has_place = address or invitation.name in planned or len(voters) < FAULT_TOLERANT_ETCD_MEMBERS
-    # etcd adds no member while another one is down, so a dead member must go first.
-    view = ClusterView(snapshot, time_of_day_s())
-    offline = [] if has_place else [voter for voter in voters if not view.is_online(voter.name)]
-    predecessor = next((voter.name for voter in offline if not is_listening(find_host(voter.peer_url))), "")
+    predecessor = "" if has_place else _find_predecessor(invitation.name, snapshot, voters)
     if not address and (has_place or predecessor or is_witness):
         with socket.socket(socket.AF_INET6 if ":" in hosts[0] else socket.AF_INET, socket.SOCK_DGRAM) as probe:
             probe.connect((find_host(invitation.endpoints[0]), PEER_PORT))  # sends nothing, but selects the route
@@ -185,6 +182,23 @@ def _choose_vote(
     if address and address not in invitation.addresses:
         raise InvalidInputError(f"the invitation lacks this machine's address {address}; make another one with it")
     return address, predecessor
+
+
+def _find_predecessor(name: str, snapshot: Snapshot, voters: list[EtcdMember]) -> str:
+    """Return a node that is offline, and whose member is down; or "". etcd adds no member while another one is down.
+
+    Raises RefusedError for a new machine that cannot reach a witness. A witness has no heartbeat, so nothing shows
+    whether it is dead, or its firewall only lacks the new address.
+    """
+    view, nodes = ClusterView(snapshot, time_of_day_s()), members_of(snapshot)
+    silent = [it.name for it in voters if not view.is_online(it.name) and not is_listening(find_host(it.peer_url))]
+    predecessor = next((voter for voter in silent if voter in nodes), "")
+    if silent and not predecessor and name not in nodes:
+        raise RefusedError(
+            f"the witness {silent[0]} does not answer this machine on port {PEER_PORT}; start it, or check its "
+            f"firewall; if it is lost, first run `hacore member remove {silent[0]}` on a node"
+        )
+    return predecessor
 
 
 def _check_etcd_member(directory: Path, name: str, address: str, members: list[EtcdMember], replaces: bool) -> None:
