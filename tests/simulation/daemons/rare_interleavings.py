@@ -18,6 +18,7 @@ from hacore.core.protocol.properties import SINGLE_OWNER
 from hacore.core.protocol.requests import Transact
 from hacore_lab.sim.cluster_state import GROUP_PARTS
 from hacore_lab.sim.node_state import Deferral, SimProcess
+from hacore_lab.sim.state_checker import SafetyChecker
 from tests.simulation.daemons.invariant_checker import InvariantChecker
 from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES, SimulatedCluster
 
@@ -436,24 +437,94 @@ def fence_a_node_with_a_pending_write(**options: Any) -> None:
     cluster.wait_until(30, lambda: cluster.operator.find_nodes(sid) not in ([], [name]))
 
 
+def _check_only_for_double_runs(sid: str, **options: Any) -> CheckedCluster:
+    """Return a cluster with this service on n1. The LRM of n3 is idle, so its watchdog is not armed."""
+    cluster = CheckedCluster(sid, "ct:2", **options)
+    cluster.sim.checker = SafetyChecker(cluster.sim)
+    cluster.sim.checker.disabled_properties = ALL_PROPERTIES - {SINGLE_OWNER}
+    cluster.sim.run(5)
+    return cluster
+
+
+def _run_the_guest_on_n3(cluster: SimulatedCluster) -> None:
+    """Move and start it without hacore."""
+    cluster.sim.nodes["n1"].running.discard("guest:1")
+    cluster.sim.services.owners["guest:1"] = "n3"
+    cluster.sim.nodes["n3"].running.add("guest:1")
+
+
 def move_a_guest_by_hand_to_a_lost_node(**options: Any) -> None:
-    """The node has never guarded the guest. In the second run, hacore was about to move it there itself."""
-    for is_relocating in (False, True):
-        cluster = SimulatedCluster("guest:1", **options)
-        cluster.sim.checker.disabled_properties = ALL_PROPERTIES - {SINGLE_OWNER}
-        cluster.sim.run(5)
-        if is_relocating:
-            cluster.operator.give_command("relocate guest:1 n3")
-            cluster.wait_until(5, partial(_has_state, cluster, "guest:1", "relocate"))
-        cluster.sim.nodes["n1"].running.discard("guest:1")
-        cluster.sim.services.owners["guest:1"] = "n3"
-        cluster.sim.nodes["n3"].running.add("guest:1")
-        cluster.sim.cut("n3")
-        cluster.sim.run(40)
+    """The node has never guarded the guest."""
+    cluster = _check_only_for_double_runs("guest:1", **options)
+    _run_the_guest_on_n3(cluster)
+    cluster.sim.cut("n3")
+    cluster.sim.run(40)
 
 
-def _has_state(cluster: SimulatedCluster, sid: str, state: str) -> bool:
-    return cluster.operator.service_state(sid) == state
+def recover_a_guest_to_its_unknown_holder(**options: Any) -> None:
+    """Its old node fails before it reports the move. The holder is cut off before its LRM guards the guest."""
+    cluster = _check_only_for_double_runs("guest:1", **options)
+    _run_the_guest_on_n3(cluster)
+    cluster.sim.power_off("n1", "power")
+    cluster.on_row("n3/lrm", "lrm.wait.needed", lambda _: cluster.sim.cut("n3"))
+    cluster.wait_until(60, lambda: cluster.sim.nodes["n3"].cut_off)
+    cluster.sim.boot("n1")
+    cluster.sim.run(60)
+
+
+def start_a_relocated_guest_by_hand(**options: Any) -> None:
+    """The target has the registration, and is cut off before its LRM guards the guest."""
+    cluster = _check_only_for_double_runs("guest:1", **options)
+    cluster.operator.give_command("relocate guest:1 n3")
+    cluster.wait_until(10, lambda: cluster.sim.services.owners["guest:1"] == "n3")
+    _run_the_guest_on_n3(cluster)
+    cluster.sim.cut("n3")
+    cluster.sim.run(60)
+
+
+def configure_a_stopped_guest_on_its_unknown_holder(**options: Any) -> None:
+    """The holder is cut off before its LRM guards the guest."""
+    cluster = _check_only_for_double_runs("guest:1", **options)
+    cluster.operator.request("guest:1", "stopped")
+    cluster.wait_for_state("guest:1", "stopped")
+    _run_the_guest_on_n3(cluster)
+    cluster.on_row("n3/lrm", "lrm.wait.needed", lambda _: cluster.sim.cut("n3"))
+    cluster.operator.configure("guest:1", Resource("n3"))
+    cluster.wait_until(10, lambda: cluster.sim.nodes["n3"].cut_off)
+    cluster.sim.run(60)
+
+
+def cut_off_the_target_of_a_live_move(**options: Any) -> None:
+    """The service runs there until the reset, and has no registration that would stop another node."""
+    cluster = _check_only_for_double_runs("vm:1", **options)
+    target = "n2" if cluster.operator.find_master() == "n3" else "n3"
+    cluster.on_row("n1/worker", "worker.moving.done", lambda _: cluster.sim.cut(target))
+    cluster.operator.give_command(f"migrate vm:1 {target}")
+    cluster.wait_for_state("vm:1", "new")
+    cluster.sim.run(40)
+
+
+def remove_a_service_during_a_repeated_live_move(**options: Any) -> None:
+    """The next LRM refuses the move, although the service has left. It is added again at once."""
+    cluster = _check_only_for_double_runs("vm:1", **options)
+    _kill_the_lrm_after_a_live_move(cluster)
+    cluster.operator.configure("vm:1", None)
+    add_again = partial(cluster.operator.configure, "vm:1", Resource("n1"))
+    cluster.on_row("n1/worker", "worker.begin.wrong_node", lambda _: add_again())
+    cluster.wait_until(30, lambda: cluster.operator.is_running("vm:1"))
+
+
+def move_a_service_by_hand_during_a_disarm(**options: Any) -> None:
+    """The operator configures the new node, as the mode ``ignore`` requires."""
+    cluster = CheckedCluster("ct:1", **options)
+    cluster.operator.give_command("disarm-ha ignore")
+    cluster.wait_until(30, lambda: cluster.operator.status.get("disarm", {}).get("state") == "disarmed")
+    cluster.operator.change_service("ct:1", "manual-migrate", "n3")
+    cluster.sim.nodes["n3"].running.add("ct:1")
+    cluster.sim.run(2)
+    cluster.operator.give_command("arm-ha")
+    cluster.wait_until(30, lambda: not cluster.operator.status.get("disarm") and cluster.operator.is_running("ct:1"))
+    assert cluster.operator.find_nodes("ct:1") == ["n3"]
 
 
 def edit_the_node_during_a_relocation(**options: Any) -> None:
