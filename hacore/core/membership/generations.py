@@ -27,8 +27,8 @@ from hacore.core.membership.machine_requests import (
     LoadConfig,
     QueryDevices,
     ReadFile,
+    ResetMachine,
     SyncDirectory,
-    Systemctl,
     WriteFile,
 )
 from hacore.core.membership.unit_control import reload_units, stop_unit
@@ -65,7 +65,7 @@ def give_up_store(number: int) -> RequestGenerator[None]:
 
 def reset_machine() -> RequestGenerator[None]:
     """Reset the machine without stopping anything. An orderly stop could hang, or leave frozen services running."""
-    yield from Systemctl(("reboot", "--force", "--force"))
+    yield from ResetMachine()
 
 
 def leave_running_store(number: int) -> RequestGenerator[None]:

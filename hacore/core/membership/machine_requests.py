@@ -117,6 +117,11 @@ class Systemctl(MachineRequest[bool]):
 
 
 @dataclass
+class ResetMachine(MachineRequest[None]):
+    """Restart the machine at once, without writing its buffers. Raises OSError."""
+
+
+@dataclass
 class Pause(MachineRequest[None]):
     """Do nothing for this time."""
 

@@ -33,6 +33,7 @@ from hacore.core.protocol.requests import (
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.file_access import open_lock_file, replace_file, sync_directory
 from hacore.linux.peer_socket import find_addresses, has_carrier
+from hacore.linux.reboot import reboot_without_sync
 from hacore.linux.systemd_units import run_program
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S
 from hacore.node.config.machine import load_config, state_path
@@ -81,6 +82,7 @@ class MemberHost:
                 load_config(directory).node, load_backend(directory).endpoints, load_config(directory).is_pair
             ),
             requests.Systemctl: lambda it: run_program("systemctl", *it.words, timeout_s=it.timeout_s),
+            requests.ResetMachine: lambda _: reboot_without_sync(),
             requests.Pause: lambda it: time.sleep(it.duration_s),
             requests.ReportStep: lambda it: report(it.text),
             requests.CallStore: self._call_store,

@@ -68,6 +68,7 @@ PAUSE_S = 12.0
 CHANGING_REQUESTS = (
     *(requests.WriteFile, requests.RemovePath, requests.RenamePath, requests.SyncDirectory, requests.Systemctl),
     *(requests.AddLearner, requests.PromoteLearner, requests.RemoveMember, requests.SwitchOff, requests.CopyPath),
+    requests.ResetMachine,
     *(requests.FindListening, QueryPeerPower),  # these change only what the process believes
 )
 REPLICA_KEY = record_key("mirror:unused")

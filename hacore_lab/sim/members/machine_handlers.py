@@ -104,6 +104,7 @@ class MachineHandlers:
             requests.SyncDirectory: self._sync,
             requests.LoadConfig: lambda _: machine.config,
             requests.Systemctl: self._run_systemctl,
+            requests.ResetMachine: self._reset_machine,
             requests.Pause: lambda it: iter(Wait(it.duration_s)),
             requests.ReportStep: lambda it: sim.log(machine.node.name, it.text),
             requests.CallStore: self._call_store,
@@ -193,15 +194,16 @@ class MachineHandlers:
         yield from self._wait_for_disk()
         self._machine.disk.sync(request.path)
 
+    def _reset_machine(self, _: requests.ResetMachine) -> RequestGenerator[None]:
+        self._sim.power_off(self._machine.node.name, "reset")
+        self._sim.reboot(self._machine.node.name)
+        yield Wait(0.0)  # the process has ended
+
     def _run_systemctl(self, request: requests.Systemctl) -> RequestGenerator[bool]:
         sim, machine = self._sim, self._machine
         match request.words:
             case ["daemon-reload"]:
                 machine.reload_units()
-            case ["reboot", "--force", "--force"]:
-                sim.power_off(machine.node.name, "reset")
-                sim.reboot(machine.node.name)
-                yield Wait(0.0)  # the process has ended
             case ["enable", unit]:
                 machine.enabled_units.add(unit)
             case ["stop", "hacore"]:

@@ -8,7 +8,15 @@ from hacore.core.documents.generation import GENERATION_KEY, Generation, choose_
 from hacore.core.documents.schema import MEMBERS, SECRET_KEY, dump
 from hacore.core.membership.etcd_member import DATA_DIRECTORY, GENERATION_FILE, OUTDATED_FILE, drop_outdated_member
 from hacore.core.membership.generations import explain_refusal
-from hacore.core.membership.machine_requests import HasPath, ReadFile, RemovePath, RenamePath, Systemctl, WriteFile
+from hacore.core.membership.machine_requests import (
+    HasPath,
+    ReadFile,
+    RemovePath,
+    RenamePath,
+    ResetMachine,
+    Systemctl,
+    WriteFile,
+)
 from hacore.core.protocol.locks import SWITCHED_OFF, heartbeat_key
 from hacore.core.protocol.requests import JSON, Document, RequestGenerator, Snapshot
 from hacore.linux.peer_socket import PeerKeys
@@ -60,7 +68,7 @@ def test_restored_cluster_uses_the_keys_of_the_old_one() -> None:
 
 
 class FilesAndUnits:
-    """Answers the steps' requests for files, and records their calls of systemctl, which may ask for a reset."""
+    """Answers the steps' requests for files, and records their calls of systemctl and their resets."""
 
     def __init__(self, files: dict[str, str]) -> None:
         self.files, self.events = files, list[str]()
@@ -87,6 +95,8 @@ class FilesAndUnits:
                 self.files[new_path] = self.files.pop(path)
             case Systemctl(words):
                 self.events.append(words[0])
+            case ResetMachine():
+                self.events.append("reboot")
         return True
 
 
