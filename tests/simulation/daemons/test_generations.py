@@ -232,7 +232,7 @@ def test_pair_without_a_list_of_its_voters_gets_no_third_one() -> None:
     room = Room(nodes=3)
     room.sim.replace_machine("n3")
     room.sim.write(MEMBERS, ["n1", "n2"])
-    assert not room.finish(room.sim.remove_voter("n1", "n3"))
+    assert not room.finish(room.sim.remove_member("n1", "n3"))
     assert room.sim.store[PAIR_KEY].value is True
     room.sim.write(ETCD_KEY, None)
     error = room.finish(room.sim.join("n3", "n1"))
