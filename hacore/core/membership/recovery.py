@@ -76,8 +76,12 @@ def recover_member(takeover: Takeover) -> RequestGenerator[None]:
 
 
 def change_address(address: str) -> RequestGenerator[None]:
-    """Stop node and member, and let the member start at another address. Raises RefusedError if a machine answers."""
+    """Stop node and member, and let the member start at another address.
+
+    Raises RefusedError before anything is changed, if another machine answers or is on.
+    """
     yield from _refuse_others([])
+    yield from _refuse_powered((yield from LoadConfig()).node)
     yield from control_unit("stop", "hacore")  # its daemons would keep calling the old addresses
     yield from etcd_member.move_to_address(address)
 

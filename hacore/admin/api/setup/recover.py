@@ -38,8 +38,9 @@ def recover_store(directory: Path, report: Report = lambda _: None, *, address: 
     """Make this machine's etcd member the only one, and have the services of all other nodes recovered. Needs root.
 
     The call confirms that all other machines are off; otherwise services run twice. Raises RefusedError before anything
-    is changed, if one of them answers. After an OperationFailedError or an interruption, it can be called again.
-    ``address`` is the one that this machine's member has from now on.
+    is stopped, if one of them answers or is on. After an OperationFailedError or an interruption, it can be called
+    again. ``address`` is the one that this machine's member has from now on; even a refused call adds it to the
+    member's certificate.
     """
     check_system(directory)
     if load_config(directory).is_pair:  # systemd makes the directory for the note that the member is current
