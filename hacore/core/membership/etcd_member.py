@@ -146,6 +146,7 @@ def start_etcd_member(name: str, address: str, peer_urls: Mapping[str, str]) -> 
     if is_new:
         settings = format_settings(name, address, peer_urls)
         yield from _write_settings(_keep_changed_settings((yield from ReadFile(SETTINGS_FILE)), settings))
+        yield from _clear_outdated_mark()  # it was for earlier data, and outlasts a purge of etcd-server
     yield from install_unit_settings()
     yield from start_unit("etcd", restart=is_new)
     # Otherwise the first etcd member would create an empty cluster if it ever lost its data.
@@ -301,7 +302,6 @@ def _take_generation(peer_urls: Iterable[str]) -> RequestGenerator[None]:
     for url in peer_urls:
         if (number := (yield from ask_for_generation(find_host(url)))) is not None:
             yield from write_generation(number)
-            yield from _clear_outdated_mark()
             return
     raise StoreUnavailableError("no etcd member has answered with the store's generation; repeat this command")
 

@@ -119,7 +119,7 @@ BUGS = {
         shape_changes, "join_member", "etcd_member.discard_failing_member", "lost_majority", nodes=3
     ),
     "join keeps the mark of outdated data": skip(
-        etcd_member, "_take_generation", "_clear_outdated_mark", "lost_majority", nodes=3
+        etcd_member, "start_etcd_member", "_clear_outdated_mark", "lost_majority", nodes=3
     ),
     "a third voter does not wait for the withdrawal": Bug(
         shape_changes, "settle_pair", "not awaited and (", "(", "shape_change", nodes=3

@@ -6,7 +6,13 @@ import pytest
 
 from hacore.core.documents.generation import GENERATION_KEY, Generation, choose_generation, raise_generation
 from hacore.core.documents.schema import MEMBERS, SECRET_KEY, dump
-from hacore.core.membership.etcd_member import DATA_DIRECTORY, GENERATION_FILE, OUTDATED_FILE, drop_outdated_member
+from hacore.core.membership.etcd_member import (
+    DATA_DIRECTORY,
+    GENERATION_FILE,
+    OUTDATED_FILE,
+    drop_outdated_member,
+    start_etcd_member,
+)
 from hacore.core.membership.generations import explain_refusal
 from hacore.core.membership.machine_requests import (
     HasPath,
@@ -118,3 +124,13 @@ def test_outdated_machine_may_serve_after_a_join_without_a_vote() -> None:
     machine.run(drop_outdated_member())
     assert not machine.run(explain_refusal(store, needs_note=True))
     assert (machine.files[f"{DATA_DIRECTORY}.old1"], machine.events) == ("old", ["disable", "stop"])
+
+
+@pytest.mark.parametrize("has_data", [False, True])
+def test_mark_of_an_outdated_member_ends_with_its_data(has_data: bool) -> None:
+    """A purge of etcd-server removes the data, but not the mark. `create` and `restore` then start a new member."""
+    machine = FilesAndUnits({OUTDATED_FILE: ""})
+    if has_data:
+        machine.files[f"{DATA_DIRECTORY}/member/wal"] = ""
+    machine.run(start_etcd_member("a", "10.0.0.1", {"a": "https://10.0.0.1:2380"}))
+    assert (OUTDATED_FILE in machine.files) == has_data
