@@ -311,13 +311,13 @@ def _clear_outdated_mark() -> RequestGenerator[None]:
     yield from SyncDirectory(ETCD_DIRECTORY)
 
 
-def put_data_aside(*, is_outdated: bool = False) -> RequestGenerator[str]:
-    """Stop the member, rename its data, and return the new name. Of merely outdated data, only the last is kept."""
+def put_data_aside(*, is_disposable: bool = False) -> RequestGenerator[str]:
+    """Stop the member, rename its data, and return the new name. Disposable data is kept until the next departure."""
     yield from RemovePath(CURRENT_FILE)
     yield from stop_unit("etcd", STOP_TIMEOUT_S)
     yield from clear_decision()  # first, because a forced start without data could create an empty cluster
     yield from RemovePath(HOLD_FILE)
-    if is_outdated:
+    if is_disposable:
         aside = OUTDATED_DIRECTORY
         yield from RemovePath(aside)
     else:

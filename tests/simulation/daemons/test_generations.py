@@ -7,7 +7,7 @@ import pytest
 
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY
 from hacore.core.documents.shape import ETCD_KEY, endpoints_of, etcd_urls_of
-from hacore.core.membership.etcd_member import DECISION_FILE, OUTDATED_FILE
+from hacore.core.membership.etcd_member import DATA_DIRECTORY, DECISION_FILE, OUTDATED_FILE
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.properties import ONE_STORE
 from hacore.core.protocol.tables.takeover_table import TAKEOVER
@@ -158,6 +158,22 @@ def test_older_store_that_has_resumed_gives_way() -> None:
     room.boot("n2")
     room.wait_for_rejoin()
     assert room.sim.store is newer
+
+
+def test_data_of_an_older_store_outlasts_a_reboot() -> None:
+    room = Room()
+    room.make_two_stores()
+    disk = room.sim.machines["n1"].disk
+    room.boot("n1")
+    room.wait_for_rejoin()
+    (aside,) = (path for path in disk.files if path.startswith(f"{DATA_DIRECTORY}."))
+    data = disk.files[aside]
+    room.sim.run(10)
+    room.sim.shut_down("n1", "reboot")
+    room.wait_until(120, lambda: room.sim.machines["n2"].is_alone)
+    room.wait_for_rejoin()
+    assert disk.files[aside] is data
+    assert f"{DATA_DIRECTORY}.old2" not in disk.files
 
 
 def test_later_of_two_recoveries_counts() -> None:
