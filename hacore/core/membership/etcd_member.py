@@ -146,6 +146,7 @@ def start_etcd_member(name: str, address: str, peer_urls: Mapping[str, str]) -> 
     if is_new:
         settings = format_settings(name, address, peer_urls)
         yield from _write_settings(_keep_changed_settings((yield from ReadFile(SETTINGS_FILE)), settings))
+        yield from _clear_outdated_mark()  # it was for earlier data, and outlasts a purge of etcd-server
     yield from install_unit_settings()
     yield from start_unit("etcd", restart=is_new)
     # Otherwise the first etcd member would create an empty cluster if it ever lost its data.
@@ -301,7 +302,6 @@ def _take_generation(peer_urls: Iterable[str]) -> RequestGenerator[None]:
     for url in peer_urls:
         if (number := (yield from ask_for_generation(find_host(url)))) is not None:
             yield from write_generation(number)
-            yield from _clear_outdated_mark()
             return
     raise StoreUnavailableError("no etcd member has answered with the store's generation; repeat this command")
 
@@ -311,13 +311,13 @@ def _clear_outdated_mark() -> RequestGenerator[None]:
     yield from SyncDirectory(ETCD_DIRECTORY)
 
 
-def put_data_aside(*, is_outdated: bool = False) -> RequestGenerator[str]:
-    """Stop the member, rename its data, and return the new name. Of merely outdated data, only the last is kept."""
+def put_data_aside(*, is_disposable: bool = False) -> RequestGenerator[str]:
+    """Stop the member, rename its data, and return the new name. Disposable data is kept until the next departure."""
     yield from RemovePath(CURRENT_FILE)
     yield from stop_unit("etcd", STOP_TIMEOUT_S)
     yield from clear_decision()  # first, because a forced start without data could create an empty cluster
     yield from RemovePath(HOLD_FILE)
-    if is_outdated:
+    if is_disposable:
         aside = OUTDATED_DIRECTORY
         yield from RemovePath(aside)
     else:

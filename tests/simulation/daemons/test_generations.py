@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY
-from hacore.core.documents.shape import ETCD_KEY
-from hacore.core.membership.etcd_member import DECISION_FILE, OUTDATED_FILE
+from hacore.core.documents.shape import ETCD_KEY, endpoints_of, etcd_urls_of
+from hacore.core.membership.etcd_member import DATA_DIRECTORY, DECISION_FILE, OUTDATED_FILE
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.properties import ONE_STORE
 from hacore.core.protocol.tables.takeover_table import TAKEOVER
@@ -160,6 +160,22 @@ def test_older_store_that_has_resumed_gives_way() -> None:
     assert room.sim.store is newer
 
 
+def test_data_of_an_older_store_outlasts_a_reboot() -> None:
+    room = Room()
+    room.make_two_stores()
+    disk = room.sim.machines["n1"].disk
+    room.boot("n1")
+    room.wait_for_rejoin()
+    (aside,) = (path for path in disk.files if path.startswith(f"{DATA_DIRECTORY}."))
+    data = disk.files[aside]
+    room.sim.run(10)
+    room.sim.shut_down("n1", "reboot")
+    room.wait_until(120, lambda: room.sim.machines["n2"].is_alone)
+    room.wait_for_rejoin()
+    assert disk.files[aside] is data
+    assert f"{DATA_DIRECTORY}.old2" not in disk.files
+
+
 def test_later_of_two_recoveries_counts() -> None:
     room = Room()
     room.switch_off("n1", "n2")
@@ -187,6 +203,17 @@ def test_old_machine_remembers_a_higher_generation() -> None:
     for name in old:
         assert not room.finish(room.sim.join(name, "n1"))
     room.wait_until(60, lambda: all(room.sim.nodes[name].daemons for name in old))
+
+
+def test_daemons_call_no_lost_member_until_it_has_joined_again() -> None:
+    room = Room(nodes=3)
+    urls = etcd_urls_of(room.sim.store.read((ETCD_KEY,)))
+    room.switch_off("n2", "n3")
+    room.recover("n1")
+    assert room.sim.store[ETCD_KEY].value == {"n1": urls["n1"], "n2": "", "n3": ""}
+    room.boot("n2")
+    assert not room.finish(room.sim.join("n2", "n1"))
+    assert endpoints_of(room.sim.store.read((ETCD_KEY,))) == [urls["n1"], urls["n2"]]
 
 
 def test_outdated_machine_is_recovered_when_the_newer_store_is_lost() -> None:
@@ -221,7 +248,7 @@ def test_pair_without_a_list_of_its_voters_gets_no_third_one() -> None:
     room = Room(nodes=3)
     room.sim.replace_machine("n3")
     room.sim.write(MEMBERS, ["n1", "n2"])
-    assert not room.finish(room.sim.remove_voter("n1", "n3"))
+    assert not room.finish(room.sim.remove_member("n1", "n3"))
     assert room.sim.store[PAIR_KEY].value is True
     room.sim.write(ETCD_KEY, None)
     error = room.finish(room.sim.join("n3", "n1"))

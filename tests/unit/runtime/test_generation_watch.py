@@ -6,9 +6,23 @@ import pytest
 
 from hacore.core.documents.generation import GENERATION_KEY, Generation, choose_generation, raise_generation
 from hacore.core.documents.schema import MEMBERS, SECRET_KEY, dump
-from hacore.core.membership.etcd_member import DATA_DIRECTORY, GENERATION_FILE, OUTDATED_FILE, drop_outdated_member
+from hacore.core.membership.etcd_member import (
+    DATA_DIRECTORY,
+    GENERATION_FILE,
+    OUTDATED_FILE,
+    drop_outdated_member,
+    start_etcd_member,
+)
 from hacore.core.membership.generations import explain_refusal
-from hacore.core.membership.machine_requests import HasPath, ReadFile, RemovePath, RenamePath, Systemctl, WriteFile
+from hacore.core.membership.machine_requests import (
+    HasPath,
+    ReadFile,
+    RemovePath,
+    RenamePath,
+    ResetMachine,
+    Systemctl,
+    WriteFile,
+)
 from hacore.core.protocol.locks import SWITCHED_OFF, heartbeat_key
 from hacore.core.protocol.requests import JSON, Document, RequestGenerator, Snapshot
 from hacore.linux.peer_socket import PeerKeys
@@ -60,7 +74,7 @@ def test_restored_cluster_uses_the_keys_of_the_old_one() -> None:
 
 
 class FilesAndUnits:
-    """Answers the steps' requests for files, and records their calls of systemctl, which may ask for a reset."""
+    """Answers the steps' requests for files, and records their calls of systemctl and their resets."""
 
     def __init__(self, files: dict[str, str]) -> None:
         self.files, self.events = files, list[str]()
@@ -87,6 +101,8 @@ class FilesAndUnits:
                 self.files[new_path] = self.files.pop(path)
             case Systemctl(words):
                 self.events.append(words[0])
+            case ResetMachine():
+                self.events.append("reboot")
         return True
 
 
@@ -108,3 +124,13 @@ def test_outdated_machine_may_serve_after_a_join_without_a_vote() -> None:
     machine.run(drop_outdated_member())
     assert not machine.run(explain_refusal(store, needs_note=True))
     assert (machine.files[f"{DATA_DIRECTORY}.old1"], machine.events) == ("old", ["disable", "stop"])
+
+
+@pytest.mark.parametrize("has_data", [False, True])
+def test_mark_of_an_outdated_member_ends_with_its_data(has_data: bool) -> None:
+    """A purge of etcd-server removes the data, but not the mark. `create` and `restore` then start a new member."""
+    machine = FilesAndUnits({OUTDATED_FILE: ""})
+    if has_data:
+        machine.files[f"{DATA_DIRECTORY}/member/wal"] = ""
+    machine.run(start_etcd_member("a", "10.0.0.1", {"a": "https://10.0.0.1:2380"}))
+    assert (OUTDATED_FILE in machine.files) == has_data
