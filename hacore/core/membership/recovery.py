@@ -34,7 +34,9 @@ from hacore.core.membership.unit_control import control_unit, reload_units
 from hacore.core.protocol.requests import JSON, Committed, Read, RequestGenerator, Snapshot, Transact, WallClock, ask
 from hacore.core.protocol.tables import takeover_table as protocol
 
-MEMBER_START_S, ELECTION_S, FORCE_TIMEOUT_S = 10.0, 3.0, 120.0
+MEMBER_START_S = 40.0
+"""How long the own member may take to answer. After an interruption, its stop may have to end first."""
+ELECTION_S, FORCE_TIMEOUT_S = 3.0, 120.0
 ELSEWHERE_ADVICE = "run this on another machine, or see `hacore restore --help`"
 
 

@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from itertools import compress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from msgspec.structs import replace
 
@@ -41,8 +41,9 @@ from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.history.history_store import record_command, record_takeover
 from hacore.node.runtime.lease_messages import PeerDirectory, ping_peers
 from hacore.node.stores import Store
-from hacore.node.stores.etcd_admin import EtcdAdmin, read_applied_revision, read_known_members
-from hacore.node.stores.etcd_connection import TlsFiles
+
+if TYPE_CHECKING:
+    from hacore.node.stores.etcd_admin import EtcdAdmin
 
 A = TypeVar("A")
 
@@ -88,8 +89,8 @@ class MemberHost:
             requests.CallStore: self._call_store,
             requests.RecordCommand: lambda it: record_command(self._connect("", CLIENT_PORT), it.text, ""),
             requests.RecordTakeover: lambda it: record_takeover(self._connect(it.address, it.port), it),
-            requests.AskMembers: lambda it: _ask_as_peer(read_known_members, it.address),
-            requests.AskRevision: lambda it: _ask_as_peer(read_applied_revision, it.address),
+            requests.AskMembers: _ask_as_peer,
+            requests.AskRevision: _ask_as_peer,
             requests.ListMembers: lambda it: open_admin(directory, it.endpoints).list_members(),
             requests.AddLearner: lambda it: open_admin(directory, it.endpoints).add_learner(it.peer_url),
             requests.PromoteLearner: lambda it: open_admin(directory, it.endpoints).promote(it.peer_url),
@@ -185,13 +186,19 @@ def read_root_password(directory: Path) -> str:
 
 def open_admin(directory: Path, endpoints: Sequence[str], root_password: str = "") -> EtcdAdmin:
     """Return the administration of etcd, with the files that :mod:`hacore.admin.machine.credentials` installs."""
-    tls = TlsFiles(*(directory / name for name in ("ca.pem", "client.pem", "client.key")))
-    return EtcdAdmin(endpoints, tls, root_password or read_root_password(directory))
+    from hacore.node.stores import etcd_admin, etcd_connection  # noqa: PLC0415 - a CRM with another store needs no etcd
+
+    tls = etcd_connection.TlsFiles(*(directory / name for name in ("ca.pem", "client.pem", "client.key")))
+    return etcd_admin.EtcdAdmin(endpoints, tls, root_password or read_root_password(directory))
 
 
-def _ask_as_peer(read: Callable[[str, TlsFiles, float], A], address: str) -> A:
-    tls = TlsFiles(*(Path(ETCD_DIRECTORY, name) for name in ("ca.pem", "member.pem", "member.key")))
-    return read(format_url(address, PEER_PORT), tls, OPERATOR_TIMEOUT_S)
+def _ask_as_peer(request: requests.AskMembers | requests.AskRevision) -> object:
+    from hacore.node.stores import etcd_admin, etcd_connection  # noqa: PLC0415 - a CRM with another store needs no etcd
+
+    wants_members = isinstance(request, requests.AskMembers)
+    read = etcd_admin.read_known_members if wants_members else etcd_admin.read_applied_revision
+    tls = etcd_connection.TlsFiles(*(Path(ETCD_DIRECTORY, name) for name in ("ca.pem", "member.pem", "member.key")))
+    return read(format_url(request.address, PEER_PORT), tls, OPERATOR_TIMEOUT_S)
 
 
 def is_listening(address: str) -> bool:

@@ -25,7 +25,6 @@ from hacore.node.config.directory import read_documents
 from hacore.node.config.machine import CONFIG_NAME, ConfigError, load_config, parse_config
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.runtime.member_host import load_backend, run_steps
-from hacore.node.stores.etcd_connection import EtcdEndpoint
 
 TAKEOVER_UNIT = "hacore-takeover"
 RETRY_INTERVAL_S = 5.0
@@ -92,6 +91,8 @@ def follow_shape(directory: Path, endpoints: Collection[str], *, is_pair: bool) 
 
 def _rewrite_config(path: Path, endpoints: Collection[str], *, is_pair: bool) -> None:
     """Replace both settings, and keep the rest of the file. Raises ConfigError and OSError."""
+    from hacore.node.stores.etcd_connection import EtcdEndpoint  # noqa: PLC0415 - a CRM with another store needs no etcd
+
     own_first = sorted(endpoints, key=lambda url: not EtcdEndpoint(url).is_local)
     lines = f"endpoints = {json.dumps(own_first)}   # hacore keeps this up to date"
     if is_pair:

@@ -376,9 +376,13 @@ class MachineSimulator(MachineControl):
         if process.kind == "notices":
             self._spawn(machine, "notices", partial(self._watch_generation, machine))
         elif unit := {"takeover": "hacore-takeover", "node": "hacore"}.get(process.kind):
-            boot = machine.node.boot_number
-            restart = partial(self.start_unit, machine, unit)
-            self.schedule(RESTART_DELAY_S, lambda: restart() if machine.node.boot_number == boot else None)
+            self.schedule(RESTART_DELAY_S, partial(self._restart_unit, machine, unit, machine.node.boot_number))
+
+    def _restart_unit(self, machine: SimMachine, unit: str, boot_number: int) -> None:
+        if machine.node.boot_number == boot_number:
+            if unit == "hacore-takeover":  # it has Wants=etcd.service
+                self.start_unit(machine, "etcd")
+            self.start_unit(machine, unit)
 
     def finish(self, process: SimProcess, result: Any) -> None:
         if process in (processes := self.machines[process.node.name].processes).values():

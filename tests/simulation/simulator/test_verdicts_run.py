@@ -30,6 +30,7 @@ NOT_CALLED = {
 """Patterns of the public functions that the simulator need not call, each with the reason."""
 STEPS_NOT_CALLED = {
     "reset.*cover*_crash": "they only lead to a warning",
+    "etcd_member.drop_outdated_member": "a simulated machine always rejoins with a vote; a unit test covers it",
     "etcd_member.is_etcd_configured": "only the checks of `create` and `join` use it",
 }
 MEMBER_FAULTS = {"lone_boot": 2, "slow_reboot": 2, "new_addresses": 3, "shape_change": 3}

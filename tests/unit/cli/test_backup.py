@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from hacore.admin.api.setup import CommonSettings
-from hacore.admin.api.setup.backup import read_backup
+from hacore.admin.api.setup.backup import make_documents, read_backup
 from hacore.admin.api.store_access import connect_store, read_unchecked
 from hacore.core.documents.node_reports import read_current, record_key
 from hacore.core.membership.recovery import write_documents
@@ -41,7 +41,7 @@ def test_restored_store_has_the_configuration_but_no_old_state(old: Path, tmp_pa
     assert (tmp_path / "saved").stat().st_mode & 0o777 == 0o600
     assert backup.common.secrets == {"token": b"secret\n"}
     SqliteBackend().make(new)
-    documents = {"members": backup.nodes, **backup.documents}
+    documents = make_documents(backup)
     run_steps(new, write_documents(documents, "restore"))
     assert run_hacore(new, "export").stdout == run_hacore(old, "export").stdout != ""
     with connect_store(new) as store:

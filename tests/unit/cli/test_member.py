@@ -39,7 +39,7 @@ def test_node_in_use_cannot_be_removed(cluster: FakeCluster, obstacle: str) -> N
         ("online", "started", "node-maintenance enable node1"),
         ("online", "stopped", "relocate proc:web NODE"),
         ("unknown", "stopped", "relocate proc:web NODE"),
-        ("unknown", "freeze", "status"),
+        ("unknown", "freeze", "fencing confirm node1` if it is off, or `hacore status"),
     ],
 )
 def test_advice_fits_the_remaining_services(cluster: FakeCluster, node_state: str, state: str, advice: str) -> None:

@@ -170,7 +170,7 @@ def test_failing_seed_is_reported_with_its_log(kind: str, code: int, monkeypatch
         return 0.0
 
     monkeypatch.setattr(FaultInjector, "start_faults", fail)
-    monkeypatch.setattr(FaultInjector, "_find_problem", lambda _: "injected" if kind == "liveness" else "")
+    monkeypatch.setattr(FaultInjector, "find_problem", lambda _: "injected" if kind == "liveness" else "")
     result = run("faults", "--minutes", "0.05")
     assert result.exit_code == code
     assert f"seed 0: {kind}: " in result.stdout

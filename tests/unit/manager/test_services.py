@@ -389,14 +389,14 @@ CASES = [
     ServiceCase(
         "service.started.drain_live",
         WAS_STARTED,
-        record("migrate", **AT_N1, target="n2", maintenance_node="n1"),
+        record("migrate", **AT_N1, target="n3", maintenance_node="n1"),
         can_migrate_live=True,
         node="maintenance",
     ),
     ServiceCase(
         "service.started.drain",
         WAS_STARTED,
-        record("relocate", **AT_N1, target="n2", maintenance_node="n1"),
+        record("relocate", **AT_N1, target="n3", maintenance_node="n1"),  # its start has failed on n2
         node="maintenance",
     ),
     ServiceCase(

@@ -141,6 +141,13 @@ def read_backup(path: Path) -> Backup:
         raise InvalidInputError(f"{path} is damaged: {problem}; use another backup") from None
 
 
+def make_documents(backup: Backup) -> dict[str, Any]:
+    """Return the documents of the store that is restored from a backup."""
+    peers = msgspec.json.decode(msgspec.json.encode(backup.peers))  # a store takes no tuples
+    generation = Generation(choose_generation(backup.generation, time_of_day_s()), old_cluster=peers)
+    return {**backup.documents, GENERATION_KEY: dump(generation), MEMBERS: backup.nodes}
+
+
 def restore_backup(
     directory: Path, backup: Backup, addresses: Mapping[str, str] = {}, report: Report = lambda _: None
 ) -> Setup:
@@ -161,10 +168,8 @@ def restore_backup(
         PingNodes: lambda _: find_answering(backup.peers),
         CreateStore: lambda _: start_first_member(directory, planned, backup.common, origin, report),
     }
-    generation = Generation(choose_generation(backup.generation, time_of_day_s()), old_cluster=dump(backup.peers))
-    documents = {**backup.documents, GENERATION_KEY: dump(generation), MEMBERS: backup.nodes}
     command = f"restore of the backup of {backup.made_at:%Y-%m-%d %H:%M} UTC"
-    steps = restore_store({*backup.addresses.values()} - {""}, documents, command, is_repeated=is_repeated)
+    steps = restore_store({*backup.addresses.values()} - {""}, make_documents(backup), command, is_repeated=is_repeated)
     voters = run_steps(directory, steps, report, handlers)
     settle_shape(directory, report)
     report("if a node will not return, run `hacore fencing confirm NODE --wait 60` and `hacore member remove NODE`")
