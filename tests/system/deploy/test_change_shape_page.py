@@ -197,6 +197,7 @@ def restore_on_one_machine(cluster: DeployedCluster) -> None:
     restore = "hacore restore /srv/shared/backup --node beta=10.0.0.11 --yes"
     assert "hacore fencing confirm" in cluster.run_ok("beta", restore)
     (commands,) = read_blocks(HOWTO / "backup.md", "With fewer machines")
-    cluster.run_ok("beta", commands.replace("gamma", "alpha").replace("--wait", "--yes --wait"))
+    confirm, remove = commands.replace("gamma", "alpha").splitlines()
+    cluster.run_ok("beta", f"timeout 60 sh -c 'until {confirm} --yes; do sleep 2; done'; {remove}")
     cluster.run_ok("beta", "hacore member remove gamma; hacore member remove delta")
     assert cluster.run_ok("beta", "grep ^endpoints /etc/hacore/hacore.toml").count("https") == 1
