@@ -29,10 +29,12 @@ def judge(directory: Path, url: str) -> MemberVerdict:
 
 
 @pytest.mark.parametrize(("leaders", "verdict"), [(1, MemberVerdict.WORKING), (0, MemberVerdict.NO_LEADER)])
-def test_member_that_answers_gets_one_request(tmp_path: Path, leaders: int, verdict: MemberVerdict) -> None:
+def test_member_that_answers_is_probed_once(tmp_path: Path, leaders: int, verdict: MemberVerdict) -> None:
     accepted: list[socket.socket] = []
     with serve_metrics(leaders=leaders, accepted=accepted) as url:
-        assert (judge(tmp_path, url), len(accepted)) == (verdict, 1)
+        assert (judge(tmp_path, url), len(accepted)) == (verdict, 1 + leaders), (
+            "with a leader, its alarms are read, too"
+        )
     assert judge(tmp_path, url) is MemberVerdict.NOT_RUNNING
 
 
