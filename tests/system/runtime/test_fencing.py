@@ -127,7 +127,9 @@ def test_already_off_counts_only_after_an_on_while_alive(
 
 @pytest.mark.timed
 def test_watchdog_resets_the_node_if_the_fence_agent_hangs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    write_fence_agent(tmp_path / "fence_hangs", f"echo $$ >> {tmp_path}/asked\nexec sleep 1000")
+    # The regular queries of the device hang, too, and one of them may be running at the end.
+    script = f'[ "$action" = off ] && echo $$ >> {tmp_path}/asked\nexec sleep 1000'
+    write_fence_agent(tmp_path / "fence_hangs", script)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
     with running_cluster(tmp_path, TIMING) as cluster:
         for node in cluster.nodes:

@@ -147,6 +147,8 @@ def test_orphaned_migration_of_a_guest_must_finish_by_itself(node: Node) -> None
 import os, pathlib, time
 from hacore_lab.testing import ServiceCalls
 from hacore.services.execution import OperationThread
+from hacore.proxmox import guests
+guests._Guest._has_ended = lambda *_: False  # a stopped guest is moved without qm
 home = pathlib.Path({str(node.home)!r})
 (home / "qm").chmod(0o755)
 os.environ["PATH"] = f"{{home}}:{{os.environ['PATH']}}"
@@ -154,8 +156,10 @@ OperationThread(home, "vm:100", lambda: ServiceCalls(home, "node1").migrate("vm:
 time.sleep(1000)
 """
     with subprocess.Popen([sys.executable, "-c", script], cwd=ROOT) as lrm:
-        assert node.is_alive("tool")
-        lrm.kill()
+        try:
+            assert node.is_alive("tool")
+        finally:
+            lrm.kill()
     has_ended, is_alive = node.killer.end_orphans(EndOrphans()), node.is_alive("tool")
     (node.home / "done").touch()
     assert (has_ended, is_alive) == (False, True)
