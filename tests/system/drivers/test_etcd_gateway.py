@@ -22,7 +22,7 @@ pytestmark = pytest.mark.timed
 TIMEOUT_S = 0.4
 SLACK_S = 0.3
 
-HEADER = {"header": {"revision": "7"}, "succeeded": True}
+HEADER = {"header": {"revision": "7"}, "succeeded": True, "responses": [{"response_range": {}}]}
 
 
 def http_response(status: str, content: object) -> bytes:
@@ -316,7 +316,7 @@ def test_write_at_the_quota_is_unavailable_and_not_sent_again(start_member: Any)
     with closing(EtcdStore((member.url, member.url), TIMEOUT_S)) as store:
         answer = store.transact({}, {"a": 1})
     assert isinstance(answer, Unavailable)
-    assert "defragment" in answer.reason
+    assert "hacore document repair-store" in answer.reason
     assert member.request_count == 1
 
 
