@@ -1,4 +1,4 @@
-"""Tells lost machines the store's generation, and lets this node give way to a higher one.
+"""Sends the store's generation to lost machines, and lets this node give way to a higher one.
 
 A *notice* is a ping with a generation. Its key is one that monitors lack, so only a node, or a cluster that was
 restored from a backup, can send it. Only daemons with a lower generation answer. A notice that is replayed is as true

@@ -229,7 +229,7 @@ def test_trace_explains_each_reset(seed: int, duration_s: float, extra_kinds: tu
 
 
 def test_new_service_starts_although_its_first_probe_has_failed() -> None:
-    """Nothing repeated that probe, and no warning told of it (seed 435)."""
+    """Nothing repeated that probe, and there was no warning (seed 435)."""
     cluster = SimulatedCluster()
     faults = cluster.sim.services.faults.operations
     faults["n1", "ct:new", "ct:new", "monitor"] = "fails"

@@ -1,4 +1,4 @@
-"""How a recovery chooses a generation, and which machines are then told about it."""
+"""How a recovery chooses a generation, and to which machines it is then sent."""
 
 from typing import Any, cast
 
