@@ -53,10 +53,9 @@ faults-short: setup ## Simulate 60 clusters with random faults, three hours each
 faults: setup ## Simulate 500 clusters with random faults, a day each
 	@$(BIN)/hacore sim faults --seeds 500 --minutes 1440
 
-# The failover mostly waits, so the linters run meanwhile, at a priority that leaves its deadlines alone.
+# The failover mostly waits, so the linters begin meanwhile, at a priority that leaves its deadlines alone.
 test: setup ## Check style and types, fail over once, and run the quick tests
-	@nice -n 19 $(MAKE) lint types & $(MAKE) test-failover; failover=$$?; wait $$! && exit $$failover
-	@$(MAKE) tests
+	@nice -n 19 $(MAKE) lint types & $(MAKE) test-failover tests; tested=$$?; wait $$! && exit $$tested
 
 lint: setup ## Check style, formatting and imports; count the lines that are not simulated
 	@$(BIN)/ruff check
@@ -64,8 +63,9 @@ lint: setup ## Check style, formatting and imports; count the lines that are not
 	@$(BIN)/lint-imports --no-logo --no-cache
 	@$(BIN)/python -m tools.trusted_base
 
+# No --num-workers: mypy 2.4 gives its workers 3 s to start, and fails with an internal error on a busy machine.
 types: setup ## Check types
-	@$(BIN)/mypy --num-workers 2
+	@$(BIN)/mypy
 
 QUICK := -n 2 -m "not thorough and $(SHORT) and not timed" --no-trace-check
 MODEL_TESTS := tests/simulation tests/model_check
