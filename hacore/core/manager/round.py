@@ -184,10 +184,15 @@ def _note_replicas(round_state: RoundState) -> None:
 def _rebalance(round_state: RoundState) -> None:
     """Command the move that evens out the load, if the imbalance has lasted long enough. Happens once per round."""
     status = round_state.status
-    # A service in a crash loop keeps changing its node, and each change would call for the move of a healthy one.
-    if not round_state.settings.rebalance or round_state.has_outdated_usage() or status.list_crashing():
+    if not round_state.settings.rebalance or round_state.has_outdated_usage():
         return
-    held = {sid for sid, record in status.services.items() if record.is_move_held}
+    started = [record for record in status.services.values() if record.state == "started"]
+    # A service that keeps failing keeps changing its node, and each change would call for the move of a healthy one.
+    if status.list_crashing() or any(record.failed_nodes or record.failed_cycles for record in started):
+        return
+    # The cause of a failed stop may be the node: with a hanging mount, each of its services would be stopped in vain.
+    held_nodes = {record.node for record in started if record.is_move_held}
+    held = {sid for sid, record in status.services.items() if record.node in held_nodes}
     imbalanced_rounds, move = rebalance(
         round_state.settings,
         status.services,

@@ -10,7 +10,7 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.conditions import find_conditions
 from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, Rule
-from hacore.core.documents.schema import RULES, SETTINGS, Resource, dump
+from hacore.core.documents.schema import RULES, SETTINGS, STATIC_STATS, Resource, dump
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import STATE_DISK, RestartMembers, Start, Stop
 from hacore_lab.sim.cluster_state import GROUP_PARTS
@@ -285,3 +285,38 @@ def test_companion_takes_no_part_in_failbacks_that_fail() -> None:
     assert cluster.list_start_nodes(DB) == ["n2"]
     cluster.sim.services.faults.operations.clear()
     cluster.wait_until(200, lambda: cluster.operator.find_nodes(DB) == cluster.operator.find_nodes(APP) == ["n1"])
+
+
+# -------------------------------------------------------------------------------------------------------- rebalancing
+
+FURTHER = ("ct:4", "ct:5", "ct:6")
+
+
+def begin_rebalancing(*nodes: str) -> QuorateCluster:
+    """Return a cluster with the FURTHER services on these nodes. All services have the same size."""
+    cluster = QuorateCluster()
+    for sid, node in zip(FURTHER, nodes, strict=True):
+        cluster.operator.configure(sid, Resource(node))
+    cluster.wait_until(30, lambda: cluster.operator.is_running(*FURTHER))
+    capacities = {node: {"maxcpu": 4, "maxmem": 4} for node in cluster.sim.nodes}
+    sizes = {sid: {"maxcpu": 1, "maxmem": 1} for sid in (*SIDS, *FURTHER)}
+    cluster.sim.write(STATIC_STATS, {"nodes": capacities, "services": sizes})
+    cluster.sim.write(SETTINGS, {"scheduler": "static", "rebalance": True})
+    cluster.record_starts()
+    return cluster
+
+
+def test_service_that_cannot_start_has_no_healthy_one_rebalanced() -> None:
+    cluster = begin_rebalancing("n1", "n2", "n3")
+    cluster.sim.services.faults.operations[ANY, APP, ANY, "start"] = "fails"
+    cluster.sim.services.crash("n1", APP, APP)
+    cluster.sim.run(60)
+    assert set(cluster.list_start_nodes(APP)) == {"n1", "n2", "n3"}
+    assert cluster.list_start_nodes(DB, OTHER, *FURTHER) == []
+
+
+def test_rebalancing_stops_no_further_service_of_a_node_after_a_failed_stop() -> None:
+    cluster = begin_rebalancing("n1", "n1", "n1")
+    cluster.sim.nodes["n1"].has_hanging_mount = True
+    cluster.sim.run(150)
+    assert cluster.list_start_nodes(APP, *FURTHER) == ["n1"]
