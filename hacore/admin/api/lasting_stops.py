@@ -11,8 +11,10 @@ from hacore.core.documents.schema import status_of
 from hacore.core.errors import RefusedError
 from hacore.core.manager.placement.filters import CERTAIN_LACK, START_ORDER, Placement
 from hacore.core.manager.round_state import NodeObservations, RoundState
+from hacore.core.operations.driver import NoSuchServiceError, ServiceError
 from hacore.core.protocol.requests import Snapshot
 from hacore.node.config.machine import load_config, state_path
+from hacore.services.local_host import open_service
 
 
 def refuse_lasting_stops(directory: Path, revision: Revision) -> None:
@@ -41,24 +43,36 @@ def _check_restarts(directory: Path, revision: Revision) -> Iterator[str]:
             continue
         for reason in filter(None, map(placement.explain_blocked_start, placement.add_dependents([sid]))):
             yield f"{refusal} {reason}; {START_ORDER.advice}"
+        if obstacle := _find_own_obstacle(directory, revision, sid, record.node):
+            yield f"{refusal} the start on {record.node} would fail: {obstacle}"
         if new[sid].config != old[sid].config:  # the node's report is about the old configuration
-            if lack := _find_own_lack(directory, revision, sid, record.node):
-                yield f"{refusal} the start on {record.node} would fail: {lack}; fix that first"
             continue
         failure = placement.checks.expected_failures.get(sid, {}).get(record.node)
         if failure and failure.is_certain and sid not in placement.busy:  # the restart waits for a package upgrade
             yield f"{refusal} the start on {record.node} would fail: {failure.reason}; {CERTAIN_LACK.advice}"
 
 
-def _find_own_lack(directory: Path, revision: Revision, sid: str, node: str) -> Lack | None:
-    """Return what this machine lacks for the new configuration, if it is the service's node."""
+def _find_own_obstacle(directory: Path, revision: Revision, sid: str, node: str) -> str:
+    """Return why this machine could not start the service, with the remedy; "" unless it is the service's node."""
     from hacore.node.reports.collectors import find_missing
 
     config = load_config(directory)
     if not (config.node == node or config.store.is_local):
-        return None
-    lack = find_missing(state_path(directory, node), node, {sid: revision.new.services[sid].config}).get(sid)
-    return lack if isinstance(lack, Lack) and not lack.has_earlier_parts else None
+        return ""
+    home, resource = state_path(directory, node), revision.new.services[sid]
+    if resource.config != revision.old.services[sid].config:
+        lack = find_missing(home, node, {sid: resource.config}).get(sid)
+        if isinstance(lack, Lack) and not lack.has_earlier_parts:
+            return f"{lack}; fix that first"
+    try:  # no report shows that a unit was enabled or masked since its start
+        starters = open_service(sid, resource.config, home, node).check_starters()
+    except NoSuchServiceError as problem:
+        return str(problem)
+    except ServiceError:  # the search may work for the node, which runs as root
+        return ""
+    # The stop itself ends some starters, such as a timer or a container that an operator has started.
+    outlasts_stop = any(not command.startswith("systemctl stop") for command in starters.commands)
+    return starters.explain(sid) if outlasts_stop else ""
 
 
 def _check_dependencies(revision: Revision) -> Iterator[str]:

@@ -1,10 +1,13 @@
 """Commands that would stop a service which cannot start again."""
 
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from hacore.core.documents.schema import RESOURCES
+from hacore.core.operations.driver import NoSuchServiceError, ServiceError, Starters
+from hacore.core.operations.service import Service
 from tests.unit.cli.fake_cluster import FakeCluster, resource
 
 FIRST, APP, DB = "proc:first", "proc:app", "proc:db"
@@ -78,3 +81,20 @@ def test_restart_with_a_file_that_this_machine_lacks_is_refused(cluster: FakeClu
     cluster.put(RESOURCES, {"libvirt:vm": resource("node1", config={"file": "/etc/vm.xml"})})
     settle(cluster)
     assert "would fail" in cluster.run_refused("set", "libvirt:vm", "--set", "file=/no/such.xml", "--restart", "now")
+
+
+@pytest.mark.parametrize(
+    ("search", "reason"),
+    [
+        (Starters(("it is enabled",), commands=("systemctl disable a",)), "only hacore may start it"),
+        (NoSuchServiceError("its unit is masked"), "its unit is masked"),
+    ],
+)
+def test_restart_is_refused_if_this_machine_would_refuse_the_start(
+    ordered: FakeCluster, monkeypatch: pytest.MonkeyPatch, search: Starters | ServiceError, reason: str
+) -> None:
+    harmless = [ServiceError("timed out"), Starters(("a timer is active",), commands=("systemctl stop a.timer",))]
+    monkeypatch.setattr(Service, "check_starters", Mock(side_effect=[search, *harmless]))
+    assert reason in ordered.run_refused("restart", FIRST)
+    for _ in harmless:
+        ordered.run_ok("restart", FIRST, "--dry-run")
