@@ -33,7 +33,7 @@ def node(directory: Path, name: str | None, check: bool, lock: int | None) -> No
     from hacore.admin.cli.output import print_warnings
     from hacore.node.config.directory import read_members
     from hacore.node.config.machine import CONFIG_NAME, load_config
-    from hacore.node.runtime.generation_watch import StartGuard, has_generations
+    from hacore.node.runtime.generation_watch import choose_guard
     from hacore.node.runtime.joining import JoiningSupervisor
     from hacore.node.runtime.programs import PROGRAMS, load_program
     from hacore.services.registry import SERVICE_TYPES
@@ -48,7 +48,7 @@ def node(directory: Path, name: str | None, check: bool, lock: int | None) -> No
         for problem in SERVICE_TYPES.load_all()[1]:  # the daemons run all the same, so the exit code is 0
             click.echo(problem)
         return
-    explain_wait = StartGuard(directory, name).explain_wait if lock is None and has_generations(directory) else str
+    explain_wait = choose_guard(directory, name, is_reload=lock is not None)
     # With a lock, services already run below this process, so it must not exit because of a slow store.
     if lock is None:
         try:

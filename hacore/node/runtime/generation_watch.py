@@ -12,6 +12,7 @@ from __future__ import annotations
 import select
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -34,6 +35,8 @@ from hacore.node.stores import Store
 
 NOTICE_INTERVAL_S = 1.0
 """Shorter than the time for which a node waits after a boot until it registers its machine."""
+RECORD_TIMEOUT_S = 5.0
+"""For how long the reset of an outdated machine waits for its disk."""
 
 
 def has_generations(directory: Path) -> bool:
@@ -98,6 +101,36 @@ class StartGuard:
                 run_steps(self._directory, generations.give_up_store(number))
 
 
+def choose_guard(directory: Path, node: str, *, is_reload: bool) -> Callable[[], str]:
+    """Return a function that returns why the node's daemons must not start now, or "" if they may."""
+    if not has_generations(directory):
+        return str
+    return partial(_guard_reload, directory) if is_reload else StartGuard(directory, node).explain_wait
+
+
+def _guard_reload(directory: Path) -> str:
+    """Keep running services from entering a store of another generation. Raises StoreError and ConfigError."""
+    # A daemon that reaches such a store finds another boot registered there, and reloads its node by itself.
+    snapshot = read_documents(directory, GENERATION_KEY)
+    number = generation_of(snapshot).number
+    try:
+        if number > run_steps(directory, read_generation()):
+            _reset_outdated_machine(directory, number)
+        reason = run_steps(directory, generations.explain_refusal(snapshot, needs_note=False))
+    except OSError as problem:
+        return f"the daemons wait for the store's generation: {problem}; see `hacore status`"
+    return "; ".join(reason) if reason else ""
+
+
+def _reset_outdated_machine(directory: Path, number: int) -> None:
+    """Record a higher generation, and reset the machine even if its disk stalls. Raises OSError."""
+    leaving = BackgroundTask(lambda: run_steps(directory, generations.leave_running_store(number)), "generation")
+    with suppress(HacoreError, OSError):
+        if leaving.finish(now_s() + RECORD_TIMEOUT_S):
+            return
+    run_steps(directory, generations.reset_machine())
+
+
 def explain_outdated(
     directory: Path, snapshot: Snapshot | None = None, *, needs_note: bool = False
 ) -> tuple[str, str] | None:
@@ -120,7 +153,11 @@ class GenerationWatch:
         self._directory, self._node, self._store, self._list_powered = directory, node, store, list_powered
         self._is_active = has_generations(directory)
         self._snapshot, self._generation_s = Snapshot({}, 0), now_s()
-        self._saved_revision = self._higher_generation = 0
+        self._saved_revision = self._own_generation = self._highest_notice = 0
+        self._is_outdated, self._leaver = False, BackgroundTask(self._leave, "outdated")
+        if self._is_active:
+            with suppress(OSError):  # it is read again before a reset
+                self._own_generation = run_steps(directory, read_generation())
         self._watcher, self._saver = BackgroundTask(self._watch, "notices"), BackgroundTask(self._save, "devices")
 
     def observe(self, snapshot: Snapshot) -> None:
@@ -150,10 +187,19 @@ class GenerationWatch:
 
     def receive_notice(self, number: int, answer: Callable[[], None]) -> None:
         """If the generation is higher, answer, record that, and reset the machine, which ends its services."""
+        # The sender takes silence for a reset, so the answers must not wait for the disk.
+        if self._is_active and number > self._own_generation:
+            answer()
+            self._highest_notice = max(self._highest_notice, number)
+            self._leaver.start()
+            if not self._leaver.has_started:  # the machine is out of threads
+                self._leave()
+
+    def _leave(self) -> None:
         with suppress(HacoreError, OSError):  # the notice is repeated
-            if self._is_active and number > run_steps(self._directory, read_generation()):
-                self._higher_generation = number
             # If the reset fails, the disk has the new generation already, but these daemons still serve the old one.
-            if self._higher_generation:
-                answer()
-                run_steps(self._directory, generations.leave_running_store(self._higher_generation))
+            if not self._is_outdated:
+                self._own_generation = run_steps(self._directory, read_generation())  # `hacore recover` raises it
+                self._is_outdated = self._highest_notice > self._own_generation
+            if self._is_outdated:
+                _reset_outdated_machine(self._directory, self._highest_notice)

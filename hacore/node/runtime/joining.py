@@ -10,6 +10,7 @@ memory than all of :mod:`hacore.node.runtime.supervisor`. So the process then ex
 from __future__ import annotations
 
 import json
+import signal
 import socket
 import sys
 from collections.abc import Callable, Mapping
@@ -122,6 +123,12 @@ class JoiningSupervisor(NodeSupervisor):
     def _registration(self) -> Registration:
         # It is created on first use, because the node's lock file is part of the machine's identity.
         return Registration(self.node, identify_machine(self.directory, self.node), is_reload=self._is_reload)
+
+    def _handle_signal(self, number: int) -> None:
+        # After a reload, a waiting node would count as one that has served, and need no evidence about its peer.
+        # It needs no reload either, because it executes the installed version when it has joined.
+        if number != signal.SIGUSR2 or self._is_reload:
+            super()._handle_signal(number)
 
     def _start_daemons(self, lock: ProcessLock) -> None:
         """Register the machine, choose the timing and execute the supervisor; after a failure, schedule a retry."""

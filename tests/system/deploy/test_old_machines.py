@@ -63,6 +63,7 @@ def test_former_survivor_of_a_pair_serves_nothing_after_the_other_was_recovered(
         boot(cluster, "beta")  # its power returns before its link does
         site.wait_for_message("beta", "it may have continued alone")
         wait_for_status(cluster, "beta", "this machine starts no services yet")
+        cluster.run("beta", "systemctl reload hacore; sleep 30")  # longer than a registration takes
         wait_for_status(cluster, "alpha", "the lost machine of beta has power")
         assert not cluster.machines["beta"].has_process("^sleep infinity")
         site.repair()

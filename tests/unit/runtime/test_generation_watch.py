@@ -1,5 +1,6 @@
 """How a recovery chooses a generation, and to which machines it is then sent."""
 
+import threading
 from typing import Any, cast
 
 import pytest
@@ -106,12 +107,67 @@ class FilesAndUnits:
         return True
 
 
+def wait_for_threads(name: str) -> None:
+    for thread in threading.enumerate():
+        if thread.name == name:
+            thread.join()
+
+
+class StalledMachine(FilesAndUnits):
+    """Its writes wait for an event."""
+
+    def __init__(self) -> None:
+        super().__init__({})
+        self.resumed = threading.Event()
+
+    def _answer(self, request: object) -> object:
+        if isinstance(request, WriteFile):
+            assert threading.current_thread() is not threading.main_thread(), "the next notice would get no answer"
+            self.resumed.wait()
+        return super()._answer(request)
+
+
+def test_old_node_with_a_stalled_disk_answers_until_it_is_reset(monkeypatch: pytest.MonkeyPatch) -> None:
+    machine = StalledMachine()
+    monkeypatch.setattr(generation_watch, "run_steps", lambda _, steps: machine.run(steps))
+    monkeypatch.setattr(generation_watch, "RECORD_TIMEOUT_S", 0.0)
+    watch = GenerationWatch(SYSTEM_DIRECTORY, "a", cast("Any", None), lambda _: [])
+    for number in (6, 6):
+        watch.receive_notice(number, lambda: machine.events.append("answer"))
+        wait_for_threads("outdated")
+    assert (machine.files, machine.events) == ({}, ["answer", "reboot"] * 2)
+    machine.resumed.set()
+    wait_for_threads("generation")
+
+
+def test_node_that_was_recovered_while_it_ran_ignores_an_older_notice(monkeypatch: pytest.MonkeyPatch) -> None:
+    machine = FilesAndUnits({})
+    monkeypatch.setattr(generation_watch, "run_steps", lambda _, steps: machine.run(steps))
+    watch = GenerationWatch(SYSTEM_DIRECTORY, "a", cast("Any", None), lambda _: [])
+    machine.files[GENERATION_FILE] = "7"
+    watch.receive_notice(6, lambda: None)
+    wait_for_threads("outdated")
+    assert (machine.files, machine.events) == ({GENERATION_FILE: "7"}, [])
+
+
+@pytest.mark.parametrize(("own", "waits", "events"), [("4", True, ["reboot"]), ("5", False, []), ("6", True, [])])
+def test_reloaded_node_enters_no_store_of_another_generation(
+    monkeypatch: pytest.MonkeyPatch, own: str, waits: bool, events: list[str]
+) -> None:
+    machine = FilesAndUnits({GENERATION_FILE: own, f"{DATA_DIRECTORY}/member/wal": ""})
+    monkeypatch.setattr(generation_watch, "run_steps", lambda _, steps: machine.run(steps))
+    monkeypatch.setattr(generation_watch, "read_documents", lambda *_: make_snapshot(RECOVERED))
+    explain_wait = generation_watch.choose_guard(SYSTEM_DIRECTORY, "a", is_reload=True)
+    assert ("outdated" in explain_wait(), machine.events) == (waits, events)
+
+
 def test_node_whose_reset_has_failed_answers_the_next_notice_and_tries_again(monkeypatch: pytest.MonkeyPatch) -> None:
     machine = FilesAndUnits({GENERATION_FILE: "5"})
     monkeypatch.setattr(generation_watch, "run_steps", lambda _, steps: machine.run(steps))
     watch = GenerationWatch(SYSTEM_DIRECTORY, "a", cast("Any", None), lambda _: [])
     for number in (4, 5, 6, 6):
         watch.receive_notice(number, lambda: machine.events.append("answer"))
+        wait_for_threads("outdated")
     assert (machine.files, machine.events) == ({GENERATION_FILE: "6\n"}, ["answer", "reboot"] * 2)
 
 

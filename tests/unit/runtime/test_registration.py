@@ -1,5 +1,6 @@
 """The identity of a machine, and the transactions that bind a node to it."""
 
+import signal
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -14,7 +15,7 @@ from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import Committed, Conflict, Read, Snapshot, Transact, Unavailable
 from hacore.linux.hardware import read_firmware_id, read_mac_addresses
 from hacore.node.config.machine import open_store
-from hacore.node.runtime.joining import NodeStore, identify_machine, try_to_register
+from hacore.node.runtime.joining import JoiningSupervisor, NodeStore, identify_machine, try_to_register
 from hacore.node.stores import Store
 from hacore.node.trace.recorder import Trace
 from hacore_lab.trace_check.checker import check
@@ -68,6 +69,17 @@ def test_node_without_a_registration_registers_at_its_reload(store: Store, tmp_p
     store.transact({}, HEARTBEAT)
     assert not try_to_register(tmp_path, Registration("alpha", CLONE))
     assert try_to_register(tmp_path, Registration("alpha", ORIGINAL, is_reload=True))
+
+
+@pytest.mark.usefixtures("store")
+@pytest.mark.parametrize("has_served", [False, True])
+def test_reload_does_not_end_the_wait_of_an_old_machine(tmp_path: Path, has_served: bool) -> None:
+    node = JoiningSupervisor(tmp_path, "alpha", is_reload=has_served, explain_wait=lambda: "the peer may serve")
+    node._handle_signal(signal.SIGUSR2)
+    node._stop_next()
+    assert (node.stop_request == "restart") == has_served
+    node._handle_signal(signal.SIGTERM)
+    assert node.is_shutting_down
 
 
 def test_store_rejects_the_writes_of_a_replaced_machine(store: Store) -> None:
