@@ -19,11 +19,13 @@ its barrier. The earlier ones are covered by the barrier of the read with which 
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from contextlib import suppress
 
 import msgspec
 
 from hacore.core.documents.schema import PAIR_KEY, PAIR_SIZE, PEERS, members_of
+from hacore.core.protocol.locks import is_switched_off
 from hacore.core.protocol.requests import JSON, Snapshot
 
 ETCD_KEY = f"{PEERS}etcd"
@@ -42,6 +44,14 @@ def etcd_urls_of(snapshot: Snapshot) -> dict[str, str]:
 
 def endpoints_of(snapshot: Snapshot) -> list[str]:
     return sorted(url for url in etcd_urls_of(snapshot).values() if url)
+
+
+def list_daemon_endpoints(snapshot: Snapshot, local_urls: Collection[str]) -> list[str]:
+    """Return the endpoints without that of a pair's lost peer, whose member may return with a store of its own."""
+    if not snapshot[PAIR_KEY].value:
+        return endpoints_of(snapshot)
+    lost = {url for node, url in etcd_urls_of(snapshot).items() if is_switched_off(snapshot, node)}
+    return [url for url in endpoints_of(snapshot) if url in local_urls or url not in lost]
 
 
 def has_shape_of_pair(snapshot: Snapshot) -> bool:

@@ -31,7 +31,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from hacore.core.documents.schema import PAIR_KEY
-from hacore.core.documents.shape import ETCD_KEY, endpoints_of
+from hacore.core.documents.shape import list_daemon_endpoints
 from hacore.core.protocol.durations import CallTimeout
 from hacore.core.protocol.requests import JSON, Committed, Conflict, Document, Snapshot, Unavailable
 from hacore.linux.clock import now_s
@@ -95,8 +95,9 @@ class EtcdStore:
             answer, _ = self._read_since(_NOTHING, prefixes)
         if isinstance(answer, Snapshot):
             self._bases[prefixes] = began_s, answer
-            if self._follows_members and answer[ETCD_KEY].revision != basis[ETCD_KEY].revision:
-                self.gateway.replace_endpoints(endpoints_of(answer))
+            if self._follows_members:
+                local = [endpoint.url for endpoint in self.gateway.endpoints if endpoint.is_local]
+                self.gateway.replace_endpoints(list_daemon_endpoints(answer, local))
         return answer
 
     def _read_since(self, basis: Snapshot, prefixes: tuple[str, ...]) -> tuple[Snapshot | Unavailable, bool]:

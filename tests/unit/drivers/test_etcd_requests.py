@@ -13,6 +13,7 @@ from hacore.admin.machine.etcd_health import find_version_risk
 from hacore.core.documents.schema import PAIR_KEY
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.protocol.durations import CallTimeout, Timing
+from hacore.core.protocol.locks import SWITCHED_OFF, heartbeat_key
 from hacore.core.protocol.requests import Committed, Conflict, Document, Snapshot, Unavailable
 from hacore.node.stores import StoreError, etcd, etcd_gateway, etcd_ranking
 from hacore.node.stores.etcd import MAX_BASIS_AGE_S, EtcdStore
@@ -323,3 +324,15 @@ def test_only_a_daemon_follows_a_change_of_the_members(server: FakeEtcd, follows
         store.read(("",))
     server.unreachable = {*MEMBERS}
     assert isinstance(store.read(("",)), Snapshot) == follows_members
+
+
+@pytest.mark.parametrize(("is_pair", "is_own"), [(True, False), (True, True), (None, False)])
+def test_daemon_of_a_pair_calls_no_lost_peer(server: FakeEtcd, is_pair: bool | None, is_own: bool) -> None:
+    store, urls = EtcdStore(MEMBERS, 4, follows_members=True), dict(zip("ab", MEMBERS, strict=True))
+    store.gateway.endpoints[1].is_local = is_own
+    for is_lost in (True, False):
+        server.unreachable = set()
+        store.transact({}, {PAIR_KEY: is_pair, ETCD_KEY: urls, heartbeat_key("b"): {SWITCHED_OFF: is_lost}})
+        store.read(("",))
+        server.unreachable = {urls["a"]}
+        assert isinstance(store.read(("",)), Unavailable) == bool(is_pair and is_lost and not is_own)
