@@ -19,7 +19,7 @@ import msgspec
 from hacore.core.documents.generation import generation_of
 from hacore.core.documents.schema import PAIR_KEY, FenceDevice, dump, settings_of
 from hacore.core.documents.shape import permits_takeover
-from hacore.core.evidence.reset import is_explicit
+from hacore.core.evidence.reset import PowerHistory, is_explicit
 from hacore.core.membership import etcd_member
 from hacore.core.membership.etcd_member import GENERATION_FILE, OUTDATED_FILE, read_generation
 from hacore.core.membership.machine_requests import (
@@ -37,6 +37,8 @@ from hacore.core.protocol.requests import RequestGenerator, Snapshot
 STATE_DIRECTORY = "/var/lib/hacore"
 DEVICES_FILE = f"{STATE_DIRECTORY}/fence-devices.json"
 """A copy of the setting ``fencing``, because `hacore recover` cannot read the store."""
+CREDIBLE_FILE = f"{etcd_member.ETCD_DIRECTORY}/peer-devices.json"
+"""In a pair: the peer's devices whose "off" counts, also after a boot. Any other may belong to a spare machine."""
 LEFT_BEHIND = "the cluster was recovered or restored without it"
 REJOIN_ADVICE = (
     "run `hacore join root@NODE --replace` here, with a NODE that has continued; after `hacore restore`, first empty "
@@ -109,13 +111,35 @@ def _lacks_note(snapshot: Snapshot) -> RequestGenerator[bool]:
 
 
 def is_reported_off(levels: Sequence[Sequence[FenceDevice]]) -> RequestGenerator[bool]:
-    """Whether all devices of one level say explicitly that their machine is off, and no device reports on."""
+    """Whether all devices of one level are credible and report off, and no device reports on."""
     devices = [*chain.from_iterable(levels)]
     states = yield from QueryDevices(devices)
-    off = [
-        device for device, state in zip(devices, states, strict=True) if state == "off" and is_explicit(dump(device))
-    ]
+    credible = yield from _read_credible_devices()
+    off = [device for device, state in zip(devices, states, strict=True) if state == "off" and device in credible]
     return "on" not in states and any(level and all(device in off for device in level) for level in levels)
+
+
+def _read_credible_devices() -> RequestGenerator[list[FenceDevice]]:
+    try:
+        devices = msgspec.json.decode((yield from ReadFile(CREDIBLE_FILE)), type=list[FenceDevice])
+    except msgspec.DecodeError:
+        return []
+    return [device for device in devices if is_explicit(dump(device))]
+
+
+def save_credible_devices(
+    levels: Sequence[Sequence[FenceDevice]], histories: Sequence[PowerHistory]
+) -> RequestGenerator[None]:
+    """Record the devices that have an explicit "off", and have reported on when the peer was last alive."""
+    saved, credible = (yield from _read_credible_devices()), []
+    for device, history in zip(chain.from_iterable(levels), histories, strict=True):
+        # Without a sign of life, the peer was last alive before this boot, or before the device was added.
+        has_been_on = history.has_been_on() if history.alive_s else device in saved
+        if has_been_on and is_explicit(dump(device)):
+            credible.append(device)
+    if credible != saved:
+        yield from WriteFile(CREDIBLE_FILE, msgspec.json.encode(credible).decode(), 0o600)
+        yield from SyncDirectory(etcd_member.ETCD_DIRECTORY)
 
 
 def save_devices(snapshot: Snapshot) -> RequestGenerator[None]:

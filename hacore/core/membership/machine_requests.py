@@ -13,6 +13,7 @@ from typing import NamedTuple, TypeVar
 
 from hacore.core.documents.schema import FenceDevice
 from hacore.core.evidence.observations import EtcdMember
+from hacore.core.evidence.reset import PowerHistory
 from hacore.core.protocol.requests import Clock, Request, RequestGenerator, Snapshot, ask
 
 A = TypeVar("A")
@@ -263,8 +264,11 @@ class HasCarrier(MachineRequest[bool]):
 
 
 @dataclass
-class MonitorDevices(MachineRequest[None]):
-    """Query the devices of ``target`` in the background, if that is due. QueryPeerPower asks the same devices."""
+class MonitorDevices(MachineRequest[list[PowerHistory]]):
+    """Query the devices of ``target`` in the background, if that is due. QueryPeerPower asks the same devices.
+
+    Returns the history of each device since this boot.
+    """
 
     target: str
     levels: list[list[FenceDevice]]

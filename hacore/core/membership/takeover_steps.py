@@ -262,8 +262,9 @@ class TakeoverSteps:
         settings = PairSettings.of(leave_out_invalid(self._snapshot), self._node)
         if settings != self._takeover.seen.noted:
             yield from WriteFile(etcd_member.CURRENT_FILE, msgspec.json.encode(settings).decode(), 0o600)
-        yield from MonitorDevices(settings.peer, settings.devices, self._snapshot)
+        histories = yield from MonitorDevices(settings.peer, settings.devices, self._snapshot)
         yield from etcd_member.note_working()
+        yield from generations.save_credible_devices(settings.devices, histories)
 
     def _withdraw(self) -> RequestGenerator[None]:
         yield from RemovePath(etcd_member.CURRENT_FILE)

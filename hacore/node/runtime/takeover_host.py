@@ -87,7 +87,7 @@ class PeerDevices:
             SwitchOff: self._switch_off,
         }
 
-    def _monitor_devices(self, request: MonitorDevices) -> None:
+    def _monitor_devices(self, request: MonitorDevices) -> list[PowerHistory]:
         devices = [dump(device) for device in chain.from_iterable(request.levels)]
         if devices != [monitor.device for monitor in self._monitors]:
             saved = self._load_histories()
@@ -101,6 +101,7 @@ class PeerDevices:
             monitor.query_if_due(MONITOR_INTERVAL_S if monitor.history.has_been_on() else RETRY_INTERVAL_S)
         with suppress(OSError):
             replace_private(self._history_file, json.encode({repr(it.device): it.history for it in self._monitors}))
+        return [monitor.history for monitor in self._monitors]
 
     def _load_histories(self) -> dict[str, PowerHistory]:
         with suppress(OSError, DecodeError):

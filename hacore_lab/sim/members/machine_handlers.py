@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 from hacore.core.daemons.takeover import QueryPeerPower
 from hacore.core.errors import HacoreError, OperationFailedError, StoreError
 from hacore.core.evidence.observations import EtcdMember
-from hacore.core.evidence.reset import explain_doubtful_switch
+from hacore.core.evidence.reset import PowerHistory, explain_doubtful_switch
 from hacore.core.membership import machine_requests as requests
 from hacore.core.membership.etcd_member import find_host, find_member
 from hacore.core.protocol.locks import has_departed, heartbeat_key
@@ -331,7 +331,7 @@ class MachineHandlers:
         )
         return behaviour if is_reached else ""
 
-    def _monitor_devices(self, request: requests.MonitorDevices) -> None:
+    def _monitor_devices(self, request: requests.MonitorDevices) -> list[PowerHistory]:
         """Note the peer's signs of life, and query its device when that is due. This query takes no time."""
         machine, now_s = self._machine, self._sim.read_clock(self._machine.node)
         self._target = self._sim.machines.get(request.target) if request.levels else None
@@ -347,6 +347,7 @@ class MachineHandlers:
             self._monitored_s = now_s
             if self._is_device_reached(self._target):
                 self._add_report("on" if self._target.is_on else "off")
+        return [machine.peer_history for level in request.levels for _ in level]
 
     def _add_report(self, state: str) -> None:
         now_s = self._sim.read_clock(self._machine.node)

@@ -12,6 +12,7 @@ from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.properties import ONE_STORE
 from hacore.core.protocol.tables.takeover_table import TAKEOVER
 from hacore_lab.sim.faults.local_faults import DEFAULT_TIMING
+from hacore_lab.sim.members.fake_systemd import SimMachine
 from hacore_lab.sim.members.machine_simulator import MachineSimulator, OperatorCommand
 from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.state_checker import ViolationError
@@ -135,6 +136,28 @@ def test_only_voter_serves_after_a_boot_once_it_has_evidence(evidence: str) -> N
     else:
         room.recover("n1")
     room.wait_until(200, lambda: room.operator.is_running(*SERVICES))
+
+
+def test_only_voter_does_not_trust_the_device_of_a_spare_machine(monkeypatch: pytest.MonkeyPatch) -> None:
+    room = Room()
+    is_on = vars(SimMachine)["is_on"].fget
+    monkeypatch.setattr(SimMachine, "is_on", property(lambda it: it.node.name != "n2" and is_on(it)))
+    room.sim.run(70)  # the device reports off while n2 runs
+    for name, other in (("n1", "n2"), ("n2", "n1")):
+        room.switch_off(other)
+        room.boot(name)
+        room.recover(name)
+    boot_cut_off(room)
+
+
+def test_only_voter_trusts_a_device_after_each_boot() -> None:
+    room = Room()
+    room.sim.unsynced_loss_probability = 1.0
+    room.take_over()
+    for _ in range(2):
+        room.boot("n1")
+        room.wait_for_services("n1")
+        room.switch_off("n1")
 
 
 def test_recovery_is_refused_while_a_device_reports_on() -> None:
