@@ -143,6 +143,8 @@ class PeerWatch:
         self._silent_since_s = self._working_since_s = self._observed_s = self._answered_s = inf
         self._reachable_s = 0.0
         """For how long the devices have answered during the silence."""
+        self._has_lost_link = False
+        """Whether the link was down during the silence. If its return shortened the wait, both could be due at once."""
 
     def observe(self, seen: PairObservation, began_s: float, ended_s: float) -> None:
         """Process the observation of a round, with the times before and after it."""
@@ -150,7 +152,9 @@ class PeerWatch:
         # After a failed attempt the count begins again, so that the members get time to find each other.
         if seen.member_confirms or seen.peer_failing_s is not None or seen.is_held:
             self._silent_since_s, self._answered_s, self._reachable_s = inf, inf, 0.0
+            self._has_lost_link = False
         else:
+            self._has_lost_link |= not seen.has_link
             self._silent_since_s = min(self._silent_since_s, began_s)
         self.silence_s = began_s - self._silent_since_s
         # A write to a stalled disk succeeds in the end. Both machines may have that disk, and recover at once.
@@ -184,7 +188,7 @@ class PeerWatch:
     def is_overdue(self) -> bool:
         """Whether a peer that has failed may be switched off. A stalled one takes no turn, because it cannot act."""
         noted, is_stalled = self._noted, self.seen.peer_failing_s is not None
-        turn = noted.turn if self.seen.has_link else noted.turn + TURNS_WITHOUT_LINK
+        turn = noted.turn + TURNS_WITHOUT_LINK if self._has_lost_link else noted.turn
         return is_stalled or self._reachable_s >= noted.overdue_s + turn * noted.turn_s
 
     def is_retry_too_early(self, *, is_off: bool) -> bool:

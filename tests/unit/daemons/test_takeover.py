@@ -92,6 +92,16 @@ def test_takeover_begins_when_the_peer_is_off_or_overdue(power: str, turn: int, 
     assert Bench(*power.split()).find_attempt_s(has_link=has_link, noted=structs.replace(NOTED, turn=turn)) == due_s
 
 
+@pytest.mark.parametrize("turn", [0, 1])
+def test_carrier_that_returns_before_the_traffic_keeps_the_turns_apart(turn: int) -> None:
+    """The switch between the machines reboots, and the devices have a network of their own."""
+    bench, noted = Bench("on"), structs.replace(NOTED, turn=turn)
+    assert not bench.find_attempt_s(160, has_link=False, noted=noted)
+    assert bench.find_attempt_s(noted=noted) == 114 + (turn + TURNS_WITHOUT_LINK) * 35
+    bench.run_round(99, member_confirms=True)
+    assert bench.find_attempt_s(noted=noted) == 114 + turn * 35
+
+
 @pytest.mark.parametrize("counted_s", [0, 6])
 def test_time_counts_only_while_the_devices_answer(counted_s: int) -> None:
     bench = Bench("on")
