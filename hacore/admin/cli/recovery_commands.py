@@ -10,8 +10,9 @@ from hacore.admin.cli.options import EXISTING_FILE, FILE, needs_extra, yes_optio
 from hacore.admin.cli.setup_commands import parse_nodes, print_setup, print_step
 
 RETURN_WARNING = (
-    "The old machines keep their data: if a majority of them boots without reaching this machine, services run twice. "
-    "Keep them off until they can reach it, or empty them."
+    "The old machines keep their data: if a majority of them boots without reaching a running node of this "
+    "cluster, services run twice. Keep them off until they can reach one, or empty them. Always empty those that have "
+    "another key: after the key was replaced, or after an earlier restore from the same file."
 )
 PAIR_RETURN_WARNING = (
     "The other machine rejoins when it reaches this one. Keep this one on until then: otherwise the other may continue "
