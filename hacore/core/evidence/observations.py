@@ -96,7 +96,7 @@ class UnitLinks(NamedTuple):
     required_by: tuple[str, ...] = ()
     """The units that require it or are bound to it."""
     started_by: tuple[str, ...] = ()
-    """The units that want, require, uphold or trigger it, or are bound to it."""
+    """The units that want, require, uphold or trigger it, are bound to it, or start it when they end."""
     pulls_in: tuple[str, ...] = ()
     """The units that it wants, requires, upholds or is bound to."""
     jobs: tuple[str, ...] = ()

@@ -55,6 +55,24 @@ def list_linked(name: str, links: Mapping[str, UnitLinks]) -> list[str]:
     return _add_starters(_list_tied(name, links), links)
 
 
+def list_activated_sockets(name: str, links: Mapping[str, UnitLinks]) -> list[str]:
+    """Return the sockets that the unit and its tied units pull in."""
+    tied = (links[part] for part in _list_tied(name, links) if part in links)
+    return [unit for part in tied for unit in part.pulls_in if unit.endswith(".socket")]
+
+
+def link_sockets(instances: Mapping[str, str], links: Mapping[str, UnitLinks]) -> dict[str, UnitLinks]:
+    """Return the links in which sockets with ``Accept=yes`` start whatever their instances pull in.
+
+    ``instances`` has one instance per socket. systemd shows these links only while a connection lasts.
+    """
+    linked = dict(links)
+    for socket, instance in instances.items():
+        for name in links.keys() & links.get(instance, UnitLinks()).pulls_in:
+            linked[name] = linked[name]._replace(started_by=(*linked[name].started_by, socket))
+    return linked
+
+
 def list_parts(name: str, links: Mapping[str, UnitLinks]) -> list[str]:
     """Return the units that a stop must end: the unit, its own parts, and two kinds of other units.
 
@@ -392,7 +410,7 @@ class StartLinks:
     """The ways in which one unit can be started."""
 
     started_by: tuple[str, ...] = ()
-    """The units that want, require, uphold or trigger it, or are bound to it. systemd lists only loaded ones."""
+    """See :attr:`UnitLinks.started_by`. systemd lists only loaded ones."""
     required_by: tuple[str, ...] = ()
     enabled_for: tuple[str, ...] = ()
     """The units whose links to it `systemctl disable` removes, whether they are loaded or not."""

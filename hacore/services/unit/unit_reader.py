@@ -18,6 +18,8 @@ from hacore.core.evidence.observations import FailedCommand, TopProcess, Unit, U
 from hacore.core.evidence.units import (
     STOPPED_STATES,
     StartLinks,
+    link_sockets,
+    list_activated_sockets,
     list_linked,
     list_own_parts,
     list_parts,
@@ -43,18 +45,19 @@ _STOP_COMMANDS = ("ExecStop", "ExecStopPost")
 _START_COMMANDS = ("ExecStartPre", "ExecStart", "ExecStartPost", "ExecReload")
 _FAILED_COMMAND = re.compile(r"path=(\S+) .* ignore_errors=no ;.* code=(exited|killed|dumped) ; status=([1-9]\S*) }")
 _DEPENDENCIES = ("Requires", "Wants", "BindsTo", "Upholds")
+_STARTERS = (*STARTER_PROPERTIES, "OnFailureOf", "OnSuccessOf")
 _PROPERTIES = (
     *("Id", "Names", "LoadState", "ActiveState", "SubState", "Job", "Result", "InvocationID"),
     *("Type", "RemainAfterExit", "ExitType", "Slice", "MainPID", "NRestarts"),
     *("ConditionResult", "ConditionTimestampMonotonic", "ExecMainStartTimestampMonotonic"),
     *("StateChangeTimestampMonotonic", "FragmentPath", "SourcePath"),
-    *("ConsistsOf", "PartOf", "Triggers", "RemainAfterElapse"),
-    *STARTER_PROPERTIES,
+    *("ConsistsOf", "PartOf", "Triggers", "RemainAfterElapse", "Accept"),
+    *_STARTERS,
     *_START_COMMANDS,
     *_STOP_COMMANDS,
     *_DEPENDENCIES,
 )
-_START_PROPERTIES = ("Id", "Names", "ActiveState", "SourcePath", "Before", "ConsistsOf", *STARTER_PROPERTIES)
+_START_PROPERTIES = ("Id", "Names", "ActiveState", "SourcePath", "Before", "ConsistsOf", *_STARTERS)
 
 _last_linked: dict[str, list[str]] = {}
 """By unit: the units that its last reading needed. They are requested together with the unit, which saves calls."""
@@ -105,7 +108,12 @@ class UnitReader:
 
         def list_wanted() -> list[str]:
             self._links = {name: _parse_links(shown[name], jobs.get(name, ())) for name in shown}
-            return list_linked(unit, self._links)
+            sockets = list_activated_sockets(unit, self._links)
+            accepting = [name for name in sockets if name in shown and shown[name]["Accept"] == "yes"]
+            # Without a connection, such a socket has no instance, so one is made up to read the template.
+            instances = {name: re.sub(r"(@.*)?\.socket$", "@hacore.service", name) for name in accepting}
+            self._links = link_sockets(instances, self._links)
+            return [*dict.fromkeys((*list_linked(unit, self._links), *sockets, *instances.values()))]
 
         _last_linked[self.name] = _complete(shown, self._show, list_wanted)[1:]
         self.properties = {name: shown[name] for name in (*list_parts(unit, self._links), *earlier)}
@@ -192,7 +200,7 @@ def _parse_links(properties: UnitProperties, jobs: tuple[str, ...]) -> UnitLinks
         consists_of=split_names(properties, "ConsistsOf"),
         part_of=split_names(properties, "PartOf"),
         required_by=split_names(properties, "RequiredBy", "BoundBy"),
-        started_by=split_names(properties, *STARTER_PROPERTIES),
+        started_by=split_names(properties, *_STARTERS),
         pulls_in=split_names(properties, *_DEPENDENCIES),
         jobs=jobs,
     )
@@ -255,7 +263,7 @@ def _parse_start_links(properties: UnitProperties) -> StartLinks:
     if any(alias.startswith("dbus-") and (ENABLED_LINKS / alias).is_symlink() for alias in aliases):
         enabled_for.add("dbus.service")  # the bus activates it under that alias
     return StartLinks(
-        started_by=split_names(properties, *STARTER_PROPERTIES),
+        started_by=split_names(properties, *_STARTERS),
         required_by=split_names(properties, "RequiredBy", "BoundBy"),
         enabled_for=tuple(sorted(enabled_for)),
         consists_of=split_names(properties, "ConsistsOf"),

@@ -100,6 +100,28 @@ def test_timer_that_cannot_start_the_unit_is_left_alone(machine: SystemdMachine)
     assert list_active(machine) == ["it-job.timer"]
 
 
+@pytest.mark.parametrize(("dependency", "left"), [("Wants=it.service", []), ("", ["it-job.socket"])])
+def test_socket_with_a_unit_per_connection_ends_if_that_would_start_the_server(
+    machine: SystemdMachine, dependency: str, left: list[str]
+) -> None:
+    write_backup(machine, "it-job.socket", SERVER, dependency="")
+    machine.write_file(f"{UNITS}/it-job.socket", f"{TRIGGERS['it-job.socket']}\nAccept=yes")
+    machine.write_unit("it-job@.service", "ExecStart=sleep 1001", f"[Unit]\n{dependency}")
+    machine.call_resource("start", SID, {})
+    assert is_running(machine)
+    machine.call_resource("stop", SID, {}, None)
+    assert list_active(machine) == left
+
+
+@pytest.mark.parametrize("handler", ["OnFailure", "OnSuccess"])
+def test_timer_ends_if_the_result_of_its_job_would_start_the_unit(machine: SystemdMachine, handler: str) -> None:
+    write_backup(machine, "it-job.timer", STUBBORN_JOB, f"{handler}=it.service")
+    machine.call_resource("start", SID, {})
+    run_job(machine)
+    machine.call_resource("stop", SID, {}, 0.2)
+    assert list_active(machine) == []
+
+
 def test_service_whose_restart_would_start_the_unit_ends_with_it(machine: SystemdMachine) -> None:
     """As Debian's pg_receivewal@.service. The server does not need it."""
     archiver = "ExecStart=false\nRestart=on-failure\nRestartSec=1000"
