@@ -545,7 +545,8 @@ class ClusterView:
             return RunEvidence("down", down[0])
         if outdated or absent:
             return RunEvidence("unknown", _describe_part(*min(absent.items())) if absent else outdated)
-        return RunEvidence("running" if result == "success" else "unknown")
+        # Only a master finds out that a node has failed. Its absence has a warning of its own.
+        return RunEvidence("running" if result == "success" and self.has_master else "unknown")
 
     def has_current_report(self, node: str) -> bool:
         """Whether the status of the node's LRM counts."""

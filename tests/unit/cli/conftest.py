@@ -27,6 +27,12 @@ def populated_cluster(cluster: FakeCluster) -> FakeCluster:
 
 
 @pytest.fixture
+def powered(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let the local cluster count as running. Otherwise the status shows no service as running."""
+    monkeypatch.setattr("hacore.admin.api.node_queries.call_cluster", lambda *_, **__: {"nodes": {}})
+
+
+@pytest.fixture
 def fast_master_watch(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let two seconds pass per read of the status, so that the wait for a dead master ends soon."""
     monkeypatch.setattr("hacore.admin.api.status_reader.now_s", count(step=2.0).__next__)

@@ -238,6 +238,7 @@ def test_text_report(active_cluster: FakeCluster) -> None:
         ({"proc:a": 2}, 2, ""),
     ],
 )
+@pytest.mark.usefixtures("powered")
 def test_pending_restarts(cluster: FakeCluster, versions: dict[str, int], restart_version: int, shown: str) -> None:
     cluster.write(
         **{
@@ -246,9 +247,10 @@ def test_pending_restarts(cluster: FakeCluster, versions: dict[str, int], restar
             **make_report("node1", "1", versions=versions),
         }
     )
-    (line,) = [line for line in cluster.run_ok("status").splitlines() if line.startswith("service")]
-    assert line.partition("no health check")[2].strip() == shown
-    assert bool(cluster.run_json("status")["services"]["proc:a"]["restart"]) == bool(shown)
+    with cluster.renew_manager_lock():
+        (line,) = [line for line in cluster.run_ok("status").splitlines() if line.startswith("service")]
+        assert line.partition("no health check")[2].strip() == shown
+        assert bool(cluster.run_json("status")["services"]["proc:a"]["restart"]) == bool(shown)
 
 
 def test_warnings(active_cluster: FakeCluster) -> None:
@@ -292,7 +294,8 @@ def test_dead_master_is_not_shown_as_active(busy_cluster: FakeCluster, monkeypat
     lines = [" ".join(line.split()) for line in busy_cluster.run_ok("status").splitlines()]
     assert lines[0].startswith("warning no master is active: this is the last known state, 3 h old; node2 is master")
     assert "master was node2, token 7" in lines
-    assert "service proc:a was started, running node1 requested started no health check" in lines
+    assert "service proc:a was started, unknown node1 requested started" in lines
+    assert not busy_cluster.run_json("status")["services"]["proc:a"]["running"]
     assert sum("no master" in line for line in lines) == 1
 
 

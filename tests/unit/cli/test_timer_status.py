@@ -28,6 +28,7 @@ def with_result(result: str) -> dict[str, Any]:
         ({"holder": "node2"}, "next run unknown", ""),
     ],
 )
+@pytest.mark.usefixtures("powered")
 def test_status_shows_the_last_and_the_next_run(
     cluster: FakeCluster, changes: dict[str, Any], shown: str, warning: str
 ) -> None:

@@ -26,6 +26,7 @@ function reportSections(report) {
   const online = nodes.filter(([, it]) => it.state === "online");
   const running = wanted.filter(([, it]) => it.running);
   const were = isCurrent() ? "" : "were ";
+  const summary = `${running.length} of ${wanted.length} services ${were}running`;
   const notes = [
     ...report.warnings.slice(report.outdated.length).map((it) => note(it.text, "warning")),
     ...report.commands.map((it) => note(`Queued: \`${it.text}\``)),
@@ -35,7 +36,7 @@ function reportSections(report) {
   return [
     h(
       "section",
-      h("h1", `${running.length} of ${wanted.length} services ${were}running`),
+      h("h1", report.outdated.length ? "It is unknown which services run" : summary),
       h("p.soft", `${online.length} of ${nodes.length} nodes ${were}online · store revision ${report.revision}`),
       notes,
     ),

@@ -52,7 +52,7 @@ export const note = (text, tone = "plain") => h(`p.note.${tone}`, prose(text));
 /** Return the label of a state; grey and in the past tense if the state is not current. */
 export function badge(state, isCurrent = true) {
   const tone = Object.keys(TONES).find((it) => TONES[it].includes(state)) ?? "plain";
-  return isCurrent ? h(`span.badge.${tone}`, state) : h("span.badge.plain", `was ${state}`);
+  return isCurrent || state === "unknown" ? h(`span.badge.${tone}`, state) : h("span.badge.plain", `was ${state}`);
 }
 
 export function formatAge(age_s) {
