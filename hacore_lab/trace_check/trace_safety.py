@@ -44,6 +44,7 @@ from hacore_lab.trace_check.reader import (
 
 UNGUARDED_STATES = frozenset({"freeze", "new"})
 """States in which a service may run without a watchdog."""
+START_ROWS = frozenset({"worker.begin.start", "worker.cleaning.start"})
 STOPPING_STATES = frozenset({"request_stop", "migrate", "relocate"})
 """States in which an LRM's success means that the service has left its node."""
 
@@ -105,6 +106,14 @@ class TraceSafetyChecker:
         self.hardware_logged = {line.node for line in traces.hardware}
         """Nodes whose resets and power losses are logged."""
         self.ends = [moment for moment in merged.moments if moment.line.fields.get("event") in NODE_DOWN_EVENTS]
+        self.held_elsewhere = {
+            (moment.line.node, outcome["sid"], outcome["request_id"])
+            for moment in merged.moments
+            if moment.line.request == "CollectOutcomes"
+            for outcome in moment.line.fields["answer"]
+            if outcome["code"] == "failed" and outcome.get("holder")
+        }
+        """The starts that a driver has refused, because another node has the service's registration."""
         self.process_starts = {line.place: _Process(run) for run in traces.process_runs for line in run.lines[:1]}
         self.current: dict[tuple[str, str], _Process] = {}
 
@@ -346,11 +355,11 @@ class TraceSafetyChecker:
 
     def _check_worker(self, moment: TimedLine, sid: str) -> Iterator[TraceProblem]:
         line, nodes = moment.line, self.running_on.setdefault(sid, {})
+        is_start = line.request in {"Start", "RestartMembers"} or line.row in START_ROWS
         if line.row == "worker.begin.move":
             nodes.pop(line.node, None)  # it may run here or on the target until the next probe
         elif (
-            line.request in {"Start", "RestartMembers"}
-            or line.row in {"worker.begin.start", "worker.cleaning.start"}
+            (is_start and (line.node, sid, line.fields["request_id"]) not in self.held_elsewhere)
             or line.observed_state == "running"
             or (line.answer("Observation") or {}).get("failed_member")
         ):
