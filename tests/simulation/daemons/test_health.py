@@ -75,9 +75,11 @@ def test_service_moves_although_its_check_needs_longer_than_the_crash_window(clu
 @pytest.mark.slow
 def test_service_that_is_healthy_nowhere_tries_all_nodes_and_backs_off(cluster: Cluster) -> None:
     cluster.sim.services.never_healthy |= {(node, SID) for node in cluster.sim.nodes}
-    cluster.wait_until(300, lambda: cluster.operator.status["services"][SID].get("failed_cycles") == 2)
+    # These are 18 crashes, and a crash loop slows down to one start per minute.
+    cluster.wait_until(18 * 60, lambda: cluster.operator.status["services"][SID].get("failed_cycles") == 2)
     assert len(cluster.list_events("service_crash_looping")) == 6
     cluster.sim.services.never_healthy.clear()
+    cluster.wait_until(70, lambda: cluster.operator.is_running(SID))
     cluster.wait_for_health(SID, "healthy")
     cluster.wait_until(5, lambda: "failed_cycles" not in cluster.operator.status["services"][SID])
 
