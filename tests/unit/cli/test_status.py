@@ -238,7 +238,7 @@ def test_text_report(active_cluster: FakeCluster) -> None:
         ({"proc:a": 2}, 2, ""),
     ],
 )
-@pytest.mark.usefixtures("powered")
+@pytest.mark.usefixtures("active_master")
 def test_pending_restarts(cluster: FakeCluster, versions: dict[str, int], restart_version: int, shown: str) -> None:
     cluster.write(
         **{
@@ -247,10 +247,9 @@ def test_pending_restarts(cluster: FakeCluster, versions: dict[str, int], restar
             **make_report("node1", "1", versions=versions),
         }
     )
-    with cluster.renew_manager_lock():
-        (line,) = [line for line in cluster.run_ok("status").splitlines() if line.startswith("service")]
-        assert line.partition("no health check")[2].strip() == shown
-        assert bool(cluster.run_json("status")["services"]["proc:a"]["restart"]) == bool(shown)
+    (line,) = [line for line in cluster.run_ok("status").splitlines() if line.startswith("service")]
+    assert line.partition("no health check")[2].strip() == shown
+    assert bool(cluster.run_json("status")["services"]["proc:a"]["restart"]) == bool(shown)
 
 
 def test_warnings(active_cluster: FakeCluster) -> None:

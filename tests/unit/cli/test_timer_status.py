@@ -28,7 +28,7 @@ def with_result(result: str) -> dict[str, Any]:
         ({"holder": "node2"}, "next run unknown", ""),
     ],
 )
-@pytest.mark.usefixtures("powered")
+@pytest.mark.usefixtures("active_master")
 def test_status_shows_the_last_and_the_next_run(
     cluster: FakeCluster, changes: dict[str, Any], shown: str, warning: str
 ) -> None:
@@ -36,7 +36,6 @@ def test_status_shows_the_last_and_the_next_run(
     cluster.put(f"timer/{TIMER}", WAITING | changes)
     for _ in range(6):
         cluster.run_round({}, frozenset({"node1", "node2", "node3"}))
-    with cluster.renew_manager_lock():
-        assert shown in cluster.run_ok("status")
-        problems = [it for it in cluster.run_json("status")["warnings"] if it["code"] == "timer_failing"]
+    assert shown in cluster.run_ok("status")
+    problems = [it for it in cluster.run_json("status")["warnings"] if it["code"] == "timer_failing"]
     assert [warning in str(it) for it in problems] == ([True] if warning else [])
