@@ -99,9 +99,6 @@ class SimMachine:
 
     def stop_etcd(self, now_s: float) -> None:
         self.etcd_job = 0
-        self.kill_etcd(now_s)
-
-    def kill_etcd(self, now_s: float) -> None:
         if self.server.data and self.server.accepts_peers:
             self.left_s = now_s
         self.server.stop()

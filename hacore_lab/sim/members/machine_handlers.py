@@ -211,7 +211,7 @@ class MachineHandlers:
             case ["stop", "etcd"]:
                 return (yield from self._stop_etcd(request.timeout_s or inf))
             case ["kill", "--signal=KILL", "etcd"]:
-                machine.kill_etcd(sim.now)
+                machine.stop_etcd(sim.now)  # systemd still has the stop that has timed out, and now completes it
             case ["kill", "--signal=STOP" | "--signal=CONT" as option, "etcd"]:
                 machine.server.is_paused = option.endswith("STOP") and bool(machine.server.data)
             case ["start" | "restart" as verb, "etcd"]:
