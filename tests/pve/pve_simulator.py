@@ -7,7 +7,7 @@ from functools import cache, partial
 from typing import Any
 
 from hacore.core.operations.driver import Config
-from hacore.core.protocol.requests import Busy, Committed, Conflict, Document, Migrate, Stop, Transact
+from hacore.core.protocol.requests import Busy, Committed, Conflict, Document, Migrate, Transact
 from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.request_handlers import RequestHandler
 from hacore_lab.sim.simulated_host import SimulatedDriver, SimulatedHost
@@ -39,11 +39,13 @@ class PveRequestHandler(RequestHandler):
     def _move(self, worker: SimProcess, request: Migrate) -> bool:
         if request.live and request.sid not in worker.node.running:
             return False
-        operations = self._get_operations(worker)
         if not request.sid.startswith("group:"):
-            has_moved = operations.migrate(request)
+            has_moved = self._get_operations(worker).migrate(request)
         elif has_moved := self.sim.services.move(worker.node.name, request.sid):
-            operations.stop(Stop(request.sid, request.config, None))  # removes its records
+            self._get_host(worker.node).started.remove(request.sid)
+            records = self.sim.services.started_parts[worker.node.name]
+            records -= {record for record in records if request.sid in record}
+            worker.root.supervision.forget(request.sid)
         if has_moved:
             self._arrive(worker, request, is_running=request.live)
         return has_moved
