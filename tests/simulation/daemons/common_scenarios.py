@@ -151,8 +151,8 @@ def refuse_reads_after_a_spawn(**options: Any) -> None:
     cluster.sim.services.hanging.add("ct:1")
     cluster.operator.request("ct:1", "stopped")
     cluster.on_row("n1/lrm", "lrm.active.spawn", lambda _: setattr(n1, "store_refuses", True))
-    cluster.sim.run(12, lambda: len(n1.operations) > 1)
-    assert len(n1.operations) <= 1, "two workers handle one service"
+    cluster.sim.run(12, lambda: len(n1.workers) > 1)
+    assert len(n1.workers) <= 1, "two workers handle one service"
 
 
 def empty_a_node(**options: Any) -> None:
