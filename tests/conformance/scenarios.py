@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from hacore.core.daemons.takeover import confirm_others_off
-from hacore.core.documents.schema import PAIR_KEY, SETTINGS, Resource
+from hacore.core.documents.rules import StartOrder
+from hacore.core.documents.schema import PAIR_KEY, RULES, SETTINGS, Resource, dump
 from hacore.core.protocol.locks import FENCING_OWNER, agent_lock_key, expiry_key
 from hacore.core.protocol.requests import PowerOutcome
 from hacore_lab.sim.faults.fault_injection import TIMING
@@ -348,6 +349,19 @@ def recover_stopped_guest(cluster: ComparedCluster) -> None:
     assert {"service.new.lost", "service.stopped.end_releases"} <= cluster.comparison.rows
 
 
+def retry_stop_of_dependent(cluster: ComparedCluster) -> None:
+    """The service that it requires is stopped, and its own stop fails at first."""
+    cluster.operator.configure("ct:2", Resource("n2"))
+    cluster.wait_until(30, lambda: cluster.operator.is_running("ct:2"))
+    cluster.sim.write(RULES, {"order": dump(StartOrder([SID], ["ct:2"], restart=True))})
+    cluster.sim.run(3)
+    cluster.sim.services.stuck.add(SID)
+    cluster.operator.request("ct:2", "stopped")
+    cluster.wait_until(30, lambda: "service.request_stop.retry" in cluster.comparison.rows)
+    cluster.sim.services.stuck.clear()
+    cluster.wait_until(30, lambda: not cluster.operator.find_nodes(SID))
+
+
 SCENARIOS = (
     cut_off_node,
     extend_lease,
@@ -379,4 +393,5 @@ SCENARIOS = (
     outlast_grace_period,
     follow_to_lost_node,
     recover_stopped_guest,
+    retry_stop_of_dependent,
 )

@@ -86,7 +86,7 @@ BUGS = {
         "late_\\w+_arrives: reset_at is",
         scenarios.pause_multiplexer,
     ),
-    "grant survives an exception": PlantedBug(Lrm.abandon_round, "self.granted = False", "pass", "lrm.GRANTED is True"),
+    "grant survives an exception": PlantedBug(Lrm.abandon_round, "self.granted = ", "", "lrm.GRANTED is True"),
     "deadline is a millisecond late": PlantedBug(
         Lrm._keep_alive, "sent_s", "sent_s + 0.001", "lrm.wait.granted: reset_at is", scenarios.cut_off_node
     ),
