@@ -18,6 +18,8 @@ from hacore.core.evidence.observations import (
 )
 from hacore.core.evidence.units import (
     is_abandoned,
+    link_sockets,
+    list_activated_sockets,
     list_linked,
     list_own_parts,
     list_parts,
@@ -355,3 +357,14 @@ def test_job_counts_only_for_the_end_of_a_timer(job: Unit, without_timer: str) -
     assert found.state == "running"
     assert not any(isinstance(it, PendingStart | Unmonitored | MainProcess) for it in found.observations)
     assert find(replace(timer, state="inactive"), job).state == without_timer
+
+
+def test_socket_is_a_part_if_its_instances_pull_the_unit_in() -> None:
+    links = {
+        "db.service": UnitLinks(pulls_in=("check.socket", "log.socket", "dbus.service")),
+        "check@1.service": UnitLinks(pulls_in=("db.service", "sysinit.target")),
+        **dict.fromkeys(("check.socket", "log.socket", "log@1.service"), UnitLinks()),
+    }
+    assert list_activated_sockets("db.service", links) == ["check.socket", "log.socket"]
+    linked = link_sockets({"check.socket": "check@1.service", "log.socket": "log@1.service"}, links)
+    assert list_parts("db.service", linked) == ["db.service", "check.socket"]
