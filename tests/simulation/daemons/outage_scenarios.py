@@ -73,7 +73,7 @@ def isolate_from_the_store(**options: Any) -> None:
     cluster = OutageCluster(**options)
     cluster.lose_store("n2")
     assert cluster.wait_for_failover("ct:2", "n2") > cluster.timing.isolation_s
-    assert cluster.boot_numbers() == [1, 2, 1]
+    assert [it["node"] for it in cluster.sim.events.entries if it["event"] == "watchdog_reset"] == ["n2"]
 
 
 def replace_the_master_during_an_extension(**options: Any) -> None:
