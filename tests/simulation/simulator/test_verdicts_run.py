@@ -46,7 +46,7 @@ def list_functions(prefixes: tuple[str, ...], *classes: type) -> Iterator[tuple[
         if function.__module__ == module.__name__
     ]
     for each in classes:
-        functions += [method for _, method in inspect.getmembers(each, inspect.isfunction)]
+        functions += [it for _, it in inspect.getmembers(each, inspect.isfunction) if it.__module__ == each.__module__]
     for function in functions:
         if not function.__name__.startswith("_"):
             name = f"{function.__module__.rpartition('.')[2]}.{function.__qualname__}"
