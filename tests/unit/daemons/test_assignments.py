@@ -311,6 +311,10 @@ def test_planned_stop_awaits_dependents_up_to_the_longest_timeout(state: str, re
     assert not duties.awaits_dependents(replace(job, sid="proc:1"), 0)
 
 
+def test_check_awaits_no_dependents() -> None:
+    assert not make_duties_with_dependents(LrmStatus()).awaits_dependents(Job("7", "proc:0", "watch", {}), 0)
+
+
 def test_stop_of_a_locked_service_awaits_no_dependents() -> None:
     duties = make_duties_with_dependents(LrmStatus(busy={"proc:0": Busy("backup")}))
     assert not duties.awaits_dependents(Job("7", "proc:0", "request_stop", {}), 0)

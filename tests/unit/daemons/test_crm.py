@@ -416,6 +416,25 @@ def test_stalled_lrm_is_reported_until_it_completes_a_round(crm: CrmBench, excus
     assert report(165) == {"defects/n1": {}}
 
 
+@pytest.mark.parametrize("excuse", ["", "standby", "outage", "offline"])
+def test_master_reports_the_stalled_crm_of_another_online_node(crm: CrmBench, excuse: str) -> None:
+    crm.enter("standby" if excuse == "standby" else "master")
+    crm.daemon.granted = excuse != "outage"
+    crm.put(heartbeat_key("n3"), {"at_s": 100})
+    for at_s in range(100, 165, 5):
+        if excuse != "offline":
+            crm.put(heartbeat_key("n3"), {"at_s": at_s})
+        crm.observe(at_s)
+        reports = crm.serve(crm.daemon.make_reports())
+    assert reports.get("defects/n3") == (None if excuse else {"stalled crm": "its CRM completes no rounds"})
+
+
+def test_departing_crm_announces_the_end_of_its_rounds(crm: CrmBench) -> None:
+    crm.daemon.signals = frozenset({"shutdown"})
+    writes = crm.serve(crm.daemon.make_heartbeat())
+    assert writes["heartbeat/n1/crm"] == {"at_s": writes[heartbeat_key("n1")]["at_s"], "is_leaving": True}
+
+
 # ---------------------------------------------------------------------------------------------------------- fencing
 
 
@@ -539,6 +558,30 @@ def test_only_the_master_counts_votes_and_only_if_it_may_need_them(key: str, val
     assert crm.observe(102, *NODES).votes == votes
     crm.enter("standby")
     assert crm.observe(103, *NODES).votes is None
+
+
+def test_wait_for_the_votes_begins_when_they_are_needed_and_missing(crm: CrmBench) -> None:
+    def is_counting(at_s: float, votes: requests.Votes | None = None) -> bool:
+        crm.answers[requests.CountVotes] = votes
+        return crm.observe(at_s, *NODES).is_counting_votes
+
+    crm.enter("master")
+    assert not is_counting(101)
+    assert not crm.list_asked(requests.CountVotes)
+    crm.put("hangs/n2", {WEB: False})
+    assert [is_counting(at_s) for at_s in (110, 114.5, 115)] == [True, True, False]
+    assert not is_counting(116, requests.Votes())
+    assert is_counting(125)
+
+
+def test_one_stuck_service_is_enough_to_count_votes(crm: CrmBench) -> None:
+    records = {WEB: ServiceRecord("request_stop", "n2", "7"), "proc:db": ServiceRecord("started", "n2", "8")}
+    crm.answers[requests.CountVotes] = votes = requests.Votes(3, {"n1": 1})
+    crm.put(RESOURCES, {sid: Resource("n2", fence_if_stuck=True) for sid in records})
+    crm.put(STATUS, Status(services=records))
+    crm.put("lrm/n2", {"results": {"7": "stuck"}})
+    crm.enter("master")
+    assert crm.observe(101, *NODES).votes == votes
 
 
 def test_failed_stop_waits_for_the_votes_but_not_for_ever() -> None:

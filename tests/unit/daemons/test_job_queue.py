@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.daemons.job_queue import JobQueue
+from hacore.core.daemons.job_queue import JobQueue, is_retried
 from hacore.core.daemons.second_copies import PresenceChecks
 from hacore.core.documents.schema import CrashLoop, LrmStatus, Resource, ServiceRecord, Settings, Status
 from hacore.core.manager.remedies import collect_crash_loops
@@ -688,3 +688,11 @@ def test_upkeep_pauses_in_a_crash_loop() -> None:
     for waited_s, is_due in ((MONITOR_S, False), (Timing().max_start_pause_s, True)):
         node.queue.select_upkeep(node.duties, node.now_s + waited_s)
         assert bool(node.queue.upkeep_job) == is_due
+
+
+@pytest.mark.parametrize(
+    ("state", "codes"),
+    [("started", {"retry", "busy"}), ("migrate", {"retry", "busy", "unknown"}), ("new", {"retry", "busy", "unknown"})],
+)
+def test_only_inconclusive_outcomes_are_retried(state: str, codes: set[str]) -> None:
+    assert {code for code in ("success", "failed", "retry", "busy", "unknown") if is_retried(state, code)} == codes

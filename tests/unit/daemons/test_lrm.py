@@ -143,6 +143,14 @@ def test_invalid_status_is_not_taken_for_an_empty_one(lrm: LrmBench) -> None:
     assert not lrm.holds(table.RELEASABLE)
 
 
+def test_earlier_quorum_does_not_count_if_no_time_is_left_to_read(lrm: LrmBench) -> None:
+    lrm.enter("lost_agent_lock")
+    lrm.daemon.round.is_retrying = True
+    assert lrm.finds(QUORATE, 115)
+    assert not lrm.finds(QUORATE, 116)
+    assert not lrm.list_asked(Read)
+
+
 def test_duties_are_rebuilt_only_after_a_change(lrm: LrmBench) -> None:
     duties = lrm.daemon.duties
     lrm.read()

@@ -336,3 +336,24 @@ def test_daemon_of_a_pair_calls_no_lost_peer(server: FakeEtcd, is_pair: bool | N
         store.read(("",))
         server.unreachable = {urls["a"]}
         assert isinstance(store.read(("",)), Unavailable) == bool(is_pair and is_lost and not is_own)
+
+
+def test_restricted_user_of_a_pair_writes_no_barrier(store: EtcdStore, server: FakeEtcd) -> None:
+    store.transact({}, {PAIR_KEY: True})
+    server.sent.clear()
+    assert read_values(EtcdStore(MEMBERS, 4, forbidden_key="a"), "b") == {"b": 1}
+    assert len(server.sent) == 1
+
+
+def test_check_for_a_pair_fetches_no_document(store: EtcdStore, server: FakeEtcd) -> None:
+    store.transact({}, {PAIR_KEY: True})
+    assert (read_values(store, "b"), server.fetched) == ({"b": 1}, 1)
+
+
+def test_failed_member_regains_its_rank_when_it_answers(store: EtcdStore, server: FakeEtcd) -> None:
+    ranking, (first, second) = store.gateway.ranking, store.gateway.endpoints
+    server.faults = [LOST, LOST]
+    assert isinstance(store.read(("",)), Unavailable)
+    server.unreachable = {first.url}
+    read_values(store)
+    assert ranking.list_endpoints() == [second, first]

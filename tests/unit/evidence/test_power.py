@@ -68,6 +68,10 @@ def test_crash_is_covered_by_a_level_of_explicit_devices(levels: list[list[dict[
     assert ("cover no crash" in explain_uncovered_crash("beta", levels)) != is_covered
 
 
+def test_report_of_off_counts_from_the_first_second_after_the_boot() -> None:
+    assert not PowerHistory(on_s=0.25, off_s=0.5, alive_s=2).has_been_on()
+
+
 def test_node_without_devices_has_another_warning() -> None:
     assert (covers_crash([]), explain_uncovered_crash("beta", [])) == (False, "")
 
@@ -76,6 +80,7 @@ def test_node_without_devices_has_another_warning() -> None:
     ("levels", "switch_s", "limit_s"),
     [
         ([], 0, 0),
+        ([[]], 0, 35),
         ([[{"agent": "fence_ipmilan"}]], 25, 60),
         ([[device("vmware_rest", power_timeout="240", ipport="443")]], 245, 280),
         ([[device("azure_arm")]], 155, 190),

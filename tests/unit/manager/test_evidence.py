@@ -415,6 +415,37 @@ def test_reports_count_unless_the_service_has_arrived_by_a_move(arrived: bool) -
     assert FACTS[service_table.FOUND_ELSEWHERE](step) == step.depends_on_other_nodes != arrived
 
 
+@pytest.mark.parametrize(
+    ("may_fence", "is_counting", "answer"), [(True, True, ""), (True, False, "stuck"), (False, True, "stuck")]
+)
+def test_only_an_answer_that_may_fence_waits_for_the_votes(may_fence: bool, is_counting: bool, answer: str) -> None:
+    cluster = ClusterState()
+    cluster.add_service(WEB, ServiceRecord("request_stop", "n1", "7"), Resource("n1", fence_if_stuck=may_fence))
+    cluster.lrms["n1"].results["7"] = "stuck"
+    cluster.observations = replace(cluster.observations, is_counting_votes=is_counting)
+    assert ServiceStep(begin_round(cluster), WEB).answer == answer
+
+
+@pytest.mark.parametrize(("released_by", "is_outdated"), [(["n1"], False), (["n1", "n2"], True)])
+def test_release_ends_only_for_nodes_that_are_online(released_by: list[str], is_outdated: bool) -> None:
+    cluster = make_cluster("fenced")
+    cluster.add_service(WEB, ServiceRecord("stopped", "n3", "7", released_by=released_by), Resource("n3"))
+    step = ServiceStep(begin_round(cluster), WEB)
+    assert FACTS[service_table.RELEASE_OUTDATED](step) == is_outdated
+    ACTIONS[service_table.END_RELEASES](step)
+    assert step.new.released_by == ["n1"]
+
+
+@pytest.mark.parametrize(("new_node", "released_by"), [("n2", ["n1", "n3"]), ("n1", ["n3"])])
+def test_recovery_keeps_earlier_releases_and_adds_only_a_node_that_it_leaves(
+    new_node: str, released_by: list[str]
+) -> None:
+    step = begin_step(make_cluster("fenced"), "recovery")
+    step.new = ServiceRecord("new", new_node, "8", released_by=["n3"])
+    ACTIONS[service_table.RECORD_RELEASE](step)
+    assert step.new.released_by == released_by
+
+
 def test_events_name_the_service_and_its_nodes() -> None:
     cluster = make_cluster("fenced")
     cluster.presence["n3"] = "running"

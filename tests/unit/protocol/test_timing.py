@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from hacore.admin.machine.first_documents import check_timing_names
 from hacore.core.documents.schema import Settings
-from hacore.core.protocol.durations import Timing, TimingError, start_pause_s
+from hacore.core.protocol.durations import SLOW_PROBE_S, Timing, TimingError, start_pause_s
 from hacore.node.config.directory import timing_of
 
 ROUNDING_ERROR = 1e-9
@@ -326,3 +326,8 @@ def test_times_of_a_failover() -> None:
 def test_pauses_double_up_to_a_limit() -> None:
     assert [start_pause_s(Timing(), failures) for failures in (0, 1, 4, 5000)] == [0, 1, 8, 60]
     assert [Timing().failback_wait_s(failures) for failures in (1, 4, 5000)] == [60, 480, 3840]
+
+
+def test_result_is_overdue_only_after_a_slow_probe_and_a_slow_round() -> None:
+    timing = Timing()
+    assert timing.overdue_s == SLOW_PROBE_S + timing.offline_s
