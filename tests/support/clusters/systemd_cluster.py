@@ -52,7 +52,7 @@ class SystemdCluster(Generic[M]):
         """Return the status and the latest logs, for the message of a failed test."""
         script = "hacore status || true; journalctl -u 'hacore*' -n 30; journalctl -u etcd -n 3 | cut -c -400"
         logs = [machine.run(script).stdout for machine in self.running_machines().values()]
-        return "\n".join([f"on: {[*self.running_machines()]}; reset: {sorted(self.reset_machines())}", *logs])
+        return "\n".join([f"these machines are on: {[*self.running_machines()]}", *logs])
 
 
 class TwoNodeCluster(SystemdCluster[M]):
