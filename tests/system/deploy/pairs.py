@@ -60,7 +60,8 @@ class Site:
         """Cut the link between the machines, once alpha has counted the services, and so has this turn."""
         has_turn = partial(self.cluster.machines["alpha"].has, f"grep '\"turn\":{alpha_turn}' {CURRENT_FILE}")
         self.cluster.wait_for(f"turn {alpha_turn} on alpha", has_turn)
-        self.cluster.net.isolate(0)
+        self.cluster.net.drop(0, [1])  # both must still reach a third machine, which may be their hypervisor
+        self.cluster.net.drop(1, [0])
 
     def break_bmc(self, name: str) -> None:
         self.cluster.net.drop_datagrams(NAMES.index(PEERS[name]), self.switches[name].port)
