@@ -87,6 +87,9 @@ def return_to_a_pair(site: Site) -> None:
 def replace_a_machine_of_the_pair(site: Site) -> None:
     """The new pair takes over. Then the new node joins first, and the dead one is removed afterwards."""
     cluster = site.cluster
+    # Until its next renewal, alpha still needs beta to extend its lease, as it did before the pair began.
+    show_lock = "hacore document show lock/agent/alpha"
+    cluster.wait_for("the lock of a pair", lambda: "beta" not in cluster.run_ok("alpha", show_lock))
     site.power_off("beta")
     cluster.wait_for("the failover", lambda: site.list_starts("beta")[-1] == "alpha")
     cluster.run_ok("gamma", "hacore join root@alpha --replace --yes")
