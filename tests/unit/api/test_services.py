@@ -93,6 +93,7 @@ def test_options_are_stored_and_secrets_hidden(api: Cluster, cluster: FakeCluste
 
 
 @pytest.mark.parametrize(("state", "expected"), [("started", "started"), ("stopped", "stopped"), ("ignored", None)])
+@pytest.mark.usefixtures("active_master")
 def test_wait_ends_in_the_requested_state(api: Cluster, cluster: FakeCluster, state: Any, expected: str | None) -> None:
     with cluster.run_master():
         api.add(NEW, "node1", command="x", state=state).wait(60)
