@@ -25,6 +25,7 @@ NOT_CALLED = {
     "units.*stop*": "it follows the phases of systemd's stop, and a simulated stop has none",
     "units.is_abandoned": "the same",
     "units.list_unbound": "the same: it lists the units that need a stop request of their own",
+    "units.*_sockets": "simulated units have no templates; test_unit_parts.py covers these with the real systemd",
     "units.explain_failed_start": "it words the error of a start; the probe after the start decides",
 }
 """Patterns of the public functions that the simulator need not call, each with the reason."""
