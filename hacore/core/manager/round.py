@@ -190,7 +190,7 @@ def _rebalance(round_state: RoundState) -> None:
     # A service that keeps failing keeps changing its node, and each change would call for the move of a healthy one.
     if status.list_crashing() or any(record.failed_nodes or record.failed_cycles for record in started):
         return
-    # The cause of a failed stop may be the node: with a hanging mount, each of its services would be stopped in vain.
+    # The cause of a failed stop may be the node: with a hanging mount, each further move would fail after its stop.
     held_nodes = {record.node for record in started if record.is_move_held}
     held = {sid for sid, record in status.services.items() if record.node in held_nodes}
     imbalanced_rounds, move = rebalance(
