@@ -40,7 +40,6 @@ from hacore.core.protocol.requests import (
     JSON,
     Accepted,
     CanMigrate,
-    EmitEvent,
     Migrate,
     Reply,
     RequestGenerator,
@@ -357,5 +356,5 @@ class PveWorker(Worker):
         self.is_live = action == MOVE_SERVICE and self.job.state == "migrate"
         if self.is_live and self.observation.state != "stopped":
             self.is_live = yield from ask(CanMigrate(sid))
-        yield from ask(EmitEvent("move_started", {"sid": sid, "how": self._move_command, "target": target}))
+        yield from self._emit_move("move_started")
         self.moved_away = yield from ask(Migrate(sid, self.job.config, target, live=self.is_live))

@@ -366,10 +366,6 @@ class StatusChanges:
         reports = self.exits, self.problems, self.busy, self.cleared, self.health, self.side_effects
         return any((self.results, self.crash_loops, self.start_ids, *reports))
 
-    def get_version(self, sid: str, duties: NodeDuties) -> int:
-        """Return an entry of ``LrmStatus.versions``, published or not."""
-        return self.versions.get(sid, duties.lrm_status.versions.get(sid, 0))
-
     def get_result(self, request_id: str, duties: NodeDuties) -> str:
         """Return the outcome of a request, published or not; "" if there is none."""
         return self.results.get(request_id) or duties.lrm_status.results.get(request_id, "")
@@ -395,8 +391,9 @@ class StatusChanges:
         if outcome.is_absent:
             self.not_running.add(outcome.request_id)
 
-    def repeat_results(self, outcomes: Collection[Outcome], duties: NodeDuties) -> None:
-        """Have these outcomes published although they are the same as before."""
+    def record_boot(self, outcomes: Collection[Outcome], duties: NodeDuties) -> None:
+        """Withdraw the side effects of an earlier boot, and have these outcomes published even if they are the same."""
+        self.side_effects = {sid: [] for sid in duties.lrm_status.side_effects} | self.side_effects
         for outcome in outcomes:
             if outcome.code == self.get_result(outcome.request_id, duties):
                 self.results[outcome.request_id] = outcome.code
@@ -423,23 +420,17 @@ class StatusChanges:
         if outcome.sid in duties.required_by and (outcome.started or outcome.failed_member):
             self.start_ids[outcome.sid] = f"{outcome.request_id} at {now_s:.3f}"
 
-    def record_lock(self, outcome: Outcome, duties: NodeDuties) -> None:
-        if outcome.busy != self.busy.get(outcome.sid, duties.lrm_status.busy.get(outcome.sid)):
-            self.busy[outcome.sid] = outcome.busy
-
     def get_side_effects(self, duties: NodeDuties) -> dict[str, list[str]]:
         """Return ``LrmStatus.side_effects``, published or not."""
         return duties.lrm_status.side_effects | self.side_effects
 
-    def record_side_effects(self, outcome: Outcome, duties: NodeDuties) -> None:
-        """Keep what the last probe has found, unless it could not find out."""
+    def record_probe(self, outcome: Outcome, duties: NodeDuties) -> None:
+        """Keep the lock that the last probe has found, and the side effects unless it could not find out."""
+        if outcome.busy != self.busy.get(outcome.sid, duties.lrm_status.busy.get(outcome.sid)):
+            self.busy[outcome.sid] = outcome.busy
         known = self.get_side_effects(duties).get(outcome.sid, [])
         if outcome.side_effects is not None and list(outcome.side_effects) != known:
             self.side_effects[outcome.sid] = list(outcome.side_effects)
-
-    def withdraw_side_effects(self, duties: NodeDuties) -> None:
-        """Withdraw the published side effects, because the node has booted since."""
-        self.side_effects = {sid: [] for sid in duties.lrm_status.side_effects} | self.side_effects
 
     def record_health(self, outcome: Outcome, duties: NodeDuties) -> None:
         record = duties.status.services.get(outcome.sid)
@@ -460,8 +451,8 @@ class StatusChanges:
 
     def make_status(self, mode: str, generation: int, duties: NodeDuties) -> LrmStatus:
         """Return the published status with these changes, and without the entries that are no longer needed."""
-        old, records, local = duties.lrm_status, duties.status.services, duties.local_records
-        named = {record.request_id for record in records.values()}
+        old, local = duties.lrm_status, duties.local_records
+        named = {record.request_id for record in duties.status.services.values()}
         results = {id_: code for id_, code in sorted((old.results | self.results).items()) if id_ in named}
         versions, busy, health = old.versions | self.versions, old.busy | self.busy, old.health | self.health
         exits = sorted((Counter(old.exits) + self.exits).items())

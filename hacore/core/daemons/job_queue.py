@@ -308,8 +308,7 @@ class JobQueue:
             self.workers.record_end(outcome)
             self._record_evidence(job, outcome, now_s)
             self.changes.record_problem(job, outcome, duties)
-            self.changes.record_lock(outcome, duties)
-            self.changes.record_side_effects(outcome, duties)
+            self.changes.record_probe(outcome, duties)
             self.changes.record_start(outcome, duties, now_s)
             self.retries.record_outcome(outcome, now_s)
             self.start_gate.record_outcome(job, outcome, duties)
@@ -362,9 +361,11 @@ class JobQueue:
         """
         for sid, record in duties.local_records:
             id_ = record.request_id
-            if record.state == "freeze" and sid in self.stops.stopped and id_ not in duties.lrm_status.results:
+            if sid not in self.stops.stopped:
+                continue
+            if record.state == "freeze" and id_ not in duties.lrm_status.results:
                 self.changes.results[id_] = "success"
-            elif record.state == "started" and sid in self.stops.stopped:
+            elif record.state == "started":
                 self.changes.not_running.add(id_)
 
     def record_kill(self) -> None:
@@ -429,29 +430,26 @@ class JobQueue:
         self.workers.kept.clear()
 
     def select_jobs(self, duties: NodeDuties, now_s: float, round_start_s: float) -> None:
-        """Select the job that has waited longest."""
-        self.backlog.admit(self._list_due_jobs(duties, now_s, round_start_s), self.workers, duties, now_s)
-
-    def _list_due_jobs(self, duties: NodeDuties, now_s: float, round_start_s: float) -> list[Job]:
-        """Return the jobs that are due, in order, and note those for which it is too early."""
-        waiting_since_s: dict[tuple[str, str], float] = {}
+        """Put the due jobs in order, note those for which it is too early, and select the first of the others."""
+        waiting_since_s = {}
         self.backlog.early.clear()
         self.start_gate.searches.clear()
         self.start_gate.checked.clear()
         free = duties.count_free_workers(self.workers.running.values())
-        jobs: list[tuple[tuple[bool, float, int], Job]] = []
+        jobs, ranks = [], {}
         for sid, record in duties.local_records:
             if (job := self._make_due_job(sid, record, duties, now_s, round_start_s)) is None:
                 continue
             key = sid, record.request_id
             since_s = waiting_since_s[key] = self.backlog.since_s.get(key, now_s)
+            waited_s = now_s - since_s
             awaits_target = duties.is_too_early(record)
-            if awaits_target and (record.cancellation or now_s - since_s >= self.timing.lock_ttl_s):
+            if awaits_target and (record.cancellation or waited_s >= self.timing.lock_ttl_s):
                 job = replace(job, is_target_overdue=True)
                 awaits_target = False
-            is_delayed = awaits_target or duties.awaits_dependents(job, now_s - since_s)
-            is_delayed = is_delayed or self.crashes.is_start_paused(job, duties, now_s - since_s)
-            if self.start_gate.must_wait(job, duties, now_s - since_s):
+            is_delayed = awaits_target or duties.awaits_dependents(job, waited_s)
+            is_delayed = is_delayed or self.crashes.is_start_paused(job, duties, waited_s)
+            if self.start_gate.must_wait(job, duties, waited_s):
                 self.backlog.early.add(sid)
                 self.workers.kept.discard(sid)
             elif is_delayed or self.retries.is_start_paused(job, record, since_s, now_s):
@@ -459,9 +457,11 @@ class JobQueue:
             has_failed = bool(job.tries or record.failed_nodes or record.failed_cycles)
             # A spare worker takes the newest job: the older ones may share the cause that makes the running ones slow.
             turn = since_s if free[duties.find_pool(job)] > 0 else -since_s
-            jobs.append(((has_failed, turn, -duties.resource_or_default(sid).priority), job))
+            ranks[sid] = has_failed, turn, -duties.resource_or_default(sid).priority
+            jobs.append(job)
         self.backlog.since_s = waiting_since_s
-        return [job for _, job in sorted(jobs, key=lambda entry: entry[0])]
+        jobs.sort(key=lambda job: ranks[job.sid])
+        self.backlog.admit(jobs, self.workers, duties, now_s)
 
     def _make_due_job(
         self, sid: str, record: ServiceRecord, duties: NodeDuties, now_s: float, round_start_s: float
@@ -497,8 +497,8 @@ class JobQueue:
 
     def _is_restart_due(self, sid: str, duties: NodeDuties) -> bool:
         """Whether an operator has requested a restart since the service was started, and a start could follow."""
-        is_requested = self.changes.get_version(sid, duties) < duties.resource_or_default(sid).restart_version
-        return is_requested and self.node_checks.are_passing(sid)
+        version = self.changes.versions.get(sid, duties.lrm_status.versions.get(sid, 0))
+        return version < duties.resource_or_default(sid).restart_version and self.node_checks.are_passing(sid)
 
     # ---------------------------------------------------------------------------------------- starting workers
 
@@ -512,12 +512,8 @@ class JobQueue:
         self.chosen_job, self.further_jobs = None, []
         self.workers.forget_unstarted()
 
-    def start_chosen(self, round_start_s: float, *, is_shutdown: bool = False) -> Job:
-        """Mark the chosen job as running, and return it."""
-        job = self.chosen_job
-        if job is None:
-            raise RuntimeError("no job was chosen")
-        self.chosen_job = None
+    def start(self, job: Job, round_start_s: float, *, is_shutdown: bool = False) -> Job:
+        """Mark the job as running, and return it as its worker must get it."""
         if is_shutdown and job.state not in {"started", "watch", "stopped"}:
             job = replace(job, is_urgent=True)
         self.workers.record_start(job, round_start_s)

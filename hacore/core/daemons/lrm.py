@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from math import inf
 from typing import ClassVar
 
-from hacore.core.daemons.assignments import NodeDuties, StatusChanges
+from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.base import Daemon, Evaluators, performs, store_checks
 from hacore.core.daemons.defects import WATCHDOG, DefectReporter
 from hacore.core.daemons.job_queue import JobQueue
@@ -92,8 +92,8 @@ class DocumentView:
         self.read_s: float | None = None
         """None until this process has read valid documents."""
         self.cache = DocumentCache()
-        self._cached_duties: tuple[object, NodeDuties] | None = None
-        """The last :class:`NodeDuties`, and the documents from which they were made."""
+        self._duties: NodeDuties | None = None
+        """The last result of :meth:`make_duties`, which has its cached properties."""
 
     @property
     def has_documents(self) -> bool:
@@ -102,18 +102,22 @@ class DocumentView:
     def make_duties(self, snapshot: Snapshot) -> NodeDuties:
         """Return the node's duties by these documents: the same object as before, unless they differ."""
         status = self.cache.read(snapshot, STATUS, status_of)
-        resources = self.cache.read(snapshot, RESOURCES, resources_of)
-        lrm_status = self.cache.read(snapshot, lrm_key(self.node), lambda documents: lrm_of(documents, self.node))
-        settings = self.cache.read(snapshot, SETTINGS, settings_of)
         targets = {record.target for record in status.services.values() if record.state == "migrate"}
-        guarding_nodes = frozenset([node for node in targets if _is_guarding(snapshot, node)])
         start_orders = self.cache.read(snapshot, RULES, start_orders_of)
-        ordered_starts = find_ordered_starts(snapshot, status, start_orders)
-        admitted = self.cache.read(snapshot, ADMITTED, admitted_of)
-        inputs = (status, resources, lrm_status, settings, guarding_nodes, ordered_starts, admitted, start_orders)
-        if self._cached_duties is None or inputs != self._cached_duties[0]:
-            self._cached_duties = inputs, NodeDuties(self.node, *inputs)
-        return self._cached_duties[1]
+        duties = NodeDuties(
+            self.node,
+            status,
+            self.cache.read(snapshot, RESOURCES, resources_of),
+            self.cache.read(snapshot, lrm_key(self.node), lambda documents: lrm_of(documents, self.node)),
+            self.cache.read(snapshot, SETTINGS, settings_of),
+            frozenset(node for node in targets if _is_guarding(snapshot, node)),
+            find_ordered_starts(snapshot, status, start_orders),
+            self.cache.read(snapshot, ADMITTED, admitted_of),
+            start_orders,
+        )
+        if self._duties is None or duties != self._duties:
+            self._duties = duties
+        return self._duties
 
 
 @dataclass
@@ -135,10 +139,6 @@ class LrmRound:
     def make_next(self) -> LrmRound:
         return LrmRound(is_recovering=self.was_interrupted, is_retrying=self.retry_s < inf)
 
-    def find_next_due_s(self, now_s: float) -> float:
-        """Return when the next round must begin at the latest."""
-        return now_s if self.is_start_cleared else self.retry_s
-
 
 @dataclass
 class Publication:
@@ -149,22 +149,11 @@ class Publication:
     is_release_published: bool = False
 
     def choose_mode(self, mode: str, duties: NodeDuties) -> None:
-        current = duties.lrm_status
         # The published generation may be lost with an invalid document. No earlier freeze may answer the next request.
-        generation = max([current.generation, *(record.generation for _, record in duties.local_records)])
+        generation = max([duties.lrm_status.generation, *(record.generation for _, record in duties.local_records)])
         if mode in RELEASE_MODES:
             generation += 1
-        self.status = LrmStatus(mode, generation, current.results)
-
-    def begin(self, changes: StatusChanges, duties: NodeDuties) -> LrmStatus:
-        """Return the document to write."""
-        self.is_release_published = False
-        return changes.make_status(self.status.mode, self.status.generation, duties)
-
-    def confirm(self, changes: StatusChanges) -> None:
-        """Record that the store has confirmed the write."""
-        self.is_release_published = self.status.mode in RELEASE_MODES
-        changes.mark_published()
+        self.status = LrmStatus(mode, generation)
 
 
 class Lrm(Daemon):
@@ -178,6 +167,7 @@ class Lrm(Daemon):
 
     def __init__(self, node: str, timing: Timing, tables: Mapping[str, Table] | None = None) -> None:
         super().__init__(node, timing, tables)
+        self._lock_key = agent_lock_key(node)
         self.view = DocumentView(node)
         self.duties = self._read_duties(self.snapshot)
         self.publication = Publication(self.duties.lrm_status)
@@ -206,9 +196,6 @@ class Lrm(Daemon):
         return self.quorate and self._holds_lock() and self.shutdown.awaits_arrival(self.duties, self.now_s)
 
     def _plan_shutdown(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
-        if not self.view.has_documents and not self.jobs.stops.attempted:
-            started = yield from ask(ListStarted())
-            self.duties = NodeDuties.of_started(self.node, started)
         if self.view.has_documents:
             # Services that are frozen for the shutdown wait for this node anyway, so a slow stop is no reason to move.
             excused = self.jobs.workers.running if self.duties.policy_freezes(self.signals) else {}
@@ -216,6 +203,9 @@ class Lrm(Daemon):
             self.shutdown.observe_stops(self.now_s, is_delaying=is_delaying)
             self.shutdown.observe_unowned(self.duties, self.jobs.changes.get_side_effects(self.duties), self.signals)
             self.shutdown.observe_drain(self.snapshot, self.duties, self.jobs.workers.running, self.now_s)
+        elif not self.jobs.stops.attempted:
+            started = yield from ask(ListStarted())
+            self.duties = NodeDuties.of_started(self.node, started)
         if protocol.STOP_DUE in facts and not self.lease.extension.is_agreed:
             self.shutdown.observe_deadline(self.deadline.at_s - self.now_s)
         self.jobs.select_stop(self.duties, self.now_s)
@@ -263,7 +253,7 @@ class Lrm(Daemon):
         self.snapshot, self.view.read_s = valid, self.now_s
         self.publication.status = self.duties.lrm_status
         if not self._holds_lock():
-            self.lease.lock = valid[agent_lock_key(self.node)]
+            self.lease.lock = valid[self._lock_key]
 
     def get_call_limit_s(self) -> float:
         is_guarding = self._holds_lock() or self.public_state == "lost_agent_lock"
@@ -286,8 +276,7 @@ class Lrm(Daemon):
     def _record_outcomes(self) -> None:
         self.jobs.record_outcomes(self.jobs.workers.outcomes, self.duties, self.now_s)
         if not is_from_this_boot(self.snapshot, lrm_key(self.node), self.node):
-            self.jobs.changes.repeat_results(self.jobs.workers.outcomes, self.duties)
-            self.jobs.changes.withdraw_side_effects(self.duties)
+            self.jobs.changes.record_boot(self.jobs.workers.outcomes, self.duties)
         self.jobs.report_shutdown_stops(self.duties)
         self.jobs.workers.outcomes = ()
 
@@ -303,8 +292,8 @@ class Lrm(Daemon):
             return Sleep(sleep.until_s)
         # In other modes, the LRM releases its lock as soon as no worker is left.
         checks = self.jobs.find_routine_checks(self.duties) if self.duties.lrm_status.mode == "active" else frozenset()
-        until_s = min(sleep.until_s, self.round.find_next_due_s(self.now_s))
-        return Sleep(until_s, sleep.since, sleep.wake_on, checks)
+        due_s = self.now_s if self.round.is_start_cleared else self.round.retry_s
+        return Sleep(min(sleep.until_s, due_s), sleep.since, sleep.wake_on, checks)
 
     def abandon_round(self, problem: Exception) -> RequestGenerator[Sleep]:
         """End a round that an unexpected exception has interrupted. Returns when the next one is due.
@@ -347,12 +336,14 @@ class Lrm(Daemon):
         protocol.ACTIVE_SERVICES: lambda lrm: lrm.duties.has_active_services(),
         protocol.FROZEN_SERVICES: lambda lrm: lrm.duties.has_frozen_services(),
         protocol.NO_FREEZE_PENDING: lambda lrm: lrm.duties.is_settled(),
-        protocol.LOCK_LEFT_BEHIND: lambda lrm: lrm._lock_left_behind(),
+        protocol.LOCK_LEFT_BEHIND: lambda lrm: Lock.from_document(lrm.snapshot[lrm._lock_key]).owner == lrm.node,
         protocol.WATCHDOG_DEFECT: lambda lrm: WATCHDOG in DEFECTS_REPORT.read(lrm.snapshot, lrm.node),
         protocol.RELEASE_PUBLISHED: lambda lrm: lrm.publication.is_release_published,
-        protocol.ROUND_LATE: lambda lrm: lrm._is_round_late(),
+        protocol.ROUND_LATE: lambda lrm: lrm.round.has_worked and lrm.now_s - lrm.round_start_s > lrm.timing.round_s,
         protocol.RELEASABLE: lambda lrm: lrm.duties.is_idle(),
-        protocol.NOTHING_GUARDED: lambda lrm: lrm._nothing_guarded(),
+        protocol.NOTHING_GUARDED: lambda lrm: (
+            lrm.duties.has_nothing_guarded() and not lrm.jobs.workers.running and not lrm.jobs.changes.has_news
+        ),
         MAINTENANCE_REQUESTED: lambda lrm: lrm.node in lrm.duties.status.maintenance,
         protocol.DISARM_REQUESTED: lambda lrm: lrm.duties.status.is_disarming(),
         protocol.POLICY_FREEZE: lambda lrm: lrm.duties.policy_freezes(lrm.signals) and not lrm._can_move_services(),
@@ -410,27 +401,17 @@ class Lrm(Daemon):
         frozen = {record.request_id for _, record in self.duties.local_records if record.state == "freeze"}
         return self.shutdown.has_report_attempts_left and not frozen.isdisjoint(self.jobs.changes.results)
 
-    def _is_round_late(self) -> bool:
-        return self.round.has_worked and self.now_s - self.round_start_s > self.timing.round_s
-
-    def _lock_left_behind(self) -> bool:
-        return Lock.from_document(self.snapshot[agent_lock_key(self.node)]).owner == self.node
-
-    def _nothing_guarded(self) -> bool:
-        return self.duties.has_nothing_guarded() and not self.jobs.workers.running and not self.jobs.changes.has_news
-
     # ----------------------------------------------------------------------------------- what the store checks
 
     @store_checks(protocol.LOCK_AVAILABLE)
     def _lock_available(self) -> dict[str, int] | None:
-        key = agent_lock_key(self.node)
-        document = self.snapshot[key]
-        return {key: document.revision} if Lock.from_document(document).owner in {"", self.node} else None
+        document = self.snapshot[self._lock_key]
+        return {self._lock_key: document.revision} if Lock.from_document(document).owner in {"", self.node} else None
 
     @store_checks(protocol.LOCK_OWNED)
     def _lock_owned(self) -> dict[str, int] | None:
         is_own = Lock.from_document(self.lease.lock).owner == self.node
-        revisions = {agent_lock_key(self.node): self.lease.lock.revision}
+        revisions = {self._lock_key: self.lease.lock.revision}
         if self.round.is_recovering:  # an LRM that cannot read the status would keep its lock despite a fence mark
             revisions[mark_key(self.node)] = self.snapshot[mark_key(self.node)].revision
         return revisions if is_own else None
@@ -470,10 +451,10 @@ class Lrm(Daemon):
 
     @performs(protocol.TAKE_LOCK)
     def _take_lock(self) -> RequestGenerator[None]:
-        before = Lock.from_document(self.snapshot[agent_lock_key(self.node)])
+        before = Lock.from_document(self.snapshot[self._lock_key])
         yield from self._write_lock(self.lease.add_peers(before.acquire(self.node, self.timing.lock_ttl_s)))
         if self.granted:
-            yield from ask(EmitEvent(before.acquisition_event(self.node), {"lock": agent_lock_key(self.node)}))
+            yield from ask(EmitEvent(before.acquisition_event(self.node), {"lock": self._lock_key}))
 
     @performs(protocol.RENEW_LOCK)
     def _renew_lock(self) -> RequestGenerator[None]:
@@ -492,7 +473,7 @@ class Lrm(Daemon):
 
     def _write_lock(self, lock: Lock, more: Mapping[str, JSON] = {}) -> RequestGenerator[None]:
         self.lease.sent_s = yield from ask(Clock())
-        answer = yield from self.transact({agent_lock_key(self.node): lock.to_document(), **more})
+        answer = yield from self.transact({self._lock_key: lock.to_document(), **more})
         if isinstance(answer, Committed):
             self.lease.lock = Document(lock.to_document(), answer.revision)
 
@@ -542,11 +523,14 @@ class Lrm(Daemon):
     @performs(protocol.PUBLISH)
     def _publish(self) -> RequestGenerator[None]:
         self.round.has_worked = True
-        status = self.publication.begin(self.jobs.changes, self.duties)
+        self.publication.is_release_published = False
+        chosen = self.publication.status
+        status = self.jobs.changes.make_status(chosen.mode, chosen.generation, self.duties)
         status.is_stop_overdue = self.shutdown.is_stop_overdue
         yield from self.transact({lrm_key(self.node): dump(status)})
         if self.granted:
-            self.publication.confirm(self.jobs.changes)
+            self.publication.is_release_published = status.mode in RELEASE_MODES
+            self.jobs.changes.mark_published()
 
     def list_unconfirmed(self) -> list[str]:
         return self.jobs.list_unconfirmed(self.duties, self.now_s)
@@ -610,11 +594,10 @@ class Lrm(Daemon):
         if self.jobs.chosen_job is None:
             return  # an exception has interrupted the round before the choice
         jobs = [self.jobs.chosen_job, *self.jobs.further_jobs]
-        self.jobs.further_jobs = []
+        self.jobs.chosen_job, self.jobs.further_jobs = None, []
         is_shutdown = self.is_shutting_down or self.duties.status.shutdown
         for job in jobs:
-            self.jobs.chosen_job = job
-            yield from ask(Spawn(self.jobs.start_chosen(self.round_start_s, is_shutdown=is_shutdown)))
+            yield from ask(Spawn(self.jobs.start(job, self.round_start_s, is_shutdown=is_shutdown)))
             self.jobs.workers.starting = None
 
 

@@ -8,6 +8,7 @@ from typing import ClassVar
 
 from hacore.core.daemons.base import Evaluators, StateMachine, performs
 from hacore.core.protocol.requests import (
+    JSON,
     AbortOperation,
     CanMigrate,
     EmitEvent,
@@ -94,25 +95,25 @@ class Worker(StateMachine):
         )
 
     def _report_end(self, last_state: str) -> RequestGenerator[None]:
-        sid, tries = self.job.sid, self.job.tries
         is_expected = {"begin": self.job.is_exit_expected, "cleaning": self.job.follows_upgrade}
         if last_state in {"starting", "undoing"} and self.state in {"retry", "failed"}:
-            yield from ask(EmitEvent("start_failed", {"sid": sid}))
+            yield from self._emit("start_failed")
             if self.state == "retry":
-                yield from ask(EmitEvent("start_retried", {"sid": sid, "tries": tries + 1}))
+                yield from self._emit("start_retried", tries=self.job.tries + 1)
             else:
-                yield from ask(EmitEvent("start_given_up", {"sid": sid, "tries": tries}))
+                yield from self._emit("start_given_up", tries=self.job.tries)
         elif self.state == "down" and is_expected.get(last_state):
             return
         elif kind := _END_EVENTS.get((last_state, self.state)):
-            about = {"sid": sid}
-            if kind in {"move_finished", "move_failed"}:
-                about |= {"how": self._move_command, "target": self.job.target}
-            yield from ask(EmitEvent(kind, about))
+            emit = self._emit_move if kind in {"move_finished", "move_failed"} else self._emit
+            yield from emit(kind)
 
-    @property
-    def _move_command(self) -> str:
-        return "migrate" if self.is_live or self.job.is_target_overdue else "relocate"
+    def _emit(self, kind: str, **about: JSON) -> RequestGenerator[None]:
+        return ask(EmitEvent(kind, {"sid": self.job.sid} | about))
+
+    def _emit_move(self, kind: str) -> RequestGenerator[None]:
+        how = "migrate" if self.is_live or self.job.is_target_overdue else "relocate"
+        return self._emit(kind, how=how, target=self.job.target)
 
     def _is_urgent(self) -> bool:
         busy = self.observation.busy
@@ -159,7 +160,7 @@ class Worker(StateMachine):
 
     @performs(protocol.START_SERVICE)
     def _start(self) -> RequestGenerator[None]:
-        yield from ask(EmitEvent("service_starting", {"sid": self.job.sid}))
+        yield from self._emit("service_starting")
         yield from ask(Start(self.job.sid, self.job.config))
         self.started = True
 
@@ -167,7 +168,7 @@ class Worker(StateMachine):
     def _stop(self, action: Action) -> RequestGenerator[None]:
         if self.state == "stopping":
             timeout = {} if self.job.timeout_s is None else {"timeout": self.job.timeout_s}
-            yield from ask(EmitEvent("service_stopping", {"sid": self.job.sid, **timeout}))
+            yield from self._emit("service_stopping", **timeout)
         else:
             yield from self._report_failed_member()
         is_for_restart = action == protocol.STOP_FOR_RESTART
@@ -186,19 +187,18 @@ class Worker(StateMachine):
         if self.observation.failed_member and not self.failed_member:
             self.failed_member = self.observation.failed_member
             if self.started or not self.job.follows_upgrade:
-                yield from ask(EmitEvent("member_failed", {"sid": self.job.sid, "member": self.failed_member}))
+                yield from self._emit("member_failed", member=self.failed_member)
 
     @performs(*_UNLOCKS)
     def _unlock(self, action: Action) -> RequestGenerator[None]:
         make_request, event = _UNLOCKS[action]
         self.unlocked = yield from ask(make_request(self.job.sid, self.job.config))
         if self.unlocked and self.observation.busy:
-            yield from ask(EmitEvent(event, {"sid": self.job.sid, "lock": self.observation.busy.operation}))
+            yield from self._emit(event, lock=self.observation.busy.operation)
 
     @performs(protocol.MOVE_SERVICE, protocol.SEND_DATA)
     def _move_service(self, action: Action) -> RequestGenerator[None]:
-        sid, target = self.job.sid, self.job.target
         if action == protocol.MOVE_SERVICE:
-            self.is_live = yield from ask(CanMigrate(sid))
-        yield from ask(EmitEvent("move_started", {"sid": sid, "how": self._move_command, "target": target}))
-        self.moved_away = yield from ask(Migrate(sid, self.job.config, target, live=self.is_live))
+            self.is_live = yield from ask(CanMigrate(self.job.sid))
+        yield from self._emit_move("move_started")
+        self.moved_away = yield from ask(Migrate(self.job.sid, self.job.config, self.job.target, live=self.is_live))

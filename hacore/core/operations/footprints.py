@@ -7,6 +7,8 @@ from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 
+from msgspec.structs import replace
+
 from hacore.core.documents.schema import NOTHING
 from hacore.core.evidence.observations import Leftover, Unknown
 from hacore.core.evidence.side_effects import Baseline, Footprint, list_appeared, list_foreign, list_unexplained
@@ -55,16 +57,13 @@ class Footprints:
     """See :class:`hacore.core.protocol.requests.Job` for both."""
 
     @property
-    def _declared(self) -> list[str]:
+    def declared(self) -> list[str]:
+        """The side effects that the service has declared."""
         return [name for name in self.holds if name != NOTHING]
-
-    def check_starters(self) -> Starters:
-        """Search the declared containers and guests."""
-        return self.host.check_starters(self._declared)
 
     def observe_declared(self) -> list[Leftover | Unknown]:
         """Return the declared side effects that have not ended."""
-        return [*self.host.find_held(self._declared).values()]
+        return [*self.host.find_held(self.declared).values()]
 
     def is_disk(self, part: Part) -> bool:
         """Whether the part is known to manage a mount."""
@@ -82,8 +81,7 @@ class Footprints:
 
     def record_adoption(self, part: Part, managed: tuple[str, ...]) -> None:
         """Record what a service manages that was found running, such as a guest after a live move."""
-        old = self.host.read(part)
-        self.host.write(part, Footprint(managed, old.baseline, old.is_starting, old.appeared))
+        self.host.write(part, replace(self.host.read(part), managed=managed))
 
     def record_end(self, part: Part) -> None:
         """Record that the processes have ended. If that fails, the next probe or start does it."""
@@ -107,8 +105,8 @@ class Footprints:
 
     def explain_survivor(self, part: Part, baseline: Baseline | None) -> str:
         """Return which side effect a kill may leave; "" if there is none."""
-        if self._declared:
-            return f"it holds {self._declared[0]}, which a kill of its processes does not end"
+        if self.declared:
+            return f"it holds {self.declared[0]}, which a kill of its processes does not end"
         newer = self.host.list_newer(baseline) if baseline else {}
         names = self._drop_managed({*newer, *self.host.read(part).appeared})
         found = list_unexplained(names, self.holds, self.unrelated)

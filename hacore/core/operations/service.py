@@ -44,7 +44,6 @@ from hacore.core.operations.driver import (
     find_stop_timeout_s,
     possible_configs,
     split_config,
-    with_timeouts_of,
 )
 from hacore.core.operations.footprints import Footprints
 from hacore.core.operations.host import ServiceHost
@@ -123,12 +122,12 @@ class Service:
 
     def monitor(self, part: Part) -> tuple[Observations, Config]:
         """Return the observations of one part, and the health check that it has brought along; {} if it has none."""
-        driver, check = self._drivers[part.sid], {}
+        driver = self._drivers[part.sid]
         observations = collect(part, driver.observe)
         if isinstance(driver, Inspectable) and driver.brings_health_check:
             with suppress(ServiceError):
-                check = dict(driver.read_details(*part).health_check)
-        return observations, check
+                return observations, dict(driver.read_details(*part).health_check)
+        return observations, {}
 
     def is_recorded(self, part: Part) -> bool:
         """Whether the part has a start record. That of a plain service is the service's own."""
@@ -214,8 +213,9 @@ class Service:
         """Search for what else would start the part, or the containers and guests that the service has declared."""
         driver = self._drivers[part.sid]
         starters = driver.check_starters(*part)
-        is_declaring = driver.runs_commands and self.footprints.holds
-        return Starters.join([starters, self.footprints.check_starters()]) if is_declaring else starters
+        if driver.runs_commands and self.footprints.holds:
+            return Starters.join([starters, self.host.side_effects.check_starters(self.footprints.declared)])
+        return starters
 
     # ---------------------------------------------------------------------------------------------------- stopping
 
@@ -425,12 +425,13 @@ def kill_instances(host: ServiceHost, sid: str, config: Config) -> None:
     except ServiceError:  # it may run with any configuration
         Service(host, sid, config).kill()
         raise
+    as_started, *changes = possible_configs(config, recorded)
     try:
-        Service(host, sid, with_timeouts_of(config, recorded)).kill()
+        Service(host, sid, as_started).kill()
     except NotInstalledError:
         if recorded is not None:  # otherwise hacore has not started it here since the node booted
             raise
-    for changed in possible_configs(config, recorded)[1:]:  # such as a new part of a group, which may run already
+    for changed in changes:  # such as a new part of a group, which may run already
         with suppress(NotInstalledError):
             Service(host, sid, changed).kill()
 

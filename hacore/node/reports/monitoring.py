@@ -131,15 +131,17 @@ class CheckRunner:
 
     def start(self, request: RunCheck) -> None:
         """See :class:`RunCheck`."""
-        self._tasks.start(f"check {request.name}", partial(self._run, request), partial(self._fail, request))
+
+        def run() -> _CheckRun:
+            return _CheckRun(
+                request, run_check(parse_check(request.check, request.name), {"HACORE_NODE_NAME": self._node})
+            )
+
+        def fail(problem: BaseException) -> _CheckRun:
+            return _CheckRun(request, CheckResult("unknown", type(problem).__name__))
+
+        self._tasks.start(f"check {request.name}", run, fail)
 
     def collect_results(self, _: CollectCheckResults) -> dict[str, tuple[str, str]]:
         """See :class:`CollectCheckResults`."""
         return {request.name: (result.outcome, result.reason) for request, result in self._tasks.collect()}
-
-    def _run(self, request: RunCheck) -> _CheckRun:
-        check = parse_check(request.check, request.name)
-        return _CheckRun(request, run_check(check, {"HACORE_NODE_NAME": self._node}))
-
-    def _fail(self, request: RunCheck, problem: BaseException) -> _CheckRun:
-        return _CheckRun(request, CheckResult("unknown", type(problem).__name__))

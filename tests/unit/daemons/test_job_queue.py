@@ -59,8 +59,8 @@ class QueueHarness:
         """Start the next worker, if there is one; returns its request_id."""
         self.next_sid()
         self.queue.select_stop(self.duties, self.now_s)
-        self.queue.chosen_job = self.queue.stops.next_job if stop else self.queue.backlog.ready_job
-        return self.queue.start_chosen(self.now_s).request_id if self.queue.chosen_job else ""
+        job = self.queue.stops.next_job if stop else self.queue.backlog.ready_job
+        return self.queue.start(job, self.now_s).request_id if job else ""
 
     def wait_for_job(self) -> None:
         """Let whole seconds pass until a job is due."""
@@ -409,11 +409,6 @@ def test_problem_is_published_until_it_is_over() -> None:
     node.end("proc:a", "success", started=True)
     node.publish()
     assert node.problems == {}
-
-
-def test_only_a_chosen_job_can_be_started() -> None:
-    with pytest.raises(RuntimeError):
-        JobQueue(Timing()).start_chosen(0.0)
 
 
 def test_failed_starts_of_an_old_request_do_not_count_for_a_new_one() -> None:
