@@ -185,7 +185,8 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
             return Starters((), managed=managed)
         settings = map(str.split, self._run_tool(sid, CALL_TIMEOUT_S, "config").splitlines())
         starter = f"Proxmox starts it when its node boots; run {self.tool} set {_guest_id(sid)} --onboot 0"
-        return Starters((starter,) if ["onboot:", "1"] in settings else (), managed=managed)
+        has_onboot = ["onboot:", "1"] in settings
+        return Starters((starter,) if has_onboot else (), managed=managed, outlasts_stop=has_onboot)
 
     def observe(self, sid: str, config: Config) -> Observations:
         """Return a start in progress, or else the guest's control group and its status. Only ``stopped`` is stopped."""

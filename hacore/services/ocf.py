@@ -44,6 +44,7 @@ from hacore.core.operations.driver import (
     Inspectable,
     Killable,
     NotInstalledError,
+    NotProvisionedError,
     Packaged,
     ServiceError,
     Starters,
@@ -246,6 +247,11 @@ class OcfDriver(Inspectable, Killable, Packaged):
             return Containment(False, f"hacore has no kernel check for what {agent} starts")
         with as_service_error(sid):
             return footprint.check_clients(ServiceProcesses(self.home, sid).find_pids())
+
+    def check_prerequisites(self, sid: str, config: Config) -> None:
+        """Check that the agent is installed. ``validate-all`` is not run, because it may need the service's disk."""
+        if not (agent := locate_agent(sid, config)).exists():
+            raise NotProvisionedError(f"{sid}: {agent} does not exist; install the agent")
 
     def read_details(self, sid: str, config: Config) -> Details:
         return Details(service_file(self.home, sid, ".log"), ServiceProcesses(self.home, sid).cgroup.path)

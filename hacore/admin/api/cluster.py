@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
 from hacore.admin.api.arguments import require_member
-from hacore.admin.api.control import plan_command
+from hacore.admin.api.control import find_stuck_drain, find_stuck_stops, plan_command
 from hacore.admin.api.drill import DrillController
 from hacore.admin.api.file_edits import FileEditor
 from hacore.admin.api.members import MemberEditor
@@ -65,15 +65,21 @@ class Planner:
         """Preview what happens if the node is put into maintenance."""
         require_member(self._snapshot, node)
         warnings = _list_warnings(view_with_members(self._store, self._snapshot), node)
-        return replace(plan_command(self._snapshot, f"enable-node-maintenance {node}"), warnings=warnings)
+        expected = plan_command(self._snapshot, f"enable-node-maintenance {node}")
+        stranded = {**find_stuck_drain(self._snapshot, node), **expected.stranded}
+        return replace(expected, stranded=stranded, warnings=warnings)
 
     def migrate(self, sid: str, node: str) -> Plan:
         """Preview the migration of a service."""
-        return plan_command(self._snapshot, f"migrate {sid} {node}")
+        return self._plan_move("migrate", sid, node)
 
     def relocate(self, sid: str, node: str) -> Plan:
         """Preview the relocation of a service."""
-        return plan_command(self._snapshot, f"relocate {sid} {node}")
+        return self._plan_move("relocate", sid, node)
+
+    def _plan_move(self, verb: str, sid: str, node: str) -> Plan:
+        expected = plan_command(self._snapshot, f"{verb} {sid} {node}")
+        return replace(expected, stranded={**find_stuck_stops(self._snapshot, verb, [sid]), **expected.stranded})
 
 
 def _list_warnings(view: ClusterView, node: str) -> tuple[str, ...]:

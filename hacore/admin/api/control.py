@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 from functools import partial
 from time import thread_time
@@ -15,12 +15,14 @@ from hacore.admin.api.goals import Goal, Progress, check_goal
 from hacore.admin.api.store_access import StoreConnection, describe_service, read, update
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition
+from hacore.admin.explain.node_conditions import check_mounts
 from hacore.admin.explain.request_conditions import warn_of_doubtful_starts, warn_of_return, warn_of_stranded
 from hacore.core.documents.schema import COMMANDS, Command, Commands, commands_of, dump, status_of
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.errors import OperationFailedError, RefusedError, StoreUnavailableError, WaitTimeoutError
 from hacore.core.manager import commands
 from hacore.core.manager.dry_run import Plan, find_move_rejection, plan, with_documents
+from hacore.core.manager.round_state import NodeObservations, RoundState
 from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.requests import Snapshot, Unavailable
 from hacore.linux.clock import now_s, time_of_day_s
@@ -72,7 +74,8 @@ class Controller(StoreConnection):
     def relocate(self, sid: str, node: str) -> Operation:
         """Stop a service and start it on ``node``. A stopped service is assigned to ``node``, and stays stopped.
 
-        Raises RefusedError if the service is ignored or already there, or could not start on the node.
+        Raises RefusedError if the service is ignored or already there, could not start on the node, or if a hanging
+        mount would keep its stop from completing.
         """
         return _move(self, "relocate", sid, node)
 
@@ -82,7 +85,10 @@ class Controller(StoreConnection):
         return queue_command(self, lambda _: f"cancel-move {sid}", partial(goals.abort_move, sid, source))
 
     def enable_maintenance(self, node: str) -> Operation:
-        """Move all services away from a node; done when it can be powered off. Raises RefusedError while disarmed."""
+        """Move all services away from a node; done when it can be powered off.
+
+        Raises RefusedError while disarmed, and if a hanging mount would keep a stop from completing.
+        """
 
         from hacore.admin.api.status_reader import find_quorum_warnings
 
@@ -94,6 +100,7 @@ class Controller(StoreConnection):
             current = status_of(snapshot).disarm
             if current is not None and not _is_queued(snapshot, "arm-ha"):
                 raise RefusedError(f"the cluster is {current.state}, so no service can move; run `hacore arm`")
+            _refuse_stuck_stops(find_stuck_drain(snapshot, node))
             return f"enable-node-maintenance {node}"
 
         operation = queue_command(self, make_command, partial(goals.drain_node, node))
@@ -251,6 +258,33 @@ def plan_command(snapshot: Snapshot, text: str) -> Plan:
     return plan(snapshot, append, describe=describe_service)
 
 
+def find_stuck_stops(snapshot: Snapshot, verb: str, moved: Iterable[str]) -> dict[str, str]:
+    """Return the running services that these moves would stop, and that a hanging mount would keep down, and why."""
+    state = RoundState.from_snapshot("", snapshot, NodeObservations())
+    placement, stuck = state.placement, {}
+    for leader in moved:
+        stopped = [*filter(placement.is_running, placement.rules.companions(leader))]
+        if verb == "migrate":
+            stopped = [it for it in stopped if not describe_service(it, placement.resource(it).config).can_migrate]
+        for sid in placement.add_dependents(stopped):
+            node = state.status.services[sid].node
+            if placement.resource(sid).shared_storage and state.node_state(node) in {"online", "maintenance"}:
+                for warning in check_mounts(snapshot, node):
+                    stuck[sid] = f"would stay down: {warning.text}"
+    return stuck
+
+
+def find_stuck_drain(snapshot: Snapshot, node: str) -> dict[str, str]:
+    """Return the result of :func:`find_stuck_stops` for the maintenance of a node."""
+    local = [sid for sid, record in status_of(snapshot).services.items() if record.node == node]
+    return find_stuck_stops(snapshot, "migrate", local)
+
+
+def _refuse_stuck_stops(stuck: dict[str, str]) -> None:
+    for sid, reason in stuck.items():
+        raise RefusedError(f"nothing is moved, because {sid} {reason}")
+
+
 def _move(cluster: StoreConnection, verb: str, sid: str, node: str) -> Operation:
     attempts: list[Snapshot] = []
 
@@ -264,6 +298,7 @@ def _move(cluster: StoreConnection, verb: str, sid: str, node: str) -> Operation
         is_live = verb == "migrate" and describe_service(sid, resource.config).can_migrate
         if rejection := find_move_rejection(snapshot, sid, node, is_live=is_live):
             raise RefusedError(f"{sid} cannot move to {node}: {rejection.reason}; {rejection.filter.advice}")
+        _refuse_stuck_stops(find_stuck_stops(snapshot, verb, [sid]))
         return f"{verb} {sid} {node}"
 
     operation = queue_command(cluster, make_command, partial(goals.arrive, sid, node))

@@ -70,9 +70,7 @@ def _find_own_obstacle(directory: Path, revision: Revision, sid: str, node: str)
         return str(problem)
     except ServiceError:  # the search may work for the node, which runs as root
         return ""
-    # The stop itself ends some starters, such as a timer or a container that an operator has started.
-    outlasts_stop = any(not command.startswith("systemctl stop") for command in starters.commands)
-    return starters.explain(sid) if outlasts_stop else ""
+    return starters.explain(sid) if starters.outlasts_stop else ""
 
 
 def _check_dependencies(revision: Revision) -> Iterator[str]:

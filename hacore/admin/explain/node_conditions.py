@@ -20,7 +20,7 @@ from hacore.core.documents.node_reports import (
     describe_hang,
 )
 from hacore.core.documents.progress import describe_stall
-from hacore.core.documents.schema import PAIR_KEY, dump, format_memory, settings_of
+from hacore.core.documents.schema import PAIR_KEY, dump, format_memory, is_from_this_boot, settings_of
 from hacore.core.evidence.reset import explain_uncovered_crash
 from hacore.core.manager.node_lifecycle import advise_refused_machine
 from hacore.core.protocol.locks import has_departed, is_switched_off
@@ -65,6 +65,19 @@ def check_node(view: ClusterView, name: str, node: NodeStatus) -> Iterator[Condi
             yield Condition(WarningCode.NODE_CHECK_FAILING, name, check.problem, "see `hacore rules`")
 
 
+def check_mounts(snapshot: Snapshot, name: str) -> Iterator[Condition]:
+    """Yield a warning if the node has reported a hanging mount since its boot, and that mount is not exempt by now."""
+    reported = MOUNTS_REPORT.read(snapshot, name)
+    if not (reported and is_from_this_boot(snapshot, MOUNTS_REPORT.key(name), name)):
+        return
+    exempt = settings_of(snapshot).list_exempt_mounts()
+    if hanging := [point for point in reported if point not in exempt]:
+        problem = f"stops and moves on {name} will fail, because the server of {', '.join(hanging)} does not answer"
+        points = quote(",".join([*exempt, *hanging]))
+        remedy = f"reconnect it, or if no service writes there, run `hacore settings set exempt_mounts={points}`"
+        yield Condition(WarningCode.MOUNT_HANGING, name, problem, remedy)
+
+
 def _check_defects(view: ClusterView, name: str) -> Iterator[Condition]:
     """Yield what keeps a node from working, although it may be online."""
     remedies = []
@@ -88,11 +101,7 @@ def _check_defects(view: ClusterView, name: str) -> Iterator[Condition]:
         if not defect and view.is_stalled(name, daemon):
             problem = f"{name} cannot {effect}, because {describe_stall(daemon)}"
             yield Condition(WarningCode.DAEMON_STALLED, name, problem, "run `journalctl -u hacore` there")
-    if hanging := MOUNTS_REPORT.read(view.snapshot, name):
-        problem = f"stops and moves on {name} will fail, because the server of {', '.join(hanging)} does not answer"
-        exempt = ",".join(dict.fromkeys([*settings_of(view.snapshot).list_exempt_mounts(), *hanging]))
-        remedy = f"reconnect it, or if no service writes there, run `hacore settings set exempt_mounts={quote(exempt)}`"
-        yield Condition(WarningCode.MOUNT_HANGING, name, problem, remedy)
+    yield from check_mounts(view.snapshot, name)
     if shortage := DISK_REPORT.read(view.snapshot, name):
         problem = f"starts on {name} may fail, because {shortage}"
         yield Condition(WarningCode.DISK_FULL, name, problem, "run `df -h` and `hacore doctor` there")

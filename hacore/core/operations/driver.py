@@ -137,6 +137,8 @@ class Starters:
     managed: tuple[str, ...] = ()
     """What the service's type starts and stops itself, such as ``unit:nginx.service`` or ``mount:/srv``. These cause no
     warning about other services: see :mod:`hacore.core.evidence.side_effects`."""
+    outlasts_stop: bool = False
+    """Whether a starter is certain to remain after the service's stop, so that a restart would leave it down."""
 
     @classmethod
     def join(cls, searches: Iterable[Starters]) -> Starters:
@@ -146,7 +148,7 @@ class Starters:
         stops = dict.fromkeys(command for result in results for command in result.stop_commands)
         commands = dict.fromkeys(command for result in results for command in result.commands)
         managed = tuple(name for result in results for name in result.managed)
-        return cls(tuple(found), tuple(stops), tuple(commands), managed)
+        return cls(tuple(found), tuple(stops), tuple(commands), managed, any(it.outlasts_stop for it in results))
 
     def explain(self, sid: str, nodes: Collection[str] = ()) -> str:
         """Return why the service is refused; "" if no starter was found. ``nodes``: all nodes, if they are known."""

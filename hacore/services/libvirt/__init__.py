@@ -147,7 +147,7 @@ class LibvirtDriver(Inspectable, Killable, Lockable, Migratable):
         found = (f"libvirt has a definition of {name}; {fix}",) if is_defined else ()
         destroy = ("virsh", "--connect", LOCAL_URI, "destroy", name)
         is_running = found and find_processes(sid, config)
-        return Starters(found, (destroy,) if is_running else (), (), (f"guest:{name}",))
+        return Starters(found, (destroy,) if is_running else (), (), (f"guest:{name}",), outlasts_stop=is_defined)
 
     def check_prerequisites(self, sid: str, config: Config) -> None:
         guest_advice.check_installation(sid, config)

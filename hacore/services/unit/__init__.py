@@ -18,7 +18,8 @@ from __future__ import annotations
 
 import re
 import signal
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, ClassVar
 
@@ -28,9 +29,12 @@ from hacore.core.evidence.observations import Observations, Software, Unit, Unit
 from hacore.core.evidence.units import (
     MACHINE_TARGET,
     STOPPED_STATES,
+    StarterAdvice,
+    StartLinks,
     explain_failed_start,
     explain_failed_stop,
     find_starters,
+    follow,
     has_ended_stop_command,
     is_abandoned,
     is_down,
@@ -55,6 +59,7 @@ from hacore.core.operations.driver import (
     Inspectable,
     Killable,
     NoSuchServiceError,
+    NotProvisionedError,
     Packaged,
     ServiceError,
     Starters,
@@ -187,6 +192,22 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
             _require_startable(reader)
             return _check_systemd_starters(reader, units)
 
+    def check_prerequisites(self, sid: str, config: Config) -> None:
+        """Check that the unit is installed, and is neither masked nor enabled."""
+        reader = self._open(sid, config)
+        try:
+            parts = [unit.name for unit in reader.read()]
+            _require_startable(reader)
+            links = read_start_links(sid, parts)
+        except NoSuchServiceError as problem:
+            raise NotProvisionedError(str(problem)) from None
+        except (ServiceError, OSError):  # a failure of systemctl shows no lack
+            return
+        # A unit that is merely active does not count, because hacore may just be starting it as another service.
+        advice = _find_remaining_starters(parts, links, stopped=links)
+        if advice.found:
+            raise NotProvisionedError(Starters(advice.found, commands=advice.commands).explain(sid, [self.node]))
+
     def read_details(self, sid: str, config: Config) -> Details:
         """Return the names of the unit and its parts, and the first cgroup: for a wrapper, its instance's."""
         reader, root = self._open(sid, config), find_root()
@@ -318,13 +339,28 @@ def _require_loaded(sid: str, name: str, properties: UnitProperties) -> None:
 
 def _check_systemd_starters(reader: UnitReader, units: Sequence[Unit]) -> Starters:
     parts = [unit.name for unit in units]
-    advice = find_starters(parts, read_start_links(reader.sid, parts))
+    links = read_start_links(reader.sid, parts)
+    advice = find_starters(parts, links)
     found = advice.found
     if found and (ENABLED_LINKS / reader.name).is_symlink() and reader.name != parts[0]:
         real_id = f"unit:{parts[0].removesuffix('.service')}"
         found += (f"`systemctl disable` removes the alias {reader.name}, so use {real_id}",)
     managed = tuple(f"unit:{name}" for name in reader.properties)
-    return Starters(found, commands=advice.commands, managed=managed)
+    # systemd extends a stop to the units that require the stopped one, or are part of it.
+    bound = {name: (*it.required_by, *it.consists_of) for name, it in links.items()}
+    stopped = follow([*reader.properties], lambda name: bound.get(name, ()))
+    outlasts_stop = bool(_find_remaining_starters(parts, links, stopped).found)
+    return Starters(found, commands=advice.commands, managed=managed, outlasts_stop=outlasts_stop)
+
+
+def _find_remaining_starters(
+    parts: Sequence[str], links: Mapping[str, StartLinks], stopped: Collection[str]
+) -> StarterAdvice:
+    """Return the starters that a search would find once the ``stopped`` units are inactive."""
+    # The links end at an active target of the machine. Its own starters were not read, so it stays a starter.
+    complete = {name: it for name, it in links.items() if links.keys() >= {*it.started_by}}
+    inactive = {name: replace(it, is_active=False) for name, it in complete.items() if name in stopped}
+    return find_starters(parts, {**links, **inactive})
 
 
 def _select_relevant(units: Sequence[Unit]) -> list[Unit]:

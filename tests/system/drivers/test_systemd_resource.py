@@ -4,6 +4,7 @@ import re
 import sys
 import time
 from collections.abc import Iterator
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -22,6 +23,7 @@ from pathlib import Path
 from hacore_lab.testing import ServiceCalls
 ServiceCalls(Path("/run/hacore"), "node1").start("proc:web", {"command": ["sleep", "1000"]})
 """
+CLIENT = "[Service]\nExecStart=/bin/sleep 1001\n[Unit]\nAfter=it.service\n"
 ONESHOT = "Type=oneshot\nRemainAfterExit=yes"
 INIT_SCRIPT = "Type=forking\nRemainAfterExit=yes\nGuessMainPID=no\nKillMode=process"
 LEAVE_BEHIND = "Type=forking\nKillMode=process\nExecStart=/bin/sh -c 'sleep 1000 & sleep 1000 &'"
@@ -281,6 +283,62 @@ def test_unit_that_systemd_starts_automatically_is_refused(machine: SystemdMachi
     machine.run("systemctl", "stop", "it.timer")
     machine.run("sh", "-c", f"rm {UNITS}/it.*; ln -s /dev/null {UNITS}/it.service; systemctl daemon-reload")
     assert "it.service is masked; on every node, run `systemctl unmask it.service`" in refusal()
+
+
+@needs_systemd
+@pytest.mark.parametrize(
+    ("starter", "content", "outlasts_stop"),
+    [
+        ("it.timer", "[Timer]\nOnActiveSec=1000", False),
+        ("it.target", "[Unit]\nWants=it.service", True),
+        ("it-client.service", f"{CLIENT}Wants=it.service", True),
+        ("it-client.service", f"{CLIENT}Requires=it.service", False),
+        ("it-client.service", f"{CLIENT}BindsTo=it.service", False),
+    ],
+)
+def test_search_predicts_whether_a_restart_fails(
+    machine: SystemdMachine, starter: str, content: str, outlasts_stop: bool
+) -> None:
+    machine.write_unit("it.service", "ExecStart=/bin/sleep 1000")
+    machine.call_resource("start", "unit:it", {})
+    machine.write_file(f"{UNITS}/{starter}", content)
+    machine.run("systemctl", "start", starter)
+    try:
+        search = machine.call_resource("check_starters", "unit:it", {})
+        machine.call_resource("check_prerequisites", "unit:it", {})
+        machine.call_resource("stop", "unit:it", {}, 60)
+        with pytest.raises(ServiceError, match="only hacore may start") if outlasts_stop else nullcontext():
+            machine.call_resource("start", "unit:it", {})
+    finally:
+        machine.run("systemctl", "stop", starter)
+    assert search["found"]
+    assert search["outlasts_stop"] is outlasts_stop
+
+
+@needs_systemd
+def test_missing_masked_or_enabled_unit_is_a_lack(machine: SystemdMachine) -> None:
+    def expect_lack(text: str) -> None:
+        machine.run("systemctl", "daemon-reload")
+        with pytest.raises(ServiceError, match=text):
+            machine.call_resource("check_prerequisites", "unit:it", {})
+
+    expect_lack("does not exist")
+    machine.write_unit("it.service", "ExecStart=/bin/sleep 1000")
+    machine.call_resource("check_prerequisites", "unit:it", {})
+    machine.run("mount", "-t", "tmpfs", "tmpfs", "/etc/systemd/system")
+    try:
+        machine.run("systemctl", "add-wants", "multi-user.target", "it.service")
+        expect_lack("systemctl disable it.service")
+        assert machine.call_resource("check_starters", "unit:it", {})["outlasts_stop"]
+    finally:
+        machine.run("umount", "/etc/systemd/system")
+    machine.write_file(f"{UNITS}/it.target", "[Unit]\nWants=it.service")
+    machine.write_file(f"{UNITS}/it-boot.target", "[Unit]\nWants=it.target")
+    machine.run("systemctl", "start", "it-boot.target")
+    expect_lack("remove the dependency of it.target")
+    machine.run("systemctl", "stop", "it*")
+    machine.run("ln", "-sf", "/dev/null", f"{UNITS}/it.service")
+    expect_lack("is masked")
 
 
 @needs_systemd

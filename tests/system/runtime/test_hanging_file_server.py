@@ -112,6 +112,7 @@ def test_cluster_warns_restarts_and_moves_after_an_exemption(tmp_path: Path) -> 
         assert f"`hacore settings set exempt_mounts={tmp_path}/backup`" in list_warnings(cluster)[0]["remedy"]
 
         _, pid = cluster.running_services()[SID]
+        assert f"{SID} would stay down" in cluster.run_hacore("relocate", SID, "node2").stderr
         os.kill(pid, signal.SIGKILL)
         cluster.wait_for("the restart", lambda: cluster.running_services().get(SID, ("", pid))[1] != pid)
         cluster.run_ok("restart", SID, "--wait", "120")

@@ -5,7 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from hacore.core.documents.schema import RESOURCES
+from hacore.core.documents.schema import RESOURCES, machine_key
 from hacore.core.operations.driver import NoSuchServiceError, ServiceError, Starters
 from hacore.core.operations.service import Service
 from tests.unit.cli.fake_cluster import FakeCluster, resource
@@ -86,15 +86,46 @@ def test_restart_with_a_file_that_this_machine_lacks_is_refused(cluster: FakeClu
 @pytest.mark.parametrize(
     ("search", "reason"),
     [
-        (Starters(("it is enabled",), commands=("systemctl disable a",)), "only hacore may start it"),
+        (Starters(("it is enabled",), outlasts_stop=True), "only hacore may start it"),
         (NoSuchServiceError("its unit is masked"), "its unit is masked"),
     ],
 )
 def test_restart_is_refused_if_this_machine_would_refuse_the_start(
     ordered: FakeCluster, monkeypatch: pytest.MonkeyPatch, search: Starters | ServiceError, reason: str
 ) -> None:
-    harmless = [ServiceError("timed out"), Starters(("a timer is active",), commands=("systemctl stop a.timer",))]
+    harmless = [ServiceError("timed out"), Starters(("a client is active",))]
     monkeypatch.setattr(Service, "check_starters", Mock(side_effect=[search, *harmless]))
     assert reason in ordered.run_refused("restart", FIRST)
     for _ in harmless:
         ordered.run_ok("restart", FIRST, "--dry-run")
+
+
+@pytest.mark.parametrize("command", [f"relocate {DB} node1", f"migrate {DB} node1", "node-maintenance enable node3"])
+@pytest.mark.parametrize(("node", "victim"), [("node3", DB), ("node2", APP)])
+def test_move_is_refused_while_a_mount_hangs(ordered: FakeCluster, command: str, node: str, victim: str) -> None:
+    settle(ordered, f"rules add needs {APP} --requires {DB}")
+    ordered.put(f"mounts/{node}", ["/mnt/backup"])
+    refusal = ordered.run_refused(*command.split())
+    assert f"{victim} would stay down" in refusal
+    assert "`hacore settings set exempt_mounts=/mnt/backup`" in refusal
+    preview = command.replace(" enable", "")
+    assert "would stay down" in ordered.run("plan", *preview.split()).output
+    ordered.run_ok("settings", "set", "exempt_mounts=/mnt/backup")
+    ordered.run_ok(*command.split())
+
+
+def test_hanging_mount_permits_moves_that_need_no_flush(cluster: FakeCluster) -> None:
+    services = {APP: resource("node1", shared_storage=False), DB: resource("node1", "stopped")}
+    cluster.put(RESOURCES, {**services, "vm:100": resource("node1", config={})})
+    settle(cluster)
+    cluster.put("mounts/node1", ["/mnt/backup"])
+    assert "would stay down" in cluster.run_refused("relocate", "vm:100", "node2")
+    for sid in (APP, DB, "vm:100"):
+        cluster.run_ok("migrate", sid, "node2")
+    cluster.run_ok("node-maintenance", "enable", "node1")
+
+
+def test_mount_that_hung_before_the_boot_prevents_no_move(ordered: FakeCluster) -> None:
+    ordered.put("mounts/node3", ["/mnt/backup"])
+    ordered.put(machine_key("node3"), {})
+    ordered.run_ok("relocate", DB, "node1")

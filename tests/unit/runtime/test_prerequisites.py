@@ -8,7 +8,7 @@ import pytest
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.node_reports import Lack
 from hacore.core.documents.schema import LrmStatus, Resource, Settings, Status
-from hacore.node.reports.collectors import PrerequisiteCollector
+from hacore.node.reports.collectors import PrerequisiteCollector, find_missing
 
 
 def test_report_tells_what_a_group_could_provide(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -30,3 +30,13 @@ def test_report_tells_what_a_group_could_provide(tmp_path: Path, monkeypatch: py
     assert collect() == [(False, False), (False, True)]
     (tmp_path / "web.xml").write_text("<domain><name>web</name></domain>")
     assert collect() == []
+
+
+def test_missing_agent_is_a_lack(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("OCF_ROOT", str(tmp_path))
+    configs, agent = {"ocf:it": {"agent": "site:app"}}, tmp_path / "resource.d/site/app"
+    lack = Lack(f"ocf:it: {agent} does not exist; install the agent", is_per_node=True)
+    assert find_missing(tmp_path, "n1", configs) == {"ocf:it": lack}
+    agent.parent.mkdir(parents=True)
+    agent.touch(0o755)
+    assert not find_missing(tmp_path, "n1", configs)
