@@ -359,13 +359,17 @@ class Simulator(SimulatorControl):
         if not lrm.alive and (node.armed or not lrm.machine.is_finished):  # it has not released its node
             self._start_missing(node)
         elif node.daemons.keys() == {"mux"} and self.can_reach_store(node):
-            self._remove_process(node.daemons["mux"])
-            self._choose_timing(node)
-            self._start_missing(node)
+            self._end_reload(node)
         else:
             if not lrm.alive:
                 self.send_signal(node, "crm", "restart")
             self.schedule(RELOAD_POLL_S, partial(self._continue_reload, lrm, boot))
+
+    def _end_reload(self, node: Node) -> None:
+        if mux := node.daemons.get("mux"):
+            self._remove_process(mux)
+        self._choose_timing(node)
+        self._start_missing(node)
 
     def change_timing(self, timing: Timing) -> None:
         """Configure another timing, to which the nodes change one by one. Its calls and hardware must be the same."""

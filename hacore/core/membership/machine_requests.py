@@ -106,6 +106,14 @@ class LoadConfig(MachineRequest[MachineConfig]):
     """Read hacore.toml. Raises RefusedError unless the store is etcd."""
 
 
+@dataclass
+class SaveShape(MachineRequest[None]):
+    """Replace these two settings in hacore.toml, and wait until the file is on disk."""
+
+    endpoints: Sequence[str]
+    is_pair: bool
+
+
 # --------------------------------------------------------------------------------------------- units and the process
 
 

@@ -27,13 +27,17 @@ from hacore.core.membership.machine_requests import (
     PEER_PORT,
     CallStore,
     ListMembers,
+    LoadConfig,
     PromoteLearner,
     RemoveMember,
     ReportStep,
+    SaveShape,
     poll,
 )
+from hacore.core.membership.unit_control import control_unit
 from hacore.core.protocol.requests import JSON, Committed, Read, RequestGenerator, Snapshot, Transact
 
+TAKEOVER_UNIT = "hacore-takeover"
 SHAPE_KEYS = (MEMBERS, ETCD_KEY, PAIR_KEY)
 CHANGE_TIMEOUT_S = 60.0
 
@@ -151,3 +155,19 @@ def _write(seen: Snapshot, key: str, value: JSON) -> RequestGenerator[bool]:
     """Write one document, if the shape is still as it was seen. Returns whether the store has confirmed that."""
     write = Transact({it: seen[it].revision for it in SHAPE_KEYS}, {key: value})
     return isinstance((yield from CallStore(write)), Committed)
+
+
+def adopt_shape(endpoints: Sequence[str], *, is_pair: bool) -> RequestGenerator[None]:
+    """Write both into hacore.toml, and run the takeover daemon if this machine is a node of a pair."""
+    config = yield from LoadConfig()
+    is_pair = is_pair and bool(config.node)
+    if ({*config.endpoints}, config.is_pair) == ({*endpoints}, is_pair):
+        return
+    # The unit comes first, because the file's content shows whether this was done.
+    if is_pair and not config.is_pair:
+        yield from control_unit("enable", TAKEOVER_UNIT)
+    elif config.is_pair and not is_pair:
+        yield from control_unit("disable", TAKEOVER_UNIT, "--now")
+    yield from SaveShape(endpoints, is_pair)
+    if is_pair:
+        yield from control_unit("start", TAKEOVER_UNIT, "--no-block")

@@ -2,7 +2,7 @@
 
 A *notice* is a ping with a generation. Its key is one that monitors lack, so only a node, or a cluster that was
 restored from a backup, can send it. Only daemons with a lower generation answer. A notice that is replayed is as true
-as before. :mod:`hacore.core.membership.generations` has the rules.
+as before. :mod:`hacore.core.membership.generation_guards` has the rules.
 
 Only `hacore recover` and `hacore restore` raise a generation, so nothing here applies to other directories than theirs.
 """
@@ -14,17 +14,17 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
+from typing import TypeVar
 
 import msgspec
 
 from hacore.core.documents.generation import GENERATION_KEY, generation_of, is_missing
-from hacore.core.documents.node_reports import LOST_MACHINES_REPORT, LostMachine
 from hacore.core.documents.schema import SETTINGS
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.errors import HacoreError
+from hacore.core.membership import generation_guards as guards
 from hacore.core.membership import generations
-from hacore.core.membership.etcd_member import read_generation
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.requests import Handlers, RequestGenerator, Snapshot
 from hacore.linux.clock import now_s
 from hacore.linux.tasks import BackgroundTask
 from hacore.node.config.directory import read_documents
@@ -33,10 +33,7 @@ from hacore.node.runtime.lease_messages import Listener, PeerDirectory, listen, 
 from hacore.node.runtime.member_host import lock_member, run_steps
 from hacore.node.stores import Store
 
-NOTICE_INTERVAL_S = 1.0
-"""Shorter than the time for which a node waits after a boot until it registers its machine."""
-RECORD_TIMEOUT_S = 5.0
-"""For how long the reset of an outdated machine waits for its disk."""
+A = TypeVar("A")
 
 
 def has_generations(directory: Path) -> bool:
@@ -65,70 +62,49 @@ def send_notices(snapshot: Snapshot) -> list[str]:
     return [node for reports in answers for node, report in reports.items() if report.addresses]
 
 
-class StartGuard:
-    """Keeps a node's daemons from starting on a store that may be outdated. Meanwhile it listens for notices."""
+def _run_guard(directory: Path, steps: RequestGenerator[A]) -> A:
+    def run_locked(request: guards.RunLocked) -> None:
+        with lock_member(waits=False):
+            run_steps(directory, request.steps)
+
+    def run_in_background(request: guards.RunInBackground) -> bool:
+        task = BackgroundTask(partial(run_steps, directory, request.steps), "generation")
+        return task.finish(now_s() + request.timeout_s)
+
+    handlers: Handlers = {
+        guards.ReadAnyStore: lambda it: read_documents(directory, it.prefix),
+        guards.SendNotices: lambda it: send_notices(it.snapshot),
+        guards.RunLocked: run_locked,
+        guards.RunInBackground: run_in_background,
+    }
+    return run_steps(directory, steps, handlers=handlers)
+
+
+class _WaitingNode:
+    """Listens for notices until the daemons start."""
 
     def __init__(self, directory: Path, node: str) -> None:
         self._directory, config = directory, load_config(directory)
         peers = PeerDirectory.load(state_path(directory, node))
         last = peers.listeners.get(node)
         self._socket = listen(lambda: peers.keys, config, config.peers.port, last.port if last else 0)
-        self._highest_notice = 0
+        self._guard = guards.StartGuard()
 
     def explain_wait(self) -> str:
-        """Return why the daemons must not start now; "" if they may."""
-        try:
-            return self._find_obstacle()
-        except (HacoreError, OSError) as problem:
-            return f"the daemons wait for the store's generation: {problem}; see `hacore status`"
-
-    def _find_obstacle(self) -> str:
+        notices = set()
         while select.select([self._socket], [], [], 0)[0]:
             if received := self._socket.receive():
-                self._highest_notice = max(self._highest_notice, received[0].generation)
-        self._follow(self._highest_notice)
-        self._highest_notice = 0  # it is on disk now, where a join may replace it
-        snapshot = read_documents(self._directory, "")
-        self._follow(generation_of(snapshot).number)
-        if serving := send_notices(snapshot):
-            return f"waiting for the reset of {', '.join(serving)}, where hacore runs on an outdated store"
-        reason = run_steps(self._directory, generations.explain_refusal(snapshot, needs_note=True))
-        return "; ".join(reason) if reason else ""
-
-    def _follow(self, number: int) -> None:
-        if number > run_steps(self._directory, read_generation()):
-            with lock_member(waits=False):  # `hacore recover` has the lock while it waits for this process to end
-                run_steps(self._directory, generations.give_up_store(number))
+                notices.add(received[0].generation)
+        return _run_guard(self._directory, self._guard.explain_wait(notices))
 
 
 def choose_guard(directory: Path, node: str, *, is_reload: bool) -> Callable[[], str]:
     """Return a function that returns why the node's daemons must not start now, or "" if they may."""
     if not has_generations(directory):
         return str
-    return partial(_guard_reload, directory) if is_reload else StartGuard(directory, node).explain_wait
-
-
-def _guard_reload(directory: Path) -> str:
-    """Keep running services from entering a store of another generation. Raises StoreError and ConfigError."""
-    # A daemon that reaches such a store finds another boot registered there, and reloads its node by itself.
-    snapshot = read_documents(directory, GENERATION_KEY)
-    number = generation_of(snapshot).number
-    try:
-        if number > run_steps(directory, read_generation()):
-            _reset_outdated_machine(directory, number)
-        reason = run_steps(directory, generations.explain_refusal(snapshot, needs_note=False))
-    except OSError as problem:
-        return f"the daemons wait for the store's generation: {problem}; see `hacore status`"
-    return "; ".join(reason) if reason else ""
-
-
-def _reset_outdated_machine(directory: Path, number: int) -> None:
-    """Record a higher generation, and reset the machine even if its disk stalls. Raises OSError."""
-    leaving = BackgroundTask(lambda: run_steps(directory, generations.leave_running_store(number)), "generation")
-    with suppress(HacoreError, OSError):
-        if leaving.finish(now_s() + RECORD_TIMEOUT_S):
-            return
-    run_steps(directory, generations.reset_machine())
+    if is_reload:
+        return lambda: _run_guard(directory, guards.explain_reload_wait())
+    return _WaitingNode(directory, node).explain_wait
 
 
 def explain_outdated(
@@ -153,11 +129,10 @@ class GenerationWatch:
         self._directory, self._node, self._store, self._list_powered = directory, node, store, list_powered
         self._is_active = has_generations(directory)
         self._snapshot, self._generation_s = Snapshot({}, 0), now_s()
-        self._saved_revision = self._own_generation = self._highest_notice = 0
-        self._is_outdated, self._leaver = False, BackgroundTask(self._leave, "outdated")
+        self._saved_revision = 0
+        self._receiver, self._leaver = guards.NoticeReceiver(), BackgroundTask(self._leave, "outdated")
         if self._is_active:
-            with suppress(OSError):  # it is read again before a reset
-                self._own_generation = run_steps(directory, read_generation())
+            run_steps(directory, self._receiver.load())
         self._watcher, self._saver = BackgroundTask(self._watch, "notices"), BackgroundTask(self._save, "devices")
 
     def observe(self, snapshot: Snapshot) -> None:
@@ -168,9 +143,9 @@ class GenerationWatch:
             self._generation_s = now_s()
         self._snapshot = snapshot
         if snapshot[SETTINGS].revision != self._saved_revision:
-            self._saver.start_if_due(NOTICE_INTERVAL_S)
+            self._saver.start_if_due(guards.NOTICE_INTERVAL_S)
         if snapshot[GENERATION_KEY].revision:
-            self._watcher.start_if_due(NOTICE_INTERVAL_S)
+            self._watcher.start_if_due(guards.NOTICE_INTERVAL_S)
 
     def _save(self) -> None:
         snapshot = self._snapshot
@@ -178,28 +153,17 @@ class GenerationWatch:
         self._saved_revision = snapshot[SETTINGS].revision
 
     def _watch(self) -> None:
-        snapshot, key = self._snapshot, LOST_MACHINES_REPORT.key(self._node)
-        powered = (node for node in self._list_powered(self._generation_s) if is_missing(snapshot, node))
-        report: dict[str, LostMachine] = dict.fromkeys(powered, "powered")
-        report |= dict.fromkeys(send_notices(snapshot), "serving")
-        if report != (snapshot[key].value or {}):
-            self._store.transact({key: snapshot[key].revision}, {key: report or None})
+        steps = guards.watch_lost_machines(self._snapshot, self._node, self._list_powered(self._generation_s))
+        if change := _run_guard(self._directory, steps):
+            self._store.transact(change.checks, change.writes)
 
     def receive_notice(self, number: int, answer: Callable[[], None]) -> None:
         """If the generation is higher, answer, record that, and reset the machine, which ends its services."""
-        # The sender takes silence for a reset, so the answers must not wait for the disk.
-        if self._is_active and number > self._own_generation:
+        if self._is_active and self._receiver.accept(number):
             answer()
-            self._highest_notice = max(self._highest_notice, number)
             self._leaver.start()
             if not self._leaver.has_started:  # the machine is out of threads
                 self._leave()
 
     def _leave(self) -> None:
-        with suppress(HacoreError, OSError):  # the notice is repeated
-            # If the reset fails, the disk has the new generation already, but these daemons still serve the old one.
-            if not self._is_outdated:
-                self._own_generation = run_steps(self._directory, read_generation())  # `hacore recover` raises it
-                self._is_outdated = self._highest_notice > self._own_generation
-            if self._is_outdated:
-                _reset_outdated_machine(self._directory, self._highest_notice)
+        _run_guard(self._directory, self._receiver.leave())

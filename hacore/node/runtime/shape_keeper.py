@@ -16,9 +16,9 @@ from pathlib import Path
 from hacore.core.documents.schema import PAIR_KEY, PEERS
 from hacore.core.documents.shape import endpoints_of
 from hacore.core.errors import HacoreError
-from hacore.core.membership.shape_changes import settle_pair
-from hacore.core.membership.unit_control import control_unit
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.membership.machine_requests import SaveShape
+from hacore.core.membership.shape_changes import adopt_shape, settle_pair
+from hacore.core.protocol.requests import Handlers, Snapshot
 from hacore.linux.file_access import open_lock_file, replace_file, sync_directory
 from hacore.linux.tasks import BackgroundTask
 from hacore.node.config.directory import read_documents
@@ -26,7 +26,6 @@ from hacore.node.config.machine import CONFIG_NAME, ConfigError, load_config, pa
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.runtime.member_host import load_backend, run_steps
 
-TAKEOVER_UNIT = "hacore-takeover"
 RETRY_INTERVAL_S = 5.0
 PAIR_LINE = re.compile(r"^[ \t]*pair\s*=.*\n?", re.MULTILINE)
 ENDPOINTS_LINES = re.compile(r"""^[ \t]*endpoints\s*=\s*\[(?:"[^"]*"|'[^']*'|[^]"'])*].*""", re.MULTILINE)
@@ -73,20 +72,10 @@ def follow_shape(directory: Path, endpoints: Collection[str], *, is_pair: bool) 
         return
     with os.fdopen(open_lock_file(directory / f"{CONFIG_NAME}.lock")) as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)  # a command and the CRM may follow the same change
-        config = load_config(directory)
-        is_pair = is_pair and bool(config.node)
-        if not isinstance(config.store, EtcdBackend):
-            return
-        if ({*config.store.endpoints}, config.is_pair) == ({*endpoints}, is_pair):
-            return
-        # The unit comes first, because the file's content shows whether this was done.
-        if is_pair and not config.is_pair:
-            run_steps(directory, control_unit("enable", TAKEOVER_UNIT))
-        elif config.is_pair and not is_pair:
-            run_steps(directory, control_unit("disable", TAKEOVER_UNIT, "--now"))
-        _rewrite_config(directory / CONFIG_NAME, endpoints, is_pair=is_pair)
-        if is_pair:
-            run_steps(directory, control_unit("start", TAKEOVER_UNIT, "--no-block"))
+        if isinstance(load_config(directory).store, EtcdBackend):
+            path = directory / CONFIG_NAME
+            handlers: Handlers = {SaveShape: lambda it: _rewrite_config(path, it.endpoints, is_pair=it.is_pair)}
+            run_steps(directory, adopt_shape([*endpoints], is_pair=is_pair), handlers=handlers)
 
 
 def _rewrite_config(path: Path, endpoints: Collection[str], *, is_pair: bool) -> None:

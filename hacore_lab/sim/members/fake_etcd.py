@@ -9,12 +9,12 @@ Elections and replication take no time. These quirks of the real etcd are simula
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from copy import copy
 from dataclasses import dataclass, field, replace
 
 from hacore.core.evidence.observations import EtcdMember
-from hacore.core.membership.etcd_member import find_host
+from hacore.core.membership.etcd_member import find_host, format_url
 from hacore.core.membership.machine_requests import CLIENT_PORT
 from hacore.core.protocol.requests import STATE_DISK, Document
 from hacore_lab.sim.cluster_state import MemoryStore
@@ -190,6 +190,11 @@ class FakeEtcd:
                 if group and server.data.is_voter:
                     return group
         return []
+
+    def find_serving_at(self, client: EtcdServer, endpoints: Collection[str]) -> list[MemberData]:
+        """Return the quorum behind the first of these endpoints that has one. The client's own comes first."""
+        listed = (it for it in (client, *self.servers) if format_url(it.address, CLIENT_PORT) in endpoints)
+        return next(filter(None, (self.find_serving(client, it.address) for it in listed)), [])
 
 
 def change_members(group: list[MemberData], member: EtcdMember, *, is_removal: bool = False) -> None:

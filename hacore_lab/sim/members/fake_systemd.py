@@ -6,7 +6,7 @@ Like the real one, that unit obeys the drop-in as of the last reload, and etcd o
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from urllib.parse import urlsplit
 
@@ -21,6 +21,7 @@ from hacore.core.membership.etcd_member import (
     find_host,
     find_member,
 )
+from hacore.core.membership.generation_guards import NoticeReceiver
 from hacore.core.membership.machine_requests import CLIENT_PORT, MachineConfig
 from hacore.core.protocol import properties
 from hacore.core.protocol.locks import heartbeat_key, is_switched_off
@@ -50,7 +51,7 @@ class SimMachine:
     etcd_job: int = 0
     """The number of the start of etcd that is in progress, or has succeeded; 0 while the unit is stopped."""
     processes: dict[str, SimProcess] = field(default_factory=dict)
-    """By kind: ``takeover``, ``node`` until the daemons start, then ``notices``, ``departure``, and ``command``."""
+    """By kind: ``takeover``, ``node`` until the daemons start, the CRM's threads, ``departure``, and ``command``."""
     lock_owner: SimProcess | None = None
     log: RaftLog | None = None
     """The store that the daemons of this boot use, unless hacore was stopped since."""
@@ -69,8 +70,12 @@ class SimMachine:
     """False: the fence device that switches this machine does not answer."""
     peer_history: PowerHistory = field(default_factory=PowerHistory)
     """What the device of the other machine has reported since this one booted."""
-    highest_notice: int = 0
-    """The highest generation that the process ``node`` has received since it last looked."""
+    notices: set[int] = field(default_factory=set)
+    """The generations that wait in the socket of the process ``node``."""
+    receiver: NoticeReceiver = field(default_factory=NoticeReceiver)
+    """That of the last CRM."""
+    daemon_endpoints: Sequence[str] = ()
+    """The members that the daemons call after their last read; none before the first one."""
     is_full: bool = False
     """The disk takes no new file."""
     ignores_stops: bool = False

@@ -71,6 +71,10 @@ class MachineControl(Simulator, ABC):
         """Begin the start of a unit, unless it is active."""
 
     @abstractmethod
+    def stop_takeover(self, machine: SimMachine) -> None:
+        """Stop hacore-takeover.service."""
+
+    @abstractmethod
     def stop_daemons(self, machine: SimMachine) -> bool:
         """Continue the stop of hacore.service, and return whether it has ended."""
 
@@ -103,6 +107,7 @@ class MachineHandlers:
             requests.MakeDirectory: lambda _: None,
             requests.SyncDirectory: self._sync,
             requests.LoadConfig: lambda _: machine.config,
+            requests.SaveShape: self._save_shape,
             requests.Systemctl: self._run_systemctl,
             requests.ResetMachine: self._reset_machine,
             requests.Pause: lambda it: iter(Wait(it.duration_s)),
@@ -194,6 +199,9 @@ class MachineHandlers:
         yield from self._wait_for_disk()
         self._machine.disk.sync(request.path)
 
+    def _save_shape(self, request: requests.SaveShape) -> None:
+        self._machine.config = self._machine.config._replace(endpoints=request.endpoints, is_pair=request.is_pair)
+
     def _reset_machine(self, _: requests.ResetMachine) -> RequestGenerator[None]:
         self._sim.power_off(self._machine.node.name, "reset")
         self._sim.reboot(self._machine.node.name)
@@ -206,6 +214,9 @@ class MachineHandlers:
                 machine.reload_units()
             case ["enable", unit]:
                 machine.enabled_units.add(unit)
+            case ["disable", "--now", "hacore-takeover" as unit]:
+                machine.enabled_units.discard(unit)
+                sim.stop_takeover(machine)
             case ["stop", "hacore"]:
                 return (yield from self.wait_for(partial(sim.stop_daemons, machine)))
             case ["stop", "etcd"]:
@@ -245,6 +256,8 @@ class MachineHandlers:
         node = self._machine.node
         if node.store_fails or node.store_refuses or node.loses_answers:
             return []
+        if not address:
+            return self._sim.etcd.find_serving_at(self._server, self._machine.config.endpoints)
         return self._sim.etcd.find_serving(self._server, address, port)
 
     def _call_store(self, request: requests.CallStore[Any]) -> RequestGenerator[object]:

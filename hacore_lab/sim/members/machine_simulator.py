@@ -1,7 +1,7 @@
 """Simulate machines that each have a member of the store: a pair, or more machines after a disaster.
 
-Takeover, departure, `hacore recover`, `hacore restore` and `hacore join` run their real steps, over a fake systemd,
-disk and etcd. The daemons use whichever store their machine reaches. The run fails if
+Takeover, departure, the guards of generations, `hacore recover`, `hacore restore` and `hacore join` run their real
+steps, over a fake systemd, disk and etcd. The daemons use whichever store answers at their endpoints. The run fails if
 
 - they use a store that another one has superseded (OneStore);
 - they use a store that lacks confirmed writes, unless an operator has accepted that, they have started since, and no
@@ -23,13 +23,14 @@ from hacore.core.daemons.takeover import QueryPeerPower, Takeover
 from hacore.core.documents.generation import GENERATION_KEY, Generation, choose_generation, generation_of, is_missing
 from hacore.core.documents.node_reports import read_current, record_key
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY, PAIR_SIZE, SETTINGS, STATUS, dump, members_of
-from hacore.core.documents.shape import ETCD_KEY, endpoints_of, etcd_urls_of
+from hacore.core.documents.shape import ETCD_KEY, endpoints_of, etcd_urls_of, list_daemon_endpoints
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.errors import HacoreError, StoreError
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.evidence.reset import PowerHistory
 from hacore.core.manager.dry_run import check_change, with_documents
 from hacore.core.membership import departure, etcd_member, generations, recovery, shape_changes
+from hacore.core.membership import generation_guards as guards
 from hacore.core.membership.etcd_member import CURRENT_FILE, format_url
 from hacore.core.membership.machine_requests import (
     CLIENT_PORT,
@@ -67,8 +68,9 @@ from hacore_lab.sim.simulated_host import describe_service
 from hacore_lab.sim.simulator import RESTART_DELAY_S
 from hacore_lab.table_stepper import use_table_stepper
 
-NOTICE_INTERVAL_S, REGISTRATION_S = 1.0, 2.0
-"""How often a CRM sends the generation to lost machines, and for how long a node waits before its daemons start."""
+RETRY_INTERVAL_S, REGISTRATION_S = 0.5, 2.0
+"""How often a node asks its guard, and for how long the guard must agree after a boot until the daemons start."""
+CRM_THREADS = ("notices", "outdated", "generation")
 
 Program = Callable[[MachineHandlers], RequestGenerator[Any]]
 
@@ -171,7 +173,8 @@ class MachineSimulator(MachineControl):
     def _find_group(self, node: Node) -> list[MemberData]:
         """Return the quorum that confirms the calls of the node's daemons."""
         if machine := self.machines.get(node.name):
-            return [] if node.store_fails else self.etcd.find_serving(machine.server)
+            endpoints = machine.daemon_endpoints or machine.config.endpoints
+            return [] if node.store_fails else self.etcd.find_serving_at(machine.server, endpoints)
         return next(filter(None, map(self._find_group, self.nodes.values())), [])  # for a clone
 
     def can_reach_store(self, node: Node) -> bool:
@@ -179,6 +182,10 @@ class MachineSimulator(MachineControl):
 
     def find_store(self, node: Node) -> MemoryStore:
         group = self._find_group(node)
+        if group and (machine := self.machines.get(node.name)):  # as the driver does at each read
+            own_url = format_url(machine.server.address, CLIENT_PORT)
+            snapshot = Snapshot(group[0].state.store.documents, 0)
+            machine.daemon_endpoints = list_daemon_endpoints(snapshot, [own_url]) or machine.daemon_endpoints
         return group[0].state.store if group else self.store
 
     def count_votes(self) -> Votes:
@@ -269,7 +276,7 @@ class MachineSimulator(MachineControl):
             process.alive = False
         machine.processes.clear()
         machine.stop_etcd(self.now)
-        machine.log, machine.firmware_job, machine.highest_notice = None, 0, 0
+        machine.log, machine.firmware_job, machine.daemon_endpoints = None, 0, ()
         machine.has_written, machine.peer_history = False, PowerHistory()
         is_orderly = reason in {"reboot", "shutdown"}
         machine.disk.lose_power(lambda: is_orderly or self.rng.random() >= self.unsynced_loss_probability)
@@ -279,10 +286,10 @@ class MachineSimulator(MachineControl):
         machine = self.machines[name]
         for kind in machine.processes.keys() & {"command", "node"}:
             machine.processes.pop(kind).alive = False
-        self._stop_takeover(machine)
+        self.stop_takeover(machine)
         super().shut_down(name, how)
 
-    def _stop_takeover(self, machine: SimMachine) -> None:
+    def stop_takeover(self, machine: SimMachine) -> None:
         if process := machine.processes.pop("takeover", None):
             process.alive = False
         machine.disk.change({CURRENT_FILE: None, WORKED_FILE: None})
@@ -350,7 +357,7 @@ class MachineSimulator(MachineControl):
             if mux.machine.deadlines:
                 return False
             self._remove_process(mux)
-        machine.log = None
+        machine.log, machine.daemon_endpoints = None, ()
         return True
 
     # --------------------------------------------------------------------------------------------------- processes
@@ -358,6 +365,12 @@ class MachineSimulator(MachineControl):
     def _spawn(self, machine: SimMachine, kind: str, program: Program) -> None:
         if machine.node.powered and kind not in machine.processes:
             handlers = MachineHandlers(self, machine)
+            handlers.handlers |= {
+                guards.ReadAnyStore: lambda it: self._read_any_store(machine, it.prefix),
+                guards.SendNotices: lambda it: self._send_notices(machine, it.snapshot),
+                guards.RunLocked: lambda it: self._try_lock(machine, kind, handlers, it.steps),
+                guards.RunInBackground: partial(self._run_in_background, machine, handlers),
+            }
             process = machine.processes[kind] = SimProcess(self.next_number(), kind, machine.node, None)
             process.generator = program(handlers)
             self.schedule(self.latency_s, partial(self.answer, process, None))
@@ -421,68 +434,102 @@ class MachineSimulator(MachineControl):
             yield from self._lock_member(machine, "takeover", host, steps.run_round())
             yield Wait(max(ROUND_S / 10, began_s + ROUND_S - self.unskipped_s))
 
+    # ------------------------------------------------------------------------------------------------- generations
+
     def _start_node(self, machine: SimMachine, host: MachineHandlers) -> RequestGenerator[None]:
-        """Run `hacore node` up to the start of the daemons, as its StartGuard does."""
-        ready_s = self.unskipped_s + REGISTRATION_S
+        """Run `hacore node` up to the start of the daemons."""
+        guard, ready_s = guards.StartGuard(), self.unskipped_s + REGISTRATION_S
+        machine.notices.clear()
         while True:
+            notices, machine.notices = machine.notices, set()
+            problem = yield from host.run(guard.explain_wait(notices))
             group = self._find_group(machine.node)
-            snapshot = group[0].state.store.read(("",)) if group else Snapshot({}, 0)
-            number, machine.highest_notice = max(machine.highest_notice, generation_of(snapshot).number), 0
-            if number > (yield from host.run(etcd_member.read_generation())):
-                with suppress(HacoreError, OSError):
-                    yield from self._lock_member(machine, "node", host, generations.give_up_store(number))
-            if (
-                machine.node.name not in members_of(snapshot)
-                or self._send_notices(machine, snapshot)
-                or (yield from host.run(generations.explain_refusal(snapshot, needs_note=True)))
-            ):
+            if problem or not group or machine.node.name not in members_of(group[0].state.store.read((MEMBERS,))):
                 ready_s = self.unskipped_s + REGISTRATION_S
             elif self.unskipped_s >= ready_s:
                 break
-            yield Wait(NOTICE_INTERVAL_S / 2)
+            yield Wait(RETRY_INTERVAL_S)
         self._use_log(machine, group[0].log)
         machine.node.disabled_daemons.clear()
         super()._start_daemons(machine.node)
-        self._spawn(machine, "notices", partial(self._watch_generation, machine))
+
+    def _end_reload(self, node: Node) -> None:
+        machine = self.machines[node.name]
+        machine.daemon_endpoints = ()
+        self._spawn(machine, "node", partial(self._reload_node, node))
+
+    def _reload_node(self, node: Node, host: MachineHandlers) -> RequestGenerator[None]:
+        while True:
+            with suppress(StoreError):
+                if not (yield from host.run(guards.explain_reload_wait())):
+                    break
+            yield Wait(RETRY_INTERVAL_S)
+        super()._end_reload(node)
+
+    def start(self, node: Node, kind: str) -> None:
+        super().start(node, kind)
+        if kind == "crm" and (machine := self.machines.get(node.name)):
+            machine.receiver = guards.NoticeReceiver()
+            self._spawn(machine, "notices", partial(self._watch_generation, machine))
+
+    def _remove_process(self, process: SimProcess) -> None:
+        super()._remove_process(process)
+        if process.kind == "crm" and (machine := self.machines.get(process.node.name)):
+            for kind in machine.processes.keys() & CRM_THREADS:
+                machine.processes.pop(kind).alive = False
 
     def _watch_generation(self, machine: SimMachine, host: MachineHandlers) -> RequestGenerator[None]:
-        """Do what the GenerationWatch and the ShapeKeeper of a CRM do."""
-        snapshot, saved_revision = Snapshot({}, 0), 0
+        """Run the steps that a CRM has in its background."""
+        crm, snapshot, saved_revision = machine.node.daemons["crm"], Snapshot({}, 0), 0
+        yield from host.run(machine.receiver.load())
         while True:
-            if (crm := machine.node.daemons.get("crm")) and not crm.paused:
-                if machine.highest_notice > (yield from host.run(etcd_member.read_generation())):
-                    yield from host.run(generations.leave_running_store(machine.highest_notice))
+            if not crm.paused:
                 snapshot = crm.machine.snapshot if crm.machine.snapshot.revision else snapshot
-                self._send_notices(machine, snapshot)
-                self._follow_shape(machine, snapshot)
+                if snapshot[GENERATION_KEY].revision:
+                    change = yield from host.run(guards.watch_lost_machines(snapshot, machine.node.name, ()))
+                    if change and (group := self._find_group(machine.node)):
+                        self.write_through(group, change)
+                yield from host.run(_follow_shape(snapshot))
                 if snapshot[SETTINGS].revision != saved_revision:
                     with suppress(OSError):
                         yield from host.run(generations.save_devices(leave_out_invalid(snapshot)))
                         saved_revision = snapshot[SETTINGS].revision
-            yield Wait(NOTICE_INTERVAL_S)
+            yield Wait(guards.NOTICE_INTERVAL_S)
 
-    def _follow_shape(self, machine: SimMachine, snapshot: Snapshot) -> None:
-        old, is_pair = machine.config, bool(snapshot[PAIR_KEY].value and machine.config.node)
-        if not (endpoints := endpoints_of(snapshot)):
-            return
-        machine.config = MachineConfig(old.node, endpoints, is_pair)
-        if is_pair and not old.is_pair:
-            machine.enabled_units.add("hacore-takeover")
-            self.start_unit(machine, "hacore-takeover")
-        elif old.is_pair and not is_pair:
-            machine.enabled_units.discard("hacore-takeover")
-            self._stop_takeover(machine)
+    def _read_any_store(self, machine: SimMachine, prefix: str) -> Snapshot:
+        if not (group := self._find_group(machine.node)):
+            raise StoreError("the store does not answer")
+        return group[0].state.store.read((prefix,))
 
-    def _send_notices(self, machine: SimMachine, snapshot: Snapshot) -> bool:
-        """Send the generation to the lost machines. Returns whether the daemons of one of them have a lower one."""
-        number, is_answered = generation_of(snapshot).number, False
+    def _try_lock(
+        self, machine: SimMachine, kind: str, host: MachineHandlers, steps: RequestGenerator[None]
+    ) -> RequestGenerator[None]:
+        if machine.lock_owner and machine.lock_owner.alive:
+            raise BlockingIOError("the member is locked")
+        yield from self._lock_member(machine, kind, host, steps)
+
+    def _run_in_background(
+        self, machine: SimMachine, host: MachineHandlers, request: guards.RunInBackground
+    ) -> RequestGenerator[bool]:
+        self._spawn(machine, "generation", lambda thread: thread.run(request.steps))
+        return (yield from host.wait_for(lambda: "generation" not in machine.processes, request.timeout_s))
+
+    def _send_notices(self, machine: SimMachine, snapshot: Snapshot) -> list[str]:
+        number, answering = generation_of(snapshot).number, []
         for name, other in self.machines.items():
             is_reached = other is not machine and other.node.powered and machine.server.is_linked(other.server)
-            if number and is_reached and is_missing(snapshot, name):
-                other.highest_notice = max(other.highest_notice, number)
-                is_older = number > int(other.disk.read(etcd_member.GENERATION_FILE) or 0)
-                is_answered |= is_older and "crm" in other.node.daemons
-        return is_answered
+            if number and is_reached and is_missing(snapshot, name) and self._deliver_notice(other, number):
+                answering.append(name)
+        return answering
+
+    def _deliver_notice(self, machine: SimMachine, number: int) -> bool:
+        """Return whether the machine answers."""
+        machine.notices.add(number)
+        crm = machine.node.daemons.get("crm")
+        if not crm or crm.paused or not machine.receiver.accept(number):
+            return False
+        self._spawn(machine, "outdated", lambda host: host.run(machine.receiver.leave()))
+        return True
 
     # ----------------------------------------------------------------------------------------- operators' commands
 
@@ -608,7 +655,13 @@ class MachineSimulator(MachineControl):
 
     def _settle_shape(self, machine: SimMachine, host: MachineHandlers) -> RequestGenerator[None]:
         yield from host.run(shape_changes.settle_pair(machine.config.endpoints))
-        self._follow_shape(machine, (yield from host.run(_read_store())))
+        snapshot = yield from host.run(_read_store())
+        yield from host.run(_follow_shape(snapshot))
+
+
+def _follow_shape(snapshot: Snapshot) -> RequestGenerator[None]:
+    if endpoints := endpoints_of(snapshot):
+        yield from shape_changes.adopt_shape(endpoints, is_pair=bool(snapshot[PAIR_KEY].value))
 
 
 def _list_own_units(machine: SimMachine) -> list[str]:

@@ -8,8 +8,10 @@ import pytest
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY
 from hacore.core.documents.shape import ETCD_KEY, endpoints_of, etcd_urls_of
 from hacore.core.membership.etcd_member import DATA_DIRECTORY, DECISION_FILE, OUTDATED_FILE
+from hacore.core.membership.generation_guards import RECORD_TIMEOUT_S
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.properties import ONE_STORE
+from hacore.core.protocol.requests import STATE_DISK
 from hacore.core.protocol.tables.takeover_table import TAKEOVER
 from hacore_lab.sim.faults.local_faults import DEFAULT_TIMING
 from hacore_lab.sim.members.fake_systemd import SimMachine
@@ -181,6 +183,50 @@ def test_older_store_that_has_resumed_gives_way() -> None:
     room.boot("n2")
     room.wait_for_rejoin()
     assert room.sim.store is newer
+
+
+def test_older_store_with_a_stalled_disk_is_reset_before_the_newer_one_serves() -> None:
+    room = Room(nodes=3)
+    room.switch_off("n1", "n2", "n3")
+    for name in ("n1", "n2"):
+        room.boot(name)
+        room.recover(name)
+        room.switch_off(name)
+    room.sim.accepts_old_stores = True
+    room.boot("n1")
+    room.wait_for_services("n1")
+    old = room.sim.nodes["n1"]
+    old.hanging.add(STATE_DISK)
+    room.boot("n2")
+    room.wait_until(2 * RECORD_TIMEOUT_S, lambda: not old.powered)
+    room.wait_for_services("n2")
+
+
+def boot_only_the_old_member() -> Room:
+    """Return a pair in which n2 serves, and the old store of n1 has a quorum that no daemon of n1 ends."""
+    room = Room()
+    room.make_two_stores()
+    room.sim.machines["n1"].enabled_units = {"etcd"}
+    room.boot("n1")
+    room.sim.run(5)
+    return room
+
+
+def test_daemons_do_not_turn_to_the_store_of_a_lost_peer() -> None:
+    room = boot_only_the_old_member()
+    room.sim.machines["n2"].server.is_paused = True
+    room.sim.run(10)
+
+
+def test_reloaded_node_waits_for_the_store_of_its_generation() -> None:
+    room = boot_only_the_old_member()
+    machine = room.sim.machines["n2"]
+    room.sim.reload(machine.node)
+    room.wait_until(60, lambda: "node" in machine.processes)
+    machine.server.is_paused = True
+    room.sim.run(10)
+    machine.server.is_paused = False
+    room.wait_until(60, lambda: "lrm" in machine.node.daemons)
 
 
 def test_data_of_an_older_store_outlasts_a_reboot() -> None:

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 import pytest
 
+from hacore.core.documents import shape
 from hacore.core.membership import (
     departure,
     etcd_member,
@@ -20,8 +21,10 @@ from hacore.core.membership import (
     takeover_steps,
     unit_control,
 )
+from hacore.core.membership import generation_guards as guards
 from hacore_lab.sim.faults.campaign import find_failure
 from hacore_lab.sim.faults.member_faults import Crash, MemberFaultRun
+from tests.simulation.daemons import test_generations
 from tests.simulation.tracing import untraced
 
 pytestmark = [untraced, pytest.mark.thorough]
@@ -129,7 +132,36 @@ BUGS = {
     ),
     "the member is copied while it runs": skip(departure, "_copy_data", "control_unit", "slow_reboot"),
     "a departed machine keeps the removed data": skip(departure, "_restore_copy", "Re", "lost_during_reboot"),
+    "a node starts without a note": Bug(guards, "StartGuard.explain_wait", "note=True", "note=False", "lone_boot"),
+    "a new pair runs no takeover daemon": skip(shape_changes, "adopt_shape", "control_unit", "shape_change", nodes=3),
 }
+STALLED = "test_older_store_with_a_stalled_disk_is_reset_before_the_newer_one_serves"
+BOOTED = "test_outdated_machine_is_recovered_when_the_newer_store_is_lost"
+TWO_STORE_BUGS = {
+    "a waiting node ignores notices": skip(guards, "StartGuard.explain_wait", "_give_way(self", BOOTED),
+    "a node starts while an old one serves": skip(guards, "StartGuard.explain_wait", "SendNotices", STALLED),
+    "a CRM sends no notices": Bug(guards, "watch_lost_machines", "SendNotices(snapshot))", "()) or ()", BOOTED),
+    "only the first notice is answered": Bug(
+        guards, "NoticeReceiver.accept", "_own_generation", "_highest_notice", STALLED
+    ),
+    "a running node is not reset": skip(guards, "NoticeReceiver.leave", "_reset_outdated_machine", STALLED),
+    "the reset waits for the disk": skip(guards, "_reset_outdated_machine", "generations.reset", STALLED),
+    "a reload enters an older store": Bug(
+        guards,
+        "explain_reload_wait",
+        "refusal(snapshot",
+        "refusal(None",
+        "test_reloaded_node_waits_for_the_store_of_its_generation",
+    ),
+    "daemons call a lost peer": Bug(
+        shape,
+        "list_daemon_endpoints",
+        "url not in lost",
+        "True",
+        "test_daemons_do_not_turn_to_the_store_of_a_lost_peer",
+    ),
+}
+"""These need two stores with a quorum each, so their fault is a scenario of test_generations.py."""
 
 
 def plant(bug: Bug, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -167,3 +199,11 @@ def test_planted_bug_is_found(name: str, monkeypatch: pytest.MonkeyPatch) -> Non
     assert failure.kind != "crash" or failure.name == "AssertionError", failure.text
     monkeypatch.undo()
     make_run(bug, *case).run()
+
+
+@pytest.mark.parametrize("name", TWO_STORE_BUGS)
+def test_planted_bug_is_found_with_two_stores(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    bug = TWO_STORE_BUGS[name]
+    plant(bug, monkeypatch)
+    with pytest.raises(AssertionError):
+        getattr(test_generations, bug.fault)()

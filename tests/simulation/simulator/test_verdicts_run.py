@@ -11,6 +11,7 @@ import pytest
 
 from hacore.core.documents.schema import SETTINGS, Resource
 from hacore.core.evidence.reset import PowerHistory
+from hacore.core.membership.generation_guards import NoticeReceiver, StartGuard
 from hacore.core.operations.searches import CopySearch
 from hacore.core.supervision.jobs import JobOperations
 from hacore_lab.sim.cluster_state import GROUP_PARTS
@@ -87,6 +88,7 @@ def run_each_step() -> None:
     for kind, nodes in MEMBER_FAULTS.items():
         test_member_faults.run(0, kind, nodes, None)
     test_generations.test_older_store_that_has_resumed_gives_way()
+    test_generations.test_reloaded_node_waits_for_the_store_of_its_generation()
 
 
 def check_calls(run: Callable[[], None], functions: Mapping[str, CodeType], exceptions: Iterable[str]) -> None:
@@ -111,5 +113,6 @@ def test_simulator_calls_each_verdict_and_operation() -> None:
 @untraced
 @pytest.mark.thorough
 def test_simulator_calls_each_step_of_a_member_and_each_verdict_about_a_reset() -> None:
-    functions = list_functions(("hacore.core.membership.", "hacore.core.evidence.reset"), PowerHistory)
+    classes = PowerHistory, StartGuard, NoticeReceiver
+    functions = list_functions(("hacore.core.membership.", "hacore.core.evidence.reset"), *classes)
     check_calls(run_each_step, dict(functions), STEPS_NOT_CALLED)

@@ -7,6 +7,7 @@ import pytest
 
 from hacore.core.documents.generation import GENERATION_KEY, Generation, choose_generation, raise_generation
 from hacore.core.documents.schema import MEMBERS, SECRET_KEY, dump
+from hacore.core.membership import generation_guards
 from hacore.core.membership.etcd_member import (
     DATA_DIRECTORY,
     GENERATION_FILE,
@@ -25,7 +26,7 @@ from hacore.core.membership.machine_requests import (
     WriteFile,
 )
 from hacore.core.protocol.locks import SWITCHED_OFF, heartbeat_key
-from hacore.core.protocol.requests import JSON, Document, RequestGenerator, Snapshot
+from hacore.core.protocol.requests import JSON, Document, Handlers, RequestGenerator, Snapshot
 from hacore.linux.peer_socket import PeerKeys
 from hacore.node.config.machine import SYSTEM_DIRECTORY
 from hacore.node.runtime import generation_watch
@@ -80,11 +81,12 @@ class FilesAndUnits:
     def __init__(self, files: dict[str, str]) -> None:
         self.files, self.events = files, list[str]()
 
-    def run(self, steps: RequestGenerator[object]) -> object:
+    def run(self, steps: RequestGenerator[object], handlers: Handlers | None = None) -> object:
         answer = None
         while True:
             try:
-                answer = self._answer(steps.send(answer))
+                request = steps.send(answer)
+                answer = (handlers or {}).get(type(request), self._answer)(request)
             except StopIteration as end:
                 return end.value
 
@@ -129,8 +131,8 @@ class StalledMachine(FilesAndUnits):
 
 def test_old_node_with_a_stalled_disk_answers_until_it_is_reset(monkeypatch: pytest.MonkeyPatch) -> None:
     machine = StalledMachine()
-    monkeypatch.setattr(generation_watch, "run_steps", lambda _, steps: machine.run(steps))
-    monkeypatch.setattr(generation_watch, "RECORD_TIMEOUT_S", 0.0)
+    monkeypatch.setattr(generation_watch, "run_steps", lambda _, steps, **options: machine.run(steps, **options))
+    monkeypatch.setattr(generation_guards, "RECORD_TIMEOUT_S", 0.0)
     watch = GenerationWatch(SYSTEM_DIRECTORY, "a", cast("Any", None), lambda _: [])
     for number in (6, 6):
         watch.receive_notice(number, lambda: machine.events.append("answer"))
@@ -142,7 +144,7 @@ def test_old_node_with_a_stalled_disk_answers_until_it_is_reset(monkeypatch: pyt
 
 def test_node_that_was_recovered_while_it_ran_ignores_an_older_notice(monkeypatch: pytest.MonkeyPatch) -> None:
     machine = FilesAndUnits({})
-    monkeypatch.setattr(generation_watch, "run_steps", lambda _, steps: machine.run(steps))
+    monkeypatch.setattr(generation_watch, "run_steps", lambda _, steps, **options: machine.run(steps, **options))
     watch = GenerationWatch(SYSTEM_DIRECTORY, "a", cast("Any", None), lambda _: [])
     machine.files[GENERATION_FILE] = "7"
     watch.receive_notice(6, lambda: None)
@@ -155,7 +157,7 @@ def test_reloaded_node_enters_no_store_of_another_generation(
     monkeypatch: pytest.MonkeyPatch, own: str, waits: bool, events: list[str]
 ) -> None:
     machine = FilesAndUnits({GENERATION_FILE: own, f"{DATA_DIRECTORY}/member/wal": ""})
-    monkeypatch.setattr(generation_watch, "run_steps", lambda _, steps: machine.run(steps))
+    monkeypatch.setattr(generation_watch, "run_steps", lambda _, steps, **options: machine.run(steps, **options))
     monkeypatch.setattr(generation_watch, "read_documents", lambda *_: make_snapshot(RECOVERED))
     explain_wait = generation_watch.choose_guard(SYSTEM_DIRECTORY, "a", is_reload=True)
     assert ("outdated" in explain_wait(), machine.events) == (waits, events)
@@ -163,7 +165,7 @@ def test_reloaded_node_enters_no_store_of_another_generation(
 
 def test_node_whose_reset_has_failed_answers_the_next_notice_and_tries_again(monkeypatch: pytest.MonkeyPatch) -> None:
     machine = FilesAndUnits({GENERATION_FILE: "5"})
-    monkeypatch.setattr(generation_watch, "run_steps", lambda _, steps: machine.run(steps))
+    monkeypatch.setattr(generation_watch, "run_steps", lambda _, steps, **options: machine.run(steps, **options))
     watch = GenerationWatch(SYSTEM_DIRECTORY, "a", cast("Any", None), lambda _: [])
     for number in (4, 5, 6, 6):
         watch.receive_notice(number, lambda: machine.events.append("answer"))
