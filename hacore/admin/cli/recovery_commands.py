@@ -26,7 +26,8 @@ interruption.
 
 The other machines keep their old data. One that boots and reaches this machine remembers that it is outdated, and runs
 no services until it has rejoined. But a majority of them that boots while cut off runs all services a second time. So
-does a machine of a larger cluster that was itself recovered earlier. Keep them off, or connected.
+does a machine of a larger cluster that was itself recovered earlier. Keep them off, or connected. If the document
+peers/key was replaced while this machine was away, the others ignore this machine: keep them off.
 
 This machine may lack the newest changes. So its services are restarted, and replicated data waits for `hacore replica
 accept-loss`. Neither applies to a machine of a pair that has been running since its peer failed.
@@ -91,7 +92,8 @@ joins. The command can be repeated after an interruption. See docs/howto/backup.
 
 The new nodes keep contacting the nodes in the backup. One that they reach runs no services any more, and is reset if it
 is running. So keep a trial away from the real cluster. A majority of old machines that boots while cut off from the new
-nodes runs all services a second time. So does a cluster that was restored from this file earlier.
+nodes runs all services a second time. So does a cluster that was restored from this file earlier. Machines
+that have joined or have replaced the document peers/key since the backup count as cut off: keep them off.
 
 \b
 Examples:

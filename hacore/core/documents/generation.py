@@ -23,8 +23,8 @@ class Generation(msgspec.Struct, frozen=True, omit_defaults=True):
     number: int = 0
     lost: dict[str, JSON] = {}
     """By node that a recovery has left behind: where its CRM has listened. That outlasts the node's removal."""
-    old_cluster: dict[str, JSON] = {}
-    """After a restore: the listeners and the keys of the old cluster, whose machines accept no others."""
+    old_clusters: list[JSON] = []
+    """After a restore: the listeners and the keys of the old cluster, and of the machines that it had lost."""
 
 
 def generation_of(snapshot: Snapshot) -> Generation:
@@ -53,7 +53,7 @@ def raise_generation(snapshot: Snapshot, node: str, number: int) -> Generation:
         if key.startswith(LISTENERS):
             lost[key.removeprefix(LISTENERS)] = document.value
     lost.pop(node, None)
-    return Generation(max(number, old.number + 1), lost, old.old_cluster)
+    return Generation(max(number, old.number + 1), lost, old.old_clusters)
 
 
 def is_missing(snapshot: Snapshot, node: str) -> bool:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import select
 from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -41,24 +42,32 @@ def has_generations(directory: Path) -> bool:
 
 
 def list_lost_machines(snapshot: Snapshot) -> list[PeerDirectory]:
-    """Return where notices go: to the addresses of lost machines that no node of this store has by now."""
+    """Return where notices go: to the addresses of lost machines that no node of this store has by now.
+
+    There is one directory for each key that these machines may have.
+    """
     generation = generation_of(snapshot)
     if not generation.number:
         return []
     own = PeerDirectory.of(snapshot)
     in_use = {it for node, found in own.listeners.items() if not is_missing(snapshot, node) for it in found.addresses}
     directories = []
-    for saved in ({"keys": own.keys, "listeners": generation.lost}, generation.old_cluster):
+    recovered = {"keys": own.keys, "listeners": generation.lost, "former_keys": own.former_keys}
+    for saved in (recovered, *generation.old_clusters):
         with suppress(msgspec.ValidationError):
             old = msgspec.convert(saved, PeerDirectory)
             left = {node: Listener(sorted({*it.addresses} - in_use), it.port) for node, it in old.listeners.items()}
-            directories.append(PeerDirectory(old.keys, {node: it for node, it in left.items() if it.addresses}))
+            listeners = {node: it for node, it in left.items() if it.addresses}
+            directories += [PeerDirectory(keys, listeners) for keys in old.list_keys()]
     return [directory for directory in directories if directory.listeners]
 
 
 def send_notices(snapshot: Snapshot) -> list[str]:
     """Send the generation to the lost machines, and return those whose daemons run with a lower one."""
-    answers = (ping_peers(lost, generation=generation_of(snapshot).number) for lost in list_lost_machines(snapshot))
+    lost = list_lost_machines(snapshot)
+    # Each call waits for silent machines. One after the other, they could miss the wait of a machine that boots.
+    with ThreadPoolExecutor(len(lost) or 1) as pool:
+        answers = pool.map(partial(ping_peers, generation=generation_of(snapshot).number), lost)
     return [node for reports in answers for node, report in reports.items() if report.addresses]
 
 

@@ -3,7 +3,8 @@
 These classes only carry messages; the tables decide. Threads receive the messages, so no round waits for the network.
 The store has where the CRMs listen, and the key that authenticates the messages:
 
-    peers/key          a random key; the first CRM creates it, and creates a new one if it is deleted
+    peers/key          a random key; the first CRM creates it, and creates a new one if it is deleted. The
+                       document also has the former keys, for notices to machines that have missed the replacement
     peers/node/NODE    the addresses and the port of a node's CRM, written by that CRM
 
 Both are needed while the store is unavailable. So each CRM keeps a copy in a file, for its next process run. A second
@@ -68,6 +69,7 @@ class Listener(msgspec.Struct, frozen=True):
 
 class _Secret(msgspec.Struct):
     secret: Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{64}\Z")]
+    former: list[_Secret] = []
 
 
 class PeerDirectory(msgspec.Struct, frozen=True):
@@ -75,19 +77,21 @@ class PeerDirectory(msgspec.Struct, frozen=True):
 
     keys: PeerKeys = NO_KEYS
     listeners: dict[str, Listener] = {}
+    former_keys: list[PeerKeys] = []
+    """Only for sending notices. No node accepts them, because a stolen machine may have them."""
 
     @classmethod
     def of(cls, snapshot: Snapshot) -> PeerDirectory:
         """Return the directory in a snapshot, without invalid documents and former members."""
-        secret, listeners, members = "", {}, snapshot[MEMBERS].value
+        secret, listeners, members = _Secret(""), {}, snapshot[MEMBERS].value
         with suppress(msgspec.ValidationError):
-            secret = msgspec.convert(snapshot[SECRET_KEY].value, _Secret).secret
+            secret = msgspec.convert(snapshot[SECRET_KEY].value, _Secret)
         for key, document in snapshot.documents.items():
             node = key.removeprefix(listener_key(""))
             if node != key and (not isinstance(members, list) or node in members):
                 with suppress(msgspec.ValidationError):
                     listeners[node] = msgspec.convert(document.value, Listener)
-        return cls(PeerKeys.derive(secret), listeners)
+        return cls(PeerKeys.derive(secret.secret), listeners, [PeerKeys.derive(it.secret) for it in secret.former])
 
     def index_addresses(self) -> dict[str, str]:
         """Return the nodes by their addresses."""
@@ -112,7 +116,12 @@ class PeerDirectory(msgspec.Struct, frozen=True):
 
     def for_successor(self) -> PeerDirectory:
         """Return the directory for a backup. A cluster that is restored from it sends notices to the old machines."""
-        return PeerDirectory(self.keys._replace(lease=""), self.listeners)
+        keys, *former = (it._replace(lease="") for it in (self.keys, *self.former_keys))
+        return PeerDirectory(keys, self.listeners, former)
+
+    def list_keys(self) -> list[PeerKeys]:
+        """Return the current keys, if there are any, and the former ones."""
+        return [it for it in (self.keys, *self.former_keys) if it.notice]
 
     def save(self, home: Path) -> None:
         """Replace both copies. Raises OSError."""
@@ -226,7 +235,10 @@ class LeaseServer:
 
     def observe(self, snapshot: Snapshot) -> None:
         """Take the key from documents that the daemon has read, and publish what they lack, in the background."""
-        if (directory := PeerDirectory.of(snapshot)) != self._directory:
+        directory = PeerDirectory.of(snapshot)
+        if not directory.keys.lease:
+            directory = replace(directory, former_keys=self._directory.list_keys())
+        if directory != self._directory:
             self._directory = directory
             self._disk_writer.submit(partial(directory.save, self._home))
         self._snapshot = snapshot
@@ -237,7 +249,8 @@ class LeaseServer:
         addresses = [LOOPBACK] if self._config.is_local else [*self._config.peers.addresses] or find_addresses()
         documents = {listener_key(self._node): dump(Listener(addresses[:MAX_ADDRESSES], self._socket.port))}
         if not PeerDirectory.of(snapshot).keys.lease:
-            documents[SECRET_KEY] = {"secret": secrets.token_hex(32)}
+            former = [{"secret": it.lease} for it in self._directory.former_keys]
+            documents[SECRET_KEY] = {"secret": secrets.token_hex(32), "former": former}
         for key, value in documents.items():
             if value != snapshot[key].value:
                 with suppress(StoreError):  # the daemon's own calls report it

@@ -18,12 +18,14 @@ from hacore.admin.api.node_queries import request_round
 from hacore.admin.api.status_reader import StatusReader
 from hacore.admin.api.store_access import read_unchecked
 from hacore.admin.machine.first_documents import create
-from hacore.core.documents.schema import SECRET_KEY
+from hacore.core.documents.generation import GENERATION_KEY, Generation
+from hacore.core.documents.schema import SECRET_KEY, dump
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.core.protocol.requests import AskPeers, CollectAgreements, CollectLeaseRequests, LeaseMessage, SendAgreement
 from hacore.linux.clock import now_s
 from hacore.linux.peer_socket import PeerKeys, PeerMessage, PeerSocket
 from hacore.node.config.machine import Config, ConfigError, parse_config
+from hacore.node.runtime.generation_watch import send_notices
 from hacore.node.runtime.joining import NodeStore
 from hacore.node.runtime.lease_messages import (
     COPY_NAME,
@@ -187,6 +189,25 @@ def test_key_is_replaced_as_documented(alpha: Alpha) -> None:
     assert result.returncode == 0, result.stderr
     wait_until(alpha.refresh)
     assert alpha.directory.keys.lease != before
+
+
+def test_former_key_reaches_a_lost_machine_but_resets_no_node(alpha: Alpha, tmp_path: Path) -> None:
+    lost, received = Alpha(tmp_path / "lost"), list[int]()
+    lost.store.close()
+    lost.server.receive_notice = lambda _, answer: answer()
+    alpha.server.receive_notice = lambda number, _: received.append(number)
+    old_keys, generation = lost.directory.keys, Generation(5, {"alpha": dump(lost.directory.listeners["alpha"])})
+    alpha.store.transact({}, {SECRET_KEY: {"secret": old_keys.lease}, GENERATION_KEY: dump(generation)})
+    alpha.refresh()
+    for _ in range(2):
+        alpha.store.transact({}, {SECRET_KEY: None})
+        wait_until(alpha.refresh)
+    assert old_keys in alpha.directory.list_keys()
+    wait_until(lambda: send_notices(read_unchecked(alpha.store)))
+    alpha.deliver(PeerMessage("ping", "", "alpha", "nonce", 0, generation=9), old_keys)
+    assert (received, alpha.deliver(ASK, old_keys)) == ([], ())
+    assert not wait_until(alpha.load_monitor_copy).former_keys
+    assert old_keys.lease not in run_hacore(alpha.home, "document", "show", SECRET_KEY).stdout
 
 
 def test_doctor_names_the_port_of_a_peer_that_does_not_answer(alpha: Alpha) -> None:

@@ -10,9 +10,14 @@ import pytest
 from hacore.admin.api.setup import CommonSettings
 from hacore.admin.api.setup.backup import make_documents, read_backup
 from hacore.admin.api.store_access import connect_store, read_unchecked
+from hacore.core.documents.generation import GENERATION_KEY
 from hacore.core.documents.node_reports import read_current, record_key
+from hacore.core.documents.schema import SECRET_KEY
 from hacore.core.membership.recovery import write_documents
+from hacore.core.protocol.requests import Document, Snapshot
+from hacore.linux.peer_socket import PeerKeys
 from hacore.node.config.machine import load_config
+from hacore.node.runtime.generation_watch import list_lost_machines
 from hacore.node.runtime.member_host import run_steps
 from hacore_lab.local.sqlite import SqliteBackend
 from tests.unit.cli.test_create import run_hacore
@@ -68,6 +73,19 @@ def test_damaged_or_foreign_file_changes_nothing(old: Path, damage: Callable[[by
     saved.write_bytes(damage(saved.read_bytes()))
     answer = run_hacore(new, "restore", str(saved), "--yes")
     assert (answer.exit_code, error in answer.stderr, new.exists()) == (1, True, False)
+
+
+def test_restored_cluster_also_contacts_the_machines_that_the_old_one_had_lost(old: Path) -> None:
+    saved, secrets = old.with_name("saved"), ["1" * 64, "2" * 64]
+    generation = {"number": 5, "lost": {"removed": {"addresses": ["192.0.2.9"], "port": 9651}}}
+    key = {"secret": secrets[0], "former": [{"secret": secrets[1]}]}
+    with connect_store(old) as store:
+        store.transact({}, {GENERATION_KEY: generation, SECRET_KEY: key})
+    run_hacore(old, "backup", str(saved))
+    restored = Snapshot({name: Document(value, 1) for name, value in make_documents(read_backup(saved)).items()}, 1)
+    contacted = [(*it.listeners, it.keys.notice) for it in list_lost_machines(restored)]
+    assert contacted == [("removed", PeerKeys.derive(secret).notice) for secret in secrets]
+    assert not any(secret in saved.read_text() for secret in secrets)
 
 
 def test_backup_from_before_the_generations_can_be_read(old: Path) -> None:

@@ -71,7 +71,7 @@ def test_no_notice_is_sent_without_a_lost_machine(changes: dict[str, JSON]) -> N
 
 def test_restored_cluster_uses_the_keys_of_the_old_one() -> None:
     old = PeerDirectory(PeerKeys.derive("2" * 64), LISTENERS).for_successor()
-    restored = {GENERATION_KEY: dump(Generation(5, old_cluster=dump(old)))}
+    restored = {GENERATION_KEY: dump(Generation(5, old_clusters=[dump(old)]))}
     assert list_lost_machines(make_snapshot(restored)) == [PeerDirectory(old.keys, ONLY_B)]
 
 

@@ -46,6 +46,7 @@ from hacore.linux.clock import time_of_day_s
 from hacore.linux.file_access import replace_private, sync_directory
 from hacore.node.config.directory import read_settings
 from hacore.node.config.machine import CONFIG_NAME, has_authority
+from hacore.node.runtime.generation_watch import list_lost_machines
 from hacore.node.runtime.lease_messages import PeerDirectory
 from hacore.node.runtime.member_host import find_answering, run_steps
 from hacore.node.runtime.shape_keeper import settle_shape
@@ -66,6 +67,8 @@ class Backup(msgspec.Struct, frozen=True):
     documents: dict[str, Any]
     generation: int = 0
     """Absent in the backups of 0.2.0."""
+    lost: list[PeerDirectory] = []
+    """The machines that an earlier recovery or restore has left behind."""
 
 
 class SavedBackup(NamedTuple):
@@ -92,9 +95,8 @@ def save_backup(directory: Path, path: Path) -> SavedBackup:
         addresses |= {member.name: find_host(member.url) for member in health.members if member.url}
     documents = select_documents(snapshot)
     made_at = datetime.fromtimestamp(time_of_day_s(), UTC)
-    backup = Backup(
-        made_at, members_of(valid), addresses, peers.for_successor(), common, documents, generation_of(snapshot).number
-    )
+    number, lost = generation_of(snapshot).number, [it.for_successor() for it in list_lost_machines(snapshot)]
+    backup = Backup(made_at, members_of(valid), addresses, peers.for_successor(), common, documents, number, lost)
     content = msgspec.json.encode(backup)
     replace_private(path, _format_heading(content) + b"\n" + content)
     sync_directory(path.parent)
@@ -143,8 +145,8 @@ def read_backup(path: Path) -> Backup:
 
 def make_documents(backup: Backup) -> dict[str, Any]:
     """Return the documents of the store that is restored from a backup."""
-    peers = msgspec.json.decode(msgspec.json.encode(backup.peers))  # a store takes no tuples
-    generation = Generation(choose_generation(backup.generation, time_of_day_s()), old_cluster=peers)
+    peers = msgspec.json.decode(msgspec.json.encode([backup.peers, *backup.lost]))  # a store takes no tuples
+    generation = Generation(choose_generation(backup.generation, time_of_day_s()), old_clusters=peers)
     return {**backup.documents, GENERATION_KEY: dump(generation), MEMBERS: backup.nodes}
 
 
