@@ -29,7 +29,7 @@ SCOPE = {
     "codes": 130,
     "methods that a driver must have": 6,
     "methods of all drivers": 20,
-    "trusted lines, rounded up to hundreds": 14_500,
+    "trusted lines, rounded up to hundreds": 14_400,
 }
 
 
