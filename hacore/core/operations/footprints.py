@@ -7,8 +7,6 @@ from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 
-from msgspec.structs import replace
-
 from hacore.core.documents.schema import NOTHING
 from hacore.core.evidence.observations import Leftover, Unknown
 from hacore.core.evidence.side_effects import Baseline, Footprint, list_appeared, list_foreign, list_unexplained
@@ -81,7 +79,8 @@ class Footprints:
 
     def record_adoption(self, part: Part, managed: tuple[str, ...]) -> None:
         """Record what a service manages that was found running, such as a guest after a live move."""
-        self.host.write(part, replace(self.host.read(part), managed=managed))
+        old = self.host.read(part)
+        self.host.write(part, Footprint(managed, old.baseline, old.is_starting, old.appeared))
 
     def record_end(self, part: Part) -> None:
         """Record that the processes have ended. If that fails, the next probe or start does it."""
