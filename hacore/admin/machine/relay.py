@@ -14,10 +14,11 @@ from typing import Literal, TypeAlias
 import msgspec
 
 from hacore.admin.machine.etcd_health import SpaceReport, read_member_health, read_space
-from hacore.core.documents.schema import SECRET_KEY
+from hacore.core.documents.generation import GENERATION_KEY, generation_of
+from hacore.core.documents.schema import SECRET_KEY, dump
 from hacore.core.errors import HacoreError
 from hacore.core.evidence.observations import EtcdHealth
-from hacore.core.protocol.requests import JSON, Committed, Conflict, Snapshot, Unavailable
+from hacore.core.protocol.requests import JSON, Committed, Conflict, Document, Snapshot, Unavailable
 from hacore.node.stores import Store, StoreError
 from hacore.node.stores.etcd import EtcdStore
 
@@ -37,7 +38,7 @@ class _Answer(msgspec.Struct, omit_defaults=True):
 
 
 def serve_client(connection: socket.socket, open_store: Callable[[], Store]) -> None:
-    """Answer requests until the client leaves, or sends an invalid one. The key of the peers is left out."""
+    """Answer requests until the client leaves, or sends an invalid one. The keys of the peers are left out."""
     with ExitStack() as stack, suppress(OSError, ValueError, msgspec.DecodeError):
         requests, store = stack.enter_context(stack.enter_context(connection).makefile("rb")), None
         while line := requests.readline(MAX_REQUEST_BYTES):
@@ -62,6 +63,9 @@ def _read(store: Store, request: _Request) -> _Answer:
     if isinstance(answer := store.read(request), Unavailable):
         return _Answer(unavailable=answer)
     documents = {key: document for key, document in answer.documents.items() if key != SECRET_KEY}
+    if found := documents.get(GENERATION_KEY):  # after a trial restore, its keys could reset the real cluster
+        public = msgspec.structs.replace(generation_of(answer), old_clusters=[])
+        documents[GENERATION_KEY] = Document(dump(public), found.revision)
     return _Answer(Snapshot(documents, answer.revision))
 
 

@@ -47,6 +47,13 @@ def test_relay_leaves_out_the_key_of_the_peers(cluster: FakeCluster, relay: Path
             assert [key for key in snapshot.documents if key.startswith("peers/")] == ["peers/node/node1"]
 
 
+def test_relay_leaves_out_the_keys_of_an_old_cluster(cluster: FakeCluster, relay: Path) -> None:
+    cluster.put("generation", {"number": 7, "old_clusters": [{"keys": ["", "ping", "notice"]}]})
+    with closing(RelayedStore(relay)) as store:
+        assert isinstance(snapshot := store.read(("",)), Snapshot)
+        assert snapshot["generation"].value == {"number": 7}
+
+
 def test_relay_ends_an_invalid_request_and_passes_errors_on(cluster: FakeCluster, relay: Path) -> None:
     with socket.socket(socket.AF_UNIX) as client:
         client.connect(str(relay))
