@@ -44,7 +44,11 @@ METRICS = {
     "hacore_node_check_passing": Metric("gauge", "Whether a node check passes on an online node.", "node check"),
     "hacore_lrm_mode": Metric("gauge", "The mode that a node's LRM reports.", "node mode"),
     "hacore_services": Metric("gauge", "Number of services by state.", "state"),
-    "hacore_service_state": Metric("gauge", "A service's node, and its state or unknown.", "service node state"),
+    "hacore_service_state": Metric(
+        "gauge",
+        "A service's node, and its state; starting until a start is confirmed, unknown without fresh evidence.",
+        "service node state",
+    ),
     "hacore_service_running": Metric("gauge", "Whether a started service was seen running lately.", "service"),
     "hacore_service_health": Metric("gauge", "The health of a service whose checks run.", "service health"),
     "hacore_service_monitored": Metric(

@@ -23,8 +23,7 @@ def list_state_samples(nodes: Mapping[str, NodeStatus], services: Mapping[str, S
             yield "hacore_node_check_passing", [name, check], result.state == "passing"
         if node.lrm:
             yield "hacore_lrm_mode", [name, node.lrm.mode or "silent"], 1
-    states = {sid: service.state or service.requested or "new" for sid, service in services.items()}
-    states |= {sid: "unknown" for sid, service in services.items() if service.observed == "unknown"}
+    states = {sid: _name_state(service) for sid, service in services.items()}
     for state, count in Counter(states.values()).items():
         yield "hacore_services", [state], count
     for sid, service in services.items():
@@ -37,3 +36,11 @@ def list_state_samples(nodes: Mapping[str, NodeStatus], services: Mapping[str, S
                 yield "hacore_member_running", [sid, member.id], member.state == "running"
         if service.health:
             yield "hacore_service_health", [sid, service.health], 1
+
+
+def _name_state(service: ServiceStatus) -> str:
+    """Return the service's state, but ``started`` only while a report of its node supports that."""
+    state = service.state or service.requested or "new"
+    if state == "started" and service.observed is None:
+        return "starting"
+    return "unknown" if service.observed == "unknown" else state

@@ -231,3 +231,13 @@ def test_master_that_fails_in_each_first_round_is_replaced() -> None:
     cluster.sim.kill(cluster.get_daemon(master, "crm"))
     cluster.wait_until(REACTION_S, lambda: cluster.operator.find_master() not in {master, ""})
     cluster.assert_never(REACTION_S, lambda: count_resets(cluster) > 0)
+
+
+def test_metrics_show_no_start_that_is_not_confirmed() -> None:
+    cluster = CheckedCluster()
+    sim = cluster.sim
+    sim.services.faults.operations["*", APP, APP, "start"] = "hangs"
+    sim.services.crash("n1", APP, APP)
+    sim.run(3 * sim.timing.monitor_s)
+    view = cluster.checker.read_view()
+    assert ("hacore_service_state", [APP, "n1", "starting"], 1) in list_state_samples(view.nodes, view.services)
