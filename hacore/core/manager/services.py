@@ -134,6 +134,10 @@ class ServiceStep:
         """By other node: whether this new service runs there."""
         if self._reports is None:
             self._reports = self.round_state.collect_reports(self.old.request_id, self.old.node)
+            # A guest may have been migrated during a disarm. A start takes it only from a node that has released it,
+            # and follows it to any other. So waiting for those others would only leave it unprotected.
+            if self.old.followed and self.round_state.facts[self.sid].is_registered:
+                self._reports = {node: it for node, it in self._reports.items() if node in self.old.released_by}
         return self._reports
 
     @property

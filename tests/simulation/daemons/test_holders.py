@@ -267,3 +267,16 @@ def test_repeated_live_move_is_completed_although_the_node_was_edited() -> None:
     cluster.operator.configure("vm:1", Resource("n3"))
     cluster.wait_until(30, lambda: cluster.operator.is_running("vm:1"))
     assert cluster.operator.find_nodes("vm:1") == ["n2"]
+
+
+@pytest.mark.thorough
+def test_guest_that_was_migrated_while_ignored_is_followed() -> None:
+    """It stayed new on its former node, without protection (seed 164)."""
+    cluster = SimulatedCluster(SID, "ct:2")
+    cluster.operator.give_command("disarm-ha ignore")
+    cluster.sim.run(20)
+    move_by_hand(cluster, "n2")
+    cluster.sim.nodes["n2"].running.add(SID)
+    cluster.operator.give_command("arm-ha")
+    cluster.sim.run(30)
+    assert (cluster.operator.service_state(SID), cluster.operator.find_nodes(SID)) == ("started", ["n2"])
