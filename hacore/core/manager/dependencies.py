@@ -69,6 +69,8 @@ def _has_ended(round_state: RoundState, record: ServiceRecord) -> bool:
     """Whether there is evidence that the service does not run, even if its record has not followed yet."""
     lrm = round_state.lrm(record.node)
     answer = lrm.results.get(record.request_id)
+    if record.request_id in lrm.holders:  # it may have been migrated live without hacore; if not, its next start shows
+        return False
     if record.state == "started":
         return answer in {"down", "failed"} or record.request_id in lrm.not_running
     if record.state == "fence":

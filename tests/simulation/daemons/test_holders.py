@@ -2,11 +2,13 @@
 
 import pytest
 
-from hacore.core.documents.schema import SETTINGS, Resource
+from hacore.core.documents.rules import StartOrder
+from hacore.core.documents.schema import RULES, SETTINGS, Resource, dump
 from hacore.core.evidence import verdicts
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.properties import SINGLE_OWNER
 from hacore_lab.sim.faults.fault_injection import FaultRun
+from hacore_lab.sim.faults.real_state import RealState
 from hacore_lab.sim.node_links import fencing_setting
 from hacore_lab.sim.state_checker import ViolationError
 from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES, SimulatedCluster
@@ -280,3 +282,16 @@ def test_guest_that_was_migrated_while_ignored_is_followed() -> None:
     cluster.operator.give_command("arm-ha")
     cluster.sim.run(30)
     assert (cluster.operator.service_state(SID), cluster.operator.find_nodes(SID)) == ("started", ["n2"])
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(("is_live", "starts"), [(True, 1), (False, 2)])
+def test_dependent_of_a_migrated_guest_restarts_only_if_the_guest_does(is_live: bool, starts: int) -> None:
+    cluster = SimulatedCluster(SID, "ct:2")
+    cluster.sim.write(RULES, {"needs": dump(StartOrder(["ct:2"], [SID], strict=True, restart=True))})
+    move_by_hand(cluster, "n3")
+    if is_live:
+        cluster.sim.nodes["n3"].running.add(SID)
+    cluster.sim.run(30)
+    assert cluster.operator.is_running(SID, "ct:2")
+    assert RealState(cluster.sim).count_calls("start", "ct:2") == starts
