@@ -207,6 +207,8 @@ class Node(Struct, eq=False):
     """By service: the instance with which it was last started here."""
     daemons: dict[str, SimProcess] = {}
     workers: list[SimProcess] = []
+    worker_delays_s: dict[str, float] = {}
+    """By service: for how long its next worker is blocked before its first request."""
     replica_runs: list[SimProcess] = []
     shutdown_kind: str = ""
     is_reloading: bool = False

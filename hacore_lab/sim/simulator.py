@@ -415,7 +415,8 @@ class Simulator(SimulatorControl):
         )
         process.generator = process.machine.work()
         lrm.node.workers.append(process)
-        self.schedule(self.rng.uniform(0, 0.02), lambda: self.proceed(process, lambda: self._send(process, None)))
+        delay_s = self.rng.uniform(0, 0.02) + lrm.node.worker_delays_s.pop(job.sid, 0.0)
+        self.schedule(delay_s, partial(self.answer, process, None))
 
     def proceed(self, process: SimProcess, step: Callable[[], None]) -> None:
         """Take the next step of a process, immediately or when it is resumed."""

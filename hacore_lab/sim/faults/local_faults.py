@@ -36,6 +36,8 @@ SHORT_WATCH_S, LONG_WATCH_S = 45.0, 240.0
 """For how long the fault is watched at least. The long time covers two fencings for a hang."""
 LAST_MINUTE_S, MAX_LATE_STARTS = 60.0, 5
 """How often a service that keeps failing may still be started at the end of the long time."""
+BLOCKED_WORKER_S = 60.0
+"""The longest silence of a worker that does not count as a hang."""
 CROWD = 5
 """So many sick services on one node are more than it has workers, by default."""
 ENDING_SYMPTOMS: Sequence[Symptom] = ("fails", "times_out")
@@ -80,6 +82,8 @@ class LocalFaults(FaultInjector):
             "hanging_mount": self._hang_mount,
             "exception": self._raise_exceptions,
             "bad_boot": self._boot_badly,
+            "quick_boot": self._boot_without_lrm,
+            "blocked_worker": self._block_worker,
         }
 
     def prepare(self, kind: str, rng: Random) -> None:
@@ -150,6 +154,12 @@ class LocalFaults(FaultInjector):
         self.watch_s = LONG_WATCH_S / 2  # a worker gives up only after three timeouts
         text = self._break(self.rng.choice([self.home, ANY]), "monitor")
         return f"{text}; {self.crash(self.sid, self.part)}" if self.rng.randrange(3) else text
+
+    def _block_worker(self) -> str:
+        """Block the worker that would find a crash. No monitor is overdue then, so only the expiry can show that."""
+        self.watch_s = LONG_WATCH_S / 2
+        self.sim.nodes[self.home].worker_delays_s[self.sid] = BLOCKED_WORKER_S
+        return f"the next worker of {self.sid} is blocked for {BLOCKED_WORKER_S:g} s; {self.crash(self.sid, self.part)}"
 
     def _fail_stop(self) -> str:
         return f"{self._break(self.home, 'stop')}; {self.crash(self.sid, self.rng.choice(list_parts(self.sid)))}"
@@ -245,6 +255,14 @@ class LocalFaults(FaultInjector):
             self.sim.power_off(name, "power")
             self.sim.schedule(1.0, partial(self.sim.boot, name))
         return f"all nodes lose their power; {text}"
+
+    def _boot_without_lrm(self) -> str:
+        """Let a node boot before it counts as offline. No LRM replaces its report from before the boot."""
+        self.sick = {*self.operator.resources}
+        text = self._break_lrm(self.home)
+        self.sim.power_off(self.home, "power")
+        self.sim.schedule(1.0, partial(self.sim.boot, self.home))
+        return f"{self.home} loses its power for 1 s; {text}"
 
     def end_lasting_faults(self) -> None:
         self._disabled_nodes |= self.sim.nodes.keys()

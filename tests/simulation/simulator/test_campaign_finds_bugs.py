@@ -18,6 +18,7 @@ from hacore.core.protocol import durations
 from hacore.core.protocol.tables.service_table import STOP_CHOSEN
 from hacore_lab.sim.faults.campaign import Campaign
 from hacore_lab.sim.faults.fault_injection import ALL_KINDS
+from hacore_lab.sim.faults.local_faults import RUNS_PER_SEED, LocalFaultRun
 from tests.simulation.tracing import untraced
 from tests.support.planted_code import compile_changed
 
@@ -59,6 +60,27 @@ BUGS = {
         services._record_failed_move, "held = case", "held = False and case", "Calm"
     ),
 }
+LIKELY_KINDS = {
+    "any old report counts": "quick_boot",
+    "evidence never expires": "blocked_worker",
+    "a stalled daemon is not noticed": "exception",
+    "a crash loop has no warning": "crash_loop_apart",
+    "a hanging node is never fenced": "hang",
+    "a service that fails tries no other node": "start_here",
+    "a chosen stop is not retried": "dependent_stop",
+    "a restart waits for mounts": "hanging_mount",
+    "a fencing costs the quorum": "hang_without_spare",
+    "a shared hang resets each node": "shared_hang",
+    "a crash loop never slows down": "crash_loop_apart",
+    "failed starts never slow down": "start_everywhere",
+    "a crash loop moves its neighbors": "crash_loop_apart",
+    "a failed drain is repeated": "drain",
+}
+"""By bug: the seeds with this local fault run first, because all seeds together take minutes."""
+
+
+def list_local_kinds(seed: int) -> list[str]:
+    return [LocalFaultRun(seed, number, {}).kind for number in range(RUNS_PER_SEED)]
 
 
 @pytest.mark.thorough
@@ -74,5 +96,6 @@ def test_campaign_finds_the_bug(name: str, monkeypatch: pytest.MonkeyPatch) -> N
     function, old, new, violated = BUGS[name]
     monkeypatch.setattr(function, "__code__", compile_changed(function, old, new))
     campaign = Campaign(nodes=3, services=4, minutes=1.0, kinds=[ALL_KINDS])
-    failures = (campaign._run_seed(seed).failure for seed in SEEDS)
+    seeds = sorted(SEEDS, key=lambda seed: LIKELY_KINDS.get(name) not in list_local_kinds(seed))
+    failures = (campaign._run_seed(seed).failure for seed in seeds)
     assert violated in (failure.name for failure in failures if failure)
