@@ -548,6 +548,14 @@ class ClusterView:
         # Only a master finds out that a node has failed. Its absence has a warning of its own.
         return RunEvidence("running" if result == "success" and self.has_master else "unknown")
 
+    def explain_unobserved_start(self, sid: str) -> str:
+        """Return for which monitor a start waits, until a failure is reported; otherwise ""."""
+        record = self.manager.services[sid]
+        if record.state != "started" or sid in self.problems or not self.has_current_report(record.node):
+            return ""
+        parts = self.lrms[record.node].health.get(record.request_id, {})
+        return next((_describe_part(part, health) for part, health in parts.items() if health.state == UNOBSERVED), "")
+
     def has_current_report(self, node: str) -> bool:
         """Whether the status of the node's LRM counts."""
         return not self._outdated_nodes[node]

@@ -88,6 +88,8 @@ def _check_transition(view: ClusterView, sid: str, service: ServiceStatus) -> It
     elif cause := _find_early_crash(view, sid):
         problem = f"{sid} is not ready on {node}, and has crashed during its start: {cause}"
         yield Condition(WarningCode.SERVICE_PROBLEM, sid, problem, f"see `hacore logs {sid}`")
+    elif cause := view.explain_unobserved_start(sid):
+        yield _describe_evidence(sid, node, RunEvidence("unknown", cause))
 
 
 def _find_early_crash(view: ClusterView, sid: str) -> str:

@@ -241,3 +241,14 @@ def test_metrics_show_no_start_that_is_not_confirmed() -> None:
     sim.run(3 * sim.timing.monitor_s)
     view = cluster.checker.read_view()
     assert ("hacore_service_state", [APP, "n1", "starting"], 1) in list_state_samples(view.nodes, view.services)
+
+
+def test_start_that_waits_for_its_monitor_has_a_warning() -> None:
+    """The service was down for three timeouts without one (seed 858)."""
+    cluster = CheckedCluster()
+    cluster.operator.request(APP, "stopped")
+    cluster.wait_until(30, lambda: cluster.operator.service_state(APP) == "stopped")
+    cluster.sim.services.faults.operations["n1", APP, ANY, "monitor"] = "times_out"
+    cluster.operator.request(APP, "started")
+    cluster.sim.run(30)
+    assert cluster.list_warnings(APP) == [WarningCode.REPORT_OUTDATED]
