@@ -42,6 +42,7 @@ def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Iterat
     if not state_obstacles:
         yield from _check_start(view, sid, service)
     yield from _check_sparing(view, sid)
+    yield from _check_outside_move(view, sid, service)
     if (loop := view.manager.crash_loops.get(sid)) and loop.is_looping:
         problem = f"{sid} keeps crashing (crashes in a row: {loop.crashes}); the first cause was: {loop.first_cause}"
         pause_s, stable_s = find_restart_pause_s(loop, view.timing), find_stable_run_s(loop, view.timing)
@@ -64,6 +65,14 @@ def _check_sparing(view: ClusterView, sid: str) -> Iterator[Condition]:
     if is_stuck and (reason := explain_sparing_for_stop(view.snapshot, view.manager, view.votes, node)):
         text = f"{sid} has --fence-if-stuck, but {node} is not fenced, because {reason}"
         yield Condition(WarningCode.SERVICE_PROBLEM, sid, text, view.advise_fencing(node, "to recover it now"))
+
+
+def _check_outside_move(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
+    """Yield that a guest without a node may run, because only the LRM of its next node would find its holder."""
+    resource = view.resources.get(sid)
+    if service.state == "recovery" and resource and view.describe and view.describe(sid, resource.config).is_registered:
+        problem = f"it is unknown whether {sid} runs, because it may have been migrated before {service.node} failed"
+        yield Condition(WarningCode.REPORT_OUTDATED, sid, problem, "check that in Proxmox VE")
 
 
 def _check_transition(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:

@@ -2,13 +2,14 @@
 
 import pytest
 
-from hacore.core.documents.rules import StartOrder
+from hacore.core.documents.rules import NodeAffinity, StartOrder
 from hacore.core.documents.schema import RULES, SETTINGS, Resource, dump
 from hacore.core.evidence import verdicts
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.properties import SINGLE_OWNER
 from hacore_lab.sim.faults.fault_injection import FaultRun
 from hacore_lab.sim.faults.real_state import RealState
+from hacore_lab.sim.faults.truth_checker import TruthChecker
 from hacore_lab.sim.node_links import fencing_setting
 from hacore_lab.sim.state_checker import ViolationError
 from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES, SimulatedCluster
@@ -295,3 +296,17 @@ def test_dependent_of_a_migrated_guest_restarts_only_if_the_guest_does(is_live: 
     cluster.sim.run(30)
     assert cluster.operator.is_running(SID, "ct:2")
     assert RealState(cluster.sim).count_calls("start", "ct:2") == starts
+
+
+@pytest.mark.thorough
+def test_status_admits_that_a_guest_without_a_node_may_run(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = SimulatedCluster(SID)
+    cluster.sim.write(RULES, {"home": dump(NodeAffinity([SID], {"n1": 1}, strict=True))})
+    move_by_hand(cluster, "n3")
+    cluster.sim.nodes["n3"].running.add(SID)
+    cluster.sim.power_off("n1", "power")
+    cluster.wait_until(60, lambda: cluster.operator.service_state(SID) == "recovery")
+    checker = TruthChecker(cluster.sim)
+    assert not [*checker.find_untruths(checker.read_view())]
+    monkeypatch.setattr("hacore.admin.explain.service_conditions._check_outside_move", lambda *_: ())
+    assert [*checker.find_untruths(checker.read_view())] == [f"{SID} is shown as recovery, but runs on ['n3']"]
