@@ -475,8 +475,9 @@ class Simulator(SimulatorControl):
             process.alive = False
             process.node.workers.remove(process)
             lrm = process.root
-            if process.machine.state == "unknown":
-                result = replace(result, problem=Problem("it could not be stopped", self.now, is_cleanup=True))
+            is_cleanup = process.machine.state == "unknown"
+            if is_cleanup or result.code == "stuck":
+                result = replace(result, problem=Problem("it could not be stopped", self.now, is_cleanup=is_cleanup))
             elif result.code in {"retry", "failed"} and process.machine.job.state == "started":
                 result = replace(result, problem=Problem("its start has failed", self.now))
             if process.operations:

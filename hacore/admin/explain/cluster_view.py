@@ -614,7 +614,7 @@ class ClusterView:
             if record.state == "new":
                 if failed_check := describe_failed_check(self.snapshot, self.manager, sid, record):
                     problems[sid] = ProblemText(failed_check)
-            elif stop := self._describe_failing_stop(sid, record):
+            elif stop := self.describe_failing_stop(sid, record):
                 problems[sid] = stop
             elif problem := find_problem(lrms, record, sid, self.timing):
                 problems[sid] = _describe_problem(self, sid, problem, record)
@@ -624,7 +624,7 @@ class ClusterView:
                 problems[sid] = ProblemText(f"{sid} could not be started on any node")
         return problems
 
-    def _describe_failing_stop(self, sid: str, record: ServiceRecord) -> ProblemText | None:
+    def describe_failing_stop(self, sid: str, record: ServiceRecord) -> ProblemText | None:
         """Return why the service cannot be stopped for the shutdown of its node; None if no such stop has failed."""
         lrm = self.lrms[record.node]
         problem = lrm.problems.get(sid)

@@ -41,6 +41,8 @@ def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Iterat
     yield from state_obstacles
     if not state_obstacles:
         yield from _check_start(view, sid, service)
+    elif service.state == "freeze" and (stop := view.describe_failing_stop(sid, view.manager.services[sid])):
+        yield Condition(WarningCode.SERVICE_PROBLEM, sid, stop.text, stop.outlook)
     yield from _check_sparing(view, sid)
     yield from _check_outside_move(view, sid, service)
     if (loop := view.manager.crash_loops.get(sid)) and loop.is_looping:

@@ -296,6 +296,12 @@ def test_failing_stop_for_a_shutdown_is_shown_as_such() -> None:
     assert "cannot be stopped for the shutdown of node1" in str(view.services[WEB].problem)
 
 
+def test_freeze_does_not_hide_a_failing_stop_for_a_reboot() -> None:
+    problem = {"reason": "exit code 1", "at_s": NOW_S, "is_for_shutdown": True}
+    view = in_state("freeze", lrm={"mode": "restart", "problems": {WEB: problem}}).build_view()
+    assert any("cannot be stopped for the shutdown of node1" in it.text for it in find_conditions(view))
+
+
 @pytest.mark.parametrize("code", EXAMPLES)
 def test_all_commands_agree(code: WarningCode) -> None:
     view, subject = EXAMPLES[code].build_view(), SUBJECTS[code.subject]
