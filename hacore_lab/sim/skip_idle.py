@@ -5,8 +5,8 @@ wait is bounded by the longest timer. So a state that has lasted for longer than
 until the next fault or command.
 
 All scheduled events are delayed by the skipped time, and the clocks of the nodes do not count it, so no daemon can
-observe it. One timer is longer: the master forgets a removed node an hour after it was last seen. In runs that skip
-idle time, such a node stays ``gone``.
+observe it. Two timers are longer: the master forgets a removed node after an hour, and a hang or a defect after two.
+In runs that skip idle time, it may remember both for ever.
 """
 
 from __future__ import annotations

@@ -20,7 +20,7 @@ from hacore.core.documents.validation import keep_unread_parts
 from hacore.core.evidence.reset import find_power_off_limit_s
 from hacore.core.manager.decision_cache import DecisionCache
 from hacore.core.manager.node_checks import read_checks
-from hacore.core.manager.remedies import find_lasting_failures, may_fence_for_stop
+from hacore.core.manager.remedies import FAULT_MEMORY_S, find_lasting_failures, may_fence_for_stop, select_faults
 from hacore.core.manager.round import NO_DECISION, Decision, can_be_master, decide, has_pending_work
 from hacore.core.manager.round_state import Event, NodeObservations
 from hacore.core.protocol.catalog import TABLES
@@ -149,13 +149,15 @@ class NodeWatch:
         failures = status_summary_of(snapshot).failures
         timer.observe(failures, online, now_s, lasting | find_lasting_failures(snapshot))
         self._pause_timer.observe(failures, online, now_s)
+        faults = select_faults(failures) - timer.find_elapsed(lambda _: FAULT_MEMORY_S, now_s)
+        suspects = {NodeFailure(fault.node, "") for fault in faults}  # a failback would have them fenced again
         return NodeObservations(
             online=online,
             departed=departed - switched_off,  # a takeover counts as a failure, so that a failback waits
             failing_checks=failing_checks,
             fresh_failures=self._pause_timer.find_running(partial(start_pause_s, timing), online, now_s),
-            overcome_failures=timer.find_elapsed(timing.failback_wait_s, now_s),
-            forgotten_failures=timer.find_elapsed(lambda _: timing.failure_memory_s, now_s),
+            overcome_failures=timer.find_elapsed(timing.failback_wait_s, now_s) - suspects,
+            forgotten_failures=timer.find_elapsed(lambda _: timing.failure_memory_s, now_s) - suspects - faults,
             lost=frozenset(node for node in nodes if silent_s[node] >= timing.offline_delay_s) | switched_off,
             overdue=frozenset(node for node in nodes if silent_s[node] >= max(timing.reboot_s, timing.offline_delay_s)),
             gone_long=frozenset(node for node in nodes if silent_s[node] >= ABSENCE_TIMEOUT_S),

@@ -39,6 +39,8 @@ _RECOVERABLE_STATES = frozenset({"started", "request_stop", "relocate", "freeze"
 """The states in which the end of a hanging job may let its service run again. During a live move, it still runs."""
 FAULT_PREFIX = "fault "
 """Followed by the kind of a fault, it stands for that fault in ``NodeFailure.sid``."""
+FAULT_MEMORY_S = 7200.0
+"""For how long such a fault counts at least. Otherwise a short failback delay lets a shared hang reset each node."""
 FAILED_STOP = FAULT_PREFIX + HANG
 """A stop for which a node is fenced counts as a hang, because a stalled file server causes both."""
 
@@ -71,6 +73,11 @@ def list_failures(snapshot: Snapshot, faults: Mapping[str, Collection[str]]) -> 
             timing = timing_or_default(snapshot)
             found += [(node, name_stall(daemon)) for node in faults if is_stalled(snapshot, node, daemon, timing)]
     return [NodeFailure(node, FAULT_PREFIX + kind) for node, kind in found]
+
+
+def select_faults(failures: Mapping[str, Collection[str]]) -> set[NodeFailure]:
+    """Return those entries of ``Status.failures`` that stand for a fault."""
+    return {NodeFailure(node, sid) for node, sids in failures.items() for sid in sids if sid.startswith(FAULT_PREFIX)}
 
 
 def explain_sparing(

@@ -320,3 +320,22 @@ def test_rebalancing_stops_no_further_service_of_a_node_after_a_failed_stop() ->
     cluster.sim.nodes["n1"].has_hanging_mount = True
     cluster.sim.run(150)
     assert cluster.list_start_nodes(APP, *FURTHER) == ["n1"]
+
+
+def test_short_failback_delay_does_not_let_a_shared_hang_reset_each_node() -> None:
+    cluster = SimulatedCluster(timing=Timing(failback_delay_s=0))
+    cluster.sim.write(SETTINGS, {"hang_limit_s": 10})
+    cluster.sim.nodes["n1"].hanging.add(APP)
+    cluster.wait_until(60, lambda: cluster.boot_numbers() == [2, 1, 1] and cluster.operator.is_running(*SIDS))
+    cluster.sim.nodes["n3"].hanging.add(OTHER)
+    cluster.sim.run(45)
+    assert cluster.boot_numbers() == [2, 1, 1]
+
+
+def test_no_failback_has_a_node_reset_again_for_the_same_hang() -> None:
+    cluster = QuorateCluster(home=NodeAffinity([APP], {"n1": 1}))
+    cluster.sim.services.faults.operations["n1", APP, ANY, "start"] = "hangs"
+    cluster.sim.services.crash("n1", APP, APP)
+    cluster.sim.run(150)
+    assert (cluster.boot_numbers(), cluster.operator.is_running(APP)) == ([2, 1, 1], True)
+    assert cluster.find_warning(WarningCode.RETURN_DELAYED, APP)

@@ -1,5 +1,6 @@
 """The facts and actions of the CRM, one at a time."""
 
+import dataclasses
 from dataclasses import replace
 
 import pytest
@@ -30,6 +31,7 @@ from hacore.core.documents.service_facts import collect_facts
 from hacore.core.manager.round import Decision
 from hacore.core.manager.round_state import Event, NodeObservations
 from hacore.core.protocol import requests
+from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import DEPARTED, FENCING_OWNER, MANAGER_LOCK_KEY, SWITCHED_OFF, Lock, heartbeat_key
 from hacore.core.protocol.requests import JSON, LeaseMessage, PowerOff, PowerOutcome, Read, Transact
 from hacore.core.protocol.tables import GRANTED, HEARTBEAT, QUORATE
@@ -45,8 +47,8 @@ DESCRIPTION = requests.ServiceDescription(False, False, (), ())
 class CrmBench(DaemonBench[Crm]):
     """The CRM of n1. It has last seen n2 and n3 at 100 s. n2 has a service, and a lock that expires at 130 s."""
 
-    def __init__(self) -> None:
-        super().__init__(Crm("n1", TIMING))
+    def __init__(self, timing: Timing = TIMING) -> None:
+        super().__init__(Crm("n1", timing))
         self.answers[requests.DescribeServices] = lambda it: collect_facts(it.snapshot, lambda *_: DESCRIPTION)
         self.put(MEMBERS, NODES)
         self.put(RESOURCES, {WEB: Resource("n2")})
@@ -616,3 +618,15 @@ def test_failure_is_not_forgotten_while_its_cause_lasts_elsewhere(subject: str, 
     crm.put(STATUS, {**dump(status), "failures": {"n2": {subject: 1}}})
     crm.observe(101, *NODES)
     assert bool(crm.observe(102 + TIMING.failure_memory_s, *NODES).forgotten_failures) != lasts
+
+
+def test_failback_to_a_node_that_was_fenced_for_a_fault_waits_two_hours(crm: CrmBench) -> None:
+    crm.put(STATUS, Status(failures={"n1": {"": 1, "fault hang": 1}}))
+    is_allowed = [NodeFailure("n1") in crm.observe(at_s).overcome_failures for at_s in (100, 7299, 7300)]
+    assert is_allowed == [False, False, True]
+
+
+def test_fault_is_remembered_without_a_failback_delay() -> None:
+    crm = CrmBench(dataclasses.replace(TIMING, failback_delay_s=0))
+    crm.put(STATUS, Status(failures={"n1": {"": 1, "fault hang": 1}}))
+    assert [len(crm.observe(at_s).forgotten_failures) for at_s in (100, 7299, 7300)] == [0, 0, 2]

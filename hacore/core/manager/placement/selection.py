@@ -42,7 +42,7 @@ from typing import NamedTuple, TypeAlias
 from hacore.core.documents.schema import NodeFailure, ServiceRecord, Settings
 from hacore.core.manager.placement.capacity import Loads, topsis_scores
 from hacore.core.manager.placement.filters import APART, CERTAIN_LACK, LIKELY_LACK, ROOM, UPGRADE, Placement, Strategy
-from hacore.core.manager.remedies import FAULT_PREFIX
+from hacore.core.manager.remedies import select_faults
 
 
 def choose_node(
@@ -250,9 +250,7 @@ def _possible_moves(bundles: Bundles, placement: Placement, cpu: Loads, mem: Loa
     """All moves of a bundle to a preferred node with room, and without services that it must be kept apart from."""
     indices = {node: index for index, node in enumerate(placement.load.nodes)}
     # A fault may show only when the node has work again. An even load is not worth finding that out.
-    suspects = {
-        node for node, counts in placement.failures.items() if any(it.startswith(FAULT_PREFIX) for it in counts)
-    }
+    suspects = {fault.node for fault in select_faults(placement.failures)}
     for sid, bundle, source in bundles:
         equipped = _keep_without_outage(sid, placement.allowed_nodes(sid), placement)
         preferred = placement.keep_preferred(sid, placement.keep_least_shared(sid, equipped | {source}))
