@@ -20,7 +20,13 @@ from hacore.core.documents.validation import keep_unread_parts
 from hacore.core.evidence.reset import find_power_off_limit_s
 from hacore.core.manager.decision_cache import DecisionCache
 from hacore.core.manager.node_checks import read_checks
-from hacore.core.manager.remedies import FAULT_MEMORY_S, find_lasting_failures, may_fence_for_stop, select_faults
+from hacore.core.manager.remedies import (
+    FAULT_MEMORY_S,
+    RECURRING_FAULTS,
+    find_lasting_failures,
+    may_fence_for_stop,
+    select_faults,
+)
 from hacore.core.manager.round import NO_DECISION, Decision, can_be_master, decide, has_pending_work
 from hacore.core.manager.round_state import Event, NodeObservations
 from hacore.core.protocol.catalog import TABLES
@@ -150,7 +156,7 @@ class NodeWatch:
         timer.observe(failures, online, now_s, lasting | find_lasting_failures(snapshot))
         self._pause_timer.observe(failures, online, now_s)
         faults = select_faults(failures) - timer.find_elapsed(lambda _: FAULT_MEMORY_S, now_s)
-        suspects = {NodeFailure(fault.node, "") for fault in faults}  # a failback would have them fenced again
+        suspects = {NodeFailure(fault.node, "") for fault in faults if fault.sid in RECURRING_FAULTS}
         return NodeObservations(
             online=online,
             departed=departed - switched_off,  # a takeover counts as a failure, so that a failback waits

@@ -43,6 +43,8 @@ FAULT_MEMORY_S = 7200.0
 """For how long such a fault counts at least. Otherwise a short failback delay lets a shared hang reset each node."""
 FAILED_STOP = FAULT_PREFIX + HANG
 """A stop for which a node is fenced counts as a hang, because a stalled file server causes both."""
+RECURRING_FAULTS = frozenset({FAULT_PREFIX + HANG, FAULT_PREFIX + name_stall("lrm")})
+"""The faults that may show only when the node has work again, so that a failback would have it fenced once more."""
 
 
 def _read_hangs(snapshot: Snapshot, node: str) -> Mapping[str, bool]:
