@@ -266,7 +266,7 @@ class FaultInjector(GuestFaults):
         self.sim.before_request = lambda _, __: None
         self.sim.slow_call_probability = self.writer_pause_s = 0.0
         self._pair = None
-        self.row_hooks.clear()
+        self.clear_hooks()
 
     def _schedule_next(self) -> None:
         self._fault_count += 1

@@ -15,6 +15,7 @@ GUEST_SID = "guest:vm7"
 MAX_REMOVAL_S = 3.0
 """A service that stays removed for longer could lose its record, and then nothing guards it."""
 MAX_CUT_S = 30.0
+REFUSAL_ROW = "worker.begin.wrong_node"
 
 
 class GuestFaults(Workload):
@@ -22,13 +23,19 @@ class GuestFaults(Workload):
 
     def __init__(self, sim: Simulator, rng: Random) -> None:
         super().__init__(sim, rng)
-        self.row_hooks: dict[str, Callable[[SimProcess], object]] = {}
+        self.row_hooks: dict[str, Callable[..., object]] = {}
         """By row: what happens when it fires next."""
         self.actions |= {
             "outside_move": self._move_guest,
             "unknown_holder": self._hide_holder,
             "removed_move": self._remove_during_move,
         }
+
+    def clear_hooks(self) -> None:
+        """Drop the hooks. A removed service is added at once, because it would lose its record after the refusal."""
+        if add_again := self.row_hooks.get(REFUSAL_ROW):
+            add_again()
+        self.row_hooks.clear()
 
     def _run_guest_on(self, target: Node) -> str:
         """Move a guest to the node and start it, as far as Proxmox VE and the assumption *Outside moves* allow.
@@ -89,7 +96,7 @@ class GuestFaults(Workload):
 
             self.sim.schedule(0.0, partial(self.sim.kill, worker.root))
             self.operator.configure(sid, None)
-            self.row_hooks["worker.begin.wrong_node"] = add_again
+            self.row_hooks[REFUSAL_ROW] = add_again
             self.sim.schedule(MAX_REMOVAL_S, add_again)
 
         self.row_hooks["worker.moving.done"] = remove
