@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 from typing import NamedTuple
 
 from hacore.admin.explain.cluster_view import ClusterView
@@ -23,7 +22,6 @@ from hacore.core.protocol.requests import STATE_DISK
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore_lab.sim.faults.real_state import RealState
 from hacore_lab.sim.node_state import Node
-from hacore_lab.sim.simulated_host import describe_service
 from hacore_lab.sim.simulator import Simulator
 from hacore_lab.sim.skip_idle import state_fingerprint
 
@@ -158,19 +156,11 @@ class TruthChecker:
                 yield from self._check_running(view, sid)
             elif service.state == "started" and self.real.runs_undisturbed(sid):
                 yield Untruth(sid, f"{sid} runs on {service.node}, and can be monitored, but is not shown as running")
-            if service.state in NOT_RUNNING_STATES and nodes and not self._is_warned_of_outside_move(view, sid):
+            if service.state in NOT_RUNNING_STATES and nodes:
                 yield Untruth(sid, f"{sid} is shown as {service.state}, but runs on {nodes}", patience=2)
             if service.requested == "started" and not self.real.is_up(sid) and not list_warnings(view, sid):
                 text = f"{sid} is down without a warning; it is shown as {service.state} on {service.node}"
                 yield Untruth(sid, text, patience=3)  # a failure needs the timeouts of a start and of its cleanup
-
-    def _is_warned_of_outside_move(self, view: ClusterView, sid: str) -> bool:
-        """Whether the service was really moved without hacore, and the status states that it may run."""
-        node = view.services[sid].node
-        if self.sim.services.owners.get(sid, node) == node:
-            return False
-        warnings = list_warnings(replace(view, describe=describe_service), sid)
-        return any(it.code is WarningCode.REPORT_OUTDATED for it in warnings)
 
     def _check_running(self, view: ClusterView, sid: str) -> Iterator[Untruth]:
         service = view.services[sid]

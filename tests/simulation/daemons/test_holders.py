@@ -1,5 +1,7 @@
 """A guest that was moved without hacore is followed. On a lost node, it waits until that node is verified to be off."""
 
+from dataclasses import replace
+
 import pytest
 
 from hacore.core.documents.rules import NodeAffinity, StartOrder
@@ -9,8 +11,9 @@ from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.properties import SINGLE_OWNER
 from hacore_lab.sim.faults.fault_injection import FaultRun
 from hacore_lab.sim.faults.real_state import RealState
-from hacore_lab.sim.faults.truth_checker import TruthChecker
+from hacore_lab.sim.faults.truth_checker import TruthChecker, list_warnings
 from hacore_lab.sim.node_links import fencing_setting
+from hacore_lab.sim.simulated_host import describe_service
 from hacore_lab.sim.state_checker import ViolationError
 from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES, SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
@@ -299,14 +302,12 @@ def test_dependent_of_a_migrated_guest_restarts_only_if_the_guest_does(is_live: 
 
 
 @pytest.mark.thorough
-def test_status_admits_that_a_guest_without_a_node_may_run(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_status_admits_that_a_guest_without_a_node_may_run() -> None:
     cluster = SimulatedCluster(SID)
     cluster.sim.write(RULES, {"home": dump(NodeAffinity([SID], {"n1": 1}, strict=True))})
     move_by_hand(cluster, "n3")
     cluster.sim.nodes["n3"].running.add(SID)
     cluster.sim.power_off("n1", "power")
     cluster.wait_until(60, lambda: cluster.operator.service_state(SID) == "recovery")
-    checker = TruthChecker(cluster.sim)
-    assert not [*checker.find_untruths(checker.read_view())]
-    monkeypatch.setattr("hacore.admin.explain.service_conditions._check_outside_move", lambda *_: ())
-    assert [*checker.find_untruths(checker.read_view())] == [f"{SID} is shown as recovery, but runs on ['n3']"]
+    view = replace(TruthChecker(cluster.sim).read_view(), describe=describe_service)
+    assert any("may have been migrated" in it.text for it in list_warnings(view, SID))
