@@ -165,7 +165,8 @@ class ServiceStatus(Struct, frozen=True):
     running: bool
     """Whether there is fresh evidence that the service runs. False also if that is unknown."""
     observed: Literal["running", "down", "unknown"] | None
-    """What has become of the service since its start; None until that start is confirmed."""
+    """What has become of the service since its start; None until that start is confirmed.
+    A guest of Proxmox VE in ``recovery`` is ``unknown``, because it may have been migrated."""
     has_health_check: bool
     """Whether the service or one of its parts has one."""
     health: str | None
@@ -529,10 +530,15 @@ class ClusterView:
         return self.find_evidence(sid) == RunEvidence("running")
 
     def find_evidence(self, sid: str) -> RunEvidence | None:
-        """Return what shows whether the service still runs; None unless the master has recorded its start."""
+        """Return what shows whether the service runs; None if it has no recorded start, and is no lost guest."""
         record = self.manager.services.get(sid)
-        if record is None or not record.running:
-            return None
+        # Only the LRM of a guest's next node would find out where the guest is, and there may be no such node.
+        if record and record.state == "recovery" and self._is_registered(sid):
+            return RunEvidence("unknown", f"it may have been migrated before {record.node} failed")
+        return self._judge_report(sid, record) if record and record.running else None
+
+    def _judge_report(self, sid: str, record: ServiceRecord) -> RunEvidence:
+        """Return what the report of its node shows about a service whose start the master has recorded."""
         lrm = self.lrms[record.node]
         outdated, result = self._explain_outdated(sid, record), lrm.results.get(record.request_id)
         if not self.has_current_report(record.node):
@@ -547,6 +553,10 @@ class ClusterView:
             return RunEvidence("unknown", _describe_part(*min(absent.items())) if absent else outdated)
         # Only a master finds out that a node has failed. Its absence has a warning of its own.
         return RunEvidence("running" if result == "success" and self.has_master else "unknown")
+
+    def _is_registered(self, sid: str) -> bool:
+        resource = self.resources.get(sid)
+        return bool(resource and self.describe and self.describe(sid, resource.config).is_registered)
 
     def explain_unobserved_start(self, sid: str) -> str:
         """Return for which monitor a start waits, until a failure is reported; otherwise ""."""

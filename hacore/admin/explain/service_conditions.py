@@ -44,7 +44,6 @@ def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Iterat
     elif service.state == "freeze" and (stop := view.describe_failing_stop(sid, view.manager.services[sid])):
         yield Condition(WarningCode.SERVICE_PROBLEM, sid, stop.text, stop.outlook)
     yield from _check_sparing(view, sid)
-    yield from _check_outside_move(view, sid, service)
     if (loop := view.manager.crash_loops.get(sid)) and loop.is_looping:
         problem = f"{sid} keeps crashing (crashes in a row: {loop.crashes}); the first cause was: {loop.first_cause}"
         pause_s, stable_s = find_restart_pause_s(loop, view.timing), find_stable_run_s(loop, view.timing)
@@ -69,14 +68,6 @@ def _check_sparing(view: ClusterView, sid: str) -> Iterator[Condition]:
         yield Condition(WarningCode.SERVICE_PROBLEM, sid, text, view.advise_fencing(node, "to recover it now"))
 
 
-def _check_outside_move(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
-    """Yield that a guest without a node may run, because only the LRM of its next node would find its holder."""
-    resource = view.resources.get(sid)
-    if service.state == "recovery" and resource and view.describe and view.describe(sid, resource.config).is_registered:
-        problem = f"it is unknown whether {sid} runs, because it may have been migrated before {service.node} failed"
-        yield Condition(WarningCode.REPORT_OUTDATED, sid, problem, "check that in Proxmox VE")
-
-
 def _check_transition(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
     """Yield in which state a service is that is not as requested."""
     node, state, requested = service.node, service.state, service.requested
@@ -95,12 +86,12 @@ def _check_transition(view: ClusterView, sid: str, service: ServiceStatus) -> It
         problem = f"{sid} on {node}: its node has stopped responding, and it is not recovered yet"
         yield Condition(WarningCode.NODE_UNRESPONSIVE, sid, problem)
     elif (evidence := view.find_evidence(sid)) and evidence.reason:
-        yield _describe_evidence(sid, node, evidence)
+        yield _describe_evidence(sid, service, evidence)
     elif cause := _find_early_crash(view, sid):
         problem = f"{sid} is not ready on {node}, and has crashed during its start: {cause}"
         yield Condition(WarningCode.SERVICE_PROBLEM, sid, problem, f"see `hacore logs {sid}`")
     elif cause := view.explain_unobserved_start(sid):
-        yield _describe_evidence(sid, node, RunEvidence("unknown", cause))
+        yield _describe_evidence(sid, service, RunEvidence("unknown", cause))
 
 
 def _find_early_crash(view: ClusterView, sid: str) -> str:
@@ -115,8 +106,12 @@ def _find_early_crash(view: ClusterView, sid: str) -> str:
     return loop.first_cause
 
 
-def _describe_evidence(sid: str, node: str, evidence: RunEvidence) -> Condition:
+def _describe_evidence(sid: str, service: ServiceStatus, evidence: RunEvidence) -> Condition:
     """Return the warning for a service that was reported as running, and is down or may be."""
+    node = service.node
+    if service.state == "recovery":
+        problem = f"it is unknown whether {sid} runs, because {evidence.reason}"
+        return Condition(WarningCode.REPORT_OUTDATED, sid, problem, "check that in Proxmox VE")
     if evidence.state == "down":
         problem = f"{sid} is down on {node} until its restart: {evidence.reason}"
         return Condition(WarningCode.SERVICE_PROBLEM, sid, problem, f"see `hacore logs {sid}`")

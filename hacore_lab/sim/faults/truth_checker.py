@@ -22,6 +22,7 @@ from hacore.core.protocol.requests import STATE_DISK
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore_lab.sim.faults.real_state import RealState
 from hacore_lab.sim.node_state import Node
+from hacore_lab.sim.simulated_host import describe_service
 from hacore_lab.sim.simulator import Simulator
 from hacore_lab.sim.skip_idle import state_fingerprint
 
@@ -71,6 +72,14 @@ def list_warnings(view: ClusterView, sid: str) -> list[Condition]:
     return list(filter(is_relevant, find_conditions(view)))
 
 
+def _is_shown_as_unknown(view: ClusterView, sid: str) -> bool:
+    """Whether the service's line, its metric and a warning all state that it may or may not run."""
+    service = view.services[sid]
+    has_metric = ("hacore_service_state", [sid, service.node, "unknown"], 1) in list_state_samples({}, {sid: service})
+    has_warning = any(it.code is WarningCode.REPORT_OUTDATED for it in list_warnings(view, sid))
+    return service.observed == "unknown" and has_metric and has_warning
+
+
 class TruthChecker:
     """Finds wrong statements, and raises ViolationError for one that lasts too long."""
 
@@ -88,8 +97,8 @@ class TruthChecker:
         node = self.sim.nodes.get(self.real.operator.find_master())
         crm = node.daemons.get("crm") if node else None
         has_master = crm is not None and crm.machine.public_state == "master" and self.sim.can_reach_store(crm.node)
-        snapshot = self.sim.store.read(("",))
-        return ClusterView(snapshot, self.sim.now, has_master=has_master, votes=self.sim.count_votes())
+        snapshot, votes = self.sim.store.read(("",)), self.sim.count_votes()
+        return ClusterView(snapshot, self.sim.now, has_master=has_master, describe=describe_service, votes=votes)
 
     # ----------------------------------------------------------------------------------------- while faults happen
 
@@ -156,7 +165,7 @@ class TruthChecker:
                 yield from self._check_running(view, sid)
             elif service.state == "started" and self.real.runs_undisturbed(sid):
                 yield Untruth(sid, f"{sid} runs on {service.node}, and can be monitored, but is not shown as running")
-            if service.state in NOT_RUNNING_STATES and nodes:
+            if service.state in NOT_RUNNING_STATES and nodes and not _is_shown_as_unknown(view, sid):
                 yield Untruth(sid, f"{sid} is shown as {service.state}, but runs on {nodes}", patience=2)
             if service.requested == "started" and not self.real.is_up(sid) and not list_warnings(view, sid):
                 text = f"{sid} is down without a warning; it is shown as {service.state} on {service.node}"

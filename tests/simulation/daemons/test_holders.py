@@ -13,7 +13,6 @@ from hacore_lab.sim.faults.fault_injection import FaultRun
 from hacore_lab.sim.faults.real_state import RealState
 from hacore_lab.sim.faults.truth_checker import TruthChecker, list_warnings
 from hacore_lab.sim.node_links import fencing_setting
-from hacore_lab.sim.simulated_host import describe_service
 from hacore_lab.sim.state_checker import ViolationError
 from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES, SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
@@ -309,5 +308,10 @@ def test_status_admits_that_a_guest_without_a_node_may_run() -> None:
     cluster.sim.nodes["n3"].running.add(SID)
     cluster.sim.power_off("n1", "power")
     cluster.wait_until(60, lambda: cluster.operator.service_state(SID) == "recovery")
-    view = replace(TruthChecker(cluster.sim).read_view(), describe=describe_service)
+    checker = TruthChecker(cluster.sim)
+    view = checker.read_view()
+    assert view.services[SID].observed == "unknown"
+    assert not list(checker.find_untruths(view))
+    unaware = replace(view, describe=None)
+    assert f"{SID} is shown as recovery, but runs on ['n3']" in checker.find_untruths(unaware)
     assert any("may have been migrated" in it.text for it in list_warnings(view, SID))
