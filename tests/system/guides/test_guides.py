@@ -91,6 +91,9 @@ def test_postgresql(cluster: GuideCluster) -> None:
         cluster.run_on("node2", "kill -KILL $(head -1 /srv/shop/data/postmaster.pid)")
         cluster.wait_for("the restart of the database alone", lambda: find_starts()[3:] == ["ocf:shop-db"])
         workload.wait_for_rows()
+        # A fault in the middle of a probe may reach only the database's monitor. Then the whole group is restarted.
+        is_probing = "pgrep -f 'heartbeat/[p]gsql monitor'"
+        cluster.run_on("node2", f"until {is_probing}; do sleep 0.02; done; while {is_probing}; do sleep 0.02; done")
         cluster.fail_disk("node2")
         cluster.wait_for("a new mount", lambda: find_starts()[4:] == ["ocf:shop-disk", "ocf:shop-db"])
         counted = "1 of ocf:shop-disk"
