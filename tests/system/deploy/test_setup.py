@@ -168,9 +168,11 @@ def test_pip_and_an_existing_etcd(cluster: DeployedCluster) -> None:
 
 
 def start_other_etcd(cluster: DeployedCluster) -> str:
-    """Start an etcd on gamma that hacore has not set up, and return its URL."""
-    url = "http://10.0.0.3:2379"
+    """Start an etcd on delta that hacore has not set up, and return its URL. On a node, it would be a warning."""
+    cluster.add_empty_machine("delta")
+    url = "http://10.0.0.4:2379"
     settings = f"ETCD_LISTEN_CLIENT_URLS={url}\\nETCD_ADVERTISE_CLIENT_URLS={url}\\n"
-    cluster.run_ok("gamma", "apt-get install -y etcd-server")
-    cluster.run_ok("gamma", f"printf '{settings}' > /etc/default/etcd; systemctl restart etcd")
+    cluster.run_ok("delta", "apt-get install -y etcd-server")
+    cluster.run_ok("delta", f"printf '{settings}' > /etc/default/etcd; systemctl restart etcd")
+    del cluster.machines["delta"]  # it keeps running, but gets no commands for nodes
     return url
