@@ -132,12 +132,12 @@ _CLOSING_STATES = {4, 9, 11}  # FIN_WAIT1, LAST_ACK, CLOSING
 _LISTEN = 10
 
 
-def list_server_ports() -> set[int]:
-    """Return the ports that listen in this network namespace. Raises OSError."""
-    return {sock.connection.source_port for sock in _list_sockets({_LISTEN})}
+def list_server_ports() -> set[tuple[bytes, int]]:
+    """Return the addresses and ports that listen in this network namespace. Raises OSError."""
+    return {sock.connection[:2] for sock in _list_sockets({_LISTEN})}
 
 
-def find_orphaned_connections(former_ports: Collection[int] = ()) -> set[TcpConnection]:
+def find_orphaned_connections(former_ports: Collection[tuple[bytes, int]] = ()) -> set[TcpConnection]:
     """Return the connections that no process has open any more, but whose data for other machines is still pending.
 
     A service that reaches its storage without the kernel's file systems (librbd, libiscsi, S3, a database) leaves its
@@ -148,12 +148,18 @@ def find_orphaned_connections(former_ports: Collection[int] = ()) -> set[TcpConn
     is no write.
     """
     sockets = _list_sockets({_LISTEN, *_CLOSING_STATES})
-    listening = {*former_ports, *(sock.connection.source_port for sock in sockets if sock.state == _LISTEN)}
+    listening = {*former_ports, *(sock.connection[:2] for sock in sockets if sock.state == _LISTEN)}
     # The FIN counts as an unsent byte.
     closing = (sock for sock in sockets if sock.state in _CLOSING_STATES and sock.unsent_bytes > 1)
-    writers = [sock for sock in closing if sock.connection.source_port not in listening and _is_remote(sock.connection)]
+    writers = [sock for sock in closing if not _is_accepted(sock.connection, listening) and _is_remote(sock.connection)]
     open_sockets = list_sockets(procfs.pids()) if any(sock.inode for sock in writers) else set()
     return {sock.connection for sock in writers if sock.inode not in open_sockets}
+
+
+def _is_accepted(connection: TcpConnection, listening: Collection[tuple[bytes, int]]) -> bool:
+    """Whether a listener covers the connection's own end. Any user can listen on its port at another address."""
+    addresses = connection.source, bytes(len(connection.source))
+    return any((address, connection.source_port) in listening for address in addresses)
 
 
 def describe_peer(connection: TcpConnection) -> str:

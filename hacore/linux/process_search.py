@@ -183,6 +183,7 @@ def command_line(process: Process) -> list[str]:
 def describe(pid: int) -> str:
     """Return the process's pid and the name of its program, such as ``812 (postgres)``."""
     name = os.fsdecode((procfs.read_file(f"/proc/{pid}/comm") or b"").rstrip(b"\n"))
+    name = "".join(filter(str.isprintable, name))
     return f"{pid} ({name})" if name else str(pid)
 
 
@@ -223,7 +224,8 @@ def _read_environment(process: Process) -> bytes | None:
 
 def _cgroups(pid: int) -> set[str]:
     """Return the process's control groups, one per hierarchy (man 7 cgroups): ``0::/system.slice/ssh.service``."""
-    return {line.split(":", 2)[2] for line in os.fsdecode(procfs.read_file(f"/proc/{pid}/cgroup") or b"").splitlines()}
+    lines = os.fsdecode(procfs.read_file(f"/proc/{pid}/cgroup") or b"").split("\n")  # users name their own groups
+    return {line.split(":", 2)[2] for line in lines if line}
 
 
 def _descriptors(proc_dir: str) -> list[str]:

@@ -54,6 +54,12 @@ READ_BYTES = 65536
 GONE_ERRORS = (FileNotFoundError, ProcessLookupError)
 
 _PF_KTHREAD = 0x00200000  # include/linux/sched.h
+_USER_FILESYSTEMS = {"binder", "binfmt_misc", "bpf", "cgroup", "cgroup2", "cpuset", "devpts", "mqueue", "overlay"}
+_USER_FILESYSTEMS |= {"proc", "ramfs", "sysfs", "tmpfs"}
+"""Besides FUSE, the types that any user can mount in a user namespace (FS_USERNS_MOUNT in the kernel's source)."""
+FUSE_CONNECTIONS = Path("/sys/fs/fuse/connections")
+_HIDDEN_ERRORS = {errno.ENOENT, errno.ESRCH, errno.EACCES, errno.EPERM, errno.ENAMETOOLONG}
+"""The errors about a single process. Any user can have one whose paths the kernel does not show."""
 _OCTAL = re.compile(r"\\([0-7]{3})")
 
 
@@ -163,6 +169,29 @@ def read_mount_tables() -> Iterator[tuple[int, list[Mount]]]:
             yield pid, mounts
 
 
+def read_genuine_mount_tables() -> Iterator[tuple[int, list[Mount]]]:
+    """Like :func:`read_mount_tables`, without the file systems that users have made in their user namespaces.
+
+    Their sources and mount points are any text, and once kept a service down. A copy of root's mount counts anywhere.
+    """
+    own_users, own_devices = read_link("/proc/self/ns/user"), {mount.device for mount in read_mounts("self")}
+    for pid, mounts in read_mount_tables():
+        if read_link(f"/proc/{pid}/ns/user") == own_users:
+            yield pid, mounts
+        else:
+            yield pid, [mount for mount in mounts if mount.device in own_devices or _may_be_of_root(mount)]
+
+
+def _may_be_of_root(mount: Mount) -> bool:
+    """Whether the file system may be storage that only root can mount."""
+    if mount.filesystem.partition(".")[0] != "fuse":
+        return mount.filesystem not in _USER_FILESYSTEMS
+    try:  # the option user_id is relative to the user namespace, where any user is root
+        return (FUSE_CONNECTIONS / mount.device.partition(":")[2]).stat().st_uid == 0
+    except OSError:  # fusectl is not mounted
+        return True
+
+
 def _unescape(text: str) -> str:
     """Decode spaces, tabs, newlines and backslashes in a mount table: the kernel writes a space as \\040."""
     return _OCTAL.sub(lambda match: chr(int(match[1], 8)), text)
@@ -235,7 +264,9 @@ def read_file(path: str) -> bytes | None:
     """Return the content of a file in /proc; None if its process is gone or this user may not read it."""
     try:
         return read_bytes(path)
-    except (*GONE_ERRORS, PermissionError):
+    except OSError as error:
+        if error.errno not in _HIDDEN_ERRORS:
+            raise
         return None
 
 
@@ -251,7 +282,9 @@ def read_link(path: str) -> str:
     """Return the target of a link in /proc; "" if its process is gone or this user may not read it."""
     try:
         return os.readlink(path)
-    except (*GONE_ERRORS, PermissionError):
+    except OSError as error:
+        if error.errno not in _HIDDEN_ERRORS:
+            raise
         return ""
 
 

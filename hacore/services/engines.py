@@ -104,8 +104,8 @@ def read_guest_name(path: Path) -> str:
 def is_available(engine: str) -> bool:
     """Whether the engine can be asked. A request would make systemd start dockerd, and so its containers."""
     processes = process_search.processes_newest_first()
-    programs = (Path(process_search.command_line(process)[0]).name for process in processes)
-    return bool(shutil.which(engine)) and (engine != "docker" or "dockerd" in programs)
+    daemons = (it for it in processes if Path(process_search.command_line(it)[0]).name == "dockerd")
+    return bool(shutil.which(engine)) and (engine != "docker" or any(map(process_search.is_from_trusted_user, daemons)))
 
 
 def _read_output(command: Sequence[str], variables: Mapping[str, str] | None = None) -> str:

@@ -32,6 +32,8 @@ from hacore.services.service_processes import service_file
 MAX_SETTLE_S = 3.0
 """For how long a start lasts while the service computes, or is connected to a daemon of root."""
 SETTLE_INTERVAL_S = 0.02
+MAX_DEPTH = 10
+"""A control group at this depth counts as one workload, because users can nest theirs without a limit."""
 TICK_S = 1 / os.sysconf("SC_CLK_TCK")
 """The resolution of the start times of processes."""
 
@@ -169,7 +171,8 @@ def _list_mounts() -> set[str]:
     """Return all mounts, and the shared ones that only another namespace still has, as that of a container."""
     own = procfs.read_own_mounts()
     devices = {mount.device for mount in own}
-    others = (mount for _, table in procfs.read_mount_tables() for mount in table if mount.device not in devices)
+    tables = procfs.read_genuine_mount_tables()
+    others = (mount for _, table in tables for mount in table if mount.device not in devices)
     mounts = (*own, *filter(_may_be_shared, others))
     return {f"mount:{_printable(mount.point)}" for mount in mounts if mount.filesystem != "autofs"}
 
@@ -187,10 +190,18 @@ def _list_workloads() -> dict[str, float]:
     workloads, root = {}, find_root()
     cgroups = _find_workload_cgroups(root) if root else ()
     for cgroup in cgroups:
-        pids = ControlGroup(cgroup).pids()
-        started_s = _find_start_s(pids)
-        if started_s is not None and any(procfs.read_file(f"/proc/{pid}/comm") != _SHARED_HELPER for pid in pids):
-            workloads[str(cgroup).removeprefix(f"{root}/")] = started_s
+        group = str(cgroup).removeprefix(f"{root}/")
+        try:
+            pids = ControlGroup(cgroup).pids()
+        except (OSError, RecursionError):
+            if _is_of_root(group):
+                raise
+            workloads[group] = now_s()  # a user arranges the groups below it, and must not make each start fail
+            continue
+        names = (procfs.read_file(f"/proc/{pid}/comm") for pid in pids)
+        is_helper = cgroup.match("run-*.scope") and all(name == _SHARED_HELPER for name in names)
+        if not is_helper and (started_s := _find_start_s(pids)) is not None:
+            workloads[group] = started_s
     return workloads
 
 
@@ -203,9 +214,17 @@ def _find_workload_cgroups(root: Path) -> Iterator[Path]:
             continue
         if _NO_WORKLOAD.fullmatch(cgroup.name) or _LOGIN.fullmatch(cgroup.name):
             below.clear()
-        elif cgroup.suffix in {".service", ".scope"} or ControlGroup(cgroup).has_own_processes():
+        elif (
+            cgroup.suffix in {".service", ".scope"}
+            or _is_too_deep(cgroup, root)
+            or ControlGroup(cgroup).has_own_processes()
+        ):
             below.clear()
             yield cgroup
+
+
+def _is_too_deep(cgroup: Path, root: Path) -> bool:
+    return len(cgroup.relative_to(root).parts) >= MAX_DEPTH
 
 
 def _name_workloads(groups: Collection[str]) -> set[str]:

@@ -170,9 +170,12 @@ def _find_disk_user(disk: Path) -> str:
 def _find_mounted_disk(directory: str) -> str:
     """Return where a disk is still mounted that cannot be opened, as when udev removed its id because it could not
     read the disk. The directory is all that is known of such a disk."""
+    own = procfs.read_own_mounts()
+    # Any user can bind one of these to the directory, in a namespace.
+    unrelated = {mount.device for mount in own} - {mount.device for mount in own if mount.point == directory}
     for owner, mounts in _mount_tables():
         for mount in mounts:
-            if mount.point == directory and mount.source.startswith("/dev/"):
+            if mount.point == directory and mount.source.startswith("/dev/") and mount.device not in unrelated:
                 return f"{mount.source} is mounted on {directory}{owner}"
     return ""
 
@@ -205,6 +208,6 @@ def _locate(path: str, mounts: list[Mount]) -> tuple[str, str]:
 
 def _mount_tables() -> Iterator[tuple[str, list[Mount]]]:
     """Yield the mount table of each namespace, this process's first, with a text that names the namespace."""
-    for pid, mounts in procfs.read_mount_tables():
+    for pid, mounts in procfs.read_genuine_mount_tables():
         owner = "" if pid == os.getpid() else f" in the mount namespace of process {process_search.describe(pid)}"
-        yield owner, mounts
+        yield owner, [mount for mount in mounts if not mount.is_of_user]

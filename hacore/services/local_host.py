@@ -15,7 +15,7 @@ import msgspec
 
 from hacore.core.evidence.observations import Observations, PackageActivity, PendingWrites
 from hacore.core.operations.driver import Config, Part, ServiceDriver, ServiceError, as_service_error
-from hacore.core.operations.host import ServiceHost, StartRecords
+from hacore.core.operations.host import ServerPorts, ServiceHost, StartRecords
 from hacore.core.operations.service import Service
 from hacore.core.protocol.requests import EmitEvent
 from hacore.linux.clock import boot_id, now_s, time_of_day_s
@@ -215,13 +215,13 @@ class LocalHost(ServiceHost):
     def get_driver(self, sid: str) -> ServiceDriver:
         return registry.find_driver(sid)(self.home, self.node, self.emit)
 
-    def list_server_ports(self) -> Collection[int]:
+    def list_server_ports(self) -> ServerPorts:
         with suppress(OSError):  # the answers of servers then count as writes
             return list_server_ports()
         return ()
 
     def observe_storage(
-        self, sid: str, server_ports: Collection[int] = (), *, is_urgent: bool = False, skips_flush: bool = False
+        self, sid: str, server_ports: ServerPorts = (), *, is_urgent: bool = False, skips_flush: bool = False
     ) -> Observations:
         pending = observe_storage(sid, server_ports, self.exempt_mounts, is_urgent=is_urgent, skips_flush=skips_flush)
         return pending or [PendingWrites("")]

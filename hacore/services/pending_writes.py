@@ -16,6 +16,7 @@ from pathlib import Path
 from hacore.core.evidence.observations import PendingWrites, Unknown
 from hacore.core.evidence.storage import Barriers, find_pending_writes
 from hacore.core.operations.driver import ServiceError
+from hacore.core.operations.host import ServerPorts
 from hacore.linux import disk_flush, netlink, procfs, shared_storage
 from hacore.linux.clock import now_s
 from hacore.linux.netlink import describe_peer, find_orphaned_connections
@@ -46,7 +47,7 @@ _ANSWERS = tuple(
 
 def observe_storage(
     sid: str,
-    server_ports: Collection[int] = (),
+    server_ports: ServerPorts = (),
     exempt_mounts: Collection[str] = (),
     *,
     is_urgent: bool = False,
@@ -143,7 +144,7 @@ def _await_writes(disks: Sequence[RawDisk], timeout_s: float) -> list[str]:
     return [disk.describe() for disk in writing]
 
 
-def _end_connections(server_ports: Collection[int], drain_s: float, timeout_s: float) -> list[str]:
+def _end_connections(server_ports: ServerPorts, drain_s: float, timeout_s: float) -> list[str]:
     """Abort the connections that are closed by now, unless they deliver their data within ``drain_s``.
 
     Return the peers of those that cannot be aborted, and have not delivered their data after ``timeout_s`` either.

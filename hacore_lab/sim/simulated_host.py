@@ -50,7 +50,7 @@ from hacore.core.operations.driver import (
     StartRefusedError,
     Uses,
 )
-from hacore.core.operations.host import ServiceHost, StartRecords
+from hacore.core.operations.host import ServerPorts, ServiceHost, StartRecords
 from hacore.core.protocol.durations import CallTimeout
 from hacore.core.protocol.requests import (
     JSON,
@@ -511,7 +511,7 @@ class SimulatedHost(ServiceHost):
         return self._guests if sid.startswith("guest:") else self._driver
 
     def observe_storage(
-        self, sid: str, server_ports: Collection[int] = (), *, is_urgent: bool = False, skips_flush: bool = False
+        self, sid: str, server_ports: ServerPorts = (), *, is_urgent: bool = False, skips_flush: bool = False
     ) -> Observations:
         silent, cached = [], self._sim.services.cached_writes[self._node.name]
         if skips_flush:

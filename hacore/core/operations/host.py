@@ -5,11 +5,15 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterable
 from contextlib import suppress
+from typing import TypeAlias
 
 from hacore.core.evidence.observations import Observations, PackageActivity
 from hacore.core.operations.driver import Config, Part, ServiceDriver, ServiceError
 from hacore.core.operations.footprints import SideEffectHost
 from hacore.core.protocol.requests import EmitEvent
+
+ServerPorts: TypeAlias = Collection[tuple[bytes, int]]
+"""The packed IP addresses and the ports on which TCP sockets listen."""
 
 
 class StartRecords(ABC):
@@ -88,7 +92,7 @@ class ServiceHost(ABC):
 
     @abstractmethod
     def observe_storage(
-        self, sid: str, server_ports: Collection[int] = (), *, is_urgent: bool = False, skips_flush: bool = False
+        self, sid: str, server_ports: ServerPorts = (), *, is_urgent: bool = False, skips_flush: bool = False
     ) -> Observations:
         """Wait for the writes that a stopped service may have left; return those that may still be pending.
 
@@ -125,6 +129,6 @@ class ServiceHost(ABC):
     def report_problem(self, sid: str, problem: Exception) -> None:
         """Show operators an error that is part of an answer."""
 
-    def list_server_ports(self) -> Collection[int]:
+    def list_server_ports(self) -> ServerPorts:
         """Return the ports that listen. Unsent data on their connections is an answer to a client, and no write."""
         return ()

@@ -5,7 +5,7 @@ The state of the service is a function of the states of its parts: see :meth:`Jo
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
@@ -28,7 +28,7 @@ from hacore.core.operations.driver import (
     split_config,
     with_timeouts_of,
 )
-from hacore.core.operations.host import ServiceHost
+from hacore.core.operations.host import ServerPorts, ServiceHost
 from hacore.core.operations.service import Service, is_upgrading, require_end
 from hacore.core.operations.write_barrier import pass_full_barrier, pass_restart_barrier
 from hacore.core.protocol.requests import (
@@ -225,7 +225,7 @@ class JobOperations:
         service = supervisor.service
         yield from supervisor.change(stop=service.stop_part, start=partial(self._start_part, service, ports))
 
-    def _start_part(self, service: Service, server_ports: Collection[int] | None, part: Part) -> None:
+    def _start_part(self, service: Service, server_ports: ServerPorts | None, part: Part) -> None:
         """Start one part. ``server_ports`` is None unless writes of an earlier instance may still be on their way."""
         try:
             # Its former address or unit may belong to another service.

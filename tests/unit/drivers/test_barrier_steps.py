@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 
 from hacore.core.evidence.observations import Unknown
+from hacore.core.operations.host import ServerPorts
 from hacore.linux import netlink, procfs, shared_storage
 from hacore.linux.procfs import Mount
 from hacore.linux.shared_storage import RawDisk
@@ -70,7 +71,7 @@ class ScriptedKernel:
         self.record("writes in flight")
         return self.elapsed_s < self.writes_end_s
 
-    def find_connections(self, former_ports: Collection[int] = ()) -> set[str]:
+    def find_connections(self, former_ports: ServerPorts = ()) -> set[str]:
         assert former_ports == (() if "connections" in self.steps else PORTS)
         self.record("connections")
         return {PEER} if self.elapsed_s < self.connection_ends_s else set()

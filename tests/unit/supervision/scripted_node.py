@@ -12,6 +12,7 @@ from hacore.core.evidence.health import HealthTracker, Monitor
 from hacore.core.evidence.observations import Leftover, Observations, PendingWrites, Report, Unknown
 from hacore.core.evidence.side_effects import Footprint
 from hacore.core.operations.driver import Claiming, Config, Lockable, Migratable, Part, ServiceError, Starters
+from hacore.core.operations.host import ServerPorts
 from hacore.core.protocol import requests
 from hacore.core.protocol.requests import Busy, Job, Outcome
 from hacore.core.supervision.jobs import JobOperations
@@ -193,7 +194,7 @@ class ScriptedNode:
         self.calls.append("barrier" if skips_flush else "flush")
         return [PendingWrites(self.pending_writes)]
 
-    def list_server_ports(self) -> Collection[int]:
+    def list_server_ports(self) -> ServerPorts:
         return ()
 
     def observe_packages(self, _: str) -> None:

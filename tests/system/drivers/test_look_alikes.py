@@ -1,0 +1,120 @@
+"""The rows of "Evidence, and who can make it" in docs/security.md: an unprivileged user makes harmless look-alikes.
+
+Other processes are in test_service_identity.py, and in the tests of the drivers. Files are in test_other_users.py.
+"""
+
+import os
+import socket
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from unittest.mock import patch
+
+import pytest
+
+from hacore.linux import procfs
+from hacore.linux.control_group import ControlGroup, find_cgroup
+from hacore.linux.netlink import find_orphaned_connections
+from hacore.services import engines, footprint
+from hacore.services.held_resources import MountCheck
+from tests.support.needs import needs, needs_fuse, require
+from tests.support.other_user import NOBODY_UID, needs_root
+from tests.support.own_namespaces import in_own_namespaces, run_shell
+from tests.system.drivers.test_pending_writes import close_with_unsent_data
+
+pytestmark = [needs_root, needs("unshare", "mount", "ip")]
+
+SHARE = {"device": "nas:/data", "directory": "/mnt"}
+DISK = {"device": "/dev/absent", "directory": "/mnt"}
+MOUNT_FUSE = "mount -ict fuse.share -o fd=3,rootmode=40000,user_id=0,group_id=0 nas:/data /mnt 3<> /dev/fuse"
+"""Stands for a file server, whose daemon has ended."""
+
+
+@contextmanager
+def run_in_user_namespace(script: str) -> Iterator[int]:
+    """Run a script as the unprivileged user, who is root in namespaces of their own. Yields the pid that keeps them."""
+    command = ["unshare", "--map-root-user", "--mount", "--net", "sh", "-ec", f"{script}; echo done; read -r _"]
+    with subprocess.Popen(
+        command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, cwd="/", user=NOBODY_UID, group=NOBODY_UID
+    ) as process:
+        assert process.stdout
+        assert process.stdout.readline() == b"done\n"
+        yield process.pid
+
+
+@pytest.mark.parametrize(
+    "mount", ["-t tmpfs nas:/data", "-t ramfs nas:/data", "-t tmpfs /dev/absent", "--bind /usr/bin"]
+)
+def test_mount_of_a_user_is_no_hold(mount: str) -> None:
+    with run_in_user_namespace(f"mount {mount} /mnt"):
+        assert [MountCheck().find_holder("ocf:fs", parameters) for parameters in (SHARE, DISK)] == ["", ""]
+        assert not footprint.find_held(["mount:/mnt"])
+
+
+@needs_fuse
+@in_own_namespaces
+def test_copy_of_a_real_mount_is_a_hold_but_a_look_alike_of_its_type_is_not() -> None:
+    run_shell(f"mountpoint -q {procfs.FUSE_CONNECTIONS} || mount -t fusectl none {procfs.FUSE_CONNECTIONS}")
+    run_shell("mount -t tmpfs none /srv; mknod -m 666 /srv/fuse c 10 229; mount --bind /srv/fuse /dev/fuse")
+    with run_in_user_namespace(MOUNT_FUSE):
+        assert not MountCheck().find_holder("ocf:fs", SHARE)
+        assert not footprint.find_held(["mount:/mnt"])
+    run_shell(MOUNT_FUSE.replace("/mnt", "/media").replace("data", "real"))
+    with run_in_user_namespace("true") as pid:
+        run_shell("umount -c /media")
+        assert f"process {pid} " in MountCheck().find_holder("ocf:fs", {"device": "nas:/real", "directory": "/media"})
+        assert footprint.find_held(["mount:/media"])
+
+
+def test_address_of_a_user_is_no_hold() -> None:
+    with run_in_user_namespace("ip address add 192.0.2.77/32 dev lo"):
+        assert not footprint.find_held(["address:192.0.2.77"])
+
+
+def test_process_of_a_user_is_no_engine() -> None:
+    with patch("shutil.which", return_value="/usr/bin/docker"):
+        before = engines.is_available("docker")
+        with subprocess.Popen(["dockerd"], executable="cat", stdin=subprocess.PIPE, user=NOBODY_UID):
+            assert engines.is_available("docker") == before
+
+
+@require("control groups", is_met=os.access(find_cgroup("self") or "", os.W_OK))
+@pytest.mark.parametrize(
+    ("parent", "is_held"), [("user.slice/user@1.service/system.slice", False), ("system.slice", True)]
+)
+def test_unit_counts_by_its_control_group_and_not_by_names(parent: str, is_held: bool) -> None:
+    root = Path(str(find_cgroup("self")), f"hacore-look-alike-{os.getpid()}")
+    (unit := root / parent / "job.service").mkdir(parents=True)
+    try:
+        with run_in_user_namespace("printf aardvark-dns > /proc/$$/comm") as pid:
+            (unit / "cgroup.procs").write_text(str(pid))
+            with patch.object(footprint, "find_root", return_value=root):
+                assert bool(footprint.find_held(["unit:job.service"])) == is_held
+    finally:
+        ControlGroup(root).remove()
+
+
+@needs("nft")
+@in_own_namespaces
+def test_port_of_a_user_hides_no_pending_write() -> None:
+    server = close_with_unsent_data()
+    os.seteuid(NOBODY_UID)
+    with socket.create_server(("127.0.0.1", server.getpeername()[1])):
+        os.seteuid(0)
+        assert find_orphaned_connections()
+
+
+@in_own_namespaces
+def test_socket_of_a_user_counts_only_if_the_service_connects_to_it() -> None:
+    os.seteuid(NOBODY_UID)
+    with (
+        socket.create_server("\0docker.sock", family=socket.AF_UNIX) as server,
+        socket.socket(socket.AF_UNIX) as client,
+    ):
+        os.seteuid(0)
+        with subprocess.Popen(["cat"], stdin=subprocess.PIPE, pass_fds=[client.fileno()]) as service:
+            assert "client" not in str(footprint.check_clients([service.pid]))
+            client.connect("\0docker.sock")
+            with server.accept()[0]:
+                assert "client of @docker.sock" in str(footprint.check_clients([service.pid]))
