@@ -21,6 +21,13 @@ def own_command(directory: Path, *words: str) -> list[str]:
     return [sys.executable, "-P", "-m", "hacore", "-C", str(directory), *words]
 
 
+def list_passed_sockets() -> tuple[int, ...]:
+    """Return the descriptors that systemd has passed to this process, or to its parent (man 3 sd_listen_fds)."""
+    if os.environ.get("LISTEN_PID") not in {str(os.getpid()), str(os.getppid())}:
+        return ()
+    return tuple(range(3, 3 + int(os.environ.get("LISTEN_FDS", "0"))))
+
+
 MAX_BYTES = 65536
 MAX_FILES = 253
 """The most files that one message can contain (SCM_MAX_FD in the kernel's source)."""

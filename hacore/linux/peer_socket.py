@@ -8,6 +8,7 @@ without being able to extend a lease.
 from __future__ import annotations
 
 import hmac
+import os
 import socket
 from collections.abc import Callable
 from contextlib import suppress
@@ -18,17 +19,20 @@ from typing import Literal, NamedTuple, TypeAlias
 import ifaddr
 import msgspec
 
+from hacore.linux.own_process import list_passed_sockets
+
 MAC_BYTES = 32
-MAX_DATAGRAM_BYTES = 65535
+MAX_DATAGRAM_BYTES = 8192
+"""A longer datagram is cut, and so is not authentic. The longest message is a ``pong`` that names all nodes."""
 
 Endpoint: TypeAlias = tuple[str, int]
 """An IP address and a port."""
 
 
 class PeerMessage(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A request (``ask``, ``ping``) or its answer (``agree``, ``pong``)."""
+    """A request (``ask``, ``ping``) or its answer (``agree`` or ``retry``, ``pong``)."""
 
-    kind: Literal["ask", "agree", "ping", "pong"]
+    kind: Literal["ask", "agree", "retry", "ping", "pong"]
     sender: str
     receiver: str
     nonce: str
@@ -45,6 +49,9 @@ class PeerMessage(msgspec.Struct, frozen=True, omit_defaults=True):
     """In a ``pong`` from a machine of a pair: how long ago its etcd member and its disk last worked."""
     generation: int = 0
     """In a ``ping``: that of the sender's store. Such a *notice* is answered only by a CRM with a lower generation."""
+    challenge: str = ""
+    """Chosen at random by each CRM, which has not seen the sequences of its predecessor. An ``ask`` without it gets a
+    ``retry`` with it."""
 
 
 class PeerKeys(NamedTuple):
@@ -67,20 +74,13 @@ class PeerKeys(NamedTuple):
 class PeerSocket:
     """A socket on ``port`` (0: any free one) of all addresses, or with ``is_local`` of the loopback interface.
 
-    Raises OSError.
+    A socket that systemd holds for that port is preferred. Raises OSError.
     """
 
     def __init__(self, get_keys: Callable[[], PeerKeys], port: int = 0, *, is_local: bool) -> None:
         self._get_keys = get_keys
-        self._is_dual_stack = not is_local and socket.has_dualstack_ipv6()
-        self._socket = socket.socket(socket.AF_INET6 if self._is_dual_stack else socket.AF_INET, socket.SOCK_DGRAM)
-        try:
-            if self._is_dual_stack:
-                self._socket.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
-            self._socket.bind(("127.0.0.1" if is_local else "", port))
-        except OSError:
-            self._socket.close()
-            raise
+        self._socket = _inherit_socket(port) or _bind_socket(port, is_local=is_local)
+        self._is_dual_stack = self._socket.family == socket.AF_INET6
         self.port: int = self._socket.getsockname()[1]
 
     def fileno(self) -> int:
@@ -97,7 +97,7 @@ class PeerSocket:
 
     def receive(self) -> tuple[PeerMessage, Endpoint] | None:
         """Wait for a datagram, and return its message and its source; None if it is not authentic."""
-        with suppress(msgspec.DecodeError, UnicodeDecodeError):
+        with suppress(msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             datagram, source = self._socket.recvfrom(MAX_DATAGRAM_BYTES)
             mac, body, keys = datagram[:MAC_BYTES], datagram[MAC_BYTES:], self._get_keys()
             for secret in filter(None, keys):
@@ -108,6 +108,26 @@ class PeerSocket:
 
     def close(self) -> None:
         self._socket.close()
+
+
+def _inherit_socket(port: int) -> socket.socket | None:
+    found = None
+    for descriptor in list_passed_sockets():
+        with suppress(OSError), socket.socket(fileno=os.dup(descriptor)) as passed:
+            # systemd sets this option, with which a UDP port is not exclusive (man 7 socket).
+            passed.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 0)
+            if passed.getsockname()[1] == port:
+                found = passed.dup()
+    return found
+
+
+def _bind_socket(port: int, *, is_local: bool) -> socket.socket:
+    is_dual_stack = not is_local and socket.has_dualstack_ipv6()
+    with socket.socket(socket.AF_INET6 if is_dual_stack else socket.AF_INET, socket.SOCK_DGRAM) as new:
+        if is_dual_stack:
+            new.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+        new.bind(("127.0.0.1" if is_local else "", port))
+        return new.dup()
 
 
 def _sign(secret: str, body: bytes) -> bytes:

@@ -148,10 +148,17 @@ def _check_latency(directory: Path, took_s: float, timing: Timing) -> Iterator[C
 
 def _check_peers(directory: Path, snapshot: Snapshot | None) -> Iterator[Condition]:
     """Check that this machine reaches every CRM: without one that is online, its lease cannot be extended."""
+    config = load_config(directory)
     for node, peer in ask_peers(directory, snapshot).items():
+        if node == config.node and not config.is_local and peer.port != config.peers.port:
+            problem = (
+                f"{node} listens on UDP port {peer.port} instead of {config.peers.port}, which a firewall may block"
+            )
+            fix = "end the program that has the port, which `ss -ulpn` shows; then run `systemctl reload hacore`"
+            yield Condition(WarningCode.PEER_UNREACHABLE, node, problem, fix)
         if not peer.addresses:
             effect = "while it is online, an outage of the store stops the services here"
-            if load_config(directory).is_pair:
+            if config.is_pair:
                 effect = "if it runs, an outage of the store may have it switched off"
             problem = f"{node} does not answer on UDP port {peer.port}; {effect}"
             fix = f"on {node}: systemctl status hacore; allow UDP port {peer.port} and its replies between all nodes"

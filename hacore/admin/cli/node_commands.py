@@ -5,7 +5,6 @@ Services and daemons wait for these commands, so this module imports little.
 
 from __future__ import annotations
 
-import os
 import socket
 import sys
 from contextlib import closing
@@ -14,6 +13,7 @@ from pathlib import Path
 import click
 
 from hacore.admin.cli.options import needs_extra, yes_option
+from hacore.linux.own_process import list_passed_sockets
 
 
 @click.command(short_help="Run a node's daemons (the systemd unit does this).")
@@ -115,10 +115,6 @@ def notify(directory: Path, *, everything: bool, test: bool) -> None:
         click.echo(f"sent to all recipients in {directory / URLS_FILE}")
 
 
-FIRST_LISTENER_FD = 3
-"""Where systemd passes the socket (man 3 sd_listen_fds)."""
-
-
 @click.command(short_help="Read the store for the servers (a systemd unit does this).")
 @click.pass_obj
 def relay(directory: Path) -> None:
@@ -128,9 +124,9 @@ def relay(directory: Path) -> None:
     """
     from hacore.admin.api.status_reader import run_relay
 
-    if os.environ.get("LISTEN_PID") != str(os.getpid()):
+    if not (passed := list_passed_sockets()):
         raise click.UsageError("this command needs a socket from systemd; run `systemctl start hacore-relay.socket`")
-    run_relay(directory, socket.socket(fileno=FIRST_LISTENER_FD))
+    run_relay(directory, socket.socket(fileno=passed[0]))
 
 
 REPLICA_HELP = """Change the record of which nodes have a current replica of replicated data, such as drbd:r0.

@@ -160,7 +160,8 @@ def _receive_in_thread(socket: PeerSocket, node: str, handle: Callable[[PeerMess
     def receive() -> None:
         while True:
             if (received := socket.receive()) and received[0].receiver == node:
-                handle(*received)
+                with suppress(Exception):  # without this thread, the next outage of the store would reset the node
+                    handle(*received)
 
     Task("peers", receive).start()
 
@@ -172,6 +173,8 @@ class LeaseClient:
         self._node, self._directory = node, PeerDirectory()
         self._nonce, self._sequence = secrets.token_hex(16), count(1)
         self._agreements: dict[str, int] = {}
+        self._number, self._retries = 0, dict[str, PeerMessage]()
+        """The newest request, and the newest ``retry`` of each peer."""
         self._lock = threading.Lock()
         self._socket = listen(lambda: self._directory.keys, config, config.peers.port + 1)
         self.handlers: Handlers = {AskPeers: self.ask, CollectAgreements: self.collect}
@@ -179,21 +182,33 @@ class LeaseClient:
 
     def observe(self, snapshot: Snapshot) -> None:
         """Take the key and the addresses from documents that the daemon has read."""
-        self._directory = PeerDirectory.of(snapshot)
+        peers = PeerDirectory.of(snapshot)
+        self._directory = PeerDirectory(PeerKeys(peers.keys.lease, ""), peers.listeners)  # monitors have the other key
 
     def ask(self, request: AskPeers) -> None:
+        self._number = request.number
         for peer in request.peers:
             for endpoint in self._directory.find_endpoints(peer, self._node):
-                message = PeerMessage("ask", self._node, peer, self._nonce, request.number, next(self._sequence))
-                self._socket.send(message, endpoint)
+                self._send(peer, endpoint)
+
+    def _send(self, peer: str, endpoint: Endpoint) -> None:
+        challenge = self._retries[peer].challenge if peer in self._retries else ""
+        message = PeerMessage("ask", self._node, peer, self._nonce, self._number, next(self._sequence))
+        self._socket.send(replace(message, challenge=challenge), endpoint)
 
     def collect(self, _: CollectAgreements) -> tuple[LeaseMessage, ...]:
         with self._lock:
             agreements, self._agreements = self._agreements, {}
         return tuple(LeaseMessage(node, number) for node, number in agreements.items())
 
-    def _on_message(self, message: PeerMessage, _: Endpoint) -> None:
-        if message.kind == "agree" and message.nonce == self._nonce:
+    def _on_message(self, message: PeerMessage, source: Endpoint) -> None:
+        if message.nonce != self._nonce:
+            return
+        last = self._retries.get(message.sender)
+        if message.kind == "retry" and (last is None or message.sequence > last.sequence):
+            self._retries[message.sender] = message
+            self._send(message.sender, source)
+        elif message.kind == "agree":
             with self._lock:
                 self._agreements[message.sender] = max(message.number, self._agreements.get(message.sender, 0))
 
@@ -220,6 +235,7 @@ class LeaseServer:
         self._directory = PeerDirectory.load(home)
         self._arrived: dict[str, _Request] = {}
         self._collected: dict[str, _Request] = {}
+        self.challenge = secrets.token_hex(16)
         self._sequences: dict[str, int] = {}
         """By nonce: the sequence of the newest request."""
         self._agreed_s: dict[str, float] = {}
@@ -281,6 +297,9 @@ class LeaseServer:
             extended = tuple(node for node, at_s in self._agreed_s.items() if now_s() - at_s < self._watchdog_s)
             pong = PeerMessage("pong", self._node, message.sender, message.nonce, message.number, extended=extended)
             self._socket.send(replace(pong, failing_s=_measure_failing_s()), source)
+        elif message.kind == "ask" and message.challenge != self.challenge:
+            retry = replace(message, kind="retry", sender=self._node, receiver=message.sender, challenge=self.challenge)
+            self._socket.send(retry, source)
         elif message.kind == "ask" and message.sequence > self._sequences.get(message.nonce, 0):
             self._sequences[message.nonce] = message.sequence
             with self._lock:

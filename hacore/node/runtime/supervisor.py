@@ -30,7 +30,7 @@ from hacore import __version__
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import make_private_directory
 from hacore.linux.file_locks import ProcessLock, is_held
-from hacore.linux.own_process import SurvivingRecord, own_command
+from hacore.linux.own_process import SurvivingRecord, list_passed_sockets, own_command
 from hacore.linux.priority import raise_priority, set_realtime_priority
 from hacore.linux.procfs import become_subreaper, reap
 from hacore.linux.systemd_status import SystemdNotifier
@@ -192,7 +192,7 @@ class NodeSupervisor:
         prepare = partial(_prepare_daemon, is_urgent=is_urgent, ignores_requests=daemon != "watchdog")
         process = subprocess.Popen(
             own_command(self.directory, "daemon", daemon, self.node, "--init", str(os.getpid()), *options),
-            pass_fds=inherited,
+            pass_fds=inherited or list_passed_sockets(),
             env={**os.environ, REQUEST_VARIABLE: self.stop_request} if daemon == "lrm" else None,
             stdin=subprocess.DEVNULL if spare_input is None else spare_input,
             preexec_fn=prepare,  # noqa: PLW1509 - it takes no locks

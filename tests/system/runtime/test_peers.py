@@ -1,5 +1,6 @@
 """Messages between nodes on real sockets: who is believed, and what operators see while the store is unavailable."""
 
+import hmac
 import json
 import os
 import signal
@@ -10,9 +11,12 @@ from collections.abc import Callable, Iterator
 from contextlib import closing
 from itertools import count
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
-from msgspec.structs import replace
+from hypothesis import given
+from hypothesis import strategies as st
+from msgspec.structs import asdict, replace
 
 from hacore.admin.api.node_queries import request_round
 from hacore.admin.api.status_reader import StatusReader
@@ -23,7 +27,7 @@ from hacore.core.documents.schema import SECRET_KEY, dump
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.core.protocol.requests import AskPeers, CollectAgreements, CollectLeaseRequests, LeaseMessage, SendAgreement
 from hacore.linux.clock import now_s
-from hacore.linux.peer_socket import PeerKeys, PeerMessage, PeerSocket
+from hacore.linux.peer_socket import MAX_DATAGRAM_BYTES, PeerKeys, PeerMessage, PeerSocket
 from hacore.node.config.machine import Config, ConfigError, parse_config
 from hacore.node.runtime.generation_watch import send_notices
 from hacore.node.runtime.joining import NodeStore
@@ -40,6 +44,7 @@ from hacore.node.runtime.lease_messages import (
 )
 from hacore_lab.local.sqlite import SqliteStore, store_path
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ProcessCluster, run_hacore
+from tests.support.damaged_input import damage_json
 from tests.support.waiting import wait_until
 
 ASK = PeerMessage("ask", "beta", "alpha", "nonce", 7, 1)
@@ -70,6 +75,7 @@ class Alpha:
     def deliver(self, message: PeerMessage, keys: PeerKeys | None = None) -> tuple[LeaseMessage, ...]:
         """Send a message, and return what the CRM collects. The answer to a later ping shows that it has arrived."""
         with closing(PeerSocket(lambda: keys or self.directory.keys, is_local=True)) as sender:
+            message = replace(message, challenge=message.challenge or self.server.challenge)
             sender.send(message, *self.directory.find_endpoints("alpha", "beta"))
         wait_until(lambda: ping_peers(self.directory)["alpha"].addresses)
         return self.server.collect(CollectLeaseRequests())
@@ -165,6 +171,40 @@ def test_replayed_request_is_ignored_and_a_repeated_one_is_not(alpha: Alpha) -> 
     assert alpha.deliver(ASK)
     assert not alpha.deliver(ASK)
     assert alpha.deliver(replace(ASK, sequence=2))
+
+
+def test_recorded_request_is_refused_after_a_reload(alpha: Alpha, tmp_path: Path) -> None:
+    recorded, successor = replace(ASK, challenge=alpha.server.challenge), Alpha(tmp_path / "successor")
+    with closing(successor.store):
+        successor.store.transact({}, {SECRET_KEY: {"secret": alpha.directory.keys.lease}})
+        successor.refresh()
+    assert alpha.deliver(recorded)
+    assert not successor.deliver(recorded)
+    assert successor.deliver(ASK)
+
+
+def test_error_drops_only_its_message(alpha: Alpha) -> None:
+    alpha.server.receive_notice = Mock(side_effect=RuntimeError)
+    alpha.deliver(PeerMessage("ping", "", "alpha", "nonce", 0, generation=5))
+    assert not alpha.deliver(replace(ASK, nonce="x" * MAX_DATAGRAM_BYTES))
+    assert alpha.deliver(ASK)
+
+
+def test_no_message_of_a_monitor_has_an_effect(alpha: Alpha) -> None:
+    alpha.server.receive_notice = notices = Mock()
+    request, before = replace(ASK, challenge=alpha.server.challenge), read_unchecked(alpha.store)
+
+    @given(st.sampled_from(["ask", "ping"]), st.data())
+    def send(kind: str, data: st.DataObject) -> None:
+        body = data.draw(damage_json(asdict(request) | {"kind": kind}))
+        mac = hmac.digest(alpha.directory.keys.ping.encode(), body, "sha256")
+        with socket.socket(type=socket.SOCK_DGRAM) as monitor:
+            monitor.sendto(mac + body, *alpha.directory.find_endpoints("alpha", "beta"))
+        wait_until(lambda: ping_peers(alpha.directory)["alpha"].addresses)
+        assert not alpha.server.collect(CollectLeaseRequests())
+
+    send()
+    assert (notices.called, read_unchecked(alpha.store)) == (False, before)
 
 
 def test_forged_or_replayed_agreement_does_not_count(alpha: Alpha) -> None:
