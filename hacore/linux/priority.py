@@ -66,8 +66,8 @@ def lower_oom_score() -> None:
 
 
 PROTECTIONS: dict[str, Callable[[], None]] = {
-    "real-time priority (CAP_SYS_NICE or LimitRTPRIO=1)": set_realtime_priority,
-    "locked memory (CAP_IPC_LOCK or LimitMEMLOCK=infinity)": lock_memory,
+    "real-time priority (CAP_SYS_NICE)": set_realtime_priority,
+    "locked memory (CAP_IPC_LOCK)": lock_memory,
     "protection from the OOM killer (CAP_SYS_RESOURCE or OOMScoreAdjust=-1000)": lower_oom_score,
 }
 """The measures, by a description that names the required capability or unit setting."""

@@ -21,7 +21,9 @@ from __future__ import annotations
 
 import fcntl
 import os
+import pwd
 import select
+import shutil
 import signal
 import sys
 from collections.abc import Iterator
@@ -83,6 +85,7 @@ class ProcSettings(TypeSettings, frozen=True):
 
     command: Annotated[str | list[str], Meta(description="a shell command line or a list of strings")]
     directory: AbsolutePath = "/"
+    user: Annotated[str, Meta(description="the name of a user on every node")] = ""
     environment: Environment = field(default_factory=dict)
 
     def __post_init__(self) -> None:
@@ -106,7 +109,7 @@ class ProcessDriver(Inspectable, Killable, Packaged):
     usage = (
         "proc:NAME   a shell command that stays in the foreground. Start it with `exec`, so that the",
         "            program itself receives SIGTERM. It runs in / unless `directory` is set.",
-        "              --command TEXT; directory, environment.NAME",
+        "              --command TEXT; user, directory, environment.NAME",
     )
     is_identified_by_config = False
     stop_timeout_s: ClassVar[float] = 10.0
@@ -218,9 +221,9 @@ class ProcessDriver(Inspectable, Killable, Packaged):
 
     # ------------------------------------------------------------------------------------------------- start
 
-    def _variables(self, sid: str, settings: ProcSettings) -> dict[str, str]:
+    def _variables(self, sid: str, settings: ProcSettings, account: dict[str, str]) -> dict[str, str]:
         own = {name: read_text(sid, value) for name, value in settings.environment.items()}
-        return {**clean_environment(), **own, "HACORE_SID": sid, "HACORE_NODE_NAME": self.node}
+        return {**clean_environment(), **account, **own, "HACORE_SID": sid, "HACORE_NODE_NAME": self.node}
 
     def _launch(self, sid: str, settings: ProcSettings, launch_fd: int) -> None:
         log = self._file(sid, ".log")
@@ -246,12 +249,13 @@ class ProcessDriver(Inspectable, Killable, Packaged):
     def _spawn(self, sid: str, settings: ProcSettings, launch_fd: int, output: int, report: int) -> int:
         """Spawn the launcher, and return its pid. From here on the service may run, even if this process dies."""
         processes = ServiceProcesses(self.home, sid)
-        environment = self._variables(sid, settings) | processes.create_mark()
+        switch, account = _prepare_user(sid, settings.user)
+        environment = self._variables(sid, settings, account) | processes.create_mark()
         launcher = [sys.executable, "-I", "-S", launch.__file__, str(launch_fd), str(report)]
         launcher += [os.fspath(processes.create_cgroup() or ""), settings.directory]
         return os.posix_spawn(
             sys.executable,
-            [*launcher, *settings.words],
+            [*launcher, *switch, *settings.words],
             environment,
             file_actions=[
                 (os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0),
@@ -263,6 +267,20 @@ class ProcessDriver(Inspectable, Killable, Packaged):
             setsigmask=(),
             setsigdef=_RESET_SIGNALS,
         )
+
+
+def _prepare_user(sid: str, name: str) -> tuple[list[str], dict[str, str]]:
+    """Return the command prefix and the variables for running as this user. Unlike su, setpriv opens no session."""
+    if not name:
+        return [], {}
+    try:
+        user = pwd.getpwnam(name)
+    except KeyError:
+        raise ServiceError(f"{sid}: this node has no user {name}; run `useradd --system {name}` on each node") from None
+    if not (setpriv := shutil.which("setpriv")):
+        raise ServiceError(f"{sid}: the setting user needs the program setpriv; install util-linux")
+    prefix = [setpriv, f"--reuid={user.pw_uid}", f"--regid={user.pw_gid}", "--init-groups", "--"]
+    return prefix, {"HOME": user.pw_dir, "USER": name, "LOGNAME": name}
 
 
 def _kill(processes: ServiceProcesses) -> Processes:
