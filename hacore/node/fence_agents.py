@@ -33,7 +33,8 @@ from typing import Any, TypeVar
 from xml.etree import ElementTree
 from xml.etree.ElementTree import ParseError
 
-from hacore.core.documents.redaction import MASK, is_secret
+from hacore.core.documents.redaction import MASK
+from hacore.core.documents.secret_detector import is_secret
 from hacore.core.errors import HacoreError
 from hacore.core.evidence.reset import (
     BMC_AGENTS,

@@ -7,6 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from hacore.admin.api import change_checks, machine_checks, store_checks
+from hacore.admin.api.machine_checks import list_secret_files
 from hacore.admin.api.node_queries import (
     ask_peers,
     query_devices,
@@ -98,6 +99,7 @@ def check_store(directory: Path, node: str) -> Iterator[Condition]:
     if node:
         yield from check_registration(directory, node, view.snapshot)
         yield from _check_peers(directory, view.snapshot)
+        yield from machine_checks.check_secret_modes(load_config(directory), list_secret_files(view.snapshot))
         yield from _check_services(directory, node, view.snapshot)
         yield from _check_fencing(directory, settings_of(view.snapshot))
 

@@ -7,8 +7,9 @@ import re
 import socket
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from itertools import chain
 from pathlib import Path
 
 from hacore import __version__
@@ -16,7 +17,9 @@ from hacore.admin.api.notifications import URLS_FILE
 from hacore.admin.api.watchdog_checks import NEVER_TESTED, RESET_TEST_COMMAND, read_watchdog_status
 from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.machine.processes import is_active, is_enabled, lock_holder_pid
+from hacore.core.documents.schema import RESOURCES, SETTINGS
 from hacore.core.protocol.durations import Timing
+from hacore.core.protocol.requests import JSON, Snapshot
 from hacore.linux.control_group import find_cgroup
 from hacore.linux.netlink import TcpConnection, abort_connection
 from hacore.linux.systemd_units import run_program
@@ -67,9 +70,30 @@ def _check_secrets(directory: Path, config: Config) -> Iterator[Condition]:
         if not path.exists():
             fix = "create the file, or correct its name in hacore.toml"
             yield Condition(WarningCode.CONFIG_INVALID, str(path), f"{path} does not exist", fix)
-        elif path.stat().st_mode & 0o007 and "readable-files" not in config.accepted_risks:
+    yield from check_secret_modes(config, [*secrets, directory / "authority"])
+
+
+def check_secret_modes(config: Config, paths: Iterable[Path]) -> Iterator[Condition]:
+    """Check that these files are closed to other users, as far as they exist."""
+    for path in filter(Path.exists, paths):
+        if path.stat().st_mode & 0o007 and "readable-files" not in config.accepted_risks:
             problem = f"{path} is accessible to all users"
             yield Condition(WarningCode.FILE_EXPOSED, str(path), problem, f"run `chmod o= {path}`")
+
+
+def list_secret_files(snapshot: Snapshot) -> list[Path]:
+    """Return the files from which services and fence devices read secrets."""
+
+    def find(value: JSON) -> Iterator[Path]:
+        match value:
+            case {"file": str(path)} if len(value) == 1:
+                yield Path(os.path.normpath(path))
+            case dict():
+                yield from find([*value.values()])
+            case list():
+                yield from chain.from_iterable(map(find, value))
+
+    return sorted({*find([snapshot[RESOURCES].value, snapshot[SETTINGS].value])})
 
 
 def _check_state_directory(state: Path, config: Config) -> Iterator[Condition]:

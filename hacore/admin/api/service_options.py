@@ -36,6 +36,7 @@ def apply_options(resource: Resource, options: ServiceOptions) -> Resource:
     if unknown := sorted(options.keys() - set(_OPTION_NAMES)):
         raise ArgumentError(f"unknown option '{unknown[0]}'; known: {', '.join(_OPTION_NAMES)}")
     refuse_masks(options.get("settings"))
+    refuse_masks(options.get("command"), "command")
     config = dict(resource.config)
     members = [*resource.part_ids(), *convert_argument("members", options.get("members") or [], list[str])]
     sections = {member.partition(":")[2] for member in members}

@@ -17,7 +17,6 @@ from hacore.admin.api.configuration import Configuration
 from hacore.admin.api.node_queries import get_levels
 from hacore.admin.api.store_access import StoreConnection, read
 from hacore.admin.api.write_path import Applied, conclude, write_configuration
-from hacore.core.documents.redaction import is_secret
 from hacore.core.documents.rules import (
     Rule,
     Rules,
@@ -32,6 +31,7 @@ from hacore.core.documents.schema import (
     members_of,
     settings_of,
 )
+from hacore.core.documents.secret_detector import is_secret
 from hacore.core.errors import ArgumentError, InvalidInputError, NotFoundError, RefusedError
 from hacore.core.protocol.requests import JSON, Snapshot
 from hacore.node.config.machine import load_config

@@ -26,7 +26,7 @@ from hacore.admin.cli.options import (
 )
 from hacore.admin.cli.output import format_columns, print_answer, print_json, print_lines
 from hacore.admin.cli.plan_commands import dump_plan, format_change, format_plan, report_change
-from hacore.core.documents.redaction import MASK, has_inline_secret, mask_document
+from hacore.core.documents.redaction import MASK, mask_document
 from hacore.core.documents.rules import (
     CheckOfNode,
     NodeAffinity,
@@ -38,6 +38,7 @@ from hacore.core.documents.rules import (
     describe_rule,
 )
 from hacore.core.documents.schema import RULES, dump
+from hacore.core.documents.secret_detector import is_secret
 from hacore.core.errors import HacoreError, RefusedError
 from hacore.node.stores.encoding import parse_json
 
@@ -273,7 +274,7 @@ def rules(ctx: click.Context, as_json: bool) -> None:
 
 
 def _describe(rule: Rule) -> str:
-    if isinstance(rule, NodeCheck) and has_inline_secret(rule.check.command or rule.check.http):
+    if isinstance(rule, NodeCheck) and is_secret("", rule.check.command or rule.check.http):
         return f"{' '.join(rule.resources)} where {MASK} passes"
     return describe_rule(rule)
 

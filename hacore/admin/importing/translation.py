@@ -12,7 +12,8 @@ import tomli_w
 from msgspec import Struct
 
 from hacore.admin.api.cluster_file import format_key
-from hacore.core.documents.redaction import MASK, has_inline_secret, is_secret
+from hacore.core.documents.redaction import MASK
+from hacore.core.documents.secret_detector import is_secret
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.requests import JSON
 
@@ -108,7 +109,7 @@ class Translation(Struct):
         """Return the parameters with a reference to a file in place of each password, and record these files."""
         public: dict[str, JSON] = dict(parameters)
         for name, value in parameters.items():
-            if value and _may_be_secret(name, value):
+            if value in {CIBSECRET, MASK} or is_secret(name, value):
                 path = f"{SECRETS_DIRECTORY}/" + re.sub(r"[^\w.-]", "_", f"{owner}.{name}")
                 public[name] = {"file": path}
                 self.differ(origin, entry, "secret", f"write the value of {name} into {path} on each node, mode 600")
@@ -153,20 +154,6 @@ class Translation(Struct):
         for node, devices in self.fence_devices.items():
             header = f"[[{format_key(('fence_devices', node))}]]"
             yield ("fence_devices", node), [line for device in devices for line in (header, *_render_keys(device))]
-
-
-def _may_be_secret(name: str, value: str) -> bool:
-    """Whether to keep a value out of the file. The test is wider than that of `hacore export`, for unknown agents."""
-    assignments = [(name, value), *re.findall(r"\b(\w+)=(?=([^\s,]+))", value)]
-    has_cifs_login = re.search(r"\buser(name)?=[^,%]*%", value)
-    if has_cifs_login or any(_is_suspect(*each) for each in assignments):
-        return True
-    return value in {CIBSECRET, MASK} or has_inline_secret(value)
-
-
-def _is_suspect(name: str, value: str) -> bool:
-    has_hint = re.search(r"passw|secret|(pw|key|cookie|auth)\Z", name, re.IGNORECASE)
-    return is_secret(name, value) or bool(has_hint and not value.startswith("/"))
 
 
 def _render_remark(remark: Remark) -> list[str]:

@@ -9,7 +9,6 @@ parts of the documents invalid.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import fields, replace
@@ -19,7 +18,9 @@ from typing import Any, TypeAlias, TypeVar
 import msgspec
 
 from hacore.core.documents.checks import Check
+from hacore.core.documents.generation import GENERATION_KEY
 from hacore.core.documents.schema import ADMITTED, RESOURCES, RULES, SETTINGS, Admitted, Resource, Settings
+from hacore.core.documents.secret_detector import is_secret
 from hacore.core.documents.validation import type_of
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.requests import JSON, Clock, Job, Request, RowFired, Snapshot, Transact
@@ -35,25 +36,6 @@ _PUBLIC_CHECK_FIELDS = {*Check.__struct_fields__} - {"command", "http"}
 _FREQUENT_PUBLIC_REQUESTS = {Clock, RowFired}
 _DAEMONS_DOCUMENTS = ("lock/", "heartbeat/", "machine/")
 """Prefixes of documents whose content is public, although :func:`type_of` does not know them."""
-
-_CREDENTIAL_NAMES = (
-    r"(pass|passwd|password|passphrase|pwd|secret|token|community|credentials?"
-    r"|(api|secret|private|shared|auth)[_-]?key)"
-)
-_SECRET_NAME = re.compile(rf"{_CREDENTIAL_NAMES}\Z", re.IGNORECASE)
-_URL_PASSWORD = re.compile(r"://[^/@\s]*:[^/@\s]+@")
-_SECRET_PREFIXES = (
-    rf"(?i:{_CREDENTIAL_NAMES})[\"']?(=|: *)",
-    rf"(?<!\S)--(?!no-)[\w-]*{_CREDENTIAL_NAMES} +(?!-)",
-    r"(?i:[?&](key|auth|sig|signature|jwt)=)",
-    r"(?i:authorization: *(\w+ +|(?!\w+ ))|cookie: *[\w-]+=)",
-    r"\bcurl\b.* (-[a-zA-Z]*u *|--user +)[^\s:]+:",
-    r"\b(mysql|mariadb).* -p",
-    r"\b(redis|valkey)-cli\b.* -a +",
-)
-"""What precedes a secret in a command line or a URL."""
-_INLINE_SECRET = re.compile(rf"({'|'.join(_SECRET_PREFIXES)})(?!\"?[$`])\S")
-"""A value that the shell substitutes, such as "$(cat FILE)", is no secret."""
 
 R = TypeVar("R", bound=Request[Any])
 
@@ -223,38 +205,25 @@ def _is_public(key: str) -> bool:
 # ---------------------------------------------------------------------------------------------- output for operators
 
 
-def is_secret(name: str, value: JSON) -> bool:
-    """Whether a value is a URL with a password, or has the name of a secret. A secret's file is no secret."""
-    is_text = isinstance(value, str | int | float)
-    return is_text and bool(_SECRET_NAME.search(name) or _URL_PASSWORD.search(str(value)))
-
-
 def mask_secrets(value: JSON) -> JSON:
-    """Return a configuration without environment variables and passwords, which operators need not see."""
+    """Return a configuration without environment variables and passwords, which operators need not see.
+
+    A text with a secret is masked as a whole, so that :func:`find_masks` finds the mask.
+    """
+    if is_secret("", value):
+        return hide(value) if isinstance(value, list) else MASK
     if isinstance(value, list):
         return [mask_secrets(item) for item in value]
     if not isinstance(value, dict):
         return value
-    masked = {name: MASK if is_secret(name, item) else mask_secrets(item) for name, item in value.items()}
+    masked = {name: _mask_entry(name, item) for name, item in value.items()}
     if "environment" in value:
         masked["environment"] = _mask_variables(value["environment"])
-    for name in masked.keys() & {"health", "check"}:
-        masked[name] = _mask_check(masked[name])
-    if isinstance(checks := masked.get("member_health"), dict):
-        masked["member_health"] = {member: _mask_check(check) for member, check in checks.items()}
     return masked
 
 
-def has_inline_secret(text: str) -> bool:
-    """Whether a command line or a URL contains a password or a token in one of the usual forms."""
-    return bool(_URL_PASSWORD.search(text) or _INLINE_SECRET.search(text))
-
-
-def _mask_check(check: JSON) -> JSON:
-    """Hide the whole command or URL if it contains a secret, so that :func:`find_masks` finds the mask."""
-    if not isinstance(check, dict):
-        return check
-    return check | {kind: MASK for kind in ("command", "http") if has_inline_secret(str(check.get(kind, "")))}
+def _mask_entry(name: str, value: JSON) -> JSON:
+    return MASK if not isinstance(value, list) and is_secret(name, value) else mask_secrets(value)
 
 
 def _mask_variables(variables: JSON) -> JSON:
@@ -287,4 +256,7 @@ def refuse_masks(value: JSON, *place: str) -> None:
 
 def mask_document(key: str, value: JSON) -> JSON:
     """Return a document without environment variables and passwords."""
+    if key == GENERATION_KEY and isinstance(value, dict) and "old_clusters" in value:
+        # After a trial restore, these keys could reset the real cluster.
+        return value | {"old_clusters": hide(value["old_clusters"])}
     return value if _is_public(key) else mask_secrets(value)

@@ -30,6 +30,7 @@ from hacore.core.documents.schema import (
     Resource,
     Settings,
 )
+from hacore.core.documents.secret_detector import is_secret
 from hacore.core.documents.validation import valid_value
 from hacore.core.errors import OUTAGE_ADVICE, StoreUnavailableError
 from hacore.core.membership.machine_requests import RecordTakeover
@@ -275,6 +276,6 @@ def _find_differences(sides: tuple[tuple[JSON, JSON], ...], path: tuple[str, ...
 def _format_value(value: JSON, hidden: JSON) -> str:
     if value is None:
         return "unset"
-    if hidden != value and not isinstance(hidden, dict | list):
+    if (hidden != value and not isinstance(hidden, dict | list)) or is_secret("", hidden):
         return MASK
     return hidden if isinstance(hidden, str) and hidden else json.dumps(hidden)

@@ -7,8 +7,9 @@ import json
 import msgspec
 import pytest
 
-from hacore.core.documents.redaction import DocumentHider, hide_document, hide_request, is_secret, mask_secrets
+from hacore.core.documents.redaction import DocumentHider, hide_document, hide_request, mask_secrets
 from hacore.core.documents.schema import MEMBERS, RESOURCES, RULES, SETTINGS, STATUS
+from hacore.core.documents.secret_detector import is_secret
 from hacore.core.documents.validation import find_invalid_parts
 from hacore.core.protocol.requests import (
     JSON,
@@ -141,6 +142,25 @@ def test_requests_have_no_secrets(request_: Request[object]) -> None:
         ("passwd_script", "/usr/bin/get", False),
         ("snmp_auth_prot", "SHA", False),
         ("ip", "10.0.0.1", False),
+        ("hexadecimal_kg", "00ff", True),
+        ("erlang_cookie", "abc", True),
+        ("password", "password", True),
+        ("auth", "password", False),
+        ("auth", "md5", False),
+        ("check_passwd_use_empty", "true", False),
+        ("tlskey", "/etc/tls.key", False),
+        ("options", "username=u,password=x", True),
+        ("options", "user=u%x,ro", True),
+        ("options", "name=admin,secret=AQ==", True),
+        ("options", "credentials=/etc/cifs,sec=krb5,secretfile=/etc/ceph.key", False),
+        ("command", "PGPASSWORD=x exec sleep 9", True),
+        ("command", ["app", "--db-password", "x"], True),
+        ("command", "java -Ddb.password=x -jar app.jar", True),
+        ("command", "redis-server --requirepass x", True),
+        ("command", "ipmitool -H bmc -P x power status", True),
+        ("command", "app --tls-key /etc/app.key --auth md5", False),
+        ("arguments", ["-v", "/etc/passwd:/etc/passwd:ro"], False),
+        ("image", "sonarqube-community:10", False),
     ],
 )
 def test_secret_parameters(name: str, value: JSON, secret: bool) -> None:

@@ -16,6 +16,7 @@ from typing import NamedTuple, TypeAlias
 import msgspec
 
 from hacore.admin.api.doctor import run_checks
+from hacore.admin.api.machine_checks import list_secret_files
 from hacore.admin.api.notifications import URLS_FILE
 from hacore.admin.api.store_access import connect_store, read
 from hacore.admin.explain.cluster_view import ClusterView
@@ -134,21 +135,6 @@ class CommonSettings(msgspec.Struct, frozen=True):
                 replace_private(path, content)
         if not (directory / CONFIG_NAME).exists():
             write_config(directory, format_config(directory, node=node, endpoints=endpoints, notify=self.notify))
-
-
-def list_secret_files(snapshot: Snapshot) -> list[Path]:
-    """Return the files from which services and fence devices read secrets."""
-
-    def find(value: JSON) -> Iterator[Path]:
-        match value:
-            case {"file": str(path)} if len(value) == 1:
-                yield Path(os.path.normpath(path))
-            case dict():
-                yield from find([*value.values()])
-            case list():
-                yield from chain.from_iterable(map(find, value))
-
-    return sorted({*find([snapshot[RESOURCES].value, snapshot[SETTINGS].value])})
 
 
 def read_origin(directory: Path) -> str:

@@ -16,12 +16,12 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from hacore.admin.api.machine_checks import list_secret_files
 from hacore.admin.api.setup import (
     CommonSettings,
     Report,
     Setup,
     finish_patiently,
-    list_secret_files,
     read_origin,
     start_node,
 )
