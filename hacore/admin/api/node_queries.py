@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -87,6 +88,11 @@ def wake_crm(directory: Path, snapshot: Snapshot, node: str) -> None:
 
 def _find_peers(directory: Path, config: Config, snapshot: Snapshot | None) -> PeerDirectory:
     peers = PeerDirectory() if snapshot is None else PeerDirectory.of(snapshot)
+    if not peers.keys.ping and os.geteuid() != 0:
+        from hacore.admin.machine.relay import RELAY_SOCKET, RelayedStore, needs_relay
+
+        with suppress(HacoreError), closing(RelayedStore(RELAY_SOCKET)) as relay:
+            peers = relay.fetch_peers() if needs_relay(directory) else peers
     if not peers.keys.ping and config.node:
         peers = PeerDirectory.load(state_path(directory, config.node) / MONITOR_DIRECTORY)
     elif not peers.keys.ping:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import socket
-import threading
 import time
 from collections.abc import Callable
 from contextlib import closing, suppress
@@ -40,18 +39,19 @@ from hacore.admin.explain.etcd_conditions import find_etcd_conditions
 from hacore.admin.explain.request_conditions import warn_of_quorum
 from hacore.admin.explain.timer_status import TimerStatus, list_timers
 from hacore.admin.machine.etcd_health import SpaceReport, probe_endpoints, read_member_health, read_space
-from hacore.admin.machine.relay import RelayedStore, serve_client
+from hacore.admin.machine.relay import RELAY_SOCKET, RelayedStore, needs_relay, serve_client
 from hacore.core.documents.schema import Command, Disarm, Refusal, timing_or_default
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, ChangeTracker, Lock
 from hacore.core.protocol.requests import Snapshot, Votes
 from hacore.linux.clock import now_s, time_of_day_s
+from hacore.linux.tasks import Task
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S
-from hacore.node.config.machine import load_config
+from hacore.node.config.machine import load_config, state_path
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.runtime.generation_watch import explain_outdated
-from hacore.node.runtime.lease_messages import PeerDirectory
+from hacore.node.runtime.lease_messages import MONITOR_DIRECTORY, PeerDirectory
 from hacore.node.stores import Store, StoreError
 from hacore.node.stores.etcd import EtcdStore
 from hacore.node.stores.etcd_admin import count_etcd_votes
@@ -231,10 +231,22 @@ A = TypeVar("A")
 
 def run_relay(directory: Path, listener: socket.socket) -> NoReturn:
     """Read the store for each monitor that connects to ``listener``."""
+
+    def load_peers() -> PeerDirectory:
+        return PeerDirectory.load(state_path(directory, load_config(directory).node) / MONITOR_DIRECTORY)
+
     listener.setblocking(True)
     while True:
-        arguments = listener.accept()[0], partial(_open_for_reading, directory)
-        threading.Thread(target=serve_client, args=arguments, daemon=True).start()
+        connection = listener.accept()[0]
+        try:
+            Task("client", partial(serve_client, connection, partial(_open_for_reading, directory), load_peers)).start()
+        except RuntimeError:  # there are too many clients
+            connection.close()
+
+
+def connect_reader(directory: Path) -> closing[Store]:
+    """Open the store for a command that only reads; without root, through the relay. Raises StoreError."""
+    return closing(RelayedStore(RELAY_SOCKET) if needs_relay(directory) else open_as_operator(directory))
 
 
 def _open_for_reading(directory: Path) -> Store:

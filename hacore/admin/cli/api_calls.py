@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from contextlib import closing
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
 import click
@@ -11,6 +14,7 @@ from hacore.admin.api.control import Operation
 from hacore.admin.api.store_access import StoreConnection, connect_store
 from hacore.admin.cli.options import seconds_option
 from hacore.admin.cli.output import print_warnings
+from hacore.node.stores import Store
 
 if TYPE_CHECKING:
     from hacore.admin.api.cluster import Cluster
@@ -22,11 +26,11 @@ wait_option = seconds_option(
 )
 
 
-def open_connection(kind: type[Connection]) -> Connection:
+def open_connection(kind: type[Connection], connect: Callable[[Path], closing[Store]] = connect_store) -> Connection:
     """Open the store of -C until the current command ends. Progress is printed on stderr."""
     ctx = click.get_current_context()
     ctx.meta["command"] = ctx  # for usage errors that the API finds
-    return kind(ctx.obj, ctx.with_resource(connect_store(ctx.obj)), partial(click.echo, err=True))
+    return kind(ctx.obj, ctx.with_resource(connect(ctx.obj)), partial(click.echo, err=True))
 
 
 def open_cluster() -> Cluster:
@@ -34,6 +38,14 @@ def open_cluster() -> Cluster:
     from hacore.admin.api.cluster import Cluster
 
     return open_connection(Cluster)
+
+
+def read_cluster() -> Cluster:
+    """Do the same as :func:`open_cluster`, for a command that only reads, and so needs no root."""
+    from hacore.admin.api.cluster import Cluster
+    from hacore.admin.api.status_reader import connect_reader
+
+    return open_connection(Cluster, connect_reader)
 
 
 def report(operation: Operation, wait_s: float | None = None, summary: str = "") -> None:

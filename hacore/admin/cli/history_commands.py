@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from hacore.admin.cli.api_calls import open_cluster
+from hacore.admin.cli.api_calls import read_cluster
 from hacore.admin.cli.completion import complete_node, complete_service, node_argument, service_argument
 from hacore.admin.cli.options import json_option
 from hacore.admin.cli.output import format_columns, print_answer
@@ -58,7 +58,7 @@ def _print(answer: Answer, as_json: bool) -> None:
 @json_option
 def fenced(node: str, as_json: bool) -> None:
     """Explain why NODE was fenced or reset last."""
-    _print(open_cluster().why().fenced(node), as_json)
+    _print(read_cluster().why().fenced(node), as_json)
 
 
 @why.command(short_help="Explain why a node kept or killed its services.")
@@ -66,7 +66,7 @@ def fenced(node: str, as_json: bool) -> None:
 @json_option
 def outage(node: str, as_json: bool) -> None:
     """Explain the last time that the LRM of NODE had its lease extended, killed its services, or resumed."""
-    _print(open_cluster().why().outage(node), as_json)
+    _print(read_cluster().why().outage(node), as_json)
 
 
 @why.command(short_help="Explain why a service moved.")
@@ -74,7 +74,7 @@ def outage(node: str, as_json: bool) -> None:
 @json_option
 def moved(sid: str, as_json: bool) -> None:
     """Explain why SERVICE moved to another node last."""
-    _print(open_cluster().why().moved(sid), as_json)
+    _print(read_cluster().why().moved(sid), as_json)
 
 
 @why.command(short_help="Explain what a service or the cluster waits for.")
@@ -85,7 +85,7 @@ def waiting(sid: str, as_json: bool) -> None:
     from hacore.admin.api.status_reader import diagnose_outage
 
     try:
-        _print(open_cluster().why().waiting(sid), as_json)
+        _print(read_cluster().why().waiting(sid), as_json)
     except StoreError:
         for condition in diagnose_outage(click.get_current_context().obj):
             click.echo(f"warning: {condition.text}", err=True)
@@ -146,7 +146,7 @@ def _complete_subject(ctx: click.Context, parameter: click.Parameter, typed: str
 )
 @json_option
 def history(subject: str, since_s: float, limit: int, as_json: bool) -> None:
-    report = open_cluster().history(subject, since_s=since_s, limit=limit)
+    report = read_cluster().history(subject, since_s=since_s, limit=limit)
     rows = [(row.time, f"{row.user}@{row.host}" if row.user else row.host, row.text) for row in report.entries]
     lines = [f"Missing: {text}." for text in report.missing]
     if report.omitted:

@@ -13,8 +13,7 @@ import click
 from msgspec import to_builtins
 
 from hacore.admin.api.node_queries import PeerStatus, ask_peers, get_outage_warning
-from hacore.admin.api.status_reader import ClusterStatus, StatusReader, diagnose_outage
-from hacore.admin.api.store_access import connect_store
+from hacore.admin.api.status_reader import ClusterStatus, StatusReader, connect_reader, diagnose_outage
 from hacore.admin.cli.options import EXISTING_FILE, json_option, needs_extra, open_listener
 from hacore.admin.cli.output import format_columns, print_answer, print_json, print_lines
 from hacore.admin.explain.cluster_view import NodeStatus, PartStatus, ReplicaStatus, ServiceStatus
@@ -73,7 +72,7 @@ PENDING_RESTARTS = {None: "", "needed": "changes wait for a restart", "requested
 def status(directory: Path, *, watch: bool, as_json: bool) -> None:
     if watch and as_json:
         raise click.UsageError("--watch and --json exclude each other")
-    with connect_store(directory) as store:
+    with connect_reader(directory) as store:
         reader = StatusReader(directory, store)
         if watch:
             _watch(directory, reader)

@@ -1,10 +1,11 @@
 """A store for processes without privileges: a relay on a Unix socket reads for them, so they need no credentials.
 
-A request is one line of JSON: a list of prefixes to read, "space" or "health". The answer is one line, too.
+A request is one line of JSON: a list of prefixes to read, "space", "health" or "peers". The answer is one line, too.
 """
 
 from __future__ import annotations
 
+import os
 import socket
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack, closing, suppress
@@ -15,18 +16,22 @@ import msgspec
 
 from hacore.admin.machine.etcd_health import SpaceReport, read_member_health, read_space
 from hacore.core.documents.generation import GENERATION_KEY, generation_of
-from hacore.core.documents.schema import SECRET_KEY, dump
-from hacore.core.errors import HacoreError
+from hacore.core.documents.redaction import hide_document, mask_document
+from hacore.core.documents.schema import RULES, SECRET_KEY, dump
+from hacore.core.errors import HacoreError, RefusedError
 from hacore.core.evidence.observations import EtcdHealth
-from hacore.core.protocol.requests import JSON, Committed, Conflict, Document, Snapshot, Unavailable
+from hacore.core.protocol.requests import HISTORY, JSON, Committed, Conflict, Document, Snapshot, Unavailable
+from hacore.node.config.machine import SYSTEM_DIRECTORY
+from hacore.node.runtime.lease_messages import PeerDirectory
 from hacore.node.stores import Store, StoreError
 from hacore.node.stores.etcd import EtcdStore
 
+RELAY_SOCKET = Path("/run/hacore-relay.sock")
 MAX_REQUEST_BYTES = 1024
 ANSWER_TIMEOUT_S = 30.0
 """Longer than the start of the relay and a call to the store."""
 
-_Request: TypeAlias = tuple[str, ...] | Literal["space", "health"]
+_Request: TypeAlias = tuple[str, ...] | Literal["space", "health", "peers"]
 
 
 class _Answer(msgspec.Struct, omit_defaults=True):
@@ -34,18 +39,21 @@ class _Answer(msgspec.Struct, omit_defaults=True):
     unavailable: Unavailable | None = None
     space: SpaceReport | None = None
     health: EtcdHealth | None = None
+    peers: PeerDirectory | None = None
     error: str = ""
 
 
-def serve_client(connection: socket.socket, open_store: Callable[[], Store]) -> None:
-    """Answer requests until the client leaves, or sends an invalid one. The keys of the peers are left out."""
-    with ExitStack() as stack, suppress(OSError, ValueError, msgspec.DecodeError):
+def serve_client(
+    connection: socket.socket, open_store: Callable[[], Store], load_peers: Callable[[], PeerDirectory]
+) -> None:
+    """Answer requests until the client leaves, or sends an invalid one. Secrets are left out."""
+    with ExitStack() as stack, suppress(OSError, ValueError, RecursionError, msgspec.DecodeError):
         requests, store = stack.enter_context(stack.enter_context(connection).makefile("rb")), None
         while line := requests.readline(MAX_REQUEST_BYTES):
             request: _Request = msgspec.json.decode(line, type=_Request)
             try:
                 store = store or stack.enter_context(closing(open_store()))
-                answer = _read(store, request)
+                answer = _Answer(peers=load_peers().for_pings()) if request == "peers" else _read(store, request)
             except HacoreError as problem:
                 answer = _Answer(error=str(problem))
             connection.sendall(msgspec.json.encode(answer) + b"\n")
@@ -62,11 +70,23 @@ def _read(store: Store, request: _Request) -> _Answer:
         )
     if isinstance(answer := store.read(request), Unavailable):
         return _Answer(unavailable=answer)
-    documents = {key: document for key, document in answer.documents.items() if key != SECRET_KEY}
+    documents = {key: _hide_secrets(key, it) for key, it in answer.documents.items() if key != SECRET_KEY}
     if found := documents.get(GENERATION_KEY):  # after a trial restore, its keys could reset the real cluster
         public = msgspec.structs.replace(generation_of(answer), old_clusters=[])
         documents[GENERATION_KEY] = Document(dump(public), found.revision)
     return _Answer(Snapshot(documents, answer.revision))
+
+
+def _hide_secrets(key: str, document: Document) -> Document:
+    if key.startswith(HISTORY):  # it was written without them
+        return document
+    value = hide_document(key, document.value) if key == RULES else document.value  # a masked URL would be invalid
+    return Document(mask_document(key, value), document.revision)
+
+
+def needs_relay(directory: Path) -> bool:
+    """Whether this user lacks the keys to the cluster in ``directory``, and the relay serves that cluster."""
+    return os.geteuid() != 0 and directory.resolve() == SYSTEM_DIRECTORY.resolve() and RELAY_SOCKET.exists()
 
 
 class RelayedStore:
@@ -89,6 +109,10 @@ class RelayedStore:
         """Return which of etcd's members work; None for other stores."""
         return self._ask("health").health
 
+    def fetch_peers(self) -> PeerDirectory:
+        """Return this machine's copy of the nodes' addresses, with the key for pings. This needs no store."""
+        return self._ask("peers").peers or PeerDirectory()
+
     def transact(self, checks: Mapping[str, int], writes: Mapping[str, JSON]) -> Committed | Conflict | Unavailable:
         raise StoreError(f"the relay at {self._path} only reads; run this as root")
 
@@ -106,6 +130,9 @@ class RelayedStore:
                 self._is_connected = True
             self._socket.sendall(msgspec.json.encode(request) + b"\n")
             answer = msgspec.json.decode(self._answers.readline(), type=_Answer)
+        except PermissionError:
+            advice = "run this with sudo, or run `sudo usermod -aG hacore $USER` and log in again"
+            raise RefusedError(f"only root and the group hacore may read the cluster; {advice}") from None
         except (OSError, msgspec.DecodeError) as problem:
             raise StoreError(f"{self._path} does not answer: {problem}; see `systemctl status hacore-relay`") from None
         if answer.error:

@@ -152,6 +152,8 @@ class EtcdBackend(StoreBackend, frozen=True):
 def read_password(path: Path) -> str:
     try:
         return path.read_text().rstrip("\n")
+    except PermissionError:
+        raise StoreError(f"only root may read {path}; run this with sudo") from None
     except (OSError, UnicodeDecodeError) as problem:
         raise StoreError(f"cannot read {path} ({problem}); fix the file, or set another one in hacore.toml") from None
 

@@ -8,15 +8,20 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
+from hypothesis import given
 
-from hacore.admin.api.status_reader import RELAY_VARIABLE, ClusterMonitor, read_etcd_space, run_relay
-from hacore.admin.machine.relay import RelayedStore
-from hacore.core.documents.schema import SECRET_KEY
+from hacore.admin.api.status_reader import RELAY_VARIABLE, ClusterMonitor, StatusReader, read_etcd_space, run_relay
+from hacore.admin.api.store_access import connect_store, open_as_operator
+from hacore.admin.machine.relay import RelayedStore, serve_client
+from hacore.core.documents.checks import Check
+from hacore.core.documents.schema import SECRET_KEY, NodeCheck, dump
 from hacore.core.protocol.requests import Snapshot
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.node.history.history_store import read_history
+from hacore.node.runtime.lease_messages import PeerDirectory
 from hacore.node.stores import StoreError
-from tests.unit.cli.fake_cluster import FakeCluster
+from tests.support.damaged_input import damage_json
+from tests.unit.cli.fake_cluster import NODES, FakeCluster
 
 
 @pytest.fixture
@@ -64,3 +69,33 @@ def test_relay_ends_an_invalid_request_and_passes_errors_on(cluster: FakeCluster
         store.read(("",))
     with closing(RelayedStore(relay.with_name("none"))) as store, pytest.raises(StoreError, match="hacore-relay"):
         store.read(("",))
+
+
+def test_no_output_has_a_secret_and_the_relayed_status_stays_true(cluster: FakeCluster, relay: Path) -> None:
+    url = "http://host/?token=CANARY"
+    options = "--health-http", url, "--comment", "password=CANARY", "--set", "environment.A=CANARY"
+    cluster.run_ok("add", "proc:web", "--command", "PGPASSWORD=CANARY true", *options)
+    cluster.put("rules", {"up": dump(NodeCheck(resources=["proc:web"], check=Check(http=url)))})
+    cluster.run_round({}, frozenset(NODES))
+    for command in ("export", "config", "config proc:web --json", "history", "document show resources"):
+        assert "CANARY" not in cluster.run_ok(*command.split())
+    with closing(RelayedStore(relay)) as store:
+        assert "CANARY" not in repr(store.read(("",)))
+        relayed = StatusReader(cluster.directory, store).read(with_power=False)
+    assert (relayed.invalid, relayed.services["proc:web"].has_health_check) == ([], True)
+
+
+def test_each_request_is_answered_or_dropped(cluster: FakeCluster) -> None:
+    with connect_store(cluster.directory) as store:
+        before = store.read(("",))
+
+        @given(damage_json(["", "history/"]) | damage_json("health"))
+        def send(request: bytes) -> None:
+            client, server = socket.socketpair()
+            with client:
+                client.sendall(request)
+                client.shutdown(socket.SHUT_WR)
+                serve_client(server, lambda: open_as_operator(cluster.directory), PeerDirectory)
+
+        send()
+        assert store.read(("",)) == before
