@@ -64,7 +64,7 @@ class Plugins(Generic[T]):
         except PluginError as problem:
             return {}, [str(problem)]
         if not names:
-            return {}, [f"no {self._noun} is registered; install hacore with pip {RELOAD}"]
+            return {}, [f"no {self._noun} is registered; install hacore from its sources {RELOAD}"]
         loaded, problems = {}, []
         for name in names:
             try:

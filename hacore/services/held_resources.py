@@ -188,6 +188,9 @@ def _find_mount(source: str, directory: str) -> str:
         return ""  # tmpfs and the like exist on this machine only
     origin = _locate(source, own) if is_bind else ("", "")
     own_points = {mount.point for mount in own} - {directory}
+    # Only a user who may write to the directory can mount there, such as that of the service.
+    if any(it.is_of_user and (it.source, it.point) == (source.rstrip("/"), directory) for it in own):
+        return f"{source} is mounted on {directory}"
     for owner, mounts in _mount_tables():
         for mount in mounts:
             if is_bind:

@@ -186,7 +186,9 @@ def find_renderer() -> str:
     here = sysconfig.get_path("scripts")
     found = shutil.which("dot") or shutil.which("graphviz-pure") or shutil.which("graphviz-pure", path=here)
     if not found:
-        raise HacoreError("found neither Graphviz's dot nor graphviz-pure: pip install hacore[diagrams]")
+        raise HacoreError(
+            "found neither Graphviz's dot nor graphviz-pure: pip install '.[diagrams]' in hacore's sources"
+        )
     return found
 
 

@@ -200,7 +200,7 @@ def test_command_names_the_missing_solver(monkeypatch: pytest.MonkeyPatch) -> No
     monkeypatch.delitem(sys.modules, "model_check.checks.runner")
     result = CliRunner().invoke(main, ["protocol", "check", "--only", "lint"])
     assert result.exit_code == 1
-    assert result.output == "hacore: z3 is not installed: pip install hacore[check]\n"
+    assert result.output == "hacore: z3 is not installed: pip install '.[check]' in hacore's sources\n"
 
 
 # --------------------------------------------------------------------------------------------------------- truth tables

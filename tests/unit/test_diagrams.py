@@ -376,14 +376,14 @@ def test_command_names_what_to_install(tmp_path: Path, monkeypatch: pytest.Monke
         install_fake_programs(tmp_path, without, [], [])
         result = CliRunner().invoke(main, ["protocol", "diagram"])
     assert result.exit_code == 1
-    assert "pip install hacore[diagrams]" in result.output
+    assert "pip install '.[diagrams]' in hacore's sources" in result.output
     monkeypatch.setitem(sys.modules, "graphviz", None)
     for name in ("dot", "render"):
         monkeypatch.delitem(sys.modules, f"hacore_lab.diagrams.{name}")
     result = CliRunner().invoke(diagram_module.diagram)
     assert (result.exit_code, result.output) == (
         1,
-        "Error: graphviz is not installed: pip install hacore[diagrams]\n",
+        "Error: graphviz is not installed: pip install '.[diagrams]' in hacore's sources\n",
     )
 
 

@@ -13,7 +13,7 @@ from hacore.admin.api.node_queries import (
     query_devices,
 )
 from hacore.admin.api.status_reader import StatusReader, diagnose_outage
-from hacore.admin.api.store_access import connect_store
+from hacore.admin.api.store_access import connect_store, is_keyless_witness
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.explain.conditions import find_conditions
@@ -27,7 +27,7 @@ from hacore.core.operations.driver import Part, ServiceError
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import Snapshot, Unavailable
 from hacore.linux.clock import now_s
-from hacore.node.config.machine import CONFIG_NAME, ConfigError, find_exposure, load_config, state_path
+from hacore.node.config.machine import CONFIG_NAME, ConfigError, find_exposure, has_authority, load_config, state_path
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.reports.collectors import find_missing
 from hacore.node.runtime.joining import identify_machine
@@ -61,6 +61,12 @@ def _run_checks(directory: Path) -> Iterator[Condition]:
     except ConfigError as problem:
         yield Condition(WarningCode.CONFIG_INVALID, "", str(problem), "fix it, or write a new one with `hacore init`")
         return
+    if is_keyless_witness(directory):
+        yield from store_checks.check_own_member(directory)
+        return
+    if store_checks.is_witness(directory) and has_authority(directory):
+        fix = 'once nodes have joined, remove them as "On a witness" in docs/howto/lost-majority.md shows'
+        yield Condition(WarningCode.FILE_EXPOSED, str(directory), "this witness has the keys of a node", fix)
     is_local_cluster = (directory / HARDWARE_EVENTS_FILE).exists()
     if not (node or is_local_cluster or store_checks.is_witness(directory)):
         text = f"{directory / CONFIG_NAME} does not exist, or names no node"

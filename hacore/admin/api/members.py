@@ -17,7 +17,7 @@ from hacore.admin.explain.codes import Condition, refuse_failures
 from hacore.admin.machine.first_documents import POLL_INTERVAL_S, create
 from hacore.core.documents.schema import Settings, members_of
 from hacore.core.documents.shape import etcd_urls_of
-from hacore.core.errors import RefusedError
+from hacore.core.errors import OperationFailedError, RefusedError
 from hacore.core.manager.node_lifecycle import MachineBoot, Registration
 from hacore.core.membership.etcd_member import find_host
 from hacore.core.membership.shape_changes import remove_voter
@@ -83,7 +83,7 @@ class MemberEditor(StoreConnection):
         """Remove a node or a witness. An etcd member that hacore has set up is removed if it no longer runs.
 
         Two nodes that remain without a witness become a pair. Raises RefusedError while services may run on the node,
-        or if the removal would switch off a rule.
+        or if the removal would switch off a rule. Raises OperationFailedError if its etcd member is left.
         """
 
         def drop(snapshot: Snapshot, old: Configuration) -> Configuration:
@@ -106,11 +106,15 @@ class MemberEditor(StoreConnection):
         endpoints = load_backend(self.directory).endpoints
         members = open_admin(self.directory, endpoints).list_members()
         if any(member.name == name and is_listening(find_host(member.peer_url)) for member in members):
-            advice = "to remove it, run `systemctl disable --now etcd` there, then repeat this command"
+            advice = (
+                "run `systemctl disable --now etcd` there, then repeat this command; "
+                "if you no longer control that machine, add --stolen"
+            )
             if not was_node:
-                raise RefusedError(f"{name} is a witness, and its etcd member runs; {advice}")
-            self.on_progress(f"{name} remains a witness, because its etcd member runs; {advice}")
-            return
+                raise RefusedError(f"the etcd member of {name} still runs; {advice}")
+            raise OperationFailedError(
+                f"{name} is no node any more, but its etcd member still runs and votes; {advice}"
+            )
         run_steps(self.directory, remove_voter(endpoints, name))
         settle_shape(self.directory, self.on_progress)
 

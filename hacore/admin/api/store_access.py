@@ -12,11 +12,14 @@ from hacore.core.documents.schema import dump
 from hacore.core.documents.validation import keep_unread_parts, leave_out_invalid
 from hacore.core.errors import OUTAGE_ADVICE, StoreError, StoreUnavailableError
 from hacore.core.protocol.requests import JSON, Committed, ServiceDescription, Snapshot, Unavailable
-from hacore.node.history.history_store import commit_change
+from hacore.linux.file_access import read_head
+from hacore.node.history.history_store import commit_change, record_command
 from hacore.node.stores import Store
 
 MAX_ATTEMPTS = 100
 """How often a change is tried. A conflict means that another writer succeeded, so few attempts are needed."""
+
+WITNESS_ORIGIN = "witness"
 
 A = TypeVar("A")
 
@@ -40,7 +43,20 @@ def open_as_operator(directory: Path) -> Store:
             f"no cluster in {directory}; give its directory (`hacore -C DIR ...` or HACORE_DIR), "
             f"or create one: `hacore create --help` for several machines, `hacore local up` for a trial on this one"
         )
+    if is_keyless_witness(directory):
+        raise StoreError("this machine is a witness, which has no password for the store; run this on a node")
     return load_config(directory).store.open(directory, OPERATOR_TIMEOUT_S)
+
+
+def is_keyless_witness(directory: Path) -> bool:
+    """Whether this machine has joined as a witness, and has not got the keys of a node since."""
+    return read_head(directory / "origin") == WITNESS_ORIGIN and not (directory / "password").exists()
+
+
+def record_in_history(directory: Path, command: str, machine: str = "") -> None:
+    """Record a command that changes no document. Logs a warning if the store does not answer."""
+    with connect_store(directory) as store:
+        record_command(store, command, machine)
 
 
 def connect_store(directory: Path) -> closing[Store]:

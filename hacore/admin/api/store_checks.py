@@ -21,12 +21,15 @@ from hacore.admin.machine.etcd_health import (
 )
 from hacore.core.documents.schema import Settings
 from hacore.core.evidence.observations import EtcdHealth
+from hacore.core.membership.etcd_member import find_member, read_own_address
+from hacore.core.membership.machine_requests import AskMembers
 from hacore.core.protocol.durations import TimingError
 from hacore.core.protocol.requests import Snapshot, Unavailable
 from hacore.linux.peer_socket import find_addresses
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S, read_settings, timing_of
 from hacore.node.config.machine import load_config
 from hacore.node.config.store_backends import EtcdBackend
+from hacore.node.runtime.member_host import run_steps
 from hacore.node.stores import StoreError
 from hacore.node.stores.etcd import EtcdStore
 from hacore.proxmox.backend import MAKE_TIMEOUT_S, NETWORK_OUTAGE_S, CorosyncError, PmxcfsBackend, read_timeouts
@@ -40,6 +43,17 @@ def is_witness(directory: Path) -> bool:
     config = load_config(directory)
     endpoints = config.store.endpoints if isinstance(config.store, EtcdBackend) else ()
     return not config.node and any(urlsplit(url).hostname in find_addresses() for url in endpoints)
+
+
+def check_own_member(directory: Path) -> Iterator[Condition]:
+    """Check what a witness can without a password: that its etcd member answers, and lists itself as a voter."""
+    address = run_steps(directory, read_own_address())
+    if not (own := find_member(run_steps(directory, iter(AskMembers(address))), address)):
+        fix = "see `systemctl status etcd` here, and `hacore status` on a node"
+        yield Condition(WarningCode.STORE_UNAVAILABLE, "", "this witness's etcd member does not answer", fix)
+    elif own.is_learner:
+        fix = "repeat `hacore member invite --witness` on a node"
+        yield Condition(WarningCode.NODE_WITHOUT_VOTE, own.name, "this witness has no vote yet", fix)
 
 
 def check_encryption(directory: Path) -> Iterator[Condition]:

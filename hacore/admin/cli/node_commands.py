@@ -91,7 +91,7 @@ services. The file may contain passwords: chmod 600.
   jsons://example.org/hook
 
 By default, only events that may need action are sent, and a follow-up when they are resolved; --all sends every event.
-Requires hacore[notify].
+Needs the extra `notify`.
 
 \b
 Examples:

@@ -59,7 +59,9 @@ def needs_extra(extra: str) -> Iterator[None]:
     try:
         yield
     except ModuleNotFoundError as missing:
-        raise click.ClickException(f"{missing.name} is not installed: pip install hacore[{extra}]") from None
+        raise click.ClickException(
+            f"{missing.name} is not installed: pip install '.[{extra}]' in hacore's sources"
+        ) from None
 
 
 seconds_option = partial(click.option, type=_SECONDS, metavar="SECONDS")

@@ -108,7 +108,7 @@ Examples:
 @click.option(
     "--node", "nodes", multiple=True, callback=parse_nodes, metavar="NAME=ADDRESS", help="A new address; repeatable."
 )
-@click.option("--check", is_flag=True, help="Only check the file, and show its date and its nodes.")
+@click.option("--check", is_flag=True, help="Only check the file, and show what root would run, including passwords.")
 @yes_option
 @click.pass_obj
 def restore(directory: Path, *, file: Path, nodes: list[tuple[str, str]], check: bool, yes: bool) -> None:
@@ -119,7 +119,9 @@ def restore(directory: Path, *, file: Path, nodes: list[tuple[str, str]], check:
     saved = read_backup(file)
     text = f"{file} was made on {saved.made_at:%Y-%m-%d %H:%M} UTC, and has the nodes {', '.join(saved.nodes)}"
     if check:
-        click.echo(text)
+        click.echo(f"{text}\nafter a restore, root runs or installs these:")
+        for line in saved.list_commands() or ["nothing"]:
+            click.echo(f"  {line}")
         return
     print_step(text)
     if not yes:

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import io
+import os
 import re
 import signal
 import socket
+import stat
 import sys
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import asdict
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
@@ -36,7 +40,6 @@ from hacore.admin.cli.options import (
 from hacore.admin.cli.output import format_columns, print_answer, print_lines, print_warnings
 from hacore.admin.machine.processes import handle_signals
 from hacore.core.documents.schema import PAIR_SIZE, check_node
-from hacore.core.errors import StoreError
 from hacore.node.watchdogs.watchdog_info import WatchdogInfo
 
 if TYPE_CHECKING:
@@ -45,10 +48,12 @@ if TYPE_CHECKING:
 
 JOIN_HELP = """Make this machine a node of a cluster, or a witness, which runs a member of etcd but no services.
 
-LOGIN, such as root@alpha, is any machine of the cluster. This machine gets its certificates and the authority from
+LOGIN, such as root@alpha, is any node of the cluster. This machine gets its certificates and the authority from
 there, over ssh. It then sets up DIR/hacore.toml, etcd and the watchdog's kernel module, runs the doctor, and starts
 hacore. A node runs a member of etcd if `hacore create` was given its address, if etcd has fewer than three, or in place
 of a member that is down. A third machine ends a pair, and a witness can join again as a node.
+
+A witness gets no login and no passwords, so a node must invite it: see `hacore member invite --help`.
 
 Join one machine at a time. The command can be repeated after an interruption. It refuses a machine whose etcd is in
 use. Without LOGIN and --invitation, it uses the existing store that DIR/hacore.toml names: see `hacore init --help`.
@@ -56,7 +61,6 @@ use. Without LOGIN and --invitation, it uses the existing store that DIR/hacore.
 \b
 Examples:
   hacore join root@alpha
-  hacore join root@alpha --witness      the third machine of a cluster with two nodes
   hacore join root@alpha --replace      in place of a dead machine of this name, or with a new address
   hacore join --replace                 repair this machine's etcd member; its data is kept aside
   hacore join --invitation beta.json    without ssh; see `hacore member invite --help`
@@ -67,7 +71,6 @@ Examples:
 @click.argument("login", required=False)
 @click.option("--invitation", "file", type=click.File("rb"), help="The output of `hacore member invite`; - for stdin.")
 @click.option("--name", help="With LOGIN: this machine's name in the cluster. Default: its host name.")
-@click.option("--witness", is_flag=True, help="Run only a member of etcd.")
 @click.option("--replace", is_flag=True, help="Confirm that no other machine with this name is running.")
 @yes_option
 @click.pass_obj
@@ -77,38 +80,47 @@ def join(
     login: str | None,
     file: BinaryIO | None,
     name: str | None,
-    witness: bool,
     replace: bool,
     yes: bool,
 ) -> None:
     from hacore.admin.machine.template import find_host_name
 
     with needs_extra("tls"):
-        from hacore.admin.api.setup.invitation import fetch_invitation, invite_itself, parse_invitation
+        from hacore.admin.api.setup.invitation import (
+            WitnessInvitation,
+            fetch_invitation,
+            invite_itself,
+            parse_invitation,
+        )
         from hacore.admin.api.setup.join import join_cluster
+        from hacore.admin.api.setup.witness import join_as_witness
     if login and file:
         raise click.UsageError("give either LOGIN or --invitation")
     if name and not login:
         raise click.UsageError("--name requires LOGIN")
-    if replace and not yes:
+    invitation = parse_invitation(file, file.name) if file else None
+    if replace and not yes and not isinstance(invitation, WitnessInvitation):
         if file and not file.seekable():
             raise click.UsageError("with an invitation from a pipe, confirm --replace with --yes")
         click.confirm(
             "If another machine with this name is running, its services will run twice. Continue?", abort=True
         )
-    invitation = parse_invitation(file.read(), file.name) if file else None
     if login:
         invitation = fetch_invitation(login, name or find_host_name())
     elif replace and not file:
         invitation = invite_itself(directory)
-    print_setup(join_cluster(directory, invitation, is_witness=witness, replaces=replace, report=print_step))
+    if isinstance(invitation, WitnessInvitation):
+        join_as_witness(directory, invitation, print_step, replaces=replace)
+        click.echo("this machine is a witness; it gets its vote from `hacore member invite` on the node")
+        return
+    print_setup(join_cluster(directory, invitation, replaces=replace, report=print_step))
 
 
 def print_step(step: str) -> None:
     click.echo(step, err=True)
 
 
-def print_setup(setup: Setup, next_step: str = "run `hacore join` on the next one") -> None:
+def print_setup(setup: Setup, next_step: str = "run `hacore join` on the next one, or invite a witness") -> None:
     print_warnings(setup.warnings)
     click.echo(f"{setup.node} is online" if setup.node else "this machine is a witness")
     if setup.etcd_members:
@@ -147,13 +159,40 @@ def add(node: str) -> None:
 
 @member.command()
 @click.argument("node")
-def remove(node: str) -> None:
-    """Remove NODE from the cluster. This is refused while services may run on it.
+@click.option("--stolen", is_flag=True, help="Also replace all keys and passwords that NODE has had.")
+@click.option(
+    "--via",
+    default="ssh root@{node}",
+    show_default=True,
+    metavar="PREFIX",
+    help="With --stolen: the command prefix that reaches each remaining machine; {node} stands for its name.",
+)
+@yes_option
+@click.pass_obj
+def remove(directory: Path, *, node: str, stolen: bool, via: str, yes: bool) -> None:
+    """Remove NODE, or a witness, from the cluster. This is refused while services may run on it.
 
-    Its etcd member is removed, too, unless that still runs. So this also removes a witness that is off. Two nodes
-    that remain without a witness become a pair: see docs/howto/change-shape.md.
+    Its etcd member is removed, too, so stop that first. Two nodes that remain without a witness become a pair: see
+    docs/howto/change-shape.md.
+
+    A removed machine keeps valid keys. --stolen shuts it out, even while it runs: all other machines get a new
+    certificate authority, new passwords and a new key for their messages, over ssh. Their services keep running. The
+    command can be repeated after an interruption. See docs/security.md.
     """
-    print_membership(open_cluster().remove_member(node))
+    if not stolen:
+        print_membership(open_cluster().remove_member(node))
+        return
+    with needs_extra("tls"):
+        from hacore.admin.api.setup.stolen_machine import StolenMachineRemoval
+    removal = StolenMachineRemoval(directory, node, via, print_step)
+    print_step(f"these machines get the new keys: {', '.join(removal.remaining)}")
+    if not yes:
+        click.confirm(f"Do you trust them all, and can {node} no longer log in to them?", abort=True)
+    print_membership(removal.run())
+    click.echo(
+        f"{node} is shut out. Now change the passwords of services, fence devices and notifications, "
+        "check `hacore export` for changes by the thief, and make a new backup."
+    )
 
 
 @member.command(short_help="Make this machine NODE, in place of one that is off.")
@@ -178,23 +217,37 @@ def replace(node: str, yes: bool) -> None:
 @member.command(short_help="Print what a machine needs to join, without ssh.")
 @click.argument("name")
 @click.argument("addresses", metavar="ADDRESS...", nargs=-1, required=True, type=ip_address)
+@click.option("--witness", is_flag=True, help="Invite a witness, whose etcd member gets the first ADDRESS.")
 @click.pass_obj
-def invite(directory: Path, name: str, addresses: tuple[IPv4Address | IPv6Address, ...]) -> None:
-    """Print the certificates and passwords with which the machine NAME can join. List all its IP addresses.
+def invite(directory: Path, name: str, addresses: tuple[IPv4Address | IPv6Address, ...], witness: bool) -> None:
+    """Print the keys with which the machine NAME can join. List all its IP addresses.
 
-    Run this on any machine of the cluster. `hacore join LOGIN` does so over ssh. The output gives root on
-    all nodes, so keep it secret, and delete it after use.
+    Run this on any node. `hacore join LOGIN` does so over ssh. An invitation is a master key: it gives root on all
+    nodes, can be used again, and does not expire for years. So delete it after use. A file gets the mode 600.
+
+    A witness gets only the key of its etcd member, which you must keep as secret. This command then waits for that
+    member, and gives it its vote. If you carry a file there, repeat this command afterwards. The witness takes the
+    place of one with this name that does not answer, or else the vote of a node that is down.
 
     \b
     Examples:
-      hacore member invite beta 10.0.0.2 | ssh root@beta hacore join --invitation -
-      (umask 077; hacore member invite beta 10.0.0.2 > beta.json)
+      hacore member invite beta 10.0.0.2 > beta.json
+      hacore member invite gamma 10.0.0.3 --witness | ssh root@gamma hacore join --invitation -
     """
     with needs_extra("tls"):
-        from hacore.admin.api.setup.invitation import invite
+        from hacore.admin.api.setup.invitation import format_invitation, invite
+        from hacore.admin.api.setup.witness import admit_witness, invite_witness
     if sys.stdout.isatty():
         raise click.UsageError("an invitation is secret; redirect it to a file, or pipe it to `hacore join`")
-    click.echo(invite(directory, name, [*map(str, addresses)]).to_json())
+    with suppress(io.UnsupportedOperation):
+        if stat.S_ISREG(os.fstat(sys.stdout.fileno()).st_mode):
+            os.fchmod(sys.stdout.fileno(), 0o600)
+    if not witness:
+        click.echo(format_invitation(invite(directory, name, [*map(str, addresses)])))
+        return
+    invitation = invite_witness(directory, name, [*map(str, addresses)], print_step)
+    click.echo(format_invitation(invitation))
+    admit_witness(directory, invitation, print_step)
 
 
 def print_membership(membership: Membership) -> None:
@@ -369,16 +422,9 @@ def _make_credentials(directory: Path, nodes: dict[str, list[str]], rotation: Ro
     if bool(nodes) == bool(rotation):
         raise click.UsageError("--tls requires either --node NAME=ADDRESS for each node, or --rotate")
     with needs_extra("tls"):
-        from hacore.admin.api.setup.invitation import list_machines
-        from hacore.admin.machine.credentials import create_credentials, is_authority_shared, rotate_credentials
-    if rotation and is_authority_shared(directory):
-        try:
-            nodes = list_machines(directory)
-        except StoreError as problem:
-            if rotation != "certificates":  # a machine that is left out would lose the store
-                raise
-            print_step(f"{problem}; if a machine is missing below, run this command there, too")
-    made = rotate_credentials(directory, rotation, nodes) if rotation else create_credentials(directory, nodes)
+        from hacore.admin.api.setup.invitation import rotate_certificates
+        from hacore.admin.machine.credentials import create_credentials
+    made = rotate_certificates(directory, rotation, print_step) if rotation else create_credentials(directory, nodes)
     click.echo(f"authority: {made.home}, valid until {made.authority_expiry:%Y-%m-%d}")
     click.echo("  Keep this directory secret, and back it up.")
     click.echo(f"certificates: valid until {made.certificate_expiry:%Y-%m-%d}")

@@ -306,7 +306,7 @@ def doctor(ctx: click.Context, as_json: bool) -> None:
     ctx.exit(1 if any(level == "fail" for level, _ in levels) else 0)
 
 
-METRICS_HELP = """Print metrics of the cluster and of this machine for Prometheus. Needs `pip install hacore[metrics]`.
+METRICS_HELP = """Print metrics of the cluster and of this machine for Prometheus. Needs the extra `metrics`.
 
 --listen serves them at http://ADDRESS:PORT/metrics, at most a few seconds old. Every client can read them, and they
 name all nodes and services. Without ADDRESS, only this machine can connect.
@@ -348,7 +348,7 @@ def _report(problem: str) -> None:
     click.echo(f"hacore: {problem}", err=True)
 
 
-WEB_HELP = """Serve a read-only status page, until Ctrl-C. Needs `pip install hacore[web]`.
+WEB_HELP = """Serve a read-only status page, until Ctrl-C. Needs the extra `web`.
 
 The page shows nodes and services, what they wait for, and the recent history.
 

@@ -80,6 +80,7 @@ _MEMBER_TEXTS = {
     ),
 }
 """The code, the meaning and the remedy of each verdict."""
+INVITE_WITNESS = "hacore member invite NAME ADDRESS --witness | ssh root@ADDRESS hacore join --invitation -"
 _REPLACEMENTS = {
     MemberVerdict.UNREACHABLE: "that machine is lost for good, run `hacore join root@ANY-NODE --replace` on a new one",
     MemberVerdict.NOT_RUNNING: "the member's data is damaged, run `hacore join --replace` there",
@@ -111,7 +112,9 @@ def check_votes(view: ClusterView, health: EtcdHealth) -> Iterator[Condition]:
     is_chosen = len(names) == health.endpoint_count == 1 and not any(map(view.list_voters_on, nodes))
     if len(nodes) > 1 and len(names) < (PAIR_SIZE if view.is_pair else FAULT_TOLERANT_ETCD_MEMBERS) and not is_chosen:
         problem = f"only {' and '.join(names)} can vote in etcd, so the store is lost with {' or '.join(names)}"
-        remedy = f"add members: {IF_OWN_ETCD}, run `hacore join root@{names[0]}` on another machine, or with --witness"
+        remedy = (
+            f"add members: {IF_OWN_ETCD}, run `hacore join root@{names[0]}` on another machine, or invite a witness"
+        )
         if view.is_pair:
             remedy = f"start the other machine; a new one needs `hacore join root@{names[0]}`"
         remedy += "; add --replace if the machine replaces a member"
@@ -124,7 +127,7 @@ def check_votes(view: ClusterView, health: EtcdHealth) -> Iterator[Condition]:
 def _describe_missing_vote(view: ClusterView, name: str, join: str) -> Condition:
     effect = "it does not count for the store's quorum"
     if name not in members_of(view.snapshot):
-        remedy = f"run `{join} --witness` there, with --replace if it was a member"
+        remedy = f"run `{INVITE_WITNESS}` on a node, with --replace if it was a member"
     elif view.is_pair:
         effect = "it cannot take over"
         remedy = "if it has joined before, it rejoins by itself: see `systemctl status hacore-takeover` there"

@@ -20,7 +20,7 @@ import os
 import pwd
 import secrets
 import tarfile
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -184,6 +184,10 @@ PASSWORDS = ("password", "metrics-password")
 """The files with the passwords of etcd's users hacore and hacore-metrics; each node has them."""
 AUTHORITY_FILES = ("root-password", "authority.pem")
 """In this order, so that a machine which has the authority has both."""
+ALL_PASSWORDS = (*PASSWORDS, "authority/root-password")
+NODE_FILES = (*ALL_PASSWORDS, "ca.pem", "client.pem", "client.key", "authority/authority.pem")
+MEMBER_FILES = ("ca.pem", "member.pem", "member.key")
+"""The files of an etcd member. A witness gets no others."""
 
 
 class ArchivedFile(NamedTuple):
@@ -208,27 +212,36 @@ class Credentials(NamedTuple):
 
 
 def create_credentials(
-    directory: Path, addresses: Mapping[str, Sequence[str]], *, with_authority: bool = False
+    directory: Path,
+    addresses: Mapping[str, Sequence[str]],
+    *,
+    with_authority: bool = False,
+    witnesses: Collection[str] = (),
 ) -> Credentials:
     """Write the archives of the nodes whose addresses are given. An existing authority and passwords are kept.
 
     ``with_authority`` adds the authority and root's password. Raises InvalidInputError if the authority is damaged.
     """
     names = {node: [node, *addresses[node]] for node in addresses}
-    return _write_archives(directory.absolute() / "authority", names, None, with_authority=with_authority)
+    return _write_archives(directory.absolute() / "authority", names, None, witnesses, with_authority=with_authority)
 
 
-def rotate_credentials(directory: Path, rotation: Rotation, machines: Mapping[str, Sequence[str]] = {}) -> Credentials:
+def rotate_credentials(
+    directory: Path, rotation: Rotation, machines: Mapping[str, Sequence[str]] = {}, witnesses: Collection[str] = ()
+) -> Credentials:
     """Renew the certificates of ``machines``, for these and their earlier addresses; by default those in all archives.
 
     Raises NotFoundError, RefusedError and InvalidInputError.
     """
     home = directory.absolute() / "authority"
-    machines = machines or {path.stem: [] for path in sorted(home.glob("*.tar"))}
+    if not machines:
+        archives = {path.stem: path.read_bytes() for path in sorted(home.glob("*.tar"))}
+        machines = {name: [] for name in archives}
+        witnesses = [name for name in archives if is_complete_archive(archives[name], for_witness=True)]
     if not machines or not has_authority(directory):
         raise NotFoundError(f"no certificates were made in {home}; run `hacore init --tls --node NAME=ADDRESS`")
     names = {name: [*dict.fromkeys([name, *read_addresses(directory, name), *machines[name]])] for name in machines}
-    return _write_archives(home, names, rotation, with_authority=is_authority_shared(directory))
+    return _write_archives(home, names, rotation, witnesses, with_authority=is_authority_shared(directory))
 
 
 def is_authority_shared(directory: Path) -> bool:
@@ -273,20 +286,44 @@ def install_authority(directory: Path, node: str, archive: bytes) -> None:
 
 def pack_installed(directory: Path) -> bytes:
     """Return an archive of the files that this machine and its etcd member use. Raises OSError."""
-    own = (*PASSWORDS, "ca.pem", "client.pem", "client.key", *(f"authority/{name}" for name in AUTHORITY_FILES))
-    owners = {directory.absolute() / name: "root" for name in own}
-    owners |= {Path(ETCD_DIRECTORY, name): "etcd" for name in ("ca.pem", "member.pem", "member.key")}
+    owners = {directory.absolute() / name: "root" for name in NODE_FILES}
+    owners |= {Path(ETCD_DIRECTORY, name): "etcd" for name in MEMBER_FILES}
     return _pack([ArchivedFile(path, path.read_bytes(), owner) for path, owner in owners.items()], datetime.now(UTC))
 
 
-def has_same_passwords(directory: Path, archive: bytes) -> bool:
-    """Whether the archive belongs to the same cluster as the installed files. Certificates may have been replaced."""
-    contents = {directory / Path(entry.name).name: content for entry, content in _unpack(archive)}
-    return all(path.exists() and path.read_bytes() == contents[path] for path in map(directory.joinpath, PASSWORDS))
+def pack_passwords(directory: Path, *, are_new: bool) -> bytes:
+    """Return an archive with the passwords of all three users of etcd: new ones, or those of this machine."""
+    paths = (directory.absolute() / name for name in ALL_PASSWORDS)
+    files = [ArchivedFile(path, _make_password() if are_new else path.read_bytes()) for path in paths]
+    return _pack(files, datetime.now(UTC))
+
+
+def is_complete_archive(archive: bytes, *, for_witness: bool) -> bool:
+    """Whether the archive has the files of a node with the authority, or those of a witness, and no others."""
+    wanted = [("etcd", name) for name in MEMBER_FILES]
+    if not for_witness:
+        wanted += [("root", Path(name).name) for name in NODE_FILES]
+    try:
+        found = [(entry.uname, Path(entry.name).name) for entry, content in _unpack(archive) if content.isascii()]
+    except (tarfile.TarError, ValueError, KeyError):
+        return False
+    return sorted(found) == sorted(wanted)
+
+
+def is_same_cluster(directory: Path, archive: bytes) -> bool:
+    """Whether the archive has this machine's password or authority. A witness has only the latter."""
+    contents = {Path(entry.name).name: content for entry, content in _unpack(archive)}
+    installed = directory / "password", Path(ETCD_DIRECTORY, "ca.pem")
+    return any(path.exists() and path.read_bytes() == contents[path.name] for path in installed)
 
 
 def _write_archives(
-    home: Path, names: Mapping[str, Sequence[str]], rotation: Rotation | None, *, with_authority: bool
+    home: Path,
+    names: Mapping[str, Sequence[str]],
+    rotation: Rotation | None,
+    witnesses: Collection[str],
+    *,
+    with_authority: bool,
 ) -> Credentials:
     make_private_directory(home)
     now, path = datetime.now(UTC), home / "authority.pem"
@@ -300,6 +337,8 @@ def _write_archives(
             common += [ArchivedFile(home / name, (home / name).read_bytes()) for name in AUTHORITY_FILES]
         for node in names:
             files = [*_certificate_files(home.parent, authority, names[node], now), *common]
+            if node in witnesses:
+                files = [file for file in files if file.owner == "etcd"]
             replace_private(home / f"{node}.tar", _pack(files, now))
     return Credentials(home, names, authority.certificate.not_valid_after_utc, authority.expiry(now))
 
@@ -326,11 +365,15 @@ def _rotate(authority: CertificateAuthority, rotation: Rotation | None, now: dat
     return authority.replace(now)
 
 
+def _make_password() -> bytes:
+    return f"{secrets.token_urlsafe(24)}\n".encode()
+
+
 def _make_passwords(directory: Path, home: Path) -> Iterator[ArchivedFile]:
     """Create the passwords that do not exist yet, and yield those that each node needs."""
     for path in (home / "root-password", *(directory / name for name in PASSWORDS)):
         if not path.exists():
-            replace_private(path, f"{secrets.token_urlsafe(24)}\n".encode())
+            replace_private(path, _make_password())
         if path.parent == directory:
             yield ArchivedFile(path, path.read_bytes())
 
@@ -361,7 +404,7 @@ def _pack(files: Sequence[ArchivedFile], now: datetime) -> bytes:
 
 
 def _unpack(archive: bytes) -> Iterator[tuple[tarfile.TarInfo, bytes]]:
-    with tarfile.open(fileobj=io.BytesIO(archive)) as files:
+    with tarfile.open(fileobj=io.BytesIO(archive), mode="r:") as files:
         for entry in files:
             if file := files.extractfile(entry):
                 yield entry, file.read()

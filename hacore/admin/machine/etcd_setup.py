@@ -109,3 +109,24 @@ def set_up_users(admin: EtcdAdmin, users: Mapping[str, EtcdUser]) -> None:
         call("auth/enable", {})
 
     admin.retry("create etcd's users", set_up, logs_in=False)
+
+
+def change_passwords(admin: EtcdAdmin, users: Mapping[str, EtcdUser], root_password: str) -> None:
+    """Give the users their passwords, and then root. ``admin`` has root's old one, which may have been replaced."""
+
+    def is_changed(call: Call) -> bool:
+        try:
+            call("auth/authenticate", {"name": "root", "password": root_password})
+        except StoreError as problem:
+            if "authentication failed" not in str(problem):
+                raise
+            return False
+        return True
+
+    def change(call: Call) -> None:
+        for name, user in users.items():
+            call("auth/user/changepw", {"name": name, "password": user.password})
+        call("auth/user/changepw", {"name": "root", "password": root_password})
+
+    if root_password == admin.root_password or not admin.retry("check root's password", is_changed, logs_in=False):
+        admin.retry("change etcd's passwords", change)

@@ -18,6 +18,7 @@ from hacore.admin.machine.etcd_health import SpaceReport, read_member_health, re
 from hacore.core.documents.generation import GENERATION_KEY, generation_of
 from hacore.core.documents.redaction import hide_document, mask_document
 from hacore.core.documents.schema import RULES, SECRET_KEY, dump
+from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.errors import HacoreError, RefusedError
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.protocol.requests import HISTORY, JSON, Committed, Conflict, Document, Snapshot, Unavailable
@@ -78,10 +79,10 @@ def _read(store: Store, request: _Request) -> _Answer:
 
 
 def _hide_secrets(key: str, document: Document) -> Document:
-    if key.startswith(HISTORY):  # it was written without them
+    if key.startswith(HISTORY) or key in {ETCD_KEY, GENERATION_KEY}:  # a node may be named like a secret
         return document
-    value = hide_document(key, document.value) if key == RULES else document.value  # a masked URL would be invalid
-    return Document(mask_document(key, value), document.revision)
+    hide = hide_document if key == RULES else mask_document  # a masked URL would make its rule invalid
+    return Document(hide(key, document.value), document.revision)
 
 
 def needs_relay(directory: Path) -> bool:

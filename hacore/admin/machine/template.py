@@ -29,7 +29,8 @@ device = "auto"             # "auto", or a path such as "/dev/watchdog0": see `h
 """
 
 WITNESS_TEMPLATE = """\
-# This machine is a witness: it runs a member of etcd, but no node. These settings serve the command `hacore`.
+# This machine is a witness: it runs a member of etcd, but no node. It lacks the files named below.
+# Only `hacore recover` needs them: docs/howto/lost-majority.md.
 
 [store]
 engine = "etcd"

@@ -7,6 +7,7 @@ set etcd up, and the steps leave the documents alone.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from typing import NamedTuple
 
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY, members_of
 from hacore.core.documents.shape import (
@@ -20,12 +21,16 @@ from hacore.core.documents.shape import (
 )
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.errors import OperationFailedError, RefusedError, StoreUnavailableError
+from hacore.core.evidence.observations import EtcdMember
 from hacore.core.membership import etcd_member
 from hacore.core.membership.etcd_member import find_host, format_url
 from hacore.core.membership.machine_requests import (
     CLIENT_PORT,
     PEER_PORT,
+    AddLearner,
+    AskMembers,
     CallStore,
+    FindListening,
     ListMembers,
     LoadConfig,
     PromoteLearner,
@@ -55,6 +60,58 @@ def join_member(endpoints: Sequence[str], name: str, address: str, *, replaces: 
                 yield from RemoveMember(endpoints, member.id)
         yield from etcd_member.discard_failing_member(endpoints, address)
     yield from etcd_member.add_learner(endpoints, name, address)
+    yield from grant_vote(endpoints, name, address)
+
+
+class VoteOffer(NamedTuple):
+    """What a witness needs to start its member, and cannot ask for, because it has no password."""
+
+    address: str
+    members: list[EtcdMember]
+    generation: int
+
+
+def offer_vote(endpoints: Sequence[str], name: str, address: str) -> RequestGenerator[VoteOffer]:
+    """On a node: list the member of a witness, in place of one with that name that does not work at this address."""
+    yield from _refuse_endless_pair(name)
+    if (generation := (yield from etcd_member.ask_for_generation(""))) is None:
+        raise StoreUnavailableError("the store does not answer; see `hacore status`, then repeat this command")
+    for member in (yield from ListMembers(endpoints)):
+        if member.name == name and not (yield from _is_working_at(address, member, generation)):
+            yield from RemoveMember(endpoints, member.id)
+    return VoteOffer(address, (yield from AddLearner(endpoints, format_url(address, PEER_PORT))), generation)
+
+
+def _is_working_at(address: str, member: EtcdMember, generation: int) -> RequestGenerator[bool]:
+    if find_host(member.peer_url) != address:
+        return False
+    if member.is_learner:  # it confirms no call
+        return bool((yield from FindListening([address])))
+    return (yield from etcd_member.ask_for_generation(address)) == generation
+
+
+def has_other_data(offer: VoteOffer) -> RequestGenerator[bool]:
+    """On a witness: whether it has the data of another member. Raises RefusedError if it has lost the offered one's."""
+    listed, has_data = etcd_member.find_member(offer.members, offer.address), (yield from etcd_member.has_etcd_data())
+    if not listed or (listed.name and not has_data):  # under its old id, it could vote twice in an election
+        raise RefusedError("the invitation is for an etcd member whose data this machine lacks; make a new one")
+    if listed.name or not has_data:
+        return False
+    own = etcd_member.find_member((yield from AskMembers(offer.address)), offer.address)
+    return own is None or own.id != listed.id
+
+
+def accept_vote(name: str, offer: VoteOffer) -> RequestGenerator[None]:
+    """On a witness without other data: start the member."""
+    if not (yield from etcd_member.has_etcd_data()):
+        yield from etcd_member.write_generation(offer.generation)
+    own_url = format_url(offer.address, PEER_PORT)
+    others = {it.name or it.id: it.peer_url for it in offer.members if it.peer_url != own_url}
+    yield from etcd_member.start_etcd_member(name, offer.address, others | {name: own_url})
+
+
+def grant_vote(endpoints: Sequence[str], name: str, address: str) -> RequestGenerator[None]:
+    """Let a learner that runs vote, after ending the pair."""
     yield from enter_voter(name, address)
     yield from settle_pair(endpoints)
     yield from PromoteLearner(endpoints, format_url(address, PEER_PORT))

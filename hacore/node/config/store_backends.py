@@ -132,9 +132,11 @@ class EtcdBackend(StoreBackend, frozen=True):
         if self.user and self.user == self.metrics_user:
             options["forbidden_key"] = SECRET_KEY
         try:
-            return EtcdStore(self.endpoints, timeout_s, prefix=self.prefix, tls=tls, login=login, **options)
+            store = EtcdStore(self.endpoints, timeout_s, prefix=self.prefix, tls=tls, login=login, **options)
         except ValueError as problem:
             raise StoreError(str(problem)) from None
+        store.gateway.reread_password = lambda: read_password(directory / self.password_file)
+        return store
 
     def count_votes(self, directory: Path, nodes_by_address: Mapping[str, str]) -> Votes:
         from hacore.node.stores.etcd_admin import CALL_TIMEOUT_S, check_voters, count_etcd_votes

@@ -28,6 +28,7 @@ from msgspec.structs import replace
 
 from hacore.core.documents.schema import LISTENERS, MEMBERS, SECRET_KEY, dump
 from hacore.core.protocol.requests import (
+    JSON,
     WORKED_FILE,
     AskPeers,
     CollectAgreements,
@@ -122,6 +123,10 @@ class PeerDirectory(msgspec.Struct, frozen=True):
     def list_keys(self) -> list[PeerKeys]:
         """Return the current keys, if there are any, and the former ones."""
         return [it for it in (self.keys, *self.former_keys) if it.notice]
+
+    def make_next_key(self) -> JSON:
+        """Return the document with a new key, in which all keys so far are former ones."""
+        return {"secret": secrets.token_hex(32), "former": [{"secret": it.lease} for it in self.list_keys()]}
 
     def save(self, home: Path) -> None:
         """Replace both copies. Raises OSError."""
@@ -265,8 +270,7 @@ class LeaseServer:
         addresses = [LOOPBACK] if self._config.is_local else [*self._config.peers.addresses] or find_addresses()
         documents = {listener_key(self._node): dump(Listener(addresses[:MAX_ADDRESSES], self._socket.port))}
         if not PeerDirectory.of(snapshot).keys.lease:
-            former = [{"secret": it.lease} for it in self._directory.former_keys]
-            documents[SECRET_KEY] = {"secret": secrets.token_hex(32), "former": former}
+            documents[SECRET_KEY] = self._directory.make_next_key()
         for key, value in documents.items():
             if value != snapshot[key].value:
                 with suppress(StoreError):  # the daemon's own calls report it

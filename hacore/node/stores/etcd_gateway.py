@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import http.client
 import json
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from functools import partial
 from typing import Any
@@ -80,6 +80,8 @@ class Gateway:
         self.timeout_s = timeout_s
         self.tls, self._login, self._probe, self._adaptive = tls, login, probe, adaptive
         self.token = ""
+        self.reread_password: Callable[[], str] | None = None
+        """Is called only after etcd has refused the password, because the disk may hang."""
         self._pools: dict[EtcdEndpoint, ConnectionPool] = {}
         self._logins: dict[EtcdEndpoint, BackgroundTask] = {}
         self._use_endpoints(urls)
@@ -195,6 +197,10 @@ class Gateway:
         try:
             with self._pools[endpoint].lend(until_s) as connection, as_no_answer(endpoint, sent=False):
                 status, body = self._exchange(connection, "/v3/auth/authenticate", credentials, "", until_s)
+                if b"authentication failed" in body and self.reread_password:
+                    credentials["password"] = self.reread_password()
+                    self._login = credentials["name"], credentials["password"]
+                    status, body = self._exchange(connection, "/v3/auth/authenticate", credentials, "", until_s)
                 if status != http.client.OK:
                     raise refusal_error(endpoint, status, body)
                 self.token = json.loads(body)["token"]

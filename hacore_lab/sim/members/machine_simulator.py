@@ -629,7 +629,9 @@ class MachineSimulator(MachineControl):
             if is_witness:
                 machine.enabled_units.discard("hacore")
                 yield from host.wait_for(partial(self.stop_daemons, machine))
-            steps = shape_changes.join_member(endpoints, name, machine.server.address, replaces=True)
+                steps = _join_witness(endpoints, name, machine.server.address)
+            else:
+                steps = shape_changes.join_member(endpoints, name, machine.server.address, replaces=True)
             yield from self._lock_member(machine, "command", host, steps)
             if not is_witness:
                 yield from host.run(_change_nodes(lambda snapshot: {*members_of(snapshot), name}))
@@ -675,6 +677,15 @@ def _read_store() -> RequestGenerator[Snapshot]:
     if not isinstance(snapshot, Snapshot):
         raise StoreError("the store does not answer")
     return snapshot
+
+
+def _join_witness(endpoints: list[str], name: str, address: str) -> RequestGenerator[None]:
+    """Run the steps of the inviting node and those of the witness in their real order, but all on the witness."""
+    offer = yield from shape_changes.offer_vote(endpoints, name, address)
+    if (yield from shape_changes.has_other_data(offer)):
+        yield from etcd_member.put_data_aside()
+    yield from shape_changes.accept_vote(name, offer)
+    yield from shape_changes.grant_vote(endpoints, name, address)
 
 
 def _change_nodes(change: Callable[[Snapshot], set[str]]) -> RequestGenerator[None]:

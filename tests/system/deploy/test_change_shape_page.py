@@ -6,7 +6,16 @@ from pathlib import Path
 
 from tests.support.bmc import point_guide_to_bmcs, serve_bmcs
 from tests.support.needs import needs
-from tests.system.deploy.machines import DEPLOY_MARKS, HOWTO, NAMES, PAGE, DeployedCluster, read_blocks, read_steps
+from tests.system.deploy.machines import (
+    DEPLOY_MARKS,
+    HOWTO,
+    NAMES,
+    PAGE,
+    DeployedCluster,
+    format_witness_command,
+    read_blocks,
+    read_steps,
+)
 from tests.system.deploy.pairs import GUIDE, PEERS, Site
 
 pytestmark = [*DEPLOY_MARKS, needs(python="pyghmi")]
@@ -62,12 +71,12 @@ def test_pair_grows_and_shrinks(tmp_path: Path, package: Path) -> None:
 
 def add_a_witness(site: Site) -> None:
     """The witness gets no vote while a machine has not withdrawn from the pair."""
-    cluster, (join,) = site.cluster, read_blocks(SHAPES, "Add a witness, on gamma only")
+    cluster, (join,) = site.cluster, read_blocks(SHAPES, "Add a witness, on alpha only")
     cluster.run_ok("beta", "systemctl kill --signal STOP hacore-takeover")
-    assert "beta may still take the store over" in cluster.run("gamma", join).stderr
+    assert "beta may still take the store over" in cluster.run("alpha", join).stderr
     assert cluster.list_voters("alpha") == ["alpha", "beta"]
     cluster.run_ok("beta", "systemctl kill --signal CONT hacore-takeover")
-    cluster.run_ok("gamma", join)
+    cluster.run_ok("alpha", join)
     wait_for_shape(cluster, [*PEERS], THREE, is_pair=False)
 
 
@@ -164,7 +173,8 @@ def continue_on_the_newest_survivor(cluster: DeployedCluster) -> None:
     """Two of four members survive. The node has missed a change, and its hacore.toml lacks the second witness."""
     cluster.add_empty_machine("delta")
     cluster.run_ok("beta", "cp /etc/hacore/hacore.toml /root")
-    cluster.run_ok("delta", f"{INSTALL}\nhacore join root@alpha --witness")
+    cluster.run_ok("delta", INSTALL)
+    cluster.run_ok("alpha", format_witness_command("delta", 4))
     cluster.run_ok("beta", "systemctl stop etcd")
     cluster.run_ok("alpha", repeat("hacore set proc:web --comment newest"))
     cluster.run_ok("alpha", repeat("hacore set proc:web --max-restart 2"))  # etcd may drop the last write
@@ -174,10 +184,13 @@ def continue_on_the_newest_survivor(cluster: DeployedCluster) -> None:
     refusal = cluster.run("beta", "hacore recover --yes").stderr
     assert "delta has the newest data" in refusal
     shut_down, recover, join = re.findall("`(.*?)`", refusal)
+    lend_keys, remove_keys = (it.replace("gamma", "delta") for it in read_blocks(LOST_MAJORITY, "On a witness"))
+    cluster.run_annotated(lend_keys)
     cluster.take_down("beta", shut_down)
     cluster.run_ok("delta", f"{recover} --yes")
     cluster.machines["beta"].boot("basic.target")
     cluster.run_ok("beta", f"{join} --yes")
+    cluster.run_annotated(remove_keys)
     assert "newest" in cluster.run_ok("beta", "hacore config")
 
 
@@ -188,7 +201,7 @@ def change_all_addresses(cluster: DeployedCluster) -> None:
     assert "hacore recover" in cluster.run_ok("beta", "hacore status || true")
     assert "hacore recover --address" in cluster.run("beta", "hacore recover --yes").stderr
     cluster.run_ok("beta", read_blocks(LOST_MAJORITY, "All machines have new addresses")[0])
-    assert "beta, delta" in cluster.run_ok("delta", "hacore join root@10.0.0.11 --replace --yes")
+    assert "beta, delta" in cluster.run_ok("beta", format_witness_command("delta", 2, "--replace"))
 
 
 def restore_on_one_machine(cluster: DeployedCluster) -> None:

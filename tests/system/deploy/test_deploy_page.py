@@ -52,7 +52,7 @@ def check_empty_cluster(cluster: DeployedCluster) -> None:
     for name in cluster.machines:
         findings = json.loads(cluster.run_ok(name, "hacore doctor --json"))
         assert {finding["code"] for finding in findings} - {"watchdog_pauses"} == {"watchdog_untested"}
-    assert "hacore join root@alpha --witness" in cluster.run_ok("beta", "man hacore")
+    assert "hacore join root@alpha --replace" in cluster.run_ok("beta", "man hacore")
     complete = "COMP_LINE='hacore jo' COMP_POINT=9 _hacore_completion hacore jo; echo ${COMPREPLY[@]}"
     assert cluster.run_ok("beta", f". /usr/share/bash-completion/completions/hacore; {complete}") == "join\n"
 

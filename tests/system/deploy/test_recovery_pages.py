@@ -32,8 +32,14 @@ def test_witness_continues_and_another_survivor_joins_it(cluster: DeployedCluste
     cluster.run_ok("beta", "systemctl stop hacore etcd")
     cluster.destroy("alpha")
     assert not cluster.find_web_service()
+    assert "a witness lacks the keys" in cluster.run("gamma", "hacore recover --yes").stderr
+    lend_keys, remove_keys = read_blocks(HOWTO / "lost-majority.md", "On a witness")
+    cluster.run_annotated(lend_keys)
     for step in read_steps(HOWTO / "lost-majority.md"):
         cluster.run_section(*step)
+    assert "has the keys of a node" in cluster.run("gamma", "hacore doctor").stdout
+    cluster.run_annotated(remove_keys)
+    cluster.run_ok("gamma", "hacore doctor")
     cluster.settle()
     assert (cluster.list_voters("beta"), len(cluster.find_web_service())) == (ALL, 1)
 

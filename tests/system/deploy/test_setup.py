@@ -11,7 +11,15 @@ import pytest
 from hacore import __version__
 from tests.support.systemd_machine import ROOT
 from tests.support.waiting import wait_for
-from tests.system.deploy.machines import DEPLOY_MARKS, MAX_WAIT_S, PAGE, DeployedCluster, read_blocks, read_steps
+from tests.system.deploy.machines import (
+    DEPLOY_MARKS,
+    MAX_WAIT_S,
+    PAGE,
+    DeployedCluster,
+    format_witness_command,
+    read_blocks,
+    read_steps,
+)
 
 pytestmark = DEPLOY_MARKS
 
@@ -74,9 +82,11 @@ def test_two_nodes_and_a_witness_survive_the_loss_of_a_node(cluster: DeployedClu
     install(cluster)
     cluster.run_annotated(read_blocks(PAGE, "Two nodes and a witness")[0])
     assert cluster.list_voters("alpha") == ["alpha", "beta", "gamma"]
-    assert "this machine is a witness" in cluster.run_ok("gamma", "hacore join root@alpha --witness; hacore doctor")
-    assert "this machine is a witness" in cluster.run_ok("gamma", f"{JOIN.strip()} --replace --yes")
-    assert "is a node of the cluster" in cluster.run("beta", f"{JOIN} --witness").stderr
+    assert "this machine is a witness" in cluster.run_ok("beta", format_witness_command("gamma", 3))
+    cluster.run_ok("gamma", "hacore doctor; systemctl stop etcd")
+    assert "to repair it" in cluster.run("gamma", f"{JOIN.strip()} --replace --yes").stderr
+    assert "etcd runs on alpha, beta, gamma" in cluster.run_ok("alpha", format_witness_command("gamma", 3, "--replace"))
+    assert "is a node of the cluster" in cluster.run("alpha", format_witness_command("beta", 2)).stderr
     assert cluster.run("gamma", "pgrep -f 'hacore .* node'").returncode
     cluster.run_ok("beta", "apt-get purge -y hacore; rm -r /etc/hacore /var/lib/hacore")
     assert "beta is online" in cluster.run_ok("beta", f"{INSTALL}\n{JOIN}")
@@ -92,8 +102,8 @@ def test_two_nodes_and_a_witness_survive_the_loss_of_a_node(cluster: DeployedClu
     cluster.run_ok(
         "gamma", f"ip address add {address}; timeout 60 sh -c 'until systemctl is-active etcd; do sleep 1; done'"
     )
-    cluster.run_ok("gamma", f"{ADD_SERVICE}\nhacore start proc:web --wait 60")
-    assert list(json.loads(cluster.run_ok("gamma", "hacore status --json"))["nodes"]) == ["alpha", "beta"]
+    cluster.run_ok("beta", f"{ADD_SERVICE}\nhacore start proc:web --wait 60")
+    assert list(json.loads(cluster.run_ok("beta", "hacore status --json"))["nodes"]) == ["alpha", "beta"]
     (lost,) = cluster.find_web_service()
     cluster.machines[lost].power_off()
     wait_for("the service elsewhere", cluster.find_web_service, MAX_WAIT_S)

@@ -95,7 +95,8 @@ def test_installed_package_needs_no_checkout(tmp_path: Path, recorded: Path) -> 
     install = [str(tmp_path / "venv/bin/pip"), "install", "-q", "-c", "constraints.txt"]
     subprocess.run([*install, "."], cwd=checkout, check=True)
     assert (
-        "pip install hacore[web]" in subprocess.run([hacore, "web"], capture_output=True, text=True, check=False).stderr
+        "pip install '.[web]' in hacore's sources"
+        in subprocess.run([hacore, "web"], capture_output=True, text=True, check=False).stderr
     )
     subprocess.run([*install, ".[web]"], cwd=checkout, check=True)
     shutil.rmtree(checkout)

@@ -22,7 +22,7 @@ def choose_predecessor(name: str, online: list[str]) -> str:
     documents[MEMBERS] = ["a", "b", "without-vote"]
     snapshot = Snapshot({key: Document(value, 1) for key, value in documents.items()}, 1)
     invitation = Invitation(name, ["127.0.0.1"], [], ["https://127.0.0.1:2379"], b"", cast("Any", None))
-    return _choose_vote(invitation, snapshot, VOTERS, is_witness=False)[1]
+    return _choose_vote(invitation, snapshot, VOTERS)[1]
 
 
 def test_witness_that_only_the_new_machine_cannot_reach_keeps_its_vote() -> None:

@@ -1,11 +1,13 @@
 """`hacore backup`, and what `hacore restore` and `hacore create` refuse before they change anything."""
 
 import json
+import re
 from collections.abc import Callable
 from hashlib import sha256
 from pathlib import Path
 
 import pytest
+from hypothesis import given
 
 from hacore.admin.api.setup import CommonSettings
 from hacore.admin.api.setup.backup import make_documents, read_backup
@@ -20,6 +22,7 @@ from hacore.node.config.machine import load_config
 from hacore.node.runtime.generation_watch import list_lost_machines
 from hacore.node.runtime.member_host import run_steps
 from hacore_lab.local.sqlite import SqliteBackend
+from tests.support.damaged_input import damage_json
 from tests.unit.cli.test_create import run_hacore
 
 TWO_NODES = ("create", "--node=a=192.0.2.1", "--node=b=192.0.2.2")
@@ -131,3 +134,28 @@ def test_two_machines_need_working_devices_or_a_witness(tmp_path: Path, devices:
     answer = run_hacore(tmp_path / "new", *TWO_NODES, *options)
     assert error in answer.stderr
     assert (answer.exit_code, "--witness" in answer.stderr, (tmp_path / "new").exists()) == (1, True, False)
+
+
+def test_check_shows_the_commands_and_the_history_has_the_backup(old: Path) -> None:
+    shown = run_hacore(old, "restore", str(old.with_name("saved")), "--check").stdout
+    assert '"proc:web": {"command": "sleep 9"' in shown
+    assert '"files": ["token"]' in shown
+    assert "backup /" in run_hacore(old, "history").stdout
+
+
+def test_any_backup_is_shown_or_refused(old: Path) -> None:
+    saved, new = old.with_name("saved"), old.with_name("new")
+    valid = json.loads(saved.read_bytes().partition(b"\n")[2])
+
+    def check(content: bytes) -> str:
+        saved.write_bytes(f"hacore-backup 1 {sha256(content).hexdigest()}\n".encode() + content)
+        answer = run_hacore(new, "restore", str(saved), "--check")
+        return answer.stdout + answer.stderr
+
+    @given(damage_json(valid))
+    def check_damaged(content: bytes) -> None:
+        assert re.search("root runs|is damaged", check(content))
+        assert not new.exists()
+
+    check_damaged()
+    assert "belongs in no backup" in check(json.dumps(valid | {"documents": {"manager/admitted": {}}}).encode())

@@ -82,7 +82,7 @@ def test_warnings_with_the_same_code_and_subject_are_one_series(cluster: FakeClu
 
 def test_missing_extra_is_named(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "prometheus_client", None)
-    assert "hacore[metrics]" in cluster.run_refused("metrics")
+    assert "'.[metrics]'" in cluster.run_refused("metrics")
 
 
 @pytest.mark.usefixtures("fast_master_watch")

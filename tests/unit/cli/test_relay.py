@@ -13,8 +13,7 @@ from hypothesis import given
 from hacore.admin.api.status_reader import RELAY_VARIABLE, ClusterMonitor, StatusReader, read_etcd_space, run_relay
 from hacore.admin.api.store_access import connect_store, open_as_operator
 from hacore.admin.machine.relay import RelayedStore, serve_client
-from hacore.core.documents.checks import Check
-from hacore.core.documents.schema import SECRET_KEY, NodeCheck, dump
+from hacore.core.documents.schema import SECRET_KEY
 from hacore.core.protocol.requests import Snapshot
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.node.history.history_store import read_history
@@ -75,7 +74,7 @@ def test_no_output_has_a_secret_and_the_relayed_status_stays_true(cluster: FakeC
     url = "http://host/?token=CANARY"
     options = "--health-http", url, "--comment", "password=CANARY", "--set", "environment.A=CANARY"
     cluster.run_ok("add", "proc:web", "--command", "PGPASSWORD=CANARY true", *options)
-    cluster.put("rules", {"up": dump(NodeCheck(resources=["proc:web"], check=Check(http=url)))})
+    cluster.put("rules", {"up": {"type": "node-check", "resources": ["proc:web"], "check": {"http": url}}})
     cluster.run_round({}, frozenset(NODES))
     for command in ("export", "config", "config proc:web --json", "history", "document show resources"):
         assert "CANARY" not in cluster.run_ok(*command.split())

@@ -23,7 +23,7 @@ from hacore.services import execution, pending_writes
 from hacore.services.execution.helper_process import HelperTimeoutError, ProcessResult
 from hacore.services.pending_writes import DRAIN_S, MIN_ANSWER_S, TIMEOUT_S, WATCH_TIMEOUT_S
 
-SID, PORTS, PEER = "proc:db", (80,), "192.0.2.1 port 3260"
+SID, PORTS, PEER = "proc:db", ((bytes(4), 80),), "192.0.2.1 port 3260"
 SHARE = Mount("0:57", "/", "/srv", "nfs4", "server:/", False)
 BACKUP = replace(SHARE, device="0:58", point="/mnt/backup")
 MOUNTS = [

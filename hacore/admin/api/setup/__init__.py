@@ -7,9 +7,8 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
-from itertools import chain
 from pathlib import Path
 from typing import NamedTuple, TypeAlias
 
@@ -26,10 +25,10 @@ from hacore.admin.machine.first_documents import POLL_INTERVAL_S
 from hacore.admin.machine.processes import has_unit, is_active
 from hacore.admin.machine.template import format_config, write_config
 from hacore.admin.machine.watchdog_tools import driver_modules
-from hacore.core.documents.schema import PAIR_SIZE, RESOURCES, SETTINGS
+from hacore.core.documents.schema import PAIR_SIZE
 from hacore.core.errors import OperationFailedError, RefusedError, StoreError
 from hacore.core.membership.unit_control import start_unit
-from hacore.core.protocol.requests import JSON, Snapshot
+from hacore.core.protocol.requests import Snapshot
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.file_access import make_private_directory, replace_file, replace_private
 from hacore.linux.systemd_units import run_program
@@ -118,6 +117,8 @@ class CommonSettings(msgspec.Struct, frozen=True):
     def __post_init__(self) -> None:
         if any(Path(name).is_absolute() or ".." in Path(name).parts for name in self.secrets):
             raise ValueError("it has a file outside the cluster's directory")
+        if any("\0" in name or str(Path(name)) in {".", CONFIG_NAME} for name in self.secrets):
+            raise ValueError("it has a file that cannot be a secret")
 
     @classmethod
     def read(cls, directory: Path, snapshot: Snapshot) -> CommonSettings:

@@ -8,6 +8,7 @@ The file is a line with ``MAGIC``, the number of the format and the SHA-256 of t
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping
 from datetime import UTC, datetime
 from hashlib import sha256
@@ -16,6 +17,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from hacore.admin.api.change_checks import check_node_names
 from hacore.admin.api.machine_checks import list_secret_files
 from hacore.admin.api.setup import (
     CommonSettings,
@@ -27,21 +29,24 @@ from hacore.admin.api.setup import (
 )
 from hacore.admin.api.setup.create import start_first_member
 from hacore.admin.api.status_reader import read_health
-from hacore.admin.api.store_access import connect_store, read_unchecked
+from hacore.admin.api.store_access import connect_store, read_unchecked, record_in_history
 from hacore.core.documents.generation import GENERATION_KEY, Generation, choose_generation, generation_of
+from hacore.core.documents.node_reports import record_key
 from hacore.core.documents.schema import (
     MEMBERS,
+    RULES,
     dump,
     members_of,
     resources_of,
+    settings_of,
 )
 from hacore.core.documents.shape import etcd_urls_of
 from hacore.core.documents.validation import DocumentFilter
-from hacore.core.errors import InvalidInputError, NotFoundError, RefusedError
+from hacore.core.errors import HacoreError, InvalidInputError, NotFoundError, RefusedError
 from hacore.core.membership.etcd_member import find_host
 from hacore.core.membership.machine_requests import PingNodes
 from hacore.core.membership.recovery import SAVED_KEYS, CreateStore, restore_store, select_documents
-from hacore.core.protocol.requests import Handlers, Snapshot
+from hacore.core.protocol.requests import Document, Handlers, Snapshot
 from hacore.linux.clock import time_of_day_s
 from hacore.linux.file_access import replace_private, sync_directory
 from hacore.node.config.directory import read_settings
@@ -69,6 +74,32 @@ class Backup(msgspec.Struct, frozen=True):
     """Absent in the backups of 0.2.0."""
     lost: list[PeerDirectory] = []
     """The machines that an earlier recovery or restore has left behind."""
+
+    def __post_init__(self) -> None:
+        check_node_names(self.nodes)
+        # Other documents can name programs, too, which `hacore restore --check` would not show.
+        if any(key not in SAVED_KEYS and not key.startswith(record_key("")) for key in self.documents):
+            raise ValueError("it has a document that belongs in no backup")
+        documents = DocumentFilter()
+        documents.apply(self._to_snapshot())
+        for part in documents.invalid_parts:
+            if part.key in {MEMBERS, *SAVED_KEYS}:
+                raise ValueError(str(part))
+
+    def _to_snapshot(self) -> Snapshot:
+        return Snapshot({key: Document(value, 1) for key, value in {**self.documents, MEMBERS: self.nodes}.items()}, 1)
+
+    def list_commands(self) -> list[str]:
+        """Return a line for each thing that root would run or write. A mask could hide a command, so none is used."""
+        snapshot = DocumentFilter().apply(self._to_snapshot())
+        found: dict[str, object] = {}
+        for sid, resource in resources_of(snapshot).items():
+            found[sid] = resource.config or "its defaults"
+            found |= {f"{sid} health": resource.health, f"{sid} health of members": resource.member_health}
+        found |= {f"rule {name}": rule.get("check") for name, rule in (snapshot[RULES].value or {}).items()}
+        found |= {f"fence devices of {node}": dump(levels) for node, levels in settings_of(snapshot).fencing.items()}
+        found |= {"notify": self.common.notify, "files": sorted(self.common.secrets)}
+        return [json.dumps({name: value})[1:-1] for name, value in found.items() if value]  # without control characters
 
 
 class SavedBackup(NamedTuple):
@@ -100,6 +131,7 @@ def save_backup(directory: Path, path: Path) -> SavedBackup:
     content = msgspec.json.encode(backup)
     replace_private(path, _format_heading(content) + b"\n" + content)
     sync_directory(path.parent)
+    record_in_history(directory, f"backup {path.absolute()}")
     saved = {directory.absolute() / name for name in common.secrets}
     missing = [str(file) for file in list_secret_files(valid) if file not in saved]
     return SavedBackup(backup.nodes, sorted(resources_of(valid)), missing)
@@ -139,7 +171,7 @@ def read_backup(path: Path) -> Backup:
         raise InvalidInputError(f"{path} is damaged: its checksum is wrong; use another backup")
     try:
         return msgspec.json.decode(content, type=Backup)
-    except msgspec.DecodeError as problem:
+    except (msgspec.DecodeError, ValueError, RecursionError, HacoreError) as problem:
         raise InvalidInputError(f"{path} is damaged: {problem}; use another backup") from None
 
 

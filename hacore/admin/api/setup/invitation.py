@@ -1,25 +1,33 @@
-"""What a machine needs to join a cluster, and how it gets that from any machine of that cluster."""
+"""What a machine needs to join a cluster, and how it gets that from any node of that cluster."""
 
 from __future__ import annotations
 
 import shlex
 import socket
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from hashlib import sha256
 from pathlib import Path
 
 import msgspec
 
-from hacore.admin.api.setup import CommonSettings
+from hacore.admin.api.setup import CommonSettings, Report
+from hacore.admin.api.store_access import record_in_history
 from hacore.admin.machine.credentials import (
+    Credentials,
+    Rotation,
     create_credentials,
+    is_authority_shared,
+    is_complete_archive,
     pack_installed,
     read_addresses,
+    rotate_credentials,
 )
 from hacore.core.documents.schema import check_node, members_of
 from hacore.core.documents.validation import DocumentFilter
-from hacore.core.errors import InvalidInputError, OperationFailedError, RefusedError
+from hacore.core.errors import InvalidInputError, OperationFailedError, RefusedError, StoreError
 from hacore.core.membership.etcd_member import find_host, read_own_address, read_setting
+from hacore.core.membership.shape_changes import VoteOffer
 from hacore.linux.peer_socket import find_addresses
 from hacore.node.config.directory import read_documents, read_members
 from hacore.node.config.machine import has_authority, load_config
@@ -27,7 +35,7 @@ from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.runtime.member_host import load_backend, open_admin, run_steps
 
 
-class Invitation(msgspec.Struct, frozen=True):
+class Invitation(msgspec.Struct, frozen=True, tag=True):
     """A secret that gives root on all nodes."""
 
     name: str
@@ -39,18 +47,40 @@ class Invitation(msgspec.Struct, frozen=True):
     """The machine's certificates and passwords: see :mod:`hacore.admin.machine.credentials`."""
     common: CommonSettings
 
-    def to_json(self) -> bytes:
-        return msgspec.json.encode(self)
+
+class WitnessInvitation(msgspec.Struct, frozen=True, tag=True):
+    """The key of an etcd member, and its place among the others."""
+
+    name: str
+    archive: bytes
+    offer: VoteOffer
 
 
-def invite(directory: Path, name: str, addresses: Sequence[str]) -> Invitation:
-    """Issue the certificates of a machine. The cluster is not changed. Raises RefusedError and StoreError."""
+class _Envelope(msgspec.Struct):
+    sha256: str
+    content: msgspec.Raw
+
+
+def format_invitation(invitation: Invitation | WitnessInvitation) -> bytes:
+    """Return one line of JSON. It has a checksum, because a damaged key must not replace a good one."""
+    content = msgspec.json.encode(invitation)
+    return msgspec.json.encode(_Envelope(sha256(content).hexdigest(), msgspec.Raw(content)))
+
+
+def require_authority(directory: Path) -> EtcdBackend:
+    """Return the store. Raises RefusedError unless this machine has its certificate authority."""
     store = load_config(directory).store
     if not isinstance(store, EtcdBackend) or not has_authority(directory):
         raise RefusedError(
             f"{socket.gethostname()} has no certificate authority in {directory}; "
             "use another node, or if none has it, see docs/howto/backup.md"
         )
+    return store
+
+
+def invite(directory: Path, name: str, addresses: Sequence[str]) -> Invitation:
+    """Issue the certificates of a node. Only the history is changed. Raises RefusedError and StoreError."""
+    store = require_authority(directory)
     snapshot = DocumentFilter().apply(read_documents(directory, ""))
     nodes = members_of(snapshot)
     etcd_addresses = {find_host(url) for url in store.endpoints} & set(addresses)
@@ -65,6 +95,7 @@ def invite(directory: Path, name: str, addresses: Sequence[str]) -> Invitation:
     known = [*dict.fromkeys([*addresses, *read_addresses(directory, check_node(name))])]
     archive = create_credentials(directory, {name: known}, with_authority=True).read_archive(name)
     common = CommonSettings.read(directory, snapshot)
+    record_in_history(directory, shlex.join(["member", "invite", name, *addresses]), name)
     return Invitation(name, known, nodes, [*store.endpoints], archive, common)
 
 
@@ -87,7 +118,23 @@ def list_machines(directory: Path) -> dict[str, list[str]]:
     return machines | {member.name: [find_host(member.peer_url)] for member in members if member.name}
 
 
-def fetch_invitation(login: str, name: str) -> Invitation:
+def rotate_certificates(directory: Path, rotation: Rotation, report: Report) -> Credentials:
+    """Write new archives for all machines, and record that in the history if hacore has set etcd up."""
+    if not is_authority_shared(directory):
+        return rotate_credentials(directory, rotation)
+    try:
+        machines, nodes = list_machines(directory), read_members(directory)
+    except StoreError as problem:
+        if rotation != "certificates":  # a machine that is left out would lose the store
+            raise
+        report(f"{problem}; if a machine is missing below, run this command on another node, too")
+        return rotate_credentials(directory, rotation)
+    made = rotate_credentials(directory, rotation, machines, machines.keys() - nodes)
+    record_in_history(directory, f"init --tls --rotate {rotation}")
+    return made
+
+
+def fetch_invitation(login: str, name: str) -> Invitation | WitnessInvitation:
     """Have ``login``, such as root@alpha, invite this machine. ssh may prompt. Raises OperationFailedError."""
     remote = shlex.join(["hacore", "member", "invite", check_node(name), *find_addresses()])
     advice = f"without ssh, run `{remote} > FILE` there, and `hacore join --invitation FILE` here"
@@ -99,12 +146,21 @@ def fetch_invitation(login: str, name: str) -> Invitation:
         raise OperationFailedError(f"ssh is not installed; {advice}") from None
     except subprocess.CalledProcessError:
         raise OperationFailedError(f"{login} sent no invitation, for the reason above; {advice}") from None
-    return parse_invitation(answer.stdout, f"the answer of {login}")
+    return parse_invitation(answer.stdout.splitlines(), f"the answer of {login}")
 
 
-def parse_invitation(text: bytes, source: str) -> Invitation:
-    """Parse the last line, because a login script may have printed others. Raises InvalidInputError."""
+def parse_invitation(lines: Iterable[bytes], source: str) -> Invitation | WitnessInvitation:
+    """Read up to the invitation, because a login script may have printed other lines. Raises InvalidInputError."""
     try:
-        return msgspec.json.decode(text.strip().rpartition(b"\n")[2], type=Invitation)
-    except (msgspec.DecodeError, UnicodeDecodeError) as problem:
+        envelope = msgspec.json.decode(next((it for it in lines if b'{"sha256"' in it), b""), type=_Envelope)
+        if sha256(envelope.content).hexdigest() != envelope.sha256:
+            raise ValueError("its checksum is wrong")
+        found: Invitation | WitnessInvitation = msgspec.json.decode(
+            envelope.content, type=Invitation | WitnessInvitation
+        )
+        check_node(found.name)
+        if not is_complete_archive(found.archive, for_witness=isinstance(found, WitnessInvitation)):
+            raise ValueError("its archive is damaged")
+    except (msgspec.DecodeError, ValueError, RecursionError) as problem:
         raise InvalidInputError(f"{source} is no invitation ({problem}); see `hacore member invite --help`") from None
+    return found

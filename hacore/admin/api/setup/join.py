@@ -1,4 +1,4 @@
-"""``hacore join``: makes this machine a node or a witness of a cluster. Each step is skipped if it was done before."""
+"""``hacore join``: makes this machine a node of a cluster. Each step is skipped if it was done before."""
 
 from __future__ import annotations
 
@@ -14,23 +14,22 @@ from hacore.admin.api.setup import (
     check_system,
     finish_patiently,
     start_node,
-    summarise,
     write_origin,
 )
 from hacore.admin.api.setup.invitation import Invitation
-from hacore.admin.api.store_access import connect_store, read
+from hacore.admin.api.store_access import connect_store, read, record_in_history
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import refuse_failures
-from hacore.admin.explain.etcd_conditions import FAULT_TOLERANT_ETCD_MEMBERS
+from hacore.admin.explain.etcd_conditions import FAULT_TOLERANT_ETCD_MEMBERS, INVITE_WITNESS
 from hacore.admin.machine.credentials import (
     extract_root_password,
-    has_same_passwords,
     install_archive,
     install_authority,
+    is_same_cluster,
 )
 from hacore.admin.machine.etcd_setup import check_etcd_unused, has_etcd_authority_of
 from hacore.admin.machine.first_documents import POLL_INTERVAL_S
-from hacore.admin.machine.template import format_witness_config, write_config
+from hacore.admin.machine.template import format_witness_config
 from hacore.core.documents.node_reports import AUTHORITY_REPORT
 from hacore.core.documents.schema import members_of
 from hacore.core.documents.shape import endpoints_of, etcd_urls_of
@@ -46,7 +45,6 @@ from hacore.core.membership.etcd_member import (
 )
 from hacore.core.membership.machine_requests import PEER_PORT
 from hacore.core.membership.shape_changes import join_member, remove_voter
-from hacore.core.membership.unit_control import control_unit
 from hacore.core.protocol.requests import Snapshot
 from hacore.linux.clock import time_of_day_s
 from hacore.linux.peer_socket import find_addresses
@@ -63,15 +61,14 @@ def join_cluster(
     directory: Path,
     invitation: Invitation | None,
     *,
-    is_witness: bool = False,
     replaces: bool = False,
     report: Report = lambda _: None,
 ) -> Setup:
-    """Set this machine up as a node, or as a witness, which runs only a member of etcd. Needs root and systemd.
+    """Set this machine up as a node. Needs root and systemd.
 
     A node also runs an etcd member if `hacore create` was given its address, if etcd has fewer than three, or in place
-    of a node that is down. A third machine ends a pair. A witness can join as a node, and a removed node as a
-    witness. Without an invitation, hacore.toml must name the store, and etcd is left alone.
+    of a node that is down. A third machine ends a pair. A witness can join as a node.
+    Without an invitation, hacore.toml must name the store, and etcd is left alone.
 
     ``replaces`` confirms that an earlier machine with this name is off; otherwise its services run twice. It also
     replaces this machine's etcd member if that does not work, or has an old address. ``report`` is called at each step.
@@ -79,15 +76,16 @@ def join_cluster(
     Raises InvalidInputError, NotFoundError, RefusedError, StoreError and OperationFailedError; it can then be repeated.
     """
     check_system(directory)
+    if replaces and (directory / CONFIG_NAME).exists() and not load_config(directory).node:
+        # A repair must not make a node of a witness.
+        raise RefusedError(f"this machine is a witness; to repair it, run `{INVITE_WITNESS} --replace` on a node")
     if invitation is None:
-        if is_witness or not load_config(directory).node:
+        if not load_config(directory).node:
             raise NotFoundError(f"{directory / CONFIG_NAME} names no node; run `hacore join root@NODE`")
         _add_node(directory, replaces, report)
         return finish_patiently(lambda: start_node(directory, [], report))
 
-    if replaces and (directory / CONFIG_NAME).exists() and not load_config(directory).node:
-        is_witness = True  # a repair must not make a node of a witness
-    _check_invitation(directory, invitation, is_witness)
+    _check_invitation(directory, invitation)
     report("installing certificates and passwords")
     install_archive(directory, invitation.archive, with_etcd=False)
     members = open_admin(directory, invitation.endpoints, extract_root_password(invitation.archive)).list_members()
@@ -95,13 +93,13 @@ def join_cluster(
     endpoints = [member.client_url for member in members if member.client_url and not member.is_learner]
     endpoints.sort(key=lambda url: url not in invitation.endpoints[:1])
     snapshot = _read_before_joining(directory, endpoints)
-    address, predecessor = _choose_vote(invitation, snapshot, members, is_witness)
+    address, predecessor = _choose_vote(invitation, snapshot, members)
     if address:
         _check_etcd_member(directory, invitation.name, address, members, replaces)
     is_new = not (directory / CONFIG_NAME).exists()
-    _write_config(directory, invitation, endpoints, is_witness)
+    _write_config(directory, invitation, endpoints)
     try:
-        if not is_witness and invitation.name in members_of(snapshot):
+        if invitation.name in members_of(snapshot):
             _add_node(directory, replaces, report)
     except RefusedError:
         if is_new:  # the name is taken, so this machine may join with another one
@@ -119,18 +117,16 @@ def join_cluster(
     elif replaces:
         with lock_member():
             run_steps(directory, drop_outdated_member(), report)
-    return finish_patiently(lambda: _finish(directory, invitation.name, is_witness, report))
+    return finish_patiently(lambda: _finish(directory, invitation.name, report))
 
 
-def _finish(directory: Path, name: str, is_witness: bool, report: Report) -> Setup:
+def _finish(directory: Path, name: str, report: Report) -> Setup:
     """Take the steps after etcd's member has joined. A new node comes after its vote, because that has ended a pair."""
-    if not is_witness:
-        _add_node(directory, False, report)
+    _add_node(directory, False, report)
     settle_shape(directory, report)
     members = open_admin(directory, load_backend(directory).endpoints).list_members()
     voters = [member.name for member in members if not member.is_learner or member.name == name]
-    if is_witness:
-        return summarise(directory, voters)
+    record_in_history(directory, f"join as the node {name}", name)
     setup = start_node(directory, voters, report)
     # Until then, `hacore status` would advise the join that has just succeeded.
     wait_until(lambda: _has_reported_authority(directory, name), REPORT_TIMEOUT_S, POLL_INTERVAL_S)
@@ -150,32 +146,28 @@ def _has_reported_authority(directory: Path, node: str) -> bool:
     return False
 
 
-def _check_invitation(directory: Path, invitation: Invitation, is_witness: bool) -> None:
+def _check_invitation(directory: Path, invitation: Invitation) -> None:
     if not set(invitation.addresses) & set(find_addresses()):
         addresses = ", ".join(invitation.addresses)
         raise InvalidInputError(f"the invitation is for the machine with {addresses}; see `hacore member invite -h`")
-    if is_witness and (name := invitation.name) in invitation.nodes:
-        raise RefusedError(f"{name} is a node of the cluster; to make it a witness, run `hacore member remove {name}`")
     if not (path := directory / CONFIG_NAME).exists():
         return
-    if not has_same_passwords(directory, invitation.archive):
+    if not is_same_cluster(directory, invitation.archive):
         raise RefusedError(f"{path} belongs to another cluster; see Removal in docs/deploy.md")
     node = load_config(directory).node
     if node not in {"", invitation.name}:
         raise RefusedError(f"this machine has joined as {node}; use --name {node}, or stop hacore and delete {path}")
 
 
-def _choose_vote(
-    invitation: Invitation, snapshot: Snapshot, members: list[EtcdMember], is_witness: bool
-) -> tuple[str, str]:
+def _choose_vote(invitation: Invitation, snapshot: Snapshot, members: list[EtcdMember]) -> tuple[str, str]:
     """Return the address of this machine's etcd member, and the name of a member that it replaces; each may be ""."""
     planned = etcd_urls_of(snapshot)
     hosts = [find_host(url) for url in (*(member.peer_url for member in members), *endpoints_of(snapshot))]
     address = next((host for host in hosts if host in find_addresses()), "")
     voters = [member for member in members if not member.is_learner]
     has_place = address or invitation.name in planned or len(voters) < FAULT_TOLERANT_ETCD_MEMBERS
-    predecessor = "" if has_place else _find_predecessor(invitation.name, snapshot, voters)
-    if not address and (has_place or predecessor or is_witness):
+    predecessor = "" if has_place else find_predecessor(invitation.name, snapshot, voters)
+    if not address and (has_place or predecessor):
         with socket.socket(socket.AF_INET6 if ":" in hosts[0] else socket.AF_INET, socket.SOCK_DGRAM) as probe:
             probe.connect((find_host(invitation.endpoints[0]), PEER_PORT))  # sends nothing, but selects the route
             address = probe.getsockname()[0]
@@ -184,7 +176,7 @@ def _choose_vote(
     return address, predecessor
 
 
-def _find_predecessor(name: str, snapshot: Snapshot, voters: list[EtcdMember]) -> str:
+def find_predecessor(name: str, snapshot: Snapshot, voters: list[EtcdMember]) -> str:
     """Return a node that is offline, and whose member is down; or "". etcd adds no member while another one is down.
 
     Raises RefusedError for a new machine that cannot reach a witness. A witness has no heartbeat, so nothing shows
@@ -203,8 +195,8 @@ def _find_predecessor(name: str, snapshot: Snapshot, voters: list[EtcdMember]) -
 
 def _check_etcd_member(directory: Path, name: str, address: str, members: list[EtcdMember], replaces: bool) -> None:
     """Raise RefusedError if the etcd member would take the place of another etcd, or of other data."""
-    is_same_cluster = (directory / CONFIG_NAME).exists() or has_etcd_authority_of(directory)
-    if not (is_same_cluster and run_steps(directory, is_etcd_configured())):
+    is_known = (directory / CONFIG_NAME).exists() or has_etcd_authority_of(directory)
+    if not (is_known and run_steps(directory, is_etcd_configured())):
         check_etcd_unused(directory)
     for other in {find_host(member.peer_url) for member in members if member.name == name} - {address}:
         if is_listening(other):
@@ -218,23 +210,19 @@ def _check_etcd_member(directory: Path, name: str, address: str, members: list[E
         raise RefusedError(f"etcd has a member at {address}, but this machine lacks its data; {REPLACE_ADVICE}")
 
 
-def _write_config(directory: Path, invitation: Invitation, endpoints: list[str], is_witness: bool) -> None:
-    """Write hacore.toml. An existing one only gets the endpoints, unless a node becomes a witness, or the reverse."""
+def _write_config(directory: Path, invitation: Invitation, endpoints: list[str]) -> None:
+    """Write hacore.toml. An existing one only gets the endpoints, unless a witness becomes a node."""
     path = directory / CONFIG_NAME
     if not path.exists():
         write_origin(directory, "join")
     else:
-        was_pair, was_witness = load_config(directory).is_pair, not load_config(directory).node
-        follow_shape(directory, endpoints, is_pair=was_pair and not is_witness)
-        if was_witness == is_witness:
+        config = load_config(directory)
+        follow_shape(directory, endpoints, is_pair=config.is_pair)
+        if config.node:
             return
-        if is_witness:
-            run_steps(directory, control_unit("disable", "hacore", "--now"))
+        write_origin(directory, "join")
         path.rename(path.with_suffix(".toml.old"))
-    if is_witness:
-        write_config(directory, format_witness_config(endpoints))
-    else:
-        invitation.common.install(directory, invitation.name, endpoints)
+    invitation.common.install(directory, invitation.name, endpoints)
 
 
 def _add_node(directory: Path, replaces: bool, report: Report) -> None:

@@ -14,7 +14,7 @@ from hacore.admin.api.setup import (
     start_daemons,
     summarise,
 )
-from hacore.admin.api.store_access import connect_store, read
+from hacore.admin.api.store_access import connect_store, is_keyless_witness, read
 from hacore.admin.machine.credentials import create_credentials, install_archive, read_addresses
 from hacore.admin.machine.first_documents import POLL_INTERVAL_S
 from hacore.core.daemons.takeover import Takeover
@@ -43,6 +43,11 @@ def recover_store(directory: Path, report: Report = lambda _: None, *, address: 
     member's certificate.
     """
     check_system(directory)
+    if is_keyless_witness(directory):
+        raise RefusedError(
+            f"a witness lacks the keys for this; run it on a node that has survived, or copy {directory} from a node, "
+            'as "On a witness" in docs/howto/lost-majority.md shows; without either, see `hacore restore --help`'
+        )
     if load_config(directory).is_pair:  # systemd makes the directory for the note that the member is current
         run_steps(directory, control_unit("start", "hacore-takeover"))
     name, old = run_steps(directory, read_setting("ETCD_NAME")), run_steps(directory, read_own_address())

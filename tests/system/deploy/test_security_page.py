@@ -1,0 +1,173 @@
+"""Checks each row of "Who can do what" in docs/security.md on the installed package, and shuts a stolen machine out."""
+
+import json
+import shlex
+
+import pytest
+
+from tests.system.deploy.machines import DEPLOY_MARKS, PAGE, DeployedCluster, read_blocks, read_steps
+
+pytestmark = DEPLOY_MARKS
+
+ETCDCTL = "etcdctl --endpoints https://10.0.0.1:2379 --dial-timeout 3s"
+WITH_CLIENT = f"cd /etc/hacore; {ETCDCTL} --cacert ca.pem --cert client.pem --key client.key"
+FETCH_METRICS = "curl -fsS --retry 60 --retry-delay 1 --retry-connrefused http://127.0.0.1:9650/metrics"
+FIND_SERVICE = "pgrep -u daemon -xf 'sleep 9999'"
+ADD_SERVICE = "hacore add proc:app --node alpha --command 'TOKEN=STORED exec sleep 9999' --set user=daemon --wait 90"
+PRIVATE_FILES = "/etc/hacore/{password,metrics-password,client.key,authority/authority.pem} /var/lib/hacore/peers.json"
+PYTHON = "/usr/lib/hacore/bin/python -c"
+
+
+def run_as(cluster: DeployedCluster, user: str, script: str, machine: str = "alpha") -> str:
+    """Return both outputs, also after an error."""
+    return cluster.run_ok(machine, f"cd /; runuser -u {user} -- bash -c {shlex.quote(script)} || true")
+
+
+def check_no_keys(cluster: DeployedCluster, user: str) -> None:
+    assert run_as(cluster, user, f"cat {PRIVATE_FILES}").count("Permission denied") == 5
+    assert "sudo" in run_as(cluster, user, "hacore stop proc:app")
+
+
+def ask_peer_port(files: str, number: int = 1) -> str:
+    return f"curl -fsSkm 10 --http1.1 --cert {files}.pem --key {files}.key https://10.0.0.{number}:2380/members"
+
+
+def test_each_role_has_only_its_rights(cluster: DeployedCluster) -> None:
+    cluster.run_section(*read_steps(PAGE)[0])
+    cluster.run_ok("gamma", "rm /root/.ssh/id_ed25519")
+    *nodes, witness = read_blocks(PAGE, "Two nodes and a witness")[0].splitlines()
+    cluster.run_annotated("\n".join(nodes))
+    cluster.run_ok("alpha", "echo FILED > /etc/hacore/token; systemctl start hacore-metrics")
+    cluster.run_ok("beta", f"{ADD_SERVICE} --secret environment.A=/etc/hacore/token")
+    cluster.run_annotated(witness)
+    pid = cluster.run_ok("alpha", FIND_SERVICE)
+    checks = check_root, check_local_user, check_readers, check_network, check_metrics_user, check_etcd_user
+    for check in (*checks, check_witness, check_ports, check_stolen_witness):
+        check(cluster)
+        assert (cluster.run_ok("alpha", FIND_SERVICE), cluster.reset_machines()) == (pid, set())
+        print(f"{check.__name__} has passed")
+
+
+def check_root(cluster: DeployedCluster) -> None:
+    cluster.run_ok("beta", "hacore add proc:id --node alpha --command 'id -un > /run/id; exec sleep 999' --wait 60")
+    assert cluster.run_ok("alpha", "cat /run/id") == "root\n"
+    assert "chmod o= /etc/hacore/token" in cluster.run("alpha", "hacore doctor").stdout
+    assert cluster.run_ok("beta", "cd; hacore member invite delta 10.0.0.4 > file; stat -c %a file") == "600\n"
+    cluster.run_ok("beta", "hacore init --tls --rotate certificates | grep 'ssh root@gamma' | sh")
+    history = cluster.run_ok("alpha", "hacore history -n 99")
+    assert all(it in history for it in ("invite delta", "the node beta", "the witness gamma", "--rotate certificates"))
+
+
+def check_local_user(cluster: DeployedCluster) -> None:
+    check_no_keys(cluster, "nobody")
+    assert "hacore_node_up 1.0" in run_as(cluster, "nobody", FETCH_METRICS)
+    assert "sleep 9999" in run_as(cluster, "nobody", "ps axww")
+    assert "usermod -aG hacore" in run_as(cluster, "nobody", "hacore status")
+    assert "not permitted" in run_as(cluster, "nobody", "pkill -f '[d]aemon lrm'")
+    show = "grep -E 'locked memory|realtime priority'"
+    ordinary = cluster.run_ok("alpha", f"{show} /proc/$(pgrep -x etcd)/limits")
+    assert cluster.run_ok("alpha", f"{show} /proc/$({FIND_SERVICE})/limits") == ordinary
+    assert "HOME=/usr/sbin\0" in cluster.run_ok("alpha", f"cat /proc/$({FIND_SERVICE})/environ")
+    imitate = "env HACORE_SID=proc:id HACORE_SERVICE=/var/lib/hacore/proc:id/ sleep 999"
+    cluster.run_ok("alpha", f"systemd-run --uid nobody {imitate}; hacore stop proc:id --wait 60; pgrep -u nobody sleep")
+
+
+def check_readers(cluster: DeployedCluster) -> None:
+    cluster.run_ok("alpha", "useradd -G hacore reader")
+    ask = "import socket as s; c = s.socket(s.AF_UNIX); c.connect('/run/hacore-relay.sock'); c.send(b'[\"\"]\\n')"
+    for user in ("reader", "hacore-monitor"):
+        check_no_keys(cluster, user)
+        answer = run_as(cluster, user, f"{PYTHON} {shlex.quote(ask + '; print(c.makefile().readline())')}")
+        assert [text in answer for text in ("proc:app", "STORED", "peers/key")] == [True, False, False]
+    assert "started, running" in run_as(cluster, "reader", "hacore status")
+    assert "added proc:app" in run_as(cluster, "reader", "hacore history proc:app")
+    assert json.loads(run_as(cluster, "reader", "hacore why waiting --json"))["short"]
+
+
+def check_network(cluster: DeployedCluster) -> None:
+    cluster.run_ok("beta", "cd /etc/hacore; curl -fk --cert client.pem --key client.key https://10.0.0.1:2379/version")
+    for url in ("https://10.0.0.1:2379/version", "https://10.0.0.1:2380/members", "http://10.0.0.1:9650/metrics"):
+        assert cluster.run("beta", f"curl -fk --http1.1 {url}").returncode
+    assert [ping_alpha(cluster, "beta", keys) for keys in ("own.keys", "PeerKeys.derive('0')")] == [True, False]
+
+
+def ping_alpha(cluster: DeployedCluster, machine: str, keys: str) -> bool:
+    script = f"""from hacore.node.runtime.lease_messages import *; own = PeerDirectory.load(Path('/var/lib/hacore'))
+print(any(ping_peers(replace(own, keys={keys}))['alpha'].addresses for _ in range(5)))"""
+    return cluster.run_ok(machine, f"{PYTHON} {shlex.quote(script)}") == "True\n"
+
+
+def check_metrics_user(cluster: DeployedCluster) -> None:
+    client = f"{WITH_CLIENT} --user hacore-metrics:$(cat metrics-password)"
+    assert "STORED" in cluster.run_ok("alpha", f"{client} get /hacore/resources")
+    for request in ("put /hacore/rules {}", "get /hacore/peers/key"):
+        assert "permission denied" in cluster.run("alpha", f"{client} {request}").stderr
+
+
+def check_etcd_user(cluster: DeployedCluster) -> None:
+    check_no_keys(cluster, "etcd")
+    key = json.loads(cluster.run_ok("alpha", "hacore document show peers/key --secrets"))["secret"]
+    for machine in ("alpha", "gamma"):
+        found = run_as(cluster, "etcd", f"grep -rhoaE 'STORED|FILED|{key}' /var/lib/etcd/hacore", machine)
+        assert set(found.split()) == {"STORED", key}
+        assert "peerURLs" in run_as(cluster, "etcd", ask_peer_port("/etc/etcd/member", 2), machine)
+
+
+def check_witness(cluster: DeployedCluster) -> None:
+    files = cluster.run_ok("gamma", "find /etc/hacore /etc/etcd /var/lib/hacore -type f -printf '%f '")
+    assert set(files.split()) == {"hacore.toml", "origin", "ca.pem", "member.pem", "member.key"}
+    assert "run this on a node" in cluster.run("gamma", "hacore stop proc:app").stderr
+    assert "no certificate authority" in cluster.run("gamma", "hacore member invite delta 10.0.0.4").stderr
+    passwords = cluster.run_ok("alpha", "cd /etc/hacore; cat *password authority/root-password").split()
+    assert cluster.run("gamma", f"grep -rF -e {' -e '.join(passwords)} /var/lib/etcd").returncode == 1
+
+
+def check_ports(cluster: DeployedCluster) -> None:
+    """The ports stay taken while hacore is stopped, and a ping does not start it."""
+    cluster.run_ok("beta", "systemctl stop hacore")
+    assert "beta does not answer on UDP port 9651" in cluster.run("alpha", "hacore doctor").stdout
+    assert cluster.run("beta", "systemctl is-active hacore").stdout == "inactive\n"
+    for port in (9651, 9652):
+        bind = f"import socketserver as s; s.UDPServer.allow_reuse_address = True; s.UDPServer(('', {port}), None)"
+        assert "already in use" in run_as(cluster, "nobody", f"{PYTHON} {shlex.quote(bind)}", "beta")
+    cluster.run_ok("beta", "systemctl start hacore")
+    cluster.settle()
+    cluster.run_ok("alpha", "hacore update alpha -- true")
+    assert "UDP port" not in cluster.run("alpha", "hacore doctor").stdout
+
+
+def check_stolen_witness(cluster: DeployedCluster) -> None:
+    assert "add --stolen" in cluster.run("alpha", "hacore member remove gamma").stderr
+    assert "are a pair" in cluster.run_ok("alpha", "hacore member remove gamma --stolen --yes")
+    assert cluster.run("gamma", ask_peer_port("/etc/etcd/member")).returncode
+    cluster.wait_for("the metrics", lambda: "hacore_store_up 1.0" in cluster.run_ok("alpha", FETCH_METRICS))
+
+
+@pytest.mark.parametrize("release", [12, 13])
+def test_stolen_node_is_shut_out_while_it_runs(cluster: DeployedCluster) -> None:
+    cluster.follow(iter(read_steps(PAGE)), "The result")
+    cluster.run_ok("alpha", f"{ADD_SERVICE}; hacore add proc:b --node gamma --command 'exec sleep 888' --wait 90")
+    cluster.run_ok("gamma", "cp -r /etc/hacore /etc/etcd /var/lib/hacore/peers.json /srv/shared")
+    pid = cluster.run_ok("alpha", FIND_SERVICE)
+    remove = read_blocks(PAGE.with_name("security.md"), "A stolen machine")[0].strip() + " --yes"
+    assert "none of the machines" in cluster.run("beta", remove.replace("gamma", "gama")).stderr
+    assert "nothing was changed" in cluster.run("beta", remove + " --via 'env A={node} ssh root@gamma'").stderr
+    via = 'echo $1 >> /run/reached; case $2 in *restart*) test -e /run/mended || exit;; esac; exec ssh root@"$@"'
+    cluster.machines["beta"].write("/run/via", via)
+    remove += " --via 'sh /run/via {node}'"
+    assert "Still to do: replacing the certificate authority" in cluster.run("beta", remove).stderr
+    assert "cluster nodes: alpha, beta\n" in cluster.run_ok("beta", f"touch /run/mended; {remove}")
+
+    assert cluster.run_ok("beta", "sort -u /run/reached") == "alpha\n"
+    assert (cluster.list_voters("alpha"), cluster.run_ok("alpha", FIND_SERVICE)) == (["alpha", "beta"], pid)
+    assert cluster.reset_machines() <= {"gamma"}
+    cluster.run_ok("alpha", "hacore start proc:b --wait 60; hacore history gamma | grep stolen")
+    for number in (1, 2):
+        assert cluster.run("alpha", ask_peer_port("/srv/shared/etcd/member", number)).returncode
+    users = {"root": "authority/root-password", "hacore": "password", "hacore-metrics": "metrics-password"}
+    for user, file in users.items():
+        read = f"{WITH_CLIENT} get /hacore/members --user {user}"
+        cluster.run_ok("alpha", f"{read}:$(cat {file})")
+        assert "authentication failed" in cluster.run("alpha", f"{read}:$(cat /srv/shared/hacore/{file})").stderr
+    assert not ping_alpha(cluster, "beta", "PeerDirectory.load(Path('/srv/shared')).keys")
+    assert ping_alpha(cluster, "beta", "own.keys")
