@@ -22,14 +22,14 @@ from tools import trusted_base
 
 SCOPE = {
     "commands": 80,
-    "options": 239,
+    "options": 242,
     "settings of a service": 12,
     "settings of the cluster": 15,
     "settings of the timing": 23,
     "codes": 130,
     "methods that a driver must have": 6,
     "methods of all drivers": 20,
-    "trusted lines, rounded up to hundreds": 14_400,
+    "trusted lines, rounded up to hundreds": 14_600,
 }
 
 

@@ -10,11 +10,11 @@ import re
 
 from hacore.core.protocol.requests import JSON
 
-_SECRET_WORDS = (
+_CREDENTIAL_NAMES = (
     r"(?:(?<!by)(?<!proxy.)pass|passwd|password|passphrase|passcode|\wpwd|(?-i:[Pp]wd)|secret|token|psk|hexadecimal.kg"
     r"|(?:api|secret|private|shared|auth).?key)"
 )
-_SECRET_NAME = re.compile(rf"({_SECRET_WORDS}|community)(\d*|.value)\Z", re.IGNORECASE)
+_SECRET_NAME = re.compile(rf"({_CREDENTIAL_NAMES}|community)(\d*|.value)\Z", re.IGNORECASE)
 _DOUBTFUL_NAME = re.compile(r"passw|secret|(pwd?|key|cookie|auth|credentials?|jwt|signature)\Z", re.IGNORECASE)
 """These may also name a file, or a method."""
 _PUBLIC_NAME = re.compile(r"(file|path|script|dir|stdin|name|type|method|encryption)\Z", re.IGNORECASE)
@@ -28,7 +28,7 @@ _NAMED_VALUES = tuple(
     re.compile(rf"""{name}(?=("[^"]*|'[^']*|\S[^\s,;&"']*))""")  # a value may have further assignments
     for name in (
         r"""(?<![\w-])([\w-]+)(?:["']?=| += *|\\?["']: *)""",
-        rf"(?i:(?<![\w/:-])([\w-]*{_SECRET_WORDS}|cookie)):(?!/) *",  # as in a header of HTTP
+        rf"(?i:(?<![\w/:-])([\w-]*{_CREDENTIAL_NAMES}|cookie)):(?!/) *",  # as in a header of HTTP
         r"(?<!\S)--?(?!-?no-)(\w[\w-]*) +(?![-<>|&])",
     )
 )
