@@ -344,7 +344,7 @@ def test_renderer_is_debians_or_pips(
 
 def test_without_a_renderer_the_error_says_what_to_install(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     install_fake_programs(tmp_path, monkeypatch, [], [])
-    with pytest.raises(HacoreError, match=r"pip install hacore\[diagrams\]"):
+    with pytest.raises(HacoreError, match=r"pip install '\.\[diagrams\]'"):
         render.generate([ROOM], tmp_path / "out")
 
 

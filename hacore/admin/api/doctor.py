@@ -105,7 +105,8 @@ def check_store(directory: Path, node: str) -> Iterator[Condition]:
     if node:
         yield from check_registration(directory, node, view.snapshot)
         yield from _check_peers(directory, view.snapshot)
-        yield from machine_checks.check_secret_modes(load_config(directory), list_secret_files(view.snapshot))
+        secrets = list_secret_files(view.snapshot, only_certain=True)
+        yield from machine_checks.check_secret_modes(load_config(directory), secrets)
         yield from _check_services(directory, node, view.snapshot)
         yield from _check_fencing(directory, settings_of(view.snapshot))
 

@@ -9,7 +9,6 @@ import subprocess
 import sys
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from itertools import chain
 from pathlib import Path
 
 from hacore import __version__
@@ -81,19 +80,24 @@ def check_secret_modes(config: Config, paths: Iterable[Path]) -> Iterator[Condit
             yield Condition(WarningCode.FILE_EXPOSED, str(path), problem, f"run `chmod o= {path}`")
 
 
-def list_secret_files(snapshot: Snapshot) -> list[Path]:
-    """Return the files from which services and fence devices read secrets."""
+def list_secret_files(snapshot: Snapshot, *, only_certain: bool = False) -> list[Path]:
+    """Return the files from which services and fence devices read secrets.
 
-    def find(value: JSON) -> Iterator[Path]:
+    ``only_certain``: only those of variables and parameters, because the XML file of a guest is stored alike.
+    """
+
+    def find(value: JSON, counts: bool) -> Iterator[Path]:
         match value:
-            case {"file": str(path)} if len(value) == 1:
+            case {"file": str(path)} if len(value) == 1 and counts:
                 yield Path(os.path.normpath(path))
             case dict():
-                yield from find([*value.values()])
+                for name, item in value.items():
+                    yield from find(item, counts or name in {"environment", "parameters"})
             case list():
-                yield from chain.from_iterable(map(find, value))
+                for item in value:
+                    yield from find(item, counts)
 
-    return sorted({*find([snapshot[RESOURCES].value, snapshot[SETTINGS].value])})
+    return sorted({*find([snapshot[RESOURCES].value, snapshot[SETTINGS].value], not only_certain)})
 
 
 def _check_state_directory(state: Path, config: Config) -> Iterator[Condition]:

@@ -60,7 +60,7 @@ def test_lock_is_held_by_processes_that_inherited_it(tmp_path: Path) -> None:
     ("config", "message"),
     [
         ({}, "proc:web: 'command' is missing"),
-        ({"comand": "x"}, "unknown key 'comand' (known: command, directory, environment, stop_timeout_s)"),
+        ({"comand": "x"}, "unknown key 'comand' (known: command, directory, user, environment, stop_timeout_s)"),
         ({"command": " "}, "'command' is empty"),
         ({"command": []}, "'command' is empty"),
         ({"command": [""]}, "'command' is empty"),
