@@ -40,6 +40,7 @@ def test_each_role_has_only_its_rights(cluster: DeployedCluster) -> None:
     cluster.run_ok("alpha", "echo FILED > /etc/hacore/token; systemctl start hacore-metrics")
     cluster.run_ok("beta", f"{ADD_SERVICE} --secret environment.A=/etc/hacore/token")
     cluster.run_annotated(witness)
+    cluster.run_ok("alpha", "hacore start proc:app --wait 60")
     pid = cluster.run_ok("alpha", FIND_SERVICE)
     checks = check_root, check_local_user, check_readers, check_network, check_metrics_user, check_etcd_user
     for check in (*checks, check_witness, check_ports, check_stolen_witness):
@@ -50,7 +51,7 @@ def test_each_role_has_only_its_rights(cluster: DeployedCluster) -> None:
 
 def check_root(cluster: DeployedCluster) -> None:
     cluster.run_ok("beta", "hacore add proc:id --node alpha --command 'id -un > /run/id; exec sleep 999' --wait 60")
-    assert cluster.run_ok("alpha", "cat /run/id") == "root\n"
+    assert cluster.run_ok("alpha", "hacore start proc:id --wait 60 &> /dev/null; cat /run/id") == "root\n"
     assert "chmod o= /etc/hacore/token" in cluster.run("alpha", "hacore doctor").stdout
     assert cluster.run_ok("beta", "cd; hacore member invite delta 10.0.0.4 > file; stat -c %a file") == "600\n"
     cluster.run_ok("beta", "hacore init --tls --rotate certificates | grep 'ssh root@gamma' | sh")
@@ -148,6 +149,7 @@ def test_stolen_node_is_shut_out_while_it_runs(cluster: DeployedCluster) -> None
     cluster.follow(iter(read_steps(PAGE)), "The result")
     cluster.run_ok("alpha", f"{ADD_SERVICE}; hacore add proc:b --node gamma --command 'exec sleep 888' --wait 90")
     cluster.run_ok("gamma", "cp -r /etc/hacore /etc/etcd /var/lib/hacore/peers.json /srv/shared")
+    cluster.run_ok("alpha", "hacore start proc:app --wait 60")
     pid = cluster.run_ok("alpha", FIND_SERVICE)
     remove = read_blocks(PAGE.with_name("security.md"), "A stolen machine")[0].strip() + " --yes"
     assert "none of the machines" in cluster.run("beta", remove.replace("gamma", "gama")).stderr
