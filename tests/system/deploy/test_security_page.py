@@ -154,11 +154,11 @@ def test_stolen_node_is_shut_out_while_it_runs(cluster: DeployedCluster) -> None
     remove = read_blocks(PAGE.with_name("security.md"), "A stolen machine")[0].strip() + " --yes"
     assert "none of the machines" in cluster.run("beta", remove.replace("gamma", "gama")).stderr
     assert "nothing was changed" in cluster.run("beta", remove + " --via 'env A={node} ssh root@gamma'").stderr
-    via = 'echo $1 >> /run/reached; case $2 in *restart*) test -e /run/mended || exit;; esac; exec ssh root@"$@"'
+    via = 'echo $1 >> /run/reached; case $2 in *restart*) test -e /run/fixed || exit;; esac; exec ssh root@"$@"'
     cluster.machines["beta"].write("/run/via", via)
     remove += " --via 'sh /run/via {node}'"
     assert "Still to do: replacing the certificate authority" in cluster.run("beta", remove).stderr
-    assert "cluster nodes: alpha, beta\n" in cluster.run_ok("beta", f"touch /run/mended; {remove}")
+    assert "cluster nodes: alpha, beta\n" in cluster.run_ok("beta", f"touch /run/fixed; {remove}")
 
     assert cluster.run_ok("beta", "sort -u /run/reached") == "alpha\n"
     assert (cluster.list_voters("alpha"), cluster.run_ok("alpha", FIND_SERVICE)) == (["alpha", "beta"], pid)
