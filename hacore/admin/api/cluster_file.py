@@ -258,7 +258,7 @@ def mask_tables(tables: Mapping[str, JSON]) -> dict[str, JSON]:
     return {
         **tables,
         "services": {sid: mask_secrets(service) for sid, service in tables["services"].items()},
-        "rules": {id_: mask_secrets(rule) if "check" in rule else rule for id_, rule in tables["rules"].items()},
+        "rules": {id_: mask_secrets(rule) for id_, rule in tables["rules"].items()},
         "fence_devices": {node: mask_secrets(devices) for node, devices in tables["fence_devices"].items()},
     }
 

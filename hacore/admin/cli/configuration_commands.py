@@ -26,7 +26,7 @@ from hacore.admin.cli.options import (
 )
 from hacore.admin.cli.output import format_columns, print_answer, print_json, print_lines
 from hacore.admin.cli.plan_commands import dump_plan, format_change, format_plan, report_change
-from hacore.core.documents.redaction import MASK, mask_document
+from hacore.core.documents.redaction import MASK, mask_document, mask_secrets
 from hacore.core.documents.rules import (
     CheckOfNode,
     NodeAffinity,
@@ -269,7 +269,9 @@ def rules(ctx: click.Context, as_json: bool) -> None:
     """Show the rules; `hacore rules add --help` explains them."""
     if ctx.invoked_subcommand is None:
         report = open_cluster().rules()
-        rows = [(id_, report.status_of(id_), _describe(rule), rule.comment) for id_, rule in report.rules.items()]
+        rows = [
+            (id_, report.status_of(id_), _describe(it), mask_secrets(it.comment)) for id_, it in report.rules.items()
+        ]
         print_answer(mask_document(RULES, dump(report.rules)), format_columns(sorted(rows)) or ["no rules"], as_json)
 
 

@@ -31,6 +31,7 @@ from hacore.core.documents.node_reports import (
     summarize_health,
 )
 from hacore.core.documents.progress import describe_stall, is_stalled, progress_key, read_progress
+from hacore.core.documents.redaction import mask_secrets
 from hacore.core.documents.rules import CompiledRules, compile_rules, rules_of
 from hacore.core.documents.schema import (
     NOT_RUNNING_STATES,
@@ -512,7 +513,7 @@ class ClusterView:
                 maintenance_node=record.maintenance_node or None,
                 request_id=record.request_id or None,
                 outcome=lrm.results.get(record.request_id),
-                comment=resource.comment if resource else "",
+                comment=mask_secrets(resource.comment) if resource else "",
                 returns_to=returns.get(sid),
                 failed_move=_describe_failed_move(sid, record) if sid in returns and record.failed_target else None,
                 start_order=waits.get(sid),

@@ -15,9 +15,8 @@ from typing import Literal, TypeAlias
 import msgspec
 
 from hacore.admin.machine.etcd_health import SpaceReport, read_member_health, read_space
-from hacore.core.documents.generation import GENERATION_KEY, generation_of
 from hacore.core.documents.redaction import hide_document, mask_document
-from hacore.core.documents.schema import RULES, SECRET_KEY, dump
+from hacore.core.documents.schema import RULES, SECRET_KEY
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.errors import HacoreError, RefusedError
 from hacore.core.evidence.observations import EtcdHealth
@@ -72,17 +71,15 @@ def _read(store: Store, request: _Request) -> _Answer:
     if isinstance(answer := store.read(request), Unavailable):
         return _Answer(unavailable=answer)
     documents = {key: _hide_secrets(key, it) for key, it in answer.documents.items() if key != SECRET_KEY}
-    if found := documents.get(GENERATION_KEY):  # after a trial restore, its keys could reset the real cluster
-        public = msgspec.structs.replace(generation_of(answer), old_clusters=[])
-        documents[GENERATION_KEY] = Document(dump(public), found.revision)
     return _Answer(Snapshot(documents, answer.revision))
 
 
 def _hide_secrets(key: str, document: Document) -> Document:
-    if key.startswith(HISTORY) or key in {ETCD_KEY, GENERATION_KEY}:  # a node may be named like a secret
+    if key.startswith(HISTORY) or key == ETCD_KEY:  # a node may be named like a secret
         return document
-    hide = hide_document if key == RULES else mask_document  # a masked URL would make its rule invalid
-    return Document(hide(key, document.value), document.revision)
+    # A masked URL would make its rule invalid, so the checks of rules are replaced first.
+    value = hide_document(key, document.value) if key == RULES else document.value
+    return Document(mask_document(key, value), document.revision)
 
 
 def needs_relay(directory: Path) -> bool:

@@ -223,6 +223,8 @@ def mask_secrets(value: JSON) -> JSON:
 
 
 def _mask_entry(name: str, value: JSON) -> JSON:
+    if name == "nodes" and isinstance(value, dict) and all(isinstance(item, int) for item in value.values()):
+        return value  # the priorities of a rule; a node may be named like a secret
     return MASK if not isinstance(value, list) and is_secret(name, value) else mask_secrets(value)
 
 
@@ -256,7 +258,7 @@ def refuse_masks(value: JSON, *place: str) -> None:
 
 def mask_document(key: str, value: JSON) -> JSON:
     """Return a document without environment variables and passwords."""
-    if key == GENERATION_KEY and isinstance(value, dict) and "old_clusters" in value:
-        # After a trial restore, these keys could reset the real cluster.
-        return value | {"old_clusters": hide(value["old_clusters"])}
+    if key == GENERATION_KEY and isinstance(value, dict):
+        # After a trial restore, the keys in old_clusters could reset the real cluster.
+        return {name: hide(item) if name == "old_clusters" else item for name, item in value.items()}
     return value if _is_public(key) else mask_secrets(value)

@@ -7,52 +7,80 @@ so only a file keeps a secret safe.
 from __future__ import annotations
 
 import re
+from functools import lru_cache
+from itertools import pairwise
 
 from hacore.core.protocol.requests import JSON
 
 _CREDENTIAL_NAMES = (
-    r"(?:(?<!by)(?<!proxy.)pass|passwd|password|passphrase|passcode|\wpwd|(?-i:[Pp]wd)|secret|token|psk|hexadecimal.kg"
-    r"|(?:api|secret|private|shared|auth).?key)"
+    r"(?:(?<!by)(?<!proxy.)pass|passwd|passwor[dt]|passphrase|passcode|\wpwd|(?-i:[Pp]wd)|secret|token|authtok|bearer"
+    r"|psk|hexadecimal.kg|(?<![a-z])(?<!cpu.)pin|(?:api|secret|private|shared|auth|access|subscription).?key)"
 )
 _SECRET_NAME = re.compile(rf"({_CREDENTIAL_NAMES}|community)(\d*|.value)\Z", re.IGNORECASE)
-_DOUBTFUL_NAME = re.compile(r"passw|secret|(pwd?|key|cookie|auth|credentials?|jwt|signature)\Z", re.IGNORECASE)
+_DOUBTFUL_NAME = re.compile(
+    r"passw|secret|(pwd?|key|cookie|auth|creds|credentials?|jwt|signature|salt|webhook(.url)?)\Z", re.IGNORECASE
+)
 """These may also name a file, or a method."""
-_PUBLIC_NAME = re.compile(r"(file|path|script|dir|stdin|name|type|method|encryption)\Z", re.IGNORECASE)
-_BOOLEAN = re.compile(r"|true|false|yes|no|on|off|0|1", re.IGNORECASE)
-_FILE_OR_METHOD = re.compile(
-    r"[.~]?/[^+=]*|.*\.(key|pem)|none|password|md[25]|(scram-)?sha-?\d*|oem|straight|basic|digest|plain|chap|ldap"
-    r"|krb5\w?|ntlm\w*|cephx|oidc|trust|peer",
+_PUBLIC_NAME = re.compile(
+    r"(file|path|script|dir|stdin|name|type|method|encryption|length|(sort|cache|partition|routing|public).?key)\Z",
     re.IGNORECASE,
 )
+_PUBLIC_VALUE = re.compile(r"|true|false|yes|no|on|off|0|1|/[\w./-]+\.(key|pem)", re.IGNORECASE)
+_FILE_OR_METHOD = re.compile(
+    r"[.~]?/[^+=]*|.*\.(key|pem)|none|password|md[25]|(scram-)?sha-?\d*|oem|straight|basic|digest|plain|chap|ldap"
+    r"|krb5\w?|kerberos|gssapi|ntlm\w*|cephx|oidc|trust|peer|cert|pam|publickey",
+    re.IGNORECASE,
+)
+_RESERVATION_KEY = re.compile(r"(0x)?[0-9a-f]{1,16}", re.IGNORECASE)
+"""The parameter ``key`` of fence_scsi and fence_mpath, which every node can read from the disk."""
+
+# Repetitions are bounded where a match can begin within another, because the time would otherwise be quadratic.
 _NAMED_VALUES = tuple(
-    re.compile(rf"""{name}(?=("[^"]*|'[^']*|\S[^\s,;&"']*))""")  # a value may have further assignments
+    re.compile(name + r"""(?=("[^"]{0,200}|'[^']{0,200}|\S[^\s,;&"']{0,200}))""")  # it may have further assignments
     for name in (
-        r"""(?<![\w-])([\w-]+)(?:["']?=| += *|\\?["']: *)""",
-        rf"(?i:(?<![\w/:-])([\w-]*{_CREDENTIAL_NAMES}|cookie)):(?!/) *",  # as in a header of HTTP
-        r"(?<!\S)--?(?!-?no-)(\w[\w-]*) +(?![-<>|&])",
+        r"""(?<![\w-])([\w-]+)(?:["']?=| += *|\\?["'] *: *|>(?=[^<]{1,200}</))""",
+        rf"(?i:(?<![\w/:-])([\w-]*{_CREDENTIAL_NAMES}|cookie|pw|x-auth)):(?!/) *",  # as in a header of HTTP
+        r"(?<!\S)--?(?!-?no-)(\w[\w.-]*)\s+(?![-<>|&\s])",
     )
 )
-_ARGUMENTS = r"""(?:[^;&|"']|"[^"]*"|'[^']*')*"""
 _SECRET_PREFIXES = (
-    r"://[^/@\s:]*:(?!\d+/)(?=[^@\s]+@)",
-    r"https?://(?=[\w-]{20,}@)",
-    r"\w:(?=[^@\s]+@tcp\()",
-    r"[?&]sig=",
-    r"BEGIN [A-Z ]*PRIVATE KEY",
+    r"://[^/\s:]*:(?!\d+/)(?=[^@\s]{1,4000}@)",
+    r"://(?=[\w-]{20,}@)",
+    r"\w:(?=[^@\s]{1,200}@(tcp\(|unix\(|/))",  # Go's driver for MySQL
+    r"jdbc:oracle:\w+:\w+/",
+    r"[?&]sig=|hooks\.slack\.com/|/api/webhooks/|api\.telegram\.org/bot",
+    r"BEGIN [A-Z ]*PRIVATE KEY|\beyJ[\w-]{10,200}\.eyJ",  # the second is a JSON Web Token
     r"(?i:authorization: *(\w+ +|(?!\w+ )))",
-    r"(\buser(name)?=| -U *)[^\s,%]+%",  # CIFS and Samba
-    r"\b(curl|etcdctl)\b.* (-[a-zA-Z]*u *|--user[ =]+)[^\s:]+:",
-    rf"\b(mysql|mariadb)(?!d\b|d_){_ARGUMENTS} -p",
-    r"\b(redis|valkey)-cli\b.* -a +",
-    rf"\b(sshpass|mongo\w*|fence_\w+|(docker|podman) login){_ARGUMENTS} -p *(?!\d+:\d)",
-    rf"\b(ipmitool|sqlcmd|mosquitto_\w+){_ARGUMENTS} -[Py] *",
-    rf"\bldap\w+{_ARGUMENTS} -w *",
-    rf"\bsnmp(get|walk|set){_ARGUMENTS} -[cAX] *",
+    r"(?i:\b(password|identified by) +')",  # SQL
+    r"(\buser(name)?[= ]| -U *)[^\s,%]{1,200}%",  # CIFS and Samba
+    r"\b(echo|printf) +(?=[^|]{1,200}\|[^|]{0,200}(passw(or)?d-stdin|chpasswd))|password-stdin *<<< *",
 )
 """What precedes a secret that has no name."""
-_UNNAMED_SECRET = re.compile(rf"({'|'.join(_SECRET_PREFIXES)})(?=(?P<value>\S+))", re.DOTALL)
-_SUBSTITUTION = re.compile(r'"?[$`]')
-"""A value that a shell substitutes, such as "$(cat FILE)", is no secret."""
+_UNNAMED_SECRET = re.compile(rf"({'|'.join(_SECRET_PREFIXES)})(?=(?P<value>\S\S?))")
+_SECRET_OPTIONS = {
+    re.compile(program): re.compile(rf"\s({option})(?=(?P<value>\S\S?))")
+    for program, option in {
+        r"\b(curl|etcdctl)\b": r"(-[a-zA-Z]*[uU] *|--(proxy-)?user[ =]+)[^\s:]+:|-b +[^\s=]+=",
+        r"\b(check_http|check_curl|https?) ": r"-a *[^\s:]+:",
+        r"\b(mysql|mariadb)(?!d\b|d_)": r"-p",
+        r"\b(redis|valkey|keydb)-cli\b": r"(-a|AUTH|auth) +",
+        r"\b(sshpass|mongo|fence_|check_(my|pg)sql|(docker|podman) login)": r"-p *(?!\d+:\d)",
+        r"\s-u ": r"-p +(?![\d.:$/-]|\[::)",  # after a user, unless it is a port or a file
+        r"\b(ipmitool|sqlcmd|mosquitto_)": r"-[Py] *",
+        r"\b(ipmitool|ipmipower)": r"-k *",
+        r"\b(sqlplus|rman|expdp|impdp)\b": r"""["']?\w+/""",
+        r"\bldap\w": r"-[xZL]*w *",
+        r"\b(snmp(bulk)?(get|walk|set)|check_snmp)": r"-[cCAX] *",
+        r"\blftp\b": r"-u *[^\s,]+,",
+        r"\bnsupdate\b": r"-y *",
+        r"\b(consul|serf)\b": r"-encrypt[ =]+",
+    }.items()
+}
+"""By program: what precedes a secret among its arguments."""
+_COMMAND = re.compile(r"""(?:"[^"]*"|'[^']*'|[^;&|]|[;&|](?!\s))+""")
+"""One command of a shell's list or pipeline."""
+_SUBSTITUTION = re.compile(r'"?(`|\$(?!\d))')
+"""A value that a shell substitutes, such as "$(cat FILE)", is no secret. A hash such as $2y$... is one."""
 
 
 def is_secret(name: str, value: JSON) -> bool:
@@ -61,20 +89,26 @@ def is_secret(name: str, value: JSON) -> bool:
     The file of a secret is no secret, and neither is a fixed choice such as ``auth=md5``.
     """
     if isinstance(value, list) and all(isinstance(word, str) for word in value):
-        return _has_inline_secret(" ".join(value), has_shell="-c" in value)
-    if not isinstance(value, str | int | float):
+        has_shell = any(program.endswith("sh") and option == "-c" for program, option in pairwise(value))
+        return _has_inline_secret(" ".join(value), has_shell=has_shell)
+    if not isinstance(value, str | int | float) or (name == "key" and _RESERVATION_KEY.fullmatch(str(value))):
         return False
     return _is_named_secret(name, str(value)) or _has_inline_secret(str(value), has_shell=name in {"", "command"})
 
 
 def _is_named_secret(name: str, value: str) -> bool:
-    if _BOOLEAN.fullmatch(value) or _PUBLIC_NAME.search(name):
+    if _PUBLIC_VALUE.fullmatch(value) or _PUBLIC_NAME.search(name):
         return False
     return bool(_SECRET_NAME.search(name) or (_DOUBTFUL_NAME.search(name) and not _FILE_OR_METHOD.fullmatch(value)))
 
 
+@lru_cache(maxsize=8192)  # the relay examines the same texts at each read
 def _has_inline_secret(text: str, *, has_shell: bool) -> bool:
     named = (found for pattern in _NAMED_VALUES for found in pattern.findall(text))
     values = [value for name, value in named if _is_named_secret(name, value.lstrip("\"'"))]
     values += [found["value"] for found in _UNNAMED_SECRET.finditer(text)]
+    for command in _COMMAND.findall(text):
+        for program, option in _SECRET_OPTIONS.items():
+            if start := program.search(command):
+                values += [found["value"] for found in option.finditer(command, start.start())]
     return any(not (has_shell and _SUBSTITUTION.match(value)) for value in values)

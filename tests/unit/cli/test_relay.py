@@ -55,7 +55,7 @@ def test_relay_leaves_out_the_keys_of_an_old_cluster(cluster: FakeCluster, relay
     cluster.put("generation", {"number": 7, "old_clusters": [{"keys": ["", "ping", "notice"]}]})
     with closing(RelayedStore(relay)) as store:
         assert isinstance(snapshot := store.read(("",)), Snapshot)
-        assert snapshot["generation"].value == {"number": 7}
+        assert snapshot["generation"].value == {"number": 7, "old_clusters": [{"keys": ["", "***", "***"]}]}
 
 
 def test_relay_ends_an_invalid_request_and_passes_errors_on(cluster: FakeCluster, relay: Path) -> None:
@@ -74,10 +74,13 @@ def test_no_output_has_a_secret_and_the_relayed_status_stays_true(cluster: FakeC
     url = "http://host/?token=CANARY"
     options = "--health-http", url, "--comment", "password=CANARY", "--set", "environment.A=CANARY"
     cluster.run_ok("add", "proc:web", "--command", "PGPASSWORD=CANARY true", *options)
-    cluster.put("rules", {"up": {"type": "node-check", "resources": ["proc:web"], "check": {"http": url}}})
+    check = {"type": "node-check", "resources": ["proc:web"], "check": {"http": url}}
+    affinity = {"type": "node-affinity", "resources": ["proc:web"], "nodes": {"node1": 1}, "comment": "pw: CANARY"}
+    cluster.put("rules", {"up": check, "home": affinity})
     cluster.run_round({}, frozenset(NODES))
-    for command in ("export", "config", "config proc:web --json", "history", "document show resources"):
+    for command in ("export", "config", "config proc:web --json", "history", "document show resources", "rules"):
         assert "CANARY" not in cluster.run_ok(*command.split())
+    assert "CANARY" not in cluster.run("status", "--json").output
     with closing(RelayedStore(relay)) as store:
         assert "CANARY" not in repr(store.read(("",)))
         relayed = StatusReader(cluster.directory, store).read(with_power=False)

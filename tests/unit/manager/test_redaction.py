@@ -167,6 +167,22 @@ def test_requests_have_no_secrets(request_: Request[object]) -> None:
         ("command", "podman run --name mongo -p 27017:27017 mongo", False),
         ("arguments", ["-v", "/etc/passwd:/etc/passwd:ro"], False),
         ("image", "sonarqube-community:10", False),
+        ("key", "0x1a", False),
+        ("key", "0123456789abcdef01", True),
+        ("url", "http://host/?key=1a", True),
+        ("auth", "kerberos", False),
+        ("pkcs11_pin", "1234", True),
+        ("url", "postgres://me@corp:x@host/db", True),
+        ("url", "jdbc:oracle:thin:scott/x@host:1521:db", True),
+        ("url", "https://hooks.slack.com/services/T0/B0/x", True),
+        ("dsn", "app:x@unix(/run/mysql.sock)/db", True),
+        ("arguments", ["app", "-c", "app.conf", "--password", "$x"], True),
+        ("command", ["sh", "-c", "app --password $PASSWORD"], False),
+        ("command", "app --sort-key name --private-key /etc/app.key", False),
+        ("command", "app --db.password x", True),
+        ("command", "memcached -u memcache -p 11211", False),
+        ("config", "<password>x</password>", True),
+        pytest.param("command", "mysql a=h1:9092," * 5000 + " -px", True, id="long command"),
     ],
 )
 def test_secret_parameters(name: str, value: JSON, secret: bool) -> None:
@@ -178,6 +194,11 @@ def test_secret_parameters(name: str, value: JSON, secret: bool) -> None:
 )
 def test_operators_see_no_malformed_environment(variables: JSON) -> None:
     assert SECRET not in as_text(mask_secrets({"environment": variables}))
+
+
+def test_node_may_be_named_like_a_secret() -> None:
+    rule = {"type": "node-affinity", "nodes": {"compass": 2}}
+    assert mask_secrets(rule) == rule
 
 
 def test_operators_see_no_environment_and_no_passwords() -> None:
@@ -206,6 +227,13 @@ def test_operators_see_no_environment_and_no_passwords() -> None:
         ("mysqladmin -uroot -px ping", True),
         ("redis-cli -a x ping", True),
         ("probe --password x", True),
+        ("curl -u admin:x one && curl -u admin:$PASSWORD two", True),
+        ("sqlplus -s scott/x@db", True),
+        ("cqlsh -u admin -p x", True),
+        ("check_http -H host -a admin:x", True),
+        ("echo x | podman login --password-stdin", True),
+        ("""psql -c "ALTER USER app PASSWORD 'x'" db""", True),
+        ("mysqladmin ping && psql -p5432", False),
         ('PGPASSWORD="$(cat /etc/password)" psql -p5432', False),
         ('curl -H "Authorization: Bearer $(cat /etc/token)" host', False),
         ("probe --password-file /etc/password --port 1", False),
