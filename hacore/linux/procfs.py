@@ -169,17 +169,19 @@ def read_mount_tables() -> Iterator[tuple[int, list[Mount]]]:
             yield pid, mounts
 
 
-def read_genuine_mount_tables() -> Iterator[tuple[int, list[Mount]]]:
+def read_genuine_mount_tables(bindable: Collection[str] = ()) -> Iterator[tuple[int, list[Mount]]]:
     """Like :func:`read_mount_tables`, without the file systems that users have made in their user namespaces.
 
-    Their sources and mount points are any text, and once kept a service down. A copy of root's mount counts anywhere.
+    Their sources and mount points are any text, and once kept a service down. A copy of root's mount counts anywhere,
+    except that user namespaces are also shown without the devices in ``bindable``.
     """
     own_users, own_devices = read_link("/proc/self/ns/user"), {mount.device for mount in read_mounts("self")}
     for pid, mounts in read_mount_tables():
         if read_link(f"/proc/{pid}/ns/user") == own_users:
             yield pid, mounts
         else:
-            yield pid, [mount for mount in mounts if mount.device in own_devices or _may_be_of_root(mount)]
+            of_root = (mount for mount in mounts if mount.device in own_devices or _may_be_of_root(mount))
+            yield pid, [mount for mount in of_root if mount.device not in bindable]
 
 
 def _may_be_of_root(mount: Mount) -> bool:

@@ -12,7 +12,7 @@ import json
 import os
 import re
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from ipaddress import ip_address
 from pathlib import Path
@@ -171,11 +171,11 @@ def _find_mounted_disk(directory: str) -> str:
     """Return where a disk is still mounted that cannot be opened, as when udev removed its id because it could not
     read the disk. The directory is all that is known of such a disk."""
     own = procfs.read_own_mounts()
-    # Any user can bind one of these to the directory, in a namespace.
+    # Any user can bind one of these to the directory, in a user namespace.
     unrelated = {mount.device for mount in own} - {mount.device for mount in own if mount.point == directory}
-    for owner, mounts in _mount_tables():
+    for owner, mounts in _mount_tables(unrelated):
         for mount in mounts:
-            if mount.point == directory and mount.source.startswith("/dev/") and mount.device not in unrelated:
+            if mount.point == directory and mount.source.startswith("/dev/"):
                 return f"{mount.source} is mounted on {directory}{owner}"
     return ""
 
@@ -209,8 +209,8 @@ def _locate(path: str, mounts: list[Mount]) -> tuple[str, str]:
     return mount.device, str(Path(mount.root) / Path(path).relative_to(mount.point))
 
 
-def _mount_tables() -> Iterator[tuple[str, list[Mount]]]:
+def _mount_tables(bindable: Collection[str] = ()) -> Iterator[tuple[str, list[Mount]]]:
     """Yield the mount table of each namespace, this process's first, with a text that names the namespace."""
-    for pid, mounts in procfs.read_genuine_mount_tables():
+    for pid, mounts in procfs.read_genuine_mount_tables(bindable):
         owner = "" if pid == os.getpid() else f" in the mount namespace of process {process_search.describe(pid)}"
         yield owner, [mount for mount in mounts if not mount.is_of_user]

@@ -315,3 +315,16 @@ def test_disk_that_cannot_be_opened_is_held_while_it_is_mounted(tmp_path: Path) 
     assert not MountCheck().find_holder("ocf:disk", parameters)
     run_shell(f"mount -t tmpfs /dev/shm/lost {tmp_path}")
     assert MountCheck().find_holder("ocf:disk", parameters) == f"/dev/shm/lost is mounted on {tmp_path}"
+
+
+@in_own_namespaces
+def test_lost_disk_is_held_by_a_copy_although_it_is_also_mounted_elsewhere(tmp_path: Path) -> None:
+    parameters = {"device": "/dev/lost", "directory": str(tmp_path)}
+    run_shell(f"mount -t tmpfs /dev/lost {tmp_path}; mount --bind {tmp_path} /mnt")
+    with subprocess.Popen(PRIVATE_COPY, stdout=subprocess.PIPE) as copy:
+        assert copy.stdout
+        copy.stdout.readline()
+        run_shell(f"umount {tmp_path}")
+        holder = MountCheck().find_holder("ocf:disk", parameters)
+        copy.kill()
+    assert f"in the mount namespace of process {copy.pid} " in holder

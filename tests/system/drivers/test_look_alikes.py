@@ -18,6 +18,7 @@ from hacore.linux.control_group import ControlGroup, find_cgroup
 from hacore.linux.netlink import find_orphaned_connections
 from hacore.services import engines, footprint
 from hacore.services.held_resources import MountCheck
+from hacore.services.pending_writes import find_hanging_mounts
 from tests.support.needs import needs, needs_fuse, require
 from tests.support.other_user import NOBODY_UID, needs_root
 from tests.support.own_namespaces import in_own_namespaces, run_shell
@@ -65,6 +66,19 @@ def test_copy_of_a_real_mount_is_a_hold_but_a_look_alike_of_its_type_is_not() ->
         run_shell("umount -c /media")
         assert f"process {pid} " in MountCheck().find_holder("ocf:fs", {"device": "nas:/real", "directory": "/media"})
         assert footprint.find_held(["mount:/media"])
+
+
+@needs_fuse
+@in_own_namespaces
+def test_fuse_mount_of_a_user_delays_no_stop(tmp_path: Path) -> None:
+    """Without allow_other, which needs user_allow_other, the kernel refuses root instead of asking the daemon."""
+    mount = MOUNT_FUSE.replace("user_id=0", f"user_id={NOBODY_UID}")
+    command = ["sh", "-c", f"exec 3<> /dev/fuse; {mount.removesuffix('3<> /dev/fuse')}; echo; read -r _"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as daemon:
+        assert daemon.stdout
+        daemon.stdout.readline()
+        assert [it.point for it in procfs.read_own_mounts() if it.is_of_user] == ["/mnt"]
+        assert not find_hanging_mounts(tmp_path, ())
 
 
 def test_address_of_a_user_is_no_hold() -> None:
