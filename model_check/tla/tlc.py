@@ -27,7 +27,7 @@ from tempfile import TemporaryDirectory
 from time import monotonic
 from typing import NamedTuple
 
-INSTALL_COMMAND = "pip install hacore[check]"
+INSTALL_COMMAND = "pip install '.[check]' in hacore's sources"
 OPTIONS_PATTERN = re.compile(r"^\\\* Options: (.*)$", re.MULTILINE)
 
 # Codes of TLC's messages. Its source calls them error codes, although most are not errors.
