@@ -58,7 +58,13 @@ class CrmHost(DaemonHost[Crm]):
         self.history.record_saved_entries()
         self.fencing = FencingWorkers(self.wake, self.home)
         self.peers = LeaseServer(
-            crm.node, self.config, self.home, self.store, wake=self.wake, watchdog_s=crm.timing.watchdog_s
+            crm.node,
+            self.config,
+            self.home,
+            self.store,
+            wake=self.wake,
+            watchdog_s=crm.timing.watchdog_s,
+            warn=self.warn,
         )
         self.generations = GenerationWatch(directory, crm.node, self.store, self.fencing.list_powered)
         self.peers.receive_notice = self.generations.receive_notice

@@ -159,14 +159,24 @@ def listen(get_keys: Callable[[], PeerKeys], config: Config, port: int, last_por
     return PeerSocket(get_keys, is_local=config.is_local)
 
 
-def _receive_in_thread(socket: PeerSocket, node: str, handle: Callable[[PeerMessage, Endpoint], None]) -> None:
-    """Pass on the authentic messages for ``node``. Others arrive, too: nodes may share addresses, such as Docker's."""
+def _receive_in_thread(
+    socket: PeerSocket, node: str, handle: Callable[[PeerMessage, Endpoint], None], warn: Callable[[str], None]
+) -> None:
+    """Pass on the authentic messages for ``node``. Others arrive, too: nodes may share addresses, such as Docker's.
+
+    ``warn`` gets the first error of each kind that ``handle`` raises, so that no sender can fill the log.
+    """
 
     def receive() -> None:
+        reported = set[type]()
         while True:
             if (received := socket.receive()) and received[0].receiver == node:
-                with suppress(Exception):  # without this thread, the next outage of the store would reset the node
+                try:
                     handle(*received)
+                except Exception as problem:
+                    if type(problem) not in reported:
+                        reported.add(type(problem))
+                        warn(f"dropped a peer's message, so leases may not be extended: {problem!r}; report this bug")
 
     Task("peers", receive).start()
 
@@ -174,7 +184,7 @@ def _receive_in_thread(socket: PeerSocket, node: str, handle: Callable[[PeerMess
 class LeaseClient:
     """Sends an LRM's requests, and collects the agreements."""
 
-    def __init__(self, node: str, config: Config) -> None:
+    def __init__(self, node: str, config: Config, warn: Callable[[str], None]) -> None:
         self._node, self._directory = node, PeerDirectory()
         self._nonce, self._sequence = secrets.token_hex(16), count(1)
         self._agreements: dict[str, int] = {}
@@ -183,7 +193,7 @@ class LeaseClient:
         self._lock = threading.Lock()
         self._socket = listen(lambda: self._directory.keys, config, config.peers.port + 1)
         self.handlers: Handlers = {AskPeers: self.ask, CollectAgreements: self.collect}
-        _receive_in_thread(self._socket, node, self._on_message)
+        _receive_in_thread(self._socket, node, self._on_message, warn)
 
     def observe(self, snapshot: Snapshot) -> None:
         """Take the key and the addresses from documents that the daemon has read."""
@@ -231,7 +241,15 @@ class LeaseServer:
     """
 
     def __init__(
-        self, node: str, config: Config, home: Path, store: NodeStore, *, wake: threading.Event, watchdog_s: float
+        self,
+        node: str,
+        config: Config,
+        home: Path,
+        store: NodeStore,
+        *,
+        wake: threading.Event,
+        watchdog_s: float,
+        warn: Callable[[str], None],
     ) -> None:
         self._node, self._config, self._home, self._store = node, config, home, store
         self._wake, self._watchdog_s = wake, watchdog_s
@@ -252,7 +270,7 @@ class LeaseServer:
         last = self._directory.listeners.get(node)
         self._socket = listen(lambda: self._directory.keys, config, config.peers.port, last.port if last else 0)
         self.handlers: Handlers = {CollectLeaseRequests: self.collect, SendAgreement: self.agree}
-        _receive_in_thread(self._socket, node, self._on_message)
+        _receive_in_thread(self._socket, node, self._on_message, warn)
 
     def observe(self, snapshot: Snapshot) -> None:
         """Take the key from documents that the daemon has read, and publish what they lack, in the background."""

@@ -70,7 +70,7 @@ class LrmHost(DaemonHost[Lrm]):
         super().__init__(lrm, directory, init_pid, DaemonObserver(lrm.node))
         node, timing, home = lrm.node, lrm.timing, self.home
         self.watchdog = WatchdogClient(home / "mux.sock", timing.call_timeout_s)
-        self.peers = LeaseClient(node, self.config)
+        self.peers = LeaseClient(node, self.config, self.warn)
         replicas = ReplicaKeeper(home, node, timing.monitor_s, self.connect_as_operator, self.emit)
         self.replicas, self.timers = replicas, TimerKeeper(node, timing.monitor_s, self.connect_as_operator)
         self.workers = Workers(

@@ -57,7 +57,10 @@ class Alpha:
         create(home, ["alpha", "beta"], {})
         self.home, self.store, self.wake = home, SqliteStore(store_path(home), 5.0), threading.Event()
         store = NodeStore(self.store, "alpha", "this boot")
-        self.server = LeaseServer("alpha", Config(), home, store, wake=self.wake, watchdog_s=MAX_WAIT_S)
+        self.warnings: list[str] = []
+        self.server = LeaseServer(
+            "alpha", Config(), home, store, wake=self.wake, watchdog_s=MAX_WAIT_S, warn=self.warnings.append
+        )
         self.directory = PeerDirectory()
         wait_until(self.refresh)
 
@@ -89,7 +92,7 @@ def alpha(tmp_path: Path) -> Iterator[Alpha]:
 
 
 def test_request_wakes_the_crm_and_its_agreement_returns(alpha: Alpha) -> None:
-    client = LeaseClient("beta", Config())
+    client = LeaseClient("beta", Config(), print)
     client.observe(read_unchecked(alpha.store))
     client.ask(AskPeers(("alpha", "unknown"), 3))
     assert alpha.wake.wait(MAX_WAIT_S)
@@ -185,7 +188,9 @@ def test_recorded_request_is_refused_after_a_reload(alpha: Alpha, tmp_path: Path
 
 def test_error_drops_only_its_message(alpha: Alpha) -> None:
     alpha.server.receive_notice = Mock(side_effect=RuntimeError)
-    alpha.deliver(PeerMessage("ping", "", "alpha", "nonce", 0, generation=5))
+    for _ in range(2):
+        alpha.deliver(PeerMessage("ping", "", "alpha", "nonce", 0, generation=5))
+    assert ["RuntimeError" in warning for warning in alpha.warnings] == [True]
     assert not alpha.deliver(replace(ASK, nonce="x" * MAX_DATAGRAM_BYTES))
     assert alpha.deliver(ASK)
 
@@ -210,7 +215,7 @@ def test_no_message_of_a_monitor_has_an_effect(alpha: Alpha) -> None:
 def test_forged_or_replayed_agreement_does_not_count(alpha: Alpha) -> None:
     with closing(PeerSocket(lambda: alpha.directory.keys, is_local=True)) as peer:
         alpha.store.transact({}, {listener_key("alpha"): {"addresses": [LOOPBACK], "port": peer.port}})
-        client = LeaseClient("beta", Config())
+        client = LeaseClient("beta", Config(), print)
         client.observe(read_unchecked(alpha.store))
         client.ask(AskPeers(("alpha",), 1))
         request, source = wait_until(peer.receive)
