@@ -46,7 +46,7 @@ from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, ChangeTracker, Lock
 from hacore.core.protocol.requests import Snapshot, Votes
 from hacore.linux.clock import now_s, time_of_day_s
-from hacore.linux.tasks import Task
+from hacore.linux.tasks import Task, prepare_decoders
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S
 from hacore.node.config.machine import load_config, state_path
 from hacore.node.config.store_backends import EtcdBackend
@@ -235,6 +235,7 @@ def run_relay(directory: Path, listener: socket.socket) -> NoReturn:
     def load_peers() -> PeerDirectory:
         return PeerDirectory.load(state_path(directory, load_config(directory).node) / MONITOR_DIRECTORY)
 
+    prepare_decoders()
     listener.setblocking(True)
     while True:
         connection = listener.accept()[0]

@@ -17,6 +17,7 @@ from urllib.parse import urlsplit
 from hacore.core.errors import InvalidInputError
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import read_secret
+from hacore.linux.tasks import prepare_decoders
 
 MIN_PASSWORD_LENGTH = 16
 """Wrong guesses are not limited, because a limit would let any client lock operators out."""
@@ -87,6 +88,7 @@ class Cached(Generic[A]):
     """Calls a blocking function in a thread of its own, and keeps the result for ``keep_s``."""
 
     def __init__(self, read: Callable[[], A], keep_s: float) -> None:
+        prepare_decoders()
         self._read, self._keep_s = read, keep_s
         self._thread, self._expires_s = ThreadPoolExecutor(1), 0.0
         self._value: A

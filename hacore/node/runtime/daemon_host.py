@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import faulthandler
 import os
 import signal
 import threading
@@ -32,7 +33,7 @@ from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.file_access import make_private_directory
 from hacore.linux.file_locks import ProcessLock
 from hacore.linux.procfs import die_with_parent
-from hacore.linux.tasks import Task
+from hacore.linux.tasks import Task, prepare_decoders
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S, read_timing
 from hacore.node.config.machine import load_config, open_store, state_path
 from hacore.node.history.event_types import WARNING
@@ -57,11 +58,13 @@ def become_daemon(name: str, directory: Path, node: str, init_pid: int) -> Itera
 
     The process dies with ``init_pid``, the node's main process.
     """
+    faulthandler.enable()  # otherwise a crash in a library leaves no line in the journal
     die_with_parent(init_pid)
     home = state_path(directory, node)
     make_private_directory(home)
     SERVICE_TYPES.load_all()  # a broken type is reported for each service that has it
     timing = read_timing(directory)
+    prepare_decoders()
     with ProcessLock(home / f"{name}.lock"):
         yield timing
 

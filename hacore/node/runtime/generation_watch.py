@@ -157,7 +157,6 @@ class GenerationWatch:
             self._watcher.start_if_due(guards.NOTICE_INTERVAL_S)
 
     def _save(self) -> None:
-        # Only the settings, which the main thread has validated before. With all documents, msgspec 0.22 crashed CRMs.
         snapshot = Snapshot({SETTINGS: self._snapshot[SETTINGS]}, self._snapshot.revision)
         run_steps(self._directory, generations.save_devices(leave_out_invalid(snapshot)))
         self._saved_revision = snapshot[SETTINGS].revision

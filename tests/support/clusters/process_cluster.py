@@ -216,6 +216,8 @@ class ProcessCluster(Machines):
         super().close()
         self.store.close()
         assert not [file for file in self.directory.rglob("trace/*") if SECRET in file.read_text()]
+        # A crashed daemon is started again, which once hid such crashes from all tests.
+        assert not [log for log in self.directory.rglob("*.log") if b"Fatal Python error" in log.read_bytes()]
         self.check_traces()
 
     def check_traces(self) -> None:
