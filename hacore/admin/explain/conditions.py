@@ -36,6 +36,7 @@ from hacore.core.documents.node_reports import (
     LOST_MACHINES_REPORT,
 )
 from hacore.core.documents.schema import members_of
+from hacore.core.documents.shape import etcd_urls_of
 from hacore.core.manager.commands import is_shutdown_requested
 from hacore.core.manager.node_lifecycle import TimingChange
 
@@ -60,7 +61,8 @@ def find_conditions(view: ClusterView) -> Iterator[Condition]:
     yield from _check_authority(view)
     yield from _check_lost_machines(view)
     if view.etcd:
-        yield from find_etcd_conditions(view.etcd, is_pair=view.is_pair)
+        witnesses = etcd_urls_of(view.snapshot).keys() - members_of(view.snapshot)
+        yield from find_etcd_conditions(view.etcd, witnesses, is_pair=view.is_pair)
         yield from check_votes(view, view.etcd)
         yield from check_expiry(view.etcd, view.time_of_day_s)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, WarningCode, format_age
@@ -86,16 +86,17 @@ _REPLACEMENTS = {
     MemberVerdict.NOT_RUNNING: "the member's data is damaged, run `hacore join --replace` there",
 }
 """Further remedies, each after its condition. They need a quorum."""
+_WITNESS_REPLACEMENT = f"that machine or its data is lost for good, run `{INVITE_WITNESS} --replace` on a node"
 
 
-def find_etcd_conditions(health: EtcdHealth, *, is_pair: bool) -> Iterator[Condition]:
+def find_etcd_conditions(health: EtcdHealth, witnesses: Collection[str] = (), *, is_pair: bool) -> Iterator[Condition]:
     """Yield the conditions of etcd's members. They need no documents, so they also explain an outage of the store."""
     if health.has_space_alarm:
         problem = "etcd is full and rejects writes (alarm NOSPACE), so no service is moved or recovered"
         yield Condition(WarningCode.QUOTA_EXCEEDED, "", problem, MAKE_ROOM_ADVICE)
     for member in health.members:
         if member.problem:
-            yield _describe_failing_member(health, member)
+            yield _describe_failing_member(health, member, is_witness=member.name in witnesses)
         if has_other_time(member) and judge_member(health, member) is not MemberVerdict.CLOCKS_DIFFER:
             problem = f"etcd's member {member.name} answers, but {_compare_clocks(member)}"
             yield Condition(WarningCode.ETCD_CLOCK_DIFFERS, member.name, problem, _CLOCK_ADVICE)
@@ -136,7 +137,7 @@ def _describe_missing_vote(view: ClusterView, name: str, join: str) -> Condition
     return Condition(WarningCode.NODE_WITHOUT_VOTE, name, f"{name} has no vote in etcd, so {effect}", remedy)
 
 
-def _describe_failing_member(health: EtcdHealth, member: EtcdMemberHealth) -> Condition:
+def _describe_failing_member(health: EtcdHealth, member: EtcdMemberHealth, *, is_witness: bool) -> Condition:
     verdict = judge_member(health, member)
     code, meaning, remedy = _MEMBER_TEXTS[verdict]
     meaning = meaning.format(clocks=_compare_clocks(member))
@@ -146,7 +147,8 @@ def _describe_failing_member(health: EtcdHealth, member: EtcdMemberHealth) -> Co
     if needs_all and health.is_listed_by_etcd and code is WarningCode.ETCD_MEMBER_DOWN:
         problem += f"; if it is down, the quorum needs all of {', '.join(working)}, so stop none of them"
     if verdict in _REPLACEMENTS and has_leader(health):
-        remedy += f"; {IF_OWN_ETCD} and {_REPLACEMENTS[verdict]}"
+        replacement = _WITNESS_REPLACEMENT if is_witness else _REPLACEMENTS[verdict]
+        remedy += f"; {IF_OWN_ETCD} and {replacement}"
     return Condition(code, member.name, problem, remedy)
 
 

@@ -81,6 +81,11 @@ def test_advice(states: str, advice: list[str]) -> None:
     assert list_advice(observe(*states.split())) == advice
 
 
+def test_dead_witness_is_replaced_by_an_invitation() -> None:
+    (condition,) = find_etcd_conditions(observe("has_leader", "has_leader", "refused"), NODES[2:], is_pair=False)
+    assert "--witness | ssh root@ADDRESS hacore join --invitation - --replace` on a node" in condition.text
+
+
 def test_recover_is_advised_only_if_nothing_else_explains_the_outage() -> None:
     for states in product(MEMBERS_BY_STATE, repeat=3):
         health = observe(*states)
