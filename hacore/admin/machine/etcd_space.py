@@ -13,11 +13,11 @@ from hacore.admin.machine.etcd_health import read_member_health, read_space
 from hacore.core.errors import OperationFailedError, StoreError
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S
 from hacore.node.config.store_backends import EtcdBackend
+from hacore.node.runtime.member_host import ROOT_PASSWORD_FILE
 from hacore.node.stores.etcd import EtcdStore
 from hacore.node.stores.etcd_connection import Message, NoAnswerError
 from hacore.node.stores.etcd_gateway import Gateway
 
-ROOT_PASSWORD_FILE = "authority/root-password"  # noqa: S105 - the name of a file
 DEFRAGMENT_TIMEOUT_S = 600.0
 
 

@@ -45,6 +45,7 @@ from hacore.node.stores import Store
 if TYPE_CHECKING:
     from hacore.node.stores.etcd_admin import EtcdAdmin
 
+ROOT_PASSWORD_FILE = "authority/root-password"  # noqa: S105 - the name of a file
 A = TypeVar("A")
 
 LOCK_FILE = Path("/run/hacore-etcd.lock")
@@ -181,7 +182,7 @@ def load_backend(directory: Path) -> EtcdBackend:
 
 def read_root_password(directory: Path) -> str:
     """Return the password of etcd's user root, which is kept with the authority. Raises OSError."""
-    return (directory / "authority" / "root-password").read_text().rstrip("\n")
+    return (directory / ROOT_PASSWORD_FILE).read_text().rstrip("\n")
 
 
 def open_admin(directory: Path, endpoints: Sequence[str], root_password: str = "") -> EtcdAdmin:

@@ -16,6 +16,9 @@ FIND_SERVICE = "pgrep -u daemon -xf 'sleep 9999'"
 ADD_SERVICE = "hacore add proc:app --node alpha --command 'TOKEN=STORED exec sleep 9999' --set user=daemon --wait 90"
 PRIVATE_FILES = "/etc/hacore/{password,metrics-password,client.key,authority/authority.pem} /var/lib/hacore/peers.json"
 PYTHON = "/usr/lib/hacore/bin/python -c"
+INTERRUPT_PASSWORD_CHANGE = """from unittest.mock import patch; from hacore.admin.cli import main
+with patch("hacore.admin.api.setup.stolen_machine.change_passwords", side_effect=KeyboardInterrupt): main()"""
+"""Runs hacore until the nodes have the new passwords, and etcd still has the old ones."""
 
 
 def run_as(cluster: DeployedCluster, user: str, script: str, machine: str = "alpha") -> str:
@@ -43,9 +46,10 @@ def test_each_role_has_only_its_rights(cluster: DeployedCluster) -> None:
     cluster.run_ok("alpha", "hacore start proc:app --wait 60")
     pid = cluster.run_ok("alpha", FIND_SERVICE)
     checks = check_root, check_local_user, check_readers, check_network, check_metrics_user, check_etcd_user
-    for check in (*checks, check_witness, check_ports, check_stolen_witness):
+    for check in (*checks, check_witness, check_ports, check_stolen_witness, check_stolen_peer):
         check(cluster)
-        assert (cluster.run_ok("alpha", FIND_SERVICE), cluster.reset_machines()) == (pid, set())
+        may_reset = {"beta"} if check is check_stolen_peer else set()
+        assert (cluster.run_ok("alpha", FIND_SERVICE), cluster.reset_machines() - may_reset) == (pid, set())
         print(f"{check.__name__} has passed")
 
 
@@ -144,6 +148,13 @@ def check_stolen_witness(cluster: DeployedCluster) -> None:
     cluster.wait_for("the metrics", lambda: "hacore_store_up 1.0" in cluster.run_ok("alpha", FETCH_METRICS))
 
 
+def check_stolen_peer(cluster: DeployedCluster) -> None:
+    """The last machine of a pair has no second member to bridge the restarts of its etcd."""
+    assert "cluster nodes: alpha\n" in cluster.run_ok("alpha", "hacore member remove beta --stolen --yes")
+    assert cluster.list_voters("alpha") == ["alpha"]
+    assert cluster.run("beta", ask_peer_port("/etc/etcd/member")).returncode
+
+
 @pytest.mark.parametrize("release", [12, 13])
 def test_stolen_node_is_shut_out_while_it_runs(cluster: DeployedCluster) -> None:
     cluster.follow(iter(read_steps(PAGE)), "The result")
@@ -158,7 +169,9 @@ def test_stolen_node_is_shut_out_while_it_runs(cluster: DeployedCluster) -> None
     cluster.machines["beta"].write("/run/via", via)
     remove += " --via 'sh /run/via {node}'"
     assert "Still to do: replacing the certificate authority" in cluster.run("beta", remove).stderr
-    assert "cluster nodes: alpha, beta\n" in cluster.run_ok("beta", f"touch /run/fixed; {remove}")
+    interrupted = remove.replace("hacore", f"{PYTHON} {shlex.quote(INTERRUPT_PASSWORD_CHANGE)}", 1)
+    assert "Still to do: replacing etcd's passwords" in cluster.run("beta", f"touch /run/fixed; {interrupted}").stderr
+    assert "cluster nodes: alpha, beta\n" in cluster.run_ok("beta", remove)
 
     assert cluster.run_ok("beta", "sort -u /run/reached") == "alpha\n"
     assert (cluster.list_voters("alpha"), cluster.run_ok("alpha", FIND_SERVICE)) == (["alpha", "beta"], pid)

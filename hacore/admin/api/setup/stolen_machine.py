@@ -39,13 +39,13 @@ from hacore.linux.file_access import replace_private, sync_directory
 from hacore.node.config.directory import read_documents, read_members
 from hacore.node.config.machine import CONFIG_NAME, load_config
 from hacore.node.runtime.lease_messages import PeerDirectory
-from hacore.node.runtime.member_host import load_backend, open_admin, read_root_password
+from hacore.node.runtime.member_host import ROOT_PASSWORD_FILE, load_backend, open_admin, read_root_password
 from hacore.services.execution import wait_until
 
 INSTALL = "tar -xC / && sync -f /etc"
 RESTART_ETCD = "systemctl kill --signal KILL etcd; systemctl restart etcd"
 """etcd reads its authorities only at its start. An orderly stop can hang, and of two members, both are needed."""
-OLD_LOGIN_FILE = "authority/root-password.old"
+OLD_LOGIN_FILE = f"{ROOT_PASSWORD_FILE}.old"
 """Exists while this machine may have newer passwords than etcd."""
 
 
@@ -178,7 +178,7 @@ class StolenMachineRemoval:
         replace_private(directory / OLD_LOGIN_FILE, read_root_password(directory).encode())
         sync_directory(directory / "authority")
         install_archive(directory, archive, with_etcd=False)
-        replace_private(directory / "authority/root-password", f"{extract_root_password(archive)}\n".encode())
+        replace_private(directory / ROOT_PASSWORD_FILE, f"{extract_root_password(archive)}\n".encode())
         self._finish_password_change()
 
     def _finish_password_change(self) -> None:
