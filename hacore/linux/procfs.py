@@ -115,6 +115,8 @@ class Mount:
     """Whether the whole file system is read-only, not only this mount."""
     is_of_user: bool = False
     """Whether a user other than root has mounted it, with FUSE."""
+    refuses_root: bool = False
+    """Whether it is such a mount without the option allow_other."""
 
 
 def read_mounts(pid: int | str) -> list[Mount]:
@@ -140,7 +142,8 @@ def _parse_mounts(table: bytes) -> list[Mount]:
         is_read_only = flags.partition(",")[0] == "ro"
         root, point, source = map(_unescape, (root, point, source))
         is_of_user = filesystem.startswith("fuse") and "user_id=0" not in flags.split(",")
-        mounts.append(Mount(device, root, point, filesystem, source, is_read_only, is_of_user))
+        refuses_root = is_of_user and "allow_other" not in flags.split(",")
+        mounts.append(Mount(device, root, point, filesystem, source, is_read_only, is_of_user, refuses_root))
     return mounts
 
 
@@ -190,8 +193,8 @@ def _may_be_of_root(mount: Mount) -> bool:
         return mount.filesystem not in _USER_FILESYSTEMS
     try:  # the option user_id is relative to the user namespace, where any user is root
         return (FUSE_CONNECTIONS / mount.device.partition(":")[2]).stat().st_uid == 0
-    except OSError:  # fusectl is not mounted
-        return True
+    except OSError:  # the file system has ended since its table was read, or fusectl is not mounted
+        return not FUSE_CONNECTIONS.is_mount()
 
 
 def _unescape(text: str) -> str:

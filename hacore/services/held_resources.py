@@ -187,7 +187,7 @@ def _find_mount(source: str, directory: str) -> str:
     if not is_bind and ":" not in source and "/" not in source:
         return ""  # tmpfs and the like exist on this machine only
     origin = _locate(source, own) if is_bind else ("", "")
-    own_points = {mount.point for mount in own} - {directory}
+    own_points = {it.point for it in own if it.source == source.rstrip("/") or it.filesystem == "autofs"} - {directory}
     # Only a user who may write to the directory can mount there, such as that of the service.
     if any(it.is_of_user and (it.source, it.point) == (source.rstrip("/"), directory) for it in own):
         return f"{source} is mounted on {directory}"

@@ -115,7 +115,9 @@ def _flush_disks(sid: str, disks: Sequence[RawDisk], until_s: float) -> list[str
 def _list_servers(mounts: Sequence[Mount], exempt_mounts: Collection[str]) -> dict[str, str]:
     """Return a mount point of each file system to flush, by device. It is exempt only if all its points are."""
     shared = (mount for mount in mounts if is_shared(mount) and mount.filesystem != PMXCFS_TYPE)
-    return {mount.device: mount.point for mount in shared if mount.point not in exempt_mounts}
+    # A user chooses the path of their mount, and with it the error that root gets.
+    reachable = (mount for mount in shared if not mount.refuses_root)
+    return {mount.device: mount.point for mount in reachable if mount.point not in exempt_mounts}
 
 
 def _flush_file_systems(sid: str, points: Iterable[str], until_s: float) -> list[str]:

@@ -44,6 +44,11 @@ def run_in_user_namespace(script: str) -> Iterator[int]:
         yield process.pid
 
 
+def let_users_mount_fuse() -> None:
+    run_shell(f"mountpoint -q {procfs.FUSE_CONNECTIONS} || mount -t fusectl none {procfs.FUSE_CONNECTIONS}")
+    run_shell("mount -t tmpfs none /srv; mknod -m 666 /srv/fuse c 10 229; mount --bind /srv/fuse /dev/fuse")
+
+
 @pytest.mark.parametrize(
     "mount", ["-t tmpfs nas:/data", "-t ramfs nas:/data", "-t tmpfs /dev/absent", "--bind /usr/bin"]
 )
@@ -56,8 +61,7 @@ def test_mount_of_a_user_is_no_hold(mount: str) -> None:
 @needs_fuse
 @in_own_namespaces
 def test_copy_of_a_real_mount_is_a_hold_but_a_look_alike_of_its_type_is_not() -> None:
-    run_shell(f"mountpoint -q {procfs.FUSE_CONNECTIONS} || mount -t fusectl none {procfs.FUSE_CONNECTIONS}")
-    run_shell("mount -t tmpfs none /srv; mknod -m 666 /srv/fuse c 10 229; mount --bind /srv/fuse /dev/fuse")
+    let_users_mount_fuse()
     with run_in_user_namespace(MOUNT_FUSE):
         assert not MountCheck().find_holder("ocf:fs", SHARE)
         assert not footprint.find_held(["mount:/mnt"])
@@ -66,6 +70,49 @@ def test_copy_of_a_real_mount_is_a_hold_but_a_look_alike_of_its_type_is_not() ->
         run_shell("umount -c /media")
         assert f"process {pid} " in MountCheck().find_holder("ocf:fs", {"device": "nas:/real", "directory": "/media"})
         assert footprint.find_held(["mount:/media"])
+
+
+def test_bound_pidfd_of_a_user_is_no_hold() -> None:
+    """Since Linux 6.14, any user can bind a pidfd to a file. The table is made up, so that older kernels test it."""
+    pidfd = procfs.Mount("0:999999", "/", "/mnt/data", "pidfs", "pidfs", False)
+    with (
+        run_in_user_namespace("true") as pid,
+        patch.object(procfs, "read_mount_tables", return_value=[(pid, [pidfd])]),
+    ):
+        assert not footprint.find_held(["mount:/mnt/data"])
+
+
+@needs_fuse
+@in_own_namespaces
+def test_fuse_mount_of_a_user_is_no_hold_if_it_ends_during_the_search() -> None:
+    let_users_mount_fuse()
+    with run_in_user_namespace(MOUNT_FUSE):
+        tables = list(procfs.read_mount_tables())
+    with patch.object(procfs, "read_mount_tables", return_value=tables):
+        assert not MountCheck().find_holder("ocf:fs", SHARE)
+
+
+@needs_fuse
+@in_own_namespaces
+def test_copy_of_a_real_mount_is_a_hold_where_the_node_has_another_mount() -> None:
+    """A container often has its volume on such a directory, for example /home."""
+    run_shell("mount -t tmpfs none /srv; " + MOUNT_FUSE.replace("data", "volume"))
+    command = ["unshare", "--mount", "sh", "-ec", "mount -c --move /mnt /srv; echo; read -r _"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as container:
+        assert container.stdout
+        assert container.stdout.readline()
+        run_shell("umount -c /mnt")
+        assert "on /srv " in MountCheck().find_holder("ocf:fs", {"device": "nas:/volume", "directory": "/mnt"})
+
+
+@needs_fuse
+@in_own_namespaces
+def test_fuse_mount_of_a_user_blocks_no_stop_if_its_path_is_too_long(tmp_path: Path) -> None:
+    run_shell("mount -t tmpfs none /srv; mkdir -p /srv/top/share")
+    run_shell(MOUNT_FUSE.replace("user_id=0", f"user_id={NOBODY_UID}").replace("/mnt", "/srv/top/share"))
+    for _ in range(os.pathconf("/srv", "PC_PATH_MAX") // 200 + 1):
+        run_shell(f"cd /srv; mkdir new; mv top new/{'x' * 200}; mv new top")
+    assert not find_hanging_mounts(tmp_path, ())
 
 
 @needs_fuse
