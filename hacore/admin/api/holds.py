@@ -27,6 +27,8 @@ _NEEDS = {
 _BEFORE_PROGRAM = r"""^|[\s;&|(`'"]|bin/|(?:^|[;&|(\n]|exec\s)\s*[^\s=]*/"""
 """Any word may be a program, because wrappers such as sudo take one as an argument. But a path such as /var/lib/docker
 counts only where a command begins, or in a directory of programs."""
+_ROOTLESS_CALL = rf"""(?:{_BEFORE_PROGRAM})(podman(?:-compose)?|(?:virsh|virt-install)(?!.*qemu:///system))['"]?\s"""
+"""These programs give each user an engine of their own."""
 _EXEC_SETTINGS = (
     *("ExecCondition", "ExecStartPre", "ExecStart", "ExecStartPost"),
     *("ExecReload", "ExecStop", "ExecStopPost"),
@@ -48,7 +50,7 @@ def check_holds(sid: str, resource: Resource) -> None:
     with suppress(ServiceError):  # the service may be invalid or not installed here, which other checks report
         for part in list_parts(sid, resource.config):
             for line in _list_command_lines(part):
-                _check_line(sid, line, kinds)
+                _check_line(sid, line, kinds, part.config.get("user") or "root")
 
 
 def refuse_second_holder(sid: str, managed: Mapping[str, Resource]) -> None:
@@ -92,13 +94,18 @@ def _list_command_lines(part: Part) -> Iterator[str]:
                 yield from re.findall(r"path=(.*) ; ignore_errors=", "\n".join(unit.values()))
 
 
-def _check_line(sid: str, line: str, kinds: set[str]) -> None:
+def _check_line(sid: str, line: str, kinds: set[str], user: str) -> None:
     if policy := re.search(r"\b(?:docker|podman)\s.*--restart[=\s'\"]+(always|unless-stopped|on-failure)", line):
         raise RefusedError(
             f"{sid}: only hacore may start it, but it sets the restart policy {policy[1]}; remove --restart"
         )
     if NOTHING in kinds or _QUADLET_LINE.fullmatch(line):
         return
+    if user != "root" and (call := re.search(_ROOTLESS_CALL, line)):
+        raise RefusedError(
+            f"{sid} calls {call[1]} as {user}, and a stop cannot find the containers and guests of users, so it could "
+            f"run twice; run it as root, or if it leaves nothing, declare --holds {NOTHING}"
+        )
     for programs, (kind, advice) in _NEEDS.items():
         call = re.search(rf"(?:{_BEFORE_PROGRAM})({programs})['\"]?\s", line)
         if call and kind not in kinds:

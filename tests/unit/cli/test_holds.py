@@ -64,6 +64,14 @@ def test_restart_option_is_refused_despite_a_declaration(cluster: FakeCluster, c
     assert "remove --restart" in cluster.run_refused("add", WEB, "--command", command, "--holds", "container:web")
 
 
+@pytest.mark.parametrize(("command", "hold"), [("podman run image", "container:web"), ("virsh start db", "guest:db")])
+def test_declaration_is_not_enough_for_the_engine_of_a_user(cluster: FakeCluster, command: str, hold: str) -> None:
+    add = ("add", WEB, "--wait", "0", "--command", command, "--holds", hold, "--set")
+    assert "run it as root" in cluster.run_refused(*add, "user=daemon")
+    cluster.run_ok(*add, "user=root")
+    assert "run it as root" in cluster.run_refused("set", WEB, "--set", "user=daemon")
+
+
 def test_declaration_is_not_enough_for_an_engine_whose_containers_a_stop_cannot_find(cluster: FakeCluster) -> None:
     add = ("add", WEB, "--wait", "0", "--command", "nerdctl run --name web image", "--holds")
     assert "Docker or Podman" in cluster.run_refused(*add, "container:web")
