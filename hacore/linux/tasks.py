@@ -17,8 +17,6 @@ from functools import wraps
 from math import inf
 from typing import Generic, ParamSpec, TypeVar
 
-import msgspec
-
 from hacore.linux.clock import now_s
 
 P = ParamSpec("P")
@@ -26,19 +24,6 @@ A = TypeVar("A")
 T = TypeVar("T", bound="Task")
 
 ErrorHandler = Callable[[BaseException], object]
-
-
-def prepare_decoders() -> None:
-    """Have msgspec analyse all of hacore's structs that are loaded. Call it before the first thread starts.
-
-    msgspec 0.22 has crashed starting CRMs (SIGSEGV) that left this analysis to their threads.
-    """
-    structs: list[type[msgspec.Struct]] = [msgspec.Struct]
-    while structs:
-        struct = structs.pop()
-        structs += struct.__subclasses__()
-        if struct.__module__.startswith("hacore."):
-            msgspec.json.Decoder(struct)
 
 
 class Task(threading.Thread):

@@ -40,13 +40,14 @@ from hacore.admin.explain.request_conditions import warn_of_quorum
 from hacore.admin.explain.timer_status import TimerStatus, list_timers
 from hacore.admin.machine.etcd_health import SpaceReport, probe_endpoints, read_member_health, read_space
 from hacore.admin.machine.relay import RELAY_SOCKET, RelayedStore, needs_relay, serve_client
+from hacore.core.documents.decoders import prepare_decoders
 from hacore.core.documents.schema import Command, Disarm, Refusal, timing_or_default
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, ChangeTracker, Lock
 from hacore.core.protocol.requests import Snapshot, Votes
 from hacore.linux.clock import now_s, time_of_day_s
-from hacore.linux.tasks import Task, prepare_decoders
+from hacore.linux.tasks import Task
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S
 from hacore.node.config.machine import load_config, state_path
 from hacore.node.config.store_backends import EtcdBackend

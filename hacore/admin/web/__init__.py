@@ -14,10 +14,10 @@ from pathlib import Path
 from typing import Generic, TypeVar
 from urllib.parse import urlsplit
 
+from hacore.core.documents.decoders import prepare_decoders
 from hacore.core.errors import InvalidInputError
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import read_secret
-from hacore.linux.tasks import prepare_decoders
 
 MIN_PASSWORD_LENGTH = 16
 """Wrong guesses are not limited, because a limit would let any client lock operators out."""

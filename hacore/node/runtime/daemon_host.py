@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Generic, TypeVar
 
 from hacore.core.daemons.base import Daemon
+from hacore.core.documents.decoders import prepare_decoders
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import (
     Clock,
@@ -33,7 +34,7 @@ from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.file_access import make_private_directory
 from hacore.linux.file_locks import ProcessLock
 from hacore.linux.procfs import die_with_parent
-from hacore.linux.tasks import Task, prepare_decoders
+from hacore.linux.tasks import Task
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S, read_timing
 from hacore.node.config.machine import load_config, open_store, state_path
 from hacore.node.history.event_types import WARNING

@@ -2,13 +2,11 @@
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from unittest.mock import patch
 
-import msgspec
 import pytest
 
 from hacore.linux.clock import now_s
-from hacore.linux.tasks import BackgroundTask, prepare_decoders
+from hacore.linux.tasks import BackgroundTask
 
 
 def test_threads_that_start_it_together_share_one_run(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -43,11 +41,3 @@ def test_exception_is_raised_in_the_caller_and_the_next_call_runs_again() -> Non
     assert task.finish(now_s() + 30)
     with pytest.raises(IndexError):
         task.finish(now_s() + 30)
-
-
-def test_structs_are_analysed_before_threads_use_them() -> None:
-    base = msgspec.defstruct("Base", [("number", int)], module="hacore.example")
-    derived = msgspec.defstruct("Derived", [("name", str)], bases=(base,), module="hacore.example")
-    with patch("msgspec.json.Decoder", wraps=msgspec.json.Decoder) as decoder:
-        prepare_decoders()
-    assert {base, derived} <= {call.args[0] for call in decoder.call_args_list}
