@@ -5,10 +5,10 @@ that resets it, and a service with an overlap detector. A second network connect
 Each row has a new cluster: of this build with ``--preset``, and of the older one with its default timing.
 
 A failover lasts from the fault to the start of the last service elsewhere. Faults in turn: all cables unplugged, every
-process stopped, `hacore node` killed, power loss; every third on the master's node. Any may hit etcd's leader.
+process stopped, `hacore daemon node` killed, power loss; every third on the master's node. Any may hit etcd's leader.
 
 An overlap or an invalid trace ends the run. The exit code is 1, too, if a failover of this build exceeds the bound of
-`hacore timing`, or disturbs a healthy node. Run it as root from the repository: ``python -m benchmarks.failover``.
+`cluster timing`, or disturbs a healthy node. Run it as root from the repository: ``python -m benchmarks.failover``.
 """
 
 from __future__ import annotations
@@ -104,7 +104,7 @@ ROWS: dict[str, tuple[str, str, Callable[[Measurement], str]]] = {
         Measurement.unplug_for_long,
     ),
     "kill": ("LRM, CRM or multiplexer killed once", UNDISTURBED, Measurement.kill_daemons),
-    "bound": ("`hacore timing`, worst-case failover", "10 s with `fast`", Measurement.read_bound),
+    "bound": ("`hacore cluster timing`, worst-case failover", "10 s with `fast`", Measurement.read_bound),
     "failover": ("median failover, {runs} runs", "7 s with `fast`", Measurement.fail_over),
     "power": (
         "median failover with power fencing, {runs} runs",

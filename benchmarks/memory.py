@@ -62,7 +62,7 @@ def run_idle_node(directory: Path, build: Path) -> Iterator[None]:
     with one_member(directory, options=tls, scheme="https") as member:
         store = f'engine = "etcd"\nendpoints = ["{member.url}"]\nca = "{ca}"\ncert = "{cert}"\nkey = "{key}"'
         (directory / CONFIG_NAME).write_text(f'accepted_risks = ["no-authentication"]\n[store]\n{store}\n')
-        wait_for("the cluster", lambda: run("create", "--node", "node1"))
+        wait_for("the cluster", lambda: run("cluster", "create", "--node", "node1"))
         command = hacore_command(directory, "local", "up")
         with subprocess.Popen(command, cwd=build, env=environment, stdout=subprocess.DEVNULL):
             try:

@@ -122,14 +122,14 @@ class Workload(Client):
 
     def maintain(self, node: str) -> None:
         """Move the group away by maintenance, after which it returns."""
-        self.cluster.run_on(node, f"hacore node-maintenance enable {node}")
+        self.cluster.run_on(node, f"hacore node drain {node}")
         other = self.cluster.wait_for_move(GROUP, node)
         self.wait_for_rows()
-        self.cluster.run_on(node, f"hacore node-maintenance disable {node}")
+        self.cluster.run_on(node, f"hacore node resume {node}")
         self.cluster.wait_for_move(GROUP, other)
 
     def update(self, node: str) -> None:
-        self.cluster.run_on(node, f"hacore update {node} -- true")
+        self.cluster.run_on(node, f"hacore node update {node} -- true")
 
 
 def main() -> None:

@@ -62,6 +62,12 @@ def no_package_upgrades(tmp_path_factory: pytest.TempPathFactory) -> None:
     os.environ["DPKG_ADMINDIR"] = str(tmp_path_factory.mktemp("dpkg"))
 
 
+@pytest.fixture(autouse=True, scope="session")
+def no_line_breaks() -> None:
+    """Let commands print as to a pipe, whichever terminal runs the tests. The golden files have their own width."""
+    os.environ["COLUMNS"] = "1000000"
+
+
 def pytest_collection_finish() -> None:
     """Freeze all imported objects: with long traces, garbage collection would take a third of the time."""
     gc.freeze()

@@ -82,7 +82,7 @@ class HacoreCluster(NamespaceCluster):
         self._run("relocate", sid, node)
 
     def drain(self, node: str) -> None:
-        self._run("node-maintenance", "enable", node)
+        self._run("node", "drain", node)
 
     def show_status(self) -> None:
         self._run("status")

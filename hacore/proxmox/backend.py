@@ -89,7 +89,7 @@ class PmxcfsBackend(StoreBackend, frozen=True):
         "offline_s": 20.0,
         "isolation_s": 60.0,
     }
-    """`hacore create` derives election_s from the running corosync. Calls time out long before pmxcfs answers again,
+    """`cluster create` derives election_s from the running corosync. Calls time out long before pmxcfs answers again,
     because a late write does no harm. offline_s can be shorter than election_s, because a CRM does not count the time
     in which it cannot read. Rounds are long because each writes to the disks of all nodes."""
 

@@ -48,7 +48,7 @@ MIN_REJOIN_S = 1.0
 """No node is excluded and admitted again within this time: corosync's token timeout alone is 3 s by default."""
 RECOVERY_S = 10.0
 """How long processes may restore lost transactions: two default rounds, in each of which every daemon reads."""
-REPAIR_ADVICE = "run `hacore document repair-store`"
+REPAIR_ADVICE = "run `hacore cluster repair`"
 WATCH_INTERVAL_S = 0.2
 REOPEN_INTERVAL_S = 1.0
 PVE_HA_UNITS = ("pve-ha-lrm.service", "pve-ha-crm.service")
@@ -163,7 +163,7 @@ def open_directory(path: str) -> Iterator[StoreDirectory]:
         fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     except (FileNotFoundError, NotADirectoryError):
         raise ActionRequiredError(
-            f"{path} does not exist; start pve-cluster.service if it is not running, else run `hacore create`"
+            f"{path} does not exist; start pve-cluster.service if it is not running, else run `hacore cluster create`"
         ) from None
     try:
         yield StoreDirectory(path, fd)

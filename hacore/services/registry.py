@@ -50,7 +50,9 @@ def list_parts(sid: str, config: Config) -> list[Part]:
     for part in parts:
         # Each registration moves by itself, so the members could end up on different nodes.
         if is_registered(find_driver(part.sid)) and is_group(sid):
-            raise ServiceError(f"{sid}: {part.sid} cannot be part of a group; add it alone, and see `hacore rules add`")
+            raise ServiceError(
+                f"{sid}: {part.sid} cannot be part of a group; add it alone, and see `hacore cluster rule`"
+            )
     return parts
 
 

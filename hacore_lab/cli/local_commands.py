@@ -37,7 +37,7 @@ After 1 and 2 the services must start on other nodes; during 3 they must keep ru
 decisions of the daemons, from their traces, and the resets by the emulated hardware. An overlap detector outside the
 cluster checks that no service runs twice: each service locks a file of its own, and a second instance finds it locked.
 
-The timeouts are short, but safe; see `hacore timing`. Nothing is left running.
+The timeouts are short, but safe; see `hacore cluster timing`. Nothing is left running.
 
 \b
 Exit codes: 0 all services were recovered, none ran twice, and none was disturbed needlessly; 1 otherwise;

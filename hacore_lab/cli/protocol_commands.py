@@ -1,4 +1,4 @@
-"""``hacore protocol`` and ``hacore tables``: show, draw, model-check and prove the tables."""
+"""``hacore protocol``: show, draw, model-check and prove the tables."""
 
 from __future__ import annotations
 
@@ -19,6 +19,7 @@ from hacore.admin.cli.output import format_columns, print_above_bar, print_answe
 from hacore.core.protocol.catalog import TABLES, export
 from hacore.core.protocol.table import Row, Table
 from hacore_lab.cli.lab_options import no_cache_option, tables_option
+from hacore_lab.cli.sim_commands import check_traces
 
 if TYPE_CHECKING:
     from model_check.checks.runner import Job
@@ -32,9 +33,11 @@ def protocol() -> None:
     Examples:
       hacore protocol check --quick           model-check and prove the protocol
       hacore protocol diagram                 draw the tables into diagrams/
-      hacore tables                           read them as text
+      hacore protocol tables                           read them as text
     """
 
+
+protocol.add_command(check_traces)
 
 CHECK_HELP = """Check the protocol, that is, the tables that the daemons run, with several independent tools.
 
@@ -58,17 +61,17 @@ consequence, and the meaning of the model's fields.
 Checks that have passed are cached, by a hash of the tables, of hacore's files, and of the versions of the solvers. Such
 a line says `cached`. The cache is in $XDG_CACHE_HOME/hacore, or its results in $HACORE_RESULTS_DIR.
 
---tables checks a variant of the tables: a Python module that defines them, or the edited output of `hacore tables
---json`. To change a guard there, edit its `text`. hacore's tables are used where FILE has none.
+--tables checks a variant of the tables: a Python module that defines them, or the edited output of `hacore protocol
+tables --json`. To change a guard there, edit its `text`. hacore's tables are used where FILE has none.
 
 --upgrade checks a rolling update and its rollback instead: clusters in which some daemons run the tables in OLD, as
-printed by `hacore tables --json` of the old version, and the others run the current tables, in every order. Each step
-of a counterexample shows the version that took it.
+printed by `hacore protocol tables --json` of the old version, and the others run the current tables, in every order.
+Each step of a counterexample shows the version that took it.
 
 \b
 Examples:
   hacore protocol check --quick
-  hacore tables --json > mine.json; edit mine.json; hacore protocol check --quick --tables mine.json
+  hacore protocol tables --json > mine.json; edit mine.json; hacore protocol check --quick --tables mine.json
   hacore protocol check --only lint --only prove
   hacore protocol check --html report.html --junit report.xml
   hacore protocol check --upgrade spec/releases/0.2.0.json
@@ -234,7 +237,7 @@ def _try_row(row: str) -> None:
 
     chosen = [mutant for mutant in builtin_mutants().values() if mutant.row == row]
     if not chosen:
-        raise click.BadParameter(f"no mutant changes a row '{row}'; see `hacore tables`", param_hint="--row")
+        raise click.BadParameter(f"no mutant changes a row '{row}'; see `hacore protocol tables`", param_hint="--row")
     with progress_bar() as advance:
         for result in try_mutants(chosen, CONFIGS, advance):
             print_above_bar(str(result))
@@ -330,7 +333,7 @@ def prove(
     prover = make()
     found = []
     if len(prover.steps) == 1:
-        raise click.ClickException(f"no action's name begins with {' or '.join(rows)}: see hacore tables")
+        raise click.ClickException(f"no action's name begins with {' or '.join(rows)}: see hacore protocol tables")
     due = sum(map(len, prover.list_obligations().values()))
     proved = KnownProofs(prover, ResultCache(not no_cache))
     checked = proved.prove_missing() if proved.are_few_missing else prove_all(make, only=proved.missing)
@@ -393,12 +396,12 @@ the daemon's round.
 
 \b
 Examples:
-  hacore tables service              what the master does with a service
-  hacore tables --json > tables.json all tables, for other programs or for `protocol check --tables`
+  hacore protocol tables service              what the master does with a service
+  hacore protocol tables --json > tables.json all tables, for other programs or for `protocol check --tables`
 """
 
 
-@click.command(help=TABLES_HELP, short_help="Show the protocol's states, facts and actions.")
+@protocol.command(help=TABLES_HELP, short_help="Show the protocol's states, facts and actions.")
 @click.argument("name", required=False)
 @json_option
 def tables(name: str | None, as_json: bool) -> None:

@@ -1,4 +1,4 @@
-"""``hacore timing --synthesise``: the shortest safe timeouts, compared with those that hacore uses."""
+"""``hacore cluster timing --synthesise``: the shortest safe timeouts, compared with those that hacore uses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``hacore sim`` and ``hacore trace``: simulate scenarios and random faults, and check recorded traces."""
+"""``hacore sim`` and ``hacore protocol trace``: simulate scenarios and random faults, and check recorded traces."""
 
 from __future__ import annotations
 
@@ -162,11 +162,6 @@ def run(file: Path, *, seed: int, trace: Path | None) -> None:
     sys.exit(code)
 
 
-@click.group(short_help="Verify recorded traces against the protocol.")
-def trace() -> None:
-    """Check the traces of real or simulated daemons (docs/tracing.md)."""
-
-
 CHECK_HELP = """Check the traces in FILES, which may be directories, as one run of one cluster.
 
 Each recorded row must follow the tables: it exists, begins in the daemon's current state, is the first whose guard
@@ -178,9 +173,9 @@ With --tla, TLC also checks for each service that the trace is a behaviour of sp
 
 \b
 Examples:
-  hacore trace check hacore-cluster                      a local cluster, also while it runs
-  hacore sim run failover.json --trace t && hacore trace check t
-  hacore trace check alpha/lrm.jsonl beta/lrm.jsonl      two daemons only
+  hacore protocol trace hacore-cluster                      a local cluster, also while it runs
+  hacore sim run failover.json --trace t && hacore protocol trace t
+  hacore protocol trace alpha/lrm.jsonl beta/lrm.jsonl      two daemons only
 
 \b
 Exit codes: 0 no problems; 12 a line does not follow the tables, or a safety property is violated; 2 there are no
@@ -188,11 +183,11 @@ Exit codes: 0 no problems; 12 a line does not follow the tables, or a safety pro
 """
 
 
-@trace.command(help=CHECK_HELP, short_help="Check traces against the tables and the safety properties.")
+@click.command("trace", help=CHECK_HELP, short_help="Check traces against the tables and the safety properties.")
 @click.argument("files", nargs=-1, required=True, type=click.Path(exists=True, path_type=Path))
 @click.option("--tla", is_flag=True, help="Also check the traces against the specification with TLC.")
 @click.pass_context
-def check(ctx: click.Context, /, files: tuple[Path, ...], *, tla: bool) -> None:
+def check_traces(ctx: click.Context, /, files: tuple[Path, ...], *, tla: bool) -> None:
     from hacore_lab.trace_check.checker import check as check_traces
     from hacore_lab.trace_check.reader import TraceError
     from model_check.tla.tlc import TlcError, TlcMissingError

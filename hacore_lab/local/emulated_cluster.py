@@ -29,6 +29,7 @@ import socket
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn, TypeAlias
 
@@ -389,4 +390,5 @@ def run_local_cluster(
     create(directory, [f"node{number + 1}" for number in range(node_count)], timing, STORE_START_TIMEOUT_S)
     timing_of(read_settings(directory))  # no node could start with an invalid timing
     nodes = read_members(directory)
-    LocalCluster(directory, nodes, lambda node: own_command(directory.resolve(), "node", node), boot_s, report).run()
+    make_command = partial(own_command, directory.resolve(), "daemon", "node")
+    LocalCluster(directory, nodes, make_command, boot_s, report).run()

@@ -72,7 +72,7 @@ _IO_ERROR_CODES = {sqlite3.SQLITE_IOERR, sqlite3.SQLITE_FULL, sqlite3.SQLITE_REA
 _DAMAGED_CODES = {sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_ERROR}
 """The file is not a store, or is damaged. SQLITE_ERROR: a table is missing."""
 
-_NOT_A_STORE = "{} is not a hacore store; use another directory, or remove the file and run `hacore create`"
+_NOT_A_STORE = "{} is not a hacore store; use another directory, or remove the file and run `hacore cluster create`"
 
 A = TypeVar("A")
 _Checks: TypeAlias = list[tuple[bytes, int]]
@@ -321,7 +321,7 @@ def _validate_file(path: Path) -> None:
         mode = path.stat().st_mode
     except OSError as error:
         raise StoreError(
-            f"there is no store at {path} ({error.strerror}); check the directory, or run `hacore create`"
+            f"there is no store at {path} ({error.strerror}); check the directory, or run `hacore cluster create`"
         ) from None
     if not stat.S_ISREG(mode):
         raise StoreError(f"{path} is not a file; a store must be a file")

@@ -123,14 +123,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The cluster is disarmed, so no service is recovered"
-          description: "Run: hacore arm"
+          description: "Run: hacore cluster resume"
       - alert: HacoreShutDown
         expr: max by (job) (hacore_warning{code="shut_down"}) == 1
         for: 15m
         labels: {severity: critical}
         annotations:
           summary: "The cluster is shut down, but its machines still run"
-          description: "If the power is back, run: hacore shutdown --cancel"
+          description: "If the power is back, run: hacore cluster shutdown --cancel"
       - alert: HacoreEtcdMemberDown
         expr: min by (job, member) (hacore_etcd_member_up) == 0
         for: 5m

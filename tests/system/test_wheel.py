@@ -25,6 +25,7 @@ COMMANDS = {
     "diagram": ("protocol diagram", "story.failover.svg"),
     "mutants": ("protocol mutants", "killed"),
     "prove": ("protocol prove --quiet lrm.wait.take_lock", "0 refuted, 0 unknown"),
+    "tables": ("protocol tables lrm", "lrm.wait.take_lock"),
 }
 """By subcommand of `protocol`: a cheap use, and a part of its output."""
 
@@ -59,8 +60,8 @@ def run_installed() -> Iterator[Run]:
 
 def test_every_command_has_a_test() -> None:
     context = main.make_context("hacore", ["protocol"])
-    for group, tested in {"protocol": {*COMMANDS}, "trace": {"check"}}.items():
-        assert set(main.get_command(context, group).list_commands(context)) == tested  # type: ignore[union-attr]
+    tested = {*COMMANDS, "trace"}
+    assert set(main.get_command(context, "protocol").list_commands(context)) == tested  # type: ignore[union-attr]
 
 
 @pytest.mark.parametrize("name", COMMANDS)
@@ -88,4 +89,4 @@ def test_checks_that_need_the_specification(run_installed: Run) -> None:
 
 def test_traces_are_checked_against_the_specification(run_installed: Run) -> None:
     run_installed("sim faults --seeds 1 --minutes 0.05 --trace traces")
-    assert "no problems" in run_installed("trace check --tla traces/seed-0")
+    assert "no problems" in run_installed("protocol trace --tla traces/seed-0")

@@ -134,13 +134,13 @@ def _settings_page() -> Iterator[str]:
     yield ""
     yield from _declared_table(SERVICE_SETTINGS)
     yield from ("", "## Cluster", "")
-    yield "`hacore settings` shows the settings of the whole cluster, and `hacore settings set` changes them."
+    yield "`hacore settings` shows the settings of the whole cluster, and `hacore cluster set` changes them."
     yield ""
     yield from _declared_table(CLUSTER_SETTINGS)
     yield from ("", "## Timing", "")
     yield "These settings can be [changed on a running cluster](../howto/change-timing.md)."
-    yield "The defaults depend on the store. Values in italics are derived from the others; `hacore timing` shows them"
-    yield "for your cluster. Names that end in `_s` are in seconds."
+    yield "The defaults depend on the store. Values in italics are derived from the others;"
+    yield "`hacore cluster timing` shows them for your cluster. Names that end in `_s` are in seconds."
     yield "On pmxcfs, `election_s` [depends on corosync](../proxmox.md#timing); the table is for three nodes."
     yield ""
     docs, timings = field_docs(Timing), [Timing(**backend.timing) for backend in BACKENDS.values()]
@@ -176,7 +176,7 @@ def _states_page() -> Iterator[str]:
 
 def _events_page() -> Iterator[str]:
     yield "Daemons write events to the journal (stderr) and pass them to the `notify` command of"
-    yield f"[{CONFIG_NAME}](hacore-toml.md). `hacore notify` sends those that are more severe than info."
+    yield f"[{CONFIG_NAME}](hacore-toml.md). `hacore cluster notify` sends those that are more severe than info."
     yield ""
     yield from markdown_table(
         ("event", "severity", "fields", "meaning"),
@@ -242,7 +242,7 @@ def _warnings_table(codes: Iterable[WarningCode]) -> Iterable[str]:
 
 
 def _metrics_page() -> Iterable[str]:
-    yield "`hacore metrics` prints them in Prometheus's format, or serves them over HTTP."
+    yield "`hacore cluster metrics` prints them in Prometheus's format, or serves them over HTTP."
     yield ""
     yield from markdown_table(
         ("metric", "type", "labels", "meaning"),

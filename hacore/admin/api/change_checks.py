@@ -108,7 +108,7 @@ def _check_nodes(revision: Revision) -> None:
         added = sorted({*revision.new.nodes} - {*revision.old.nodes})
         # A takeover confirms that all other nodes are off. Without old nodes, a lost list is restored.
         if added and revision.old.nodes and revision.snapshot[PAIR_KEY].value:
-            raise RefusedError(f"a third node of a pair needs a vote; run `hacore join root@NODE` on {added[0]}")
+            raise RefusedError(f"a third node of a pair needs a vote; run `hacore node join root@NODE` on {added[0]}")
 
 
 def check_node_names(nodes: Sequence[str]) -> None:

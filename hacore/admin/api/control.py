@@ -99,7 +99,9 @@ class Controller(StoreConnection):
             require_member(snapshot, node)
             current = status_of(snapshot).disarm
             if current is not None and not _is_queued(snapshot, "arm-ha"):
-                raise RefusedError(f"the cluster is {current.state}, so no service can move; run `hacore arm`")
+                raise RefusedError(
+                    f"the cluster is {current.state}, so no service can move; run `hacore cluster resume`"
+                )
             _refuse_stuck_stops(find_stuck_drain(snapshot, node))
             return f"enable-node-maintenance {node}"
 
@@ -314,4 +316,4 @@ def _is_queued(snapshot: Snapshot, verb: str) -> bool:
 def _require_fenceable(snapshot: Snapshot, node: str) -> None:
     require_member(snapshot, node)
     if disarm := status_of(snapshot).disarm:
-        raise RefusedError(f"the cluster is {disarm.state}, so no services are recovered; run `hacore arm`")
+        raise RefusedError(f"the cluster is {disarm.state}, so no services are recovered; run `hacore cluster resume`")

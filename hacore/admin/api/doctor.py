@@ -70,7 +70,7 @@ def _run_checks(directory: Path) -> Iterator[Condition]:
     is_local_cluster = (directory / HARDWARE_EVENTS_FILE).exists()
     if not (node or is_local_cluster or store_checks.is_witness(directory)):
         text = f"{directory / CONFIG_NAME} does not exist, or names no node"
-        fix = "if it is in another directory: hacore -C DIR doctor; otherwise run `hacore create` or `hacore join`"
+        fix = "run `hacore cluster create` or `hacore node join`; if it is elsewhere, run `hacore -C DIR doctor`"
         yield Condition(WarningCode.CONFIG_INVALID, "", text, fix)
         return
     yield from machine_checks.check_service_types()
@@ -131,7 +131,7 @@ def check_registration(directory: Path, node: str, snapshot: Snapshot) -> Iterat
     """Check that the cluster has the node, and that the node does not belong to another machine."""
     if node not in members_of(snapshot):
         problem = f"the store has no cluster with the node {node}"
-        fix = "correct `node` in hacore.toml, or run `hacore create` or `hacore join`"
+        fix = "correct `node` in hacore.toml, or run `hacore cluster create` or `hacore node join`"
         yield Condition(WarningCode.NODE_NOT_REGISTERED, node, problem, fix)
     elif reason := Registration(node, identify_machine(directory, node)).explain_refusal(snapshot):
         yield Condition(WarningCode.NODE_NOT_REGISTERED, node, reason, advise_refused_machine(node))
@@ -151,7 +151,7 @@ def _check_latency(directory: Path, took_s: float, timing: Timing) -> Iterator[C
     limit_s = max(timing.call_timeout_s, timing.max_call_s / 2 if is_adaptive else 0.0)  # a read tries two members
     if took_s >= limit_s:
         text = f"the slowest of {WRITE_PROBES} writes took {took_s * 1000:.0f} ms; the limit is {limit_s * 1000:.0f} ms"
-        fix = "use a faster network or disk, or raise the limit: hacore settings set timing.call_timeout_s=..."
+        fix = "use a faster network or disk, or raise the limit: hacore cluster set timing.call_timeout_s=..."
         yield Condition(WarningCode.STORE_TOO_SLOW, "", text, fix)
 
 

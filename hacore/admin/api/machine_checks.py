@@ -56,7 +56,7 @@ def check_node(directory: Path, node: str) -> Iterator[Condition]:
         yield from _check_own_unit()
         yield from _check_other_units(config)
     else:
-        fix = "start `hacore node` at every boot by other means"
+        fix = "start `hacore daemon node` at every boot by other means"
         yield Condition(WarningCode.UNIT_INACTIVE, "hacore", "systemd is not running", fix)
 
 
@@ -159,7 +159,7 @@ def _check_kernel(node_pid: int | None) -> Iterator[Condition]:
     pid = node_pid or "self"
     if reason := unavailable_reason(pid):
         text = f"{reason}, so a service may leave processes that hacore does not find"
-        as_root = "run `hacore node` as root; in a container, make /sys/fs/cgroup writable"
+        as_root = "run `hacore daemon node` as root; in a container, make /sys/fs/cgroup writable"
         yield Condition(WarningCode.GROUPS_UNAVAILABLE, "", text, as_root if find_cgroup(pid) else MOUNT_COMMAND)
     with suppress(OSError):  # only root can find that out
         if not can_abort_connections():
@@ -183,7 +183,7 @@ def _check_own_unit() -> Iterator[Condition]:
     match properties.get("StatusText", "").split():
         case ["hacore", version, *_] if version != __version__:
             text = f"hacore {version} is running, but {__version__} is installed"
-            yield Condition(WarningCode.VERSION_DIFFERS, "", text, "run `hacore update --installed`")
+            yield Condition(WarningCode.VERSION_DIFFERS, "", text, "run `hacore node update --installed`")
 
 
 def _check_other_units(config: Config) -> Iterator[Condition]:

@@ -73,7 +73,7 @@ class ClusterStatus(Struct, frozen=True):
     refusals: list[Refusal]
     disarm: Disarm | None
     shutdown: bool
-    """Whether all services are stopped by `hacore shutdown`."""
+    """Whether all services are stopped by `hacore cluster shutdown`."""
     invalid: list[InvalidDocument]
     replicas: list[ReplicaStatus] = []
     timers: list[TimerStatus] = []

@@ -41,7 +41,7 @@ def open_as_operator(directory: Path) -> Store:
     if not has_cluster(directory):
         raise StoreError(
             f"no cluster in {directory}; give its directory (`hacore -C DIR ...` or HACORE_DIR), "
-            f"or create one: `hacore create --help` for several machines, `hacore local up` for a trial on this one"
+            f"or create one: `hacore cluster create --help` for several machines, `hacore local up` for a trial here"
         )
     if is_keyless_witness(directory):
         raise StoreError("this machine is a witness, which has no password for the store; run this on a node")

@@ -52,7 +52,7 @@ def check_own_member(directory: Path) -> Iterator[Condition]:
         fix = "see `systemctl status etcd` here, and `hacore status` on a node"
         yield Condition(WarningCode.STORE_UNAVAILABLE, "", "this witness's etcd member does not answer", fix)
     elif own.is_learner:
-        fix = "repeat `hacore member invite --witness` on a node"
+        fix = "repeat `hacore node invite --witness` on a node"
         yield Condition(WarningCode.NODE_WITHOUT_VOTE, own.name, "this witness has no vote yet", fix)
 
 
@@ -141,10 +141,10 @@ def check_corosync(directory: Path, planned: Settings | None = None, *, is_new: 
         return
     overrides = [name for name in ("watchdog_s", "lock_ttl_s") if settings.timing.get(name)]
     if is_new:
-        fix = f"run `hacore create` without setting {' or '.join(['election_s', *overrides])}"
+        fix = f"run `hacore cluster create` without setting {' or '.join(['election_s', *overrides])}"
     else:
         defaults = "".join(f" timing.{name}=" for name in overrides)
-        fix = f"run `hacore settings set timing.election_s={timeouts.election_s(timing.round_s):g}{defaults}`"
+        fix = f"run `hacore cluster set timing.election_s={timeouts.election_s(timing.round_s):g}{defaults}`"
     text = f"with corosync's timeouts (token {timeouts.token_s:g} s, consensus {timeouts.consensus_s:g} s)"
     outage_s = round(timeouts.tolerated_outage_s(timing), 1)  # watchdog_s is rounded, too
     if outage_s < 0:

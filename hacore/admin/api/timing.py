@@ -19,7 +19,7 @@ def preview_timing(directory: Path, changes: Mapping[str, Any]) -> tuple[Timing,
     """Return the timing of the cluster in ``directory`` as it would be with ``changes``, and its derived values' names.
 
     Without a cluster, the defaults for the configured store are changed; without a store, those for etcd, which
-    ``hacore create`` sets up. Raises StoreError, and TimingError if a setting is unknown or unsafe.
+    ``hacore cluster create`` sets up. Raises StoreError, and TimingError if a setting is unknown or unsafe.
     """
     configured: Mapping[str, float]
     if not has_store(directory):

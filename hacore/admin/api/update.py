@@ -1,10 +1,10 @@
-"""``hacore update``: the package update of one node, run on that node (docs/howto/upgrade.md).
+"""``hacore node update``: the package update of one node, run on that node (docs/howto/upgrade.md).
 
 1. The document ``update`` is written, if no other update is in progress, the node is healthy and there is a live
    master.
 2. ``lrm.hold`` is locked, which prevents the node from restarting the LRM after an orderly exit.
 3. The LRM is asked to restart. It exits once all services of the node are frozen, and its watchdog and lock released.
-4. The command runs. CRM and multiplexer restart, and ``hacore node`` executes the version that is installed now.
+4. The command runs. CRM and multiplexer restart, and ``hacore daemon node`` executes the version that is installed now.
 5. ``lrm.hold`` is released, the LRM starts, and the services are no longer frozen. Everything must be as before.
 
 If this process dies at any point, the kernel releases ``lrm.hold``, and the node restarts the LRM.
@@ -91,14 +91,14 @@ def switch_to_installed(directory: Path, report: Callable[[str], None]) -> None:
 
 
 def update_all_nodes(directory: Path, command: Sequence[str], via: str | None = None) -> list[str]:
-    """Run ``hacore update`` for one node after the other, and return the nodes. They inherit stdout and stderr.
+    """Run ``hacore node update`` for one node after the other, and return the nodes. They inherit stdout and stderr.
 
     ``via`` is the command prefix that reaches a node, such as "ssh {node}"; without it, all nodes run on this machine.
     Stops at the first problem: with RefusedError if nothing was changed, otherwise with UpdateIncompleteError.
     """
     done: list[str] = []
     for node in read_members(directory):
-        words = ["update", node, "--", *command]
+        words = ["node", "update", node, "--", *command]
         if via:
             remote = shlex.join(["hacore", "-C", str(directory.resolve()), *words])
             full_command = [*shlex.split(via.replace("{node}", node)), remote]
@@ -139,7 +139,7 @@ class _NodeUpdate:
         node_pid = lock_holder_pid(self.home / "node.lock")
         if not node_pid:
             raise RefusedError(
-                f"`hacore node {self.node}` is not running on this machine with its state in {self.home}"
+                f"`hacore daemon node {self.node}` is not running on this machine with its state in {self.home}"
             )
         self._require_live_master()
         with self._hold_update_marker() as before:
@@ -174,7 +174,7 @@ class _NodeUpdate:
         Returns the errors of the service types that the installed version cannot load.
         """
         directory = self.directory.absolute()
-        check, variables = command_of_process(init, directory, "node", self.node, "--check")
+        check, variables = command_of_process(init, directory, "daemon", "node", self.node, "--check")
         try:
             checked = subprocess.run(
                 check,
@@ -222,7 +222,9 @@ class _NodeUpdate:
                 raise RefusedError(reason)
             answer = commit_change(self.store, snapshot, {UPDATE: dump(Update(self.node))}, (STATUS,))
             if isinstance(answer, Unavailable):
-                raise StoreError(f"the store did not answer: {answer.reason}; run hacore update {self.node} --clear")
+                raise StoreError(
+                    f"the store did not answer: {answer.reason}; run hacore node update {self.node} --clear"
+                )
             if isinstance(answer, Committed):
                 break
         try:
@@ -235,7 +237,7 @@ class _NodeUpdate:
         marked = Snapshot({UPDATE: Document(dump(Update(self.node)), revision)}, revision)
         while isinstance(commit_change(self.store, marked, {UPDATE: None}), Unavailable):
             if now_s() >= give_up_s:
-                self.report(f"the store does not answer; once it does, run hacore update {self.node} --clear")
+                self.report(f"the store does not answer; once it does, run hacore node update {self.node} --clear")
                 return
             time.sleep(POLL_INTERVAL_S)
 

@@ -5,9 +5,9 @@ The module of a subcommand is imported only when the subcommand is used, so that
 
 from __future__ import annotations
 
-from itertools import groupby
+from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeAlias
 
 import click
 from click.core import ParameterSource
@@ -23,93 +23,105 @@ class LazyCommand(NamedTuple):
     location: str
     """As ``module:name``. A module without a package is in this one."""
     summary: str = ""
-    """Its line in `hacore --help`, which neighbours may share. It is also the default of its ``short_help``."""
+    """Its line in the help of its group."""
 
 
-_MOVE = "Move a service: live if possible; by stop and start."
-_RUN = "Start or stop a service."
-_ARM = "Release all watchdogs for work on the network; undo that."
-_BACKUP = "Save the cluster in a file; rebuild it from that file."
+Sections: TypeAlias = Mapping[str, Mapping[str, LazyCommand]]
+"""Commands by the heading under which the help lists them. Those under "" are not listed."""
 
-SECTIONS = {
+SECTIONS: Sections = {
     "Services": {
         "add": LazyCommand("service_commands:add", "Put a service under management."),
-        "set": LazyCommand("service_commands:change", "Change a service's configuration or requested state."),
-        "migrate": LazyCommand("control_commands:migrate", _MOVE),
-        "relocate": LazyCommand("control_commands:relocate", _MOVE),
-        "start": LazyCommand("service_commands:start", _RUN),
-        "stop": LazyCommand("service_commands:stop", _RUN),
-        "restart": LazyCommand("service_commands:restart", "Restart a service on its node."),
-        "dismiss": LazyCommand("service_commands:dismiss", "Declare that a mount or container belongs to no service."),
+        "set": LazyCommand("service_commands:change", "Change the configuration of a service."),
         "remove": LazyCommand("service_commands:remove", "Take a service out of management."),
+        "start": LazyCommand("service_commands:start", "Start a service."),
+        "stop": LazyCommand("service_commands:stop", "Stop a service."),
+        "restart": LazyCommand("service_commands:restart", "Restart a service on its node."),
+        "migrate": LazyCommand("control_commands:migrate", "Move a service to another node, live if possible."),
+        "relocate": LazyCommand("control_commands:relocate", "Stop a service and start it on another node."),
         "logs": LazyCommand("service_commands:logs", "Show the output of a service."),
-        "config": LazyCommand("service_commands:config", "Show the configuration of all services."),
-        "rules": LazyCommand("configuration_commands:rules", "Show or change rules for placement and start order."),
-        "replica": LazyCommand("node_commands:replica", "Continue with an outdated replica of replicated data."),
-        "edit": LazyCommand("configuration_commands:edit", "Change the configuration in an editor."),
-        "export": LazyCommand("configuration_commands:export", "Print the configuration as a file."),
-        "apply": LazyCommand("configuration_commands:apply", "Make the configuration agree with a file."),
-        "import": LazyCommand("configuration_commands:import_files", "Translate from Pacemaker or Proxmox VE HA."),
     },
-    "Cluster": {
-        "status": LazyCommand("status_commands:status", "Show master, nodes, services and warnings."),
-        "web": LazyCommand("status_commands:web", "Serve a live status page."),
-        "why": LazyCommand("history_commands:why", "Explain why a node was fenced or a service moved."),
-        "history": LazyCommand("history_commands:history", "List decisions, and who changed what."),
-        "plan": LazyCommand("plan_commands:plan", "Preview the effect of a change or failure (dry run)."),
+    "Looking": {
+        "status": LazyCommand("status_commands:status", "Show what runs where, and what is wrong."),
+        "why": LazyCommand("history_commands:why", "Explain the state of a service or a node."),
+        "history": LazyCommand("history_commands:history", "List what has happened, and who changed what."),
+        "plan": LazyCommand("plan_commands:plan", "Preview what happens if nodes fail."),
         "drill": LazyCommand("plan_commands:drill", "Rehearse a failover: run services on each standby."),
-        "settings": LazyCommand("cluster_commands:settings", "Show or change the cluster's settings."),
-        "timing": LazyCommand("cluster_commands:timing", "Show timeouts and how long a failover takes."),
-        "fencing": LazyCommand("cluster_commands:fencing", "Show or change fence devices; fence a node."),
-        "disarm": LazyCommand("control_commands:disarm", _ARM),
-        "arm": LazyCommand("control_commands:arm", _ARM),
-        "shutdown": LazyCommand("cluster_commands:shutdown", "Stop all services until the next boot, as for a UPS."),
-        "metrics": LazyCommand("status_commands:metrics", "Print or serve metrics for Prometheus."),
-        "notify": LazyCommand("node_commands:notify", "Send notifications by mail, chat or webhook."),
-        "document": LazyCommand(
-            "configuration_commands:document", "Show documents as they are, and repair invalid parts."
-        ),
-    },
-    "Nodes": {
-        "create": LazyCommand("setup_commands:create", "Create a cluster, with this machine as its first node."),
-        "join": LazyCommand("setup_commands:join", "Make this machine a node or a witness of a cluster."),
-        "init": LazyCommand("setup_commands:init", "Write hacore.toml; make or renew certificates."),
-        "member": LazyCommand("setup_commands:member", "Add nodes to the cluster, or remove them."),
-        "node-maintenance": LazyCommand(
-            "control_commands:node_maintenance", "Drain a node for maintenance, and return it to service."
-        ),
-        "update": LazyCommand("setup_commands:update", "Run a package update while services keep running."),
-        "watchdog": LazyCommand("setup_commands:watchdog", "Show and test this machine's watchdogs."),
         "doctor": LazyCommand("status_commands:doctor", "Check whether this machine is ready to be a node."),
-        "recover": LazyCommand("recovery_commands:recover", "Continue on this machine after most others are lost."),
-        "backup": LazyCommand("recovery_commands:backup", _BACKUP),
-        "restore": LazyCommand("recovery_commands:restore", _BACKUP),
+        "web": LazyCommand("status_commands:web", "Serve a live status page."),
     },
-    "Try, test and verify": {
+    "The configuration as a file": {
+        "apply": LazyCommand("configuration_commands:apply", "Make the configuration agree with a file."),
+        "edit": LazyCommand("configuration_commands:edit", "Change the configuration in an editor."),
+        "export": LazyCommand("configuration_commands:export", "Print services, rules and settings."),
+        "import": LazyCommand("configuration_commands:import_files", "Translate from Pacemaker or Proxmox VE HA."),
+        "config": LazyCommand("service_commands:config", "Show the configuration of all services."),
+        "rules": LazyCommand("configuration_commands:rules", "Show or remove rules."),
+        "settings": LazyCommand("cluster_commands:settings", "Show the cluster's settings."),
+    },
+    "Machines": {
+        "node": LazyCommand(f"{__name__}:node", "Join, drain, update, fence or remove a node."),
+        "cluster": LazyCommand(f"{__name__}:cluster", "Create, configure, pause, back up or restore the cluster."),
+        "init": LazyCommand("setup_commands:init", "Write hacore.toml; make or renew certificates."),
+        "member": LazyCommand("setup_commands:member", "Replace the machine of a node."),
+        "fencing": LazyCommand("cluster_commands:fencing", "Show or change fence devices."),
+        "watchdog": LazyCommand("setup_commands:watchdog", "Show and test this machine's watchdogs."),
+        "document": LazyCommand("configuration_commands:document", "Show documents, and repair invalid parts."),
+    },
+    "Trying and verifying": {
         "local": LazyCommand("hacore_lab.cli.local_commands:local", "Run a demo or a whole cluster on this machine."),
         "sim": LazyCommand("hacore_lab.cli.sim_commands:sim", "Simulate clusters: scenarios and random faults."),
-        "trace": LazyCommand("hacore_lab.cli.sim_commands:trace", "Verify recorded traces against the protocol."),
         "protocol": LazyCommand(
             "hacore_lab.cli.protocol_commands:protocol", "Draw, model-check and prove the protocol's tables."
         ),
     },
+    "": {"completion": LazyCommand("completion:completion"), "daemon": LazyCommand("node_commands:daemon")},
 }
-"""The commands as `hacore --help` lists them."""
-
-HIDDEN = {
-    "completion": LazyCommand("completion:completion"),
-    "node": LazyCommand("node_commands:node"),
-    "relay": LazyCommand("node_commands:relay"),
-    "takeover": LazyCommand("node_commands:takeover"),
-    "tables": LazyCommand("hacore_lab.cli.protocol_commands:tables"),
+NODE_SECTIONS: Sections = {
+    "Maintenance": {
+        "drain": LazyCommand("control_commands:drain", "Move all services away from a node."),
+        "update": LazyCommand("setup_commands:update", "Run a package update while services keep running."),
+        "resume": LazyCommand("control_commands:resume_node", "Let services return to a drained node."),
+    },
+    "Membership": {
+        "join": LazyCommand("setup_commands:join", "Make this machine a node or a witness of a cluster."),
+        "invite": LazyCommand("setup_commands:invite", "Print what a machine needs to join, without ssh."),
+        "add": LazyCommand("setup_commands:add", "Add a node whose machine is set up already."),
+        "remove": LazyCommand("setup_commands:remove", "Remove a node or a witness, or shut out a stolen one."),
+    },
+    "Fencing": {
+        "fence": LazyCommand("cluster_commands:fence", "Switch a node off, or have its watchdog reset it."),
+    },
+    "Data": {
+        "dismiss": LazyCommand("service_commands:dismiss", "Declare that a mount or container belongs to no service."),
+        "accept-loss": LazyCommand("node_commands:accept_loss", "Continue with an outdated replica, and lose data."),
+        "claim": LazyCommand("node_commands:claim", "Record this node's replica as the only current one."),
+    },
 }
-"""Commands that are not listed. A shell runs `completion`, which the text above the list names. systemd runs `node`,
-`relay` and `takeover`. `hacore protocol --help` names `tables`."""
+CLUSTER_SECTIONS: Sections = {
+    "Setting up": {
+        "create": LazyCommand("setup_commands:create", "Create a cluster, with this machine as its first node."),
+        "set": LazyCommand("cluster_commands:set_settings", "Change the cluster's settings."),
+        "rule": LazyCommand("configuration_commands:rule", "Add a rule for placement or start order."),
+        "timing": LazyCommand("cluster_commands:timing", "Show timeouts, and how long a failover takes."),
+        "metrics": LazyCommand("status_commands:metrics", "Print or serve metrics for Prometheus."),
+        "notify": LazyCommand("node_commands:notify", "Send notifications by mail, chat or webhook."),
+    },
+    "Maintenance": {
+        "pause": LazyCommand("control_commands:pause", "Leave all services alone, for work on the network."),
+        "resume": LazyCommand("control_commands:resume_cluster", "Manage the services again after a pause."),
+        "shutdown": LazyCommand("cluster_commands:shutdown", "Stop all services until the next boot, as for a UPS."),
+    },
+    "Disasters": {
+        "backup": LazyCommand("recovery_commands:backup", "Save what is needed to rebuild the cluster."),
+        "restore": LazyCommand("recovery_commands:restore", "Rebuild the cluster from a backup, on empty machines."),
+        "recover": LazyCommand("recovery_commands:recover", "Continue on this machine after most others are lost."),
+        "repair": LazyCommand("configuration_commands:repair_store", "Make room in a full etcd, or repair pmxcfs."),
+    },
+}
 
 SYNTHESISE = "hacore_lab.cli.shortest_timeouts:describe_minimum"
-"""The function behind `hacore timing --synthesise`. It needs the model checker, so it is loaded like a command."""
-
-COMMANDS = {name: command for section in (*SECTIONS.values(), HIDDEN) for name, command in section.items()}
+"""The function behind `cluster timing --synthesise`. It needs the model checker, so it is loaded like a command."""
 
 LOCAL_DIRECTORY = Path("hacore-cluster")
 
@@ -120,10 +132,12 @@ Tab key: `hacore completion -h`. Exit codes: 0 done; 1 failed; 2 usage error.
 
 
 class CliError(click.ClickException):
-    """An error, shown in one line."""
+    """An error, shown in one paragraph."""
 
     def show(self, file: Any = None) -> None:
-        click.echo(f"hacore: {' '.join(self.message.split())}", file=file, err=file is None)
+        from hacore.admin.cli.output import wrap
+
+        click.echo(wrap(self.message, "hacore: ", "  "), file=file, err=file is None)
 
 
 class UpdateCliError(CliError):
@@ -133,44 +147,46 @@ class UpdateCliError(CliError):
 
 
 class LazyGroup(click.Group):
-    """Imports the commands in :data:`COMMANDS` on demand, and shows an error for operators in one line."""
+    """Lists its commands by section, and imports them on demand."""
+
+    def __init__(self, name: str, sections: Sections, **options: Any) -> None:
+        super().__init__(name, **options)
+        self.sections = sections
+        self._known = {name: command for section in sections.values() for name, command in section.items()}
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        return list(COMMANDS)
+        return list(self._known)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        if cmd_name not in COMMANDS:
+        if cmd_name not in self._known:
             return None
-        module, _, name = COMMANDS[cmd_name].location.partition(":")
+        location, summary = self._known[cmd_name]
+        module, _, name = location.partition(":")
         command = getattr(import_without_gc(module if "." in module else f"{__name__}.{module}"), name)
         assert isinstance(command, click.Command)
-        command.short_help = command.short_help or COMMANDS[cmd_name].summary
+        command.name, command.short_help, command.hidden = cmd_name, summary, not summary
         return command
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """List the commands. The options are left out, because the usage line and the text already explain them."""
+        width = max(map(len, self._known))
+        for title in filter(None, self.sections):
+            with formatter.section(title):
+                formatter.write_dl([(name.ljust(width), it.summary) for name, it in self.sections[title].items()])
+
+
+class MainGroup(LazyGroup):
+    """Suggests what to type instead of a wrong command line, and shows an error for operators in one line."""
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         ctx.meta["words"] = args
-        if args[0] not in COMMANDS and not ctx.resilient_parsing:
+        if args[0] not in self._known and not ctx.resilient_parsing:
             from hacore.admin.cli.suggestions import suggest_command
 
             ctx.fail(f"No such command '{args[0]}'; {suggest_command(ctx, args)}")
         return super().resolve_command(ctx, args)
-
-    def format_help_text(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """Write the text without a blank line before it."""
-        formatter.write_text(HELP)
-
-    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """List the commands by section, without blank lines, so that they fit on one screen.
-
-        The options are left out, because the usage line and the text above it already explain them.
-        """
-        for title, commands in SECTIONS.items():
-            formatter.write_heading(title)
-            with formatter.indentation():
-                lines = groupby(commands, lambda name: COMMANDS[name].summary)
-                formatter.write_dl([(", ".join(names), summary) for summary, names in lines])
 
     def invoke(self, ctx: click.Context) -> Any:
         try:
@@ -209,8 +225,13 @@ def _find_default_directory() -> Path:
     return LOCAL_DIRECTORY if LOCAL_DIRECTORY.exists() and not SYSTEM_DIRECTORY.exists() else SYSTEM_DIRECTORY
 
 
+node = LazyGroup("node", NODE_SECTIONS, help="Change one machine of the cluster. `hacore status` lists the nodes.")
+cluster = LazyGroup("cluster", CLUSTER_SECTIONS, help="Act on the whole cluster. `hacore export` shows its settings.")
+
+
 @click.group(
-    cls=LazyGroup,
+    cls=MainGroup,
+    sections=SECTIONS,
     help=HELP,
     options_metavar="[--version] [--help] [-C DIR]",
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 120},

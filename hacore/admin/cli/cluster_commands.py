@@ -53,24 +53,21 @@ NAME= (without a value) restores the default.
 
 \b
 {_list_settings()}
-  timing.NAME            See `hacore timing`. The nodes restart their daemons one at a time, while services keep
+  timing.NAME            See `hacore cluster timing`. The nodes restart their daemons one at a time, while services keep
                          running; --wait waits for that.
 
 \b
 Examples:
-  hacore settings set shutdown_policy=migrate
-  hacore settings set rebalance_on_start=true shutdown_policy=
-  hacore settings set timing.hardware_s=10 timing.missed_rounds=2 --wait 300
+  hacore cluster set shutdown_policy=migrate
+  hacore cluster set rebalance_on_start=true shutdown_policy=
+  hacore cluster set timing.hardware_s=10 timing.missed_rounds=2 --wait 300
 """
 
 
-@click.group(invoke_without_command=True)
+@click.command()
 @json_option
-@click.pass_context
-def settings(ctx: click.Context, as_json: bool) -> None:
-    """Show the cluster's settings; `hacore settings set --help` explains them."""
-    if ctx.invoked_subcommand is not None:
-        return
+def settings(as_json: bool) -> None:
+    """Show the cluster's settings; `hacore cluster set --help` explains them."""
     current = asdict(open_cluster().settings())
     del current["fencing"]  # it may contain passwords; `hacore fencing` hides them
     rows = [(name, format_value(value)) for name, value in current.items() if name != "timing"]
@@ -78,7 +75,7 @@ def settings(ctx: click.Context, as_json: bool) -> None:
     print_answer(current, format_columns(rows), as_json)
 
 
-@settings.command("set", help=SET_HELP, short_help="Change settings.")
+@click.command(help=SET_HELP)
 @click.argument("changes", nargs=-1, required=True, metavar="NAME=VALUE...")
 @wait_option
 @dry_run_option
@@ -128,8 +125,8 @@ def shutdown(ctx: click.Context, timeout_s: float, cancel: bool) -> None:
 
     \b
     Examples:
-      hacore shutdown --timeout 240; systemctl poweroff
-      hacore shutdown --cancel
+      hacore cluster shutdown --timeout 240; systemctl poweroff
+      hacore cluster shutdown --cancel
 
     Exit codes: 0 done; 1 nothing was requested, for the reason printed; 2 usage error; 3 not done, but the request may
     be in effect: a service may still run.
@@ -193,7 +190,7 @@ Example:
 OFF_HELP = """Fence NODE now, although it seems to run, and recover its services on other nodes.
 
 Use it if NODE is faulty in a way that hacore cannot detect: a service cannot be stopped, or a disk or a network card
-fails now and then. If NODE still works, move its services away instead: `hacore node-maintenance enable`.
+fails now and then. If NODE still works, move its services away instead: `hacore node drain`.
 
 The fence devices of NODE switch it off, and it stays off until you power it on. Without devices, or if they fail, its
 watchdog resets it, and it rejoins. That holds even if its services are declared safe to kill, unless NODE cannot read
@@ -204,7 +201,7 @@ In a pair, this also works while the store is down. Run it on the other machine,
 
 \b
 Example:
-  hacore fencing off node3 --wait 60
+  hacore node fence node3 --wait 60
 """
 
 
@@ -270,12 +267,12 @@ def remove(node: str, level: int | None) -> None:
     report(removed, summary=f"removed {devices} of {node}")
 
 
-@fencing.command(help=OFF_HELP, short_help="Fence a node now: switch it off, or have its watchdog reset it.")
+@click.command(help=OFF_HELP)
 @click.argument("node")
 @yes_option
 @wait_option
 @click.pass_obj
-def off(directory: Path, node: str, yes: bool, wait_s: float | None) -> None:
+def fence(directory: Path, node: str, yes: bool, wait_s: float | None) -> None:
     try:
         cluster = open_cluster()
         here = ", ".join(cluster.check_fencing(node)) or "no services"
@@ -351,13 +348,13 @@ it. The master never waits longer for a device than for the lock to expire.
 
 \b
 Examples:
-  hacore timing
-  hacore timing --preset switch-reboot            failover time if services must survive 60 s without a network
-  hacore timing --set hardware_s=10               failover time with a watchdog of 10 s
-  hacore timing --set round_s=0.2 --set call_timeout_s=0.1
-  hacore timing --set hardware_s=10 --power 4     the same with IPMI fencing
-  hacore timing --synthesise --set watchdog_s=20  shortest safe lock for this watchdog
-  hacore settings set timing.outage_s=20          change them, also on a running cluster
+  hacore cluster timing
+  hacore cluster timing --preset switch-reboot            failover time if services must survive 60 s without a network
+  hacore cluster timing --set hardware_s=10               failover time with a watchdog of 10 s
+  hacore cluster timing --set round_s=0.2 --set call_timeout_s=0.1
+  hacore cluster timing --set hardware_s=10 --power 4     the same with IPMI fencing
+  hacore cluster timing --synthesise --set watchdog_s=20  shortest safe lock for this watchdog
+  hacore cluster set timing.outage_s=20          change them, also on a running cluster
 """
 
 
@@ -387,7 +384,7 @@ def timing(directory: Path, timing: dict[str, Any], synthesise: bool, power_s: f
         click.echo("If the store pauses after the node's failure, as pmxcfs does, these times count from its return.")
     if changes and is_of_cluster and not synthesise and power_s is None:
         words = " ".join(f"timing.{change}" for change in changes)
-        click.echo(f"Nothing was changed; to apply this timing, run `hacore settings set {words}`.")
+        click.echo(f"Nothing was changed; to apply this timing, run `hacore cluster set {words}`.")
 
 
 def _format_timing(timing: Timing, derived: list[str]) -> list[str]:

@@ -251,14 +251,14 @@ another rule.
 
 \b
 Examples:
-  hacore rules add near proc:web proc:db --together
-  hacore rules add spread proc:web1 proc:web2 --apart
-  hacore rules add spread proc:web1 proc:web2 --apart --dry-run
-  hacore rules add big proc:db --on node1=2 --on node2=1 --strict
-  hacore rules add spare proc:batch --avoid node1
-  hacore rules add boot vm:101 --after vm:100 --timeout 120
-  hacore rules add needs-db unit:app --requires unit:db
-  hacore rules add gateway ocf:vip --check-cmd 'ping -c 1 -W 2 192.0.2.1'
+  hacore cluster rule near proc:web proc:db --together
+  hacore cluster rule spread proc:web1 proc:web2 --apart
+  hacore cluster rule spread proc:web1 proc:web2 --apart --dry-run
+  hacore cluster rule big proc:db --on node1=2 --on node2=1 --strict
+  hacore cluster rule spare proc:batch --avoid node1
+  hacore cluster rule boot vm:101 --after vm:100 --timeout 120
+  hacore cluster rule needs-db unit:app --requires unit:db
+  hacore cluster rule gateway ocf:vip --check-cmd 'ping -c 1 -W 2 192.0.2.1'
 """
 
 
@@ -266,7 +266,7 @@ Examples:
 @json_option
 @click.pass_context
 def rules(ctx: click.Context, as_json: bool) -> None:
-    """Show the rules; `hacore rules add --help` explains them."""
+    """Show the rules; `hacore cluster rule --help` explains them."""
     if ctx.invoked_subcommand is None:
         report = open_cluster().rules()
         rows = [
@@ -291,7 +291,7 @@ def _parse_nodes(_: click.Context, __: click.Parameter, values: tuple[str, ...])
     return nodes
 
 
-@rules.command("add", help=ADD_HELP, short_help="Add a rule.")
+@click.command(help=ADD_HELP)
 @click.argument("id_", metavar="ID")
 @click.argument("sids", metavar="SERVICE...", nargs=-1, required=True, shell_complete=complete_service)
 @click.option(
@@ -328,9 +328,11 @@ def _parse_nodes(_: click.Context, __: click.Parameter, values: tuple[str, ...])
 @check_options("check", "check-", CheckOfNode)
 @dry_run_option
 @click.option("--comment", default="", metavar="TEXT", help="A note, shown by `hacore rules`.")
-def add(id_: str, sids: tuple[str, ...], dry_run: bool, **options: Any) -> None:
+def rule(id_: str, sids: tuple[str, ...], dry_run: bool, **options: Any) -> None:
     if ":" in id_ and id_ not in sids:
-        raise click.UsageError(f"the rule's ID comes before the services: `hacore rules add ID {id_} {' '.join(sids)}`")
+        raise click.UsageError(
+            f"the rule's ID comes before the services: `hacore cluster rule ID {id_} {' '.join(sids)}`"
+        )
     rule = _make_rule(list(sids), **options)
     added = open_cluster().add_rule(id_, rule, dry_run=dry_run)
     effects = format_columns(format_plan(added.plan))
@@ -415,7 +417,7 @@ def set_part(key: str, path: tuple[str, ...], value: str) -> None:
     """Replace the part of the document KEY at PATH by VALUE: JSON, or text.
 
     Refused if the document has other invalid parts afterwards than before. Also refused if `hacore set`,
-    `hacore settings set` or `hacore member` would refuse the same change.
+    `hacore cluster set` or `hacore member` would refuse the same change.
     """
     try:
         parsed = parse_json(value)
@@ -441,7 +443,7 @@ def delete(key: str, path: tuple[str, ...]) -> None:
     click.echo(f"{' '.join((key, *path))}: deleted")
 
 
-@document.command("repair-store", short_help="Make room in a full etcd, or repair a store on pmxcfs.")
+@click.command()
 @click.option("--off", multiple=True, metavar="NODE", help="On pmxcfs: confirm that this node is off; repeatable.")
 @click.pass_obj
 def repair_store(directory: Path, off: tuple[str, ...]) -> None:

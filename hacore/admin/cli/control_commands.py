@@ -54,15 +54,10 @@ def relocate(sid: str, node: str, wait_s: float | None) -> None:
     report(open_connection(Controller).relocate(sid, node), wait_s)
 
 
-@click.group("node-maintenance")
-def node_maintenance() -> None:
-    """Drain a node for maintenance: its services move to other nodes, and return afterwards."""
-
-
-@node_maintenance.command()
+@click.command()
 @node_argument
 @wait_option
-def enable(node: str, wait_s: float | None) -> None:
+def drain(node: str, wait_s: float | None) -> None:
     """Move all services away from NODE and place none on it.
 
     With --wait, the command returns when no service is active on NODE, which can then be powered off. NODE stays in
@@ -73,25 +68,25 @@ def enable(node: str, wait_s: float | None) -> None:
 
     \b
     Example:
-      hacore node-maintenance enable node2 --wait 120
+      hacore node drain node2 --wait 120
     """
     report(open_connection(Controller).enable_maintenance(node), wait_s)
 
 
-@node_maintenance.command()
+@click.command()
 @node_argument
 @wait_option
-def disable(node: str, wait_s: float | None) -> None:
+def resume_node(node: str, wait_s: float | None) -> None:
     """Return NODE to service; services that were moved away move back.
 
     \b
     Example:
-      hacore node-maintenance disable node2
+      hacore node resume node2
     """
     report(open_connection(Controller).disable_maintenance(node), wait_s)
 
 
-@click.command(short_help="Release all watchdogs, for work on the network.")
+@click.command()
 @click.option(
     "--mode",
     type=click.Choice(["freeze", "ignore"]),
@@ -100,27 +95,27 @@ def disable(node: str, wait_s: float | None) -> None:
     help="freeze: services stay on their nodes. ignore: you may move them by hand.",
 )
 @wait_option
-def disarm(mode: Literal["freeze", "ignore"], wait_s: float | None) -> None:
+def pause(mode: Literal["freeze", "ignore"], wait_s: float | None) -> None:
     """Release all watchdogs of the cluster, so that work on the network does not reset any node.
 
-    Running services keep running, but no service is started, stopped, moved or recovered until `hacore arm`. Moves and
-    recoveries in progress are completed first. Do not touch the network until the status is `disarmed`; --wait waits
-    for that.
+    Running services keep running, but no service is started, stopped, moved or recovered until `hacore cluster resume`.
+    Moves and recoveries in progress are completed first. Do not touch the network until the status is `disarmed`;
+    --wait waits for that.
 
     \b
     Example:
-      hacore disarm --wait 60 && echo "You can work on the network now."
+      hacore cluster pause --wait 60 && echo "You can work on the network now."
     """
     report(open_connection(Controller).disarm(mode), wait_s)
 
 
-@click.command(short_help="Arm the cluster again after a disarm.")
+@click.command()
 @wait_option
-def arm(wait_s: float | None) -> None:
+def resume_cluster(wait_s: float | None) -> None:
     """Arm the cluster again: all nodes take their locks and watchdogs, and services are managed as before.
 
     \b
     Example:
-      hacore arm --wait 30
+      hacore cluster resume --wait 30
     """
     report(open_connection(Controller).arm(), wait_s)

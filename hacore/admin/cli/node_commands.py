@@ -1,4 +1,4 @@
-"""The commands that run on a node for itself: ``node``, ``notify``, ``relay``, ``replica`` and ``takeover``.
+"""The commands that run on a node for itself: ``daemon``, notifications, and claims of replicas.
 
 Services and daemons wait for these commands, so this module imports little.
 """
@@ -15,20 +15,42 @@ import click
 from hacore.admin.cli.options import needs_extra, yes_option
 from hacore.linux.own_process import list_passed_sockets
 
+DAEMON_HELP = """Run one of hacore's own processes. The systemd units do this.
 
-@click.command(short_help="Run a node's daemons (the systemd unit does this).")
+\b
+  node      the watchdog multiplexer, CRM and LRM of the node NAME, which
+            defaults to the node in DIR/hacore.toml
+  relay     reads the store for the group hacore and the servers, so that
+            these need neither root nor credentials
+  takeover  continues the store alone when the other machine of a pair is
+            verified to be off, and rejoins after its takeover
+
+SIGTERM shuts a node down according to the shutdown policy, SIGUSR1 does so for a reboot. SIGHUP restarts the LRM,
+SIGUSR2 restarts all daemons with the installed version; services keep running.
+"""
+
+
+@click.command(help=DAEMON_HELP)
+@click.argument("role", type=click.Choice(("node", "relay", "takeover")))
 @click.argument("name", required=False)
-@click.option("--check", is_flag=True, help="Only check whether this version accepts the configuration.")
+@click.option("--check", is_flag=True, help="node: only check whether this version accepts the configuration.")
+@click.option("--leave", is_flag=True, help="takeover: give up this machine's vote for its shutdown, and exit.")
 @click.option("--lock", type=int, hidden=True, help="The revision of the node's lock, after a restart in place.")
 @click.pass_obj
-def node(directory: Path, name: str | None, check: bool, lock: int | None) -> None:
-    """Run the daemons of node NAME: watchdog multiplexer, CRM and LRM, restarting them when they exit.
+def daemon(directory: Path, *, role: str, name: str | None, check: bool, leave: bool, lock: int | None) -> None:
+    if (check and role != "node") or (leave and role != "takeover"):
+        raise click.UsageError("--check requires node, and --leave requires takeover")
+    if role == "node":
+        _run_node(directory, name, lock, check=check)
+    elif role == "relay":
+        _run_relay(directory)
+    else:
+        from hacore.node.runtime.takeover_host import run_departure, run_takeover
 
-    NAME defaults to the node in DIR/hacore.toml. On real machines, the systemd unit runs this command.
+        (run_departure if leave else run_takeover)(directory)
 
-    SIGTERM shuts the node down according to the shutdown policy, SIGUSR1 does so for a reboot. SIGHUP restarts the LRM,
-    SIGUSR2 restarts all daemons with the installed version; services keep running.
-    """
+
+def _run_node(directory: Path, name: str | None, lock: int | None, *, check: bool) -> None:
     from hacore.admin.api.store_checks import check_corosync
     from hacore.admin.cli.output import print_warnings
     from hacore.node.config.directory import read_members
@@ -41,7 +63,7 @@ def node(directory: Path, name: str | None, check: bool, lock: int | None) -> No
     config = load_config(directory)
     name = name or config.node
     if not name:
-        raise click.ClickException(f"no node name in {directory / CONFIG_NAME}; run `hacore node NAME`")
+        raise click.ClickException(f"no node name in {directory / CONFIG_NAME}; run `hacore daemon node NAME`")
     if check:
         for program in PROGRAMS:
             load_program(program)
@@ -62,26 +84,18 @@ def node(directory: Path, name: str | None, check: bool, lock: int | None) -> No
     JoiningSupervisor(directory, name, is_reload=lock is not None, explain_wait=explain_wait).run(lock)
 
 
-@click.command(short_help="Watch the other machine of a pair (a systemd unit does this).")
-@click.option("--leave", is_flag=True, help="Give up this machine's vote for its shutdown, and exit.")
-@click.pass_obj
-def takeover(directory: Path, leave: bool) -> None:
-    """Continue the store alone when the other machine of a pair is verified to be off, and rejoin after its takeover.
+def _run_relay(directory: Path) -> None:
+    from hacore.admin.api.status_reader import run_relay
 
-    hacore-takeover.service and hacore-departure.service run this command. To take over by hand, run `hacore recover`.
-    """
-    from hacore.node.runtime.takeover_host import run_departure, run_takeover
-
-    if leave:
-        run_departure(directory)
-    else:
-        run_takeover(directory)
+    if not (passed := list_passed_sockets()):
+        raise click.UsageError("this command needs a socket from systemd; run `systemctl start hacore-relay.socket`")
+    run_relay(directory, socket.socket(fileno=passed[0]))
 
 
 NOTIFY_HELP = """Send notifications about cluster events. To enable them, set `notify` in DIR/hacore.toml:
 
 \b
-  notify = "hacore -C /etc/hacore notify"
+  notify = "hacore -C /etc/hacore cluster notify"
 
 List recipients in DIR/notify.urls, one Apprise URL per line (https://appriseit.com): mail, webhooks and over a hundred
 services. The file may contain passwords: chmod 600.
@@ -95,8 +109,8 @@ Needs the extra `notify`.
 
 \b
 Examples:
-  hacore -C /etc/hacore notify --test      send a test message
-  hacore -C /etc/hacore notify < events    send events given as JSON lines
+  hacore -C /etc/hacore cluster notify --test      send a test message
+  hacore -C /etc/hacore cluster notify < events    send events given as JSON lines
 """
 
 
@@ -115,28 +129,10 @@ def notify(directory: Path, *, everything: bool, test: bool) -> None:
         click.echo(f"sent to all recipients in {directory / URLS_FILE}")
 
 
-@click.command(short_help="Read the store for the servers (a systemd unit does this).")
-@click.pass_obj
-def relay(directory: Path) -> None:
-    """Read the store for `hacore metrics` and `hacore web`, so that these need neither root nor credentials.
-
-    hacore-relay.socket starts this command. The servers use the socket that the variable HACORE_RELAY names.
-    """
-    from hacore.admin.api.status_reader import run_relay
-
-    if not (passed := list_passed_sockets()):
-        raise click.UsageError("this command needs a socket from systemd; run `systemctl start hacore-relay.socket`")
-    run_relay(directory, socket.socket(fileno=passed[0]))
-
-
-REPLICA_HELP = """Change the record of which nodes have a current replica of replicated data, such as drbd:r0.
+ACCEPT_HELP = """Make the outdated replica of NAME on NODE the only current one. The writes it has missed are lost.
 
 A replica that may have missed a confirmed write is outdated, and its node does not start the service. The replica
-becomes current again by itself, once it is resynchronised. `hacore status` shows all replicas.
-"""
-
-
-ACCEPT_HELP = """Make the outdated replica of NAME on NODE the only current one. The writes it has missed are lost.
+becomes current again by itself, once it is resynchronised.
 
 Use this only if the current replica is lost for good, or the record is damaged. The service then starts on NODE, unless
 the device refuses its disk: see docs/howto/postgresql-drbd.md. If the other node returns after all, its replica stays
@@ -144,7 +140,7 @@ outdated until you discard its data, and it is resynchronised.
 
 \b
 Example:
-  hacore replica accept-loss drbd:r0 node2
+  hacore node accept-loss drbd:r0 node2
 """
 
 
@@ -154,19 +150,14 @@ While the store does not answer, or the record is damaged, this command waits. I
 
 \b
 Example:
-  hacore replica claim drbd:r0
+  hacore node claim drbd:r0
 
 \b
 Exit codes: 0 this node may write alone; 1 its replica is outdated, or another node needs the data; 2 usage error.
 """
 
 
-@click.group(help=REPLICA_HELP)
-def replica() -> None:
-    pass
-
-
-@replica.command("accept-loss", help=ACCEPT_HELP, short_help="Continue with an outdated replica, and lose data.")
+@click.command(help=ACCEPT_HELP)
 @click.argument("name")
 @click.argument("node")
 @yes_option
@@ -180,7 +171,7 @@ def accept_loss(name: str, node: str, yes: bool) -> None:
     click.echo(f"{node} has the only current replica of {name}")
 
 
-@replica.command(help=CLAIM_HELP, short_help="Record this node's replica as the only current one.")
+@click.command(help=CLAIM_HELP)
 @click.argument("name")
 @click.option("--node", default="", metavar="NODE", help="This node, if hacore.toml does not name it.")
 @click.pass_obj

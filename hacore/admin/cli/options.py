@@ -12,20 +12,35 @@ from typing import Any
 
 import click
 
+from hacore.admin.api.time_units import parse_duration
 from hacore.core.documents.checks import Check
+from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.durations import PRESETS
 
-_SECONDS = click.FloatRange(0)
+
+class Duration(click.ParamType[float]):
+    """A duration with a unit, such as 30s. The command gets it in seconds."""
+
+    name = "duration"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
+        try:
+            return parse_duration(value)
+        except InvalidInputError as problem:
+            self.fail(str(problem), param, ctx)
+
+
+_SECONDS = Duration()
 _CHECK_OPTIONS: dict[str, tuple[str, str, Any, str]] = {
     "command": ("cmd", "TEXT", str, "Check with a shell command, which must exit with 0."),
     "http": ("http", "URL", str, "Check with a GET request, whose status must be 200 to 399."),
     "tcp": ("tcp", "HOST:PORT", str, "Check that a connection is accepted."),
-    "interval_s": ("interval", "SECONDS", _SECONDS, "Time between checks (default: {:g})."),
-    "timeout_s": ("timeout", "SECONDS", _SECONDS, "Time after which a check fails (default: {:g})."),
+    "interval_s": ("interval", "DURATION", _SECONDS, "Time between checks (default: {:g})."),
+    "timeout_s": ("timeout", "DURATION", _SECONDS, "Time after which a check fails (default: {:g})."),
     "retries": ("retries", "N", int, "Failures in a row before hacore acts (default: {})."),
     "start_period_s": (
         "start-period",
-        "SECONDS",
+        "DURATION",
         _SECONDS,
         "Time after a start in which failures do not count (default: {:g}).",
     ),
@@ -64,7 +79,7 @@ def needs_extra(extra: str) -> Iterator[None]:
         ) from None
 
 
-seconds_option = partial(click.option, type=_SECONDS, metavar="SECONDS")
+seconds_option = partial(click.option, type=_SECONDS, metavar="DURATION")
 """Declares an option whose value is a duration."""
 FILE = click.Path(dir_okay=False, path_type=Path)
 EXISTING_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
@@ -114,7 +129,7 @@ timing_option = click.option(
     multiple=True,
     metavar="NAME=NUMBER",
     callback=_parse_settings,
-    help="A timing setting, such as round_s=0.5; may be repeated. See `hacore timing`.",
+    help="A timing setting, such as round_s=0.5; may be repeated. See `hacore cluster timing`.",
 )
 
 

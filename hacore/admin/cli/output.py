@@ -6,7 +6,10 @@ import ast
 import inspect
 import io
 import json
+import re
+import shutil
 import sys
+import textwrap
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
@@ -29,6 +32,27 @@ def format_columns(rows: Iterable[Sequence[object]]) -> list[str]:
         for column, cell in enumerate(row[:-1]):
             widths[column] = max(widths.get(column, 0), len(cell))
     return ["  ".join(cell.ljust(widths.get(column, 0)) for column, cell in enumerate(row)).rstrip() for row in cells]
+
+
+def get_width() -> int:
+    """Return $COLUMNS, or else the terminal's width. Output to a file or a pipe has no limit, so that grep works."""
+    return shutil.get_terminal_size((sys.maxsize, 0)).columns
+
+
+def wrap(text: str, first: str = "", indent: str | None = None) -> str:
+    """Break a paragraph to fit the terminal, but never within a word or a command in backticks, which may be copied.
+
+    ``first`` precedes the first line, and ``indent`` the others; by default, these are aligned with the first.
+    """
+    indent = " " * len(first) if indent is None else indent
+    width = get_width()
+
+    def protect(command: re.Match[str]) -> str:
+        return command[0].replace(" ", "\0") if len(indent + command[0]) < width else command[0]
+
+    protected = re.sub(r"`[^`]*`", protect, " ".join(text.split()))
+    options: dict[str, Any] = {"break_long_words": False, "break_on_hyphens": False}
+    return textwrap.fill(protected, width, initial_indent=first, subsequent_indent=indent, **options).replace("\0", " ")
 
 
 def format_value(value: Any) -> str:
@@ -54,7 +78,7 @@ def print_answer(answer: Any, lines: Iterable[str], as_json: bool) -> None:
 
 def print_warnings(conditions: Iterable[Condition]) -> None:
     for condition in conditions:
-        click.echo(f"warning: {condition.text}", err=True)
+        click.echo(wrap(condition.text, "warning: ", "  "), err=True)
 
 
 @contextmanager

@@ -263,7 +263,9 @@ def drill(ctx: click.Context, sid: str | None, *, timeout_s: float, yes: bool, a
     has_passed = all(report.passed for report in reports)
     lines = [line for report in reports for line in _describe_drill(report)]
     if any(report.moves for report in reports):
-        lines.append("Downtimes count from the request. If a node fails, add the time that `hacore timing` shows.")
+        lines.append(
+            "Downtimes count from the request. If a node fails, add the time that `hacore cluster timing` shows."
+        )
     verdict = "The drill has passed." if has_passed else "The drill has not passed."
     print_answer(dump(reports), [*lines, verdict if reports else "No service is started."], as_json)
     ctx.exit(0 if has_passed else 1)

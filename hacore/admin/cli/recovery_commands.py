@@ -34,12 +34,12 @@ accept-loss`. Neither applies to a machine of a pair that has been running since
 
 If several machines have survived, the refusal names the one with the newest data.
 
-Afterwards, run `hacore join LOGIN --replace` on new machines. See docs/howto/lost-majority.md.
+Afterwards, run `hacore node join LOGIN --replace` on new machines. See docs/howto/lost-majority.md.
 
 \b
 Examples:
-  hacore recover
-  hacore recover --address 10.1.0.1     all machines have new addresses, and this is one of this machine's
+  hacore cluster recover
+  hacore cluster recover --address 10.1.0.1     all machines have new addresses, and this is one of this machine's
 """
 
 
@@ -54,7 +54,7 @@ def recover(directory: Path, address: str, yes: bool) -> None:
         click.echo(f"If another machine is running, services will run twice. {RETURN_WARNING}")
         click.confirm("Are all others off?", abort=True)
     setup = recover_store(directory, print_step, address=address)
-    print_setup(setup, "run `hacore join LOGIN --replace` on a new one")
+    print_setup(setup, "run `hacore node join LOGIN --replace` on a new one")
     click.echo(PAIR_RETURN_WARNING if setup.is_pair else RETURN_WARNING)
 
 
@@ -65,7 +65,7 @@ your services. An existing file is replaced only if it is a backup.
 
 \b
 Examples:
-  hacore backup /var/backups/cluster.hacore
+  hacore cluster backup /var/backups/cluster.hacore
 """
 
 
@@ -84,7 +84,7 @@ def backup(directory: Path, file: Path) -> None:
 
 RESTORE_HELP = """Create a new cluster from the backup FILE, with this empty machine as its first node.
 
-Then run `hacore join` on the other machines. Each service starts when its node has joined.
+Then run `hacore node join` on the other machines. Each service starts when its node has joined.
 
 You confirm that all old machines are off. If they are running but cut off, services run twice. The command is refused
 while one answers. The new cluster has new certificates and passwords, so an old machine must be emptied before it
@@ -97,9 +97,9 @@ that have joined or have replaced the document peers/key since the backup count 
 
 \b
 Examples:
-  hacore restore cluster.hacore --check
-  hacore restore cluster.hacore
-  hacore restore cluster.hacore --node alpha=10.1.0.1 --node beta=10.1.0.2 --node gamma=10.1.0.3
+  hacore cluster restore cluster.hacore --check
+  hacore cluster restore cluster.hacore
+  hacore cluster restore cluster.hacore --node alpha=10.1.0.1 --node beta=10.1.0.2 --node gamma=10.1.0.3
 """
 
 

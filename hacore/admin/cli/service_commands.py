@@ -367,7 +367,7 @@ def dismiss(names: tuple[str, ...], dry_run: bool) -> None:
 
     \b
     Example:
-      hacore dismiss mount:/mnt/backup
+      hacore node dismiss mount:/mnt/backup
     """
     released = open_cluster().dismiss(names, dry_run=dry_run)
     verb = "would be" if dry_run else "is"

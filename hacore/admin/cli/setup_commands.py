@@ -50,26 +50,26 @@ JOIN_HELP = """Make this machine a node of a cluster, or a witness, which runs a
 
 LOGIN, such as root@alpha, is any node of the cluster. This machine gets its certificates and the authority from
 there, over ssh. It then sets up DIR/hacore.toml, etcd and the watchdog's kernel module, runs the doctor, and starts
-hacore. A node runs a member of etcd if `hacore create` was given its address, if etcd has fewer than three, or in place
-of a member that is down. A third machine ends a pair, and a witness can join again as a node.
+hacore. A node runs a member of etcd if `hacore cluster create` was given its address, if etcd has fewer than three, or
+in place of a member that is down. A third machine ends a pair, and a witness can join again as a node.
 
-A witness gets no login and no passwords, so a node must invite it: see `hacore member invite --help`.
+A witness gets no login and no passwords, so a node must invite it: see `hacore node invite --help`.
 
 Join one machine at a time. The command can be repeated after an interruption. It refuses a machine whose etcd is in
 use. Without LOGIN and --invitation, it uses the existing store that DIR/hacore.toml names: see `hacore init --help`.
 
 \b
 Examples:
-  hacore join root@alpha
-  hacore join root@alpha --replace      in place of a dead machine of this name, or with a new address
-  hacore join --replace                 repair this machine's etcd member; its data is kept aside
-  hacore join --invitation beta.json    without ssh; see `hacore member invite --help`
+  hacore node join root@alpha
+  hacore node join root@alpha --replace      in place of a dead machine of this name, or with a new address
+  hacore node join --replace                 repair this machine's etcd member; its data is kept aside
+  hacore node join --invitation beta.json    without ssh; see `hacore node invite --help`
 """
 
 
 @click.command(help=JOIN_HELP)
 @click.argument("login", required=False)
-@click.option("--invitation", "file", type=click.File("rb"), help="The output of `hacore member invite`; - for stdin.")
+@click.option("--invitation", "file", type=click.File("rb"), help="The output of `hacore node invite`; - for stdin.")
 @click.option("--name", help="With LOGIN: this machine's name in the cluster. Default: its host name.")
 @click.option("--replace", is_flag=True, help="Confirm that no other machine with this name is running.")
 @yes_option
@@ -111,7 +111,7 @@ def join(
         invitation = invite_itself(directory)
     if isinstance(invitation, WitnessInvitation):
         join_as_witness(directory, invitation, print_step, replaces=replace)
-        click.echo("this machine is a witness; it gets its vote from `hacore member invite` on the node")
+        click.echo("this machine is a witness; it gets its vote from `hacore node invite` on the node")
         return
     print_setup(join_cluster(directory, invitation, replaces=replace, report=print_step))
 
@@ -120,7 +120,7 @@ def print_step(step: str) -> None:
     click.echo(step, err=True)
 
 
-def print_setup(setup: Setup, next_step: str = "run `hacore join` on the next one, or invite a witness") -> None:
+def print_setup(setup: Setup, next_step: str = "run `hacore node join` on the next one, or invite a witness") -> None:
     print_warnings(setup.warnings)
     click.echo(f"{setup.node} is online" if setup.node else "this machine is a witness")
     if setup.etcd_members:
@@ -131,12 +131,12 @@ def print_setup(setup: Setup, next_step: str = "run `hacore join` on the next on
 
 MEMBER_HELP = """Add nodes to the running cluster, remove them, or replace their machines.
 
-`hacore join` adds or replaces a node by itself, and also sets up its machine.
+`hacore node join` adds or replaces a node by itself, and also sets up its machine.
 
 \b
 Examples:
-  hacore member add delta        then start hacore on delta
-  hacore member remove gamma     first move its services away and stop hacore on gamma
+  hacore node add delta        then start hacore on delta
+  hacore node remove gamma     first move its services away and stop hacore on gamma
   hacore member replace beta     on the new machine, when the old one is off
 """
 
@@ -146,7 +146,7 @@ def member() -> None:
     pass
 
 
-@member.command()
+@click.command()
 @click.argument("node")
 def add(node: str) -> None:
     """Add NODE to the cluster. Start hacore on it afterwards.
@@ -157,7 +157,7 @@ def add(node: str) -> None:
     print_membership(open_cluster().add_member(node))
 
 
-@member.command()
+@click.command()
 @click.argument("node")
 @click.option("--stolen", is_flag=True, help="Also replace all keys and passwords that NODE has had.")
 @click.option(
@@ -214,7 +214,7 @@ def replace(node: str, yes: bool) -> None:
     click.echo(f"{node} belongs to this machine: {cluster.replace_member(node)}")
 
 
-@member.command(short_help="Print what a machine needs to join, without ssh.")
+@click.command()
 @click.argument("name")
 @click.argument("addresses", metavar="ADDRESS...", nargs=-1, required=True, type=ip_address)
 @click.option("--witness", is_flag=True, help="Invite a witness, whose etcd member gets the first ADDRESS.")
@@ -222,7 +222,7 @@ def replace(node: str, yes: bool) -> None:
 def invite(directory: Path, name: str, addresses: tuple[IPv4Address | IPv6Address, ...], witness: bool) -> None:
     """Print the keys with which the machine NAME can join. List all its IP addresses.
 
-    Run this on any node. `hacore join LOGIN` does so over ssh. An invitation is a master key: it gives root on all
+    Run this on any node. `hacore node join LOGIN` does so over ssh. An invitation is a master key: it gives root on all
     nodes, can be used again, and does not expire for years. So delete it after use. A file gets the mode 600.
 
     A witness gets only the key of its etcd member, which you must keep as secret. This command then waits for that
@@ -231,14 +231,14 @@ def invite(directory: Path, name: str, addresses: tuple[IPv4Address | IPv6Addres
 
     \b
     Examples:
-      hacore member invite beta 10.0.0.2 > beta.json
-      hacore member invite gamma 10.0.0.3 --witness | ssh root@gamma hacore join --invitation -
+      hacore node invite beta 10.0.0.2 > beta.json
+      hacore node invite gamma 10.0.0.3 --witness | ssh root@gamma hacore node join --invitation -
     """
     with needs_extra("tls"):
         from hacore.admin.api.setup.invitation import format_invitation, invite
         from hacore.admin.api.setup.witness import admit_witness, invite_witness
     if sys.stdout.isatty():
-        raise click.UsageError("an invitation is secret; redirect it to a file, or pipe it to `hacore join`")
+        raise click.UsageError("an invitation is secret; redirect it to a file, or pipe it to `hacore node join`")
     with suppress(io.UnsupportedOperation):
         if stat.S_ISREG(os.fstat(sys.stdout.fileno()).st_mode):
             os.fchmod(sys.stdout.fileno(), 0o600)
@@ -256,7 +256,7 @@ def print_membership(membership: Membership) -> None:
 
 
 CREATE_HELP = """\
-Create a cluster, with this machine as its first node. Run `hacore join` on the other machines afterwards.
+Create a cluster, with this machine as its first node. Run `hacore node join` on the other machines afterwards.
 
 With addresses, this sets up everything: certificates, etcd and its users, DIR/hacore.toml, and the watchdog's kernel
 module. Then it runs the doctor, and starts hacore. Each node with an address runs a member of etcd, so give addresses
@@ -268,14 +268,14 @@ Without addresses, it only writes the nodes and the timing to the existing store
 derives election_s from corosync's timeouts, and refuses a timing that is too short for them.
 
 On etcd, services survive a network outage of 8 s by default, and a failover takes about 17 s. The presets are made for
-etcd; `hacore timing --preset NAME` compares them, and the timing can be changed later.
+etcd; `hacore cluster timing --preset NAME` compares them, and the timing can be changed later.
 
 \b
 Examples:
-  hacore create --node alpha=10.0.0.1 --node beta=10.0.0.2 --node gamma=10.0.0.3
-  hacore create --node alpha=10.0.0.1 --node beta=10.0.0.2 --witness --preset fast
-  hacore create --node alpha=10.0.0.1 --node beta=10.0.0.2 --pair devices.toml
-  hacore create --node pve1 --node pve2 --node pve3           in an existing store
+  hacore cluster create --node alpha=10.0.0.1 --node beta=10.0.0.2 --node gamma=10.0.0.3
+  hacore cluster create --node alpha=10.0.0.1 --node beta=10.0.0.2 --witness --preset fast
+  hacore cluster create --node alpha=10.0.0.1 --node beta=10.0.0.2 --pair devices.toml
+  hacore cluster create --node pve1 --node pve2 --node pve3           in an existing store
 """
 
 
@@ -331,7 +331,7 @@ def create(
 
 INIT_HELP = """Write DIR/hacore.toml, the configuration of this machine: its node name, store and watchdog.
 
-`hacore create` and `hacore join` do this by themselves, unless you use an existing etcd or pmxcfs.
+`hacore cluster create` and `hacore node join` do this by themselves, unless you use an existing etcd or pmxcfs.
 
 An existing file is not overwritten. Review the new file, then run `hacore doctor`. NAME defaults to the host name. This
 machine's own etcd member is written first, so you can run the same command on all machines.
@@ -449,8 +449,8 @@ exits. After COMMAND, all daemons of hacore restart with the installed version, 
 Finally, the command checks that the node has returned to its previous state.
 
 While COMMAND runs, the services of NODE are neither monitored nor recovered. So it must not prompt, and must finish in
-time (`timeout 300 apt-get -y ...`). If `hacore update` itself is killed, the LRM restarts immediately while COMMAND
-continues.
+time (`timeout 300 apt-get -y ...`). If `hacore node update` itself is killed, the LRM restarts immediately while
+COMMAND continues.
 
 --installed runs no command, and only restarts the daemons in this way. The Debian package does that after its upgrade.
 It waits up to 45 s for a refusal to end, and does nothing if hacore is not running.
@@ -460,9 +460,9 @@ It waits up to 45 s for a refusal to end, and does nothing if hacore is not runn
 
 \b
 Examples:
-  hacore update alpha -- timeout 300 apt-get -y upgrade
-  hacore update --rolling --via "ssh root@{node}" -- timeout 300 apt-get -y upgrade
-  hacore update alpha --clear      clear the marker of an interrupted update
+  hacore node update alpha -- timeout 300 apt-get -y upgrade
+  hacore node update --rolling --via "ssh root@{node}" -- timeout 300 apt-get -y upgrade
+  hacore node update alpha --clear      clear the marker of an interrupted update
 
 \b
 Exit codes: 0 done; 1 refused, nothing was changed; 2 usage error; 3 the update started but did not finish cleanly
@@ -494,15 +494,17 @@ def update(
         command = (node, *command)
     if installed:
         if node or rolling or via or clear:
-            raise click.UsageError("run `hacore update --installed`")
+            raise click.UsageError("run `hacore node update --installed`")
         switch_to_installed(directory, print_step)
     elif clear:
         if not node or command or rolling or via:
-            raise click.UsageError("run `hacore update NODE --clear`")
+            raise click.UsageError("run `hacore node update NODE --clear`")
         clear_update_marker(directory, node)
         click.echo(f"{node}: update marker cleared")
     elif not command:
-        raise click.UsageError("run `hacore update NODE -- COMMAND...` or `hacore update --rolling -- COMMAND...`")
+        raise click.UsageError(
+            "run `hacore node update NODE -- COMMAND...` or `hacore node update --rolling -- COMMAND...`"
+        )
     elif rolling:
         nodes = update_all_nodes(directory, command, via)
         click.echo(f"updated: {', '.join(nodes)}")

@@ -48,7 +48,7 @@ STATUS_HELP = """Show the state of the cluster: a consistent snapshot of its sto
 Only an active master keeps the states of nodes and services up to date. This command therefore asks the master to renew
 its lock, and waits for that renewal. If no master does, the first line says so, with the age of the states,
 and these are shown as "was online" or "was started". A node that has just failed is shown as online until its heartbeat
-times out; see `hacore timing`.
+times out; see `hacore cluster timing`.
 
 If the store does not answer, the nodes are asked directly whose leases they extend, and the exit code is 1.
 Each etcd member is checked, too, to tell a wrong clock, lost large packets and a member that is down apart.

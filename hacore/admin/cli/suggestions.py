@@ -26,7 +26,7 @@ PREFIXES = frozenset(
 )
 """Words that other tools put before a command."""
 
-GROUPS = ("local", "sim", "protocol", "why")
+GROUPS = ("local", "sim", "protocol", "why", "cluster", "node")
 """Groups whose commands are suggested when they are typed without the group: `hacore up` for `hacore local up`."""
 
 
@@ -48,7 +48,7 @@ def suggest_command(ctx: click.Context, words: Sequence[str]) -> str:
     for group_name in GROUPS:
         group = ctx.command.get_command(ctx, group_name)
         assert isinstance(group, click.Group)
-        known |= {name: f"run `hacore {group_name} {name}`" for name in group.commands}
+        known |= {name: f"run `hacore {group_name} {name}`" for name in group.list_commands(ctx)}
     known |= {name: f"run `hacore {name}`" for name in ctx.command.list_commands(ctx)}
     similar = get_close_matches(words[0].lower(), known, n=1, cutoff=0.7)
     return known[similar[0]] if similar else EQUIVALENTS["help"]

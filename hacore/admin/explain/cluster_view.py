@@ -363,7 +363,7 @@ class ClusterView:
         try:
             Timing.from_settings(settings_of(self.snapshot).timing)
         except TimingError as problem:
-            reason, repair = f"{problem}; no node can start", "hacore settings set timing.NAME="
+            reason, repair = f"{problem}; no node can start", "hacore cluster set timing.NAME="
             return InvalidDocument(SETTINGS, ("timing",), reason, blocks=False, repair=repair)
         return None
 
@@ -431,7 +431,7 @@ class ClusterView:
         """Return the advice to fence the node for this purpose, or a warning if that would cost the quorum."""
         if explain_quorum_cost(self.snapshot, self.manager, self.votes, node):
             return f"do not fence or reset {node}, because the store's quorum needs it"
-        return f"{purpose}, run `hacore fencing off {node}`"
+        return f"{purpose}, run `hacore node fence {node}`"
 
     def list_voters_on(self, node: str) -> list[str]:
         """Return the names of etcd's voting members that have the node's name, or one of its addresses."""

@@ -72,9 +72,9 @@ class WarningCode(StrEnum):
     MACHINE_OUTDATED = auto(), Subject.CLUSTER, Severity.OUTDATED
     """The cluster [has continued without this machine](howto/lost-majority.md#old-machines), or may have."""
     DISARMED = auto(), Subject.CLUSTER, Severity.OBSTACLE
-    """No service is started, stopped or recovered until `hacore arm`."""
+    """No service is started, stopped or recovered until `hacore cluster resume`."""
     SHUT_DOWN = auto(), Subject.CLUSTER, Severity.OBSTACLE
-    """All services are stopped by `hacore shutdown`, until the next boot or `hacore shutdown --cancel`."""
+    """All services are stopped, until the next boot or `hacore cluster shutdown --cancel`."""
     TIMING_CHANGE = auto(), Subject.CLUSTER, Severity.OBSTACLE
     """A change of the timing has not reached all nodes yet."""
     INVALID_DOCUMENT = auto(), Subject.DOCUMENT, Severity.FAILURE

@@ -103,10 +103,14 @@ def _check_cluster(view: ClusterView) -> Iterator[Condition]:
             problem = f"the document {part.document} is invalid ({part.reason})"
             yield Condition(WarningCode.DECISIONS_BLOCKED, "", problem, f"run `{part.repair}`")
     if disarm := view.manager.disarm:
-        problem = f"the cluster is {disarm.state}: no service is started, stopped or recovered until `hacore arm`"
+        problem = (
+            f"the cluster is {disarm.state}: no service is started, stopped or recovered until `hacore cluster resume`"
+        )
         yield Condition(WarningCode.DISARMED, "", problem)
     if is_shutdown_requested(view.snapshot):
-        problem = "the cluster is shut down: no service runs until the next boot, or until `hacore shutdown --cancel`"
+        problem = (
+            "the cluster is shut down: no service runs until the next boot, or until `hacore cluster shutdown --cancel`"
+        )
         yield Condition(WarningCode.SHUT_DOWN, "", problem)
     if not view.invalid_timing and (progress := TimingChange(view.snapshot).describe()):
         yield Condition(WarningCode.TIMING_CHANGE, "", progress)
@@ -153,7 +157,7 @@ def _check_authority(view: ClusterView) -> Iterator[Condition]:
         (node,) = holders
         problem = f"{node} is the only node with the certificate authority, which joins and renewals need"
         remedy = (
-            f"{IF_OWN_ETCD}, run `hacore join root@{node}` on another node, even one that has joined; "
+            f"{IF_OWN_ETCD}, run `hacore node join root@{node}` on another node, even one that has joined; "
             "otherwise copy the directory `authority`, which is next to hacore.toml, to another node"
         )
         yield Condition(WarningCode.AUTHORITY_SINGLE_COPY, node, problem, remedy)

@@ -24,7 +24,7 @@ RENEWAL_ADVICE = "renew it, on a machine with the certificate authority: hacore 
 CLOCK_OR_RENEWAL_ADVICE = (
     f"check this machine's clock with `timedatectl`; if the certificate is at fault, {RENEWAL_ADVICE}"
 )
-MAKE_ROOM_ADVICE = "make room: run `hacore document repair-store`"
+MAKE_ROOM_ADVICE = "make room: run `hacore cluster repair`"
 IF_OWN_ETCD = "if hacore has set etcd up"
 _CLOCK_ADVICE = "run `timedatectl` on both machines, and correct the wrong clock"
 _MEMBER_TEXTS = {
@@ -80,10 +80,12 @@ _MEMBER_TEXTS = {
     ),
 }
 """The code, the meaning and the remedy of each verdict."""
-INVITE_WITNESS = "hacore member invite NAME ADDRESS --witness | ssh root@ADDRESS hacore join --invitation -"
+INVITE_WITNESS = "hacore node invite NAME ADDRESS --witness | ssh root@ADDRESS hacore node join --invitation -"
 _REPLACEMENTS = {
-    MemberVerdict.UNREACHABLE: "that machine is lost for good, run `hacore join root@ANY-NODE --replace` on a new one",
-    MemberVerdict.NOT_RUNNING: "the member's data is damaged, run `hacore join --replace` there",
+    MemberVerdict.UNREACHABLE: (
+        "that machine is lost for good, run `hacore node join root@ANY-NODE --replace` on a new one"
+    ),
+    MemberVerdict.NOT_RUNNING: "the member's data is damaged, run `hacore node join --replace` there",
 }
 """Further remedies, each after its condition. They need a quorum."""
 _WITNESS_REPLACEMENT = f"that machine or its data is lost for good, run `{INVITE_WITNESS} --replace` on a node"
@@ -114,15 +116,16 @@ def check_votes(view: ClusterView, health: EtcdHealth) -> Iterator[Condition]:
     if len(nodes) > 1 and len(names) < (PAIR_SIZE if view.is_pair else FAULT_TOLERANT_ETCD_MEMBERS) and not is_chosen:
         problem = f"only {' and '.join(names)} can vote in etcd, so the store is lost with {' or '.join(names)}"
         remedy = (
-            f"add members: {IF_OWN_ETCD}, run `hacore join root@{names[0]}` on another machine, or invite a witness"
+            f"add members: {IF_OWN_ETCD}, run `hacore node join root@{names[0]}` on another machine, "
+            "or invite a witness"
         )
         if view.is_pair:
-            remedy = f"start the other machine; a new one needs `hacore join root@{names[0]}`"
+            remedy = f"start the other machine; a new one needs `hacore node join root@{names[0]}`"
         remedy += "; add --replace if the machine replaces a member"
         yield Condition(WarningCode.ETCD_TOO_FEW_MEMBERS, "", problem, remedy)
     for name in sorted(etcd_urls_of(view.snapshot)):
         if not view.list_voters_on(name):
-            yield _describe_missing_vote(view, name, f"hacore join root@{names[0]}")
+            yield _describe_missing_vote(view, name, f"hacore node join root@{names[0]}")
 
 
 def _describe_missing_vote(view: ClusterView, name: str, join: str) -> Condition:
@@ -161,17 +164,17 @@ def _compare_clocks(member: EtcdMemberHealth) -> str:
 
 def _describe_absent_majority(*, is_pair: bool) -> Condition:
     problem = "this machine reaches no majority of the etcd members in hacore.toml"
-    restore = "if no member has usable data, run `hacore restore FILE`; see docs/howto/lost-majority.md"
+    restore = "if no member has usable data, run `hacore cluster restore FILE`; see docs/howto/lost-majority.md"
     if is_pair:
         remedy = (
             "a machine of a pair takes over by itself, and `systemctl status hacore-takeover` shows why it waits; "
             "if the fence device is dead or the survivor has booted alone, switch the other machine off, "
-            f"and only then run `hacore recover` on the survivor; {restore}"
+            f"and only then run `hacore cluster recover` on the survivor; {restore}"
         )
     else:
         remedy = (
             f"start them, or fix the network; {IF_OWN_ETCD} and the majority is lost for good, switch the other "
-            f"machines off, and only then run `hacore recover` on a surviving machine with a member; {restore}"
+            f"machines off, and only then run `hacore cluster recover` on a surviving machine with a member; {restore}"
         )
     return Condition(WarningCode.ETCD_NO_MAJORITY, "", problem, remedy)
 

@@ -51,7 +51,7 @@ def check_node(view: ClusterView, name: str, node: NodeStatus) -> Iterator[Condi
     if node.member:
         yield from _check_defects(view, name)
     if node.state == "maintenance" or node.maintenance_requested:
-        end = f"`hacore node-maintenance disable {name}`" if node.maintenance_requested else "its LRM is active again"
+        end = f"`hacore node resume {name}`" if node.maintenance_requested else "its LRM is active again"
         yield Condition(WarningCode.NODE_MAINTENANCE, name, f"{name} is in maintenance until {end}")
     yield from _check_watchdog(view, name)
     yield from _check_pair(view, name)
@@ -74,7 +74,7 @@ def check_mounts(snapshot: Snapshot, name: str) -> Iterator[Condition]:
     if hanging := [point for point in reported if point not in exempt]:
         problem = f"stops and moves on {name} will fail, because the server of {', '.join(hanging)} does not answer"
         points = quote(",".join([*exempt, *hanging]))
-        remedy = f"reconnect it, or if no service writes there, run `hacore settings set exempt_mounts={points}`"
+        remedy = f"reconnect it, or if no service writes there, run `hacore cluster set exempt_mounts={points}`"
         yield Condition(WarningCode.MOUNT_HANGING, name, problem, remedy)
 
 

@@ -256,5 +256,5 @@ def describe_takeover(entry: Entry, subject: str) -> str:
     since = f" (last heartbeat at {format_time(entry.since_s)})" if entry.since_s else ""
     if "fault" in about:
         return f"{subject} {about['fault']}{since}; {about.get('finding')}, and {entry.host} took over"
-    confirmation = f"{entry.user} confirmed with `hacore recover` that {subject} was off"
+    confirmation = f"{entry.user} confirmed with `hacore cluster recover` that {subject} was off"
     return f"the operator {confirmation}{since}, and {entry.host} continued the store alone"

@@ -106,7 +106,9 @@ class CibConstraints:
             for unread, name in element.list_unread():
                 if name != "description":
                     part = name or unread.tag
-                    raise UntranslatableError("unknown", f"{part} is not understood", "see `hacore rules add --help`")
+                    raise UntranslatableError(
+                        "unknown", f"{part} is not understood", "see `hacore cluster rule --help`"
+                    )
         except UntranslatableError as refusal:
             self._cib.refuse(element, *refusal.args)
             self.hold(self._list_restricted(element), f"{element.origin.element} is refused")
@@ -126,7 +128,7 @@ class CibConstraints:
                 return self._read_order(element)
             case "rsc_ticket":
                 raise UntranslatableError("sites", "several sites are out of scope", "switch between sites by hand")
-        raise UntranslatableError("unknown", "hacore has no such constraint", "see `hacore rules add --help`")
+        raise UntranslatableError("unknown", "hacore has no such constraint", "see `hacore cluster rule --help`")
 
     def _list_restricted(self, element: CibElement) -> list[Primitive]:
         resources = self._resources

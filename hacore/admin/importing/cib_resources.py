@@ -194,7 +194,9 @@ class CibResources:
                 text = "systemd runs it; restart it with systemctl if Pacemaker has called its init script directly"
                 primitive.differences.append(("init-script", text))
         elif needs_pacemaker(f"{provider}:{agent}"):
-            raise UntranslatableError("agent", "its agent needs Pacemaker", "use a node check, or `hacore notify`")
+            raise UntranslatableError(
+                "agent", "its agent needs Pacemaker", "use a node check, or `hacore cluster notify`"
+            )
         elif agent == "drbd" or f"{provider}:{agent}" in PROMOTABLE_AGENTS:
             raise UntranslatableError("promotion", "its agent works only if it is promoted", "run it outside hacore")
         else:
@@ -302,7 +304,9 @@ def _refuse_out_of_scope(primitive: Primitive, standard: str) -> None:
         reason = "cluster file systems and their lock manager are out of scope"
         raise UntranslatableError("cluster-storage", reason, "mount ext4 or XFS on one node, or NFS or CephFS on all")
     if agent == "remote" or "remote-node" in primitive.meta.pairs:
-        raise UntranslatableError("remote", "hacore has no remote or guest nodes", "run `hacore join` on that machine")
+        raise UntranslatableError(
+            "remote", "hacore has no remote or guest nodes", "run `hacore node join` on that machine"
+        )
     if agent.startswith("booth"):
         raise UntranslatableError("sites", "several sites are out of scope", "switch between sites by hand")
 

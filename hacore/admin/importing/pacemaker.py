@@ -38,7 +38,7 @@ DIFFERENT_PROPERTIES = {
     "(stonith|fencing)-action": ("off poweroff", "a node that a device has fenced stays off"),
     "(stonith|fencing)-(watchdog-)?timeout|dc-deadtime|cluster-delay|shutdown-escalation": (
         "",
-        "hacore has its own; see `hacore timing`",
+        "hacore has its own; see `hacore cluster timing`",
     ),
     "no-quorum-policy": ("suicide fence", "a node that is cut off from the majority is reset by its watchdog"),
     "startup-fencing|concurrent-fencing": ("true", "every lost node that has services is fenced at once"),
@@ -55,7 +55,7 @@ DIFFERENT_PROPERTIES = {
 }
 """By a pattern of names: the values that hacore follows anyway, and what it does for the others."""
 FOREIGN_SECTIONS = {
-    "alerts": ("hacore does not call alert agents", "use `hacore notify`"),
+    "alerts": ("hacore does not call alert agents", "use `hacore cluster notify`"),
     "acls": ("hacore has no roles", "give readers a read-only configuration, as in docs/production.md"),
 }
 
@@ -92,7 +92,7 @@ def _read_nodes(cib: Cib) -> None:
     result = cib.result
     for element in cib.configuration.follow("nodes", "node"):
         if element.get("type", "member") not in {"member", "normal"}:
-            cib.refuse(element, "remote", "hacore has only full nodes and witnesses", "run `hacore join` there")
+            cib.refuse(element, "remote", "hacore has only full nodes and witnesses", "run `hacore node join` there")
             continue
         name = _add_node(cib, element.get("uname", element.id), element)
         if memory_mib := read_size(cib, NamedValues([element], "utilization"))[0]:
@@ -122,7 +122,7 @@ def _add_node(cib: Cib, uname: str, element: CibElement) -> str:
 
 
 def _read_node_modes(cib: Cib, node: str, attributes: NamedValues) -> None:
-    advice = {"standby": f"first run `hacore node-maintenance enable {node}`", "maintenance": "run `hacore disarm`"}
+    advice = {"standby": f"first run `hacore node drain {node}`", "maintenance": "run `hacore cluster pause`"}
     for name, alternative in advice.items():
         if attributes.parse(name, parse_flag, False):
             cib.result.refuse(attributes.locate(name), name, "a cluster file has no states of nodes", alternative)

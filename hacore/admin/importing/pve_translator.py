@@ -246,7 +246,7 @@ class _SectionTranslator:
             result.differ(origin, ("rules", id_), "guest_missing", f"{problem}, so it names only the other guests")
         else:
             del self._rules[id_]
-            result.refuse(origin, "guest_missing", problem, "add the guests, then run `hacore rules add`")
+            result.refuse(origin, "guest_missing", problem, "add the guests, then run `hacore cluster rule`")
 
     def _leave_out_missing_nodes(self, id_: str) -> None:
         """Remove the nodes that have left the cluster from a rule."""

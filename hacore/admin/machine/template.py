@@ -30,7 +30,7 @@ device = "auto"             # "auto", or a path such as "/dev/watchdog0": see `h
 
 WITNESS_TEMPLATE = """\
 # This machine is a witness: it runs a member of etcd, but no node. It lacks the files named below.
-# Only `hacore recover` needs them: docs/howto/lost-majority.md.
+# Only `hacore cluster recover` needs them: docs/howto/lost-majority.md.
 
 [store]
 engine = "etcd"
@@ -67,7 +67,7 @@ def format_config(
     """
     node = check_node(node or find_host_name())
     store = _store_settings(engine, sorted(endpoints, key=_is_remote) or [f"https://{node}:2379"])
-    example = f'# notify = "hacore -C {directory.absolute()} notify"'
+    example = f'# notify = "hacore -C {directory.absolute()} cluster notify"'
     text = TEMPLATE.format(
         notify=f"notify = {json.dumps(notify, ensure_ascii=False)}" if notify else example,
         node=json.dumps(node),

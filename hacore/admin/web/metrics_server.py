@@ -1,4 +1,4 @@
-"""The HTTP server of ``hacore metrics --listen``. Clients cannot make it, or the store behind it, busy.
+"""The HTTP server of ``hacore cluster metrics --listen``. Clients cannot make it, or the store behind it, busy.
 
 - The metrics are read by one thread, and kept for CACHE_S. So the store is read at most that often, by one connection.
 - At most MAX_CONNECTIONS are open. A further one replaces the oldest, so idle clients do not keep others out.

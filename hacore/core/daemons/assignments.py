@@ -297,7 +297,7 @@ class NodeDuties:
         # Also for a service that is stopped: the master relies on the reset if another service is active here.
         unowned = self.find_unowned(self.lrm_status.side_effects)
         reasons += (found.describe(sid) for sid, found in unowned.items())
-        # A mark does not show its cause, which may be `hacore fencing off` or a service that cannot be stopped.
+        # A mark does not show its cause, which may be `hacore node fence` or a service that cannot be stopped.
         if self.is_fence_requested():
             reasons.append("a node that is marked for fencing is always reset")
         return tuple(reasons)

@@ -214,7 +214,7 @@ class Takeover(StateMachine):
         self.power = frozenset[str]()
         self.is_step_done = self.are_others_off = False
         self.is_recovery_requested = False
-        """Set by `hacore recover`, until its decision is recorded."""
+        """Set by `hacore cluster recover`, until its decision is recorded."""
         self.is_leaving = self.is_vote_spare = False
 
     def read_inputs(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:

@@ -1,7 +1,7 @@
 """The generation of a store: which of two stores with a common past is the one that counts.
 
-`hacore recover` and `hacore restore` continue without machines that are off at that moment. These keep their data, and
-their power may return. So both commands raise the generation; nothing else does.
+`cluster recover` and `cluster restore` continue without machines that are off at that moment. These keep their data,
+and their power may return. So both commands raise the generation; nothing else does.
 :mod:`hacore.core.membership.generations` has what a machine does about it.
 """
 

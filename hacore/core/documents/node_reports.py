@@ -309,7 +309,7 @@ def describe_outdated_replica(name: str, current: list[str] | None, node: str) -
 
 
 def advise_acceptance(name: str) -> str:
-    return f"hacore replica accept-loss {name} NODE"
+    return f"hacore node accept-loss {name} NODE"
 
 
 def explain_foreign_use(snapshot: Snapshot, name: str, node: str) -> str:

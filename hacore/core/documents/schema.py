@@ -8,7 +8,7 @@ stats/dynamic   monitoring tools: the measured usage of nodes and services
 stats/nodes/*   each node's LRM: see hacore.core.documents.node_reports
 members         operators
 commands        operators append commands, the master removes them
-update          `hacore update`, while it updates a node
+update          `hacore node update`, while it updates a node
 manager/*       the master
 lrm/<node>      that node's LRM
 presence/<node> that node's LRM, while services are new or about to be changed

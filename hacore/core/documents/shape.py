@@ -30,7 +30,7 @@ from hacore.core.protocol.requests import JSON, Snapshot
 
 ETCD_KEY = f"{PEERS}etcd"
 """The client URLs of the machines that have a vote or should have one, by name; "" if the address is unknown, as for a
-witness that has yet to join, or a machine that `hacore recover` has left behind. The document exists if hacore has set
+witness that has yet to join, or a machine that `cluster recover` has left behind. The document exists if hacore has set
 etcd up."""
 WITHDRAWN = "withdrawn"
 

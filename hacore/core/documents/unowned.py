@@ -45,7 +45,7 @@ class Unowned(NamedTuple):
     @property
     def advice(self) -> str:
         """The command that releases all services which were starting at that time."""
-        return f"if that belongs to no service, run `hacore dismiss {join(self.names)}`"
+        return f"if that belongs to no service, run `hacore node dismiss {join(self.names)}`"
 
 
 def list_declared(resources: Mapping[str, Resource], node: str) -> set[str]:

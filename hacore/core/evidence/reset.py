@@ -141,7 +141,7 @@ def explain_uncovered_crash(node: str, levels: Levels) -> str:
     agents = ", ".join(sorted({device["agent"] for device in chain.from_iterable(levels)}))
     return (
         f"the fence devices of {node} cover no crash: if {node} is off already, the answer of {agents} does not prove "
-        "that, so its services wait for `hacore recover`"
+        "that, so its services wait for `hacore cluster recover`"
     )
 
 

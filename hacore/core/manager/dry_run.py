@@ -458,7 +458,7 @@ def assign_first_nodes(snapshot: Snapshot, services: Mapping[str, Resource]) -> 
     nodes = {sid: service.node for sid, service in services.items() if service.node}
     nodes = {sid: record.node for sid, record in status.services.items() if sid in services} | nodes
     if services.keys() - nodes.keys() and not members:
-        raise RefusedError("the cluster has no nodes; run `hacore member add NODE`")
+        raise RefusedError("the cluster has no nodes; run `hacore node add NODE`")
     usable = [node for node in members if status.nodes.get(node, "online") == "online"] or members
     rules = compile_rules(rules_of(snapshot), members)
     snapshot = with_documents(snapshot, {RESOURCES: dump(dict(services)), **assume_passing(snapshot)})

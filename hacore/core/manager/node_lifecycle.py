@@ -68,10 +68,10 @@ def _refusal_reasons(snapshot: Snapshot, node: str) -> Iterator[str]:
     if other := update_of(snapshot).node:
         yield (
             f"{other} is being updated, and only one node may be updated at a time; "
-            f"if that update was interrupted, check {other}, then run: hacore update {other} --clear"
+            f"if that update was interrupted, check {other}, then run: hacore node update {other} --clear"
         )
     if status.disarm is not None:
-        yield f"the cluster is {status.disarm.state}; run: hacore arm"
+        yield f"the cluster is {status.disarm.state}; run: hacore cluster resume"
     if not Lock.from_document(snapshot[MANAGER_LOCK_KEY]).owner and (status.services or resources_of(snapshot)):
         yield "there is no master to freeze the services: see hacore status"
     if (state := status.nodes.get(node, "unknown")) not in HEALTHY_NODE_STATES and status.services:
@@ -219,7 +219,9 @@ class TimingChange:
         if not (node := self._find_next_node()):
             return ""
         if unrecorded := self.unrecorded:
-            return f"{unrecorded[0]} has not recorded its timing; update or reload hacore there: hacore update --help"
+            return (
+                f"{unrecorded[0]} has not recorded its timing; update or reload hacore there: hacore node update --help"
+            )
         if self._frozen and self._status.disarm is None and not update_of(self._snapshot).node:
             return "" if node in self._frozen else f"{min(self._frozen)} has not resumed its services yet"
         if self._status.shutdown:  # a restart would freeze the services that must stop

@@ -81,7 +81,8 @@ STOP_TIMEOUT_S = 3.0
 
 FORCED_PORT = 2381
 FORCED_SETTINGS = """\
-# hacore is making this member continue alone. If that was interrupted, run `hacore recover`; do not delete this file.
+# hacore is making this member continue alone. If that was interrupted, run `hacore cluster recover`.
+# Do not delete this file.
 ETCD_FORCE_NEW_CLUSTER=true
 # Neither daemons nor the old members must reach it meanwhile.
 ETCD_LISTEN_CLIENT_URLS={client_url}

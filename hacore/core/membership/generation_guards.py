@@ -77,7 +77,7 @@ class StartGuard:
 
 def _give_way(number: int) -> RequestGenerator[None]:
     if number > (yield from read_generation()):
-        # This must not wait for the lock, because `hacore recover` has it while it waits for this process to end.
+        # This must not wait for the lock, because `cluster recover` has it while it waits for this process to end.
         yield from RunLocked(generations.give_up_store(number))
 
 
@@ -141,7 +141,7 @@ class NoticeReceiver:
         with suppress(HacoreError, OSError):  # the notice is repeated
             # If the reset fails, the disk has the new generation already, but these daemons still serve the old one.
             if not self._is_outdated:
-                self._own_generation = yield from read_generation()  # `hacore recover` raises it
+                self._own_generation = yield from read_generation()  # `hacore cluster recover` raises it
                 self._is_outdated = self._highest_notice > self._own_generation
             if self._is_outdated:
                 yield from _reset_outdated_machine(self._highest_notice)

@@ -1,6 +1,6 @@
 """What a machine remembers of its store's generation, and what it does when it meets a higher one.
 
-Old machines once ran every service a second time after `hacore recover`, although each confirmation was true. The only
+Old machines once ran every service a second time after `cluster recover`, although each confirmation was true. The only
 guard asked the peer once, passed if the peer was silent, and remembered nothing.
 
 A machine takes the generation of the store that it joins. A higher one shows that the others have continued without it.
@@ -36,13 +36,14 @@ from hacore.core.protocol.requests import RequestGenerator, Snapshot
 
 STATE_DIRECTORY = "/var/lib/hacore"
 DEVICES_FILE = f"{STATE_DIRECTORY}/fence-devices.json"
-"""A copy of the setting ``fencing``, because `hacore recover` cannot read the store."""
+"""A copy of the setting ``fencing``, because `hacore cluster recover` cannot read the store."""
 CREDIBLE_FILE = f"{etcd_member.ETCD_DIRECTORY}/peer-devices.json"
 """In a pair: the peer's devices whose "off" counts, also after a boot. Any other may belong to a spare machine."""
 LEFT_BEHIND = "the cluster was recovered or restored without it"
 REJOIN_ADVICE = (
-    "run `hacore join root@NODE --replace` here, with a NODE that has continued; after `hacore restore`, first empty "
-    "this machine as docs/howto/backup.md shows; if the newer store is lost for good, run `hacore recover`"
+    "run `hacore node join root@NODE --replace` here, with a NODE that has continued; "
+    "after `hacore cluster restore`, first empty "
+    "this machine as docs/howto/backup.md shows; if the newer store is lost for good, run `hacore cluster recover`"
 )
 
 
@@ -93,7 +94,10 @@ def explain_refusal(snapshot: Snapshot | None, *, needs_note: bool) -> RequestGe
         return f"the store that answers this machine is outdated: {LEFT_BEHIND}", remedy
     if needs_note and (yield from _lacks_note(snapshot)):
         problem = "this machine starts no services yet, because the other one may have continued without it"
-        return problem, "see `systemctl status hacore-takeover`; if the other machine is off, run `hacore recover`"
+        return (
+            problem,
+            "see `systemctl status hacore-takeover`; if the other machine is off, run `hacore cluster recover`",
+        )
     return None
 
 

@@ -1,4 +1,4 @@
-"""``hacore fencing off`` in a pair whose store is down: a takeover that does not wait for the peer to fail.
+"""``hacore node fence`` in a pair whose store is down: a takeover that does not wait for the peer to fail.
 
 It runs the same table as the daemon. That is safe, because the proof assumes nothing about when a peer has failed.
 """
@@ -49,11 +49,11 @@ def _check_peer(peer: str) -> RequestGenerator[None]:
         raise RefusedError(f"the store is down, so this machine can fence only {noted.peer}; run this command there")
     if not noted.devices:
         raise RefusedError(
-            f"the store is down, and {peer} has no fence device; switch it off, and run `hacore recover`"
+            f"the store is down, and {peer} has no fence device; switch it off, and run `hacore cluster recover`"
         )
     if not noted.is_armed:
         raise RefusedError(
-            f"the store is down, and the cluster is disarmed; switch {peer} off, and run `hacore recover`"
+            f"the store is down, and the cluster is disarmed; switch {peer} off, and run `hacore cluster recover`"
         )
 
 
@@ -66,5 +66,5 @@ def take_over_from(peer: str, takeover: ManualTakeover) -> RequestGenerator[None
     yield from _ManualSteps((yield from LoadConfig()).node, takeover).run_round()
     if not takeover.has_decided:
         raise OperationFailedError(
-            f"{peer} is not verified to be off; try again, or switch it off and run `hacore recover`"
+            f"{peer} is not verified to be off; try again, or switch it off and run `hacore cluster recover`"
         )

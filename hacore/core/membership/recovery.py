@@ -1,4 +1,4 @@
-"""The steps of ``hacore recover`` and ``hacore restore``, after an operator has confirmed that the others are off.
+"""The steps of ``cluster recover`` and ``cluster restore``, after an operator has confirmed that the others are off.
 
 The steps of a recovery are those of :mod:`hacore.core.protocol.tables.takeover_table`. But unless the etcd member is
 the current one of a pair, its documents may be old. This machine's services are then stopped first. To the protocol,
@@ -37,7 +37,7 @@ from hacore.core.protocol.tables import takeover_table as protocol
 MEMBER_START_S = 40.0
 """How long the own member may take to answer. After an interruption, its stop may have to end first."""
 ELECTION_S, FORCE_TIMEOUT_S = 3.0, 120.0
-ELSEWHERE_ADVICE = "run this on another machine, or see `hacore restore --help`"
+ELSEWHERE_ADVICE = "run this on another machine, or see `hacore cluster restore --help`"
 
 
 def recover_member(takeover: Takeover) -> RequestGenerator[None]:
@@ -109,7 +109,7 @@ def _is_serving_alone(address: str, members: list[EtcdMember]) -> RequestGenerat
 
 
 class _RecoverySteps(TakeoverSteps):
-    """Adds the actions that only `hacore recover` has. The operator's confirmation takes the place of the devices."""
+    """Adds the actions that only `cluster recover` has. The operator's confirmation takes the place of the devices."""
 
     def __init__(self, node: str, takeover: Takeover, members: list[EtcdMember]) -> None:
         super().__init__(node, takeover)
@@ -171,8 +171,8 @@ def _refuse_survivors(others: list[str], names: Mapping[str, str]) -> RequestGen
     rest = ", ".join(names[host] for host in revisions if host != newest)
     raise RefusedError(
         f"several machines have survived, and {names[newest]} has the newest data (revisions: {listed}); "
-        f"run `systemctl poweroff` on {rest}, and then `hacore recover` on {names[newest]}; "
-        f"afterwards boot {rest}, and run `hacore join root@{newest} --replace` there"
+        f"run `systemctl poweroff` on {rest}, and then `hacore cluster recover` on {names[newest]}; "
+        f"afterwards boot {rest}, and run `hacore node join root@{newest} --replace` there"
     )
 
 

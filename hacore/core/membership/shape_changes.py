@@ -48,7 +48,7 @@ CHANGE_TIMEOUT_S = 60.0
 
 
 def join_member(endpoints: Sequence[str], name: str, address: str, *, replaces: bool) -> RequestGenerator[None]:
-    """Give this machine a voting member, as `hacore join` does.
+    """Give this machine a voting member, as `hacore node join` does.
 
     ``replaces``: discard a member of this name that does not work, or has another address. A pair ends only when the
     learner runs, so a machine that cannot reach the others leaves the pair as it is.

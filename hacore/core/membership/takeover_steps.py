@@ -1,4 +1,4 @@
-"""The observations and the actions of the takeover table: all the time in a pair, and once for ``hacore recover``."""
+"""The observations and the actions of the takeover table: all the time in a pair, and once for ``cluster recover``."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ ROUND_S = 1.0
 CALL_TIMEOUT_S = 1.0
 SETTLED_S = 5.0
 """For how long a member without a quorum must answer to count as working. On a full disk, etcd ends again soon."""
-BY_HAND = "if the other machine is off, run `hacore recover`"
+BY_HAND = "if the other machine is off, run `hacore cluster recover`"
 MESSAGES = {
     "takeover.watching.current": "the store works",
     "takeover.watching.withdraw": "the pair ends, so this machine no longer takes over",
@@ -321,4 +321,4 @@ class TakeoverSteps:
             raise StoreError(f"the other machine's store does not answer: {answer.reason}")
         urls = etcd_urls_of(answer)
         if urls and urls.get(self._node) != etcd_member.format_url(self._address, CLIENT_PORT):
-            raise RefusedError("this machine was removed from the cluster; to add it, run `hacore join --replace`")
+            raise RefusedError("this machine was removed from the cluster; to add it, run `hacore node join --replace`")

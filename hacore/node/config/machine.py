@@ -2,7 +2,7 @@
 
     node = "alpha"              # this machine's name in the cluster
     state = "/var/lib/hacore"   # sockets, locks and traces of its daemons; without it: DIR/nodes/NODE
-    notify = "hacore -C /etc/hacore notify"   # a command that receives events as JSON lines: docs/deploy.md
+    notify = "hacore -C /etc/hacore cluster notify"   # a command that receives events as JSON lines: docs/deploy.md
     accepted_risks = ["plain-http"]           # what `hacore doctor` must not report as a failure
 
     [store]                     # where the cluster's documents are
@@ -124,7 +124,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     state: str = ""
     """The directory for sockets, locks and traces of the daemons; empty: `nodes/NODE`."""
     notify: str = ""
-    """A shell command that gets events as lines of JSON on its standard input, such as `hacore -C DIR notify`."""
+    """A shell command that gets events as JSON lines on its standard input, such as `hacore -C DIR cluster notify`."""
     accepted_risks: tuple[Risk, ...] = ()
     """Risks that `hacore doctor` does not report: `plain-http`, `no-authentication`, `readable-files`, `paused-vm`."""
     store: StoreBackend = msgspec.field(default_factory=_create_default_store)

@@ -83,7 +83,7 @@ class EtcdBackend(StoreBackend, frozen=True):
     password_file: str = ""
     """The file with the user's password."""
     metrics_user: str = ""
-    """The etcd user of `hacore metrics` and `hacore web`, which reads all but `peers/key`; empty: `user`."""
+    """The etcd user of `hacore cluster metrics` and `hacore web`, which reads all but `peers/key`; empty: `user`."""
     metrics_password_file: str = ""
     """The file with that user's password."""
     prefix: str = "/hacore/"

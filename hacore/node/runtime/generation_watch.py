@@ -4,7 +4,8 @@ A *notice* is a ping with a generation. Its key is one that monitors lack, so on
 restored from a backup, can send it. Only daemons with a lower generation answer. A notice that is replayed is as true
 as before. :mod:`hacore.core.membership.generation_guards` has the rules.
 
-Only `hacore recover` and `hacore restore` raise a generation, so nothing here applies to other directories than theirs.
+Only `cluster recover` and `cluster restore` raise a generation, so nothing here applies to other directories than
+theirs.
 """
 
 from __future__ import annotations

@@ -41,7 +41,7 @@ from hacore.node.stores import Store, StoreError
 
 def identify_machine(directory: Path, node: str) -> MachineBoot:
     """Return this machine as it would run the node. Raises ConfigError or PermissionError."""
-    # Containers share the boot id. They differ in their network, or in the file that excludes a second `hacore node`.
+    # Containers share the boot id. They differ in their network, or in the file that excludes a second `daemon node`.
     places = (Path("/proc/self/ns/net"), state_path(directory, node) / "node.lock")
     instance = "/".join([boot_id(), *(str(path.stat().st_ino) for path in places if path.exists())])
     return MachineBoot(instance, socket.gethostname(), *load_config(directory).store.identify_place(directory))

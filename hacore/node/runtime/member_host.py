@@ -176,7 +176,7 @@ def load_backend(directory: Path) -> EtcdBackend:
     """Return the store in hacore.toml. Raises RefusedError unless it is etcd."""
     backend = load_config(directory).store
     if not isinstance(backend, EtcdBackend):
-        raise RefusedError(f"{directory} has no cluster on etcd; see `hacore create --help`")
+        raise RefusedError(f"{directory} has no cluster on etcd; see `hacore cluster create --help`")
     return backend
 
 

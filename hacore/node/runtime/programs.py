@@ -1,6 +1,6 @@
 """The command lines with which a node starts its own processes, after ``python -m hacore``.
 
-    -C DIR node NAME --joined LOCK HOME
+    -C DIR daemon node NAME --joined LOCK HOME
     -C DIR daemon crm|lrm NAME --init PID
     -C DIR daemon watchdog NAME [--init PID] [--record FD FD] [--spare]
 
@@ -30,7 +30,7 @@ def run_program(words: list[str]) -> bool:
     """Run the process that the words describe, until it ends; False if they describe none. Exits after an error."""
     try:
         match words:
-            case ["-C", directory, "node", node, "--joined", lock, home]:
+            case ["-C", directory, "daemon", "node", node, "--joined", lock, home]:
                 load_program("supervisor").NodeSupervisor(Path(directory), node, Path(home)).run(int(lock))
             case ["-C", directory, "daemon", "crm", node, "--init", init_pid]:
                 load_program("crm_host").run_crm(Path(directory), node, int(init_pid))
@@ -44,7 +44,7 @@ def run_program(words: list[str]) -> bool:
                 return False
     except (HacoreError, OSError) as problem:  # any other is a bug, and keeps its traceback
         sys.exit(f"hacore: {problem}")
-    except KeyboardInterrupt:  # from the terminal of `hacore node`
+    except KeyboardInterrupt:  # from the terminal of `hacore daemon node`
         sys.exit(1)
     return True
 

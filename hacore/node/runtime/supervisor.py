@@ -112,9 +112,9 @@ class NodeSupervisor:
                 self._execute(lock_held, "--lock", str(lock_held.fd))
 
     def _execute(self, lock: ProcessLock, *options: str) -> NoReturn:
-        """Continue as `hacore node` of the installed version. The lock, the children and pending signals stay."""
+        """Continue as `daemon node` of the installed version. The lock, the children and pending signals stay."""
         os.set_inheritable(lock.fd, True)
-        os.execve(sys.executable, own_command(self.directory, "node", self.node, *options), self.environment)
+        os.execve(sys.executable, own_command(self.directory, "daemon", "node", self.node, *options), self.environment)
 
     def _supervise(self, lock: ProcessLock) -> None:
         become_subreaper()

@@ -33,7 +33,7 @@ class TimingWatch:
 
     def __init__(self, directory: Path, node: str, timing: Timing, main_pid: int) -> None:
         self._node, self._timing, self._main_pid = node, timing, main_pid
-        self._check_command = own_command(directory, "node", node, "--check")
+        self._check_command = own_command(directory, "daemon", "node", node, "--check")
         self._check: subprocess.Popen[bytes] | None = None
         self._documents = DocumentFilter()
         self._unchanged_revision = 0

@@ -49,7 +49,7 @@ _ADVICE = {
     "too large": "raise --max-request-bytes on all members",
     "larger than max": "raise --max-request-bytes on all members",
     "too many operations": "raise --max-txn-ops on all members",
-    _NO_SPACE: "run `hacore document repair-store`",
+    _NO_SPACE: "run `hacore cluster repair`",
     "user name is empty": "it requires authentication: set user and password_file",
     "authentication is not enabled": "remove user and password_file, or run `etcdctl auth enable`",
     "authentication failed": "check user and password_file",

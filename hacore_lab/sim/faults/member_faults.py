@@ -1,8 +1,8 @@
 """One fault of the machines that hold the store, with the default timing, and perhaps a crash in what follows.
 
 1. The fault happens. If a machine could serve, all services must then run without an operator (Availability).
-   Otherwise an operator runs `hacore recover` or `hacore restore`, and makes the confirmation true first.
-2. The other machines return, some of them while they are cut off. All must rejoin, by `hacore join` if need be.
+   Otherwise an operator runs `cluster recover` or `cluster restore`, and makes the confirmation true first.
+2. The other machines return, some of them while they are cut off. All must rejoin, by `hacore node join` if need be.
 3. A machine loses its power for a moment, which shows what was not synced. The cluster must converge again.
 
 The crash comes after one of the calls by which the steps change something. It ends the process or its machine, or it
@@ -297,7 +297,7 @@ class MemberFaultRun(FaultRun):
         self._inject(f"{name} is replaced by an empty machine", partial(sim.replace_machine, name))
         self._old_machines = self._others
         self._repeat_command(name, partial(self._confirm, partial(sim.restore, name, backup)))
-        self._expect(lambda: bool(sim.nodes[name].daemons), f"{name} has not started after `hacore restore`")
+        self._expect(lambda: bool(sim.nodes[name].daemons), f"{name} has not started after `hacore cluster restore`")
 
     def _strike_shape_change(self) -> None:
         """Remove the last machine, which makes a pair of three. Another one is cut off while a new one joins."""
@@ -350,7 +350,7 @@ class MemberFaultRun(FaultRun):
     def _recover(self, name: str) -> None:
         self._old_machines = [other for other in self.sim.nodes if other != name]
         self._repeat_command(name, partial(self._confirm, partial(self.sim.recover, name)))
-        self._expect(self._is_serving, f"{name} does not serve after `hacore recover`")
+        self._expect(self._is_serving, f"{name} does not serve after `hacore cluster recover`")
 
     def _confirm(self, run_command: Callable[[], OperatorCommand]) -> OperatorCommand:
         for name in self._old_machines:

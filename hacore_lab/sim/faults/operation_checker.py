@@ -467,7 +467,7 @@ class OperationChecker:
                 operator.give_command("arm-ha")
             case "shutdown", "--cancel":
                 operator.give_command("resume-cluster")
-            case "fencing", "off", node:
+            case "node", "fence", node:
                 if node in self._fenced_by_hand:  # a reset does not repair a disk, so the operator replaces it
                     sim.nodes[node].hanging.discard(STATE_DISK)
                 self._fenced_by_hand.add(node)

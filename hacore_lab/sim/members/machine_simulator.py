@@ -1,6 +1,6 @@
 """Simulate machines that each have a member of the store: a pair, or more machines after a disaster.
 
-Takeover, departure, the guards of generations, `hacore recover`, `hacore restore` and `hacore join` run their real
+Takeover, departure, the guards of generations, `cluster recover`, `cluster restore` and `node join` run their real
 steps, over a fake systemd, disk and etcd. The daemons use whichever store answers at their endpoints. The run fails if
 
 - they use a store that another one has superseded (OneStore);
@@ -86,7 +86,7 @@ class OperatorCommand:
 
 @dataclass
 class SimBackup:
-    """The documents of `hacore backup`, and the number of their cluster's certificate authority."""
+    """The documents of `hacore cluster backup`, and the number of their cluster's certificate authority."""
 
     documents: Mapping[str, JSON]
     authority: int
@@ -122,7 +122,7 @@ class MachineSimulator(MachineControl):
         self.required_settings = {"fencing": devices}
 
     def _create_members(self) -> RaftLog:
-        """Set the machines up as `hacore create` and `hacore join` leave them."""
+        """Set the machines up as `hacore cluster create` and `hacore node join` leave them."""
         members: dict[str, EtcdMember] = {}
         log = RaftLog(RaftState(self.store, members), is_used=True)
         for name, machine in self.machines.items():
@@ -295,7 +295,7 @@ class MachineSimulator(MachineControl):
         machine.disk.change({CURRENT_FILE: None, WORKED_FILE: None})
 
     def _end_shutdown(self, node: Node) -> None:
-        """Run `hacore takeover --leave`, whose end continues the shutdown."""
+        """Run `hacore daemon takeover --leave`, whose end continues the shutdown."""
         machine, steps = self.machines[node.name], departure.leave_pair(self._make_takeover())
         if machine.config.is_pair:
             self._spawn(machine, "departure", lambda host: self._lock_member(machine, "departure", host, steps))
@@ -427,7 +427,7 @@ class MachineSimulator(MachineControl):
         return use_table_stepper(Takeover(self._tables))
 
     def _watch_peer(self, machine: SimMachine, host: MachineHandlers) -> RequestGenerator[None]:
-        """Run `hacore takeover`."""
+        """Run `hacore daemon takeover`."""
         steps = TakeoverSteps(machine.node.name, self._make_takeover())
         while True:
             began_s = self.unskipped_s
@@ -437,7 +437,7 @@ class MachineSimulator(MachineControl):
     # ------------------------------------------------------------------------------------------------- generations
 
     def _start_node(self, machine: SimMachine, host: MachineHandlers) -> RequestGenerator[None]:
-        """Run `hacore node` up to the start of the daemons."""
+        """Run `hacore daemon node` up to the start of the daemons."""
         guard, ready_s = guards.StartGuard(), self.unskipped_s + REGISTRATION_S
         machine.notices.clear()
         while True:
@@ -556,7 +556,7 @@ class MachineSimulator(MachineControl):
         return command
 
     def recover(self, name: str) -> OperatorCommand:
-        """Run `hacore recover --yes`, with --address if the machine has a new one."""
+        """Run `hacore cluster recover --yes`, with --address if the machine has a new one."""
         machine, address = self.machines[name], self.machines[name].server.address
         machine.is_confirmed = True
 
@@ -573,7 +573,7 @@ class MachineSimulator(MachineControl):
 
         if machine.config.is_pair:
             self.start_unit(machine, "hacore-takeover")
-        return self._run_command(name, "recover", run)
+        return self._run_command(name, "cluster", "recover", run)
 
     def _announce_address(self, machine: SimMachine) -> None:
         peer_url, client_url = (format_url(machine.server.address, port) for port in (PEER_PORT, CLIENT_PORT))
@@ -582,18 +582,18 @@ class MachineSimulator(MachineControl):
             change_members(group, data.state.members[data.id]._replace(peer_url=peer_url, client_url=client_url))
 
     def fence_peer(self, name: str, peer: str) -> OperatorCommand:
-        """Run `hacore fencing off --yes` while the store is down."""
+        """Run `hacore node fence --yes` while the store is down."""
         machine, steps = self.machines[name], take_over_from(peer, use_table_stepper(ManualTakeover(self._tables)))
-        return self._run_command(name, "fencing off", lambda host: self._lock_member(machine, "command", host, steps))
+        return self._run_command(name, "node fence", lambda host: self._lock_member(machine, "command", host, steps))
 
     def save_backup(self) -> SimBackup:
-        """Run `hacore backup`."""
+        """Run `hacore cluster backup`."""
         documents = recovery.select_documents(self.store.read(("",))) | {MEMBERS: list(self.nodes)}
         authority = max(server.authority for server in self.etcd.servers)
         return SimBackup(documents, authority, generation_of(self.store.read((GENERATION_KEY,))).number)
 
     def restore(self, name: str, backup: SimBackup) -> OperatorCommand:
-        """Run `hacore restore --yes` on a machine that was empty before the first attempt."""
+        """Run `hacore cluster restore --yes` on a machine that was empty before the first attempt."""
         machine = self.machines[name]
         server, machine.is_confirmed = machine.server, True
 
@@ -615,10 +615,10 @@ class MachineSimulator(MachineControl):
             yield from host.run(recovery.restore_store(addresses, documents, "restore", is_repeated=is_repeated))
             yield from self._settle_shape(machine, host)
 
-        return self._run_command(name, "restore", run)
+        return self._run_command(name, "cluster", "restore", run)
 
     def join(self, name: str, inviter: str, *, is_witness: bool = False) -> OperatorCommand:
-        """Run `hacore join INVITER --replace`."""
+        """Run `hacore node join INVITER --replace`."""
         machine, other = self.machines[name], self.machines[inviter].server
 
         def run(host: MachineHandlers) -> RequestGenerator[None]:
@@ -640,7 +640,7 @@ class MachineSimulator(MachineControl):
         return self._run_command(name, "join --witness" if is_witness else "join", run)
 
     def remove_member(self, name: str, removed: str) -> OperatorCommand:
-        """Run `hacore member remove REMOVED`."""
+        """Run `hacore node remove REMOVED`."""
         machine = self.machines[name]
 
         def drop(snapshot: Snapshot) -> set[str]:
@@ -653,7 +653,7 @@ class MachineSimulator(MachineControl):
                 yield from host.run(shape_changes.remove_voter(machine.config.endpoints, removed))
                 yield from self._settle_shape(machine, host)
 
-        return self._run_command(name, f"member remove {removed}", run)
+        return self._run_command(name, f"node remove {removed}", run)
 
     def _settle_shape(self, machine: SimMachine, host: MachineHandlers) -> RequestGenerator[None]:
         yield from host.run(shape_changes.settle_pair(machine.config.endpoints))

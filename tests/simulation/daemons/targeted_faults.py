@@ -275,7 +275,7 @@ def _find_table(row: str) -> Table:
     for table in TABLES.values():
         if row in table.by_id:
             return table
-    raise LookupError(f"there is no row '{row}': see hacore tables")
+    raise LookupError(f"there is no row '{row}': see hacore protocol tables")
 
 
 def find_targets(row: str, services: Mapping[str, str] = SERVICES, **options: Any) -> list[list[TargetPoint]]:

@@ -215,7 +215,7 @@ def test_warning_names_the_command_that_ends_the_wait_for_an_endless_upgrade(com
     cluster = begin_upgrade("ct:1")
     cluster.run(*commands)
     cluster.sim.run(2 * cluster.sim.timing.monitor_s)
-    assert any("`hacore fencing off n1`" in warning.text for warning in cluster.read_status().warnings)
+    assert any("`hacore node fence n1`" in warning.text for warning in cluster.read_status().warnings)
     cluster.operator.give_command("fence n1")
     cluster.wait_until(120, lambda: Start in cluster.effects)
     assert not cluster.sim.services.upgrades  # the reset has ended dpkg

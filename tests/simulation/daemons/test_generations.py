@@ -1,4 +1,4 @@
-"""Machines that `hacore recover` has left behind get their power back. The simulator checks that one store serves."""
+"""Machines that `cluster recover` has left behind get their power back. The simulator checks that one store serves."""
 
 from collections.abc import Callable
 from typing import Any

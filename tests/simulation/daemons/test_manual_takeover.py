@@ -1,4 +1,4 @@
-"""`hacore fencing off` in a pair whose store is down."""
+"""`hacore node fence` in a pair whose store is down."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The real takeover, `hacore recover`, `restore` and `join`, after each fault, and with a crash after each call."""
+"""The real takeover, `cluster recover`, `restore` and `join`, after each fault, and with a crash after each call."""
 
 from itertools import product
 
@@ -56,7 +56,7 @@ def test_recover_names_the_survivor_with_the_newest_data(asked: str) -> None:
     sim.run(120)  # the survivors are reset, and boot
     command = sim.recover(asked)
     sim.run(30)
-    assert "`systemctl poweroff` on n1, and then `hacore recover` on n2" in command.error
+    assert "`systemctl poweroff` on n1, and then `hacore cluster recover` on n2" in command.error
 
 
 @pytest.mark.parametrize("seeds", [SEEDS, pytest.param(range(100, 150), marks=pytest.mark.slow)])

@@ -74,7 +74,7 @@ def test_stall_of_a_shared_file_server_resets_only_the_first_node(changes_master
     assert cluster.boot_numbers() == [2, 1, 1]
     warning = cluster.find_warning(WarningCode.NODE_HANGING, "n3")
     assert "n3 is not fenced, because n1 has had the same fault" in warning
-    assert "`hacore fencing off n3`" in warning
+    assert "`hacore node fence n3`" in warning
 
 
 @pytest.mark.parametrize("subject", [OTHER, STATE_DISK])
@@ -90,7 +90,7 @@ def test_hanging_node_is_fenced_only_when_the_store_can_spare_it(subject: str, a
     cluster.assert_never(40, lambda: cluster.boot_numbers()[1:] != [1, 1] or not cluster.operator.is_running(DB))
     warning = cluster.find_warning(WarningCode.NODE_HANGING if subject == OTHER else WarningCode.NODE_DEFECTIVE, "n3")
     assert "n3 is not fenced, because the store would lose its quorum" in warning
-    assert "fencing off" not in warning
+    assert "node fence" not in warning
     if absence == "repair":
         cluster.sim.boot("n1")
     else:

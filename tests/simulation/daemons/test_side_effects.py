@@ -110,7 +110,7 @@ def test_command_is_refused_also_for_a_companion(moved: str) -> None:
     cluster.sim.write(RULES, {"rule": dump(ResourceAffinity([APP, "ct:1"], "positive"))})
     cluster.operator.give_command(f"relocate {moved} n2")
     cluster.assert_never(20, lambda: cluster.sim.nodes["n1"].running != {APP, "ct:1"})
-    assert f"hacore dismiss {CONTAINER}" in cluster.operator.status["refusals"][-1]["reason"]
+    assert f"hacore node dismiss {CONTAINER}" in cluster.operator.status["refusals"][-1]["reason"]
 
 
 def test_failing_service_is_retried_on_its_node() -> None:

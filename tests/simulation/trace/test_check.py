@@ -1,4 +1,4 @@
-"""``hacore trace check`` accepts valid traces, and reports forged, malformed and unsafe ones."""
+"""``hacore protocol trace`` accepts valid traces, and reports forged, malformed and unsafe ones."""
 
 from __future__ import annotations
 
@@ -301,7 +301,7 @@ def test_process_keeps_its_tokens_after_lost_lines(valid_traces: TraceFiles, tmp
 
 
 def run_check(*arguments: object) -> Result:
-    return CliRunner().invoke(main, ["trace", "check", *map(str, arguments)])
+    return CliRunner().invoke(main, ["protocol", "trace", *map(str, arguments)])
 
 
 def save(valid_traces: TraceFiles, directory: Path) -> dict[str, Path]:

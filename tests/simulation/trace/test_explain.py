@@ -369,7 +369,12 @@ PENDING_CASES: dict[str, tuple[Action, float, str, str]] = {
         *(reboot_without_return, 20.0, "vm:2"),
         "vm:2 was stopped for a reboot of n2, and starts elsewhere if n2 does not return",
     ),
-    "arming": (give_command("disarm-ha freeze"), 10.0, "vm:2", "the cluster is disarmed ... until `hacore arm`"),
+    "arming": (
+        give_command("disarm-ha freeze"),
+        10.0,
+        "vm:2",
+        "the cluster is disarmed ... until `hacore cluster resume`",
+    ),
     "a repair": (damage(RESOURCES), 3.0, "vm:2", "the document resources is invalid"),
     "a backup": (
         lambda sim: Operator(sim).configure("vm:2", Resource("n2", "stopped", lock="backup")),

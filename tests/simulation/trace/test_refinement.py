@@ -138,7 +138,7 @@ def test_lrm_that_leaves_before_the_service_has_a_record_is_not_covered(tmp_path
 @pytest.mark.slow
 def test_failover_and_update_follow_the_specification(tmp_path: Path) -> None:
     simulate(tmp_path, 40.0, update_s=6.0)
-    answer = CliRunner().invoke(main, ["trace", "check", "--tla", str(tmp_path)])
+    answer = CliRunner().invoke(main, ["protocol", "trace", "--tla", str(tmp_path)])
     assert answer.exit_code == 0, answer.output
     assert "TLC: ct:1: all " in answer.output
     assert " steps follow the specification, until the end of the trace" in answer.output

@@ -39,7 +39,7 @@ PEER_PORT, CLIENT_PORT = 2380, 2379
 BOOT_S = 14.0
 """Longer than a lock's lifetime: a node that reboots faster keeps its lock and its service, without a failover."""
 ELECTION_TIMEOUT_MS = 500
-"""As `hacore create` sets them."""
+"""As `hacore cluster create` sets them."""
 
 
 def _is_retransmitting(pid: int, port: int) -> bool:
@@ -230,7 +230,7 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
 
     def _boot_command(self, node: str) -> list[str]:
         clocks = self._clocks.command_prefix(node) if self._clocks else []
-        run = [*clocks, *self.hacore_command(node, "node", node)]
+        run = [*clocks, *self.hacore_command(node, "daemon", "node", node)]
         boot = f"until {shlex.join(run)}; do sleep 1; done"
         # Until there is a cluster, the daemons would start and exit in a loop, which takes all CPU with many nodes.
         boot = f"until [ -e {shlex.quote(str(self.directory / 'created'))} ]; do sleep 0.2; done; {boot}"
@@ -269,14 +269,16 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
     def _try_create(self) -> bool:
         """Create the cluster with the defaults of its build. That fails until etcd has a leader."""
         settings = (f"--set={name}={value}" for name, value in self.settings.items())
-        return self.run_hacore("create", *(f"--node={node}" for node in self.nodes), *settings).returncode == 0
+        return (
+            self.run_hacore("cluster", "create", *(f"--node={node}" for node in self.nodes), *settings).returncode == 0
+        )
 
     def check_traces(self) -> None:
         """Check the traces against the tables of the build that wrote them."""
         if self.build == ROOT:
             super().check_traces()
         else:
-            self.run_ok("trace", "check", str(self.directory))
+            self.run_ok("protocol", "trace", str(self.directory))
 
     # -------------------------------------------------------------------------------------------- operating it
 
@@ -302,7 +304,7 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
         self._clocks.set(node, wall_s, boottime_s)
 
     def kill_node(self, node: str) -> None:
-        """Kill `hacore node`, and so every daemon; its service keeps running until the watchdog resets the node."""
+        """Kill `daemon node`, and so every daemon; its service keeps running until the watchdog resets the node."""
         lrm = read_process(self.daemon_pid(node, "lrm"))
         assert lrm
         os.kill(lrm.parent, signal.SIGKILL)

@@ -56,7 +56,7 @@ class SystemdCluster(Generic[M]):
 
 
 class TwoNodeCluster(SystemdCluster[M]):
-    """The nodes ``a`` and ``b``, with an etcd outside of them. ``timing`` has options of `hacore create`."""
+    """The nodes ``a`` and ``b``, with an etcd outside of them. ``timing`` has options of `hacore cluster create`."""
 
     def __init__(
         self,
@@ -75,7 +75,7 @@ class TwoNodeCluster(SystemdCluster[M]):
         risks = 'accepted_risks = ["plain-http", "no-authentication"]'
         for machine in self.both:
             machine.run_ok(f"hacore init --endpoint {self.etcd.url}; sed -i '1i {risks}' /etc/hacore/hacore.toml")
-        self.b.run_ok(f"hacore create --node a --node b {timing}")
+        self.b.run_ok(f"hacore cluster create --node a --node b {timing}")
         for machine in self.both:
             machine.run_ok("systemctl enable --now hacore || ! journalctl -u hacore")
         self.wait_for(

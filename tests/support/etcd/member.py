@@ -41,7 +41,7 @@ class EtcdMember:
         self.command = [
             *command_prefix,
             *(ETCD, "--name", name, "--data-dir", str(directory / name), "--pre-vote=true", "--logger", "zap"),
-            "--backend-batch-interval=10s",  # as `hacore create` does
+            "--backend-batch-interval=10s",  # as `hacore cluster create` does
             *("--listen-client-urls", client, "--advertise-client-urls", client),
             *("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer),
             *("--initial-cluster", cluster or f"{name}={peer}"),

@@ -288,7 +288,7 @@ def parse_status(status: Mapping[str, Any]) -> Report:
 
 
 def parse_metrics(text: str) -> Report:
-    """Return what the output of `hacore metrics` states."""
+    """Return what the output of `hacore cluster metrics` states."""
 
     def find_labels(metric: str) -> list[dict[str, str]]:
         samples = re.findall(rf"^hacore_{metric}{{(.*)}} 1\.0$", text, re.MULTILINE)

@@ -144,12 +144,12 @@ class Lab:
             if self.locate(sid) == node:
                 service.drained_from.add(node)
         self._note_step()
-        self.run(f"node-maintenance enable {node}")
+        self.run(f"node drain {node}")
 
     def end_maintenance(self, node: str) -> None:
         self.world.nodes[node].is_in_maintenance = False
         self._note_step()
-        self.run(f"node-maintenance disable {node}")
+        self.run(f"node resume {node}")
 
     def disarm(self) -> None:
         self.world.is_disarmed = True
@@ -218,7 +218,7 @@ class Lab:
 
     def freeze_disk(self, node: str) -> None:
         """Let the node's disk hang. A reset ends its processes, but the node boots only after the repair."""
-        self.run("settings set hang_limit_s=2")
+        self.run("cluster set hang_limit_s=2")
         self._add_fault(node, Fault.FROZEN_DISK)
         self._repairs[node].enter_context(self.machines.freeze_disk(node))
 
@@ -228,7 +228,7 @@ class Lab:
 
     def exhaust_processes(self, node: str) -> None:
         """Let hacore start neither threads nor processes on the node, until its next boot."""
-        self.run("settings set hang_limit_s=2")
+        self.run("cluster set hang_limit_s=2")
         self._add_fault(node, Fault.NO_PROCESSES)
         self._repairs[node].enter_context(self.machines.limit_processes(node))
 
@@ -392,7 +392,7 @@ class Lab:
         return list(checker.check_report(self.world, runs, checker.parse_status(status)))
 
     def _check_other_answers(self, runs: list[Run], status: checker.Report) -> Iterator[str]:
-        metrics, moved = self.spawn("metrics"), {}
+        metrics, moved = self.spawn("cluster", "metrics"), {}
         steady = {sid: service for sid, service in self.world.services.items() if not service.is_crashing}
         answers = {sid: self.spawn(f"why waiting {sid}") for sid in steady}
         yield from checker.check_report(self.world, runs, checker.parse_metrics(finish(metrics, None)))

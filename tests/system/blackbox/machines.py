@@ -66,7 +66,7 @@ class LabMachines(NamespaceCluster):
         return [event["node"] for event in self.hardware_events("watchdog_reset")]
 
     def limit_processes(self, node: str) -> AbstractContextManager[None]:
-        """Let the node's `hacore node` and its daemons start neither threads nor processes, until the next boot."""
+        """Let the node's `daemon node` and its daemons start neither threads nor processes, until the next boot."""
         lrm = read_process(self.daemon_pid(node, "lrm"))
         assert lrm
         return forbid_new_processes([lrm.parent, *descendants(lrm.parent)])

@@ -14,10 +14,10 @@ pytestmark = pytest.mark.timeout(600)
 def test_node_that_is_off_in_maintenance_can_be_removed(lab: Lab) -> None:
     lab.start(Service("proc:web", "node3"))
     lab.begin_maintenance("node3")
-    lab.run(f"node-maintenance enable node3 {WAIT}")
+    lab.run(f"node drain node3 {WAIT}")
     lab.shut_down("node3")
     lab.settle()
-    lab.run("member remove node3")
+    lab.run("node remove node3")
 
 
 def test_address_of_another_node_is_refused(lab: Lab) -> None:
@@ -48,7 +48,7 @@ def test_stop_during_an_update_takes_effect(lab: Lab) -> None:
 def test_wait_for_a_drain_fails_while_a_frozen_service_runs(lab: Lab) -> None:
     lab.start(Service("proc:pinned", "node3", is_pinned=True))
     lab.begin_maintenance("node3")
-    drain = lab.spawn("node-maintenance enable node3 --wait 10")
+    drain = lab.spawn("node drain node3 --wait 10")
     lab.settle(is_thorough=False)
     lab.disarm()
     lab.settle()

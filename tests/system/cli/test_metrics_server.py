@@ -1,4 +1,4 @@
-"""``hacore metrics --listen`` as a process."""
+"""``hacore cluster metrics --listen`` as a process."""
 
 import socket
 import subprocess
@@ -21,7 +21,7 @@ from tests.unit.cli.fake_cluster import FakeCluster
 @contextmanager
 def serve(cluster: FakeCluster, *prefix: str) -> Iterator[int]:
     """Serve the metrics, without an address; yield the port."""
-    words = [*prefix, *hacore_command(cluster.directory, "metrics", "--listen", "0")]
+    words = [*prefix, *hacore_command(cluster.directory, "cluster", "metrics", "--listen", "0")]
     with subprocess.Popen(words, stderr=subprocess.PIPE, text=True, cwd=ROOT) as server:
         try:
             assert server.stderr

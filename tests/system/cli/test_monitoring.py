@@ -64,14 +64,14 @@ FAULTS = [
 
 @pytest.fixture
 def healthy(populated_cluster: FakeCluster) -> dict[str, str]:
-    """The series of `hacore metrics` for a healthy cluster."""
+    """The series of `hacore cluster metrics` for a healthy cluster."""
     populated_cluster.put(RESOURCES, {"proc:web": populated_cluster.value(RESOURCES)["proc:web"]})
     populated_cluster.write(**make_report("node1", "1"))
     services = {"proc:web": {"state": "started", "node": "node1", "request_id": "1", "running": True}}
     populated_cluster.put(STATUS, {"master": "node2", "nodes": {"node1": "online"}, "services": services})
     populated_cluster.put(MANAGER_LOCK_KEY, Lock("node2", 1, 3, 9.0).to_document())
     with populated_cluster.renew_manager_lock():
-        lines = populated_cluster.run_ok("metrics").splitlines()
+        lines = populated_cluster.run_ok("cluster", "metrics").splitlines()
     return dict(line.split() for line in lines if not line.startswith("#")) | HEALTHY_MACHINE
 
 

@@ -29,7 +29,7 @@ def test_service_leaves_a_node_whose_check_fails(cluster: ProcessCluster, tmp_pa
     cluster.wait_for("the start", lambda: cluster.is_running(SID))
     (tmp_path / "node2.down").write_text("no route\n")
     command = f"! cat {tmp_path}/$HACORE_NODE_NAME.down 2> /dev/null # {SECRET}"
-    cluster.run_ok("rules", "add", "gateway", SID, "--check-cmd", command, "--check-interval", "0.5")
+    cluster.run_ok("cluster", "rule", "gateway", SID, "--check-cmd", command, "--check-interval", "0.5")
     cluster.wait_for("the reports", lambda: read_states() == ["passing", "failing", "passing"])
     refused = cluster.run_hacore("relocate", SID, "node2", "--wait", "60")
     assert "the check gateway fails on node2: no route" in refused.stdout + refused.stderr
@@ -39,7 +39,9 @@ def test_service_leaves_a_node_whose_check_fails(cluster: ProcessCluster, tmp_pa
     reason = "the check gateway fails on node1: no carrier (exit code 1)"
     status = json.loads(cluster.run_hacore("status", "--json").stdout)
     assert status["nodes"]["node1"]["checks"] == {"gateway": {"state": "failing", "problem": reason}}
-    assert 'hacore_node_check_passing{check="gateway",node="node1"} 0' in cluster.run_hacore("metrics").stdout
+    assert (
+        'hacore_node_check_passing{check="gateway",node="node1"} 0' in cluster.run_hacore("cluster", "metrics").stdout
+    )
     assert reason in cluster.run_hacore("why", "moved", SID).stdout
     history = cluster.run_hacore("history").stdout
     assert reason in history

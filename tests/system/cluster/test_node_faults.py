@@ -63,7 +63,7 @@ def declared_cluster(tmp_path: Path) -> Iterator[NamespaceCluster]:
 
 
 def check_with_tlc(cluster: NamespaceCluster) -> None:
-    answer = CliRunner().invoke(main, ["trace", "check", "--tla", str(cluster.directory)])
+    answer = CliRunner().invoke(main, ["protocol", "trace", "--tla", str(cluster.directory)])
     assert answer.exit_code == 0, answer.output
 
 

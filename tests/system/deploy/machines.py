@@ -99,8 +99,8 @@ def read_blocks(page: Path, title: str) -> list[str]:
 
 def format_witness_command(name: str, number: int, options: str = "") -> str:
     """Return the command with which a node invites the machine at the address with this number."""
-    invite = f"hacore member invite {name} 10.0.0.{number} --witness"
-    return f"set -o pipefail; {invite} | ssh root@10.0.0.{number} hacore join --invitation - {options}"
+    invite = f"hacore node invite {name} 10.0.0.{number} --witness"
+    return f"set -o pipefail; {invite} | ssh root@10.0.0.{number} hacore node join --invitation - {options}"
 
 
 class DeployedCluster(SystemdCluster[Machine]):

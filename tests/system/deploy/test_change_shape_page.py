@@ -101,14 +101,14 @@ def replace_a_machine_of_the_pair(site: Site) -> None:
     cluster.wait_for("the lock of a pair", lambda: "beta" not in cluster.run_ok("alpha", show_lock))
     site.power_off("beta")
     cluster.wait_for("the failover", lambda: site.list_starts("beta")[-1] == "alpha")
-    cluster.run_ok("gamma", "hacore join root@alpha --replace --yes")
-    cluster.run_ok("alpha", repeat("hacore member remove beta"))
+    cluster.run_ok("gamma", "hacore node join root@alpha --replace --yes")
+    cluster.run_ok("alpha", repeat("hacore node remove beta"))
     wait_for_shape(cluster, ["alpha", "gamma"], ["alpha", "gamma"], is_pair=True)
     assert "gamma has no fence device" in cluster.run("alpha", "hacore status").stdout
 
     # While gamma is away, the old machine finds a lone voter, but must not become the third one.
     cluster.take_down("gamma", "systemctl poweroff")
-    cluster.run_ok("alpha", "hacore recover --yes")
+    cluster.run_ok("alpha", "hacore cluster recover --yes")
     cluster.net.heal()
     cluster.machines["beta"].boot("basic.target")
     site.wait_for_message("beta", "was removed from the cluster")
@@ -140,8 +140,8 @@ def join_before_the_removal(cluster: DeployedCluster) -> None:
     cluster.add_empty_machine("delta")
     cluster.run_ok("delta", INSTALL)
     cluster.wait_for("the loss", lambda: not re.search("gamma +online", cluster.run("alpha", "hacore status").stdout))
-    cluster.run_ok("delta", "hacore join root@alpha")
-    cluster.run_ok("alpha", repeat("hacore member remove gamma"))
+    cluster.run_ok("delta", "hacore node join root@alpha")
+    cluster.run_ok("alpha", repeat("hacore node remove gamma"))
     nodes = ["alpha", "beta", "delta"]
     wait_for_shape(cluster, nodes, nodes, is_pair=False)
 
@@ -151,10 +151,10 @@ def change_address(cluster: DeployedCluster, name: str, old: int, new: int) -> N
 
 
 def change_one_address(cluster: DeployedCluster) -> None:
-    cluster.run_ok("alpha", "hacore node-maintenance enable delta --wait 120")
+    cluster.run_ok("alpha", "hacore node drain delta --wait 120")
     change_address(cluster, "delta", 4, 14)
     cluster.run_ok("delta", read_blocks(SHAPES, "New addresses")[0])
-    cluster.run_ok("alpha", "hacore node-maintenance disable delta")
+    cluster.run_ok("alpha", "hacore node resume delta")
     cluster.run_ok("alpha", repeat("grep 10.0.0.14:2379 /etc/hacore/hacore.toml"))
     assert cluster.list_voters("alpha") == ["alpha", "beta", "delta"]
 
@@ -181,7 +181,7 @@ def continue_on_the_newest_survivor(cluster: DeployedCluster) -> None:
     for name in ("alpha", "gamma"):
         cluster.machines[name].power_off()
     cluster.run_ok("beta", "cp /root/hacore.toml /etc/hacore; sleep 3; systemctl start --no-block etcd")
-    refusal = cluster.run("beta", "hacore recover --yes").stderr
+    refusal = cluster.run("beta", "hacore cluster recover --yes").stderr
     assert "delta has the newest data" in refusal
     shut_down, recover, join = re.findall("`(.*?)`", refusal)
     lend_keys, remove_keys = (it.replace("gamma", "delta") for it in read_blocks(LOST_MAJORITY, "On a witness"))
@@ -198,22 +198,22 @@ def change_all_addresses(cluster: DeployedCluster) -> None:
     cluster.run_ok("delta", "systemctl stop etcd")
     change_address(cluster, "beta", 2, 11)
     change_address(cluster, "delta", 4, 2)
-    assert "hacore recover" in cluster.run_ok("beta", "hacore status || true")
-    assert "hacore recover --address" in cluster.run("beta", "hacore recover --yes").stderr
+    assert "hacore cluster recover" in cluster.run_ok("beta", "hacore status || true")
+    assert "hacore cluster recover --address" in cluster.run("beta", "hacore cluster recover --yes").stderr
     cluster.run_ok("beta", read_blocks(LOST_MAJORITY, "All machines have new addresses")[0])
     assert "beta, delta" in cluster.run_ok("beta", format_witness_command("delta", 2, "--replace"))
 
 
 def restore_on_one_machine(cluster: DeployedCluster) -> None:
     """The service belongs to a node that does not return."""
-    cluster.run_ok("beta", "hacore backup /srv/shared/backup")
+    cluster.run_ok("beta", "hacore cluster backup /srv/shared/backup")
     cluster.run_ok("beta", read_blocks(HOWTO / "backup.md", "An old machine")[0])
     cluster.machines["delta"].power_off()
     assert not cluster.find_web_service()
-    restore = "hacore restore /srv/shared/backup --node beta=10.0.0.11 --yes"
+    restore = "hacore cluster restore /srv/shared/backup --node beta=10.0.0.11 --yes"
     assert "hacore fencing confirm" in cluster.run_ok("beta", restore)
     (commands,) = read_blocks(HOWTO / "backup.md", "With fewer machines")
     confirm, remove = commands.replace("gamma", "alpha").splitlines()
     cluster.run_ok("beta", f"timeout 60 sh -c 'until {confirm} --yes; do sleep 2; done'; {remove}")
-    cluster.run_ok("beta", "hacore member remove gamma; hacore member remove delta")
+    cluster.run_ok("beta", "hacore node remove gamma; hacore node remove delta")
     assert cluster.run_ok("beta", "grep ^endpoints /etc/hacore/hacore.toml").count("https") == 1

@@ -52,7 +52,7 @@ def check_empty_cluster(cluster: DeployedCluster) -> None:
     for name in cluster.machines:
         findings = json.loads(cluster.run_ok(name, "hacore doctor --json"))
         assert {finding["code"] for finding in findings} - {"watchdog_pauses"} == {"watchdog_untested"}
-    assert "hacore join root@alpha --replace" in cluster.run_ok("beta", "man hacore")
+    assert "hacore node join root@alpha --replace" in cluster.run_ok("beta", "man hacore")
     complete = "COMP_LINE='hacore jo' COMP_POINT=9 _hacore_completion hacore jo; echo ${COMPREPLY[@]}"
     assert cluster.run_ok("beta", f". /usr/share/bash-completion/completions/hacore; {complete}") == "join\n"
 
@@ -132,7 +132,7 @@ def check_upgrades(cluster: DeployedCluster, steps: Iterator[tuple[str, list[str
     cluster.run_ok(where, "apt-get install -y --allow-downgrades ./hacore_*.deb")
     assert cluster.running_versions()[where] == "99.0"
 
-    daemons = "pgrep -f 'hacore .* daemon ' || true"
+    daemons = "pgrep -f 'hacore .* daemon (crm|lrm|watchdog) ' || true"
     old = set(cluster.run_ok(where, daemons).split())
     cluster.run_ok(where, "systemctl reload hacore")
     wait_for("new daemons", lambda: len(set(cluster.run_ok(where, daemons).split()) - old) == len(old), MAX_WAIT_S)

@@ -1,4 +1,4 @@
-"""Machines that `hacore recover` or `hacore restore` has left behind get their power back."""
+"""Machines that `hacore cluster recover` or `hacore cluster restore` has left behind get their power back."""
 
 from contextlib import ExitStack
 from pathlib import Path
@@ -55,9 +55,9 @@ def test_former_survivor_of_a_pair_serves_nothing_after_the_other_was_recovered(
         site.wait_for_message("alpha", "may have newer data")
 
         site.in_firmware.add("beta")
-        assert "the fence device of beta reports on" in cluster.run("alpha", "hacore recover --yes").stderr
+        assert "the fence device of beta reports on" in cluster.run("alpha", "hacore cluster recover --yes").stderr
         site.in_firmware.clear()
-        assert "Keep this one on" in cluster.run_ok("alpha", "hacore recover --yes")
+        assert "Keep this one on" in cluster.run_ok("alpha", "hacore cluster recover --yes")
         wait_for_services(site, "alpha")
 
         boot(cluster, "beta")  # its power returns before its link does
@@ -79,7 +79,7 @@ def test_old_majority_gives_way_and_remembers_that(cluster: DeployedCluster) -> 
         site.switch_on()
     switch_all_off(cluster)
     boot(cluster, "alpha")
-    assert "if a majority of them boots" in cluster.run_ok("alpha", "hacore recover --yes")
+    assert "if a majority of them boots" in cluster.run_ok("alpha", "hacore cluster recover --yes")
     wait_for_services(site, "alpha")
     own_starts = site.list_starts("alpha")
 
@@ -98,8 +98,8 @@ def test_old_majority_gives_way_and_remembers_that(cluster: DeployedCluster) -> 
         assert cluster.run(name, "systemctl start etcd; systemctl is-active etcd").stdout == "inactive\n"
     cluster.net.heal()
     for name in OLD:
-        assert "hacore join root@NODE --replace" in cluster.run(name, "hacore status").stdout
-        cluster.run_ok(name, "hacore join root@alpha --replace --yes")
+        assert "hacore node join root@NODE --replace" in cluster.run(name, "hacore status").stdout
+        cluster.run_ok(name, "hacore node join root@alpha --replace --yes")
     cluster.settle()
     assert not (cluster.shared / "twice").exists()
     assert len(site.list_starts("alpha")) <= len(own_starts) + 1, "only the old majority may have started it again"
@@ -109,7 +109,7 @@ def test_old_majority_starts_nothing_next_to_a_restored_cluster(cluster: Deploye
     cluster.follow(iter(read_steps(PAGE)), "The result")
     site = Site(cluster, is_pair=False)
     site.add_services()
-    cluster.run_ok("alpha", "hacore backup /srv/shared/cluster.hacore")
+    cluster.run_ok("alpha", "hacore cluster backup /srv/shared/cluster.hacore")
     for name in OLD:
         site.power_off(name)
     cluster.destroy("alpha")

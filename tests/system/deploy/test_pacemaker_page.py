@@ -28,7 +28,7 @@ SWITCH_ROOT = ROOTS[13].with_name("switch")
 pytestmark = [*DEPLOY_MARKS, needs("cc", "losetup", "/dev/loop-control", str(SWITCH_ROOT))]
 
 DISK_BYTES = 256 * 2**20
-MANAGER_PROCESSES = {"pacemaker": "/pacemaker(d|-execd) ", "hacore": "hacore -C /etc/hacore node"}
+MANAGER_PROCESSES = {"pacemaker": "/pacemaker(d|-execd) ", "hacore": "hacore -C /etc/hacore daemon node"}
 
 PREPARE_FOR_SBD = """
 for unit in corosync pacemaker postgresql; do rm -f etc/systemd/system/multi-user.target.wants/$unit.service; done

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from hacore import __version__
-from hacore.admin.cli import COMMANDS
+from hacore.admin.cli import SECTIONS
 from tests.support.needs import needs
 from tests.support.systemd_machine import ROOT
 
@@ -34,4 +34,6 @@ def test_unpacked_package_runs(package: Path, tmp_path: Path) -> None:
     units = {path.name for path in tmp_path.glob("lib/systemd/system/*")}
     assert units == {path.name for path in ROOT.glob("packaging/systemd/*")}
     manual = run("man", "--warnings=mac", "--local-file", "usr/share/man/man1/hacore.1.gz")
-    assert [name for name in COMMANDS if f"Usage: hacore {name} " not in manual] == []
+    assert [
+        name for title in filter(None, SECTIONS) for name in SECTIONS[title] if f"Usage: hacore {name} " not in manual
+    ] == []

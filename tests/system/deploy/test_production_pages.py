@@ -86,7 +86,7 @@ def check_renewal(cluster: DeployedCluster) -> None:
 def replace_machine(cluster: DeployedCluster, name: str, authority: str) -> None:
     cluster.destroy(name)
     cluster.run_ok(name, read_steps(PAGE)[0][1][0])
-    assert "add --replace" in cluster.run(name, f"hacore join root@{authority}").stderr
+    assert "add --replace" in cluster.run(name, f"hacore node join root@{authority}").stderr
     assert "already runs a member" in cluster.run(name, read_steps(PAGE)[1][1][0]).stderr
     ((_, (commands,)),) = read_steps(HOWTO / "replace-node.md")
     cluster.run_ok(name, commands.replace("alpha", authority))

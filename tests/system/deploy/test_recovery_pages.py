@@ -32,7 +32,7 @@ def test_witness_continues_and_another_survivor_joins_it(cluster: DeployedCluste
     cluster.run_ok("beta", "systemctl stop hacore etcd")
     cluster.destroy("alpha")
     assert not cluster.find_web_service()
-    assert "a witness lacks the keys" in cluster.run("gamma", "hacore recover --yes").stderr
+    assert "a witness lacks the keys" in cluster.run("gamma", "hacore cluster recover --yes").stderr
     lend_keys, remove_keys = read_blocks(HOWTO / "lost-majority.md", "On a witness")
     cluster.run_annotated(lend_keys)
     for step in read_steps(HOWTO / "lost-majority.md"):
@@ -69,7 +69,7 @@ def lose_the_majority(cluster: DeployedCluster) -> None:
     assert "beta still answers" in cluster.run("gamma", recover).stderr
     cluster.destroy("beta")
     for command in ("status", "doctor"):
-        assert "hacore recover" in cluster.run_ok("gamma", f"hacore {command} || true")
+        assert "hacore cluster recover" in cluster.run_ok("gamma", f"hacore {command} || true")
     cluster.interrupt_at_each_step("gamma", recover.splitlines()[0])
     cluster.run_ok("gamma", f"{recover}\nhacore start proc:web --wait 120")
     assert [*cluster.find_web_service()] == ["gamma"]
@@ -104,7 +104,7 @@ def restore_a_backup(cluster: DeployedCluster) -> None:
 
 def replace_the_first_machine_by_another(cluster: DeployedCluster) -> None:
     cluster.machines["alpha"].power_off()
-    cluster.run_ok("beta", "timeout 120 sh -c 'until hacore member remove alpha; do sleep 2; done'")
+    cluster.run_ok("beta", "timeout 120 sh -c 'until hacore node remove alpha; do sleep 2; done'")
     assert cluster.list_voters("beta") == ["beta", "gamma"]
     cluster.add_empty_machine("delta")
     cluster.run_ok("delta", f"{INSTALL}\nhacore join root@gamma")

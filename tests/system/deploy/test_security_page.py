@@ -57,7 +57,7 @@ def check_root(cluster: DeployedCluster) -> None:
     cluster.run_ok("beta", "hacore add proc:id --node alpha --command 'id -un > /run/id; exec sleep 999' --wait 60")
     assert cluster.run_ok("alpha", "hacore start proc:id --wait 60 &> /dev/null; cat /run/id") == "root\n"
     assert "chmod o= /etc/hacore/token" in cluster.run("alpha", "hacore doctor").stdout
-    assert cluster.run_ok("beta", "cd; hacore member invite delta 10.0.0.4 > file; stat -c %a file") == "600\n"
+    assert cluster.run_ok("beta", "cd; hacore node invite delta 10.0.0.4 > file; stat -c %a file") == "600\n"
     cluster.run_ok("beta", "hacore init --tls --rotate certificates | grep 'ssh root@gamma' | sh")
     history = cluster.run_ok("alpha", "hacore history -n 99")
     assert all(it in history for it in ("invite delta", "the node beta", "the witness gamma", "--rotate certificates"))
@@ -122,7 +122,7 @@ def check_witness(cluster: DeployedCluster) -> None:
     files = cluster.run_ok("gamma", "find /etc/hacore /etc/etcd /var/lib/hacore -type f -printf '%f '")
     assert set(files.split()) == {"hacore.toml", "origin", "ca.pem", "member.pem", "member.key"}
     assert "run this on a node" in cluster.run("gamma", "hacore stop proc:app").stderr
-    assert "no certificate authority" in cluster.run("gamma", "hacore member invite delta 10.0.0.4").stderr
+    assert "no certificate authority" in cluster.run("gamma", "hacore node invite delta 10.0.0.4").stderr
     passwords = cluster.run_ok("alpha", "cd /etc/hacore; cat *password authority/root-password").split()
     assert cluster.run("gamma", f"grep -rF -e {' -e '.join(passwords)} /var/lib/etcd").returncode == 1
 
@@ -137,20 +137,20 @@ def check_ports(cluster: DeployedCluster) -> None:
         assert "already in use" in run_as(cluster, "nobody", f"{PYTHON} {shlex.quote(bind)}", "beta")
     cluster.run_ok("beta", "systemctl start hacore")
     cluster.settle()
-    cluster.run_ok("alpha", "hacore update alpha -- true")
+    cluster.run_ok("alpha", "hacore node update alpha -- true")
     assert "UDP port" not in cluster.run("alpha", "hacore doctor").stdout
 
 
 def check_stolen_witness(cluster: DeployedCluster) -> None:
-    assert "add --stolen" in cluster.run("alpha", "hacore member remove gamma").stderr
-    assert "are a pair" in cluster.run_ok("alpha", "hacore member remove gamma --stolen --yes")
+    assert "add --stolen" in cluster.run("alpha", "hacore node remove gamma").stderr
+    assert "are a pair" in cluster.run_ok("alpha", "hacore node remove gamma --stolen --yes")
     assert cluster.run("gamma", ask_peer_port("/etc/etcd/member")).returncode
     cluster.wait_for("the metrics", lambda: "hacore_store_up 1.0" in cluster.run_ok("alpha", FETCH_METRICS))
 
 
 def check_stolen_peer(cluster: DeployedCluster) -> None:
     """The last machine of a pair has no second member to bridge the restarts of its etcd."""
-    assert "cluster nodes: alpha\n" in cluster.run_ok("alpha", "hacore member remove beta --stolen --yes")
+    assert "cluster nodes: alpha\n" in cluster.run_ok("alpha", "hacore node remove beta --stolen --yes")
     assert cluster.list_voters("alpha") == ["alpha"]
     assert cluster.run("beta", ask_peer_port("/etc/etcd/member")).returncode
 

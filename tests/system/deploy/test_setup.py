@@ -1,4 +1,4 @@
-"""`hacore create`, `hacore join` and the package off the straight path: variants, interruptions and refusals."""
+"""`cluster create`, `node join` and the package off the straight path: variants, interruptions and refusals."""
 
 import json
 import re
@@ -64,18 +64,20 @@ def test_etcd_in_use_is_left_alone(cluster: DeployedCluster) -> None:
     before = [cluster.run(name, f"set +e; {fingerprint}").stdout for name in ("alpha", "beta")]
     assert "is in use" in cluster.run("alpha", CREATE).stderr
     cluster.run_ok("gamma", CREATE)
-    assert "is in use" in cluster.run("alpha", "hacore join root@gamma").stderr
-    assert "already configured" in cluster.run("beta", "hacore join root@gamma").stderr
+    assert "is in use" in cluster.run("alpha", "hacore node join root@gamma").stderr
+    assert "already configured" in cluster.run("beta", "hacore node join root@gamma").stderr
     assert [cluster.run(name, f"set +e; {fingerprint}").stdout for name in ("alpha", "beta")] == before
-    assert "is in use" in cluster.run("alpha", "systemctl disable --now etcd; hacore join root@gamma").stderr
+    assert "is in use" in cluster.run("alpha", "systemctl disable --now etcd; hacore node join root@gamma").stderr
     assert cluster.run("alpha", "systemctl is-active etcd || systemctl is-enabled etcd").returncode
-    assert "join with --name beta" in cluster.run("beta", "hacore join root@gamma --name other").stderr
+    assert "join with --name beta" in cluster.run("beta", "hacore node join root@gamma --name other").stderr
     assert "correct its `endpoints`" in cluster.run("gamma", CREATE.replace("10.0.0.2", "10.0.0.22")).stderr
 
     cluster.add_empty_machine("delta")
     cluster.run_ok("delta", INSTALL)
-    assert "another machine is running as gamma" in cluster.run("delta", "hacore join root@gamma --name gamma").stderr
-    assert "etcd runs on delta, gamma\n" in cluster.run_ok("delta", "hacore join root@gamma")
+    assert (
+        "another machine is running as gamma" in cluster.run("delta", "hacore node join root@gamma --name gamma").stderr
+    )
+    assert "etcd runs on delta, gamma\n" in cluster.run_ok("delta", "hacore node join root@gamma")
 
 
 def test_two_nodes_and_a_witness_survive_the_loss_of_a_node(cluster: DeployedCluster) -> None:
@@ -121,7 +123,7 @@ def test_upgrade_without_a_freeze_resets_no_node(cluster: DeployedCluster) -> No
     for name in others:
         cluster.run_ok(name, "systemctl stop etcd")
     cluster.set_version("99.1")
-    assert "then run: hacore update --installed" in cluster.upgrade(where)
+    assert "then run: hacore node update --installed" in cluster.upgrade(where)
     for name in others:
         cluster.run_ok(name, "systemctl start --no-block etcd")
     cluster.settle()
@@ -134,9 +136,9 @@ def test_upgrade_without_a_freeze_resets_no_node(cluster: DeployedCluster) -> No
     assert "ocf:stuck is in error" in cluster.upgrade(where)
     assert re.search("proc:web +started, running", cluster.run_ok(where, "hacore status"))
     assert cluster.running_versions()[where] == __version__
-    assert "hacore update --installed" in cluster.run(where, "hacore doctor").stdout
+    assert "hacore node update --installed" in cluster.run(where, "hacore doctor").stdout
 
-    cluster.run_ok(where, "rm /run/stuck; hacore set ocf:stuck --state disabled; hacore update --installed")
+    cluster.run_ok(where, "rm /run/stuck; hacore set ocf:stuck --state disabled; hacore node update --installed")
     assert cluster.running_versions()[where] == "99.2"
     assert (cluster.find_web_service(), cluster.reset_machines()) == (web, set())
 

@@ -76,7 +76,9 @@ def test_machine_that_is_lost_with_its_bmc_needs_a_confirmation(pair: Site) -> N
         pair.wait_for_message("beta", "its devices fail")
         assert pair.list_starts("alpha")[-1] == "alpha"
         pair.cluster.run_ok("beta", read_blocks(GUIDE, "Take over by hand")[0])
-    assert "confirmed with `hacore recover` that alpha was off" in pair.cluster.run_ok("beta", "hacore history alpha")
+    assert "confirmed with `hacore cluster recover` that alpha was off" in pair.cluster.run_ok(
+        "beta", "hacore history alpha"
+    )
 
 
 def test_outdated_password_is_reported(pair: Site) -> None:
@@ -89,10 +91,10 @@ def test_outdated_password_is_reported(pair: Site) -> None:
         wait_for_output("hacore status", "a fence device of alpha fails on beta")
         assert "alpha has no working fence device" in pair.cluster.run("beta", "hacore plan node-down alpha").stdout
         pair.power_off("alpha")
-        wait_for_output("hacore metrics", "hacore_store_up 0")
+        wait_for_output("hacore cluster metrics", "hacore_store_up 0")
         for command in ("status", "doctor", "why waiting"):
             wait_for_output(f"hacore {command} 2>&1", "fence_ipmilan status")
-        wait_for_output("hacore metrics", "fence_device_failed")
+        wait_for_output("hacore cluster metrics", "fence_device_failed")
         pair.cluster.run_ok("beta", f"cp {file}.right {file}")
 
 

@@ -316,7 +316,7 @@ def test_write_at_the_quota_is_unavailable_and_not_sent_again(start_member: Any)
     with closing(EtcdStore((member.url, member.url), TIMEOUT_S)) as store:
         answer = store.transact({}, {"a": 1})
     assert isinstance(answer, Unavailable)
-    assert "hacore document repair-store" in answer.reason
+    assert "hacore cluster repair" in answer.reason
     assert member.request_count == 1
 
 

@@ -538,7 +538,7 @@ def test_damaged_store_is_refused_until_it_is_repaired(
     spoil(directory := cluster.path("pve1", name))
     action = required_action(open_store("pve1"))
     assert message in action
-    assert "hacore document repair-store" in action
+    assert "hacore cluster repair" in action
     assert PmxcfsStore.repair(directory, tmp_path / "copy.zip", MAX_WAIT_S) == 0
     assert read_after_recovery(open_store("pve1"), directory) == Snapshot({}, 0)
 
@@ -549,7 +549,7 @@ def test_repair_keeps_the_newest_head_and_a_copy_of_the_others(
     """A backup is copied over the directory. The command leaves an intact store alone, and needs all nodes."""
     directory, store = cluster.path("pve1", name), open_store("pve1")
     (tmp_path / "hacore.toml").write_text(f'node = "pve1"\n[store]\nengine = "pmxcfs"\npath = "{directory}"\n')
-    repair = partial(CliRunner().invoke, main, ["-C", str(tmp_path), "document", "repair-store"])
+    repair = partial(CliRunner().invoke, main, ["-C", str(tmp_path), "cluster", "repair"])
     backup = {path.name: path.read_text() for path in directory.glob("*.0.new")}
     assert store.transact({}, {"lock": "taken"}) == Committed(1)
     assert repair().output == "the store is not damaged\n"

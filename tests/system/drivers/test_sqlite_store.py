@@ -82,7 +82,7 @@ def make_foreign(path: Path) -> None:
 
 
 BAD_FILES: dict[str, tuple[Callable[[Path], object], str]] = {
-    "missing": (Path.unlink, "run `hacore create`"),
+    "missing": (Path.unlink, "run `hacore cluster create`"),
     "directory": (make_directory, "not a file"),
     "fifo": (make_fifo, "not a file"),
     "empty": (lambda path: os.truncate(path, 0), "not a hacore store"),

@@ -217,7 +217,7 @@ def test_guest_that_was_migrated_by_hand_is_not_started_a_second_time(move: Move
 def test_guest_outlives_the_beginning_of_a_shutdown(move: Move, policy: str) -> None:
     """systemd must leave the guest, libvirtd and ssh to hacore, also without libvirt-guests."""
     _, shutdowns = move.client.disk.read_counters()
-    move.source.run_ok(f"hacore settings set shutdown_policy={policy}; {FULL_SPEED}; systemctl poweroff --no-block")
+    move.source.run_ok(f"hacore cluster set shutdown_policy={policy}; {FULL_SPEED}; systemctl poweroff --no-block")
     move.cluster.wait_for("the end of the shutdown", lambda: not move.source.is_on())
     was_rebooted = move.client.wait_for_answer(move.target).boot != move.boot
     move.source.power_off()

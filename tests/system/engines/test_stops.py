@@ -67,7 +67,7 @@ def test_container_of_a_script_keeps_its_service_running_on_the_node(cluster: En
         machine.write("/srv/app/run", "cd /srv/app; docker compose $1")
         machine.write_unit("app", ONESHOT, "ExecStart=sh /srv/app/run 'up -d'", "ExecStop=sh /srv/app/run down")
     start(cluster, "unit:app")
-    cluster.wait_for("the warning", lambda: cluster.b.has("hacore status | grep 'hacore dismiss container:app'"))
+    cluster.wait_for("the warning", lambda: cluster.b.has("hacore status | grep 'hacore node dismiss container:app'"))
     assert "may belong to it" in cluster.b.run("hacore relocate unit:app b").stderr
     assert cluster.a.is_running("app")
     cluster.b.run_ok("hacore set unit:app --holds container:app; hacore relocate unit:app b")

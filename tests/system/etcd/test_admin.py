@@ -1,4 +1,4 @@
-"""The users and members that `hacore create` and `hacore join` set up, on real members of etcd."""
+"""The users and members that `hacore cluster create` and `hacore node join` set up, on real members of etcd."""
 
 import re
 import subprocess

@@ -169,25 +169,27 @@ def test_cluster_is_created_once(directory: Path, member: EtcdMember) -> None:
     configure(directory, member)
     place = directory / "etc"
     nodes = ["--node", "alpha", "--node", "beta", "--node", "gamma"]
-    assert "unsafe" in run_hacore(directory, "create", *nodes, "--set", "lock_ttl_s=1").stderr
-    assert "twice: beta" in run_hacore(directory, "create", *nodes, "--node", "beta").stderr
-    assert "name" in run_hacore(directory, "create", "--node", "al pha").stderr
+    assert "unsafe" in run_hacore(directory, "cluster", "create", *nodes, "--set", "lock_ttl_s=1").stderr
+    assert "twice: beta" in run_hacore(directory, "cluster", "create", *nodes, "--node", "beta").stderr
+    assert "name" in run_hacore(directory, "cluster", "create", "--node", "al pha").stderr
     with closing(open_store(place, TIMEOUT_S)) as store:
         assert isinstance(store, EtcdStore)
         assert read_snapshot(store)[MEMBERS].revision == 0
-    assert "At most 9.94 s" in run_hacore(directory, "timing", "--preset", "fast").stdout, "with etcd's defaults"
-    made = run_hacore(directory, "create", *nodes, "--set", "missed_rounds=1")
+    assert "At most 9.94 s" in run_hacore(directory, "cluster", "timing", "--preset", "fast").stdout, (
+        "with etcd's defaults"
+    )
+    made = run_hacore(directory, "cluster", "create", *nodes, "--set", "missed_rounds=1")
     assert (made.exit_code, made.stdout) == (0, "cluster nodes: alpha, beta, gamma\n")
-    again = run_hacore(directory, "create", "--node", "delta")
+    again = run_hacore(directory, "cluster", "create", "--node", "delta")
     assert again.exit_code == 1
     assert "already has a cluster, with the nodes alpha, beta, gamma" in again.stderr
     settings = read_settings(place)
     assert settings.timing == {**load_config(place).store.timing, "missed_rounds": 1}
     assert (timing_of(settings).outage_s, timing_of(settings).long_hardware_s) == (8, 4)
     for change in ("timing.outage_s=60", "timing.outage_s="):
-        run_hacore(directory, "settings", "set", change)
+        run_hacore(directory, "cluster", "set", change)
     assert read_settings(place) == settings, "etcd's default is restored"
-    assert "At most" in run_hacore(directory, "timing").stdout
+    assert "At most" in run_hacore(directory, "cluster", "timing").stdout
     status = run_hacore(directory, "status").stdout
     assert "alpha" in status
     assert "no local cluster runs" not in status

@@ -114,9 +114,9 @@ def test_users_of_the_guide(node: Node, member: EtcdMember) -> None:
     run("role", "grant-permission", "hacore", "--prefix=true", "readwrite", "/hacore/")
     run("role", "grant-permission", "hacore-metrics", "--prefix=true", "read", "/hacore/")
     run("auth", "enable")
-    created = CliRunner().invoke(main, ["-C", str(node.directory), "create", "--node", "alpha"])
+    created = CliRunner().invoke(main, ["-C", str(node.directory), "cluster", "create", "--node", "alpha"])
     assert created.exit_code == 0, created.output
-    metrics = CliRunner().invoke(main, ["-C", str(node.directory), "metrics"])
+    metrics = CliRunner().invoke(main, ["-C", str(node.directory), "cluster", "metrics"])
     assert "hacore_store_up 1" in metrics.stdout
     assert "hacore_etcd_space_alarm 0" in metrics.stdout
     assert f'hacore_etcd_quota_bytes{{endpoint="{member.url}"}} 2.147483648e+09' in metrics.stdout

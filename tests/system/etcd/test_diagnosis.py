@@ -24,7 +24,7 @@ DOWN, NO_MAJORITY = "etcd_member_down", ("etcd_no_majority", "")
 @pytest.fixture
 def directory(cluster: EtcdCluster, tmp_path: Path) -> Path:
     write_store_config(tmp_path, cluster.urls, f'prefix = "/{tmp_path.name}/"')
-    assert run(tmp_path, "create --node m0").exit_code == 0
+    assert run(tmp_path, "cluster create --node m0").exit_code == 0
     return tmp_path
 
 
@@ -52,11 +52,11 @@ def expect(directory: Path, *keys: tuple[str, str]) -> str:
 def test_dead_members_lead_to_replace_and_then_to_recover(cluster: EtcdCluster, directory: Path) -> None:
     cluster.members[2].kill()
     text = expect(directory, (DOWN, "m2"))
-    assert ("`hacore join --replace`" in text, "hacore recover" in text) == (True, False)
+    assert ("`hacore node join --replace`" in text, "hacore cluster recover" in text) == (True, False)
 
     cluster.net.unplug(1)
     text = expect(directory, NO_MAJORITY, *((DOWN, url) for url in cluster.urls))
-    assert ("hacore recover" in text, "--replace" in text, "MTU" in text) == (True, False, False)
+    assert ("hacore cluster recover" in text, "--replace" in text, "MTU" in text) == (True, False, False)
 
 
 @needs_namespaces
@@ -73,7 +73,7 @@ def test_stopped_processes_are_no_lost_majority(cluster: EtcdCluster, directory:
     for member in cluster.members[1:]:
         member.pause()
     text = expect(directory, *((DOWN, url) for url in cluster.urls))
-    assert ("accepts connections" in text, "MTU" in text, "hacore recover" in text) == (True, False, False)
+    assert ("accepts connections" in text, "MTU" in text, "hacore cluster recover" in text) == (True, False, False)
 
 
 @needs_namespaces
@@ -83,7 +83,7 @@ def test_lost_large_packets_explain_an_outage(cluster: EtcdCluster, directory: P
     for number in range(3):
         cluster.net.drop_large_answers(number)
     text = expect(directory, *(("etcd_packets_lost", url) for url in cluster.urls))
-    assert ("MTU" in text, "--replace" in text, "hacore recover" in text) == (True, False, False)
+    assert ("MTU" in text, "--replace" in text, "hacore cluster recover" in text) == (True, False, False)
 
 
 @needs_namespaces
@@ -101,7 +101,7 @@ def test_wrong_clock_explains_an_outage(tmp_path: Path, monkeypatch: pytest.Monk
         assert "not yet valid" in expect(tmp_path, ("etcd_certificate_rejected", member.url))
         monkeypatch.setattr(etcd_health, "time_of_day_s", lambda: time.time() - 30 * 86400)
         text = expect(tmp_path, ("etcd_clock_differs", member.url))
-    assert ("30 days ahead" in text, "renew" in text, "hacore recover" in text) == (True, False, False)
+    assert ("30 days ahead" in text, "renew" in text, "hacore cluster recover" in text) == (True, False, False)
 
 
 def test_member_that_rejects_the_date_of_the_client_is_not_called_down(tmp_path: Path) -> None:

@@ -50,7 +50,9 @@ class ConfiguredEtcd:
         ]
 
     def read_metric(self, name: str) -> float:
-        (line,) = (row for row in self.run_hacore("metrics").splitlines() if row.startswith(f"hacore_etcd_{name}"))
+        (line,) = (
+            row for row in self.run_hacore("cluster", "metrics").splitlines() if row.startswith(f"hacore_etcd_{name}")
+        )
         return float(line.split()[-1])
 
     def write(self, times: int) -> None:
@@ -90,12 +92,12 @@ def test_writes_are_unavailable_from_the_quota_until_the_alarm_is_disarmed(etcd:
     assert isinstance(etcd.store.read(("",)), Snapshot)
     assert (etcd.read_levels("quota"), etcd.read_metric("space_alarm")) == (["warn", "warn"], 1)
     assert etcd.read_levels("store_unavailable") == ["fail"]
-    assert "hacore document repair-store" in etcd.run_hacore("status")
+    assert "hacore cluster repair" in etcd.run_hacore("status")
 
-    assert "etcd accepts writes" in etcd.run_hacore("document", "repair-store")
+    assert "etcd accepts writes" in etcd.run_hacore("cluster", "repair")
     etcd.write(1)
     assert (etcd.read_levels("quota"), etcd.read_metric("space_alarm")) == ([], 0)
-    assert etcd.run_hacore("document", "repair-store") == "the store is not damaged\n"
+    assert etcd.run_hacore("cluster", "repair") == "the store is not damaged\n"
 
 
 def test_repair_names_the_quota_if_current_data_fills_it(etcd: ConfiguredEtcd) -> None:

@@ -42,7 +42,7 @@ def test_lost_witness_is_reported_wherever_it_matters(cluster: EtcdCluster, tmp_
     """The node m0 has the name of its member, and beta the address of m1. hacore.toml does not list the witness m2."""
     settings = f'engine = "etcd"\nendpoints = {json.dumps(cluster.urls[:2])}\nprefix = "/{fault}/"'
     (tmp_path / CONFIG_NAME).write_text(f"{RISKS}\n[store]\n{settings}")
-    assert run(tmp_path, "create --node m0 --node beta --node other").exit_code == 0
+    assert run(tmp_path, "cluster create --node m0 --node beta --node other").exit_code == 0
     with closing(open_store(tmp_path, 5)) as store:
         store.transact({}, {listener_key("beta"): {"addresses": [cluster.net.address(1)], "port": 9}})
     assert list_warnings(tmp_path) == {}
@@ -57,7 +57,7 @@ def test_lost_witness_is_reported_wherever_it_matters(cluster: EtcdCluster, tmp_
     wait_for("the warning", lambda: list(list_warnings(tmp_path)) == [("etcd_member_down", "m2")])
     assert "the quorum needs all of m0, m1" in list_warnings(tmp_path)["etcd_member_down", "m2"]
     wait_for("the master's count", lambda: count_votes() == Votes(3, {"m0": 1, "beta": 1}))
-    metrics = run(tmp_path, "metrics").stdout.splitlines()
+    metrics = run(tmp_path, "cluster metrics").stdout.splitlines()
     assert {'hacore_etcd_member_up{member="m1"} 1.0', 'hacore_etcd_member_up{member="m2"} 0.0'} <= set(metrics)
 
     assert run(tmp_path, "add proc:web --node m0 --command true").exit_code == 0
@@ -67,15 +67,15 @@ def test_lost_witness_is_reported_wherever_it_matters(cluster: EtcdCluster, tmp_
         assert (failure.exit_code, warning in failure.stdout, "recovered from" in failure.stdout) == (1, True, False)
         assert warning in run(tmp_path, f"plan node-maintenance {node}").stdout
     assert "quorum" not in run(tmp_path, "plan node-down other").output
-    assert "etcd needs beta" in run(tmp_path, "node-maintenance enable beta").stderr
-    assert "etcd needs beta" in run(tmp_path, "update beta -- true").stderr
+    assert "etcd needs beta" in run(tmp_path, "node drain beta").stderr
+    assert "etcd needs beta" in run(tmp_path, "node update beta -- true").stderr
 
 
 @needs_namespaces
 def test_members_whose_large_packets_are_lost_are_not_called_down(cluster: EtcdCluster, tmp_path: Path) -> None:
     settings = f'engine = "etcd"\nendpoints = {json.dumps(cluster.urls[:1])}\nprefix = "/mtu/"'
     (tmp_path / CONFIG_NAME).write_text(f"{RISKS}\n[store]\n{settings}")
-    assert run(tmp_path, "create --node m0").exit_code == 0
+    assert run(tmp_path, "cluster create --node m0").exit_code == 0
     for number in (1, 2):
         cluster.net.drop_large_answers(number)
     warnings = list_warnings(tmp_path)
@@ -100,11 +100,11 @@ def test_missing_votes_are_reported_wherever_they_matter(tmp_path: Path) -> None
         (tmp_path / CONFIG_NAME).write_text(f'{RISKS}\n[store]\nengine = "etcd"\nendpoints = ["{member.url}"]')
         with closing(open_store(tmp_path, 5)) as store:
             wait_for_answer(store)
-            assert run(tmp_path, "create --node only --node beta --node other").exit_code == 0
+            assert run(tmp_path, "cluster create --node only --node beta --node other").exit_code == 0
             store.transact({}, {ETCD_KEY: {"only": member.url, "beta": ""}})
         warnings = list_warnings(tmp_path)
         assert [*warnings] == [("etcd_too_few_members", ""), ("node_without_vote", "beta")]
-        metrics, plan = run(tmp_path, "metrics").stdout, run(tmp_path, "plan node-down other").stdout
+        metrics, plan = run(tmp_path, "cluster metrics").stdout, run(tmp_path, "plan node-down other").stdout
     for (code, subject), text in warnings.items():
         assert (f'hacore_warning{{code="{code}",subject="{subject}"}} 1.0' in metrics, text in plan) == (True, True)
 
@@ -125,9 +125,9 @@ def test_expiring_certificate_is_reported(tmp_path: Path, expiring: str, subject
         (tmp_path / CONFIG_NAME).write_text(f'{RISKS}\n[store]\nengine = "etcd"\nendpoints = ["{member.url}"]\n{files}')
         with closing(open_store(tmp_path, 5)) as store:
             wait_for_answer(store)
-        run(tmp_path, "create --node alpha")
+        run(tmp_path, "cluster create --node alpha")
         ((key, text),) = list_warnings(tmp_path).items()
         assert (key, "expires in 10 days" in text) == (("certificate_expiring", subject.format(tmp_path)), True)
-        lines = run(tmp_path, "metrics").stdout.splitlines()
+        lines = run(tmp_path, "cluster metrics").stdout.splitlines()
     expiries = sorted(float(line.split()[1]) for line in lines if line.startswith("hacore_certificate_expiry"))
     assert [round((at_s - now.timestamp()) / 86400) for at_s in expiries] == [10, LIFETIME.days]

@@ -62,10 +62,10 @@ def test_upgrade_is_no_failure(cluster: Cluster, sid: str, options: str) -> None
     assert not a.has("journalctl -u hacore | grep -E 'service_exited|_failed'"), cluster.describe()
 
     with hold_upgrade(cluster, a, sid, DPKG):
-        a.run_ok("hacore update --installed")  # as hacore's own postinst does
+        a.run_ok("hacore node update --installed")  # as hacore's own postinst does
     wait_until_running(cluster, programs, a, exits=0)
 
-    a.run_ok(f"DEBIAN_FRONTEND=noninteractive hacore update a -- {APT} < /dev/null && mariadb-admin ping")
+    a.run_ok(f"DEBIAN_FRONTEND=noninteractive hacore node update a -- {APT} < /dev/null && mariadb-admin ping")
     wait_until_running(cluster, programs, a, exits=0)
     assert not options or a.run_ok("cat /run/starts") == "\n"
 

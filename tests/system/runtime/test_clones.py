@@ -61,7 +61,7 @@ def check_refused(cluster: ProcessCluster, clone: Path) -> None:
 
 def silence_while_frozen(cluster: ProcessCluster) -> list[int]:
     """Leave node1 as in the middle of a reload: its services run, without lock or heartbeats."""
-    cluster.run_ok("disarm", "--wait", "60")
+    cluster.run_ok("cluster", "pause", "--wait", "60")
     daemons = [cluster.daemon_pid("node1", kind) for kind in ("crm", "lrm")]
     for pid in daemons:
         cluster.pause(pid)
@@ -75,10 +75,10 @@ def test_clone_is_refused_and_reported(cluster: ProcessCluster, clone: Path) -> 
     cluster.set_power("node1", "off")
     check_refused(cluster, clone)
     cluster.set_power("node1", "on")
-    cluster.run_ok("arm")
+    cluster.run_ok("cluster", "resume")
     cluster.settle()
     assert "another machine has tried to run as node1" in cluster.run_hacore("status").stdout
-    assert 'hacore_refused_machines{node="node1"} 1' in cluster.run_hacore("metrics").stdout
+    assert 'hacore_refused_machines{node="node1"} 1' in cluster.run_hacore("cluster", "metrics").stdout
     findings = json.loads(run_hacore(clone, "doctor", "--json").stdout)
     assert [finding["level"] for finding in findings if finding["code"] == "node_not_registered"] == ["fail"]
 

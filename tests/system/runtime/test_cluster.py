@@ -123,8 +123,8 @@ def test_companion_of_a_group_is_stopped_and_started_on_its_own(cluster: Process
     command = "echo $$ >> {}; exec sleep 600".format
     run("add", "group:shop", "--node=node1", "--members=proc:sql", f"--set=sql.command={command(tmp_path / 'sql')}")
     run("add", "proc:extra", "--node=node1", "--command", command(tmp_path / "extra"))
-    cluster.run_ok("rules", "add", "with-shop", "proc:extra", "group:shop", "--together")
-    cluster.run_ok("rules", "add", "needs-shop", "proc:extra", "--requires", "group:shop")
+    cluster.run_ok("cluster", "rule", "with-shop", "proc:extra", "group:shop", "--together")
+    cluster.run_ok("cluster", "rule", "needs-shop", "proc:extra", "--requires", "group:shop")
     run("start", "group:shop")
     run("start", "proc:extra")
     [database_starts, extra_starts] = count_starts()
@@ -149,7 +149,7 @@ def test_start_order_and_failed_member_are_explained(cluster: ProcessCluster, tm
         return str(json.loads(cluster.run_hacore("why", "waiting", "group:g", "--json").stdout)["short"])
 
     settings = [f"--set={name}.command=echo I am {name}; echo $$ > {tmp_path / name}; exec sleep 600" for name in "abc"]
-    cluster.run_ok("rules", "add", "late", "group:g", "--after", "proc:absent")
+    cluster.run_ok("cluster", "rule", "late", "group:g", "--after", "proc:absent")
     cluster.run_ok("add", "group:g", "--node", "node1", "--members", "proc:a,proc:b,proc:c", *settings, "--wait=0")
     cluster.wait_for("the rule in the summary", lambda: "after proc:absent" in read_summary())
     assert "after proc:absent" in cluster.run_hacore("start", "group:g", "--wait", "0.1").stderr
@@ -173,7 +173,7 @@ def test_dependent_on_another_node_stops_first_and_restarts(cluster: ProcessClus
     def await_starts(count: int) -> None:
         cluster.wait_for("the dependent's start", lambda: log.read_text().count("+client") == count)
 
-    cluster.run_ok("rules", "add", "needs", "proc:client", "--requires", "proc:server")
+    cluster.run_ok("cluster", "rule", "needs", "proc:client", "--requires", "proc:server")
     for name, node in {"server": "node1", "client": "node2"}.items():
         command = f"trap 'echo -{name} >> {log}; exit' TERM; echo $$ > {tmp_path / name}; echo +{name} >> {log}"
         cluster.run_ok("add", f"proc:{name}", "--node", node, "--command", f"{command}; sleep 600 & wait", *wait)
@@ -354,13 +354,13 @@ def test_maintenance_drains_a_node_and_returns_its_services(cluster: ProcessClus
     before = cluster.running_services()
     node = before[WEB][0]
     there = {sid for sid in before if before[sid][0] == node}
-    cluster.run_ok("node-maintenance", "enable", node, "--wait", str(MAX_WAIT_S / 2))
+    cluster.run_ok("node", "drain", node, "--wait", str(MAX_WAIT_S / 2))
     cluster.wait_for("the services to run elsewhere", lambda: cluster.has_failed_over(node))
     during = cluster.running_services()
     assert {sid for sid in before if before[sid] != during[sid]} == there
     cluster.wait_for("the node's watchdog to be closed", lambda: cluster.host_status()[node]["watchdog_s"] is None)
     assert lrm_of(cluster.read(), node).mode == "maintenance"
-    cluster.run_ok("node-maintenance", "disable", node, "--wait", str(MAX_WAIT_S / 2))
+    cluster.run_ok("node", "resume", node, "--wait", str(MAX_WAIT_S / 2))
     cluster.wait_for("the services to come back", cluster.is_settled)
     after = cluster.running_services()
     assert {sid for sid in after if after[sid][0] == node} == there
@@ -370,11 +370,11 @@ def test_disarmed_cluster_has_no_watchdog_and_its_services_run_on(cluster: Proce
     before = cluster.running_services()
     busy = {node for node, _ in before.values()}
     assert all(cluster.host_status()[node]["watchdog_s"] for node in busy)
-    cluster.run_ok("disarm", "--wait", str(MAX_WAIT_S / 2))
+    cluster.run_ok("cluster", "pause", "--wait", str(MAX_WAIT_S / 2))
     assert {machine["watchdog_s"] for machine in cluster.host_status().values()} == {None}
     assert {record.state for record in cluster.status().services.values()} == {"freeze"}
     assert cluster.running_services() == before
-    cluster.run_ok("arm", "--wait", str(MAX_WAIT_S / 2))
+    cluster.run_ok("cluster", "resume", "--wait", str(MAX_WAIT_S / 2))
     cluster.wait_for("the services to thaw", cluster.is_settled)
     assert cluster.running_services() == before
     assert all(cluster.host_status()[node]["watchdog_s"] for node in busy)
@@ -417,11 +417,11 @@ def check_refusal(answer: subprocess.CompletedProcess[str], *words: str) -> None
 
 
 def test_node_without_a_store_is_refused(tmp_path: Path) -> None:
-    check_refusal(run_hacore(tmp_path / "none", "node", "node1"), "no store at", str(tmp_path / "none"))
+    check_refusal(run_hacore(tmp_path / "none", "daemon", "node", "node1"), "no store at", str(tmp_path / "none"))
     assert not (tmp_path / "none").exists()
 
 
-@pytest.mark.parametrize("words", [("local", "up"), ("node", "node1")])
+@pytest.mark.parametrize("words", [("local", "up"), ("daemon", "node", "node1")])
 @pytest.mark.parametrize("content", [b"", b"not a database, though long enough to be taken for one" * 100])
 def test_invalid_store_is_refused(tmp_path: Path, words: tuple[str, ...], content: bytes) -> None:
     store_path(tmp_path).write_bytes(content)
@@ -430,7 +430,7 @@ def test_invalid_store_is_refused(tmp_path: Path, words: tuple[str, ...], conten
     assert not (tmp_path / "nodes").exists()
 
 
-@pytest.mark.parametrize("words", [("local", "up"), ("node", "node1")])
+@pytest.mark.parametrize("words", [("local", "up"), ("daemon", "node", "node1")])
 def test_damaged_store_is_refused(tmp_path: Path, words: tuple[str, ...]) -> None:
     path = store_path(tmp_path)
     SqliteStore.create(path)
@@ -449,11 +449,13 @@ def test_directory_that_cannot_be_created_is_refused(tmp_path: Path) -> None:
 
 
 def test_node_that_is_not_a_member_is_refused(cluster: ProcessCluster) -> None:
-    check_refusal(cluster.run_hacore("node", "node9"), "node9 is not a node of this cluster; its nodes: node1, node2")
+    check_refusal(
+        cluster.run_hacore("daemon", "node", "node9"), "node9 is not a node of this cluster; its nodes: node1, node2"
+    )
 
 
 def test_incomplete_cluster_is_completed(tmp_path: Path) -> None:
-    """``hacore create`` was killed after creating the store, before writing its documents."""
+    """``hacore cluster create`` was killed after creating the store, before writing its documents."""
     SqliteStore.create(store_path(tmp_path))
     create(tmp_path, ["node1", "node2"], TIMING)
     create(tmp_path, ["node3"], {})

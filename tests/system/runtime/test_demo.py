@@ -96,7 +96,7 @@ def check_story(events: list[Event]) -> None:
 
 def check_with_tlc(directory: Path) -> None:
     """Check the traces against the specification with TLC."""
-    answer = CliRunner().invoke(main, ["trace", "check", "--tla", str(directory)])
+    answer = CliRunner().invoke(main, ["protocol", "trace", "--tla", str(directory)])
     assert answer.exit_code == 0, answer.output
     assert answer.output.count("steps follow the specification") == len(SERVICES)
 

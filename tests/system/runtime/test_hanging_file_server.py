@@ -109,7 +109,7 @@ def test_cluster_warns_restarts_and_moves_after_an_exemption(tmp_path: Path) -> 
         cluster.settle()
         server.send_signal(signal.SIGSTOP)
         cluster.wait_for("the warning", lambda: len(list_warnings(cluster)) == len(cluster.nodes))
-        assert f"`hacore settings set exempt_mounts={tmp_path}/backup`" in list_warnings(cluster)[0]["remedy"]
+        assert f"`hacore cluster set exempt_mounts={tmp_path}/backup`" in list_warnings(cluster)[0]["remedy"]
 
         _, pid = cluster.running_services()[SID]
         assert f"{SID} would stay down" in cluster.run_hacore("relocate", SID, "node2").stderr
@@ -118,7 +118,7 @@ def test_cluster_warns_restarts_and_moves_after_an_exemption(tmp_path: Path) -> 
         cluster.run_ok("restart", SID, "--wait", "120")
         assert cluster.running_services()[SID][0] == "node1"
 
-        cluster.run_ok("settings", "set", f"exempt_mounts={tmp_path}/backup/")
+        cluster.run_ok("cluster", "set", f"exempt_mounts={tmp_path}/backup/")
         cluster.wait_for("the end of the warning", lambda: not list_warnings(cluster))
         cluster.run_ok("relocate", SID, "node2", "--wait", "120")
         assert not cluster.hardware_events("watchdog_reset")

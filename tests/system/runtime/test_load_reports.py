@@ -54,9 +54,9 @@ def test_reported_sizes_limit_a_start_and_reported_usage_causes_one_move(cluster
     cluster.wait_for("the warning", lambda: "proc:huge cannot start: it needs" in cluster.run_hacore("status").stdout)
     assert cluster.read()[LOAD_REPORT.key("node1")] == written
 
-    cluster.run_ok("settings", "set", "scheduler=dynamic")
+    cluster.run_ok("cluster", "set", "scheduler=dynamic")
     cluster.wait_for("the usage", lambda: has_measured(1))
     cluster.run_ok("set", "proc:a", "--no-rebalance")
-    cluster.run_ok("settings", "set", "rebalance=true")
+    cluster.run_ok("cluster", "set", "rebalance=true")
     cluster.wait_for("the usage after a move", lambda: has_measured(2))
     assert list(read_reports()["node1"].service_usages) == ["proc:a"]

@@ -14,7 +14,7 @@ def test_timing_changes_while_services_run(tmp_path: Path) -> None:
     with closing(ProcessCluster(tmp_path)) as cluster:
         cluster.settle()
         before = cluster.running_services()
-        cluster.run_ok("settings", "set", "timing.round_s=1.5", "timing.hardware_s=12", "--wait", "80")
+        cluster.run_ok("cluster", "set", "timing.round_s=1.5", "timing.hardware_s=12", "--wait", "80")
         cluster.settle()
         assert cluster.running_services() == before, cluster.format_timeline()
         assert cluster.hardware_events("watchdog_reset") == []
@@ -47,5 +47,5 @@ def test_node_that_could_not_start_again_does_not_restart(tmp_path: Path) -> Non
         cluster.wait_for("the error", lambda: CONFIG_NAME in log.read_text())
         config.unlink()
         assert cluster.daemon_pids("node1", "lrm") == lrm
-        cluster.run_ok("settings", "set", "timing.reboot_s=60", "--wait", "85")
+        cluster.run_ok("cluster", "set", "timing.reboot_s=60", "--wait", "85")
         assert cluster.running_services() == before

@@ -167,7 +167,7 @@ def test_metrics_show_whether_the_own_crm_answers(alpha: Alpha) -> None:
     wait_until(alpha.load_monitor_copy)
     for node, is_up in (("alpha", 1.0), ("beta", 0.0)):
         (alpha.home / "hacore.toml").write_text(f'node = "{node}"\nstate = "{alpha.home}"')
-        assert f"hacore_node_up {is_up}" in run_hacore(alpha.home, "metrics").stdout.splitlines()
+        assert f"hacore_node_up {is_up}" in run_hacore(alpha.home, "cluster", "metrics").stdout.splitlines()
 
 
 def test_replayed_request_is_ignored_and_a_repeated_one_is_not(alpha: Alpha) -> None:
@@ -298,7 +298,7 @@ def test_crm_restarts_during_an_outage_and_operators_see_the_extensions(tmp_path
         running, secret = cluster.running_services(), PeerDirectory.of(cluster.read()).keys.lease
 
         def is_extended() -> bool:
-            text = cluster.run_hacore("metrics").stdout
+            text = cluster.run_hacore("cluster", "metrics").stdout
             return all(f'hacore_lease_extenders{{node="{node}"}} 3' in text for node in cluster.nodes)
 
         with closing(sqlite3.connect(store_path(cluster.directory), timeout=MAX_WAIT_S)) as blocker:

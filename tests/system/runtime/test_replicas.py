@@ -58,7 +58,7 @@ def test_outdated_node_is_used_only_after_its_resynchronisation(cluster: Process
     def wait_for_record(*nodes: str) -> None:
         cluster.wait_for(f"the record {nodes}", lambda: read_current(cluster.read(), NAME) == [*nodes])
 
-    cluster.run_ok("replica", "claim", NAME, "--node", "node1")  # without daemons
+    cluster.run_ok("node", "claim", NAME, "--node", "node1")  # without daemons
     set_device("node1", "resyncing", True, False)
     set_device("node2", "resyncing", False, True, False, 47)
     cluster.bring_up()
@@ -69,7 +69,7 @@ def test_outdated_node_is_used_only_after_its_resynchronisation(cluster: Process
     set_device("node2", "connected", True, True)
     set_device("node1", "connected", True, True)
     wait_for_record("node1", "node2")
-    assert cluster.run_hacore("replica", "claim", NAME, "--node", "node2").returncode == 1
+    assert cluster.run_hacore("node", "claim", NAME, "--node", "node2").returncode == 1
 
     set_device("node1", "disconnected", True, False)
     wait_for_record("node1")

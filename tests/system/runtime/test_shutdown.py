@@ -50,13 +50,13 @@ def find_nodes(cluster: ProcessCluster) -> dict[str, str]:
 
 def test_services_return_after_a_shutdown_of_a_disarmed_node_and_of_the_cluster(cluster: ProcessCluster) -> None:
     before = find_nodes(cluster)
-    cluster.run_ok("disarm", "--wait", "60")
+    cluster.run_ok("cluster", "pause", "--wait", "60")
     shut_down(cluster, "node1")
     cluster.set_power("node1", "on")
     cluster.wait_for("the node", lambda: cluster.status().nodes["node1"] == "online")
-    cluster.run_ok("shutdown")
+    cluster.run_ok("cluster", "shutdown")
     assert (cluster.running_services(), len(cluster.detector_events("down"))) == ({}, len(before))
-    assert "hacore shutdown --cancel" in cluster.run_hacore("status").stdout
+    assert "hacore cluster shutdown --cancel" in cluster.run_hacore("status").stdout
     cluster.set_power("node3", "off")
     cluster.set_power("node3", "on")
     cluster.settle()
@@ -66,9 +66,9 @@ def test_services_return_after_a_shutdown_of_a_disarmed_node_and_of_the_cluster(
 
 def test_cluster_shutdown_is_explained_and_cancelled(cluster: ProcessCluster) -> None:
     before = find_nodes(cluster)
-    cluster.run_ok("shutdown")
+    cluster.run_ok("cluster", "shutdown")
     assert "the cluster is shut down" in cluster.run_hacore("why", "waiting").stdout
-    cluster.run_ok("shutdown", "--cancel")
+    cluster.run_ok("cluster", "shutdown", "--cancel")
     cluster.settle()
     assert find_nodes(cluster) == before
 
@@ -84,7 +84,7 @@ def test_shutdown_during_a_reload_has_the_services_recovered(cluster: ProcessClu
 
 
 def test_shutdown_during_a_reload_stops_the_services_without_the_store(cluster: ProcessCluster) -> None:
-    cluster.run_ok("disarm", "--wait", "60")
+    cluster.run_ok("cluster", "pause", "--wait", "60")
     before = set(cluster.daemon_pids("node1"))
     with closing(sqlite3.connect(store_path(cluster.directory), MAX_WAIT_S)) as connection:
         connection.execute("ALTER TABLE documents RENAME TO away")

@@ -36,7 +36,7 @@ class InterruptedCluster(ProcessCluster):
 def run_cluster(tmp_path: Path, kind: type[ProcessCluster] = ProcessCluster) -> Iterator[ProcessCluster]:
     with closing(kind(tmp_path, boot_s=600.0, timing=TIMING)) as cluster:
         cluster.settle()
-        cluster.run_ok("settings", "set", "hang_limit_s=15")
+        cluster.run_ok("cluster", "set", "hang_limit_s=15")
         yield cluster
         assert cluster.detector_events("overlap") == []
 
@@ -53,7 +53,7 @@ def check_failover_of_killed_service(cluster: ProcessCluster, sid: str, warning:
     node, pid = cluster.running_services()[sid]
     os.kill(pid, signal.SIGKILL)
     cluster.wait_for("the service to be shown as unknown", is_shown_as_unknown)
-    assert f'hacore_service_running{{service="{sid}"}} 1' not in cluster.run_hacore("metrics").stdout
+    assert f'hacore_service_running{{service="{sid}"}} 1' not in cluster.run_hacore("cluster", "metrics").stdout
     assert "waits for nothing" not in cluster.run_hacore("why", "waiting", sid).stdout
     cluster.wait_for("the failover", lambda: cluster.has_failed_over(node))
     assert [event["node"] for event in cluster.hardware_events("watchdog_reset")] == [node]

@@ -30,7 +30,7 @@ def test_start_order_waits_until_the_unit_is_active(tmp_path: Path) -> None:
         for name in ("db", *RULES):
             cluster.add(f"unit:{name}", "--state stopped")
         for name, rule in RULES.items():
-            a.run_ok(f"hacore rules add {name}-order unit:{name} {rule}")
+            a.run_ok(f"hacore cluster rule {name}-order unit:{name} {rule}")
         a.run_ok("hacore start unit:db; hacore start unit:app; hacore start unit:report")
 
         cluster.wait_for("unit:db to be shown as running", lambda: cluster.find_node("unit:db"))

@@ -1,4 +1,4 @@
-"""``hacore update`` on a cluster of real processes: its effects, refusals, and interrupted updates."""
+"""``hacore node update`` on a cluster of real processes: its effects, refusals, and interrupted updates."""
 
 import os
 import shutil
@@ -43,7 +43,7 @@ def cluster(shared_cluster: ProcessCluster) -> Iterator[ProcessCluster]:
 
 def start_update(cluster: ProcessCluster, node: str, *words: str) -> "subprocess.Popen[str]":
     """Start an update in the background."""
-    wanted = hacore_command(cluster.directory, "update", node, "--", *words)
+    wanted = hacore_command(cluster.directory, "node", "update", node, "--", *words)
     return subprocess.Popen(wanted, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, cwd=ROOT)
 
 
@@ -56,7 +56,7 @@ def test_command_runs_while_the_lrm_is_down_and_no_service_is_touched(cluster: P
     running, daemons, init = cluster.running_services(), cluster.daemon_pids(node), cluster.host_status()[node]["pid"]
     looked, threads = tmp_path / "looked", list_threads(init)
     look = f"sleep 1; for each in lrm crm; do flock -n {cluster.home(node)}/$each.lock echo $each is down || true; done"
-    answer = cluster.run_hacore("update", node, "--", "sh", "-c", f"{{ {look}; }} > {looked}")
+    answer = cluster.run_hacore("node", "update", node, "--", "sh", "-c", f"{{ {look}; }} > {looked}")
     assert answer.returncode == 0, answer.stderr + cluster.format_timeline()
     assert looked.read_text() == "lrm is down\n"
     assert cluster.running_services() == running
@@ -71,7 +71,7 @@ def test_command_runs_while_the_lrm_is_down_and_no_service_is_touched(cluster: P
 def test_all_nodes_one_after_the_other(cluster: ProcessCluster, tmp_path: Path) -> None:
     running = cluster.running_services()
     listed = tmp_path / "listed"
-    answer = cluster.run_hacore("update", "--rolling", "--", "sh", "-c", f"echo x >> {listed}")
+    answer = cluster.run_hacore("node", "update", "--rolling", "--", "sh", "-c", f"echo x >> {listed}")
     assert (answer.returncode, answer.stdout) == (0, "updated: node1, node2, node3\n"), answer.stderr
     assert listed.read_text() == "x\n" * 3
     assert cluster.running_services() == running
@@ -79,7 +79,7 @@ def test_all_nodes_one_after_the_other(cluster: ProcessCluster, tmp_path: Path) 
 
 def test_rolling_update_stops_at_the_first_failure(cluster: ProcessCluster, tmp_path: Path) -> None:
     there = f"sh -c 'echo {{node}} >> {tmp_path}/asked; test {{node}} != node2'"
-    answer = cluster.run_hacore("update", "--rolling", "--via", there, "--", "true")
+    answer = cluster.run_hacore("node", "update", "--rolling", "--via", there, "--", "true")
     assert answer.returncode == INCOMPLETE
     assert "stopped at node2" in answer.stderr
     assert (tmp_path / "asked").read_text() == "node1\nnode2\n"
@@ -88,7 +88,7 @@ def test_rolling_update_stops_at_the_first_failure(cluster: ProcessCluster, tmp_
 @pytest.mark.slow
 def test_failed_command_is_reported_after_the_node_is_restored(cluster: ProcessCluster) -> None:
     running = cluster.running_services()
-    answer = cluster.run_hacore("update", "node2", "--", "sh", "-c", "exit 7")
+    answer = cluster.run_hacore("node", "update", "node2", "--", "sh", "-c", "exit 7")
     assert answer.returncode == INCOMPLETE
     assert "back to its previous state, but the command exited with 7" in answer.stderr
     assert cluster.running_services() == running
@@ -101,7 +101,7 @@ def test_broken_version_never_replaces_a_running_one(cluster: ProcessCluster, tm
         (tmp_path / "hacore" / module).touch()
     running, kept = cluster.running_services(), [cluster.daemon_pid("node3", daemon) for daemon in ("watchdog", "crm")]
     broken = cluster.directory / CONFIG_NAME
-    command = own_command(cluster.directory, "update", "node3", "--", "sh", "-c", f"echo 'nod = 1' > {broken}")
+    command = own_command(cluster.directory, "node", "update", "node3", "--", "sh", "-c", f"echo 'nod = 1' > {broken}")
     try:
         answer = subprocess.run(command, capture_output=True, text=True, timeout=MAX_WAIT_S, check=False, cwd=tmp_path)
     finally:
@@ -123,7 +123,7 @@ def test_update_that_breaks_a_plug_in_is_incomplete(tmp_path: Path, monkeypatch:
     with closing(ProcessCluster(tmp_path, timing=TIMING)) as cluster:
         cluster.settle()
         running = cluster.running_services()
-        answer = cluster.run_hacore("update", "node3", "--", "rm", str(module))
+        answer = cluster.run_hacore("node", "update", "node3", "--", "rm", str(module))
         assert answer.returncode == INCOMPLETE, answer.stderr
         assert "the daemons have restarted, but cannot load type 'disk'" in answer.stderr
         assert cluster.running_services() == running
@@ -134,7 +134,9 @@ def test_installed_version_is_checked_even_if_another_one_updates_the_node(
 ) -> None:
     """As when the virtual environment of a checkout is active. That version does not run after the update."""
     shutil.copytree(ROOT / "hacore", tmp_path / "hacore")
-    command = own_command(cluster.directory, "update", "node3", "--", "rm", str(tmp_path / "hacore" / "__main__.py"))
+    command = own_command(
+        cluster.directory, "node", "update", "node3", "--", "rm", str(tmp_path / "hacore" / "__main__.py")
+    )
     variables = {**os.environ, "PYTHONPATH": str(tmp_path)}
     answer = subprocess.run(command, capture_output=True, text=True, timeout=MAX_WAIT_S, check=False, env=variables)
     assert answer.returncode == 0, answer.stderr
@@ -150,7 +152,7 @@ def test_lrm_restarts_after_a_killed_update(cluster: ProcessCluster, tmp_path: P
         cluster.wait_for("the LRM to be gone", lambda: not cluster.daemon_pids("node1", "lrm"))
         time.sleep(1.0)  # long enough for the node to have started another
         assert cluster.daemon_pids("node1", "lrm") == []
-        second = cluster.run_hacore("update", "node2", "--", "true")
+        second = cluster.run_hacore("node", "update", "node2", "--", "true")
         assert second.returncode == REFUSED
         assert "node1 is being updated" in second.stderr
         (child,) = (int(pid) for pid in Path(f"/proc/{updating.pid}/task/{updating.pid}/children").read_text().split())
@@ -161,16 +163,16 @@ def test_lrm_restarts_after_a_killed_update(cluster: ProcessCluster, tmp_path: P
     os.kill(child, signal.SIGKILL)  # the command has outlived the update
     assert cluster.daemon_pid("node1", "lrm") != lrm
     assert cluster.running_services() == running
-    again = cluster.run_hacore("update", "node1", "--", "true")
+    again = cluster.run_hacore("node", "update", "node1", "--", "true")
     assert again.returncode == REFUSED
-    assert "hacore update node1 --clear" in again.stderr
-    cluster.run_ok("update", "node1", "--clear")
-    assert cluster.run_hacore("update", "node1", "--clear").returncode == REFUSED
-    cluster.run_ok("update", "node1", "--", "true")
+    assert "hacore node update node1 --clear" in again.stderr
+    cluster.run_ok("node", "update", "node1", "--clear")
+    assert cluster.run_hacore("node", "update", "node1", "--clear").returncode == REFUSED
+    cluster.run_ok("node", "update", "node1", "--", "true")
 
 
 def refusal(cluster: ProcessCluster, node: str) -> str:
-    answer = cluster.run_hacore("update", node, "--", "false")
+    answer = cluster.run_hacore("node", "update", node, "--", "false")
     assert answer.returncode == REFUSED, answer.stderr
     return answer.stderr
 
@@ -182,10 +184,10 @@ def state_of(cluster: ProcessCluster, sid: str) -> str:
 
 def test_refusal_names_the_reason(cluster: ProcessCluster) -> None:
     before = {node: cluster.daemon_pids(node) for node in cluster.nodes}
-    assert "`hacore node node9` is not running on this machine" in refusal(cluster, "node9")
+    assert "`hacore daemon node node9` is not running on this machine" in refusal(cluster, "node9")
     update(cluster.store, UPDATE, lambda _: Update("node3"))
     assert "node3 is being updated" in refusal(cluster, "node1")
-    cluster.run_ok("update", "node3", "--clear")
+    cluster.run_ok("node", "update", "node3", "--clear")
     assert {node: cluster.daemon_pids(node) for node in cluster.nodes} == before
 
 

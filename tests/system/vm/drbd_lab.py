@@ -213,7 +213,7 @@ class Lab(ExitStack):
             config = NODE_CONFIG.format(name=server.name, endpoints=endpoints)
             server.run(f"mkdir /etc/hacore; cat > /etc/hacore/hacore.toml <<'END'{config}END")
         (self.path / "hacore.toml").write_text(NODE_CONFIG.format(name="gamma", endpoints=[self.members[WITNESS].url]))
-        self.alpha.run(f"hacore create --node alpha --node beta {TIMING}")
+        self.alpha.run(f"hacore cluster create --node alpha --node beta {TIMING}")
         for server in self.servers:
             server.run("systemctl enable --now --no-block hacore")
 
@@ -293,8 +293,8 @@ class PairLab(Lab):
             server.wait_until_up()
         (create,) = dict(read_sections(GUIDE.with_name("two-machines.md")))["2. The cluster, on alpha only"]
         self.alpha.run(f"{point_guide_to_bmcs(create, self.net.outside, switches).strip()} {TIMING}")
-        invitation = self.alpha.run("hacore member invite beta 10.0.0.2")
-        self.beta.run(f"hacore join --invitation - <<'END'\n{invitation}END")
+        invitation = self.alpha.run("hacore node invite beta 10.0.0.2")
+        self.beta.run(f"hacore node join --invitation - <<'END'\n{invitation}END")
         for name in ("hacore.toml", "ca.pem", "client.pem", "client.key", "password"):
             (self.path / name).write_text(self.alpha.run(f"cat /etc/hacore/{name}"))
 

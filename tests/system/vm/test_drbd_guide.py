@@ -146,7 +146,7 @@ def test_stale_secondary_is_refused_while_the_current_disk_is_missing(shop: Shop
         return bool(status and all(it.device and it.device.link == "connected" for it in status.replicas))
 
     wait_for("a check of the connected replicas", is_reported)
-    assert "no current replica" in stale.try_run("hacore replica claim drbd:shop")[1]
+    assert "no current replica" in stale.try_run("hacore node claim drbd:shop")[1]
     primary.run(f"drbdadm disconnect shop; drbdadm adjust shop; hacore start {GROUP}")
     shop.check()
 

@@ -293,7 +293,7 @@ def fence_without_paths(cluster: GuestCluster) -> None:
     """Remove the only path of the map from alpha, as a pulled cable does, and fence alpha until beta has written."""
     cluster.add_disk_writer(f"-i io_uring {MAP}", if_isolated="kill")
     cut_multipath(cluster, f"{format_reload(NO_PATH)}; echo virtio2 > {VIRTIO_DISKS}/unbind; [ ! -e /dev/vdb ]")
-    assert cluster.run_hacore("fencing", "off", "alpha", "--yes").returncode == 0
+    assert cluster.run_hacore("node", "fence", "alpha", "--yes").returncode == 0
     cluster.await_successor()
 
 

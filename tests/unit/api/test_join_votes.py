@@ -26,7 +26,7 @@ def choose_predecessor(name: str, online: list[str]) -> str:
 
 
 def test_witness_that_only_the_new_machine_cannot_reach_keeps_its_vote() -> None:
-    with pytest.raises(RefusedError, match="hacore member remove witness"):
+    with pytest.raises(RefusedError, match="hacore node remove witness"):
         choose_predecessor("new", online=["a", "b"])
     assert not choose_predecessor("without-vote", online=["a", "b"])
 

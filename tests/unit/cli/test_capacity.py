@@ -35,7 +35,7 @@ def test_options_are_checked_and_exported(full: FakeCluster, tmp_path: Path) -> 
         assert full.run("set", "proc:node1", *bad).exit_code in {1, 2}
     assert full.value(RESOURCES)["proc:node1"] == resource("node1", memory="48G")
     full.run_ok("set", "proc:node1", "--memory", "20G", "--cpus", "1.5", "--priority", "-1", "--no-rebalance")
-    full.run_ok("rules", "add", "spare", "proc:node1", "--avoid", "node2", "--strict")
+    full.run_ok("cluster", "rule", "spare", "proc:node1", "--avoid", "node2", "--strict")
     before = full.run_json("config"), full.value(RULES)
     (file := tmp_path / "cluster.toml").write_text(full.run_ok("export"))
     full.run_ok("set", "proc:node1", "--memory", "0", "--cpus", "0", "--priority", "0", "--rebalance")
@@ -53,7 +53,7 @@ def test_commands_name_the_service_that_does_not_fit(full: FakeCluster) -> None:
         assert f"was on node1; {SHORTAGE}" in full.run("plan", "node-down", "node1").stdout
         assert f"cannot leave node1: {SHORTAGE}" in full.run("plan", "node-maintenance", "node1").stdout
         assert SHORTAGE in full.run_refused("relocate", "proc:node1", "node2")
-        assert SHORTAGE in full.run("node-maintenance", "enable", "node1").output
+        assert SHORTAGE in full.run("node", "drain", "node1").output
         for _ in range(3):
             full.run_round({}, frozenset(NODES))
     assert SHORTAGE in check_goal(partial(drain_node, "node1"), ClusterView(full.snapshot(), 0.0)).text
@@ -66,4 +66,4 @@ def test_overcommitted_node_is_only_reported(full: FakeCluster) -> None:
         full.run_round({}, frozenset(NODES))
     assert list(list_warnings(full, "node_overcommitted")) == ["node1"]
     with full.renew_manager_lock():
-        assert 'hacore_node_memory_limit_bytes{node="node1"} 6.8719476736e+10' in full.run_ok("metrics")
+        assert 'hacore_node_memory_limit_bytes{node="node1"} 6.8719476736e+10' in full.run_ok("cluster", "metrics")

@@ -80,7 +80,7 @@ def test_unsafe_upgrade_has_a_counterexample_with_both_versions(tmp_path: Path) 
 @pytest.mark.slow
 def test_upgrade_to_the_same_tables_passes(tmp_path: Path) -> None:
     old = tmp_path / "old.json"
-    old.write_text(CliRunner().invoke(main, ["tables", "--json"]).output)
+    old.write_text(CliRunner().invoke(main, ["protocol", "tables", "--json"]).output)
     answer = CliRunner().invoke(main, ["protocol", "check", "--quick", "--upgrade", str(old)])
     assert answer.exit_code == 0, answer.output
 

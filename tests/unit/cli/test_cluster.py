@@ -17,8 +17,8 @@ DISARMED = {"disarm": {"mode": "freeze", "state": "disarmed"}}
 @pytest.mark.parametrize(
     ("words", "queued"),
     [
-        (("node-maintenance", "enable", "node2"), "enable-node-maintenance node2"),
-        (("node-maintenance", "disable", "node2"), "disable-node-maintenance node2"),
+        (("node", "drain", "node2"), "enable-node-maintenance node2"),
+        (("node", "resume", "node2"), "disable-node-maintenance node2"),
         (("disarm",), "disarm-ha freeze"),
         (("disarm", "--mode", "ignore"), "disarm-ha ignore"),
     ],
@@ -29,20 +29,20 @@ def test_commands_are_queued(cluster: FakeCluster, words: tuple[str, ...], queue
 
 
 def test_arm_queues_nothing_in_an_armed_cluster(cluster: FakeCluster) -> None:
-    cluster.run_ok("arm", "--wait", "1")
-    cluster.run_ok("disarm")
-    cluster.run_ok("arm")
+    cluster.run_ok("cluster", "resume", "--wait", "1")
+    cluster.run_ok("cluster", "pause")
+    cluster.run_ok("cluster", "resume")
     assert cluster.queued_commands() == ["disarm-ha freeze", "arm-ha"]
 
 
 def test_commands_in_a_disarmed_cluster(cluster: FakeCluster) -> None:
     cluster.put(STATUS, DISARMED)
-    cluster.run_ok("disarm", "--wait", "1")
-    assert "already disarmed (mode freeze)" in cluster.run_refused("disarm", "--mode", "ignore")
-    assert "no service can move; run `hacore arm`" in cluster.run_refused("node-maintenance", "enable", "node1")
-    cluster.run_ok("arm")
-    cluster.run_ok("node-maintenance", "enable", "node1")
-    cluster.run_ok("disarm")
+    cluster.run_ok("cluster", "pause", "--wait", "1")
+    assert "already disarmed (mode freeze)" in cluster.run_refused("cluster", "pause", "--mode", "ignore")
+    assert "no service can move; run `hacore cluster resume`" in cluster.run_refused("node", "drain", "node1")
+    cluster.run_ok("cluster", "resume")
+    cluster.run_ok("node", "drain", "node1")
+    cluster.run_ok("cluster", "pause")
     assert cluster.queued_commands() == ["arm-ha", "enable-node-maintenance node1", "disarm-ha freeze"]
 
 
@@ -53,17 +53,17 @@ def test_unknown_nodes(cluster: FakeCluster, action: str, node: str, reason: str
 
 
 def test_usage_errors(cluster: FakeCluster) -> None:
-    cluster.run_usage_error("disarm", "--mode", "maybe")
+    cluster.run_usage_error("cluster", "pause", "--mode", "maybe")
     cluster.run_usage_error("node-maintenance", "start", "node1")
 
 
 def test_wait_for_maintenance_and_back(populated_cluster: FakeCluster) -> None:
     with populated_cluster.run_master():
-        result = populated_cluster.run("node-maintenance", "enable", "node1", "--wait", "10")
+        result = populated_cluster.run("node", "drain", "node1", "--wait", "10")
         assert result.exit_code == 0, result.output
         assert result.stderr.splitlines()[-1] == "done"
         assert populated_cluster.run_json("status")["services"]["proc:web"]["node"] != "node1"
-        result = populated_cluster.run("node-maintenance", "disable", "node1", "--wait", "10")
+        result = populated_cluster.run("node", "resume", "node1", "--wait", "10")
     assert result.exit_code == 0, result.output
     assert result.stderr.splitlines()[-1] == "done"
 
@@ -71,7 +71,7 @@ def test_wait_for_maintenance_and_back(populated_cluster: FakeCluster) -> None:
 def test_maintenance_of_an_offline_node_can_be_requested_repeatedly(cluster: FakeCluster) -> None:
     with cluster.run_master(online=frozenset({"node1", "node2"})):
         for _ in range(2):
-            result = cluster.run("node-maintenance", "enable", "node3", "--wait", "10")
+            result = cluster.run("node", "drain", "node3", "--wait", "10")
             assert (result.exit_code, result.stderr.splitlines()[-1]) == (0, "done")
 
 
@@ -94,10 +94,10 @@ def test_disarm_names_the_service_in_error_that_it_waits_for() -> None:
 
 def test_wait_for_disarm_and_arm(populated_cluster: FakeCluster) -> None:
     with populated_cluster.run_master():
-        result = populated_cluster.run("disarm", "--wait", "10")
+        result = populated_cluster.run("cluster", "pause", "--wait", "10")
         assert result.exit_code == 0, result.output
         assert result.stderr.splitlines()[-1] == "done"
-        result = populated_cluster.run("arm", "--wait", "10")
+        result = populated_cluster.run("cluster", "resume", "--wait", "10")
     assert result.exit_code == 0, result.output
     assert result.stderr.splitlines()[-1] == "done"
 
@@ -148,19 +148,19 @@ def test_settings_are_shown(cluster: FakeCluster) -> None:
 
 @pytest.mark.parametrize("points", ["backup", "/mnt/a,b", "/"])
 def test_exempt_mounts_must_be_mount_points(cluster: FakeCluster, points: str) -> None:
-    assert "absolute paths" in cluster.run("settings", "set", f"exempt_mounts={points}").stderr
+    assert "absolute paths" in cluster.run("cluster", "set", f"exempt_mounts={points}").stderr
 
 
 def test_settings_are_changed_and_reset(cluster: FakeCluster) -> None:
-    cluster.run_ok("settings", "set", "shutdown_policy=freeze", "rebalance_on_start=true", "timing.round_s=0.5")
+    cluster.run_ok("cluster", "set", "shutdown_policy=freeze", "rebalance_on_start=true", "timing.round_s=0.5")
     assert cluster.value(SETTINGS) == {
         "shutdown_policy": "freeze",
         "rebalance_on_start": True,
         "timing": {"round_s": 0.5},
     }
-    cluster.run_ok("settings", "set", "timing.hardware_s=3")
+    cluster.run_ok("cluster", "set", "timing.hardware_s=3")
     assert cluster.value(SETTINGS)["timing"] == {"round_s": 0.5, "hardware_s": 3}
-    output = cluster.run_ok("settings", "set", "shutdown_policy=", "timing.round_s=", "timing.hardware_s=")
+    output = cluster.run_ok("cluster", "set", "shutdown_policy=", "timing.round_s=", "timing.hardware_s=")
     assert output.splitlines()[0] == "shutdown_policy: default"
     assert cluster.value(SETTINGS) == {"rebalance_on_start": True}
 
@@ -196,17 +196,17 @@ def test_settings_are_changed_and_reset(cluster: FakeCluster) -> None:
     ],
 )
 def test_refused_settings_change_nothing(cluster: FakeCluster, change: str, reason: str) -> None:
-    assert reason in cluster.run_refused("settings", "set", "shutdown_policy=freeze", change)
+    assert reason in cluster.run_refused("cluster", "set", "shutdown_policy=freeze", change)
 
 
 def test_settings_usage_errors(cluster: FakeCluster) -> None:
-    assert "is not NAME=VALUE" in cluster.run_usage_error("settings", "set", "shutdown_policy")
-    cluster.run_usage_error("settings", "set")
+    assert "is not NAME=VALUE" in cluster.run_usage_error("cluster", "set", "shutdown_policy")
+    cluster.run_usage_error("cluster", "set")
     cluster.run_usage_error("settings", "get")
 
 
 def test_shutdown_without_a_master_remains_requested(cluster: FakeCluster) -> None:
-    result = cluster.run("shutdown", "--timeout", "0")
+    result = cluster.run("cluster", "shutdown", "--timeout", "0")
     assert result.exit_code == 3
     assert "no master is elected" in result.stderr
     assert cluster.queued_commands() == ["shutdown-cluster"]
@@ -222,7 +222,7 @@ def test_shutdown_outlasts_an_outage_of_the_store(cluster: FakeCluster, monkeypa
 
     with cluster.run_master(), cluster.replace_sleep(end_outage):
         monkeypatch.setattr(SqliteStore, "read", lambda *_: OUTAGE)
-        result = cluster.run("shutdown", "--timeout", "60")
+        result = cluster.run("cluster", "shutdown", "--timeout", "60")
     assert result.exit_code == 0, result.output
     assert cluster.value(STATUS)["shutdown"]
 
@@ -239,7 +239,7 @@ def test_shutdown_is_queued_once_if_the_answer_is_lost(
 
     monkeypatch.setattr(SqliteStore, "transact", lose_answer)
     with cluster.replace_sleep(monkeypatch.undo):
-        result = cluster.run("shutdown", "--timeout", "2", *words)
+        result = cluster.run("cluster", "shutdown", "--timeout", "2", *words)
     assert "no master is elected" in result.stderr
     assert cluster.queued_commands() == [text]
 
@@ -252,5 +252,5 @@ def test_shutdown_gives_up_at_its_timeout(
 ) -> None:
     monkeypatch.setattr(SqliteStore, call, lambda *_: OUTAGE)
     with cluster.replace_sleep(lambda: None):
-        result = cluster.run("shutdown", "--timeout", "3")
+        result = cluster.run("cluster", "shutdown", "--timeout", "3")
     assert (result.exit_code, text in result.stderr.splitlines()[-1]) == (code, True)

@@ -223,8 +223,8 @@ def test_secrets_in_checks_are_masked(cluster: FakeCluster, write: Write, check:
 
 
 def test_new_rule_shows_no_secret_and_takes_no_mask(cluster: FakeCluster) -> None:
-    assert "5ecret" not in cluster.run_ok("rules", "add", "a", "proc:web", "--check-cmd", "probe --token 5ecret")
-    assert "*** stands for" in cluster.run_refused("rules", "add", "b", "proc:web", "--check-cmd", "***")
+    assert "5ecret" not in cluster.run_ok("cluster", "rule", "a", "proc:web", "--check-cmd", "probe --token 5ecret")
+    assert "*** stands for" in cluster.run_refused("cluster", "rule", "b", "proc:web", "--check-cmd", "***")
 
 
 def test_export_of_checks_without_secrets_can_be_applied(cluster: FakeCluster, write: Write) -> None:

@@ -10,8 +10,9 @@ import pytest
 from click.testing import CliRunner
 
 from hacore.admin import import_without_gc
-from hacore.admin.cli import COMMANDS, HIDDEN, main
+from hacore.admin.cli import main
 from tests.unit.cli.fake_cluster import FakeCluster
+from tests.unit.cli.transcript import compare_with_golden
 
 ROOT = Path(__file__).parents[3]
 
@@ -36,11 +37,10 @@ def test_help(words: tuple[str, ...]) -> None:
     assert len(result.stdout.split("Options:")[0].splitlines()) > 3, "the help text must explain the command"
 
 
-def test_list_has_every_command_that_an_operator_may_need() -> None:
-    text = CliRunner().invoke(main, ["--help"]).stdout
-    shown = {name for line in text.splitlines() if line.startswith("  ") for name in line.split("  ")[1].split(", ")}
-    assert set(COMMANDS) - shown == {"node", "relay", "takeover", "completion", "tables"}  # not for operators
-    assert "`hacore completion -h`" in text
+def test_lists_of_commands(tmp_path: Path) -> None:
+    with compare_with_golden("help", tmp_path) as transcript:
+        for line in ("--help", "node --help", "cluster --help"):
+            transcript.run(line)
 
 
 @pytest.mark.parametrize("columns", [80, 100])
@@ -52,20 +52,12 @@ def test_list_of_commands_fits_on_one_screen(columns: int) -> None:
 
 @pytest.mark.parametrize(
     ("typed", "suggested"),
-    [("up", "local up"), ("check", "protocol check"), ("faults", "sim faults"), ("arm-ha", "arm")],
+    [("up", "local up"), ("check", "protocol check"), ("faults", "sim faults"), ("arm-ha", "cluster resume")],
 )
 def test_unknown_command_suggests_a_replacement(typed: str, suggested: str) -> None:
     result = CliRunner().invoke(main, [typed])
     assert result.exit_code == 2
     assert f"No such command '{typed}'; run `hacore {suggested}`" in result.stderr
-
-
-@pytest.mark.parametrize("name", sorted(COMMANDS.keys() - HIDDEN.keys()))
-def test_listed_summary_is_that_of_the_command(name: str) -> None:
-    command = main.get_command(click.Context(main), name)
-    assert command is not None
-    is_shared = [other.summary for other in COMMANDS.values()].count(COMMANDS[name].summary) > 1
-    assert is_shared or COMMANDS[name].summary == command.get_short_help_str(80)
 
 
 def list_imports(*words: str) -> set[str]:
@@ -82,7 +74,7 @@ def test_list_of_commands_imports_none_of_them() -> None:
     assert own == {"hacore.admin", "hacore.admin.cli", "hacore.core", "hacore.core.errors"}
 
 
-@pytest.mark.parametrize("command", ["status", "relocate proc:web node2", "node-maintenance enable node1"])
+@pytest.mark.parametrize("command", ["status", "relocate proc:web node2", "node drain node1"])
 def test_frequent_command_imports_only_its_part_of_the_api(populated_cluster: FakeCluster, command: str) -> None:
     imported = list_imports("-C", str(populated_cluster.directory), *command.split())
     assert not imported & {

@@ -1,4 +1,4 @@
-"""``hacore create``: a cluster in the store that DIR/hacore.toml names."""
+"""``hacore cluster create``: a cluster in the store that DIR/hacore.toml names."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ def run_hacore(directory: Path, *words: str) -> Result:
 
 
 def test_existing_cluster_is_not_changed(tmp_path: Path) -> None:
-    made = run_hacore(tmp_path / "c", "create", "--node", "alpha", "--node", "beta", "--set", "round_s=0.5")
+    made = run_hacore(tmp_path / "c", "cluster", "create", "--node", "alpha", "--node", "beta", "--set", "round_s=0.5")
     assert (made.exit_code, made.stdout) == (0, "cluster nodes: alpha, beta\n")
-    again = run_hacore(tmp_path / "c", "create", "--node", "gamma")
+    again = run_hacore(tmp_path / "c", "cluster", "create", "--node", "gamma")
     assert again.exit_code == 1
     assert again.stderr == "hacore: the store already has a cluster, with the nodes alpha, beta\n"
     assert read_members(tmp_path / "c") == ["alpha", "beta"]
@@ -33,9 +33,9 @@ def test_existing_cluster_is_not_changed(tmp_path: Path) -> None:
 
 
 def test_setting_overrides_the_preset_in_any_order(tmp_path: Path) -> None:
-    run_hacore(tmp_path, "create", "--node", "alpha", "--set", "pause_s=5", "--preset", "switch-reboot")
+    run_hacore(tmp_path, "cluster", "create", "--node", "alpha", "--set", "pause_s=5", "--preset", "switch-reboot")
     assert read_settings(tmp_path).timing == {"outage_s": 60, "pause_s": 5}
-    assert "outage of 60 s, and a pause of their node of 5 s" in run_hacore(tmp_path, "timing").stdout
+    assert "outage of 60 s, and a pause of their node of 5 s" in run_hacore(tmp_path, "cluster", "timing").stdout
 
 
 @pytest.mark.parametrize(
@@ -49,7 +49,7 @@ def test_setting_overrides_the_preset_in_any_order(tmp_path: Path) -> None:
     ],
 )
 def test_refused_cluster_creates_nothing(tmp_path: Path, words: list[str], code: int, error: str) -> None:
-    answer = run_hacore(tmp_path / "c", "create", *words)
+    answer = run_hacore(tmp_path / "c", "cluster", "create", *words)
     assert answer.exit_code == code
     assert error in answer.stderr
     assert not (tmp_path / "c").exists()
@@ -59,7 +59,7 @@ def test_unprotected_etcd_is_refused_unless_accepted(tmp_path: Path) -> None:
     config = '[store]\nengine = "etcd"\nendpoints = ["http://127.0.0.1:9"]\n'
     for accepted, error in (("", "without TLS"), ('"plain-http"', "without a user")):
         (tmp_path / CONFIG_NAME).write_text(f"accepted_risks = [{accepted}]\n{config}")
-        refused = run_hacore(tmp_path, "create", "--node", "alpha")
+        refused = run_hacore(tmp_path, "cluster", "create", "--node", "alpha")
         assert refused.exit_code == 1
         assert error in refused.stderr
         assert "accepted_risks" in refused.stderr
@@ -79,16 +79,19 @@ def test_wrong_addresses_change_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, nodes: str, code: int, error: str
 ) -> None:
     monkeypatch.setattr("hacore.admin.api.setup.create.find_addresses", lambda: ["192.0.2.1"])
-    answer = run_hacore(tmp_path / "c", "create", "--witness", *(f"--node={node}" for node in nodes.split()))
+    answer = run_hacore(tmp_path / "c", "cluster", "create", "--witness", *(f"--node={node}" for node in nodes.split()))
     assert answer.exit_code == code
     assert re.search(error, answer.stderr)
     assert not (tmp_path / "c").exists()
 
 
 def test_invitation_needs_the_authority_and_a_damaged_one_is_refused(tmp_path: Path) -> None:
-    assert "has no certificate authority" in run_hacore(tmp_path, "member", "invite", "b", "192.0.2.2").stderr
+    assert "has no certificate authority" in run_hacore(tmp_path, "node", "invite", "b", "192.0.2.2").stderr
     (tmp_path / "b.json").write_text('{"name": "b"')
-    assert "b.json is no invitation" in run_hacore(tmp_path, "join", "--invitation", str(tmp_path / "b.json")).stderr
+    assert (
+        "b.json is no invitation"
+        in run_hacore(tmp_path, "node", "join", "--invitation", str(tmp_path / "b.json")).stderr
+    )
 
 
 def test_default_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -72,14 +72,14 @@ def test_invalid_entry_does_not_prevent_other_changes(cluster: FakeCluster) -> N
 
 def test_unknown_settings_are_kept(cluster: FakeCluster) -> None:
     cluster.put(SETTINGS, {"from_a_newer_version": 1, "timing": {"new_s": 1}, "scheduler": 7})
-    cluster.run_ok("settings", "set", "shutdown_policy=freeze")
+    cluster.run_ok("cluster", "set", "shutdown_policy=freeze")
     assert cluster.value(SETTINGS) == {
         "from_a_newer_version": 1,
         "timing": {"new_s": 1},
         "scheduler": 7,
         "shutdown_policy": "freeze",
     }
-    cluster.run_ok("timing")
+    cluster.run_ok("cluster", "timing")
 
 
 def test_nothing_is_changed_while_the_services_are_unknown(cluster: FakeCluster) -> None:
@@ -112,7 +112,7 @@ def test_rule_cannot_be_edited_so_that_it_switches_off_another(cluster: FakeClus
         ["add", "proc:x", "--node", "node1", "--command", "M\udcfcller"],
         ["add", "proc:x", "--node", "node1", "--command", "x", "--comment", "M\udcfcller"],
         ["add", "proc:x", "--node", "node1", "--command", "x", "--set", "environment.A=M\udcfcller"],
-        ["rules", "add", "M\udcfcller", "proc:a", "proc:b", "--apart"],
+        ["cluster", "rule", "M\udcfcller", "proc:a", "proc:b", "--apart"],
     ],
 )
 def test_text_that_cannot_be_stored_is_refused(cluster: FakeCluster, words: list[str]) -> None:

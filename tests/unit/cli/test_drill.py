@@ -33,8 +33,8 @@ def test_nothing_is_moved_without_a_confirmation(cluster: FakeCluster) -> None:
 def test_all_started_services_are_drilled_once_and_keep_their_settings(cluster: FakeCluster) -> None:
     services = {WEB: resource("node1"), "proc:db": resource("node1"), "proc:mail": resource("node2")}
     cluster.put(RESOURCES, {**services, "proc:off": resource("node3", "stopped")})
-    cluster.run_ok("rules", "add", "pair", WEB, "proc:db", "--together")
-    cluster.run_ok("rules", "add", "home", "proc:mail", "--on", "node2")
+    cluster.run_ok("cluster", "rule", "pair", WEB, "proc:db", "--together")
+    cluster.run_ok("cluster", "rule", "home", "proc:mail", "--on", "node2")
     with cluster.run_master():
         cluster.run_ok("start", WEB, "--wait", "9")
         reports = cluster.run_json("drill", "--yes")
@@ -59,9 +59,9 @@ def test_offline_standby_fails_the_drill(cluster: FakeCluster) -> None:
 @pytest.mark.parametrize(
     ("command", "reason"),
     [
-        (f"rules add only {WEB} --on node1 --on node3 --strict", f"a strict rule does not allow {WEB} on node2"),
-        (f"rules add apart {WEB} proc:db --apart", f"{WEB} is kept apart from proc:db on node2"),
-        ("node-maintenance enable node2 --wait 9", "node2 is in maintenance"),
+        (f"cluster rule only {WEB} --on node1 --on node3 --strict", f"a strict rule does not allow {WEB} on node2"),
+        (f"cluster rule apart {WEB} proc:db --apart", f"{WEB} is kept apart from proc:db on node2"),
+        ("node drain node2 --wait 9", "node2 is in maintenance"),
     ],
 )
 def test_excluded_nodes_are_named_with_the_reason(cluster: FakeCluster, command: str, reason: str) -> None:
@@ -95,7 +95,7 @@ def drill_with_dependents(cluster: FakeCluster, health: str) -> Any:
     others = {"proc:app": resource("node2"), "proc:proxy": resource("node3"), "proc:off": resource("node3", "stopped")}
     cluster.put(RESOURCES, {WEB: resource("node1"), **others})
     for name, required in (("app", WEB), ("proxy", "proc:app"), ("off", WEB)):
-        cluster.run_ok("rules", "add", name, f"proc:{name}", "--requires", required)
+        cluster.run_ok("cluster", "rule", name, f"proc:{name}", "--requires", required)
     with cluster.run_master(), cluster.replace_sleep(run_round):
         cluster.run_ok("start", "proc:proxy", "--wait", "9")
         return json.loads(cluster.run("drill", WEB, "--yes", "--timeout", "5", "--json").stdout)[0]

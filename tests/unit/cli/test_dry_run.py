@@ -29,7 +29,7 @@ def configured(cluster: FakeCluster) -> FakeCluster:
         ("stop proc:web --wait 60", "is stopped on node1"),
         ("remove proc:web --stop", "change rules home"),
         ("rules remove home", "remove rules home"),
-        ("settings set scheduler=static --wait 60", "scheduler"),
+        ("cluster set scheduler=static --wait 60", "scheduler"),
     ],
 )
 def test_dry_run_lists_the_change_and_writes_nothing(configured: FakeCluster, words: str, expected: str) -> None:
@@ -50,7 +50,7 @@ def test_dry_run_lists_the_change_and_writes_nothing(configured: FakeCluster, wo
         "stop proc:none",
         "remove proc:web",
         "rules remove other",
-        "settings set timing.lock_ttl_s=1",
+        "cluster set timing.lock_ttl_s=1",
     ],
 )
 def test_dry_run_is_refused_like_the_command(configured: FakeCluster, words: str) -> None:

@@ -87,7 +87,7 @@ def test_changes_of_other_commands_remain(cluster: FakeCluster, edit: Edit) -> N
     cluster.run_ok("set", WEB, "--state", "stopped", "--set", "environment.TOKEN=rotated")
     cluster.run_ok("remove", DB)
     cluster.run_ok("add", "proc:new", "--command", "new", "--wait", "0")
-    cluster.run_ok("settings", "set", "scheduler=static")
+    cluster.run_ok("cluster", "set", "scheduler=static")
     expected = cluster.run_ok("export", "--secrets").replace('"serve"', '"serve2"')
     assert edit("", "y", "--resume", kept).exit_code == 0
     assert cluster.run_ok("export", "--secrets") == expected
@@ -110,7 +110,7 @@ def test_conflict_changes_nothing(cluster: FakeCluster, edit: Edit, script: str,
 
 
 def test_deleted_entries_are_removed_unless_they_may_run(cluster: FakeCluster, edit: Edit) -> None:
-    cluster.run_ok("settings", "set", "scheduler=static")
+    cluster.run_ok("cluster", "set", "scheduler=static")
     with cluster.run_master():
         assert "may be running on node2" in edit(DELETE_DB, "n").stderr
         cluster.run_ok("stop", DB, "--wait", "60")

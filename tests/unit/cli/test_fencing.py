@@ -86,7 +86,7 @@ def test_device_of_another_node_is_refused(cluster: FakeCluster, node: str) -> N
 
 def test_other_settings_keep_the_devices(cluster: FakeCluster) -> None:
     cluster.run_ok("fencing", "add", "node1", "fence_pdu")
-    cluster.run_ok("settings", "set", "shutdown_policy=freeze")
+    cluster.run_ok("cluster", "set", "shutdown_policy=freeze")
     assert list(stored_devices(cluster)) == ["node1"]
 
 
@@ -127,13 +127,13 @@ def test_confirmation_that_a_node_is_off(cluster: FakeCluster) -> None:
 
 
 def test_node_is_fenced_by_hand_after_a_confirmation(cluster: FakeCluster) -> None:
-    assert "Aborted" in cluster.run("fencing", "off", "node1").output
+    assert "Aborted" in cluster.run("node", "fence", "node1").output
     assert cluster.queued_commands() == []
-    cluster.run_ok("fencing", "off", "node1", "--yes")
+    cluster.run_ok("node", "fence", "node1", "--yes")
     assert cluster.queued_commands() == ["fence node1"]
-    assert "node9 is not a node of this cluster" in cluster.run_refused("fencing", "off", "node9", "--yes")
+    assert "node9 is not a node of this cluster" in cluster.run_refused("node", "fence", "node9", "--yes")
     cluster.put(STATUS, {"disarm": {"mode": "freeze", "state": "disarmed"}})
-    assert "the cluster is disarmed" in cluster.run_refused("fencing", "off", "node1", "--yes")
+    assert "the cluster is disarmed" in cluster.run_refused("node", "fence", "node1", "--yes")
 
 
 def test_usage_errors(cluster: FakeCluster) -> None:

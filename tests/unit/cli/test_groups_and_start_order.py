@@ -17,7 +17,7 @@ def test_group_is_added_shown_and_changed(cluster: FakeCluster) -> None:
     cluster.put(lrm_key("node1"), {"exits": {"group:shop/proc:app": 2}})
     shown = " ".join(cluster.run("status").output.split())
     assert "member proc:app 2 of 2 in group:shop was unknown unexpected exits: 2" in shown
-    assert 'hacore_member_exits_total{member="proc:app",service="group:shop"} 2' in cluster.run_ok("metrics")
+    assert 'hacore_member_exits_total{member="proc:app",service="group:shop"} 2' in cluster.run_ok("cluster", "metrics")
     assert "has not been started on this machine" in cluster.run_refused("logs", "proc:app")
     cluster.run_ok("set", "group:shop", "--set", "redis.stop_timeout_s=5")
     assert "version" not in cluster.value(RESOURCES)["group:shop"], "it needs no restart"
@@ -47,20 +47,20 @@ def test_member_is_no_service(cluster: FakeCluster) -> None:
     cluster.run_ok(*SHOP)
     assert "group:shop manages" in cluster.run_refused("add", "proc:app", "--node", "node2", "--command", "true")
     assert "is a member of group:shop" in cluster.run_refused("restart", "proc:app")
-    assert "is a member of group:shop" in cluster.run_refused("rules", "add", "r", "proc:web", "--after", "proc:app")
+    assert "is a member of group:shop" in cluster.run_refused("cluster", "rule", "r", "proc:web", "--after", "proc:app")
 
 
 def test_cycles_are_refused_and_not_followed(cluster: FakeCluster) -> None:
-    assert "vm:1 after vm:2, or after 300 s" in cluster.run_ok("rules", "add", "a", "vm:1", "--after", "vm:2")
-    cluster.run_ok("rules", "add", "b", "vm:2", "--after", "vm:3", "--strict")
-    assert "vm:3 after vm:1" in cluster.run_refused("rules", "add", "c", "vm:3", "--after", "vm:1")
-    assert "vm:4 after vm:4" in cluster.run_refused("rules", "add", "c", "vm:4", "--after", "vm:4")
+    assert "vm:1 after vm:2, or after 300 s" in cluster.run_ok("cluster", "rule", "a", "vm:1", "--after", "vm:2")
+    cluster.run_ok("cluster", "rule", "b", "vm:2", "--after", "vm:3", "--strict")
+    assert "vm:3 after vm:1" in cluster.run_refused("cluster", "rule", "c", "vm:3", "--after", "vm:1")
+    assert "vm:4 after vm:4" in cluster.run_refused("cluster", "rule", "c", "vm:4", "--after", "vm:4")
     cluster.put(RULES, {**cluster.value(RULES), "c": {"type": "start-order", "resources": ["vm:3"], "after": ["vm:2"]}})
     assert [line.split()[1] for line in cluster.run_ok("rules").splitlines()] == ["followed", *["infeasible"] * 2]
 
 
 def test_status_shows_a_waiting_start(cluster: FakeCluster) -> None:
-    cluster.run_ok("rules", "add", "boot", "proc:web", "--after", "proc:db", "--timeout", "60")
+    cluster.run_ok("cluster", "rule", "boot", "proc:web", "--after", "proc:db", "--timeout", "60")
     cluster.put(STATUS, {"services": {"proc:web": {"state": "started", "node": "node1", "request_id": "1"}}})
     assert "proc:web starts after proc:db, or after a wait of 60 s" in cluster.run("status").output
 

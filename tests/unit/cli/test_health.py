@@ -60,7 +60,7 @@ def test_status_and_metrics_show_the_health(cluster: FakeCluster) -> None:
         cluster.write(**make_report("node1", "1", health=health))
         status = json.loads(cluster.run("status", "--json").stdout)
         assert code in [warning["code"] for warning in status["warnings"]]
-        assert f'hacore_warning{{code="{code}",subject="group:new"}} 1' in cluster.run("metrics").stdout
+        assert f'hacore_warning{{code="{code}",subject="group:new"}} 1' in cluster.run("cluster", "metrics").stdout
     lines = [" ".join(line.replace("was ", "").split()) for line in cluster.run("status").stdout.splitlines()]
     assert "service group:new started, unknown node1 requested started unhealthy: unit:db: no answer" in lines
     assert "member unit:db 1 of 2 in group:new running unhealthy: no answer" in lines

@@ -155,7 +155,7 @@ def warned(cluster: FakeCluster) -> FakeCluster:
     ],
 )
 def test_service_with_a_warning_stays(warned: FakeCluster, words: tuple[str, ...]) -> None:
-    assert f"`hacore dismiss {MOUNT}`" in warned.run_refused(*words)
+    assert f"`hacore node dismiss {MOUNT}`" in warned.run_refused(*words)
 
 
 @pytest.mark.parametrize("words", [("dismiss", MOUNT), ("set", DB, "--holds", MOUNT)])
@@ -176,9 +176,9 @@ def test_stopped_service_cannot_declare_what_it_has_left(warned: FakeCluster) ->
 
 
 def test_dismissal_needs_a_warning_and_outlasts_a_cluster_file(warned: FakeCluster, tmp_path: Path) -> None:
-    assert "no warning names mount:/mnt" in warned.run_refused("dismiss", "mount:/mnt")
+    assert "no warning names mount:/mnt" in warned.run_refused("node", "dismiss", "mount:/mnt")
     file = tmp_path / "cluster.toml"
     file.write_text(warned.run_ok("export"))
-    assert f"{DB}, {WEB}" in warned.run_ok("dismiss", MOUNT)
+    assert f"{DB}, {WEB}" in warned.run_ok("node", "dismiss", MOUNT)
     warned.run_ok("apply", str(file))
     assert resources_of(warned.snapshot())[WEB].dismissed == [MOUNT]

@@ -22,7 +22,7 @@ def is_declared(cluster: FakeCluster) -> bool:
 )
 def test_service_outranks_the_setting(cluster: FakeCluster, service: str, setting: str, expected: bool) -> None:
     cluster.put(RESOURCES, {WEB: resource("node1", if_isolated="reset")})
-    cluster.run_ok("settings", "set", f"if_isolated={setting}")
+    cluster.run_ok("cluster", "set", f"if_isolated={setting}")
     assert not is_declared(cluster)
     cluster.run_ok("set", WEB, "--if-isolated", service)
     assert is_declared(cluster) == expected

@@ -25,7 +25,7 @@ def settle(cluster: FakeCluster, *commands: str) -> None:
 def ordered(cluster: FakeCluster) -> FakeCluster:
     """APP starts only after FIRST. All services run."""
     cluster.put(RESOURCES, {FIRST: resource("node1"), APP: resource("node2"), DB: resource("node3")})
-    settle(cluster, f"rules add order {APP} --after {FIRST} --strict")
+    settle(cluster, f"cluster rule order {APP} --after {FIRST} --strict")
     return cluster
 
 
@@ -56,19 +56,19 @@ def test_restart_of_a_frozen_service_is_refused_only_if_the_predecessor_stays_do
 
 
 def test_required_service_stays_while_its_dependent_could_not_start_again(ordered: FakeCluster) -> None:
-    settle(ordered, f"rules add needs {APP} --requires {DB}")
+    settle(ordered, f"cluster rule needs {APP} --requires {DB}")
     settle(ordered, f"stop {FIRST}")
     assert BLOCKED in ordered.run_refused("restart", DB)
     assert BLOCKED in ordered.run_refused("relocate", DB, "node1")
-    settle(ordered, "node-maintenance enable node3")
+    settle(ordered, "node drain node3")
     assert ordered.value(RESOURCES)[DB]["node"] == "node3"
 
 
 def test_rule_that_requires_a_stopped_service_is_refused(ordered: FakeCluster) -> None:
     settle(ordered, f"stop {FIRST}")
-    refusal = ordered.run_refused("rules", "add", "needs", DB, "--requires", FIRST)
+    refusal = ordered.run_refused("cluster", "rule", "needs", DB, "--requires", FIRST)
     assert f"{DB} starts only after {FIRST}, which does not run" in refusal
-    settle(ordered, f"stop {DB}", f"rules add needs {DB} --requires {FIRST}")
+    settle(ordered, f"stop {DB}", f"cluster rule needs {DB} --requires {FIRST}")
 
 
 def test_restart_is_refused_while_its_node_lacks_something(ordered: FakeCluster) -> None:
@@ -100,17 +100,17 @@ def test_restart_is_refused_if_this_machine_would_refuse_the_start(
         ordered.run_ok("restart", FIRST, "--dry-run")
 
 
-@pytest.mark.parametrize("command", [f"relocate {DB} node1", f"migrate {DB} node1", "node-maintenance enable node3"])
+@pytest.mark.parametrize("command", [f"relocate {DB} node1", f"migrate {DB} node1", "node drain node3"])
 @pytest.mark.parametrize(("node", "victim"), [("node3", DB), ("node2", APP)])
 def test_move_is_refused_while_a_mount_hangs(ordered: FakeCluster, command: str, node: str, victim: str) -> None:
-    settle(ordered, f"rules add needs {APP} --requires {DB}")
+    settle(ordered, f"cluster rule needs {APP} --requires {DB}")
     ordered.put(f"mounts/{node}", ["/mnt/backup"])
     refusal = ordered.run_refused(*command.split())
     assert f"{victim} would stay down" in refusal
-    assert "`hacore settings set exempt_mounts=/mnt/backup`" in refusal
+    assert "`hacore cluster set exempt_mounts=/mnt/backup`" in refusal
     preview = command.replace(" enable", "")
     assert "would stay down" in ordered.run("plan", *preview.split()).output
-    ordered.run_ok("settings", "set", "exempt_mounts=/mnt/backup")
+    ordered.run_ok("cluster", "set", "exempt_mounts=/mnt/backup")
     ordered.run_ok(*command.split())
 
 
@@ -122,7 +122,7 @@ def test_hanging_mount_permits_moves_that_need_no_flush(cluster: FakeCluster) ->
     assert "would stay down" in cluster.run_refused("relocate", "vm:100", "node2")
     for sid in (APP, DB, "vm:100"):
         cluster.run_ok("migrate", sid, "node2")
-    cluster.run_ok("node-maintenance", "enable", "node1")
+    cluster.run_ok("node", "drain", "node1")
 
 
 def test_mount_that_hung_before_the_boot_prevents_no_move(ordered: FakeCluster) -> None:

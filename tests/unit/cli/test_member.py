@@ -8,12 +8,12 @@ from tests.unit.cli.fake_cluster import NODES, FakeCluster, resource
 
 
 def test_add_and_remove(cluster: FakeCluster) -> None:
-    assert cluster.run_ok("member", "add", "node4") == "cluster nodes: node1, node2, node3, node4\n"
-    assert "already" in cluster.run_refused("member", "add", "node4")
+    assert cluster.run_ok("node", "add", "node4") == "cluster nodes: node1, node2, node3, node4\n"
+    assert "already" in cluster.run_refused("node", "add", "node4")
     cluster.put(STATUS, {"nodes": {"node4": "unknown"}})
-    cluster.run_ok("member", "remove", "node4")
+    cluster.run_ok("node", "remove", "node4")
     assert cluster.value(MEMBERS) == NODES
-    assert "not a node of this cluster" in cluster.run_refused("member", "remove", "node4")
+    assert "not a node of this cluster" in cluster.run_refused("node", "remove", "node4")
 
 
 REMOVAL_OBSTACLES = {
@@ -30,13 +30,13 @@ REMOVAL_OBSTACLES = {
 @pytest.mark.parametrize("obstacle", REMOVAL_OBSTACLES)
 def test_node_in_use_cannot_be_removed(cluster: FakeCluster, obstacle: str) -> None:
     cluster.put(*REMOVAL_OBSTACLES[obstacle])
-    assert cluster.run_refused("member", "remove", "node1")
+    assert cluster.run_refused("node", "remove", "node1")
 
 
 @pytest.mark.parametrize(
     ("node_state", "state", "advice"),
     [
-        ("online", "started", "node-maintenance enable node1"),
+        ("online", "started", "node drain node1"),
         ("online", "stopped", "relocate proc:web NODE"),
         ("unknown", "stopped", "relocate proc:web NODE"),
         ("unknown", "freeze", "fencing confirm node1` if it is off, or `hacore status"),
@@ -45,12 +45,12 @@ def test_node_in_use_cannot_be_removed(cluster: FakeCluster, obstacle: str) -> N
 def test_advice_fits_the_remaining_services(cluster: FakeCluster, node_state: str, state: str, advice: str) -> None:
     record = {"state": state, "node": "node1", "request_id": "1"}
     cluster.put(STATUS, {"nodes": {"node1": node_state}, "services": {"proc:web": record}})
-    assert cluster.run_refused("member", "remove", "node1").endswith(f"run `hacore {advice}`")
+    assert cluster.run_refused("node", "remove", "node1").endswith(f"run `hacore {advice}`")
 
 
 def test_removal_that_would_switch_off_a_rule_is_refused(cluster: FakeCluster) -> None:
-    cluster.run_ok("rules", "add", "spread", "proc:a", "proc:b", "proc:c", "--apart")
-    assert "would switch off rule spread" in cluster.run_refused("member", "remove", "node3")
+    cluster.run_ok("cluster", "rule", "spread", "proc:a", "proc:b", "proc:c", "--apart")
+    assert "would switch off rule spread" in cluster.run_refused("node", "remove", "node3")
     assert cluster.value(MEMBERS) == NODES
-    cluster.run_ok("member", "add", "node4")
-    cluster.run_ok("member", "remove", "node3")
+    cluster.run_ok("node", "add", "node4")
+    cluster.run_ok("node", "remove", "node3")

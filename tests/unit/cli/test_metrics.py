@@ -1,4 +1,4 @@
-"""``hacore metrics``."""
+"""``hacore cluster metrics``."""
 
 import asyncio
 import re
@@ -29,7 +29,7 @@ def read_metrics(cluster: FakeCluster) -> dict[str, float]:
     """Return the metrics by name and labels. Checks that each has a type and occurs once."""
     metrics: dict[str, float] = {}
     described: set[str] = set()
-    for line in cluster.run_ok("metrics").splitlines():
+    for line in cluster.run_ok("cluster", "metrics").splitlines():
         if line.startswith("# TYPE "):
             name, kind = line.split()[2:]
             assert kind in {"gauge", "counter"}
@@ -82,7 +82,7 @@ def test_warnings_with_the_same_code_and_subject_are_one_series(cluster: FakeClu
 
 def test_missing_extra_is_named(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "prometheus_client", None)
-    assert "'.[metrics]'" in cluster.run_refused("metrics")
+    assert "'.[metrics]'" in cluster.run_refused("cluster", "metrics")
 
 
 @pytest.mark.usefixtures("fast_master_watch")
@@ -103,7 +103,7 @@ def test_unreachable_store(cluster: FakeCluster) -> None:
     (cluster.directory / CONFIG_NAME).write_text(
         'node = "node1"\n[store]\nengine = "etcd"\nendpoints = ["http://127.0.0.1:9"]\n'
     )
-    result = cluster.run("metrics")
+    result = cluster.run("cluster", "metrics")
     assert result.exit_code == 0
     assert "hacore_store_up 0.0" in result.stdout.splitlines()
     assert "hacore_services" not in result.stdout
@@ -159,4 +159,4 @@ def test_connection_to_the_store_is_kept(cluster: FakeCluster, monkeypatch: pyte
 
 @pytest.mark.parametrize(("listen", "code"), [("127.0.0.1:", 2), ("192.0.2.1:9650", 1), (":123456", 1)])
 def test_invalid_listen_address(cluster: FakeCluster, listen: str, code: int) -> None:
-    assert cluster.run("metrics", "--listen", listen).exit_code == code
+    assert cluster.run("cluster", "metrics", "--listen", listen).exit_code == code

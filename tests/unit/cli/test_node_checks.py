@@ -30,7 +30,7 @@ def test_move_is_refused_at_once(failing: FakeCluster) -> None:
     [
         ("plan node-down node1", f"was on node1; {FAILURE}"),
         ("plan node-maintenance node1", f"cannot leave node1: {FAILURE}"),
-        ("node-maintenance enable node1", f"warning: proc:web cannot leave node1: {FAILURE}"),
+        ("node drain node1", f"warning: proc:web cannot leave node1: {FAILURE}"),
         ("restart proc:web", "warning: proc:web is restarted when node1 passes its checks"),
     ],
 )

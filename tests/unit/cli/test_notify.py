@@ -1,4 +1,4 @@
-"""``hacore notify``: mail to a real SMTP server, a webhook to a real HTTP server."""
+"""``hacore cluster notify``: mail to a real SMTP server, a webhook to a real HTTP server."""
 
 import json
 import threading
@@ -27,7 +27,7 @@ EVENTS = [
 def run_notify(directory: Path, *words: str) -> Result:
     lines = [{"t": 1.0, "node": "alpha", "daemon": "crm", "event": event, "about": about} for event, about in EVENTS]
     stdin = "".join(json.dumps(line) + "\n" for line in lines)
-    return CliRunner().invoke(main, ["-C", str(directory), "notify", *words], input=stdin)
+    return CliRunner().invoke(main, ["-C", str(directory), "cluster", "notify", *words], input=stdin)
 
 
 @pytest.fixture

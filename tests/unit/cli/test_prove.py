@@ -141,7 +141,7 @@ def test_summary_of_a_whole_proof_lists_properties_and_assumptions(monkeypatch: 
 def test_unknown_row_is_refused() -> None:
     result = run("lrm.weit")
     assert (result.exit_code, result.stdout) == (1, "")
-    assert result.stderr == "hacore: no action's name begins with lrm.weit: see hacore tables\n"
+    assert result.stderr == "hacore: no action's name begins with lrm.weit: see hacore protocol tables\n"
 
 
 def test_every_row_of_a_daemon_is_in_the_proof() -> None:

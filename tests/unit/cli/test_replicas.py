@@ -9,7 +9,7 @@ from tests.unit.cli.fake_cluster import NODES, RESOURCES, STATUS, FakeCluster, m
 SID, NAME = "mirror:db", "mirror:r0"
 KEY = record_key(NAME)
 OUTDATED = f"node2 has no current replica of {NAME}, which is on node1"
-ACCEPT = ("replica", "accept-loss", NAME)
+ACCEPT = ("node", "accept-loss", NAME)
 
 
 def place(cluster: FakeCluster, state: str, node1: str = "online") -> None:
@@ -46,7 +46,7 @@ def degraded(cluster: FakeCluster) -> FakeCluster:
         ("plan node-down node1", f"was on node1; {OUTDATED}"),
         ("plan node-maintenance node1", f"cannot leave node1: {OUTDATED}"),
         ("status", f"replica {NAME} node1 current primary connected replica {NAME} node2 outdated not reported"),
-        ("metrics", f'hacore_replica_current{{node="node2",replica="{NAME}"}} 0'),
+        ("cluster metrics", f'hacore_replica_current{{node="node2",replica="{NAME}"}} 0'),
     ],
 )
 def test_outdated_replica_is_named(degraded: FakeCluster, command: str, text: str) -> None:
@@ -78,7 +78,7 @@ def test_current_replicas_cause_no_warning(degraded: FakeCluster) -> None:
 
 def test_waiting_recovery_names_the_way_out(degraded: FakeCluster) -> None:
     place(degraded, "recovery", node1="unknown")
-    advice = f"hacore replica accept-loss {NAME} NODE"
+    advice = f"hacore node accept-loss {NAME} NODE"
     assert list_warnings(degraded).keys() == {"replica_outdated", "waits_for_replica"}
     assert advice in list_warnings(degraded)["waits_for_replica"]
     assert advice in " ".join(degraded.run("why", "waiting", SID).output.split())
@@ -87,7 +87,7 @@ def test_waiting_recovery_names_the_way_out(degraded: FakeCluster) -> None:
     degraded.run_ok(*ACCEPT, "node2", "--yes")
     assert degraded.value(KEY) == {"current": ["node2"]}
     assert f"requested replica accept-loss {NAME} node2" in " ".join(degraded.run_ok("history").split())
-    assert "node1 has no current replica" in degraded.run_refused("replica", "claim", NAME, "--node", "node1")
+    assert "node1 has no current replica" in degraded.run_refused("node", "claim", NAME, "--node", "node1")
 
 
 @pytest.mark.parametrize(
@@ -104,7 +104,7 @@ def test_waiting_recovery_names_the_way_out(degraded: FakeCluster) -> None:
 )
 def test_acceptance_is_refused(degraded: FakeCluster, state: str, name: str, node: str, reason: str) -> None:
     place(degraded, state)
-    assert reason in degraded.run_refused("replica", "accept-loss", name, node, "--yes")
+    assert reason in degraded.run_refused("node", "accept-loss", name, node, "--yes")
 
 
 def test_acceptance_needs_a_service(degraded: FakeCluster) -> None:
@@ -115,7 +115,7 @@ def test_acceptance_needs_a_service(degraded: FakeCluster) -> None:
 def test_damaged_record_is_repaired_by_naming_a_node(degraded: FakeCluster) -> None:
     degraded.put(KEY, {"current": 1})
     status = degraded.run_json("status")
-    assert [part["repair"] for part in status["invalid"]] == [f"hacore replica accept-loss {NAME} NODE"]
+    assert [part["repair"] for part in status["invalid"]] == [f"hacore node accept-loss {NAME} NODE"]
     assert not any(replica["is_current"] for replica in status["replicas"])
     degraded.run_ok(*ACCEPT, "node1", "--yes")
     assert degraded.value(KEY) == {"current": ["node1"]}

@@ -17,9 +17,11 @@ APART = {**PAIR, "affinity": "negative"}
 
 def test_rules_are_added_shown_and_removed(cluster: FakeCluster) -> None:
     assert cluster.run_ok("rules") == "no rules\n"
-    output = cluster.run_ok("rules", "add", "pair", "proc:web", "proc:db", "--together", "--comment", "see ticket 17")
+    output = cluster.run_ok(
+        "cluster", "rule", "pair", "proc:web", "proc:db", "--together", "--comment", "see ticket 17"
+    )
     assert output == "added pair: proc:web proc:db together\n"
-    cluster.run_ok("rules", "add", "home", "proc:old", "--on", "node1=2", "--on", "node2", "--strict")
+    cluster.run_ok("cluster", "rule", "home", "proc:old", "--on", "node1=2", "--on", "node2", "--strict")
     cluster.put(RULES, {**cluster.value(RULES), "later": {**APART, "disable": True}})
     assert cluster.value(RULES) == {
         "pair": {**PAIR, "comment": "see ticket 17"},
@@ -39,7 +41,7 @@ def test_rules_are_added_shown_and_removed(cluster: FakeCluster) -> None:
 def test_node_check_is_exported_applied_and_masked(cluster: FakeCluster, tmp_path: Path) -> None:
     cluster.put(RESOURCES, {"proc:web": resource("node2")})
     cluster.run_ok(
-        "rules", "add", "proxy", "proc:web", "--check-cmd", "curl http://me:s3cret@host", "--check-retries", "2"
+        "cluster", "rule", "proxy", "proc:web", "--check-cmd", "curl http://me:s3cret@host", "--check-retries", "2"
     )
     check = {"command": "curl http://me:s3cret@host", "retries": 2}
     assert cluster.value(RULES) == {"proxy": {"type": "node-check", "resources": ["proc:web"], "check": check}}
@@ -64,21 +66,21 @@ def test_rule_that_would_switch_off_another_is_refused(
     cluster.write(**{RULES: {"old": existing}, RESOURCES: {sid: resource("node1") for sid in PAIR["resources"]}})
     file = tmp_path / "cluster.toml"
     file.write_bytes(msgspec.toml.encode({"rules": {"new": added}}))
-    for command in (("rules", "add", "new", *words.split()), ("apply", str(file))):
+    for command in (("cluster", "rule", "new", *words.split()), ("apply", str(file))):
         assert "rule new would switch off rule old" in cluster.run_refused(*command)
         assert "rule new would switch off rule old" in cluster.run_refused(*command, "--dry-run")
 
 
 def test_existing_contradiction_blocks_no_other_change(cluster: FakeCluster) -> None:
     cluster.put(RULES, {"pair": PAIR, "apart": APART})
-    cluster.run_ok("rules", "add", "other", "proc:x", "--on", "node1")
+    cluster.run_ok("cluster", "rule", "other", "proc:x", "--on", "node1")
     cluster.run_ok("rules", "remove", "apart")
 
 
 def test_adding_a_rule_announces_the_moves(cluster: FakeCluster) -> None:
     cluster.put(RESOURCES, {sid: resource("node2") for sid in ("proc:a", "proc:x")})
     move = "service  proc:x  is relocated from node2 to node1\n"
-    words = ("rules", "add", "spread", "proc:a", "proc:x", "--apart")
+    words = ("cluster", "rule", "spread", "proc:a", "proc:x", "--apart")
     assert move in cluster.run_ok(*words, "--dry-run")
     assert cluster.value(RULES) is None
     assert cluster.run_ok(*words).startswith(f"added spread: proc:a proc:x apart\n{move}")
@@ -97,7 +99,7 @@ def test_adding_a_rule_announces_the_moves(cluster: FakeCluster) -> None:
 )
 def test_refused_rule_changes_nothing(cluster: FakeCluster, words: str, reason: str) -> None:
     cluster.put(RULES, {"pair": PAIR})
-    assert reason in cluster.run_refused("rules", "add", *words.split())
+    assert reason in cluster.run_refused("cluster", "rule", *words.split())
 
 
 @pytest.mark.parametrize(
@@ -112,7 +114,7 @@ def test_refused_rule_changes_nothing(cluster: FakeCluster, words: str, reason: 
     ],
 )
 def test_usage_error_changes_nothing(cluster: FakeCluster, words: str, reason: str) -> None:
-    assert reason in cluster.run_usage_error("rules", "add", *words.split())
+    assert reason in cluster.run_usage_error("cluster", "rule", *words.split())
 
 
 def test_removing_an_unknown_rule_is_refused(cluster: FakeCluster) -> None:
@@ -133,10 +135,10 @@ def test_status_reports_infeasible_rules(cluster: FakeCluster) -> None:
 def test_removal_that_would_switch_off_a_rule_is_refused(cluster: FakeCluster, command: str) -> None:
     """The master follows the rule ``spread`` only while the rules of its services name as many nodes as services."""
     cluster.put(RESOURCES, {"proc:c": resource("node2")})
-    cluster.run_ok("rules", "add", "elsewhere", "proc:c", "--on", "node2", "--on", "node3")
-    cluster.run_ok("rules", "add", "spread", "proc:a", "proc:b", "proc:c", "--apart")
+    cluster.run_ok("cluster", "rule", "elsewhere", "proc:c", "--on", "node2", "--on", "node3")
+    cluster.run_ok("cluster", "rule", "spread", "proc:a", "proc:b", "proc:c", "--apart")
     for name in "ab":
-        cluster.run_ok("rules", "add", f"home-{name}", f"proc:{name}", "--on", "node1", "--strict")
+        cluster.run_ok("cluster", "rule", f"home-{name}", f"proc:{name}", "--on", "node1", "--strict")
     before = cluster.snapshot()
     assert "the removal would switch off rule home-a" in cluster.run_refused(*command.split())
     assert cluster.snapshot() == before
@@ -154,16 +156,16 @@ def test_repair_of_a_rule_that_fails_is_refused(cluster: FakeCluster, tmp_path: 
 def test_unprintable_rule_id_is_refused(cluster: FakeCluster, id_: str) -> None:
     rule = {"type": "node-avoidance", "resources": ["proc:web"], "nodes": ["node1"]}
     cluster.put("rules", {})
-    assert "rule id" in cluster.run_refused("rules", "add", id_, "proc:web", "--avoid", "node1")
+    assert "rule id" in cluster.run_refused("cluster", "rule", id_, "proc:web", "--avoid", "node1")
     assert "rule id" in cluster.run_refused("document", "set", "rules", json.dumps({id_: rule}))
     cluster.put("rules", {id_: rule})  # as an earlier version has accepted it
-    cluster.run_ok("rules", "add", "other", "proc:db", "--avoid", "node1")
+    cluster.run_ok("cluster", "rule", "other", "proc:db", "--avoid", "node1")
     cluster.run_ok("rules", "remove", id_)
 
 
 def test_plans_show_what_dependents_do(cluster: FakeCluster) -> None:
     cluster.put(RESOURCES, {"proc:app": resource("node1"), "proc:db": resource("node2")})
-    output = cluster.run_ok("rules", "add", "needs", "proc:app", "--requires", "proc:db", "--timeout", "20")
+    output = cluster.run_ok("cluster", "rule", "needs", "proc:app", "--requires", "proc:db", "--timeout", "20")
     assert output == "added needs: proc:app requires proc:db\n"
     assert cluster.value(RULES)["needs"].items() >= {"restart": True, "strict": True, "timeout_s": 20}.items()
     events = cluster.run_json("plan", "node-down", "node2")["events"]
@@ -186,8 +188,8 @@ def test_plan_failures_follows_dependencies_and_preferences(cluster: FakeCluster
         return [(loss["nodes"], loss["services"]) for loss in losses]
 
     cluster.put(RESOURCES, {sid: resource("node1") for sid in ("proc:a", "proc:b", "proc:c")})
-    cluster.run_ok("rules", "add", "spread", "proc:a", "proc:b", "proc:c", "--apart", "--if-possible")
-    cluster.run_ok("rules", "add", "needs", "proc:b", "--requires", "proc:a")
+    cluster.run_ok("cluster", "rule", "spread", "proc:a", "proc:b", "proc:c", "--apart", "--if-possible")
+    cluster.run_ok("cluster", "rule", "needs", "proc:b", "--requires", "proc:a")
     assert find_losses() == []
-    cluster.run_ok("rules", "add", "pin", "proc:a", "--on", "node1", "--strict")
+    cluster.run_ok("cluster", "rule", "pin", "proc:a", "--on", "node1", "--strict")
     assert find_losses() == [(["node1"], ["proc:a"]), (["node1"], ["proc:b"])]

@@ -420,7 +420,7 @@ def test_timing_with_which_no_node_can_start(cluster: FakeCluster) -> None:
     (invalid,) = cluster.run_json("status")["invalid"]
     assert (invalid["document"], invalid["path"]) == (SETTINGS, ["timing"])
     assert "unsafe: lock_ttl_s" in invalid["reason"]
-    cluster.run_ok("settings", "set", "timing.lock_ttl_s=")
+    cluster.run_ok("cluster", "set", "timing.lock_ttl_s=")
     assert cluster.run_json("status")["invalid"] == []
 
 
@@ -455,7 +455,7 @@ def test_obstacles_are_explained(cluster: FakeCluster, record: dict[str, object]
 def test_refusal_shows_its_age(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("hacore.admin.api.control.time_of_day_s", lambda: 1000.0)
     monkeypatch.setattr("hacore.admin.cli.status_commands.time_of_day_s", lambda: 1300.0)
-    cluster.run_ok("fencing", "off", "node2", "--yes")
+    cluster.run_ok("node", "fence", "node2", "--yes")
     cluster.run_round({}, frozenset({"node1"}))
     assert "fencing would change nothing  5 min ago" in cluster.run_ok("status")
 

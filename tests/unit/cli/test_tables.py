@@ -1,4 +1,4 @@
-"""hacore tables, and the export of tables."""
+"""hacore protocol tables, and the export of tables."""
 
 import json
 
@@ -32,13 +32,13 @@ def test_export_is_complete(table: Table) -> None:
 
 
 def test_tables_as_json(cluster: FakeCluster) -> None:
-    assert cluster.run_json("tables") == {name: export(table) for name, table in TABLES.items()}
-    assert cluster.run_json("tables", "lrm") == export(TABLES["lrm"])
+    assert cluster.run_json("protocol", "tables") == {name: export(table) for name, table in TABLES.items()}
+    assert cluster.run_json("protocol", "tables", "lrm") == export(TABLES["lrm"])
 
 
 @EACH_TABLE
 def test_tables_as_text(cluster: FakeCluster, table: Table) -> None:
-    text = cluster.run_ok("tables", table.name)
+    text = cluster.run_ok("protocol", "tables", table.name)
     lines = [" ".join(line.split()) for line in text.splitlines()]
     for row in table.rows:
         (line,) = (line for line in lines if line.startswith(f"{row.id} "))
@@ -47,8 +47,8 @@ def test_tables_as_text(cluster: FakeCluster, table: Table) -> None:
         assert row.why in line
         assert all(str(name) in line for name in (*row.do, *row.given))
     assert table.theory.strip() in text
-    assert text in cluster.run_ok("tables")
+    assert text in cluster.run_ok("protocol", "tables")
 
 
 def test_unknown_table(cluster: FakeCluster) -> None:
-    assert "existing tables: crm, lrm, service" in cluster.run_usage_error("tables", "services")
+    assert "existing tables: crm, lrm, service" in cluster.run_usage_error("protocol", "tables", "services")

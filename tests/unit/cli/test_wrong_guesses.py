@@ -6,7 +6,7 @@ from pathlib import Path
 import click
 import pytest
 
-from hacore.admin.cli import COMMANDS, main
+from hacore.admin.cli import main
 from hacore.admin.cli.suggestions import EQUIVALENTS, FOREIGN_OPTIONS, FOREIGN_SETTINGS
 from tests.unit.cli.fake_cluster import FakeCluster
 
@@ -14,7 +14,7 @@ ROOT = Path(__file__).parents[3]
 GUESSES = {
     "add web --command x": "write type:name, such as proc:web",
     "add web --node node1": "such as proc:web",
-    "add vm:100 --group fast": "hacore rules add ID SERVICE --on",
+    "add vm:100 --group fast": "hacore cluster rule ID SERVICE --on",
     "add vm:100 --max_restart 2": "--max-restart",
     "add vm:100 --max_relocate 2": "tries all nodes",
     "add ocf:vip ip=192.0.2.7 --node node1": "--set parameters.ip=192.0.2.7",
@@ -33,10 +33,10 @@ GUESSES = {
     "power off node1": "hacore local power NODE off",
     "local power off node1": "hacore local power NODE off",
     "local down": "Ctrl-C",
-    "rules add resource-affinity r --resources proc:web,proc:db --affinity negative": "--apart",
-    "rules add node-affinity r --resources proc:web --nodes node1:2": "--on NODE=PRIORITY",
-    "rules add proc:web proc:db --apart": "hacore rules add ID proc:web proc:db",
-    "rules add r proc:web --on node1:2": "such as node1=2",
+    "cluster rule resource-affinity r --resources proc:web,proc:db --affinity negative": "--apart",
+    "cluster rule node-affinity r --resources proc:web --nodes node1:2": "--on NODE=PRIORITY",
+    "cluster rule proc:web proc:db --apart": "hacore cluster rule ID proc:web proc:db",
+    "cluster rule r proc:web --on node1:2": "such as node1=2",
     "constraint order web then db": "--after SERVICE",
     "resource group add g web db": "hacore add group:NAME",
     "resource group remove g web": "hacore set group:NAME --members",
@@ -45,7 +45,7 @@ GUESSES = {
     "restart proc:web --wait": "--wait 60",
     "logs proc:web --tail 5": "-n 100",
     "config web": "write proc:web",
-    "settings set call_timeout_s=0.5": "write timing.call_timeout_s=0.5",
+    "cluster set call_timeout_s=0.5": "write timing.call_timeout_s=0.5",
     "why restarted proc:web": "hacore why waiting SERVICE",
     "rules list": "`hacore rules`",
     "groupadd fast --nodes node1": "--on NODE=PRIORITY",
@@ -55,13 +55,13 @@ GUESSES = {
     "move proc:web node2": "hacore migrate",
     "delete proc:web": "hacore remove SERVICE --stop",
     "cleanup proc:web": "--state disabled`, then `hacore start",
-    "standby node1": "node-maintenance enable NODE",
-    "maintenance node1": "node-maintenance enable NODE",
-    "node standby node1": "node-maintenance enable NODE",
+    "standby node1": "node drain NODE",
+    "maintenance node1": "node drain NODE",
+    "node standby node1": "node drain NODE",
     "node list": "hacore status",
     "node-maintenance node1": "Commands: disable, enable",
     "crm-command node-maintenance enable node1": "`hacore node-maintenance`",
-    "crm-command disarm-ha freeze": "`hacore disarm`",
+    "crm-command disarm-ha freeze": "`hacore cluster pause`",
     "resource": "hacore status",
     "resource create web systemd:nginx": "hacore add",
     "resource update web port=1": "hacore set",
@@ -69,17 +69,17 @@ GUESSES = {
     "pcs resource unmanage web": "--state ignored",
     "resource promote db": "one copy of each service",
     "cluster stop": "systemctl stop hacore",
-    "cluster node add node4": "hacore join",
+    "cluster node add node4": "hacore node join",
     "stonith confirm node1": "hacore fencing confirm NODE",
-    "property set maintenance-mode=true": "hacore disarm",
-    "settings set stonith-enabled=false": "watchdogs always fence",
+    "property set maintenance-mode=true": "hacore cluster pause",
+    "cluster set stonith-enabled=false": "watchdogs always fence",
     "add clone:web": "it has no clones",
     "set proc:web --set meta.clone-max=2": "it has no clones",
     "why proc:web": "hacore why waiting proc:web",
     "status --full": "hacore status --json",
     "status -C here": "hacore -C DIR",
     "stauts": "`hacore status`",
-    "stanbdy node1": "node-maintenance enable NODE",
+    "stanbdy node1": "node drain NODE",
     "xyzzy": "hacore --help",
 }
 """A part of the answer, by command line."""
@@ -107,4 +107,4 @@ def test_suggested_commands_options_and_pages_exist() -> None:
                 command = command.get_command(ctx, word)
                 assert command is not None, line
     assert all((ROOT / page).exists() for page in re.findall(r"docs/\S+\.md", advice))
-    assert not EQUIVALENTS.keys() & COMMANDS.keys()
+    assert not EQUIVALENTS.keys() & {*main.list_commands(click.Context(main))}

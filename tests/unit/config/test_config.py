@@ -148,7 +148,7 @@ def test_failover_on_etcd_is_bounded(preset: str, bound_s: float) -> None:
 def test_etcd_election_kills_no_healthy_service() -> None:
     """The longest time between two renewals: an election without writes, then a round, a read and a renewal.
 
-    With the election timeout of `hacore create`, a split vote and its repetition take up to twice 1 s.
+    With the election timeout of `hacore cluster create`, a split vote and its repetition take up to twice 1 s.
     """
     timing = timing_of(Settings(timing={**EtcdBackend.timing, **PRESETS["fast"]}))
     election_s = 2.0

@@ -40,7 +40,7 @@ resource shop {
         fencing          resource-and-stonith;
     }
     handlers {
-        fence-peer       "/usr/bin/hacore replica claim drbd:$DRBD_RESOURCE && exit 4 || exit 1";
+        fence-peer       "/usr/bin/hacore node claim drbd:$DRBD_RESOURCE && exit 4 || exit 1";
     }
 }
 """

@@ -35,7 +35,14 @@ MEMBERS_BY_STATE = {
     "has_leader": EtcdMemberHealth("", "", "", EtcdContact.HAS_LEADER),
     "mtu": EtcdMemberHealth("", "", "timed out", EtcdContact.STALLED, answers_in_small_packets=True),
 }
-COMMANDS = ("hacore recover", "hacore restore", "join --replace", "root@ANY-NODE --replace", "MTU", "timedatectl")
+COMMANDS = (
+    "hacore cluster recover",
+    "hacore cluster restore",
+    "join --replace",
+    "root@ANY-NODE --replace",
+    "MTU",
+    "timedatectl",
+)
 PAIR = {PAIR_KEY: True, MEMBERS: NODES[:2]}
 
 
@@ -72,9 +79,9 @@ def list_advice(health: EtcdHealth) -> list[str]:
         ("has_leader has_leader date_rejected_there", ["timedatectl"]),
         ("no_leader mtu mtu", ["MTU"]),
         ("no_leader stalled no_connection", []),
-        ("no_leader no_connection no_connection", ["hacore recover", "hacore restore"]),
-        ("stalled no_connection", ["hacore recover", "hacore restore"]),
-        ("refused refused refused", ["hacore recover", "hacore restore"]),
+        ("no_leader no_connection no_connection", ["hacore cluster recover", "hacore cluster restore"]),
+        ("stalled no_connection", ["hacore cluster recover", "hacore cluster restore"]),
+        ("refused refused refused", ["hacore cluster recover", "hacore cluster restore"]),
     ],
 )
 def test_advice(states: str, advice: list[str]) -> None:
@@ -83,17 +90,17 @@ def test_advice(states: str, advice: list[str]) -> None:
 
 def test_dead_witness_is_replaced_by_an_invitation() -> None:
     (condition,) = find_etcd_conditions(observe("has_leader", "has_leader", "refused"), NODES[2:], is_pair=False)
-    assert "--witness | ssh root@ADDRESS hacore join --invitation - --replace` on a node" in condition.text
+    assert "--witness | ssh root@ADDRESS hacore node join --invitation - --replace` on a node" in condition.text
 
 
 def test_recover_is_advised_only_if_nothing_else_explains_the_outage() -> None:
     for states in product(MEMBERS_BY_STATE, repeat=3):
         health = observe(*states)
-        if "hacore recover" in list_advice(health):
+        if "hacore cluster recover" in list_advice(health):
             present = [state for state in states if state not in {"no_connection", "refused", "never_started"}]
             assert present in ([], ["no_leader"], ["stalled"])
-            assert "hacore recover" not in list_advice(replace(health, is_listed_by_etcd=True))
-            assert "hacore recover" not in list_advice(replace(health, is_own_certificate_valid=False))
+            assert "hacore cluster recover" not in list_advice(replace(health, is_listed_by_etcd=True))
+            assert "hacore cluster recover" not in list_advice(replace(health, is_own_certificate_valid=False))
 
 
 @pytest.mark.parametrize("is_pair", [False, True])
@@ -104,7 +111,7 @@ def test_status_explains_an_outage(cluster: FakeCluster, monkeypatch: pytest.Mon
     assert (result.exit_code, codes) == (1, ["etcd_member_down", "etcd_no_majority"])
     monkeypatch.setattr("hacore.admin.cli.status_commands.ask_peers", lambda _: {"node2": PeerStatus(9, [], [])})
     text = cluster.run("status").stdout
-    assert "off, and only then run `hacore recover`" in text
+    assert "off, and only then run `hacore cluster recover`" in text
     assert ("takes over by itself" in text, "kills its services" in text) == (is_pair, not is_pair)
     assert "`hacore doctor`" in cluster.run("export").stderr
 
@@ -140,7 +147,7 @@ def test_plan_warns_of_a_failing_device_that_the_watchdog_replaces(cluster: Fake
 
 
 def test_pair_does_not_fence_a_node_that_it_cannot_switch_off() -> None:
-    for errors, advice in ((("",), "hacore fencing off"), (("wrong password",), "do not fence")):
+    for errors, advice in ((("",), "hacore node fence"), (("wrong password",), "do not fence")):
         view = Example(documents=fence_pair("fence_ipmilan", errors=errors)).build_view()
         assert advice in view.advise_fencing("node1", "")
 

@@ -24,10 +24,10 @@ TEXT_BY_COMMAND = {
     "set proc:web --max-restart 3": "changed proc:web: max_restart 1 -> 3",
     f"set proc:db --set environment.A={SECRET}": "config.environment.A unset -> ***",
     f"set proc:web --health-cmd {SECRET} --health-retries 5": "health.command unset -> ***, health.retries unset -> 5",
-    "rules add apart proc:web proc:db --apart": "added the rule apart: ",
-    "settings set scheduler=static": "changed the settings: scheduler basic -> static",
+    "cluster rule apart proc:web proc:db --apart": "added the rule apart: ",
+    "cluster set scheduler=static": "changed the settings: scheduler basic -> static",
     "migrate proc:web node2": "requested migrate proc:web node2",
-    "member add node4": "added the member node4",
+    "node add node4": "added the member node4",
     f"document set settings fencing {FENCING}": '"a": "***"',
     "document set resources proc:web comment hello": 'changed proc:web: comment "" -> hello',
 }

@@ -45,7 +45,7 @@ def add_failover(history: ClusterHistory, at_s: int) -> ClusterHistory:
     ("cause", "text"),
     [
         (BY_DEVICE, f"node2 fell silent {HEARTBEAT}; fence_ipmilan (level 1) switched it off, and node1 took over"),
-        (TakeoverCause(130.0), f"confirmed with `hacore recover` that node2 was off {HEARTBEAT}"),
+        (TakeoverCause(130.0), f"confirmed with `hacore cluster recover` that node2 was off {HEARTBEAT}"),
     ],
 )
 def test_takeover_is_told_as_it_happened(

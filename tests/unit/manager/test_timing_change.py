@@ -105,7 +105,11 @@ def test_obstacles_are_named() -> None:
     failed.status.services["proc:n1"] = ServiceRecord("error", "n1", "2")
     disarmed.status.disarm = Disarm("freeze", "disarmed")
     del older.in_use["n3"]
-    for cluster, text in (failed, "proc:n1 is in error"), (disarmed, "hacore arm"), (older, "n3 has not recorded"):
+    for cluster, text in (
+        (failed, "proc:n1 is in error"),
+        (disarmed, "hacore cluster resume"),
+        (older, "n3 has not recorded"),
+    ):
         assert cluster.restart_due_nodes() == []
         assert text in cluster.change.describe()
 

@@ -54,8 +54,8 @@ def test_update_without_services_needs_no_master() -> None:
 
 REFUSALS: dict[str, tuple[dict[str, Any], str]] = {
     "no member": ({MEMBERS: ["node2"]}, "node1 is not a node of this cluster: node2"),
-    "another": ({UPDATE: {"node": "node2"}}, "hacore update node2 --clear"),
-    "itself": ({UPDATE: {"node": "node1"}}, "hacore update node1 --clear"),
+    "another": ({UPDATE: {"node": "node2"}}, "hacore node update node2 --clear"),
+    "itself": ({UPDATE: {"node": "node1"}}, "hacore node update node1 --clear"),
     "disarmed": ({STATUS: status(disarm={"mode": "freeze", "state": "disarmed"})}, "the cluster is disarmed"),
     "no master": ({MANAGER_LOCK_KEY: Lock("", 1).to_document()}, "there is no master"),
     "unhealthy": ({STATUS: status(nodes={"node1": "unknown"})}, "state: unknown"),

@@ -65,7 +65,7 @@ def test_device_that_keeps_reporting_off_while_its_node_runs_has_failed(tmp_path
     assert [*read_problems(tmp_path).values()] == ["fence_x has reported off while node2 was running"]
 
 
-@pytest.mark.parametrize("command", ["status", "doctor", "why waiting", "metrics"])
+@pytest.mark.parametrize("command", ["status", "doctor", "why waiting", "cluster metrics"])
 def test_outdated_password_is_reported_without_the_store(
     cluster: FakeCluster, tmp_path: Path, device: FenceDevice, command: str
 ) -> None:
@@ -78,5 +78,5 @@ def test_outdated_password_is_reported_without_the_store(
     DeviceMonitor("node2", dump(device), home).query()
     output = cluster.run(*command.split()).output
     metric = 'hacore_warning{code="fence_device_failed",subject="node2"} 1.0'
-    assert (metric if command == "metrics" else f"a fence device of node2 fails on node1 ({ERROR}") in output
+    assert (metric if command == "cluster metrics" else f"a fence device of node2 fails on node1 ({ERROR}") in output
     assert "outdated at" not in output

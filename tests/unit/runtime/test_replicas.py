@@ -183,7 +183,7 @@ def test_claim_waits_until_the_store_confirms_it(cluster: FakeCluster, monkeypat
 
 
 def test_claim_imports_neither_drivers_of_services_nor_the_manager(cluster: FakeCluster) -> None:
-    words = ["-C", str(cluster.directory), "replica", "claim", NAME, "--node", A]
+    words = ["-C", str(cluster.directory), "node", "claim", NAME, "--node", A]
     script = f"import sys, hacore.admin.cli; hacore.admin.cli.main({words}, standalone_mode=False); print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", script], text=True).split()
     assert cluster.value(KEY) == {"current": [A]}

@@ -25,7 +25,7 @@ from hacore.node.runtime.member_host import run_steps
 
 
 def test_round_ends_if_the_peer_has_no_address(tmp_path: Path) -> None:
-    """That is so after `hacore recover --address` has taken the peer's old address."""
+    """That is so after `hacore cluster recover --address` has taken the peer's old address."""
     files = {
         etcd_member.SETTINGS_FILE: etcd_member.HEADING + etcd_member.format_settings("a", "192.0.2.2", {}),
         etcd_member.OUTDATED_FILE: "",

@@ -1,6 +1,6 @@
 """Sets up an empty machine: as the first node of a cluster, as a further node, or as a witness.
 
-This module has the steps that ``hacore create`` and ``hacore join`` share, besides those of its etcd member.
+This module has the steps that ``cluster create`` and ``node join`` share, besides those of its etcd member.
 """
 
 from __future__ import annotations
@@ -139,7 +139,7 @@ class CommonSettings(msgspec.Struct, frozen=True):
 
 
 def read_origin(directory: Path) -> str:
-    """Return the command that has set this machine up, which alone may be repeated; "" for `hacore create`."""
+    """Return the command that has set this machine up, which alone may be repeated; "" for `hacore cluster create`."""
     path = directory / "origin"
     return path.read_text() if path.exists() else ""
 

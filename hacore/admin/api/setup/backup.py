@@ -1,4 +1,4 @@
-"""``hacore backup`` and ``hacore restore``: the configuration of a cluster in one file, and a new cluster from that.
+"""``cluster backup`` and ``cluster restore``: the configuration of a cluster in one file, and a new cluster from that.
 
 A backup has no locks, records of services or certificates. So a restored cluster relies on no old state, searches for
 each service before it starts it, and has a new authority, which shuts the old machines out.
@@ -77,7 +77,7 @@ class Backup(msgspec.Struct, frozen=True):
 
     def __post_init__(self) -> None:
         check_node_names(self.nodes)
-        # Other documents can name programs, too, which `hacore restore --check` would not show.
+        # Other documents can name programs, too, which `hacore cluster restore --check` would not show.
         if any(key not in SAVED_KEYS and not key.startswith(record_key("")) for key in self.documents):
             raise ValueError("it has a document that belongs in no backup")
         documents = DocumentFilter()
@@ -163,7 +163,7 @@ def _is_backup(path: Path) -> bool:
 def read_backup(path: Path) -> Backup:
     """Return the content of a backup. Raises InvalidInputError for a damaged or foreign file, and OSError."""
     if not _is_backup(path):
-        raise InvalidInputError(f"{path} is no file of `hacore backup`; nothing was changed")
+        raise InvalidInputError(f"{path} is no file of `hacore cluster backup`; nothing was changed")
     heading, _, content = path.read_bytes().partition(b"\n")
     if heading.split()[1:2] != [FORMAT]:
         raise InvalidInputError(f"{path} has an unknown format; install the version of hacore that has made it")
@@ -206,7 +206,7 @@ def restore_backup(
     steps = restore_store({*backup.addresses.values()} - {""}, make_documents(backup), command, is_repeated=is_repeated)
     voters = run_steps(directory, steps, report, handlers)
     settle_shape(directory, report)
-    report("if a node will not return, run `hacore fencing confirm NODE --wait 60` and `hacore member remove NODE`")
+    report("if a node will not return, run `hacore fencing confirm NODE --wait 60` and `hacore node remove NODE`")
     if read_settings(directory).fencing:
         report("warning: the fence devices are the old machines'; for other hardware, change them: `hacore fencing`")
     return finish_patiently(lambda: start_node(directory, voters, report))

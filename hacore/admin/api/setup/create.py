@@ -1,4 +1,4 @@
-"""``hacore create`` on an empty machine: certificates, the first member of etcd, its users, the cluster, and its node.
+"""``cluster create`` on an empty machine: certificates, the first member of etcd, its users, the cluster, and its node.
 
 etcd begins with one member, so this needs no other machine. The others are named all the same, so that hacore.toml
 lists their etcd members. Each step is skipped or harmless if it was done before.
@@ -180,4 +180,6 @@ def _check_etcd(directory: Path, etcd_addresses: Mapping[str, str]) -> None:
         raise RefusedError("this machine's etcd member has lost its data; see docs/howto/replace-node.md")
     for other, address in etcd_addresses.items():
         if is_listening(address):
-            raise RefusedError(f"{other} already runs a member of etcd; to join its cluster, see `hacore join --help`")
+            raise RefusedError(
+                f"{other} already runs a member of etcd; to join its cluster, see `hacore node join --help`"
+            )

@@ -89,13 +89,13 @@ def invite(directory: Path, name: str, addresses: Sequence[str]) -> Invitation:
         if name not in nodes and (shared := etcd_addresses & set(read_addresses(directory, other))):
             raise RefusedError(
                 f"{shared.pop()} is the address of {other}, not of {name}; join with --name {other}, "
-                f"or first run `hacore member remove {other}`"
+                f"or first run `hacore node remove {other}`"
             )
     # Renewals copy the addresses from here, so a machine with a wrong name must not displace those of the right one.
     known = [*dict.fromkeys([*addresses, *read_addresses(directory, check_node(name))])]
     archive = create_credentials(directory, {name: known}, with_authority=True).read_archive(name)
     common = CommonSettings.read(directory, snapshot)
-    record_in_history(directory, shlex.join(["member", "invite", name, *addresses]), name)
+    record_in_history(directory, shlex.join(["node", "invite", name, *addresses]), name)
     return Invitation(name, known, nodes, [*store.endpoints], archive, common)
 
 
@@ -136,8 +136,8 @@ def rotate_certificates(directory: Path, rotation: Rotation, report: Report) -> 
 
 def fetch_invitation(login: str, name: str) -> Invitation | WitnessInvitation:
     """Have ``login``, such as root@alpha, invite this machine. ssh may prompt. Raises OperationFailedError."""
-    remote = shlex.join(["hacore", "member", "invite", check_node(name), *find_addresses()])
-    advice = f"without ssh, run `{remote} > FILE` there, and `hacore join --invitation FILE` here"
+    remote = shlex.join(["hacore", "node", "invite", check_node(name), *find_addresses()])
+    advice = f"without ssh, run `{remote} > FILE` there, and `hacore node join --invitation FILE` here"
     try:
         answer = subprocess.run(
             ["ssh", "--", login, remote], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, check=True
@@ -162,5 +162,5 @@ def parse_invitation(lines: Iterable[bytes], source: str) -> Invitation | Witnes
         if not is_complete_archive(found.archive, for_witness=isinstance(found, WitnessInvitation)):
             raise ValueError("its archive is damaged")
     except (msgspec.DecodeError, ValueError, RecursionError) as problem:
-        raise InvalidInputError(f"{source} is no invitation ({problem}); see `hacore member invite --help`") from None
+        raise InvalidInputError(f"{source} is no invitation ({problem}); see `hacore node invite --help`") from None
     return found

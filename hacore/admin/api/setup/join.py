@@ -1,4 +1,4 @@
-"""``hacore join``: makes this machine a node of a cluster. Each step is skipped if it was done before."""
+"""``hacore node join``: makes this machine a node of a cluster. Each step is skipped if it was done before."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def join_cluster(
 ) -> Setup:
     """Set this machine up as a node. Needs root and systemd.
 
-    A node also runs an etcd member if `hacore create` was given its address, if etcd has fewer than three, or in place
+    A node also runs an etcd member if `cluster create` was given its address, if etcd has fewer than three, or in place
     of a node that is down. A third machine ends a pair. A witness can join as a node.
     Without an invitation, hacore.toml must name the store, and etcd is left alone.
 
@@ -81,7 +81,7 @@ def join_cluster(
         raise RefusedError(f"this machine is a witness; to repair it, run `{INVITE_WITNESS} --replace` on a node")
     if invitation is None:
         if not load_config(directory).node:
-            raise NotFoundError(f"{directory / CONFIG_NAME} names no node; run `hacore join root@NODE`")
+            raise NotFoundError(f"{directory / CONFIG_NAME} names no node; run `hacore node join root@NODE`")
         _add_node(directory, replaces, report)
         return finish_patiently(lambda: start_node(directory, [], report))
 
@@ -149,7 +149,7 @@ def _has_reported_authority(directory: Path, node: str) -> bool:
 def _check_invitation(directory: Path, invitation: Invitation) -> None:
     if not set(invitation.addresses) & set(find_addresses()):
         addresses = ", ".join(invitation.addresses)
-        raise InvalidInputError(f"the invitation is for the machine with {addresses}; see `hacore member invite -h`")
+        raise InvalidInputError(f"the invitation is for the machine with {addresses}; see `hacore node invite -h`")
     if not (path := directory / CONFIG_NAME).exists():
         return
     if not is_same_cluster(directory, invitation.archive):
@@ -188,7 +188,7 @@ def find_predecessor(name: str, snapshot: Snapshot, voters: list[EtcdMember]) ->
     if silent and not predecessor and name not in nodes:
         raise RefusedError(
             f"the witness {silent[0]} does not answer this machine on port {PEER_PORT}; start it, or check its "
-            f"firewall; if it is lost, first run `hacore member remove {silent[0]}` on a node"
+            f"firewall; if it is lost, first run `hacore node remove {silent[0]}` on a node"
         )
     return predecessor
 

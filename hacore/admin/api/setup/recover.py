@@ -1,4 +1,4 @@
-"""``hacore recover``: this machine continues the store alone. :mod:`hacore.core.membership.recovery` has the steps."""
+"""``cluster recover``: this machine continues the store alone. :mod:`hacore.core.membership.recovery` has the steps."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def recover_store(directory: Path, report: Report = lambda _: None, *, address: 
     if is_keyless_witness(directory):
         raise RefusedError(
             f"a witness lacks the keys for this; run it on a node that has survived, or copy {directory} from a node, "
-            'as "On a witness" in docs/howto/lost-majority.md shows; without either, see `hacore restore --help`'
+            'as "On a witness" in docs/howto/lost-majority.md shows; otherwise see `hacore cluster restore --help`'
         )
     if load_config(directory).is_pair:  # systemd makes the directory for the note that the member is current
         run_steps(directory, control_unit("start", "hacore-takeover"))
@@ -75,7 +75,7 @@ def _check_address(new: str, old: str) -> str:
     if address not in (own := find_addresses()):
         raise RefusedError(
             f"this machine lacks the address {address} for its etcd member, and has {', '.join(own)}; "
-            "to continue with one of these, run `hacore recover --address ADDRESS`"
+            "to continue with one of these, run `hacore cluster recover --address ADDRESS`"
         )
     return address
 

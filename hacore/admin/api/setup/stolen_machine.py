@@ -1,4 +1,4 @@
-"""``hacore member remove --stolen``: removes a machine, and replaces every key that it has had.
+"""``hacore node remove --stolen``: removes a machine, and replaces every key that it has had.
 
 The new keys travel by ssh, because the thief can read the store until no etcd member trusts the old authority. For the
 same reason, the passwords and the peers' key are replaced after the authority. The machine's name is removed last, so
@@ -194,7 +194,7 @@ class StolenMachineRemoval:
         self._await_renewals()
         with connect_store(self._directory) as store:
             update(store, SECRET_KEY, lambda seen: PeerDirectory.of(seen).make_next_key())
-        record_in_history(self._directory, f"member remove {self._name} --stolen: all keys are replaced", self._name)
+        record_in_history(self._directory, f"node remove {self._name} --stolen: all keys are replaced", self._name)
 
     def _remove_machine(self) -> Membership:
         self._report(f"removing {self._name}, once its services are recovered")
@@ -207,6 +207,6 @@ class StolenMachineRemoval:
                 if now_s() >= give_up_s:
                     raise OperationFailedError(
                         f"all keys are replaced, but {self._name} is still listed ({problem}); "
-                        f"fix that, then run `hacore member remove {self._name}`"
+                        f"fix that, then run `hacore node remove {self._name}`"
                     ) from None
             time.sleep(RETRY_INTERVAL_S)

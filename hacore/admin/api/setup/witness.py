@@ -48,7 +48,7 @@ def invite_witness(directory: Path, name: str, addresses: Sequence[str], report:
     with connect_store(directory) as store:
         snapshot = read(store)
     if check_node(name) in members_of(snapshot):
-        raise RefusedError(f"{name} is a node of the cluster; to make it a witness, run `hacore member remove {name}`")
+        raise RefusedError(f"{name} is a node of the cluster; to make it a witness, run `hacore node remove {name}`")
     members = open_admin(directory, endpoints).list_members()
     hosts = {member.name: find_host(member.peer_url) for member in members}
     if (owner := find_member(members, address)) and owner.name not in {"", name}:
@@ -63,7 +63,7 @@ def invite_witness(directory: Path, name: str, addresses: Sequence[str], report:
         report(f"taking the vote of the etcd member {predecessor}, which does not answer")
         run_steps(directory, remove_voter(endpoints, predecessor))
     archive = create_credentials(directory, {name: addresses}, witnesses=[name]).read_archive(name)
-    record_in_history(directory, f"member invite {name} {address} --witness", name)
+    record_in_history(directory, f"node invite {name} {address} --witness", name)
     return WitnessInvitation(name, archive, run_steps(directory, offer_vote(endpoints, name, address), report))
 
 
@@ -72,7 +72,7 @@ def join_as_witness(directory: Path, invitation: WitnessInvitation, report: Repo
     check_system(directory)
     offer = invitation.offer
     if offer.address not in find_addresses():
-        raise RefusedError(f"the invitation is for the machine with {offer.address}; see `hacore member invite -h`")
+        raise RefusedError(f"the invitation is for the machine with {offer.address}; see `hacore node invite -h`")
     if has_authority(directory) or load_config(directory).node:
         raise RefusedError(
             "this machine has the keys of a node, which a witness must not keep; if the nodes have its secrets, too, "
@@ -98,7 +98,7 @@ def admit_witness(directory: Path, invitation: WitnessInvitation, report: Report
     """Wait until the witness's member runs, and give it its vote. That ends a pair."""
     name, endpoints = invitation.name, load_backend(directory).endpoints
     admin = open_admin(directory, endpoints)
-    report(f"waiting up to {START_TIMEOUT_S:g} s for `hacore join --invitation` on {name}")
+    report(f"waiting up to {START_TIMEOUT_S:g} s for `hacore node join --invitation` on {name}")
     if not wait_until(lambda: name in {it.name for it in admin.list_members()}, START_TIMEOUT_S, RETRY_INTERVAL_S):
         raise OperationFailedError(f"{name} has no vote yet; join there with this invitation, then repeat this command")
     run_steps(directory, grant_vote(endpoints, name, invitation.offer.address), report)

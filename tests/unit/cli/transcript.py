@@ -1,0 +1,54 @@
+"""Golden files: what commands print in a terminal of 80 columns, with one file per command in ``golden/``.
+
+After a wanted change of the output, run the test with HACORE_TEST_UPDATE=1, and read the difference in git.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from click.testing import CliRunner
+
+from hacore.admin.cli import main
+
+COLUMNS = 80
+GOLDEN = Path(__file__).with_name("golden")
+
+
+class Transcript:
+    """Runs commands, and records them with their output. ``directory`` is that of the cluster, shown as DIR."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory, self.lines = directory, list[str]()
+
+    def note(self, situation: str) -> None:
+        """Explain the situation of the next commands."""
+        self.lines.append(f"# {situation}")
+
+    def run(self, line: str, *varying: tuple[str, str], stdin: str | None = None) -> None:
+        """Run ``hacore LINE``. Each of ``varying`` is a pattern in its output, such as a time, and the replacement."""
+        words = ["-C", str(self.directory), *shlex.split(line.replace("DIR", str(self.directory)))]
+        runner = CliRunner(env={"COLUMNS": str(COLUMNS)})
+        result = runner.invoke(main, words, stdin, catch_exceptions=False, prog_name="hacore", terminal_width=COLUMNS)
+        output = result.output.replace(str(self.directory), "DIR")
+        for pattern, replacement in varying:
+            output = re.sub(pattern, replacement, output)
+        assert [it for it in output.splitlines() if len(it) > COLUMNS] == [], f"hacore {line} is too wide"
+        exit_code = [f"[exit code {result.exit_code}]"] if result.exit_code else []
+        self.lines += [f"$ hacore {line}", *output.splitlines(), *exit_code, ""]
+
+
+@contextmanager
+def compare_with_golden(command: str, directory: Path) -> Iterator[Transcript]:
+    """Yield a transcript, which must then equal the golden file of the command, such as ``node drain``."""
+    transcript, path = Transcript(directory), GOLDEN / f"{command.replace(' ', '-')}.txt"
+    yield transcript
+    text = "\n".join(transcript.lines)
+    if os.environ.get("HACORE_TEST_UPDATE"):
+        path.write_text(text)
+    assert text == path.read_text(), "if this is wanted, run the test with HACORE_TEST_UPDATE=1"
