@@ -404,7 +404,7 @@ class ClusterView:
                 refused_machines=find_refused_machines(snapshot, node, self.time_of_day_s),
                 memory_limit_bytes=limit_bytes,
                 memory_declared_bytes=declared_bytes,
-                checks=results if self._can_work(node) else {},
+                checks=results if self.can_work(node) else {},
             )
         return nodes
 
@@ -446,7 +446,8 @@ class ClusterView:
         """Whether the node is online, but its ``crm`` or ``lrm`` has not completed a round lately."""
         return self.is_online(node) and is_stalled(self.snapshot, node, daemon, self.timing)
 
-    def _can_work(self, node: str) -> bool:
+    def can_work(self, node: str) -> bool:
+        """Whether the node is online, and can start and monitor services."""
         return self.is_online(node) and not (self.is_stalled(node, "lrm") or describe_defects(self.snapshot, node))
 
     def get_node_state(self, node: str) -> str | None:

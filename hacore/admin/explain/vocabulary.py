@@ -1,0 +1,199 @@
+"""The words in which operators read what a service or a node is, for all commands, the status page and the metrics.
+
+A stored state says what the master demands: ``started`` means "must run", even for a service that has never run. The
+states here say what is so, and are ``unknown`` without recent evidence.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum, auto
+
+from hacore.admin.explain.cluster_view import ClusterView, ServiceStatus
+from hacore.core.documents.checks import STARTING, UNHEALTHY
+from hacore.core.documents.node_reports import HANGS_REPORT
+from hacore.core.documents.schema import UNREADABLE
+
+
+class ServiceState(StrEnum):
+    """What a service is."""
+
+    RUNNING = auto()
+    """Its node has seen it run lately, and its health check does not object."""
+    STARTING = auto()
+    """It is being started, or has not passed its first health check yet."""
+    STOPPING = auto()
+    """It is being stopped."""
+    STOPPED = auto()
+    """It does not run, as requested."""
+    MOVING = auto()
+    """It is on its way to another node."""
+    WAITING = auto()
+    """It cannot start yet, because it needs another service, a suitable node or an operator."""
+    FAILED = auto()
+    """It cannot be started, has crashed, or is unhealthy. Or it cannot be stopped, and may still run."""
+    UNKNOWN = auto()
+    """There is no recent evidence, so it may or may not run."""
+    UNMANAGED = auto()
+    """hacore leaves it alone, on request or because the cluster is paused. It may or may not run."""
+
+    @property
+    def label(self) -> str:
+        """The word in text. JSON and metrics have the value."""
+        return self.upper() if self is ServiceState.FAILED else self.value
+
+
+class NodeState(StrEnum):
+    """What a node is."""
+
+    ONLINE = auto()
+    """It can run services."""
+    DRAINING = auto()
+    """Its services are moving away, after `hacore node drain`."""
+    DRAINED = auto()
+    """It runs no services, and gets none until `hacore node resume`."""
+    FAULTY = auto()
+    """It answers, but something on it hangs or is broken."""
+    STOPPING = auto()
+    """It stops its services for a shutdown."""
+    OFFLINE = auto()
+    """It does not answer."""
+    BEING_FENCED = "being fenced"
+    """Its services start elsewhere as soon as it is certain that they have ended."""
+    REMOVED = auto()
+    """It is no longer a member."""
+    UNKNOWN = auto()
+    """There is no recent evidence."""
+
+
+REQUEST_WORDS = {"started": "started", "stopped": "stopped", "disabled": "stopped", "ignored": "unmanaged"}
+"""What an operator has requested, by the stored request."""
+STORED_SERVICE_WORDS = {
+    "new": "being checked",
+    "request_start": "starting",
+    "request_start_balance": "starting",
+    "started": "starting",
+    "request_stop": "stopping",
+    "stopped": "stopped",
+    "migrate": "moving",
+    "relocate": "moving",
+    "freeze": "left alone",
+    "fence": "waiting for its node to be fenced",
+    "recovery": "waiting for a node",
+    "error": "FAILED",
+    UNREADABLE: "unknown",
+}
+"""What a service is when it enters a stored state. This is for the history, which has no other evidence."""
+STORED_NODE_WORDS = {
+    "unknown": NodeState.OFFLINE,
+    "online": NodeState.ONLINE,
+    "maintenance": NodeState.DRAINING,
+    "fence": NodeState.BEING_FENCED,
+    "gone": NodeState.REMOVED,
+    "removed": NodeState.REMOVED,
+}
+"""The same for a node."""
+
+
+def is_outdated(view: ClusterView) -> bool:
+    """Whether the documents have only the last known states, because nothing keeps them up to date."""
+    return bool(view.outdated_machine or view.local_cluster is None or (view.needs_master and not view.has_master))
+
+
+def find_node_state(view: ClusterView, name: str) -> NodeState:
+    """Return what one of ``view.nodes`` is now."""
+    node = view.nodes[name]
+    if is_outdated(view) or node.state is None:
+        return NodeState.UNKNOWN
+    if not view.is_online(name):
+        return STORED_NODE_WORDS[node.state]
+    if node.lrm and node.lrm.mode == "shutdown" and node.lock.owner == name:
+        return NodeState.STOPPING
+    if not view.can_work(name) or HANGS_REPORT.read(view.snapshot, name):
+        return NodeState.FAULTY
+    if node.state == "online" and not node.maintenance_requested:
+        return NodeState.ONLINE
+    is_used = any(name in {it.node, it.target} and it.state != "stopped" for it in view.manager.services.values())
+    return NodeState.DRAINING if is_used or node.state == "online" else NodeState.DRAINED
+
+
+def find_service_state(view: ClusterView, sid: str) -> ServiceState:
+    """Return what one of ``view.services`` is now."""
+    service = view.services[sid]
+    if service.state is None and service.requested == "ignored":
+        return ServiceState.UNMANAGED
+    if service.state in {UNREADABLE, "fence"} or (service.state and is_outdated(view)):
+        return ServiceState.UNKNOWN
+    if service.unmonitored == "disarmed":
+        return ServiceState.UNMANAGED
+    if may_run_after_failure(view, sid):
+        return ServiceState.FAILED
+    if service.state in {None, "new", "stopped", "request_start", "recovery"}:
+        return _judge_unstarted(view, sid, service)
+    if service.state == "freeze":
+        return ServiceState.WAITING if is_stopped_for_reboot(view, sid) else ServiceState.UNKNOWN
+    return _judge_active(view, sid, service)
+
+
+def may_run_after_failure(view: ClusterView, sid: str) -> bool:
+    """Whether the service has failed and could not be stopped. FAILED must then not be taken for "does not run"."""
+    if (record := view.manager.services.get(sid)) is None:
+        return False
+    lrm = view.lrms[record.node]
+    is_stuck = sid in lrm.problems and lrm.problems[sid].is_cleanup and lrm.results.get(record.request_id) == "unknown"
+    return record.state == "error" or bool(record.failed_stops or is_stuck or view.describe_failing_stop(sid, record))
+
+
+def is_stopped_for_reboot(view: ClusterView, sid: str) -> bool:
+    """Whether the service's node has stopped it, and is expected to start it again."""
+    service = view.services[sid]
+    is_moved_by_hand = sid in view.resources and view.resources[sid].node != service.node
+    return (service.state, service.outcome) == ("freeze", "success") and not is_moved_by_hand
+
+
+def _judge_unstarted(view: ClusterView, sid: str, service: ServiceStatus) -> ServiceState:
+    """Return the state of a service that no node is asked to run."""
+    is_wanted = service.requested == "started" and not view.manager.shutdown
+    if service.observed == "unknown":
+        return ServiceState.UNKNOWN
+    if service.state in {None, "new"}:  # it may have been started without hacore
+        is_held = service.conflict or service.problem or {"running", "unknown"} & {*service.found.values()}
+        is_unreachable = is_outdated(view) or (service.state and not view.can_work(service.node))
+        if is_held or is_unreachable:
+            return ServiceState.WAITING
+        return ServiceState.STARTING if is_wanted else ServiceState.STOPPING
+    if not is_wanted:
+        return ServiceState.STOPPED
+    is_blocked = service.state == "recovery" or sid in view.rejections or service.node in view.manager.awaited_nodes
+    is_held = is_blocked or view.manager.disarm or not view.is_online(service.node)
+    return ServiceState.WAITING if is_held or _has_reason_to_wait(view, sid) else ServiceState.STARTING
+
+
+def _judge_active(view: ClusterView, sid: str, service: ServiceStatus) -> ServiceState:
+    """Return the state of a service that its node is asked to run, to stop or to move."""
+    lrm, loop = view.lrms[service.node], view.manager.crash_loops.get(sid)
+    if service.observed == "unknown" or not view.can_work(service.node):
+        return ServiceState.UNKNOWN
+    if service.state == "request_stop":
+        return ServiceState.STOPPING
+    if lrm.is_paused(sid):
+        return ServiceState.WAITING
+    if service.state != "started":
+        is_start = service.state == "request_start_balance" or service.failed_nodes
+        state = ServiceState.STARTING if is_start else ServiceState.MOVING
+        return ServiceState.FAILED if service.failed_cycles else state
+    if service.health == UNHEALTHY or service.observed == "down":
+        return ServiceState.FAILED
+    if service.running:
+        return ServiceState.STARTING if service.health == STARTING else ServiceState.RUNNING
+    if service.outcome == "unknown" or view.explain_unobserved_start(sid):
+        return ServiceState.UNKNOWN
+    has_failed_here = sid in lrm.problems and service.outcome != "success"
+    if service.failed_cycles or has_failed_here or (loop and loop.is_looping):
+        return ServiceState.FAILED
+    return ServiceState.WAITING if _has_reason_to_wait(view, sid) else ServiceState.STARTING
+
+
+def _has_reason_to_wait(view: ClusterView, sid: str) -> bool:
+    service = view.services[sid]
+    reasons = service.start_order, service.shortage, service.node_check, service.replica_wait, service.busy
+    return any(reasons) or sid in view.manager.dependent_stops
