@@ -38,7 +38,7 @@ MODULE_STATUS, HANDLER_DIR = Path("/proc/drbd"), Path("/etc/hacore")
 COMMAND_TIMEOUT_S, RETRY_INTERVAL_S = 20.0, 0.5
 MIN_STOP_S = 2.0
 """A demotion cannot be forced, so even a stop without any time waits this long for udev to close the device."""
-HANDLER = " replica claim drbd:$DRBD_RESOURCE && exit 4 || exit 1"  # after the path of hacore; 4: the peer is outdated
+HANDLER = " node claim drbd:$DRBD_RESOURCE && exit 4 || exit 1"  # after the path of hacore; 4: the peer is outdated
 SAFE_NET_VALUES = {  # the first is DRBD's default
     "protocol": ("C",),
     "allow-two-primaries": ("no",),
@@ -252,7 +252,7 @@ def _explain_risk(sid: str, files: str, state: State) -> str:
         program = shutil.which("hacore") or "/usr/bin/hacore"
         fixes.append(f'set handlers {{ fence-peer "{program}{HANDLER}"; }}')
     elif not Path(handler[2] or HANDLER_DIR, "hacore.toml").exists():
-        fixes.append(f"give the fence-peer handler the directory of hacore.toml, as in `{handler[1]} -C DIR replica`")
+        fixes.append(f"give the fence-peer handler the directory of hacore.toml, as in `{handler[1]} -C DIR node claim`")
     if _find_values(files, "become-primary-on"):
         fixes.append("remove become-primary-on")
     if fixes:

@@ -28,7 +28,7 @@ trace_option = click.option(
     callback=_create_directory,
     type=click.Path(file_okay=False, path_type=Path),
     metavar="DIR",
-    help="Write the traces of all daemons to DIR; see `hacore trace`.",
+    help="Write the traces of all daemons to DIR; see `hacore protocol trace`.",
 )
 
 

@@ -21,7 +21,7 @@ from hacore.core.protocol.durations import Timing
 from tools import trusted_base
 
 SCOPE = {
-    "commands": 80,
+    "commands": 79,
     "options": 242,
     "settings of a service": 12,
     "settings of the cluster": 15,

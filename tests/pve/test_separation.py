@@ -10,7 +10,7 @@ from contextlib import suppress
 from importlib.metadata import entry_points
 from hacore.admin.cli import main
 
-for words in (["node", "n1", "--check"], *map(str.split, sys.argv[1:])):
+for words in (["daemon", "node", "n1", "--check"], *map(str.split, sys.argv[1:])):
     with suppress(SystemExit):  # each ends after its imports: there is no cluster
         main(words)
 for entry in (*entry_points(group="hacore.services"), *entry_points(group="hacore.stores")):
@@ -38,4 +38,4 @@ def test_node_loads_no_tools(tmp_path: Path) -> None:
 
 
 def test_command_of_the_lab_loads_it(tmp_path: Path) -> None:
-    assert "hacore_lab.cli.protocol_commands" in list_loaded_modules(tmp_path, "tables")
+    assert "hacore_lab.cli.protocol_commands" in list_loaded_modules(tmp_path, "protocol")

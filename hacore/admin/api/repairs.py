@@ -137,7 +137,7 @@ class Repairer(StoreConnection):
             return ReplicaRecord([node])
 
         update(self.store, record_key(name), change, (STATUS,))
-        record_command(self.store, f"replica accept-loss {name} {node}", node)
+        record_command(self.store, f"node accept-loss {name} {node}", node)
 
 
 def _add_repaired_services(seen: Snapshot, old: Configuration, new: Configuration) -> Configuration:

@@ -29,7 +29,7 @@ no services until it has rejoined. But a majority of them that boots while cut o
 does a machine of a larger cluster that was itself recovered earlier. Keep them off, or connected. If the document
 peers/key was replaced while this machine was away, the others ignore this machine: keep them off.
 
-This machine may lack the newest changes. So its services are restarted, and replicated data waits for `hacore replica
+This machine may lack the newest changes. So its services are restarted, and replicated data waits for `hacore node
 accept-loss`. Neither applies to a machine of a pair that has been running since its peer failed.
 
 If several machines have survived, the refusal names the one with the newest data.

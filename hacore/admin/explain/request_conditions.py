@@ -53,7 +53,7 @@ def warn_of_other_nodes(named: Collection[str], members: Collection[str]) -> Ite
     """Yield a warning if a cluster file names other nodes than the cluster has."""
     if named and {*named} != {*members}:
         problem = f"the file has the nodes {', '.join(named)}, but the cluster has {', '.join(members)}"
-        yield Condition(WarningCode.NODES_DIFFER, "", problem, "change the file, or see `hacore member --help`")
+        yield Condition(WarningCode.NODES_DIFFER, "", problem, "change the file, or see `hacore node --help`")
 
 
 def warn_of_doubtful_starts(expected: Plan) -> Iterator[Condition]:

@@ -279,7 +279,7 @@ def _describe_held_move(view: ClusterView, sid: str, record: ServiceRecord) -> C
     node, target = record.node, record.failed_target
     reason = record.move_problem or f"see `hacore history {sid}`"
     problem = f"{sid} could not be stopped for its move to {target}, so it stays on {node} until you act: {reason}"
-    command = f"node-maintenance enable {node}" if node in view.manager.maintenance else f"relocate {sid} {target}"
+    command = f"node drain {node}" if node in view.manager.maintenance else f"relocate {sid} {target}"
     return Condition(WarningCode.MOVE_FAILED, sid, problem, f"fix the cause, then run `hacore {command}`")
 
 

@@ -574,7 +574,7 @@ def check_node_can_leave(snapshot: Snapshot, node: str) -> None:
     if here:
         states = {records[sid].state for sid in here & records.keys()}
         if state == "online" and "started" in states:  # a maintenance moves no other services
-            advice = f"node-maintenance enable {node}"
+            advice = f"node drain {node}"
         elif state != "online" and states & {"new", "freeze"}:  # no lock shows that these have ended
             advice = f"fencing confirm {node}` if it is off, or `hacore status"
         else:

@@ -62,7 +62,7 @@ def test_cluster_shutdown_outlasts_an_outage_of_etcd(lab: Lab) -> None:
     lab.start(Service("proc:web", "node1"))
     lab.world.is_shut_down = True
     with lab.stop_etcd():
-        shutdown = lab.spawn(f"shutdown --timeout {LIMIT_S}")
+        shutdown = lab.spawn(f"cluster shutdown --timeout {LIMIT_S}")
         lab.run("status", code=1)
         time.sleep(2)
     finish(shutdown)

@@ -67,7 +67,7 @@ def test_concurrent_commands_lose_no_change(cluster: FakeCluster) -> None:
     where = ("-C", str(cluster.directory))
     adding = [start_hacore(*where, "add", f"proc:s{i}", "--node", "node1", "--command", "x") for i in range(8)]
     again = [start_hacore(*where, "add", "proc:one", "--node", f"node{i}", "--command", "x") for i in (1, 2)]
-    stopping = [start_hacore(*where, "disarm"), start_hacore(*where, "node", "drain", "node1")]
+    stopping = [start_hacore(*where, "cluster", "pause"), start_hacore(*where, "node", "drain", "node1")]
     results = [wait_for_exit(process) for process in (*adding, *stopping)]
     assert [code for code, _, _ in results] == [0] * 10, results
     assert sorted(wait_for_exit(process)[0] for process in again) == [0, 1]

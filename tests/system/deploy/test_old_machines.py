@@ -113,7 +113,7 @@ def test_old_majority_starts_nothing_next_to_a_restored_cluster(cluster: Deploye
     for name in OLD:
         site.power_off(name)
     cluster.destroy("alpha")
-    cluster.run_ok("alpha", f"{read_steps(PAGE)[0][1][0]}\nhacore restore /srv/shared/cluster.hacore --yes")
+    cluster.run_ok("alpha", f"{read_steps(PAGE)[0][1][0]}\nhacore cluster restore /srv/shared/cluster.hacore --yes")
     wait_for("the service", lambda: cluster.machines["alpha"].has_process("^sleep infinity"), MAX_WAIT_S)
     starts = [*map(site.list_starts, PEERS)]
 

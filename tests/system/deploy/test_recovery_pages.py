@@ -107,7 +107,7 @@ def replace_the_first_machine_by_another(cluster: DeployedCluster) -> None:
     cluster.run_ok("beta", "timeout 120 sh -c 'until hacore node remove alpha; do sleep 2; done'")
     assert cluster.list_voters("beta") == ["beta", "gamma"]
     cluster.add_empty_machine("delta")
-    cluster.run_ok("delta", f"{INSTALL}\nhacore join root@gamma")
+    cluster.run_ok("delta", f"{INSTALL}\nhacore node join root@gamma")
     printed = cluster.run_ok("beta", "hacore init --tls --rotate new-authority")
     cluster.run_ok("beta", "\n".join(re.findall(r"^ +(ssh .* tar .*)", printed, re.MULTILINE)))
     authorities = {

@@ -25,7 +25,7 @@ from hacore_lab.local.sqlite import SqliteBackend
 from tests.support.damaged_input import damage_json
 from tests.unit.cli.test_create import run_hacore
 
-TWO_NODES = ("create", "--node=a=192.0.2.1", "--node=b=192.0.2.2")
+TWO_NODES = ("cluster", "create", "--node=a=192.0.2.1", "--node=b=192.0.2.2")
 
 
 @pytest.fixture

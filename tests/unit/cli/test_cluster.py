@@ -1,4 +1,4 @@
-"""hacore node-maintenance, disarm, arm, settings."""
+"""hacore node drain and resume, cluster pause and resume, and the settings."""
 
 from functools import partial
 
@@ -19,8 +19,8 @@ DISARMED = {"disarm": {"mode": "freeze", "state": "disarmed"}}
     [
         (("node", "drain", "node2"), "enable-node-maintenance node2"),
         (("node", "resume", "node2"), "disable-node-maintenance node2"),
-        (("disarm",), "disarm-ha freeze"),
-        (("disarm", "--mode", "ignore"), "disarm-ha ignore"),
+        (("cluster", "pause"), "disarm-ha freeze"),
+        (("cluster", "pause", "--mode", "ignore"), "disarm-ha ignore"),
     ],
 )
 def test_commands_are_queued(cluster: FakeCluster, words: tuple[str, ...], queued: str) -> None:
@@ -46,15 +46,15 @@ def test_commands_in_a_disarmed_cluster(cluster: FakeCluster) -> None:
     assert cluster.queued_commands() == ["arm-ha", "enable-node-maintenance node1", "disarm-ha freeze"]
 
 
-@pytest.mark.parametrize("action", ["enable", "disable"])
+@pytest.mark.parametrize("action", ["drain", "resume"])
 @pytest.mark.parametrize(("node", "reason"), [("node9", "its nodes: node1, node2"), ("a b", "bad node name")])
 def test_unknown_nodes(cluster: FakeCluster, action: str, node: str, reason: str) -> None:
-    assert reason in cluster.run_refused("node-maintenance", action, node)
+    assert reason in cluster.run_refused("node", action, node)
 
 
 def test_usage_errors(cluster: FakeCluster) -> None:
     cluster.run_usage_error("cluster", "pause", "--mode", "maybe")
-    cluster.run_usage_error("node-maintenance", "start", "node1")
+    cluster.run_usage_error("node", "start", "node1")
 
 
 def test_wait_for_maintenance_and_back(populated_cluster: FakeCluster) -> None:

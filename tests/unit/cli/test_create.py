@@ -100,7 +100,7 @@ def test_default_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> N
     monkeypatch.setattr("hacore.node.config.machine.SYSTEM_DIRECTORY", system)
     monkeypatch.chdir(tmp_path)
     assert f"no cluster in {system};" in runner.invoke(main, ["config"]).stderr
-    run_hacore(tmp_path / "hacore-cluster", "create", "--node", "alpha")
+    run_hacore(tmp_path / "hacore-cluster", "cluster", "create", "--node", "alpha")
     assert runner.invoke(main, ["config"]).exit_code == 0
     system.mkdir()
     assert f"no cluster in {system};" in runner.invoke(main, ["config"]).stderr

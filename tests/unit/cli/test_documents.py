@@ -36,8 +36,8 @@ COMMANDS = (
     ("stop", "proc:x"),
     ("node", "drain", "node1"),
     ("node", "resume", "node1"),
-    ("disarm",),
-    ("arm",),
+    ("cluster", "pause"),
+    ("cluster", "resume"),
 )
 EACH_COMMAND = pytest.mark.parametrize("words", COMMANDS, ids=" ".join)
 

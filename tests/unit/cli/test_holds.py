@@ -158,7 +158,7 @@ def test_service_with_a_warning_stays(warned: FakeCluster, words: tuple[str, ...
     assert f"`hacore node dismiss {MOUNT}`" in warned.run_refused(*words)
 
 
-@pytest.mark.parametrize("words", [("dismiss", MOUNT), ("set", DB, "--holds", MOUNT)])
+@pytest.mark.parametrize("words", [("node", "dismiss", MOUNT), ("set", DB, "--holds", MOUNT)])
 def test_one_command_of_the_warning_releases_all_services(warned: FakeCluster, words: tuple[str, ...]) -> None:
     assert f"`hacore {' '.join(words)}`" in " ".join(warned.run("status").output.split())
     warned.run_ok(*words)

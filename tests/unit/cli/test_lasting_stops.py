@@ -49,7 +49,7 @@ def test_file_that_stops_the_predecessor_and_restarts_the_service_is_refused(
 
 
 def test_restart_of_a_frozen_service_is_refused_only_if_the_predecessor_stays_down(ordered: FakeCluster) -> None:
-    settle(ordered, "disarm")
+    settle(ordered, "cluster pause")
     ordered.run_ok("restart", APP, "--dry-run")
     settle(ordered, f"stop {FIRST}")
     assert BLOCKED in ordered.run_refused("restart", APP)
@@ -108,7 +108,7 @@ def test_move_is_refused_while_a_mount_hangs(ordered: FakeCluster, command: str,
     refusal = ordered.run_refused(*command.split())
     assert f"{victim} would stay down" in refusal
     assert "`hacore cluster set exempt_mounts=/mnt/backup`" in refusal
-    preview = command.replace(" enable", "")
+    preview = command.replace("node drain", "node-maintenance")
     assert "would stay down" in ordered.run("plan", *preview.split()).output
     ordered.run_ok("cluster", "set", "exempt_mounts=/mnt/backup")
     ordered.run_ok(*command.split())

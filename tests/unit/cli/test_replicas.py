@@ -86,7 +86,7 @@ def test_waiting_recovery_names_the_way_out(degraded: FakeCluster) -> None:
     assert degraded.value(KEY) == {"current": ["node1"]}
     degraded.run_ok(*ACCEPT, "node2", "--yes")
     assert degraded.value(KEY) == {"current": ["node2"]}
-    assert f"requested replica accept-loss {NAME} node2" in " ".join(degraded.run_ok("history").split())
+    assert f"requested node accept-loss {NAME} node2" in " ".join(degraded.run_ok("history").split())
     assert "node1 has no current replica" in degraded.run_refused("node", "claim", NAME, "--node", "node1")
 
 

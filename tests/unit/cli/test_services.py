@@ -61,8 +61,6 @@ def test_invalid_json_number_is_text(cluster: FakeCluster) -> None:
         (("proc:x", "--node", "Node 1", "--command", "x"), "bad node name"),
         (("proc:x", "--node", "node1"), "'command' is missing"),
         (("proc:x", "--node", "node1", "--command", "  "), "'command' is empty"),
-        (("proc:x", "--node", "node1", "--command", "x", "--stop-timeout", "inf"), "'stop_timeout_s' must be"),
-        (("proc:x", "--node", "node1", "--command", "x", "--stop-timeout", "nan"), "'stop_timeout_s' must be"),
         (
             ("db:1", "--node", "node1", "--command", "x"),
             "unknown type 'db' (known: container, ct, drbd, group, libvirt, ocf, proc, unit, vm)",

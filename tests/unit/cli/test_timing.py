@@ -116,7 +116,7 @@ def test_synthesis_refuses_invalid_settings(cluster: FakeCluster) -> None:
 
 def test_power_fencing_shortens_the_failover(cluster: FakeCluster) -> None:
     timing = Timing(hardware_s=10)
-    words = ("timing", "--set", "hardware_s=10", "--power", "4")
+    words = ("cluster", "timing", "--set", "hardware_s=10", "--power", "4")
     failover_s = timing.failover_with_power_fencing_s(4.0)
     bound = f"At most {failover_s:.2f} s if fence devices report within 4 s that the node is off.\n"
     assert cluster.run_ok(*words).endswith(bound)

@@ -80,8 +80,8 @@ def test_configuration_of_the_guide_is_accepted(files: Path) -> None:
         (PROTOCOL, "become-primary-on both;", "remove become-primary-on"),
         ("resource-and-stonith", "resource-only", "set disk { fencing resource-and-stonith; }"),
         ("|| exit 1", "|| exit 4", "set handlers { fence-peer"),
-        ("/hacore replica", "/missing replica", "set handlers { fence-peer"),
-        ("/hacore replica", "/hacore -C /missing replica", "the directory of hacore.toml"),
+        ("/hacore node", "/missing node", "set handlers { fence-peer"),
+        ("/hacore node", "/hacore -C /missing node", "the directory of hacore.toml"),
         ("fence-peer ", "split-brain ", "set handlers { fence-peer"),
     ],
 )
