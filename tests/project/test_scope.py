@@ -4,7 +4,6 @@ Limits on files or words only change how things are written. These numbers are w
 """
 
 from collections.abc import Iterator
-from dataclasses import fields
 from inspect import isroutine
 from math import ceil
 from pathlib import Path
@@ -12,20 +11,19 @@ from pathlib import Path
 import click
 import pytest
 
+from hacore.admin.api.settings import SETTINGS
 from hacore.admin.cli import main
 from hacore.admin.explain.codes import WarningCode
-from hacore.core.documents.schema import CLUSTER_SETTINGS, SERVICE_SETTINGS
+from hacore.core.documents.schema import SERVICE_SETTINGS
 from hacore.core.operations import driver
 from hacore.core.operations.driver import ServiceDriver
-from hacore.core.protocol.durations import Timing
 from tools import trusted_base
 
 SCOPE = {
     "commands": 79,
     "options": 242,
     "settings of a service": 12,
-    "settings of the cluster": 15,
-    "settings of the timing": 23,
+    "settings of the cluster, with its timing": 18,
     "codes": 130,
     "methods that a driver must have": 6,
     "methods of all drivers": 20,
@@ -59,10 +57,13 @@ def test_scope_changes_only_on_purpose(monkeypatch: pytest.MonkeyPatch) -> None:
         "commands": len([command for command in commands if not isinstance(command, click.Group)]),
         "options": len([it for command in commands for it in command.params if isinstance(it, click.Option)]),
         "settings of a service": len(SERVICE_SETTINGS),
-        "settings of the cluster": len(CLUSTER_SETTINGS),
-        "settings of the timing": len([field for field in fields(Timing) if field.init]),
+        "settings of the cluster, with its timing": len(SETTINGS),
         "codes": len(WarningCode),
         "methods that a driver must have": len(ServiceDriver.__abstractmethods__),
         "methods of all drivers": len(list_driver_methods()),
         "trusted lines, rounded up to hundreds": ceil(trusted_base.count_lines(trusted).total() / 100) * 100,
     } == SCOPE
+
+
+def test_settings_stay_few() -> None:
+    assert len(SERVICE_SETTINGS) + len(SETTINGS) <= 35

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import sys
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import fields
+from datetime import timedelta
 from itertools import chain
 from pathlib import Path
 from typing import Any
@@ -14,12 +14,14 @@ import click
 import msgspec
 
 from hacore.admin.api.metrics import METRICS
+from hacore.admin.api.settings import PRESET, SETTINGS, TIMING, find_preset, format_default, is_duration
+from hacore.admin.api.time_units import format_duration
 from hacore.admin.cli import main
 from hacore.admin.cli.output import field_docs
 from hacore.admin.explain.codes import Severity, Subject, WarningCode
-from hacore.core.documents.schema import CLUSTER_SETTINGS, SERVICE_SETTINGS, Setting, SettingField
+from hacore.core.documents.schema import SERVICE_SETTINGS, Setting, SettingField
 from hacore.core.protocol.catalog import TABLES
-from hacore.core.protocol.durations import DERIVABLE_NAMES, Timing
+from hacore.core.protocol.durations import Timing
 from hacore.node.config.machine import CONFIG_NAME, Config, PeerSettings, WatchdogDevice
 from hacore.node.config.store_backends import STORE_ENGINES
 from hacore.node.history.event_types import ERROR, EVENTS, INFO, NOTICE, STATE_SEVERITY, WARNING
@@ -123,6 +125,8 @@ def _describe_values(kind: type, setting: Setting) -> str:
     if setting.choices:
         return "<br>".join(f"`{value}`: {meaning}" for value, meaning in setting.choices.items())
     names: dict[type, str] = {bool: "`true`, `false`", int: "integer", float: "number", str: "text"}
+    if kind is timedelta:
+        return "duration"
     name = names[kind]
     return name if setting.minimum is None else f"{name}, from {setting.minimum:g}"
 
@@ -134,32 +138,29 @@ def _settings_page() -> Iterator[str]:
     yield ""
     yield from _declared_table(SERVICE_SETTINGS)
     yield from ("", "## Cluster", "")
-    yield "`hacore settings` shows the settings of the whole cluster, and `hacore cluster set` changes them."
+    yield "`hacore cluster set` changes these settings. In the cluster file, they are in the table `settings`."
     yield ""
-    yield from _declared_table(CLUSTER_SETTINGS)
+    yield from _declared_table(
+        {
+            name: field._replace(type=timedelta, default=format_default(name)) if is_duration(name) else field
+            for name, field in SETTINGS.items()
+            if not name.startswith(TIMING)
+        }
+    )
     yield from ("", "## Timing", "")
     yield "These settings can be [changed on a running cluster](../howto/change-timing.md)."
-    yield "The defaults depend on the store. Values in italics are derived from the others;"
-    yield "`hacore cluster timing` shows them for your cluster. Names that end in `_s` are in seconds."
-    yield "On pmxcfs, `election_s` [depends on corosync](../proxmox.md#timing); the table is for three nodes."
+    yield "The defaults depend on the store. hacore derives all other timeouts: see `hacore cluster timing --verbose`."
     yield ""
-    docs, timings = field_docs(Timing), [Timing(**backend.timing) for backend in BACKENDS.values()]
-    yield from markdown_table(
-        ("setting", *BACKENDS, "meaning"),
-        (
-            (
-                f"`timing.{field.name}`" if field.init else f"`{field.name}` (always derived)",
-                *(
-                    f"{getattr(timing, field.name):g}"
-                    if field.init and (field.name not in DERIVABLE_NAMES or field.name in backend.timing)
-                    else f"*{getattr(timing, field.name):g}*"
-                    for backend, timing in zip(BACKENDS.values(), timings, strict=True)
-                ),
-                docs[field.name],
-            )
-            for field in fields(Timing)
-        ),
-    )
+    timings = [Timing(**backend.timing).settings() for backend in BACKENDS.values()]
+    rows = []
+    for name, field in SETTINGS.items():
+        if name == PRESET:
+            meaning = f"{field.setting.help}<br>{_describe_values(str, field.setting)}"
+            rows.append((f"`{name}`", *(f"`{find_preset(timing)}`" for timing in timings), meaning))
+        elif name.startswith(TIMING):
+            defaults = (f"`{format_duration(timing[field.name])}`" for timing in timings)
+            rows.append((f"`{name}`", *defaults, field.setting.help))
+    yield from markdown_table(("setting", *BACKENDS, "meaning"), rows)
 
 
 # ------------------------------------------------------------------------------------------------- what is reported

@@ -19,13 +19,11 @@ from typing import Annotated, Any, Literal, TypeAlias
 import msgspec
 from msgspec.structs import fields
 
-from hacore.admin.api.arguments import convert_argument
-from hacore.admin.machine.first_documents import TIMING_NAMES
+from hacore.admin.api.settings import SETTINGS, format_default, is_duration, list_settings, nest_timing, parse_setting
 from hacore.core.documents.checks import Check, validate_checks
 from hacore.core.documents.redaction import MASK, find_masks, mask_secrets
 from hacore.core.documents.rules import Rule
 from hacore.core.documents.schema import (
-    CLUSTER_SETTINGS,
     SERVICE_SETTINGS,
     FenceDevice,
     Resource,
@@ -42,11 +40,6 @@ from hacore.node.stores.encoding import encode_value
 
 SERVICE_KEYS = (*SERVICE_SETTINGS, "config", "health", "member_health", "holds")
 """The fields of a Resource that a file determines. Its ``node`` counts only when the service is added."""
-SETTING_TYPES = {
-    **{name: declared.type for name, declared in CLUSTER_SETTINGS.items()},
-    **{f"timing.{name}": float for name in TIMING_NAMES},
-}
-"""The settings that ``change_settings`` accepts, and their types."""
 
 
 class ClusterFileError(InvalidInputError):
@@ -66,7 +59,7 @@ class ClusterFile(msgspec.Struct):
     store_members: list[str] | None = None
     """The machines of which a majority must run, for ``hacore plan failures``. None stands for the nodes."""
     settings: dict[str, Any] = {}
-    """By name, such as ``timing.outage_s``."""
+    """By name, such as ``timing.outage``."""
     services: dict[str, Resource] = {}
     """The node of a service is "" if the file leaves it open."""
     rules: dict[str, Rule] = {}
@@ -185,22 +178,8 @@ def _parse_settings(table: dict[str, JSON]) -> dict[str, JSON]:
     plain = {name: value for name, value in table.items() if name != "timing"}
     for name, value in (plain | timing).items():
         with locate("settings", *name.split(".")):
-            check_setting(name, value)
-            convert_argument(name, value, SETTING_TYPES[name])
-            msgspec.convert({name: value}, Settings)
+            parse_setting(name, value)
     return plain | timing
-
-
-def check_setting(name: str, value: JSON) -> None:
-    """Raise InvalidInputError for an unknown setting, and for text in place of a number or a boolean."""
-    if name in TIMING_NAMES:
-        text = "" if value is None else value
-        raise InvalidInputError(f"unknown setting '{name}'; write timing.{name}={text}")
-    if name not in SETTING_TYPES:
-        raise InvalidInputError(f"unknown setting '{name}'; known settings: {', '.join(SETTING_TYPES)}")
-    if isinstance(value, str) and SETTING_TYPES[name] is not str:
-        wanted = "true or false" if SETTING_TYPES[name] is bool else "a number"
-        raise InvalidInputError(f"{name} is '{value}', but must be {wanted}")
 
 
 def _parse_service(sid: str, entry: JSON) -> Resource:
@@ -245,7 +224,7 @@ def to_tables(settings: Settings, services: Mapping[str, Resource], rules: Mappi
         return [{"level": level, **dump(device)} for level, devices in enumerate(levels, 1) for device in devices]
 
     return {
-        "settings": {name: value for name, value in dump(settings).items() if name != "fencing"},
+        "settings": nest_timing(list_settings(settings)),
         "services": {sid: describe(resource) for sid, resource in sorted(services.items())},
         "rules": dump(dict(sorted(rules.items()))),
         "fence_devices": {node: list_devices(levels) for node, levels in sorted(settings.fencing.items())},
@@ -275,6 +254,13 @@ def _describe_setting(declared: SettingField) -> dict[str, JSON]:
     return schema
 
 
+def _describe_cluster_setting(name: str) -> dict[str, JSON]:
+    schema = _describe_setting(SETTINGS[name]) | {"default": format_default(name)}
+    if is_duration(name):
+        schema["type"] = ["string", "number"]
+    return {key: value for key, value in schema.items() if value is not None}
+
+
 def make_schema() -> dict[str, JSON]:
     """Return the JSON Schema of the file, for editors. What a type of service accepts as ``config`` is left open."""
 
@@ -290,11 +276,9 @@ def make_schema() -> dict[str, JSON]:
     service["health"] = msgspec.json.schema(Check)["$defs"]["Check"]
     service["member_health"]["additionalProperties"] = service["health"]
     types["Resource"] = describe_table({key: service[key] for key in ("node", *SERVICE_KEYS)})
-    settings = {name: msgspec.json.schema(kind) for name, kind in SETTING_TYPES.items()}
-    settings |= {name: _describe_setting(declared) for name, declared in CLUSTER_SETTINGS.items()}
-    timing = {name.removeprefix("timing."): settings.pop(name) for name in SETTING_TYPES if "." in name}
+    settings = nest_timing({name: _describe_cluster_setting(name) for name in SETTINGS})
     top = types.pop("ClusterFile")
-    top["properties"]["settings"] = describe_table({**settings, "timing": describe_table(timing)})
+    top["properties"]["settings"] = describe_table({**settings, "timing": describe_table(settings["timing"])})
     return {"$schema": "https://json-schema.org/draft/2020-12/schema", **top, "$defs": types}
 
 

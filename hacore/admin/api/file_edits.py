@@ -29,7 +29,7 @@ from hacore.admin.api.cluster_file import (
 )
 from hacore.admin.api.configuration import Configuration, Revision, read_valid
 from hacore.admin.api.service_options import update_version
-from hacore.admin.api.setting_edits import merge_settings
+from hacore.admin.api.settings import export_settings, list_settings, merge_settings
 from hacore.admin.api.store_access import StoreConnection
 from hacore.admin.api.write_path import Applied, conclude, is_outdated, warn_of_services, write_configuration
 from hacore.admin.explain.cluster_view import ClusterView
@@ -42,13 +42,12 @@ from hacore.core.documents.rules import (
 )
 from hacore.core.documents.schema import (
     Resource,
-    dump,
     members_of,
     resources_of,
     status_of,
 )
 from hacore.core.errors import NotFoundError, RefusedError
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.requests import JSON, Snapshot
 from hacore.linux.clock import time_of_day_s
 
 
@@ -70,7 +69,7 @@ class FileEditor(StoreConnection):
         Raises RefusedError while a part of the configuration is invalid, because the file would lack it.
         """
         seen = read_valid(self)
-        tables = Configuration.from_snapshot(seen).to_tables()
+        tables = _export_tables(self.directory, Configuration.from_snapshot(seen))
         if not secrets:
             tables = mask_tables(tables)
         if any(service.memory for service in resources_of(seen).values()):
@@ -115,7 +114,7 @@ class FileEditor(StoreConnection):
         files: list[ClusterFile] = []
 
         def merge(snapshot: Snapshot, old: Configuration) -> Configuration:
-            stored = old.to_tables()
+            stored = _export_tables(self.directory, old)
             merged = merge_tables(before, after, stored)
             changed = {sid: entry for sid, entry in merged["services"].items() if entry != stored["services"].get(sid)}
             files.append(parse_tables({**merged, "services": changed}))
@@ -124,6 +123,10 @@ class FileEditor(StoreConnection):
 
         revision = write_configuration(self, merge, dry_run=dry_run, locate=locate)
         return _conclude_file(self, files[-1], revision)
+
+
+def _export_tables(directory: Path, configuration: Configuration) -> dict[str, JSON]:
+    return configuration.to_tables() | {"settings": export_settings(directory, configuration.settings)}
 
 
 def _conclude_file(cluster: StoreConnection, file: ClusterFile, revision: Revision) -> Applied:
@@ -154,9 +157,7 @@ def _merge_file(
     if prune:
         unpruned = {sid: resource for sid, resource in old.services.items() if sid in spared}
         kept = Configuration(replace(old.settings, fencing={}), unpruned, {}, old.nodes)
-        stored_names = [name for name in dump(old.settings) if name not in {"timing", "fencing"}]
-        stored_names += [f"timing.{name}" for name in old.settings.timing]
-        changes = dict.fromkeys(stored_names) | changes
+        changes = dict.fromkeys(list_settings(old.settings)) | changes
     services, view = dict(kept.services), ClusterView(snapshot, time_of_day_s())
     for sid, wanted in file.services.items():
         resource = _merge_service(old.services[sid], wanted, restart=restart) if sid in old.services else wanted

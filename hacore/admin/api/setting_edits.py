@@ -4,17 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Literal
 
-import msgspec
-
 from hacore.admin.api import goals
-from hacore.admin.api.cluster_file import (
-    check_setting,
-)
 from hacore.admin.api.configuration import Configuration
 from hacore.admin.api.node_queries import get_levels
+from hacore.admin.api.settings import merge_settings
 from hacore.admin.api.store_access import StoreConnection, read
 from hacore.admin.api.write_path import Applied, conclude, write_configuration
 from hacore.core.documents.rules import (
@@ -27,14 +22,12 @@ from hacore.core.documents.schema import (
     FenceDevice,
     Secret,
     Settings,
-    dump,
     members_of,
     settings_of,
 )
 from hacore.core.documents.secret_detector import is_secret
-from hacore.core.errors import ArgumentError, InvalidInputError, NotFoundError, RefusedError
+from hacore.core.errors import ArgumentError, NotFoundError, RefusedError
 from hacore.core.protocol.requests import JSON, Snapshot
-from hacore.node.config.machine import load_config
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,13 +79,11 @@ class SettingsEditor(StoreConnection):
         return settings_of(read(self.store))
 
     def change_settings(self, changes: Mapping[str, JSON], *, dry_run: bool = False) -> Applied:
-        """Change all of these settings, or none: ``{"scheduler": "static", "timing.round_s": 1}``. None is the default.
+        """Change all of these settings, or none: ``{"scheduler": "static", "timing.outage": "20s"}``. None resets one.
 
         Done when all nodes that are online use the new timing. Raises InvalidInputError for an invalid or unsafe value,
         and RefusedError for a timing that is too short for corosync's timeouts.
         """
-        for name, value in changes.items():
-            check_setting(name, value)
 
         def merge(_: Snapshot, old: Configuration) -> Configuration:
             return old._replace(settings=merge_settings(self.directory, old.settings, changes))
@@ -146,20 +137,3 @@ class SettingsEditor(StoreConnection):
             return old.with_fence_devices({node: levels[: level - 1] + levels[level:]})
 
         return conclude(self, write_configuration(self, drop))
-
-
-def merge_settings(directory: Path, current: Settings, changes: Mapping[str, JSON]) -> Settings:
-    """Return the settings with changes as for :func:`change_settings`. Raises InvalidInputError."""
-    timing = {name.removeprefix("timing."): value for name, value in changes.items() if name.startswith("timing.")}
-    store_defaults = load_config(directory).store.timing
-    timing = {name: store_defaults.get(name) if value is None else value for name, value in timing.items()}
-    plain = {name: value for name, value in changes.items() if not name.startswith("timing.")}
-    merged = {**dump(current), **plain, "timing": _without_defaults({**current.timing, **timing})}
-    try:
-        return msgspec.convert(_without_defaults(merged), Settings)
-    except msgspec.ValidationError as problem:
-        raise InvalidInputError(str(problem)) from None
-
-
-def _without_defaults(values: dict[str, JSON]) -> dict[str, JSON]:
-    return {name: value for name, value in values.items() if value is not None}

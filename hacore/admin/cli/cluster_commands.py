@@ -14,8 +14,8 @@ from typing import Any
 import click
 from msgspec.structs import asdict
 
-from hacore.admin.api.cluster_file import SETTING_TYPES
 from hacore.admin.api.node_queries import QUERY_TIMEOUT_S, VALIDATION_TIMEOUT_S, format_parameters
+from hacore.admin.api.settings import SETTINGS, format_default, is_duration
 from hacore.admin.api.store_access import has_cluster
 from hacore.admin.cli import SYNTHESISE
 from hacore.admin.cli.api_calls import open_cluster, report, wait_option
@@ -30,7 +30,7 @@ from hacore.admin.cli.options import (
 from hacore.admin.cli.output import field_docs, format_columns, format_value, print_answer, print_lines
 from hacore.admin.cli.plan_commands import report_change
 from hacore.core.documents.redaction import mask_secrets
-from hacore.core.documents.schema import CLUSTER_SETTINGS, Secret, dump
+from hacore.core.documents.schema import Secret, dump
 from hacore.core.errors import OperationFailedError, StoreUnavailableError, WaitTimeoutError
 from hacore.core.protocol.durations import SAFETY_INEQUALITY, Timing
 from hacore.linux.clock import now_s
@@ -39,28 +39,29 @@ from hacore.node.config.machine import load_config
 
 def _list_settings() -> str:
     """Return the lines of the help that explain the cluster's settings and their values."""
-    lines, indent = [], " " * 25
-    for name, declared in CLUSTER_SETTINGS.items():
-        first = f"  {name} ".ljust(len(indent))
-        lines += textwrap.wrap(declared.setting.help, 110, initial_indent=first, subsequent_indent=indent)
-        lines += (f"{indent}{value:12} {meaning}" for value, meaning in declared.setting.choices.items())
+    lines, indent = [], " " * 6
+    for name, declared in SETTINGS.items():
+        default = format_default(name)
+        lines.append(f"  {name}" if default in {None, ""} else f"  {name} (default: {format_value(default)})")
+        lines += textwrap.wrap(declared.setting.help, 76, initial_indent=indent, subsequent_indent=indent)
+        for value, meaning in declared.setting.choices.items():
+            lines += textwrap.wrap(meaning, 76, initial_indent=f"{indent}{value:15}", subsequent_indent=" " * 21)
     return "\n".join(lines)
 
 
 SET_HELP = f"""Change settings of the cluster: all of those given, or none if one of them is invalid.
 
-NAME= (without a value) restores the default.
+NAME= (without a value) restores the default. `hacore export` shows the settings that you have changed, and
+`hacore cluster timing` the timing. Services keep running while the nodes take a new timing, one at a time.
 
 \b
 {_list_settings()}
-  timing.NAME            See `hacore cluster timing`. The nodes restart their daemons one at a time, while services keep
-                         running; --wait waits for that.
 
 \b
 Examples:
   hacore cluster set shutdown_policy=migrate
-  hacore cluster set rebalance_on_start=true shutdown_policy=
-  hacore cluster set timing.hardware_s=10 timing.missed_rounds=2 --wait 300
+  hacore cluster set timing.preset=switch-reboot
+  hacore cluster set timing.outage=20s hang_limit=
 """
 
 
@@ -98,7 +99,7 @@ def _split_assignment(text: str, example: str) -> tuple[str, str]:
 def _parse_setting(text: str) -> tuple[str, Any]:
     """Parse one NAME=VALUE. A value of None restores the default."""
     name, value = _split_assignment(text, "shutdown_policy=freeze")
-    if SETTING_TYPES.get(name) is not str:
+    if name in SETTINGS and SETTINGS[name].type is not str and not is_duration(name):
         with suppress(json.JSONDecodeError, RecursionError):
             return name, json.loads(value)
     return name, value or None

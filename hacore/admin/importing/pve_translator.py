@@ -302,13 +302,11 @@ _SETTINGS: Mapping[str, tuple[str, Callable[[PveOption], JSON]]] = {
     "crs.ha": _choose("scheduler"),
     "crs.ha-rebalance-on-start": ("rebalance_on_start", PveOption.to_flag),
     "crs.ha-auto-rebalance": ("rebalance", PveOption.to_flag),
-    "crs.ha-auto-rebalance-method": _choose("rebalance_method"),
     "crs.ha-auto-rebalance-threshold": ("rebalance_threshold", _to_fraction),
-    "crs.ha-auto-rebalance-margin": ("rebalance_margin", _to_fraction),
-    "crs.ha-auto-rebalance-hold-duration": ("rebalance_hold_rounds", PveOption.to_count),
     "max_workers": ("max_workers", partial(PveOption.to_count, minimum=1)),
 }
 """By key of datacenter.cfg: hacore's setting, and the conversion of the value."""
+_REBALANCE_TUNING = {f"crs.ha-auto-rebalance-{name}" for name in ("method", "margin", "hold-duration")}
 
 
 def _translate_setting(result: Translation, key: str, option: PveOption) -> None:
@@ -323,6 +321,9 @@ def _translate_setting(result: Translation, key: str, option: PveOption) -> None
         if name == "scheduler" and option.text != "basic":
             text = "hacore starts a guest only on a node with enough memory; to overcommit, raise memory_ratio"
             result.differ(origin, _SETTINGS_ENTRY, "memory_limit", text)
+    elif key in _REBALANCE_TUNING:
+        text = "hacore makes the move that evens out the load most, if it gains 10 % and the imbalance lasts 3 rounds"
+        result.differ(origin, _SETTINGS_ENTRY, "rebalance", text)
     elif "." in key:
         _refuse_unknown(result, origin)
     elif key != "fencing":

@@ -223,9 +223,7 @@ class ServiceConfig(msgspec.Struct):
     ] = 0.0
     priority: Annotated[int, Setting("If not all services fit, higher ones come first.")] = 0
     rebalance: Annotated[bool, Setting("Allow moves that even out the load.")] = True
-    crash_limit: Annotated[
-        int, Setting("Try another node at each Nth crash in a row; 0 for timing.crash_limit.", minimum=0)
-    ] = 0
+    crash_limit: Annotated[int, Setting("Try another node at each Nth crash in a row; 0 stands for 3.", minimum=0)] = 0
     config: dict[str, Any] = {}
     """The settings of the service's type."""
     health: dict[str, Any] = {}
@@ -603,7 +601,7 @@ class Settings(msgspec.Struct, omit_defaults=True):
         Setting("A node is fenced if its disk, a job or a daemon has been stuck for this long; 0: never.", minimum=0),
     ] = 60.0
     max_workers: Annotated[
-        int, Setting("How many services a node starts, stops or moves at the same time, besides light ones.", minimum=1)
+        int, Setting("How many services a node starts, stops or moves at a time, besides small programs.", minimum=1)
     ] = 4
     max_light_workers: Annotated[
         int, Setting("How many light services a node starts or stops at a time, up to 128.", minimum=1, maximum=128)
@@ -638,7 +636,7 @@ class Settings(msgspec.Struct, omit_defaults=True):
 
 
 CLUSTER_SETTINGS = _find_settings(Settings)
-"""The settings of the cluster by name, except its timing and fencing."""
+"""The stored fields by name, except timing and fencing. Those that operators set: hacore.admin.api.settings."""
 
 
 class Capacity(msgspec.Struct):

@@ -146,65 +146,6 @@ def test_settings_are_shown(cluster: FakeCluster) -> None:
     ]
 
 
-@pytest.mark.parametrize("points", ["backup", "/mnt/a,b", "/"])
-def test_exempt_mounts_must_be_mount_points(cluster: FakeCluster, points: str) -> None:
-    assert "absolute paths" in cluster.run("cluster", "set", f"exempt_mounts={points}").stderr
-
-
-def test_settings_are_changed_and_reset(cluster: FakeCluster) -> None:
-    cluster.run_ok("cluster", "set", "shutdown_policy=freeze", "rebalance_on_start=true", "timing.round_s=0.5")
-    assert cluster.value(SETTINGS) == {
-        "shutdown_policy": "freeze",
-        "rebalance_on_start": True,
-        "timing": {"round_s": 0.5},
-    }
-    cluster.run_ok("cluster", "set", "timing.hardware_s=3")
-    assert cluster.value(SETTINGS)["timing"] == {"round_s": 0.5, "hardware_s": 3}
-    output = cluster.run_ok("cluster", "set", "shutdown_policy=", "timing.round_s=", "timing.hardware_s=")
-    assert output.splitlines()[0] == "shutdown_policy: default"
-    assert cluster.value(SETTINGS) == {"rebalance_on_start": True}
-
-
-@pytest.mark.parametrize(
-    ("change", "reason"),
-    [
-        (
-            "policy=freeze",
-            "unknown setting 'policy'; known settings: shutdown_policy, if_isolated, scheduler, ",
-        ),
-        ("scheduler=fair", "scheduler 'fair' is not one of basic, static, dynamic"),
-        ("rebalance_margin=NaN", "rebalance_margin must be at least 0"),
-        ("rebalance_hold_rounds=1.5", "Expected `int`, got `float`"),
-        ("timing={}", "unknown setting 'timing'"),
-        ("timing.rounds=1", "unknown setting 'timing.rounds'"),
-        ("shutdown_policy=never", "is not one of conditional, freeze, failover, migrate"),
-        ("rebalance_on_start=yes", "rebalance_on_start is 'yes', but must be true or false"),
-        ("rebalance_on_start=1", "rebalance_on_start"),
-        ("timing.round_s=fast", "timing.round_s is 'fast', but must be a number"),
-        ("timing.round_s=[1]", "must be a number"),
-        ("timing.round_s=true", "must be a number"),
-        ("timing.round_s=1e999", "must be a number"),
-        ("timing.round_s=NaN", "must be a number"),
-        ("timing.round_s=-1", "must be more than 0"),
-        ("timing.round_s=1e-9", "round_s is 1e-09, but must be from 0.01 to 600"),
-        ("timing.round_s=86400", "must be from 0.01 to 600"),
-        ("timing.idle_rounds=1.5", "must be a whole number"),
-        (
-            "timing.lock_ttl_s=1",
-            "unsafe: lock_ttl_s * (1 - drift) >= (watchdog_s + reset_s) * (1 + drift) does not hold: 1 *",
-        ),
-    ],
-)
-def test_refused_settings_change_nothing(cluster: FakeCluster, change: str, reason: str) -> None:
-    assert reason in cluster.run_refused("cluster", "set", "shutdown_policy=freeze", change)
-
-
-def test_settings_usage_errors(cluster: FakeCluster) -> None:
-    assert "is not NAME=VALUE" in cluster.run_usage_error("cluster", "set", "shutdown_policy")
-    cluster.run_usage_error("cluster", "set")
-    cluster.run_usage_error("settings", "get")
-
-
 def test_shutdown_without_a_master_remains_requested(cluster: FakeCluster) -> None:
     result = cluster.run("cluster", "shutdown", "--timeout", "0")
     assert result.exit_code == 3

@@ -25,7 +25,7 @@ DB = '[services."proc:db"]\nconfig.command = "db"\n'
 APART = '[rules.apart]\ntype = "resource-affinity"\nresources = ["proc:db", "proc:web"]\naffinity = "negative"\n'
 ORDER = '[rules.order]\ntype = "start-order"\nresources = ["proc:web"]\nafter = ["proc:db"]\nstrict = true\n'
 DEVICE = '[[fence_devices.node1]]\nagent = "fence_bmc"\nparameters = { ip = "10.0.0.1", password = { file = "/p" } }\n'
-ALL = f'{NODES}[settings]\nscheduler = "static"\ntiming.outage_s = 20\n{WEB}{DB}{APART}{DEVICE}'
+ALL = f'{NODES}[settings]\nscheduler = "static"\ntiming.outage = "20s"\n{WEB}{DB}{APART}{DEVICE}'
 
 Write = Callable[[str], str]
 
@@ -244,16 +244,16 @@ SCHEMA_ERRORS = {
     WEB + pin("proc:web", "node1").replace("true", '"true"'): "rules.pin.strict: Expected `bool`",
     WEB + pin("proc:web", "node1").replace("strict", "stric"): "rules.pin.stric: unknown key",
     '[settings]\nscheduler = "best"': "settings.scheduler: scheduler 'best' is not one of",
-    "[settings]\nrebalance = 1": "settings.rebalance: invalid rebalance: Expected `bool`",
-    "[settings]\ntiming.outage = 1": "settings.timing.outage: unknown setting",
+    "[settings]\nrebalance = 1": "settings.rebalance: rebalance is 1, but must be true or false",
+    "[settings]\ntiming.outage_s = 1": "settings.timing.outage_s: unknown setting",
     DEVICE + "level = 0": "fence_devices.node1[0].level: Expected `int` >= 1",
     DEVICE + "plug = 1": "fence_devices.node1[0]: Object contains unknown field `plug`",
 }
 OTHER_ERRORS = {
     "": "is empty",
     "[a": "is not valid TOML",
-    "[settings]\ntiming.outage_s = inf": "settings.timing: value: Out of range",
-    "[settings]\ntiming.outage_s = -5": "settings.timing: outage_s is -5",
+    "[settings]\ntiming.outage = inf": "settings.timing: value: Out of range",
+    "[settings]\ntiming.outage = -5": "'-5' is not a duration",
     "settings" + ".a" * 200 + " = 1": "settings.a: value: lists and objects are nested more than",
     WEB + "config.directry = '/'": "services.\"proc:web\".config: proc:web: unknown key 'directry'",
     WEB + 'node = "node9"': 'services."proc:web".node: node9 is not a node',
@@ -262,7 +262,7 @@ OTHER_ERRORS = {
     WEB + pin("proc:wep", "node1"): "rules.pin: there is no service proc:wep",
     WEB + pin("proc:web", "node9"): "rules.pin: node9 is not a node",
     WEB + '[rules.x]\ntype = "start-order"\nresources = ["proc:web"]\nafter = ["proc:web"]': "rules.x: ",
-    "[settings]\ntiming.lock_ttl_s = 1": "settings.timing: ",
+    "[settings]\ntiming.lock_ttl_s = 1": "settings.timing.lock_ttl_s: lock_ttl_s is no setting",
     DEVICE.replace("node1", "node9"): "fence_devices.node9: node9 is not a node",
     DEVICE + DEVICE.replace("node1", "node2"): "fence_devices.node1: node2 already has this device",
     '[services."unit:a"]\n[services."group:b"]\nconfig.members = ["unit:a"]': "manages unit:a already",

@@ -23,7 +23,7 @@ COMMANDS = (
     ("config",),
     ("settings",),
     ("cluster", "set", "shutdown_policy=freeze"),
-    ("cluster", "set", "timing.round_s=2"),
+    ("cluster", "set", "timing.outage=2"),
     ("rules",),
     ("cluster", "rule", "x", "proc:x", "--on", "node1"),
     ("rules", "remove", "x"),

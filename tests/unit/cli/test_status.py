@@ -420,7 +420,7 @@ def test_timing_with_which_no_node_can_start(cluster: FakeCluster) -> None:
     (invalid,) = cluster.run_json("status")["invalid"]
     assert (invalid["document"], invalid["path"]) == (SETTINGS, ["timing"])
     assert "unsafe: lock_ttl_s" in invalid["reason"]
-    cluster.run_ok("cluster", "set", "timing.lock_ttl_s=")
+    cluster.run_ok("document", "delete", SETTINGS, "timing", "lock_ttl_s")
     assert cluster.run_json("status")["invalid"] == []
 
 

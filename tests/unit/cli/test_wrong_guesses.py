@@ -45,7 +45,7 @@ GUESSES = {
     "restart proc:web --wait": "--wait 60",
     "logs proc:web --tail 5": "-n 100",
     "config web": "write proc:web",
-    "cluster set call_timeout_s=0.5": "write timing.call_timeout_s=0.5",
+    "cluster set call_timeout_s=0.5": "did you mean timing.store_timeout?",
     "why restarted proc:web": "hacore why waiting SERVICE",
     "rules list": "`hacore rules`",
     "groupadd fast --nodes node1": "--on NODE=PRIORITY",

@@ -387,7 +387,7 @@ def change_timing_without_corosync(api: Cluster, _: FakeCluster, patch: pytest.M
 
     patch.setattr(store_checks, "PmxcfsBackend", SqliteBackend)
     patch.setattr(store_checks, "read_timeouts", fail)
-    return api.change_settings({"timing.round_s": 0.7})
+    return api.change_settings({"timing.outage": "7s"})
 
 
 def drain_only_etcd_member(api: Cluster, _: FakeCluster, patch: pytest.MonkeyPatch) -> Operation:

@@ -244,14 +244,11 @@ def test_settings_are_translated_and_percent_become_fractions(pve: PveDirectory)
         "scheduler": "dynamic",
         "rebalance_on_start": True,
         "rebalance": True,
-        "rebalance_method": "topsis",
         "rebalance_threshold": 0.35,
-        "rebalance_margin": 0.01,
-        "rebalance_hold_rounds": 6,
         "shutdown_policy": "migrate",
         "max_workers": 8,
     }
-    assert [it.code for it in result.remarks if it.code] == ["memory_limit", "rebalance"]
+    assert [it.code for it in result.remarks if it.code] == ["memory_limit", *["rebalance"] * 4]
 
 
 def test_fraction_of_an_older_version_is_kept_and_stated(pve: PveDirectory) -> None:
@@ -298,7 +295,11 @@ def test_nothing_is_dropped_silently_and_no_password_is_printed(pve: PveDirector
         ("rules", "resource-affinity: a\n\tresources vm:100", "1: resource-affinity a: the key affinity is missing"),
         ("rules", on("a", "vm:100", "node1:high"), "3: nodes of node-affinity a: must be a whole number"),
         ("rules", on("a", "100", "node1"), "1: node-affinity a: bad service id"),
-        ("datacenter", "\ncrs: ha-auto-rebalance-margin=nan", "2: setting crs.ha-auto-rebalance-margin: must be a"),
+        (
+            "datacenter",
+            "\ncrs: ha-auto-rebalance-threshold=nan",
+            "2: setting crs.ha-auto-rebalance-threshold: must be a",
+        ),
         ("datacenter", "vm: 104\n\nha: shutdown_policy=freeze", "3: expected `KIND: NAME`"),
         ("datacenter", "max_workers 4", "1: expected `KEY: VALUE`"),
     ],

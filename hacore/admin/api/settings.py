@@ -1,0 +1,167 @@
+"""The settings of a cluster as operators write them, in `hacore cluster set` and in the cluster file.
+
+The document ``settings`` has other names and units, and also internal values, which hacore chooses. A change of the
+settings keeps those, and an export leaves them out. Only `hacore cluster document` changes them.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import fields
+from difflib import get_close_matches
+from pathlib import Path
+
+import msgspec
+
+from hacore.admin.api.time_units import format_duration, parse_duration
+from hacore.core.documents.schema import CLUSTER_SETTINGS, Setting, SettingField, Settings, dump
+from hacore.core.errors import InvalidInputError
+from hacore.core.protocol.durations import PRESETS, Timing, TimingError
+from hacore.core.protocol.requests import JSON
+from hacore.node.config.machine import load_config
+
+TIMING, PRESET = "timing.", "timing.preset"
+_FINE_TUNING = ("rebalance_method", "rebalance_hold_rounds", "rebalance_margin", "max_light_workers", "light_types")
+_PRESET_MEANINGS = {
+    name: "outage {outage_s:g}s, pause {pause_s:g}s".format_map(values) for name, values in PRESETS.items()
+}
+_TIMING_DURATIONS = {
+    "outage": ("outage_s", "Services survive a network outage of this length. Each second adds one to a failover."),
+    "pause": ("pause_s", "A node survives a pause of this length, as during a snapshot of a virtual machine."),
+    "watchdog_timeout": ("hardware_s", "The hardware watchdog's timeout. Each second adds two to a failover."),
+    "store_timeout": ("call_timeout_s", "How long a call to the store may take. Raise it for slow disks or networks."),
+    "monitor_interval": ("monitor_s", "Time between checks that a service is still running."),
+    "failback_delay": (
+        "failback_delay_s",
+        "Services return to a failed node when it has been online for this long. Each new failure doubles that.",
+    ),
+    "reboot_timeout": ("reboot_s", "How long services wait for a node that reboots, before they start elsewhere."),
+}
+SETTINGS: Mapping[str, SettingField] = {
+    **{name.removesuffix("_s"): field for name, field in CLUSTER_SETTINGS.items() if name not in _FINE_TUNING},
+    PRESET: SettingField("", str, None, Setting("Sets timing.outage and timing.pause.", choices=_PRESET_MEANINGS)),
+    **{
+        TIMING + name: SettingField(stored, float, None, Setting(text))
+        for name, (stored, text) in _TIMING_DURATIONS.items()
+    },
+}
+"""By the name that operators write. The field has the stored name, and no default if that depends on the store."""
+_BY_STORED_NAME = {field.name: name for name, field in SETTINGS.items() if field.name}
+INTERNAL_TIMING = [field.name for field in fields(Timing) if field.init and field.name not in _BY_STORED_NAME]
+
+
+def is_duration(name: str) -> bool:
+    """Whether the value of this setting is written with a unit of time."""
+    return SETTINGS[name].name.endswith("_s")
+
+
+def parse_setting(name: str, value: JSON) -> JSON:
+    """Return a value as it is stored. None stands for the default. Raises InvalidInputError."""
+    if name not in SETTINGS:
+        raise InvalidInputError(_explain_unknown(name))
+    if value is None:
+        return None
+    field = SETTINGS[name]
+    try:
+        stored = round(parse_duration(value), 6) if is_duration(name) else msgspec.convert(value, field.type)
+        field.setting.check(name, stored)
+        if not name.startswith(TIMING):
+            msgspec.convert({field.name: stored}, Settings)
+        elif name != PRESET:
+            Timing.from_settings({field.name: stored})
+    except TimingError as problem:
+        raise InvalidInputError(str(problem).replace(field.name, name)) from None
+    except InvalidInputError as problem:
+        raise InvalidInputError(f"{name}: {problem}") from None
+    except ValueError as problem:
+        if not str(problem).startswith("Expected"):
+            raise InvalidInputError(str(problem)) from None
+        kinds: dict[type, str] = {bool: "true or false", int: "a whole number", float: "a number", str: "text"}
+        wanted = " or ".join(field.setting.choices) or kinds[field.type]
+        raise InvalidInputError(f"{name} is {json.dumps(value, default=repr)}, but must be {wanted}") from None
+    return stored
+
+
+def _explain_unknown(name: str) -> str:
+    short = name.removeprefix(TIMING)
+    if short in INTERNAL_TIMING or short in _FINE_TUNING:
+        path = short if short in _FINE_TUNING else f"timing {short}"
+        return (
+            f"{short} is no setting, because hacore chooses it; to override that, run "
+            f"`hacore cluster document settings {path} --set VALUE`"
+        )
+    known = {other.removeprefix(TIMING): other for other in SETTINGS} | _BY_STORED_NAME
+    if similar := get_close_matches(short, known, n=1) or [other for other in known if short in other.split("_")]:
+        return f"unknown setting '{name}'; did you mean {known[similar[0]]}?"
+    return f"unknown setting '{name}'; `hacore cluster set --help` lists all settings"
+
+
+def parse_timing(changes: Mapping[str, JSON]) -> dict[str, JSON]:
+    """Return the timing settings among these changes as they are stored. Single values take precedence over a preset.
+
+    Raises InvalidInputError.
+    """
+    parsed = {name: parse_setting(name, value) for name, value in changes.items()}
+    timing = {SETTINGS[name].name: value for name, value in parsed.items() if name.startswith(TIMING)}
+    if PRESET in parsed:
+        preset = timing.pop(SETTINGS[PRESET].name)
+        for name, value in PRESETS[preset or "default"].items():
+            if timing.get(name) is None:
+                timing[name] = value if preset else None
+    return timing
+
+
+def merge_settings(directory: Path, current: Settings, changes: Mapping[str, JSON]) -> Settings:
+    """Return the settings with changes such as ``{"timing.outage": "20s"}``. None restores the default.
+
+    Raises InvalidInputError.
+    """
+    store_defaults = load_config(directory).store.timing
+    timing = {
+        name: store_defaults.get(name) if value is None else value for name, value in parse_timing(changes).items()
+    }
+    plain = {SETTINGS[name].name: parse_setting(name, value) for name, value in changes.items() if TIMING not in name}
+    merged = {**dump(current), **plain, "timing": _without_defaults({**current.timing, **timing})}
+    return msgspec.convert(_without_defaults(merged), Settings)
+
+
+def _without_defaults(values: dict[str, JSON]) -> dict[str, JSON]:
+    return {name: value for name, value in values.items() if value is not None}
+
+
+def list_settings(settings: Settings) -> dict[str, JSON]:
+    """Return the settings that are stored, with the names and values that operators write."""
+    plain, found = dump(settings), {}
+    for name, field in SETTINGS.items():
+        value = (settings.timing if name.startswith(TIMING) else plain).get(field.name)
+        if value is not None:
+            found[name] = format_duration(value) if is_duration(name) and type(value) in {int, float} else value
+    return found
+
+
+def find_preset(timing: Mapping[str, JSON]) -> str:
+    """Return the name of the preset that a stored timing has; "" if there is none."""
+    return next((name for name, preset in PRESETS.items() if preset.items() <= timing.items()), "")
+
+
+def export_settings(directory: Path, settings: Settings) -> dict[str, JSON]:
+    """Return the table ``settings`` of a cluster file: with a preset if one fits, and without the store's defaults."""
+    store_defaults, preset = load_config(directory).store.timing, find_preset(settings.timing)
+    implied = {**store_defaults, **PRESETS.get(preset, {})}
+    timing = {name: value for name, value in settings.timing.items() if value != implied.get(name)}
+    found = list_settings(msgspec.structs.replace(settings, timing=timing))
+    return nest_timing(found if preset in {"", find_preset(store_defaults)} else {**found, PRESET: preset})
+
+
+def nest_timing(values: Mapping[str, JSON]) -> dict[str, JSON]:
+    """Return values by setting as a table, in which those of the timing form a table of their own."""
+    table = {name: value for name, value in values.items() if not name.startswith(TIMING)}
+    timing = {name.removeprefix(TIMING): value for name, value in values.items() if name not in table}
+    return {**table, "timing": timing} if timing else table
+
+
+def format_default(name: str) -> JSON:
+    """Return the default of a setting as operators write it; None if it depends on the store."""
+    default = SETTINGS[name].default
+    return format_duration(default) if default is not None and is_duration(name) else default

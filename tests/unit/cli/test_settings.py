@@ -1,0 +1,73 @@
+"""The settings of a cluster, in `hacore cluster set` and in the cluster file."""
+
+import tomllib
+from pathlib import Path
+
+import pytest
+
+from hacore.node.config.store_backends import EtcdBackend, StoreBackend
+from tests.unit.cli.fake_cluster import SETTINGS, FakeCluster
+
+INTERNAL = {"light_types": "none", "timing": {**EtcdBackend.timing, "election_s": 80}}
+MISTAKES = (
+    "outage=30",
+    "timing.outage_s=30",
+    "policy=freeze",
+    "colour=red",
+    "timing.election_s=80",
+    "light_types=none",
+    "timing.preset=slow",
+    "timing.outage=soon",
+    "timing.watchdog_timeout=0",
+    "scheduler=fair",
+    "rebalance=yes",
+    "max_workers=1.5",
+    "max_workers=0",
+    "exempt_mounts=backup",
+    "shutdown_policy",
+)
+
+
+@pytest.fixture(autouse=True)
+def defaults_of_etcd(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(StoreBackend, "timing", EtcdBackend.timing)
+    cluster.put(SETTINGS, INTERNAL)
+
+
+@pytest.mark.parametrize(
+    ("changes", "stored", "exported"),
+    [
+        ("timing.preset=fast", {"outage_s": 0, "pause_s": 0}, {"preset": "fast"}),
+        ("timing.outage=1min", {"outage_s": 60}, {"preset": "switch-reboot"}),
+        ("timing.outage=20 timing.preset=fast", {"outage_s": 20, "pause_s": 0}, {"outage": "20s", "pause": "0s"}),
+        ("timing.store_timeout=700ms", {"call_timeout_s": 0.7}, {"store_timeout": "0.7s"}),
+        ("timing.reboot_timeout=300", {"reboot_s": 300}, {"reboot_timeout": "5min"}),
+    ],
+)
+def test_settings_survive_an_export_and_keep_internal_values(
+    cluster: FakeCluster, tmp_path: Path, changes: str, stored: dict[str, float], exported: dict[str, str]
+) -> None:
+    cluster.run_ok("cluster", "set", "hang_limit=2min", *changes.split())
+    expected = {**INTERNAL, "hang_limit_s": 120, "timing": {**EtcdBackend.timing, "election_s": 80, **stored}}
+    assert cluster.value(SETTINGS) == expected
+    (path := tmp_path / "cluster.toml").write_text(cluster.run_ok("export"))
+    assert tomllib.loads(path.read_text())["settings"] == {"hang_limit": "2min", "timing": exported}
+    cluster.run_ok("apply", str(path), "--prune")
+    assert cluster.value(SETTINGS) == expected
+    path.write_text("[settings]")
+    cluster.run_ok("apply", str(path), "--prune")
+    assert cluster.value(SETTINGS) == INTERNAL
+
+
+def test_empty_value_restores_the_default_of_the_store(cluster: FakeCluster) -> None:
+    cluster.run_ok("cluster", "set", "rebalance=true", "timing.preset=fast", "timing.watchdog_timeout=10s")
+    cluster.run_ok("cluster", "set", "rebalance=", "timing.preset=", "timing.watchdog_timeout=")
+    assert cluster.value(SETTINGS) == INTERNAL
+
+
+@pytest.mark.parametrize(
+    "mistake",
+    [*MISTAKES[:-1], "timing={}", "rebalance=1", "memory_ratio=NaN", "timing.pause=-1", "timing.pause=99d"],
+)
+def test_one_mistake_changes_nothing(cluster: FakeCluster, mistake: str) -> None:
+    cluster.run_refused("cluster", "set", "shutdown_policy=freeze", mistake)
