@@ -10,7 +10,6 @@ from typing import Any
 import click
 
 from hacore.admin.api import node_queries
-from hacore.admin.cli.options import timing_option
 from hacore_lab.local.event_feed import narrate
 
 
@@ -103,10 +102,24 @@ Examples:
 """
 
 
+def _parse_stored_timing(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> dict[str, Any]:
+    try:
+        return {name: json.loads(value) for name, _equals, value in (text.partition("=") for text in texts)}
+    except json.JSONDecodeError:
+        raise click.BadParameter("write NAME=NUMBER, such as round_s=0.5") from None
+
+
 @local.command(help=UP_HELP, short_help="Run a local cluster on this machine.")
 @click.option("--nodes", default=3, show_default=True, type=click.IntRange(1, 32), help="Number of nodes.")
 @click.option("--boot", "boot_s", default=2.0, show_default=True, help="Seconds until a stopped node boots again.")
-@timing_option
+@click.option(
+    "--set",
+    "timing",
+    multiple=True,
+    metavar="NAME=NUMBER",
+    callback=_parse_stored_timing,
+    help="A value of `hacore cluster timing --verbose`, such as round_s=0.5; may be repeated.",
+)
 @click.pass_obj
 def up(directory: Path, nodes: int, boot_s: float, timing: dict[str, Any]) -> None:
     from hacore_lab.local.emulated_cluster import run_local_cluster

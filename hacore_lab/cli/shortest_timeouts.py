@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from hacore.admin.cli.options import needs_extra
-from hacore.admin.cli.output import format_columns
+from hacore.admin.cli.output import format_columns, wrap
 from hacore.core.protocol.durations import Timing
 
 
@@ -22,7 +22,9 @@ def describe_minimum(timing: Timing, fixed: dict[str, Any]) -> list[str]:
         *format_columns([("", "", "minimum", "used by hacore"), *rows]),
         "",
         f"An LRM that hangs for up to {float(synthesis.pause_s):g} s does not cause a reset.",
-        "Shorter timeouts are unsafe. If a lock expired a thousandth earlier, after "
-        f"{float(synthesis.early_takeover.lock_ttl_s):.6g} s, this could happen, in seconds from the last renewal:",
-        *(f"  {float(at_s):9.4f}  {what}" for at_s, what in synthesis.early_takeover.moments()),
+        wrap(
+            "Shorter timeouts are unsafe. If a lock expired a thousandth earlier, after "
+            f"{float(synthesis.early_takeover.lock_ttl_s):.6g} s, this could happen, in seconds from the last renewal:"
+        ),
+        *(wrap(what, f"  {float(at_s):9.4f}  ") for at_s, what in synthesis.early_takeover.moments()),
     ]

@@ -115,7 +115,7 @@ def _format_default(field: Any) -> str:
 
 def _declared_table(settings: Mapping[str, SettingField]) -> Iterable[str]:
     rows = []
-    for name, kind, default, setting in settings.values():
+    for name, (_, kind, default, setting) in settings.items():
         shown = "" if default == "" else f"`{str(default).lower()}`"
         rows.append((f"`{name}`", shown, _describe_values(kind, setting), setting.help))
     return markdown_table(("setting", "default", "values", "meaning"), rows)

@@ -151,7 +151,7 @@ def _check_latency(directory: Path, took_s: float, timing: Timing) -> Iterator[C
     limit_s = max(timing.call_timeout_s, timing.max_call_s / 2 if is_adaptive else 0.0)  # a read tries two members
     if took_s >= limit_s:
         text = f"the slowest of {WRITE_PROBES} writes took {took_s * 1000:.0f} ms; the limit is {limit_s * 1000:.0f} ms"
-        fix = "use a faster network or disk, or raise the limit: hacore cluster set timing.call_timeout_s=..."
+        fix = f"use a faster network or disk, or run `hacore cluster set timing.store_timeout={2 * took_s:.2f}s`"
         yield Condition(WarningCode.STORE_TOO_SLOW, "", text, fix)
 
 

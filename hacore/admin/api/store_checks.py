@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -140,11 +141,14 @@ def check_corosync(directory: Path, planned: Settings | None = None, *, is_new: 
         yield Condition(WarningCode.STORE_UNCHECKED, "", f"the timing is unchecked: {problem}", fix)
         return
     overrides = [name for name in ("watchdog_s", "lock_ttl_s") if settings.timing.get(name)]
+    election_s = timeouts.election_s(timing.round_s)
     if is_new:
         fix = f"run `hacore cluster create` without setting {' or '.join(['election_s', *overrides])}"
+    elif overrides:  # one write, because either change alone may be refused
+        kept = {name: value for name, value in settings.timing.items() if name not in overrides}
+        fix = f"run `hacore cluster document settings timing --set '{json.dumps({**kept, 'election_s': election_s})}'`"
     else:
-        defaults = "".join(f" timing.{name}=" for name in overrides)
-        fix = f"run `hacore cluster set timing.election_s={timeouts.election_s(timing.round_s):g}{defaults}`"
+        fix = f"run `hacore cluster document settings timing election_s --set {election_s:g}`"
     text = f"with corosync's timeouts (token {timeouts.token_s:g} s, consensus {timeouts.consensus_s:g} s)"
     outage_s = round(timeouts.tolerated_outage_s(timing), 1)  # watchdog_s is rounded, too
     if outage_s < 0:

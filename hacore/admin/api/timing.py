@@ -4,15 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import fields
+from math import ceil
 from pathlib import Path
 from typing import Any
 
 from hacore.admin.api.store_access import has_cluster
 from hacore.admin.machine.first_documents import check_timing_names
-from hacore.core.protocol.durations import DERIVABLE_NAMES, Timing
+from hacore.core.protocol.durations import DERIVABLE_NAMES, PRESETS, Timing
 from hacore.node.config.directory import read_members, read_settings
 from hacore.node.config.machine import CONFIG_NAME, load_config
 from hacore.node.config.store_backends import EtcdBackend
+from hacore.proxmox.backend import THREE_NODE_TIMEOUTS, CorosyncError, PmxcfsBackend, read_timeouts
 
 
 def preview_timing(directory: Path, changes: Mapping[str, Any]) -> tuple[Timing, list[str]]:
@@ -37,3 +39,33 @@ def preview_timing(directory: Path, changes: Mapping[str, Any]) -> tuple[Timing,
 def has_store(directory: Path) -> bool:
     """Whether the directory has a hacore.toml, or the store of a local cluster."""
     return has_cluster(directory) or (directory / CONFIG_NAME).exists()
+
+
+def find_survived_outage_s(directory: Path, timing: Timing) -> float:
+    """Return the longest network outage that services survive. On pmxcfs, that also depends on corosync."""
+    if not (has_store(directory) and isinstance(load_config(directory).store, PmxcfsBackend)):
+        return timing.outage_s
+    try:
+        timeouts = read_timeouts()
+    except CorosyncError:  # `hacore doctor` reports it
+        timeouts = THREE_NODE_TIMEOUTS
+    return max(0, int(round(timeouts.tolerated_outage_s(timing), 1)))
+
+
+def summarize_timing(directory: Path, timing: Timing) -> str:
+    """Return what the services survive, how long a failover takes, and what a switch that reboots does to them."""
+    outage_s = find_survived_outage_s(directory, timing)
+    store = load_config(directory).store if has_store(directory) else None
+    outage = f"a network outage of {outage_s:g} s" if outage_s else "no network outage"
+    pause = f"a pause of their node of {timing.pause_s:g} s" if timing.pause_s else "no pause of their node"
+    failover = f"A failover takes at most {ceil(timing.failover_with_master_s)} s"
+    if isinstance(store, PmxcfsBackend):
+        failover += ", counted from when pmxcfs answers again"
+    cause = "A switch that reboots and cuts all nodes off" + (f" for more than {outage_s:g} s" if outage_s else "")
+    if isinstance(store, EtcdBackend) and store.pair:
+        effect = "makes one node power the other off, if it still reaches the fence device"
+    else:
+        effect = "can kill all services and reset their nodes"
+    longest_s = PRESETS["switch-reboot"]["outage_s"]
+    advice = f"; the preset switch-reboot allows {longest_s:g} s" if outage_s < longest_s else ""
+    return f"Services survive {outage}, and {pause}. {failover}. {cause} {effect}{advice}."

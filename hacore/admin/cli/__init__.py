@@ -103,7 +103,7 @@ CLUSTER_SECTIONS: Sections = {
         "create": LazyCommand("setup_commands:create", "Create a cluster, with this machine as its first node."),
         "set": LazyCommand("cluster_commands:set_settings", "Change the cluster's settings."),
         "rule": LazyCommand("configuration_commands:rule", "Add a rule for placement or start order."),
-        "timing": LazyCommand("cluster_commands:timing", "Show timeouts, and how long a failover takes."),
+        "timing": LazyCommand("timing_commands:timing", "Show what services survive, and the failover time."),
         "metrics": LazyCommand("status_commands:metrics", "Print or serve metrics for Prometheus."),
         "notify": LazyCommand("node_commands:notify", "Send notifications by mail, chat or webhook."),
     },

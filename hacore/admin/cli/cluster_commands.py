@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import dataclasses
 import json
 import textwrap
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from pkgutil import resolve_name
 from typing import Any
 
 import click
@@ -16,23 +14,18 @@ from msgspec.structs import asdict
 
 from hacore.admin.api.node_queries import QUERY_TIMEOUT_S, VALIDATION_TIMEOUT_S, format_parameters
 from hacore.admin.api.settings import SETTINGS, format_default, is_duration
-from hacore.admin.api.store_access import has_cluster
-from hacore.admin.cli import SYNTHESISE
 from hacore.admin.cli.api_calls import open_cluster, report, wait_option
 from hacore.admin.cli.options import (
     dry_run_option,
     json_option,
-    preset_option,
     seconds_option,
-    timing_option,
     yes_option,
 )
-from hacore.admin.cli.output import field_docs, format_columns, format_value, print_answer, print_lines
+from hacore.admin.cli.output import format_columns, format_value, print_answer, print_lines
 from hacore.admin.cli.plan_commands import report_change
 from hacore.core.documents.redaction import mask_secrets
 from hacore.core.documents.schema import Secret, dump
 from hacore.core.errors import OperationFailedError, StoreUnavailableError, WaitTimeoutError
-from hacore.core.protocol.durations import SAFETY_INEQUALITY, Timing
 from hacore.linux.clock import now_s
 from hacore.node.config.machine import load_config
 
@@ -330,84 +323,3 @@ def test(ctx: click.Context, node: str, timeout_s: float, as_json: bool) -> None
     ]
     print_answer(dump(devices), format_columns(rows), as_json)
     ctx.exit(1 if any(device.problem for device in devices) else 0)
-
-
-TIMING_HELP = """Show all timeouts, whether they are safe together, and how long a failover takes.
-
-Uses the settings of the cluster in DIR if there is one, otherwise the defaults for its store; without hacore.toml,
-those for etcd. --set previews other values without changing the cluster. Derived values are computed from
-the others; if you set one yourself, it can only become longer, because unsafe configurations are refused.
-
-Two settings state what the cluster must survive: outage_s, an outage of the network, and pause_s, a pause of a node.
-The timeouts follow from them. --preset chooses both.
-
---synthesise computes the shortest safe timeouts with a solver (Z3). Values given with --set are kept. It also shows
-what goes wrong if a lock expires slightly earlier.
-
---power computes the failover time with power fencing, if a fence device takes SECONDS to power a node off and report
-it. The master never waits longer for a device than for the lock to expire.
-
-\b
-Examples:
-  hacore cluster timing
-  hacore cluster timing --preset switch-reboot            failover time if services must survive 60 s without a network
-  hacore cluster timing --set hardware_s=10               failover time with a watchdog of 10 s
-  hacore cluster timing --set round_s=0.2 --set call_timeout_s=0.1
-  hacore cluster timing --set hardware_s=10 --power 4     the same with IPMI fencing
-  hacore cluster timing --synthesise --set watchdog_s=20  shortest safe lock for this watchdog
-  hacore cluster set timing.outage_s=20          change them, also on a running cluster
-"""
-
-
-@click.command(help=TIMING_HELP)
-@preset_option
-@timing_option
-@click.option(
-    "--synthesise", is_flag=True, help="Compute the shortest safe timeouts, and show what goes wrong below them."
-)
-@seconds_option("--power", "power_s", help="Assume that power fencing takes SECONDS.")
-@click.pass_obj
-def timing(directory: Path, timing: dict[str, Any], synthesise: bool, power_s: float | None) -> None:
-    from hacore.admin.api.timing import has_store, preview_timing
-
-    (result, derived), is_of_cluster = preview_timing(directory, timing), has_cluster(directory)
-    lines = resolve_name(SYNTHESISE)(result, timing) if synthesise else _format_timing(result, derived)
-    store = "its store" if has_store(directory) else "etcd"
-    source = "the cluster in" if is_of_cluster else f"the defaults for {store}: there is no cluster in"
-    changes = [f"{name}={value:g}" for name, value in timing.items()]
-    changed = f", with {', '.join(changes)}" if changes else ""
-    click.echo(f"Settings of {source} {click.format_filename(directory)}{changed}\n")
-    print_lines(lines)
-    if power_s is not None:
-        bound_s = result.failover_with_power_fencing_s(power_s)
-        click.echo(f"At most {bound_s:.2f} s if fence devices report within {power_s:g} s that the node is off.")
-    if result.election_s:
-        click.echo("If the store pauses after the node's failure, as pmxcfs does, these times count from its return.")
-    if changes and is_of_cluster and not synthesise and power_s is None:
-        words = " ".join(f"timing.{change}" for change in changes)
-        click.echo(f"Nothing was changed; to apply this timing, run `hacore cluster set {words}`.")
-
-
-def _format_timing(timing: Timing, derived: list[str]) -> list[str]:
-    sentences = field_docs(Timing)
-    left_s, right_s = timing.lock_ttl_s * (1 - timing.drift), (timing.watchdog_s + timing.reset_s) * (1 + timing.drift)
-    pause = f", and a pause of their node of {timing.pause_s:g} s" if timing.pause_s else ""
-    tolerance = f"Services survive a network outage of {timing.outage_s:g} s{pause}."
-    return [
-        *format_columns(
-            ("", name, f"{value:g}", "derived" if name in derived else "", sentences.get(name, ""))
-            for name, value in dataclasses.asdict(timing).items()
-        ),
-        "",
-        f"Safe, because {SAFETY_INEQUALITY}:",
-        f"  {timing.lock_ttl_s:g} * {1 - timing.drift:g} >= "
-        f"({timing.watchdog_s:g} + {timing.reset_s:g}) * {1 + timing.drift:g}, "
-        f"that is {left_s:.4f} >= {right_s:.4f}: a lock outlives its owner's services.",
-        "",
-        "A failover in the worst case, in seconds from the node's failure:",
-        *(f"  {at_s:7.2f}  {what}" for at_s, what in timing.timeline()),
-        "",
-        *([tolerance] if timing.outage_s else []),
-        f"At most {timing.failover_s:.2f} s until its services start elsewhere; "
-        f"{timing.failover_with_master_s:.2f} s if the master was on that node.",
-    ]

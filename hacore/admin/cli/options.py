@@ -97,39 +97,46 @@ yes_option = click.option("--yes", is_flag=True, help="Skip the confirmation pro
 
 
 def _remember_preset(ctx: click.Context, _: click.Parameter, name: str | None) -> None:
-    ctx.meta["timing preset"] = PRESETS[name] if name else {}
+    ctx.meta["timing preset"] = {"timing.preset": name} if name else {}
 
 
-def _parse_settings(ctx: click.Context, _: click.Parameter, values: tuple[str, ...]) -> dict[str, Any]:
-    settings: dict[str, Any] = {**ctx.meta.get("timing preset", {})}
-    for text in values:
-        name, equals, value = text.partition("=")
+def _parse_timing(ctx: click.Context, _: click.Parameter, texts: tuple[str, ...]) -> dict[str, Any]:
+    """Return the values of --preset and --set as they are stored."""
+    from hacore.admin.api.settings import INTERNAL_TIMING, TIMING, parse_timing
+
+    given, internal = {**ctx.meta.get("timing preset", {})}, {}
+    for name, _equals, value in (text.partition("=") for text in texts):
+        if name not in INTERNAL_TIMING:
+            given[name] = value
+            continue
         try:
-            settings[name.strip()] = json.loads(value)
+            internal[name] = json.loads(value)
         except json.JSONDecodeError:
-            equals = ""
-        if not equals:
-            raise click.BadParameter(f"'{text}': write NAME=NUMBER, such as round_s=0.5")
-    return settings
+            raise click.BadParameter(f"{name} is '{value}', but must be a number") from None
+    timing = parse_timing(given)
+    if others := [name for name in given if not name.startswith(TIMING)]:
+        raise click.BadParameter(f"{others[0]} is no timing setting; change it with `hacore cluster set`")
+    return timing | internal
 
 
 preset_option = click.option(
     "--preset",
     type=click.Choice(list(PRESETS)),
+    metavar="NAME",
     is_eager=True,
     expose_value=False,
     callback=_remember_preset,
-    help="Set outage_s and pause_s: "
-    + ", ".join("{} {outage_s:g} and {pause_s:g}".format(name, **preset) for name, preset in PRESETS.items())
+    help="How long a network outage services survive: "
+    + ", ".join("{} ({outage_s:g} s)".format(name, **preset) for name, preset in PRESETS.items())
     + ".",
 )
 timing_option = click.option(
     "--set",
     "timing",
     multiple=True,
-    metavar="NAME=NUMBER",
-    callback=_parse_settings,
-    help="A timing setting, such as round_s=0.5; may be repeated. See `hacore cluster timing`.",
+    metavar="NAME=VALUE",
+    callback=_parse_timing,
+    help="A timing setting, such as timing.outage=20s; may be repeated. `hacore cluster timing` lists them.",
 )
 
 

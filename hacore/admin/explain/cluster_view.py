@@ -363,7 +363,7 @@ class ClusterView:
         try:
             Timing.from_settings(settings_of(self.snapshot).timing)
         except TimingError as problem:
-            reason, repair = f"{problem}; no node can start", "hacore cluster set timing.NAME="
+            reason, repair = f"{problem}; no node can start", "hacore cluster document settings timing NAME --delete"
             return InvalidDocument(SETTINGS, ("timing",), reason, blocks=False, repair=repair)
         return None
 

@@ -276,7 +276,7 @@ class WarningCode(StrEnum):
     STORE_UNAVAILABLE = auto(), Subject.MACHINE, Severity.FAILURE
     """The store does not answer, or refuses a write."""
     STORE_TOO_SLOW = auto(), Subject.MACHINE, Severity.FAILURE
-    """A write takes longer than `call_timeout_s`, and on etcd than half of `max_call_s`."""
+    """A write takes longer than `timing.store_timeout`, and on etcd than the longer timeout derived from it."""
     NODE_NOT_REGISTERED = auto(), Subject.MACHINE, Severity.FAILURE
     """The store's cluster lacks this machine's node, or the node belongs to another machine."""
     COROSYNC_TOO_SLOW = auto(), Subject.MACHINE, Severity.FAILURE

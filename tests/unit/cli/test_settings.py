@@ -7,6 +7,7 @@ import pytest
 
 from hacore.node.config.store_backends import EtcdBackend, StoreBackend
 from tests.unit.cli.fake_cluster import SETTINGS, FakeCluster
+from tests.unit.cli.transcript import compare_with_golden
 
 INTERNAL = {"light_types": "none", "timing": {**EtcdBackend.timing, "election_s": 80}}
 MISTAKES = (
@@ -32,6 +33,16 @@ MISTAKES = (
 def defaults_of_etcd(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(StoreBackend, "timing", EtcdBackend.timing)
     cluster.put(SETTINGS, INTERNAL)
+
+
+def test_output(cluster: FakeCluster) -> None:
+    with compare_with_golden("cluster set", cluster.directory) as transcript:
+        transcript.run("cluster set shutdown_policy=migrate hang_limit=5min")
+        transcript.run("cluster set hang_limit=")
+        transcript.run("cluster set timing.preset=switch-reboot --dry-run")
+        transcript.run("cluster set timing.outage=20s")
+        for mistake in MISTAKES:
+            transcript.run(f"cluster set {mistake}")
 
 
 @pytest.mark.parametrize(
@@ -67,7 +78,7 @@ def test_empty_value_restores_the_default_of_the_store(cluster: FakeCluster) -> 
 
 @pytest.mark.parametrize(
     "mistake",
-    [*MISTAKES[:-1], "timing={}", "rebalance=1", "memory_ratio=NaN", "timing.pause=-1", "timing.pause=99d"],
+    ["outage=30", "timing={}", "rebalance=1", "memory_ratio=NaN", "timing.pause=-1", "timing.pause=99d"],
 )
 def test_one_mistake_changes_nothing(cluster: FakeCluster, mistake: str) -> None:
     cluster.run_refused("cluster", "set", "shutdown_policy=freeze", mistake)

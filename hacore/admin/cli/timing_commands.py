@@ -1,0 +1,113 @@
+"""``hacore cluster timing``: what services survive, and how long a failover takes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import asdict
+from math import ceil
+from pathlib import Path
+from pkgutil import resolve_name
+from typing import Any
+
+import click
+
+from hacore.admin.api.settings import INTERNAL_TIMING, find_preset, list_settings
+from hacore.admin.api.store_access import has_cluster
+from hacore.admin.api.timing import find_survived_outage_s, has_store, preview_timing, summarize_timing
+from hacore.admin.cli import SYNTHESISE
+from hacore.admin.cli.options import preset_option, seconds_option, timing_option
+from hacore.admin.cli.output import field_docs, format_columns, print_lines, wrap
+from hacore.core.documents.schema import Settings
+from hacore.core.protocol.durations import PRESETS, SAFETY_INEQUALITY, Timing, TimingError
+
+TIMING_HELP = """Show what services survive, and how long a failover takes.
+
+The longer an outage your services survive, the longer a failover takes. A preset chooses between the two, and hacore
+derives safe timeouts from it. A failover lasts from the failure of a node until its services begin to start elsewhere.
+
+This command changes nothing: --preset and --set only preview. `hacore cluster set` changes the timing, and its help
+explains each setting. --set also accepts the internal values that --verbose lists.
+
+\b
+Examples:
+  hacore cluster timing
+  hacore cluster timing --preset switch-reboot
+  hacore cluster timing --set timing.watchdog_timeout=10s --power 4s
+"""
+
+
+@click.command(help=TIMING_HELP)
+@preset_option
+@timing_option
+@seconds_option("--power", "power_s", help="Assume fence devices that switch a node off within this time.")
+@click.option("--verbose", "-v", is_flag=True, help="Also show the derived timeouts, and why they are safe.")
+@click.option("--synthesise", is_flag=True, help="Compute the shortest safe timeouts with the solver Z3.")
+@click.pass_obj
+def timing(directory: Path, *, timing: dict[str, Any], power_s: float | None, verbose: bool, synthesise: bool) -> None:
+    result, derived = preview_timing(directory, timing)
+    if synthesise:
+        print_lines(resolve_name(SYNTHESISE)(result, timing))
+        return
+    click.echo(wrap(summarize_timing(directory, result)))
+    if power_s is not None:
+        bound_s = ceil(result.failover_with_power_fencing_s(power_s) + _find_election_s(result))
+        click.echo(wrap(f"With fence devices that need {power_s:g} s, a failover takes at most {bound_s} s."))
+    current = list_settings(Settings(timing=result.settings()))
+    settings = [(name, value) for name, value in current.items() if name.startswith("timing.")]
+    print_lines(["", *format_columns(_compare_presets(directory, timing, result))])
+    print_lines(["", *format_columns([("SETTING", "VALUE"), *settings])])
+    if verbose:
+        print_lines(_explain_timeouts(result, derived))
+    print_lines(["", wrap(_advise(directory, timing))])
+
+
+def _find_election_s(timing: Timing) -> float:
+    """Return how much longer a failover takes if the master was on the failed node."""
+    return timing.failover_with_master_s - timing.failover_s
+
+
+def _compare_presets(directory: Path, changes: dict[str, Any], shown: Timing) -> Iterator[tuple[str, ...]]:
+    yield "PRESET", "SURVIVED OUTAGE", "SURVIVED PAUSE", "FAILOVER AT MOST"
+    for name, preset in sorted(PRESETS.items(), key=lambda item: item[1]["outage_s"]):
+        try:
+            timing, _ = preview_timing(directory, {**changes, **preset})
+        except TimingError:
+            yield name, "conflicts with an internal value that was overridden"
+            continue
+        label = f"{name} (this one)" if name == find_preset(shown.settings()) else name
+        times_s = find_survived_outage_s(directory, timing), timing.pause_s, ceil(timing.failover_with_master_s)
+        yield label, *(f"{time_s:g} s" for time_s in times_s)
+
+
+def _advise(directory: Path, changes: dict[str, Any]) -> str:
+    """Return where the timing comes from, and how to change it."""
+    if not has_cluster(directory):
+        store = "its store" if has_store(directory) else "etcd"
+        return f"There is no cluster in {click.format_filename(directory)}, so this uses the defaults for {store}."
+    if not changes:
+        return "To choose another preset, run `hacore cluster set timing.preset=NAME`."
+    preset = find_preset(changes)
+    single = {name: value for name, value in changes.items() if name not in PRESETS.get(preset, {})}
+    words = [f"timing.preset={preset}"] if preset else []
+    words += [f"{name}={value}" for name, value in list_settings(Settings(timing=single)).items()]
+    commands = [f"`hacore cluster set {' '.join(words)}`"] if words else []
+    commands += [
+        f"`hacore cluster document settings timing {name} --set {value}`"
+        for name, value in changes.items()
+        if name in INTERNAL_TIMING
+    ]
+    return f"Nothing was changed. To use this timing, run {' and '.join(commands)}."
+
+
+def _explain_timeouts(timing: Timing, derived: list[str]) -> Iterator[str]:
+    yield from ("", "All values as the daemons use them; * marks the derived ones:")
+    sentences = field_docs(Timing)
+    for name, value in asdict(timing).items():
+        mark = "*" if name in derived else " "
+        yield wrap(sentences[name], f"  {name:18} {value:8g}{mark} ")
+    left_s, right_s = timing.lock_ttl_s * (1 - timing.drift), (timing.watchdog_s + timing.reset_s) * (1 + timing.drift)
+    yield from ("", "This is safe, because a lock outlives its owner's services:", f"  {SAFETY_INEQUALITY}")
+    yield f"  {left_s:.4f} >= {right_s:.4f}"
+    yield from ("", "A failover in the worst case, in seconds from the node's failure:")
+    late = timing.failover_with_master_s, "the same, if the master was on the failed node"
+    yield from (wrap(what, f"  {at_s:7.2f}  ") for at_s, what in (*timing.timeline(), late))
