@@ -91,7 +91,7 @@ def _split_assignment(text: str, example: str) -> tuple[str, str]:
 
 def _parse_setting(text: str) -> tuple[str, Any]:
     """Parse one NAME=VALUE. A value of None restores the default."""
-    name, value = _split_assignment(text, "shutdown_policy=freeze")
+    name, value = _split_assignment(text, "rebalance=true")
     if name in SETTINGS and SETTINGS[name].type is not str and not is_duration(name):
         with suppress(json.JSONDecodeError, RecursionError):
             return name, json.loads(value)

@@ -112,10 +112,10 @@ def _parse_timing(ctx: click.Context, _: click.Parameter, texts: tuple[str, ...]
         try:
             internal[name] = json.loads(value)
         except json.JSONDecodeError:
-            raise click.BadParameter(f"{name} is '{value}', but must be a number") from None
+            raise InvalidInputError(f"{name} is '{value}', but must be a number") from None
     timing = parse_timing(given)
     if others := [name for name in given if not name.startswith(TIMING)]:
-        raise click.BadParameter(f"{others[0]} is no timing setting; change it with `hacore cluster set`")
+        raise InvalidInputError(f"{others[0]} is no timing setting; change it with `hacore cluster set`")
     return timing | internal
 
 

@@ -61,7 +61,9 @@ GETTIMELEFT = _ioctl_number(_READ, 10, 4)
 ALARMONLY = 0x0400
 REQUIRED_OPTIONS = {0x0080: "to set its timeout", 0x0100: "magic close", 0x8000: "to be fed by ioctl"}
 
-SETTING_HINT = "set another timeout, or a shorter timing.pause: hacore cluster set timing.watchdog_timeout=DURATION"
+SETTING_HINT = (
+    "stop the cluster and set another timeout, or a shorter pause: hacore cluster set timing.watchdog_timeout=N"
+)
 
 
 def unusable_reason(watchdog: WatchdogInfo, timeout_s: float) -> str:

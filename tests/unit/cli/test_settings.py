@@ -25,7 +25,7 @@ MISTAKES = (
     "max_workers=1.5",
     "max_workers=0",
     "exempt_mounts=backup",
-    "shutdown_policy",
+    "rebalance",
 )
 
 
