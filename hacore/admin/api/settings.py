@@ -27,7 +27,11 @@ _PRESET_MEANINGS = {
     name: "outage {outage_s:g}s, pause {pause_s:g}s".format_map(values) for name, values in PRESETS.items()
 }
 _TIMING_DURATIONS = {
-    "outage": ("outage_s", "Services survive a network outage of this length. Each second adds one to a failover."),
+    "outage": (
+        "outage_s",
+        "Services survive a network outage of this length, or of timing.pause if that is longer. "
+        "Each second adds one to a failover.",
+    ),
     "pause": ("pause_s", "A node survives a pause of this length, as during a snapshot of a virtual machine."),
     "watchdog_timeout": ("hardware_s", "The hardware watchdog's timeout. Each second adds two to a failover."),
     "store_timeout": ("call_timeout_s", "How long a call to the store may take. Raise it for slow disks or networks."),

@@ -52,8 +52,8 @@ def find_survived_outage_s(directory: Path, timing: Timing) -> float:
     return max(0, int(round(timeouts.tolerated_outage_s(timing), 1)))
 
 
-def summarize_timing(directory: Path, timing: Timing) -> str:
-    """Return what the services survive, how long a failover takes, and what a switch that reboots does to them."""
+def summarize_timing(directory: Path, timing: Timing) -> list[str]:
+    """Return three sentences: what services survive, how long a failover takes, and what a rebooting switch does."""
     outage_s = find_survived_outage_s(directory, timing)
     store = load_config(directory).store if has_store(directory) else None
     outage = f"a network outage of {outage_s:g} s" if outage_s else "no network outage"
@@ -68,4 +68,4 @@ def summarize_timing(directory: Path, timing: Timing) -> str:
         effect = "can kill all services and reset their nodes"
     longest_s = PRESETS["switch-reboot"]["outage_s"]
     advice = f"; the preset switch-reboot allows {longest_s:g} s" if outage_s < longest_s else ""
-    return f"Services survive {outage}, and {pause}. {failover}. {cause} {effect}{advice}."
+    return [f"Services survive {outage}, and {pause}.", f"{failover}.", f"{cause} {effect}{advice}."]

@@ -48,9 +48,10 @@ def timing(directory: Path, *, timing: dict[str, Any], power_s: float | None, ve
     if synthesise:
         print_lines(resolve_name(SYNTHESISE)(result, timing))
         return
-    click.echo(wrap(summarize_timing(directory, result)))
+    print_lines(map(wrap, summarize_timing(directory, result)))
     if power_s is not None:
-        bound_s = ceil(result.failover_with_power_fencing_s(power_s) + _find_election_s(result))
+        new_master_s = result.failover_with_master_s - result.failover_s
+        bound_s = ceil(result.failover_with_power_fencing_s(power_s) + new_master_s)
         click.echo(wrap(f"With fence devices that need {power_s:g} s, a failover takes at most {bound_s} s."))
     current = list_settings(Settings(timing=result.settings()))
     settings = [(name, value) for name, value in current.items() if name.startswith("timing.")]
@@ -59,11 +60,6 @@ def timing(directory: Path, *, timing: dict[str, Any], power_s: float | None, ve
     if verbose:
         print_lines(_explain_timeouts(result, derived))
     print_lines(["", wrap(_advise(directory, timing))])
-
-
-def _find_election_s(timing: Timing) -> float:
-    """Return how much longer a failover takes if the master was on the failed node."""
-    return timing.failover_with_master_s - timing.failover_s
 
 
 def _compare_presets(directory: Path, changes: dict[str, Any], shown: Timing) -> Iterator[tuple[str, ...]]:

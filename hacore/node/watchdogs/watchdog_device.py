@@ -62,7 +62,7 @@ ALARMONLY = 0x0400
 REQUIRED_OPTIONS = {0x0080: "to set its timeout", 0x0100: "magic close", 0x8000: "to be fed by ioctl"}
 
 SETTING_HINT = (
-    "stop the cluster and set another timeout, or a shorter pause: hacore cluster set timing.watchdog_timeout=N"
+    "stop the cluster and set another timeout or a shorter pause: hacore cluster set timing.watchdog_timeout=N"
 )
 
 

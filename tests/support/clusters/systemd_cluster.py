@@ -19,7 +19,7 @@ T = TypeVar("T")
 M = TypeVar("M", bound=Machine)
 
 MAX_WAIT_S = 150.0
-QUICK_TIMING = "--preset fast --set watchdog_s=16 --set call_timeout_s=1"
+QUICK_TIMING = "--preset fast --set watchdog_s=16 --set timing.store_timeout=1s"
 """A quarter of ``watchdog_s`` is the time for kills, which must suffice for container engines on a busy machine."""
 
 

@@ -218,7 +218,7 @@ class Lab:
 
     def freeze_disk(self, node: str) -> None:
         """Let the node's disk hang. A reset ends its processes, but the node boots only after the repair."""
-        self.run("cluster set hang_limit_s=2")
+        self.run("cluster set hang_limit=2s")
         self._add_fault(node, Fault.FROZEN_DISK)
         self._repairs[node].enter_context(self.machines.freeze_disk(node))
 
@@ -228,7 +228,7 @@ class Lab:
 
     def exhaust_processes(self, node: str) -> None:
         """Let hacore start neither threads nor processes on the node, until its next boot."""
-        self.run("cluster set hang_limit_s=2")
+        self.run("cluster set hang_limit=2s")
         self._add_fault(node, Fault.NO_PROCESSES)
         self._repairs[node].enter_context(self.machines.limit_processes(node))
 

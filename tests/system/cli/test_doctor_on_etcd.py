@@ -21,7 +21,7 @@ def test_unreachable_etcd_member_is_a_warning(host: HealthyHost, tmp_path_factor
         host.write(f'node = "node1"\n{TRIAL}[store]\nengine = "etcd"\nendpoints = {urls}\n')
         with closing(EtcdStore((member.url,), MAX_WAIT_S)) as store:
             wait_for_answer(store)
-        host.cluster.run_ok("cluster", "create", "--node", "node1", "--set", "call_timeout_s=2")
+        host.cluster.run_ok("cluster", "create", "--node", "node1", "--set", "timing.store_timeout=2s")
         result = host.run_doctor("--json")
     assert findings_at(result, "warn") == {"unit_inactive", "etcd_member_down"}
     assert "http://127.0.0.1:9" in result.stdout
@@ -36,7 +36,7 @@ def test_etcd_that_can_become_inconsistent_is_refused(
         with closing(EtcdStore((member.url,), MAX_WAIT_S)) as store:
             wait_for_answer(store)
             major, minor, release = map(int, read_version(store.gateway).split("."))
-        host.cluster.run_ok("cluster", "create", "--node", "node1", "--set", "call_timeout_s=2")
+        host.cluster.run_ok("cluster", "create", "--node", "node1", "--set", "timing.store_timeout=2s")
         assert "can disagree" not in host.run_doctor().stdout
         monkeypatch.setitem(etcd_health.FIRST_CONSISTENT, (major, minor), release + 1)
         assert f"members of etcd {major}.{minor}.{release} can disagree about the data" in host.run_doctor().stdout

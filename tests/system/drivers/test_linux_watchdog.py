@@ -168,7 +168,7 @@ def test_unsupported_timeout_is_refused(
     for timeout_s, message in refusals.items():
         with pytest.raises(OSError, match=message) as caught:
             LinuxWatchdog.open(machine.device, timeout_s)
-        assert "hacore cluster set timing.hardware_s=" in str(caught.value)
+        assert "hacore cluster set timing.watchdog_timeout=" in str(caught.value)
     assert machine.expired_s() is None
     LinuxWatchdog.open(machine.device, 12.0).close()  # so it was left disarmed
 

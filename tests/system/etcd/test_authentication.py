@@ -175,7 +175,7 @@ def test_cluster_is_created_once(directory: Path, member: EtcdMember) -> None:
     with closing(open_store(place, TIMEOUT_S)) as store:
         assert isinstance(store, EtcdStore)
         assert read_snapshot(store)[MEMBERS].revision == 0
-    assert "At most 9.94 s" in run_hacore(directory, "cluster", "timing", "--preset", "fast").stdout, (
+    assert "takes at most 12 s" in run_hacore(directory, "cluster", "timing", "--preset", "fast").stdout, (
         "with etcd's defaults"
     )
     made = run_hacore(directory, "cluster", "create", *nodes, "--set", "missed_rounds=1")
@@ -186,10 +186,10 @@ def test_cluster_is_created_once(directory: Path, member: EtcdMember) -> None:
     settings = read_settings(place)
     assert settings.timing == {**load_config(place).store.timing, "missed_rounds": 1}
     assert (timing_of(settings).outage_s, timing_of(settings).long_hardware_s) == (8, 4)
-    for change in ("timing.outage_s=60", "timing.outage_s="):
+    for change in ("timing.outage=60", "timing.outage="):
         run_hacore(directory, "cluster", "set", change)
     assert read_settings(place) == settings, "etcd's default is restored"
-    assert "At most" in run_hacore(directory, "cluster", "timing").stdout
+    assert "takes at most" in run_hacore(directory, "cluster", "timing").stdout
     status = run_hacore(directory, "status").stdout
     assert "alpha" in status
     assert "no local cluster runs" not in status

@@ -47,5 +47,5 @@ def test_node_that_could_not_start_again_does_not_restart(tmp_path: Path) -> Non
         cluster.wait_for("the error", lambda: CONFIG_NAME in log.read_text())
         config.unlink()
         assert cluster.daemon_pids("node1", "lrm") == lrm
-        cluster.run_ok("cluster", "set", "timing.reboot_s=60", "--wait", "85")
+        cluster.run_ok("cluster", "set", "timing.reboot_timeout=60", "--wait", "85")
         assert cluster.running_services() == before

@@ -36,7 +36,7 @@ class InterruptedCluster(ProcessCluster):
 def run_cluster(tmp_path: Path, kind: type[ProcessCluster] = ProcessCluster) -> Iterator[ProcessCluster]:
     with closing(kind(tmp_path, boot_s=600.0, timing=TIMING)) as cluster:
         cluster.settle()
-        cluster.run_ok("cluster", "set", "hang_limit_s=15")
+        cluster.run_ok("cluster", "set", "hang_limit=15s")
         yield cluster
         assert cluster.detector_events("overlap") == []
 

@@ -49,7 +49,10 @@ LAB_MARKS = [
 MAX_WAIT_S = 400.0
 DISK_BYTES = 160 * 2**20
 SHELL_PORT = 24
-TIMING = "--set outage_s=20 --set pause_s=8 --set call_timeout_s=1 --set monitor_s=15 --set hardware_s=2"
+TIMING = " ".join(
+    f"--set timing.{setting}"
+    for setting in ("outage=20", "pause=8", "store_timeout=1", "monitor_interval=15", "watchdog_timeout=2")
+)
 """Wide enough for a kernel whose system calls wait for the scheduler of a busy host, so that agents take seconds."""
 ALPHA, BETA, WITNESS, ALPHA_MEMBER, BETA_MEMBER = NAMESPACES = range(5)
 

@@ -60,7 +60,7 @@ def test_missing_cluster_is_a_store_error(tmp_path: Path) -> None:
         (InvalidInputError, lambda api: api.change(WEB, secrets={"environment.A": "password"})),
         (InvalidInputError, lambda api: api.disarm("maybe")),
         (InvalidInputError, lambda api: api.change_settings({"fencing": {}})),
-        (InvalidInputError, lambda api: api.change_settings({"timing.lock_ttl_s": 1})),
+        (InvalidInputError, lambda api: api.change_settings({"timing.watchdog_timeout": 0})),
         (NotFoundError, lambda api: api.add(NEW, "node9", command="x")),
         (NotFoundError, lambda api: api.change(NEW, comment="x")),
         (NotFoundError, lambda api: api.config("web")),

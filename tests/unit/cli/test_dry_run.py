@@ -50,7 +50,7 @@ def test_dry_run_lists_the_change_and_writes_nothing(configured: FakeCluster, wo
         "stop proc:none",
         "remove proc:web",
         "rules remove other",
-        "cluster set timing.lock_ttl_s=1",
+        "cluster set timing.watchdog_timeout=0",
     ],
 )
 def test_dry_run_is_refused_like_the_command(configured: FakeCluster, words: str) -> None:

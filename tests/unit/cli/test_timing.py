@@ -29,11 +29,11 @@ def test_switch_that_reboots_on_pmxcfs_and_in_a_pair(cluster: FakeCluster, monke
     config, timing = cluster.directory / "hacore.toml", Timing.from_settings(PmxcfsBackend.timing)
     config.write_text('[store]\nengine = "pmxcfs"\n')
     monkeypatch.setattr(timing_api, "read_timeouts", lambda: CorosyncTimeouts(3.65, 4.38))
-    assert "for more than 40 s can kill all services" in summarize_timing(cluster.directory, timing)
+    assert "for more than 40 s can kill all services" in summarize_timing(cluster.directory, timing)[-1]
     monkeypatch.setattr(timing_api, "read_timeouts", lambda: CorosyncTimeouts(14.7, 17.64))
-    assert "for more than 16 s can kill all services" in summarize_timing(cluster.directory, timing)
+    assert "for more than 16 s can kill all services" in summarize_timing(cluster.directory, timing)[-1]
     config.write_text('[store]\nengine = "etcd"\nendpoints = ["http://127.0.0.1:2379"]\npair = true\n')
-    assert "one node power the other off" in summarize_timing(cluster.directory, timing)
+    assert "one node power the other off" in summarize_timing(cluster.directory, timing)[-1]
 
 
 def test_invalid_settings_document_is_refused(cluster: FakeCluster) -> None:
