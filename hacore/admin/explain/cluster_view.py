@@ -363,7 +363,7 @@ class ClusterView:
         try:
             Timing.from_settings(settings_of(self.snapshot).timing)
         except TimingError as problem:
-            reason, repair = f"{problem}; no node can start", "hacore cluster document settings timing NAME --delete"
+            reason, repair = f"{problem}; no node can start", "hacore cluster document settings timing NAME --set VALUE"
             return InvalidDocument(SETTINGS, ("timing",), reason, blocks=False, repair=repair)
         return None
 

@@ -1,5 +1,7 @@
 """Commands derive and check the timing of a cluster on pmxcfs with the timeouts of a real corosync."""
 
+import json
+import shlex
 import shutil
 import subprocess
 from collections.abc import Iterator
@@ -11,7 +13,7 @@ import pytest
 from hacore.node.config.directory import read_members, read_settings
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.node.runtime.supervisor import NodeSupervisor
-from hacore.proxmox.backend import THREE_NODE_TIMEOUTS, read_timeouts
+from hacore.proxmox.backend import THREE_NODE_TIMEOUTS, PmxcfsBackend, read_timeouts
 from tests.support.needs import SEARCH_PATH, needs, needs_fuse
 from tests.support.pmxcfs.corosync_config import format_corosync_config
 from tests.support.pmxcfs.pmxcfs_cluster import PmxcfsCluster, pmxcfs_cluster
@@ -81,13 +83,14 @@ def test_timing_is_checked_when_the_cluster_has_grown(directory: Path, monkeypat
     unchecked = run_hacore(directory, "node", "add", "pve2")
     assert unchecked.stderr.startswith("warning: the timing is unchecked: cannot read corosync's timeouts")
     monkeypatch.setattr(NodeSupervisor, "run", lambda *_: None)
-    fix = "cluster set timing.election_s=80 timing.watchdog_s="
+    timing = json.dumps({**PmxcfsBackend.timing, "election_s": 80})
+    fix = f"cluster document settings timing --set '{timing}'"
     with run_corosync(directory, nodes=20):
         for command, code in (("node add pve3", 1), ("doctor", 1), ("node", 0)):
             answer = run_hacore(directory, *command.split())
             assert answer.exit_code == code
             assert f"run `hacore {fix}`" in answer.output
-        run_hacore(directory, *fix.split())
+        run_hacore(directory, *shlex.split(fix))
         assert run_hacore(directory, "node", "add", "pve3").stderr == ""
     assert read_members(directory) == ["pve1", "pve2", "pve3"]
 

@@ -1,5 +1,6 @@
 """A cluster of real processes changes its timing without interrupting a service."""
 
+import json
 from contextlib import closing
 from pathlib import Path
 
@@ -14,7 +15,9 @@ def test_timing_changes_while_services_run(tmp_path: Path) -> None:
     with closing(ProcessCluster(tmp_path)) as cluster:
         cluster.settle()
         before = cluster.running_services()
-        cluster.run_ok("cluster", "set", "timing.round_s=1.5", "timing.hardware_s=12", "--wait", "80")
+        timing = {**settings_of(cluster.snapshot()).timing, "round_s": 1.5, "hardware_s": 12}
+        cluster.run_ok("cluster", "document", SETTINGS, "timing", "--set", json.dumps(timing))
+        cluster.run_ok("cluster", "set", "timing.watchdog_timeout=12s", "--wait", "80")  # waits for all nodes
         cluster.settle()
         assert cluster.running_services() == before, cluster.format_timeline()
         assert cluster.hardware_events("watchdog_reset") == []

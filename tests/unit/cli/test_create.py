@@ -33,7 +33,9 @@ def test_existing_cluster_is_not_changed(tmp_path: Path) -> None:
 
 
 def test_setting_overrides_the_preset_in_any_order(tmp_path: Path) -> None:
-    run_hacore(tmp_path, "cluster", "create", "--node", "alpha", "--set", "pause_s=5", "--preset", "switch-reboot")
+    run_hacore(
+        tmp_path, "cluster", "create", "--node", "alpha", "--set", "timing.pause=5s", "--preset", "switch-reboot"
+    )
     assert read_settings(tmp_path).timing == {"outage_s": 60, "pause_s": 5}
     assert "outage of 60 s, and a pause of their node of 5 s" in run_hacore(tmp_path, "cluster", "timing").stdout
 
@@ -45,7 +47,7 @@ def test_setting_overrides_the_preset_in_any_order(tmp_path: Path) -> None:
         (["--node", "alpha", "--node", "alpha"], 1, "twice: alpha"),
         (["--node", "al pha"], 1, "al pha"),
         (["--node", "alpha", "--set", "lock_ttl_s=1"], 1, "unsafe"),
-        (["--node", "alpha", "--set", "lock_ttl=1"], 1, "unknown timing setting"),
+        (["--node", "alpha", "--set", "lock_ttl=1"], 1, "unknown setting"),
     ],
 )
 def test_refused_cluster_creates_nothing(tmp_path: Path, words: list[str], code: int, error: str) -> None:
