@@ -79,7 +79,7 @@ class HacoreCluster(NamespaceCluster):
         return {sid: record.node for sid, record in self.status().services.items()}
 
     def move(self, sid: str, node: str) -> None:
-        self._run("relocate", sid, node)
+        self._run("move", sid, node)
 
     def drain(self, node: str) -> None:
         self._run("node", "drain", node)

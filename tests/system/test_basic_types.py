@@ -102,7 +102,7 @@ def cluster(shared_cluster: BasicCluster) -> BasicCluster:
 def test_stop_ends_all_processes_of_the_service(cluster: BasicCluster, sid: str) -> None:
     programs = PROGRAMS[3:] if sid == "group:shop" else (sid,)
     others = [run for run in cluster.list_running() if run.program not in programs]
-    cluster.a.run_ok(f"hacore stop {sid} --wait {MAX_WAIT_S}")
+    cluster.a.run_ok(f"hacore stop {sid} --timeout {MAX_WAIT_S}")
     assert cluster.list_running() == others
     assert int(cluster.a.run_ok("pgrep -cxf 'sleep infinity'")) == len(others), "each program has a helper process"
     cluster.a.run_ok(f"hacore start {sid}")

@@ -17,7 +17,7 @@
         argv: "{{ ['hacore', '-C', hacore_directory, 'apply', '/dev/stdin', '--prune', '--json'] + mode }}"
         stdin: "{{ lookup('ansible.builtin.file', 'cluster.toml') }}"
       vars:
-        mode: "{{ ['--dry-run'] if ansible_check_mode else ['--restart', 'now', '--wait', '300'] }}"
+        mode: "{{ ['--dry-run'] if ansible_check_mode else ['--restart', 'now', '--timeout', '300'] }}"
       check_mode: false
       register: applied
       changed_when: applied.stdout != '' and (applied.stdout | from_json).changed

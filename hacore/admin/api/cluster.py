@@ -11,7 +11,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
-from hacore.admin.api.arguments import require_member
+from hacore.admin.api.arguments import get_configured, require_member
 from hacore.admin.api.control import find_stuck_drain, find_stuck_stops, plan_command
 from hacore.admin.api.drill import DrillController
 from hacore.admin.api.file_edits import FileEditor
@@ -37,8 +37,7 @@ if TYPE_CHECKING:
 class Planner:
     """Simulates the master on one revision of the documents, assuming that every start, stop and move succeeds.
 
-    The cluster is not changed, and each plan begins at the same revision. Unknown nodes raise NotFoundError, except
-    in a move: its plan shows the master's refusal.
+    The cluster is not changed, and each plan begins at the same revision. Unknown names raise NotFoundError.
     """
 
     def __init__(self, snapshot: Snapshot, store: Store | None = None) -> None:
@@ -61,23 +60,19 @@ class Planner:
         stranded = dict.fromkeys(started, f"is not recovered, because {reason}")
         return replace(unchanged, stranded=stranded, warnings=warnings)
 
-    def maintenance(self, node: str) -> Plan:
-        """Preview what happens if the node is put into maintenance."""
+    def drain(self, node: str) -> Plan:
+        """Preview what happens if the node is drained."""
         require_member(self._snapshot, node)
         warnings = _list_warnings(view_with_members(self._store, self._snapshot), node)
         expected = plan_command(self._snapshot, f"enable-node-maintenance {node}")
         stranded = {**find_stuck_drain(self._snapshot, node), **expected.stranded}
         return replace(expected, stranded=stranded, warnings=warnings)
 
-    def migrate(self, sid: str, node: str) -> Plan:
-        """Preview the migration of a service."""
-        return self._plan_move("migrate", sid, node)
-
-    def relocate(self, sid: str, node: str) -> Plan:
-        """Preview the relocation of a service."""
-        return self._plan_move("relocate", sid, node)
-
-    def _plan_move(self, verb: str, sid: str, node: str) -> Plan:
+    def move(self, sid: str, node: str, *, restart: bool = False) -> Plan:
+        """Preview the move of a service."""
+        get_configured(resources_of(self._snapshot), sid)
+        require_member(self._snapshot, node)
+        verb = "relocate" if restart else "migrate"
         expected = plan_command(self._snapshot, f"{verb} {sid} {node}")
         return replace(expected, stranded={**find_stuck_stops(self._snapshot, verb, [sid]), **expected.stranded})
 

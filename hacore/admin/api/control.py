@@ -50,12 +50,13 @@ class Operation:
         """Return the current progress, without waiting."""
         return check_goal(self._goal, ClusterView(read(self._cluster.store), time_of_day_s()))
 
-    def wait(self, timeout_s: float) -> None:
+    def wait(self, timeout_s: float | None = None) -> None:
         """Return when the request has had its effect, even if the store has failed to answer meanwhile.
 
         Raises OperationFailedError if the master has refused the request or a node has failed to carry it out, and
         WaitTimeoutError after ``timeout_s``. A timeout cancels nothing, so the caller may wait again.
         """
+        timeout_s = 600.0 if timeout_s is None else timeout_s
         progress = follow(self._cluster, self._goal, timeout_s)
         if progress.done is False:
             raise OperationFailedError(f"not done: {progress.text}")
@@ -67,24 +68,20 @@ class Operation:
 class Controller(StoreConnection):
     """The methods of ``Cluster`` that queue a command for the master."""
 
-    def migrate(self, sid: str, node: str) -> Operation:
-        """Move a service to ``node``: live if its type supports that, otherwise like ``relocate``."""
-        return _move(self, "migrate", sid, node)
+    def move(self, sid: str, node: str, *, restart: bool = False) -> Operation:
+        """Move a service to ``node``: live if its type supports that. Otherwise, or with ``restart``, stop it first.
 
-    def relocate(self, sid: str, node: str) -> Operation:
-        """Stop a service and start it on ``node``. A stopped service is assigned to ``node``, and stays stopped.
-
-        Raises RefusedError if the service is ignored or already there, could not start on the node, or if a hanging
-        mount would keep its stop from completing.
+        A stopped service is assigned to ``node``, and stays stopped. Raises RefusedError if the service is unmanaged or
+        already there, could not start on the node, or if a hanging mount would keep its stop from completing.
         """
-        return _move(self, "relocate", sid, node)
+        return _move(self, "relocate" if restart else "migrate", sid, node)
 
-    def cancel_migration(self, sid: str) -> Operation:
+    def cancel_move(self, sid: str) -> Operation:
         """Abort the live move of a service, if it has one; failed if the service has left its node all the same."""
         source = get_managed(read(self.store), sid).node
         return queue_command(self, lambda _: f"cancel-move {sid}", partial(goals.abort_move, sid, source))
 
-    def enable_maintenance(self, node: str) -> Operation:
+    def drain(self, node: str) -> Operation:
         """Move all services away from a node; done when it can be powered off.
 
         Raises RefusedError while disarmed, and if a hanging mount would keep a stop from completing.
@@ -109,7 +106,7 @@ class Controller(StoreConnection):
         expected = plan_command(seen, f"enable-node-maintenance {node}")
         return replace(operation, warnings=(*warnings, *warn_of_stranded(expected), *warn_of_doubtful_starts(expected)))
 
-    def disable_maintenance(self, node: str) -> Operation:
+    def resume_node(self, node: str) -> Operation:
         """Return a node to service; done when it is online. The services that were moved away then move back."""
 
         def make_command(snapshot: Snapshot) -> str:
@@ -118,10 +115,10 @@ class Controller(StoreConnection):
 
         return queue_command(self, make_command, partial(goals.return_node, node))
 
-    def disarm(self, mode: Literal["freeze", "ignore"] = "freeze") -> Operation:
+    def pause(self, mode: Literal["freeze", "ignore"] = "freeze") -> Operation:
         """Release all watchdogs; done when work on the network can reset no node.
 
-        No service is started, stopped or recovered until ``arm``. In the mode ``ignore``, services may be moved by
+        No service is started, stopped or recovered until ``resume``. In the mode ``ignore``, services may be moved by
         hand. Raises RefusedError if the cluster is disarmed in the other mode.
         """
         seen = read(self.store)
@@ -132,8 +129,8 @@ class Controller(StoreConnection):
             raise RefusedError(f"the cluster is already {current.state} (mode {current.mode})")
         return Operation(self, goals.release_watchdogs)
 
-    def arm(self) -> Operation:
-        """Manage the services again after ``disarm``. In an armed cluster, nothing changes."""
+    def resume(self) -> Operation:
+        """Manage the services again after ``pause``. Unless the cluster is paused, nothing changes."""
         seen = read(self.store)
         if status_of(seen).disarm is None and not _is_queued(seen, "disarm-ha"):
             return Operation(self, goals.arm_cluster)

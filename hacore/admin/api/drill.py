@@ -212,7 +212,7 @@ class _Tour:
                 self._await(self._check_movable, timeout_s)
                 self._move(self._home, timeout_s)
         except HacoreError as problem:
-            text = f"{problem}; see `hacore status`, then run `hacore relocate {self._sids[0]} {self._home}`"
+            text = f"{problem}; see `hacore status`, then run `hacore move {self._sids[0]} {self._home}`"
             self._cluster.on_progress(f"the return has failed: {text}")
             return DrillMove(self._home, None, text)
         return self._finish(self._home)
@@ -235,7 +235,7 @@ class _Tour:
         before, began_s = _read_view(self._cluster), now_s()
         records = before.manager.services
         if away := [sid for sid in self._sids if sid in records and records[sid].node != node]:
-            command = self._cluster.relocate(away[0], node).command
+            command = self._cluster.move(away[0], node, restart=True).command
             assert command is not None
             progress = control.follow(self._cluster, partial(goals.process_command, command.id), timeout_s)
             if progress.done is False:

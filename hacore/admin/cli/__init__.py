@@ -37,8 +37,7 @@ SECTIONS: Sections = {
         "start": LazyCommand("service_commands:start", "Start a service."),
         "stop": LazyCommand("service_commands:stop", "Stop a service."),
         "restart": LazyCommand("service_commands:restart", "Restart a service on its node."),
-        "migrate": LazyCommand("control_commands:migrate", "Move a service to another node, live if possible."),
-        "relocate": LazyCommand("control_commands:relocate", "Stop a service and start it on another node."),
+        "move": LazyCommand("control_commands:move", "Move a service to another node, live if possible."),
         "logs": LazyCommand("service_commands:logs", "Show the output of a service."),
     },
     "Looking": {
@@ -197,8 +196,6 @@ class MainGroup(LazyGroup):
             problem = (
                 error if isinstance(error, click.UsageError) else click.UsageError(str(error), ctx.meta.get("command"))
             )
-            if isinstance(problem, click.BadOptionUsage) and problem.option_name == "--wait":
-                raise click.UsageError("--wait requires a number of seconds, such as --wait 60") from None
             failed = problem.ctx
             if failed is None or failed is ctx or problem.message.startswith("Usage:"):  # advice or help is included
                 raise problem from None

@@ -1,12 +1,13 @@
-"""Connects commands to the API: opens the cluster, prints the warnings of an operation, and implements ``--wait``."""
+"""Connects commands to the API: opens the cluster, prints the warnings of an operation, and waits for its outcome."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import closing
-from functools import partial
+from functools import partial, wraps
+from math import inf
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
@@ -21,9 +22,19 @@ if TYPE_CHECKING:
 
 Connection = TypeVar("Connection", bound=StoreConnection)
 
-wait_option = seconds_option(
-    "--wait", "wait_s", help="Wait up to SECONDS for completion, reporting progress on stderr; exit 1 on timeout."
-)
+
+def wait_option(command: Callable[..., None]) -> Callable[..., None]:
+    """Add --timeout and --no-wait. The command gets them as one argument, ``wait_s``, for :func:`await_outcome`."""
+
+    @seconds_option("--timeout", "wait_s", help="How long to wait. Default: as long as the services may take.")
+    @click.option("--no-wait", is_flag=True, help="Return without waiting for the outcome.")
+    @wraps(command)
+    def collect(*arguments: Any, wait_s: float | None, no_wait: bool, **options: Any) -> None:
+        if wait_s is None and not no_wait:
+            wait_s = inf
+        command(*arguments, wait_s=wait_s, **options)
+
+    return collect
 
 
 def open_connection(kind: type[Connection], connect: Callable[[Path], closing[Store]] = connect_store) -> Connection:
@@ -49,11 +60,14 @@ def read_cluster() -> Cluster:
 
 
 def report(operation: Operation, wait_s: float | None = None, summary: str = "") -> None:
-    """Print the summary or the queued command, and the warnings. Then wait, if ``wait_s`` is given."""
+    """Print the summary and the warnings. Then wait, if ``wait_s`` is given."""
     if summary:
         click.echo(summary)
     print_warnings(operation.warnings)
-    if operation.command:
-        click.echo(f"queued as command {operation.command.id}: {operation.command.text}")
+    await_outcome(operation, wait_s)
+
+
+def await_outcome(operation: Operation, wait_s: float | None) -> None:
+    """Wait for up to ``wait_s``: not at all if that is None, and for the operation's default if it is infinite."""
     if wait_s is not None:
-        operation.wait(wait_s)
+        operation.wait(None if wait_s == inf else wait_s)

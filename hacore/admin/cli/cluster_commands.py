@@ -178,7 +178,7 @@ The second case is a failed node whose lock lists only peers that are down, too.
 
 \b
 Example:
-  hacore fencing confirm node3 --wait 60
+  hacore fencing confirm node3
 """
 
 OFF_HELP = """Fence NODE now, although it seems to run, and recover its services on other nodes.
@@ -195,7 +195,7 @@ In a pair, this also works while the store is down. Run it on the other machine,
 
 \b
 Example:
-  hacore node fence node3 --wait 60
+  hacore node fence node3
 """
 
 

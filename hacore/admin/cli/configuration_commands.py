@@ -14,7 +14,7 @@ import click
 
 from hacore.admin.api.cluster_file import make_schema
 from hacore.admin.api.write_path import Applied
-from hacore.admin.cli.api_calls import open_cluster, report, wait_option
+from hacore.admin.cli.api_calls import await_outcome, open_cluster, report, wait_option
 from hacore.admin.cli.completion import complete_node, complete_service
 from hacore.admin.cli.options import (
     check_options,
@@ -64,7 +64,7 @@ removes no service that may be running: set its state to disabled first.
 \b
 Examples:
   hacore apply cluster.toml --dry-run
-  hacore apply cluster.toml --prune --restart now --wait 120
+  hacore apply cluster.toml --prune --restart now
 
 \b
 Exit codes: 0 applied, or nothing to change (--json has the key changed); 1 nothing was written, unless the message
@@ -163,7 +163,7 @@ After an error you can edit again. A text that was not applied stays in a privat
 \b
 Examples:
   hacore edit
-  hacore edit --restart now --wait 120
+  hacore edit --restart now
 
 \b
 Exit codes: 0 applied, or nothing to change; 1 nothing was written, unless the message states otherwise; 2 usage error.
@@ -205,8 +205,7 @@ def edit(kept: Path | None, restart: str, wait_s: float | None) -> None:
         edited.unlink()
         original.unlink()
         directory.rmdir()
-    if wait_s is not None:
-        applied.wait(wait_s)
+    await_outcome(applied, wait_s)
 
 
 def _edit_until_applied(path: Path, apply_edits: Callable[..., Applied]) -> Applied:

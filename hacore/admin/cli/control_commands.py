@@ -1,4 +1,4 @@
-"""The frequent commands for the master: moves, maintenance, ``disarm`` and ``arm``.
+"""The frequent commands for the master: ``move``, ``node drain``, ``cluster pause`` and their opposites.
 
 Most of their time is spent on imports. So they use ``Controller`` instead of ``Cluster``, which
 imports the whole API.
@@ -11,66 +11,65 @@ from typing import Literal
 import click
 
 from hacore.admin.api.control import Controller
-from hacore.admin.cli.api_calls import open_connection, report, wait_option
+from hacore.admin.cli.api_calls import open_cluster, open_connection, report, wait_option
 from hacore.admin.cli.completion import complete_node, node_argument, service_argument
+from hacore.admin.cli.options import dry_run_option
 
 
-@click.command(short_help="Move a service to another node, live if possible.")
+@click.command()
 @service_argument
 @click.argument("node", required=False, shell_complete=complete_node)
-@click.option("--cancel", is_flag=True, help="Abort the service's live move, so that it stays on its node.")
+@click.option("--restart", is_flag=True, help="Stop the service and start it on NODE, even if it could move live.")
+@click.option("--cancel", is_flag=True, help="Abort a live move, so that the service stays on its node.")
 @wait_option
-def migrate(sid: str, node: str | None, cancel: bool, wait_s: float | None) -> None:
-    """Move a service to NODE without stopping it, if its type supports live migration.
+@dry_run_option
+def move(sid: str, node: str | None, wait_s: float | None, *, restart: bool, cancel: bool, dry_run: bool) -> None:
+    """Move a service to NODE, and wait until it runs there.
 
-    Services of other types (such as proc) are stopped and then started on NODE, as with `hacore relocate`. If the move
-    fails, the service stays on its node. The command is queued; the master refuses it if NODE is not online.
+    A virtual machine moves live. Other services are stopped, and then started on NODE. A stopped service is assigned to
+    NODE, and stays stopped. A move leaves no rule behind.
 
     \b
     Examples:
-      hacore migrate proc:web node2 --wait 30
-      hacore migrate libvirt:web --cancel
+      hacore move proc:web node2
+      hacore move libvirt:web node2 --restart
+      hacore move libvirt:web --cancel
     """
     if cancel == (node is not None):
         raise click.UsageError("give either NODE or --cancel")
-    cluster = open_connection(Controller)
-    report(cluster.cancel_migration(sid) if node is None else cluster.migrate(sid, node), wait_s)
+    if node is None:
+        if restart or dry_run:
+            raise click.UsageError("--cancel excludes --restart and --dry-run")
+        report(open_connection(Controller).cancel_move(sid), wait_s)
+    elif dry_run:
+        from hacore.admin.cli.plan_commands import report_plan
 
-
-@click.command(short_help="Stop a service and start it on another node.")
-@service_argument
-@node_argument
-@wait_option
-def relocate(sid: str, node: str, wait_s: float | None) -> None:
-    """Stop a service and start it on NODE.
-
-    A stopped service is assigned to NODE and stays stopped. The command is queued; the master refuses it if NODE is not
-    online.
-
-    \b
-    Example:
-      hacore relocate proc:web node2
-    """
-    report(open_connection(Controller).relocate(sid, node), wait_s)
+        report_plan(open_cluster().plan().move(sid, node, restart=restart))
+    else:
+        report(open_connection(Controller).move(sid, node, restart=restart), wait_s)
 
 
 @click.command()
 @node_argument
 @wait_option
-def drain(node: str, wait_s: float | None) -> None:
-    """Move all services away from NODE and place none on it.
+@dry_run_option
+def drain(node: str, wait_s: float | None, dry_run: bool) -> None:
+    """Move all services away from NODE, and wait until it can be updated, rebooted or switched off.
 
-    With --wait, the command returns when no service is active on NODE, which can then be powered off. NODE stays in
-    maintenance across restarts until you disable it. Only an online node can enter maintenance.
-
-    NODE may remain the master. That is harmless: when it shuts down, another node takes over, and services keep
-    running.
+    NODE stays drained, even after a reboot, until `hacore node resume NODE`.
 
     \b
     Example:
-      hacore node drain node2 --wait 120
+      hacore node drain node2
+      apt upgrade && reboot       # on node2
+      hacore node resume node2
     """
-    report(open_connection(Controller).enable_maintenance(node), wait_s)
+    if dry_run:
+        from hacore.admin.cli.plan_commands import report_plan
+
+        report_plan(open_cluster().plan().drain(node))
+    else:
+        report(open_connection(Controller).drain(node), wait_s)
 
 
 @click.command()
@@ -83,7 +82,7 @@ def resume_node(node: str, wait_s: float | None) -> None:
     Example:
       hacore node resume node2
     """
-    report(open_connection(Controller).disable_maintenance(node), wait_s)
+    report(open_connection(Controller).resume_node(node), wait_s)
 
 
 @click.command()
@@ -99,23 +98,23 @@ def pause(mode: Literal["freeze", "ignore"], wait_s: float | None) -> None:
     """Release all watchdogs of the cluster, so that work on the network does not reset any node.
 
     Running services keep running, but no service is started, stopped, moved or recovered until `hacore cluster resume`.
-    Moves and recoveries in progress are completed first. Do not touch the network until the status is `disarmed`;
-    --wait waits for that.
+    Moves and recoveries in progress are completed first. Do not touch the network until this command
+    has succeeded.
 
     \b
     Example:
-      hacore cluster pause --wait 60 && echo "You can work on the network now."
+      hacore cluster pause && echo "You can work on the network now."
     """
-    report(open_connection(Controller).disarm(mode), wait_s)
+    report(open_connection(Controller).pause(mode), wait_s)
 
 
 @click.command()
 @wait_option
 def resume_cluster(wait_s: float | None) -> None:
-    """Arm the cluster again: all nodes take their locks and watchdogs, and services are managed as before.
+    """End a pause: all nodes arm their watchdogs again, and services are managed as before.
 
     \b
     Example:
-      hacore cluster resume --wait 30
+      hacore cluster resume
     """
-    report(open_connection(Controller).arm(), wait_s)
+    report(open_connection(Controller).resume(), wait_s)

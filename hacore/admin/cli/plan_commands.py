@@ -7,19 +7,18 @@ from __future__ import annotations
 
 import json
 import signal
-from collections.abc import Callable, Iterator, Mapping
-from functools import partial, wraps
+from collections.abc import Iterator, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import click
 
-from hacore.admin.api.cluster import Planner
 from hacore.admin.api.drill import MOVE_TIMEOUT_S, DrillReport
 from hacore.admin.api.redundancy import Redundancy, check_redundancy
 from hacore.admin.api.write_path import Applied
 from hacore.admin.cli.api_calls import open_cluster, report
-from hacore.admin.cli.completion import complete_service, node_argument, service_argument
+from hacore.admin.cli.completion import complete_service, node_argument
 from hacore.admin.cli.options import cluster_file_argument, json_option, seconds_option, yes_option
 from hacore.admin.cli.output import format_columns, print_answer, progress_bar
 from hacore.core.documents.schema import dump
@@ -38,7 +37,6 @@ Commands that change the configuration, such as `hacore set`, have --dry-run ins
 \b
 Examples:
   hacore plan node-down node1
-  hacore plan migrate proc:web node2
   hacore plan failures cluster.toml --nodes 2
 
 \b
@@ -62,51 +60,18 @@ def plan() -> None:
     pass
 
 
-def _prints_plan(preview: Callable[..., Plan]) -> Callable[..., None]:
-    """Turn a function that gets a planner and returns a plan into a command with --json."""
-
-    @json_option
-    @wraps(preview)
-    def command(as_json: bool, **arguments: Any) -> None:
-        plan = preview(open_cluster().plan(), **arguments)
-        print_answer(dump_plan(plan), format_columns(format_plan(plan)) or ["nothing would change"], as_json)
-        click.get_current_context().exit(0 if plan.is_possible else 1)
-
-    return command
+def report_plan(expected: Plan, *, as_json: bool = False) -> None:
+    """Print a plan, and end the command; with exit code 1 unless the plan is possible."""
+    print_answer(dump_plan(expected), format_columns(format_plan(expected)) or ["nothing would change"], as_json)
+    click.get_current_context().exit(0 if expected.is_possible else 1)
 
 
 @plan.command(short_help="Preview the failure of a node.")
 @node_argument
-@_prints_plan
-def node_down(planner: Planner, node: str) -> Plan:
+@json_option
+def node_down(node: str, as_json: bool) -> None:
     """Preview what happens if NODE fails now and is fenced."""
-    return planner.node_down(node)
-
-
-@plan.command(short_help="Preview the maintenance of a node.")
-@node_argument
-@_prints_plan
-def node_maintenance(planner: Planner, node: str) -> Plan:
-    """Preview what happens if NODE is put into maintenance."""
-    return planner.maintenance(node)
-
-
-@plan.command(short_help="Preview the migration of a service.")
-@service_argument
-@node_argument
-@_prints_plan
-def migrate(planner: Planner, sid: str, node: str) -> Plan:
-    """Preview what happens if a service is migrated to NODE."""
-    return planner.migrate(sid, node)
-
-
-@plan.command(short_help="Preview the relocation of a service.")
-@service_argument
-@node_argument
-@_prints_plan
-def relocate(planner: Planner, sid: str, node: str) -> Plan:
-    """Preview what happens if a service is relocated to NODE."""
-    return planner.relocate(sid, node)
+    report_plan(open_cluster().plan().node_down(node), as_json=as_json)
 
 
 @plan.command(short_help="Check that the services in a file survive failures of nodes; needs no cluster.")

@@ -13,7 +13,7 @@ import click
 import msgspec
 from msgspec import to_builtins
 
-from hacore.admin.api.service_edits import CHECK_TIMEOUT_S, REMOVE_MARGIN_S
+from hacore.admin.api.service_edits import REMOVE_MARGIN_S
 from hacore.admin.cli.api_calls import open_cluster, wait_option
 from hacore.admin.cli.completion import complete_node, complete_service, service_argument
 from hacore.admin.cli.options import check_options, dry_run_option, json_option, restart_option, seconds_option
@@ -164,7 +164,7 @@ stopped with the configuration with which it was started. `hacore status` shows 
 A change of an ocf, unit, container or group service is refused if the new configuration, such as an address, already
 runs on another node.
 
-To change the node of a service, use `hacore migrate` or `hacore relocate`.
+To change the node of a service, use `hacore move`.
 
 The requested states:
 {STATES_HELP}
@@ -212,20 +212,14 @@ class TypeListingCommand(click.Command):
 @click.option("--ip", "ips", multiple=True, metavar="ADDRESS/PREFIX", help="An address that moves with the service.")
 @click.option("--disk", "disks", multiple=True, metavar="DEVICE:/DIR", help="A file system that moves with it.")
 @service_options
-@seconds_option(
-    "--wait",
-    "wait_s",
-    default=round(CHECK_TIMEOUT_S),
-    show_default=True,
-    help="How long to wait until all nodes have checked that the service does not run there already.",
-)
+@wait_option
 @dry_run_option
-def add(sid: str, node: str | None, wait_s: float, dry_run: bool, **options: Any) -> None:
-    added = open_cluster().add(sid, node, check_timeout_s=wait_s, dry_run=dry_run, **given(options))
+def add(sid: str, node: str | None, wait_s: float | None, dry_run: bool, **options: Any) -> None:
+    added = open_cluster().add(sid, node, dry_run=dry_run, **given(options))
     summary = f"added {added.sid} on {added.node}, requested state {added.requested_state}"
     if options["ips"] or options["disks"]:
         summary += f"; its members: {', '.join(added.members)}"
-    report_change(added, summary, dry_run=dry_run)
+    report_change(added, summary, wait_s, dry_run=dry_run)
 
 
 @click.command("set", help=SET_HELP)
@@ -233,14 +227,17 @@ def add(sid: str, node: str | None, wait_s: float, dry_run: bool, **options: Any
 @service_options
 @restart_option
 @click.option("--no-check", is_flag=True, help="Do not check whether the new configuration runs on other nodes.")
+@wait_option
 @dry_run_option
-def change(sid: str, restart: str, no_check: bool, dry_run: bool, **options: Any) -> None:
+def change(sid: str, wait_s: float | None, *, restart: str, no_check: bool, dry_run: bool, **options: Any) -> None:
     if not (options := given(options)):
         raise click.UsageError(
             f"nothing to change; give an option, such as --state stopped, or run `hacore restart {sid}`"
         )
     changed = open_cluster().change(sid, restart=restart == "now", skip_search=no_check, dry_run=dry_run, **options)
-    report_change(changed, f"changed {sid}", dry_run=dry_run)
+    if "state" not in options and not changed.restarts:
+        wait_s = None
+    report_change(changed, f"changed {sid}", wait_s, dry_run=dry_run)
 
 
 @click.command()
@@ -248,7 +245,9 @@ def change(sid: str, restart: str, no_check: bool, dry_run: bool, **options: Any
 @click.option("--stop", "stop_first", is_flag=True, help="Stop the service, wait until it is stopped, then remove it.")
 @click.option("--leave-running", is_flag=True, help="Remove the service without stopping it.")
 @seconds_option(
-    "--wait", "wait_s", help=f"How long --stop waits. Default: the service's stop timeout plus {REMOVE_MARGIN_S:g} s."
+    "--timeout",
+    "wait_s",
+    help=f"How long --stop waits. Default: the stop timeout plus {REMOVE_MARGIN_S:g} s.",
 )
 @dry_run_option
 def remove(sid: str, wait_s: float | None, *, stop_first: bool, leave_running: bool, dry_run: bool) -> None:
@@ -269,7 +268,7 @@ def remove(sid: str, wait_s: float | None, *, stop_first: bool, leave_running: b
     if stop_first and leave_running:
         raise click.UsageError("--stop and --leave-running exclude each other")
     if wait_s is not None and not stop_first:
-        raise click.UsageError("--wait requires --stop")
+        raise click.UsageError("--timeout requires --stop")
     if_running: Literal["stop", "leave", "refuse"] = "stop" if stop_first else "leave" if leave_running else "refuse"
     removal = open_cluster().remove(sid, if_running=if_running, timeout_s=wait_s, dry_run=dry_run)
     verbs = {"remove": "removed rule", "change": f"removed {sid} from rule"}
@@ -308,7 +307,7 @@ def start(sid: str, wait_s: float | None, dry_run: bool) -> None:
 
     \b
     Example:
-      hacore start proc:web --wait 30
+      hacore start proc:web
     """
     started = open_cluster().start(sid, dry_run=dry_run)
     report_change(started, f"{sid}: requested state started", wait_s, dry_run=dry_run)
@@ -329,7 +328,7 @@ def restart(sid: str, wait_s: float | None, dry_run: bool) -> None:
 
     \b
     Example:
-      hacore restart proc:web --wait 30
+      hacore restart proc:web
     """
     restarted = open_cluster().restart(sid, dry_run=dry_run)
     report_change(restarted, f"{sid}: restart requested", wait_s, dry_run=dry_run)
@@ -348,9 +347,8 @@ def stop(sid: str, wait_s: float | None, dry_run: bool) -> None:
     `hacore start SERVICE`.
 
     \b
-    Examples:
+    Example:
       hacore stop proc:web
-      hacore stop proc:web --wait 30
     """
     stopped = open_cluster().stop(sid, dry_run=dry_run)
     report_change(stopped, f"{sid}: requested state stopped", wait_s, dry_run=dry_run)

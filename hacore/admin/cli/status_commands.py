@@ -274,7 +274,7 @@ def _service_line(sid: str, service: ServiceStatus, was: str, *, is_read: bool) 
         f"failed on {', '.join(service.failed_nodes)}" if service.failed_nodes else "",
         _format_exits(service),
         PENDING_RESTARTS[service.restart],
-        f"to abort: hacore migrate {sid} --cancel" if service.state == "migrate" else "",
+        f"to abort: hacore move {sid} --cancel" if service.state == "migrate" else "",
     )
 
 

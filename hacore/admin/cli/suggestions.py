@@ -59,6 +59,8 @@ def suggest_usage(problem: click.UsageError, ctx: click.Context, words: Sequence
     advice = find_equivalent(words) or OTHER_MEANINGS.get(words[0], "")
     if isinstance(problem, click.NoSuchOption) and problem.option_name == "-C":
         advice = "-C comes first: `hacore -C DIR COMMAND`"
+    elif isinstance(problem, click.NoSuchOption) and problem.option_name == "--wait":
+        advice = "commands wait by default; see --timeout and --no-wait"
     elif isinstance(problem, click.NoSuchOption) and words[0] in {"add", "set"}:
         advice = FOREIGN_OPTIONS.get(problem.option_name.replace("_", "-"), advice)
     if advice:

@@ -59,7 +59,7 @@ def check_node(view: ClusterView, name: str, node: NodeStatus) -> Iterator[Condi
     if node.memory_limit_bytes is not None and node.memory_declared_bytes > node.memory_limit_bytes:
         declared, limit = format_memory(node.memory_declared_bytes), format_memory(node.memory_limit_bytes)
         problem = f"the services on {name} have declared {declared} of memory, above its limit of {limit}"
-        yield Condition(WarningCode.NODE_OVERCOMMITTED, name, problem, "move one with `hacore migrate`")
+        yield Condition(WarningCode.NODE_OVERCOMMITTED, name, problem, "move one with `hacore move`")
     for check in node.checks.values():
         if check.problem and check.state in {"failing", "unknown"}:
             yield Condition(WarningCode.NODE_CHECK_FAILING, name, check.problem, "see `hacore rules`")

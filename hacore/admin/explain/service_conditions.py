@@ -80,7 +80,7 @@ def _check_transition(view: ClusterView, sid: str, service: ServiceStatus) -> It
         meaning = SERVICE.states_by_name[state].sentence.rstrip(".")
         now = f"now in state {state} ({meaning[0].lower()}{meaning[1:]})"
         request = f"requested {requested}" if requested else "not configured"
-        remedy = f"to abort the move, run `hacore migrate {sid} --cancel`" if state == "migrate" else ""
+        remedy = f"to abort the move, run `hacore move {sid} --cancel`" if state == "migrate" else ""
         yield Condition(WarningCode.IN_TRANSITION, sid, f"{sid} on {node}: {request}, {now}", remedy)
     if state == "started" and not view.is_online(node):
         problem = f"{sid} on {node}: its node has stopped responding, and it is not recovered yet"
@@ -127,12 +127,12 @@ def _check_placement(view: ClusterView, sid: str, service: ServiceStatus) -> Ite
         yield Condition(WarningCode.WAITS_FOR_REPLICA, sid, service.replica_wait)
     if service.shortage:
         step = f"leave {service.node}" if service.state == "started" else "start"
-        remedy = "to make room, run `hacore stop` or `hacore migrate` for another service"
+        remedy = "to make room, run `hacore stop` or `hacore move` for another service"
         yield Condition(WarningCode.NO_ROOM, sid, f"{sid} cannot {step}: {service.shortage}", remedy)
     companions = {it: view.services[it] for it in view.rules.companions(sid) if it in view.services}
     if service.running and (apart := [it for it, at in companions.items() if at.running and at.node != service.node]):
         problem = f"{sid} runs on {service.node} without {', '.join(apart)}, although they must stay together"
-        remedy = f"to see what prevents the move, run `hacore plan relocate {apart[0]} {service.node}`"
+        remedy = f"to see what prevents the move, run `hacore move {apart[0]} {service.node} --dry-run`"
         yield Condition(WarningCode.COMPANIONS_APART, sid, problem, remedy)
     if sid not in view.rejections:
         return
@@ -266,7 +266,7 @@ def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Iterato
     if record and record.is_move_held:  # it may have caused a later problem, so both are shown
         yield _describe_held_move(view, sid, record)
     elif service.failed_move:
-        remedy = f"to try now, run `hacore migrate` or `hacore relocate {sid} {service.returns_to}`"
+        remedy = f"to try now, run `hacore move {sid} {service.returns_to}`"
         yield Condition(WarningCode.MOVE_FAILED, sid, service.failed_move, remedy)
     if busy and busy.is_in_progress and not is_request_open:
         yield Condition(WarningCode.OPERATION_RUNNING, sid, f"{left_alone} until its {busy.operation} has ended")

@@ -175,7 +175,7 @@ def _explain_refusal(round_state: RoundState, sid: str, command: Command) -> str
         if rejections := round_state.placement.find_rejections(sid, [node], without=(APART,)):
             return rejections[0].reason
     if record.state == "migrate":
-        return f"{sid} is in state migrate; to end that move, run `hacore migrate {sid} --cancel`"
+        return f"{sid} is in state migrate; to end that move, run `hacore move {sid} --cancel`"
     return f"{sid} is in state {record.state}"
 
 

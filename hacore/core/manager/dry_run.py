@@ -562,7 +562,7 @@ def _check_node_can_change(snapshot: Snapshot, sid: str, node: str) -> None:
     _check_side_effects(snapshot, sid)
     record = status_of(snapshot).services.get(sid)
     if record and record.state != "stopped" and record.node != node and not record.handed_over:
-        raise RefusedError(f"{sid} may be running on {record.node}; run `hacore relocate {sid} {node}`")
+        raise RefusedError(f"{sid} may be running on {record.node}; run `hacore move {sid} {node}`")
 
 
 def check_node_can_leave(snapshot: Snapshot, node: str) -> None:

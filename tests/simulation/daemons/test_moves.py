@@ -126,7 +126,7 @@ def test_refusal_of_another_move_names_the_cancellation() -> None:
     cluster = MovingCluster(VM)
     cluster.stall()
     cluster.give(f"relocate {VM} n3")
-    assert f"`hacore migrate {VM} --cancel`" in cluster.operator.status["refusals"][0]["reason"]
+    assert f"`hacore move {VM} --cancel`" in cluster.operator.status["refusals"][0]["reason"]
 
 
 def test_queued_move_is_cancelled() -> None:

@@ -317,7 +317,7 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
         self.settle()
         for sid, node in self.services.items():
             if self.running_services()[sid][0] != node:
-                self.run_ok("relocate", sid, node, "--wait", "30")
+                self.run_ok("move", sid, node, "--timeout", "30")
         self.settle()
         self.wait_for("etcd to be redundant", self.is_etcd_redundant)
 

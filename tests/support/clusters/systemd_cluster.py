@@ -84,7 +84,7 @@ class TwoNodeCluster(SystemdCluster[M]):
 
     def add(self, sid: str, options: str = "") -> None:
         """Add a service on ``a``."""
-        self.a.run_ok(f"hacore add {sid} --node a --wait {MAX_WAIT_S} {options}")
+        self.a.run_ok(f"hacore add {sid} --node a --timeout {MAX_WAIT_S} {options}")
 
     def find_node(self, sid: str) -> M | None:
         """Return the machine on which the service is running, if both nodes are online."""

@@ -30,7 +30,7 @@ LIMIT_S = 120
 """Truth and Availability must hold within this time after a fault or a command, even on a busy machine."""
 EXPIRY_S = 30
 """For how long a service that is down may be shown as running: the 19 s of docs/operating.md, and time to report it."""
-WAIT = f"--wait {LIMIT_S}"
+WAIT = f"--timeout {LIMIT_S}"
 TIMING = {
     **{"outage_s": 5, "pause_s": 3, "heartbeat_s": 1, "call_timeout_s": 0.3, "offline_s": 5},
     **{"monitor_s": 2, "max_start_pause_s": 4, "failback_delay_s": 2, "reboot_s": 10 * LIMIT_S},
@@ -136,7 +136,7 @@ class Lab:
     def relocate(self, sid: str, node: str) -> None:
         self._allowed_stops.add((sid, self.locate(sid)))
         self._note_step()
-        self.run(f"relocate {sid} {node}")
+        self.run(f"move {sid} {node}")
 
     def begin_maintenance(self, node: str) -> None:
         self.world.nodes[node].is_in_maintenance = True

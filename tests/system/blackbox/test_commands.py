@@ -48,7 +48,7 @@ def test_stop_during_an_update_takes_effect(lab: Lab) -> None:
 def test_wait_for_a_drain_fails_while_a_frozen_service_runs(lab: Lab) -> None:
     lab.start(Service("proc:pinned", "node3", is_pinned=True))
     lab.begin_maintenance("node3")
-    drain = lab.spawn("node drain node3 --wait 10")
+    drain = lab.spawn("node drain node3 --timeout 10")
     lab.settle(is_thorough=False)
     lab.disarm()
     lab.settle()

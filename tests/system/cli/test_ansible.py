@@ -43,6 +43,6 @@ def test_playbook_changes_the_cluster_once(tmp_path: Path) -> None:
             "proc:db": True,
             "proc:web": True,
         }
-        cluster.run_ok("relocate", "proc:web", "node3", "--wait", "60")
+        cluster.run_ok("move", "proc:web", "node3", "--timeout", "60")
         assert run_playbook(cluster, inventory) == 0
         assert cluster.status().services["proc:web"].node == "node3"

@@ -31,7 +31,7 @@ def test_edit_keeps_a_secret_and_a_concurrent_change(
         host.write(f'node = "node1"\n{TRIAL}[store]\nengine = "etcd"\nendpoints = ["{member.url}"]\n')
         wait_for_answer(store)
         cluster.run_ok("cluster", "create", "--node", "node1", "--set", "timing.store_timeout=2s")
-        cluster.run_ok("add", WEB, "--command", "serve", "--set", "environment.TOKEN=s3cret", "--wait", "0")
+        cluster.run_ok("add", WEB, "--command", "serve", "--set", "environment.TOKEN=s3cret", "--no-wait")
         words = ["-C", str(cluster.directory), "edit"]
         result = CliRunner().invoke(main, words, input="y\n", env={"VISUAL": f"sh {editor}"})
         web = resources_of(read(store))[WEB]

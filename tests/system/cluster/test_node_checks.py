@@ -31,7 +31,7 @@ def test_service_leaves_a_node_whose_check_fails(cluster: ProcessCluster, tmp_pa
     command = f"! cat {tmp_path}/$HACORE_NODE_NAME.down 2> /dev/null # {SECRET}"
     cluster.run_ok("cluster", "rule", "gateway", SID, "--check-cmd", command, "--check-interval", "0.5")
     cluster.wait_for("the reports", lambda: read_states() == ["passing", "failing", "passing"])
-    refused = cluster.run_hacore("relocate", SID, "node2", "--wait", "60")
+    refused = cluster.run_hacore("move", SID, "node2", "--timeout", "60")
     assert "the check gateway fails on node2: no route" in refused.stdout + refused.stderr
 
     (tmp_path / "node1.down").write_text("no carrier\n")

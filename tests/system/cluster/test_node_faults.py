@@ -147,7 +147,7 @@ def test_changes_start_the_next_round_at_once(tmp_path: Path) -> None:
     with closing(NamespaceCluster(tmp_path, {**PRESETS["fast"], "round_s": 30.0})) as cluster:
         cluster.start()
         began_s = now_s()
-        cluster.run_ok("relocate", "proc:service1", "node2", "--wait", "60")
+        cluster.run_ok("move", "proc:service1", "node2", "--timeout", "60")
         assert now_s() - began_s < 15
 
 

@@ -42,7 +42,7 @@ class Site:
         for name in PEERS:
             (self.cluster.shared / f"{name}.starts").touch()
             command = f"exec sh /srv/shared/service {name}"
-            self.cluster.run_ok(name, f"hacore add proc:{name} --node {name} --command '{command}' --wait 120")
+            self.cluster.run_ok(name, f"hacore add proc:{name} --node {name} --command '{command}' --timeout 120")
         wait_until(lambda: all(map(self.list_starts, PEERS)))
 
     def list_starts(self, service: str) -> list[str]:
@@ -114,7 +114,7 @@ class Site:
                 self.wait_for_message(name, "the store works")
             if self.list_starts(name)[-1] != name:
                 online = f"until hacore status | grep -E '{name} +online'; do sleep 1; done"
-                cluster.run_ok(name, f'timeout 120 sh -c "{online}"; hacore relocate proc:{name} {name} --wait 120')
+                cluster.run_ok(name, f'timeout 120 sh -c "{online}"; hacore move proc:{name} {name} --timeout 120')
             wait_for("the service", partial(cluster.machines[name].has_process, "^sleep infinity"), MAX_WAIT_S)
         assert not (cluster.shared / "twice").exists()
 

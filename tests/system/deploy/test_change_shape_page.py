@@ -151,7 +151,7 @@ def change_address(cluster: DeployedCluster, name: str, old: int, new: int) -> N
 
 
 def change_one_address(cluster: DeployedCluster) -> None:
-    cluster.run_ok("alpha", "hacore node drain delta --wait 120")
+    cluster.run_ok("alpha", "hacore node drain delta --timeout 120")
     change_address(cluster, "delta", 4, 14)
     cluster.run_ok("delta", read_blocks(SHAPES, "New addresses")[0])
     cluster.run_ok("alpha", "hacore node resume delta")

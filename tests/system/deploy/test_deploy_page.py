@@ -61,7 +61,7 @@ def check_cluster_file(cluster: DeployedCluster) -> None:
     service = '[services."proc:job"]\nconfig.command = "exec sleep 86400"'
     cluster.run_ok("delta", f"hacore export > /srv/shared/cluster.toml; echo '{service}' >> /srv/shared/cluster.toml")
     assert [is_changed_by_file(cluster, name) for name in ("delta", "beta")] == [True, False]
-    cluster.run_ok("delta", "hacore start proc:job --wait 60")
+    cluster.run_ok("delta", "hacore start proc:job --timeout 60")
 
 
 def is_changed_by_file(cluster: DeployedCluster, name: str) -> bool:
@@ -70,7 +70,7 @@ def is_changed_by_file(cluster: DeployedCluster, name: str) -> bool:
 
 def move_web_service(cluster: DeployedCluster, name: str) -> None:
     if name not in cluster.find_web_service():
-        cluster.run_ok(name, f"hacore relocate proc:web {name} --wait 60")
+        cluster.run_ok(name, f"hacore move proc:web {name} --timeout 60")
 
 
 def check_power_loss_of_the_master(cluster: DeployedCluster) -> None:
@@ -79,7 +79,7 @@ def check_power_loss_of_the_master(cluster: DeployedCluster) -> None:
     cluster.machines[master].power_off()
     wait_for("the service elsewhere", cluster.find_web_service, MAX_WAIT_S)
     (heir,) = cluster.find_web_service()
-    cluster.run_ok(heir, "hacore start proc:web --wait 60; hacore start proc:job --wait 60")
+    cluster.run_ok(heir, "hacore start proc:web --timeout 60; hacore start proc:job --timeout 60")
     assert not is_changed_by_file(cluster, heir)
     check_explanations(cluster, master, heir)
     cluster.boot_and_settle(master)

@@ -137,7 +137,7 @@ def test_move_to_hacore_and_back(cluster: SwitchingCluster) -> None:
     assert cluster.check_database("beta") == started
 
     # Each manager must adopt a database that the other one has started, and be able to stop it.
-    cluster.run_ok("alpha", "hacore relocate group:shop gamma --wait 120")
+    cluster.run_ok("alpha", "hacore move group:shop gamma --timeout 120")
     started = cluster.check_database("gamma")
     move_back(cluster, move)
     assert cluster.check_database("gamma") == started

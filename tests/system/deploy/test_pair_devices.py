@@ -106,7 +106,7 @@ def test_power_loss(pair: Site, victim: str) -> None:
 def test_cut_link(pair: Site, victim: str) -> None:
     """The first name survives, unless the other machine has more services."""
     if victim == "alpha":
-        pair.cluster.run_ok("beta", "hacore add proc:extra --node beta --command 'exec sleep 1d' --wait 120")
+        pair.cluster.run_ok("beta", "hacore add proc:extra --node beta --command 'exec sleep 1d' --timeout 120")
     with pair.expect_failover(victim, f"cut link that {victim} loses"):
         pair.cut_link(alpha_turn=2 if victim == "alpha" else 0)
     if victim == "alpha":

@@ -71,7 +71,7 @@ def lose_the_majority(cluster: DeployedCluster) -> None:
     for command in ("status", "doctor"):
         assert "hacore cluster recover" in cluster.run_ok("gamma", f"hacore {command} || true")
     cluster.interrupt_at_each_step("gamma", recover.splitlines()[0])
-    cluster.run_ok("gamma", f"{recover}\nhacore start proc:web --wait 120")
+    cluster.run_ok("gamma", f"{recover}\nhacore start proc:web --timeout 120")
     assert [*cluster.find_web_service()] == ["gamma"]
     assert "missed" not in cluster.run_ok("gamma", "hacore config")
     cluster.run_section(*join)

@@ -13,7 +13,7 @@ ETCDCTL = "etcdctl --endpoints https://10.0.0.1:2379 --dial-timeout 3s"
 WITH_CLIENT = f"cd /etc/hacore; {ETCDCTL} --cacert ca.pem --cert client.pem --key client.key"
 FETCH_METRICS = "curl -fsS --retry 60 --retry-delay 1 --retry-connrefused http://127.0.0.1:9650/metrics"
 FIND_SERVICE = "pgrep -u daemon -xf 'sleep 9999'"
-ADD_SERVICE = "hacore add proc:app --node alpha --command 'TOKEN=STORED exec sleep 9999' --set user=daemon --wait 90"
+ADD_SERVICE = "hacore add proc:app --node alpha --command 'TOKEN=STORED exec sleep 9999' --set user=daemon --timeout 90"
 PRIVATE_FILES = "/etc/hacore/{password,metrics-password,client.key,authority/authority.pem} /var/lib/hacore/peers.json"
 PYTHON = "/usr/lib/hacore/bin/python -c"
 INTERRUPT_PASSWORD_CHANGE = """from unittest.mock import patch; from hacore.admin.cli import main
@@ -43,7 +43,7 @@ def test_each_role_has_only_its_rights(cluster: DeployedCluster) -> None:
     cluster.run_ok("alpha", "echo FILED > /etc/hacore/token; systemctl start hacore-metrics")
     cluster.run_ok("beta", f"{ADD_SERVICE} --secret environment.A=/etc/hacore/token")
     cluster.run_annotated(witness)
-    cluster.run_ok("alpha", "hacore start proc:app --wait 60")
+    cluster.run_ok("alpha", "hacore start proc:app --timeout 60")
     pid = cluster.run_ok("alpha", FIND_SERVICE)
     checks = check_root, check_local_user, check_readers, check_network, check_metrics_user, check_etcd_user
     for check in (*checks, check_witness, check_ports, check_stolen_witness, check_stolen_peer):
@@ -54,8 +54,8 @@ def test_each_role_has_only_its_rights(cluster: DeployedCluster) -> None:
 
 
 def check_root(cluster: DeployedCluster) -> None:
-    cluster.run_ok("beta", "hacore add proc:id --node alpha --command 'id -un > /run/id; exec sleep 999' --wait 60")
-    assert cluster.run_ok("alpha", "hacore start proc:id --wait 60 &> /dev/null; cat /run/id") == "root\n"
+    cluster.run_ok("beta", "hacore add proc:id --node alpha --command 'id -un > /run/id; exec sleep 999' --timeout 60")
+    assert cluster.run_ok("alpha", "hacore start proc:id --timeout 60 &> /dev/null; cat /run/id") == "root\n"
     assert "chmod o= /etc/hacore/token" in cluster.run("alpha", "hacore doctor").stdout
     assert cluster.run_ok("beta", "cd; hacore node invite delta 10.0.0.4 > file; stat -c %a file") == "600\n"
     cluster.run_ok("beta", "hacore init --tls --rotate certificates | grep 'ssh root@gamma' | sh")
@@ -74,7 +74,9 @@ def check_local_user(cluster: DeployedCluster) -> None:
     assert cluster.run_ok("alpha", f"{show} /proc/$({FIND_SERVICE})/limits") == ordinary
     assert "HOME=/usr/sbin\0" in cluster.run_ok("alpha", f"cat /proc/$({FIND_SERVICE})/environ")
     imitate = "env HACORE_SID=proc:id HACORE_SERVICE=/var/lib/hacore/proc:id/ sleep 999"
-    cluster.run_ok("alpha", f"systemd-run --uid nobody {imitate}; hacore stop proc:id --wait 60; pgrep -u nobody sleep")
+    cluster.run_ok(
+        "alpha", f"systemd-run --uid nobody {imitate}; hacore stop proc:id --timeout 60; pgrep -u nobody sleep"
+    )
 
 
 def check_readers(cluster: DeployedCluster) -> None:
@@ -158,9 +160,9 @@ def check_stolen_peer(cluster: DeployedCluster) -> None:
 @pytest.mark.parametrize("release", [12, 13])
 def test_stolen_node_is_shut_out_while_it_runs(cluster: DeployedCluster) -> None:
     cluster.follow(iter(read_steps(PAGE)), "The result")
-    cluster.run_ok("alpha", f"{ADD_SERVICE}; hacore add proc:b --node gamma --command 'exec sleep 888' --wait 90")
+    cluster.run_ok("alpha", f"{ADD_SERVICE}; hacore add proc:b --node gamma --command 'exec sleep 888' --timeout 90")
     cluster.run_ok("gamma", "cp -r /etc/hacore /etc/etcd /var/lib/hacore/peers.json /srv/shared")
-    cluster.run_ok("alpha", "hacore start proc:app --wait 60")
+    cluster.run_ok("alpha", "hacore start proc:app --timeout 60")
     pid = cluster.run_ok("alpha", FIND_SERVICE)
     remove = read_blocks(PAGE.with_name("security.md"), "A stolen machine")[0].strip() + " --yes"
     assert "none of the machines" in cluster.run("beta", remove.replace("gamma", "gama")).stderr
@@ -176,7 +178,7 @@ def test_stolen_node_is_shut_out_while_it_runs(cluster: DeployedCluster) -> None
     assert cluster.run_ok("beta", "sort -u /run/reached") == "alpha\n"
     assert (cluster.list_voters("alpha"), cluster.run_ok("alpha", FIND_SERVICE)) == (["alpha", "beta"], pid)
     assert cluster.reset_machines() <= {"gamma"}
-    cluster.run_ok("alpha", "hacore start proc:b --wait 60; hacore history gamma | grep stolen")
+    cluster.run_ok("alpha", "hacore start proc:b --timeout 60; hacore history gamma | grep stolen")
     for number in (1, 2):
         assert cluster.run("alpha", ask_peer_port("/srv/shared/etcd/member", number)).returncode
     users = {"root": "authority/root-password", "hacore": "password", "hacore-metrics": "metrics-password"}

@@ -104,7 +104,7 @@ def test_two_nodes_and_a_witness_survive_the_loss_of_a_node(cluster: DeployedClu
     cluster.run_ok(
         "gamma", f"ip address add {address}; timeout 60 sh -c 'until systemctl is-active etcd; do sleep 1; done'"
     )
-    cluster.run_ok("beta", f"{ADD_SERVICE}\nhacore start proc:web --wait 60")
+    cluster.run_ok("beta", f"{ADD_SERVICE}\nhacore start proc:web --timeout 60")
     assert list(json.loads(cluster.run_ok("beta", "hacore status --json"))["nodes"]) == ["alpha", "beta"]
     (lost,) = cluster.find_web_service()
     cluster.machines[lost].power_off()
@@ -129,8 +129,8 @@ def test_upgrade_without_a_freeze_resets_no_node(cluster: DeployedCluster) -> No
     cluster.settle()
 
     cluster.run_ok(where, "install -D /dev/stdin /usr/lib/ocf/resource.d/test/Stuck <<'END'\n" + STUCK_AGENT)
-    cluster.run_ok(where, f"hacore add ocf:stuck --node {where} --set agent=test:Stuck --wait 60")
-    assert cluster.run(where, "hacore stop ocf:stuck --wait 60").returncode
+    cluster.run_ok(where, f"hacore add ocf:stuck --node {where} --set agent=test:Stuck --timeout 60")
+    assert cluster.run(where, "hacore stop ocf:stuck --timeout 60").returncode
     wait_for("the error", lambda: re.search("ocf:stuck +error", cluster.run(where, "hacore status").stdout), MAX_WAIT_S)
     cluster.set_version("99.2")
     assert "ocf:stuck is in error" in cluster.upgrade(where)

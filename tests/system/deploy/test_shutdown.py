@@ -77,7 +77,7 @@ def test_reboot_of_the_idle_node_leaves_services_running_although_the_witness_is
     for name in cluster.machines:
         cluster.run_ok(name, f"{install}\n{WRITER}")
     cluster.run_annotated(read_blocks(PAGE, "Two nodes and a witness")[0])
-    cluster.run_ok("alpha", "hacore add unit:db --node alpha && hacore start unit:db --wait 60")
+    cluster.run_ok("alpha", "hacore add unit:db --node alpha && hacore start unit:db --timeout 60")
     cluster.take_down("gamma", "systemctl poweroff")
     cluster.take_down("beta", "systemctl reboot")
     alpha = cluster.machines["alpha"]

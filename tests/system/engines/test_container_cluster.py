@@ -42,7 +42,7 @@ def test_group_follows_the_health_of_its_container(cluster: EngineCluster, engin
     assert cluster.b.has(finding)
     cluster.wait_for("the report of the other node", lambda: a.has(finding))
     assert "the start on a may fail" not in a.run("hacore doctor").stdout
-    assert f"{engine} pull {IMAGE}" in a.run("hacore plan node-maintenance a | grep 'cannot leave'").stdout
+    assert f"{engine} pull {IMAGE}" in a.run("hacore node drain a --dry-run | grep 'cannot leave'").stdout
 
     ready.unlink()
     cluster.wait_for("the restart", lambda: a.has("hacore status | grep 'member.*app: starting.*exits: 1'"))
@@ -92,5 +92,5 @@ def test_switch_learns_where_a_macvlan_container_has_moved(cluster: EngineCluste
         return next((entry["ifname"] for entry in entries if entry["mac"] == mac), "")
 
     before = cluster.wait_for("the first port", find_port)
-    cluster.a.run_ok(f"hacore relocate container:app b --wait {MAX_WAIT_S}")
+    cluster.a.run_ok(f"hacore move container:app b --timeout {MAX_WAIT_S}")
     assert find_port() not in {"", before}

@@ -31,7 +31,7 @@ class Move:
     target: EngineMachine
     boot: int
 
-    def begin(self, command: str = f"hacore migrate {SID} {{}}") -> None:
+    def begin(self, command: str = f"hacore move {SID} {{}}") -> None:
         """Return during the copy, which takes 24 s at this speed."""
         self.source.run_ok(f"virsh migrate-setspeed web 1; {command.format(self.target.name)}")
         self.wait_for("the copy", self.source, "virsh domjobinfo web | grep -E 'Data processed: .* MiB'")
@@ -147,7 +147,7 @@ def test_killed_libvirtd_leaves_the_guest_on_the_source(move: Move) -> None:
 
 def test_migration_that_takes_too_long_is_aborted(move: Move) -> None:
     move.source.run_ok(f"hacore set {SID} --set migrate_timeout_s=3; virsh migrate-setspeed web 1")
-    failure = move.source.run(f"hacore migrate {SID} {move.target.name} --wait {MAX_WAIT_S}")
+    failure = move.source.run(f"hacore move {SID} {move.target.name} --timeout {MAX_WAIT_S}")
     move.source.run_ok(f"hacore set {SID} --set migrate_timeout_s=")
     assert "timed out after 3 s" in failure.stderr
     move.check_end(move.source, was_rebooted=False)
@@ -155,7 +155,7 @@ def test_migration_that_takes_too_long_is_aborted(move: Move) -> None:
 
 def test_cancelled_migration_leaves_the_guest_on_the_source(move: Move) -> None:
     move.begin()
-    move.target.run_ok(f"hacore migrate {SID} --cancel --wait {MAX_WAIT_S}")
+    move.target.run_ok(f"hacore move {SID} --cancel --timeout {MAX_WAIT_S}")
     move.check_end(move.source, was_rebooted=False)
 
 
@@ -163,7 +163,7 @@ def test_migration_that_is_cancelled_too_late_is_completed(move: Move) -> None:
     move.begin()
     move.hold_last_step()
     move.wait_for("the last request", move.source, "grep perform3_done /run/libvirt/qemu/web.xml")
-    move.source.run_ok(f"hacore migrate {SID} --cancel")
+    move.source.run_ok(f"hacore move {SID} --cancel")
     move.cluster.wait_for("the end of virsh", lambda: not move.source.has_process("^virsh .* migrate "))
     move.target.run_ok("pkill -CONT -x libvirtd")
     move.check_end(move.target, was_rebooted=False)
@@ -171,7 +171,7 @@ def test_migration_that_is_cancelled_too_late_is_completed(move: Move) -> None:
 
 def test_stop_aborts_a_migration(move: Move) -> None:
     move.begin()
-    move.source.run_ok(f"hacore stop {SID} --wait {MAX_WAIT_S} && hacore start {SID}")
+    move.source.run_ok(f"hacore stop {SID} --timeout {MAX_WAIT_S} && hacore start {SID}")
     move.check_end(move.source, was_rebooted=True)
 
 
@@ -198,7 +198,7 @@ def test_stalled_migration_is_aborted(move: Move, side: str) -> None:
 def test_target_that_could_start_the_guest_by_itself_is_refused(move: Move) -> None:
     move.source.run_ok("virsh dumpxml --migratable web > /srv/shared/web.xml")
     move.target.run_ok("virsh define /srv/shared/web.xml")
-    failure = move.source.run(f"hacore migrate {SID} {move.target.name} --wait {MAX_WAIT_S}")
+    failure = move.source.run(f"hacore move {SID} {move.target.name} --timeout {MAX_WAIT_S}")
     assert "could start it, too" in failure.stderr
     move.target.run_ok(failure.stderr.rpartition("could start it, too")[2].split("`")[1])
     move.check_end(move.source, was_rebooted=False)

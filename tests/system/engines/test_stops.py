@@ -18,7 +18,7 @@ def start(cluster: EngineCluster, sid: str, options: str = "") -> None:
 
 def check_move(cluster: EngineCluster, sid: str) -> None:
     """Request a move to b, which may fail; the service must not run twice."""
-    cluster.a.run(f"hacore relocate {sid} b")
+    cluster.a.run(f"hacore move {sid} b")
     failure = "journalctl -u hacore | grep 'node=a from=relocate'"
     cluster.wait_for(
         "the end of the move",
@@ -68,9 +68,9 @@ def test_container_of_a_script_keeps_its_service_running_on_the_node(cluster: En
         machine.write_unit("app", ONESHOT, "ExecStart=sh /srv/app/run 'up -d'", "ExecStop=sh /srv/app/run down")
     start(cluster, "unit:app")
     cluster.wait_for("the warning", lambda: cluster.b.has("hacore status | grep 'hacore node dismiss container:app'"))
-    assert "may belong to it" in cluster.b.run("hacore relocate unit:app b").stderr
+    assert "may belong to it" in cluster.b.run("hacore move unit:app b").stderr
     assert cluster.a.is_running("app")
-    cluster.b.run_ok("hacore set unit:app --holds container:app; hacore relocate unit:app b")
+    cluster.b.run_ok("hacore set unit:app --holds container:app; hacore move unit:app b")
     cluster.wait_for("the move", lambda: cluster.b.is_running("app"))
     assert not cluster.a.is_running("app")
 
@@ -81,7 +81,7 @@ def test_container_of_the_podman_agent_stays_in_its_scope(cluster: EngineCluster
     cluster.wait_for("the start", lambda: "running" in cluster.read_state("ocf:app") or cluster.a.has(failures))
     assert not cluster.a.run(failures).stdout
     assert "/libpod-" in cluster.a.run_ok("podman exec app true; cat /proc/$(pgrep -x work)/cgroup")
-    cluster.a.run_ok("hacore relocate ocf:app b")
+    cluster.a.run_ok("hacore move ocf:app b")
     cluster.wait_for("the move", lambda: cluster.b.is_running("app"))
     assert not cluster.a.is_running("app")
 

@@ -60,7 +60,7 @@ class TimerCluster(TwoNodeCluster[Machine]):
 
     def command(self, words: str) -> None:
         for sid in JOBS:
-            self.b.run_ok(f"hacore {words.format(sid)} --wait {MAX_WAIT_S}")
+            self.b.run_ok(f"hacore {words.format(sid)} --timeout {MAX_WAIT_S}")
 
     def read_status(self) -> Any:
         return json.loads(self.b.run_ok("hacore status --json || true"))
@@ -113,20 +113,20 @@ def test_moves_neither_repeat_nor_skip_a_run(cluster: TimerCluster) -> None:
     # A run falls due while no node has the timer, and the next node has never had it.
     cluster.command("stop {}")
     cluster.pass_due_time()
-    cluster.command("relocate {} b")
+    cluster.command("move {} b")
     cluster.command("start {}")
     cluster.expect("b", "b", "success")
 
     # Right after a run, the timer returns to a node with an older stamp.
     cluster.pass_due_time()
     cluster.wait_for("the run", lambda: cluster.read_runs() == {"bb"})
-    cluster.command("relocate {} a")
+    cluster.command("move {} a")
     cluster.expect("a", "bb", "success")
 
     (a.shared / "broken").touch()
     cluster.pass_due_time()
     cluster.expect("a", "bba", "exit-code")
-    cluster.command("relocate {} b")
+    cluster.command("move {} b")
     cluster.expect("b", "bba", "exit-code")
     assert "on a: failed (exit-code)  next run 2096-10-02 16:06:40" in b.run_ok("hacore status")
     (a.shared / "broken").unlink()
@@ -137,7 +137,7 @@ def test_moves_neither_repeat_nor_skip_a_run(cluster: TimerCluster) -> None:
     cluster.set_stamps(b, "15 seconds")
     cluster.command("stop {}")
     cluster.schedule(int(b.run_ok("stat -c %Y /var/lib/systemd/timers/stamp-alone.timer")) - 1)
-    cluster.command("relocate {} a")
+    cluster.command("move {} a")
     cluster.command("start {}")
     cluster.wait_for_timers("a")
     assert cluster.read_runs() == {"bbab"}

@@ -65,7 +65,7 @@ def test_lost_witness_is_reported_wherever_it_matters(cluster: EtcdCluster, tmp_
         warning = f"etcd needs {node} for its quorum, because its member m2 fails its check from this machine"
         failure = run(tmp_path, f"plan node-down {node}")
         assert (failure.exit_code, warning in failure.stdout, "recovered from" in failure.stdout) == (1, True, False)
-        assert warning in run(tmp_path, f"plan node-maintenance {node}").stdout
+        assert warning in run(tmp_path, f"node drain {node} --dry-run").stdout
     assert "quorum" not in run(tmp_path, "plan node-down other").output
     assert "etcd needs beta" in run(tmp_path, "node drain beta").stderr
     assert "etcd needs beta" in run(tmp_path, "node update beta -- true").stderr

@@ -46,7 +46,7 @@ def test_web_server(cluster: GuideCluster) -> None:
     assert "group:web runs on node2" in cluster.run_hacore("why", "moved", "group:web").stdout
     cluster.run_on(
         "node2",
-        "hacore cluster rule boot proc:app --after group:web --strict; hacore stop group:web --wait 60\n"
+        "hacore cluster rule boot proc:app --after group:web --strict; hacore stop group:web --timeout 60\n"
         "hacore add proc:app --node node2 --command 'exec sleep 1000'",
     )
     why = "hacore why waiting proc:app"

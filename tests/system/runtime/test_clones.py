@@ -61,7 +61,7 @@ def check_refused(cluster: ProcessCluster, clone: Path) -> None:
 
 def silence_while_frozen(cluster: ProcessCluster) -> list[int]:
     """Leave node1 as in the middle of a reload: its services run, without lock or heartbeats."""
-    cluster.run_ok("cluster", "pause", "--wait", "60")
+    cluster.run_ok("cluster", "pause", "--timeout", "60")
     daemons = [cluster.daemon_pid("node1", kind) for kind in ("crm", "lrm")]
     for pid in daemons:
         cluster.pause(pid)

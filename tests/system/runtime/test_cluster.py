@@ -72,7 +72,7 @@ def test_daemons_have_priority_over_services(cluster: ProcessCluster) -> None:
 
 def test_service_is_restarted_by_command(cluster: ProcessCluster) -> None:
     before = cluster.running_services()
-    cluster.run_ok("restart", WEB, "--wait", str(MAX_WAIT_S / 2))
+    cluster.run_ok("restart", WEB, "--timeout", str(MAX_WAIT_S / 2))
     after = cluster.running_services()
     assert after[WEB][0] == before[WEB][0]
     assert after[WEB][1] != before[WEB][1]
@@ -98,7 +98,7 @@ def test_change_waits_for_a_restart(cluster: ProcessCluster) -> None:
 
 
 def test_change_waits_for_a_restart_after_a_service_was_left_running(cluster: ProcessCluster) -> None:
-    sid, wait = "proc:left", ("--wait", str(MAX_WAIT_S / 2))
+    sid, wait = "proc:left", ("--timeout", str(MAX_WAIT_S / 2))
     cluster.run_ok("add", sid, "--node", "node1", "--command", "exec sleep 600")
     cluster.run_ok("start", sid, *wait)
     cluster.run_ok("remove", sid, "--leave-running")
@@ -115,7 +115,7 @@ def test_companion_of_a_group_is_stopped_and_started_on_its_own(cluster: Process
     """The advice in docs/resources.md, for a part that an operator must be able to stop."""
 
     def run(*command: str) -> None:
-        cluster.run_ok(*command, "--wait", str(MAX_WAIT_S / 2))
+        cluster.run_ok(*command, "--timeout", str(MAX_WAIT_S / 2))
 
     def count_starts() -> list[int]:
         return [len((tmp_path / name).read_text().split()) for name in ("sql", "extra")]
@@ -150,11 +150,11 @@ def test_start_order_and_failed_member_are_explained(cluster: ProcessCluster, tm
 
     settings = [f"--set={name}.command=echo I am {name}; echo $$ > {tmp_path / name}; exec sleep 600" for name in "abc"]
     cluster.run_ok("cluster", "rule", "late", "group:g", "--after", "proc:absent")
-    cluster.run_ok("add", "group:g", "--node", "node1", "--members", "proc:a,proc:b,proc:c", *settings, "--wait=0")
+    cluster.run_ok("add", "group:g", "--node", "node1", "--members", "proc:a,proc:b,proc:c", *settings, "--no-wait")
     cluster.wait_for("the rule in the summary", lambda: "after proc:absent" in read_summary())
-    assert "after proc:absent" in cluster.run_hacore("start", "group:g", "--wait", "0.1").stderr
+    assert "after proc:absent" in cluster.run_hacore("start", "group:g", "--timeout", "0.1").stderr
     cluster.run_ok("rules", "remove", "late")
-    cluster.run_ok("start", "group:g", "--wait", str(MAX_WAIT_S / 2))
+    cluster.run_ok("start", "group:g", "--timeout", str(MAX_WAIT_S / 2))
 
     os.kill(int((tmp_path / "b").read_text()), signal.SIGKILL)
     cluster.wait_for("the restart", lambda: "unexpected exits so far: 1" in explain())
@@ -168,7 +168,7 @@ def test_start_order_and_failed_member_are_explained(cluster: ProcessCluster, tm
 
 @pytest.mark.slow
 def test_dependent_on_another_node_stops_first_and_restarts(cluster: ProcessCluster, tmp_path: Path) -> None:
-    log, wait = tmp_path / "log", ("--wait", str(MAX_WAIT_S / 2))
+    log, wait = tmp_path / "log", ("--timeout", str(MAX_WAIT_S / 2))
 
     def await_starts(count: int) -> None:
         cluster.wait_for("the dependent's start", lambda: log.read_text().count("+client") == count)
@@ -216,7 +216,7 @@ def test_service_left_running_is_not_added_elsewhere(cluster: ProcessCluster, tm
 def test_status_shows_why_a_service_stays_new(cluster: ProcessCluster, tmp_path: Path) -> None:
     sid, secret = "ocf:unchecked", tmp_path / "secret"
     settings = "--set", "agent=heartbeat:Dummy", "--set", f"parameters.state={tmp_path}/state"
-    cluster.run_hacore("add", sid, "--node", "node2", *settings, "--set", f"parameters.fake.file={secret}", "--wait=0")
+    cluster.run_hacore("add", sid, "--node", "node2", *settings, "--set", f"parameters.fake.file={secret}", "--no-wait")
     reason = f"the check of {sid} fails on node1: {sid}: cannot read the secret"
     cluster.wait_for("the reason", lambda: reason in " ".join(cluster.run_hacore("status").stdout.split()))
     cluster.run_ok("remove", sid, "--leave-running")
@@ -295,7 +295,7 @@ def test_lrm_is_restarted_and_its_services_run_on(cluster: ProcessCluster) -> No
 def test_service_moves_by_command(cluster: ProcessCluster, verb: str) -> None:
     node, pid = cluster.running_services()[WEB]
     target = next(other for other in cluster.nodes if other != node)
-    cluster.run_ok(verb, WEB, target, "--wait", str(MAX_WAIT_S / 2))
+    cluster.run_ok(verb, WEB, target, "--timeout", str(MAX_WAIT_S / 2))
     assert cluster.running_services()[WEB][0] == target
     assert cluster.running_services()[WEB][1] != pid
     assert resources_of(cluster.read())[WEB].node == target
@@ -311,7 +311,7 @@ def test_python_example_of_the_readme_moves_a_service(cluster: ProcessCluster, t
 
 
 def test_service_stops_by_command_and_starts_by_its_state(cluster: ProcessCluster) -> None:
-    cluster.run_ok("stop", WEB, "--wait", str(MAX_WAIT_S / 2))
+    cluster.run_ok("stop", WEB, "--timeout", str(MAX_WAIT_S / 2))
     assert WEB not in cluster.running_services()
     assert resources_of(cluster.read())[WEB].state == "stopped"
     cluster.wait_for("that to be settled", cluster.is_settled)
@@ -354,13 +354,13 @@ def test_maintenance_drains_a_node_and_returns_its_services(cluster: ProcessClus
     before = cluster.running_services()
     node = before[WEB][0]
     there = {sid for sid in before if before[sid][0] == node}
-    cluster.run_ok("node", "drain", node, "--wait", str(MAX_WAIT_S / 2))
+    cluster.run_ok("node", "drain", node, "--timeout", str(MAX_WAIT_S / 2))
     cluster.wait_for("the services to run elsewhere", lambda: cluster.has_failed_over(node))
     during = cluster.running_services()
     assert {sid for sid in before if before[sid] != during[sid]} == there
     cluster.wait_for("the node's watchdog to be closed", lambda: cluster.host_status()[node]["watchdog_s"] is None)
     assert lrm_of(cluster.read(), node).mode == "maintenance"
-    cluster.run_ok("node", "resume", node, "--wait", str(MAX_WAIT_S / 2))
+    cluster.run_ok("node", "resume", node, "--timeout", str(MAX_WAIT_S / 2))
     cluster.wait_for("the services to come back", cluster.is_settled)
     after = cluster.running_services()
     assert {sid for sid in after if after[sid][0] == node} == there
@@ -370,11 +370,11 @@ def test_disarmed_cluster_has_no_watchdog_and_its_services_run_on(cluster: Proce
     before = cluster.running_services()
     busy = {node for node, _ in before.values()}
     assert all(cluster.host_status()[node]["watchdog_s"] for node in busy)
-    cluster.run_ok("cluster", "pause", "--wait", str(MAX_WAIT_S / 2))
+    cluster.run_ok("cluster", "pause", "--timeout", str(MAX_WAIT_S / 2))
     assert {machine["watchdog_s"] for machine in cluster.host_status().values()} == {None}
     assert {record.state for record in cluster.status().services.values()} == {"freeze"}
     assert cluster.running_services() == before
-    cluster.run_ok("cluster", "resume", "--wait", str(MAX_WAIT_S / 2))
+    cluster.run_ok("cluster", "resume", "--timeout", str(MAX_WAIT_S / 2))
     cluster.wait_for("the services to thaw", cluster.is_settled)
     assert cluster.running_services() == before
     assert all(cluster.host_status()[node]["watchdog_s"] for node in busy)

@@ -112,13 +112,13 @@ def test_cluster_warns_restarts_and_moves_after_an_exemption(tmp_path: Path) -> 
         assert f"`hacore cluster set exempt_mounts={tmp_path}/backup`" in list_warnings(cluster)[0]["remedy"]
 
         _, pid = cluster.running_services()[SID]
-        assert f"{SID} would stay down" in cluster.run_hacore("relocate", SID, "node2").stderr
+        assert f"{SID} would stay down" in cluster.run_hacore("move", SID, "node2").stderr
         os.kill(pid, signal.SIGKILL)
         cluster.wait_for("the restart", lambda: cluster.running_services().get(SID, ("", pid))[1] != pid)
-        cluster.run_ok("restart", SID, "--wait", "120")
+        cluster.run_ok("restart", SID, "--timeout", "120")
         assert cluster.running_services()[SID][0] == "node1"
 
         cluster.run_ok("cluster", "set", f"exempt_mounts={tmp_path}/backup/")
         cluster.wait_for("the end of the warning", lambda: not list_warnings(cluster))
-        cluster.run_ok("relocate", SID, "node2", "--wait", "120")
+        cluster.run_ok("move", SID, "node2", "--timeout", "120")
         assert not cluster.hardware_events("watchdog_reset")

@@ -108,7 +108,7 @@ def test_backup_is_waited_for_and_its_stale_lock_is_removed(tmp_path: Path) -> N
         proxmox = cluster.proxmox
         with proxmox.run_backup(SID, "stopped"):
             cluster.wait_for("the lock", lambda: "busy: backup" in cluster.run_hacore("status").stdout)
-            cluster.run_ok("relocate", SID, "node2")
+            cluster.run_ok("move", SID, "node2")
             cluster.wait_for("the wait", lambda: "until its backup has ended" in cluster.run_hacore("status").stdout)
             assert proxmox.calls() == ["qm start 100"]
         cluster.wait_for_record("started", "node2")

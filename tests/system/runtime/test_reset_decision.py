@@ -60,7 +60,7 @@ def test_only_nodes_with_undeclared_or_vetoed_services_are_reset(tmp_path: Path)
 
     def add(sid: str, node: str, *options: str) -> None:
         cluster.run_ok("add", sid, "--node", node, "--command", "sleep 1000", *options)
-        cluster.run_ok("start", sid, "--wait", "60")
+        cluster.run_ok("start", sid, "--timeout", "60")
 
     with closing(ProcessCluster(tmp_path, timing=OUTAGE_TIMING, if_isolated="kill")) as cluster:
         mount_file_server(tmp_path / "share")
@@ -82,7 +82,7 @@ def test_only_nodes_with_undeclared_or_vetoed_services_are_reset(tmp_path: Path)
 def test_fencing_off_resets_a_node_whose_services_are_declared_safe_to_kill(tmp_path: Path) -> None:
     with closing(ProcessCluster(tmp_path, timing=OUTAGE_TIMING, if_isolated="kill")) as cluster:
         cluster.settle()
-        cluster.run_ok("node", "fence", "node2", "--yes", "--wait", "60")
+        cluster.run_ok("node", "fence", "node2", "--yes", "--timeout", "60")
         assert list_resets(cluster) == ["node2"]
 
 

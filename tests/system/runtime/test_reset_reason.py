@@ -35,7 +35,7 @@ def test_reason_outlasts_the_reset_and_is_not_given_for_a_power_loss(tmp_path: P
         paths = [get_entry_path(cluster.home("node2"), event) for event in SAVED_EVENTS]
         cluster.wait_for("the files to be removed", lambda: not any(map(Path.exists, paths)))
 
-        cluster.run_ok("add", "proc:later", "--node", "node2", "--command", "sleep 1000", "--wait", "80")
+        cluster.run_ok("add", "proc:later", "--node", "node2", "--command", "sleep 1000", "--timeout", "80")
         cluster.set_power("node2", "off")
         cluster.wait_for("the failover", lambda: cluster.status().services["proc:later"].node != "node2")
         cluster.set_power("node2", "on")

@@ -50,7 +50,7 @@ def find_nodes(cluster: ProcessCluster) -> dict[str, str]:
 
 def test_services_return_after_a_shutdown_of_a_disarmed_node_and_of_the_cluster(cluster: ProcessCluster) -> None:
     before = find_nodes(cluster)
-    cluster.run_ok("cluster", "pause", "--wait", "60")
+    cluster.run_ok("cluster", "pause", "--timeout", "60")
     shut_down(cluster, "node1")
     cluster.set_power("node1", "on")
     cluster.wait_for("the node", lambda: cluster.status().nodes["node1"] == "online")
@@ -84,7 +84,7 @@ def test_shutdown_during_a_reload_has_the_services_recovered(cluster: ProcessClu
 
 
 def test_shutdown_during_a_reload_stops_the_services_without_the_store(cluster: ProcessCluster) -> None:
-    cluster.run_ok("cluster", "pause", "--wait", "60")
+    cluster.run_ok("cluster", "pause", "--timeout", "60")
     before = set(cluster.daemon_pids("node1"))
     with closing(sqlite3.connect(store_path(cluster.directory), MAX_WAIT_S)) as connection:
         connection.execute("ALTER TABLE documents RENAME TO away")

@@ -72,7 +72,7 @@ def stopped_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Proces
     cluster.restart_lrm("node1")
     cluster.wait_for("the LRM to restart", lambda: count_process_runs(cluster.trace("node1", "lrm"), "lrm") == 2)
     cluster.wait_for("its services to be unfrozen", cluster.is_settled)
-    cluster.run_ok("relocate", "proc:web", "node2", "--wait", "40")
+    cluster.run_ok("move", "proc:web", "node2", "--timeout", "40")
     assert cluster.stop() == 0
     yield cluster
     cluster.close()

@@ -137,7 +137,7 @@ def test_stale_secondary_is_refused_while_the_current_disk_is_missing(shop: Shop
     stale = shop.lab.get_peer(primary)
     boot(primary)
     shop.wait_for_rows(primary)
-    primary.run(f"hacore stop {GROUP} --wait 300; drbdadm detach shop")
+    primary.run(f"hacore stop {GROUP} --timeout 300; drbdadm detach shop")
     shop.lab.net.heal()
     wait_for("the connection", lambda: stale.run("drbdadm dstate shop").startswith("UpToDate/Diskless"))
 
@@ -199,7 +199,7 @@ def test_new_disk(shop: Shop) -> None:
     # The status may still have the report about the former disk.
     wait_for("the resync", lambda: secondary.run("drbdadm dstate shop").startswith("UpToDate/"))
     shop.settle()
-    secondary.run(f"hacore relocate {GROUP} {secondary.name} --wait 300")
+    secondary.run(f"hacore move {GROUP} {secondary.name} --timeout 300")
     assert shop.check() is secondary
 
 
@@ -208,7 +208,7 @@ def test_accepted_loss_and_split_brain(shop: Shop, disk: str) -> None:
     """This also shows that the checks of the other tests can fail."""
     lab = shop.lab
     if shop.check() is lab.beta:
-        lab.alpha.run(f"hacore relocate {GROUP} alpha --wait 300")
+        lab.alpha.run(f"hacore move {GROUP} alpha --timeout 300")
     lose_the_only_current_server(shop, lab.alpha)
     if disk == "Outdated":
         lab.beta.run("drbdadm outdate shop")

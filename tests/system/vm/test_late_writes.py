@@ -159,7 +159,7 @@ class GuestCluster:
         self.wait_until(lambda: self.disk.read_letter() == "a")
 
     def run_hacore(self, *words: str) -> subprocess.CompletedProcess[str]:
-        command = hacore_command(self.directory, *words, "--wait", str(MAX_WAIT_S))
+        command = hacore_command(self.directory, *words, "--timeout", str(MAX_WAIT_S))
         return subprocess.run(command, capture_output=True, text=True, check=False, cwd=ROOT)
 
     def await_successor(self) -> None:
@@ -268,13 +268,13 @@ def repair_multipath(cluster: GuestCluster, script: str) -> None:
 def test_move_waits_for_a_write_in_a_multipath_map(multipath: GuestCluster) -> None:
     multipath.add_disk_writer(f"-i io_uring {MAP}")
     cut_multipath(multipath, FAIL_PATH)
-    move = multipath.run_hacore("relocate", SID, "beta")
+    move = multipath.run_hacore("move", SID, "beta")
     assert move.returncode != 0
     assert f"pending writes to {MAP}" in move.stderr
     assert multipath.disk.read_letter() == "a"
     repair_multipath(multipath, REINSTATE_PATH)
     multipath.wait_until(lambda: multipath.is_running_on("alpha"))
-    assert multipath.run_hacore("relocate", SID, "beta").returncode == 0
+    assert multipath.run_hacore("move", SID, "beta").returncode == 0
     multipath.await_successor()
     repair_multipath(multipath, REINSTATE_PATH)
     assert multipath.disk.read_letter() == "b"
@@ -283,7 +283,7 @@ def test_move_waits_for_a_write_in_a_multipath_map(multipath: GuestCluster) -> N
 def test_move_without_the_barrier_loses_data_on_multipath(multipath: GuestCluster) -> None:
     multipath.add_disk_writer(f"-i io_uring {MAP}", shared_storage=False)
     cut_multipath(multipath, FAIL_PATH)
-    assert multipath.run_hacore("relocate", SID, "beta").returncode == 0
+    assert multipath.run_hacore("move", SID, "beta").returncode == 0
     multipath.await_successor()
     repair_multipath(multipath, REINSTATE_PATH)
     assert multipath.disk.read_letter() == "a"
@@ -321,7 +321,7 @@ def test_move_discards_the_unsent_write_of_an_iscsi_client(
     cluster.add_disk_writer(f"iscsi://{cluster.network.address(BETA)}/{ISCSI_TARGET}/1", shared_storage=shared_storage)
     cluster.network.drop_port(BETA, ISCSI_PORT)
     cluster.alpha.await_connections(ISCSI_PORT, "sending")
-    assert cluster.run_hacore("relocate", SID, "beta").returncode == 0
+    assert cluster.run_hacore("move", SID, "beta").returncode == 0
     cluster.await_successor()
     cluster.network.heal()
     cluster.alpha.await_connections(ISCSI_PORT, "closed")

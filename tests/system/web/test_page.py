@@ -140,7 +140,7 @@ def test_views_fit_on_a_phone_in_dark_mode(page: Page, url: str) -> None:
 def test_members_of_groups_are_named(page: Page, tmp_path: Path) -> None:
     cluster = FakeCluster(tmp_path)
     cluster.write(members=["n1", "n2", "n3"])
-    cluster.run_ok("add", "group:shop", "--node", "n1", "--members", "unit:db,unit:app", "--wait", "0")
+    cluster.run_ok("add", "group:shop", "--node", "n1", "--members", "unit:db,unit:app", "--no-wait")
     cluster.store.close()
     with serve(tmp_path) as url:
         page.goto(url)

@@ -58,7 +58,7 @@ def test_missing_cluster_is_a_store_error(tmp_path: Path) -> None:
         (InvalidInputError, lambda api: api.change(WEB, state="running")),
         (InvalidInputError, lambda api: api.change(WEB, settings={"directory": object()})),
         (InvalidInputError, lambda api: api.change(WEB, secrets={"environment.A": "password"})),
-        (InvalidInputError, lambda api: api.disarm("maybe")),
+        (InvalidInputError, lambda api: api.pause("maybe")),
         (InvalidInputError, lambda api: api.change_settings({"fencing": {}})),
         (InvalidInputError, lambda api: api.change_settings({"timing.watchdog_timeout": 0})),
         (NotFoundError, lambda api: api.add(NEW, "node9", command="x")),
@@ -66,7 +66,7 @@ def test_missing_cluster_is_a_store_error(tmp_path: Path) -> None:
         (NotFoundError, lambda api: api.config("web")),
         (NotFoundError, lambda api: api.plan().node_down("node9")),
         (RefusedError, lambda api: api.add(WEB, "node1", command="x")),
-        (RefusedError, lambda api: api.migrate(WEB, "node1")),
+        (RefusedError, lambda api: api.move(WEB, "node1")),
         (RefusedError, lambda api: api.restart("proc:db")),
     ],
 )
@@ -135,7 +135,7 @@ def test_change_does_not_warn_of_the_conflict_that_it_ends(api: Cluster, cluster
 def test_wait_can_be_repeated_after_a_timeout(populated_cluster: FakeCluster) -> None:
     steps: list[str] = []
     with populated_cluster.run_master(), Cluster.open(populated_cluster.directory, on_progress=steps.append) as api:
-        move = api.relocate(WEB, "node2")
+        move = api.move(WEB, "node2")
         with pytest.raises(WaitTimeoutError):
             move.wait(0)
         move.wait(60)
@@ -179,24 +179,24 @@ def test_warnings_of_a_start_without_effect(api: Cluster, cluster: FakeCluster) 
 
 def test_warning_of_a_target_without_prerequisites(api: Cluster, cluster: FakeCluster) -> None:
     cluster.put(PREREQUISITES_REPORT.key("node2"), {WEB: "no image"})
-    assert api.plan().relocate(WEB, "node2").doubtful_starts == {WEB: "the start on node2 may fail: no image"}
-    assert api.plan().relocate(WEB, "node3").doubtful_starts == {}
+    assert api.plan().move(WEB, "node2").doubtful_starts == {WEB: "the start on node2 may fail: no image"}
+    assert api.plan().move(WEB, "node3").doubtful_starts == {}
     assert "the start on node2 may fail" in cluster.run("plan", "node-down", "node1").stdout
-    assert codes(api.relocate(WEB, "node2")) == ["start_may_fail"]
+    assert codes(api.move(WEB, "node2")) == ["start_may_fail"]
     cluster.put(COMMANDS, {})
-    assert codes(api.enable_maintenance("node1")) == ["start_may_fail"]
+    assert codes(api.drain("node1")) == ["start_may_fail"]
 
 
 def test_only_a_certain_lack_refuses_a_move(api: Cluster, cluster: FakeCluster) -> None:
     lack = {"reason": "no image", "is_per_node": True}
     cluster.put(PREREQUISITES_REPORT.key("node2"), {WEB: lack})
-    assert "the start on node2 would fail: no image" in cluster.run_refused("relocate", WEB, "node2")
-    assert not api.plan().relocate(WEB, "node2").is_possible
+    assert "the start on node2 would fail: no image" in cluster.run_refused("move", WEB, "node2")
+    assert not api.plan().move(WEB, "node2").is_possible
     assert api.plan().node_down("node1").nodes[WEB] == "node3"
     cluster.put(PREREQUISITES_REPORT.key("node3"), {WEB: lack})
     assert "no image" in api.plan().node_down("node1").stranded[WEB]
     cluster.put("machine/node2", {})  # it has booted since
-    assert codes(api.relocate(WEB, "node2")) == ["start_may_fail"]
+    assert codes(api.move(WEB, "node2")) == ["start_may_fail"]
 
 
 @pytest.mark.parametrize(("node", "is_done"), [("node1", True), ("node2", False)])
@@ -207,10 +207,10 @@ def test_cancellation_is_done_only_if_the_service_has_stayed(
     record = {"state": "migrate", "node": "node1", "request_id": "9", "target": "node2"}
     cluster.put(STATUS, {**status, "services": {WEB: record}})
     for command in (["status"], ["why", "waiting", WEB]):
-        assert f"hacore migrate {WEB} --cancel" in " ".join(cluster.run(*command).stdout.split())
-    cluster.run_ok("migrate", WEB, "--cancel")
+        assert f"hacore move {WEB} --cancel" in " ".join(cluster.run(*command).stdout.split())
+    cluster.run_ok("move", WEB, "--cancel")
     assert cluster.value(COMMANDS)["queue"][0]["text"] == f"cancel-move {WEB}"
-    operation = api.cancel_migration(WEB)
+    operation = api.cancel_move(WEB)
     cluster.put(COMMANDS, {})
     assert operation.progress().done is None
     cluster.put(STATUS, {**status, "services": {WEB: {"state": "started", "node": node, "request_id": "10"}}})
@@ -219,12 +219,12 @@ def test_cancellation_is_done_only_if_the_service_has_stayed(
 
 def test_warnings_of_a_move(api: Cluster, cluster: FakeCluster) -> None:
     cluster.put(RULES, {"home": {"type": "node-affinity", "resources": [WEB], "nodes": {"node1": 0}}})
-    assert codes(api.migrate(WEB, "node2")) == ["will_not_stay"]
+    assert codes(api.move(WEB, "node2")) == ["will_not_stay"]
     nodes = {"node1": "online", "node2": "online", "node3": "unknown"}
     record = {"state": "stopped", "node": "node3", "request_id": "0"}
     cluster.put(RESOURCES, {NEW: resource("node3", "disabled")})
     cluster.put(STATUS, {"nodes": nodes, "services": {NEW: record}})
-    assert codes(api.relocate(NEW, "node2")) == ["will_not_stay"]
+    assert codes(api.move(NEW, "node2")) == ["will_not_stay"]
 
 
 def test_settings_without_timing_are_done_at_once(api: Cluster) -> None:

@@ -73,7 +73,10 @@ class FakeCluster:
         return [command["text"] for command in (self.value("commands") or {"queue": []})["queue"]]
 
     def run(self, *words: str) -> Result:
-        return CliRunner().invoke(main, ["-C", str(self.directory), *words])
+        """Run a command. It waits for its outcome only with --timeout, because most tests have no master."""
+        defaults: dict[str, Any] = {"no_wait": True}
+        defaults |= dict.fromkeys(words[:2], defaults)
+        return CliRunner().invoke(main, ["-C", str(self.directory), *words], default_map=defaults)
 
     def run_ok(self, *words: str) -> str:
         """Run a command that must succeed, and return what it prints."""

@@ -24,12 +24,12 @@ DISARMED = {"disarm": {"mode": "freeze", "state": "disarmed"}}
     ],
 )
 def test_commands_are_queued(cluster: FakeCluster, words: tuple[str, ...], queued: str) -> None:
-    assert cluster.run_ok(*words) == f"queued as command 1: {queued}\n"
+    cluster.run_ok(*words)
     assert cluster.queued_commands() == [queued]
 
 
 def test_arm_queues_nothing_in_an_armed_cluster(cluster: FakeCluster) -> None:
-    cluster.run_ok("cluster", "resume", "--wait", "1")
+    cluster.run_ok("cluster", "resume", "--timeout", "1")
     cluster.run_ok("cluster", "pause")
     cluster.run_ok("cluster", "resume")
     assert cluster.queued_commands() == ["disarm-ha freeze", "arm-ha"]
@@ -37,7 +37,7 @@ def test_arm_queues_nothing_in_an_armed_cluster(cluster: FakeCluster) -> None:
 
 def test_commands_in_a_disarmed_cluster(cluster: FakeCluster) -> None:
     cluster.put(STATUS, DISARMED)
-    cluster.run_ok("cluster", "pause", "--wait", "1")
+    cluster.run_ok("cluster", "pause", "--timeout", "1")
     assert "already disarmed (mode freeze)" in cluster.run_refused("cluster", "pause", "--mode", "ignore")
     assert "no service can move; run `hacore cluster resume`" in cluster.run_refused("node", "drain", "node1")
     cluster.run_ok("cluster", "resume")
@@ -59,11 +59,11 @@ def test_usage_errors(cluster: FakeCluster) -> None:
 
 def test_wait_for_maintenance_and_back(populated_cluster: FakeCluster) -> None:
     with populated_cluster.run_master():
-        result = populated_cluster.run("node", "drain", "node1", "--wait", "10")
+        result = populated_cluster.run("node", "drain", "node1", "--timeout", "10")
         assert result.exit_code == 0, result.output
         assert result.stderr.splitlines()[-1] == "done"
         assert populated_cluster.run_json("status")["services"]["proc:web"]["node"] != "node1"
-        result = populated_cluster.run("node", "resume", "node1", "--wait", "10")
+        result = populated_cluster.run("node", "resume", "node1", "--timeout", "10")
     assert result.exit_code == 0, result.output
     assert result.stderr.splitlines()[-1] == "done"
 
@@ -71,7 +71,7 @@ def test_wait_for_maintenance_and_back(populated_cluster: FakeCluster) -> None:
 def test_maintenance_of_an_offline_node_can_be_requested_repeatedly(cluster: FakeCluster) -> None:
     with cluster.run_master(online=frozenset({"node1", "node2"})):
         for _ in range(2):
-            result = cluster.run("node", "drain", "node3", "--wait", "10")
+            result = cluster.run("node", "drain", "node3", "--timeout", "10")
             assert (result.exit_code, result.stderr.splitlines()[-1]) == (0, "done")
 
 
@@ -94,10 +94,10 @@ def test_disarm_names_the_service_in_error_that_it_waits_for() -> None:
 
 def test_wait_for_disarm_and_arm(populated_cluster: FakeCluster) -> None:
     with populated_cluster.run_master():
-        result = populated_cluster.run("cluster", "pause", "--wait", "10")
+        result = populated_cluster.run("cluster", "pause", "--timeout", "10")
         assert result.exit_code == 0, result.output
         assert result.stderr.splitlines()[-1] == "done"
-        result = populated_cluster.run("cluster", "resume", "--wait", "10")
+        result = populated_cluster.run("cluster", "resume", "--timeout", "10")
     assert result.exit_code == 0, result.output
     assert result.stderr.splitlines()[-1] == "done"
 

@@ -67,10 +67,10 @@ def test_file_is_applied_in_one_transaction_and_only_once(cluster: FakeCluster, 
 def test_move_changes_neither_the_export_nor_a_later_apply(cluster: FakeCluster, write: Write) -> None:
     path = write(WEB + 'node = "node2"\n')
     with cluster.run_master():
-        cluster.run_ok("apply", path, "--wait", "60")
+        cluster.run_ok("apply", path, "--timeout", "60")
         exported = cluster.run_ok("export")
         assert list_nodes(cluster) == {"proc:web": "node2"}
-        cluster.run_ok("relocate", "proc:web", "node3", "--wait", "60")
+        cluster.run_ok("move", "proc:web", "node3", "--timeout", "60")
     assert cluster.run_ok("apply", path) == "no changes\n"
     assert (list_nodes(cluster), cluster.run_ok("export")) == ({"proc:web": "node3"}, exported)
 
@@ -91,7 +91,7 @@ def test_export_recreates_the_configuration(cluster: FakeCluster, write: Write, 
 
 def test_dry_run_lists_differences_moves_and_restarts(cluster: FakeCluster, write: Write) -> None:
     with cluster.run_master():
-        cluster.run_ok("apply", write(WEB + DB), "--wait", "60")
+        cluster.run_ok("apply", write(WEB + DB), "--timeout", "60")
     before = cluster.snapshot()
     path = write(WEB.replace('"web"', '"web2"') + "max_restart = 3\n" + DB + pin("proc:db", "node3"))
     output = cluster.run_ok("apply", path, "--dry-run", "--restart", "now")
@@ -113,7 +113,7 @@ def test_service_is_restarted_only_on_request(
     cluster: FakeCluster, write: Write, when: str, restart_version: int, codes: list[str]
 ) -> None:
     with cluster.run_master():
-        cluster.run_ok("apply", write(WEB + DB), "--wait", "60")
+        cluster.run_ok("apply", write(WEB + DB), "--timeout", "60")
     changed = WEB.replace('"web"', '"web2"') + DB + "config.stop_timeout_s = 5\n"
     answer = cluster.run_json("apply", write(changed), "--restart", when)
     assert [warning["code"] for warning in answer["warnings"]] == codes
@@ -123,7 +123,7 @@ def test_service_is_restarted_only_on_request(
 
 def test_restart_can_follow_in_a_later_run(cluster: FakeCluster, write: Write) -> None:
     with cluster.run_master():
-        cluster.run_ok("apply", write(WEB), "--wait", "60")
+        cluster.run_ok("apply", write(WEB), "--timeout", "60")
     path = write(WEB.replace('"web"', '"web2"'))
     for is_changed in (True, False):
         answer = cluster.run_json("apply", path)
@@ -141,16 +141,16 @@ def test_copy_elsewhere_is_reported(cluster: FakeCluster, write: Write) -> None:
     assert "not checked: node2, node3, not online" in cluster.run("apply", write(WEB)).stderr
     cluster.run_round({}, frozenset({"node1", "node2", "node3"}))
     cluster.put("presence/node3", {status_of(cluster.snapshot()).services["proc:web"].request_id: "running"})
-    answer = cluster.run("apply", write(WEB), "--wait", "60")
+    answer = cluster.run("apply", write(WEB), "--timeout", "60")
     assert (answer.exit_code, "warning: proc:web already runs on node3" in answer.stderr) == (1, True)
 
 
 def test_wait_fails_while_the_master_holds_a_change_back(cluster: FakeCluster, write: Write) -> None:
     text = '[services."ocf:ip"]\nconfig = { agent = "heartbeat:IPaddr2", parameters.ip = "192.0.2.7" }'
     with cluster.run_master():  # its nodes do not answer the search for a change
-        cluster.run_ok("apply", write(text), "--wait", "60")
+        cluster.run_ok("apply", write(text), "--timeout", "60")
         for _ in range(2):
-            answer = cluster.run("apply", write(text.replace(".7", ".8")), "--wait", "1")
+            answer = cluster.run("apply", write(text.replace(".7", ".8")), "--timeout", "1")
             assert (answer.exit_code, "ocf:ip is held back: its new configuration" in answer.stderr) == (1, True)
 
 
@@ -170,10 +170,10 @@ def test_node_counts_when_a_service_is_no_longer_ignored(cluster: FakeCluster, w
 def test_only_prune_removes_and_never_a_running_service(cluster: FakeCluster, write: Write) -> None:
     with cluster.run_master():
         cluster.run_ok("apply", write(ALL))
-        cluster.run_ok("start", "proc:db", "--wait", "60")
+        cluster.run_ok("start", "proc:db", "--timeout", "60")
         assert cluster.run_ok("apply", write(WEB)) == "no changes\n"
         assert "proc:db is not in the file, and may be running" in cluster.run_refused("apply", write(WEB), "--prune")
-        cluster.run_ok("stop", "proc:db", "--wait", "60")
+        cluster.run_ok("stop", "proc:db", "--timeout", "60")
     cluster.run_ok("apply", write(WEB), "--prune")
     assert (list(list_nodes(cluster)), cluster.value(RULES), cluster.value(SETTINGS)) == (["proc:web"], {}, {})
 
@@ -312,12 +312,12 @@ def test_first_nodes_follow_the_rules(cluster: FakeCluster, write: Write) -> Non
 def test_add_chooses_the_online_node_with_the_least_load(cluster: FakeCluster) -> None:
     cluster.put(RESOURCES, {"proc:a": resource("node1")})
     with cluster.run_master(online=frozenset({"node1", "node3"})):
-        assert cluster.run_ok("add", "proc:b", "--command", "b", "--wait", "0").startswith("added proc:b on node3")
+        assert cluster.run_ok("add", "proc:b", "--command", "b", "--no-wait").startswith("added proc:b on node3")
 
 
 def test_service_that_still_has_a_record_returns_to_its_node(cluster: FakeCluster, write: Write) -> None:
     with cluster.run_master():
-        cluster.run_ok("apply", write(WEB + 'node = "node3"'), "--wait", "60")
+        cluster.run_ok("apply", write(WEB + 'node = "node3"'), "--timeout", "60")
     cluster.put(RESOURCES, {})
     cluster.run_ok("apply", write(WEB))
     assert list_nodes(cluster)["proc:web"] == status_of(cluster.snapshot()).services["proc:web"].node == "node3"

@@ -17,7 +17,7 @@ PRESS_TAB = 'COMP_LINE=$1; COMP_POINT=${#1}; _hacore_completion "$0" "${1##*[ :]
     [
         ("sta", "start status"),
         ("stop proc:o", "old own"),
-        ("migrate proc:web ", "node1 node2 node3"),
+        ("move proc:web ", "node1 node2 node3"),
         ("cluster rule r proc:web --after proc:d", "db"),
         ("cluster rule r proc:web --on ", "node1 node2 node3"),
     ],

@@ -30,8 +30,7 @@ COMMANDS = (
     ("add", "proc:x", "--node", "node1", "--command", "x"),
     ("set", "proc:x", "--state", "stopped"),
     ("remove", "proc:x"),
-    ("migrate", "proc:x", "node2"),
-    ("relocate", "proc:x", "node2"),
+    ("move", "proc:x", "node2"),
     ("restart", "proc:x"),
     ("stop", "proc:x"),
     ("node", "drain", "node1"),
@@ -128,7 +127,7 @@ def test_busy_store(populated_cluster: FakeCluster, monkeypatch: pytest.MonkeyPa
             populated_cluster.directory, "set", "proc:web", "--state", "stopped"
         )
         assert "'commands' may or may not have been changed" in run_failing(
-            populated_cluster.directory, "relocate", "proc:web", "node2"
+            populated_cluster.directory, "move", "proc:web", "node2"
         )
         populated_cluster.run_ok("status")
     assert populated_cluster.snapshot() == before

@@ -23,7 +23,7 @@ def run_failing_drill(cluster: FakeCluster, sid: str = WEB) -> Any:
 def test_nothing_is_moved_without_a_confirmation(cluster: FakeCluster) -> None:
     cluster.put(RESOURCES, {WEB: resource("node1")})
     with cluster.run_master():
-        cluster.run_ok("start", WEB, "--wait", "9")
+        cluster.run_ok("start", WEB, "--timeout", "9")
         before, result = cluster.snapshot(), cluster.run("drill", WEB)
     assert result.exit_code != 0
     assert f"{WEB} will be stopped" in result.stderr
@@ -36,7 +36,7 @@ def test_all_started_services_are_drilled_once_and_keep_their_settings(cluster: 
     cluster.run_ok("cluster", "rule", "pair", WEB, "proc:db", "--together")
     cluster.run_ok("cluster", "rule", "home", "proc:mail", "--on", "node2")
     with cluster.run_master():
-        cluster.run_ok("start", WEB, "--wait", "9")
+        cluster.run_ok("start", WEB, "--timeout", "9")
         reports = cluster.run_json("drill", "--yes")
     assert [(report["services"], [move["node"] for move in report["moves"]]) for report in reports] == [
         (["proc:db", WEB], ["node2", "node3", "node1"]),
@@ -48,7 +48,7 @@ def test_all_started_services_are_drilled_once_and_keep_their_settings(cluster: 
 def test_offline_standby_fails_the_drill(cluster: FakeCluster) -> None:
     cluster.put(RESOURCES, {WEB: resource("node1")})
     with cluster.run_master():
-        cluster.run_ok("start", WEB, "--wait", "9")
+        cluster.run_ok("start", WEB, "--timeout", "9")
     with cluster.run_master(online=frozenset({"node1", "node2"})):
         result = cluster.run("drill", WEB, "--yes")
     assert result.exit_code == 1
@@ -61,14 +61,14 @@ def test_offline_standby_fails_the_drill(cluster: FakeCluster) -> None:
     [
         (f"cluster rule only {WEB} --on node1 --on node3 --strict", f"a strict rule does not allow {WEB} on node2"),
         (f"cluster rule apart {WEB} proc:db --apart", f"{WEB} is kept apart from proc:db on node2"),
-        ("node drain node2 --wait 9", "node2 is in maintenance"),
+        ("node drain node2 --timeout 9", "node2 is in maintenance"),
     ],
 )
 def test_excluded_nodes_are_named_with_the_reason(cluster: FakeCluster, command: str, reason: str) -> None:
     cluster.put(RESOURCES, {WEB: resource("node1", memory="2G"), "proc:db": resource("node2")})
     cluster.put(STATIC_STATS, {"nodes": {"node3": {"maxcpu": 1, "maxmem": 2**30}}})
     with cluster.run_master():
-        cluster.run_ok("start", WEB, "--wait", "9")
+        cluster.run_ok("start", WEB, "--timeout", "9")
         cluster.run_ok(*command.split())
         report = run_failing_drill(cluster)
     assert report["excluded"]["node2"] == reason
@@ -97,7 +97,7 @@ def drill_with_dependents(cluster: FakeCluster, health: str) -> Any:
     for name, required in (("app", WEB), ("proxy", "proc:app"), ("off", WEB)):
         cluster.run_ok("cluster", "rule", name, f"proc:{name}", "--requires", required)
     with cluster.run_master(), cluster.replace_sleep(run_round):
-        cluster.run_ok("start", "proc:proxy", "--wait", "9")
+        cluster.run_ok("start", "proc:proxy", "--timeout", "9")
         return json.loads(cluster.run("drill", WEB, "--yes", "--timeout", "5", "--json").stdout)[0]
 
 

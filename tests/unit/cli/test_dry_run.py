@@ -25,11 +25,11 @@ def configured(cluster: FakeCluster) -> FakeCluster:
     [
         ("add proc:new --node node2 --command x --set environment.KEY=s3cret", "runs on node2"),
         ("set proc:web --state stopped --set environment.KEY=s3cret", "is stopped on node1"),
-        ("start proc:old --wait 60", "runs on node1"),
-        ("stop proc:web --wait 60", "is stopped on node1"),
+        ("start proc:old --timeout 60", "runs on node1"),
+        ("stop proc:web --timeout 60", "is stopped on node1"),
         ("remove proc:web --stop", "change rules home"),
         ("rules remove home", "remove rules home"),
-        ("cluster set scheduler=static --wait 60", "scheduler"),
+        ("cluster set scheduler=static --timeout 60", "scheduler"),
     ],
 )
 def test_dry_run_lists_the_change_and_writes_nothing(configured: FakeCluster, words: str, expected: str) -> None:

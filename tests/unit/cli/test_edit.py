@@ -86,7 +86,7 @@ def test_changes_of_other_commands_remain(cluster: FakeCluster, edit: Edit) -> N
     kept = find_kept(edit(CHANGE, "nn"))
     cluster.run_ok("set", WEB, "--state", "stopped", "--set", "environment.TOKEN=rotated")
     cluster.run_ok("remove", DB)
-    cluster.run_ok("add", "proc:new", "--command", "new", "--wait", "0")
+    cluster.run_ok("add", "proc:new", "--command", "new", "--no-wait")
     cluster.run_ok("cluster", "set", "scheduler=static")
     expected = cluster.run_ok("export", "--secrets").replace('"serve"', '"serve2"')
     assert edit("", "y", "--resume", kept).exit_code == 0
@@ -113,7 +113,7 @@ def test_deleted_entries_are_removed_unless_they_may_run(cluster: FakeCluster, e
     cluster.run_ok("cluster", "set", "scheduler=static")
     with cluster.run_master():
         assert "may be running on node2" in edit(DELETE_DB, "n").stderr
-        cluster.run_ok("stop", DB, "--wait", "60")
+        cluster.run_ok("stop", DB, "--timeout", "60")
     assert edit(f"{DELETE_DB}; /stopped/d; /scheduler/d", "y").exit_code == 0
     assert ([*cluster.value(RESOURCES)], cluster.value(SETTINGS)) == ([WEB], {})
 

@@ -19,7 +19,7 @@ def without_agents(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
 
 
 def add(cluster: FakeCluster, words: str) -> str:
-    return cluster.run_ok("add", *words.split(), "--node", "node1", "--wait", "0")
+    return cluster.run_ok("add", *words.split(), "--node", "node1", "--no-wait")
 
 
 def make_disk(path: Path, program: str) -> Path:

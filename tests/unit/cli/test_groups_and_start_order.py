@@ -6,7 +6,7 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.schema import RESOURCES, RULES, STATUS, lrm_key
 from tests.unit.cli.fake_cluster import FakeCluster
 
-ADD = ("add", "group:shop", "--node", "node1", "--wait", "0")
+ADD = ("add", "group:shop", "--node", "node1", "--no-wait")
 SHOP = (*ADD, "--members", "unit:redis,proc:app", "--set", "app.command=date")
 
 
@@ -73,7 +73,7 @@ def test_report_from_before_a_member_was_added_does_not_show_it_as_running(clust
 
     cluster.run_ok(*ADD, "--members", "unit:a")
     with cluster.run_master():
-        cluster.run_ok("start", "group:shop", "--wait", "9")
+        cluster.run_ok("start", "group:shop", "--timeout", "9")
         for members in ("unit:a,unit:b", "unit:a,unit:b,unit:c"):
             cluster.run_ok("set", "group:shop", "--members", members, "--no-check")
     assert list_states(0) == ["running", "waiting", "waiting"]

@@ -33,7 +33,7 @@ WEB, DB, MOUNT = "proc:web", "proc:db", "mount:/mnt/backup"
 def test_command_that_hands_over_its_work_needs_a_declaration(
     cluster: FakeCluster, command: str, advice: str, hold: str
 ) -> None:
-    add = ("add", WEB, "--node", "node1", "--wait", "0", "--command", command)
+    add = ("add", WEB, "--node", "node1", "--no-wait", "--command", command)
     assert advice in cluster.run_refused(*add)
     assert advice in cluster.run_refused(*add, "--holds", "address:192.0.2.7")
     cluster.run_ok(*add, "--holds", hold)
@@ -54,7 +54,7 @@ def test_command_that_hands_over_its_work_needs_a_declaration(
     ],
 )
 def test_similar_word_needs_no_declaration(cluster: FakeCluster, command: str) -> None:
-    cluster.run_ok("add", WEB, "--node", "node1", "--wait", "0", "--command", command)
+    cluster.run_ok("add", WEB, "--node", "node1", "--no-wait", "--command", command)
 
 
 @pytest.mark.parametrize(
@@ -66,14 +66,14 @@ def test_restart_option_is_refused_despite_a_declaration(cluster: FakeCluster, c
 
 @pytest.mark.parametrize(("command", "hold"), [("podman run image", "container:web"), ("virsh start db", "guest:db")])
 def test_declaration_is_not_enough_for_the_engine_of_a_user(cluster: FakeCluster, command: str, hold: str) -> None:
-    add = ("add", WEB, "--wait", "0", "--command", command, "--holds", hold, "--set")
+    add = ("add", WEB, "--no-wait", "--command", command, "--holds", hold, "--set")
     assert "run it as root" in cluster.run_refused(*add, "user=daemon")
     cluster.run_ok(*add, "user=root")
     assert "run it as root" in cluster.run_refused("set", WEB, "--set", "user=daemon")
 
 
 def test_declaration_is_not_enough_for_an_engine_whose_containers_a_stop_cannot_find(cluster: FakeCluster) -> None:
-    add = ("add", WEB, "--wait", "0", "--command", "nerdctl run --name web image", "--holds")
+    add = ("add", WEB, "--no-wait", "--command", "nerdctl run --name web image", "--holds")
     assert "Docker or Podman" in cluster.run_refused(*add, "container:web")
     cluster.run_ok(*add, "nothing")
 
@@ -103,7 +103,7 @@ def test_declaration_that_a_stop_would_never_find_is_refused(cluster: FakeCluste
 
 @pytest.mark.parametrize("hold", ["container:shop", MOUNT])
 def test_two_services_cannot_hold_the_same_thing(cluster: FakeCluster, hold: str) -> None:
-    add = ("add", "--wait", "0", "--command", "./run", "--holds")
+    add = ("add", "--no-wait", "--command", "./run", "--holds")
     cluster.run_ok(*add, hold, WEB, "--node", "node1")
     assert f"{WEB} holds {hold}" in cluster.run_refused(*add, hold, DB, "--node", "node2")
     cluster.run_ok(*add, "nothing", DB, "--node", "node2")
@@ -116,7 +116,7 @@ def test_holder_that_is_added_meanwhile_is_found(cluster: FakeCluster, monkeypat
         cluster.put(RESOURCES, {DB: resource("node2", holds=[MOUNT])})
 
     monkeypatch.setattr("hacore.admin.api.change_checks.check_holds", add_rival)
-    result = cluster.run("add", WEB, "--node", "node1", "--wait", "0", "--command", "./run", "--holds", MOUNT)
+    result = cluster.run("add", WEB, "--node", "node1", "--no-wait", "--command", "./run", "--holds", MOUNT)
     assert f"{DB} holds {MOUNT}" in result.output
     assert WEB not in resources_of(cluster.snapshot())
 
@@ -147,8 +147,8 @@ def warned(cluster: FakeCluster) -> FakeCluster:
 @pytest.mark.parametrize(
     "words",
     [
-        ("relocate", WEB, "node2"),
-        ("migrate", WEB, "node2"),
+        ("move", WEB, "node2", "--restart"),
+        ("move", WEB, "node2"),
         ("remove", WEB, "--stop"),
         ("remove", WEB, "--leave-running"),
         ("set", WEB, "--state", "ignored"),
@@ -163,7 +163,7 @@ def test_one_command_of_the_warning_releases_all_services(warned: FakeCluster, w
     assert f"`hacore {' '.join(words)}`" in " ".join(warned.run("status").output.split())
     warned.run_ok(*words)
     assert MOUNT not in warned.run("status").output
-    warned.run_ok("relocate", WEB, "node2")
+    warned.run_ok("move", WEB, "node2")
 
 
 def test_stopped_service_cannot_declare_what_it_has_left(warned: FakeCluster) -> None:

@@ -59,7 +59,7 @@ def test_required_service_stays_while_its_dependent_could_not_start_again(ordere
     settle(ordered, f"cluster rule needs {APP} --requires {DB}")
     settle(ordered, f"stop {FIRST}")
     assert BLOCKED in ordered.run_refused("restart", DB)
-    assert BLOCKED in ordered.run_refused("relocate", DB, "node1")
+    assert BLOCKED in ordered.run_refused("move", DB, "node1")
     settle(ordered, "node drain node3")
     assert ordered.value(RESOURCES)[DB]["node"] == "node3"
 
@@ -100,7 +100,7 @@ def test_restart_is_refused_if_this_machine_would_refuse_the_start(
         ordered.run_ok("restart", FIRST, "--dry-run")
 
 
-@pytest.mark.parametrize("command", [f"relocate {DB} node1", f"migrate {DB} node1", "node drain node3"])
+@pytest.mark.parametrize("command", [f"move {DB} node1 --restart", f"move {DB} node1", "node drain node3"])
 @pytest.mark.parametrize(("node", "victim"), [("node3", DB), ("node2", APP)])
 def test_move_is_refused_while_a_mount_hangs(ordered: FakeCluster, command: str, node: str, victim: str) -> None:
     settle(ordered, f"cluster rule needs {APP} --requires {DB}")
@@ -119,13 +119,13 @@ def test_hanging_mount_permits_moves_that_need_no_flush(cluster: FakeCluster) ->
     cluster.put(RESOURCES, {**services, "vm:100": resource("node1", config={})})
     settle(cluster)
     cluster.put("mounts/node1", ["/mnt/backup"])
-    assert "would stay down" in cluster.run_refused("relocate", "vm:100", "node2")
+    assert "would stay down" in cluster.run_refused("move", "vm:100", "node2", "--restart")
     for sid in (APP, DB, "vm:100"):
-        cluster.run_ok("migrate", sid, "node2")
+        cluster.run_ok("move", sid, "node2")
     cluster.run_ok("node", "drain", "node1")
 
 
 def test_mount_that_hung_before_the_boot_prevents_no_move(ordered: FakeCluster) -> None:
     ordered.put("mounts/node3", ["/mnt/backup"])
     ordered.put(machine_key("node3"), {})
-    ordered.run_ok("relocate", DB, "node1")
+    ordered.run_ok("move", DB, "node1")

@@ -37,8 +37,8 @@ def test_node_in_use_cannot_be_removed(cluster: FakeCluster, obstacle: str) -> N
     ("node_state", "state", "advice"),
     [
         ("online", "started", "node drain node1"),
-        ("online", "stopped", "relocate proc:web NODE"),
-        ("unknown", "stopped", "relocate proc:web NODE"),
+        ("online", "stopped", "move proc:web NODE"),
+        ("unknown", "stopped", "move proc:web NODE"),
         ("unknown", "freeze", "fencing confirm node1` if it is off, or `hacore status"),
     ],
 )

@@ -22,14 +22,14 @@ def failing(cluster: FakeCluster) -> FakeCluster:
 
 
 def test_move_is_refused_at_once(failing: FakeCluster) -> None:
-    assert FAILURE in failing.run_refused("migrate", "proc:web", "node2")
+    assert FAILURE in failing.run_refused("move", "proc:web", "node2")
 
 
 @pytest.mark.parametrize(
     ("command", "text"),
     [
         ("plan node-down node1", f"was on node1; {FAILURE}"),
-        ("plan node-maintenance node1", f"cannot leave node1: {FAILURE}"),
+        ("node drain node1 --dry-run", f"cannot leave node1: {FAILURE}"),
         ("node drain node1", f"warning: proc:web cannot leave node1: {FAILURE}"),
         ("restart proc:web", "warning: proc:web is restarted when node1 passes its checks"),
     ],

@@ -21,13 +21,13 @@ def two_service_cluster(cluster: FakeCluster) -> FakeCluster:
 @pytest.mark.parametrize(
     ("words", "answer"),
     [
-        ("node-down node1", ["node node1 is fenced", "service proc:a is recovered from node1 on node3"]),
+        ("plan node-down node1", ["node node1 is fenced", "service proc:a is recovered from node1 on node3"]),
         (
-            "node-maintenance node1",
+            "node drain node1 --dry-run",
             ["node node1 is in maintenance", "service proc:a is relocated from node1 to node3"],
         ),
-        ("relocate proc:a node3", ["service proc:a is relocated from node1 to node3"]),
-        ("migrate proc:a node3", ["service proc:a is relocated from node1 to node3"]),
+        ("move proc:a node3 --restart --dry-run", ["service proc:a is relocated from node1 to node3"]),
+        ("move proc:a node3 --dry-run", ["service proc:a is relocated from node1 to node3"]),
     ],
 )
 def test_plan_changes_nothing(two_service_cluster: FakeCluster, words: str, answer: list[str]) -> None:
@@ -36,7 +36,7 @@ def test_plan_changes_nothing(two_service_cluster: FakeCluster, words: str, answ
         answer
         == [
             line
-            for line in normalise_lines(two_service_cluster.run_ok("plan", *words.split()))
+            for line in normalise_lines(two_service_cluster.run_ok(*words.split()))
             if "recovery" not in line
         ][: len(answer)]
     )
@@ -46,7 +46,7 @@ def test_plan_changes_nothing(two_service_cluster: FakeCluster, words: str, answ
 def test_plan_names_services_that_stay_behind(two_service_cluster: FakeCluster) -> None:
     home = {"type": "node-affinity", "resources": ["proc:a"], "nodes": {"node1": 0}, "strict": True}
     two_service_cluster.put(RULES, {"home": home})
-    result = two_service_cluster.run("plan", "node-maintenance", "node1")
+    result = two_service_cluster.run("node", "drain", "node1", "--dry-run")
     assert result.exit_code == 1
     assert normalise_lines(result.stdout) == [
         "node node1 is in maintenance",
@@ -57,8 +57,6 @@ def test_plan_names_services_that_stay_behind(two_service_cluster: FakeCluster) 
 @pytest.mark.parametrize(
     ("words", "reason"),
     [
-        ("migrate proc:a node9", "refused  migrate proc:a node9  node9 is not online"),
-        ("migrate proc:x node1", "proc:x is not managed"),
         ("node-down node9", "node9 is not a node of this cluster"),
     ],
 )

@@ -41,10 +41,10 @@ def degraded(cluster: FakeCluster) -> FakeCluster:
 @pytest.mark.parametrize(
     ("command", "text"),
     [
-        (f"migrate {SID} node2", f"cannot move to node2: {OUTDATED}"),
-        (f"plan relocate {SID} node2", OUTDATED),
+        (f"move {SID} node2", f"cannot move to node2: {OUTDATED}"),
+        (f"move {SID} node2 --dry-run", OUTDATED),
         ("plan node-down node1", f"was on node1; {OUTDATED}"),
-        ("plan node-maintenance node1", f"cannot leave node1: {OUTDATED}"),
+        ("node drain node1 --dry-run", f"cannot leave node1: {OUTDATED}"),
         ("status", f"replica {NAME} node1 current primary connected replica {NAME} node2 outdated not reported"),
         ("cluster metrics", f'hacore_replica_current{{node="node2",replica="{NAME}"}} 0'),
     ],

@@ -341,8 +341,8 @@ def test_config_without_services(cluster: FakeCluster) -> None:
 
 
 def test_commands_are_queued_in_order(populated_cluster: FakeCluster) -> None:
-    assert populated_cluster.run_ok("migrate", "proc:web", "node2") == "queued as command 1: migrate proc:web node2\n"
-    populated_cluster.run_ok("relocate", "proc:db", "node3")
+    populated_cluster.run_ok("move", "proc:web", "node2")
+    populated_cluster.run_ok("move", "proc:db", "node3", "--restart")
     assert populated_cluster.queued_commands() == [
         "migrate proc:web node2",
         "relocate proc:db node3",
@@ -358,18 +358,17 @@ def test_last_request_wins_without_a_master(populated_cluster: FakeCluster) -> N
     assert populated_cluster.queued_commands() == []
 
 
-@pytest.mark.parametrize("verb", ["migrate", "relocate"])
-def test_moves_against_a_rule(populated_cluster: FakeCluster, verb: str) -> None:
+def test_moves_against_a_rule(populated_cluster: FakeCluster) -> None:
     """A strict rule forbids them. A preference will undo them, which is announced."""
     home = {"type": "node-affinity", "resources": ["proc:web"], "nodes": {"node1": 0}}
     populated_cluster.put(RULES, {"home": {**home, "strict": True}})
     refusal = "proc:web cannot move to node2: a strict rule does not allow proc:web on node2; see `hacore rules`"
-    assert populated_cluster.run_refused(verb, "proc:web", "node2") == refusal
+    assert populated_cluster.run_refused("move", "proc:web", "node2") == refusal
     populated_cluster.put(RULES, {"home": home})
     warning = "warning: proc:web will not stay on node2, but move to node1"
-    assert populated_cluster.run(verb, "proc:web", "node2").stderr.startswith(warning)
+    assert populated_cluster.run("move", "proc:web", "node2").stderr.startswith(warning)
     populated_cluster.put(RULES, {})
-    assert populated_cluster.run(verb, "proc:web", "node3").stderr == ""
+    assert populated_cluster.run("move", "proc:web", "node3").stderr == ""
 
 
 @pytest.mark.parametrize(
@@ -384,15 +383,14 @@ def test_moves_against_a_rule(populated_cluster: FakeCluster, verb: str) -> None
     ],
 )
 def test_impossible_moves_are_refused(populated_cluster: FakeCluster, sid: str, node: str, reason: str) -> None:
-    for verb in ("migrate", "relocate"):
-        assert reason in populated_cluster.run_refused(verb, sid, node)
+    assert reason in populated_cluster.run_refused("move", sid, node)
 
 
 def test_current_node_is_taken_from_the_record(populated_cluster: FakeCluster) -> None:
     record = {"state": "started", "node": "node2", "request_id": "1"}
     populated_cluster.put("manager/status", {"services": {"proc:web": record}})
-    assert "proc:web is already on node2" in populated_cluster.run_refused("migrate", "proc:web", "node2")
-    populated_cluster.run_ok("migrate", "proc:web", "node1")
+    assert "proc:web is already on node2" in populated_cluster.run_refused("move", "proc:web", "node2")
+    populated_cluster.run_ok("move", "proc:web", "node1")
 
 
 @pytest.mark.parametrize(
@@ -409,11 +407,11 @@ def test_impossible_stops_are_refused(populated_cluster: FakeCluster, sid: str, 
 @pytest.mark.parametrize(("sid", "state"), [("proc:db", "stopped"), ("proc:old", "disabled")])
 def test_stop_can_be_repeated(populated_cluster: FakeCluster, sid: str, state: str) -> None:
     with populated_cluster.run_master():
-        populated_cluster.run_ok("stop", sid, "--wait", "10")
+        populated_cluster.run_ok("stop", sid, "--timeout", "10")
     assert populated_cluster.value(RESOURCES)[sid]["state"] == state
 
 
-@pytest.mark.parametrize("words", [("--wait", "-1"), ("--wait", "nan0")])
+@pytest.mark.parametrize("words", [("--timeout", "-1"), ("--timeout", "nan0")])
 def test_invalid_durations(populated_cluster: FakeCluster, words: tuple[str, ...]) -> None:
     populated_cluster.run_usage_error("stop", "proc:web", *words)
 
@@ -427,10 +425,9 @@ def test_errors_without_services_and_nodes(cluster: FakeCluster) -> None:
 # ------------------------------------------------------------------------------------------------------------ wait
 
 
-@pytest.mark.parametrize("verb", ["migrate", "relocate"])
-def test_wait_for_a_move(populated_cluster: FakeCluster, verb: str) -> None:
+def test_wait_for_a_move(populated_cluster: FakeCluster) -> None:
     with populated_cluster.run_master():
-        result = populated_cluster.run(verb, "proc:web", "node2", "--wait", "10")
+        result = populated_cluster.run("move", "proc:web", "node2", "--timeout", "10")
     assert result.exit_code == 0, result.output
     assert result.stderr.splitlines()[-1] == "done"
     assert populated_cluster.value(RESOURCES)["proc:web"]["node"] == "node2"
@@ -438,14 +435,14 @@ def test_wait_for_a_move(populated_cluster: FakeCluster, verb: str) -> None:
 
 def test_wait_for_a_stopped_service_to_move(populated_cluster: FakeCluster) -> None:
     with populated_cluster.run_master():
-        result = populated_cluster.run("relocate", "proc:db", "node1", "--wait", "10")
+        result = populated_cluster.run("move", "proc:db", "node1", "--timeout", "10")
     assert result.exit_code == 0, result.output
     assert result.stderr.splitlines()[-1] == "done"
 
 
 def test_wait_for_a_stop(populated_cluster: FakeCluster) -> None:
     with populated_cluster.run_master():
-        result = populated_cluster.run("stop", "proc:web", "--wait", "10")
+        result = populated_cluster.run("stop", "proc:web", "--timeout", "10")
     assert result.exit_code == 0, result.output
     assert result.stderr.splitlines()[-1] == "done"
     assert populated_cluster.value(RESOURCES)["proc:web"]["state"] == "stopped"
@@ -453,27 +450,27 @@ def test_wait_for_a_stop(populated_cluster: FakeCluster) -> None:
 
 def test_wait_sees_a_refusal(populated_cluster: FakeCluster) -> None:
     with populated_cluster.run_master(online=frozenset({"node1", "node2"})):
-        result = populated_cluster.run("migrate", "proc:web", "node3", "--wait", "10")
+        result = populated_cluster.run("move", "proc:web", "node3", "--timeout", "10")
     assert result.exit_code == 1
     assert result.stderr.splitlines()[-1] == "hacore: not done: refused: node3 is not online"
 
 
 def test_wait_sees_a_move_fail(populated_cluster: FakeCluster) -> None:
     with populated_cluster.run_master(answers={"relocate": "failed"}):
-        result = populated_cluster.run("relocate", "proc:web", "node3", "--wait", "10")
+        result = populated_cluster.run("move", "proc:web", "node3", "--timeout", "10")
     assert result.exit_code == 1
     assert "started on node1; the move to node3 failed" in result.stderr.splitlines()[-1]
 
 
 def test_wait_sees_a_stop_fail(populated_cluster: FakeCluster) -> None:
     with populated_cluster.run_master(answers={"request_stop": "stuck"}):
-        result = populated_cluster.run("stop", "proc:web", "--wait", "10")
+        result = populated_cluster.run("stop", "proc:web", "--timeout", "10")
     assert result.exit_code == 1
     assert "now in state error" in result.stderr.splitlines()[-1]
 
 
 def test_wait_times_out(populated_cluster: FakeCluster) -> None:
-    result = populated_cluster.run("migrate", "proc:web", "node2", "--wait", "0")
+    result = populated_cluster.run("move", "proc:web", "node2", "--timeout", "0")
     assert result.exit_code == 1
     assert "not done after 0 s: queued: no master is elected; the request remains in effect" in result.stderr
     assert populated_cluster.queued_commands() == ["migrate proc:web node2"]
@@ -483,9 +480,9 @@ def test_remove_with_stop_waits_for_a_stop_in_progress(cluster: FakeCluster) -> 
     cluster.put("resources", {"proc:a": resource("node1", "stopped")})
     cluster.put(STATUS, {"services": {"proc:a": {"state": "request_stop", "node": "node1", "request_id": "1"}}})
     assert "is in state request_stop; wait" in cluster.run_refused("remove", "proc:a", "--leave-running")
-    assert "not done after 0 s" in cluster.run("remove", "proc:a", "--stop", "--wait", "0").stderr
+    assert "not done after 0 s" in cluster.run("remove", "proc:a", "--stop", "--timeout", "0").stderr
     assert cluster.value("resources")["proc:a"]["state"] == "disabled"
-    assert "--wait requires --stop" in cluster.run_usage_error("remove", "proc:a", "--wait", "1")
+    assert "--timeout requires --stop" in cluster.run_usage_error("remove", "proc:a", "--timeout", "1")
 
 
 def test_move_from_a_lost_node_warns_of_the_recovery(cluster: FakeCluster) -> None:
@@ -493,13 +490,13 @@ def test_move_from_a_lost_node_warns_of_the_recovery(cluster: FakeCluster) -> No
     record = {"state": "stopped", "node": "node1", "request_id": "0"}
     cluster.put("resources", {"proc:a": resource("node1", "disabled")})
     cluster.put(STATUS, {"nodes": nodes, "services": {"proc:a": record}})
-    assert "will not stay on node3, but move to node2" in cluster.run("relocate", "proc:a", "node3").stderr
+    assert "will not stay on node3, but move to node2" in cluster.run("move", "proc:a", "node3").stderr
 
 
 @pytest.mark.parametrize("sid", ["proc:db", "proc:old", "proc:own"])
 def test_start(populated_cluster: FakeCluster, sid: str) -> None:
     with populated_cluster.run_master():
-        populated_cluster.run_ok("start", sid, "--wait", "60")
+        populated_cluster.run_ok("start", sid, "--timeout", "60")
     assert populated_cluster.value(STATUS)["services"][sid]["running"]
 
 

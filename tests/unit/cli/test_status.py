@@ -218,7 +218,7 @@ def test_text_report(active_cluster: FakeCluster) -> None:
         "node node1 maintenance, maintenance requested lrm maintenance lock held by node1, token 1 heartbeat 0",
         "node node3 fence lrm not seen yet lock held for fencing, token 5 heartbeat 0",
         "service proc:a started, running node1 requested started no health check",
-        "service proc:b migrate node1 -> node2 requested started to abort: hacore migrate proc:b --cancel",
+        "service proc:b migrate node1 -> node2 requested started to abort: hacore move proc:b --cancel",
         "service proc:c error node2 requested started not monitored: error failed on node1, node2",
         "service proc:g started node2 requested nothing: removed failed on node1",
         "service proc:new new node1 requested started",

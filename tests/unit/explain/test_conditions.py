@@ -372,7 +372,7 @@ def test_alerts_name_declared_warnings() -> None:
 
 def migrate_from_preferred_node(api: Cluster, cluster: FakeCluster, _: pytest.MonkeyPatch) -> Operation:
     cluster.write(**make_rule("node-affinity", nodes={"node1": 0}))
-    return api.migrate(WEB, "node2")
+    return api.move(WEB, "node2")
 
 
 def add_service_with_local_data(api: Cluster, cluster: FakeCluster, patch: pytest.MonkeyPatch) -> Operation:
@@ -392,7 +392,7 @@ def change_timing_without_corosync(api: Cluster, _: FakeCluster, patch: pytest.M
 
 def drain_only_etcd_member(api: Cluster, _: FakeCluster, patch: pytest.MonkeyPatch) -> Operation:
     patch.setattr(status_reader, "read_health", lambda _: make_etcd())
-    return api.enable_maintenance("node1")
+    return api.drain("node1")
 
 
 def apply_file_with_other_nodes(api: Cluster, cluster: FakeCluster, _: pytest.MonkeyPatch) -> Operation:

@@ -20,13 +20,13 @@ __all__ = ["cluster", "populated_cluster"]
 SECRET = "hunter2"
 FENCING = json.dumps({"node1": [[{"agent": "fence_x", "parameters": {"a": SECRET}}]]}).replace(" ", "")
 TEXT_BY_COMMAND = {
-    f"add proc:new --node node1 --command {SECRET} --wait 0": "added proc:new: config.command ***, node node1",
+    f"add proc:new --node node1 --command {SECRET} --no-wait": "added proc:new: config.command ***, node node1",
     "set proc:web --max-restart 3": "changed proc:web: max_restart 1 -> 3",
     f"set proc:db --set environment.A={SECRET}": "config.environment.A unset -> ***",
     f"set proc:web --health-cmd {SECRET} --health-retries 5": "health.command unset -> ***, health.retries unset -> 5",
     "cluster rule apart proc:web proc:db --apart": "added the rule apart: ",
     "cluster set scheduler=static": "changed the settings: scheduler basic -> static",
-    "migrate proc:web node2": "requested migrate proc:web node2",
+    "move proc:web node2": "requested migrate proc:web node2",
     "node add node4": "added the member node4",
     f"document set settings fencing {FENCING}": '"a": "***"',
     "document set resources proc:web comment hello": 'changed proc:web: comment "" -> hello',
