@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from itertools import count
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -82,6 +82,18 @@ def order(first: str, then: str, **attributes: object) -> str:
 
 def resource_set(*ids: str, **attributes: object) -> str:
     return xml("resource_set", *(xml("resource_ref", id=id_) for id_ in ids), **attributes)
+
+
+def history(node: str, **calls: str) -> str:
+    """Return a node's status. For each resource, ``calls`` has operations and exit codes: ``start=0 monitor=7``."""
+
+    def list_operations(text: str) -> Iterator[str]:
+        for number, call in enumerate(text.split(), 1):
+            name, _, code = call.partition("=")
+            yield xml("lrm_rsc_op", call_id=number if code else -1, operation=name, rc_code=code or 193)
+
+    resources = (xml("lrm_resource", *list_operations(text), id=id_) for id_, text in calls.items())
+    return xml("node_state", xml("lrm", xml("lrm_resources", *resources)), uname=node)
 
 
 def number_ids(text: str, prefix: str = "id") -> str:

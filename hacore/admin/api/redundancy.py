@@ -11,7 +11,7 @@ from msgspec import convert
 from msgspec.structs import replace
 
 from hacore.admin.api.change_checks import check_consistency, check_definitions
-from hacore.admin.api.cluster_file import ClusterFileError, group_levels, locate, read_cluster_file
+from hacore.admin.api.cluster_file import ClusterFile, ClusterFileError, group_levels, locate, read_cluster_file
 from hacore.admin.api.configuration import Configuration, Revision, place
 from hacore.admin.api.file_edits import check_file
 from hacore.admin.api.store_access import describe_service
@@ -33,9 +33,9 @@ from hacore.core.evidence.reset import covers_crash
 from hacore.core.manager.dry_run import find_shortages, plan, settle, with_documents
 from hacore.core.protocol.requests import Document, Snapshot
 
-NO_NODE, NO_QUORUM = "no remaining node is allowed", "the store has no majority"
-NO_PREDECESSOR, NO_STABLE_NODE = "a strict start order is never met", "services keep moving"
-NO_ROOM, NO_TAKEOVER = "too little memory is free", "there is no takeover, because its fence devices cover no crash"
+NO_NODE, NO_QUORUM = "the rules allow no other node", "etcd has no majority"
+NO_PREDECESSOR, NO_STABLE_NODE = "a service that must start first does not run", "services keep moving"
+NO_ROOM, NO_TAKEOVER = "too little memory is free", "its fence devices cover no crash"
 ASSUMED_CPUS = 16
 """Per node. The file does not state them, because they limit nothing."""
 
@@ -65,10 +65,20 @@ class Redundancy:
     """Whether either node is assumed to take over: the file has two, with fence devices, and no ``store_members``."""
     unchecked_agents: tuple[str, ...] = ()
     """The OCF agents that this machine lacks, so that their parameters were not checked."""
+    stopped: tuple[str, ...] = ()
+    unmanaged: tuple[str, ...] = ()
+    """The other services of the file, by their requested state."""
+
+    @property
+    def protected(self) -> tuple[str, ...]:
+        """The services that run again after each of the failures."""
+        lost = {sid for loss in self.losses for sid in loss.services}
+        return tuple(sid for sid in self.services if sid not in lost)
 
     @property
     def is_met(self) -> bool:
-        return not (self.losses or self.infeasible)
+        """Whether all started services are protected, and there is at least one."""
+        return bool(self.services) and not (self.losses or self.infeasible)
 
 
 def check_redundancy(
@@ -86,6 +96,13 @@ def check_redundancy(
         raise ClusterFileError(
             f'{path} lacks the memory of nodes; add a line such as node_memory.{file.nodes[0]} = "64G"'
         )
+    return simulate_failures(file, node_count, on_progress)
+
+
+def simulate_failures(
+    file: ClusterFile, node_count: int = 1, on_progress: Callable[[str], object] = lambda _: None
+) -> Redundancy:
+    """Do the same as :func:`check_redundancy` for a file that has been read, and has nodes."""
     sizes = StaticStats({node: Capacity(ASSUMED_CPUS, parse_memory(text)) for node, text in file.node_memory.items()})
     empty = Snapshot({MEMBERS: Document(file.nodes, 1), STATIC_STATS: Document(dump(sizes), 1)}, 1)
     fencing = {node: group_levels(devices) for node, devices in file.fence_devices.items() if devices}
@@ -101,6 +118,7 @@ def check_redundancy(
     store_members = tuple(file.nodes if file.store_members is None else file.store_members)
     is_pair = file.store_members is None and len(file.nodes) == PAIR_SIZE and {*file.nodes} <= fencing.keys()
     stopped = file.services.keys() - started
+    unmanaged = {sid for sid in stopped if file.services[sid].state == "ignored"}
     never = _add_waiting(file.rules, stopped, started) - stopped
     losses = [Loss((), tuple(sorted(never)), NO_PREDECESSOR)] if never else []
     if waiting := tuple(find_shortages(start)):
@@ -129,6 +147,8 @@ def check_redundancy(
         is_store_assumed=file.store_members is None,
         is_pair_assumed=is_pair,
         unchecked_agents=_list_missing_agents(file.services),
+        stopped=tuple(sorted(stopped - unmanaged)),
+        unmanaged=tuple(sorted(unmanaged)),
     )
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 import tempfile
+import tomllib
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -12,7 +13,8 @@ from typing import Any
 
 import click
 
-from hacore.admin.api.cluster_file import make_schema
+from hacore.admin.api.cluster_file import make_schema, parse_tables
+from hacore.admin.api.redundancy import simulate_failures
 from hacore.admin.api.write_path import Applied
 from hacore.admin.cli.api_calls import await_outcome, open_cluster, report, wait_option
 from hacore.admin.cli.completion import complete_node, complete_service
@@ -24,8 +26,15 @@ from hacore.admin.cli.options import (
     restart_option,
     seconds_option,
 )
-from hacore.admin.cli.output import format_columns, print_answer, print_json, print_lines
-from hacore.admin.cli.plan_commands import dump_plan, format_change, format_plan, report_change
+from hacore.admin.cli.output import format_columns, print_answer, print_json, print_lines, wrap
+from hacore.admin.cli.plan_commands import (
+    dump_plan,
+    dump_redundancy,
+    format_change,
+    format_plan,
+    format_redundancy,
+    report_change,
+)
 from hacore.core.documents.redaction import MASK, mask_document, mask_secrets
 from hacore.core.documents.rules import (
     CheckOfNode,
@@ -106,47 +115,51 @@ def apply(*, path: Path, dry_run: bool, prune: bool, restart: str, wait_s: float
 IMPORT_HELP = """Translate the configuration of Pacemaker or Proxmox VE HA, and print a file for `hacore apply`.
 
 Needs no cluster, and changes nothing. FILE is a CIB in XML; or Proxmox's resources.cfg, rules.cfg, groups.cfg and
-datacenter.cfg, or their directory. Comments mark each element as translated, as DIFFERENT with the difference, or as
-REFUSED with the reason and an alternative. Passwords become references to files, which you must create on each node.
+datacenter.cfg, or their directory; `-` is stdin. The printed file begins with the things to do, such as creating files
+for passwords, and comments state each difference. The last line on stderr counts the services that will be protected.
 
-\b
-From a CIB:
-  primitive             a service ocf:ID or unit:ID, on the node on which the status shows it
-  group                 a group; so do resources that are both colocated and ordered
-  promotable DRBD       the first member of its group
-  clone                 a node check, for ping, ethmonitor and plain daemons
-  constraints           rules; stickiness decides about failback
-  STONITH, topology     fence devices, if they switch power
-
-Refused are cluster file systems, other clones and promotion, bundles, remote nodes, rule expressions, several sites,
-alerts and ACLs. A service that needs something refused, or must share a node with it, gets the state ignored: hacore
-neither starts nor stops it. Parameters are checked only for the agents that this machine has.
+A CIB's status shows what runs where. The first `hacore apply` changes none of that: a service that Pacemaker does not
+run is imported as stopped, and one that would be moved or stopped as unmanaged. So is one that needs something which is
+not imported: cluster file systems, most clones, promotion other than DRBD's, bundles, remote nodes, rule expressions.
 
 \b
 Examples:
-  cibadmin --query > cib.xml; hacore import cib.xml > cluster.toml
+  cibadmin --query | hacore import - > cluster.toml
   hacore import /etc/pve > cluster.toml
 
 \b
-Exit codes: 0 all is translated; 3 something differs; 4 something is refused; 1 a FILE cannot be read, and no file is
-  printed; 2 usage error.
+Exit codes: 0 the file is ready; 3 it lists things to do; 4 something that may run will not be protected, or nothing
+  will; 1 a FILE cannot be read, and no file is printed; 2 usage error.
 """
 
 
 @click.command("import", help=IMPORT_HELP)
-@click.argument("paths", metavar="FILE...", nargs=-1, required=True, type=click.Path(path_type=Path))
+@click.argument("paths", metavar="FILE...", nargs=-1, required=True, type=click.Path(path_type=Path, allow_dash=True))
 @json_option
 def import_files(paths: tuple[Path, ...], as_json: bool) -> None:
     from hacore.admin.importing import translate_files
 
     result = translate_files(paths)
+    tasks, text = result.list_tasks(), result.render()
+    lines = [wrap(f"Things to do: {len(tasks)}; see the top of the file.")] if tasks else []
+    if result.left_out:
+        lines.append(wrap(", ".join(result.left_out), "Not imported: ", "  "))
+    try:
+        redundancy = simulate_failures(parse_tables(tomllib.loads(text)))
+        lines += format_redundancy(redundancy)
+    except HacoreError as problem:
+        redundancy = None
+        lines.append(wrap(f"No service will be protected until you correct the file: {problem}", indent="  "))
     if as_json:
         remarks = {"remarks": dump(result.list_remarks()), "general_differences": result.general_differences}
-        print_json({"fidelity": result.fidelity, "file": result.to_tables(), **remarks})
+        protection = {"left_out": result.left_out, "protection": redundancy and dump_redundancy(redundancy)}
+        print_json({"file": result.to_tables(), "tasks": dump(tasks), **protection, **remarks})
     else:
-        click.echo(result.render(), nl=False)
-        click.echo(f"{result.summarize()}; read the comments, then run `hacore plan failures FILE`", err=True)
-    click.get_current_context().exit({"translated": 0, "different": 3, "refused": 4}[result.fidelity])
+        click.echo(text, nl=False)
+        click.echo("\n".join(lines), err=True)
+    if not (redundancy and redundancy.is_met) or redundancy.unmanaged or result.left_out:
+        click.get_current_context().exit(4)
+    click.get_current_context().exit(3 if tasks else 0)
 
 
 EDIT_HELP = f"""Open the services, rules, fence devices and settings in $VISUAL or $EDITOR, as a cluster file.

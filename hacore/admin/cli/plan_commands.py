@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import signal
+from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from functools import partial
 from pathlib import Path
@@ -20,7 +21,7 @@ from hacore.admin.api.write_path import Applied
 from hacore.admin.cli.api_calls import open_cluster, report
 from hacore.admin.cli.completion import complete_service, node_argument
 from hacore.admin.cli.options import cluster_file_argument, json_option, seconds_option, yes_option
-from hacore.admin.cli.output import format_columns, print_answer, progress_bar
+from hacore.admin.cli.output import format_columns, print_answer, progress_bar, wrap
 from hacore.core.documents.schema import dump
 from hacore.core.manager.dry_run import Plan
 from hacore.core.protocol.requests import JSON
@@ -88,29 +89,47 @@ def failures(path: Path, count: int, as_json: bool) -> None:
     have fence devices count as a pair, of which either takes over.
 
     \b
-    Exit codes: 0 all survive; 1 a service does not, a rule cannot be followed, or FILE has a mistake; 2 usage error.
+    Exit codes: 0 all started services are protected; 1 one is not, FILE protects none, a rule cannot be followed, or
+      FILE has a mistake; 2 usage error.
     """
     with progress_bar() as advance:
         result = check_redundancy(path, count, advance)
-    print_answer({"is_met": result.is_met, **dump(result)}, _format_redundancy(result, count), as_json)
+    print_answer(dump_redundancy(result), format_redundancy(result, count), as_json)
     click.get_current_context().exit(0 if result.is_met else 1)
 
 
-def _format_redundancy(result: Redundancy, count: int) -> Iterator[str]:
-    for id_, reasons in sorted(result.infeasible.items()):
-        yield from (f"rule {id_} is not followed: {reason}" for reason in reasons)
-    for loss in result.losses:
-        when = f"without {' and '.join(loss.nodes)}" if loss.nodes else "even without a failure"
-        yield f"{when}, {loss.reason}: {', '.join(loss.services)} cannot run"
-    survivors = {*result.services} - {sid for loss in result.losses for sid in loss.services}
-    failed = f"any {count} nodes" if count > 1 else "any node"
-    yield f"{len(survivors)} of {len(result.services)} started services survive the failure of {failed}"
+def dump_redundancy(result: Redundancy) -> JSON:
+    """Return the result as --json prints it."""
+    return {"is_met": result.is_met, "protected": result.protected, **dump(result)}
+
+
+def format_redundancy(result: Redundancy, count: int = 1) -> Iterator[str]:
+    """Yield what was assumed, the services that are not protected and why, and last the number of the others."""
     if agents := ", ".join(result.unchecked_agents):
-        yield f"not checked: the parameters of {agents}; to check them, install each agent on this machine"
+        yield wrap(f"the parameters of {agents}; to check them, install each agent here.", "Not checked: ", "  ")
+    advice = "Otherwise, set store_members in the file."
     if result.is_pair_assumed:
-        yield "assumed: the nodes are a pair, of which either takes over; otherwise set store_members in the file"
+        yield wrap(f"the nodes are a pair, of which either takes over. {advice}", "Assumed: ", "  ")
     elif result.is_store_assumed:
-        yield f"assumed: the store runs on {', '.join(result.store_members)}; otherwise set store_members in the file"
+        yield wrap(f"etcd runs on {', '.join(result.store_members)}. {advice}", "Assumed: ", "  ")
+    for id_, reasons in sorted(result.infeasible.items()):
+        yield from (wrap(f"Rule {id_} cannot be followed: {reason}.", indent="  ") for reason in reasons)
+    reasons_by_services: dict[tuple[str, ...], list[str]] = defaultdict(list)
+    for loss in result.losses:
+        when = f"Without {' and '.join(loss.nodes)}" if loss.nodes else "Even without a failure"
+        reasons_by_services[loss.services].append(f"{when}, {loss.reason}.")
+    for sids, reasons in reasons_by_services.items():
+        yield wrap(", ".join(sids), "Not protected: ", "  ")
+        yield from (wrap(reason, "  ") for reason in reasons)
+    for state, sids in (("unmanaged", result.unmanaged), ("stopped", result.stopped)):
+        if sids:
+            yield wrap(", ".join(sids), f"Not protected, because {state}: ", "  ")
+    if result.protected:
+        yield wrap(", ".join(result.protected), "Protected: ", "  ")
+    total = len(result.services) + len(result.stopped) + len(result.unmanaged)
+    services = "service" if total == 1 else "services"
+    failed = f"any {count} nodes" if count > 1 else "any node"
+    yield wrap(f"{len(result.protected)} of {total} {services} will be protected against the failure of {failed}.")
 
 
 def report_change(applied: Applied, summary: str = "", wait_s: float | None = None, *, dry_run: bool) -> None:

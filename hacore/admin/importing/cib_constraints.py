@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator
+from datetime import datetime
 from enum import Enum, auto
 from itertools import combinations, pairwise, product
 from typing import NamedTuple
@@ -18,6 +20,7 @@ from hacore.admin.importing.cib_document import (
     parse_score,
 )
 from hacore.admin.importing.cib_resources import CibResources, Primitive
+from hacore.linux.clock import time_of_day_s
 
 
 class Bond(Enum):
@@ -37,6 +40,7 @@ class Bond(Enum):
 
 ORDERS = (Bond.REQUIRES, Bond.AFTER)
 NEEDS = (Bond.WITH, *ORDERS)
+PROMOTED = {"master", "promoted"}
 
 
 class CibRelation(NamedTuple):
@@ -58,6 +62,21 @@ class _Operand(NamedTuple):
 
     primitives: list[Primitive]
     mode: str
+    is_ordered: bool = True
+    is_colocated: bool = True
+    """Both are options of a group. Without them, a constraint on the group must reach each member by itself."""
+
+    @property
+    def first_to_start(self) -> list[Primitive]:
+        return self.primitives[:1] if self.is_ordered else self.primitives
+
+    @property
+    def last_to_start(self) -> list[Primitive]:
+        return self.primitives[-1:] if self.is_ordered else self.primitives
+
+    def lacks_role(self, role: str) -> bool:
+        """Whether the role is Promoted, but the resource is not promotable. Pacemaker ignores such a constraint."""
+        return role in PROMOTED and not self.primitives[0].is_promotable
 
 
 class _ResourceSet(NamedTuple):
@@ -116,7 +135,7 @@ class CibConstraints:
         self.relations += (each for each in found if isinstance(each, CibRelation))
         self.scores += (each for each in found if isinstance(each, NodeScore))
         if not found and len(self._cib.result.remarks) == remark_count:
-            self._cib.result.accept(element.origin, text="it has no effect on any service")
+            self._cib.result.accept(element.origin, text="it has no effect in Pacemaker either")
 
     def _interpret(self, element: CibElement) -> Iterator[CibRelation | NodeScore]:
         match element.tag:
@@ -149,7 +168,10 @@ class CibConstraints:
                 if id_ not in self._resources.by_id:
                     raise UntranslatableError("invalid", "it names no known resource", "remove it from the CIB")
                 if primitives := [each for each in self._resources.by_id[id_] if each.kind != "stonith"]:
-                    operands.append(_Operand(primitives, mode.lower()))
+                    groups = [it for it in primitives[0].parents if it.tag == "group"]
+                    options = NamedValues(groups, "meta_attributes")
+                    flags = (options.parse(key, parse_flag, True) for key in ("ordered", "collocated"))
+                    operands.append(_Operand(primitives, mode.lower(), *flags))
         return operands
 
     def _read_sets(self, element: CibElement, mode_key: str, default: str) -> list[_ResourceSet]:
@@ -177,6 +199,11 @@ class CibConstraints:
         if not operands:
             self._cib.accept(element, "it names no service; any node may use a fence device")
             return
+        rules = element.find("rule")
+        if rules and all(map(_has_expired, rules)):
+            element.is_judged = True
+            self._cib.result.differ(element.origin, (), "expired", "it is dropped, because it has expired")
+            return
         if not any(primitive.is_part for operand in operands for primitive in operand.primitives):
             reason = "hacore does not run its resources, so it does not limit the services that need them"
             raise UntranslatableError("content", reason, "give these services a rule with the same nodes")
@@ -186,23 +213,33 @@ class CibConstraints:
             self._cib.result.differ(element.origin, (), "option", text)
         if discovery == "exclusive":
             self.hold(self._list_restricted(element), "resource-discovery limits its nodes; add a strict rule")
-        rules = element.find("rule")
         for operand in operands:
-            roles = {operand.mode, *(rule.get("role").lower() for rule in rules)}
-            if not roles <= {"", "started", "master", "promoted"}:
-                raise UntranslatableError("promotion", "hacore places no secondary", "name the nodes of the primary")
-            for rule in rules:
+            yield from self._locate(element, rules, operand)
+
+    def _locate(
+        self, element: CibElement, rules: list[CibElement], operand: _Operand
+    ) -> Iterator[CibRelation | NodeScore]:
+        """Apply a location constraint to one resource. If it has rules, only their roles can limit it."""
+        roles = {operand.mode, *(rule.get("role").lower() for rule in rules)}
+        if operand.primitives[0].is_promotable and not roles <= {"", "started", *PROMOTED}:
+            raise UntranslatableError("promotion", "hacore places no secondary", "name the nodes of the primary")
+        for rule in rules:
+            if _has_expired(rule) or operand.lacks_role(rule.get("role").lower()):
+                rule.is_judged = True
+            else:
                 yield from self._read_rule(element, rule, operand)
-            if not rules:
-                yield from self._score(element, operand, element.get("node"), element.parse("score", parse_score, 0))
+        if not rules:
+            node, score = element.get("node"), element.parse("score", parse_score, 0)
+            if not operand.lacks_role(operand.mode):
+                yield from self._score(element, operand, node, score)
 
     def _score(self, element: CibElement, operand: _Operand, node: str, score: int) -> Iterator[NodeScore]:
-        """Yield the scores for one node. That of a group counts once, but opens the node for all members."""
+        """Yield the scores for one node. That of a colocated group counts once, but opens the node for all members."""
         known = {name.lower(): new for name, new in self._cib.nodes.items()}
         if node.lower() in known:
             first, *others = operand.primitives
             yield NodeScore(element, first, known[node.lower()], score)
-            inherited = score if score == -INFINITY else 0
+            inherited = score if score == -INFINITY or not operand.is_colocated else 0
             yield from (NodeScore(element, other, known[node.lower()], inherited) for other in others)
         elif score >= 0:
             raise UntranslatableError(
@@ -281,11 +318,13 @@ class CibConstraints:
         if kind == "serialize":
             result.refuse(element.origin, "order", "hacore does not serialize services", "set max_workers=1")
         elif kind in bonds and actions <= {"start", "promote"}:
-            yield CibRelation(element, then.primitives[0], bonds[kind], first.primitives[-1])
+            for later, earlier in product(then.first_to_start, first.last_to_start):
+                yield CibRelation(element, later, bonds[kind], earlier)
             if first.mode == "start" and first.primitives[-1].kind == "drbd":
                 result.differ(element.origin, (), "drbd", "the start waits for the promotion of DRBD")
         elif kind in bonds and actions <= {"stop", "demote"} and is_symmetrical:
-            yield CibRelation(element, first.primitives[0], bonds[kind], then.primitives[-1])
+            for later, earlier in product(first.first_to_start, then.last_to_start):
+                yield CibRelation(element, later, bonds[kind], earlier)
         else:
             refusal = ("order", "hacore orders only starts, and stops in reverse", "use a start order, or a group")
             if kind != "optional" and (is_symmetrical or then.mode not in {"stop", "demote"}):
@@ -300,6 +339,22 @@ A colocation restricts both sides: while the dependent runs unmanaged, its disk 
 """
 
 
+def _has_expired(rule: CibElement) -> bool:
+    """Whether a rule can never apply again, like that of `crm_resource --ban --lifetime` after its end."""
+
+    def has_ended(test: CibElement) -> bool:
+        if test.tag != "date_expression" or test.attributes.get("operation", "in_range") not in {"lt", "in_range"}:
+            return False
+        try:
+            end = datetime.fromisoformat(re.sub(" (?=[Z+-])", "", test.attributes.get("end", "")))
+            return end.timestamp() < time_of_day_s()
+        except (ValueError, OverflowError):
+            return False
+
+    ended = [has_ended(test) for test in rule.children]
+    return any(ended) and (rule.get("boolean-op") != "or" or all(ended))
+
+
 def _is_for_connected(score: int, operation: str, value: str) -> bool:
     """Whether an expression about the result of ping favours the nodes that get answers."""
     if score < 0:
@@ -309,16 +364,19 @@ def _is_for_connected(score: int, operation: str, value: str) -> bool:
 
 def _colocate(element: CibElement, dependent: _Operand, primary: _Operand, score: int) -> Iterator[CibRelation]:
     """Yield the relation. A resource needs all of a group to run with it, but keeps apart from its first member."""
-    if not score:
-        return
+    is_impossible = score == INFINITY and not primary.is_colocated and len(primary.primitives) > 1
+    if not score or is_impossible or any(each.lacks_role(each.mode) for each in (dependent, primary)):
+        return  # Pacemaker ignores all of these
     for operand in (dependent, primary):
-        if operand.primitives[0].kind == "drbd" and operand.mode not in {"master", "promoted"}:
+        if operand.primitives[0].kind == "drbd" and operand.mode not in PROMOTED:
             raise UntranslatableError("promotion", "hacore places no secondary", "name the role Promoted")
         if operand.mode == "stopped":
             raise UntranslatableError("invalid", "a stopped resource has no node", "use a negative score")
     if score > 0:
         bond = Bond.WITH if score == INFINITY else Bond.PREFERABLY_WITH
-        yield CibRelation(element, dependent.primitives[0], bond, primary.primitives[-1])
+        decisive = primary.primitives[-1:]
     else:
         bond = Bond.APART if score == -INFINITY else Bond.PREFERABLY_APART
-        yield CibRelation(element, dependent.primitives[0], bond, primary.primitives[0])
+        decisive = primary.primitives[:1]
+    for other in decisive if primary.is_colocated else primary.primitives:
+        yield CibRelation(element, dependent.primitives[0], bond, other)

@@ -203,7 +203,9 @@ def parse_xml(path: Path, content: bytes) -> CibElement:
         if len(stack) == 1 and tag not in {"cib", "configuration"}:
             fail(f"a CIB begins with <cib>, not with <{tag}>")
         label = f"{tag} {attributes.get('uname', attributes.get('id', ''))}".strip()
-        if tag == "nvpair":
+        if tag == "nvpair" and stack[-1].tag == "cluster_property_set":
+            label = f"property {attributes.get('name', '')}"
+        elif tag == "nvpair":
             label = f"{attributes.get('name', tag)} in {stack[-1].origin.element}"
         element = CibElement(tag, attributes, Origin(label, path.name, parser.CurrentLineNumber))
         stack[-1].children.append(element)

@@ -57,7 +57,7 @@ def translate_fencing(cib: Cib, primitives: list[Primitive]) -> None:
             cib.result.fence_devices[name] = tables
         problem = explain_uncovered_crash(name, [[devices[node][id_] for id_ in ids] for ids in levels])
         if problem and len(cib.nodes) == PAIR_SIZE:
-            text = f"without a witness, {problem}"
+            text = f"Without a witness, {problem}"
             cib.result.differ(cib.configuration.origin, ("fence_devices", name), "two-nodes", text)
 
 
@@ -117,6 +117,10 @@ def _translate_device(cib: Cib, primitive: Primitive, users: list[str]) -> dict[
     # Pacemaker replaces "dynamic" with the node's plug, as if the parameter were missing.
     dynamic = {name for name in ("plug", "port", argument) if given.get(name, "").lower() == "dynamic"}
     parameters = {name: value for name, value in given.items() if name not in dropped | dynamic}
+    if agent.endswith("sbd"):
+        reason = "sbd only asks a node to reset itself, as hacore's own watchdog does"
+        advice = "three nodes need no device. Two need a witness, or devices that switch power"
+        raise UntranslatableError("sbd", reason, advice)
     if reason := _explain_unusable(cib, primitive, parameters):
         raise UntranslatableError("fencing", reason, WATCHDOG_ADVICE)
     plugs = _find_plugs(given, users)

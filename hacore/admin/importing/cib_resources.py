@@ -24,6 +24,7 @@ from hacore.admin.importing.cib_document import (
 )
 from hacore.core.operations.driver import ServiceError
 from hacore.core.protocol.requests import JSON
+from hacore.services.drbd import MODULE_STATUS
 
 CLONE_TAGS = ("clone", "master", "master_slave")
 UNIT_CLASSES = {"systemd", "service", "lsb"}
@@ -87,6 +88,11 @@ class Primitive:
         """Whether it becomes a service, or a member of a group."""
         return self.kind in {"ocf", "unit", "drbd"}
 
+    @property
+    def is_promotable(self) -> bool:
+        tags = {parent.tag for parent in self.parents}.intersection(CLONE_TAGS)
+        return bool(tags) and (self.meta.parse("promotable", parse_flag, False) or tags != {"clone"})
+
 
 class CibResources:
     """The resources, templates and tags of a CIB."""
@@ -146,6 +152,7 @@ class CibResources:
         except UntranslatableError as refusal:
             primitive.kind = "refused"
             self._cib.refuse(element, *refusal.args)
+            self._cib.result.left_out.append(element.id)
 
     def _judge_collection(self, element: CibElement) -> None:
         kinds = {primitive.kind for primitive in self.by_id[element.id]}
@@ -162,6 +169,10 @@ class CibResources:
         primitive.is_disabled = meta.parse("target-role", parse_role, "") == "stopped" or is_all_stopped
         is_managed = meta.parse("is-managed", parse_flag, properties.parse("is-managed-default", parse_flag, True))
         primitive.is_managed = not meta.parse("maintenance", parse_flag, False) and is_managed
+        for parent in primitive.parents:  # Pacemaker starts no member of an unmanaged group, whatever the member says
+            outer = NamedValues([parent], "meta_attributes")
+            if outer.parse("maintenance", parse_flag, False) or not outer.parse("is-managed", parse_flag, True):
+                primitive.is_managed = False
         if meta.conditional_names & {"target-role", "is-managed", "maintenance"}:
             primitive.is_managed = False
             primitive.differences.append(("rule", "it counts as not managed, because a rule sets its state"))
@@ -181,12 +192,11 @@ class CibResources:
         standard, provider, agent = (own[-1].get(name) for name in ("class", "provider", "type"))
         primitive.agent, primitive.name = agent, primitive.id
         _refuse_out_of_scope(primitive, standard)
-        clone = next((parent for parent in primitive.parents if parent.tag in CLONE_TAGS), None)
         if standard == "stonith":
             primitive.kind = "stonith"
-        elif clone and (primitive.meta.parse("promotable", parse_flag, False) or clone.tag != "clone"):
+        elif primitive.is_promotable:
             _read_drbd(primitive)
-        elif clone:
+        elif any(parent.tag in CLONE_TAGS for parent in primitive.parents):
             _read_check(primitive, standard, len(self._cib.nodes))
         elif standard in UNIT_CLASSES:
             primitive.kind, primitive.config = "unit", {"unit": _name_unit(agent)}
@@ -231,9 +241,7 @@ class CibResources:
 
         primitive.fences_if_stuck = self._cib.has_fencing and reactions["stop"] <= {"", "fence"}
         if reactions.pop("stop") - {"", "fence", "block"}:
-            primitive.differences.append(
-                ("on-fail", "on-fail of stop is left out: the service goes to the state error")
-            )
+            primitive.differences.append(("on-fail", "on-fail of stop is left out: the service stays FAILED"))
         for name, found in reactions.items():
             if found - {"", "restart"}:
                 primitive.differences.append(
@@ -325,9 +333,11 @@ def _read_drbd(primitive: Primitive) -> None:
     if meta.parse("promoted-max", parse_score, meta.parse("master-max", parse_score, 1)) != 1:
         reason = "two primaries serve cluster file systems, which are out of scope"
         raise UntranslatableError("cluster-storage", reason, "use one primary with ext4 or XFS")
+    advice = "let DRBD 9 promote on mounting, with its own quorum (docs/production.md), and import a CIB without it"
     if meta.parse("clone-max", parse_score, DRBD_REPLICAS) != DRBD_REPLICAS:
-        advice = "use DRBD 9 with auto-promote and its own quorum, as in docs/production.md"
         raise UntranslatableError("drbd", "the type drbd needs exactly two replicas", advice)
+    if MODULE_STATUS.exists() and not MODULE_STATUS.read_text().startswith("version: 8.4."):
+        raise UntranslatableError("drbd", "the type drbd needs DRBD 8.4, but this machine runs another version", advice)
     primitive.kind, primitive.name = "drbd", primitive.parameters.get("drbd_resource")
     if "." in primitive.name or primitive.name == "members":
         raise UntranslatableError("drbd", "a group cannot have a member with its name", "rename the DRBD resource")
@@ -337,25 +347,25 @@ def _read_drbd(primitive: Primitive) -> None:
     for name in (*CLONE_OPTIONS, "globally-unique"):
         meta.get(name)
     text = (
-        "hacore only promotes it, and needs DRBD 8.4, not 9. Bring it up at boot, and replace its fence-peer handler, "
-        "as in docs/howto/postgresql-drbd.md"
+        f"bring up the DRBD resource {primitive.name} at boot, and replace its fence-peer handler, as in "
+        "docs/howto/postgresql-drbd.md. hacore only promotes it, and needs DRBD 8.4, not 9"
     )
-    primitive.differences.append(("drbd", text))
+    primitive.differences.append(("drbd-setup", text))
 
 
 def _read_check(primitive: Primitive, standard: str, node_count: int) -> None:
     agent, parameters, meta = primitive.agent, primitive.parameters, primitive.meta
     advice = "run it on every node with systemd or /etc/fstab, and give the services that need it a node check"
     refusal = UntranslatableError("clone", "general clones are out of scope", advice)
-    text = "hacore neither starts nor configures it: enable it in systemd on its nodes, with Restart=on-failure"
+    code, text = "check", "it becomes a node check of the services that need it"
     if agent in {"ping", "pingd"} and (hosts := parameters.get("host_list").split()):
         command = " || ".join(f"ping -c 1 -W 2 -- {shlex.quote(host)}" for host in hosts)
         primitive.attribute = parameters.get("name", "pingd")
-        text = "a node passes if any of the hosts answers; the number of answers and all other options do not count"
+        text += "; a node passes if any of the hosts answers; the number of answers and all other options do not count"
     elif agent == "ethmonitor" and (interface := parameters.get("interface")):
         command = f"grep -qx 1 /sys/class/net/{shlex.quote(interface)}/carrier"
         primitive.attribute = parameters.get("name", f"ethmonitor-{interface}")
-        text = "a node passes if the interface has a carrier; all other options do not count"
+        text += "; a node passes if the interface has a carrier; all other options do not count"
     elif (
         meta.parse("globally-unique", parse_flag, False) or meta.parse("clone-max", parse_score, INFINITY) < node_count
     ):
@@ -366,9 +376,11 @@ def _read_check(primitive: Primitive, standard: str, node_count: int) -> None:
         command = f"pidof {DAEMON_PROCESSES[agent]}"
     else:
         raise refusal
+    if not primitive.attribute:
+        code, text = "clone", f"enable {agent} in systemd on its nodes, with Restart=on-failure; {text}"
     primitive.kind, primitive.config = "check", {"command": command}
     primitive.element.is_judged = True
-    primitive.differences = [("clone", f"it becomes a node check of the services that need it; {text}")]
+    primitive.differences = [(code, text)]
 
 
 def _read_operation(primitive: Primitive, operation: CibElement) -> tuple[str, float, str]:

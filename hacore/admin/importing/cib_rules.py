@@ -57,7 +57,7 @@ class CibRules:
         self._check_ids: dict[Primitive, str] = {}
 
     def write(self) -> None:
-        """Write all rules, and set the services to ``ignored`` that cannot run safely by them."""
+        """Write all rules, and make the services unmanaged that cannot run safely by them."""
         services = self._services
         for relation in self._constraints.relations:
             self._translate_relation(relation)
@@ -70,11 +70,14 @@ class CibRules:
                 )
         self._keep_feasible()
         self._hold_conflicts()
-        services.ignore_held()
+        services.unmanage_held()
+
+    def hold_crowded(self) -> None:
+        """Make the services unmanaged that would share a node with one from which they must stay apart."""
         while crowded := self._find_crowded():
             reason = f"no node is left on which {crowded.dependent.id} is apart from {crowded.primary.id}"
             self._constraints.hold([crowded.dependent], reason)
-            services.ignore_held()
+            self._services.unmanage_held()
 
     def _propose(self, name: str, proposal: _Proposal) -> tuple[str, str]:
         id_ = choose_name(clean_name(name), self._proposals)
@@ -188,7 +191,7 @@ class CibRules:
         differ = partial(self._result.differ, element.origin, entry, services=affected, causes=[node])
         self._result.accept(element.origin, entry)
         if element.id.startswith("drbd-fence-by-handler"):
-            differ("drbd", f"DRBD will not lift this ban; remove it yourself when the disk of {node} is UpToDate")
+            differ("drbd-ban", f"DRBD will not lift this ban; remove it yourself when the disk of {node} is UpToDate")
         elif -INFINITY < score < 0 and node in allowed:
             differ("outweighed", f"{node} stays allowed, because other scores or stickiness outweigh this one now")
         elif -INFINITY < score < 0:

@@ -25,9 +25,13 @@ STORAGE_AGENTS = {
     *("iscsi", "rbd", "gcp-pd-move", "openstack-cinder-volume"),
 }
 """A resource that is colocated with one of these joins its group even without an order."""
+GROUP_DIFFERENCE = (
+    "a group runs all its members or none, whereas Pacemaker keeps the earlier ones running if a later one cannot "
+    "start. So make a minor member a service of its own."
+)
 DEPENDENCY_TEXTS = {
     "restarts-with": "hacore also restarts {} after a crash of {}",
-    "fails-with": "hacore also keeps {} down while any of {} cannot start; make minor members services of their own",
+    "fails-with": "unlike Pacemaker, hacore keeps {} down while any of these cannot start: {}",
     "runs-without": "hacore runs {} also while any of {} is down, and tries other nodes alone after a failed start",
 }
 
@@ -221,14 +225,14 @@ class CibServices:
             table["state"] = "stopped"
         elif stopped:
             # A group runs all its members or none, so either state would change what runs.
-            reason = f"{service.sid} would start what is stopped, unless you remove it: {join_ids(stopped)}"
+            reason = f"a group runs all its members or none, but Pacemaker keeps {join_ids(stopped)} stopped"
             self._constraints.hold(members, reason)
         for member in stopped:
             if self._running[member] and not self._needs[member] & self._off:
                 self._constraints.hold([member], f"{member.id} runs, but could not start again")
             elif not self.allowed[member]:
-                text = "no node is allowed for it, so it is stopped; if you start it, its bans do not apply"
-                self._cib.result.differ(member.element.origin, service.entry, "stopped", text, [member.id])
+                text = "it is stopped, because no node is allowed for it. If you start it, its bans do not apply"
+                self._cib.result.differ(member.element.origin, service.entry, "no-node", text, [member.id])
             elif not member.is_disabled:
                 text = f"it is stopped because of {join_ids(self._awaited[member] & self._off)}; start it separately"
                 self._cib.result.differ(member.element.origin, service.entry, "stopped", text, [member.id])
@@ -266,10 +270,10 @@ class CibServices:
                 affected = list_ids(self.companions[member])
                 result.differ(member.element.origin, service.entry, code, text, affected, causes=[member.id])
 
-    def ignore_held(self) -> None:
-        """Set each service to ``ignored`` that needs something which is refused, held or not managed."""
-        reasons = {each: f"{each.id} is not managed" for each in self.parts if not each.is_managed}
-        reasons |= {each: f"{each.id} is refused" for each in self.primitives if each.kind == "refused"}
+    def unmanage_held(self) -> None:
+        """Make each service unmanaged that needs something which is refused, held or not managed."""
+        reasons = {it: f"Pacemaker does not manage {self.service_of[it].sid}" for it in self.parts if not it.is_managed}
+        reasons |= {each: f"{each.id} is not imported" for each in self.primitives if each.kind == "refused"}
         reasons |= {each: reason for each, reason in self._constraints.held.items() if each.is_part}
         edges = [*self._list_edges(*NEEDS), *self._list_edges(Bond.APART)]
         # A resource that hacore does not manage may still run, so its disk must not move, and its rival must not come.
@@ -285,11 +289,12 @@ class CibServices:
         for service in self.services:
             causes = {cause for member in service.members for cause in needs[member] if cause in reasons}
             if causes and service.table.get("state") != "ignored":
+                wanted = "stopped" if service.members[0] in self.stopped else "started"
                 service.table["state"] = "ignored"
                 because = "; ".join(sorted({reasons[cause] for cause in causes}))
-                text = f"{service.sid} is neither started nor stopped, because {because}. Fix that, then set its state"
+                text = f"{service.sid} is unmanaged, because {because}. Resolve that, then set its state to {wanted}"
                 origin = service.members[0].element.origin
-                self._cib.result.differ(origin, service.entry, "ignored", text, list_ids(service.members))
+                self._cib.result.differ(origin, service.entry, "unmanaged", text, list_ids(service.members))
 
     def compare_dependencies(self) -> None:
         """State for each part which failures affect it under only one of the two managers."""
@@ -329,5 +334,13 @@ class CibServices:
     def _state(self, service: ImportedService, code: str, causes_by_part: Mapping[Primitive, set[Primitive]]) -> None:
         causes = {cause for found in causes_by_part.values() for cause in found if cause.is_part}
         if parts := [part for part, found in causes_by_part.items() if found & causes]:
-            origin, text = parts[0].element.origin, DEPENDENCY_TEXTS[code].format(join_ids(parts), join_ids(causes))
+            origin, others = parts[0].element.origin, causes - {*service.members}
+            if code == "fails-with" and not others:
+                text = GROUP_DIFFERENCE
+                if text not in self._cib.result.general_differences:
+                    self._cib.result.general_differences.append(text)
+            elif code == "fails-with":
+                text = DEPENDENCY_TEXTS[code].format(service.sid, join_ids(others))
+            else:
+                text = DEPENDENCY_TEXTS[code].format(join_ids(parts), join_ids(causes))
             self._cib.result.differ(origin, service.entry, code, text, list_ids(parts), causes=list_ids(causes))

@@ -1,4 +1,4 @@
-"""Translates a Pacemaker CIB. This file reads the nodes, the cluster properties and the status, and calls the rest.
+"""Translates a Pacemaker CIB. This file reads the nodes and the cluster properties, and calls the rest.
 
 tests/system/importing compares the result with Pacemaker's own scheduler.
 """
@@ -6,16 +6,16 @@ tests/system/importing compares the result with Pacemaker's own scheduler.
 from __future__ import annotations
 
 import re
-from collections import defaultdict
-from math import inf
 from pathlib import Path
 
 from hacore.admin.importing.cib_constraints import CibConstraints
 from hacore.admin.importing.cib_document import Cib, CibElement, NamedValues, choose_name, parse_flag, parse_xml
 from hacore.admin.importing.cib_fencing import translate_fencing
-from hacore.admin.importing.cib_resources import CibResources, Primitive, read_size
+from hacore.admin.importing.cib_resources import CibResources, read_size
 from hacore.admin.importing.cib_rules import CibRules
 from hacore.admin.importing.cib_services import CibServices
+from hacore.admin.importing.cib_status import CibStatus
+from hacore.admin.importing.cib_takeover import hold_changes
 from hacore.admin.importing.translation import Translation
 from hacore.core.documents.schema import PAIR_SIZE
 
@@ -69,13 +69,22 @@ def translate_cib(path: Path, content: bytes) -> Translation:
     _read_nodes(cib)
     resources = CibResources(cib)
     constraints = CibConstraints(cib, resources)
-    services = CibServices(cib, resources.primitives, constraints, _find_running(cib, resources.primitives))
-    CibRules(cib, constraints, services).write()
+    status = CibStatus(cib, resources.primitives)
+    services = CibServices(cib, resources.primitives, constraints, status.running)
+    rules = CibRules(cib, constraints, services)
+    rules.write()
+    _read_node_states(cib, status)
+    if status.states:
+        hold_changes(result, status, constraints, services)
+    elif services.parts:
+        text = "This CIB does not show what runs where. If Pacemaker runs, import the output of `cibadmin --query`"
+        result.differ(cib.root.origin, (), "no-status", text)
+    rules.hold_crowded()
     services.compare_dependencies()
     services.compare_colocations()
     translate_fencing(cib, resources.primitives)
     if len(result.nodes) == PAIR_SIZE and len(result.fence_devices) < PAIR_SIZE:
-        text = "two nodes need a fence device each (docs/howto/two-machines.md), or a witness in store_members"
+        text = "Two nodes need a witness in store_members, or a fence device each; see docs/howto/two-machines.md"
         result.differ(cib.configuration.origin, ("nodes",), "two-nodes", text)
     _read_properties(cib)
     for section in cib.configuration.find(*FOREIGN_SECTIONS):
@@ -106,19 +115,31 @@ def _read_nodes(cib: Cib) -> None:
         named = [each.attributes["node"] for each in cib.configuration.walk() if "node" in each.attributes]
         for name in named or ["node1", "node2", "node3"]:
             _add_node(cib, name, cib.configuration)
-        result.differ(cib.configuration.origin, ("nodes",), "no-nodes", "the CIB lists no nodes; correct these names")
+        result.differ(cib.configuration.origin, ("nodes",), "no-nodes", "The CIB lists no nodes; correct their names")
 
 
 def _add_node(cib: Cib, uname: str, element: CibElement) -> str:
+    is_address = re.fullmatch(r"[0-9.]+\.[0-9]+|.*:.*", uname)
     if uname not in cib.nodes:
-        label = re.sub("[^a-z0-9]", "-", uname.lower().partition(".")[0]).strip("-")
+        host = f"node-{uname}" if is_address else uname.partition(".")[0]
+        label = re.sub("[^a-z0-9]", "-", host.lower()).strip("-")
         cib.nodes[uname] = choose_name(label or "node", cib.result.nodes)
         cib.result.nodes.append(cib.nodes[uname])
     if cib.nodes[uname] == uname:
         cib.result.accept(element.origin, ("nodes",))
+    elif is_address:
+        text = f"replace {cib.nodes[uname]} in this file with the host name of {uname}"
+        cib.result.differ(element.origin, ("nodes",), "address", text)
     else:
         cib.result.differ(element.origin, ("nodes",), "renamed", f"its name in hacore is {cib.nodes[uname]}")
     return cib.nodes[uname]
+
+
+def _read_node_states(cib: Cib, status: CibStatus) -> None:
+    for uname, state in status.states:
+        if uname in cib.nodes:
+            attributes = NamedValues(state.find("transient_attributes"), "instance_attributes")
+            _read_node_modes(cib, cib.nodes[uname], attributes)
 
 
 def _read_node_modes(cib: Cib, node: str, attributes: NamedValues) -> None:
@@ -138,47 +159,3 @@ def _read_properties(cib: Cib) -> None:
             cib.result.differ(pair.origin, ("settings",), "property", found[0][1])
         elif pair.is_read:
             cib.result.accept(pair.origin, ("settings",))
-
-
-def _find_running(cib: Cib, primitives: list[Primitive]) -> dict[Primitive, set[str]]:
-    """Return the nodes on which each primitive may be active, or for DRBD promoted, by the history in the status."""
-    by_id, running = {each.id: each for each in primitives}, defaultdict(set)
-    for status in cib.root.find("status"):
-        cib.accept(status, "it gives the node of each running service; past failures are left out")
-    states = cib.root.follow("status", "node_state")
-    if not states:
-        text = "this CIB has no status, so hacore chooses the nodes. For running services, use `cibadmin --query`."
-        cib.result.general_differences.append(text)
-    unames = {each.id: each.get("uname") for each in cib.configuration.follow("nodes", "node")}
-    for state in states:
-        node = state.get("uname") or unames.get(state.id, state.id)
-        if node in cib.nodes:
-            _read_node_modes(
-                cib, cib.nodes[node], NamedValues(state.find("transient_attributes"), "instance_attributes")
-            )
-        if state.get("in_ccm") in {"false", "0"} and state.get("expected") == "down":
-            continue
-        for history in state.follow("lrm", "lrm_resources", "lrm_resource"):
-            primitive = by_id.get(history.id) or by_id.get(history.id.rpartition(":")[0])
-            if primitive and _is_active(history, needs_promotion=primitive.kind == "drbd"):
-                running[primitive].add(node)
-    return running
-
-
-def _is_active(history: CibElement, *, needs_promotion: bool) -> bool:
-    """Whether the last operation may have left the resource active. A pending one has the call id -1."""
-
-    def rank(operation: CibElement) -> float:
-        call = operation.parse("call-id", int, 0)
-        return inf if call < 0 else call
-
-    is_active = False
-    for operation in sorted(history.find("lrm_rsc_op"), key=rank):
-        name, code = operation.get("operation"), operation.parse("rc-code", int, -1)
-        if name in {"stop", "migrate_to", "demote"}:
-            is_active = code != 0
-        elif name == "monitor" and code in {0, 7, 8, 190, 191}:
-            is_active = code in {8, 191} or (code in {0, 190} and not needs_promotion)
-        elif name == "promote" or (name in {"start", "migrate_from"} and not needs_promotion):
-            is_active = True
-    return is_active

@@ -7,7 +7,7 @@ resources.cfg, rules.cfg and groups.cfg consist of *sections*: a line ``KIND: NA
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from urllib.parse import unquote
 
@@ -108,12 +108,12 @@ class PveFiles(Struct):
     fence_lines: list[Origin] = []
 
 
-def read_pve_files(paths: Sequence[Path]) -> PveFiles:
+def read_pve_files(paths: Sequence[Path], contents: Mapping[Path, bytes]) -> PveFiles:
     """Read files, and directories such as /etc/pve or /etc/pve/ha. Raises MalformedSourceError."""
     files = PveFiles()
     try:
         for path in dict.fromkeys(file for given in paths for file in _list_files(given)):
-            _read_file(path, files)
+            _read_file(path, contents[path] if path in contents else path.read_bytes(), files)
         for path in paths:
             _read_node_directories(path / "nodes", files)
     except OSError as problem:
@@ -128,14 +128,14 @@ def _list_files(path: Path) -> list[Path]:
     return [path / name for name in _FILES if (path / name).exists()] if path.is_dir() else [path]
 
 
-def _read_lines(path: Path) -> list[tuple[int, str]]:
-    """Return the lines that are not comments, with their numbers."""
-    lines = enumerate(path.read_text(encoding="utf-8-sig", errors="replace").split("\n"), 1)
-    return [(number, line.rstrip()) for number, line in lines if not line.lstrip().startswith("#")]
+def _split_lines(content: bytes) -> list[tuple[int, str]]:
+    """Return the lines with their numbers, except comments. Only an empty line ends a section, not white space."""
+    lines = enumerate(re.split("\r?\n", content.decode("utf-8-sig", errors="replace")), 1)
+    return [(number, line.rstrip()) for number, line in lines if not re.match(r"\s*#|\s+$", line)]
 
 
-def _read_file(path: Path, files: PveFiles) -> None:
-    lines = _read_lines(path)
+def _read_file(path: Path, content: bytes, files: PveFiles) -> None:
+    lines = _split_lines(content)
     kinds = {line.partition(":")[0] for _, line in lines if line}
     if path.name == "corosync.conf":
         files.nodes.update(_parse_node_list(path, lines))
@@ -227,7 +227,7 @@ def _read_node_directories(parent: Path, files: PveFiles) -> None:
 
 
 def _has_onboot(path: Path) -> bool:
-    for _, line in _read_lines(path):
+    for _, line in _split_lines(path.read_bytes()):
         if line.startswith("["):  # snapshots and pending changes follow
             break
         if line.split() == ["onboot:", "1"]:

@@ -44,9 +44,12 @@ GENERAL_DIFFERENCES = (
 _SETTINGS_ENTRY = ("settings",)
 
 
-def translate_proxmox(paths: Sequence[Path]) -> Translation:
-    """Translate files of Proxmox VE, or directories such as /etc/pve. Raises MalformedSourceError."""
-    files = read_pve_files(paths)
+def translate_proxmox(paths: Sequence[Path], contents: Mapping[Path, bytes] | None = None) -> Translation:
+    """Translate files of Proxmox VE, or directories such as /etc/pve. Raises MalformedSourceError.
+
+    ``contents`` has the files that have been read already, because a pipe can be read only once.
+    """
+    files = read_pve_files(paths, contents or {})
     result = _SectionTranslator(files).translate()
     for key, option in files.settings.items():
         _translate_setting(result, key, option)
@@ -165,7 +168,7 @@ class _SectionTranslator:
         self._result.services[sid]["node"] = guest.node.lower()
         if guest.starts_at_boot:
             tool = "qm" if section.kind == "vm" else "pct"
-            differ("onboot", f"hacore refuses it until you run `{tool} set {section.name} --onboot 0` on {guest.node}")
+            differ("onboot", f"run `{tool} set {section.name} --onboot 0` on {guest.node}, or hacore refuses it")
 
     def _read_rule(self, section: PveSection) -> None:
         sids, is_disabled = section.take("resources").to_list(), section.take("disable", "0").to_flag()

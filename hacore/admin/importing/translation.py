@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import textwrap
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from enum import StrEnum, auto
 
@@ -20,7 +20,15 @@ from hacore.core.protocol.requests import JSON
 SECRETS_DIRECTORY = "/etc/hacore/secrets"
 CIBSECRET = "lrm://"
 """Stands for a value that Pacemaker keeps outside the CIB."""
-LINE_LENGTH = 120
+LINE_LENGTH = 80
+TASK_CODES = {
+    *("unmanaged", "kept-down", "no-node", "no-status", "secret", "clone", "init-script", "disk"),
+    *("drbd-setup", "drbd-ban", "replicas", "address", "no-nodes", "two-nodes"),
+    *("nodes_unknown", "node_unknown", "two_nodes", "onboot", "replicated", "rule_infeasible", "rule_unknown"),
+}
+"""The differences about which the operator must do something before ``hacore apply``."""
+_SELF_CONTAINED_CODES = {"unmanaged", "kept-down", "no-status", "no-nodes", "two-nodes"}
+"""Their texts are whole sentences, which need no element as their subject."""
 SECTIONS = ("services", "rules", "fence_devices")
 
 
@@ -61,6 +69,11 @@ class Remark(Struct, frozen=True):
     causes: tuple[str, ...] = ()
     """The resources or nodes on which the difference depends."""
 
+    @property
+    def is_task(self) -> bool:
+        """Whether it belongs on the list of things to do."""
+        return self.fidelity is Fidelity.REFUSED or self.code in TASK_CODES
+
 
 class Translation(Struct):
     """The tables of a cluster file, as in docs/howto/cluster-file.md, and the remarks on them."""
@@ -74,6 +87,8 @@ class Translation(Struct):
     rules: dict[str, dict[str, JSON]] = {}
     fence_devices: dict[str, list[dict[str, JSON]]] = {}
     remarks: list[Remark] = []
+    left_out: list[str] = []
+    """The resources that have become no service, and that hacore will therefore not protect."""
     general_differences: list[str] = []
     """Differences between the two managers that hold for every input. They do not count for ``fidelity``."""
 
@@ -126,22 +141,37 @@ class Translation(Struct):
         kept = (each for each in self.remarks if each.fidelity is not Fidelity.TRANSLATED or each.origin not in worse)
         return sorted(dict.fromkeys(kept), key=lambda each: -list(Fidelity).index(each.fidelity))
 
-    def summarize(self) -> str:
-        """Count the elements by their worst verdict."""
-        worst = {each.origin: fidelity for fidelity in Fidelity for each in self.remarks if each.fidelity is fidelity}
-        counts = Counter(worst.values())
-        return ", ".join(f"{counts[fidelity]} {fidelity}" for fidelity in Fidelity)
+    def list_tasks(self) -> list[Remark]:
+        """Return the things to do. A task that concerns several entries, such as a shared password, appears once."""
+        return list({(it.origin, it.text): it for it in self.list_remarks() if it.is_task}.values())
 
     def render(self) -> str:
-        """Return the cluster file. Each remark is a comment above its entry, or else at the top."""
-        blocks = dict(self._render_entries())
+        """Return the cluster file: the things to do, the entries with their differences, and all other remarks."""
+        blocks, tasks = dict(self._render_entries()), self.list_tasks()
+        heading = [f"# Imported from {self.source}."]
+        if tasks:
+            heading += ["#", "# TO DO before `hacore apply`:"]
         comments: dict[tuple[str, ...], list[str]] = defaultdict(list)
+        for number, task in enumerate(tasks, 1):
+            heading += _render_comment(_describe_remark(task), f"{number:2}. ")
+            if task.entry in blocks:
+                comments[task.entry].append(f"# See TO DO {number}.")
+        differences, unneeded = [*self.general_differences], []
         for remark in self.list_remarks():
-            comments[remark.entry if remark.entry in blocks else ()] += _render_remark(remark)
-        heading = _render_comment(f"Imported from {self.source}. Elements: {self.summarize()}.")
-        for text in self.general_differences:
-            heading += _render_comment(f"In general: {text}")
-        paragraphs = [heading, comments[()], *([*comments[entry], *lines] for entry, lines in blocks.items())]
+            if remark.is_task or not remark.text or remark.text in self.general_differences:
+                continue
+            if remark.fidelity is Fidelity.TRANSLATED:
+                unneeded.append(_describe_remark(remark))
+            elif remark.entry in blocks:
+                comments[remark.entry] += _render_comment(_describe_remark(remark), "Differs: ", "  ")
+            else:
+                differences.append(_describe_remark(remark))
+        paragraphs = [
+            heading,
+            *([*comments[entry], *lines] for entry, lines in blocks.items()),
+            _render_list(f"Other differences from {self.source}:", differences),
+            _render_list("These need no entry:", unneeded),
+        ]
         return "\n\n".join("\n".join(lines) for lines in paragraphs if lines) + "\n"
 
     def _render_entries(self) -> Iterator[tuple[tuple[str, ...], list[str]]]:
@@ -156,21 +186,29 @@ class Translation(Struct):
             yield ("fence_devices", node), [line for device in devices for line in (header, *_render_keys(device))]
 
 
-def _render_remark(remark: Remark) -> list[str]:
+def _describe_remark(remark: Remark) -> str:
     origin = remark.origin
-    label = remark.fidelity.value if remark.fidelity is Fidelity.TRANSLATED else remark.fidelity.upper()
-    text = ": ".join(filter(None, [f"{label}: {origin.element} ({origin.file}:{origin.line})", remark.text]))
-    return _render_comment(f"{text}. Instead: {remark.alternative}" if remark.alternative else text)
+    subject = f"{origin.element} ({origin.file}:{origin.line})"
+    if remark.fidelity is Fidelity.REFUSED:
+        return f"{subject} is not imported: {remark.text}. Instead: {remark.alternative}."
+    if remark.code in _SELF_CONTAINED_CODES:
+        return f"{remark.text}."
+    return f"{subject}: {remark.text}."
 
 
-def _render_comment(text: str) -> list[str]:
+def _render_list(title: str, items: list[str]) -> list[str]:
+    lines = [line for item in items for line in _render_comment(item, " - ")]
+    return [f"# {title}", *lines] if lines else []
+
+
+def _render_comment(text: str, first: str, indent: str = "") -> list[str]:
     """Wrap a text into comment lines. Control characters are replaced, so that no input can end the comment."""
     printable = "".join(character if character.isprintable() else " " for character in text)
     return textwrap.wrap(
         printable,
         LINE_LENGTH,
-        initial_indent="# ",
-        subsequent_indent="#   ",
+        initial_indent=f"# {first}",
+        subsequent_indent="# " + (indent or " " * len(first)),
         break_long_words=False,
         break_on_hyphens=False,
     )

@@ -267,6 +267,7 @@ class Comparison:
             "negative-score": dict.fromkeys(("down", "runs", "worse node"), is_node_used),
             "outweighed": dict.fromkeys(("runs", "worse node", "forbidden node"), is_node_used),
             "joined": {"runs": len({theirs.nodes.get(it) for it in causes}) > 1, "worse node": True},
-            "ignored": {"down": True},
+            "unmanaged": {"down": True},
+            "kept-down": {"down": True},
         }
         return predictions.get(remark.code, {}).get(deviation.kind, False)

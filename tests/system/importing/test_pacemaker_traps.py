@@ -14,6 +14,7 @@ from tests.support.cibs import (
     location,
     location_rule,
     make_cib,
+    meta,
     order,
     primitive,
     resource_set,
@@ -50,10 +51,11 @@ def colocate_sets(*sets: str, score: str = "INFINITY") -> str:
 A, B, C = map(dummy, "ABC")
 STICKY = [dummy(name, resource_stickiness=100) for name in "ABC"]
 DISABLED_B = dummy("B", target_role="Stopped")
-A_IGNORED = "A down: fails-with ignored"
+A_IGNORED = "A down: fails-with unmanaged"
 """hacore does not manage a group of which only some members are stopped."""
 SPLIT = location("A", "n2", 50) + location("B", "n1", 100)
 A_WITH_B = colocation("A", "B")
+LOOSE = meta(ordered="false", collocated="false")
 NONE, LOSS, RETURN = Fault("none"), Fault("node", "n1"), Fault("return", "n1")
 
 TRAPS = {
@@ -91,7 +93,7 @@ TRAPS = {
         group("G", A, DISABLED_B) + C, order("B", "C", symmetrical="false"), NONE, "A", A_IGNORED
     ),
     "order before a disabled member": Trap(
-        group("G", A, DISABLED_B) + C, order("A", "C"), NONE, "A C", f"{A_IGNORED}; C down: fails-with ignored"
+        group("G", A, DISABLED_B) + C, order("A", "C"), NONE, "A C", f"{A_IGNORED}; C down: fails-with unmanaged"
     ),
     "apart stops the survivor": Trap(
         A + B, colocation("A", "B", "-INFINITY") + SPLIT, LOSS, "B@n2", "A runs: apart; B down: apart"
@@ -107,6 +109,20 @@ TRAPS = {
     "migration-threshold counts crashes": Trap(dummy("A", migration_threshold=1), "", Fault("crash", "A"), "A@n2"),
     "threshold on the last node": Trap(
         dummy("A", migration_threshold=1), location("A", "n2"), Fault("crash", "A"), "", "A runs: retries"
+    ),
+    "order before an unordered group": Trap(group("G", LOOSE, A, C) + B, order("B", "G"), Fault("broken", "B"), ""),
+    "order after an unordered group": Trap(group("G", LOOSE, A, B) + C, order("G", "C"), Fault("broken", "A"), "B"),
+    "score of a loose group": Trap(group("G", LOOSE, A, B), location("G", "n1", 50), RETURN, "A@n1 B@n1"),
+    "colocation with a loose group binds nothing": Trap(
+        group("G", LOOSE, B, C) + A, colocation("A", "G") + SPLIT + location("C", "n1", 50), NONE, "A@n2 B@n1 C@n1"
+    ),
+    "a plain resource is never promoted": Trap(
+        A + B,
+        xml("rsc_location", rsc="A", node="n2", score="-INFINITY", role="Promoted")
+        + colocation("A", "B", with_rsc_role="Promoted")
+        + SPLIT,
+        NONE,
+        "A@n2 B@n1",
     ),
     "ids are kept": Trap(dummy("Web_Site.1"), "", NONE, "Web_Site.1"),
     "a companion outweighs a negative score": Trap(

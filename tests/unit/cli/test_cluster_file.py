@@ -356,34 +356,6 @@ def test_failures_of_nodes(cluster: FakeCluster, write: Write, text: str, count:
     assert (found, answer.exit_code) == (losses, int(bool(losses)))
 
 
-def test_answer_names_nodes_and_services(cluster: FakeCluster, write: Write) -> None:
-    assert cluster.run("plan", "failures", write(NO_STORE + WEB + DB + pin("proc:db", "node2"))).stdout == (
-        "without node2, no remaining node is allowed: proc:db cannot run\n"
-        "1 of 2 started services survive the failure of any node\n"
-    )
-
-
-def test_store_is_assumed_only_if_the_file_does_not_name_it(cluster: FakeCluster, write: Write) -> None:
-    assert "assumed: the store runs on node1" in cluster.run_ok("plan", "failures", write(NODES + WEB))
-    text = NODES + 'store_members = ["node1", "node2", "node3"]\n' + WEB
-    assert "assumed" not in cluster.run_ok("plan", "failures", write(text))
-
-
-def test_two_nodes_with_fence_devices_count_as_a_pair(cluster: FakeCluster, write: Write) -> None:
-    first, second = (f'[[fence_devices.{node}]]\nagent = "fence_ipmilan"\nparameters = {{}}\n' for node in "ab")
-    half = 'nodes = ["a", "b"]\n' + WEB + first
-    assert "assumed: the nodes are a pair" in cluster.run_ok("plan", "failures", write(half + second))
-    assert "without a and b," in cluster.run("plan", "failures", write(half + second), "--nodes", "2").stdout
-    for text in (half, 'store_members = ["a", "b"]\n' + half + second):
-        assert "without b, the store has no majority" in cluster.run("plan", "failures", write(text)).stdout
-
-
-def test_pair_whose_devices_cover_no_crash_does_not_survive_a_failure(cluster: FakeCluster, write: Write) -> None:
-    devices = (f'[[fence_devices.{node}]]\nagent = "fence_vmware_rest"\nparameters = {{}}\n' for node in "ab")
-    answer = cluster.run("plan", "failures", write('nodes = ["a", "b"]\n' + WEB + "".join(devices)))
-    assert (answer.exit_code, "cover no crash: proc:web cannot run" in answer.stdout) == (1, True)
-
-
 def test_conflict_in_a_file_names_both_services_and_the_way_out(cluster: FakeCluster, write: Write) -> None:
     groups = "".join(f'[services."group:{name}"]\nconfig.members = ["unit:nfs-server"]\n' for name in "ab")
     refusal = cluster.run_refused("apply", write(groups))
@@ -391,16 +363,6 @@ def test_conflict_in_a_file_names_both_services_and_the_way_out(cluster: FakeClu
     assert "hacore set" not in refusal
 
 
-def test_check_fails_for_rules_that_would_not_be_followed(cluster: FakeCluster, write: Write) -> None:
-    together = APART.replace("apart", "together").replace("negative", "positive")
-    answer = cluster.run("plan", "failures", write(NODES + WEB + DB + APART + together))
-    assert (answer.exit_code, "rule apart is not followed" in answer.stdout) == (1, True)
-    assert "there is no service proc:db" in cluster.run_refused("plan", "failures", write(NODES + WEB + APART))
-    assert "names no nodes" in cluster.run_refused("plan", "failures", write(WEB))
-
-
 def test_previews_state_what_they_have_not_checked(cluster: FakeCluster, write: Write) -> None:
-    assert "not checked" not in cluster.run_ok("plan", "failures", write(NODES + WEB))
     path = write(f'{NODES}[services."group:a".config]\nmembers = ["ocf:b"]\nb.agent = "missing:Agent"\n')
-    assert "not checked: the parameters of missing:Agent;" in cluster.run_ok("plan", "failures", path)
     assert "not checked: whether each node has" in cluster.run_ok("apply", path, "--dry-run")

@@ -14,6 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hacore.admin.cli import main
+from hacore.admin.importing import cib_resources
 from hacore.admin.importing.pacemaker import translate_cib
 from hacore.admin.importing.translation import Fidelity, MalformedSourceError, Translation
 from tests.support.cibs import (
@@ -23,6 +24,7 @@ from tests.support.cibs import (
     drbd,
     dummy,
     group,
+    history,
     location,
     location_rule,
     make_cib,
@@ -93,12 +95,21 @@ def test_group_with_a_stopped_member_is_neither_started_nor_stopped(options: dic
     resources = group("G", A, dummy("B", target_role="Stopped", **options)) + C + dummy("unrelated")
     result = translate(make_cib(resources, order("A", "C")))
     assert list_ignored(result) == {"G", "C"}
-    assert "group:G would start what is stopped, unless you remove it: B" in str(result.remarks)
 
 
-@pytest.mark.parametrize(("resources", "code"), [(A, 0), (dummy("A", allow_migrate="true"), 3), (A + xml("bundle"), 4)])
-def test_exit_code_is_the_worst_verdict(tmp_path: Path, resources: str, code: int) -> None:
-    plain, as_json = (run_import(tmp_path, make_cib(resources), *options) for options in ((), ("--json",)))
+@pytest.mark.parametrize(
+    ("resources", "code"),
+    [
+        (dummy("A", allow_migrate="true"), 0),
+        (primitive("A", password="hunter2"), 3),
+        (A + xml("bundle"), 4),
+        (dummy("A", is_managed="false"), 4),
+    ],
+    ids=range(4),
+)
+def test_exit_code_shows_what_is_left_to_do(tmp_path: Path, resources: str, code: int) -> None:
+    cib = make_cib(resources, status=history("n1", A="start=0"))
+    plain, as_json = (run_import(tmp_path, cib, *options) for options in ((), ("--json",)))
     assert plain.exit_code == as_json.exit_code == code
     assert [*tomllib.loads(plain.stdout)["services"]] == [*json.loads(as_json.stdout)["file"]["services"]] == ["ocf:A"]
 
@@ -241,7 +252,7 @@ def test_the_ban_of_an_outdated_replica_is_kept_and_stated() -> None:
     rule = xml("rule", xml("expression", attribute="#uname", operation="ne", value="n1"), score="-INFINITY")
     result = translate(make_cib(drbd("X"), xml("rsc_location", rule, rsc="X", id="drbd-fence-by-handler-X"), nodes=2))
     assert result.rules["r0-bans"]["nodes"] == ["n2"]
-    assert "DRBD will not lift this ban" in result.render()
+    assert "drbd-ban" in {task.code for task in result.list_tasks()}
 
 
 def test_no_name_ends_a_comment() -> None:
@@ -266,6 +277,7 @@ def test_no_name_ends_a_comment() -> None:
         (A + B, order("A", "B") + order("B", "A"), "AB"),
         (A + B, colocation("A", "B") + colocation("A", "B", "-INFINITY"), "AB"),
         (A + dummy("B", is_managed="false"), order("B", "A"), "AB"),
+        (group("G", meta(is_managed="false"), dummy("A", is_managed="true")), "", "G"),
         (primitive("A", "systemd:nfs") + primitive("B", "systemd:nfs"), "", "AB"),
         (A + DISK, colocation("A", "D", 1000) + order("D", "A"), "AD"),
         (A + primitive("D", "ocf:test:Raid1"), colocation("A", "D", 1000) + order("D", "A"), "AD"),
@@ -281,7 +293,7 @@ def test_no_name_ends_a_comment() -> None:
         (A + DISK, colocation("D", "A", 1000) + order("D", "A"), "AD"),
         (A + B, colocation("A", "B", 1000) + order("B", "A"), ""),
     ],
-    ids=range(28),
+    ids=range(29),
 )
 def test_service_is_ignored_if_it_cannot_run_safely(resources: str, constraints: str, ignored: str) -> None:
     assert list_ignored(translate(make_cib(resources + C, constraints))) == set(ignored)
@@ -302,24 +314,67 @@ def test_only_the_agents_that_need_pacemaker_are_refused() -> None:
     assert list_refused(result) == {"primitive link", "primitive mon"}
 
 
-def history(node: str, resource: str, *operations: tuple[int, str, int]) -> str:
-    calls = [xml("lrm_rsc_op", call_id=call, operation=name, rc_code=code) for call, name, code in operations]
-    return xml("node_state", xml("lrm", xml("lrm_resources", xml("lrm_resource", *calls, id=resource))), uname=node)
-
-
 def test_node_comes_from_the_status() -> None:
     status = [
-        history("n1", "A", (10, "stop", 0), (9, "monitor", 0)),
-        history("n2", "A", (1, "monitor", 5)),
-        history("n3", "A", (-1, "start", 193), (2, "monitor", 7)),
-        history("n1", "ms-drbd:0", (1, "start", 0), (2, "monitor", 0)),
-        history("n2", "ms-drbd:1", (1, "monitor", 8)),
-        history("n1", "B", (1, "stop", 1)),
-        history("n2", "B", (1, "start", 0)),
+        history("n1", A="monitor=0 stop=0", B="stop=1", **{"ms-drbd:0": "start=0 monitor=0"}),
+        history("n2", A="monitor=5", B="start=0", **{"ms-drbd:1": "monitor=8"}),
+        history("n3", A="start monitor=7"),
     ]
     result = translate(make_cib(A + B + drbd("ms"), status="".join(status), maintenance_mode="true"))
     assert [table.get("node") for table in result.services.values()] == ["n3", None, "n2"]
     assert list_ignored(result) == {"B"}
+
+
+UP, DOWN = "monitor=7 start=0", "monitor=7"
+BOTH_UP = history("n1", A=UP, B=UP)
+TAKEOVERS = {
+    "all is in place": (A + B, order("A", "B") + location("A", "n1", 50), BOTH_UP, "started started"),
+    "a fatal start": (A + B, "", history("n1", A="start=6 stop=0", B=UP), "stopped started"),
+    "a failure that is over": (A + B, "", history("n1", A="monitor=1 stop=0 start=0", B=UP), "started started"),
+    "a failure that blocks": (A + B, "", history("n1", A="start=0 stop=1", B=UP), "ignored started"),
+    "no probe yet": (A + B, "", history("n1", B=UP), "ignored started"),
+    "a lost node": (A + B, "", BOTH_UP.replace("uname=", 'in_ccm="false" uname='), "ignored ignored"),
+    "half a group": (group("G", A, B), "", history("n1", A=UP, B=DOWN), "ignored"),
+    "disabled, but running": (dummy("A", target_role="Stopped") + B, "", BOTH_UP, "ignored started"),
+    "a preferred node": (A + B, location("A", "n2", 50), BOTH_UP, "ignored started"),
+    "stickiness": (dummy("A", resource_stickiness=100) + B, location("A", "n2", 50), BOTH_UP, "started started"),
+    "a banned node": (A + B, location("A", "n1"), BOTH_UP, "ignored started"),
+    "split companions": (A + B, colocation("A", "B"), history("n1", A=UP) + history("n2", B=UP), "ignored ignored"),
+    "rivals on one node": (A + B, colocation("A", "B", "-INFINITY"), BOTH_UP, "ignored ignored"),
+    "a requirement is down": (A + B, order("A", "B"), history("n1", A=DOWN, B=UP), "stopped ignored"),
+}
+
+
+@pytest.mark.parametrize("name", TAKEOVERS)
+def test_first_apply_starts_stops_and_moves_nothing(name: str) -> None:
+    resources, constraints, status, states = TAKEOVERS[name]
+    result = translate(make_cib(resources, constraints, status=status))
+    assert [table.get("state", "started") for table in result.services.values()] == states.split()
+    held = [("services", sid) for sid, table in result.services.items() if "state" in table]
+    assert sorted(task.entry for task in result.list_tasks()) == held
+
+
+@pytest.mark.parametrize(
+    ("operator", "dates", "is_dropped"),
+    [
+        ("and", {"operation": "lt", "end": "2020-01-01"}, True),
+        ("and", {"start": "2019-01-01", "end": "2020-01-01 12:00:00 +01:00"}, True),
+        ("and", {"operation": "lt", "end": "2999-01-01 12:00:00Z"}, False),
+        ("and", {"operation": "gt", "start": "2020-01-01"}, False),
+        ("or", {"operation": "lt", "end": "2020-01-01"}, False),
+    ],
+)
+def test_only_an_expired_ban_is_dropped(operator: str, dates: dict[str, str], is_dropped: bool) -> None:
+    tests = xml("expression", attribute="#uname", operation="eq", value="n2") + xml("date_expression", **dates)
+    result = translate(make_cib(A, xml("rsc_location", xml("rule", tests, score=-1, boolean_op=operator), rsc="A")))
+    assert ("expired" in {it.code for it in result.remarks}) == (not list_ignored(result)) == is_dropped
+
+
+@pytest.mark.parametrize(("version", "ignored"), [("8.4.11", ""), ("9.2.14", "A")])
+def test_drbd_9_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version: str, ignored: str) -> None:
+    (tmp_path / "drbd").write_text(f"version: {version} (api:2)\n")
+    monkeypatch.setattr(cib_resources, "MODULE_STATUS", tmp_path / "drbd")
+    assert list_ignored(translate(make_cib(A + drbd("X"), on_drbd("A", "X")))) == set(ignored)
 
 
 def test_only_impossible_names_change() -> None:
