@@ -41,7 +41,7 @@ CLONE_OPTIONS = (
 """They control the instances on other nodes, which hacore leaves to systemd."""
 FOREIGN_PARAMETERS = re.compile("target.role|is.managed|allow.migrate|resource.stickiness|trace_(ra|dir|file)")
 DIFFERENT_OPTIONS = {
-    "failure-timeout": ("0 0s", "crashes expire after timing.crash_window_s, failed starts after failback_delay_s"),
+    "failure-timeout": ("0 0s", "crashes expire after 5min, failed starts after timing.failback_delay"),
     "allow-migrate": ("false", "a move stops the resource first; for live migration, use the type libvirt"),
     "multiple-active": ("stop_unexpected", "hacore stops only the second copy"),
     "requires": ("fencing", "a start always needs the store, and the fencing of the previous node"),

@@ -36,7 +36,7 @@ DIFFERENCES = {
         "apart-score",
         "staying apart outweighs preferred nodes and stickiness, but stops nothing; Pacemaker adds up the scores",
     ),
-    Bond.PREFERABLY_AFTER: ("optional-order", "while {1} is down, each start of {0} is delayed by timeout_s, 300 s"),
+    Bond.PREFERABLY_AFTER: ("optional-order", "while {1} is down, each start of {0} is delayed by up to 5min"),
 }
 """Codes and texts, in which {0} is the dependent service, and {1} the other."""
 
