@@ -16,5 +16,5 @@ def read_sections(page: Path) -> Iterator[tuple[str, list[str]]]:
 
 
 def accept_import_differences(script: str) -> str:
-    """Return a script that continues if ``hacore import`` states differences, but not if it refuses something."""
+    """Return a script that continues if ``hacore import`` lists things to do, but not if a service lacks protection."""
     return re.sub(r"^hacore import .*", r"\g<0> || [ $? = 3 ]", script, flags=re.MULTILINE)

@@ -129,7 +129,8 @@ def format_redundancy(result: Redundancy, count: int = 1) -> Iterator[str]:
     total = len(result.services) + len(result.stopped) + len(result.unmanaged)
     services = "service" if total == 1 else "services"
     failed = f"any {count} nodes" if count > 1 else "any node"
-    yield wrap(f"{len(result.protected)} of {total} {services} will be protected against the failure of {failed}.")
+    answer = f"{len(result.protected)} of {total} {services} will be protected against the failure of {failed}."
+    yield wrap(f"{answer} But correct the rules first." if result.infeasible else answer)
 
 
 def report_change(applied: Applied, summary: str = "", wait_s: float | None = None, *, dry_run: bool) -> None:
