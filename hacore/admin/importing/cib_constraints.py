@@ -378,5 +378,7 @@ def _colocate(element: CibElement, dependent: _Operand, primary: _Operand, score
     else:
         bond = Bond.APART if score == -INFINITY else Bond.PREFERABLY_APART
         decisive = primary.primitives[:1]
-    for other in decisive if primary.is_colocated else primary.primitives:
+    if not primary.is_colocated:
+        decisive = primary.primitives
+    for other in decisive:
         yield CibRelation(element, dependent.primitives[0], bond, other)

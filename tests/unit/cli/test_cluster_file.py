@@ -287,7 +287,7 @@ def test_files_of_the_guide_survive_failures(cluster: FakeCluster, write: Write)
     docs = Path(__file__).parents[3] / "docs"
     in_guide = (docs / "howto/cluster-file.md").read_text().partition("```toml")[2].partition("```")[0]
     for text in (in_guide, (docs / "examples/ansible/cluster.toml").read_text()):
-        assert cluster.run_ok("plan", "failures", write(text)).startswith("2 of 2 ")
+        assert "\n2 of 2 " in cluster.run_ok("plan", "failures", write(text))
 
 
 def test_unreadable_service_is_neither_left_out_nor_added_again(cluster: FakeCluster, write: Write) -> None:
