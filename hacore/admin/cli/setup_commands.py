@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 import click
 
 from hacore.admin.api.members import Membership, create_cluster
+from hacore.admin.api.timing import preview_timing, summarize_timing
 from hacore.admin.api.watchdog_checks import (
     NEVER_TESTED,
     RESET_TEST_COMMAND,
@@ -37,7 +38,7 @@ from hacore.admin.cli.options import (
     timing_option,
     yes_option,
 )
-from hacore.admin.cli.output import format_columns, print_answer, print_lines, print_warnings
+from hacore.admin.cli.output import format_columns, print_answer, print_lines, print_warnings, wrap
 from hacore.admin.machine.processes import handle_signals
 from hacore.core.documents.schema import PAIR_SIZE, check_node
 from hacore.node.watchdogs.watchdog_info import WatchdogInfo
@@ -265,10 +266,11 @@ refuses a machine whose etcd is in use.
 
 Without addresses, it only writes the nodes and the timing to the existing store that DIR/hacore.toml names: see
 `hacore init --help`. It refuses an etcd without TLS or users, unless hacore.toml accepts that risk. On pmxcfs, it
-derives election_s from corosync's timeouts, and refuses a timing that is too short for them.
+derives the timing from corosync's timeouts, and refuses one that is too short for them.
 
-On etcd, services survive a network outage of 8 s by default, and a failover takes about 17 s. The presets are made for
-etcd; `hacore cluster timing --preset NAME` compares them, and the timing can be changed later.
+On etcd, services survive a network outage of 8 s by default, and a failover takes at most 26 s. A switch that reboots
+and cuts all nodes off for longer can kill all services and reset their nodes. Use a redundant network, or --preset
+switch-reboot, which allows 60 s, with failovers of up to 78 s. `hacore cluster timing` compares the presets.
 
 \b
 Examples:
@@ -327,6 +329,7 @@ def create(
         print_setup(create_first_node(directory, nodes, timing, print_step, pair_file=pair_file))
     else:
         print_membership(create_cluster(directory, [name for name, _ in nodes], timing))
+    print_lines(["", *map(wrap, summarize_timing(directory, preview_timing(directory, {})[0]))])
 
 
 INIT_HELP = """Write DIR/hacore.toml, the configuration of this machine: its node name, store and watchdog.

@@ -20,6 +20,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from hacore.admin.api.settings import SETTINGS as OPERATOR_SETTINGS
 from hacore.core.protocol.durations import PRESETS, Timing
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import ControlGroup, find_cgroup
@@ -268,7 +269,8 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
 
     def _try_create(self) -> bool:
         """Create the cluster with the defaults of its build. That fails until etcd has a leader."""
-        settings = (f"--set={name}={value}" for name, value in self.settings.items())
+        names = {field.name: name for name, field in OPERATOR_SETTINGS.items()}
+        settings = (f"--set={names.get(name, name)}={value}" for name, value in self.settings.items())
         return (
             self.run_hacore("cluster", "create", *(f"--node={node}" for node in self.nodes), *settings).returncode == 0
         )

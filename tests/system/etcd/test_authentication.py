@@ -179,7 +179,7 @@ def test_cluster_is_created_once(directory: Path, member: EtcdMember) -> None:
         "with etcd's defaults"
     )
     made = run_hacore(directory, "cluster", "create", *nodes, "--set", "missed_rounds=1")
-    assert (made.exit_code, made.stdout) == (0, "cluster nodes: alpha, beta, gamma\n")
+    assert (made.exit_code, made.stdout.splitlines()[0]) == (0, "cluster nodes: alpha, beta, gamma")
     again = run_hacore(directory, "cluster", "create", "--node", "delta")
     assert again.exit_code == 1
     assert "already has a cluster, with the nodes alpha, beta, gamma" in again.stderr

@@ -15,7 +15,7 @@ def test_timing_changes_while_services_run(tmp_path: Path) -> None:
     with closing(ProcessCluster(tmp_path)) as cluster:
         cluster.settle()
         before = cluster.running_services()
-        timing = {**settings_of(cluster.snapshot()).timing, "round_s": 1.5, "hardware_s": 12}
+        timing = {**settings_of(cluster.read()).timing, "round_s": 1.5, "hardware_s": 12}
         cluster.run_ok("cluster", "document", SETTINGS, "timing", "--set", json.dumps(timing))
         cluster.run_ok("cluster", "set", "timing.watchdog_timeout=12s", "--timeout", "80")  # waits for all nodes
         cluster.settle()

@@ -24,7 +24,7 @@ def run_hacore(directory: Path, *words: str) -> Result:
 
 def test_existing_cluster_is_not_changed(tmp_path: Path) -> None:
     made = run_hacore(tmp_path / "c", "cluster", "create", "--node", "alpha", "--node", "beta", "--set", "round_s=0.5")
-    assert (made.exit_code, made.stdout) == (0, "cluster nodes: alpha, beta\n")
+    assert (made.exit_code, made.stdout.splitlines()[0]) == (0, "cluster nodes: alpha, beta")
     again = run_hacore(tmp_path / "c", "cluster", "create", "--node", "gamma")
     assert again.exit_code == 1
     assert again.stderr == "hacore: the store already has a cluster, with the nodes alpha, beta\n"
@@ -33,11 +33,10 @@ def test_existing_cluster_is_not_changed(tmp_path: Path) -> None:
 
 
 def test_setting_overrides_the_preset_in_any_order(tmp_path: Path) -> None:
-    run_hacore(
-        tmp_path, "cluster", "create", "--node", "alpha", "--set", "timing.pause=5s", "--preset", "switch-reboot"
-    )
+    options = "--node", "alpha", "--set", "timing.pause=5s", "--preset", "switch-reboot"
+    made = run_hacore(tmp_path, "cluster", "create", *options)
     assert read_settings(tmp_path).timing == {"outage_s": 60, "pause_s": 5}
-    assert "outage of 60 s, and a pause of their node of 5 s" in run_hacore(tmp_path, "cluster", "timing").stdout
+    assert "A switch that reboots and cuts all nodes off for more than 60 s can kill" in made.stdout
 
 
 @pytest.mark.parametrize(
