@@ -573,7 +573,7 @@ class MachineSimulator(MachineControl):
 
         if machine.config.is_pair:
             self.start_unit(machine, "hacore-takeover")
-        return self._run_command(name, "cluster", "recover", run)
+        return self._run_command(name, "recover", run)
 
     def _announce_address(self, machine: SimMachine) -> None:
         peer_url, client_url = (format_url(machine.server.address, port) for port in (PEER_PORT, CLIENT_PORT))
@@ -615,7 +615,7 @@ class MachineSimulator(MachineControl):
             yield from host.run(recovery.restore_store(addresses, documents, "restore", is_repeated=is_repeated))
             yield from self._settle_shape(machine, host)
 
-        return self._run_command(name, "cluster", "restore", run)
+        return self._run_command(name, "restore", run)
 
     def join(self, name: str, inviter: str, *, is_witness: bool = False) -> OperatorCommand:
         """Run `hacore node join INVITER --replace`."""
