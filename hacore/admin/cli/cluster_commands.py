@@ -13,7 +13,7 @@ import click
 from msgspec.structs import asdict
 
 from hacore.admin.api.node_queries import QUERY_TIMEOUT_S, VALIDATION_TIMEOUT_S, format_parameters
-from hacore.admin.api.settings import SETTINGS, format_default, is_duration
+from hacore.admin.api.settings import SETTINGS, TIMING, format_default, is_duration
 from hacore.admin.cli.api_calls import open_cluster, report, wait_option
 from hacore.admin.cli.options import (
     dry_run_option,
@@ -23,6 +23,7 @@ from hacore.admin.cli.options import (
 )
 from hacore.admin.cli.output import format_columns, format_value, print_answer, print_lines
 from hacore.admin.cli.plan_commands import report_change
+from hacore.admin.cli.timing_commands import format_timing_summary
 from hacore.core.documents.redaction import mask_secrets
 from hacore.core.documents.schema import Secret, dump
 from hacore.core.errors import OperationFailedError, StoreUnavailableError, WaitTimeoutError
@@ -73,11 +74,15 @@ def settings(as_json: bool) -> None:
 @click.argument("changes", nargs=-1, required=True, metavar="NAME=VALUE...")
 @wait_option
 @dry_run_option
-def set_settings(changes: tuple[str, ...], wait_s: float | None, dry_run: bool) -> None:
+@click.pass_obj
+def set_settings(directory: Path, changes: tuple[str, ...], wait_s: float | None, dry_run: bool) -> None:
     wanted = dict(_parse_setting(text) for text in changes)
     operation = open_cluster().change_settings(wanted, dry_run=dry_run)
     shown = {name: "default" if value is None else format_value(value) for name, value in wanted.items()}
-    report_change(operation, "\n".join(f"{name}: {text}" for name, text in shown.items()), wait_s, dry_run=dry_run)
+    lines = [f"{name}: {text}" for name, text in shown.items()]
+    if not dry_run and any(name.startswith(TIMING) for name in wanted):
+        lines += format_timing_summary(directory)
+    report_change(operation, "\n".join(lines), wait_s, dry_run=dry_run)
     if wait_s is None and not dry_run and not operation.progress().done:
         click.echo("the nodes take the new timing one at a time; see `hacore status`", err=True)
 

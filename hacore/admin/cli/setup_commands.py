@@ -19,7 +19,6 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 import click
 
 from hacore.admin.api.members import Membership, create_cluster
-from hacore.admin.api.timing import preview_timing, summarize_timing
 from hacore.admin.api.watchdog_checks import (
     NEVER_TESTED,
     RESET_TEST_COMMAND,
@@ -38,7 +37,8 @@ from hacore.admin.cli.options import (
     timing_option,
     yes_option,
 )
-from hacore.admin.cli.output import format_columns, print_answer, print_lines, print_warnings, wrap
+from hacore.admin.cli.output import format_columns, print_answer, print_lines, print_warnings
+from hacore.admin.cli.timing_commands import format_timing_summary
 from hacore.admin.machine.processes import handle_signals
 from hacore.core.documents.schema import PAIR_SIZE, check_node
 from hacore.node.watchdogs.watchdog_info import WatchdogInfo
@@ -329,7 +329,7 @@ def create(
         print_setup(create_first_node(directory, nodes, timing, print_step, pair_file=pair_file))
     else:
         print_membership(create_cluster(directory, [name for name, _ in nodes], timing))
-    print_lines(["", *map(wrap, summarize_timing(directory, preview_timing(directory, {})[0]))])
+    print_lines(format_timing_summary(directory))
 
 
 INIT_HELP = """Write DIR/hacore.toml, the configuration of this machine: its node name, store and watchdog.

@@ -62,6 +62,11 @@ def timing(directory: Path, *, timing: dict[str, Any], power_s: float | None, ve
     print_lines(["", wrap(_advise(directory, timing))])
 
 
+def format_timing_summary(directory: Path) -> list[str]:
+    """Return the lines that tell what the cluster's timing means, for a command that has just chosen it."""
+    return ["", *map(wrap, summarize_timing(directory, preview_timing(directory, {})[0]))]
+
+
 def _compare_presets(directory: Path, changes: dict[str, Any], shown: Timing) -> Iterator[tuple[str, ...]]:
     yield "PRESET", "SURVIVED OUTAGE", "SURVIVED PAUSE", "FAILOVER AT MOST"
     for name, preset in sorted(PRESETS.items(), key=lambda item: item[1]["outage_s"]):

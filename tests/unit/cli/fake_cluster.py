@@ -75,7 +75,8 @@ class FakeCluster:
     def run(self, *words: str) -> Result:
         """Run a command. It waits for its outcome only with --timeout, because most tests have no master."""
         defaults: dict[str, Any] = {"no_wait": True}
-        defaults |= dict.fromkeys(words[:2], defaults)
+        for word in reversed(words[:2]):
+            defaults = {"no_wait": True, word: defaults}
         return CliRunner().invoke(main, ["-C", str(self.directory), *words], default_map=defaults)
 
     def run_ok(self, *words: str) -> str:

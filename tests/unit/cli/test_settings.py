@@ -36,6 +36,7 @@ def defaults_of_etcd(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> N
 
 
 def test_output(cluster: FakeCluster) -> None:
+    cluster.put(SETTINGS, {"timing": dict(EtcdBackend.timing)})
     with compare_with_golden("cluster set", cluster.directory) as transcript:
         transcript.run("cluster set shutdown_policy=migrate hang_limit=5min")
         transcript.run("cluster set hang_limit=")
