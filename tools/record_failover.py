@@ -21,7 +21,7 @@ from typing import NamedTuple
 
 ADD = """hacore add proc:web --node node1 --set directory=$PWD/www \\
     --command "exec python3 -m http.server 8000 --bind 127.0.0.1\""""
-STATUS, POWER_OFF, WHY = "hacore status", "hacore local power node1 off", "hacore why moved proc:web"
+STATUS, POWER_OFF, WHY = "hacore status", "hacore local power node1 off", "hacore why proc:web"
 TIMEOUT_S = 60.0
 TYPING_S, READING_S, END_S = 1.5, 3.0, 12.0
 """How long a command is shown before its output, then its output, and the end before the recording starts again."""

@@ -37,13 +37,12 @@ def take_screenshots(page: Page, hacore: list[str]) -> None:
     page.get_by_text("3 of 3 services running").wait_for()
     node = page.locator(".grid .card", has_not_text="master").last.locator("h3").inner_text()
     subprocess.run([*hacore, "local", "power", node, "off"], check=True)
-    page.get_by_text("was marked for fencing").first.wait_for()
-    page.get_by_text("is being fenced").wait_for()
+    page.get_by_text("is being fenced, after").first.wait_for()
     save(page, "cluster", 1100, 905)
     page.get_by_text("3 of 3 services running").wait_for()
 
     page.get_by_role("link", name="Why? proc:web").click()
-    page.get_by_text("Asked at").wait_for()
+    page.get_by_text("Timeline").wait_for()
     save(page, "events", 1100, 720)
 
 

@@ -252,7 +252,9 @@ def _explain_risk(sid: str, files: str, state: State) -> str:
         program = shutil.which("hacore") or "/usr/bin/hacore"
         fixes.append(f'set handlers {{ fence-peer "{program}{HANDLER}"; }}')
     elif not Path(handler[2] or HANDLER_DIR, "hacore.toml").exists():
-        fixes.append(f"give the fence-peer handler the directory of hacore.toml, as in `{handler[1]} -C DIR node claim`")
+        fixes.append(
+            f"give the fence-peer handler the directory of hacore.toml, as in `{handler[1]} -C DIR node claim`"
+        )
     if _find_values(files, "become-primary-on"):
         fixes.append("remove become-primary-on")
     if fixes:

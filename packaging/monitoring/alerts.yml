@@ -37,7 +37,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.node }} is not online"
-          description: "Run: hacore why fenced {{ $labels.node }}"
+          description: "Run: hacore why {{ $labels.node }}"
       - alert: HacoreNodeCheckFailing
         expr: max by (job, node, check) (hacore_node_check_passing) == 0
         for: 2m
@@ -58,7 +58,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.service }} is not running"
-          description: "Run: hacore why waiting {{ $labels.service }}"
+          description: "Run: hacore why {{ $labels.service }}"
       - alert: HacoreMemoryShort
         expr: max by (job, subject) (hacore_warning{code=~"no_room|node_overcommitted"}) == 1
         for: 2m
@@ -78,14 +78,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.service }} cannot be monitored, so its failure would not be noticed"
-          description: "Run: hacore why waiting {{ $labels.service }}"
+          description: "Run: hacore why {{ $labels.service }}"
       - alert: HacoreServiceFrozen
         expr: max by (job, service) (hacore_service_state{state="freeze"}) == 1
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.service }} is frozen, so it is neither monitored nor recovered"
-          description: "Run: hacore why waiting {{ $labels.service }}"
+          description: "Run: hacore why {{ $labels.service }}"
       - alert: HacoreServiceCrashing
         expr: max by (job, service) (increase(hacore_unexpected_exits_total[10m])) > 2
         labels: {severity: warning}

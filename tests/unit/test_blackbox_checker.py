@@ -1,6 +1,7 @@
 """Each verdict of the black-box test accepts what is right, and fails for what is wrong."""
 
 import ast
+import json
 import sys
 from dataclasses import replace
 from pathlib import Path
@@ -204,18 +205,19 @@ def test_only_metrics_with_the_value_one_count() -> None:
 
 
 @pytest.mark.parametrize(
-    ("run", "answer", "holds"),
+    ("run", "text", "obstacles", "holds"),
     [
-        (RUNNING, "proc:web waits for nothing: it runs on a.", True),
-        (RUNNING, "proc:web waits for nothing: it runs on b.", False),
-        (RUNNING, "proc:web waits: a is being fenced.", False),
-        (RUNNING, "", False),
-        (ENDED, "proc:web waits for nothing: it runs on a.", False),
-        (ENDED, "proc:web waits for nothing: it is stopped, as requested.", False),
+        (RUNNING, "proc:web is running on a.", [], True),
+        (RUNNING, "proc:web is running on b.", [], False),
+        (RUNNING, "proc:web is running on a.", ["node_fencing"], False),
+        (RUNNING, "", [], False),
+        (ENDED, "proc:web is running on a.", [], False),
+        (ENDED, "proc:web is stopped, as requested.", [], False),
     ],
 )
-def test_truth_of_why_waiting(run: Run, answer: str, holds: bool) -> None:
-    assert any(checker.check_why_waiting(Service(WEB, "a"), [run], answer, HEALTHY)) != holds
+def test_truth_of_why(run: Run, text: str, obstacles: list[str], holds: bool) -> None:
+    answer = json.dumps({"text": text, "obstacles": obstacles})
+    assert any(checker.check_why(Service(WEB, "a"), [run], answer, HEALTHY)) != holds
 
 
 def test_truth_without_the_store() -> None:

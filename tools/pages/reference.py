@@ -213,7 +213,7 @@ Later releases may add codes.
 | [Python](api.md) | `cluster.status().warnings` and the `warnings` of each operation, with the enum `WarningCode` |
 
 The `text` consists of `problem` and `remedy`, which are fields, too. The subject is empty if the warning concerns the
-whole cluster. `hacore why waiting` and `start` give the obstacles as reasons. `hacore doctor` fails for a failure.
+whole cluster. `hacore why` and `start` give the obstacles as reasons. `hacore doctor` fails for a failure.
 An operation that adds or changes a service returns the warnings about that service.
 """
 MACHINE_INTRODUCTION = """\

@@ -26,12 +26,14 @@ from hacore.admin.api.store_access import describe_service, open_as_operator, re
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.request_conditions import explain_no_power_off, warn_of_lost_redundancy, warn_of_quorum
 from hacore.core.documents.schema import resources_of
+from hacore.core.errors import StoreError
 from hacore.core.manager.dry_run import Plan, plan
 from hacore.core.protocol.requests import Snapshot
 from hacore.node.stores import Store
 
 if TYPE_CHECKING:
-    from hacore.admin.api.history import Explainer, HistoryReport
+    from hacore.admin.api.history import HistoryReport
+    from hacore.admin.explain.why import Answer
 
 
 class Planner:
@@ -115,21 +117,30 @@ class Cluster(ServiceEditor, FileEditor, SettingsEditor, MemberEditor, DrillCont
         """Query all fence devices of a node from this machine, without switching anything. Raises NotFoundError."""
         return query_devices(self.store, node, timeout_s)
 
-    def why(self) -> Explainer:
-        """Return an explainer, as in ``cluster.why().fenced("node1")``."""
-        from hacore.admin.api.history import Explainer
+    def why(self, subject: str = "") -> Answer:
+        """Explain the state of a service or a node, or else of the whole cluster."""
+        from hacore.admin.explain.why import explain
+        from hacore.node.history.cluster_history import ClusterHistory
+        from hacore.node.history.history_store import read_history
 
-        return Explainer(self._status_reader)
+        view = self._status_reader.read_view()
+        try:
+            return explain(view, read_history(self.store), subject)
+        except StoreError as problem:  # the present state needs no history
+            return replace(explain(view, ClusterHistory(), subject), missing=(f"the history ({problem})",))
 
-    def history(self, subject: str = "", *, since_s: float = 0.0, limit: int | None = None) -> HistoryReport:
-        """Return the recorded decisions, events and changes; with ``subject``, only those of that service or node.
+    def history(
+        self, subject: str = "", *, since_s: float = 0.0, limit: int | None = None, verbose: bool = False
+    ) -> HistoryReport:
+        """Return what has happened and what operators have changed; with ``subject``, only to that service or node.
 
-        ``since_s`` is a time of day, in seconds since 1970. ``limit`` selects the latest entries.
+        ``since_s`` is a time of day, in seconds since 1970. ``limit`` selects the latest entries. ``verbose`` adds the
+        protocol's steps, and describes decisions by their rows.
         """
         from hacore.admin.api.history import report_history
         from hacore.node.history.history_store import read_history
 
-        return report_history(read_history(self.store), subject, since_s, limit)
+        return report_history(read_history(self.store), subject, since_s, limit, verbose=verbose)
 
     def close(self) -> None:
         """Close the connection."""

@@ -33,7 +33,7 @@ POLL_INTERVAL_S = 0.05
 PAUSE_FACTOR = 4
 """A wait pauses this many times as long as its last evaluation has computed, so it uses about a fifth of a core."""
 RETRY_INTERVAL_S = 0.5
-TIMEOUT_ADVICE = "the request remains in effect; see `hacore why waiting`"
+TIMEOUT_ADVICE = "the request remains in effect; see `hacore why`"
 
 
 @dataclass(frozen=True)

@@ -150,7 +150,7 @@ def _find_obstacles(cluster: StoreConnection, view: ClusterView, sids: Sequence[
     expected = plan(view.snapshot, lambda seen: seen, (home,), describe=describe_service)
     for sid in sids:
         if not _is_serving(view, sid, home):
-            yield f"a drill needs {sid} running and healthy on {home}; see `hacore why waiting {sid}`"
+            yield f"a drill needs {sid} running and healthy on {home}; see `hacore why {sid}`"
         elif view.services[sid].health == UNKNOWN:
             yield f"the health check of {sid} cannot be run on {home}; see `hacore status`"
         elif sid in expected.unplaced:

@@ -150,7 +150,7 @@ def _explain_failed_move(view: ClusterView, sid: str, record: ServiceRecord, tar
     for node in (record.node, target):
         if reason := find_last_reason(view.snapshot, sid, node):
             return f"failed on {node}: {reason}"
-    return f"failed, was undone, or gave way to a recovery; see `hacore why moved {sid}`"
+    return f"failed, was undone, or gave way to a recovery; see `hacore why {sid}`"
 
 
 def abort_move(sid: str, source: str, view: ClusterView) -> Obstacles:

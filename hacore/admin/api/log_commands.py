@@ -53,7 +53,7 @@ def find_log_commands(
         commands.append([*tail, "--", *files])
     if not commands:
         raise HacoreError(
-            f"{sid} has not been started on this machine, so it has no output; `hacore why waiting {sid}` shows why"
+            f"{sid} has not been started on this machine, so it has no output; `hacore why {sid}` shows why"
         )
     return commands
 

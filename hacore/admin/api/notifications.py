@@ -8,17 +8,21 @@ import socket
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
+from hacore.admin.explain.wording import describe_entry
 from hacore.core.errors import NotFoundError, OperationFailedError
-from hacore.node.history.event_types import INFO, format_event, severity
+from hacore.node.history.cluster_history import ClusterHistory, Entry, shorten
+from hacore.node.history.event_types import INFO, severity
 
 URLS_FILE = "notify.urls"
 
 
 def select_events(events: Iterable[str], *, everything: bool = False) -> Iterator[str]:
-    """Yield a line of text for each event, given as JSON, that may need action or reports that none is needed now."""
+    """Yield a sentence for each event, given as JSON, that may need action or reports that none is needed now."""
     for event in map(json.loads, events):
         if everything or severity(event["event"], event["about"]) < INFO:
-            yield f"{event['node']}/{event['daemon']}: {format_event(event['event'], event['about'])}"
+            about = {name: shorten(value) for name, value in event["about"].items()}
+            services, node = [about.pop("sid")] if "sid" in about else [], about.pop("node", event["node"])
+            yield describe_entry(ClusterHistory(), Entry(0.0, event["node"], event["event"], 0, services, node, about))
 
 
 def send_notification(directory: Path, lines: Sequence[str]) -> None:

@@ -179,7 +179,7 @@ This is needed in two cases. During an update, the services of a node are frozen
 watchdog is released. If the node fails during that time, hacore cannot determine whether they still run, so it waits
 for the node to return. Fence devices settle this without you: they switch the node off after some minutes.
 
-The second case is a failed node whose lock lists only peers that are down, too. `hacore why waiting` reports this.
+The second case is a failed node whose lock lists only peers that are down, too. `hacore why` reports this.
 
 \b
 Example:

@@ -26,7 +26,7 @@ PREFIXES = frozenset(
 )
 """Words that other tools put before a command."""
 
-GROUPS = ("local", "sim", "protocol", "why", "cluster", "node")
+GROUPS = ("local", "sim", "protocol", "cluster", "node")
 """Groups whose commands are suggested when they are typed without the group: `hacore up` for `hacore local up`."""
 
 

@@ -752,7 +752,7 @@ def _find_pending_restart(
 
 def _describe_failed_move(sid: str, record: ServiceRecord) -> str:
     """Return why the last move has failed, and what hacore does about it."""
-    reason = record.move_problem or f"see `hacore why moved {sid}`, and `hacore doctor` on {record.failed_target}"
+    reason = record.move_problem or f"see `hacore why {sid}`, and `hacore doctor` on {record.failed_target}"
     return f"{sid} could not be moved to {record.failed_target}, so the move is retried after a pause: {reason}"
 
 

@@ -1,342 +1,147 @@
-"""Explain from the history why a node was fenced or reset, how it got through an outage, or why a service moved.
-
-Each function gets the current valid ``documents``, and raises NotFoundError if the history has no such event.
-"""
+"""Answers ``hacore why`` in one paragraph: the present state, the conditions that explain it, and the last incident."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from math import inf
+from difflib import get_close_matches
 
-import msgspec
-
-from hacore.admin.explain.wording import (
-    describe_entry,
-    describe_fencing,
-    describe_gaps,
-    describe_move,
-    describe_step,
-    describe_takeover,
-    explain_chain,
-    find_chain,
-    find_mark,
-    find_takeover,
-    format_time,
-    has_beginning,
-    is_failover,
-    list_fencing_steps,
-)
-from hacore.core.documents.schema import members_of, resources_of, status_of
+from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.codes import Condition, Severity, Subject, WarningCode
+from hacore.admin.explain.conditions import find_conditions, find_obstacles
+from hacore.admin.explain.incidents import Evidence, Incident, describe_course, explain_node_past, explain_service_past
+from hacore.admin.explain.vocabulary import NodeState, ServiceState, find_node_state, find_service_state
+from hacore.admin.explain.wording import describe_gaps, join_names, write_sentence
+from hacore.core.documents.schema import RESOURCES
 from hacore.core.errors import NotFoundError
-from hacore.core.protocol.requests import Snapshot
-from hacore.node.history.cluster_history import (
-    FAILOVERS,
-    FENCING_STATES,
-    MOVES,
-    NODES,
-    RESET_EVENT,
-    SERVICES,
-    TAKEOVER_EVENT,
-    ClusterHistory,
-    Entry,
-)
-from hacore.node.history.observer import KILL_EVENTS, MOVE_REQUEST_FACTS, OUTAGE_EVENTS
+from hacore.node.history.cluster_history import FAILOVERS, MOVES, NODES, SERVICES, ClusterHistory
 
-INCIDENT_S = 60.0
-"""Entries that are further apart belong to different incidents."""
-EMIT_DELAY_S = 0.5
-"""How far apart the times of two records of the same moment may be."""
-START_DELAY_S = 10.0
-"""How long after the first heartbeat of a node's LRM its CRM may record the start."""
-FENCING_EVENTS = ("fencing_requested", "powered_off", "power_off_failed", "store_unavailable", *OUTAGE_EVENTS)
-RESULT_BY_KILL = {
-    "services_killed": "gave up its services, and needed no reset",
-    "reset_needed": "needed a reset",
-    "kill_failed": "needed a reset",
+MAX_SUBJECTS_PER_CODE = 3
+"""The answer for the whole cluster only names further subjects with the same condition."""
+FAILURE_EVENTS = ("service_exited", "start_failed", "stop_failed", "move_failed", "operation_failed", "member_failed")
+OPENINGS = {
+    ServiceState.STOPPED: "{sid} is stopped",
+    ServiceState.WAITING: "{sid} is waiting",
+    ServiceState.MOVING: "{sid} is moving from {node} to {target}",
+    ServiceState.FAILED: "{sid} has FAILED on {node}",
+    ServiceState.UNKNOWN: "it is unknown whether {sid} runs on {node}",
+    ServiceState.UNMANAGED: "{sid} is unmanaged",
 }
 
 
 @dataclass(frozen=True, slots=True)
-class Evidence:
-    """One step of an explanation, and its time of day."""
-
-    at: float
-    text: str
-
-
-@dataclass(frozen=True, slots=True)
 class Answer:
-    """An explanation: a summary, and the course of events."""
+    """The result of ``Cluster.why``."""
 
-    short: str
-    at: float
-    """When the explained event happened, in seconds since 1970."""
-    date: str
-    """The same in UTC."""
-    then: tuple[Evidence, ...]
-    missing: tuple[str, ...] = ()
+    text: str
+    """The whole answer, in one paragraph."""
+    state: str | None
+    """What the service or the node is now; None for the cluster."""
+    obstacles: tuple[str, ...]
+    """The codes of the conditions that it waits for."""
+    at_s: float
+    """When the explained incident happened, or else the time of the question; in seconds since 1970."""
+    timeline: tuple[Evidence, ...]
+    """The course of events, in the protocol's terms."""
+    missing: tuple[str, ...]
     """The evidence that the answer lacks."""
 
 
-def build_answer(short: str, at_s: float, steps: Iterable[Evidence], missing: Iterable[str] = ()) -> Answer:
-    """Return an answer with its steps in the order of their times."""
-    then = sorted(dict.fromkeys(steps), key=lambda step: step.at)
-    return Answer(short, at_s, format_time(at_s), tuple(then), tuple(missing))
+def explain(view: ClusterView, history: ClusterHistory, subject: str = "") -> Answer:
+    """Explain the state of a service, of a node, or with "" of the cluster. Raises NotFoundError."""
+    if not subject:
+        return _explain_cluster(view)
+    if subject in view.services:
+        return _explain_service(view, history, subject)
+    if subject in view.nodes:
+        return _explain_node(view, history, subject)
+    if any(part.blocks or part.document == RESOURCES for part in view.invalid):
+        hiding = [it for it in find_conditions(view) if it.code is WarningCode.INVALID_DOCUMENT]
+        sentences = [f"no valid document names {subject}", *_describe(hiding)]
+        return _build_answer(view, sentences, ServiceState.UNKNOWN, hiding, Incident("", view.time_of_day_s))
+    raise NotFoundError(_advise_name(view, subject))
 
 
-def describe_course(history: ClusterHistory, entries: Iterable[Entry | None], sid: str = "") -> list[Evidence]:
-    """Return entries as steps. An entry about several services is described as one about ``sid`` alone."""
-    narrowed = (msgspec.structs.replace(it, services=[sid]) if sid in it.services else it for it in entries if it)
-    return [Evidence(entry.at_s, describe_step(history, entry)) for entry in narrowed]
+def _advise_name(view: ClusterView, name: str) -> str:
+    for group in (sid for sid, resource in view.resources.items() if name in resource.part_ids()):
+        return f"{name} is a member of {group}; run `hacore why {group}`"
+    known = {sid.partition(":")[2]: sid for sid in view.services} | {it: it for it in (*view.services, *view.nodes)}
+    similar = get_close_matches(name, known, n=1)
+    advice = f"did you mean {known[similar[0]]}?" if similar else "`hacore status` lists them"
+    return f"the cluster has no service or node {name}; {advice}"
 
 
-def require_service(documents: Snapshot, sid: str) -> None:
-    """Raise NotFoundError unless the service is configured, or the master still has its record."""
-    resources = resources_of(documents)
-    if sid not in {*resources, *status_of(documents).services}:
-        for group in (name for name, resource in resources.items() if sid in resource.part_ids()):
-            raise NotFoundError(f"{sid} is a member of {group}; name the group instead")
-        raise NotFoundError(f"the cluster has no service {sid}; `hacore status` lists the services")
+def _build_answer(
+    view: ClusterView, sentences: Iterable[str], state: str | None, obstacles: Iterable[Condition], past: Incident
+) -> Answer:
+    text = " ".join([*(write_sentence(it, view.nodes) for it in dict.fromkeys(sentences)), past.text]).strip()
+    codes = tuple(dict.fromkeys(obstacle.code.value for obstacle in obstacles))
+    timeline = sorted(dict.fromkeys(past.steps), key=lambda step: step.at_s)
+    return Answer(text, state, codes, past.at_s, tuple(timeline), tuple(past.missing))
 
 
-def _require_member(documents: Snapshot, node: str) -> None:
-    if node not in members_of(documents):
-        raise NotFoundError(f"the cluster has no node {node}, only {', '.join(members_of(documents))}")
+def _describe(conditions: Sequence[Condition]) -> list[str]:
+    return [condition.text for condition in conditions]
 
 
-def _make_not_found_error(history: ClusterHistory, event: str, keys: Sequence[str], advice: str) -> NotFoundError:
-    """Return the error for an event that the documents ``keys`` of the history do not have."""
-    gaps = [f"it lacks {gap}" for gap in describe_gaps(history, 0.0, *keys)]
-    return NotFoundError("; ".join(filter(None, [f"the history has no {event}", *gaps, advice])))
+def _list_warnings(view: ClusterView, kind: Subject, name: str) -> list[Condition]:
+    return [it for it in find_conditions(view) if it.code.is_warning and it.is_about(kind, name)]
 
 
-# ------------------------------------------------------------------------------------------------------------ fencings
+def _explain_service(view: ClusterView, history: ClusterHistory, sid: str) -> Answer:
+    service, state, obstacles = view.services[sid], find_service_state(view, sid), find_obstacles(view, sid)
+    opening = OPENINGS.get(state, "{sid} is {state} on {node}")
+    sentences = [opening.format(sid=sid, state=state, node=service.node, target=service.target)]
+    # The opening has the state already.
+    reasons = [it for it in obstacles if it.code is not WarningCode.IN_TRANSITION or state is ServiceState.MOVING]
+    sentences += _describe([*reasons, *_list_warnings(view, Subject.SERVICE, sid)])
+    if state in {ServiceState.STOPPED, ServiceState.UNMANAGED} and service.requested not in {"started", None}:
+        sentences[0] += ", as requested"
+        sentences.append(f"to start it, run `hacore start {sid}`")
+    if state is ServiceState.RUNNING:
+        sentences += [f"unexpected exits so far: {service.exits}; see `hacore logs {sid}`"] if service.exits else []
+        past = explain_service_past(history, view.snapshot, sid, view.time_of_day_s)
+        gaps = describe_gaps(history, 0.0, FAILOVERS, MOVES, SERVICES)
+        return _build_answer(view, sentences, state, obstacles, past or Incident("", view.time_of_day_s, missing=gaps))
+    entries = [*history.find(sid, "service_state")[-1:], *history.find(sid, *FAILURE_EVENTS)[-2:]]
+    steps = describe_course(history, entries, sid)
+    return _build_answer(view, sentences, state, obstacles, Incident("", view.time_of_day_s, steps))
 
 
-def explain_fencing(history: ClusterHistory, documents: Snapshot, node: str, now_s: float) -> Answer:
-    """Explain the last fencing of a node, or a later reset from which it was back before a master marked it."""
-    steps, is_marked = list_fencing_steps(history, node), status_of(documents).nodes.get(node) == "fence"
-    if is_marked and not (steps and steps[-1].states[-1] == "fence"):
-        return build_answer(f"{node} is being fenced.", now_s, (), [_describe_lost_mark(node)])
-    resets, takeovers = history.find(node, RESET_EVENT), history.find(node, TAKEOVER_EVENT)
-    # A master marks no node that has no services.
-    if takeovers and not is_marked and all(it.at_s < takeovers[-1].at_s for it in (*steps, *resets)):
-        last = takeovers[-1]
-        short = f"{node} was fenced: {describe_takeover(last, 'it')}."
-        return build_answer(short, last.at_s, [*_describe_last_heartbeat(last), _describe_finding(last)])
-    if steps:
-        mark = find_mark(history, node, steps[-1].revision)
-        first = mark or steps[-1]
-        later = [it for it in resets if it.at_s > (first.since_s or first.at_s) and it != _find_reset(history, mark)]
-        if is_marked or not later:
-            return _explain_mark(history, first, mark, "is being" if is_marked else "was")
-    if resets:
-        course = _list_reset_entries(history, resets[-1])
-        short = f"{node} was reset.{_join_sentences(_describe_reset(history, course))}"
-        return build_answer(short, resets[-1].at_s, describe_course(history, course))
-    _require_member(documents, node)
-    advice = f"run `hacore why outage {node}`" if history.find(node, *OUTAGE_EVENTS) else ""
-    raise _make_not_found_error(history, f"fencing of {node}", [FAILOVERS], advice)
+def _explain_node(view: ClusterView, history: ClusterHistory, node: str) -> Answer:
+    state, conditions = find_node_state(view, node), list(find_conditions(view))
+    own = [it for it in conditions if it.code.severity is Severity.OUTDATED or it.is_about(Subject.NODE, node)]
+    opening = f"the state of {node} is unknown" if state is NodeState.UNKNOWN else f"{node} is {state}"
+    none = "No fencing, reset or outage of it is known."
+    past = explain_node_past(history, view.snapshot, node, view.time_of_day_s) or Incident(
+        none, view.time_of_day_s, missing=describe_gaps(history, 0.0, FAILOVERS, NODES)
+    )
+    return _build_answer(view, [opening, *_describe(own)], state, [it for it in own if it.code.is_waited_for], past)
 
 
-def _explain_mark(history: ClusterHistory, first: Entry, mark: Entry | None, verb: str) -> Answer:
-    """Explain the fencing whose ``first`` recorded decision is its mark, unless the history lacks that."""
-    node = first.node
-    decisions = [
-        entry
-        for entry in history.find(node, "node_state", "service_state")
-        if entry.revision >= first.revision and not FENCING_STATES.isdisjoint(entry.states)
-    ]
-    short, missing = f"{describe_fencing(history, node, mark, verb)}.", []
-    if mark is None:
-        missing.append(_describe_lost_mark(node))
-    elif takeover := find_takeover(history, mark):  # the master's decisions had to wait for the store
-        first = takeover
-    elif fate := _describe_fate(history, mark):
-        short += _join_sentences(fate)
-    elif not _find_return(history, mark):
-        missing.append(f"the records of {node} itself, which it adds to the history when it is back")
-    course = [*_describe_circumstances(history, mark), *describe_course(history, decisions)]
-    return build_answer(short, first.at_s, course, missing)
+def _explain_cluster(view: ClusterView) -> Answer:
+    obstacles, states = find_obstacles(view), {sid: find_service_state(view, sid) for sid in view.services}
+    sentences = []
+    for state in ServiceState:
+        if sids := [sid for sid in states if states[sid] is state]:
+            is_counted = state is ServiceState.RUNNING or len(sids) > MAX_SUBJECTS_PER_CODE
+            names = f"{len(sids)} of {len(states)} services" if is_counted else join_names(sids)
+            sentences.append(f"{names} {'are' if sids[1:] else 'is'} {state.label}")
+    warnings = [it for it in find_conditions(view) if it.code.is_warning and not it.code.is_waited_for]
+    reasons = _abbreviate([it for it in (*obstacles, *warnings) if it.code is not WarningCode.IN_TRANSITION])
+    sentences = ["; ".join(sentences) or "there are no services", *reasons]
+    if not obstacles:
+        sentences.append("the cluster waits for nothing")
+    return _build_answer(view, sentences, None, obstacles, Incident("", view.time_of_day_s))
 
 
-def _join_sentences(texts: Iterable[str]) -> str:
-    return "".join(f" {text[0].upper()}{text[1:]}." for text in texts)
-
-
-def _describe_lost_mark(node: str) -> str:
-    return f"the decision that marked {node} for fencing, of which there is no record"
-
-
-def _find_end_s(history: ClusterHistory, mark: Entry) -> float:
-    """Return the time after which a marked node's entries are no longer about that fencing."""
-    back = _find_return(history, mark)
-    return min(mark.at_s + INCIDENT_S, back.at_s + EMIT_DELAY_S if back else inf)
-
-
-def _list_own_events(history: ClusterHistory, mark: Entry) -> list[Entry]:
-    """Return what was recorded about a marked node from its last heartbeat to its return."""
-    begin_s, end_s = (mark.since_s or mark.at_s) - EMIT_DELAY_S, _find_end_s(history, mark)
-    return [entry for entry in history.find(mark.node, *FENCING_EVENTS) if begin_s <= entry.at_s <= end_s]
-
-
-def _find_reset(history: ClusterHistory, mark: Entry | None) -> Entry | None:
-    """Return the reset that has ended the boot in which a node was marked; None if the node has recorded none.
-
-    Its entry may be older than the last heartbeat, because the daemons run until the hardware's timeout has passed.
-    """
-    if mark is None:
-        return None
-    last_seen_s = mark.since_s or mark.at_s
-    # The nodes of a local cluster keep their boot id, so only a start separates their boots.
-    starts_s = [entry.at_s for entry in history.find(mark.node, "node_started") if entry.at_s <= last_seen_s]
-    begin_s, end_s = max([last_seen_s - INCIDENT_S, *starts_s]), _find_end_s(history, mark)
-    resets = (entry for entry in history.find(mark.node, RESET_EVENT) if begin_s <= entry.at_s <= end_s)
-    return next((entry for entry in resets if mark.about.get("boot") in {"", entry.about.get("boot")}), None)
-
-
-def _list_reset_entries(history: ClusterHistory, reset: Entry) -> list[Entry]:
-    """Return the entry of a reset; before it, that of the LRM's kill if that was the last thing to happen."""
-    entries = history.find(reset.node, *KILL_EVENTS, "lock_renewed", "node_started")
-    earlier = (entry for entry in entries if 0 <= reset.at_s - entry.at_s < INCIDENT_S)
-    last = max(earlier, key=lambda entry: entry.at_s, default=None)
-    return [last, reset] if last and last.event in KILL_EVENTS else [reset]
-
-
-def _describe_reset(history: ClusterHistory, entries: Sequence[Entry]) -> list[str]:
-    """Describe the result of :func:`_list_reset_entries`, and whether it is about the node's last boot."""
-    reset, texts = entries[-1], [describe_entry(history, entry) for entry in entries]
-    boots = {entry.about.get("boot") for entry in history.find(reset.node, "node_started") if entry.at_s > reset.at_s}
-    if len(boots - {reset.about.get("boot")}) > 1:
-        texts.append(f"it has gone down again since, for an unknown reason; see `hacore history {reset.node}`")
+def _abbreviate(conditions: Sequence[Condition]) -> list[str]:
+    """Return the texts; beyond MAX_SUBJECTS_PER_CODE subjects with the same code, only their names."""
+    subjects: dict[WarningCode, dict[str, None]] = {}
+    for condition in conditions:
+        subjects.setdefault(condition.code, {})[condition.subject] = None
+    first = {code: list(names)[:MAX_SUBJECTS_PER_CODE] for code, names in subjects.items()}
+    texts = _describe([it for it in conditions if it.subject in first[it.code]])
+    if others := {it.subject for it in conditions if it.subject not in first[it.code]}:
+        texts.append(f"there are such reasons for {join_names(sorted(others))}, too")
     return texts
-
-
-def _find_return(history: ClusterHistory, mark: Entry) -> Entry | None:
-    """Return the first sign of the node after its mark: a start of hacore, or else its heartbeat."""
-    later = [
-        entry for entry in history.find(mark.node, "node_started", "node_state") if entry.revision >= mark.revision
-    ]
-    online = next((entry for entry in later if entry.states[-1:] == ["online"]), None)
-    start = next((entry for entry in later if entry.event == "node_started"), None)
-    if start and online and start.revision > online.revision and start.at_s > online.at_s + START_DELAY_S:
-        return online
-    return start or online
-
-
-def _describe_fate(history: ClusterHistory, mark: Entry) -> list[str]:
-    """Return the sentences that the node's own entries add: how its services ended, and whether it has booted."""
-    if reset := _find_reset(history, mark):
-        return _describe_reset(history, _list_reset_entries(history, reset))
-    texts = [describe_entry(history, entry) for entry in _list_own_events(history, mark) if entry.event in KILL_EVENTS]
-    back, boot = _find_return(history, mark), mark.about.get("boot")
-    if boot and back and back.about.get("boot", boot) != boot:
-        texts.append(f"the whole machine went down: {mark.node} came back with a new boot id, and no record of a reset")
-    return texts[-2:]
-
-
-def _describe_circumstances(history: ClusterHistory, mark: Entry | None) -> list[Evidence]:
-    """Return a marked node's last heartbeat, the election of a master in its place, its own events, and its return."""
-    if mark is None:
-        return []
-    elections = [
-        entry
-        for entry in history.find(mark.host, "master_changed")
-        if entry.about.get("previous") == mark.node and mark.since_s <= entry.at_s <= mark.at_s
-    ]
-    own_events = [*_list_own_events(history, mark), _find_reset(history, mark)]
-    steps = describe_course(history, [*elections, *own_events, _find_return(history, mark)])
-    if takeover := find_takeover(history, mark):
-        steps.append(_describe_finding(takeover))
-    return steps + _describe_last_heartbeat(mark)
-
-
-def _describe_last_heartbeat(entry: Entry) -> list[Evidence]:
-    return [Evidence(entry.since_s, f"{entry.node} wrote its heartbeat for the last time")] if entry.since_s else []
-
-
-def _describe_finding(takeover: Entry) -> Evidence:
-    return Evidence(takeover.at_s, takeover.about.get("finding", f"{takeover.user} confirmed that it was off"))
-
-
-# --------------------------------------------------------------------------------------------------------------- moves
-
-
-def explain_move(history: ClusterHistory, documents: Snapshot, sid: str) -> Answer:
-    """Explain the last move of a service to another node."""
-    if not (moves := _list_moves(history, sid)):
-        require_service(documents, sid)
-        advice = f"if it should move, run `hacore why waiting {sid}`"
-        raise _make_not_found_error(history, f"move of {sid}", [FAILOVERS, MOVES], advice)
-    move, record = moves[-1], status_of(documents).services.get(sid)
-    chain, start = find_chain(history, sid, move), _find_start(history, sid, move)
-    mark = find_mark(history, move.node, move.revision) if is_failover(chain) else None
-    short = f"{describe_move(sid, move, explain_chain(history, chain))}."
-    if mark and start and 0 < mark.since_s < start.at_s:
-        short += f" It ran again {start.at_s - mark.since_s:.1f} s after the last heartbeat of {move.node}."
-    missing = [] if has_beginning(chain) else ["the decision that began the move, of which there is no record"]
-    if is_failover(chain) and not mark:
-        missing.append(_describe_lost_mark(move.node))
-    if record and record.node != move.about["moved_to"]:
-        short += f" It is on {record.node} now."
-        missing.append(f"how {sid} got to {record.node} later, of which there is no record")
-    steps = describe_course(history, [_find_trigger(history, sid, chain), mark, *chain, start], sid)
-    return build_answer(short, move.at_s, [*_describe_circumstances(history, mark), *steps], missing)
-
-
-def _list_moves(history: ClusterHistory, sid: str) -> list[Entry]:
-    return [
-        entry for entry in history.find(sid, "service_state") if "moved_to" in entry.about and sid in entry.services
-    ]
-
-
-def _find_trigger(history: ClusterHistory, sid: str, chain: list[Entry]) -> Entry | None:
-    """Return the operator's command or the failed start that began a move; None for any other cause."""
-    facts = {fact for _, held in chain[0].rows for fact in held}
-    if facts & MOVE_REQUEST_FACTS:
-        found = [entry for entry in history.find(sid, "command") if entry.node == chain[-1].about["moved_to"]]
-    elif "START_FAILED" in facts:
-        found = [entry for entry in history.find(sid, "start_failed") if entry.node == chain[0].node]
-    else:
-        return None
-    earlier_moves = (move.revision for move in _list_moves(history, sid) if move.revision < chain[0].revision)
-    since = max(earlier_moves, default=0)
-    return next((entry for entry in reversed(found) if since <= entry.revision < chain[0].revision), None)
-
-
-def _find_start(history: ClusterHistory, sid: str, move: Entry) -> Entry | None:
-    """Return the start of a service that followed its move; None if there was none, or it may have been dropped."""
-    for entry in history.find(sid, "service_started", "service_state"):
-        if entry.revision >= move.revision and entry.states[-1:] != ["started"]:
-            is_first = history.dropped_until_s.get(SERVICES, 0.0) < move.at_s
-            return entry if entry.event == "service_started" and is_first else None
-    return None
-
-
-# ------------------------------------------------------------------------------------------------------------- outages
-
-
-def explain_outage(history: ClusterHistory, documents: Snapshot, node: str) -> Answer:
-    """Explain the last time that a node's LRM had its lease extended, gave up its services, or resumed."""
-    entries = sorted(history.find(node, *OUTAGE_EVENTS, "lock_renewed"), key=lambda entry: entry.at_s)
-    last = next((entry for entry in reversed(entries) if entry.event in OUTAGE_EVENTS), None)
-    if last is None:
-        _require_member(documents, node)
-        advice = f"an outage that ends in a reset may not be recorded, so run `hacore why fenced {node}`"
-        raise _make_not_found_error(history, f"outage of {node}", [FAILOVERS, NODES], advice)
-    since_s = last.since_s  # the entries of one outage have the time of the same renewal, unless the LRM is new
-    course = [it for it in entries if it.since_s == since_s and (since_s or 0 <= it.at_s - last.at_s < INCIDENT_S)]
-    missing, result = [], RESULT_BY_KILL.get(last.event)
-    if not result and course[-1].event == "lock_renewed":
-        duration = f" after {course[-1].at_s - since_s:.1f} s" if since_s else ""
-        result = f"kept its services, and renewed its lock again{duration}"
-    elif not result:
-        result, missing = "did not renew its lock in time", ["the end of the outage, of which there is no record"]
-    events = "; ".join(describe_entry(history, entry) for entry in course if entry.event in OUTAGE_EVENTS)
-    short, steps = f"{node} {result}: {events}.", describe_course(history, course)
-    if any(it.states[-1] == "fence" and it.at_s > last.at_s + INCIDENT_S for it in list_fencing_steps(history, node)):
-        short += f" It was fenced later; run `hacore why fenced {node}`."
-    if since_s:
-        steps.append(Evidence(since_s, f"the LRM of {node} renewed its lock"))
-    return build_answer(short, last.at_s, steps, missing)

@@ -1,47 +1,103 @@
-"""Describe rows, decisions and the entries of the history in sentences.
+"""Describe events and the entries of the history in sentences, for `why`, `history`, the page and notifications.
 
-The reasons of decisions come from the tables: a row's ``why``, and the sentences of the facts in its guard.
+A sentence gives the cause that was recorded, in the words of :mod:`hacore.admin.explain.vocabulary`. Only
+:func:`describe_step` uses the protocol's terms.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from datetime import UTC, datetime
 
 from msgspec.structs import replace
 
-from hacore.core.protocol.catalog import TABLES
+from hacore.admin.explain.change_wording import describe_change, format_command
+from hacore.admin.explain.vocabulary import STORED_NODE_WORDS, STORED_SERVICE_WORDS
 from hacore.core.protocol.requests import HISTORY
-from hacore.core.protocol.table import And, Fact, Guard, Not, Or, Row
 from hacore.node.history.cluster_history import MOVING_STATES, TAKEOVER_EVENT, ClusterHistory, Entry
 from hacore.node.history.event_types import EVENTS, format_event
-from hacore.node.history.observer import FiredRows
-
-NEGATIONS = {
-    "MEMBER": "the node is no longer a member",
-    "ONLINE": "the node's heartbeat has stopped, or announces its departure",
-    "WANT_STARTED": "the requested state is not started, or the cluster is shut down",
-}
-"""By fact: its opposite, if that can be the only reason of a decision. Other facts that did not hold are not named."""
+from hacore.node.history.observer import BY_OPERATOR, SILENCE
 
 SENTENCES = {
-    "node_started": "hacore started on {node}, with the boot id {boot}",
-    "lock_renewed": "the LRM of {node} renewed its lock again",
-    "lease_extended": "{peers} extended the lease of {node}",
-    "lrm_resumed": "the LRM of {node} resumed: it took over the watchdog's deadline in time",
-    "services_killed": "the LRM of {node} killed {services} ({why_killed})",
-    "reset_needed": "the LRM of {node} had to give up {services} ({why_killed}), and a kill was not enough: {reasons}",
-    "kill_failed": "the LRM of {node} could not verify the end of {services}, which it had to kill ({why_killed})",
-    "node_reset": "the watchdog of {node} reset the machine, because {cause}",
+    "document_error": "a part of the configuration is invalid, and is left out: {problem}",
+    "round_interrupted": "hacore on {node} had an unexpected error, and continues: {problem}",
+    "trace_incomplete": "the trace of {node} is incomplete: {problem}",
     "store_unavailable": "the store did not answer {node}: {reason}",
-    "service_started": "{subject} runs on {node}",
-    "member_failed": "member failed: {member} on {node}",
-    "replica_state": "the replica of {replica} on {node} is {to}; current: {current}",
+    "store_slow": "the store answers {node} slowly, in {took_s} s",
+    "store_recovered": "the store answers {node} in time again",
+    "watchdog_state expired": "the watchdog is about to reset {node}",
+    "watchdog_resumed": "the process that feeds the watchdog of {node} was killed, and was back in time",
+    "daemon_state master": "{node} makes the cluster's decisions now",
+    "daemon_state lost_manager_lock": "{node} no longer makes the cluster's decisions",
+    "daemon_state lost_agent_lock": "{node} has lost its permission to run services",
+    "node_started": "hacore started on {node}",
+    "master_changed": "{node} became master{in_place}",
+    "lock_renewed": "{node} is in contact with the store again",
+    "lease_extended": "{node} lost contact with the store, and {peers} agreed that it keeps its services",
+    "lrm_resumed": "hacore crashed on {node}, and was back in time",
+    "services_killed": "{node} killed {services}, because {why_killed}",
+    "reset_needed": "{node} had to give up {services}, because {why_killed}; a kill was not enough: {reasons}",
+    "kill_failed": "{node} had to kill {services}, because {why_killed}, but could not verify that this worked",
+    "node_reset": "the watchdog reset {node}, because {cause}",
+    "node_check failing": "the check {check} fails on {node}: {problem}",
+    "node_check unknown": "the check {check} cannot be run on {node}: {problem}",
+    "node_check passing": "the check {check} passes on {node}",
     "fencing_requested": "an operator requested that {node} be fenced",
-    "powered_off": "the fencing devices verified that {node} is off",
+    "fence_done": "{node} was fenced: nothing runs there any more",
+    "powered_off": "the fence devices verified that {node} is off",
+    "power_off_failed": "the fence devices could not verify that {node} is off: {reason}",
+    "disarmed": "the cluster is paused",
+    "disarm_withdrawn": "the cluster was resumed before its pause began",
+    "rearmed": "the cluster is resumed",
+    "cluster_shutdown": "the cluster shuts down, so all services are stopped",
+    "cluster_resumed": "the shutdown of the cluster has ended, so the services start again",
+    "command_refused": "`hacore {command}` was refused: {reason}",
+    "service_held_back": "the new configuration of {subject} takes no effect: {reason}",
+    "already_running": "{subject} is not started on {node}, because it may already run on {elsewhere}",
+    "service_removed": "{subject} is no longer managed",
+    "service_recovered": "{subject} moves from {node}, which was lost, to {target}",
+    "service_followed": "{subject} was moved from {node} to {target} without hacore",
+    "service_unlocked": "a stale lock of the guest {subject} was removed: {lock}",
+    "recovery_blocked": "{subject} is waiting: no node can take it from {node}",
+    "rebalance": "{subject} is moving to {target}, to even out the load",
+    "move_cancelled": "the move of {subject} to {target} is cancelled: {reason}",
+    "move_failed": "{subject} could not move from {node} to {target}",
+    "service_started": "{subject} started on {node}",
+    "service_exited": "{subject} failed on {node}",
+    "service_crash_looping": "{subject} keeps failing on {node}",
+    "start_failed": "{subject} could not be started on {node}",
+    "stop_failed": "{subject} could not be stopped on {node}",
+    "operation_failed": "{subject} had a problem on {node}: {problem}",
+    "operation_aborted": "the {lock} of {subject} was aborted for the shutdown of {node}",
+    "member_failed": "{member} of {subject} failed on {node}",
+    "wrong_node": "{subject} cannot be started on {node}, which does not have it",
+    "second_copy found": "a second copy of {subject} was found on {node}",
+    "second_copy stopped": "the second copy of {subject} on {node} was stopped",
+    "second_copy stuck": "the second copy of {subject} on {node} cannot be stopped: {problem}",
+    "second_copy gone": "the second copy of {subject} on {node} has ended",
+    "replica_state": "the replica of {replica} on {node} is {to}; current: {current}",
 }
-"""By event. Other events are described by their meaning in the log."""
+"""By event, or by event and new state. Other events are described by their meaning in the log."""
+
+ROW_REASONS = {
+    "service.started.error": "it could not be started, or not be cleaned up after a failure",
+    "service.request_stop.failed": "it could not be stopped",
+    "stuck": "it could not be stopped",
+    "wrong_node": "it is not known where it runs",
+    "balance": "another node suited it better for its start",
+    "move": "another node suited it better",
+    "move_live": "another node suited it better",
+    "follow": "it was moved without hacore",
+    "take_back": "it was moved by hand during a pause",
+    "service.stopped.registered": "its configuration names that node",
+    "node_off": "its node was verified to be off",
+    "not_returned": "its node did not return from a reboot in time",
+    "freeze": "hacore restarts there, or the node reboots",
+}
+"""Why a row fires, by its id or the last part of that, for the decisions that have no recorded cause."""
+INTERNAL_EVENTS = frozenset({"master_changed", "fencing_requested", "rebalance"})
+"""Their effects have entries of their own."""
 
 
 def join_names(names: Sequence[str]) -> str:
@@ -54,39 +110,22 @@ def lower_first(sentence: str) -> str:
     return (sentence[0] if sentence[1:2].isupper() else sentence[0].lower()) + sentence[1:].rstrip(".")
 
 
-def explain_row(row: Row, facts: Iterable[str]) -> str:
-    """Explain why a row fired: the facts that held, the row's ``why``, and its id."""
-    held = set(facts)
-    reasons = [
-        lower_first(fact.sentence) if holds else NEGATIONS.get(fact.name, "")
-        for fact, holds in _literals(row.guard)
-        if (fact.name in held) is holds
-    ]
-    text = "; ".join(dict.fromkeys(filter(None, [*reasons, row.why]))) or "nothing else to do"
-    return f"{text} [{row.id}]"
+def write_sentence(text: str, nodes: Collection[str]) -> str:
+    """Return a text with a capital and a period. A leading name, such as one of ``nodes``, keeps its case."""
+    first = text.partition(" ")[0]
+    is_word = first.isalpha() and first not in {"hacore", "etcd", *nodes}
+    return f"{text[0].upper() if is_word else text[0]}{text[1:].rstrip('.')}."
 
 
-def _literals(guard: Guard, holds: bool = True) -> Iterator[tuple[Fact, bool]]:
-    """Yield the facts of a guard, and whether it requires that they hold."""
-    match guard:
-        case Fact():
-            yield guard, holds
-        case Not():
-            yield from _literals(guard.inner, not holds)
-        case And() | Or():
-            yield from _literals(guard.left, holds)
-            yield from _literals(guard.right, holds)
+def format_clock(at_s: float) -> str:
+    """Format a time in UTC, within a sentence that has its own date."""
+    return f"{datetime.fromtimestamp(at_s, UTC):%H:%M:%S}"
 
 
-def describe_rows(fired: FiredRows, new_node: str) -> str:
-    """Describe the states through which rows have led, and why they fired."""
-    rows = [(row, facts) for row, facts in fired if row.state != row.target] or fired
-    way = " to ".join([rows[0][0].state, *(row.target for row, _ in rows)])
-    where = f" on {new_node}" if new_node else ""
-    return f"from {way}{where}: {'; then: '.join(explain_row(row, facts) for row, facts in rows)}"
-
-
-# --------------------------------------------------------------------------------------------------------- entries
+def format_moment(at_s: float, now_s: float) -> str:
+    """Return "at 03:12:40 UTC"; with the date, unless that is today."""
+    day, today = (format_time(it).partition(" ")[0] for it in (at_s, now_s))
+    return f"at {format_clock(at_s)} UTC" + ("" if day == today else f" on {day}")
 
 
 def format_time(at_s: float) -> str:
@@ -103,75 +142,114 @@ def describe_gaps(history: ClusterHistory, since_s: float, *keys: str) -> list[s
     ]
 
 
+def is_internal(history: ClusterHistory, entry: Entry) -> bool:
+    """Whether an entry is only a step of the protocol: its result or its cause has an entry of its own."""
+    if entry.event == "node_state":
+        return is_echo(history, entry)
+    if entry.event != "service_state" or "moved_to" in entry.about:
+        return entry.event in INTERNAL_EVENTS
+    match entry.states[-1:]:
+        case ["request_stop"]:
+            return entry.about.get("cause", BY_OPERATOR) == BY_OPERATOR
+        case ["freeze"]:
+            return not _explain_decision(entry)
+    return entry.states[-1:] not in (["stopped"], ["error"])
+
+
+def is_echo(history: ClusterHistory, entry: Entry) -> bool:
+    """Whether the state of a lost node has changed, although the node has written no heartbeat since.
+
+    A master judges by when it has seen a heartbeat first. So a node may count as online again just after its fencing.
+    """
+    if not entry.since_s or "fence" in entry.states:
+        return False
+    return any(
+        it.since_s == entry.since_s and it.revision < entry.revision and it.states[-1:] in (["unknown"], ["fence"])
+        for it in history.find(entry.node, "node_state")
+    )
+
+
 def describe_step(history: ClusterHistory, entry: Entry) -> str:
-    """Describe an entry as a step of an explanation: a decision with all its rows, a change with its user."""
-    if rows := list_rows(entry):
-        subject = ", ".join(entry.services) or entry.node
-        return f"the master on {entry.host} changed {subject} {describe_rows(rows, entry.about.get('moved_to', ''))}"
-    actor = f"{entry.user}@{entry.host} " if entry.user else ""
-    return actor + describe_entry(history, entry)
+    """Describe an entry for --verbose: a decision with its stored states, its rows, and the facts that held."""
+    if not entry.rows:
+        return describe_entry(history, entry)
+    where = f" on {entry.about['moved_to']}" if "moved_to" in entry.about else ""
+    cause = f", {entry.about['cause']}" if "cause" in entry.about else ""
+    rows = "; ".join(" ".join([row, *facts]) for row, facts in entry.rows)
+    subject = ", ".join(entry.services) or entry.node
+    return f"the master on {entry.host} changed {subject} from {' to '.join(entry.states)}{where}{cause} [{rows}]"
 
 
 def describe_entry(history: ClusterHistory, entry: Entry) -> str:
     """Describe an entry in one sentence, with its reason."""
-    about = entry.about
-    if entry.user or entry.event == TAKEOVER_EVENT:
-        return describe_takeover(entry, entry.node) if entry.event == TAKEOVER_EVENT else _describe_change(entry)
-    if "moved_to" in about:
+    if entry.event == TAKEOVER_EVENT:
+        return describe_takeover(entry, entry.node)
+    if entry.user:
+        return f"{entry.user}@{entry.host} {describe_change(entry)}"
+    if "moved_to" in entry.about:
         return "; ".join(_describe_moves(history, entry))
-    if entry.event in {"service_state", "node_state"}:
-        return _describe_decision(entry)
-    if entry.event == "master_changed":
-        return f"{entry.node} became master" + (f" in place of {about['previous']}" if about.get("previous") else "")
-    if entry.event in SENTENCES:
-        fields = {"subject": ", ".join(entry.services), "node": entry.node, "why_killed": _explain_kill(entry)}
-        named = {"services": about.get("services") or "its workers", "peers": _join(about.get("peers", ""))}
-        return SENTENCES[entry.event].format_map(defaultdict(str, about | fields | named))
+    if entry.event == "node_state":
+        return _describe_node_state(entry)
+    if entry.event == "service_state":
+        word, reason = STORED_SERVICE_WORDS.get(entry.about.get("to", ""), "unknown"), _explain_decision(entry)
+        verb = "are" if entry.services[1:] else "is"
+        return f"{', '.join(entry.services)} on {entry.node} {verb} {word}" + (f": {reason}" if reason else "")
+    return _describe_event(entry)
+
+
+def _describe_event(entry: Entry) -> str:
+    about, subject = entry.about, ", ".join(entry.services)
+    if sentence := SENTENCES.get(f"{entry.event} {about.get('to')}") or SENTENCES.get(entry.event):
+        fields = {
+            "subject": subject,
+            "node": entry.node,
+            "why_killed": _explain_kill(entry),
+            "services": about.get("services") or "its services",
+            "in_place": f" in place of {about['previous']}" if about.get("previous") else "",
+            "peers": _join(about.get("peers", "")),
+            "command": format_command(about.get("command", "")),
+            "problem": about.get("problem", "").removeprefix(f"{subject}: "),
+        }
+        return sentence.format_map(defaultdict(str, about | fields))
     meaning = lower_first(EVENTS[entry.event].meaning) if entry.event in EVENTS else "an event of another version"
-    return f"{_name_subject(entry)}: {meaning} ({format_event(entry.event, about)})"
-
-
-def _name_subject(entry: Entry) -> str:
-    return f"{', '.join(entry.services)} on {entry.node}" if entry.services else entry.node
+    place = f"{subject} on {entry.node}" if subject else entry.node
+    return f"{place}: {meaning} ({format_event(entry.event, about)})"
 
 
 def _join(names: str) -> str:
     return join_names(names.split(", "))
 
 
-def _describe_change(entry: Entry) -> str:
-    verb = "requested" if entry.event == "command" else entry.event
-    values = ", ".join(f"{path} {text}" for path, text in entry.about.items() if path)
-    return f"{verb} {entry.about.get('', '')}" + (f": {values}" if values else "")
-
-
 def _explain_kill(entry: Entry) -> str:
     if entry.about.get("marked") == "True":
-        return f"the master had marked {entry.node} for fencing"
-    if peers := _join(entry.about.get("missing_peers", "")):
-        return f"it could not renew its lock, and {peers} did not extend its lease"
-    return "it could not renew its lock, and no peer extended its lease"
+        return "it was being fenced"
+    peers = _join(entry.about.get("missing_peers") or "the other nodes")
+    return f"it had lost contact with the store, and got no agreement from {peers}"
 
 
-def _describe_decision(entry: Entry) -> str:
-    if entry.event == "node_state" and entry.states[-1:] == ["fence"]:
-        return f"{entry.node} was marked for fencing, {entry.about.get('cause', 'for an unknown reason')}"
-    if entry.event == "node_state" and entry.states[:1] == ["fence"]:
-        return f"{entry.node} was fenced: nothing runs there any more"
-    return f"{_name_subject(entry)} changed from {' to '.join(entry.states)}: {_explain_decision(entry)}"
+def _describe_node_state(entry: Entry) -> str:
+    match entry.states:
+        case [*_, "fence"]:
+            return f"{entry.node} is being fenced{explain_mark(entry)}"
+        case ["fence", *_]:
+            return SENTENCES["fence_done"].format(node=entry.node)
+        case [*_, "unknown"]:
+            since = f" at {format_clock(entry.since_s)}" if entry.since_s else ""
+            return f"{entry.node} {entry.about.get('cause', SILENCE)}{since}"
+    return f"{entry.node} is {STORED_NODE_WORDS.get(entry.about.get('to', ''), 'unknown')}"
+
+
+def explain_mark(mark: Entry | None) -> str:
+    """Return why a node was marked for fencing, as a clause that begins with a comma; "" if the history lacks that."""
+    if mark is None or "cause" not in mark.about:
+        return ""
+    since = f" at {format_clock(mark.since_s)}" if mark.since_s and mark.about["cause"].endswith(SILENCE) else ""
+    return f", {mark.about['cause']}{since}"
 
 
 def _explain_decision(entry: Entry) -> str:
-    if any("RUNS_NOWHERE_ELSE" in facts for _, facts in entry.rows[:1]) and "cause" not in entry.about:
-        return "it is new on this node, and runs on no other one"  # the row's own explanation takes four lines
-    reasons = [explain_row(row, facts) for row, facts in list_rows(entry)[:1]]
-    return entry.about.get("cause") or "".join(reasons) or "by rows of another version"
-
-
-def list_rows(entry: Entry) -> FiredRows:
-    """Return the rows of a decision, as far as this version's tables have them."""
-    rows = TABLES["service" if entry.services else "node"].by_id
-    return [(rows[row], frozenset(facts)) for row, facts in entry.rows if row in rows]
+    reasons = (ROW_REASONS.get(row) or ROW_REASONS.get(row.rpartition(".")[2]) for row, _ in entry.rows)
+    return entry.about.get("cause") or next(filter(None, reasons), "")
 
 
 # ----------------------------------------------------------------------------------------------- moves and fencings
@@ -185,8 +263,8 @@ def _describe_moves(history: ClusterHistory, move: Entry) -> Iterator[str]:
     return (describe_move(", ".join(sids), move, cause) for cause, sids in by_cause.items())
 
 
-def describe_move(subject: str, move: Entry, cause: str) -> str:
-    return f"{subject} moved from {move.node} to {move.about['moved_to']}" + (f": {cause}" if cause else "")
+def describe_move(subject: str, move: Entry, cause: str, when: str = "") -> str:
+    return f"{subject} moved from {move.node} to {move.about['moved_to']}{when}" + (f": {cause}" if cause else "")
 
 
 def find_chain(history: ClusterHistory, sid: str, move: Entry) -> list[Entry]:
@@ -214,7 +292,8 @@ def is_failover(chain: list[Entry]) -> bool:
 def explain_chain(history: ClusterHistory, chain: list[Entry]) -> str:
     """Return why a service has moved; "" if the history lacks that."""
     if is_failover(chain):
-        return describe_fencing(history, chain[-1].node, find_mark(history, chain[-1].node, chain[-1].revision))
+        node = chain[-1].node
+        return f"{node} was fenced{explain_fencing_cause(history, find_mark(history, node, chain[-1].revision))}"
     return _explain_decision(chain[0]) if has_beginning(chain) else ""
 
 
@@ -241,10 +320,10 @@ def find_takeover(history: ClusterHistory, mark: Entry | None) -> Entry | None:
     return None
 
 
-def describe_fencing(history: ClusterHistory, node: str, mark: Entry | None, verb: str = "was") -> str:
-    if takeover := find_takeover(history, mark):
-        return f"{node} {verb} fenced: {describe_takeover(takeover, 'it')}"
-    return f"{node} {verb} fenced" + (f", {mark.about['cause']}" if mark and "cause" in mark.about else "")
+def explain_fencing_cause(history: ClusterHistory, mark: Entry | None) -> str:
+    """Return the clause that follows "was fenced"."""
+    takeover = find_takeover(history, mark)
+    return f": {describe_takeover(takeover, 'it')}" if takeover else explain_mark(mark)
 
 
 def describe_takeover(entry: Entry, subject: str) -> str:
@@ -253,7 +332,7 @@ def describe_takeover(entry: Entry, subject: str) -> str:
     ``subject`` names the node.
     """
     about = entry.about
-    since = f" (last heartbeat at {format_time(entry.since_s)})" if entry.since_s else ""
+    since = f" (last answer at {format_clock(entry.since_s)})" if entry.since_s else ""
     if "fault" in about:
         return f"{subject} {about['fault']}{since}; {about.get('finding')}, and {entry.host} took over"
     confirmation = f"{entry.user} confirmed with `hacore cluster recover` that {subject} was off"

@@ -27,7 +27,7 @@ from hacore.admin.api.node_queries import ask_peers, get_outage_warning
 from hacore.admin.api.status_reader import ClusterMonitor, StatusReader
 from hacore.admin.api.store_access import has_cluster
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.pending import explain_waiting
+from hacore.admin.explain.why import explain
 from hacore.admin.web import Access, Cached
 from hacore.core.errors import HacoreError, NotFoundError, StoreError
 from hacore.node.config.machine import ConfigError, load_config
@@ -65,9 +65,9 @@ class PageData:
     async def history(self) -> object:
         return await self._history.get()
 
-    async def waiting(self, sid: str) -> object:
+    async def why(self, sid: str) -> object:
         view, history = await self._evidence.get()
-        return await asyncio.to_thread(explain_waiting, view, history, sid)
+        return await asyncio.to_thread(explain, view, history, sid)
 
 
 def _read_entries(reader: StatusReader) -> list[HistoryEntry]:
@@ -122,7 +122,7 @@ def _create_app(data: PageData, access: Access) -> Starlette:
     routes = [
         _json_route("/api/status", data.status),
         _json_route("/api/history", data.history),
-        _json_route("/api/waiting/{sid:path}", data.waiting),
+        _json_route("/api/why/{sid:path}", data.why),
         Mount("/", StaticFiles(directory=Path(__file__).parent / "static", html=True)),
     ]
     return Starlette(routes=routes, middleware=[Middleware(BaseHTTPMiddleware, dispatch=guard)])

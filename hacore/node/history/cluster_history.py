@@ -72,7 +72,7 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
     rows: list[tuple[str, list[str]]] = []
     """The rows that led to a decision, each with the facts that held."""
     since_s: TimeOfDay = 0.0
-    """When the node last wrote its heartbeat before a fencing, or renewed its lock before an outage; by its clock."""
+    """When the node last wrote its heartbeat before a decision, or renewed its lock before an outage; by its clock."""
     user: str = ""
     """The login name of the operator."""
 

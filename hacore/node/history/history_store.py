@@ -18,7 +18,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import fields, replace
 
-from hacore.core.documents.redaction import MASK, hide_document
+from hacore.core.documents.redaction import MASK, hide_document, mask_secrets
 from hacore.core.documents.schema import (
     COMMANDS,
     DYNAMIC_STATS,
@@ -187,15 +187,18 @@ def _describe(base: Entry, key: str, old: JSON, new: JSON) -> Iterator[Entry]:
     elif key == MEMBERS and isinstance(old or [], list) and isinstance(new, list):
         for event, nodes, others in (("added", new, old or []), ("removed", old or [], new)):
             for node in (shorten(node) for node in nodes if node not in others):
-                yield replace(base, event=event, node=node, about={"": f"the member {node}"})
+                yield replace(base, event=event, node=node, about={"": f"the node {node}"})
     elif key in {RESOURCES, RULES} and isinstance(old or {}, dict) and isinstance(new, dict):
         for name in sorted({*(old or {}), *new}):
             yield from _describe_part(base, key, name, (old or {}).get(name), new.get(name))
+    elif key == SETTINGS:
+        old, new = _add_defaults(Settings, old or {}, new or {})
+        if differences := _list_differences(old, new, mask_secrets(old), mask_secrets(new)):
+            yield replace(base, about={"": "the settings"} | differences)
     elif key != DYNAMIC_STATS:  # measurements, which a tool may write all the time
-        old, new = _add_defaults(Settings, old, new) if key == SETTINGS else (old, new)
         differences = _list_differences(old, new, hide_document(key, old), hide_document(key, new))
         node = (new or old).get("node", "") if key == UPDATE and isinstance(new or old, dict) else ""
-        subject = {"": "the settings" if key == SETTINGS else f"the document {shorten(key)}"}
+        subject = {"": f"the document {shorten(key)}"}
         yield replace(base, event=_choose_event(old, new), node=shorten(node), about=subject | differences)
 
 
@@ -216,8 +219,8 @@ def _describe_part(base: Entry, key: str, name: str, old: JSON, new: JSON) -> It
     if old == new:
         return
     old, new = _add_defaults(Resource, old, new) if key == RESOURCES else (old, new)
-    hidden = (hide_document(key, {name: value})[name] for value in (old, new))
-    if differences := _list_differences(_without_bookkeeping(old), _without_bookkeeping(new), *hidden):
+    old, new = _without_bookkeeping(old), _without_bookkeeping(new)
+    if differences := _list_differences(old, new, mask_secrets(old), mask_secrets(new)):
         services = [name] if key == RESOURCES else _get_field(new or old, "resources")
         yield replace(
             base,

@@ -34,6 +34,8 @@ from hacore.node.history.cluster_history import DOCUMENT_BY_EVENT, MOVING_STATES
 MAX_SERVICES = 100
 """How many services with the same decision share an entry."""
 MOVE_REQUEST_FACTS = frozenset({"MIGRATE_REQUESTED", "RELOCATE_REQUESTED"})
+SILENCE, BY_OPERATOR = "stopped answering", "an operator requested it"
+"""The causes that readers of the history recognise."""
 
 FiredRows = Sequence[tuple[Row, frozenset[str]]]
 """Rows, each with the recorded facts that held."""
@@ -99,13 +101,15 @@ class MasterTransaction(NamedTuple):
 
 
 def _describe_node(base: Entry, change: SubjectChange, snapshot: Snapshot, fencing_causes: dict[str, str]) -> Entry:
-    node, about, since_s = change.subject, _describe_states(change), 0.0
-    if change.after["state"] == "fence":
+    node, about = change.subject, _describe_states(change)
+    absence = "was shut down" if lrm_of(snapshot, node).mode == "shutdown" else SILENCE
+    since_s = 0.0 if about["from"] == "fence" else read_heartbeat_s(snapshot, node)
+    if about["to"] == "fence":
         machine = machine_of(snapshot, node)
-        absence = "was shut down" if lrm_of(snapshot, node).mode == "shutdown" else "stopped responding"
         about["cause"] = shorten(fencing_causes.get(node, f"after it {absence}"))
         about["boot"] = shorten(machine.instance.partition("/")[0]) if machine else ""
-        since_s = read_heartbeat_s(snapshot, node)
+    elif about["to"] == "unknown" and "fence" not in _list_states(change):
+        about["cause"] = absence
     if "fence" in _list_states(change):
         fencing_causes.pop(node, None)
     return replace(base, event="node_state", node=node, about=about, rows=_dump_rows(change), since_s=since_s)
@@ -180,7 +184,7 @@ def _explain_stop(change: SubjectChange, snapshot: Snapshot, dependent_stops: Ma
         return "the cluster was shut down"
     if requested == "started" and change.subject in dependent_stops:
         return f"it stops and restarts with {dependent_stops[change.subject]}"
-    return "an operator requested it"
+    return BY_OPERATOR
 
 
 def _explain_move(change: SubjectChange, snapshot: Snapshot) -> str:
@@ -195,7 +199,7 @@ def _explain_move(change: SubjectChange, snapshot: Snapshot) -> str:
         reason = find_last_reason(snapshot, sid, source).removeprefix(f"{sid}: ")
         return f"its start failed on {source}" + (f": {reason}" if reason else "")
     if "IN_MAINTENANCE" in facts:
-        return f"{source} was in maintenance"
+        return f"{source} was drained"
     return "; ".join(_list_placement_reasons(sid, change.before, target, snapshot))
 
 
@@ -203,8 +207,8 @@ def _explain_command(sid: str, target: str, snapshot: Snapshot) -> str:
     queue, rules = commands_of(snapshot).queue, compile_rules(rules_of(snapshot), members_of(snapshot))
     named = [words[1] for command in queue if command.is_move and (words := command.text.split())[2:] == [target]]
     if not (moved := [other for other in named if other in rules.companions(sid)]):
-        return "the master evened out the load"
-    return "an operator requested it" if sid in moved else f"an operator moved {moved[-1]}, with which it must stay"
+        return "hacore evened out the load"
+    return BY_OPERATOR if sid in moved else f"an operator moved {moved[-1]}, with which it must stay"
 
 
 def _list_placement_reasons(sid: str, record: Mapping[str, Any], target: str, snapshot: Snapshot) -> list[str]:
@@ -213,10 +217,10 @@ def _list_placement_reasons(sid: str, record: Mapping[str, Any], target: str, sn
     if failed := read_checks(snapshot, rules).find_failed(sid, record["node"]):
         return [report.describe(name, record["node"]) for name, report in failed.items()]
     if record.get("maintenance_node") == target:
-        return [f"the maintenance of {target} ended, and {sid} returns"]
+        return [f"{target} was resumed after a drain, and {sid} returns"]
     companions, records = {*rules.companions(sid)}, (snapshot[STATUS].value or {}).get("services", {})
     returns = [
-        f"the maintenance of {target} ended, and {other} returns"
+        f"{target} was resumed after a drain, and {other} returns"
         for other in sorted(companions & records.keys())
         if records[other].get("maintenance_node") == target
     ]

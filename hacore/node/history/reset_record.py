@@ -18,8 +18,8 @@ SAVED_EVENTS = ("kill_failed", "reset_needed", RESET_EVENT)
 
 def make_reset_entry(node: str, boot: str, at_s: float, *, has_lrm_ended: bool) -> Entry:
     """Return the entry of a multiplexer at which a deadline has passed, so that the reset is certain."""
-    cause = "had ended, and no new one took over in time" if has_lrm_ended else "did not extend its deadline"
-    return Entry(round(at_s, 3), node, RESET_EVENT, node=node, about={"cause": f"its LRM {cause}", "boot": boot})
+    cause = "had ended, and was not back in time" if has_lrm_ended else "had stopped feeding it"
+    return Entry(round(at_s, 3), node, RESET_EVENT, node=node, about={"cause": f"hacore {cause}", "boot": boot})
 
 
 def get_entry_path(home: Path, event: str) -> Path:

@@ -655,7 +655,7 @@ def _find_reasons(before: Snapshot, status: Status, sid: str) -> Iterator[str]:
     if not commands.isdisjoint(product(("migrate", "relocate"), rules.find_companions(sid))):
         yield "an operator"
     if old.node in {*status_of(before).maintenance, *status.maintenance} or lrm.mode in {"maintenance", "shutdown"}:
-        yield f"{old.node} was in maintenance"
+        yield f"{old.node} was drained"
     if lrm.results.get(old.request_id) in {"failed", "wrong_node"}:
         yield f"failed on {old.node}"
     yield from (f"the check {name}" for name in read_checks(before).find_failed(sid, old.node))
@@ -673,6 +673,6 @@ def _find_optional_reasons(before: Snapshot, sid: str, target: str) -> Iterator[
     if settings_of(before).rebalance and resource.rebalance:
         yield "evened out the load"
     if any(records[it].maintenance_node == target for it in rules.find_companions(sid) & records.keys()):
-        yield f"the maintenance of {target} ended"
+        yield f"{target} was resumed after a drain"
     if resource.failback:
         yield from (f"rule {id_}:" for id_ in rules.find_preferring(sid, records[sid].node, target))

@@ -1,4 +1,4 @@
-"""Check the property Truth: ``status``, ``why waiting`` and the metrics show what the simulated machines do.
+"""Check the property Truth: ``status``, ``why`` and the metrics show what the simulated machines do.
 
 While faults happen, a statement may be wrong for a few monitor intervals. Afterwards, it must be right.
 """
@@ -12,8 +12,8 @@ from typing import NamedTuple
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import OFFLINE_STATES, Condition, Severity, Subject, WarningCode
 from hacore.admin.explain.conditions import find_conditions
-from hacore.admin.explain.pending import explain_waiting
 from hacore.admin.explain.state_metrics import list_state_samples
+from hacore.admin.explain.why import Answer, explain
 from hacore.core.documents.node_reports import HANGS_REPORT
 from hacore.core.documents.schema import NOT_RUNNING_STATES
 from hacore.core.protocol import properties
@@ -145,9 +145,9 @@ class TruthChecker:
             return  # all states are shown as the last known ones
         yield from (untruth.text for untruth in self._find_wrong_states(view))
         for sid in view.services:
-            answer = explain_waiting(view, ClusterHistory(), sid).short
+            answer = explain(view, ClusterHistory(), sid)
             if not self._is_true_answer(sid, answer):
-                yield f"`why waiting` answers '{answer}', but {sid} runs on {self.real.operator.find_nodes(sid)}"
+                yield f"`why` answers '{answer.text}', but {sid} runs on {self.real.operator.find_nodes(sid)}"
         for metric, labels, value in list_state_samples(view.nodes, view.services):
             if not self._is_true_sample(metric, labels, value):
                 yield f"the metric {metric}{labels} is {value:g}"
@@ -191,12 +191,13 @@ class TruthChecker:
         has_registered = name in self.sim.clones.registering and bool(self.sim.nodes[name].daemons)
         return has_registered and (name, sid) in self._lost_at_boot
 
-    def _is_true_answer(self, sid: str, answer: str) -> bool:
-        """Whether an answer of ``why waiting`` gives a reason, or else the place of a service that is as requested."""
+    def _is_true_answer(self, sid: str, answer: Answer) -> bool:
+        """Whether an answer of ``why`` gives a reason, or else the place of a service that is as requested."""
         nodes, resource = self.real.operator.find_nodes(sid), self.real.operator.resources.get(sid)
-        if "waits for nothing" not in answer or resource is None or resource.state == "ignored":
+        if answer.obstacles or resource is None or resource.state == "ignored":
             return True
-        return re.findall(r"it runs on ([\w-]+)", answer) == nodes and bool(nodes) == (resource.state == "started")
+        opening = answer.text.partition(". ")[0]
+        return re.findall(r" on ([\w-]+)", opening) == nodes and bool(nodes) == (resource.state == "started")
 
     def _is_true_sample(self, metric: str, labels: Sequence[str], value: float) -> bool:
         find_nodes = self.real.operator.find_nodes

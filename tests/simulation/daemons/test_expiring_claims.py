@@ -9,8 +9,8 @@ import pytest
 
 from hacore.admin.api.cluster import Planner
 from hacore.admin.explain.codes import WarningCode
-from hacore.admin.explain.pending import explain_waiting
 from hacore.admin.explain.state_metrics import list_state_samples
+from hacore.admin.explain.why import explain
 from hacore.core.daemons.defects import LRM_START_S
 from hacore.core.documents.rules import StartOrder
 from hacore.core.documents.schema import SETTINGS
@@ -37,7 +37,7 @@ def assert_shown_as_unknown(cluster: CheckedCluster, sid: str) -> None:
     samples = list(list_state_samples(view.nodes, view.services))
     assert (view.services[sid].observed, view.services[sid].running) == ("unknown", False)
     assert WarningCode.REPORT_OUTDATED in cluster.list_warnings(sid)
-    assert f"it is unknown whether {sid} runs" in explain_waiting(view, ClusterHistory(), sid).short
+    assert f"It is unknown whether {sid} runs" in explain(view, ClusterHistory(), sid).text
     assert ("hacore_service_running", [sid], False) in samples
     assert ("hacore_service_state", [sid, view.services[sid].node, "unknown"], 1) in samples
 
@@ -99,7 +99,7 @@ def test_monitor_that_hangs_is_named_also_after_the_expiry() -> None:
     cluster.sim.services.faults.operations["n1", APP, ANY, "monitor"] = "times_out"
     cluster.sim.run(TIMING.monitor_s + 35)  # the second of three tries
     assert_shown_as_unknown(cluster, APP)
-    assert "because it is unobserved: " in explain_waiting(cluster.checker.read_view(), ClusterHistory(), APP).short
+    assert "because it is unobserved: " in explain(cluster.checker.read_view(), ClusterHistory(), APP).text
 
 
 def test_exit_is_shown_while_the_stop_waits_for_a_mount() -> None:

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from hacore.admin.api.status_reader import build_status
 from hacore.admin.explain.cluster_view import ClusterView, ServiceStatus
-from hacore.admin.explain.pending import explain_waiting
+from hacore.admin.explain.why import explain
 from hacore.core.documents.schema import RULES, Resource, lrm_key
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import Snapshot
@@ -135,8 +135,8 @@ def test_start_order_waits_for_health_and_a_stop_does_not() -> None:
     cluster.operator.configure("ct:3", Resource("n3"))
     cluster.assert_never(15, lambda: bool(cluster.operator.find_nodes("ct:3")))
     assert (cluster.show("ct:2").health, cluster.show("ct:2").running) == ("starting", False)
-    answer = explain_waiting(ClusterView(cluster.snapshot, 0), ClusterHistory(), "ct:2")
-    assert "has not passed its health check yet: timed out" in answer.short
+    answer = explain(ClusterView(cluster.snapshot, 0), ClusterHistory(), "ct:2")
+    assert "has not passed its health check yet: timed out" in answer.text
     cluster.operator.request("ct:2", "stopped")
     cluster.wait_until(5, lambda: cluster.operator.service_state("ct:2") == "stopped")
     cluster.sim.services.never_healthy.clear()

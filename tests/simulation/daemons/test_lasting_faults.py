@@ -685,15 +685,15 @@ def test_wrong_reason_in_the_history_violates_calm(monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr("hacore.node.history.observer._explain_move", lambda *_: "an operator requested it")
     cluster = CheckedCluster()
     cluster.sim.run(2)
-    with pytest.raises(ViolationError, match=r"Calm: .*n3 was in maintenance.* but the history has"):
+    with pytest.raises(ViolationError, match=r"Calm: .*n3 was drained.* but the history has"):
         cluster.give("enable-node-maintenance n3")
 
 
-def test_wrong_answer_of_why_waiting_violates_truth(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("hacore.admin.explain.pending.find_obstacles", lambda *_: [])
+def test_wrong_answer_of_why_violates_truth(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hacore.admin.explain.why.find_obstacles", lambda *_: [])
     cluster = CheckedCluster()
     cluster.give("shutdown-cluster")
-    with pytest.raises(ViolationError, match=f"Truth: `why waiting` answers '{APP} waits for nothing"):
+    with pytest.raises(ViolationError, match=f"Truth: `why` answers '{APP} is stopped"):
         cluster.checker.check_truth()
 
 

@@ -2,28 +2,28 @@
 
 from __future__ import annotations
 
-import json
+import re
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner, Result
 
-from hacore import Cluster
-from hacore.admin.cli import main
+from hacore.admin.api.status_reader import StatusReader
+from hacore.admin.api.store_access import connect_store, read_unchecked
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.pending import explain_waiting
-from hacore.admin.explain.why import Answer
+from hacore.admin.explain.incidents import explain_move
+from hacore.admin.explain.why import Answer, explain
 from hacore.core.documents.rules import parse_rules
 from hacore.core.documents.schema import RESOURCES, RULES, Resource, dump
-from hacore.core.errors import NotFoundError
 from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.requests import Snapshot
-from hacore.node.history.cluster_history import ClusterHistory
+from hacore.node.history.cluster_history import ClusterHistory, read_heartbeat_s
+from hacore.node.history.history_store import read_history
 from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.simulator import Simulator
 from tests.simulation.recorded_history import record_history
 from tests.simulation.tracing import traced_in_long_tests
+from tests.unit.cli.transcript import compare_with_golden
 
 pytestmark = traced_in_long_tests
 SERVICES = {"vm:1": "n1", "vm:2": "n2", "ct:3": "n3"}
@@ -41,13 +41,25 @@ def simulate(directory: Path, action: Action, seconds: float = 25.0, if_isolated
     return sim
 
 
-def ask(directory: Path, question: str) -> Answer:
-    """Return the answer to the words after ``hacore why``."""
-    method, subject = question.split()
-    with Cluster.open(directory) as cluster:
-        answer: Answer = getattr(cluster.why(), method)(subject)
-    assert [step.at for step in answer.then] == sorted(step.at for step in answer.then)
+def read_evidence(directory: Path) -> tuple[ClusterView, ClusterHistory]:
+    """Return the cluster as it was at its last heartbeat, and its history."""
+    with connect_store(directory) as store:
+        documents = read_unchecked(store)
+        now_s = max(read_heartbeat_s(documents, node) for node in ClusterView(documents, 0.0).nodes)
+        return ClusterView(documents, now_s), read_history(store)
+
+
+def ask(directory: Path, subject: str) -> Answer:
+    """Return the answer of ``hacore why SUBJECT``."""
+    answer = explain(*read_evidence(directory), subject)
+    assert [step.at_s for step in answer.timeline] == sorted(step.at_s for step in answer.timeline)
+    assert not re.search(r"CRM|LRM|master|heartbeat|\[", answer.text)
     return answer
+
+
+def stop_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let commands see a recorded cluster as if it still ran."""
+    monkeypatch.setattr(StatusReader, "read_view", lambda reader: read_evidence(reader.directory)[0])
 
 
 def give_command(text: str) -> Action:
@@ -125,8 +137,8 @@ def kill_lrm_for_long(sim: Simulator) -> None:
 # ------------------------------------------------------------------------------------------------------- fencing
 
 FENCING_CASES: dict[str, tuple[Action, str]] = {
-    "cut off": (lambda sim: sim.cut("n2"), "after it stopped responding. The LRM of n2 had to give up vm:2"),
-    "power": (lambda sim: sim.power_off("n2", "power"), "after it stopped responding."),
+    "cut off": (lambda sim: sim.cut("n2"), "after it stopped answering at 00:00:0.. n2 had to give up vm:2"),
+    "power": (lambda sim: sim.power_off("n2", "power"), "after it stopped answering at 00:00:0"),
     "shutdown": (lambda sim: sim.shut_down("n2", "shutdown"), "after it was shut down."),
     "command": (give_command("fence n2"), "because an operator requested it."),
 }
@@ -137,21 +149,21 @@ FENCING_CASES: dict[str, tuple[Action, str]] = {
 def test_fencing_is_explained(case: str, tmp_path: Path) -> None:
     action, text = FENCING_CASES[case]
     simulate(tmp_path, action)
-    answer = ask(tmp_path, "fenced n2")
-    assert answer.short.startswith(f"n2 was fenced, {text}")
-    texts = [step.text for step in answer.then]
+    answer = ask(tmp_path, "n2")
+    assert re.search(f"It was fenced at [^,]*, {text}", answer.text)
+    texts = [step.text for step in answer.timeline]
     before = "unknown" if case == "shutdown" else "online"  # a node that has departed is offline at once
     assert sum(f"changed n2 from {before}" in text for text in texts) == 1, texts
     assert any("vm:2 from fence to recovery to started" in text for text in texts), texts
 
 
-RESET = "The watchdog of n2 reset the machine, because its LRM"
+RESET = "The watchdog reset n2, because hacore"
 RESET_CASES: dict[str, tuple[Action, str]] = {
-    "hanging LRM": (pause("lrm"), f". {RESET} did not extend its deadline."),
-    "killed LRM": (kill_lrm_for_long, f". {RESET} had ended, and no new one took over in time."),
-    "failed kill": (combine(cut_all, resist_kills), "could not verify the end of vm:2"),
+    "hanging LRM": (pause("lrm"), f". {RESET} had stopped feeding it."),
+    "killed LRM": (kill_lrm_for_long, f". {RESET} had ended, and was not back in time."),
+    "failed kill": (combine(cut_all, resist_kills), "could not verify that this worked"),
     "shared storage": (combine(lambda sim: sim.cut("n2"), share_storage), "vm:2 may have pending writes"),
-    "command": (give_command("fence n2"), "give up vm:2 (the master had marked n2 for fencing)"),
+    "command": (give_command("fence n2"), "give up vm:2, because it was being fenced"),
 }
 
 
@@ -160,16 +172,19 @@ RESET_CASES: dict[str, tuple[Action, str]] = {
 def test_reset_is_explained(case: str, tmp_path: Path) -> None:
     action, text = RESET_CASES[case]
     simulate(tmp_path, action, 12.0, if_isolated="kill")  # these resets happen all the same
-    answer = ask(tmp_path, "fenced n2")
-    assert text in answer.short
-    assert RESET in answer.short
-    assert "again since" not in answer.short
+    answer = ask(tmp_path, "n2")
+    assert text in answer.text
+    assert RESET in answer.text
+    assert "again since" not in answer.text
 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize(
     ("off_s", "ending"),
-    [(15.0, "a new boot id, and no record of a reset."), (0.1, "for an unknown reason; see `hacore history n2`.")],
+    [
+        (15.0, "it has booted since, and has no record of a reset."),
+        (0.1, "for an unknown reason; see `hacore history n2`."),
+    ],
 )
 def test_earlier_reset_does_not_explain_a_power_loss(off_s: float, ending: str, tmp_path: Path) -> None:
     """After the short power loss, the node is back before a master marks it."""
@@ -184,7 +199,7 @@ def test_earlier_reset_does_not_explain_a_power_loss(off_s: float, ending: str, 
         sim.boot("n2")
 
     simulate(tmp_path, reset_and_lose_power, 5.0)
-    answer = ask(tmp_path, "fenced n2").short
+    answer = ask(tmp_path, "n2").text
     assert answer.endswith(ending)
     assert (RESET in answer) == (off_s < 1)
 
@@ -201,22 +216,27 @@ def test_reset_after_an_earlier_fencing_is_the_answer(tmp_path: Path) -> None:
         pause("lrm")(sim)
 
     simulate(tmp_path, lose_power_and_reset, 12.0)
-    assert ask(tmp_path, "fenced n2").short.startswith(f"n2 was reset. {RESET}")
+    assert re.search(f"It was reset at [^.]*. {RESET}", ask(tmp_path, "n2").text)
 
 
 # ------------------------------------------------------------------------------------------------------- outages
 
 STORE_DOWN = lose_store("n1", "n2", "n3")
-KEPT, KILLED = "n2 kept its services, and renewed its lock again", "n2 gave up its services, and needed no reset"
+KEPT, KILLED = "It kept its services through an outage", "It gave up its services without a reset"
 OUTAGE_CASES: dict[str, tuple[Action, float, str, str]] = {
-    "survived": (lose_store("n1", "n2", "n3", seconds=6.0), 9.0, KEPT, "n1, n2 and n3 extended the lease of n2"),
-    "ongoing": (STORE_DOWN, 6.0, "n2 did not renew its lock in time", "extended the lease of n2"),
-    "resumed": (kill("lrm"), 5.0, KEPT, "the LRM of n2 resumed"),
-    "marked": (give_command("fence n2"), 7.0, "n2 needed a reset", "(the master had marked n2 for fencing)"),
-    "request lost": (combine(STORE_DOWN, isolate_peers), 5.0, KILLED, "n1 and n3 did not extend its lease"),
-    "peer down": (combine(STORE_DOWN, lambda sim: sim.power_off("n1", "power")), 5.0, KILLED, "n1 did not extend"),
-    "reset needed": (combine(cut_all, share_storage), 7.0, "n2 needed a reset", "vm:2 may have pending writes"),
-    "reset": (combine(cut_all, resist_kills), 7.0, "n2 needed a reset", "could not verify the end of vm:2"),
+    "survived": (
+        lose_store("n1", "n2", "n3", seconds=6.0),
+        9.0,
+        KEPT,
+        "n1, n2 and n3 agreed that it keeps its services",
+    ),
+    "ongoing": (STORE_DOWN, 6.0, "It had an outage", "agreed that it keeps its services"),
+    "resumed": (kill("lrm"), 5.0, KEPT, "hacore crashed on n2, and was back in time"),
+    "marked": (give_command("fence n2"), 7.0, "It was fenced", "because it was being fenced"),
+    "request lost": (combine(STORE_DOWN, isolate_peers), 5.0, KILLED, "no agreement from n1 and n3"),
+    "peer down": (combine(STORE_DOWN, lambda sim: sim.power_off("n1", "power")), 5.0, KILLED, "no agreement from n1"),
+    "reset needed": (combine(cut_all, share_storage), 7.0, "It was reset", "vm:2 may have pending writes"),
+    "reset": (combine(cut_all, resist_kills), 7.0, "It was reset", "could not verify that this worked"),
 }
 
 
@@ -225,9 +245,9 @@ OUTAGE_CASES: dict[str, tuple[Action, float, str, str]] = {
 def test_outage_is_explained(case: str, tmp_path: Path) -> None:
     action, seconds, result, text = OUTAGE_CASES[case]
     simulate(tmp_path, action, seconds, if_isolated="kill")
-    answer = ask(tmp_path, "outage n2")
-    assert answer.short.startswith(result)
-    assert text in answer.short
+    answer = ask(tmp_path, "n2")
+    assert result in answer.text
+    assert text in answer.text
 
 
 # --------------------------------------------------------------------------------------------------------- moves
@@ -253,12 +273,12 @@ def restrict_while_disarmed(sim: Simulator) -> None:
 
 MOVE_CASES: dict[str, tuple[Action, str, str]] = {
     "power": (lambda sim: sim.power_off("n2", "power"), "vm:2", "It ran again "),
-    "fence": (lambda sim: sim.cut("n2"), "vm:2", "n2 was fenced, after it stopped responding"),
+    "fence": (lambda sim: sim.cut("n2"), "vm:2", "n2 was fenced, after it stopped answering"),
     "shutdown": (lambda sim: sim.shut_down("n2", "shutdown"), "vm:2", "n2 was fenced, after it was shut down"),
     "command": (give_command("migrate vm:1 n3"), "vm:1", "an operator requested it"),
-    "maintenance": (give_command("enable-node-maintenance n2"), "vm:2", "n2 was in maintenance"),
+    "maintenance": (give_command("enable-node-maintenance n2"), "vm:2", "n2 was drained"),
     "rule": (lambda sim: restrict_nodes(sim, n3=1), "vm:2", "rule only: vm:2 on n3=1 only."),
-    "rule, after a disarm": (restrict_while_disarmed, "vm:2", "to n3: rule only: vm:2 on n3=1 only."),
+    "rule, after a disarm": (restrict_while_disarmed, "vm:2", "UTC: rule only: vm:2 on n3=1 only."),
     "failed start": (fail_start, "vm:2", "its start failed on n2"),
 }
 COLD_MOVES = {"power", "fence", "shutdown"}
@@ -270,10 +290,12 @@ COLD_MOVES = {"power", "fence", "shutdown"}
 def test_move_is_explained(case: str, tmp_path: Path) -> None:
     action, sid, text = MOVE_CASES[case]
     simulate(tmp_path, action)
-    answer = ask(tmp_path, f"moved {sid}")
-    assert answer.short.startswith(f"{sid} moved from {SERVICES[sid]} to ")
-    assert text in answer.short
-    assert any(sentence.text.startswith(f"{sid} runs on") for sentence in answer.then) == (case in COLD_MOVES)
+    view, history = read_evidence(tmp_path)
+    answer = explain_move(history, view.snapshot, sid, view.time_of_day_s)
+    assert answer
+    assert answer.text.startswith(f"It moved from {SERVICES[sid]} to ")
+    assert text in answer.text
+    assert any(step.text.startswith(f"{sid} started on") for step in answer.steps) == (case in COLD_MOVES)
 
 
 def test_removal_is_not_a_move(tmp_path: Path) -> None:
@@ -282,7 +304,10 @@ def test_removal_is_not_a_move(tmp_path: Path) -> None:
         sim.schedule(15.0, lambda: sim.write(RESOURCES, {}))
 
     simulate(tmp_path, migrate_and_remove, 20.0)
-    assert ask(tmp_path, "moved vm:1").short.startswith("vm:1 moved from n1 to n3: ")
+    view, history = read_evidence(tmp_path)
+    answer = explain_move(history, view.snapshot, "vm:1", view.time_of_day_s)
+    assert answer
+    assert answer.text.startswith("It moved from n1 to n3 ")
 
 
 def test_return_after_maintenance_is_explained(tmp_path: Path) -> None:
@@ -291,8 +316,8 @@ def test_return_after_maintenance_is_explained(tmp_path: Path) -> None:
         sim.schedule(15.0, lambda: give_command("disable-node-maintenance n2")(sim))
 
     simulate(tmp_path, maintain, 25.0)
-    answer = ask(tmp_path, "moved vm:2")
-    assert answer.short == "vm:2 moved from n1 to n2: the maintenance of n2 ended, and vm:2 returns."
+    answer = ask(tmp_path, "vm:2")
+    assert re.search(r"It moved from n1 to n2 at .*: n2 was resumed after a drain, and vm:2 returns\.$", answer.text)
 
 
 # -------------------------------------------------------------------------------------------------------- waiting
@@ -344,26 +369,26 @@ def lose_listed_nodes(sim: Simulator) -> None:
 
 def ask_waiting(sim: Simulator, sid: str) -> str:
     view = ClusterView(Snapshot(sim.store.documents, sim.store.revision), sim.now)
-    return explain_waiting(view, ClusterHistory(), sid).short
+    return explain(view, ClusterHistory(), sid).text
 
 
 PENDING_CASES: dict[str, tuple[Action, float, str, str]] = {
-    "nothing": (lambda _: None, 2.0, "", "the cluster waits for nothing."),
+    "nothing": (lambda _: None, 2.0, "", "The cluster waits for nothing."),
     "a fence": (
         *(lambda sim: sim.power_off("n2", "power"), 7.0, ""),
-        "n2 is being fenced ... vm:2 on n2: requested started, now in state fence",
+        "vm:2 is unknown ... n2 is being fenced",
     ),
     "a listed node": (lose_listed_nodes, 30.0, "vm:2", "lists no running node, only n2 and n3 ... fencing confirm n2"),
     "a place": (
         *(lose_node_without_spare, 25.0, "vm:2"),
-        "in state recovery ... vm:2 cannot run on n1, n3: a strict rule does not allow vm:2 on n1, n3",
+        "vm:2 is waiting ... vm:2 cannot run on n1, n3: a strict rule does not allow vm:2 on n1, n3",
     ),
     "a place during maintenance": (
         *(maintain_without_spare, 25.0, ""),
         "a strict rule does not allow vm:2 on n1, n3 ... the maintenance of n2 waits for vm:2 to leave",
     ),
-    "an operator": (fail_stop, 30.0, "vm:2", "in state error"),
-    "a slow stop": (hang_stop, 5.0, "vm:2", "requested stopped, now in state request_stop"),
+    "an operator": (fail_stop, 30.0, "vm:2", "vm:2 has FAILED on n2"),
+    "a slow stop": (hang_stop, 5.0, "vm:2", "vm:2 is stopping on n2"),
     "a confirmation": (lose_node_during_update, 20.0, "vm:2", "hacore fencing confirm n2"),
     "a reboot": (
         *(reboot_without_return, 20.0, "vm:2"),
@@ -380,7 +405,7 @@ PENDING_CASES: dict[str, tuple[Action, float, str, str]] = {
         lambda sim: Operator(sim).configure("vm:2", Resource("n2", "stopped", lock="backup")),
         *(25.0, "vm:2", "vm:2 is left alone on n2 until"),
     ),
-    "nothing, as it is requested stopped": (request_state("stopped"), 15.0, "vm:2", "waits for nothing: it is stopped"),
+    "nothing, as it is requested stopped": (request_state("stopped"), 15.0, "vm:2", "vm:2 is stopped, as requested"),
 }
 
 
@@ -389,41 +414,49 @@ PENDING_CASES: dict[str, tuple[Action, float, str, str]] = {
 def test_waiting_is_explained(case: str, tmp_path: Path) -> None:
     action, seconds, sid, short = PENDING_CASES[case]
     answer = ask_waiting(simulate(tmp_path, action, seconds), sid)
-    assert all(part in answer for part in short.split(" ... ")), answer
+    assert all(part.lower() in answer.lower() for part in short.split(" ... ")), answer
 
 
 def test_confirmation_ends_the_wait_for_a_listed_node(tmp_path: Path) -> None:
     confirm = combine(lose_listed_nodes, lambda sim: sim.schedule(28.0, lambda: Operator(sim).confirm_off("n2")))
-    assert ask_waiting(simulate(tmp_path, confirm, 35.0), "vm:2") == "vm:2 waits for nothing: it runs on n1."
+    assert ask_waiting(simulate(tmp_path, confirm, 35.0), "vm:2") == "vm:2 is running on n1."
 
 
-def test_events_that_did_not_happen_are_refused(tmp_path: Path) -> None:
-    sim = simulate(tmp_path, lambda _: None, 2.0)
-    for question, text in {
-        "fenced n2": "no fencing of n2",
-        "fenced n9": "no node n9, only n1, n2, n3",
-        "outage n2": "no outage of n2",
-        "moved vm:1": "no move of vm:1",
-        "moved vm:9": "no service vm:9",
-    }.items():
-        with pytest.raises(NotFoundError, match=text):
-            ask(tmp_path, question)
-    with pytest.raises(NotFoundError, match="no service vm:9"):
-        ask_waiting(sim, "vm:9")
+def crash(sim: Simulator) -> None:
+    sim.nodes["n2"].running.discard("vm:2")
 
 
-def test_command_and_exit_codes(tmp_path: Path) -> None:
-    def run_why(*words: str) -> Result:
-        return CliRunner().invoke(main, ["-C", str(tmp_path), "why", *words])
+def lose_power_for_a_while(sim: Simulator) -> None:
+    sim.power_off("n2", "power")
+    sim.schedule(15.0, lambda: sim.boot("n2"))
 
-    simulate(tmp_path, lambda sim: sim.cut("n2"))
-    explained = run_why("fenced", "n2")
-    assert explained.exit_code == 0, explained.output
-    assert explained.output.startswith("n2 was fenced, after it stopped responding.")
-    assert run_why("outage", "n2").output.startswith("n2 needed a reset")
-    assert json.loads(run_why("fenced", "n2", "--json").output).keys() == {"short", "at", "date", "then", "missing"}
-    refused = run_why("moved", "vm:1")
-    assert (refused.exit_code, refused.output.count("\n")) == (1, 1)
+
+SITUATIONS: dict[str, tuple[Action, float, str]] = {
+    "all is well": (lambda _: None, 2.0, ",vm:1,n1,vn:1,n22,other,moved vm:1,fenced n2,waiting"),
+    "n2 has just lost its power": (lambda sim: sim.power_off("n2", "power"), 7.0, ",vm:2,n2"),
+    "n2 has lost its power, and is back": (lose_power_for_a_while, 20.0, "vm:2,n2,vm:2 --verbose"),
+    "n2 was cut off": (lambda sim: sim.cut("n2"), 15.0, "n2"),
+    "the store was down for 6 s": (lose_store("n1", "n2", "n3", seconds=6.0), 12.0, "n2"),
+    "vm:2 has crashed once": (crash, 12.0, "vm:2"),
+    "vm:2 cannot start anywhere": (fail_start, 25.0, ",vm:2"),
+    "vm:2 cannot be stopped": (fail_stop, 30.0, "vm:2"),
+    "vm:2 is allowed only on a lost node": (lose_node_without_spare, 20.0, "vm:2"),
+    "vm:2 was stopped": (request_state("stopped"), 5.0, "vm:2"),
+    "n2 is drained": (give_command("enable-node-maintenance n2"), 8.0, "vm:2,n2"),
+}
+
+
+@pytest.mark.thorough
+def test_output(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    stop_time(monkeypatch)
+    with compare_with_golden("why", tmp_path) as transcript:
+        for situation, (action, seconds, questions) in SITUATIONS.items():
+            for file in tmp_path.glob("store.db*"):
+                file.unlink()
+            simulate(tmp_path, action, seconds)
+            transcript.note(situation)
+            for question in questions.split(","):
+                transcript.run(f"why {question}".strip())
 
 
 def test_fencing_after_a_failed_stop(tmp_path: Path) -> None:
@@ -432,4 +465,4 @@ def test_fencing_after_a_failed_stop(tmp_path: Path) -> None:
         Operator(sim).configure("vm:2", Resource("n2", "stopped", fence_if_stuck=True))
 
     simulate(tmp_path, request_stop)
-    assert "because vm:2 could not be stopped there" in ask(tmp_path, "fenced n2").short
+    assert "because vm:2 could not be stopped there" in ask(tmp_path, "n2").text

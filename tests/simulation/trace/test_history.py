@@ -2,31 +2,27 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 from functools import partial
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner
 from msgspec.structs import replace
 
 from hacore import Cluster
-from hacore.admin.api.store_access import connect_store, read_unchecked
-from hacore.admin.cli import main
-from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.pending import explain_waiting
-from hacore.core.documents.schema import STATUS, Resource
-from hacore.core.errors import NotFoundError
-from hacore.node.history.cluster_history import DAY_S, FAILOVERS, MAX_BYTES, ClusterHistory
+from hacore.admin.api.store_access import connect_store
+from hacore.core.documents.schema import STATUS
+from hacore.node.history.cluster_history import DAY_S, FAILOVERS, MAX_BYTES
 from hacore.node.history.history_store import append, read_history
 from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.simulator import Simulator
 from tests.simulation.recorded_history import record_history
-from tests.simulation.trace.test_explain import SERVICES, Action, ask, give_command, lose_store
+from tests.simulation.trace.test_explain import SERVICES, Action, ask, give_command
 from tests.simulation.tracing import untraced
+from tests.unit.cli.transcript import compare_with_golden
 
 pytestmark = untraced
-NODES = ("n1", "n2", "n3")
 SID_BY_NODE = {node: sid for sid, node in SERVICES.items()}
 
 
@@ -66,23 +62,27 @@ def copied(power_cut: tuple[Path, str, str], tmp_path: Path) -> tuple[Path, str]
 
 def test_death_of_the_master_is_explained(power_cut: tuple[Path, str, str]) -> None:
     directory, old, new = power_cut
-    sid, reason = SID_BY_NODE[old], f"{old} was fenced, after it stopped responding."
-    moved, fenced = ask(directory, f"moved {sid}"), ask(directory, f"fenced {old}")
-    assert moved.short.startswith(f"{sid} moved from {old} to {new}: {reason} It ran again ")
-    assert fenced.short.startswith(f"{reason} The whole machine went down")
+    moved, fenced = ask(directory, SID_BY_NODE[old]), ask(directory, old)
+    assert re.search(f"It moved from {old} to {new} at .*: {old} was fenced, after it stopped answering", moved.text)
+    assert "The whole machine went down" in fenced.text
     for answer in (moved, fenced):
-        beats = [step.at for step in answer.then if step.text.endswith("heartbeat for the last time")]
+        beats = [step.at_s for step in answer.timeline if step.text.endswith("heartbeat for the last time")]
         assert beats == [pytest.approx(4.0, abs=0.5)], "the time of the power cut, by the simulated clock"
-        assert any(f"became master in place of {old}" in step.text for step in answer.then)
-    with pytest.raises(NotFoundError, match=f"the history has no fencing of {new}"):
-        ask(directory, f"fenced {new}")
+        assert any(f"became master in place of {old}" in step.text for step in answer.timeline)
+    assert "No fencing, reset or outage" in ask(directory, new).text
+
+
+def test_output(power_cut: tuple[Path, str, str]) -> None:
+    directory, old, _ = power_cut
+    with compare_with_golden("history", directory) as transcript:
+        transcript.note(f"{old} has lost its power, and is back")
+        for line in ("history", "history -n 2", f"history {SID_BY_NODE[old]} --verbose"):
+            transcript.run(line)
 
 
 def test_history_can_be_filtered(power_cut: tuple[Path, str, str]) -> None:
     directory, old, new = power_cut
     sid = SID_BY_NODE[old]
-    output = CliRunner().invoke(main, ["-C", str(directory), "history"]).output
-    assert f"{sid} moved from {old} to {new}: {old} was fenced, after it stopped responding\n" in output
     with Cluster.open(directory) as cluster:
         entries = cluster.history(sid).entries
         assert all(sid in entry.services for entry in entries)
@@ -95,7 +95,7 @@ def test_history_can_be_filtered(power_cut: tuple[Path, str, str]) -> None:
 def test_failover_is_explained_after_a_month_of_storms(copied: tuple[Path, str]) -> None:
     """The storms repeat all events, on the same nodes, for another service."""
     directory, old = copied
-    before = ask(directory, f"moved {SID_BY_NODE[old]}")
+    before = ask(directory, SID_BY_NODE[old])
     with connect_store(directory) as store:
         entries = read_history(store).entries
         storms = [
@@ -112,8 +112,8 @@ def test_failover_is_explained_after_a_month_of_storms(copied: tuple[Path, str])
         for key in MAX_BYTES:
             append(store, key, [entry for entry in storms if entry.document == key])
         assert FAILOVERS in read_history(store).dropped_until_s
-    after = ask(directory, f"moved {SID_BY_NODE[old]}")
-    assert (after.short.partition(".")[0], after.date) == (before.short.partition(".")[0], before.date)
+    after = ask(directory, SID_BY_NODE[old])
+    assert (after.text.split(". ")[:2], after.at_s) == (before.text.split(". ")[:2], before.at_s)
 
 
 def test_lost_decisions_are_named(copied: tuple[Path, str]) -> None:
@@ -122,14 +122,9 @@ def test_lost_decisions_are_named(copied: tuple[Path, str]) -> None:
         kept = [e for e in read_history(store).entries if e.document == FAILOVERS and e.states[-1] != "fence"]
         store.transact({}, {FAILOVERS: None})
         append(store, FAILOVERS, kept)
-    answer = ask(directory, f"fenced {old}")
-    assert answer.short == f"{old} was fenced."
-    assert answer.missing[0].startswith(f"the decision that marked {old}")
-
-
-def configure_stuck(sim: Simulator) -> None:
-    Operator(sim).configure("vm:2", Resource("n2", "stopped", fence_if_stuck=True))
-    sim.services.stuck.add("vm:2")
+    answer = ask(directory, old)
+    assert re.search(r"It was fenced at [\d:]+ UTC\.$", answer.text)
+    assert answer.missing[0].startswith(f"the decision to fence {old}")
 
 
 def lose_answers(sim: Simulator) -> None:
@@ -139,35 +134,11 @@ def lose_answers(sim: Simulator) -> None:
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize(
-    ("action", "seconds", "question", "expected"),
-    [
-        (give_command("relocate vm:2 n3"), 4, "moved vm:2", "vm:2 moved from n2 to n3: an operator requested it."),
-        (give_command("enable-node-maintenance n2"), 5, "moved vm:2", ": n2 was in maintenance."),
-        (give_command("fence n2"), 2, "fenced n2", "n2 is being fenced, because an operator requested it."),
-        (configure_stuck, 4, "fenced n2", "fenced, because vm:2 could not be stopped there"),
-        (lose_store(*NODES, seconds=5), 8, "outage n2", "n2 kept its services, and renewed its lock again after 5."),
-        (lambda sim: sim.cut("n2"), 5, "outage n2", "needed a reset: the LRM of n2 had to give up vm:2 (it"),
-    ],
-)
-def test_causes_are_named(tmp_path: Path, action: Action, seconds: float, question: str, expected: str) -> None:
-    simulate(tmp_path, action, seconds)
-    assert expected in ask(tmp_path, question).short
+def test_fencing_in_progress_is_explained(tmp_path: Path) -> None:
+    simulate(tmp_path, give_command("fence n2"), 2.0)
+    assert re.match("n2 is being fenced.* Its fencing began .*an operator requested it", ask(tmp_path, "n2").text)
 
 
 def test_decision_whose_answer_was_lost_is_recorded(tmp_path: Path) -> None:
     simulate(tmp_path, lose_answers, 8.0)
-    assert ask(tmp_path, "moved vm:2").short.endswith("an operator requested it.")
-
-
-def test_waiting_is_explained_from_the_documents(tmp_path: Path) -> None:
-    simulate(tmp_path, lambda sim: sim.power_off("n2", "power"), 6.0)
-    with connect_store(tmp_path) as store:
-        documents = read_unchecked(store)
-
-    def explain(sid: str, *, has_master: bool = True) -> str:
-        return explain_waiting(ClusterView(documents, 0.0, has_master), ClusterHistory(), sid).short
-
-    assert explain("vm:1") == "vm:1 waits for nothing: it runs on n1."
-    assert "vm:2 on n2: requested started, now in state fence" in explain("vm:2")
-    assert "is master, but does not renew its lock" in explain("vm:1", has_master=False)
+    assert ask(tmp_path, "vm:2").text.endswith("an operator requested it.")

@@ -6,6 +6,7 @@ printed. This module imports only the standard library, so that it cannot share 
 
 from __future__ import annotations
 
+import json
 import re
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -355,18 +356,18 @@ def _judge_node(name: str, node: Node, report: Report) -> str:
     return "" if is_true else f"{name} is shown as {state} with the warnings {sorted(codes)}, but is {node}"
 
 
-def check_why_waiting(service: Service, runs: Sequence[Run], answer: str, status: Report) -> Iterator[str]:
-    """`hacore why waiting` names an obstacle only with a warning, and otherwise where the service runs."""
+def check_why(service: Service, runs: Sequence[Run], answer: str, status: Report) -> Iterator[str]:
+    """`hacore why --json` names an obstacle only with a warning, and otherwise where the service runs."""
     sid, place = service.sid, locate(service, runs)
-    answer = " ".join(answer.split())
-    if f"{sid} waits: " in answer:
+    found = json.loads(answer) if answer.startswith("{") else {"obstacles": [], "text": ""}
+    if found["obstacles"]:
         is_true = status.has_warning_for(sid)
     elif place:
-        is_true = f"{sid} waits for nothing: it runs on {place}" in answer
+        is_true = found["text"].startswith(f"{sid} is running on {place}.")
     else:
-        is_true = service.requested != "started" and f"{sid} waits for nothing: it is stopped" in answer
+        is_true = service.requested != "started" and found["text"].startswith(f"{sid} is stopped")
     if not is_true:
-        yield f"Truth of why waiting: {sid} runs on {place}, but the answer is: {answer}"
+        yield f"Truth of why: {sid} runs on {place}, but the answer is: {answer}"
 
 
 def check_status_without_store(runs: Sequence[Run], text: str) -> Iterator[str]:

@@ -394,10 +394,10 @@ class Lab:
     def _check_other_answers(self, runs: list[Run], status: checker.Report) -> Iterator[str]:
         metrics, moved = self.spawn("cluster", "metrics"), {}
         steady = {sid: service for sid, service in self.world.services.items() if not service.is_crashing}
-        answers = {sid: self.spawn(f"why waiting {sid}") for sid in steady}
+        answers = {sid: self.spawn(f"why {sid} --json") for sid in steady}
         yield from checker.check_report(self.world, runs, checker.parse_metrics(finish(metrics, None)))
         for sid, service in steady.items():
-            yield from checker.check_why_waiting(service, runs, finish(answers[sid], None), status)
+            yield from checker.check_why(service, runs, finish(answers[sid], None), status)
             before, now = checker.locate(service, self._settled_runs), checker.locate(service, runs)
             if before and now and before != now:
                 moved[sid] = now

@@ -51,7 +51,7 @@ def test_reboot_does_not_end_the_maintenance(lab: Lab) -> None:
     lab.power_on("node3")
     lab.wait_until("proc:pinned runs again", lambda: lab.locate("proc:pinned"))
     lab.settle()
-    assert "maintenance of node3 ended" not in lab.run("history proc:web")
+    assert "node3 was resumed after a drain" not in lab.run("history proc:web")
 
 
 def test_drain_whose_stop_fails_half_way_is_not_repeated(lab: Lab) -> None:

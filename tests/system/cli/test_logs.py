@@ -14,7 +14,7 @@ def write_log(cluster: FakeCluster, node: str, text: str) -> None:
 
 
 def test_machine_shows_its_own_log(populated_cluster: FakeCluster) -> None:
-    assert "hacore why waiting proc:web" in populated_cluster.run_refused("logs", "proc:web")
+    assert "hacore why proc:web" in populated_cluster.run_refused("logs", "proc:web")
     write_log(populated_cluster, "node1", "elsewhere\n")
     write_log(populated_cluster, "node2", "one\ntwo\nthree\n")
     (populated_cluster.directory / CONFIG_NAME).write_text('node = "node2"')

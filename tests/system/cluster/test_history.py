@@ -1,6 +1,7 @@
 """The history on whole nodes with etcd."""
 
 import json
+import re
 from contextlib import closing
 from pathlib import Path
 
@@ -31,22 +32,20 @@ def test_every_survivor_explains_the_death_of_the_master(tmp_path: Path) -> None
 
         cluster.run_ok("set", sid, "--max-restart", "3")
         cluster.fail_over(old, cluster.power_off)
-        new, reason = cluster.running_services()[sid][0], f"{old} was fenced, after it stopped responding"
-        cluster.wait_for("the start to be recorded", lambda: f"{sid} runs on {new}" in ask("history", "-n", "9")[0])
+        new, reason = cluster.running_services()[sid][0], r"was fenced.*, after it stopped answering at [\d:]+\."
+        started = f"{sid} started on {new}"
+        cluster.wait_for("the start to be recorded", lambda: started in ask("history", "-n", "9")[0])
 
-        for question, expected in {
-            f"moved {sid}": f"{sid} moved from {old} to {new}: {reason}. It ran again ",
-            f"fenced {old}": f"{reason}.",
+        for subject, expected in {
+            sid: rf"{sid} is running on {new}\. It moved from {old} to {new} at .*: {old} {reason} It ran again ",
+            old: rf"{old} is offline\. .*It {reason}",
         }.items():
-            first, second = map(json.loads, ask("why", *question.split(), "--json"))
-            assert first["short"].startswith(expected)
-            assert (first["short"], first["missing"]) == (second["short"], second["missing"])
-        assert all(
-            text.startswith(f"{sid} waits for nothing: it runs on {new}.") for text in ask("why", "waiting", sid)
-        )
-        (listed,) = {*ask("history", sid)}
-        assert f"changed {sid}: max_restart 1 -> 3" in listed
-        assert f"{sid} on {old} changed from new to started" in listed, "a decision of the dead master"
+            first, second = map(json.loads, ask("why", subject, "--json"))
+            assert all(re.match(expected, answer["text"]) for answer in (first, second))
+            assert (first["timeline"], first["missing"]) == (second["timeline"], second["missing"])
+        (listed,) = {*ask("history", sid, "--verbose")}
+        assert f"changed {sid}: max_restart = 1 -> 3" in listed
+        assert f"on {old} changed {sid} from new to started" in listed, "a decision of the dead master"
 
         assert SECRET not in str(read_snapshot(cluster.store, HISTORY))
         assert not [file for file in cluster.directory.rglob("trace/*") if HISTORY in file.read_text()]

@@ -42,7 +42,7 @@ def test_service_leaves_a_node_whose_check_fails(cluster: ProcessCluster, tmp_pa
     assert (
         'hacore_node_check_passing{check="gateway",node="node1"} 0' in cluster.run_hacore("cluster", "metrics").stdout
     )
-    assert reason in cluster.run_hacore("why", "moved", SID).stdout
+    cluster.wait_for("the reason", lambda: reason in cluster.run_hacore("why", SID).stdout.partition("It moved")[2])
     history = cluster.run_hacore("history").stdout
     assert reason in history
     assert SECRET not in history

@@ -84,26 +84,24 @@ def check_power_loss_of_the_master(cluster: DeployedCluster) -> None:
     check_explanations(cluster, master, heir)
     cluster.boot_and_settle(master)
     assert cluster.reset_machines() <= {master}, "its emulated watchdog keeps counting without power"
-    asked = f"hacore why fenced {master} --json"
+    asked = f"hacore why {master} --json"
     wait_for("the new boot as evidence", lambda: "whole machine" in cluster.run_ok(heir, asked), MAX_WAIT_S)
 
 
 def check_explanations(cluster: DeployedCluster, lost: str, heir: str) -> None:
     """Every survivor gives the same, right answers."""
-    reason, survivors = f"{lost} was fenced, after it stopped responding", cluster.running_machines()
+    reason, survivors = "was fenced.*, after it stopped answering at ", cluster.running_machines()
 
     def ask(command: str) -> list[str]:
         return [machine.run_ok(f"hacore {command}") for machine in survivors.values()]
 
-    wait_for("the record of the start", lambda: f"proc:web runs on {heir}" in ask("history -n 9")[0], MAX_WAIT_S)
-    questions = {"moved proc:web": f"proc:web moved from {lost} to {heir}: {reason}.", f"fenced {lost}": f"{reason}."}
-    for question, beginning in questions.items():
-        answers = [json.loads(answer) for answer in ask(f"why {question} --json")]
-        (short,) = {answer["short"] for answer in answers}
-        assert short.startswith(beginning)
-    assert all(f"the records of {lost} itself" in answer for answer in ask(f"why fenced {lost} --json"))
+    wait_for("the record of the start", lambda: f"proc:web started on {heir}" in ask("history -n 9")[0], MAX_WAIT_S)
+    for subject, pattern in {"proc:web": f"It moved from {lost} to {heir} at .*: {lost} ", lost: "It "}.items():
+        (past,) = {tuple(re.findall(f"{pattern}{reason}.*", answer)) for answer in ask(f"why {subject}")}
+        assert past
+    assert all(f"the records of {lost} itself" in answer for answer in ask(f"why {lost} --json"))
     (history,) = set(ask("history proc:job"))
-    assert re.search("root@delta +added proc:job", history)
+    assert re.search("root@delta added proc:job", history)
 
 
 def check_reset_recovery(cluster: DeployedCluster) -> None:

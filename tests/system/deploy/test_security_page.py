@@ -88,7 +88,7 @@ def check_readers(cluster: DeployedCluster) -> None:
         assert [text in answer for text in ("proc:app", "STORED", "peers/key")] == [True, False, False]
     assert "started, running" in run_as(cluster, "reader", "hacore status")
     assert "added proc:app" in run_as(cluster, "reader", "hacore history proc:app")
-    assert json.loads(run_as(cluster, "reader", "hacore why waiting --json"))["short"]
+    assert json.loads(run_as(cluster, "reader", "hacore why --json"))["text"]
 
 
 def check_network(cluster: DeployedCluster) -> None:

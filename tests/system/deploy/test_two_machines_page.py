@@ -50,8 +50,8 @@ class TestFaults:
     def test_power_loss(self, pair: Site, lost: str, round_number: int) -> None:
         with pair.expect_failover(lost, "power loss in a pair"):
             pair.power_off(lost)
-        answer = json.loads(pair.cluster.run_ok(lost, f"hacore why fenced {lost} --json"))
-        assert re.search(r"fell silent \(last heartbeat at .*fence_ipmilan \(level 1\) found it off", answer["short"])
+        answer = json.loads(pair.cluster.run_ok(lost, f"hacore why {lost} --json"))
+        assert re.search(r"fell silent \(last answer at .*fence_ipmilan \(level 1\) found it off", answer["text"])
 
     def test_cut_link(self, pair: Site, round_number: int) -> None:
         with pair.expect_failover("beta", "cut link in a pair"):
@@ -92,7 +92,7 @@ def test_outdated_password_is_reported(pair: Site) -> None:
         assert "alpha has no working fence device" in pair.cluster.run("beta", "hacore plan node-down alpha").stdout
         pair.power_off("alpha")
         wait_for_output("hacore cluster metrics", "hacore_store_up 0")
-        for command in ("status", "doctor", "why waiting"):
+        for command in ("status", "doctor", "why"):
             wait_for_output(f"hacore {command} 2>&1", "fence_ipmilan status")
         wait_for_output("hacore cluster metrics", "fence_device_failed")
         pair.cluster.run_ok("beta", f"cp {file}.right {file}")

@@ -43,13 +43,13 @@ def test_virtual_ip(tmp_path: Path) -> None:
 @needs("nginx", "curl")
 def test_web_server(cluster: GuideCluster) -> None:
     assert cluster.follow("web-server.md") == "served by node2\n"
-    assert "group:web runs on node2" in cluster.run_hacore("why", "moved", "group:web").stdout
+    assert "group:web is running on node2. It moved from" in cluster.run_hacore("why", "group:web").stdout
     cluster.run_on(
         "node2",
         "hacore cluster rule boot proc:app --after group:web --strict; hacore stop group:web --timeout 60\n"
         "hacore add proc:app --node node2 --command 'exec sleep 1000'",
     )
-    why = "hacore why waiting proc:app"
+    why = "hacore why proc:app"
     cluster.wait_for("the wait", lambda: "starts after group:web" in " ".join(cluster.run_on("node2", why).split()))
     cluster.run_on("node2", "hacore start group:web")
     cluster.settle()

@@ -1,6 +1,5 @@
 """A cluster of real processes under operator commands and failures of services."""
 
-import json
 import os
 import signal
 import subprocess
@@ -143,24 +142,21 @@ def test_companion_of_a_group_is_stopped_and_started_on_its_own(cluster: Process
 
 def test_start_order_and_failed_member_are_explained(cluster: ProcessCluster, tmp_path: Path) -> None:
     def explain() -> str:
-        return cluster.run_hacore("why", "waiting", "group:g").stdout
-
-    def read_summary() -> str:
-        return str(json.loads(cluster.run_hacore("why", "waiting", "group:g", "--json").stdout)["short"])
+        return cluster.run_hacore("why", "group:g").stdout
 
     settings = [f"--set={name}.command=echo I am {name}; echo $$ > {tmp_path / name}; exec sleep 600" for name in "abc"]
     cluster.run_ok("cluster", "rule", "late", "group:g", "--after", "proc:absent")
     cluster.run_ok("add", "group:g", "--node", "node1", "--members", "proc:a,proc:b,proc:c", *settings, "--no-wait")
-    cluster.wait_for("the rule in the summary", lambda: "after proc:absent" in read_summary())
+    cluster.wait_for("the rule in the summary", lambda: "after proc:absent" in explain())
     assert "after proc:absent" in cluster.run_hacore("start", "group:g", "--timeout", "0.1").stderr
     cluster.run_ok("rules", "remove", "late")
     cluster.run_ok("start", "group:g", "--timeout", str(MAX_WAIT_S / 2))
 
     os.kill(int((tmp_path / "b").read_text()), signal.SIGKILL)
-    cluster.wait_for("the restart", lambda: "unexpected exits so far: 1" in explain())
-    cluster.wait_for("the history's entry", lambda: "member failed" in cluster.run_hacore("history").stdout)
-    assert explain().count("member failed: proc:b on node1") == 1
-    assert "member of group:g" in cluster.run_hacore("why", "moved", "proc:b").stderr
+    cluster.wait_for("the restart", lambda: "Unexpected exits so far: 1" in explain())
+    cluster.wait_for("the history's entry", lambda: "proc:b of group:g" in cluster.run_hacore("history").stdout)
+    assert cluster.run_hacore("history").stdout.count("proc:b of group:g failed on node1") == 1
+    assert "member of group:g" in cluster.run_hacore("why", "proc:b").stderr
     output = cluster.run_hacore("logs", "group:g").stdout
     assert [output.count(f"I am {name}") for name in "abc"] == [1, 2, 2]
     cluster.run_ok("remove", "group:g", "--stop")

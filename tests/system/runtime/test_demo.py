@@ -1,6 +1,7 @@
 """The demo: its results, that it can fail, and that it leaves no process behind."""
 
 import json
+import re
 import signal
 import subprocess
 import sys
@@ -82,7 +83,7 @@ def check_explanations(directory: Path, events: list[Event]) -> None:
     """Check that the history explains the fencings."""
     for number in (1, 2):
         node = node_of(events, number)
-        assert ask(directory, f"fenced {node}").short.startswith(f"{node} was fenced, after it stopped responding.")
+        assert re.search("It was fenced at [^,]*, after it stopped answering at ", ask(directory, node).text)
 
 
 def check_story(events: list[Event]) -> None:

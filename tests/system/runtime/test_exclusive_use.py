@@ -48,7 +48,7 @@ def test_volume_group_is_activated_once_after_a_direct_write(cluster: ProcessClu
     cluster.wait_for("a later service to start", lambda: cluster.is_running("ocf:later"))
     assert (tmp_path / "starts").read_text() == f"{starts}third.later.node3\n"
     assert "ocf:added is held back: ocf:owner manages the volume group data" in cluster.run_hacore("status").stdout
-    assert "ocf:owner" in cluster.run_hacore("why", "waiting", "ocf:changed").stdout
+    assert "ocf:owner" in cluster.run_hacore("why", "ocf:changed").stdout
 
     cluster.run_ok("remove", "ocf:owner", "--leave-running")
     cluster.wait_for("the search", lambda: "already runs on node1" in cluster.status().held_back["ocf:changed"])

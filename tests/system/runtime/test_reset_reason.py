@@ -1,6 +1,7 @@
 """A node that was reset brings the reason to the history, with real processes."""
 
 import os
+import re
 import signal
 from contextlib import closing
 from pathlib import Path
@@ -15,7 +16,7 @@ from tests.system.runtime.test_outages import OUTAGE_TIMING, block_writes
 
 
 def ask_fenced(cluster: ProcessCluster, node: str) -> str:
-    return " ".join(cluster.run_hacore("why", "fenced", node).stdout.partition("When:")[0].split())
+    return cluster.run_hacore("why", node).stdout
 
 
 @pytest.mark.timed
@@ -29,7 +30,7 @@ def test_reason_outlasts_the_reset_and_is_not_given_for_a_power_loss(tmp_path: P
             cluster.wait_for(
                 "the reset", lambda: "node2" in {event["node"] for event in cluster.hardware_events("watchdog_reset")}
             )
-        reset = "watchdog of node2 reset the machine"
+        reset = "watchdog reset node2"
         cluster.wait_for("the reason", lambda: reset in ask_fenced(cluster, "node2"))
         assert "proc:plain is not declared safe to kill" in ask_fenced(cluster, "node2")
         paths = [get_entry_path(cluster.home("node2"), event) for event in SAVED_EVENTS]
@@ -40,6 +41,8 @@ def test_reason_outlasts_the_reset_and_is_not_given_for_a_power_loss(tmp_path: P
         cluster.wait_for("the failover", lambda: cluster.status().services["proc:later"].node != "node2")
         cluster.set_power("node2", "on")
         cluster.wait_for("the return", lambda: cluster.status().nodes["node2"] == "online")
-        assert ask_fenced(cluster, "node2") == "node2 was fenced, after it stopped responding."
+        assert re.search(
+            r"It was fenced at [^,]*, after it stopped answering at [\d:]+\.$", ask_fenced(cluster, "node2")
+        )
         assert len(read_history(cluster.store).find("node2", RESET_EVENT)) == 1
         assert reset in cluster.run_hacore("history", "node2", "--limit", "1000").stdout

@@ -54,7 +54,7 @@ def check_failover_of_killed_service(cluster: ProcessCluster, sid: str, warning:
     os.kill(pid, signal.SIGKILL)
     cluster.wait_for("the service to be shown as unknown", is_shown_as_unknown)
     assert f'hacore_service_running{{service="{sid}"}} 1' not in cluster.run_hacore("cluster", "metrics").stdout
-    assert "waits for nothing" not in cluster.run_hacore("why", "waiting", sid).stdout
+    assert not cluster.run_hacore("why", sid).stdout.startswith(f"{sid} is running")
     cluster.wait_for("the failover", lambda: cluster.has_failed_over(node))
     assert [event["node"] for event in cluster.hardware_events("watchdog_reset")] == [node]
 

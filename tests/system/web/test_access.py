@@ -44,7 +44,7 @@ def test_requests_of_other_sites_and_writes_are_refused(tmp_path: Path) -> None:
         assert request(f"{url}api/status", sec_fetch_site="cross-site") == 403
         assert request(f"{url}api/status", "POST") == 405
         assert {request(url + path) for path in ("../server.py", "api/x")} == {404}
-        assert request(f"{url}api/waiting/") == 503, "there is no cluster"
+        assert request(f"{url}api/why/") == 503, "there is no cluster"
 
 
 def test_only_the_proxy_is_answered(tmp_path: Path) -> None:
@@ -101,5 +101,5 @@ def test_installed_package_needs_no_checkout(tmp_path: Path, recorded: Path) -> 
     subprocess.run([*install, ".[web]"], cwd=checkout, check=True)
     shutil.rmtree(checkout)
     with serve(recorded, program=("env", "-i", "PATH=", hacore)) as url:
-        paths = ["", "page.js", "api/status", "api/waiting/", "api/history"]
+        paths = ["", "page.js", "api/status", "api/why/", "api/history"]
         assert {request(url + path) for path in paths} == {200}

@@ -72,7 +72,7 @@ def test_running_cluster_is_shown_live_and_without_secrets(page: Page, tmp_path:
                 expect(page.locator("main img")).to_have_count(0)
                 expect(page.get_by_role("link", name="Why? proc:web")).to_be_focused()
                 assert fits_the_screen(page)
-                for path in ("status", "history", "waiting/proc:bad"):
+                for path in ("status", "history", "why/proc:bad"):
                     assert SECRET not in str(page.request.get(f"{url}api/{path}").json())
                 page.context.set_offline(True)
                 expect(connection).to_have_text("No connection")
@@ -117,13 +117,13 @@ def test_moves_are_listed_with_their_reasons(page: Page, url: str) -> None:
     page.goto(f"{url}#events")
     page.get_by_label("Filter").fill("vm:2 moved from n2 to")
     expect(page.locator("ol.list li")).to_have_count(2)
-    expect(page.locator("ol.list li").last).to_contain_text("n2 was fenced, after it stopped responding")
+    expect(page.locator("ol.list li").last).to_contain_text("n2 was fenced, after it stopped answering")
 
 
 def test_service_is_one_click_from_its_explanation(page: Page, url: str) -> None:
     page.goto(url)
     page.get_by_role("link", name="Why? vm:1").click()
-    expect(page.get_by_label("Explanation")).to_contain_text("this is the last known state")
+    expect(page.get_by_label("Explanation")).to_contain_text("It is unknown whether vm:1 runs")
     expect(page.get_by_label("Explanation")).to_contain_text("changed vm:1 from new to started")
 
 

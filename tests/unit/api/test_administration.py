@@ -107,7 +107,7 @@ def test_documents_are_repaired_within_the_rules(api: Cluster) -> None:
         documents.read(RESOURCES, ("proc:none",))
 
 
-def test_explainer_reads_the_store(api: Cluster) -> None:
-    assert api.why().waiting("proc:web").short.startswith("proc:web waits")
+def test_why_reads_the_store(api: Cluster) -> None:
+    assert api.why("proc:web").state == "waiting"
     with pytest.raises(NotFoundError):
-        api.why().fenced("node1")
+        api.why("node9")

@@ -206,7 +206,7 @@ def test_cancellation_is_done_only_if_the_service_has_stayed(
     status = {"nodes": {"node1": "online", "node2": "online"}}
     record = {"state": "migrate", "node": "node1", "request_id": "9", "target": "node2"}
     cluster.put(STATUS, {**status, "services": {WEB: record}})
-    for command in (["status"], ["why", "waiting", WEB]):
+    for command in (["status"], ["why", WEB]):
         assert f"hacore move {WEB} --cancel" in " ".join(cluster.run(*command).stdout.split())
     cluster.run_ok("move", WEB, "--cancel")
     assert cluster.value(COMMANDS)["queue"][0]["text"] == f"cancel-move {WEB}"

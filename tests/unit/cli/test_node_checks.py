@@ -40,4 +40,4 @@ def test_check_is_named(failing: FakeCluster, command: str, text: str) -> None:
 
 def test_why_names_the_check_that_delays_a_restart(failing: FakeCluster) -> None:
     failing.run_ok("restart", "proc:web")
-    assert "is restarted when node1 passes" in " ".join(failing.run("why", "waiting", "proc:web").output.split())
+    assert "is restarted when node1 passes" in " ".join(failing.run("why", "proc:web").output.split())

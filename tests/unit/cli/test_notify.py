@@ -74,12 +74,12 @@ def test_important_events_are_sent_by_mail_and_webhook(
     assert result.exit_code == 0, result.output
     ((message,), (posted,)) = mails[1], hook[1]
     subject = str(make_header(decode_header(message["Subject"])))
-    assert "alpha/crm: node_state node=beta from=unknown to=fence (and 1 more)" in subject
+    assert "beta is being fenced (and 1 more)" in subject
     assert message["To"] == "ops@example.org"
     text = posted["message"]
-    assert "service_recovered sid=proc:web node=beta target=alpha" in text
-    assert "service_state" not in text, "an intermediate state needs no action"
-    assert "service_state" in (run_notify(tmp_path, "--all"), hook[1][-1]["message"])[1]
+    assert "proc:web moves from beta, which was lost, to alpha" in text
+    assert "is starting" not in text, "an intermediate state needs no action"
+    assert "is starting" in (run_notify(tmp_path, "--all"), hook[1][-1]["message"])[1]
 
 
 @pytest.mark.thorough

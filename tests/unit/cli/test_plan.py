@@ -34,11 +34,9 @@ def test_plan_changes_nothing(two_service_cluster: FakeCluster, words: str, answ
     before = two_service_cluster.snapshot()
     assert (
         answer
-        == [
-            line
-            for line in normalise_lines(two_service_cluster.run_ok(*words.split()))
-            if "recovery" not in line
-        ][: len(answer)]
+        == [line for line in normalise_lines(two_service_cluster.run_ok(*words.split())) if "recovery" not in line][
+            : len(answer)
+        ]
     )
     assert two_service_cluster.snapshot() == before
 

@@ -81,12 +81,12 @@ def test_waiting_recovery_names_the_way_out(degraded: FakeCluster) -> None:
     advice = f"hacore node accept-loss {NAME} NODE"
     assert list_warnings(degraded).keys() == {"replica_outdated", "waits_for_replica"}
     assert advice in list_warnings(degraded)["waits_for_replica"]
-    assert advice in " ".join(degraded.run("why", "waiting", SID).output.split())
+    assert advice in " ".join(degraded.run("why", SID).output.split())
     assert degraded.run(*ACCEPT, "node2").exit_code == 1  # the prompt is not answered
     assert degraded.value(KEY) == {"current": ["node1"]}
     degraded.run_ok(*ACCEPT, "node2", "--yes")
     assert degraded.value(KEY) == {"current": ["node2"]}
-    assert f"requested node accept-loss {NAME} node2" in " ".join(degraded.run_ok("history").split())
+    assert f"ran `hacore node accept-loss {NAME} node2`" in " ".join(degraded.run_ok("history").split())
     assert "node1 has no current replica" in degraded.run_refused("node", "claim", NAME, "--node", "node1")
 
 

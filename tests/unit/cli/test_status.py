@@ -162,7 +162,7 @@ def test_service_waits_for_its_node_after_a_shutdown(active_cluster: FakeCluster
     active_cluster.put(STATUS, {"nodes": {"node1": "unknown"}, "services": {"proc:a": record}, **phase})
     active_cluster.put("commands", {})
     assert (("stopped_for_reboot", "proc:a") in read_warnings(active_cluster)) is not is_shut_down
-    answer = " ".join(active_cluster.run("why", "waiting", "proc:a").output.split())
+    answer = " ".join(active_cluster.run("why", "proc:a").output.split())
     assert ("stopped for a reboot of node1" in answer) is not is_shut_down
     assert ("the cluster is shut down" in active_cluster.run("start", "proc:a").output) is is_shut_down
 
@@ -484,9 +484,9 @@ def test_why_gives_no_old_answer_without_the_store(cluster: FakeCluster, monkeyp
     monkeypatch.setattr("hacore.admin.api.node_queries.call_cluster", lambda *_, **__: {"nodes": {}})
     cluster.put(RESOURCES, {"proc:db": resource("node1")})
     with cluster.run_master(), cluster.renew_manager_lock():
-        assert "it runs on node1" in cluster.run_ok("why", "waiting", "proc:db")
+        assert "proc:db is running on node1" in cluster.run_ok("why", "proc:db")
     monkeypatch.setattr(SqliteStore, "read", lambda *_: Unavailable("timed out"))
-    result = cluster.run("why", "waiting", "proc:db")
+    result = cluster.run("why", "proc:db")
     assert (result.exit_code, result.stdout) == (1, "")
 
 

@@ -17,9 +17,9 @@ from hacore.admin.api.status_reader import build_status
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Severity, Subject, WarningCode
 from hacore.admin.explain.conditions import find_conditions
-from hacore.admin.explain.pending import explain_waiting
 from hacore.admin.explain.request_conditions import find_request_warnings
 from hacore.admin.explain.state_metrics import list_state_samples
+from hacore.admin.explain.why import explain
 from hacore.core.documents.checks import UNMONITORED
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY, RESOURCES, RULES, STATIC_STATS, STATUS
 from hacore.core.documents.shape import ETCD_KEY
@@ -287,7 +287,7 @@ def test_old_report_does_not_show_that_a_service_runs(view: ClusterView) -> None
     assert status.warnings
     assert ("hacore_service_running", [WEB], False) in list_state_samples(status.nodes, status.services)
     assert check_goal(partial(reach_state, WEB, "started"), ClusterView(view.snapshot, view.time_of_day_s)).done is None
-    assert "waits for nothing" not in explain_waiting(view, ClusterHistory(), WEB).short
+    assert explain(view, ClusterHistory(), WEB).obstacles
 
 
 def test_failing_stop_for_a_shutdown_is_shown_as_such() -> None:
@@ -313,11 +313,11 @@ def test_all_commands_agree(code: WarningCode) -> None:
     assert (("hacore_warning", [code, subject], 1) in metrics._cluster_samples(status)) == code.is_warning
     assert (condition in doctor.select_warnings(view)) == (code.is_warning or code is WarningCode.START_MAY_FAIL)
     for sid in ("", WEB):
-        answer = explain_waiting(view, ClusterHistory(), sid)
+        answer = explain(view, ClusterHistory(), sid)
         if code.subject is Subject.SERVICE or not sid:
-            assert (condition.problem in answer.short) == code.is_waited_for
-            is_step = any(condition.problem in step.text for step in answer.then)
-            assert is_step == (code.severity in {Severity.WARNING, Severity.FAILURE})
+            assert (code in answer.obstacles) == code.is_waited_for
+            is_named = (code.is_waited_for or code.is_warning) and code is not WarningCode.IN_TRANSITION
+            assert condition.problem[1:] in answer.text or not is_named
     if code.subject is Subject.SERVICE and code.severity in {Severity.WARNING, Severity.ADVICE}:
         assert condition in find_request_warnings(view, {WEB: [code]})
 
@@ -337,7 +337,7 @@ def test_wait_names_the_obstacle(code: WarningCode) -> None:
 @pytest.mark.parametrize("sid", [WEB, ""])
 def test_dead_master_is_named_for_a_service_that_was_added_later(sid: str) -> None:
     view = Example(status={"services": {}}, view={"has_master": False}).build_view()
-    assert "node3 is master, but does not renew its lock" in explain_waiting(view, ClusterHistory(), sid).short
+    assert "node3 is master, but does not renew its lock" in explain(view, ClusterHistory(), sid).text
 
 
 def test_stop_has_not_failed_before_it_was_tried() -> None:
@@ -355,7 +355,7 @@ def test_maintenance_waits_for_a_service_from_its_request_on() -> None:
 def test_answer_for_the_cluster_only_names_further_services() -> None:
     services = {f"proc:s{number}": resource("node1") for number in range(5)}
     view = Example(status={"services": {}}, documents={RESOURCES: services}).build_view()
-    short = explain_waiting(view, ClusterHistory(), "").short
+    short = explain(view, ClusterHistory(), "").text
     assert short.count("has not been processed") == 3
     assert "proc:s3 and proc:s4" in short
 

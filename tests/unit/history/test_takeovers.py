@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from hacore.admin.explain.why import explain_fencing, explain_move
+from hacore.admin.explain.incidents import explain_fencing, explain_move
 from hacore.admin.explain.wording import describe_entry
 from hacore.core.membership.machine_requests import RecordTakeover, TakeoverCause
 from hacore.core.protocol.locks import DEPARTED, heartbeat_key
@@ -17,7 +17,7 @@ from tests.unit.cli.fake_cluster import FakeCluster
 __all__ = ["cluster"]
 
 BY_DEVICE = TakeoverCause(130.0, "fell silent", "fence_ipmilan (level 1) switched it off")
-HEARTBEAT = "(last heartbeat at 1970-01-01 00:01:40 UTC)"
+HEARTBEAT = "(last answer at 00:01:40)"
 
 
 def take_over(cluster: FakeCluster, cause: TakeoverCause) -> tuple[ClusterHistory, Snapshot]:
@@ -28,7 +28,7 @@ def take_over(cluster: FakeCluster, cause: TakeoverCause) -> tuple[ClusterHistor
 
 def add_failover(history: ClusterHistory, at_s: int) -> ClusterHistory:
     """Add the master's decisions, the start of the service, and the return of the node."""
-    mark = {"from": "unknown", "to": "fence", "cause": "after it stopped responding"}
+    mark = {"from": "unknown", "to": "fence", "cause": "after it stopped answering"}
     move = {"from": "started", "via": "fence recovery", "to": "started", "moved_to": "node1"}
     entries = [
         Entry(at_s, "node1", "node_state", at_s, node="node2", about={"from": "online", "to": "unknown"}),
@@ -54,20 +54,23 @@ def test_takeover_is_told_as_it_happened(
     history, documents = take_over(cluster, cause)
     assert text in describe_entry(history, history.find("node2", "takeover")[0])
     answer = explain_fencing(add_failover(history, 140) if has_services else history, documents, "node2", 999.0)
-    assert text.replace("node2", "it") in answer.short
-    assert (answer.at, [step.at for step in answer.then[:2]], answer.missing) == (130.0, [100.0, 130.0], ())
+    assert answer
+    assert text.replace("node2", "it") in answer.text
+    assert (answer.at_s, sorted(step.at_s for step in answer.steps)[:2], [*answer.missing]) == (130, [100, 130], [])
 
 
 def test_downtime_counts_from_the_last_heartbeat(cluster: FakeCluster) -> None:
     history, documents = take_over(cluster, BY_DEVICE)
-    short = explain_move(add_failover(history, 140), documents, "proc:web").short
-    assert ("switched it off" in short, "ran again 41.0 s after the last heartbeat" in short) == (True, True)
+    answer = explain_move(add_failover(history, 140), documents, "proc:web", 999.0)
+    assert answer
+    assert ("switched it off" in answer.text, "ran again 41.0 s after the last answer" in answer.text) == (True, True)
 
 
 def test_later_fencing_is_not_blamed_on_an_old_takeover(cluster: FakeCluster) -> None:
     history, documents = take_over(cluster, BY_DEVICE)
     answer = explain_fencing(add_failover(add_failover(history, 140), 500), documents, "node2", 999.0)
-    assert (answer.at, answer.short) == (500, "node2 was fenced, after it stopped responding.")
+    assert answer
+    assert answer.text == "It was fenced at 00:08:20 UTC, after it stopped answering."
 
 
 def test_takeover_that_is_repeated_after_a_crash_keeps_its_first_entry(cluster: FakeCluster) -> None:

@@ -1,25 +1,36 @@
-"""The reasons that `why` and `history` give for a row must be true also for the facts that did not hold."""
+"""The history and notifications have a plain sentence for everything that they show by default."""
 
-from hacore.admin.explain.wording import NEGATIONS, explain_row
+import re
+
+from hacore.admin.explain.change_wording import COMMANDS
+from hacore.admin.explain.wording import ROW_REASONS, SENTENCES, describe_entry, is_internal
+from hacore.core.manager.commands import COMMAND_ARGUMENTS
 from hacore.core.protocol.catalog import TABLES
-from hacore.core.protocol.table import ALWAYS
-
-ROWS = {row.id: row for table in TABLES.values() for row in table.rows}
-
-
-def test_fact_with_several_clauses_is_negated_as_a_whole() -> None:
-    text = "the requested state is not started, or the cluster is shut down"
-    assert text in explain_row(ROWS["service.started.stop"], ())
+from hacore.node.history.cluster_history import CHANGES, DOCUMENT_BY_EVENT, ClusterHistory, Entry
+from hacore.node.history.event_types import EVENTS, INFO, STATE_SEVERITY
 
 
-def test_each_decision_that_depends_on_a_fact_has_a_reason() -> None:
-    for table in (TABLES["service"], TABLES["node"]):
-        for row in table.rows:
-            fires_without_facts = row.guard is not ALWAYS and row.guard.holds(lambda _: False)
-            if row.state != row.target and fires_without_facts:
-                assert "nothing else to do" not in explain_row(row, ())
+def test_each_shown_event_has_a_plain_sentence() -> None:
+    events = {name for name, kind in EVENTS.items() if kind.severity < INFO}
+    events |= {name for name, key in DOCUMENT_BY_EVENT.items() if key != CHANGES}
+    shown = {*STATE_SEVERITY, *((name, "") for name in events - {event for event, _ in STATE_SEVERITY})}
+    for event, to in shown - {("master_changed", "")}:
+        text = describe_entry(ClusterHistory(), Entry(0, "n1", event, node="n1", about={"to": to}))
+        assert not re.search(r"CRM|LRM|master|heartbeat|_|=", text), text
+    assert {key.split()[0] for key in SENTENCES} <= {*EVENTS, *DOCUMENT_BY_EVENT}
 
 
-def test_each_negation_is_used() -> None:
-    reasons = " ".join(explain_row(row, ()) for row in ROWS.values())
-    assert [name for name, text in NEGATIONS.items() if text not in reasons] == []
+def test_each_command_and_reason_exists() -> None:
+    assert COMMANDS.keys() == COMMAND_ARGUMENTS.keys()
+    assert ROW_REASONS.keys() <= {name for id_ in TABLES["service"].by_id for name in (id_, id_.rpartition(".")[2])}
+
+
+def test_node_is_not_online_again_without_a_new_heartbeat() -> None:
+    steps = [("unknown fence", 5.0), ("fence unknown", 0.0), ("unknown online", 5.0), ("online unknown", 5.0)]
+    entries = [
+        Entry(
+            9, "n1", "node_state", at, node="n2", about=dict(zip(("from", "to"), way.split(), strict=True)), since_s=s
+        )
+        for at, (way, s) in enumerate([*steps, ("unknown online", 60.0)])
+    ]
+    assert [is_internal(ClusterHistory(entries), entry) for entry in entries] == [False, False, True, True, False]

@@ -65,7 +65,7 @@ def test_device_that_keeps_reporting_off_while_its_node_runs_has_failed(tmp_path
     assert [*read_problems(tmp_path).values()] == ["fence_x has reported off while node2 was running"]
 
 
-@pytest.mark.parametrize("command", ["status", "doctor", "why waiting", "cluster metrics"])
+@pytest.mark.parametrize("command", ["status", "doctor", "why", "cluster metrics"])
 def test_outdated_password_is_reported_without_the_store(
     cluster: FakeCluster, tmp_path: Path, device: FenceDevice, command: str
 ) -> None:

@@ -111,6 +111,6 @@ function serviceRow([sid, service]) {
     h("td", { "data-label": "on" }, service.node, service.target && ` → ${service.target}`),
     h("td", { "data-label": "requested" }, service.requested ?? "nothing"),
     h("td.soft", notes.filter(Boolean).join(" · ")),
-    h("td", h("a", { href: link("events", "waiting", sid), "aria-label": `Why? ${sid}` }, "Why?")),
+    h("td", h("a", { href: link("events", "why", sid), "aria-label": `Why? ${sid}` }, "Why?")),
   );
 }

@@ -1,4 +1,4 @@
-// The recent history, and the answer of `hacore why waiting` for a service or the cluster.
+// The recent history, and the answer of `hacore why` for a service or the cluster.
 
 import { formatTime, h, link, note, prose, update } from "./dom.js";
 import { get, history } from "./live.js";
@@ -18,14 +18,14 @@ export function eventsView(element) {
   }
 
   async function ask(question) {
-    if (question.kind !== "waiting") {
-      const now = h("a", { href: link("events", "waiting") }, "what the cluster is waiting for");
+    if (question.kind !== "why") {
+      const now = h("a", { href: link("events", "why") }, "what the cluster is waiting for");
       return update(answer, h("p.soft", "See ", now, "."));
     }
     update(answer, h("p.soft", "Reading …"));
-    const content = await get("waiting", question.sid).then(explanation, (error) => note(error.message, "warning"));
+    const content = await get("why", question.sid).then(explanation, (error) => note(error.message, "warning"));
     if (question !== selected) return;
-    update(answer, h("p.soft", h("code", `hacore why waiting ${question.sid}`.trim())), content);
+    update(answer, h("p.soft", h("code", `hacore why ${question.sid}`.trim())), content);
     if (answer.getBoundingClientRect().top < 0) answer.scrollIntoView();
   }
 
@@ -36,7 +36,7 @@ export function eventsView(element) {
   };
 }
 
-const describeSource = (entry) => `${entry.event} · ${entry.user ? `${entry.user}@` : "recorded on "}${entry.host}`;
+const describeSource = (entry) => `recorded on ${entry.host}`;
 
 export function eventList(entries) {
   const item = (it) => h("li", h("div", h("time", formatTime(it.at_s)), h("span.grow", prose(it.text), h("small", describeSource(it)))));
@@ -44,6 +44,7 @@ export function eventList(entries) {
 }
 
 function explanation(answer) {
-  const steps = answer.then.map(({ at, text }) => h("li", h("time", formatTime(at)), h("span", prose(text))));
-  return [h("h3", prose(answer.short)), h("ol.evidence", steps), h("small", `Asked at ${formatTime(answer.at)}.`)];
+  const steps = answer.timeline.map(({ at_s, text }) => h("li", h("time", formatTime(at_s)), h("span", prose(text))));
+  const text = [answer.text, ...answer.missing.map((it) => `Missing evidence: ${it}.`)].join(" ");
+  return [h("h3", prose(text)), steps.length > 0 && h("details", h("summary", "Timeline"), h("ol.evidence", steps))];
 }

@@ -1,0 +1,371 @@
+"""Explain from the history why a node was fenced or reset, how it got through an outage, or why a service moved.
+
+Each text continues a paragraph about its node or service, and so calls that "it".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from math import inf
+from typing import NamedTuple
+
+import msgspec
+
+from hacore.admin.explain.wording import (
+    describe_entry,
+    describe_move,
+    describe_step,
+    describe_takeover,
+    explain_chain,
+    explain_fencing_cause,
+    find_chain,
+    find_mark,
+    find_takeover,
+    format_moment,
+    has_beginning,
+    is_echo,
+    is_failover,
+    list_fencing_steps,
+    write_sentence,
+)
+from hacore.core.documents.schema import status_of
+from hacore.core.protocol.requests import Snapshot
+from hacore.node.history.cluster_history import (
+    FENCING_STATES,
+    RESET_EVENT,
+    SERVICES,
+    TAKEOVER_EVENT,
+    ClusterHistory,
+    Entry,
+)
+from hacore.node.history.observer import KILL_EVENTS, MOVE_REQUEST_FACTS, OUTAGE_EVENTS, SILENCE
+
+INCIDENT_S = 60.0
+"""Entries that are further apart belong to different incidents."""
+EMIT_DELAY_S = 0.5
+"""How far apart the times of two records of the same moment may be."""
+START_DELAY_S = 10.0
+"""How long after the first heartbeat of a node's LRM its CRM may record the start."""
+FENCING_EVENTS = ("fencing_requested", "powered_off", "power_off_failed", "store_unavailable", *OUTAGE_EVENTS)
+RESTART_EVENTS = (
+    "service_exited",
+    "service_crash_looping",
+    "member_failed",
+    "operation_failed",
+    "service_state",
+    "changed",
+)
+RESULT_BY_KILL = {
+    "services_killed": "gave up its services without a reset",
+    "reset_needed": "needed a reset",
+    "kill_failed": "needed a reset",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Evidence:
+    """One step of an explanation, and its time of day."""
+
+    at_s: float
+    text: str
+
+
+class Incident(NamedTuple):
+    """A past event: its explanation, its time of day, its course, and the evidence that the history lacks."""
+
+    text: str
+    at_s: float
+    steps: Sequence[Evidence] = ()
+    missing: Sequence[str] = ()
+
+
+def describe_course(history: ClusterHistory, entries: Iterable[Entry | None], sid: str = "") -> list[Evidence]:
+    """Return entries as steps. An entry about several services is described as one about ``sid`` alone."""
+    narrowed = (msgspec.structs.replace(it, services=[sid]) if sid in it.services else it for it in entries if it)
+    return [Evidence(entry.at_s, describe_step(history, entry)) for entry in narrowed]
+
+
+def explain_node_past(history: ClusterHistory, documents: Snapshot, node: str, now_s: float) -> Incident | None:
+    """Explain a node's last fencing, reset, outage or absence. Within one incident, the first of these explains it."""
+    signs = history.find(node, "node_started", "lock_renewed")
+    latest = explain_fencing(history, documents, node, now_s)
+    if status_of(documents).nodes.get(node) == "fence":
+        return latest
+    for other in filter(None, (_explain_outage(history, node, now_s), _explain_absence(history, node, now_s))):
+        begin_s = latest.at_s if latest else -inf
+        if other.at_s > begin_s + INCIDENT_S or any(begin_s < it.at_s < other.at_s for it in signs):
+            latest = other
+    return latest
+
+
+def _explain_absence(history: ClusterHistory, node: str, now_s: float) -> Incident | None:
+    """Explain the last time that a node went offline. A node without services is not fenced for that."""
+    for entry in reversed(history.find(node, "node_state")):
+        if entry.states[-1:] == ["unknown"] and "fence" not in entry.states and not is_echo(history, entry):
+            at_s = entry.since_s or entry.at_s
+            text = f"It {entry.about.get('cause', SILENCE)} {format_moment(at_s, now_s)}."
+            return Incident(text, at_s, describe_course(history, [entry]))
+    return None
+
+
+# ------------------------------------------------------------------------------------------------------------ fencings
+
+
+def explain_fencing(history: ClusterHistory, documents: Snapshot, node: str, now_s: float) -> Incident | None:
+    """Explain the last fencing of a node, or a later reset from which it was back before a master marked it."""
+    steps, is_marked = list_fencing_steps(history, node), status_of(documents).nodes.get(node) == "fence"
+    if is_marked and not (steps and steps[-1].states[-1] == "fence"):
+        return Incident("", now_s, missing=[_describe_lost_mark(node)])
+    resets, takeovers = history.find(node, RESET_EVENT), history.find(node, TAKEOVER_EVENT)
+    # A master marks no node that has no services.
+    if takeovers and not is_marked and all(it.at_s < takeovers[-1].at_s for it in (*steps, *resets)):
+        last = takeovers[-1]
+        text = f"It was fenced {format_moment(last.at_s, now_s)}: {describe_takeover(last, 'it')}."
+        return Incident(text, last.at_s, [*_describe_last_heartbeat(last), _describe_finding(last)])
+    if steps:
+        mark = find_mark(history, node, steps[-1].revision)
+        first = mark or steps[-1]
+        later = [it for it in resets if it.at_s > (first.since_s or first.at_s) and it != _find_reset(history, mark)]
+        if is_marked or not later:
+            return _explain_mark(history, first, mark, "Its fencing began" if is_marked else "It was fenced", now_s)
+    if not resets:
+        return None
+    course, at_s = _list_reset_entries(history, resets[-1]), resets[-1].at_s
+    text = f"It was reset {format_moment(at_s, now_s)}.{_join_sentences(_describe_reset(history, course), node)}"
+    return Incident(text, at_s, describe_course(history, course))
+
+
+def _explain_mark(history: ClusterHistory, first: Entry, mark: Entry | None, opening: str, now_s: float) -> Incident:
+    """Explain the fencing whose ``first`` recorded decision is its mark, unless the history lacks that."""
+    node = first.node
+    decisions = [
+        entry
+        for entry in history.find(node, "node_state", "service_state")
+        if entry.revision >= first.revision and not FENCING_STATES.isdisjoint(entry.states)
+    ]
+    fate, missing = list[str](), []
+    if mark is None:
+        missing.append(_describe_lost_mark(node))
+    elif takeover := find_takeover(history, mark):  # the master's decisions had to wait for the store
+        first = takeover
+    elif not (fate := _describe_fate(history, mark)) and not _find_return(history, mark):
+        missing.append(f"the records of {node} itself, which it adds to the history when it is back")
+    text = f"{opening} {format_moment(first.at_s, now_s)}{explain_fencing_cause(history, mark)}.{_join_sentences(fate, node)}"
+    course = [*_describe_circumstances(history, mark), *describe_course(history, decisions)]
+    return Incident(text, first.at_s, course, missing)
+
+
+def _join_sentences(texts: Iterable[str], node: str) -> str:
+    return "".join(f" {write_sentence(text, [node])}" for text in texts)
+
+
+def _describe_lost_mark(node: str) -> str:
+    return f"the decision to fence {node}, of which there is no record"
+
+
+def _find_end_s(history: ClusterHistory, mark: Entry) -> float:
+    """Return the time after which a marked node's entries are no longer about that fencing."""
+    back = _find_return(history, mark)
+    return min(mark.at_s + INCIDENT_S, back.at_s + EMIT_DELAY_S if back else inf)
+
+
+def _list_own_events(history: ClusterHistory, mark: Entry) -> list[Entry]:
+    """Return what was recorded about a marked node from its last heartbeat to its return."""
+    begin_s, end_s = (mark.since_s or mark.at_s) - EMIT_DELAY_S, _find_end_s(history, mark)
+    return [entry for entry in history.find(mark.node, *FENCING_EVENTS) if begin_s <= entry.at_s <= end_s]
+
+
+def _find_reset(history: ClusterHistory, mark: Entry | None) -> Entry | None:
+    """Return the reset that has ended the boot in which a node was marked; None if the node has recorded none.
+
+    Its entry may be older than the last heartbeat, because the daemons run until the hardware's timeout has passed.
+    """
+    if mark is None:
+        return None
+    last_seen_s = mark.since_s or mark.at_s
+    # The nodes of a local cluster keep their boot id, so only a start separates their boots.
+    starts_s = [entry.at_s for entry in history.find(mark.node, "node_started") if entry.at_s <= last_seen_s]
+    begin_s, end_s = max([last_seen_s - INCIDENT_S, *starts_s]), _find_end_s(history, mark)
+    resets = (entry for entry in history.find(mark.node, RESET_EVENT) if begin_s <= entry.at_s <= end_s)
+    return next((entry for entry in resets if mark.about.get("boot") in {"", entry.about.get("boot")}), None)
+
+
+def _list_reset_entries(history: ClusterHistory, reset: Entry) -> list[Entry]:
+    """Return the entry of a reset; before it, that of the LRM's kill if that was the last thing to happen."""
+    entries = history.find(reset.node, *KILL_EVENTS, "lock_renewed", "node_started")
+    earlier = (entry for entry in entries if 0 <= reset.at_s - entry.at_s < INCIDENT_S)
+    last = max(earlier, key=lambda entry: entry.at_s, default=None)
+    return [last, reset] if last and last.event in KILL_EVENTS else [reset]
+
+
+def _describe_reset(history: ClusterHistory, entries: Sequence[Entry]) -> list[str]:
+    """Describe the result of :func:`_list_reset_entries`, and whether it is about the node's last boot."""
+    reset, texts = entries[-1], [describe_entry(history, entry) for entry in entries]
+    boots = {entry.about.get("boot") for entry in history.find(reset.node, "node_started") if entry.at_s > reset.at_s}
+    if len(boots - {reset.about.get("boot")}) > 1:
+        texts.append(f"it has gone down again since, for an unknown reason; see `hacore history {reset.node}`")
+    return texts
+
+
+def _find_return(history: ClusterHistory, mark: Entry) -> Entry | None:
+    """Return the first sign of the node after its mark: a start of hacore, or else its heartbeat."""
+    later = [
+        entry for entry in history.find(mark.node, "node_started", "node_state") if entry.revision >= mark.revision
+    ]
+    online = next((entry for entry in later if entry.states[-1:] == ["online"] and not is_echo(history, entry)), None)
+    start = next((entry for entry in later if entry.event == "node_started"), None)
+    if start and online and start.revision > online.revision and start.at_s > online.at_s + START_DELAY_S:
+        return online
+    return start or online
+
+
+def _describe_fate(history: ClusterHistory, mark: Entry) -> list[str]:
+    """Return the sentences that the node's own entries add: how its services ended, and whether it has booted."""
+    if reset := _find_reset(history, mark):
+        return _describe_reset(history, _list_reset_entries(history, reset))
+    texts = [describe_entry(history, entry) for entry in _list_own_events(history, mark) if entry.event in KILL_EVENTS]
+    back, boot = _find_return(history, mark), mark.about.get("boot")
+    if boot and back and back.about.get("boot", boot) != boot:
+        texts.append(
+            "the whole machine went down, as in a power loss: it has booted since, and has no record of a reset"
+        )
+    return texts[-2:]
+
+
+def _describe_circumstances(history: ClusterHistory, mark: Entry | None) -> list[Evidence]:
+    """Return a marked node's last heartbeat, the election of a master in its place, its own events, and its return."""
+    if mark is None:
+        return []
+    elections = [
+        entry
+        for entry in history.find(mark.host, "master_changed")
+        if entry.about.get("previous") == mark.node and mark.since_s <= entry.at_s <= mark.at_s
+    ]
+    own_events = [*_list_own_events(history, mark), _find_reset(history, mark)]
+    steps = describe_course(history, [*elections, *own_events, _find_return(history, mark)])
+    if takeover := find_takeover(history, mark):
+        steps.append(_describe_finding(takeover))
+    return steps + _describe_last_heartbeat(mark)
+
+
+def _describe_last_heartbeat(entry: Entry) -> list[Evidence]:
+    return [Evidence(entry.since_s, f"{entry.node} wrote its heartbeat for the last time")] if entry.since_s else []
+
+
+def _describe_finding(takeover: Entry) -> Evidence:
+    return Evidence(takeover.at_s, takeover.about.get("finding", f"{takeover.user} confirmed that it was off"))
+
+
+# --------------------------------------------------------------------------------------------------------------- moves
+
+
+def explain_service_past(history: ClusterHistory, documents: Snapshot, sid: str, now_s: float) -> Incident | None:
+    """Explain the last move or restart of a service, whichever is later."""
+    entries = [it for it in history.find(sid, "service_started", *RESTART_EVENTS) if sid in it.services]
+    ends = [index for index, it in enumerate(entries) if it.event == "service_started" or "moved_to" in it.about]
+    if not ends or "moved_to" in (start := entries[ends[-1]]).about:
+        return explain_move(history, documents, sid, now_s)
+    when = format_moment(start.at_s, now_s)
+    if not ends[:-1]:
+        return Incident(f"It was started {when}.", start.at_s, describe_course(history, [start]))
+    previous, *course = entries[ends[-2] : ends[-1] + 1]
+    is_move = "moved_to" in previous.about
+    if not (cause := _explain_restart(history, previous, course)) and is_move:
+        return explain_move(history, documents, sid, now_s)
+    text = f"It was started again {when}" + (f", {cause}." if cause else ".")
+    missing = [] if cause else ["the reason for that start, of which there is no record"]
+    return Incident(text, start.at_s, describe_course(history, course, sid), missing)
+
+
+def _explain_restart(history: ClusterHistory, previous: Entry, course: Sequence[Entry]) -> str:
+    """Return why a service was started again, or "". ``course`` leads from ``previous`` to that start."""
+    start = course[-1]
+    problems = [
+        it.about.get("problem", "").removeprefix(f"{start.services[0]}: ")
+        for it in course
+        if it.event == "operation_failed"
+    ]
+    for entry in course:
+        if entry.event in {"service_exited", "service_crash_looping"}:
+            return ": ".join(["because it had failed", *problems[:1]])
+        if entry.event == "member_failed":
+            return f"because its member {entry.about.get('member')} had failed"
+        if entry.event == "changed" and "restart_version" in entry.about:
+            return f"because {entry.user}@{entry.host} requested a restart"
+        if entry.states[:2] == ["started", "request_stop"] and "cause" in entry.about:
+            return f"after a stop: {entry.about['cause']}"
+    has_booted = any(previous.at_s < it.at_s < start.at_s for it in history.find(start.node, "node_started"))
+    return f"after hacore had started on {start.node}" if has_booted and "moved_to" not in previous.about else ""
+
+
+def explain_move(history: ClusterHistory, documents: Snapshot, sid: str, now_s: float) -> Incident | None:
+    """Explain the last move of a service to another node."""
+    if not (moves := _list_moves(history, sid)):
+        return None
+    move, record = moves[-1], status_of(documents).services.get(sid)
+    chain, start = find_chain(history, sid, move), _find_start(history, sid, move)
+    mark = find_mark(history, move.node, move.revision) if is_failover(chain) else None
+    text = describe_move("It", move, explain_chain(history, chain), f" {format_moment(move.at_s, now_s)}") + "."
+    if mark and start and 0 < mark.since_s < start.at_s:
+        text += f" It ran again {start.at_s - mark.since_s:.1f} s after the last answer of {move.node}."
+    missing = [] if has_beginning(chain) else ["the decision that began the move, of which there is no record"]
+    if is_failover(chain) and not mark:
+        missing.append(_describe_lost_mark(move.node))
+    if record and record.node != move.about["moved_to"]:
+        missing.append(f"how {sid} got to {record.node} later, of which there is no record")
+    steps = describe_course(history, [_find_trigger(history, sid, chain), mark, *chain, start], sid)
+    return Incident(text, move.at_s, [*_describe_circumstances(history, mark), *steps], missing)
+
+
+def _list_moves(history: ClusterHistory, sid: str) -> list[Entry]:
+    return [
+        entry for entry in history.find(sid, "service_state") if "moved_to" in entry.about and sid in entry.services
+    ]
+
+
+def _find_trigger(history: ClusterHistory, sid: str, chain: list[Entry]) -> Entry | None:
+    """Return the operator's command or the failed start that began a move; None for any other cause."""
+    facts = {fact for _, held in chain[0].rows for fact in held}
+    if facts & MOVE_REQUEST_FACTS:
+        found = [entry for entry in history.find(sid, "command") if entry.node == chain[-1].about["moved_to"]]
+    elif "START_FAILED" in facts:
+        found = [entry for entry in history.find(sid, "start_failed") if entry.node == chain[0].node]
+    else:
+        return None
+    earlier_moves = (move.revision for move in _list_moves(history, sid) if move.revision < chain[0].revision)
+    since = max(earlier_moves, default=0)
+    return next((entry for entry in reversed(found) if since <= entry.revision < chain[0].revision), None)
+
+
+def _find_start(history: ClusterHistory, sid: str, move: Entry) -> Entry | None:
+    """Return the start of a service that followed its move; None if there was none, or it may have been dropped."""
+    for entry in history.find(sid, "service_started", "service_state"):
+        if entry.revision >= move.revision and entry.states[-1:] != ["started"]:
+            is_first = history.dropped_until_s.get(SERVICES, 0.0) < move.at_s
+            return entry if entry.event == "service_started" and is_first else None
+    return None
+
+
+# ------------------------------------------------------------------------------------------------------------- outages
+
+
+def _explain_outage(history: ClusterHistory, node: str, now_s: float) -> Incident | None:
+    """Explain the last time that a node's LRM had its lease extended, gave up its services, or resumed."""
+    entries = sorted(history.find(node, *OUTAGE_EVENTS, "lock_renewed"), key=lambda entry: entry.at_s)
+    last = next((entry for entry in reversed(entries) if entry.event in OUTAGE_EVENTS), None)
+    if last is None:
+        return None
+    since_s = last.since_s  # the entries of one outage have the time of the same renewal, unless the LRM is new
+    course = [it for it in entries if it.since_s == since_s and (since_s or 0 <= it.at_s - last.at_s < INCIDENT_S)]
+    missing, result = [], RESULT_BY_KILL.get(last.event)
+    if not result and course[-1].event == "lock_renewed":
+        duration = f" of {course[-1].at_s - since_s:.1f} s" if since_s else ""
+        result = f"kept its services through an outage{duration}"
+    elif not result:
+        result, missing = "had an outage", ["the end of the outage, of which there is no record"]
+    events = "; ".join(describe_entry(history, entry) for entry in course if entry.event in OUTAGE_EVENTS)
+    text, steps = f"It {result} {format_moment(last.at_s, now_s)}: {events}.", describe_course(history, course)
+    if since_s:
+        steps.append(Evidence(since_s, f"the LRM of {node} renewed its lock"))
+    return Incident(text, last.at_s, steps, missing)
