@@ -151,9 +151,9 @@ def _explain_mark(history: ClusterHistory, first: Entry, mark: Entry | None, ope
         first = takeover
     elif not (fate := _describe_fate(history, mark)) and not _find_return(history, mark):
         missing.append(f"the records of {node} itself, which it adds to the history when it is back")
-    text = f"{opening} {format_moment(first.at_s, now_s)}{explain_fencing_cause(history, mark)}.{_join_sentences(fate, node)}"
+    text = f"{opening} {format_moment(first.at_s, now_s)}{explain_fencing_cause(history, mark)}."
     course = [*_describe_circumstances(history, mark), *describe_course(history, decisions)]
-    return Incident(text, first.at_s, course, missing)
+    return Incident(text + _join_sentences(fate, node), first.at_s, course, missing)
 
 
 def _join_sentences(texts: Iterable[str], node: str) -> str:

@@ -74,7 +74,10 @@ def _advise_name(view: ClusterView, name: str) -> str:
 def _build_answer(
     view: ClusterView, sentences: Iterable[str], state: str | None, obstacles: Iterable[Condition], past: Incident
 ) -> Answer:
-    text = " ".join([*(write_sentence(it, view.nodes) for it in dict.fromkeys(sentences)), past.text]).strip()
+    opening, *reasons = dict.fromkeys(sentences)
+    is_repeated = reasons and reasons[0].startswith(opening)
+    written = [write_sentence(it, view.nodes) for it in (reasons if is_repeated else [opening, *reasons])]
+    text = " ".join([*written, past.text]).strip()
     codes = tuple(dict.fromkeys(obstacle.code.value for obstacle in obstacles))
     timeline = sorted(dict.fromkeys(past.steps), key=lambda step: step.at_s)
     return Answer(text, state, codes, past.at_s, tuple(timeline), tuple(past.missing))

@@ -57,11 +57,6 @@ def ask(directory: Path, subject: str) -> Answer:
     return answer
 
 
-def stop_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let commands see a recorded cluster as if it still ran."""
-    monkeypatch.setattr(StatusReader, "read_view", lambda reader: read_evidence(reader.directory)[0])
-
-
 def give_command(text: str) -> Action:
     """Return the action of an operator who gives a command."""
     return lambda sim: Operator(sim).give_command(text)
@@ -232,7 +227,7 @@ OUTAGE_CASES: dict[str, tuple[Action, float, str, str]] = {
     ),
     "ongoing": (STORE_DOWN, 6.0, "It had an outage", "agreed that it keeps its services"),
     "resumed": (kill("lrm"), 5.0, KEPT, "hacore crashed on n2, and was back in time"),
-    "marked": (give_command("fence n2"), 7.0, "It was fenced", "because it was being fenced"),
+    "marked": (give_command("fence n2"), 7.0, "Its fencing began", "because it was being fenced"),
     "request lost": (combine(STORE_DOWN, isolate_peers), 5.0, KILLED, "no agreement from n1 and n3"),
     "peer down": (combine(STORE_DOWN, lambda sim: sim.power_off("n1", "power")), 5.0, KILLED, "no agreement from n1"),
     "reset needed": (combine(cut_all, share_storage), 7.0, "It was reset", "vm:2 may have pending writes"),
@@ -448,7 +443,7 @@ SITUATIONS: dict[str, tuple[Action, float, str]] = {
 
 @pytest.mark.thorough
 def test_output(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    stop_time(monkeypatch)
+    monkeypatch.setattr(StatusReader, "read_view", lambda _: read_evidence(tmp_path)[0])  # as if it still ran
     with compare_with_golden("why", tmp_path) as transcript:
         for situation, (action, seconds, questions) in SITUATIONS.items():
             for file in tmp_path.glob("store.db*"):

@@ -113,7 +113,7 @@ def test_failover_is_explained_after_a_month_of_storms(copied: tuple[Path, str])
             append(store, key, [entry for entry in storms if entry.document == key])
         assert FAILOVERS in read_history(store).dropped_until_s
     after = ask(directory, SID_BY_NODE[old])
-    assert (after.text.split(". ")[:2], after.at_s) == (before.text.split(". ")[:2], before.at_s)
+    assert (after.text.split(".")[:2], after.at_s) == (before.text.split(".")[:2], before.at_s)
 
 
 def test_lost_decisions_are_named(copied: tuple[Path, str]) -> None:

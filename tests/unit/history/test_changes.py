@@ -26,12 +26,11 @@ SECRET = "hunter2"
 FENCING = json.dumps({"node1": [[{"agent": "fence_x", "parameters": {"ip": "bmc1", "password": SECRET}}]]})
 COMMANDS = (
     "add proc:new --node node1 --command 'exec /srv/app/run' --no-wait",
-    "set proc:new --command 'exec /srv/app/run --quiet' --stop-timeout 2min --max-restart 3",
+    "set proc:new --command 'exec /srv/app/run --quiet' --stop-timeout 2min --max-restart 3 --restart now --no-wait",
     f"set proc:new --command 'exec /srv/app/run --password {SECRET}'",
     f"set proc:db --set environment.A={SECRET}",
     f"set proc:web --health-cmd 'mysqladmin -p{SECRET} ping' --health-interval 30s",
     "stop proc:db --no-wait",
-    "restart proc:web --no-wait",
     "cluster rule apart proc:web proc:db --apart",
     "cluster set scheduler=static timing.monitor_interval=20s",
     "move proc:web node2 --no-wait",

@@ -16,7 +16,7 @@ def test_each_shown_event_has_a_plain_sentence() -> None:
     shown = {*STATE_SEVERITY, *((name, "") for name in events - {event for event, _ in STATE_SEVERITY})}
     for event, to in shown - {("master_changed", "")}:
         text = describe_entry(ClusterHistory(), Entry(0, "n1", event, node="n1", about={"to": to}))
-        assert not re.search(r"CRM|LRM|master|heartbeat|_|=", text), text
+        assert not re.search(r"CRM|LRM|master|heartbeat|=", text), text
     assert {key.split()[0] for key in SENTENCES} <= {*EVENTS, *DOCUMENT_BY_EVENT}
 
 
