@@ -91,7 +91,7 @@ def _parse_since(_: click.Context, __: click.Parameter, text: str | None) -> flo
     try:
         return max(0.0, time_of_day_s() - parse_duration(text))
     except InvalidInputError:
-        raise click.BadParameter("write an age, such as 2h, or a date: 2026-12-24") from None
+        raise click.BadParameter("write an age (2h) or a date (2026-12-24)") from None
 
 
 @click.command(help=HISTORY_HELP)

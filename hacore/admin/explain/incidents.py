@@ -128,7 +128,7 @@ def explain_fencing(history: ClusterHistory, documents: Snapshot, node: str, now
         first = mark or steps[-1]
         later = [it for it in resets if it.at_s > (first.since_s or first.at_s) and it != _find_reset(history, mark)]
         if is_marked or not later:
-            return _explain_mark(history, first, mark, "Its fencing began" if is_marked else "It was fenced", now_s)
+            return _explain_mark(history, steps[-1], mark, "Its fencing began" if is_marked else "It was fenced", now_s)
     if not resets:
         return None
     course, at_s = _list_reset_entries(history, resets[-1]), resets[-1].at_s
@@ -136,9 +136,9 @@ def explain_fencing(history: ClusterHistory, documents: Snapshot, node: str, now
     return Incident(text, at_s, describe_course(history, course))
 
 
-def _explain_mark(history: ClusterHistory, first: Entry, mark: Entry | None, opening: str, now_s: float) -> Incident:
-    """Explain the fencing whose ``first`` recorded decision is its mark, unless the history lacks that."""
-    node = first.node
+def _explain_mark(history: ClusterHistory, last: Entry, mark: Entry | None, opening: str, now_s: float) -> Incident:
+    """Explain a fencing from its mark, unless the history lacks that, to its ``last`` recorded decision."""
+    node, first = last.node, mark or last
     decisions = [
         entry
         for entry in history.find(node, "node_state", "service_state")
@@ -148,10 +148,10 @@ def _explain_mark(history: ClusterHistory, first: Entry, mark: Entry | None, ope
     if mark is None:
         missing.append(_describe_lost_mark(node))
     elif takeover := find_takeover(history, mark):  # the master's decisions had to wait for the store
-        first = takeover
+        first = last = takeover
     elif not (fate := _describe_fate(history, mark)) and not _find_return(history, mark):
         missing.append(f"the records of {node} itself, which it adds to the history when it is back")
-    text = f"{opening} {format_moment(first.at_s, now_s)}{explain_fencing_cause(history, mark)}."
+    text = f"{opening} {format_moment(last.at_s, now_s)}{explain_fencing_cause(history, mark)}."
     course = [*_describe_circumstances(history, mark), *describe_course(history, decisions)]
     return Incident(text + _join_sentences(fate, node), first.at_s, course, missing)
 

@@ -11,7 +11,7 @@ from hacore.admin.explain.codes import Condition, Severity, Subject, WarningCode
 from hacore.admin.explain.conditions import find_conditions, find_obstacles
 from hacore.admin.explain.incidents import Evidence, Incident, describe_course, explain_node_past, explain_service_past
 from hacore.admin.explain.vocabulary import NodeState, ServiceState, find_node_state, find_service_state
-from hacore.admin.explain.wording import describe_gaps, join_names, write_sentence
+from hacore.admin.explain.wording import describe_gaps, format_moment, join_names, write_sentence
 from hacore.core.documents.schema import RESOURCES
 from hacore.core.errors import NotFoundError
 from hacore.node.history.cluster_history import FAILOVERS, MOVES, NODES, SERVICES, ClusterHistory
@@ -99,7 +99,7 @@ def _explain_service(view: ClusterView, history: ClusterHistory, sid: str) -> An
     reasons = [it for it in obstacles if it.code is not WarningCode.IN_TRANSITION or state is ServiceState.MOVING]
     sentences += _describe([*reasons, *_list_warnings(view, Subject.SERVICE, sid)])
     if state in {ServiceState.STOPPED, ServiceState.UNMANAGED} and service.requested not in {"started", None}:
-        sentences[0] += ", as requested"
+        sentences[0] += f", as requested{_describe_request(history, sid, view.time_of_day_s)}"
         sentences.append(f"to start it, run `hacore start {sid}`")
     if state is ServiceState.RUNNING:
         sentences += [f"unexpected exits so far: {service.exits}; see `hacore logs {sid}`"] if service.exits else []
@@ -109,6 +109,14 @@ def _explain_service(view: ClusterView, history: ClusterHistory, sid: str) -> An
     entries = [*history.find(sid, "service_state")[-1:], *history.find(sid, *FAILURE_EVENTS)[-2:]]
     steps = describe_course(history, entries, sid)
     return _build_answer(view, sentences, state, obstacles, Incident("", view.time_of_day_s, steps))
+
+
+def _describe_request(history: ClusterHistory, sid: str, now_s: float) -> str:
+    """Return who has last changed the requested state, and when; "" if that is unknown."""
+    for entry in reversed(history.find(sid, "added", "changed")):
+        if "state" in entry.about:
+            return f" by {entry.user}@{entry.host} {format_moment(entry.at_s, now_s)}"
+    return ""
 
 
 def _explain_node(view: ClusterView, history: ClusterHistory, node: str) -> Answer:

@@ -206,7 +206,7 @@ def _describe_event(entry: Entry) -> str:
             "why_killed": _explain_kill(entry),
             "services": about.get("services") or "its services",
             "in_place": f" in place of {about['previous']}" if about.get("previous") else "",
-            "peers": _join(about.get("peers", "")),
+            "peers": join_names([it for it in about.get("peers", "").split(", ") if it != entry.node]),
             "command": format_command(about.get("command", "")),
             "problem": about.get("problem", "").removeprefix(f"{subject}: "),
         }
@@ -216,14 +216,10 @@ def _describe_event(entry: Entry) -> str:
     return f"{place}: {meaning} ({format_event(entry.event, about)})"
 
 
-def _join(names: str) -> str:
-    return join_names(names.split(", "))
-
-
 def _explain_kill(entry: Entry) -> str:
     if entry.about.get("marked") == "True":
         return "it was being fenced"
-    peers = _join(entry.about.get("missing_peers") or "the other nodes")
+    peers = join_names((entry.about.get("missing_peers") or "the other nodes").split(", "))
     return f"it had lost contact with the store, and got no agreement from {peers}"
 
 

@@ -223,7 +223,7 @@ OUTAGE_CASES: dict[str, tuple[Action, float, str, str]] = {
         lose_store("n1", "n2", "n3", seconds=6.0),
         9.0,
         KEPT,
-        "n1, n2 and n3 agreed that it keeps its services",
+        "n1 and n3 agreed that it keeps its services",
     ),
     "ongoing": (STORE_DOWN, 6.0, "It had an outage", "agreed that it keeps its services"),
     "resumed": (kill("lrm"), 5.0, KEPT, "hacore crashed on n2, and was back in time"),
