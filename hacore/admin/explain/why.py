@@ -75,9 +75,9 @@ def _build_answer(
     view: ClusterView, sentences: Iterable[str], state: str | None, obstacles: Iterable[Condition], past: Incident
 ) -> Answer:
     opening, *reasons = dict.fromkeys(sentences)
-    is_repeated = reasons and reasons[0].startswith(opening)
-    written = [write_sentence(it, view.nodes) for it in (reasons if is_repeated else [opening, *reasons])]
-    text = " ".join([*written, past.text]).strip()
+    if not (reasons and reasons[0].startswith(opening)):
+        reasons.insert(0, opening)
+    text = " ".join([*(write_sentence(it, view.nodes) for it in reasons), past.text]).strip()
     codes = tuple(dict.fromkeys(obstacle.code.value for obstacle in obstacles))
     timeline = sorted(dict.fromkeys(past.steps), key=lambda step: step.at_s)
     return Answer(text, state, codes, past.at_s, tuple(timeline), tuple(past.missing))
@@ -137,7 +137,8 @@ def _explain_cluster(view: ClusterView) -> Answer:
         if sids := [sid for sid in states if states[sid] is state]:
             is_counted = state is ServiceState.RUNNING or len(sids) > MAX_SUBJECTS_PER_CODE
             names = f"{len(sids)} of {len(states)} services" if is_counted else join_names(sids)
-            sentences.append(f"{names} {'are' if sids[1:] else 'is'} {state.label}")
+            verb = "are" if sids[1:] else "is"
+            sentences.append(f"{names} {verb} {state.label}")
     warnings = [it for it in find_conditions(view) if it.code.is_warning and not it.code.is_waited_for]
     reasons = _abbreviate([it for it in (*obstacles, *warnings) if it.code is not WarningCode.IN_TRANSITION])
     sentences = ["; ".join(sentences) or "there are no services", *reasons]

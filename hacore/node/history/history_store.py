@@ -281,4 +281,4 @@ def _format_value(value: JSON, hidden: JSON) -> str:
         return "unset"
     if (hidden != value and not isinstance(hidden, dict | list)) or is_secret("", hidden):
         return MASK
-    return hidden if isinstance(hidden, str) and hidden else json.dumps(hidden)
+    return hidden if isinstance(hidden, str) and hidden.split() == [hidden] else json.dumps(hidden)

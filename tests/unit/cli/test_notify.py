@@ -78,8 +78,8 @@ def test_important_events_are_sent_by_mail_and_webhook(
     assert message["To"] == "ops@example.org"
     text = posted["message"]
     assert "proc:web moves from beta, which was lost, to alpha" in text
-    assert "is starting" not in text, "an intermediate state needs no action"
-    assert "is starting" in (run_notify(tmp_path, "--all"), hook[1][-1]["message"])[1]
+    assert "is waiting for its node" not in text, "an intermediate state needs no action"
+    assert "is waiting for its node" in (run_notify(tmp_path, "--all"), hook[1][-1]["message"])[1]
 
 
 @pytest.mark.thorough

@@ -30,7 +30,7 @@ COMMANDS = (
     f"set proc:new --command 'exec /srv/app/run --password {SECRET}'",
     f"set proc:db --set environment.A={SECRET}",
     f"set proc:web --health-cmd 'mysqladmin -p{SECRET} ping' --health-interval 30s",
-    "stop proc:db --no-wait",
+    "stop proc:new --no-wait",
     "cluster rule apart proc:web proc:db --apart",
     "cluster set scheduler=static timing.monitor_interval=20s",
     "move proc:web node2 --no-wait",
