@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from hacore.admin.api.change_wording import describe_values
 from hacore.admin.explain.wording import describe_entry, describe_gaps, describe_step, format_time, is_internal
 from hacore.core.errors import ArgumentError
 from hacore.node.history.cluster_history import ClusterHistory, Entry
@@ -57,7 +58,9 @@ def report_history(
     missing = describe_gaps(history, begin_s, *history.dropped_until_s)
     describe = describe_step if verbose else describe_entry
     return HistoryReport(
-        [_publish(entry, describe(history, entry)) for entry in shown], len(found) - len(shown), missing
+        [_publish(entry, describe(history, entry) + describe_values(entry)) for entry in shown],
+        len(found) - len(shown),
+        missing,
     )
 
 

@@ -12,7 +12,6 @@ from datetime import UTC, datetime
 
 from msgspec.structs import replace
 
-from hacore.admin.explain.change_wording import describe_change, format_command
 from hacore.admin.explain.vocabulary import STORED_NODE_WORDS, STORED_SERVICE_WORDS
 from hacore.core.protocol.requests import HISTORY
 from hacore.node.history.cluster_history import MOVING_STATES, TAKEOVER_EVENT, ClusterHistory, Entry
@@ -96,6 +95,21 @@ ROW_REASONS = {
     "freeze": "hacore restarts there, or the node reboots",
 }
 """Why a row fires, by its id or the last part of that, for the decisions that have no recorded cause."""
+COMMANDS = {
+    "migrate": "move {0} {1}",
+    "relocate": "move {0} {1} --restart",
+    "cancel-move": "move {0} --cancel",
+    "stop": "stop {0}",
+    "enable-node-maintenance": "node drain {0}",
+    "disable-node-maintenance": "node resume {0}",
+    "fence": "node fence {0}",
+    "confirm-off": "node fence {0} --confirm-off",
+    "disarm-ha": "cluster pause --mode {0}",
+    "arm-ha": "cluster resume",
+    "shutdown-cluster": "cluster shutdown",
+    "resume-cluster": "cluster shutdown --cancel",
+}
+"""What an operator types, by the verb of a command in the master's queue."""
 INTERNAL_EVENTS = frozenset({"master_changed", "fencing_requested", "rebalance"})
 """Their effects have entries of their own."""
 
@@ -114,7 +128,14 @@ def write_sentence(text: str, nodes: Collection[str]) -> str:
     """Return a text with a capital and a period. A leading name, such as one of ``nodes``, keeps its case."""
     first = text.partition(" ")[0]
     is_word = first.isalpha() and first not in {"hacore", "etcd", *nodes}
-    return f"{text[0].upper() if is_word else text[0]}{text[1:].rstrip('.')}."
+    initial = text[0].upper() if is_word else text[0]
+    return f"{initial}{text[1:].rstrip('.')}."
+
+
+def format_command(text: str) -> str:
+    """Return a command of the master's queue as the words after ``hacore``. Other texts stay as they are."""
+    verb, *arguments = text.split() or [""]
+    return COMMANDS[verb].format(*arguments, "", "").removesuffix(" --mode freeze") if verb in COMMANDS else text
 
 
 def format_clock(at_s: float) -> str:
@@ -185,7 +206,7 @@ def describe_entry(history: ClusterHistory, entry: Entry) -> str:
     if entry.event == TAKEOVER_EVENT:
         return describe_takeover(entry, entry.node)
     if entry.user:
-        return f"{entry.user}@{entry.host} {describe_change(entry)}"
+        return f"{entry.user}@{entry.host} {_describe_change(entry)}"
     if "moved_to" in entry.about:
         return "; ".join(_describe_moves(history, entry))
     if entry.event == "node_state":
@@ -195,6 +216,16 @@ def describe_entry(history: ClusterHistory, entry: Entry) -> str:
         verb = "are" if entry.services[1:] else "is"
         return f"{', '.join(entry.services)} on {entry.node} {verb} {word}" + (f": {reason}" if reason else "")
     return _describe_event(entry)
+
+
+def _describe_change(entry: Entry) -> str:
+    subject = entry.about.get("", "")
+    if entry.event == "command":
+        return f"ran `hacore {format_command(subject)}`"
+    is_restart = entry.event == "changed" and "restart_version" in entry.about
+    if is_restart and entry.about.keys() == {"", "restart_version"}:
+        return f"requested a restart of {subject}"
+    return f"{entry.event} {subject}" + (", and requested its restart" if is_restart else "")
 
 
 def _describe_event(entry: Entry) -> str:

@@ -2,8 +2,7 @@
 
 import re
 
-from hacore.admin.explain.change_wording import COMMANDS
-from hacore.admin.explain.wording import ROW_REASONS, SENTENCES, describe_entry, is_internal
+from hacore.admin.explain.wording import COMMANDS, ROW_REASONS, SENTENCES, describe_entry, is_internal
 from hacore.core.manager.commands import COMMAND_ARGUMENTS
 from hacore.core.protocol.catalog import TABLES
 from hacore.node.history.cluster_history import CHANGES, DOCUMENT_BY_EVENT, ClusterHistory, Entry
