@@ -29,6 +29,10 @@ GROUP_DIFFERENCE = (
     "a group runs all its members or none, whereas Pacemaker keeps the earlier ones running if a later one cannot "
     "start. So make a minor member a service of its own."
 )
+COMPANION_DIFFERENCE = (
+    "a service that crashes too often moves alone. The services that are kept together with it follow when it has run "
+    "there for up to 5min. If they must never be apart, make them one group."
+)
 DEPENDENCY_TEXTS = {
     "restarts-with": "hacore also restarts {} after a crash of {}",
     "fails-with": "unlike Pacemaker, hacore keeps {} down while any of these cannot start: {}",
@@ -322,14 +326,20 @@ class CibServices:
             self._state(service, "runs-without", fewer)
 
     def compare_colocations(self) -> None:
-        """State where hacore keeps resources together that Pacemaker places independently."""
+        """State where only one of the two managers keeps resources together."""
+        result = self._cib.result
+        for service in self.services:
+            if others := list_ids(self.companions[service.members[0]] - {*service.members}):
+                origin, causes = service.members[0].element.origin, list_ids(service.members)
+                result.add_general_difference(COMPANION_DIFFERENCE)
+                result.differ(origin, service.entry, "follows-later", COMPANION_DIFFERENCE, others, causes=causes)
         primaries = self._reach(edge for edge in self._list_edges(Bond.WITH) if edge[1].is_part)
         for part in self.parts:
             roots = [each for each in primaries[part] if primaries[each] == {each}]
             if len(roots) > 1:
                 text = f"hacore keeps {join_ids(roots)} together for it; Pacemaker may separate these, and stop it"
                 entry, affected = self.service_of[part].entry, list_ids(self.companions[part])
-                self._cib.result.differ(part.element.origin, entry, "joined", text, affected, causes=list_ids(roots))
+                result.differ(part.element.origin, entry, "joined", text, affected, causes=list_ids(roots))
 
     def _state(self, service: ImportedService, code: str, causes_by_part: Mapping[Primitive, set[Primitive]]) -> None:
         causes = {cause for found in causes_by_part.values() for cause in found if cause.is_part}
@@ -337,8 +347,7 @@ class CibServices:
             origin, others = parts[0].element.origin, causes - {*service.members}
             if code == "fails-with" and not others:
                 text = GROUP_DIFFERENCE
-                if text not in self._cib.result.general_differences:
-                    self._cib.result.general_differences.append(text)
+                self._cib.result.add_general_difference(text)
             elif code == "fails-with":
                 text = DEPENDENCY_TEXTS[code].format(service.sid, join_ids(others))
             else:

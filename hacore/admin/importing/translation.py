@@ -90,7 +90,7 @@ class Translation(Struct):
     left_out: list[str] = []
     """The resources that have become no service, and that hacore will therefore not protect."""
     general_differences: list[str] = []
-    """Differences between the two managers that hold for every input. They do not count for ``fidelity``."""
+    """Differences between the two managers that concern no single element. They do not count for ``fidelity``."""
 
     @property
     def fidelity(self) -> Fidelity:
@@ -113,6 +113,11 @@ class Translation(Struct):
     ) -> None:
         """Record that an element is translated, and how hacore then behaves differently."""
         self.remarks.append(Remark(Fidelity.DIFFERENT, origin, entry, code, text, "", tuple(services), tuple(causes)))
+
+    def add_general_difference(self, text: str) -> None:
+        """Record a difference that the file states once, although remarks with this text name each affected service."""
+        if text not in self.general_differences:
+            self.general_differences.append(text)
 
     def refuse(self, origin: Origin, code: str, reason: str, alternative: str) -> None:
         """Record that an element is left out."""

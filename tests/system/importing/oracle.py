@@ -247,6 +247,7 @@ class Comparison:
         ours = self.run_hacore(fault)
         is_node_used = any(outcome.nodes.get(it) in causes for outcome in (ours, theirs) for it in remark.services)
         has_cause_crashed = fault.kind == "crash" and fault.target in causes
+        has_target_moved = ours.nodes.get(fault.target) != self.booted.nodes.get(fault.target)
         survivors = {name for name, node in self.booted.nodes.items() if fault.target not in {name, node}}
         is_displaced = any(theirs.nodes.get(it) != self.booted.nodes[it] for it in survivors & {*remark.services})
         lacks_node = is_displaced or not theirs.nodes.keys() >= {*remark.services}
@@ -261,6 +262,7 @@ class Comparison:
             "shared-ban": {"down": uses_banned_node, "worse node": uses_banned_node},
             "failback": {"worse node": fault.kind == "return"},
             "crash-limit": {"worse node": has_cause_crashed, "restarted": has_cause_crashed},
+            "follows-later": {"forbidden node": has_cause_crashed and has_target_moved},
             "retries": dict.fromkeys(("runs", "restarted", "forbidden node"), has_cause_crashed and is_cornered),
             "apart": {"down": lacks_node, "runs": lacks_node, "worse node": True},
             "apart-score": {"runs": True, "worse node": True},

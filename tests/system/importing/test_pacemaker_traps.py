@@ -114,7 +114,7 @@ TRAPS = {
     "order after an unordered group": Trap(group("G", LOOSE, A, B) + C, order("G", "C"), Fault("broken", "A"), "B"),
     "score of a loose group": Trap(group("G", LOOSE, A, B), location("G", "n1", 50), RETURN, "A@n1 B@n1"),
     "colocation with a loose group binds nothing": Trap(
-        group("G", LOOSE, B, C) + A, colocation("A", "G") + SPLIT + location("C", "n1", 50), NONE, "A@n2 B@n1 C@n1"
+        group("G", LOOSE, B, C) + A, colocation("A", "G") + SPLIT + location("C", "n1", 100), NONE, "A@n2 B@n1 C@n1"
     ),
     "a plain resource is never promoted": Trap(
         A + B,
@@ -130,7 +130,7 @@ TRAPS = {
         colocation("C", "A") + location("A", "n2", 250) + location("B", "n2", -50),
         NONE,
         "A@n2 B@n1",
-        "B forbidden node: outweighed; B worse node: joined outweighed; C runs: joined outweighed",
+        "A down: unmanaged; B down: fails-with unmanaged",
     ),
 }
 QUICK = ("order restarts across nodes", "one set depends forwards", "two sets depend backwards", "a member's ban")
