@@ -262,7 +262,7 @@ class Comparison:
             "shared-ban": {"down": uses_banned_node, "worse node": uses_banned_node},
             "failback": {"worse node": fault.kind == "return"},
             "crash-limit": {"worse node": has_cause_crashed, "restarted": has_cause_crashed},
-            "follows-later": {"forbidden node": has_cause_crashed and has_target_moved},
+            "follows-later": dict.fromkeys(("forbidden node", "worse node"), has_cause_crashed and has_target_moved),
             "retries": dict.fromkeys(("runs", "restarted", "forbidden node"), has_cause_crashed and is_cornered),
             "apart": {"down": lacks_node, "runs": lacks_node, "worse node": True},
             "apart-score": {"runs": True, "worse node": True},

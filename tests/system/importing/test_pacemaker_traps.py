@@ -107,6 +107,13 @@ TRAPS = {
         group("G", A, dummy("B", critical="false")), "", Fault("broken", "B"), "A@n1", "A down: fails-with"
     ),
     "migration-threshold counts crashes": Trap(dummy("A", migration_threshold=1), "", Fault("crash", "A"), "A@n2"),
+    "a companion follows later": Trap(
+        dummy("A", migration_threshold=1) + B,
+        colocation("B", "A"),
+        Fault("crash", "A"),
+        "A@n2 B@n2",
+        "B forbidden node: follows-later; B worse node: follows-later",
+    ),
     "threshold on the last node": Trap(
         dummy("A", migration_threshold=1), location("A", "n2"), Fault("crash", "A"), "", "A runs: retries"
     ),
