@@ -26,11 +26,11 @@ STORAGE_AGENTS = {
 }
 """A resource that is colocated with one of these joins its group even without an order."""
 GROUP_DIFFERENCE = (
-    "a group runs all its members or none, whereas Pacemaker keeps the earlier ones running if a later one cannot "
+    "A group runs all its members or none, whereas Pacemaker keeps the earlier ones running if a later one cannot "
     "start. So make a minor member a service of its own."
 )
 COMPANION_DIFFERENCE = (
-    "a service that crashes too often moves alone. The services that are kept together with it follow when it has run "
+    "A service that crashes too often moves alone. The services that are kept together with it follow when it has run "
     "there for up to 5min. If they must never be apart, make them one group."
 )
 DEPENDENCY_TEXTS = {

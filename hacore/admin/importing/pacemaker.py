@@ -20,12 +20,12 @@ from hacore.admin.importing.translation import Translation
 from hacore.core.documents.schema import PAIR_SIZE
 
 GENERAL_DIFFERENCES = (
-    "hacore monitors every resource each 5 s (timing.monitor_interval), whatever its interval. It calls only start, stop, "
-    "monitor and validate-all. A timeout that is not set has hacore's default; systemd's also applies to a unit.",
-    "failed starts are retried for ever. Crashes count for 300 s; without a migration-threshold, the third one moves "
+    "hacore monitors all resources at one interval, timing.monitor_interval. It calls only start, stop, monitor and "
+    "validate-all. A timeout that is not set has hacore's default; systemd's also applies to a unit.",
+    "Failed starts are retried for ever. Crashes count for 5min; without a migration-threshold, the third one moves "
     "the service. No cleanup is needed: with failback, it returns after timing.failback_delay.",
-    "among equally preferred nodes, hacore may choose another one, and moves no running service to even out the load.",
-    "every node needs a watchdog, which sbd must release.",
+    "Among equally preferred nodes, hacore may choose another one, and moves no running service to even out the load.",
+    "Every node needs a watchdog, which sbd must release.",
 )
 INTERNAL_PROPERTIES = (
     *("dc-version", "cluster-infrastructure", "cluster-name", "last-lrm-refresh", "have-watchdog"),
