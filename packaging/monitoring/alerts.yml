@@ -29,10 +29,10 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "No master is active, so no service is recovered"
+          summary: "No node manages the cluster, so no service is recovered"
           description: "Run: hacore doctor"
       - alert: HacoreNodeLost
-        expr: max by (job, node) (hacore_node_state{state=~"unknown|fence"}) == 1
+        expr: max by (job, node) (hacore_node_state{state=~"offline|being fenced"}) == 1
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -53,7 +53,7 @@ groups:
           summary: "{{ $labels.node }} does not answer a peer, so an outage of the store may interrupt services"
           description: "Run: hacore doctor"
       - alert: HacoreServiceDown
-        expr: max by (job, service) (hacore_service_state{state=~"error|recovery|fence"} == 1 or hacore_service_running == 0)
+        expr: max by (job, service) (hacore_service_state{state="failed"} == 1 or hacore_service_running == 0)
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -80,12 +80,12 @@ groups:
           summary: "{{ $labels.service }} cannot be monitored, so its failure would not be noticed"
           description: "Run: hacore why {{ $labels.service }}"
       - alert: HacoreServiceFrozen
-        expr: max by (job, service) (hacore_service_state{state="freeze"}) == 1
+        expr: max by (job, subject) (hacore_warning{code="service_frozen"}) == 1
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.service }} is frozen, so it is neither monitored nor recovered"
-          description: "Run: hacore why {{ $labels.service }}"
+          summary: "{{ $labels.subject }} is neither monitored nor recovered, because hacore restarts on its node"
+          description: "Run: hacore status {{ $labels.subject }}"
       - alert: HacoreServiceCrashing
         expr: max by (job, service) (increase(hacore_unexpected_exits_total[10m])) > 2
         labels: {severity: warning}
@@ -117,12 +117,12 @@ groups:
         annotations:
           summary: "The lock {{ $labels.lock }} is lost and taken again and again"
           description: "Run: hacore doctor"
-      - alert: HacoreDisarmed
-        expr: max by (job) (hacore_disarmed) == 1
+      - alert: HacorePaused
+        expr: max by (job) (hacore_paused) == 1
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "The cluster is disarmed, so no service is recovered"
+          summary: "The cluster is paused, so no service is recovered"
           description: "Run: hacore cluster resume"
       - alert: HacoreShutDown
         expr: max by (job) (hacore_warning{code="shut_down"}) == 1

@@ -24,7 +24,7 @@ SCOPE = {
     "options": 257,
     "settings of a service": 12,
     "settings of the cluster, with its timing": 18,
-    "codes": 130,
+    "codes": 110,
     "methods that a driver must have": 6,
     "methods of all drivers": 20,
     "trusted lines, rounded up to hundreds": 14_600,

@@ -212,7 +212,7 @@ Later releases may add codes.
 | Prometheus | `hacore_warning{code="service_error",subject="proc:web"}` is 1 while the warning applies |
 | [Python](api.md) | `cluster.status().warnings` and the `warnings` of each operation, with the enum `WarningCode` |
 
-The `text` consists of `problem` and `remedy`, which are fields, too. The subject is empty if the warning concerns the
+The `text` consists of `problem`, `cause`, `outlook` and `remedy`, which are fields, too. The subject is empty for the
 whole cluster. `hacore why` and `start` give the obstacles as reasons. `hacore doctor` fails for a failure.
 An operation that adds or changes a service returns the warnings about that service.
 """

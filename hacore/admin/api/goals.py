@@ -47,7 +47,7 @@ def reach_all(goals: Sequence[Goal], view: ClusterView) -> Obstacles:
 
 def describe_wait(view: ClusterView, sid: str) -> str:
     """Return the state of a service that is not as requested, and the reasons."""
-    return "; ".join(obstacle.problem for obstacle in find_obstacles(view, sid)) or f"waiting for {sid}"
+    return "; ".join(obstacle.reason for obstacle in find_obstacles(view, sid)) or f"waiting for {sid}"
 
 
 def _make_failure(view: ClusterView, sid: str) -> OperationFailedError:

@@ -38,7 +38,7 @@ CHRONY_RATE_PPM = 83333.333
 def check_service_types() -> Iterator[Condition]:
     """Load every installed type of service. The checks of the services report the types that are not installed."""
     for problem in SERVICE_TYPES.load_all()[1]:
-        yield Condition(WarningCode.PLUGIN_BROKEN, "", problem)
+        yield Condition(WarningCode.SERVICE_UNCHECKED, "", problem)
 
 
 def check_node(directory: Path, node: str) -> Iterator[Condition]:
@@ -194,7 +194,7 @@ def _check_other_units(config: Config) -> Iterator[Condition]:
     if is_active("pacemaker") or is_enabled("pacemaker"):  # its configuration is not read, so this only warns
         text = "pacemaker.service is active or enabled, so a service that both manage can run twice"
         fix = "follow steps 2 to 4 of docs/howto/move-from-pacemaker.md, which leave its services running"
-        yield Condition(WarningCode.PACEMAKER_FOUND, "", text, fix)
+        yield Condition(WarningCode.AUTOSTART_FOUND, "", text, fix)
 
 
 def can_abort_connections() -> bool:

@@ -12,7 +12,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from prometheus_client.registry import Collector
 
 from hacore.admin.api.node_queries import ask_peers, find_failing_devices
-from hacore.admin.api.status_reader import ClusterMonitor, ClusterStatus, read_etcd_space
+from hacore.admin.api.status_reader import ClusterMonitor, ClusterStatus, build_status, read_etcd_space
 from hacore.admin.explain.codes import Condition
 from hacore.admin.explain.state_metrics import Samples, list_state_samples
 from hacore.admin.machine.etcd_health import SpaceReport
@@ -38,7 +38,7 @@ METRICS = {
     "hacore_lease_extenders": Metric("gauge", "How many nodes extend a node's lease instead of the store.", "node"),
     "hacore_warning": Metric("gauge", "A current warning of `hacore status`.", "code subject"),
     "hacore_master": Metric("gauge", "Whether this node is master, and renews the manager lock.", "node"),
-    "hacore_node_state": Metric("gauge", "The state of a node, as decided by the master.", "node state"),
+    "hacore_node_state": Metric("gauge", "The state of a node, as in `hacore status`.", "node state"),
     "hacore_node_memory_limit_bytes": Metric("gauge", "How much memory a node's services may declare.", "node"),
     "hacore_node_memory_declared_bytes": Metric("gauge", "How much its started services have declared.", "node"),
     "hacore_node_check_passing": Metric("gauge", "Whether a node check passes on an online node.", "node check"),
@@ -46,10 +46,10 @@ METRICS = {
     "hacore_services": Metric("gauge", "Number of services by state.", "state"),
     "hacore_service_state": Metric(
         "gauge",
-        "A service's node, and its state; starting until a start is confirmed, unknown without fresh evidence.",
+        "A service's node, and its state as in `hacore status --json`.",
         "service node state",
     ),
-    "hacore_service_running": Metric("gauge", "Whether a started service was seen running lately.", "service"),
+    "hacore_service_running": Metric("gauge", "Whether a service that must run now is running.", "service"),
     "hacore_service_health": Metric("gauge", "The health of a service whose checks run.", "service health"),
     "hacore_service_monitored": Metric(
         "gauge", "Whether the monitor and the health checks of a service in state started can be run.", "service"
@@ -69,7 +69,7 @@ METRICS = {
     "hacore_heartbeat_revision": Metric("gauge", "Changes while a node is alive.", "node"),
     "hacore_refused_machines": Metric("gauge", "How many other machines have lately tried to run as a node.", "node"),
     "hacore_commands_queued": Metric("gauge", "Number of commands that the master has not taken yet."),
-    "hacore_disarmed": Metric("gauge", "Whether the cluster is disarmed, or about to be."),
+    "hacore_paused": Metric("gauge", "Whether the cluster is paused, or about to be."),
     "hacore_certificate_expiry_timestamp_seconds": Metric(
         "gauge", "When the certificate of an etcd member, or this machine's file, expires.", "certificate"
     ),
@@ -101,8 +101,8 @@ class ClusterCollector(Collector):
     def _read_samples(self) -> Samples:
         yield from _machine_samples(self._monitor.directory)
         try:
-            status, space, health = self._monitor.read(
-                lambda reader: (reader.read(with_power=False), read_etcd_space(reader.store), reader.read_health())
+            view, space, health = self._monitor.read(
+                lambda reader: (reader.read_view(with_power=False), read_etcd_space(reader.store), reader.read_health())
             )
         except StoreError as problem:
             self._report(str(problem))
@@ -110,9 +110,10 @@ class ClusterCollector(Collector):
             yield from _warning_samples(find_failing_devices(self._monitor.directory))
             return
         yield "hacore_store_up", [], True
+        status = build_status(view)
         yield from _cluster_samples(status)
         if not status.outdated:
-            yield from list_state_samples(status.nodes, status.services)
+            yield from list_state_samples(view)
         if health:
             yield from _health_samples(health)
         if space:
@@ -177,4 +178,4 @@ def _cluster_samples(status: ClusterStatus) -> Samples:
     yield "hacore_lock_token", ["manager"], status.master.token
     yield "hacore_manager_lock_renewals", [], status.master.renewals
     yield "hacore_commands_queued", [], len(status.commands)
-    yield "hacore_disarmed", [], status.disarm is not None
+    yield "hacore_paused", [], status.disarm is not None

@@ -14,7 +14,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from hacore.admin.api.store_access import read
-from hacore.admin.explain.codes import Condition
+from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.explain.node_conditions import describe_failing_device
 from hacore.core.documents.schema import FenceDevice, Settings, dump, settings_of
 from hacore.core.errors import HacoreError, NotFoundError
@@ -31,16 +31,6 @@ from hacore.node.reports.device_problems import read_problems
 from hacore.node.runtime.lease_messages import COPY_NAME, MONITOR_DIRECTORY, PeerDirectory, ping_peers
 from hacore.node.stores import Store
 
-OUTAGE_WARNING = (
-    "the store does not answer this machine, so the states of services are unknown; start none by hand; a node without "
-    "the store kills its services unless all nodes that were online extend its lease, so do not stop any node; run "
-    "`hacore status` on another node, and `hacore doctor`"
-)
-PAIR_OUTAGE_WARNING = (
-    "the store does not answer this machine, so the states of services are unknown; start none by hand; a node of a "
-    "pair keeps its services running without the store; run `systemctl status hacore-takeover` and `hacore doctor`"
-)
-
 
 class PeerStatus(Struct, frozen=True):
     """The UDP ``port`` of a node's CRM, the ``addresses`` at which it answers, and the nodes that extend its lease."""
@@ -50,9 +40,18 @@ class PeerStatus(Struct, frozen=True):
     extended_by: list[str]
 
 
-def get_outage_warning(directory: Path) -> str:
+def describe_outage(directory: Path) -> Condition:
     """Return what an outage of the store means for the services of this cluster."""
-    return PAIR_OUTAGE_WARNING if load_config(directory).is_pair else OUTAGE_WARNING
+    outlook = "a node without the store keeps its services only while all nodes that were online can reach it"
+    remedy = (
+        "do not stop any node, and start no service by hand; run `hacore status` on another node, and `hacore doctor`"
+    )
+    if load_config(directory).is_pair:
+        outlook = "a node of a pair keeps its services running without the store"
+        remedy = "start no service by hand; run `systemctl status hacore-takeover` and `hacore doctor`"
+    return Condition(
+        WarningCode.STORE_UNAVAILABLE, "", "the store does not answer this machine", remedy, outlook=outlook
+    )
 
 
 def find_failing_devices(directory: Path) -> list[Condition]:

@@ -66,7 +66,7 @@ REMOVE_MARGIN_S = 30.0
 ADMISSION_TIMEOUT_S = 30.0
 """How long ``change`` waits for the master to admit a configuration that the other nodes must search for."""
 OVERRIDE_ADVICE = "if you are sure that it runs on no other node, add --no-check"
-START_REFUSALS = frozenset({WarningCode.SERVICE_ERROR, WarningCode.STOP_FAILED, WarningCode.SHUT_DOWN})
+START_REFUSALS = frozenset({WarningCode.SERVICE_ERROR, WarningCode.SHUT_DOWN})
 """The conditions under which the requested state started would not start a service."""
 
 

@@ -37,7 +37,9 @@ from hacore.admin.explain.codes import Condition, Severity, WarningCode
 from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.etcd_conditions import find_etcd_conditions
 from hacore.admin.explain.request_conditions import warn_of_quorum
+from hacore.admin.explain.summary import Summary, summarize
 from hacore.admin.explain.timer_status import TimerStatus, list_timers
+from hacore.admin.explain.vocabulary import REQUEST_WORDS, NodeState, ServiceState, find_node_state, find_service_state
 from hacore.admin.machine.etcd_health import SpaceReport, probe_endpoints, read_member_health, read_space
 from hacore.admin.machine.relay import RELAY_SOCKET, RelayedStore, needs_relay, serve_client
 from hacore.core.documents.decoders import prepare_decoders
@@ -49,7 +51,7 @@ from hacore.core.protocol.requests import Snapshot, Votes
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.tasks import Task
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S
-from hacore.node.config.machine import load_config, state_path
+from hacore.node.config.machine import ConfigError, load_config, state_path
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.runtime.generation_watch import explain_outdated
 from hacore.node.runtime.lease_messages import MONITOR_DIRECTORY, PeerDirectory
@@ -61,6 +63,11 @@ from hacore.node.stores.etcd_admin import count_etcd_votes
 class ClusterStatus(Struct, frozen=True):
     """The cluster at one revision of its store. Check ``outdated`` before you rely on a state."""
 
+    summary: Summary
+    service_states: dict[str, ServiceState]
+    """What each service is. JSON has this as the service's ``state``, and the stored one as ``protocol_state``."""
+    node_states: dict[str, NodeState]
+    """The same for nodes."""
     revision: int
     local_cluster: LocalPower | None
     """None for a local cluster that is not running."""
@@ -80,23 +87,28 @@ class ClusterStatus(Struct, frozen=True):
     warnings: list[Condition] = []
 
     @property
-    def needs_master(self) -> bool:
-        """Whether there is anything to manage. Otherwise no master is elected."""
-        return bool(self.services or self.commands or self.disarm)
-
-    @property
     def outdated(self) -> list[Condition]:
         """Why the states of nodes and services are only the last known ones; empty if they are current."""
         return [warning for warning in self.warnings if warning.code.severity is Severity.OUTDATED]
 
     def to_json(self) -> dict[str, Any]:
         """Return the JSON form, in which ``outdated`` has only the texts."""
-        return {**to_builtins(self), "outdated": [warning.text for warning in self.outdated]}
+        report = to_builtins(self)
+        for subjects, states in (("services", "service_states"), ("nodes", "node_states")):
+            for name, state in report.pop(states).items():
+                report[subjects][name] |= {"state": state, "protocol_state": report[subjects][name]["state"]}
+        for service in report["services"].values():
+            service["requested"] = REQUEST_WORDS.get(service["requested"])
+        return {**report, "outdated": [warning.text for warning in self.outdated]}
 
 
 def build_status(view: ClusterView) -> ClusterStatus:
     """Return the status, with those conditions that are warnings."""
+    states = {sid: find_service_state(view, sid) for sid in view.services}
     return ClusterStatus(
+        summary=summarize(view, states),
+        service_states=states,
+        node_states={name: find_node_state(view, name) for name in view.nodes},
         revision=view.snapshot.revision,
         local_cluster=view.local_cluster,
         master=view.master,
@@ -189,7 +201,14 @@ class StatusReader:
         )
         if view.etcd and view.etcd.members:
             return replace(view, votes=count_etcd_votes(view.etcd.members, addresses))
-        return replace(view, votes=Votes()) if local and local.power else view
+        return replace(view, votes=Votes() if local and local.power else self._count_other_votes(view))
+
+    def _count_other_votes(self, view: ClusterView) -> Votes | None:
+        """Return the votes of another store than etcd; None if they cannot be counted."""
+        if view.etcd is None and not isinstance(self.store, RelayedStore):
+            with suppress(ConfigError, StoreError):
+                return load_config(self._directory).store.count_votes(self._directory, view.addresses)
+        return None
 
     def read_health(self) -> EtcdHealth | None:
         """Return the health of etcd, at most HEALTH_INTERVAL_S older than the last status; None for other stores."""

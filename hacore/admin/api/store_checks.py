@@ -102,7 +102,7 @@ def check_document_sizes(directory: Path, snapshot: Snapshot) -> Iterator[Condit
         if size_mib > LARGE_DOCUMENT_MIB:
             text = f"the document {key} has {size_mib:.1f} MiB; by default etcd rejects requests of more than 1.5 MiB"
             fix = "raise --max-request-bytes on all members, unless you have done so"
-            yield Condition(WarningCode.DOCUMENT_LARGE, key, text, fix)
+            yield Condition(WarningCode.STORE_FILLING, key, text, fix)
 
 
 def check_etcd_space(directory: Path) -> Iterator[Condition]:
@@ -122,11 +122,11 @@ def check_etcd_space(directory: Path) -> Iterator[Condition]:
             text = (
                 f"{url} uses {member.size_bytes / 2**20:.1f} MiB of its quota of {member.quota_bytes / 2**20:.0f} MiB"
             )
-            yield Condition(WarningCode.QUOTA_NEAR, url, text, MAKE_ROOM_ADVICE)
+            yield Condition(WarningCode.STORE_FILLING, url, text, MAKE_ROOM_ADVICE)
     if any(member.is_compaction_overdue() for member in space.members.values()):
         text = "etcd keeps so many revisions that its compaction seems to be off"
         settings = "ETCD_AUTO_COMPACTION_MODE=periodic and ETCD_AUTO_COMPACTION_RETENTION=10m"
-        yield Condition(WarningCode.COMPACTION_OFF, "", text, f"set {settings}; restart one member at a time")
+        yield Condition(WarningCode.STORE_FILLING, "", text, f"set {settings}; restart one member at a time")
 
 
 def check_corosync(directory: Path, planned: Settings | None = None, *, is_new: bool = False) -> Iterator[Condition]:
@@ -153,10 +153,10 @@ def check_corosync(directory: Path, planned: Settings | None = None, *, is_new: 
     outage_s = round(timeouts.tolerated_outage_s(timing), 1)  # watchdog_s is rounded, too
     if outage_s < 0:
         text += ", the loss of one node may kill the services of all others"
-        yield Condition(WarningCode.COROSYNC_TOO_SLOW, "", text, fix)
+        yield Condition(WarningCode.STORE_TOO_SLOW, "", text, fix)
     elif outage_s < NETWORK_OUTAGE_S:
         text += f", services survive a network outage of only {int(outage_s)} s"
-        yield Condition(WarningCode.COROSYNC_LITTLE_HEADROOM, "", text, fix)
+        yield Condition(WarningCode.STORE_FRAGILE, "", text, fix)
 
 
 def check_pmxcfs_group(directory: Path) -> Iterator[Condition]:
@@ -174,7 +174,7 @@ def check_pmxcfs_group(directory: Path) -> Iterator[Condition]:
         text += f"; the loss of {' or '.join(needed)} would stop the store and all services"
     if group.absent:
         fix = f"run `systemctl status pve-cluster corosync` on {', '.join(group.absent)}"
-        yield Condition(WarningCode.PMXCFS_NO_REDUNDANCY, "", text, fix)
+        yield Condition(WarningCode.STORE_FRAGILE, "", text, fix)
     elif needed:
         fix = "add a node with `pvecm add`, or use etcd; a QDevice and two_node do not count"
-        yield Condition(WarningCode.PMXCFS_NO_REDUNDANCY, "", text, fix)
+        yield Condition(WarningCode.STORE_FRAGILE, "", text, fix)

@@ -55,6 +55,80 @@ def wrap(text: str, first: str = "", indent: str | None = None) -> str:
     return textwrap.fill(protected, width, initial_indent=first, subsequent_indent=indent, **options).replace("\0", " ")
 
 
+def format_table(header: Sequence[str], rows: Sequence[Sequence[str]]) -> list[str]:
+    """Format rows below a header, without empty columns; nothing if there is no row. Cells may be styled.
+
+    Names are never cut, because they are copied. In a table that is too wide, the longest first cells get a line of
+    their own, and what still does not fit continues on the next line.
+    """
+    used = [column for column in range(len(header)) if any(row[column] for row in rows)]
+    if not used:
+        return []
+    table = [[row[column] for column in used] for row in (header, *rows)]
+    sizes = [[len(click.unstyle(cell)) for cell in row] for row in table]
+    widths, limit = [max(column) for column in zip(*sizes, strict=True)], get_width()
+    room = max(limit - sum(width + 2 for width in widths[1:]), limit // 3)
+    widths[0] = max((row[0] for row in sizes if row[0] <= room), default=0)
+    lines = []
+    for row, row_sizes in zip(table, sizes, strict=True):
+        line, start = row[0], 0
+        for cell, size, previous_width in zip(row[1:], row_sizes[1:], widths, strict=False):
+            start += previous_width + 2
+            length = len(click.unstyle(line))
+            if cell and length + 2 <= start <= limit - size:
+                line += " " * (start - length) + cell
+            elif cell:
+                lines.append(line)
+                line = " " * start + cell if start + size <= limit else wrap(cell, "    ")
+        lines.append(line)
+    return lines
+
+
+def format_fields(fields: Iterable[tuple[str, str]], indent: str = "  ", min_width: int = 0) -> list[str]:
+    """Format the texts that are not empty, aligned after their labels."""
+    shown = [(f"{label}:", text) for label, text in fields if text]
+    width = max([min_width, *(len(label) for label, _ in shown)])
+    return [wrap(text, f"{indent}{label:{width}}  ") for label, text in shown]
+
+
+_ORDINARY_WORDS = frozenset(
+    {"a", "an", "another", "it", "no", "on", "only", "reads", "rule", "services", "starts", "stops", "the", "this"}
+)
+"""A headline may also begin with a name, which keeps its case."""
+
+
+def format_problem(condition: Condition, *related: Condition, label: str = "") -> list[str]:
+    """Format a headline with its cause, what hacore does next, and what to do. ``related`` have the same subject."""
+    headline = condition.problem
+    if not label and headline.partition(" ")[0] in _ORDINARY_WORDS:
+        headline = headline[0].upper() + headline[1:]
+    everything = condition, *related
+    fields = [
+        ("Cause", condition.cause),
+        *(("Also", it.problem if it.cause == condition.cause else it.reason) for it in related),
+        *(("Next", it.outlook) for it in everything),
+        *(("Do", it.remedy) for it in everything),
+    ]
+    headline = wrap(f"{headline.removesuffix('.')}.", label, "  ")
+    return [click.style(headline, bold=True), *format_fields(dict.fromkeys(fields), min_width=len("Cause:"))]
+
+
+def format_problems(conditions: Iterable[Condition]) -> list[str]:
+    """Format conditions as paragraphs: one per service, and only one for services that have the same problems."""
+    by_subject: dict[object, list[Condition]] = {}
+    for it in conditions:
+        by_subject.setdefault(it.subject if it.code.subject == "service" else it, []).append(it)
+    alike: dict[object, list[list[Condition]]] = {}
+    for key, group in by_subject.items():
+        pattern = tuple(it.text.replace(key, "") for it in group) if isinstance(key, str) else key
+        alike.setdefault(pattern, []).append(group)
+    lines: list[str] = []
+    for first, *others in alike.values():
+        same = ", ".join(group[0].subject for group in others)
+        lines += "", *format_problem(*first), *([wrap(f"The same holds for {same}.", "  ")] if same else [])
+    return lines[1:]
+
+
 def format_value(value: Any) -> str:
     """Format a value as JSON, but text without quotes."""
     return value if isinstance(value, str) else json.dumps(value)

@@ -14,6 +14,7 @@ from urllib.parse import urlsplit
 
 from msgspec import Struct
 
+from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.explain.document_repair import advise_repair
 from hacore.core.documents.checks import FAILED, STOPPING, STUCK, UNOBSERVED, WAITING, is_unmonitored
 from hacore.core.documents.node_reports import (
@@ -30,7 +31,7 @@ from hacore.core.documents.node_reports import (
     reports_on_new_service,
     summarize_health,
 )
-from hacore.core.documents.progress import describe_stall, is_stalled, progress_key, read_progress
+from hacore.core.documents.progress import is_stalled, progress_key, read_progress
 from hacore.core.documents.redaction import mask_secrets
 from hacore.core.documents.rules import CompiledRules, compile_rules, rules_of
 from hacore.core.documents.schema import (
@@ -199,7 +200,7 @@ class ServiceStatus(Struct, frozen=True):
     returns_to: str | None
     """The preferred node, while the return is delayed because that node has failed recently."""
     failed_move: str | None
-    """The failure that delays a move."""
+    """Why the last move has failed, while that delays the next one."""
     start_order: str | None
     """Why the service waits for another one."""
     busy: Busy | None
@@ -267,13 +268,6 @@ class RunEvidence(NamedTuple):
     state: Literal["running", "down", "unknown"]
     reason: str = ""
     """Why the state is not ``running``; "" if another condition explains that."""
-
-
-class ProblemText(NamedTuple):
-    """Why a service cannot be started or monitored, and what comes next. Only the latter changes with time."""
-
-    text: str
-    outlook: str = ""
 
 
 @dataclass(frozen=True)
@@ -507,7 +501,7 @@ class ClusterView:
                 restart=_find_pending_restart(resource, record, lrm.versions.get(sid, 0)),
                 failed_nodes=record.failed_nodes,
                 failed_cycles=record.failed_cycles,
-                problem="; ".join(filter(None, self.problems.get(sid, ()))) or None,
+                problem=self.problems[sid].text if sid in self.problems else None,
                 last_failure=(sid in lrm.problems and lrm.problems[sid].reason) or None,
                 exits=exits[sid],
                 members=members,
@@ -516,7 +510,7 @@ class ClusterView:
                 outcome=lrm.results.get(record.request_id),
                 comment=mask_secrets(resource.comment) if resource else "",
                 returns_to=returns.get(sid),
-                failed_move=_describe_failed_move(sid, record) if sid in returns and record.failed_target else None,
+                failed_move=_describe_failed_move(record) if sid in returns and record.failed_target else None,
                 start_order=waits.get(sid),
                 busy=lrm.busy.get(sid),
                 shortage=get_reason(self.rejections.get(sid, ()), ROOM) or None,
@@ -581,9 +575,9 @@ class ClusterView:
             if self.manager.nodes.get(node) not in HEALTHY_NODE_STATES:
                 reasons[node] = "that node has stopped responding"
             elif not (has_lock and is_from_this_boot(snapshot, lrm_key(node), node)):
-                reasons[node] = "its LRM has not reported since it has lost its lock or booted"
+                reasons[node] = "that node has not reported since its boot, or since it was cut off"
             else:
-                reasons[node] = describe_stall("lrm") if self.is_stalled(node, "lrm") else ""
+                reasons[node] = "hacore is stuck on that node" if self.is_stalled(node, "lrm") else ""
         return reasons
 
     def _explain_outdated(self, sid: str, record: ServiceRecord) -> str:
@@ -595,7 +589,7 @@ class ClusterView:
             return "that node stops its services for a shutdown"
         if hangs := HANGS_REPORT.read(self.snapshot, node).keys() & {sid, STATE_DISK, ENDED_THREAD}:
             return describe_hang(min(hangs))
-        return "no recent check has confirmed that" if record.request_id in self._unconfirmed else ""
+        return "no recent check has seen it run" if record.request_id in self._unconfirmed else ""
 
     @cached_property
     def _unconfirmed(self) -> set[str]:
@@ -619,24 +613,24 @@ class ClusterView:
         return find_blocked_services(self.snapshot)
 
     @cached_property
-    def problems(self) -> dict[str, ProblemText]:
+    def problems(self) -> dict[str, Condition]:
         """By service: why it cannot be started or monitored at present."""
         lrms, problems = {node: self.lrms[node] for node in self.manager.nodes}, {}
         for sid, record in self.manager.services.items():
             if record.state == "new":
                 if failed_check := describe_failed_check(self.snapshot, self.manager, sid, record):
-                    problems[sid] = ProblemText(failed_check)
+                    text = f"{sid} is not started, because it is unknown whether it runs already"
+                    problems[sid] = describe_failure(sid, text, failed_check, "the check is repeated")
             elif stop := self.describe_failing_stop(sid, record):
                 problems[sid] = stop
             elif problem := find_problem(lrms, record, sid, self.timing):
                 problems[sid] = _describe_problem(self, sid, problem, record)
-            elif record.failed_nodes:
-                problems[sid] = ProblemText(f"{sid} could not be started on {', '.join(record.failed_nodes)}")
-            elif record.failed_cycles and record.state == "started":
-                problems[sid] = ProblemText(f"{sid} could not be started on any node")
+            elif record.failed_nodes or (record.failed_cycles and record.state == "started"):
+                where = ", ".join(record.failed_nodes) or "any node"
+                problems[sid] = describe_failure(sid, f"{sid} could not be started on {where}")
         return problems
 
-    def describe_failing_stop(self, sid: str, record: ServiceRecord) -> ProblemText | None:
+    def describe_failing_stop(self, sid: str, record: ServiceRecord) -> Condition | None:
         """Return why the service cannot be stopped for the shutdown of its node; None if no such stop has failed."""
         lrm = self.lrms[record.node]
         problem = lrm.problems.get(sid)
@@ -644,8 +638,12 @@ class ClusterView:
             return None
         if not self.has_current_report(record.node):
             return None
-        text = f"{sid} cannot be stopped for the shutdown of {record.node}, so the stop is retried: {problem.reason}"
-        return ProblemText(text, self.advise_fencing(record.node, "to recover it elsewhere"))
+        return self.describe_stuck(sid, f"{sid} cannot be stopped for the shutdown of {record.node}", problem.reason)
+
+    def describe_stuck(self, sid: str, text: str, cause: str) -> Condition:
+        """Return the condition of a service whose stop has failed, and is repeated."""
+        remedy = self.advise_fencing(self.manager.services[sid].node, "to recover it elsewhere")
+        return describe_failure(sid, f"{text}, and may still run", cause, "the stop is retried", remedy)
 
     @cached_property
     def lrms(self) -> dict[str, LrmStatus]:
@@ -750,24 +748,29 @@ def _find_pending_restart(
     return "needed" if started_version < resource.version else None
 
 
-def _describe_failed_move(sid: str, record: ServiceRecord) -> str:
-    """Return why the last move has failed, and what hacore does about it."""
-    reason = record.move_problem or f"see `hacore why {sid}`, and `hacore doctor` on {record.failed_target}"
-    return f"{sid} could not be moved to {record.failed_target}, so the move is retried after a pause: {reason}"
+def _describe_failed_move(record: ServiceRecord) -> str:
+    return record.move_problem or f"the start on {record.failed_target} has not succeeded"
 
 
-def _describe_problem(view: ClusterView, sid: str, problem: ServiceProblem, record: ServiceRecord) -> ProblemText:
+def describe_failure(sid: str, text: str, cause: str = "", outlook: str = "", remedy: str = "") -> Condition:
+    """Return the condition of a service that does not work. By default, the remedy is to read its log."""
+    cause, remedy = cause.removeprefix(f"{sid}: "), remedy or f"see `hacore logs {sid}`"
+    return Condition(WarningCode.SERVICE_PROBLEM, sid, text, remedy, cause=cause, outlook=outlook)
+
+
+def _describe_problem(view: ClusterView, sid: str, problem: ServiceProblem, record: ServiceRecord) -> Condition:
     """Return what is wrong with the service, and what hacore does about it."""
     node, reason = problem.node, problem.reason
     if problem.is_cleanup:
-        text = f"{sid} has failed on {node} and cannot be stopped, so the stop is retried: {reason}"
-        return ProblemText(text, view.advise_fencing(node, "to recover it elsewhere"))
+        return view.describe_stuck(sid, f"{sid} has failed on {node}, cannot be stopped", reason)
     if problem.next_attempt_at_s is None:
-        return ProblemText(f"{sid} cannot be monitored on {node}, so it is left running and checked again: {reason}")
+        return describe_failure(
+            sid, f"{sid} cannot be monitored on {node}", reason, "it is left alone, and checked again"
+        )
     if not problem.has_start_failed:
-        return ProblemText(f"{sid} has failed on {node}, so it is started again: {reason.removeprefix(f'{sid}: ')}")
+        return describe_failure(sid, f"{sid} has failed on {node}", reason, "it is started again")
     where = "any node" if record.failed_cycles else " and ".join(record.failed_nodes or [node])
     wait_s = problem.next_attempt_at_s - view.time_of_day_s
     when = f"in {wait_s:.0f} s" if wait_s >= 1 else "now"
-    text = f"{sid} could not be started on {where}; last failure on {node}: {reason}"
-    return ProblemText(text, f"next attempt {when}")
+    cause = reason if where == node else f"on {node}, {reason.removeprefix(f'{sid}: ')}"
+    return describe_failure(sid, f"{sid} could not be started on {where}", cause, f"another attempt {when}")

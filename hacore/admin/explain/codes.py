@@ -68,11 +68,11 @@ class WarningCode(StrEnum):
     LOCAL_CLUSTER_STOPPED = auto(), Subject.CLUSTER, Severity.OUTDATED
     """The local cluster is not running, so the states are the last known ones."""
     NO_ACTIVE_MASTER = auto(), Subject.CLUSTER, Severity.OUTDATED
-    """No master renews its lock. The states are the last known ones, and no service is recovered."""
+    """No node manages the cluster. The states are unknown, and no service is recovered."""
     MACHINE_OUTDATED = auto(), Subject.CLUSTER, Severity.OUTDATED
     """The cluster [has continued without this machine](howto/lost-majority.md#old-machines), or may have."""
     DISARMED = auto(), Subject.CLUSTER, Severity.OBSTACLE
-    """No service is started, stopped or recovered until `hacore cluster resume`."""
+    """The cluster is paused: no service is started, stopped or recovered until `hacore cluster resume`."""
     SHUT_DOWN = auto(), Subject.CLUSTER, Severity.OBSTACLE
     """All services are stopped, until the next boot or `hacore cluster shutdown --cancel`."""
     TIMING_CHANGE = auto(), Subject.CLUSTER, Severity.OBSTACLE
@@ -112,13 +112,11 @@ class WarningCode(StrEnum):
     NODE_FENCING = auto(), Subject.NODE, Severity.OBSTACLE
     """The node is being fenced."""
     NODE_OFFLINE = auto(), Subject.NODE, Severity.WARNING
-    """The node writes no heartbeat."""
+    """The node does not answer."""
     NODE_DEFECTIVE = auto(), Subject.NODE, Severity.OBSTACLE
-    """The node is online, but [cannot run services](fencing.md#a-node-that-is-alive-but-cannot-work)."""
+    """hacore is stuck on the node, or [cannot run services](fencing.md#a-node-that-is-alive-but-cannot-work)."""
     NODE_HANGING = auto(), Subject.NODE, Severity.OBSTACLE
     """The node's disk, or an operation on a service there, does not answer."""
-    DAEMON_STALLED = auto(), Subject.NODE, Severity.OBSTACLE
-    """The node is online, but its LRM or CRM completes no rounds. Without an LRM, no service can fail over to it."""
     MOUNT_HANGING = auto(), Subject.NODE, Severity.WARNING
     """A mounted file server does not answer, so [stops and moves](outages.md#ordinary-stops) fail on the node."""
     DISK_FULL = auto(), Subject.NODE, Severity.WARNING
@@ -126,7 +124,7 @@ class WarningCode(StrEnum):
     NODE_SHUTTING_DOWN = auto(), Subject.NODE, Severity.OBSTACLE
     """The node stops its services for a shutdown. They start elsewhere when that is done."""
     NODE_MAINTENANCE = auto(), Subject.NODE, Severity.WARNING
-    """Maintenance is requested, or has begun."""
+    """The node is drained, or is being drained."""
     NODE_OVERCOMMITTED = auto(), Subject.NODE, Severity.WARNING
     """Its services have declared more [memory](operating.md#what-if-not-everything-fits) than it has."""
     NODE_CHECK_FAILING = auto(), Subject.NODE, Severity.WARNING
@@ -134,15 +132,11 @@ class WarningCode(StrEnum):
     WATCHDOG_FALLBACK = auto(), Subject.NODE, Severity.WARNING
     """The node's hardware watchdog [is missing](watchdog.md#a-node-without-a-watchdog), so it uses softdog."""
     LEASE_EXTENDED = auto(), Subject.NODE, Severity.OBSTACLE
-    """The node cannot renew its lock, and other nodes extend its lease."""
+    """The node cannot reach the store, and keeps its services only with the help of all others. Stop no node."""
     LEASE_NOT_EXTENDED = auto(), Subject.NODE, Severity.WARNING
-    """Other leases are extended, but not this one, so the node's services may be down."""
-    ALL_NODES_NEEDED = auto(), Subject.CLUSTER, Severity.WARNING
-    """A lease is extended. Do not stop any node."""
-    SECOND_COPY_STUCK = auto(), Subject.SERVICE, Severity.WARNING
-    """A second copy runs and cannot be stopped. Stop the copy, or power its node off."""
+    """The node cannot reach the store and, unlike others, gets no help, so its services may be down."""
     SECOND_COPY_RUNNING = auto(), Subject.SERVICE, Severity.WARNING
-    """A second copy runs, and is being stopped."""
+    """A second copy runs. If hacore cannot stop the copy, stop it yourself, or power its node off."""
     SECOND_COPY_ENDED = auto(), Subject.SERVICE, Severity.WARNING
     """A second copy has run within the last day. Check the service's data."""
     REPLICA_SPLIT_BRAIN = auto(), Subject.SERVICE, Severity.WARNING
@@ -151,20 +145,18 @@ class WarningCode(StrEnum):
     """The configuration of a replica's device can lose confirmed writes. The warning has the fix."""
     REPLICA_SUSPENDED = auto(), Subject.SERVICE, Severity.WARNING
     """Reads and writes wait, because a node has lost its peer and has no claim yet."""
-    REPLICA_RESYNCING = auto(), Subject.SERVICE, Severity.WARNING
-    """A replica is being resynchronised."""
     REPLICA_DISCONNECTED = auto(), Subject.SERVICE, Severity.WARNING
     """A replica is not connected to its peer, or cannot be inspected."""
     REPLICA_OUTDATED = auto(), Subject.SERVICE, Severity.WARNING
-    """A replica may lack confirmed writes, so the service cannot start on its node."""
+    """A replica may lack confirmed writes, so the service cannot start on its node until it is resynchronised."""
     SERVICE_CONFLICT = auto(), Subject.SERVICE, Severity.OBSTACLE
-    """The master does not admit the service, or its change."""
+    """The service, or its change, is held back because it would use what another service uses."""
     SERVICE_UNREADABLE = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The configuration or the record is invalid, so the service is left alone."""
     SERVICE_UNPROCESSED = auto(), Subject.SERVICE, Severity.OBSTACLE
-    """No master has processed the service yet."""
+    """The cluster has not taken up the new service yet."""
     SERVICE_ERROR = auto(), Subject.SERVICE, Severity.OBSTACLE
-    """The service is in the state `error`, and is not managed."""
+    """The service could not be stopped. It may still run, and is left alone until `hacore stop`."""
     SERVICE_PROBLEM = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The service could not be started or monitored, or is down until its restart."""
     CRASH_LOOP = auto(), Subject.SERVICE, Severity.WARNING
@@ -177,36 +169,24 @@ class WarningCode(StrEnum):
     """A member cannot be monitored; or it cannot be stopped, which would block a move of the group."""
     REPORT_OUTDATED = auto(), Subject.SERVICE, Severity.OBSTACLE
     """It is [unknown](operating.md#when-a-service-is-shown-as-running) whether the service still runs."""
-    STOP_FAILED = auto(), Subject.SERVICE, Severity.OBSTACLE
-    """The service is disabled, but could not be stopped."""
-    LOCATION_UNCERTAIN = auto(), Subject.SERVICE, Severity.OBSTACLE
-    """The service may run on either node of a live move."""
     LAST_FAILURE = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The reason why the last operation has failed."""
     WAITS_FOR_FENCING = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The service is recovered when its node is fenced."""
-    NO_RECOVERY_NODE = auto(), Subject.SERVICE, Severity.OBSTACLE
-    """No allowed node is online."""
+    NO_SUITABLE_NODE = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """No online node is allowed by the rules, passes the service's node checks, and has its current data."""
     NO_ROOM = auto(), Subject.SERVICE, Severity.OBSTACLE
     """It cannot start or leave its node, because too little memory is free."""
     STOPPED_FOR_REBOOT = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The service starts elsewhere unless its node returns in time."""
     SERVICE_FROZEN = auto(), Subject.SERVICE, Severity.OBSTACLE
-    """The service is not managed until its LRM is active again."""
-    NO_SUCH_NODE = auto(), Subject.SERVICE, Severity.OBSTACLE
-    """The node of a new service is not a member of the cluster."""
+    """The service is left alone until hacore has restarted on its node."""
     WAITS_FOR_NODE = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The node of a new service is offline, or cannot run services."""
     MAY_RUN_ELSEWHERE = auto(), Subject.SERVICE, Severity.OBSTACLE
     """A new service is not started until the other nodes report its absence."""
-    WAITS_FOR_NODE_CHECK = auto(), Subject.SERVICE, Severity.OBSTACLE
-    """The service is not started or restarted until a node passes its checks."""
-    WAITS_FOR_REPLICA = auto(), Subject.SERVICE, Severity.OBSTACLE
-    """The service is not recovered, because no online node has a current replica."""
-    WAITS_FOR_START_ORDER = auto(), Subject.SERVICE, Severity.OBSTACLE
-    """The service waits for another service."""
-    STOPS_WITH_REQUIRED = auto(), Subject.SERVICE, Severity.OBSTACLE
-    """The service must stop, because one that it requires has ended, or is about to."""
+    WAITS_FOR_SERVICE = auto(), Subject.SERVICE, Severity.OBSTACLE
+    """The service starts after another one, or must stop because one that it requires has ended."""
     WAITS_FOR_DEPENDENTS = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The stop, relocation or restart of the service waits for the stops of those that require it."""
     WAITS_FOR_OPERATION = auto(), Subject.SERVICE, Severity.OBSTACLE
@@ -223,16 +203,14 @@ class WarningCode(StrEnum):
     """A live move is [cancelled](operating.md#a-move-hangs-or-fails), and its node has not aborted it yet."""
     RETURN_DELAYED = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The service returns to its preferred node later, because that node has failed recently."""
-    COMPANIONS_APART = auto(), Subject.SERVICE, Severity.WARNING
-    """The service runs on another node than one with which it must stay, and neither is moving."""
-    SERVICES_NOT_APART = auto(), Subject.SERVICE, Severity.WARNING
-    """The service shares its node with one from which it is kept apart if possible."""
+    RULE_UNMET = auto(), Subject.SERVICE, Severity.WARNING
+    """The service runs without one with which it must stay, or next to one from which it should stay apart."""
     TIMER_FAILING = auto(), Subject.SERVICE, Severity.WARNING
     """The last run of a [timer](resources.md#timers) has failed or has no result, or the timer has no next run."""
     RESTART_NEEDED = auto(), Subject.SERVICE, Severity.WARNING
     """The service runs with an old configuration."""
     BLOCKS_MAINTENANCE = auto(), Subject.SERVICE, Severity.OBSTACLE
-    """The maintenance of a node waits for the service to leave."""
+    """The service has not left a node that is being drained."""
     NODES_UNCHECKED = auto(), Subject.SERVICE, Severity.ADVICE
     """`add`, `change`: some nodes are not online, so the service may run there unnoticed."""
     LOCAL_DATA = auto(), Subject.SERVICE, Severity.ADVICE
@@ -251,22 +229,14 @@ class WarningCode(StrEnum):
     """Nothing is decided until an invalid document is repaired."""
     IN_TRANSITION = auto(), Subject.SERVICE, Severity.DELAY
     """The service is not in its requested state."""
-    NODE_UNRESPONSIVE = auto(), Subject.SERVICE, Severity.DELAY
-    """The service's node is not online, and not marked for fencing yet."""
     NODE_UNSUITABLE = auto(), Subject.SERVICE, Severity.DELAY
     """The service needs another node, and these nodes cannot take it."""
-    HEALTH_PENDING = auto(), Subject.SERVICE, Severity.DELAY
-    """The service has not passed its health check since its start."""
-    MEMBER_PENDING = auto(), Subject.SERVICE, Severity.DELAY
-    """A new member waits for the restart of its group."""
-    OPERATION_RUNNING = auto(), Subject.SERVICE, Severity.DELAY
-    """An operation outside hacore has locked the service, and no request waits for it."""
+    STEP_PENDING = auto(), Subject.SERVICE, Severity.DELAY
+    """Something is under way, such as a first health check, a backup, or the wait for a silent node."""
     CONFIG_INVALID = auto(), Subject.MACHINE, Severity.FAILURE
     """`hacore.toml` or a file that it names is missing or cannot be used, or it names no node."""
     FILE_EXPOSED = auto(), Subject.MACHINE, Severity.FAILURE
     """Other users can change the configuration or the node's state, or can read a secret."""
-    PLUGIN_BROKEN = auto(), Subject.MACHINE, Severity.FAILURE
-    """An installed service type cannot be loaded, or two packages define it."""
     CERTIFICATE_INVALID = auto(), Subject.MACHINE, Severity.FAILURE
     """The client certificate has expired, or cannot be used."""
     ETCD_UNPROTECTED = auto(), Subject.MACHINE, Severity.FAILURE
@@ -276,11 +246,9 @@ class WarningCode(StrEnum):
     STORE_UNAVAILABLE = auto(), Subject.MACHINE, Severity.FAILURE
     """The store does not answer, or refuses a write."""
     STORE_TOO_SLOW = auto(), Subject.MACHINE, Severity.FAILURE
-    """A write takes longer than `timing.store_timeout`, and on etcd than the longer timeout derived from it."""
+    """A write takes too long for the timing, or corosync's timeouts do."""
     NODE_NOT_REGISTERED = auto(), Subject.MACHINE, Severity.FAILURE
     """The store's cluster lacks this machine's node, or the node belongs to another machine."""
-    COROSYNC_TOO_SLOW = auto(), Subject.MACHINE, Severity.FAILURE
-    """With corosync's timeouts, the loss of one node may kill the services of all others."""
     CLOCK_COARSE = auto(), Subject.MACHINE, Severity.FAILURE
     """The clock source stops while interrupts are disabled."""
     WATCHDOG_UNUSABLE = auto(), Subject.MACHINE, Severity.FAILURE
@@ -290,11 +258,9 @@ class WarningCode(StrEnum):
     SERVICE_DISK_CONFLICT = auto(), Subject.MACHINE, Severity.FAILURE
     """Two guests write to the same disk."""
     SERVICE_UNCHECKED = auto(), Subject.MACHINE, Severity.FAILURE
-    """A service cannot be checked on this node."""
+    """A service cannot be checked on this node, or an installed service type cannot be loaded."""
     AUTOSTART_FOUND = auto(), Subject.MACHINE, Severity.WARNING
-    """Something starts by itself, and may belong to a service: a container, a guest, an LVM volume or a RAID array."""
-    PACEMAKER_FOUND = auto(), Subject.MACHINE, Severity.WARNING
-    """Pacemaker runs on this machine, or starts at boot."""
+    """Pacemaker is active, or a container, guest, LVM volume or RAID array starts by itself."""
     CLOCK_RATE = auto(), Subject.MACHINE, Severity.WARNING
     """chronyd may change the clock's rate by more than the timing allows."""
     WATCHDOG_SOFTDOG = auto(), Subject.MACHINE, Severity.WARNING
@@ -313,16 +279,10 @@ class WarningCode(StrEnum):
     """The running version is not the installed one."""
     PEER_UNREACHABLE = auto(), Subject.MACHINE, Severity.WARNING
     """A node does not answer on its UDP port, so it cannot extend this node's lease."""
-    QUOTA_NEAR = auto(), Subject.MACHINE, Severity.WARNING
-    """An etcd member uses most of its quota."""
-    COMPACTION_OFF = auto(), Subject.MACHINE, Severity.WARNING
-    """etcd's compaction seems to be off."""
-    DOCUMENT_LARGE = auto(), Subject.MACHINE, Severity.WARNING
-    """A document approaches etcd's default limit for a request."""
-    COROSYNC_LITTLE_HEADROOM = auto(), Subject.MACHINE, Severity.WARNING
-    """With corosync's timeouts, services survive only a short network outage."""
-    PMXCFS_NO_REDUNDANCY = auto(), Subject.MACHINE, Severity.WARNING
-    """pmxcfs does not run on all nodes, or the loss of one node would stop it."""
+    STORE_FILLING = auto(), Subject.MACHINE, Severity.WARNING
+    """An etcd member uses most of its quota, compaction seems to be off, or a document nears etcd's limit."""
+    STORE_FRAGILE = auto(), Subject.MACHINE, Severity.WARNING
+    """pmxcfs lacks a node or cannot spare one, or corosync's timeouts tolerate only a short network outage."""
     STORE_UNCHECKED = auto(), Subject.MACHINE, Severity.WARNING
     """The size of an etcd member, corosync's timeouts or the members of pmxcfs cannot be read."""
 
@@ -335,14 +295,23 @@ class Condition:
     subject: str
     """The name of what the code declares, such as a node or a service; "" for the whole cluster."""
     problem: str
-    """What is the case, in words that name the subject. ``--wait`` prints each change, so it has no countdown."""
+    """The headline: what is the case, in words that name the subject."""
     remedy: str = ""
-    """What an operator can do, or what comes next."""
+    """What an operator can do."""
+    cause: str = field(default="", kw_only=True)
+    """Why it is the case."""
+    outlook: str = field(default="", kw_only=True)
+    """What hacore does next. Only this may have a countdown."""
     text: str = field(init=False)
-    """The problem and the remedy."""
+    """All of these in one line."""
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "text", f"{self.problem}; {self.remedy}" if self.remedy else self.problem)
+        object.__setattr__(self, "text", "; ".join(filter(None, (self.reason, self.outlook, self.remedy))))
+
+    @property
+    def reason(self) -> str:
+        """The problem and its cause, for a command that waits and prints each change."""
+        return f"{self.problem}: {self.cause}" if self.cause else self.problem
 
     def is_about(self, kind: Subject, name: str) -> bool:
         return self.code.subject is kind and self.subject == name

@@ -20,7 +20,7 @@ from hacore.admin.explain.cluster_view import (
     ClusterView,
     InvalidDocument,
 )
-from hacore.admin.explain.codes import Condition, Severity, Subject, WarningCode, format_age
+from hacore.admin.explain.codes import Condition, Severity, Subject, WarningCode
 from hacore.admin.explain.etcd_conditions import IF_OWN_ETCD, check_expiry, check_votes, find_etcd_conditions
 from hacore.admin.explain.node_conditions import check_leases, check_node
 from hacore.admin.explain.service_conditions import (
@@ -94,49 +94,52 @@ def _check_cluster(view: ClusterView) -> Iterator[Condition]:
     if view.outdated_machine:
         yield Condition(WarningCode.MACHINE_OUTDATED, "", *view.outdated_machine)
     elif view.local_cluster is None:
-        problem = "the local cluster is not running, so this is the last known state"
+        problem = "the local cluster is not running"
         yield Condition(WarningCode.LOCAL_CLUSTER_STOPPED, "", problem, "run `hacore local up`")
     elif view.needs_master and not view.has_master:
         yield _describe_missing_master(view)
     for part in view.invalid:
         if part.blocks:
-            problem = f"the document {part.document} is invalid ({part.reason})"
-            yield Condition(WarningCode.DECISIONS_BLOCKED, "", problem, f"run `{part.repair}`")
+            problem = f"the document {part.document} is invalid"
+            yield Condition(WarningCode.DECISIONS_BLOCKED, "", problem, f"run `{part.repair}`", cause=part.reason)
     if disarm := view.manager.disarm:
-        problem = (
-            f"the cluster is {disarm.state}: no service is started, stopped or recovered until `hacore cluster resume`"
-        )
-        yield Condition(WarningCode.DISARMED, "", problem)
+        problem = "the cluster is paused" if disarm.state == "disarmed" else "the cluster is being paused"
+        outlook = "no service is monitored, started, stopped or recovered"
+        yield Condition(WarningCode.DISARMED, "", problem, "when done, run `hacore cluster resume`", outlook=outlook)
     if is_shutdown_requested(view.snapshot):
-        problem = (
-            "the cluster is shut down: no service runs until the next boot, or until `hacore cluster shutdown --cancel`"
-        )
-        yield Condition(WarningCode.SHUT_DOWN, "", problem)
+        remedy = "to start them now, run `hacore cluster shutdown --cancel`"
+        outlook = "services stay stopped until the next boot"
+        yield Condition(WarningCode.SHUT_DOWN, "", "the cluster is shut down", remedy, outlook=outlook)
     if not view.invalid_timing and (progress := TimingChange(view.snapshot).describe()):
         yield Condition(WarningCode.TIMING_CHANGE, "", progress)
 
 
 def _describe_missing_master(view: ClusterView) -> Condition:
     master = view.master
-    age = "" if master.last_seen_s is None else f", {format_age(master.last_seen_s)} old"
-    cause = f"{master.node} is master, but does not renew its lock, so " if master.node else ""
-    effect = "no services are recovered and no commands processed"
-    problem = f"no master is active: this is the last known state{age}; {cause}{effect}"
-    return Condition(WarningCode.NO_ACTIVE_MASTER, "", problem, "run `hacore doctor` on the nodes")
+    cause = f"{master.node} was in charge, and has stopped responding" if master.node else ""
+    return Condition(
+        WarningCode.NO_ACTIVE_MASTER,
+        "",
+        "no node manages the cluster",
+        "if that lasts, run `hacore doctor` on the nodes",
+        cause=cause,
+        outlook="no service is recovered and no command is carried out until a node takes over",
+    )
 
 
 def describe_invalid_document(part: InvalidDocument) -> Condition:
     """Return the condition for a part of a document that cannot be used."""
-    place = " ".join(map(str, (part.document, *part.path)))
-    effect = "; until it is repaired, nothing is started, stopped or recovered" if part.blocks else ""
-    problem = f"invalid: {place}: {part.reason}{effect}"
-    return Condition(WarningCode.INVALID_DOCUMENT, part.document, problem, f"run `{part.repair}`")
+    entry = " ".join(map(str, part.path))
+    place = f"the entry {entry} of the document" if entry else "the document"
+    outlook = "until it is repaired, nothing is started, stopped or recovered" if part.blocks else ""
+    problem, remedy = f"{place} {part.document} is invalid", f"run `{part.repair}`"
+    return Condition(WarningCode.INVALID_DOCUMENT, part.document, problem, remedy, cause=part.reason, outlook=outlook)
 
 
 def _check_rules(view: ClusterView) -> Iterator[Condition]:
     for rule, reasons in view.rules.infeasible.items():
-        problem = f"rule {rule} is not followed: {reasons[0]}"
-        yield Condition(WarningCode.RULE_INFEASIBLE, rule, problem, "see `hacore rules`")
+        remedy = "change or remove it with `hacore edit`"
+        yield Condition(WarningCode.RULE_INFEASIBLE, rule, f"rule {rule} is not followed", remedy, cause=reasons[0])
 
 
 def _check_lost_machines(view: ClusterView) -> Iterator[Condition]:

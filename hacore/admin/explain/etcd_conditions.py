@@ -94,8 +94,9 @@ _WITNESS_REPLACEMENT = f"that machine or its data is lost for good, run `{INVITE
 def find_etcd_conditions(health: EtcdHealth, witnesses: Collection[str] = (), *, is_pair: bool) -> Iterator[Condition]:
     """Yield the conditions of etcd's members. They need no documents, so they also explain an outage of the store."""
     if health.has_space_alarm:
-        problem = "etcd is full and rejects writes (alarm NOSPACE), so no service is moved or recovered"
-        yield Condition(WarningCode.QUOTA_EXCEEDED, "", problem, MAKE_ROOM_ADVICE)
+        problem = "etcd is full and rejects writes (alarm NOSPACE)"
+        outlook = "no service is moved or recovered"
+        yield Condition(WarningCode.QUOTA_EXCEEDED, "", problem, MAKE_ROOM_ADVICE, outlook=outlook)
     for member in health.members:
         if member.problem:
             yield _describe_failing_member(health, member, is_witness=member.name in witnesses)
@@ -144,15 +145,15 @@ def _describe_failing_member(health: EtcdHealth, member: EtcdMemberHealth, *, is
     verdict = judge_member(health, member)
     code, meaning, remedy = _MEMBER_TEXTS[verdict]
     meaning = meaning.format(clocks=_compare_clocks(member))
-    problem = f"etcd's member {member.name} fails its check from this machine ({member.problem}): {meaning}"
+    problem = f"etcd's member {member.name} fails its check from this machine"
     working = [other.name for other in health.members if not other.problem]
     needs_all = health.has_quorum_without(()) and not health.has_quorum_without(working[:1])
     if needs_all and health.is_listed_by_etcd and code is WarningCode.ETCD_MEMBER_DOWN:
-        problem += f"; if it is down, the quorum needs all of {', '.join(working)}, so stop none of them"
+        remedy = f"if it is down, the quorum needs all of {', '.join(working)}, so stop none of them; {remedy}"
     if verdict in _REPLACEMENTS and has_leader(health):
         replacement = _WITNESS_REPLACEMENT if is_witness else _REPLACEMENTS[verdict]
         remedy += f"; {IF_OWN_ETCD} and {replacement}"
-    return Condition(code, member.name, problem, remedy)
+    return Condition(code, member.name, problem, remedy, cause=f"{meaning} ({member.problem})")
 
 
 def _compare_clocks(member: EtcdMemberHealth) -> str:

@@ -19,7 +19,6 @@ from hacore.core.documents.node_reports import (
     describe_defects,
     describe_hang,
 )
-from hacore.core.documents.progress import describe_stall
 from hacore.core.documents.schema import PAIR_KEY, dump, format_memory, is_from_this_boot, settings_of
 from hacore.core.evidence.reset import explain_uncovered_crash
 from hacore.core.manager.node_lifecycle import advise_refused_machine
@@ -29,30 +28,35 @@ from hacore.core.protocol.tables.service_table import SERVICE
 
 _GUARDED_STATES = frozenset(row.state for row in SERVICE.rows if row.target == "fence") - {"fence", "stopped"}
 """The states in which a service may run, and is recovered when its node is fenced."""
-_EFFECTS_OF_STALLS = {"lrm": "monitor services or take any over", "crm": "become master or extend leases"}
+_EFFECTS_OF_STALLS = {"lrm": "monitor services or take any over", "crm": "manage the cluster"}
 
 
 def check_node(view: ClusterView, name: str, node: NodeStatus) -> Iterator[Condition]:
     for machine in node.refused_machines:
-        problem = f"another machine has tried to run as {name}, and was refused: {machine}"
-        yield Condition(WarningCode.MACHINE_REFUSED, name, problem, advise_refused_machine(name))
+        problem = f"another machine has tried to run as {name}, and was refused"
+        yield Condition(WarningCode.MACHINE_REFUSED, name, problem, advise_refused_machine(name), cause=machine)
     if node.state == "fence":
         yield _describe_fencing(view, name, node)
     elif node.state in OFFLINE_STATES and node.member:
-        problem, remedy = f"{name} is not online", "if it is powered on, run `hacore doctor` there"
+        cause, remedy = "it does not answer", "switch it on; if it is on, run `hacore doctor` there"
         if has_departed(view.snapshot, name) and not is_switched_off(view.snapshot, name):
-            problem += ", because it has shut down in order"
+            cause = "it has shut down in order"
             remedy = "wait for its reboot, switch it on, or run `systemctl start hacore` there"
-        yield Condition(WarningCode.NODE_OFFLINE, name, problem, remedy)
+        yield Condition(WarningCode.NODE_OFFLINE, name, f"{name} is offline", remedy, cause=cause)
     elif node.lrm and node.lrm.mode == "shutdown" and node.lock.owner == name:
         problem = f"{name} is stopping its services for a shutdown, so they may be down"
         remedy = "fix any stop that fails; " + view.advise_fencing(name, "if the shutdown does not end")
         yield Condition(WarningCode.NODE_SHUTTING_DOWN, name, problem, remedy)
     if node.member:
         yield from _check_defects(view, name)
-    if node.state == "maintenance" or node.maintenance_requested:
-        end = f"`hacore node resume {name}`" if node.maintenance_requested else "its LRM is active again"
-        yield Condition(WarningCode.NODE_MAINTENANCE, name, f"{name} is in maintenance until {end}")
+    if node.maintenance_requested:
+        problem, remedy = (
+            f"{name} is drained or being drained, so it gets no services",
+            f"when done, run `hacore node resume {name}`",
+        )
+        yield Condition(WarningCode.NODE_MAINTENANCE, name, problem, remedy)
+    elif node.state == "maintenance":
+        yield Condition(WarningCode.NODE_MAINTENANCE, name, f"{name} is returning to service")
     yield from _check_watchdog(view, name)
     yield from _check_pair(view, name)
     yield from _check_devices(view, name)
@@ -62,7 +66,12 @@ def check_node(view: ClusterView, name: str, node: NodeStatus) -> Iterator[Condi
         yield Condition(WarningCode.NODE_OVERCOMMITTED, name, problem, "move one with `hacore move`")
     for check in node.checks.values():
         if check.problem and check.state in {"failing", "unknown"}:
-            yield Condition(WarningCode.NODE_CHECK_FAILING, name, check.problem, "see `hacore rules`")
+            yield Condition(
+                WarningCode.NODE_CHECK_FAILING,
+                name,
+                check.problem,
+                "fix what the check tests; `hacore export` shows it",
+            )
 
 
 def check_mounts(snapshot: Snapshot, name: str) -> Iterator[Condition]:
@@ -72,55 +81,58 @@ def check_mounts(snapshot: Snapshot, name: str) -> Iterator[Condition]:
         return
     exempt = settings_of(snapshot).list_exempt_mounts()
     if hanging := [point for point in reported if point not in exempt]:
-        problem = f"stops and moves on {name} will fail, because the server of {', '.join(hanging)} does not answer"
+        problem = f"stops and moves on {name} will fail"
+        cause = f"the server of {', '.join(hanging)} does not answer"
         points = quote(",".join([*exempt, *hanging]))
         remedy = f"reconnect it, or if no service writes there, run `hacore cluster set exempt_mounts={points}`"
-        yield Condition(WarningCode.MOUNT_HANGING, name, problem, remedy)
+        yield Condition(WarningCode.MOUNT_HANGING, name, problem, remedy, cause=cause)
 
 
 def _check_defects(view: ClusterView, name: str) -> Iterator[Condition]:
     """Yield what keeps a node from working, although it may be online."""
     remedies = []
     reason = view.manager.spared.get(name)
-    sparing = f"; {name} is not fenced, because {reason}" if reason else ""
+    outlook = f"{name} is not fenced, because {reason}" if reason else ""
     has_services = any(it.node == name and it.state in _GUARDED_STATES for it in view.manager.services.values())
     hangs = HANGS_REPORT.read(view.snapshot, name)
     if has_services and (hangs or reason):
         remedies.append(view.advise_fencing(name, "to recover its services elsewhere now"))
     if defect := describe_defects(view.snapshot, name):
-        problem = f"{name} cannot run services, because {defect}{sparing}"
-        yield Condition(WarningCode.NODE_DEFECTIVE, name, problem, "; ".join(["run `hacore doctor` there", *remedies]))
+        problem, remedy = f"{name} cannot run services", "; ".join(["run `hacore doctor` there", *remedies])
+        yield Condition(WarningCode.NODE_DEFECTIVE, name, problem, remedy, cause=defect, outlook=outlook)
     if not view.is_online(name):
         return
     if hangs and not defect:
-        problem = f"services on {name} may be down, because {' and '.join(map(describe_hang, hangs))}{sparing}"
-        yield Condition(
-            WarningCode.NODE_HANGING, name, problem, "; ".join(["check its storage and its journal", *remedies])
-        )
+        problem, cause = f"services on {name} may be down", " and ".join(map(describe_hang, hangs))
+        remedy = "; ".join(["check its storage and its journal", *remedies])
+        yield Condition(WarningCode.NODE_HANGING, name, problem, remedy, cause=cause, outlook=outlook)
     for daemon, effect in _EFFECTS_OF_STALLS.items():
         if not defect and view.is_stalled(name, daemon):
-            problem = f"{name} cannot {effect}, because {describe_stall(daemon)}"
-            yield Condition(WarningCode.DAEMON_STALLED, name, problem, "run `journalctl -u hacore` there")
+            problem, remedy = f"{name} cannot {effect}", "run `journalctl -u hacore` there"
+            yield Condition(WarningCode.NODE_DEFECTIVE, name, problem, remedy, cause="a part of hacore is stuck there")
     yield from check_mounts(view.snapshot, name)
     if shortage := DISK_REPORT.read(view.snapshot, name):
-        problem = f"starts on {name} may fail, because {shortage}"
-        yield Condition(WarningCode.DISK_FULL, name, problem, "run `df -h` and `hacore doctor` there")
+        remedy = "run `df -h` and `hacore doctor` there"
+        yield Condition(WarningCode.DISK_FULL, name, f"starts on {name} may fail", remedy, cause=shortage)
 
 
 def _describe_fencing(view: ClusterView, name: str, node: NodeStatus) -> Condition:
-    lock = node.lock
+    lock, problem = node.lock, f"{name} is being fenced"
     if not lock.peers or any(map(view.is_online, lock.peers)):
-        problem = f"{name} is being fenced: its services are recovered when its lock has expired"
-        return Condition(WarningCode.NODE_FENCING, name, problem)
-    expiry = f"expires {lock.grace_s:g} s later than usual" if lock.grace_s else "does not expire"
+        outlook = "its services start elsewhere as soon as they have certainly ended there"
+        return Condition(WarningCode.NODE_FENCING, name, problem, outlook=outlook)
+    outlook = "its services are not recovered until you act"
     if view.is_pair:
-        problem = f"{name} is a node of a pair, so its services are recovered only when it is verified to be off"
+        cause = "it is a node of a pair, and may only be cut off"
+        outlook = "its services are recovered only when it is verified to be off"
     elif lock.peers == (name,):
-        problem = f"{name} was the last node that ran, so its lock {expiry}"
+        cause = "it was the last node that ran, so it may still run its services"
     else:
-        problem = f"the lock of {name} {expiry}, because it lists no running node, only {' and '.join(lock.peers)}"
+        cause = f"only {' and '.join(lock.peers)} can determine whether its services have ended, and none is online"
+    if lock.grace_s and not view.is_pair:
+        outlook = f"its services are recovered {lock.grace_s:g} s later than usual"
     remedy = f"switch {' or '.join(lock.peers)} on, or check that {name} is off and run `hacore fencing confirm {name}`"
-    return Condition(WarningCode.NODE_FENCING, name, problem, remedy)
+    return Condition(WarningCode.NODE_FENCING, name, problem, remedy, cause=cause, outlook=outlook)
 
 
 def _check_watchdog(view: ClusterView, name: str) -> Iterator[Condition]:
@@ -157,9 +169,10 @@ def _check_devices(view: ClusterView, name: str) -> Iterator[Condition]:
 def describe_failing_device(node: str, observers: str, error: str, *, is_pair: bool) -> Condition:
     """Return the condition for a fence device of ``node`` that has failed the queries of ``observers``."""
     effect = "there is no takeover" if is_pair else "a failover waits for the watchdog"
-    problem = f"a fence device of {node} fails on {observers} ({error}); without a working one, {effect}"
+    problem = f"a fence device of {node} fails on {observers}"
+    outlook = f"without a working one, {effect}"
     remedy = f"fix the device or its settings, and run `hacore fencing test {node}` there"
-    return Condition(WarningCode.FENCE_DEVICE_FAILED, node, problem, remedy)
+    return Condition(WarningCode.FENCE_DEVICE_FAILED, node, problem, remedy, cause=error, outlook=outlook)
 
 
 def check_leases(view: ClusterView) -> Iterator[Condition]:
@@ -167,12 +180,11 @@ def check_leases(view: ClusterView) -> Iterator[Condition]:
         return
     for node, extenders in view.extenders.items():
         if extenders:
-            problem = f"{node} cannot renew its lock; {', '.join(extenders)} extend its lease"
-            yield Condition(WarningCode.LEASE_EXTENDED, node, problem)
+            outlook = f"it keeps its services running, with the consent of {', '.join(extenders)}"
+            # In a pair, each node extends its own lease.
+            remedy = "run `hacore doctor`" if view.is_pair else "do not stop any node; run `hacore doctor`"
+            yield Condition(WarningCode.LEASE_EXTENDED, node, f"{node} cannot reach the store", remedy, outlook=outlook)
         elif node in view.silent_lock_holders:
-            problem = f"the lease of {node} is not extended, so its services may be down"
-            yield Condition(WarningCode.LEASE_NOT_EXTENDED, node, problem, "run `journalctl -u hacore` there")
-    if view.is_pair:  # each node extends its own lease
-        return
-    problem = "an extended lease needs every node that was online, so do not stop any"
-    yield Condition(WarningCode.ALL_NODES_NEEDED, "", problem, "check the store: `hacore doctor`")
+            problem, remedy = f"the services of {node} may be down", "run `journalctl -u hacore` there"
+            cause = f"{node} has neither the store's consent to run them, nor that of the other nodes"
+            yield Condition(WarningCode.LEASE_NOT_EXTENDED, node, problem, remedy, cause=cause)

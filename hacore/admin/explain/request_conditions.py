@@ -117,4 +117,4 @@ def _explain_no_takeover(snapshot: Snapshot, health: EtcdHealth, node: str) -> s
         return "the other machine has no voting member"
     if not settings_of(snapshot).fencing.get(node):
         return f"a takeover needs a fence device for {node}"
-    return "there is no takeover while the cluster is disarmed" if status_of(snapshot).disarm else ""
+    return "there is no takeover while the cluster is paused" if status_of(snapshot).disarm else ""

@@ -11,8 +11,10 @@ from hacore.admin.explain.cluster_view import (
     RunEvidence,
     SecondCopy,
     ServiceStatus,
+    describe_failure,
 )
 from hacore.admin.explain.codes import OFFLINE_STATES, Condition, WarningCode, format_age
+from hacore.admin.explain.vocabulary import STORED_SERVICE_WORDS, find_node_state, is_stopped_for_reboot
 from hacore.core.documents.checks import FAILED, STARTING, STUCK, UNHEALTHY, UNKNOWN, is_ready
 from hacore.core.documents.node_reports import (
     HANGS_REPORT,
@@ -25,7 +27,6 @@ from hacore.core.documents.unowned import unowned_of
 from hacore.core.manager.placement.filters import ROOM
 from hacore.core.manager.remedies import explain_sparing_for_stop, find_restart_pause_s, find_stable_run_s
 from hacore.core.manager.start_order import STOPPING_STATES, find_awaited_stops
-from hacore.core.protocol.tables.service_table import SERVICE
 
 COPY_WARNING_S = 86400.0
 """For how long a second copy that has ended is still a warning: its starter remains, and it may have done damage."""
@@ -42,13 +43,16 @@ def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Iterat
     if not state_obstacles:
         yield from _check_start(view, sid, service)
     elif service.state == "freeze" and (stop := view.describe_failing_stop(sid, view.manager.services[sid])):
-        yield Condition(WarningCode.SERVICE_PROBLEM, sid, stop.text, stop.outlook)
+        yield stop
     yield from _check_sparing(view, sid)
     if (loop := view.manager.crash_loops.get(sid)) and loop.is_looping:
-        problem = f"{sid} keeps crashing (crashes in a row: {loop.crashes}); the first cause was: {loop.first_cause}"
+        problem = f"{sid} keeps crashing (crashes in a row: {loop.crashes})"
         pause_s, stable_s = find_restart_pause_s(loop, view.timing), find_stable_run_s(loop, view.timing)
-        outlook = f"its start waits {pause_s:g} s" if loop.is_down else f"this ends after a run of {stable_s:g} s"
-        yield Condition(WarningCode.CRASH_LOOP, sid, problem, f"{outlook}; see `hacore logs {sid}`")
+        outlook = f"it counts as stable after a run of {stable_s:g} s"
+        if loop.is_down:
+            outlook = f"it is started again after a pause of {pause_s:g} s"
+        remedy = f"see `hacore logs {sid}`"
+        yield Condition(WarningCode.CRASH_LOOP, sid, problem, remedy, cause=loop.first_cause, outlook=outlook)
     yield from _check_health(sid, service)
     if service.state == service.requested == "started":
         yield from _check_members(sid, service)
@@ -64,8 +68,8 @@ def _check_sparing(view: ClusterView, sid: str) -> Iterator[Condition]:
     node, problem = record.node, lrm_of(view.snapshot, record.node).problems.get(sid)
     is_stuck = record.state == "error" or record.failed_stops or record.is_move_held or (problem and problem.is_cleanup)
     if is_stuck and (reason := explain_sparing_for_stop(view.snapshot, view.manager, view.votes, node)):
-        text = f"{sid} has --fence-if-stuck, but {node} is not fenced, because {reason}"
-        yield Condition(WarningCode.SERVICE_PROBLEM, sid, text, view.advise_fencing(node, "to recover it now"))
+        text = f"{sid} has --fence-if-stuck, but {node} is not fenced"
+        yield describe_failure(sid, text, reason, remedy=view.advise_fencing(node, "to recover it now"))
 
 
 def _check_transition(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
@@ -77,19 +81,19 @@ def _check_transition(view: ClusterView, sid: str, service: ServiceStatus) -> It
     if state == requested == "started" and not service.running:
         yield Condition(WarningCode.IN_TRANSITION, sid, f"{sid} should run on {node}, but is not confirmed to run")
     elif state != "started" or requested != "started":
-        meaning = SERVICE.states_by_name[state].sentence.rstrip(".")
-        now = f"now in state {state} ({meaning[0].lower()}{meaning[1:]})"
-        request = f"requested {requested}" if requested else "not configured"
+        now = "about to be stopped or released" if state == "started" else STORED_SERVICE_WORDS[state]
+        place = f"from {node} to {service.target}" if now == "moving" else f"on {node}"
         remedy = f"to abort the move, run `hacore move {sid} --cancel`" if state == "migrate" else ""
-        yield Condition(WarningCode.IN_TRANSITION, sid, f"{sid} on {node}: {request}, {now}", remedy)
+        problem = f"{sid} is {now}" if state in {"fence", "recovery"} else f"{sid} is {now} {place}"
+        yield Condition(WarningCode.IN_TRANSITION, sid, problem, remedy)
     if state == "started" and not view.is_online(node):
-        problem = f"{sid} on {node}: its node has stopped responding, and it is not recovered yet"
-        yield Condition(WarningCode.NODE_UNRESPONSIVE, sid, problem)
+        problem, cause = f"{sid} may be down", f"{node} has stopped responding"
+        outlook = f"unless {node} returns, it is fenced"
+        yield Condition(WarningCode.STEP_PENDING, sid, problem, cause=cause, outlook=outlook)
     elif (evidence := view.find_evidence(sid)) and evidence.reason:
         yield _describe_evidence(sid, service, evidence)
     elif cause := _find_early_crash(view, sid):
-        problem = f"{sid} is not ready on {node}, and has crashed during its start: {cause}"
-        yield Condition(WarningCode.SERVICE_PROBLEM, sid, problem, f"see `hacore logs {sid}`")
+        yield describe_failure(sid, f"{sid} is not ready on {node}, and has crashed during its start", cause)
     elif cause := view.explain_unobserved_start(sid):
         yield _describe_evidence(sid, service, RunEvidence("unknown", cause))
 
@@ -108,57 +112,55 @@ def _find_early_crash(view: ClusterView, sid: str) -> str:
 
 def _describe_evidence(sid: str, service: ServiceStatus, evidence: RunEvidence) -> Condition:
     """Return the warning for a service that was reported as running, and is down or may be."""
-    node = service.node
-    if service.state == "recovery":
-        problem = f"it is unknown whether {sid} runs, because {evidence.reason}"
-        return Condition(WarningCode.REPORT_OUTDATED, sid, problem, "check that in Proxmox VE")
     if evidence.state == "down":
-        problem = f"{sid} is down on {node} until its restart: {evidence.reason}"
-        return Condition(WarningCode.SERVICE_PROBLEM, sid, problem, f"see `hacore logs {sid}`")
-    problem = f"it is unknown whether {sid} runs on {node}, because {evidence.reason}"
-    return Condition(WarningCode.REPORT_OUTDATED, sid, problem, "if that lasts, run `hacore doctor` there")
+        return describe_failure(sid, f"{sid} is down on {service.node}", evidence.reason, "it is started again")
+    problem, remedy = f"it is unknown whether {sid} runs on {service.node}", "if that lasts, run `hacore doctor` there"
+    if service.state == "recovery":
+        problem, remedy = f"it is unknown whether {sid} runs", "check that in Proxmox VE"
+    return Condition(WarningCode.REPORT_OUTDATED, sid, problem, remedy, cause=evidence.reason)
 
 
 def _check_placement(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
     """Yield why no node takes the service, or starts it."""
-    if service.node_check:
-        yield Condition(WarningCode.WAITS_FOR_NODE_CHECK, sid, service.node_check)
-    if service.replica_wait:
-        yield Condition(WarningCode.WAITS_FOR_REPLICA, sid, service.replica_wait)
+    for wait in filter(None, (service.node_check, service.replica_wait)):
+        yield Condition(WarningCode.NO_SUITABLE_NODE, sid, f"{sid} has no suitable node", cause=wait)
     if service.shortage:
         step = f"leave {service.node}" if service.state == "started" else "start"
         remedy = "to make room, run `hacore stop` or `hacore move` for another service"
-        yield Condition(WarningCode.NO_ROOM, sid, f"{sid} cannot {step}: {service.shortage}", remedy)
+        yield Condition(WarningCode.NO_ROOM, sid, f"{sid} cannot {step}", remedy, cause=service.shortage)
     companions = {it: view.services[it] for it in view.rules.companions(sid) if it in view.services}
     if service.running and (apart := [it for it, at in companions.items() if at.running and at.node != service.node]):
         problem = f"{sid} runs on {service.node} without {', '.join(apart)}, although they must stay together"
         remedy = f"to see what prevents the move, run `hacore move {apart[0]} {service.node} --dry-run`"
-        yield Condition(WarningCode.COMPANIONS_APART, sid, problem, remedy)
+        yield Condition(WarningCode.RULE_UNMET, sid, problem, remedy)
+    if cause := _explain_rejections(view, sid):
+        yield Condition(WarningCode.NODE_UNSUITABLE, sid, f"no other node can take {sid}", cause=cause)
+
+
+def _explain_rejections(view: ClusterView, sid: str) -> str:
+    """Return why the nodes cannot take a service that needs one, apart from memory; "" if one can."""
     if sid not in view.rejections:
-        return
-    for rejection in view.rejections[sid]:
-        if rejection.filter is not ROOM:
-            problem = f"{sid} cannot run on {', '.join(sorted(rejection.nodes))}: {rejection.reason}"
-            yield Condition(WarningCode.NODE_UNSUITABLE, sid, problem)
-    for name, node in view.nodes.items():
-        if node.member and node.state != "online":
-            state = node.state or "unknown"
-            problem = f"{sid} cannot run on {name}, which is in state {state}"
-            yield Condition(WarningCode.NODE_UNSUITABLE, sid, problem)
+        return ""
+    reasons = [rejection.reason for rejection in view.rejections[sid] if rejection.filter is not ROOM]
+    absent = (name for name, node in view.nodes.items() if node.member and node.state != "online")
+    return "; ".join([*reasons, *(f"{name} is {find_node_state(view, name)}" for name in absent)])
 
 
 def _check_relations(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
     """Yield the stops that dependencies cause or delay, and the unwanted neighbors."""
-    advice = "see `hacore rules`"
+    advice = f"to see its rules, run `hacore status {sid}`"
     if required := view.manager.dependent_stops.get(sid):
-        problem = f"{sid} must stop, because it stops and restarts with {required}"
-        yield Condition(WarningCode.STOPS_WITH_REQUIRED, sid, problem, advice)
+        cause, outlook = (
+            f"it requires {required}, which has ended or is about to",
+            f"it starts when {required} runs again",
+        )
+        yield Condition(WarningCode.WAITS_FOR_SERVICE, sid, f"{sid} must stop", cause=cause, outlook=outlook)
     is_stopping = (service.state in STOPPING_STATES or service.restart == "requested") and not service.busy
     if is_stopping and (waits_s := find_awaited_stops(view.manager, sid, view.rules.required_by)):
         problem = f"{sid} stops after {' and '.join(waits_s)}, or after a wait of {max(waits_s.values()):g} s"
         yield Condition(WarningCode.WAITS_FOR_DEPENDENTS, sid, problem, advice)
     if sid in view.shared_nodes:
-        yield Condition(WarningCode.SERVICES_NOT_APART, sid, f"{sid} {view.shared_nodes[sid]}", advice)
+        yield Condition(WarningCode.RULE_UNMET, sid, f"{sid} {view.shared_nodes[sid]}", advice)
 
 
 def _check_state(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
@@ -166,26 +168,32 @@ def _check_state(view: ClusterView, sid: str, service: ServiceStatus) -> Iterato
     node, state, manager = service.node, service.state, view.manager
     is_away = node not in view.nodes or view.nodes[node].state in OFFLINE_STATES
     is_start_due = (state, service.requested) == ("stopped", "started") and not (manager.shutdown or manager.disarm)
-    is_moved_by_hand = sid in view.resources and view.resources[sid].node != node
-    is_stopped_for_reboot = (state, service.outcome) == ("freeze", "success") and not is_moved_by_hand
     if state == "error":
         yield _describe_error(view, sid, service)
     elif state == UNREADABLE:
-        problem = f"{sid} is left alone, because its configuration or record is invalid"
-        yield Condition(WarningCode.SERVICE_UNREADABLE, sid, problem)
+        cause = "its configuration or its stored state is invalid"
+        yield Condition(WarningCode.SERVICE_UNREADABLE, sid, f"{sid} is left alone", cause=cause)
     elif state == "fence":
-        yield Condition(WarningCode.WAITS_FOR_FENCING, sid, f"{sid} waits for {node} to be fenced")
+        problem, outlook = f"{sid} waits for {node} to be fenced", "after that, it is recovered on another node"
+        yield Condition(WarningCode.WAITS_FOR_FENCING, sid, problem, cause="it may still run there", outlook=outlook)
     elif state == "recovery" and not (service.shortage or service.node_check or service.replica_wait):
-        problem = f"{sid} cannot be recovered: no allowed node is online"
-        yield Condition(WarningCode.NO_RECOVERY_NODE, sid, problem)
-    elif is_stopped_for_reboot or (is_start_due and node in manager.awaited_nodes):
-        problem = f"{sid} was stopped for a reboot of {node}, and starts elsewhere if {node} does not return in time"
-        yield Condition(WarningCode.STOPPED_FOR_REBOOT, sid, problem)
+        problem, cause = f"{sid} cannot be recovered", _explain_rejections(view, sid) or "no allowed node is online"
+        remedy = "bring a node back, or change the rules with `hacore edit`"
+        outlook = "it starts as soon as a node can take it"
+        yield Condition(WarningCode.NO_SUITABLE_NODE, sid, problem, remedy, cause=cause, outlook=outlook)
+    elif is_stopped_for_reboot(view, sid) or (is_start_due and node in manager.awaited_nodes):
+        problem, outlook = (
+            f"{sid} was stopped for a reboot of {node}",
+            f"it starts elsewhere if {node} does not return in time",
+        )
+        yield Condition(WarningCode.STOPPED_FOR_REBOOT, sid, problem, outlook=outlook)
     elif state == "freeze" and manager.disarm is None:
-        problem = f"{sid} is frozen until the LRM of {node} is active again"
-        yield Condition(WarningCode.SERVICE_FROZEN, sid, problem, _advise_thaw(view, node, is_away=is_away))
+        problem, cause = f"{sid} is neither monitored nor recovered", f"hacore has not finished its restart on {node}"
+        yield Condition(
+            WarningCode.SERVICE_FROZEN, sid, problem, _advise_thaw(view, node, is_away=is_away), cause=cause
+        )
     elif state is None and service.requested != "ignored" and not service.conflict:
-        yield Condition(WarningCode.SERVICE_UNPROCESSED, sid, f"{sid} has not been processed by a master yet")
+        yield Condition(WarningCode.SERVICE_UNPROCESSED, sid, f"{sid} has not been taken up by the cluster yet")
     elif state == "new" and (is_away or _is_faulty(view, node)):
         yield _describe_absent_node(view, sid, service)
 
@@ -202,22 +210,22 @@ def _advise_thaw(view: ClusterView, node: str, *, is_away: bool) -> str:
     if _is_faulty(view, node):
         return f"repair {node}, or power it off and {confirm}"
     if view.nodes[node].lock.owner != node:
-        return f"if the LRM does not return, repair {node}, or power it off and {confirm}"
+        return f"if hacore does not return, repair {node}, or power it off and {confirm}"
     if not (sid := view.restart_blockers.get(node)):
         return ""
-    return f"that LRM cannot restart while {_describe_error(view, sid, view.services[sid]).text}"
+    return f"that restart waits, because {_describe_error(view, sid, view.services[sid]).text}"
 
 
 def _describe_error(view: ClusterView, sid: str, service: ServiceStatus) -> Condition:
+    places = " or ".join(filter(None, (service.node, service.target)))
+    problem = f"{sid} could not be stopped, and may still run on {places}"
+    cause = (service.last_failure or "").removeprefix(f"{sid}: ")
+    if service.target:
+        cause = "; ".join(filter(None, ("its node was changed during a live move", cause)))
     if service.requested == "disabled" and not view.manager.services[sid].stop_tried:
-        return Condition(WarningCode.SERVICE_ERROR, sid, f"{sid} is in error until the master has requested its stop")
-    if service.requested == "disabled":
-        problem = f"{sid} is in error and could not be stopped"
-        remedy = f"fix the cause, then run `hacore set {sid} --state stopped` and `hacore set {sid} --state disabled`"
-        return Condition(WarningCode.STOP_FAILED, sid, problem, remedy)
-    problem = f"{sid} is in error and not managed"
-    remedy = f"fix the cause, then run `hacore set {sid} --state disabled`"
-    return Condition(WarningCode.SERVICE_ERROR, sid, problem, remedy)
+        return Condition(WarningCode.SERVICE_ERROR, sid, problem, cause=cause, outlook="the stop is tried again")
+    remedy = f"fix the cause, then run `hacore stop {sid}`; start it again afterwards"
+    return Condition(WarningCode.SERVICE_ERROR, sid, problem, remedy, cause=cause, outlook="nothing, until you act")
 
 
 def _describe_absent_node(view: ClusterView, sid: str, service: ServiceStatus) -> Condition:
@@ -225,8 +233,8 @@ def _describe_absent_node(view: ClusterView, sid: str, service: ServiceStatus) -
     node, add_again = service.node, f"`hacore remove {sid} --leave-running` and add it on another node"
     if node not in view.nodes:
         name = node or "its node"
-        problem = f"{sid} is not started, because {name} is not a node of this cluster"
-        return Condition(WarningCode.NO_SUCH_NODE, sid, problem, f"run {add_again}")
+        cause = f"{name} is not a node of this cluster"
+        return Condition(WarningCode.NO_SUITABLE_NODE, sid, f"{sid} is not started", f"run {add_again}", cause=cause)
     command = f"`hacore fencing confirm {node}`" if service.followed else add_again
     problem = f"{sid} waits for {node}, where it may already run"
     return Condition(WarningCode.WAITS_FOR_NODE, sid, problem, f"if {node} is off, run {command}")
@@ -241,7 +249,7 @@ def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Iterato
     if elsewhere := _find_other_instance(sid, service.node, service.found):
         yield elsewhere
         if failure:
-            yield Condition(WarningCode.SERVICE_PROBLEM, sid, failure.text, failure.outlook)
+            yield failure
     elif busy and not busy.is_in_progress:
         problem = f"{left_alone}, because it has the lock '{busy.operation}'"
         yield Condition(WarningCode.SERVICE_LOCKED, sid, problem, busy.advice or "unlock it")
@@ -251,25 +259,28 @@ def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Iterato
         remedy = f"if dpkg asks a question there, answer it; {reset}" if busy.is_upgrade else ""
         yield Condition(WarningCode.WAITS_FOR_OPERATION, sid, problem, remedy)
     elif record and record.failed_stops:
-        problem = f"{sid} cannot be stopped on {service.node}, so the stop is retried: {service.last_failure}"
-        remedy = view.advise_fencing(service.node, "to recover it elsewhere")
-        yield Condition(WarningCode.SERVICE_PROBLEM, sid, problem, remedy)
+        yield view.describe_stuck(sid, f"{sid} cannot be stopped on {service.node}", service.last_failure or "")
     elif failure:
-        remedies = failure.outlook, f"its output is in `hacore logs {sid}`"
-        remedy = "; ".join(filter(None, remedies))
-        yield Condition(WarningCode.SERVICE_PROBLEM, sid, failure.text, remedy)
+        yield failure
     elif service.start_order:
-        yield Condition(WarningCode.WAITS_FOR_START_ORDER, sid, service.start_order)
+        problem, _, _ = service.start_order.partition("; ")
+        earlier = " and ".join(
+            sorted(it for it in view.rules.direct_prerequisites.get(sid, ()) if not view.is_running(it))
+        )
+        remedy = f"if that lasts, find out why {earlier} does not run" if earlier else ""
+        yield Condition(WarningCode.WAITS_FOR_SERVICE, sid, problem, remedy)
     elif (later := service.returns_to) and not service.failed_move:
-        problem = f"{sid} returns to {later} when {later} has been online for a while, because it has failed recently"
-        yield Condition(WarningCode.RETURN_DELAYED, sid, problem)
+        problem, cause = f"{sid} has not returned to {later} yet", f"{later} has failed recently"
+        outlook = f"it returns when {later} has been online for a while"
+        yield Condition(WarningCode.RETURN_DELAYED, sid, problem, cause=cause, outlook=outlook)
     if record and record.is_move_held:  # it may have caused a later problem, so both are shown
         yield _describe_held_move(view, sid, record)
-    elif service.failed_move:
+    elif record and service.failed_move:
+        problem, outlook = f"{sid} could not be moved to {record.failed_target}", "the move is retried after a pause"
         remedy = f"to try now, run `hacore move {sid} {service.returns_to}`"
-        yield Condition(WarningCode.MOVE_FAILED, sid, service.failed_move, remedy)
+        yield Condition(WarningCode.MOVE_FAILED, sid, problem, remedy, cause=service.failed_move, outlook=outlook)
     if busy and busy.is_in_progress and not is_request_open:
-        yield Condition(WarningCode.OPERATION_RUNNING, sid, f"{left_alone} until its {busy.operation} has ended")
+        yield Condition(WarningCode.STEP_PENDING, sid, f"{left_alone} until its {busy.operation} has ended")
     if service.restart == "needed" and not service.conflict:
         problem = f"{sid} still runs with its old configuration"
         yield Condition(WarningCode.RESTART_NEEDED, sid, problem, f"run `hacore restart {sid}`")
@@ -277,10 +288,10 @@ def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Iterato
 
 def _describe_held_move(view: ClusterView, sid: str, record: ServiceRecord) -> Condition:
     node, target = record.node, record.failed_target
-    reason = record.move_problem or f"see `hacore history {sid}`"
-    problem = f"{sid} could not be stopped for its move to {target}, so it stays on {node} until you act: {reason}"
-    command = f"node drain {node}" if node in view.manager.maintenance else f"relocate {sid} {target}"
-    return Condition(WarningCode.MOVE_FAILED, sid, problem, f"fix the cause, then run `hacore {command}`")
+    problem, outlook = f"{sid} could not be stopped for its move to {target}", f"it stays on {node} until you act"
+    command = f"node drain {node}" if node in view.manager.maintenance else f"move {sid} {target} --restart"
+    remedy = f"fix the cause, then run `hacore {command}`"
+    return Condition(WarningCode.MOVE_FAILED, sid, problem, remedy, cause=record.move_problem, outlook=outlook)
 
 
 def _find_other_instance(sid: str, node: str, reports: Mapping[str, str]) -> Condition | None:
@@ -289,31 +300,30 @@ def _find_other_instance(sid: str, node: str, reports: Mapping[str, str]) -> Con
         [reporter for reporter, report in reports.items() if report == answer] for answer in ("running", "unknown", "")
     )
     if running:
-        problem = f"{sid} already runs on {', '.join(running)}, so it is not started on {node}"
+        cause = f"it already runs on {', '.join(running)}"
         remedy = f"stop it on {', '.join(running)}, or run `hacore remove {sid}` and add it with --node {running[0]}"
     elif failed:
-        problem = f"{sid} is not started on {node}, because it may run on {', '.join(failed)}, where the check failed"
+        cause = f"it may run on {', '.join(failed)}, where the check failed"
         remedy = "see the log of hacore there"
     elif missing:
-        problem = f"{sid} is not started on {node} before {', '.join(missing)} has reported whether it runs there"
+        cause = f"{', '.join(missing)} has not reported yet whether it runs there"
         remedy = f"if that lasts, repair {missing[0]}, or power it off and run `hacore fencing confirm {missing[0]}`"
     else:
         return None
-    return Condition(WarningCode.MAY_RUN_ELSEWHERE, sid, problem, remedy)
+    return Condition(WarningCode.MAY_RUN_ELSEWHERE, sid, f"{sid} is not started on {node}", remedy, cause=cause)
 
 
 def _check_health(sid: str, service: ServiceStatus) -> Iterator[Condition]:
-    node = service.node
-    reason = f": {service.health_reason}" if service.health_reason else ""
+    node, cause = service.node, service.health_reason or ""
     if service.health == UNHEALTHY:
-        problem = f"{sid} is unhealthy on {node}, so it is restarted{reason}"
-        yield Condition(WarningCode.SERVICE_UNHEALTHY, sid, problem, f"see `hacore logs {sid}`")
+        problem, remedy = f"{sid} is unhealthy on {node}", f"see `hacore logs {sid}`"
+        yield Condition(WarningCode.SERVICE_UNHEALTHY, sid, problem, remedy, cause=cause, outlook="it is restarted")
     elif service.health == UNKNOWN:
-        problem = f"{sid} has a health check that cannot be run on {node}, so a hang would not be noticed{reason}"
-        yield Condition(WarningCode.HEALTH_UNKNOWN, sid, problem, f"see `hacore config {sid}`")
+        problem = f"{sid} has a health check that cannot be run on {node}, so a hang would not be noticed"
+        yield Condition(WarningCode.HEALTH_UNKNOWN, sid, problem, "fix the check with `hacore edit`", cause=cause)
     elif service.health == STARTING:
-        problem = f"{sid} has been started on {node}, but has not passed its health check yet{reason}"
-        yield Condition(WarningCode.HEALTH_PENDING, sid, problem)
+        problem = f"{sid} has been started on {node}, but has not passed its health check yet"
+        yield Condition(WarningCode.STEP_PENDING, sid, problem, cause=cause)
 
 
 def _check_members(sid: str, service: ServiceStatus) -> Iterator[Condition]:
@@ -322,12 +332,12 @@ def _check_members(sid: str, service: ServiceStatus) -> Iterator[Condition]:
         subject = f"{member.id} of {sid}"
         if member.problem and member.state != FAILED:
             verb = "stopped, which would block a move" if member.state == STUCK else "monitored"
-            problem = f"on {service.node}, {subject} cannot be {verb}: {member.problem}"
-            remedy = f"hacore keeps trying; see `hacore logs {member.id}`"
-            yield Condition(WarningCode.MEMBER_STUCK, sid, problem, remedy)
+            problem, remedy = f"on {service.node}, {subject} cannot be {verb}", f"see `hacore logs {member.id}`"
+            outlook = "hacore keeps trying"
+            yield Condition(WarningCode.MEMBER_STUCK, sid, problem, remedy, cause=member.problem, outlook=outlook)
         elif service.running and member.state != "running":
             remedy = f"a new member starts with `hacore restart {sid}`"
-            yield Condition(WarningCode.MEMBER_PENDING, sid, f"{subject} is not started yet", remedy)
+            yield Condition(WarningCode.STEP_PENDING, sid, f"{subject} is not started yet", remedy)
 
 
 def _check_departure(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
@@ -335,33 +345,31 @@ def _check_departure(view: ClusterView, sid: str, service: ServiceStatus) -> Ite
     node, state = service.node, service.state
     if state not in {"started", "error", "migrate", "relocate"}:
         return
-    if state == "error" and service.target:
-        problem = (
-            f"{sid} may run on {node} or {service.target}, because its node was changed during a live move; "
-            "both nodes guard it until it leaves the state error"
-        )
-        yield Condition(WarningCode.LOCATION_UNCERTAIN, sid, problem)
     yield from _check_move(view, sid, service)
     node_state = view.get_node_state(node)
     if node_state == "maintenance" or (node_state == "online" and node in view.manager.maintenance):
-        problem = f"the maintenance of {node} waits for {sid} to leave"
-        yield Condition(WarningCode.BLOCKS_MAINTENANCE, sid, problem)
-    if state != "started" and service.last_failure and not service.problem:
-        yield Condition(WarningCode.LAST_FAILURE, sid, f"last failure of {sid} on {node}: {service.last_failure}")
+        problem = f"{sid} has not left {node}, which is being drained"
+        yield Condition(WarningCode.BLOCKS_MAINTENANCE, sid, problem, cause=_explain_rejections(view, sid))
+    if state in {"migrate", "relocate"} and service.last_failure and not service.problem:
+        problem = f"the last operation on {sid} has failed on {node}"
+        yield Condition(WarningCode.LAST_FAILURE, sid, problem, cause=service.last_failure)
 
 
 def _check_move(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
     """Yield a move that is being aborted, or whose failure the master still counts."""
     record = view.manager.services[sid]
     if record.state == "migrate" and record.cancellation:
-        problem = f"the move of {sid} to {record.target} is being aborted, because {record.cancellation}"
+        problem = f"the move of {sid} to {record.target} is being aborted"
         remedy = view.advise_fencing(record.node, f"if that hangs, to recover all services of {record.node}")
-        yield Condition(WarningCode.MOVE_CANCELLED, sid, problem, "" if service.busy else remedy)
+        yield Condition(
+            WarningCode.MOVE_CANCELLED, sid, problem, "" if service.busy else remedy, cause=record.cancellation
+        )
     is_recent = sid in view.manager.failures.get(record.failed_target, ())
     if record.was_stopped_for_move and is_recent and not (service.failed_move or record.is_move_held):
-        reason = record.move_problem or f"see `hacore history {sid}`"
-        problem = f"the move of {sid} to {record.failed_target} has failed, and may have interrupted it: {reason}"
-        yield Condition(WarningCode.MOVE_INTERRUPTED, sid, problem)
+        problem = f"the move of {sid} to {record.failed_target} has failed, and may have interrupted it"
+        yield Condition(
+            WarningCode.MOVE_INTERRUPTED, sid, problem, f"see `hacore history {sid}`", cause=record.move_problem
+        )
 
 
 def _check_request(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
@@ -377,12 +385,12 @@ def _check_request(view: ClusterView, sid: str, service: ServiceStatus) -> Itera
 def check_side_effects(view: ClusterView) -> Iterator[Condition]:
     for sid, found in unowned_of(view.snapshot).items():
         node, names = found
-        problem = f"{found.describe(sid)}, so {sid} leaves {node} only if that node is reset or switched off"
+        problem = f"{sid} leaves {node} only if that node is reset or switched off"
         options = shlex.join(word for name in (*view.resources[sid].holds, *names) for word in ("--holds", name))
         remedy = f"{found.advice}; if it belongs to {sid}, run `hacore set {sid} {options}`"
         if not view.is_online(node):
             remedy += f"; if {node} is powered off, run `hacore fencing confirm {node}`"
-        yield Condition(WarningCode.SIDE_EFFECT, sid, problem, remedy)
+        yield Condition(WarningCode.SIDE_EFFECT, sid, problem, remedy, cause=found.describe(sid))
 
 
 def check_node_reports(view: ClusterView) -> Iterator[Condition]:
@@ -400,36 +408,34 @@ def check_second_copy(view: ClusterView, copy: SecondCopy) -> Iterator[Condition
     subject = f"{', '.join(copy.members)} in {sid}" if copy.members else sid
     name = f"a second copy of {subject}"
     if copy.state == "stuck":
-        reason = copy.problem or "the stop was interrupted"
-        problem = f"{name} runs on {node} and CANNOT BE STOPPED: {reason}"
-        yield Condition(WarningCode.SECOND_COPY_STUCK, sid, problem, f"stop it there now, or power {node} off")
+        problem, cause = f"{name} runs on {node} and CANNOT BE STOPPED", copy.problem or "the stop was interrupted"
+        remedy = f"stop it there now, or power {node} off"
+        yield Condition(WarningCode.SECOND_COPY_RUNNING, sid, problem, remedy, cause=cause)
     elif copy.may_run:
         yield Condition(WarningCode.SECOND_COPY_RUNNING, sid, f"{name} runs on {node}, and is being stopped")
     elif age_s < COPY_WARNING_S:
         end = f"was stopped on {node}" if copy.state == "stopped" else f"ran on {node} until"
-        remedy = "check its data, and run `hacore doctor` there for its starter"
+        remedy = "check its data, and run `hacore doctor` there to find what has started it"
         yield Condition(WarningCode.SECOND_COPY_ENDED, sid, f"{name} {end} {format_age(age_s)} ago", remedy)
 
 
 def check_replica(replica: ReplicaStatus) -> Iterator[Condition]:
     sid, name, device = replica.service, f"the replica of {replica.name} on {replica.node}", replica.device
     if device and device.risk:
-        yield Condition(WarningCode.REPLICA_UNSAFE, sid, f"{name} is unsafe: {device.risk}")
+        yield Condition(WarningCode.REPLICA_UNSAFE, sid, f"{name} is unsafe", cause=device.risk)
     if device and device.is_suspended:
         problem = f"reads and writes of {name} wait for its peer, or for the store"
         yield Condition(WarningCode.REPLICA_SUSPENDED, sid, problem, "check the link, and `hacore doctor`")
     if device and device.link == "split_brain":
         problem = f"{name} has a split brain, and is not replicated"
         yield Condition(WarningCode.REPLICA_SPLIT_BRAIN, sid, problem, "discard the data of the outdated replica")
-    elif device and device.link == "resyncing":
-        if not device.is_current:
-            percent = device.synced_percent or 0
-            problem = f"{name} is being resynchronised: {percent} % done"
-            yield Condition(WarningCode.REPLICA_RESYNCING, sid, problem)
-    elif replica.problem or (device and device.link != "connected"):
+    elif replica.problem or (device and device.link not in {"connected", "resyncing"}):
         state = f"is {device.link}" if device else f"cannot be inspected: {replica.problem}"
         remedy = "check the link, and `hacore doctor` on both nodes"
         yield Condition(WarningCode.REPLICA_DISCONNECTED, sid, f"{name} {state}", remedy)
-    if not replica.is_current:
+    percent = device.synced_percent if device else None
+    is_resyncing = device is not None and device.link == "resyncing" and not device.is_current
+    if is_resyncing or not replica.is_current:
         problem = f"{name} is outdated, so {sid} cannot start there until it is resynchronised"
-        yield Condition(WarningCode.REPLICA_OUTDATED, sid, problem)
+        outlook = f"it is being resynchronised: {percent or 0} % done" if is_resyncing else ""
+        yield Condition(WarningCode.REPLICA_OUTDATED, sid, problem, outlook=outlook)

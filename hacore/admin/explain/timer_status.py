@@ -58,6 +58,7 @@ def check_timers(view: ClusterView) -> Iterator[Condition]:
             continue
         age = format_age(max(0.0, view.time_of_day_s - run.began_at_s))
         outcome = "may have been cut off or missed" if run.result == UNKNOWN else f"has failed ({run.result})"
-        problem = f"the last run of {timer.id}, {age} ago on {run.node}, {outcome}, and is not repeated"
+        problem = f"the last run of {timer.id}, {age} ago on {run.node}, {outcome}"
         repeat = f"to repeat the run, use `systemctl start {timer.job}` on {service.node}"
-        yield Condition(WarningCode.TIMER_FAILING, sid, problem, f"see `journalctl -u {timer.job}` there; {repeat}")
+        remedy = f"see `journalctl -u {timer.job}` there; {repeat}"
+        yield Condition(WarningCode.TIMER_FAILING, sid, problem, remedy, outlook="that run is not repeated")

@@ -119,11 +119,9 @@ def find_node_state(view: ClusterView, name: str) -> NodeState:
 def find_service_state(view: ClusterView, sid: str) -> ServiceState:
     """Return what one of ``view.services`` is now."""
     service = view.services[sid]
-    if service.state is None and service.requested == "ignored":
-        return ServiceState.UNMANAGED
     if service.state in {UNREADABLE, "fence"} or (service.state and is_outdated(view)):
         return ServiceState.UNKNOWN
-    if service.unmonitored == "disarmed":
+    if service.unmonitored == "disarmed" or (service.state, service.requested) == (None, "ignored"):
         return ServiceState.UNMANAGED
     if may_run_after_failure(view, sid):
         return ServiceState.FAILED
@@ -170,17 +168,23 @@ def _judge_unstarted(view: ClusterView, sid: str, service: ServiceStatus) -> Ser
 
 def _judge_active(view: ClusterView, sid: str, service: ServiceStatus) -> ServiceState:
     """Return the state of a service that its node is asked to run, to stop or to move."""
-    lrm, loop = view.lrms[service.node], view.manager.crash_loops.get(sid)
     if service.observed == "unknown" or not view.can_work(service.node):
         return ServiceState.UNKNOWN
     if service.state == "request_stop":
         return ServiceState.STOPPING
-    if lrm.is_paused(sid):
+    if view.lrms[service.node].is_paused(sid):
         return ServiceState.WAITING
-    if service.state != "started":
-        is_start = service.state == "request_start_balance" or service.failed_nodes
-        state = ServiceState.STARTING if is_start else ServiceState.MOVING
-        return ServiceState.FAILED if service.failed_cycles else state
+    if service.state == "started":
+        return _judge_started(view, sid, service)
+    if service.failed_cycles:
+        return ServiceState.FAILED
+    is_start = service.state == "request_start_balance" or service.failed_nodes
+    return ServiceState.STARTING if is_start else ServiceState.MOVING
+
+
+def _judge_started(view: ClusterView, sid: str, service: ServiceStatus) -> ServiceState:
+    """Return the state of a service that must run on its node."""
+    lrm, loop = view.lrms[service.node], view.manager.crash_loops.get(sid)
     if service.health == UNHEALTHY or service.observed == "down":
         return ServiceState.FAILED
     if service.running:

@@ -59,10 +59,11 @@ def explain(view: ClusterView, history: ClusterHistory, subject: str = "") -> An
         hiding = [it for it in find_conditions(view) if it.code is WarningCode.INVALID_DOCUMENT]
         sentences = [f"no valid document names {subject}", *_describe(hiding)]
         return _build_answer(view, sentences, ServiceState.UNKNOWN, hiding, Incident("", view.time_of_day_s))
-    raise NotFoundError(_advise_name(view, subject))
+    raise NotFoundError(advise_name(view, subject))
 
 
-def _advise_name(view: ClusterView, name: str) -> str:
+def advise_name(view: ClusterView, name: str) -> str:
+    """Return the error for a name that is neither a service nor a node."""
     for group in (sid for sid, resource in view.resources.items() if name in resource.part_ids()):
         return f"{name} is a member of {group}; run `hacore why {group}`"
     known = {sid.partition(":")[2]: sid for sid in view.services} | {it: it for it in (*view.services, *view.nodes)}

@@ -23,7 +23,7 @@ from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 
 from hacore.admin.api.history import HistoryEntry, report_history
-from hacore.admin.api.node_queries import ask_peers, get_outage_warning
+from hacore.admin.api.node_queries import ask_peers, describe_outage
 from hacore.admin.api.status_reader import ClusterMonitor, StatusReader
 from hacore.admin.api.store_access import has_cluster
 from hacore.admin.explain.cluster_view import ClusterView
@@ -88,7 +88,7 @@ def _read_status(monitor: ClusterMonitor) -> dict[str, object]:
             if not has_cluster(monitor.directory):
                 return {"problem": str(problem), "has_no_cluster": True}
             peers = ask_peers(monitor.directory)
-            advice = get_outage_warning(monitor.directory) if peers else ""
+            advice = describe_outage(monitor.directory).text if peers else ""
             return {"problem": str(problem), "peers": peers, "advice": advice}
     except ConfigError as problem:
         return {"problem": str(problem)}

@@ -86,7 +86,6 @@ FIXED_BY_HAND = frozenset(
     {
         WarningCode.NODE_HANGING,
         WarningCode.NODE_DEFECTIVE,
-        WarningCode.DAEMON_STALLED,
         WarningCode.NODE_SHUTTING_DOWN,
         WarningCode.SERVICE_PROBLEM,
         WarningCode.REPORT_OUTDATED,
@@ -353,7 +352,6 @@ class OperationChecker:
             WarningCode.NODE_FENCING: not real.is_connected(node),
             WarningCode.NODE_HANGING: is_spared,
             WarningCode.NODE_DEFECTIVE: is_spared and not node.can_work,
-            WarningCode.DAEMON_STALLED: is_spared and not node.can_work,
             WarningCode.NODE_SHUTTING_DOWN: is_held or bool(node.hanging),
             # An LRM cannot release a service that it has failed to stop, so it cannot restart.
             WarningCode.SERVICE_FROZEN: is_faulty or name in view.restart_blockers,
@@ -361,7 +359,6 @@ class OperationChecker:
             WarningCode.MAY_RUN_ELSEWHERE: is_unsearched or any(sid in it.copies for it in others),
             WarningCode.SERVICE_CONFLICT: is_unsearched,
             WarningCode.SERVICE_ERROR: True,  # its cause is checked when a master decides it
-            WarningCode.STOP_FAILED: True,
             WarningCode.SERVICE_PROBLEM: (is_held and not hangs) or is_forgotten,
             WarningCode.REPORT_OUTDATED: is_held and not hangs,
             WarningCode.MOVE_FAILED: is_held and not hangs,
@@ -463,9 +460,9 @@ class OperationChecker:
     def _run_command(self, *words: str) -> bool:
         sim, operator = self.sim, self.operator
         match words:
-            case ("arm",):
+            case "cluster", "resume":
                 operator.give_command("arm-ha")
-            case "shutdown", "--cancel":
+            case "cluster", "shutdown", "--cancel":
                 operator.give_command("resume-cluster")
             case "node", "fence", node:
                 if node in self._fenced_by_hand:  # a reset does not repair a disk, so the operator replaces it
@@ -476,12 +473,15 @@ class OperationChecker:
                 sim.power_off(node, "an operator makes sure that it is off")
                 self._await_loss()
                 operator.confirm_off(node)
-            case "set", sid, "--state", state:
+            case "stop", sid:
                 self._repair_service(sid)  # the warning asks to fix the cause first
-                operator.request(sid, state)
+                if operator.resources[sid].state == "disabled":  # only a change of the request leads to another stop
+                    operator.request(sid, "stopped")
+                    sim.run(sim.timing.failover_with_master_s)
+                operator.request(sid, "disabled")
                 sim.run(sim.timing.failover_with_master_s)
                 operator.request(sid, "started")
-            case "dismiss", *names:
+            case "node", "dismiss", *names:
                 for sid in [sid for sid, container in sim.services.leaking.items() if container in names]:
                     sim.end_leak(sid)  # only then is it true that the container belongs to no service
                 operator.dismiss(*names)

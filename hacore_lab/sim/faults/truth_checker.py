@@ -40,7 +40,6 @@ _GENERAL_CODES = frozenset(
         WarningCode.NODE_OFFLINE,
         WarningCode.NODE_FENCING,
         WarningCode.NODE_DEFECTIVE,
-        WarningCode.DAEMON_STALLED,
         WarningCode.NODE_SHUTTING_DOWN,
     }
 )
@@ -75,7 +74,7 @@ def list_warnings(view: ClusterView, sid: str) -> list[Condition]:
 def _is_shown_as_unknown(view: ClusterView, sid: str) -> bool:
     """Whether the service's line, its metric and a warning all state that it may or may not run."""
     service = view.services[sid]
-    has_metric = ("hacore_service_state", [sid, service.node, "unknown"], 1) in list_state_samples({}, {sid: service})
+    has_metric = ("hacore_service_state", [sid, service.node, "unknown"], 1) in list_state_samples(view)
     has_warning = any(it.code is WarningCode.REPORT_OUTDATED for it in list_warnings(view, sid))
     return service.observed == "unknown" and has_metric and has_warning
 
@@ -148,7 +147,7 @@ class TruthChecker:
             answer = explain(view, ClusterHistory(), sid)
             if not self._is_true_answer(sid, answer):
                 yield f"`why` answers '{answer.text}', but {sid} runs on {self.real.operator.find_nodes(sid)}"
-        for metric, labels, value in list_state_samples(view.nodes, view.services):
+        for metric, labels, value in list_state_samples(view):
             if not self._is_true_sample(metric, labels, value):
                 yield f"the metric {metric}{labels} is {value:g}"
 
@@ -202,11 +201,11 @@ class TruthChecker:
     def _is_true_sample(self, metric: str, labels: Sequence[str], value: float) -> bool:
         find_nodes = self.real.operator.find_nodes
         match metric, *labels:
-            case "hacore_node_state", node, ("online" | "maintenance"):
+            case "hacore_node_state", node, ("online" | "draining" | "drained" | "faulty" | "stopping"):
                 return self.real.is_connected(self.sim.nodes[node])
             case "hacore_node_check_passing", node, check:
                 return not value or self.real.passes(node, check)
-            case "hacore_service_state", sid, node, "started":
+            case "hacore_service_state", sid, node, "running":
                 return find_nodes(sid) in ([], [node])
             case "hacore_service_running", sid:
                 return not value or bool(find_nodes(sid))

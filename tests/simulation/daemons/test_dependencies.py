@@ -59,7 +59,7 @@ def stop_and_start(chain: Chain) -> None:
     chain.give(f"stop {DB} 10")
     chain.wait_until(60, lambda: chain.actions == STOPS)
     chain.sim.run(5)
-    assert chain.list_warnings(APP) == [WarningCode.WAITS_FOR_START_ORDER]
+    assert chain.list_warnings(APP) == [WarningCode.WAITS_FOR_SERVICE]
     chain.operator.request(DB, "started")
 
 
@@ -138,7 +138,7 @@ def test_failed_stop_of_a_dependent_is_retried_after_growing_pauses() -> None:
     chain.crash()
     chain.sim.run(80)
     assert 3 <= chain.actions.count("stop web") <= 7
-    assert chain.list_warnings(WEB) == [WarningCode.STOPS_WITH_REQUIRED, WarningCode.SERVICE_PROBLEM]
+    assert chain.list_warnings(WEB) == [WarningCode.WAITS_FOR_SERVICE, WarningCode.SERVICE_PROBLEM]
     chain.sim.services.stuck.clear()
     chain.await_restart()
     assert chain.list_warnings(WEB) == []

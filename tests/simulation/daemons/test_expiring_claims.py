@@ -34,7 +34,7 @@ def observe(cluster: CheckedCluster, sid: str) -> str | None:
 
 def assert_shown_as_unknown(cluster: CheckedCluster, sid: str) -> None:
     view = cluster.checker.read_view()
-    samples = list(list_state_samples(view.nodes, view.services))
+    samples = list(list_state_samples(view))
     assert (view.services[sid].observed, view.services[sid].running) == ("unknown", False)
     assert WarningCode.REPORT_OUTDATED in cluster.list_warnings(sid)
     assert f"It is unknown whether {sid} runs" in explain(view, ClusterHistory(), sid).text
@@ -137,7 +137,7 @@ def test_standby_with_a_paused_lrm_cannot_take_over() -> None:
     assert Planner(cluster.checker.read_view().snapshot).node_down("n1").is_possible
     cluster.sim.pause(cluster.get_daemon("n3", "lrm"), EXPIRY_S + 1)
     cluster.sim.run(EXPIRY_S)
-    assert cluster.list_warnings("n3") == [WarningCode.DAEMON_STALLED]
+    assert cluster.list_warnings("n3") == [WarningCode.NODE_DEFECTIVE]
     plan = Planner(cluster.checker.read_view().snapshot).node_down("n1")
     assert plan.stranded == {APP: "cannot start on n3: its LRM completes no rounds"}
     cluster.wait_until(5, lambda: not cluster.list_warnings("n3"))
@@ -240,7 +240,7 @@ def test_metrics_show_no_start_that_is_not_confirmed() -> None:
     sim.services.crash("n1", APP, APP)
     sim.run(3 * sim.timing.monitor_s)
     view = cluster.checker.read_view()
-    assert ("hacore_service_state", [APP, "n1", "starting"], 1) in list_state_samples(view.nodes, view.services)
+    assert ("hacore_service_state", [APP, "n1", "starting"], 1) in list_state_samples(view)
 
 
 def test_start_that_waits_for_its_monitor_has_a_warning() -> None:

@@ -700,7 +700,7 @@ def test_wrong_answer_of_why_violates_truth(monkeypatch: pytest.MonkeyPatch) -> 
 def test_outdated_metrics_violate_truth(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = CheckedCluster()
     view = cluster.checker.read_view()
-    samples = list(list_state_samples(view.nodes, view.services))
+    samples = list(list_state_samples(view))
     monkeypatch.setattr("hacore_lab.sim.faults.truth_checker.list_state_samples", lambda *_: samples)
     cluster.give(f"relocate {APP} n2")
     with pytest.raises(ViolationError, match="Truth: the metric hacore_service_state"):

@@ -183,7 +183,7 @@ def test_cold_start_waits_for_the_first_node_that_passes(first: str) -> None:
         cluster.sim.boot(node)
     cluster.fail(*NODES)
     cluster.sim.run(60)
-    assert cluster.list_warnings("waits_for_node_check") == [
+    assert cluster.list_warnings("no_suitable_node") == [
         "ct:1 starts when a node passes its checks: the check gateway fails on n1: injected fault; see `hacore rules`"
     ]
     assert cluster.operator.is_running(*SIDS[1:])
@@ -200,7 +200,7 @@ def test_recovery_waits_for_a_node_that_passes() -> None:
     assert Planner(cluster.sim.store.read(("",))).node_down("n1").unplaced == {APP: "n1"}
     cluster.sim.power_off("n1", "power")
     cluster.assert_left_alone(60)
-    assert "fails on n2" in cluster.list_warnings("waits_for_node_check")[0]
+    assert "fails on n2" in cluster.list_warnings("no_suitable_node")[0]
     cluster.repair("n3")
     cluster.wait_for_node("n3")
 
@@ -237,7 +237,7 @@ def test_requested_restart_waits_while_no_start_could_follow() -> None:
     cluster.sim.run(5)
     cluster.operator.configure(APP, Resource("n1", version=1, restart_version=1))
     cluster.assert_left_alone(10)
-    assert cluster.list_warnings("waits_for_node_check")[0].startswith("ct:1 is restarted when n1 passes its checks")
+    assert cluster.list_warnings("no_suitable_node")[0].startswith("ct:1 is restarted when n1 passes its checks")
     cluster.repair(*NODES)
     cluster.wait_until(20, lambda: cluster.actions == ["stop n1", "start n1"])
 
@@ -300,4 +300,4 @@ def test_start_that_waits_after_a_failed_search_is_a_warning() -> None:
     cluster.fail(*NODES)
     cluster.sim.services.faults.operations["*", APP, APP, "monitor"] = "fails"
     cluster.operator.request(APP, "started")
-    cluster.wait_until(60, lambda: bool(cluster.list_warnings("waits_for_node_check")))
+    cluster.wait_until(60, lambda: bool(cluster.list_warnings("no_suitable_node")))

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Any
 
-NODE_OBSTACLES = {"node_shutting_down", "node_fencing", "node_defective", "node_hanging", "daemon_stalled"}
+NODE_OBSTACLES = {"node_shutting_down", "node_fencing", "node_defective", "node_hanging"}
 CLUSTER_OBSTACLES = {"disarmed", "shut_down"}
 """The warnings that explain a service's state although the service is not their subject."""
 

@@ -97,7 +97,7 @@ def test_timing_is_checked_when_the_cluster_has_grown(directory: Path, monkeypat
 
 def test_doctor_reports_missing_pmxcfs_processes(directory: Path, pmxcfs: PmxcfsCluster) -> None:
     run_hacore(directory, "cluster", "create", "--node", "pve1")
-    assert "pmxcfs_no_redundancy" not in run_hacore(directory, "doctor").output
+    assert "store_fragile" not in run_hacore(directory, "doctor").output
     pmxcfs.stop("pve3")
     assert "the loss of pve1 or pve2 would stop the store" in run_hacore(directory, "doctor").output
     (directory / "nodelist.node.2.nodeid").unlink()

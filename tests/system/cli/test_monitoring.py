@@ -48,7 +48,7 @@ FAULTS = [
     ("SecondCopyFound", 'hacore_second_copies_total{service="proc:web"}', "0+1"),
     ("ReplicaDegraded", 'hacore_warning{code="replica_outdated",subject="proc:web"}', "1"),
     ("LockUnstable", 'hacore_lock_token{lock="manager"}', "0+1"),
-    ("Disarmed", "hacore_disarmed", "1"),
+    ("Paused", "hacore_paused", "1"),
     ("ShutDown", 'hacore_warning{code="shut_down",subject=""}', "1"),
     ("EtcdMemberDown", 'hacore_etcd_member_up{member="a"}', "0"),
     ("FenceDeviceUnusable", 'hacore_warning{code="fence_device_failed",subject="node1"}', "1"),

@@ -107,7 +107,7 @@ class SwitchingCluster(DeployedCluster):
         return {name for name, pattern in MANAGER_PROCESSES.items() if any(it.has_process(pattern) for it in machines)}
 
     def is_pacemaker_reported(self, name: str) -> bool:
-        return "pacemaker_found" in self.run(name, "hacore doctor --json").stdout
+        return "autostart_found" in self.run(name, "hacore doctor --json").stdout
 
     def list_watchdog_states(self) -> set[str]:
         return {machine.watchdog.state() for machine in self.machines.values()}

@@ -67,7 +67,7 @@ def test_node_that_is_out_of_processes_loses_its_services(tmp_path: Path, is_mas
         sid, (node, _) = min(it for it in cluster.running_services().items() if (it[1][0] == master) == is_master)
         main = cluster.host_status()[node]["pid"]
         with forbid_new_processes([main, *descendants(main)]):
-            check_failover_of_killed_service(cluster, sid, "daemon_stalled")
+            check_failover_of_killed_service(cluster, sid, "node_defective")
 
 
 def test_node_whose_lrm_has_lost_a_thread_loses_its_services(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -115,7 +115,7 @@ def lose_the_only_current_server(shop: Shop, primary: Server) -> None:
     shop.wait_for_warning("replica_outdated")
     shop.wait_for_rows(primary)
     primary.power_off()
-    shop.wait_for_warning("waits_for_replica")
+    shop.wait_for_warning("no_suitable_node")
 
 
 def test_stale_secondary_is_refused_until_the_primary_returns(shop: Shop) -> None:

@@ -66,7 +66,7 @@ def test_cluster_metrics(populated_cluster: FakeCluster) -> None:
     assert metrics['hacore_services{state="error"}'] == 1
     assert metrics['hacore_service_state{node="node1",service="proc:web",state="error"}'] == 1
     assert metrics['hacore_lock_token{lock="manager"}'] == 16_777_217, "exact to the last digit"
-    assert metrics["hacore_disarmed"] == 0
+    assert metrics["hacore_paused"] == 0
     assert metrics['hacore_warning{code="service_error",subject="proc:web"}'] == 1
     assert {name: value for name, value in metrics.items() if name.startswith("hacore_service_running")} == {
         'hacore_service_running{service="proc:a"}': 1,

@@ -56,7 +56,7 @@ def test_outdated_replica_is_named(degraded: FakeCluster, command: str, text: st
 @pytest.mark.parametrize(
     ("changes", "code", "text"),
     [
-        ({"link": "resyncing", "is_current": False, "synced_percent": 40}, "replica_resyncing", "40 % done"),
+        ({"link": "resyncing", "is_current": False, "synced_percent": 40}, "replica_outdated", "40 % done"),
         ({"link": "split_brain"}, "replica_split_brain", "on node2 has a split brain"),
         ({"link": "standalone"}, "replica_disconnected", "on node2 is standalone"),
         ({"risk": "run `adjust`"}, "replica_unsafe", "on node2 is unsafe: run `adjust`"),
@@ -79,8 +79,8 @@ def test_current_replicas_cause_no_warning(degraded: FakeCluster) -> None:
 def test_waiting_recovery_names_the_way_out(degraded: FakeCluster) -> None:
     place(degraded, "recovery", node1="unknown")
     advice = f"hacore node accept-loss {NAME} NODE"
-    assert list_warnings(degraded).keys() == {"replica_outdated", "waits_for_replica"}
-    assert advice in list_warnings(degraded)["waits_for_replica"]
+    assert list_warnings(degraded).keys() == {"replica_outdated", "no_suitable_node"}
+    assert advice in list_warnings(degraded)["no_suitable_node"]
     assert advice in " ".join(degraded.run("why", SID).output.split())
     assert degraded.run(*ACCEPT, "node2").exit_code == 1  # the prompt is not answered
     assert degraded.value(KEY) == {"current": ["node1"]}

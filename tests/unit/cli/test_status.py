@@ -87,7 +87,8 @@ def test_fresh_cluster(cluster: FakeCluster) -> None:
         "memory_declared_bytes": 0,
         "refused_machines": [],
         "checks": {},
-        "state": None,
+        "state": "unknown",
+        "protocol_state": None,
         "member": True,
         "maintenance_requested": False,
         "lrm": None,
@@ -95,17 +96,13 @@ def test_fresh_cluster(cluster: FakeCluster) -> None:
         "heartbeat": 0,
         "last_seen_s": None,
     }
-    lines = cluster.run_ok("status").splitlines()
-    assert lines[1] == f"store   answered, revision {report['revision']}"
-    assert lines[2] == "master  none needed without services"
-    assert lines[3] == "node  node1  not seen yet  lrm not seen yet  lock free, token 0  heartbeat 0"
     assert [warning["code"] for warning in report["warnings"]] == ["local_cluster_stopped"]
 
 
 def test_empty_store(cluster: FakeCluster) -> None:
     cluster.write(members=None, settings=None)
     assert cluster.run_json("status")["nodes"] == {}
-    assert "store   answered" in cluster.run_ok("status")
+    assert "There are no services yet." in cluster.run_ok("status")
 
 
 def test_json_report(busy_cluster: FakeCluster) -> None:
@@ -127,7 +124,8 @@ def test_json_report(busy_cluster: FakeCluster) -> None:
         "node_check": None,
         "replica_wait": None,
         "last_failure": None,
-        "state": "migrate",
+        "state": "unknown",
+        "protocol_state": "migrate",
         "node": "node1",
         "target": "node2",
         "requested": "started",
@@ -152,7 +150,7 @@ def test_json_report(busy_cluster: FakeCluster) -> None:
         "found": {},
     }
     assert report["services"]["proc:g"]["requested"] is None
-    assert report["services"]["proc:new"]["state"] is None
+    assert report["services"]["proc:new"]["state"] == "waiting"
 
 
 @pytest.mark.parametrize("is_shut_down", [False, True])
@@ -173,23 +171,23 @@ def test_service_waits_for_its_node_after_a_shutdown(active_cluster: FakeCluster
         (
             {"failed_nodes": ["node1"]},
             {},
-            "proc:a could not be started on node1; last failure on node2: no space left; next attempt now",
+            "proc:a could not be started on node1: on node2, no space left; another attempt now",
         ),
-        ({}, {}, "proc:a has failed on node2, so it is started again: no space left"),
+        ({}, {}, "proc:a has failed on node2: no space left; it is started again"),
         (
             {},
             {"tries": 9},
-            "proc:a could not be started on node2; last failure on node2: no space left; next attempt in ",
+            "proc:a could not be started on node2: no space left; another attempt in ",
         ),
         (
             {"failed_cycles": 9},
             {},
-            "proc:a could not be started on any node; last failure on node2: no space left; next attempt in ",
+            "proc:a could not be started on any node: on node2, no space left; another attempt in ",
         ),
         (
             {"running": True},
             {"outcome": "unknown"},
-            "proc:a cannot be monitored on node2, so it is left running and checked again: no space left",
+            "proc:a cannot be monitored on node2: no space left; it is left alone",
         ),
         ({"running": True}, {"outcome": "success"}, ""),
     ],
@@ -211,24 +209,6 @@ def test_problem_of_a_service(
     assert bool(report["services"]["proc:a"]["problem"]) == bool(text)
 
 
-def test_text_report(active_cluster: FakeCluster) -> None:
-    lines = [" ".join(line.split()) for line in active_cluster.run_ok("status").splitlines()]
-    for line in (
-        "master node2, token 7",
-        "node node1 maintenance, maintenance requested lrm maintenance lock held by node1, token 1 heartbeat 0",
-        "node node3 fence lrm not seen yet lock held for fencing, token 5 heartbeat 0",
-        "service proc:a started, running node1 requested started no health check",
-        "service proc:b migrate node1 -> node2 requested started to abort: hacore move proc:b --cancel",
-        "service proc:c error node2 requested started not monitored: error failed on node1, node2",
-        "service proc:g started node2 requested nothing: removed failed on node1",
-        "service proc:new new node1 requested started",
-        "service proc:own ignored node1 requested ignored not monitored: ignored",
-        "command 9: stop proc:a 10",
-    ):
-        assert line in lines
-    assert any(line.startswith("node node2 online lrm restart lock held by node2, token 3") for line in lines)
-
-
 @pytest.mark.parametrize(
     ("versions", "restart_version", "shown"),
     [
@@ -247,8 +227,8 @@ def test_pending_restarts(cluster: FakeCluster, versions: dict[str, int], restar
             **make_report("node1", "1", versions=versions),
         }
     )
-    (line,) = [line for line in cluster.run_ok("status").splitlines() if line.startswith("service")]
-    assert line.partition("no health check")[2].strip() == shown
+    (line,) = [line for line in cluster.run_ok("status").splitlines() if " running  node1 " in line]
+    assert line.partition(" - ")[2].strip() == shown
     assert bool(cluster.run_json("status")["services"]["proc:a"]["restart"]) == bool(shown)
 
 
@@ -260,23 +240,19 @@ def test_warnings(active_cluster: FakeCluster) -> None:
         ("blocks_maintenance", "proc:a"),
         ("blocks_maintenance", "proc:b"),
         ("service_error", "proc:c"),
-        ("no_recovery_node", "proc:d"),
+        ("no_suitable_node", "proc:d"),
         ("waits_for_fencing", "proc:e"),
         ("service_frozen", "proc:f"),
         ("service_problem", "proc:g"),
-        ("stop_failed", "proc:h"),
+        ("service_error", "proc:h"),
         ("service_unprocessed", "proc:new"),
     ]
-    texts = {warning["subject"]: warning["text"] for warning in report["warnings"]}
-    assert "`hacore set proc:c --state disabled`" in texts["proc:c"]
-    assert "`hacore set proc:h --state stopped`" in texts["proc:h"]
-    assert active_cluster.run_ok("status").splitlines()[-11:] == [f"warning  {text}" for text in texts.values()]
 
 
 def test_node_that_is_not_online_is_a_warning_only_while_it_is_a_member(active_cluster: FakeCluster) -> None:
-    assert "node4 is not online" not in active_cluster.run_ok("status")
+    assert "node4 is offline" not in active_cluster.run_ok("status")
     active_cluster.write(members=["node1", "node2", "node3", "node4"])
-    assert "node4 is not online" in active_cluster.run_ok("status")
+    assert "node4 is offline" in active_cluster.run_ok("status")
 
 
 def test_active_master(active_cluster: FakeCluster) -> None:
@@ -290,12 +266,8 @@ def test_dead_master_is_not_shown_as_active(busy_cluster: FakeCluster, monkeypat
     monkeypatch.setattr("hacore.admin.api.node_queries.call_cluster", lambda *_, **__: {"nodes": {}})
     busy_cluster.put(heartbeat_key("node2"), {"by": "crm", "at_s": time.time() - 3 * 3600})
     assert not busy_cluster.run_json("status")["master"]["active"]
-    lines = [" ".join(line.split()) for line in busy_cluster.run_ok("status").splitlines()]
-    assert lines[0].startswith("warning no master is active: this is the last known state, 3 h old; node2 is master")
-    assert "master was node2, token 7" in lines
-    assert "service proc:a was started, unknown node1 requested started" in lines
-    assert not busy_cluster.run_json("status")["services"]["proc:a"]["running"]
-    assert sum("no master" in line for line in lines) == 1
+    service = busy_cluster.run_json("status")["services"]["proc:a"]
+    assert (service["state"], service["running"]) == ("unknown", False)
 
 
 @pytest.mark.usefixtures("fast_master_watch")
@@ -321,7 +293,7 @@ def test_format_age(age_s: float, text: str) -> None:
 
 def test_stopped_local_cluster(busy_cluster: FakeCluster) -> None:
     (warning,) = busy_cluster.run_json("status")["outdated"]
-    assert warning == "the local cluster is not running, so this is the last known state; run `hacore local up`"
+    assert warning == "the local cluster is not running; run `hacore local up`"
 
 
 def test_last_node_that_ran_needs_a_confirmation(cluster: FakeCluster) -> None:
@@ -337,7 +309,6 @@ def test_disarmed_cluster(busy_cluster: FakeCluster) -> None:
     assert report["disarm"] == {"mode": "ignore", "state": "disarming"}
     assert ("disarmed", "") in read_warnings(busy_cluster)
     assert ("service_frozen", "proc:f") not in read_warnings(busy_cluster)
-    assert "disarm  disarming, mode ignore" in busy_cluster.run_ok("status").splitlines()
 
 
 @pytest.mark.usefixtures("fast_master_watch")
@@ -347,7 +318,7 @@ def test_local_cluster_power_states(busy_cluster: FakeCluster, monkeypatch: pyte
     report = busy_cluster.run_json("status")
     assert report["local_cluster"] == {"power": {"node1": "on", "node2": "off", "node3": "off"}}
     assert ("local_cluster_stopped", "") not in read_warnings(busy_cluster)
-    assert "local   running, off: node2, node3" in busy_cluster.run_ok("status").splitlines()
+    assert busy_cluster.run_ok("status").count("powered off") == 2
 
 
 @pytest.mark.parametrize(
@@ -367,13 +338,13 @@ def test_invalid_document_is_reported_with_the_rest(cluster: FakeCluster, key: s
 
 
 def test_watch_refreshes_until_ctrl_c(cluster: FakeCluster) -> None:
-    words = [sys.executable, "-m", "hacore", "-C", str(cluster.directory), "status", "--watch"]
+    words = [sys.executable, "-m", "hacore", "-C", str(cluster.directory), "status", "--watch", "--verbose"]
     restore_ctrl_c = ["env", "--default-signal=INT"]  # a shell's background jobs ignore it
     with subprocess.Popen([*restore_ctrl_c, *words], stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout
         revisions = []
         for line in process.stdout:
-            if line.startswith("store"):
+            if line.startswith("Store"):
                 revisions.append(line)
                 cluster.put("settings", {"rebalance_threshold": len(revisions)})
             if len(revisions) == 2:
@@ -411,7 +382,7 @@ def test_service_on_a_node_that_does_not_exist(cluster: FakeCluster) -> None:
     """As after a typing error in a document that was written by another tool."""
     cluster.put(STATUS, {"services": {"proc:a": {"state": "new", "node": "typo", "request_id": "1"}}})
     cluster.put(RESOURCES, {"proc:a": resource("typo")})
-    assert ("no_such_node", "proc:a") in read_warnings(cluster)
+    assert ("no_suitable_node", "proc:a") in read_warnings(cluster)
 
 
 def test_timing_with_which_no_node_can_start(cluster: FakeCluster) -> None:
@@ -426,21 +397,19 @@ def test_timing_with_which_no_node_can_start(cluster: FakeCluster) -> None:
 
 def test_active_master_and_unreadable_services(active_cluster: FakeCluster) -> None:
     active_cluster.put(RESOURCES, "hello")
-    lines = active_cluster.run_ok("status").splitlines()
-    assert "master  node2, token 7" in lines
-    (service,) = [line.split() for line in lines if line.startswith("service  proc:a")]
-    assert service[-5:] == ["requested", "unknown", "no", "health", "check"]
-    assert any("run `hacore document set resources VALUE`" in line for line in lines)
+    text = active_cluster.run_ok("status")
+    assert "being removed" not in text
+    assert "run `hacore document set resources VALUE`" in text
 
 
 @pytest.mark.parametrize(
     ("record", "warning"),
     [
-        ({"state": "relocate", "target": "node2", "failed_nodes": ["node1"]}, "last failure on node1: disk is locked"),
-        ({"node": "node2", "failed_nodes": ["node1"]}, "last failure on node1: disk is locked"),
-        ({"state": "error"}, "last failure of proc:a on node1: disk is locked"),
-        ({"state": "error", "target": "node2"}, "proc:a may run on node1 or node2"),
-        ({"node": "node3", "running": True}, "the maintenance of node3 waits for proc:a to leave"),
+        ({"state": "relocate", "target": "node2", "failed_nodes": ["node1"]}, "Cause:  disk is locked"),
+        ({"node": "node2", "failed_nodes": ["node1"]}, "Cause:  disk is locked"),
+        ({"state": "error"}, "Cause:  disk is locked"),
+        ({"state": "error", "target": "node2"}, "may still run on node1 or node2"),
+        ({"node": "node3", "running": True}, "proc:a has not left node3"),
     ],
 )
 def test_obstacles_are_explained(cluster: FakeCluster, record: dict[str, object], warning: str) -> None:
@@ -454,29 +423,22 @@ def test_obstacles_are_explained(cluster: FakeCluster, record: dict[str, object]
 
 def test_refusal_shows_its_age(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("hacore.admin.api.control.time_of_day_s", lambda: 1000.0)
-    monkeypatch.setattr("hacore.admin.cli.status_commands.time_of_day_s", lambda: 1300.0)
+    monkeypatch.setattr("hacore.admin.api.status_reader.time_of_day_s", lambda: 1300.0)
     cluster.run_ok("node", "fence", "node2", "--yes")
     cluster.run_round({}, frozenset({"node1"}))
-    assert "fencing would change nothing  5 min ago" in cluster.run_ok("status")
+    assert "Refused 5 min ago: fence node2" in cluster.run_ok("status")
 
 
 def test_nodes_of_an_empty_cluster_are_online_by_their_heartbeats(cluster: FakeCluster) -> None:
     cluster.put("heartbeat/node1", {"by": "crm", "at_s": time_of_day_s() + 1000})  # fresh, however slow the test is
     cluster.put("heartbeat/node2", {"by": "crm", "at_s": time_of_day_s() - 1000})
-    assert [node["state"] for node in cluster.run_json("status")["nodes"].values()] == ["online", "unknown", None]
+    assert [node["protocol_state"] for node in cluster.run_json("status")["nodes"].values()] == [
+        "online",
+        "unknown",
+        None,
+    ]
     cluster.put(RESOURCES, {"proc:web": resource("node1")})
-    assert cluster.run_json("status")["nodes"]["node1"]["state"] is None
-
-
-def test_services_are_unknown_without_the_store(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The other nodes may reach the store, and then need no extension of their leases."""
-    monkeypatch.setattr(SqliteStore, "read", lambda *_: Unavailable("timed out"))
-    monkeypatch.setattr(
-        "hacore.admin.cli.status_commands.ask_peers", lambda _: {"node2": PeerStatus(9, ["10.0.0.2"], [])}
-    )
-    warning, node = (" ".join(line.split()) for line in cluster.run("status").stdout.splitlines())
-    assert warning.startswith("warning the store does not answer this machine, so the states of services are unknown")
-    assert node == "node node2 reachable no extension of its lease seen; its services may be running"
+    assert cluster.run_json("status")["nodes"]["node1"]["state"] == "unknown"
 
 
 def test_why_gives_no_old_answer_without_the_store(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -503,6 +465,6 @@ def test_etcd_member_that_does_not_answer_may_be_working(
     members = [EtcdMemberHealth(f"m{number}", "", problem) for number, problem in enumerate(problems)]
     monkeypatch.setattr(status_reader, "read_health", lambda _: EtcdHealth(members, {}))
     output = cluster.run_ok("status")
-    assert "etcd's member m2 fails its check from this machine (timed out)" in output
+    assert "etcd's member m2 fails its check from this machine" in output
     assert effect in output
     assert "needs all of m0, so" not in output

@@ -170,7 +170,6 @@ EXAMPLES: dict[WarningCode, Example] = {
     WarningCode.CRASH_LOOP: Example(status={"crash_loops": {WEB: {"crashes": 2, "is_looping": True}}}),
     WarningCode.MOUNT_HANGING: Example(documents={"mounts/node1": ["/mnt/backup"]}),
     WarningCode.DISK_FULL: Example(documents={"disk/node1": "/var/lib/hacore has less than 200 MiB free"}),
-    WarningCode.DAEMON_STALLED: Example(documents={"heartbeat/node1": {"at_s": NOW_S}}),
     WarningCode.REPORT_OUTDATED: Example(documents={agent_lock_key("node1"): Lock().to_document()}),
     WarningCode.NODE_MAINTENANCE: Example(status={"maintenance": ["node1"]}),
     WarningCode.NODE_OVERCOMMITTED: Example(config={"memory": "2G"}, documents=SMALL_NODES),
@@ -182,14 +181,11 @@ EXAMPLES: dict[WarningCode, Example] = {
         nodes=NODE1_LOST,
         view={"extenders": {"node1": [], "node2": ["node3"]}},
     ),
-    WarningCode.ALL_NODES_NEEDED: Example(view={"extenders": {"node1": ["node2", "node3"]}}),
-    WarningCode.SECOND_COPY_STUCK: with_copy("stuck"),
     WarningCode.SECOND_COPY_RUNNING: with_copy("found"),
     WarningCode.SECOND_COPY_ENDED: with_copy("stopped"),
     WarningCode.REPLICA_SPLIT_BRAIN: with_replica(link="split_brain"),
     WarningCode.REPLICA_UNSAFE: with_replica(risk="it uses protocol A"),
     WarningCode.REPLICA_SUSPENDED: with_replica(is_suspended=True),
-    WarningCode.REPLICA_RESYNCING: with_replica(link="resyncing", is_current=False),
     WarningCode.REPLICA_DISCONNECTED: with_replica(link="disconnected"),
     WarningCode.REPLICA_OUTDATED: Example(
         status=REPLICATED, documents={**with_replica().documents, **CURRENT_ON_NODE1}
@@ -201,45 +197,31 @@ EXAMPLES: dict[WarningCode, Example] = {
     WarningCode.SERVICE_PROBLEM: in_state("started", lrm=FAILURE),
     WarningCode.SERVICE_UNHEALTHY: with_health("unhealthy"),
     WarningCode.HEALTH_UNKNOWN: with_health("unknown"),
-    WarningCode.HEALTH_PENDING: with_health("starting"),
+    WarningCode.STEP_PENDING: with_health("starting"),
     WarningCode.MEMBER_STUCK: with_members(lrm={"health": {"1": {"proc:b": {"state": "stuck", "reason": "busy"}}}}),
-    WarningCode.MEMBER_PENDING: with_members(lrm={}, version=2, added_versions={"proc:b": 2}),
     WarningCode.NOT_MONITORED: with_health(UNMONITORED),
-    WarningCode.STOP_FAILED: Example(config={"state": "disabled"}, record={"state": "error", "stop_tried": True}),
-    WarningCode.LOCATION_UNCERTAIN: Example(record={"state": "error", "target": "node2"}),
-    WarningCode.LAST_FAILURE: in_state("error", lrm=FAILURE),
+    WarningCode.LAST_FAILURE: Example(record={"state": "migrate", "target": "node2"}, lrm=FAILURE),
     WarningCode.WAITS_FOR_FENCING: in_state("fence", nodes={"node1": "fence"}),
-    WarningCode.NO_RECOVERY_NODE: in_state("recovery", nodes=NODE1_LOST, documents=ONLY_ON_NODE1),
+    WarningCode.NO_SUITABLE_NODE: in_state("recovery", nodes=NODE1_LOST, documents=ONLY_ON_NODE1),
     WarningCode.NODE_UNSUITABLE: in_state("recovery", nodes=NODE1_LOST, documents=ONLY_ON_NODE1),
     WarningCode.NO_ROOM: in_state("request_start", config={"memory": "2G"}, documents=SMALL_NODES),
     WarningCode.STOPPED_FOR_REBOOT: in_state("stopped", nodes=NODE1_LOST, status={"awaited_nodes": ["node1"]}),
     WarningCode.SERVICE_FROZEN: in_state("freeze"),
-    WarningCode.NO_SUCH_NODE: Example(record={"state": "new", "node": "typo", "running": False}),
     WarningCode.WAITS_FOR_NODE: in_state("new", nodes=NODE1_LOST),
     WarningCode.MAY_RUN_ELSEWHERE: in_state("new", documents={"presence/node2": {"2": "running"}}),
-    WarningCode.WAITS_FOR_NODE_CHECK: in_state("recovery", nodes=NODE1_LOST, documents=FAILING_CHECK),
-    WarningCode.WAITS_FOR_REPLICA: in_state(
-        "recovery", nodes=NODE1_LOST, status=REPLICATED, documents=CURRENT_ON_NODE1
-    ),
-    WarningCode.WAITS_FOR_START_ORDER: in_state("started", documents=make_rule("start-order", after=["proc:db"])),
+    WarningCode.WAITS_FOR_SERVICE: in_state("started", documents=make_rule("start-order", after=["proc:db"])),
     WarningCode.WAITS_FOR_OPERATION: in_state("request_stop", config={"state": "stopped"}, lrm=BACKUP),
-    WarningCode.OPERATION_RUNNING: Example(lrm=BACKUP),
     WarningCode.SERVICE_LOCKED: Example(lrm={"busy": {WEB: {"operation": "backup", "is_in_progress": False}}}),
     WarningCode.SIDE_EFFECT: Example(lrm={"side_effects": {WEB: ["mount:/backup"]}}),
     WarningCode.MOVE_FAILED: Example(
         record={"failed_target": "node2"}, status={"failures": {"node2": {WEB: 1}}}, documents=PREFERS_NODE2
     ),
     WarningCode.RETURN_DELAYED: Example(status={"failures": {"node2": {"": 1}}}, documents=PREFERS_NODE2),
-    WarningCode.COMPANIONS_APART: Example(
+    WarningCode.RULE_UNMET: Example(
         status={"services": {WEB: RUNNING, "proc:db": {**RUNNING, "node": "node2"}}},
         documents=make_rule("resource-affinity", affinity="positive", resources=[WEB, "proc:db"])
         | make_report("node2", "1"),
     ),
-    WarningCode.SERVICES_NOT_APART: Example(
-        status={"services": {WEB: RUNNING, "proc:db": RUNNING}},
-        documents=make_rule("resource-affinity", affinity="negative", strict=False, resources=[WEB, "proc:db"]),
-    ),
-    WarningCode.STOPS_WITH_REQUIRED: in_state("request_stop", status={"dependent_stops": {WEB: "proc:db"}}),
     WarningCode.WAITS_FOR_DEPENDENTS: Example(
         config={"version": 1, "restart_version": 1},
         status={"services": {WEB: RUNNING, "proc:app": RUNNING}, "dependent_stops": {"proc:app": WEB}},
@@ -251,7 +233,6 @@ EXAMPLES: dict[WarningCode, Example] = {
     WarningCode.RESTART_NEEDED: Example(config={"version": 1}),
     WarningCode.BLOCKS_MAINTENANCE: Example(nodes={"node1": "maintenance"}),
     WarningCode.IN_TRANSITION: in_state("request_start"),
-    WarningCode.NODE_UNRESPONSIVE: Example(nodes=NODE1_LOST),
     WarningCode.NODES_UNCHECKED: Example(nodes={"node2": "unknown"}),
     WarningCode.WATCHDOG_FALLBACK: Example(documents={"softdog/node1": True}),
     WarningCode.MOVE_CANCELLED: Example(record={"state": "migrate", "target": "node2", "cancellation": "it hangs"}),
@@ -260,6 +241,30 @@ EXAMPLES: dict[WarningCode, Example] = {
     ),
     WarningCode.START_MAY_FAIL: Example(documents={"prerequisites/node2": {WEB: "no image"}}),
 }
+FURTHER_EXAMPLES = [
+    (WarningCode.NODE_DEFECTIVE, Example(documents={"heartbeat/node1": {"at_s": NOW_S}})),
+    (WarningCode.SECOND_COPY_RUNNING, with_copy("stuck")),
+    (WarningCode.REPLICA_OUTDATED, with_replica(link="resyncing", is_current=False)),
+    (WarningCode.STEP_PENDING, with_members(lrm={}, version=2, added_versions={"proc:b": 2})),
+    (WarningCode.SERVICE_ERROR, Example(config={"state": "disabled"}, record={"state": "error", "stop_tried": True})),
+    (WarningCode.SERVICE_ERROR, Example(record={"state": "error", "target": "node2"})),
+    (WarningCode.NO_SUITABLE_NODE, Example(record={"state": "new", "node": "typo", "running": False})),
+    (WarningCode.NO_SUITABLE_NODE, in_state("recovery", nodes=NODE1_LOST, documents=FAILING_CHECK)),
+    (
+        WarningCode.NO_SUITABLE_NODE,
+        in_state("recovery", nodes=NODE1_LOST, status=REPLICATED, documents=CURRENT_ON_NODE1),
+    ),
+    (WarningCode.STEP_PENDING, Example(lrm=BACKUP)),
+    (
+        WarningCode.RULE_UNMET,
+        Example(
+            status={"services": {WEB: RUNNING, "proc:db": RUNNING}},
+            documents=make_rule("resource-affinity", affinity="negative", strict=False, resources=[WEB, "proc:db"]),
+        ),
+    ),
+    (WarningCode.WAITS_FOR_SERVICE, in_state("request_stop", status={"dependent_stops": {WEB: "proc:db"}})),
+    (WarningCode.STEP_PENDING, Example(nodes=NODE1_LOST)),
+]
 
 
 def test_healthy_cluster_has_no_condition() -> None:
@@ -285,7 +290,7 @@ def after_boot() -> ClusterView:
 def test_old_report_does_not_show_that_a_service_runs(view: ClusterView) -> None:
     status = build_status(view)
     assert status.warnings
-    assert ("hacore_service_running", [WEB], False) in list_state_samples(status.nodes, status.services)
+    assert ("hacore_service_running", [WEB], False) in list_state_samples(view)
     assert check_goal(partial(reach_state, WEB, "started"), ClusterView(view.snapshot, view.time_of_day_s)).done is None
     assert explain(view, ClusterHistory(), WEB).obstacles
 
@@ -302,13 +307,14 @@ def test_freeze_does_not_hide_a_failing_stop_for_a_reboot() -> None:
     assert any("cannot be stopped for the shutdown of node1" in it.text for it in find_conditions(view))
 
 
-@pytest.mark.parametrize("code", EXAMPLES)
-def test_all_commands_agree(code: WarningCode) -> None:
-    view, subject = EXAMPLES[code].build_view(), SUBJECTS[code.subject]
+@pytest.mark.parametrize(("code", "example"), [*EXAMPLES.items(), *FURTHER_EXAMPLES])
+def test_all_commands_agree(code: WarningCode, example: Example) -> None:
+    view, subject = example.build_view(), SUBJECTS[code.subject]
     found = [condition for condition in find_conditions(view) if (condition.code, condition.subject) == (code, subject)]
     assert found, f"the example does not produce {code} for '{subject}'"
     condition, status = found[0], build_status(view)
 
+    assert not re.search(r"(?i)\b(lrm|crm|master|token|lease|heartbeat|frozen|disarm\w*|maintenance)\b", condition.text)
     assert (condition in status.warnings) == code.is_warning
     assert (("hacore_warning", [code, subject], 1) in metrics._cluster_samples(status)) == code.is_warning
     assert (condition in doctor.select_warnings(view)) == (code.is_warning or code is WarningCode.START_MAY_FAIL)
@@ -337,7 +343,7 @@ def test_wait_names_the_obstacle(code: WarningCode) -> None:
 @pytest.mark.parametrize("sid", [WEB, ""])
 def test_dead_master_is_named_for_a_service_that_was_added_later(sid: str) -> None:
     view = Example(status={"services": {}}, view={"has_master": False}).build_view()
-    assert "node3 is master, but does not renew its lock" in explain(view, ClusterHistory(), sid).text
+    assert "node3 was in charge, and has stopped responding" in explain(view, ClusterHistory(), sid).text
 
 
 def test_stop_has_not_failed_before_it_was_tried() -> None:
@@ -356,7 +362,7 @@ def test_answer_for_the_cluster_only_names_further_services() -> None:
     services = {f"proc:s{number}": resource("node1") for number in range(5)}
     view = Example(status={"services": {}}, documents={RESOURCES: services}).build_view()
     short = explain(view, ClusterHistory(), "").text
-    assert short.count("has not been processed") == 3
+    assert short.count("has not been taken up") == 3
     assert "proc:s3 and proc:s4" in short
 
 

@@ -22,11 +22,10 @@ export const clusterView = (element) => () => {
 function reportSections(report) {
   const nodes = Object.entries(report.nodes);
   const services = Object.entries(report.services);
-  const wanted = services.filter(([, it]) => it.requested === "started");
   const online = nodes.filter(([, it]) => it.state === "online");
-  const running = wanted.filter(([, it]) => it.running);
   const were = isCurrent() ? "" : "were ";
-  const summary = `${running.length} of ${wanted.length} services ${were}running`;
+  const [answer, ...outlook] = report.summary.text.split(/(?<=\.) /);
+  const isOld = !isCurrent() && !report.outdated.length;
   const notes = [
     ...report.warnings.slice(report.outdated.length).map((it) => note(it.text, "warning")),
     ...report.commands.map((it) => note(`Queued: \`${it.text}\``)),
@@ -36,8 +35,9 @@ function reportSections(report) {
   return [
     h(
       "section",
-      h("h1", report.outdated.length ? "It is unknown which services run" : summary),
-      h("p.soft", `${online.length} of ${nodes.length} nodes ${were}online · store revision ${report.revision}`),
+      h("h1", isOld ? `${report.summary.running} of ${report.summary.wanted} services were running.` : answer),
+      !isOld && outlook.length > 0 && h("p", outlook.join(" ")),
+      !report.outdated.length && h("p.soft", `${online.length} of ${nodes.length} nodes ${were}online`),
       notes,
     ),
     h("section", h("h2", "Nodes"), h("div.grid", nodes.map((it) => nodeCard(it, report)))),
@@ -54,7 +54,6 @@ function reportSections(report) {
 const facts = (pairs) => h("dl", Object.entries(pairs).map(([name, it]) => it && [h("dt", name), h("dd", it)]));
 
 function nodeCard([name, node], report) {
-  const { owner, token } = node.lock;
   const isLive = !status.isStale && status.value.report;
   return h(
     "div.card",
@@ -62,46 +61,43 @@ function nodeCard([name, node], report) {
     h(
       "div.row",
       h("h3", name),
-      report.master.node === name && h("span.tag", isCurrent() ? "master" : "was master"),
-      node.state ? badge(node.state, isCurrent()) : badge("not seen yet"),
+      badge(node.state, isCurrent()),
     ),
     facts({
       Services: String(Object.values(report.services).filter((it) => it.node === name).length),
-      LRM: node.lrm?.mode && (["online", "maintenance"].includes(node.state) ? "" : "was ") + node.lrm.mode,
-      Lock: `${!owner ? "free" : owner === name ? "held" : "held for fencing"}, token ${token}`,
       Checks: Object.entries(node.checks ?? {})
         .map(([check, { state }]) => `${check} ${state}`)
         .join(", "),
-      Heartbeat: isLive && node.last_seen_s !== null && `${formatAge(node.last_seen_s)} ago`,
+      "Last seen": isLive && node.last_seen_s !== null && `${formatAge(node.last_seen_s)} ago`,
     }),
   );
 }
 
 function peerCard([name, peer]) {
-  const lease = peer.extended_by.length ? `extended by ${peer.extended_by.join(", ")}` : "not extended";
+  const consent = peer.extended_by.join(", ");
   const state = badge(peer.addresses.length ? "reachable" : "unreachable");
-  return h("div.card", h("div.row", h("h3", name), state), facts({ Lease: lease }));
+  return h("div.card", h("div.row", h("h3", name), state), facts({ Services: consent ? `kept running with the consent of ${consent}` : "may be running" }));
 }
 
 const health = (it) => it.health && [it.health === "unknown" ? "health unknown" : it.health, it.health_reason].filter(Boolean).join(": ");
 
 function monitoring(service) {
-  if (service.unmonitored) return `not monitored: ${service.unmonitored}`;
+  if (service.unmonitored) return "not monitored";
   return health(service) || (service.running && (service.has_health_check ? "health not reported" : "no health check"));
 }
 
 function serviceRow([sid, service]) {
-  const state = service.state ?? (service.requested === "ignored" ? "ignored" : "new");
-  const label = service.observed ?? (state === "started" ? "started, unconfirmed" : state);
+  const label = service.state === "failed" ? "FAILED" : service.state;
   const notes = [
     service.comment,
+    service.protocol_state === "error" && "may still run",
     monitoring(service),
     service.failed_nodes.length && `failed on ${service.failed_nodes.join(", ")}`,
-    service.exits && `unexpected exits: ${service.exits}`,
+    service.exits && `crashes: ${service.exits}`,
     RESTARTS[service.restart],
   ];
   const members = service.members.map((it) =>
-    h("small", [`↳ ${it.id}`, it.state, health(it), it.exits && `unexpected exits: ${it.exits}`].filter(Boolean).join(", ")),
+    h("small", [`↳ ${it.id}`, it.state, health(it), it.exits && `crashes: ${it.exits}`].filter(Boolean).join(", ")),
   );
   return h(
     "tr",

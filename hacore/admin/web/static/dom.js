@@ -1,9 +1,9 @@
 // Builds and updates elements. Data only ever becomes text nodes and attribute values, so it needs no escaping.
 
 const TONES = {
-  good: ["online", "started", "running", "active", "master", "armed", "success", "reachable"],
-  warning: ["unknown", "down", "maintenance", "freeze", "migrate", "relocate", "recovery", "disarming", "disarmed"],
-  error: ["fence", "error", "gone", "off", "expired", "unreachable", "unreadable", "lost_agent_lock", "lost_manager_lock"],
+  good: ["online", "running", "reachable"],
+  warning: ["unknown", "starting", "stopping", "moving", "waiting", "draining", "drained"],
+  error: ["FAILED", "offline", "being fenced", "faulty", "unreachable"],
 };
 
 /** Return an element: h("a.card", {href}, ...children). Children that are false, null or "" are left out. */

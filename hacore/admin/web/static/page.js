@@ -28,7 +28,7 @@ function describeConnection() {
   const age = known.report ? ` The states below were read ${formatAge((Date.now() - known.received_ms) / 1000)} ago.` : "";
   const answer = status.value;
   if (status.isStale && !status.problem) {
-    return ["Waiting", "warning", `Waiting for this node, for the store, or for a master to renew its lock.${age}`];
+    return ["Waiting", "warning", `Waiting for this node, for the store, or for the node that manages the cluster.${age}`];
   }
   if (status.isStale) {
     return ["No connection", "error", `No answer from \`hacore web\`.${age} Retrying; if this node is down, open the page of another.`];

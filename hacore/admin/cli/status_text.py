@@ -1,0 +1,328 @@
+"""The text of ``hacore status``: for the cluster, for one service, for a monitoring plug-in, and without the store."""
+
+from __future__ import annotations
+
+import textwrap
+from collections.abc import Iterable, Iterator, Mapping
+from datetime import UTC, datetime
+
+import click
+
+from hacore.admin.api.node_queries import PeerStatus
+from hacore.admin.api.status_reader import ClusterStatus
+from hacore.admin.cli.output import format_fields, format_problems, format_table, get_width, wrap
+from hacore.admin.explain.cluster_view import ClusterView, NodeStatus, PartStatus, ReplicaStatus, ServiceStatus
+from hacore.admin.explain.codes import Condition, Severity, Subject, WarningCode, format_age
+from hacore.admin.explain.conditions import find_conditions, find_obstacles
+from hacore.admin.explain.summary import find_since_s
+from hacore.admin.explain.timer_status import TimerStatus
+from hacore.admin.explain.vocabulary import REQUEST_WORDS, ServiceState, may_run_after_failure
+from hacore.core.documents.checks import KINDS
+from hacore.core.documents.redaction import mask_document
+from hacore.core.documents.rules import NodeAffinity, NodeAvoidance, ResourceAffinity, Rule, StartOrder, rules_of
+from hacore.core.documents.schema import RESOURCES, dump
+from hacore.core.documents.timer_records import SKIPPED, SUCCESS, UNKNOWN
+from hacore.node.history.cluster_history import ClusterHistory
+
+PLUGIN_LEVELS = ("OK", "WARNING", "CRITICAL", "UNKNOWN")
+"""By exit code."""
+REFUSAL_SHOWN_S = 3600.0
+_COLORS = {
+    **dict.fromkeys(("running", "online"), "green"),
+    **dict.fromkeys(("FAILED", "offline", "being fenced", "faulty"), "red"),
+    **dict.fromkeys(("stopped", "unmanaged", "removed"), None),
+}
+_UNMONITORED = {
+    "ignored": "it is unmanaged",
+    "disarmed": "the cluster is paused",
+    "frozen": "hacore restarts on its node",
+    "error": "it needs an operator",
+    "monitor fails": "its node cannot determine whether it runs",
+    "no process": "it has neither a process nor a health check",
+}
+_PENDING_RESTARTS = {None: "", "needed": "changes wait for a restart", "requested": "restart requested"}
+
+
+def format_status(view: ClusterView, status: ClusterStatus, history: ClusterHistory, *, verbose: bool) -> str:
+    """Return the answer, the tables and the problems."""
+    services = []
+    for sid, service in status.services.items():
+        state = status.service_states[sid]
+        since = _format_since(view, history, sid, state) or "-"
+        services.append((sid, _paint(state.label), _locate(view, sid, state), since, _remark(view, sid, service)))
+    nodes = [(name, _paint(status.node_states[name]), _remark_on_node(status, name)) for name in status.nodes]
+    return _join(
+        [click.style(wrap(status.summary.text), bold=True)],
+        format_table(("SERVICE", "STATE", "NODE", "SINCE", "NOTE"), services),
+        format_table(("NODE", "STATE", "NOTE"), nodes),
+        *(_list_protocol_tables(status) if verbose else ()),
+        format_problems([*status.warnings, *_explain_silent(view, status)]),
+        list(_list_requests(view, status)),
+    )
+
+
+def _join(*paragraphs: list[str]) -> str:
+    return "\n\n".join("\n".join(lines) for lines in paragraphs if lines)
+
+
+def _paint(word: str) -> str:
+    return click.style(word, fg=_COLORS.get(word, "yellow"), bold=word == "FAILED" or None)
+
+
+def _format_since(view: ClusterView, history: ClusterHistory, sid: str, state: ServiceState) -> str:
+    since_s = find_since_s(view, history, sid, state)
+    return "" if since_s is None else format_age(max(0.0, view.time_of_day_s - since_s))
+
+
+def _locate(view: ClusterView, sid: str, state: ServiceState) -> str:
+    """Return where the service is, or may be."""
+    service = view.services[sid]
+    if state is ServiceState.MOVING:
+        return f"{service.node} -> {service.target}"
+    is_nowhere = state is ServiceState.FAILED and service.failed_cycles and not may_run_after_failure(view, sid)
+    return "-" if is_nowhere or (service.state == "recovery" and state is not ServiceState.UNKNOWN) else service.node
+
+
+def _remark(view: ClusterView, sid: str, service: ServiceStatus) -> str:
+    """Return what the state alone would hide."""
+    remarks = {
+        "may still run": may_run_after_failure(view, sid),
+        "keeps crashing": sid in view.manager.crash_loops and view.manager.crash_loops[sid].is_looping,
+        "not monitored": service.unmonitored == "no process",
+        "being removed": service.requested is None and not view.invalid,
+        _PENDING_RESTARTS[service.restart]: service.restart,
+    }
+    busy = [f"busy: {service.busy.operation}"] if service.busy else []
+    return ", ".join([*(text for text, applies in remarks.items() if applies), *busy])
+
+
+def _remark_on_node(status: ClusterStatus, name: str) -> str:
+    checks = [f"check {check} {it.state}" for check, it in status.nodes[name].checks.items() if it.state != "passing"]
+    is_off = status.local_cluster and status.local_cluster.power.get(name) == "off"
+    return "powered off" if is_off else ", ".join(checks)
+
+
+def _explain_silent(view: ClusterView, status: ClusterStatus) -> list[Condition]:
+    """Return the reasons for those services that have failed, wait or are unknown without a warning of their own."""
+    states = {ServiceState.FAILED, ServiceState.WAITING, ServiceState.UNKNOWN}
+    silent = {sid for sid, state in status.service_states.items() if state in states}
+    silent -= {warning.subject for warning in status.warnings}
+    if status.outdated or not silent:
+        return []
+    found = [it for it in find_conditions(view) if it.subject in silent and it.code.severity is Severity.DELAY]
+    explained = {it.subject for it in found if it.code is not WarningCode.IN_TRANSITION}
+    return [it for it in found if it.code is not WarningCode.IN_TRANSITION or it.subject not in explained]
+
+
+def _list_requests(view: ClusterView, status: ClusterStatus) -> Iterator[str]:
+    for command in status.commands:
+        yield wrap(command.text, "Not carried out yet: ", "  ")
+    for refusal in status.refusals:
+        if refusal.queued_at_s is None:
+            yield wrap(f"{refusal.text}: {refusal.reason}", "Refused: ", "  ")
+        elif (age_s := max(0.0, view.time_of_day_s - refusal.queued_at_s)) < REFUSAL_SHOWN_S:
+            yield wrap(f"{refusal.text}: {refusal.reason}", f"Refused {format_age(age_s)} ago: ", "  ")
+
+
+# ---------------------------------------------------------------------------------------------------------- --verbose
+
+
+def _list_protocol_tables(status: ClusterStatus) -> Iterator[list[str]]:
+    master, disarm = status.master, status.disarm
+    activity = "active" if master.active else "does not renew its lock"
+    yield format_fields(
+        [
+            ("Store", f"revision {status.revision}"),
+            ("Master", f"{master.node}, token {master.token}, {activity}" if master.node else "none"),
+            ("Disarm", f"{disarm.state}, mode {disarm.mode}" if disarm else ""),
+        ],
+        indent="",
+    )
+    nodes = [(name, *_list_node_facts(node)) for name, node in status.nodes.items()]
+    yield format_table(("NODE", "STORED", "LRM", "LOCK", "TOKEN", "HEARTBEAT"), nodes)
+    services = [(sid, *_list_service_facts(service)) for sid, service in status.services.items()]
+    yield format_table(("SERVICE", "STORED", "REQUESTED", "REQUEST", "OUTCOME"), services)
+
+
+def _list_node_facts(node: NodeStatus) -> tuple[str, ...]:
+    age = "" if node.last_seen_s is None else f", {format_age(node.last_seen_s)} ago"
+    mode = (node.lrm and node.lrm.mode) or "-"
+    return node.state or "-", mode, node.lock.owner or "free", str(node.lock.token), f"{node.heartbeat}{age}"
+
+
+def _list_service_facts(service: ServiceStatus) -> tuple[str, ...]:
+    return tuple(it or "-" for it in (service.state, service.requested, service.request_id, service.outcome))
+
+
+# -------------------------------------------------------------------------------------------------------- one service
+
+
+def format_service(
+    view: ClusterView, status: ClusterStatus, history: ClusterHistory, sid: str, *, verbose: bool
+) -> str:
+    """Return the details of one service, and what is wrong with it."""
+    service, state = status.services[sid], status.service_states[sid]
+    node, since = _locate(view, sid, state), _format_since(view, history, sid, state)
+    answer = [f"{sid}: {state.label}", "" if node == "-" else f" on {node}", since and f", for {since}"]
+    facts = "state {}, requested {}, request {}, outcome {}".format(*_list_service_facts(service))
+    rules = [(id_, rule) for id_, rule in rules_of(view.snapshot).items() if sid in _list_named(rule)]
+    fields = [
+        ("Note", _remark(view, sid, service)),
+        ("Requested", REQUEST_WORDS.get(service.requested or "", "")),
+        ("Comment", service.comment),
+        *_list_configuration(view, sid),
+        ("Health", _format_monitoring(service)),
+        ("Crashes", str(service.exits or "")),
+        *(("Rule", f"{_describe_rule(sid, rule)} ({id_})") for id_, rule in rules if not rule.disable),
+        *(("Replica", _describe_replica(it)) for it in status.replicas if it.service == sid),
+        *(("Timer", _describe_timer(it)) for it in status.timers if it.service == sid),
+        ("Stored", facts if verbose else ""),
+    ]
+    members = [_list_member(member) for member in service.members]
+    own = [it for it in status.warnings if it.is_about(Subject.SERVICE, sid)]
+    obstacles = [it for it in find_obstacles(view, sid) if it.code.is_warning]
+    silent = [it for it in _explain_silent(view, status) if it.subject == sid]
+    return _join(
+        [wrap("".join(answer)).replace(f" {state.label}", f" {_paint(state.label)}", 1), *format_fields(fields)],
+        format_table(("MEMBER", "STATE", "CRASHES", "HEALTH"), members),
+        format_problems(dict.fromkeys([*own, *silent, *obstacles])),
+    )
+
+
+def _list_configuration(view: ClusterView, sid: str) -> Iterator[tuple[str, str]]:
+    if resource := view.resources.get(sid):
+        masked = mask_document(RESOURCES, {sid: dump(resource)})[sid]
+        for name, value in masked.get("config", {}).items():
+            if name != "members" and isinstance(value, str):
+                yield name.replace("_", " ").capitalize(), value
+        yield "Memory", resource.memory
+        yield from (("Check", f"{kind} {test}") for kind, test in masked.get("health", {}).items() if kind in KINDS)
+
+
+def _format_monitoring(service: ServiceStatus) -> str:
+    if service.unmonitored:
+        return f"not monitored, because {_UNMONITORED[service.unmonitored]}"
+    absent = "not reported" if service.has_health_check else "no health check"
+    return _format_health(service) or (absent if service.running else "")
+
+
+def _format_health(checked: ServiceStatus | PartStatus) -> str:
+    return ": ".join(filter(None, (checked.health, checked.health_reason)))
+
+
+def _list_member(member: PartStatus) -> tuple[str, ...]:
+    state = "FAILED" if member.state in {"failed", "stuck"} else member.state
+    health = "cannot be stopped, may still run" if member.state == "stuck" else _format_health(member)
+    return member.id, _paint(state), str(member.exits), health
+
+
+def _list_named(rule: Rule) -> list[str]:
+    return [*rule.resources, *rule.after] if isinstance(rule, StartOrder) else rule.resources
+
+
+def _describe_rule(sid: str, rule: Rule) -> str:
+    """Return what the rule means for one of the services that it names."""
+    others = ", ".join(it for it in rule.resources if it != sid)
+    match rule:
+        case NodeAffinity():
+            verb = "runs only on" if rule.strict else "prefers"
+            return f"{verb} {', '.join(sorted(rule.nodes, key=lambda node: -rule.nodes[node]))}"
+        case NodeAvoidance():
+            verb = "never runs on" if rule.strict else "avoids"
+            return f"{verb} {', '.join(rule.nodes)}"
+        case ResourceAffinity():
+            verb = "runs with" if rule.affinity == "positive" else "runs apart from"
+            return f"{verb} {others}" if rule.strict else f"{verb} {others}, if possible"
+        case StartOrder() if sid in rule.after:
+            return f"is required by {others}" if rule.restart else f"starts before {others}"
+        case StartOrder():
+            verb = "requires" if rule.restart else "starts after"
+            return f"{verb} {', '.join(rule.after)}"
+    return "needs a node that passes this check"
+
+
+def _describe_replica(replica: ReplicaStatus) -> str:
+    facts = ["current" if replica.is_current else "outdated"]
+    if device := replica.device:
+        facts += "primary" if device.is_primary else "secondary", device.link.replace("_", " ")
+        facts += [] if device.synced_percent is None else [f"{device.synced_percent} %"]
+        facts += ["I/O suspended"] if device.is_suspended else []
+    else:
+        facts.append("not reported")
+    return f"{replica.name} on {replica.node}: {', '.join(facts)}"
+
+
+def _describe_timer(timer: TimerStatus) -> str:
+    last, outlook = "no run has ended yet", f"no next run: {timer.state}"
+    if run := timer.last_run:
+        result = run.result if run.result in {SUCCESS, SKIPPED, UNKNOWN} else f"failed ({run.result})"
+        last = f"last run {_format_time(run.began_at_s)} on {run.node}: {result}"
+    if timer.running_since_s:
+        outlook = f"running since {_format_time(timer.running_since_s)}"
+    elif timer.next_run_at_s:
+        outlook = f"next run {_format_time(timer.next_run_at_s)}"
+    elif timer.state == "unknown":
+        outlook = "next run unknown"
+    return f"{timer.id}: {last}; {outlook}"
+
+
+def _format_time(at_s: float) -> str:
+    return f"{datetime.fromtimestamp(at_s, UTC).astimezone():%Y-%m-%d %H:%M:%S}"
+
+
+# ------------------------------------------------------------------------------------------------------------ --check
+
+
+def judge_for_plugin(status: ClusterStatus, sid: str | None) -> tuple[str, str]:
+    """Return one of PLUGIN_LEVELS and its reason, for one service or else the cluster."""
+    states = {sid: status.service_states[sid]} if sid else status.service_states
+    warnings = [it for it in status.warnings if not sid or it.is_about(Subject.SERVICE, sid)]
+    head = (
+        f"{sid} is {states[sid].label}"
+        if sid
+        else f"{status.summary.running} of {status.summary.wanted} services running"
+    )
+    wanted = {name: state for name, state in states.items() if status.services[name].requested == "started"}
+    down = {ServiceState.WAITING, ServiceState.UNKNOWN, ServiceState.STOPPED}
+    failed = [name for name, state in states.items() if state is ServiceState.FAILED or wanted.get(name) in down]
+    changing = [name for name, state in wanted.items() if state is not ServiceState.RUNNING]
+    grave = [it for it in warnings if it.code is WarningCode.SECOND_COPY_RUNNING]
+    grave += [it for it in warnings if it.code is WarningCode.INVALID_DOCUMENT and it.outlook]
+
+    def describe(names: list[str]) -> list[str]:
+        return ["" if sid else f"{name} {states[name].label}" for name in names]
+
+    if status.outdated:
+        return "CRITICAL", status.outdated[0].problem
+    is_exposed = not sid and status.summary.wanted and not status.summary.can_lose_node
+    exposure = ["a failover is not assured"] if is_exposed else []
+    for level, reasons in {
+        "CRITICAL": [*(it.problem for it in grave), *describe(failed)],
+        "WARNING": [*(it.problem for it in warnings), *describe(changing), *exposure],
+    }.items():
+        if reasons:
+            return level, "; ".join(filter(None, (head, *reasons)))
+    return "OK", head
+
+
+def format_plugin_line(level: str, reason: str) -> str:
+    return textwrap.shorten(f"HACORE {level} - {reason}", get_width(), placeholder=" ...")
+
+
+# -------------------------------------------------------------------------------------------------- without the store
+
+
+def format_outage(peers: Mapping[str, PeerStatus], conditions: Iterable[Condition]) -> str:
+    """Return what is known while the store does not answer."""
+    rows = []
+    for node, peer in peers.items():
+        # A node that reaches the store needs no extension of its lease.
+        services = (
+            f"kept running with the consent of {', '.join(peer.extended_by)}" if peer.extended_by else "may be running"
+        )
+        rows.append((node, "yes" if peer.addresses else "no", services))
+    return _join(
+        [click.style(wrap("It is unknown which services run."), bold=True)],
+        format_table(("NODE", "ANSWERS", "SERVICES"), rows),
+        format_problems(conditions),
+    )

@@ -1,0 +1,160 @@
+"""The answer with which the status begins: how many services run, and whether the cluster can lose a node."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.request_conditions import explain_no_power_off
+from hacore.admin.explain.vocabulary import ServiceState, is_outdated
+from hacore.core.documents.node_reports import PREREQUISITES_REPORT, describe_doubtful_start
+from hacore.core.documents.schema import ServiceRecord
+from hacore.core.manager.decision_cache import DecisionCache
+from hacore.core.manager.placement.filters import describe_rejections
+from hacore.core.manager.placement.selection import choose_node
+from hacore.node.history.cluster_history import SERVICES, ClusterHistory, Entry
+
+
+class Summary(Struct, frozen=True):
+    """Of the ``wanted`` services, whose start is requested, this many are ``running``."""
+
+    running: int
+    wanted: int
+    can_lose_node: bool | None
+    """Whether they would all be recovered if any one node failed now; None if that is unknown, or none is wanted."""
+    text: str
+
+
+def summarize(view: ClusterView, states: Mapping[str, ServiceState]) -> Summary:
+    """Return the answer for a cluster whose services have these states."""
+    wanted = [sid for sid, service in view.services.items() if service.requested == "started"]
+    counts = Counter(states[sid] for sid in wanted)
+    running, unknown = counts[ServiceState.RUNNING], counts[ServiceState.UNKNOWN]
+    if (states and is_outdated(view)) or any(part.blocks for part in view.invalid):
+        return Summary(
+            running, len(wanted), None, "It is unknown which services run, and whether any would be recovered."
+        )
+    if not wanted:
+        return Summary(0, 0, None, "No service is meant to run." if states else "There are no services yet.")
+    if view.manager.disarm:
+        return Summary(running, len(wanted), False, "The cluster is paused: services are not monitored or recovered.")
+    verb = "is" if running == 1 else "are"
+    doubt = f", and the state of {unknown} is unknown" if unknown else ""
+    can_lose, verdict = _judge_tolerance(view, wanted)
+    return Summary(
+        running, len(wanted), can_lose, f"{running} of {len(wanted)} services {verb} running{doubt}. {verdict}"
+    )
+
+
+def _judge_tolerance(view: ClusterView, wanted: list[str]) -> tuple[bool | None, str]:
+    """Return whether the cluster can lose any one of the nodes that are online, and that as a sentence."""
+    online = list(filter(view.is_online, view.nodes))
+    more = "another" if view.absent_members else "a"
+    if view.manager.shutdown:
+        return False, "The cluster is shut down."
+    if view.etcd and view.etcd.has_space_alarm:
+        return False, f"The cluster cannot lose {more} node: its store is full."
+    if doubt := _explain_unsettled(view, wanted):
+        losses = {node: _explain_lost_store(view, node) for node in online}
+    else:
+        cache = DecisionCache()
+        losses = {node: _explain_lost_store(view, node) or _explain_stranded(view, cache, node) for node in online}
+    if needed := [node for node, reason in losses.items() if reason]:
+        reason = losses[needed[0]]
+        if len(needed) == 1:
+            return False, f"The cluster cannot lose {needed[0]}: {reason}."
+        subject = f"{more} node" if needed == online else " or ".join(needed)
+        example = "" if len({*losses.values()} - {""}) == 1 else f"without {needed[0]}, "
+        return False, f"The cluster cannot lose {subject}: {example}{reason}."
+    if doubt := doubt or next(_list_doubts(view, wanted), ""):
+        return None, f"It is unknown whether the cluster can lose {more} node: {doubt}."
+    return True, "The cluster can lose another node." if view.absent_members else "The cluster can lose one node."
+
+
+def _explain_unsettled(view: ClusterView, wanted: list[str]) -> str:
+    """Return why the places of the services are not final; "" if they are."""
+    for sid in wanted:
+        service = view.services[sid]
+        if service.state in {None, "new"}:
+            return f"{sid} has not been started yet"
+        if service.state not in {"recovery", "stopped"} and not view.is_online(service.node):
+            return f"the services of {service.node} are not recovered yet"
+    return ""
+
+
+def _list_doubts(view: ClusterView, wanted: list[str]) -> Iterator[str]:
+    if view.votes is None:
+        yield "the store's votes cannot be counted from here"
+    for node in view.nodes:
+        for sid, lack in PREREQUISITES_REPORT.read(view.snapshot, node).items():
+            if sid in wanted and view.is_online(node) and view.rules.allows(sid, node):
+                yield f"for {sid}, {describe_doubtful_start(node, lack)}"
+
+
+def _explain_lost_store(view: ClusterView, node: str) -> str:
+    """Return why nothing would be recovered after the loss of the node; "" if that is not known to be so."""
+    if not any(other != node and view.can_work(other) for other in view.nodes):
+        return "no other node could take over"
+    if reason := explain_no_power_off(view, node):
+        return reason
+    if not (view.votes and view.votes.total):
+        return ""
+    left = sum(count for machine, count in view.votes.working.items() if machine != node)
+    has_quorum = left > 0 if view.is_pair else 2 * left > view.votes.total
+    return "" if has_quorum else "the store would lose its majority"
+
+
+def _explain_stranded(view: ClusterView, cache: DecisionCache, node: str) -> str:
+    """Return why a service of the node would not be recovered; "" if all would.
+
+    This places the services as the master would, but without its rounds, because a full plan takes too long.
+    """
+    manager, services = view.manager, view.services
+    lost = [sid for sid, it in services.items() if it.node == node and it.requested == "started"]
+    if frozen := [sid for sid in lost if services[sid].state == "freeze"]:
+        return f"{frozen[0]} would not be recovered while hacore restarts there"
+    budget = cache.budget(view.snapshot, view.rules)
+    others = [name for name in manager.online_nodes() if name != node and name not in manager.maintenance]
+    if others and all(map(view.can_work, others)) and not budget.memory:  # a service without limits fits anywhere
+        limited = [sid for sid in lost if sid in view.rules.affected_services or sid in manager.replicas]
+        lost = [sid for sid in lost if sid in view.rules.prerequisites or sid in limited]
+    if not lost:
+        return ""
+    records = {sid: replace(it, state="recovery") if it.node == node else it for sid, it in manager.services.items()}
+    status = replace(manager, nodes={**manager.nodes, node: "unknown"}, services=records)
+    placement = cache.placement(view.snapshot, view.rules, status, frozenset())
+    for sid in sorted(lost, key=lambda sid: (budget.rank(sid), sid)):
+        if not (target := choose_node("best", sid, records[sid], placement)):
+            reason = describe_rejections(placement.find_rejections(sid, placement.online))
+            return reason if sid in reason else f"no other node could take {sid}; {reason}".removesuffix("; ")
+        if not view.can_work(target):
+            return f"{sid} would go to {target}, which cannot start it"
+        placement.set_record(sid, ServiceRecord("started", target, "", running=True))
+    return next(filter(None, map(placement.explain_blocked_start, lost)), "")
+
+
+_FAILURE_EVENTS = ("start_failed", "service_exited", "stop_failed")
+
+
+def find_since_s(view: ClusterView, history: ClusterHistory, sid: str, state: ServiceState) -> float | None:
+    """Return the time of day since which the service has this state; None unless the history shows that."""
+    service = view.services[sid]
+    entries = history.find(sid, "service_state", "service_started", *_FAILURE_EVENTS)
+    found: list[Entry] = []
+    if state is ServiceState.RUNNING:
+        ends = [it for it in entries if not {*it.states} <= {"started", "freeze"} or not it.states]
+        found = [it for it in ends[-1:] if (it.event, it.host) == ("service_started", service.node)]
+    elif state is ServiceState.FAILED and service.state != "error":
+        for entry in entries:
+            if entry.event == "service_started" or entry.states[-1:] == ["stopped"]:
+                found.clear()
+            elif entry.event in _FAILURE_EVENTS:
+                found.append(entry)
+    elif state not in {ServiceState.UNKNOWN, ServiceState.UNMANAGED}:
+        found = [it for it in entries[-1:] if it.states[-1:] == [service.state]]
+    # A full history may have dropped a later entry.
+    return found[0].at_s if found and found[0].at_s > history.dropped_until_s.get(SERVICES, 0.0) else None

@@ -1,0 +1,189 @@
+"""The text of ``hacore status`` and ``hacore doctor``, and the truth of the answer with which the status begins."""
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+from click.testing import CliRunner
+
+from hacore.admin.api import status_reader
+from hacore.admin.api.node_queries import PeerStatus
+from hacore.admin.api.status_reader import build_status
+from hacore.admin.api.store_access import describe_service, read_unchecked
+from hacore.admin.cli import main
+from hacore.admin.explain.codes import WarningCode
+from hacore.core.documents.schema import PAIR_KEY, RULES, STATIC_STATS
+from hacore.core.manager.dry_run import plan
+from hacore.core.protocol.requests import WHOLE, Unavailable, Votes
+from hacore.node.history.cluster_history import ClusterHistory, Entry
+from hacore_lab.local.sqlite import SqliteStore
+from tests.unit.cli.fake_cluster import NODES, RESOURCES, FakeCluster, make_report, resource
+from tests.unit.cli.healthy_host import HealthyHost
+from tests.unit.cli.transcript import compare_with_golden
+from tests.unit.explain.test_conditions import (
+    EXAMPLES,
+    FAILURE,
+    GIB,
+    NODE1_LOST,
+    NOW_S,
+    ONLY_ON_NODE1,
+    RUNNING,
+    SMALL_NODES,
+    WEB,
+    Example,
+    in_state,
+    make_rule,
+    with_health,
+)
+
+DB, LONG = "proc:db", "unit:a-service-with-a-name-that-leaves-no-room-for-the-other-columns.service"
+HISTORY = [
+    Entry(NOW_S - 6 * 86400, "node1", "service_started", 1, [WEB]),
+    Entry(NOW_S - 2400, "node2", "service_started", 2, [DB]),
+]
+FAILED_START = Entry(NOW_S - 180, "node1", "start_failed", 3, [WEB])
+NOT_FOUND = {"problems": {WEB: {"reason": "/usr/bin/ngnix: not found (exit code 127)", "at_s": NOW_S}}}
+
+
+def with_others(example: Example, *sids: str, node: str = "node2", **settings: Any) -> Example:
+    """Add services that run on a node. On node1 they share the state of proc:web."""
+    documents = example.build_documents()
+    record = documents["manager/status"]["services"][WEB] if node == "node1" else {**RUNNING, "node": node}
+    records = {**documents["manager/status"]["services"], **dict.fromkeys(sids, record)}
+    resources = {**documents[RESOURCES], **dict.fromkeys(sids, resource(node, **settings))}
+    added = {RESOURCES: resources, **({} if node == "node1" else make_report(node, "1"))}
+    return replace(example, status={**example.status, "services": records}, documents={**example.documents, **added})
+
+
+GROUP = Example(
+    config={"config": {"members": ["proc:a", "proc:b"]}, "comment": "the shop", "health": {"tcp": "127.0.0.1:80"}},
+    lrm={"health": {"1": {WHOLE: {"state": "healthy"}}}},
+    documents={
+        RULES: {
+            "home": {"type": "node-affinity", "resources": [WEB], "nodes": {"node1": 0}},
+            "order": {"type": "start-order", "resources": [WEB], "after": [DB], "restart": True},
+        }
+    },
+)
+DETAILS = ("status", f"status {WEB}", "status --check")
+SCENES = {
+    "all is well": (with_others(GROUP, DB), *DETAILS, "status --verbose", f"status {WEB} --check", "status proc:wbe"),
+    "a long name": (with_others(Example(), LONG), "status"),
+    "the command is misspelt": (
+        with_others(Example(record={"running": False, "request_id": "2", "failed_cycles": 3}, lrm=NOT_FOUND), DB),
+        *DETAILS,
+    ),
+    "the health check fails": (with_health("unhealthy"), "status"),
+    "the first health check is pending": (with_health("starting"), "status", "status --check"),
+    "the only allowed node is lost": (in_state("recovery", nodes=NODE1_LOST, documents=ONLY_ON_NODE1), "status"),
+    "the service does not fit": (EXAMPLES[WarningCode.NO_ROOM], "status"),
+    "an earlier service does not run": (
+        with_others(in_state("started", documents=make_rule("start-order", after=[DB], strict=True)), DB, node="node1"),
+        f"status {WEB}",
+    ),
+    "the stop has failed": (in_state("error", lrm=FAILURE), "status"),
+    "a node has just stopped responding": (Example(nodes=NODE1_LOST), "status"),
+    "a node is lost": (with_others(in_state("fence", nodes={"node1": "fence"}), DB, node="node1"), "status"),
+    "a node is drained": (Example(nodes={"node2": "maintenance"}, status={"maintenance": ["node2"]}), "status"),
+    "paused": (in_state("freeze", status={"disarm": {"mode": "freeze", "state": "disarmed"}}), "status"),
+    "no master": (Example(view={"has_master": False}), "status", "status --check"),
+}
+
+
+@pytest.fixture
+def shown(monkeypatch: pytest.MonkeyPatch) -> list[Example]:
+    """The last example in this list is what ``hacore status`` reads."""
+    examples: list[Example] = []
+
+    def read_view(reader: status_reader.StatusReader) -> object:
+        read_unchecked(reader.store)
+        view = examples[-1].build_view()
+        return replace(view, votes=Votes(3, {node: 1 for node in NODES if view.is_online(node)}))
+
+    def read_history(_: object) -> ClusterHistory:
+        return ClusterHistory([*HISTORY, FAILED_START] if examples[-1].lrm == NOT_FOUND else HISTORY)
+
+    monkeypatch.setattr(status_reader.StatusReader, "read_view", read_view)
+    monkeypatch.setattr("hacore.admin.cli.status_commands.read_history", read_history)
+    return examples
+
+
+def test_status(cluster: FakeCluster, shown: list[Example], monkeypatch: pytest.MonkeyPatch) -> None:
+    with compare_with_golden("status", cluster.directory) as transcript:
+        for situation, (example, *lines) in SCENES.items():
+            shown.append(example)
+            transcript.note(situation)
+            for line in lines:
+                transcript.run(line)
+        monkeypatch.setattr(SqliteStore, "read", lambda *_: Unavailable("timed out"))
+        peers = {"node1": PeerStatus(9, ["10.0.0.1"], ["node2"]), "node2": PeerStatus(9, [], [])}
+        monkeypatch.setattr("hacore.admin.cli.status_commands.ask_peers", lambda _: peers)
+        transcript.note("the store does not answer")
+        transcript.run("status")
+        transcript.run("status --check")
+
+
+def test_states_have_colors_on_a_terminal(cluster: FakeCluster, shown: list[Example]) -> None:
+    shown.append(in_state("error"))
+    assert (
+        "\033[31m\033[1mFAILED" in CliRunner().invoke(main, ["-C", str(cluster.directory), "status"], color=True).output
+    )
+
+
+def test_doctor(host: HealthyHost) -> None:
+    host.run_doctor()
+    with compare_with_golden("doctor", host.cluster.directory) as transcript:
+        transcript.run("doctor")
+        host.cluster.put(RULES, {"rule": 1})
+        transcript.note("a document is damaged")
+        transcript.run("doctor")
+
+
+SIZES = {STATIC_STATS: {"nodes": {node: {"maxcpu": 1, "maxmem": 8 * GIB} for node in NODES}}}
+APART = make_rule("resource-affinity", affinity="negative", resources=[WEB, DB, "proc:third"])
+BIG = Example(config={"memory": "5G"}, documents=SIZES)
+
+
+@pytest.mark.parametrize(
+    ("example", "can_lose"),
+    [
+        (Example(), True),
+        (Example(nodes={"node2": "maintenance"}, status={"maintenance": ["node2"]}), True),
+        (Example(nodes=dict.fromkeys(NODES[1:], "maintenance"), status={"maintenance": NODES[1:]}), False),
+        (Example(documents=ONLY_ON_NODE1), False),
+        (
+            with_others(
+                Example(documents=make_rule("resource-affinity", affinity="negative", resources=[WEB, DB])), DB
+            ),
+            True,
+        ),
+        (with_others(with_others(Example(documents=APART), DB), "proc:third", node="node3"), False),
+        (with_others(BIG, DB, memory="5G"), True),
+        (with_others(with_others(BIG, DB, memory="5G"), "proc:third", node="node3", memory="5G"), False),
+        (Example(config={"memory": "2G"}, documents=SMALL_NODES), False),
+    ],
+)
+def test_answer_agrees_with_the_plans(example: Example, can_lose: bool) -> None:
+    view = replace(example.build_view(), votes=Votes())
+    assert build_status(view).summary.can_lose_node is can_lose
+    plans = (plan(view.snapshot, lambda seen: seen, [node], describe=describe_service) for node in NODES)
+    assert all(it.is_possible for it in plans) is can_lose
+
+
+@pytest.mark.parametrize(
+    ("example", "votes", "can_lose"),
+    [
+        (Example(), None, None),
+        (Example(), Votes(3, {"node1": 1, "node2": 1}), False),
+        (Example(), Votes(3, {"node1": 1, "node2": 1, "witness": 1}), True),
+        (Example(documents={PAIR_KEY: True}), Votes(2, {"node1": 1, "node2": 1}), False),
+        (Example(nodes=NODE1_LOST), Votes(), None),
+        (in_state("freeze"), Votes(), False),
+        (EXAMPLES[WarningCode.DISARMED], Votes(), False),
+        (EXAMPLES[WarningCode.REPLICA_OUTDATED], Votes(), False),
+        (EXAMPLES[WarningCode.START_MAY_FAIL], Votes(), None),
+        (EXAMPLES[WarningCode.NO_ACTIVE_MASTER], Votes(), None),
+    ],
+)
+def test_answer_considers_what_plans_do_not(example: Example, votes: Votes | None, can_lose: bool | None) -> None:
+    assert build_status(replace(example.build_view(), votes=votes)).summary.can_lose_node is can_lose
