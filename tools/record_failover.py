@@ -60,10 +60,10 @@ def record(directory: Path) -> list[Frame]:
 
     (directory / "www").mkdir()
     with _local_cluster(directory):
-        _wait_for(directory, "local +running")
+        _wait_for(directory, "node1 +online")
         screen: list[str] = []
         show(ADD, 1.0)
-        _wait_for(directory, r"(?s)node1 +online.*node2 +online.*node3 +online.*started, running +node1")
+        _wait_for(directory, r"(?s)running +node1.*node1 +online.*node2 +online.*node3 +online")
         show(STATUS)
         screen = []
         show(POWER_OFF, 0.0)
@@ -85,7 +85,7 @@ def _watch_recovery(directory: Path, failed_s: float) -> Iterator[Frame]:
             shown_s = time.monotonic()
             lines = [part for line in report.splitlines() for part in wrap(line, COLUMNS)]
             clock = f"{shown_s - failed_s:.0f} s after the power loss"
-            if re.search(r"started, running +node[23]", report):
+            if re.search(r"running +node[23]", report):
                 watch.terminate()
                 yield Frame(READING_S, lines, clock)
                 return
@@ -171,9 +171,9 @@ def _text(x: float, row: int, line: str, kind: str = "") -> str:
     """A line of the terminal, as wide in every font."""
     if not kind and line.startswith(("$ ", "    --")):
         kind = "command"
-    elif re.search(r"started, running", line):
+    elif re.search(r"  running  ", line):
         kind = "good"
-    elif re.search(r"off: node1|  fence  |is being fenced", line):
+    elif re.search(r"powered off|being fenced", line):
         kind = "bad"
     length, text = len(line) * CHARACTER_WIDTH, escape(line, quote=False).replace("  ", "\xa0\xa0")
     label = f' class="{kind}"' if kind else ""

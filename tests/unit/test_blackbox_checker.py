@@ -175,13 +175,13 @@ def test_running_expires() -> None:
 @pytest.mark.parametrize(
     ("node", "state", "code", "holds"),
     [
-        (Node(), "unknown", "", False),
+        (Node(), "offline", "", False),
         (Node(), "online", "node_defective", False),
         (Node(), "online", "disk_full", False),
-        (OFF, "unknown", "node_offline", True),
-        (OFF, "unknown", "", False),
-        (OFF, "maintenance", "node_offline", False),
-        (DRAINED, "maintenance", "", True),
+        (OFF, "offline", "node_offline", True),
+        (OFF, "offline", "", False),
+        (OFF, "drained", "node_offline", False),
+        (DRAINED, "drained", "", True),
         (DRAINED, "online", "", False),
         (FULL, "online", "disk_full", True),
         (FULL, "online", "", False),
@@ -221,5 +221,5 @@ def test_truth_of_why(run: Run, text: str, obstacles: list[str], holds: bool) ->
 
 
 def test_truth_without_the_store() -> None:
-    assert not any(checker.check_status_without_store([RUNNING], "node  a  reachable  its services may be running"))
-    assert any(checker.check_status_without_store([RUNNING], "node  a  reachable  no guarded service runs"))
+    assert not any(checker.check_status_without_store([RUNNING], "a  yes  may be running"))
+    assert any(checker.check_status_without_store([RUNNING], "a  yes  no guarded service runs"))

@@ -171,14 +171,16 @@ def format_service(
         ("Requested", REQUEST_WORDS.get(service.requested or "", "")),
         ("Comment", service.comment),
         *_list_configuration(view, sid),
-        ("Health", _format_monitoring(service)),
+        ("Health", "" if status.outdated else _format_monitoring(service)),
         ("Crashes", str(service.exits or "")),
         *(("Rule", f"{_describe_rule(sid, rule)} ({id_})") for id_, rule in rules if not rule.disable),
         *(("Replica", _describe_replica(it)) for it in status.replicas if it.service == sid),
         *(("Timer", _describe_timer(it)) for it in status.timers if it.service == sid),
         ("Stored", facts if verbose else ""),
     ]
-    members = [_list_member(member) for member in service.members]
+    members = [
+        (it.id, _paint("unknown"), str(it.exits), "") if status.outdated else _list_member(it) for it in service.members
+    ]
     own = [it for it in status.warnings if it.is_about(Subject.SERVICE, sid)]
     obstacles = [it for it in find_obstacles(view, sid) if it.code.is_warning]
     silent = [it for it in _explain_silent(view, status) if it.subject == sid]

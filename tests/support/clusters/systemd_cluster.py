@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing
 from pathlib import Path
@@ -78,9 +77,7 @@ class TwoNodeCluster(SystemdCluster[M]):
         self.b.run_ok(f"hacore cluster create --node a --node b {timing}")
         for machine in self.both:
             machine.run_ok("systemctl enable --now hacore || ! journalctl -u hacore")
-        self.wait_for(
-            "both nodes", lambda: self.b.has("test $(hacore status | grep -cE '^node.* heartbeat [0-9]') = 2")
-        )
+        self.wait_for("both nodes", lambda: self.b.has("test $(hacore status | grep -cE '^[ab] +online') = 2"))
 
     def add(self, sid: str, options: str = "") -> None:
         """Add a service on ``a``."""
@@ -93,10 +90,9 @@ class TwoNodeCluster(SystemdCluster[M]):
             return None
         is_online = [node["state"] for node in status["nodes"].values()] == ["online"] * 2
         service = status["services"][sid]
-        is_running = service["state"] == "started" and service["running"]
-        return self.machines[service["node"]] if is_online and is_running else None
+        return self.machines[service["node"]] if is_online and service["state"] == "running" else None
 
     def read_state(self, sid: str) -> list[str]:
-        """Return the words of the service's state in ``hacore status``, such as started and running."""
-        row = re.search(rf"^service +{sid} +(.*?)  ", self.b.run_ok("hacore status"), re.MULTILINE)
-        return row[1].split(", ") if row else []
+        """Return the service's state and its stored state, such as running and started."""
+        service = json.loads(self.b.run_ok("hacore status --json"))["services"].get(sid)
+        return [service["state"], service["protocol_state"]] if service else []

@@ -283,7 +283,7 @@ def parse_status(status: Mapping[str, Any]) -> Report:
         "status",
         {name: node["state"] for name, node in status["nodes"].items()},
         {sid: service["node"] for sid, service in status["services"].items()},
-        {sid for sid, service in status["services"].items() if service["running"]},
+        {sid for sid, service in status["services"].items() if service["state"] == "running"},
         {(warning["code"], warning["subject"]) for warning in status["warnings"]},
     )
 
@@ -338,20 +338,20 @@ def _judge_node(name: str, node: Node, report: Report) -> str:
     state = report.node_states.get(name)
     codes = {code for code, subject in report.warnings if subject == name}
     absence = {"node_offline", "node_fencing"}
-    healthy_state = "maintenance" if node.is_in_maintenance else "online"
+    healthy_states = {"draining", "drained"} if node.is_in_maintenance else {"online"}
     if node.is_lost:
-        is_true = state not in {"online", "maintenance"} and bool(codes & absence)
+        is_true = state in {"offline", "being fenced"} and bool(codes & absence)
     elif Fault.SHUTTING_DOWN in node.faults:
         is_true = bool(codes)
     elif node.has_failed:  # an idle node does not notice its defect
         is_used = any(report.assigned[sid] == name for sid in report.running)
         is_true = not is_used or bool(codes & {*NODE_OBSTACLES, *absence})
     elif Fault.STALLED_MOUNT in node.faults:
-        is_true = state == healthy_state and "mount_hanging" in codes
+        is_true = state in healthy_states and "mount_hanging" in codes
     else:
         expected = {"disk_full"} if Fault.FULL_DISK in node.faults else set()
         is_true = (
-            state == healthy_state and codes & {"disk_full", "mount_hanging", *absence, *NODE_OBSTACLES} == expected
+            state in healthy_states and codes & {"disk_full", "mount_hanging", *absence, *NODE_OBSTACLES} == expected
         )
     return "" if is_true else f"{name} is shown as {state} with the warnings {sorted(codes)}, but is {node}"
 
@@ -373,5 +373,5 @@ def check_why(service: Service, runs: Sequence[Run], answer: str, status: Report
 def check_status_without_store(runs: Sequence[Run], text: str) -> Iterator[str]:
     """`hacore status` on a node that cannot reach the store does not deny the services of other nodes."""
     for node in sorted({run.node for run in runs if run.is_alive}):
-        if not re.search(rf"^node +{node} .*(may be running|lease extended)", text, re.MULTILINE):
+        if not re.search(rf"^{node} .*(may be running|kept running)", text, re.MULTILINE):
             yield f"Truth of status: services run on {node}, but the answer is: {text}"

@@ -226,9 +226,11 @@ class DeployedCluster(SystemdCluster[Machine]):
         """Wait until the service runs, and there are no warnings."""
 
         def is_settled() -> bool:
-            status = next(iter(self.running_machines().values())).run("hacore status").stdout
-            is_web_down = re.search(r"^service +proc:web (?!.*started, running)", status, re.MULTILINE)
-            return "warning" not in status and "started, running" in status and not is_web_down
+            machine = next(iter(self.running_machines().values()))
+            status = json.loads(machine.run("hacore status --json").stdout or "{}")
+            states = {sid: service["state"] for sid, service in status.get("services", {}).items()}
+            is_up = "running" in states.values() and states.get("proc:web", "running") == "running"
+            return is_up and not status["warnings"]
 
         self.wait_for("a healthy cluster", is_settled)
 

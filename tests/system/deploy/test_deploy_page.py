@@ -47,8 +47,8 @@ def test_deployment_guide(cluster: DeployedCluster) -> None:
 
 def check_empty_cluster(cluster: DeployedCluster) -> None:
     status = cluster.run_ok("gamma", "hacore status")
-    assert re.findall(r"^node +(\w+) +online", status, re.MULTILINE) == ["alpha", "beta", "gamma"]
-    assert not re.search("warning|not seen", status)
+    assert re.findall(r"^(\w+) +online", status, re.MULTILINE) == ["alpha", "beta", "gamma"]
+    assert json.loads(cluster.run_ok("gamma", "hacore status --json"))["warnings"] == []
     for name in cluster.machines:
         findings = json.loads(cluster.run_ok(name, "hacore doctor --json"))
         assert {finding["code"] for finding in findings} - {"watchdog_pauses"} == {"watchdog_untested"}

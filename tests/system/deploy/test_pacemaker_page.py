@@ -1,5 +1,6 @@
 """Types docs/howto/move-from-pacemaker.md on three machines with the real Pacemaker, corosync, sbd and PostgreSQL."""
 
+import json
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -107,7 +108,8 @@ class SwitchingCluster(DeployedCluster):
         return {name for name, pattern in MANAGER_PROCESSES.items() if any(it.has_process(pattern) for it in machines)}
 
     def is_pacemaker_reported(self, name: str) -> bool:
-        return "autostart_found" in self.run(name, "hacore doctor --json").stdout
+        findings = json.loads(self.run(name, "hacore doctor --json").stdout)
+        return any(it["code"] == "autostart_found" and "pacemaker.service" in it["problem"] for it in findings)
 
     def list_watchdog_states(self) -> set[str]:
         return {machine.watchdog.state() for machine in self.machines.values()}

@@ -63,8 +63,8 @@ class ProxmoxCluster(SystemdCluster[HostMachine]):
         """Wait until hacore reports both guests as running, without warnings."""
 
         def is_settled() -> bool:
-            status = self.machines["pve3"].run("sleep 2; hacore status").stdout
-            return status.count("started, running") == 2 and "warning" not in status
+            status = self.machines["pve3"].run("sleep 2; hacore status --json").stdout
+            return status.count('"state": "running"') == 2 and '"warnings": []' in status
 
         wait_for("both guests", is_settled, MAX_WAIT_S)
 

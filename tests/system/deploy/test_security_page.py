@@ -86,7 +86,7 @@ def check_readers(cluster: DeployedCluster) -> None:
         check_no_keys(cluster, user)
         answer = run_as(cluster, user, f"{PYTHON} {shlex.quote(ask + '; print(c.makefile().readline())')}")
         assert [text in answer for text in ("proc:app", "STORED", "peers/key")] == [True, False, False]
-    assert "started, running" in run_as(cluster, "reader", "hacore status")
+    assert " running  " in run_as(cluster, "reader", "hacore status")
     assert "added proc:app" in run_as(cluster, "reader", "hacore history proc:app")
     assert json.loads(run_as(cluster, "reader", "hacore why --json"))["text"]
 

@@ -131,10 +131,14 @@ def test_upgrade_without_a_freeze_resets_no_node(cluster: DeployedCluster) -> No
     cluster.run_ok(where, "install -D /dev/stdin /usr/lib/ocf/resource.d/test/Stuck <<'END'\n" + STUCK_AGENT)
     cluster.run_ok(where, f"hacore add ocf:stuck --node {where} --set agent=test:Stuck --timeout 60")
     assert cluster.run(where, "hacore stop ocf:stuck --timeout 60").returncode
-    wait_for("the error", lambda: re.search("ocf:stuck +error", cluster.run(where, "hacore status").stdout), MAX_WAIT_S)
+    wait_for(
+        "the error",
+        lambda: "stuck could not be stopped" in cluster.run(where, "hacore status").stdout,
+        MAX_WAIT_S,
+    )
     cluster.set_version("99.2")
     assert "ocf:stuck is in error" in cluster.upgrade(where)
-    assert re.search("proc:web +started, running", cluster.run_ok(where, "hacore status"))
+    assert re.search("proc:web +running", cluster.run_ok(where, "hacore status"))
     assert cluster.running_versions()[where] == __version__
     assert "hacore node update --installed" in cluster.run(where, "hacore doctor").stdout
 

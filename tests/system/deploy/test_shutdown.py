@@ -48,7 +48,7 @@ def check_return(cluster: DeployedCluster) -> None:
             machine.boot()
     cluster.settle()
     assert take_log(cluster) == STARTED
-    assert "unexpected" not in cluster.run_ok("alpha", "hacore status")
+    assert not cluster.run_ok("alpha", """hacore status --json | grep '"exits": [1-9]' || true""")
     assert not cluster.reset_machines()
 
 
@@ -65,7 +65,7 @@ def test_last_machine_keeps_its_services_without_the_quorum_and_stops_them(shop:
     shop.take_down("gamma", "systemctl poweroff")
     shop.take_down("beta", "systemctl reboot")
     wait_for(
-        "the extension", lambda: "extended by alpha" in shop.machines["alpha"].run("hacore status").stdout, MAX_WAIT_S
+        "the extension", lambda: "consent of alpha" in shop.machines["alpha"].run("hacore status").stdout, MAX_WAIT_S
     )
     assert take_log(shop) == []
     shop.take_down("alpha", "systemctl poweroff")
@@ -81,10 +81,12 @@ def test_reboot_of_the_idle_node_leaves_services_running_although_the_witness_is
     cluster.take_down("gamma", "systemctl poweroff")
     cluster.take_down("beta", "systemctl reboot")
     alpha = cluster.machines["alpha"]
-    wait_for("the extension", lambda: "extended by alpha" in alpha.run("hacore status").stdout, MAX_WAIT_S)
+    wait_for("the extension", lambda: "consent of alpha" in alpha.run("hacore status").stdout, MAX_WAIT_S)
     alpha.run("sleep 20")  # longer than a lease lasts
     cluster.machines["beta"].boot()
-    wait_for("the quorum", lambda: "extend" not in cluster.run_ok("alpha", "hacore status 2>&1; true"), MAX_WAIT_S)
+    wait_for(
+        "the quorum", lambda: " store" not in cluster.run_ok("alpha", "hacore status 2>&1 | tail -n +2"), MAX_WAIT_S
+    )
     assert take_log(cluster) == ["db started"]
     assert not alpha.run("systemctl is-active db").returncode
     assert not cluster.reset_machines()

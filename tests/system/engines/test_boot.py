@@ -31,7 +31,7 @@ def test_service_that_its_engine_would_start_at_boot_is_refused(
     cluster.a.run(f"hacore start {sid}")
     cluster.wait_for("an attempt", lambda: cluster.a.is_running("app") or advice in cluster.a.run_ok("hacore status"))
     assert not any(machine.is_running("app") for machine in cluster.both), "it would run twice after a power loss"
-    assert advice in cluster.b.run_ok("hacore doctor | grep '^fail *service'")
+    assert advice in cluster.b.run_ok("hacore doctor | sed -n '/^FAIL .service/,/^$/p'")
 
 
 def test_guest_that_gets_autostart_later_is_stopped_after_the_boot(cluster: EngineCluster) -> None:
@@ -83,6 +83,6 @@ def test_running_service_with_a_restart_policy_is_not_added(cluster: EngineClust
     cluster.a.run_ok("systemctl start app; virsh autostart other")
     assert "restart policy always" in cluster.a.run("hacore add unit:app --node a --holds container:app").stderr
     assert "unit:app" not in cluster.a.run_ok("hacore config")
-    warnings = cluster.a.run_ok("hacore doctor | grep ^warn")
+    warnings = cluster.a.run_ok("hacore doctor | sed -n '/^WARN/,/^$/p'")
     assert "docker update --restart=no app-web-1" in warnings
     assert "virsh autostart --disable other" in warnings

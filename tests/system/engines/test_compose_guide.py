@@ -34,7 +34,7 @@ def stop_engine(cluster: EngineCluster, machine: EngineMachine) -> Iterator[Engi
     with stop_docker(cluster, machine):
         cluster.wait_for("the warning", lambda: machine.has("hacore status | grep 'docker does not answer'"))
         yield machine
-    cluster.wait_for("the health", lambda: machine.has("hacore status | grep '^service.* healthy'"))
+    cluster.wait_for("the health", lambda: machine.has("hacore status --json | grep 'health.: .healthy'"))
     assert machine.run_ok(FIND_SERVER) == server, "a healthy container was restarted"
 
 

@@ -30,22 +30,22 @@ def test_group_follows_the_health_of_its_container(cluster: EngineCluster, engin
         """,
     )
     a.run_ok("hacore apply /root/all.toml")
-    cluster.wait_for("the wait for health", lambda: a.has("hacore status | grep 'member.*app: starting'"))
+    cluster.wait_for("the first check", lambda: a.has("hacore status group:all | grep '^container:app .* starting'"))
     assert not a.has_process("^sleep 7777")
     ready.touch()
     cluster.wait_for("the next member", lambda: cluster.find_node("group:all") and a.has_process("^sleep 7777"))
-    assert "unexpected exits" not in a.run_ok("hacore status")
+    assert not a.has("hacore status --json | grep 'exits.: [1-9]'")
 
     assert "may fail" not in a.run("hacore doctor").stdout
     cluster.b.run_ok(f"{engine} rmi {IMAGE}")
-    finding = f"hacore doctor | grep 'the start on b may fail: container:app.*{engine} pull {IMAGE}'"
+    finding = f"hacore doctor --json | grep 'the start on b may fail: container:app.*{engine} pull {IMAGE}'"
     assert cluster.b.has(finding)
     cluster.wait_for("the report of the other node", lambda: a.has(finding))
     assert "the start on a may fail" not in a.run("hacore doctor").stdout
     assert f"{engine} pull {IMAGE}" in a.run("hacore node drain a --dry-run | grep 'cannot leave'").stdout
 
     ready.unlink()
-    cluster.wait_for("the restart", lambda: a.has("hacore status | grep 'member.*app: starting.*exits: 1'"))
+    cluster.wait_for("the restart", lambda: a.has("hacore status group:all | grep '^container:app .* 1  *starting'"))
     ready.touch()
     cluster.wait_for(
         "the next member", lambda: a.has("hacore status --json | tr -d ' \\n' | grep 'proc:next[^}]*running'")

@@ -135,7 +135,7 @@ def test_outdated_memory_on_the_target_is_not_resumed_when_the_source_fails(move
 def test_failed_target_leaves_the_guest_on_the_source(move: Move) -> None:
     move.begin()
     with cut_power(move.cluster, move.target):
-        move.wait_for("the failure", move.source, f"hacore status | grep '^service *{SID} *started'")
+        move.wait_for("the failure", move.source, f"hacore status --verbose | grep '^{SID}  *started'")
     move.check_end(move.source, was_rebooted=False)
 
 
@@ -190,7 +190,7 @@ def test_stalled_migration_is_aborted(move: Move, side: str) -> None:
     move.wait_for("progress", move.source, "virsh domjobinfo web | grep -E 'Data processed: +([6-9]|1[0-9]).* MiB'")
     getattr(move, side).run_ok(f"pkill -STOP -f '{QEMU}'; hacore set {SID} --set stall_timeout_s=")
     move.cluster.wait_for("the end of virsh", lambda: not move.source.has_process("^virsh .* migrate "))
-    move.wait_for("the cause", move.source, "hacore status | grep 'may have interrupted it.*no progress for 12 s'")
+    move.wait_for("the cause", move.source, "hacore status --json | grep 'interrupted it.*no progress for 12 s'")
     move.source.run_ok(f"pkill -CONT -f '{QEMU}'")
     move.check_end(move.source, was_rebooted=False)
 

@@ -128,7 +128,8 @@ def test_moves_neither_repeat_nor_skip_a_run(cluster: TimerCluster) -> None:
     cluster.expect("a", "bba", "exit-code")
     cluster.command("move {} b")
     cluster.expect("b", "bba", "exit-code")
-    assert "on a: failed (exit-code)  next run 2096-10-02 16:06:40" in b.run_ok("hacore status")
+    details = "".join(b.run_ok(f"hacore status {sid}") for sid in JOBS)
+    assert "on a: failed (exit-code); next run 2096-10-02 16:06:40" in details
     (a.shared / "broken").unlink()
     b.run_ok("systemctl start alone member")
     cluster.expect("b", "bbab", "success")

@@ -42,11 +42,11 @@ class ConfiguredEtcd:
         return CliRunner().invoke(main, ["-C", str(self.directory), *words], catch_exceptions=False).stdout
 
     def read_levels(self, subject: str) -> list[str]:
-        """Return the levels of the doctor's conditions whose code begins with this word."""
+        """Return the levels of the doctor's conditions whose code or problem has this word."""
         return [
             finding["level"]
             for finding in json.loads(self.run_hacore("doctor", "--json"))
-            if finding["code"].startswith(subject)
+            if subject in finding["code"] or (finding["code"] == "store_filling" and subject in finding["problem"])
         ]
 
     def read_metric(self, name: str) -> float:

@@ -1,6 +1,8 @@
 """Types the guides for groups and virtual addresses as they are written, and injects faults."""
 
+import json
 import re
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -18,6 +20,11 @@ pytestmark = [
     needs("/usr/lib/ocf/resource.d/heartbeat/IPaddr2", "/dev/loop-control", "mkfs.ext4", "fuser", "dpkg"),
 ]
 needs_postgresql = needs(PSQL, "/usr/lib/postgresql/15/bin/postgres")
+
+
+def count_crashes(cluster: GuideCluster) -> Counter[str]:
+    group = json.loads(cluster.run_on("node1", "hacore status --json"))["services"]["group:shop"]
+    return Counter({"group:shop": group["exits"], **{it["id"]: it["exits"] for it in group["members"]}})
 
 
 @pytest.fixture
@@ -96,8 +103,7 @@ def test_postgresql(cluster: GuideCluster) -> None:
         cluster.run_on("node2", f"until {is_probing}; do sleep 0.02; done; while {is_probing}; do sleep 0.02; done")
         cluster.fail_disk("node2")
         cluster.wait_for("a new mount", lambda: find_starts()[4:] == ["ocf:shop-disk", "ocf:shop-db"])
-        counted = "1 of ocf:shop-disk"
-        cluster.wait_for("the count", lambda: counted in " ".join(cluster.run_on("node1", "hacore status").split()))
+        cluster.wait_for("the count", lambda: count_crashes(cluster)["ocf:shop-disk"] == 1)
         for fault in FAULTS:
             workload.measure_gap_s(fault)
     assert not workload.find_lost_rows()
@@ -110,8 +116,7 @@ def test_paused_postgresql_is_restarted_alone(cluster: GuideCluster) -> None:
     cluster.run_on("node1", "hacore set group:shop --set shop-db.monitor_timeout_s=5 --set shop-db.stop_timeout_s=15")
     paused = cluster.run_on("node2", "head -1 /srv/shop/data/postmaster.pid").strip()
     cluster.run_on("node2", f"kill -STOP {paused}")
-    counted = "unexpected exits: 1, 1 of ocf:shop-db"
-    cluster.wait_for("the restart", lambda: counted in " ".join(cluster.run_on("node1", "hacore status").split()))
+    cluster.wait_for("the restart", lambda: +count_crashes(cluster) == {"group:shop": 1, "ocf:shop-db": 1})
     cluster.run_on("node2", f"! kill -0 {paused} && su - postgres -c 'psql -c \"SELECT 1\"'")
     assert cluster.find_node(GROUP) == "node2"
 

@@ -51,7 +51,9 @@ def test_reported_sizes_limit_a_start_and_reported_usage_causes_one_move(cluster
     written, size = cluster.read()[LOAD_REPORT.key("node1")], read_reports()["node1"].size
     assert (size.maxcpu, size.maxmem) == read_size(find_root())
     cluster.run_ok("add", "proc:huge", "--command", "sleep 1000", "--memory", f"{size.maxmem // 1024 + 1}K")
-    cluster.wait_for("the warning", lambda: "proc:huge cannot start: it needs" in cluster.run_hacore("status").stdout)
+    cluster.wait_for(
+        "the warning", lambda: "proc:huge cannot start: it needs" in cluster.run_hacore("status", "--json").stdout
+    )
     assert cluster.read()[LOAD_REPORT.key("node1")] == written
 
     cluster.run_ok("cluster", "set", "scheduler=dynamic")

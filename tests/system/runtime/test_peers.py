@@ -271,7 +271,7 @@ def test_status_asks_the_nodes_if_the_store_does_not_answer(alpha: Alpha) -> Non
     (alpha.home / "hacore.toml").write_text(f'node = "alpha"\nstate = "{alpha.home}"\n{store}')
     result = run_hacore(alpha.home, "status")
     assert result.returncode == 1
-    assert "node alpha reachable lease extended by alpha" in " ".join(result.stdout.split())
+    assert "alpha yes kept running with the consent of alpha" in " ".join(result.stdout.split())
     assert json.loads(run_hacore(alpha.home, "status", "--json").stdout)["peers"]["alpha"]["extended_by"] == ["alpha"]
 
 
@@ -307,7 +307,9 @@ def test_crm_restarts_during_an_outage_and_operators_see_the_extensions(tmp_path
             os.kill(cluster.daemon_pid("node2", "crm"), signal.SIGKILL)
             cluster.wait_for("extensions by the new CRM", is_extended)
             warnings = json.loads(cluster.run_hacore("status", "--json").stdout)["warnings"]
-            text = "node1 cannot renew its lock; node1, node2, node3 extend its lease"
+            text = (
+                "node1 cannot reach the store; it keeps its services running, with the consent of node1, node2, node3"
+            )
             assert any(text in warning["text"] for warning in warnings)
         cluster.settle()
         assert cluster.running_services() == running

@@ -47,11 +47,11 @@ def test_service_is_started_relocated_and_recovered(tmp_path: Path, monkeypatch:
             assert added.returncode == 0, added.stderr
             for node in ("node1", "node2", "node3"):
                 until(f"node {node} online")
-            until("service proc:a started, running node2")
+            until("proc:a running node2")
             moved = run_hacore(directory, "move", "proc:a", "node3", "--timeout", "60")
             assert moved.returncode == 0, moved.stderr
             run_hacore(directory, "local", "power", "node3", "off")
-            until("service proc:a started, running node1")
+            until("proc:a running node1")
             site.terminate()
             assert site.wait(MAX_WAIT_S) == 0
             assert find_processes(directory) == []

@@ -112,7 +112,7 @@ def test_backup_is_waited_for_and_its_stale_lock_is_removed(tmp_path: Path) -> N
             cluster.wait_for("the wait", lambda: "until its backup has ended" in cluster.run_hacore("status").stdout)
             assert proxmox.calls() == ["qm start 100"]
         cluster.wait_for_record("started", "node2")
-        assert "unexpected exits" not in cluster.run_hacore("status").stdout
+        assert "Crashes" not in cluster.run_hacore("status", SID).stdout
 
         proxmox.config(SID).write_text("lock: backup\n")
         cluster.wait_for("the warning", lambda: "qm unlock 100" in cluster.run_hacore("status").stdout)

@@ -56,7 +56,7 @@ def test_member_that_starts_at_boot_is_stopped_and_reported(cluster: ProcessClus
     cluster.set_power("node3", "on")
     cluster.wait_for("an attempt to stop the copy", (tmp_path / "stops").exists)
     wait_for_report("stuck")
-    assert "group:shop runs on node3 and CANNOT BE STOPPED: ocf:disk" in cluster.run_hacore("status").stdout
+    assert "group:shop runs on node3 and CANNOT BE STOPPED: ocf:disk" in cluster.run_hacore("status", "--json").stdout
     metrics = cluster.run_hacore("cluster", "metrics").stdout
     assert 'hacore_second_copy_running{node="node3",service="group:shop"} 1' in metrics
     assert 'hacore_second_copies_total{service="group:shop"} 1' in metrics

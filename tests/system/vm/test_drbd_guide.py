@@ -167,7 +167,7 @@ def test_suspended_io_is_reported_and_resumed(shop: Shop) -> None:
     primary = shop.check()
     check = "--health-cmd 'date > /srv/shop/check; sync /srv/shop/check' --health-interval 1"
     primary.run(f"hacore set {GROUP} --health-member shop-db {check}")
-    wait_for("the health check", lambda: " healthy" in primary.run("hacore status"))
+    wait_for("the health check", lambda: " healthy" in primary.run(f"hacore status {GROUP}"))
     database = primary.run("pgrep --oldest postgres")
     primary.run("mv /usr/bin/hacore /usr/bin/hacore.real")
     wrapper = '#!/bin/sh\n[ $1 != replica ] && exec hacore.real "$@"'

@@ -67,7 +67,7 @@ def test_running_cluster_is_shown_live_and_without_secrets(page: Page, tmp_path:
                 for sid, command in {"proc:web": "exec sleep 1000", "proc:bad": f"echo '{MARKUP}'; exit 1"}.items():
                     cluster.run_ok("add", sid, "--node", "node1", "--command", f"A={SECRET}; {command}")
                 page.get_by_role("link", name="Why? proc:web").focus()
-                expect(page.locator("h1")).to_have_text("1 of 2 services running")
+                expect(page.locator("h1")).to_have_text("1 of 2 services is running.")
                 expect(page.locator("main")).to_contain_text(MARKUP)
                 expect(page.locator("main img")).to_have_count(0)
                 expect(page.get_by_role("link", name="Why? proc:web")).to_be_focused()

@@ -39,7 +39,6 @@ def test_healthy_machine_passes(host: HealthyHost) -> None:
     assert findings_at(result, "fail") == set()
     assert findings_at(result, "warn") == {"unit_inactive"}
     assert not host.cluster.value("doctor/node1"), "the latency measurement must remove its key"
-    assert host.run_doctor().stdout.count("\n") == 1
 
 
 def add_guests_with_one_disk(host: HealthyHost) -> None:

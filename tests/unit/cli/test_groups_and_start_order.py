@@ -15,8 +15,8 @@ def test_group_is_added_shown_and_changed(cluster: FakeCluster) -> None:
     assert "5ecret" not in cluster.run_ok("config")
     cluster.put(STATUS, {"nodes": {"node1": "online"}})
     cluster.put(lrm_key("node1"), {"exits": {"group:shop/proc:app": 2}})
-    shown = " ".join(cluster.run("status").output.split())
-    assert "member proc:app 2 of 2 in group:shop was unknown unexpected exits: 2" in shown
+    shown = " ".join(cluster.run("status", "group:shop").output.split())
+    assert "proc:app unknown 2" in shown
     assert 'hacore_member_exits_total{member="proc:app",service="group:shop"} 2' in cluster.run_ok("cluster", "metrics")
     assert "has not been started on this machine" in cluster.run_refused("logs", "proc:app")
     cluster.run_ok("set", "group:shop", "--set", "redis.stop_timeout_s=5")

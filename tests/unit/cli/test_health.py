@@ -51,6 +51,7 @@ def test_check_of_a_member_is_exported_and_leaves_with_the_member(cluster: FakeC
     assert "member_health" not in cluster.value(RESOURCES)["group:new"]
 
 
+@pytest.mark.usefixtures("active_master")
 def test_status_and_metrics_show_the_health(cluster: FakeCluster) -> None:
     cluster.run_ok(*ADD_GROUP, "--health-member", "db", "--health-cmd", "pg_isready")
     record = {"state": "started", "node": "node1", "request_id": "1", "running": True}
@@ -61,7 +62,5 @@ def test_status_and_metrics_show_the_health(cluster: FakeCluster) -> None:
         status = json.loads(cluster.run("status", "--json").stdout)
         assert code in [warning["code"] for warning in status["warnings"]]
         assert f'hacore_warning{{code="{code}",subject="group:new"}} 1' in cluster.run("cluster", "metrics").stdout
-    lines = [" ".join(line.replace("was ", "").split()) for line in cluster.run("status").stdout.splitlines()]
-    assert "service group:new started, unknown node1 requested started unhealthy: unit:db: no answer" in lines
-    assert "member unit:db 1 of 2 in group:new running unhealthy: no answer" in lines
-    assert "member unit:app 2 of 2 in group:new running" in lines
+    text = " ".join(cluster.run_ok("status", "group:new").split())
+    assert "unit:db running 0 unhealthy: no answer unit:app running 0" in text

@@ -45,7 +45,7 @@ def degraded(cluster: FakeCluster) -> FakeCluster:
         (f"move {SID} node2 --dry-run", OUTDATED),
         ("plan node-down node1", f"was on node1; {OUTDATED}"),
         ("node drain node1 --dry-run", f"cannot leave node1: {OUTDATED}"),
-        ("status", f"replica {NAME} node1 current primary connected replica {NAME} node2 outdated not reported"),
+        (f"status {SID}", f"node1: current, primary, connected Replica: {NAME} on node2: outdated, not reported"),
         ("cluster metrics", f'hacore_replica_current{{node="node2",replica="{NAME}"}} 0'),
     ],
 )

@@ -11,7 +11,6 @@ import pytest
 
 from hacore.admin.api import status_reader
 from hacore.admin.api.cluster import Cluster
-from hacore.admin.api.node_queries import PeerStatus
 from hacore.admin.explain.codes import format_age
 from hacore.core.documents.schema import RULES, SETTINGS, LrmStatus, dump, lrm_key
 from hacore.core.evidence.observations import EtcdHealth, EtcdMemberHealth

@@ -87,6 +87,7 @@ SCENES = {
     "a node is drained": (Example(nodes={"node2": "maintenance"}, status={"maintenance": ["node2"]}), "status"),
     "paused": (in_state("freeze", status={"disarm": {"mode": "freeze", "state": "disarmed"}}), "status"),
     "no master": (Example(view={"has_master": False}), "status", "status --check"),
+    "no master, and a group": (replace(GROUP, view={"has_master": False}), f"status {WEB}"),
 }
 
 

@@ -36,6 +36,6 @@ def test_status_shows_the_last_and_the_next_run(
     cluster.put(f"timer/{TIMER}", WAITING | changes)
     for _ in range(6):
         cluster.run_round({}, frozenset({"node1", "node2", "node3"}))
-    assert shown in cluster.run_ok("status")
+    assert shown in cluster.run_ok("status", TIMER)
     problems = [it for it in cluster.run_json("status")["warnings"] if it["code"] == "timer_failing"]
     assert [warning in str(it) for it in problems] == ([True] if warning else [])

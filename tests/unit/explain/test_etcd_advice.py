@@ -112,7 +112,7 @@ def test_status_explains_an_outage(cluster: FakeCluster, monkeypatch: pytest.Mon
     monkeypatch.setattr("hacore.admin.cli.status_commands.ask_peers", lambda _: {"node2": PeerStatus(9, [], [])})
     text = cluster.run("status").stdout
     assert "off, and only then run `hacore cluster recover`" in text
-    assert ("takes over by itself" in text, "kills its services" in text) == (is_pair, not is_pair)
+    assert ("takes over by itself" in text, "do not stop any node" in text) == (is_pair, not is_pair)
     assert "`hacore doctor`" in cluster.run("export").stderr
 
 
@@ -126,7 +126,7 @@ def test_status_explains_an_outage(cluster: FakeCluster, monkeypatch: pytest.Mon
         (Example(documents=fence_pair("fence_ipmilan", "fence_redfish", errors=("timed out", ""))), 2, ""),
         (Example(documents=fence_pair("fence_ipmilan", "fence_apc", errors=("timed out", ""))), 2, "timed out"),
         (Example(documents=fence_pair("fence_vmware_rest")), 2, "cover no crash"),
-        (Example(documents=FENCED_PAIR, status={"disarm": {"mode": "freeze", "state": "disarmed"}}), 2, "disarmed"),
+        (Example(documents=FENCED_PAIR, status={"disarm": {"mode": "freeze", "state": "disarmed"}}), 2, "paused"),
     ],
 )
 def test_plan_counts_on_a_takeover_only_if_one_is_possible(
