@@ -18,8 +18,8 @@ def with_result(result: str) -> dict[str, Any]:
 @pytest.mark.parametrize(
     ("changes", "shown", "warning"),
     [
-        ({}, "no run has ended yet  next run 2033-05-1", ""),
-        (with_result("success"), "on node2: success  next run 2033-05-1", ""),
+        ({}, "no run has ended yet; next run 2033-05-1", ""),
+        (with_result("success"), "on node2: success; next run 2033-05-1", ""),
         (with_result("skipped"), "on node2: skipped", ""),
         (with_result("unknown"), "on node2: unknown", "use `systemctl start backup.service` on node1"),
         ({**with_result("timeout"), "running_since_s": 1_500_000_000}, "running since 2017", "has failed (timeout)"),
