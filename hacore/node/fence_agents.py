@@ -59,7 +59,7 @@ MISSING_ACTIONS = {
 
 
 REFUSED_AGENTS = {
-    "fence_ack_manual": "only records an operator's confirmation, as `hacore fencing confirm` does",
+    "fence_ack_manual": "only records an operator's confirmation, as `hacore node fence NODE --already-off` does",
     "fence_crosslink": "reports a node off that does not answer a ping; it may have lost only its network",
     "fence_dummy": "switches nothing: it writes to a file, for tests",
     "fence_evacuate": "reports the state of OpenStack's compute service, not the power",
@@ -221,7 +221,7 @@ class RefusedAgentError(PowerError):
     """The agent's "off" does not prove that a node has no power."""
 
     def __init__(self, agent: str, reason: str) -> None:
-        super().__init__(f"{agent} cannot be used: it {reason}; `hacore fencing agents` lists those that can")
+        super().__init__(f"{agent} cannot be used: it {reason}; `hacore node device` lists those that can")
         self.reason = reason
 
 

@@ -164,7 +164,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The certificate {{ $labels.subject }}, seen by {{ $labels.instance }}, expires within 60 days"
-          description: "Run: hacore init --tls --rotate certificates"
+          description: "Run: hacore cluster certificates --rotate certificates"
       - alert: HacoreEtcdFillingUp
         expr: max by (job, endpoint) (hacore_etcd_near_quota == 1 or hacore_etcd_compaction_overdue == 1)
         for: 5m

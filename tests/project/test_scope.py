@@ -20,8 +20,8 @@ from hacore.core.operations.driver import ServiceDriver
 from tools import trusted_base
 
 SCOPE = {
-    "commands": 72,
-    "options": 257,
+    "commands": 63,
+    "options": 263,
     "settings of a service": 12,
     "settings of the cluster, with its timing": 18,
     "codes": 110,

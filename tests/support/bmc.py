@@ -60,7 +60,7 @@ def attach_bmcs(cluster: ProcessCluster, address: str = "127.0.0.1") -> Iterator
         for node, switch in switches.items():
             parameters = {**switch.parameters, "ip": address}
             plain = [f"--set={name}={value}" for name, value in parameters.items() if name != "password"]
-            cluster.run_ok("fencing", "add", node, "fence_ipmilan", *plain, f"--secret=password={secret}")
+            cluster.run_ok("node", "device", node, "fence_ipmilan", *plain, f"--secret=password={secret}")
         yield switches
 
 

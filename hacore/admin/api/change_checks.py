@@ -416,7 +416,7 @@ def _require_new_target(device: FenceDevice, metadata: AgentMetadata, others: li
         if target and other.agent == device.agent and identify_target(metadata, other.parameters) == target:
             raise RefusedError(
                 f"{node} already has this device: {device.agent} {format_parameters(target)}; if it belongs to "
-                f"another node, run `hacore fencing remove {node}` first"
+                f"another node, run `hacore node device {node} --remove` first"
             )
 
 

@@ -59,7 +59,7 @@ def _run_checks(directory: Path) -> Iterator[Condition]:
     try:
         node = load_config(directory).node
     except ConfigError as problem:
-        yield Condition(WarningCode.CONFIG_INVALID, "", str(problem), "fix it, or write a new one with `hacore init`")
+        yield Condition(WarningCode.CONFIG_INVALID, "", str(problem), "fix it, or delete it and run `hacore node join`")
         return
     if is_keyless_witness(directory):
         yield from store_checks.check_own_member(directory)
@@ -222,5 +222,5 @@ def _check_fencing(directory: Path, settings: Settings) -> Iterator[Condition]:
             seen = query_devices(store, node, FENCE_STATUS_TIMEOUT_S)
         for device in seen:
             if device.problem:
-                fix = f"run `hacore fencing test {node}`"
+                fix = f"run `hacore node device {node}`"
                 yield Condition(WarningCode.FENCE_DEVICE_FAILED, node, f"{node}: {device.problem}", fix)

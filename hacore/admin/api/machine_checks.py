@@ -124,7 +124,7 @@ def check_clock_rate(timing: Timing) -> Iterator[Condition]:
 def _check_watchdog(directory: Path) -> Iterator[Condition]:
     report = read_watchdog_status(directory)
     if report.problem or not report.uses:
-        fix = "see `hacore watchdog status`, and docs/watchdog.md"
+        fix = "see `hacore node watchdog`, and docs/watchdog.md"
         yield Condition(WarningCode.WATCHDOG_UNUSABLE, "", report.problem or report.why, fix)
         return
     if report.warning:

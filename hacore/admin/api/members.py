@@ -132,5 +132,5 @@ class MemberEditor(StoreConnection):
         registration = Registration(node, identify_machine(self.directory, node), is_confirmed=True)
         while not try_to_register(self.directory, registration):
             time.sleep(POLL_INTERVAL_S)
-        record_command(self.store, f"member replace {node}", node)
+        record_command(self.store, f"node add {node} --replace", node)
         return registration.machine

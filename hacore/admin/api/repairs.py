@@ -93,7 +93,7 @@ class Documents:
         answer = commit_change(self._store, seen, {key: new}, (*READ_KEYS, *locks))
         if isinstance(answer, Unavailable):
             raise StoreUnavailableError(
-                f"the store did not answer: {answer.reason}; see `hacore document show {key}`; {OUTAGE_ADVICE}"
+                f"the store did not answer: {answer.reason}; see `hacore cluster document {key}`; {OUTAGE_ADVICE}"
             )
         if not isinstance(answer, Committed):
             raise StoreUnavailableError("the cluster has changed meanwhile; nothing was written, try again")
@@ -156,7 +156,7 @@ def _add_repaired_services(seen: Snapshot, old: Configuration, new: Configuratio
 
 def _get_document(snapshot: Snapshot, key: str) -> JSON:
     if snapshot[key].revision == 0:
-        raise NotFoundError(f"there is no document {key}; run `hacore document show` for a list")
+        raise NotFoundError(f"there is no document {key}; run `hacore cluster document` for a list")
     return snapshot[key].value
 
 

@@ -35,7 +35,7 @@ from hacore.node.watchdogs.watchdog_device import (
 )
 from hacore.node.watchdogs.watchdog_info import SOFTDOG_WARNING, WatchdogInfo, describe
 
-RESET_TEST_COMMAND = "hacore watchdog test --reset"
+RESET_TEST_COMMAND = "hacore node watchdog --reset"
 NEVER_TESTED = "never seen to reset this machine"
 TEST_FEEDS = 3
 FEED_INTERVAL_S = 1.2

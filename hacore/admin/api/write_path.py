@@ -6,7 +6,7 @@ Every command that changes the configuration passes an :data:`Edit` to :func:`wr
 2. checks the result, first by the documents alone, then with this machine's drivers, fence agents and corosync,
 3. writes it in one transaction, unless this is a dry run, and begins again if another writer was faster.
 
-``hacore document`` must also work while documents are invalid. So it reads and writes them itself, and uses
+``hacore cluster document`` must also work while documents are invalid. So it reads and writes them itself, and uses
 :class:`ChangeChecks` for step 2.
 
 Only what the edit changes is checked. So an existing problem never blocks another change, such as the way out of it.

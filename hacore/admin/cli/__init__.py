@@ -61,11 +61,6 @@ SECTIONS: Sections = {
     "Machines": {
         "node": LazyCommand(f"{__name__}:node", "Join, drain, update, fence or remove a node."),
         "cluster": LazyCommand(f"{__name__}:cluster", "Create, configure, pause, back up or restore the cluster."),
-        "init": LazyCommand("setup_commands:init", "Write hacore.toml; make or renew certificates."),
-        "member": LazyCommand("setup_commands:member", "Replace the machine of a node."),
-        "fencing": LazyCommand("cluster_commands:fencing", "Show or change fence devices."),
-        "watchdog": LazyCommand("setup_commands:watchdog", "Show and test this machine's watchdogs."),
-        "document": LazyCommand("configuration_commands:document", "Show documents, and repair invalid parts."),
     },
     "Trying and verifying": {
         "local": LazyCommand("hacore_lab.cli.local_commands:local", "Run a demo or a whole cluster on this machine."),
@@ -74,7 +69,7 @@ SECTIONS: Sections = {
             "hacore_lab.cli.protocol_commands:protocol", "Draw, model-check and prove the protocol's tables."
         ),
     },
-    "": {"completion": LazyCommand("completion:completion"), "daemon": LazyCommand("node_commands:daemon")},
+    "": {"daemon": LazyCommand("node_commands:daemon")},
 }
 NODE_SECTIONS: Sections = {
     "Maintenance": {
@@ -85,11 +80,13 @@ NODE_SECTIONS: Sections = {
     "Membership": {
         "join": LazyCommand("setup_commands:join", "Make this machine a node or a witness of a cluster."),
         "invite": LazyCommand("setup_commands:invite", "Print what a machine needs to join, without ssh."),
-        "add": LazyCommand("setup_commands:add", "Add a node whose machine is set up already."),
+        "add": LazyCommand("setup_commands:add", "Add or replace a node whose machine is set up already."),
         "remove": LazyCommand("setup_commands:remove", "Remove a node or a witness, or shut out a stolen one."),
     },
     "Fencing": {
-        "fence": LazyCommand("cluster_commands:fence", "Switch a node off, or have its watchdog reset it."),
+        "fence": LazyCommand("cluster_commands:fence", "Switch a node off, or confirm that it is off."),
+        "device": LazyCommand("cluster_commands:device", "Add, test or remove a node's fence devices."),
+        "watchdog": LazyCommand("setup_commands:watchdog", "Show or test this machine's watchdogs."),
     },
     "Data": {
         "dismiss": LazyCommand("service_commands:dismiss", "Declare that a mount or container belongs to no service."),
@@ -109,12 +106,14 @@ CLUSTER_SECTIONS: Sections = {
     "Maintenance": {
         "pause": LazyCommand("control_commands:pause", "Leave all services alone, for work on the network."),
         "resume": LazyCommand("control_commands:resume_cluster", "Manage the services again after a pause."),
+        "certificates": LazyCommand("setup_commands:certificates", "Renew the certificates of all nodes."),
         "shutdown": LazyCommand("cluster_commands:shutdown", "Stop all services until the next boot, as for a UPS."),
     },
     "Disasters": {
         "backup": LazyCommand("recovery_commands:backup", "Save what is needed to rebuild the cluster."),
         "restore": LazyCommand("recovery_commands:restore", "Rebuild the cluster from a backup, on empty machines."),
         "recover": LazyCommand("recovery_commands:recover", "Continue on this machine after most others are lost."),
+        "document": LazyCommand("configuration_commands:document", "Show the store's contents, or repair a part."),
         "repair": LazyCommand("configuration_commands:repair_store", "Make room in a full etcd, or repair pmxcfs."),
     },
 }
@@ -126,7 +125,8 @@ LOCAL_DIRECTORY = Path("hacore-cluster")
 
 HELP = """\b
 Keeps services running when nodes fail. DIR: $HACORE_DIR, or /etc/hacore.
-Tab key: `hacore completion -h`. Exit codes: 0 done; 1 failed; 2 usage error.
+Tab key: eval "$(hacore --completion bash)", or with zsh or fish.
+Exit codes: 0 done; 1 failed; 2 usage error.
 """
 
 
@@ -137,6 +137,16 @@ class CliError(click.ClickException):
         from hacore.admin.cli.output import wrap
 
         click.echo(wrap(self.message, "hacore: ", "  "), file=file, err=file is None)
+
+
+class CliUsageError(click.UsageError):
+    """A usage error whose message fits the terminal. Examples and other indented lines are left as they are."""
+
+    def format_message(self) -> str:
+        from hacore.admin.cli.output import wrap
+
+        lines = f"Error: {self.message}".splitlines()  # click prints that word before the message
+        return "\n".join(it if it.startswith(" ") else wrap(it, "", "  ") for it in lines).removeprefix("Error: ")
 
 
 class UpdateCliError(CliError):
@@ -200,7 +210,7 @@ class MainGroup(LazyGroup):
             if failed is None or failed is ctx or problem.message.startswith("Usage:"):  # advice or help is included
                 raise problem from None
             advice = suggest_usage(problem, failed, ctx.meta["words"])
-            raise click.UsageError(f"{problem.format_message()}\n\n{advice}".strip(), failed) from None
+            raise CliUsageError(f"{problem.format_message()}\n\n{advice}".strip(), failed) from None
         except UpdateIncompleteError as error:
             raise UpdateCliError(str(error)) from None
         except (click.ClickException, HacoreError, OSError) as error:  # any other is a bug, and keeps its traceback
@@ -220,6 +230,14 @@ def _find_default_directory() -> Path:
     from hacore.node.config.machine import SYSTEM_DIRECTORY
 
     return LOCAL_DIRECTORY if LOCAL_DIRECTORY.exists() and not SYSTEM_DIRECTORY.exists() else SYSTEM_DIRECTORY
+
+
+def _print_completion(ctx: click.Context, _: click.Parameter, shell: str | None) -> None:
+    if shell and not ctx.resilient_parsing:
+        from hacore.admin.cli.completion import format_script
+
+        click.echo(format_script(ctx.command, shell))
+        ctx.exit()
 
 
 node = LazyGroup("node", NODE_SECTIONS, help="Change one machine of the cluster. `hacore status` lists the nodes.")
@@ -242,6 +260,14 @@ cluster = LazyGroup("cluster", CLUSTER_SECTIONS, help="Act on the whole cluster.
     show_envvar=True,
     metavar="DIR",
     help="The cluster's directory.",
+)
+@click.option(
+    "--completion",
+    type=click.Choice(("bash", "zsh", "fish")),
+    is_eager=True,
+    expose_value=False,
+    callback=_print_completion,
+    help="Print the script for the Tab key.",
 )
 @click.version_option(__version__, message="hacore %(version)s", help="Show the version.")
 @click.pass_context

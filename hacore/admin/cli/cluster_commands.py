@@ -6,6 +6,7 @@ import json
 import textwrap
 from contextlib import suppress
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import Any
 
@@ -15,13 +16,14 @@ from msgspec.structs import asdict
 from hacore.admin.api.node_queries import QUERY_TIMEOUT_S, VALIDATION_TIMEOUT_S, format_parameters
 from hacore.admin.api.settings import SETTINGS, TIMING, format_default, is_duration
 from hacore.admin.cli.api_calls import open_cluster, report, wait_option
+from hacore.admin.cli.completion import complete_node, node_argument
 from hacore.admin.cli.options import (
     dry_run_option,
     json_option,
     seconds_option,
     yes_option,
 )
-from hacore.admin.cli.output import format_columns, format_value, print_answer, print_lines
+from hacore.admin.cli.output import confirm, format_columns, format_value, print_answer, print_paragraph, wrap
 from hacore.admin.cli.plan_commands import report_change
 from hacore.admin.cli.timing_commands import format_timing_summary
 from hacore.core.documents.redaction import mask_secrets
@@ -64,7 +66,7 @@ Examples:
 def settings(as_json: bool) -> None:
     """Show the cluster's settings; `hacore cluster set --help` explains them."""
     current = asdict(open_cluster().settings())
-    del current["fencing"]  # it may contain passwords; `hacore fencing` hides them
+    del current["fencing"]  # it may contain passwords; `hacore node device` hides them
     rows = [(name, format_value(value)) for name, value in current.items() if name != "timing"]
     rows += [(f"timing.{name}", format_value(value)) for name, value in current["timing"].items()]
     print_answer(current, format_columns(rows), as_json)
@@ -140,56 +142,43 @@ def shutdown(ctx: click.Context, timeout_s: float, cancel: bool) -> None:
         ctx.exit(EXIT_INCOMPLETE)
 
 
-FENCING_HELP = """Show or change the fence devices of nodes, fence a node by hand, or confirm that a node is off.
-
-Fence devices are optional: they shorten failover, but safety never depends on them. Without one, the services of a lost
-node are recovered once its watchdog must have reset it. With one, the master powers the node off. If the device then
-reports that the node is off, the services are recovered immediately; otherwise the master waits for the watchdog.
-
-A device consists of a fence agent (from the package fence-agents, which must be installed on every node) and its
-parameters. `hacore fencing agents` lists the agents that can be used: those that cut a node's power and can report it.
-The levels of a node are tried in order until one succeeds. All devices of a level are used together, such
-as those of two power supplies. A node that was powered off stays off until you power it on.
-"""
-
-ADD_HELP = """Add a fence device for NODE. AGENT is a fence agent, such as fence_ipmilan.
-
-The agent's manual page lists its parameters (man fence_ipmilan, or fence_ipmilan -o metadata). They are checked before
-anything is stored, so the agent must be installed on this machine. Pass passwords as --secret NAME=FILE: FILE contains
-only the password, must exist on every node, and is read when it is needed. --set refuses them, because other users can
-read command lines, and because it stores parameters in plain text.
-
-The device becomes a new level, which is tried after the existing ones. With --level it joins an existing level instead,
-whose devices are used together.
+DEVICE_HELP = """Add, test or remove the fence devices that can switch NODE off.
 
 \b
 Examples:
-  hacore fencing add node1 fence_ipmilan --set ip=10.0.0.11 --set username=admin --set lanplus=1 --set cipher=3 \\
-      --secret password=/etc/hacore/ipmi-password
-  hacore fencing add node1 fence_apc_snmp --set ip=10.0.0.9 --set port=1      if that fails: the PDU
-  hacore fencing add node1 fence_apc_snmp --set ip=10.0.0.8 --set port=1 --level 2   and the second PDU
-  hacore fencing test node1
+  hacore node device node1 fence_ipmilan --set ip=10.0.0.11 --set lanplus=1 \\
+      --set username=admin --secret password=/etc/hacore/ipmi-password
+  hacore node device node1            test its devices; this switches nothing
+  hacore node device node1 --remove
+  hacore node device                  list all devices, and the usable agents
+
+Fence devices are optional, except in a pair. Without one, the services of a lost node are recovered once its watchdog
+must have reset it. With one, they are recovered as soon as the device reports that it has switched the node off. The
+node then stays off until you power it on.
+
+AGENT is from the package fence-agents, which every node needs. It must be able to cut a node's power and to report
+that. Its manual page lists its parameters, which are checked before anything is stored. Pass passwords with --secret:
+FILE contains only the password, and must exist on every node. --set refuses them, because other users can read command
+lines, and because it stores parameters in plain text.
+
+Each new device becomes a new level, and the levels are tried in order until one succeeds. With --level, a device joins
+an existing level, whose devices are used together, such as those of two power supplies.
+
+Run the test on every node, because each must reach the devices of the others. A device that reports off although NODE
+is running controls another machine.
+
+Exit codes: 0 done; 1 refused, or a tested device does not work; 2 usage error.
 """
 
-CONFIRM_HELP = """Confirm that NODE is powered off, after you have checked. Its services are then recovered.
-
-If NODE is still running, its services will run twice and may corrupt data. Power it off first, or check on site.
-
-This is needed in two cases. During an update, the services of a node are frozen: they keep running, but the node's
-watchdog is released. If the node fails during that time, hacore cannot determine whether they still run, so it waits
-for the node to return. Fence devices settle this without you: they switch the node off after some minutes.
-
-The second case is a failed node whose lock lists only peers that are down, too. `hacore why` reports this.
+FENCE_HELP = """Switch NODE off or reset it, and recover its services on other nodes.
 
 \b
-Example:
-  hacore fencing confirm node3
-"""
-
-OFF_HELP = """Fence NODE now, although it seems to run, and recover its services on other nodes.
+Examples:
+  hacore node fence node3
+  hacore node fence node3 --already-off    you have checked that it is off
 
 Use it if NODE is faulty in a way that hacore cannot detect: a service cannot be stopped, or a disk or a network card
-fails now and then. If NODE still works, move its services away instead: `hacore node drain`.
+fails now and then. If NODE still works, move its services away instead: `hacore node drain NODE`.
 
 The fence devices of NODE switch it off, and it stays off until you power it on. Without devices, or if they fail, its
 watchdog resets it, and it rejoins. That holds even if its services are declared safe to kill, unless NODE cannot read
@@ -198,47 +187,19 @@ watchdog is closed.
 
 In a pair, this also works while the store is down. Run it on the other machine, as root; it then takes the store over.
 
-\b
-Example:
-  hacore node fence node3
+--already-off switches nothing: you confirm that NODE is powered off. If it is still running, its services will run
+twice and may corrupt data. `hacore status` asks for this when hacore cannot determine whether they still run: if NODE
+has failed during an update, or together with the nodes that could have kept its services running.
 """
-
-
-@click.group(invoke_without_command=True, help=FENCING_HELP)
-@json_option
-@click.pass_context
-def fencing(ctx: click.Context, as_json: bool) -> None:
-    if ctx.invoked_subcommand is not None:
-        return
-    shown = mask_secrets(dump(open_cluster().settings().fencing))
-    rows = [
-        (node, f"level {number}", device["agent"], format_parameters(device["parameters"]))
-        for node, levels in sorted(shown.items())
-        for number, devices in enumerate(levels, 1)
-        for device in devices
-    ]
-    print_answer(shown, format_columns(rows) or ["no fence devices; nodes are fenced by their watchdogs"], as_json)
 
 
 def _parse_pairs(_: click.Context, __: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
     return dict(_split_assignment(text, "ip=10.0.0.11") for text in values)
 
 
-@fencing.command(short_help="List the installed fence agents, and whether they can be used.")
-def agents() -> None:
-    """List the fence agents installed on this machine, and whether hacore can use them.
-
-    An agent can be used if it switches off the node itself, not only its storage or network, and can report the power.
-    """
-    from hacore.admin.machine.fence_devices import find_agents
-
-    rows = [(agent, "no" if reason else "yes", reason) for agent, reason in find_agents(VALIDATION_TIMEOUT_S).items()]
-    print_lines(format_columns(rows) or ["no fence agents here; install the package fence-agents"])
-
-
-@fencing.command("add", help=ADD_HELP, short_help="Add a device.")
-@click.argument("node")
-@click.argument("agent")
+@click.command(help=DEVICE_HELP)
+@click.argument("node", required=False, shell_complete=complete_node)
+@click.argument("agent", required=False)
 @click.option(
     "--set", "plain", multiple=True, metavar="NAME=VALUE", callback=_parse_pairs, help="A parameter of the agent."
 )
@@ -249,82 +210,105 @@ def agents() -> None:
     callback=_parse_pairs,
     help="A parameter that each node reads from FILE.",
 )
-@click.option("--level", type=click.IntRange(1), metavar="N", help="Add the device to an existing level.")
-def add(node: str, agent: str, *, level: int | None, plain: dict[str, str], secret: dict[str, str]) -> None:
-    secrets = {name: Secret(file) for name, file in secret.items()}
-    added = open_cluster().add_fence_device(node, agent, {**secrets, **plain}, level=level)
-    report(added, summary=f"added {agent} for {node}; test it with `hacore fencing test {node}`")
+@click.option("--remove", is_flag=True, help="Remove all devices of NODE.")
+@click.option("--level", type=click.IntRange(1), metavar="N", help="Add to this level, or remove only this level.")
+@seconds_option(
+    "--timeout", "timeout_s", default=QUERY_TIMEOUT_S, help=f"For the test (default: {QUERY_TIMEOUT_S:g}s)."
+)
+@json_option
+def device(
+    *,
+    node: str | None,
+    agent: str | None,
+    plain: dict[str, str],
+    secret: dict[str, str],
+    remove: bool,
+    level: int | None,
+    timeout_s: float,
+    as_json: bool,
+) -> None:
+    if remove and (agent or not node):
+        raise click.UsageError("--remove requires NODE, and takes no AGENT; --level chooses among its devices")
+    if not agent and (plain or secret or (level and not remove)):
+        raise click.UsageError("to add a device, give NODE and AGENT")
+    if as_json and (agent or remove):
+        raise click.UsageError("--json is only for the list and the test")
+    if not node:
+        _list_devices(as_json)
+    elif agent:
+        secrets = {name: Secret(file) for name, file in secret.items()}
+        added = open_cluster().add_fence_device(node, agent, {**secrets, **plain}, level=level)
+        report(added, summary=f"added {agent} for {node}; test it with `hacore node device {node}`")
+    elif remove:
+        devices = "the devices" if level is None else f"level {level}"
+        report(open_cluster().remove_fence_devices(node, level=level), summary=f"removed {devices} of {node}")
+    else:
+        _test_devices(node, timeout_s, as_json)
 
 
-@fencing.command(short_help="Remove devices.")
-@click.argument("node")
-@click.option("--level", type=click.IntRange(1), metavar="N", help="Remove only this level; later levels move up.")
-def remove(node: str, level: int | None) -> None:
-    """Remove all fence devices of NODE, or those of one level."""
-    removed = open_cluster().remove_fence_devices(node, level=level)
-    devices = "the devices" if level is None else f"level {level}"
-    report(removed, summary=f"removed {devices} of {node}")
+def _list_devices(as_json: bool) -> None:
+    try:
+        shown = mask_secrets(dump(open_cluster().settings().fencing))
+        lines = [
+            wrap(f"{it['agent']} {format_parameters(it['parameters'])}", f"{node}  level {number}  ", "    ")
+            for node, levels in sorted(shown.items())
+            for number, devices in enumerate(levels, 1)
+            for it in devices
+        ]
+        print_answer(shown, lines or ["no fence devices; nodes are fenced by their watchdogs"], as_json)
+    finally:  # a pair must choose its agents before it has a store
+        if not as_json:
+            _list_agents()
 
 
-@click.command(help=OFF_HELP)
-@click.argument("node")
+def _list_agents() -> None:
+    from hacore.admin.machine.fence_devices import find_agents
+
+    reasons = find_agents(VALIDATION_TIMEOUT_S)
+    usable = [agent for agent, reason in reasons.items() if not reason]
+    click.echo()
+    print_paragraph(f"usable agents: {', '.join(usable) or 'none here; install the package fence-agents'}")
+    for reason in sorted(set(reasons.values()) - {""}):
+        print_paragraph(f"not usable: {', '.join(agent for agent in reasons if reasons[agent] == reason)}: {reason}")
+
+
+def _test_devices(node: str, timeout_s: float, as_json: bool) -> None:
+    cluster = open_cluster()
+    levels = mask_secrets(dump(cluster.settings().fencing)).get(node, [])
+    answers, lines = cluster.query_fence_devices(node, timeout_s), []
+    for answer, stored in zip(answers, chain(*levels), strict=False):
+        lines.append(f"level {answer.level}  {answer.agent}  {answer.state}  {answer.duration_s:.1f} s")
+        lines += (wrap(text, "  ") for text in (format_parameters(stored["parameters"]), answer.problem) if text)
+    print_answer(dump(answers), lines, as_json)
+    click.get_current_context().exit(1 if any(answer.problem for answer in answers) else 0)
+
+
+@click.command(help=FENCE_HELP)
+@node_argument
+@click.option("--already-off", is_flag=True, help="Only confirm that NODE is powered off.")
 @yes_option
 @wait_option
 @click.pass_obj
-def fence(directory: Path, node: str, yes: bool, wait_s: float | None) -> None:
+def fence(directory: Path, *, node: str, already_off: bool, yes: bool, wait_s: float | None) -> None:
     try:
         cluster = open_cluster()
         here = ", ".join(cluster.check_fencing(node)) or "no services"
     except StoreUnavailableError:
-        if not load_config(directory).is_pair:
+        if already_off or not load_config(directory).is_pair:
             raise
         _fence_without_store(directory, node, yes=yes)
         return
-    if not yes:
-        click.confirm(f"Everything on {node} will end by force ({here}). Continue?", abort=True)
-    report(cluster.fence(node), wait_s)
+    if already_off and not yes:
+        confirm(f"If {node} is still running, its services will run twice and may corrupt data. Is {node} powered off?")
+    elif not yes:
+        confirm(f"Everything on {node} will end by force ({here}). Continue?")
+    report(cluster.confirm_off(node) if already_off else cluster.fence(node), wait_s)
 
 
 def _fence_without_store(directory: Path, node: str, *, yes: bool) -> None:
     from hacore.admin.api.setup.recover import fence_peer
 
     if not yes:
-        click.confirm(f"The store is down. Switch {node} off, and continue on this machine alone?", abort=True)
-    fence_peer(directory, node, partial(click.echo, err=True))
-    click.echo(f"{node} is off, and this machine has taken over; {node} rejoins when you switch it on")
-
-
-@fencing.command(help=CONFIRM_HELP, short_help="Tell the cluster that a node is off, after you have checked.")
-@click.argument("node")
-@yes_option
-@wait_option
-def confirm(node: str, yes: bool, wait_s: float | None) -> None:
-    cluster = open_cluster()
-    cluster.check_fencing(node)
-    if not yes:
-        warning = f"If {node} is still running, its services will run twice and may corrupt data."
-        click.confirm(f"{warning} Is {node} powered off?", abort=True)
-    report(cluster.confirm_off(node), wait_s)
-
-
-@fencing.command(short_help="Query the status of all devices of a node from this machine.")
-@click.argument("node")
-@click.option("--timeout", "timeout_s", type=float, default=QUERY_TIMEOUT_S, show_default=True, metavar="SECONDS")
-@json_option
-@click.pass_context
-def test(ctx: click.Context, node: str, timeout_s: float, as_json: bool) -> None:
-    """Query the status of all fence devices of NODE from this machine, without switching anything.
-
-    Run this on every node: each can become master, and must then reach the devices of the others. A device that reports
-    off although NODE is running controls another machine.
-
-    \b
-    Exit codes: 0 all devices work; 1 at least one does not; 2 usage error.
-    """
-    devices = open_cluster().query_fence_devices(node, timeout_s)
-    rows = [
-        (f"level {device.level}", device.agent, device.state, f"{device.duration_s:.1f} s", device.problem)
-        for device in devices
-    ]
-    print_answer(dump(devices), format_columns(rows), as_json)
-    ctx.exit(1 if any(device.problem for device in devices) else 0)
+        confirm(f"The store is down. Switch {node} off, and continue on this machine alone?")
+    fence_peer(directory, node, partial(print_paragraph, err=True))
+    print_paragraph(f"{node} is off, and this machine has taken over; {node} rejoins when you switch it on")

@@ -1,4 +1,4 @@
-"""``hacore completion``: complete commands, options, services and nodes in the shell."""
+"""``hacore --completion``: complete commands, options, services and nodes in the shell."""
 
 from __future__ import annotations
 
@@ -30,26 +30,15 @@ complete -F _hacore_completion hacore
 """Replaces click's script, because bash splits its COMP_WORDS at the colon of a service id."""
 
 
-@click.command(short_help="Print the script for shell completion.")
-@click.argument("shell", type=click.Choice(("bash", "zsh", "fish")))
-@click.pass_context
-def completion(ctx: click.Context, shell: str) -> None:
-    """Print a script with which the Tab key completes commands, options, services and nodes.
-
-    \b
-    Examples:
-      eval "$(hacore completion bash)"     in ~/.bashrc
-      eval "$(hacore completion zsh)"      in ~/.zshrc, after compinit
-      hacore completion fish | source      in ~/.config/fish/config.fish
-    """
+def format_script(command: click.Command, shell: str) -> str:
+    """Return the script with which the Tab key completes commands, options, services and nodes."""
     from click.shell_completion import get_completion_class
 
     if shell == "bash":
-        click.echo(BASH_SCRIPT.strip())
-        return
+        return BASH_SCRIPT.strip()
     script = get_completion_class(shell)
     assert script is not None
-    click.echo(script(ctx.find_root().command, {}, "hacore", "_HACORE_COMPLETE").source())
+    return script(command, {}, "hacore", "_HACORE_COMPLETE").source()
 
 
 def complete_service(ctx: click.Context, _: click.Parameter, typed: str) -> list[str]:

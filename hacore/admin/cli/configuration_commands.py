@@ -26,7 +26,7 @@ from hacore.admin.cli.options import (
     restart_option,
     seconds_option,
 )
-from hacore.admin.cli.output import format_columns, print_answer, print_json, print_lines, wrap
+from hacore.admin.cli.output import format_columns, print_answer, print_json, print_lines, print_paragraph, wrap
 from hacore.admin.cli.plan_commands import (
     dump_plan,
     dump_redundancy,
@@ -385,74 +385,53 @@ def remove(id_: str, dry_run: bool) -> None:
     report_change(open_cluster().remove_rule(id_, dry_run=dry_run), f"removed {id_}", dry_run=dry_run)
 
 
-HELP = """Show the documents in the store as they are, and repair invalid parts.
-
-hacore leaves out what it cannot use in a document: an unreadable setting has its default, and a service with an
-unreadable configuration is left alone. `hacore status` lists such parts, with the command that repairs each.
-
-KEY is the document, such as resources. Each PATH is a name or an index in it, from the outside to the inside.
+DOCUMENT_HELP = """Show what the store contains, as JSON, or repair an invalid part of it.
 
 \b
 Examples:
-  hacore document show
-  hacore document show resources proc:web
-  hacore document set resources proc:web max_restart 3
-  hacore document delete settings scheduler
+  hacore cluster document                       list all documents
+  hacore cluster document resources proc:web
+  hacore cluster document resources proc:web max_restart --set 3
+  hacore cluster document settings scheduler --delete
+
+KEY is the document. Each PATH is a name or an index in it, from the outside to the inside.
+
+hacore leaves out what it cannot use in a document: an unreadable setting has its default, and a service with an
+unreadable configuration is left alone. `hacore status` lists such parts, with the command that repairs each. A change
+is refused if it makes another part invalid, or if the other commands would refuse it.
+
+The documents resources, members and manager/status can only be replaced as a whole, not deleted. If the record of a
+service is deleted from manager/status, the service is managed like a new one, on its configured node. Make sure that it
+runs on no other node.
 """
 
-_path_argument = click.argument("path", nargs=-1)
 
-
-@click.group(help=HELP)
-def document() -> None:
-    pass
-
-
-@document.command(short_help="Show a document, or a part of it.")
+@click.command(help=DOCUMENT_HELP)
 @click.argument("key", required=False)
-@_path_argument
+@click.argument("path", nargs=-1)
+@click.option("--set", "value", metavar="VALUE", help="Replace the part by this JSON or text.")
+@click.option("--delete", is_flag=True, help="Delete the part. A deleted setting has its default.")
 @click.option("--secrets", is_flag=True, help="Show environment variables and passwords, too.")
-def show(key: str | None, path: tuple[str, ...], secrets: bool) -> None:
-    """Show the document KEY, or its part at PATH, as JSON. Without KEY, list all documents."""
+def document(*, key: str | None, path: tuple[str, ...], value: str | None, delete: bool, secrets: bool) -> None:
+    if delete and value is not None:
+        raise click.UsageError("give either --set or --delete")
+    if key is None and (delete or value is not None):
+        raise click.UsageError("--set and --delete require KEY")
     documents = open_cluster().documents()
     if key is None:
         print_lines(documents.list_keys())
-    else:
+    elif delete:
+        documents.delete(key, path)
+        click.echo(f"{' '.join((key, *path))}: deleted")
+    elif value is None:
         print_json(documents.read(key, path, secrets=secrets))
-
-
-@document.command("set", short_help="Replace a part of a document.")
-@click.argument("key")
-@_path_argument
-@click.argument("value")
-def set_part(key: str, path: tuple[str, ...], value: str) -> None:
-    """Replace the part of the document KEY at PATH by VALUE: JSON, or text.
-
-    Refused if the document has other invalid parts afterwards than before. Also refused if `hacore set`,
-    `hacore cluster set` or `hacore member` would refuse the same change.
-    """
-    try:
-        parsed = parse_json(value)
-    except (ValueError, RecursionError):
-        parsed = value
-    open_cluster().documents().replace(key, path, parsed)
-    click.echo(f"{' '.join((key, *path))}: replaced")
-
-
-@document.command(short_help="Delete a part of a document.")
-@click.argument("key")
-@_path_argument
-def delete(key: str, path: tuple[str, ...]) -> None:
-    """Delete the part of the document KEY at PATH, or the whole document. A deleted setting has its default.
-
-    The documents resources, members and manager/status can only be replaced, because hacore would forget all services
-    or nodes without them.
-
-    If the record of a service is deleted from manager/status, the service is managed like a new one, on its configured
-    node. Make sure that it runs on no other node.
-    """
-    open_cluster().documents().delete(key, path)
-    click.echo(f"{' '.join((key, *path))}: deleted")
+    else:
+        try:
+            parsed = parse_json(value)
+        except (ValueError, RecursionError):
+            parsed = value
+        documents.replace(key, path, parsed)
+        click.echo(f"{' '.join((key, *path))}: replaced")
 
 
 @click.command()
@@ -461,17 +440,21 @@ def delete(key: str, path: tuple[str, ...]) -> None:
 def repair_store(directory: Path, off: tuple[str, ...]) -> None:
     """Make room in a full etcd, or repair a store on pmxcfs whose files another program has changed.
 
+    \b
+    Example:
+      hacore cluster repair
+
     Run this on one node, and leave hacore running. A store that needs no repair is left alone.
 
-    On etcd, old revisions are dropped, one member after the other is defragmented, and the alarm NOSPACE is ended.
+    On etcd, old versions are dropped, one member after the other is defragmented, and the alarm NOSPACE is ended.
 
-    On pmxcfs, the damaged files are saved on this node, and the newest intact revision is kept. Then the store pauses
+    On pmxcfs, the damaged files are saved on this node, and the newest intact version is kept. Then the store pauses
     for 10 s, in which running daemons restore any newer state that they have confirmed.
     """
     from hacore.admin.api import repairs
 
     conclusion = "the store is not damaged"
     for line in repairs.repair_store(directory, off):
-        click.echo(line)
+        print_paragraph(line)
         conclusion = "in 10 s, run `hacore status`"
     click.echo(conclusion)

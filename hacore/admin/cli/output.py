@@ -138,6 +138,15 @@ def print_lines(lines: Iterable[str]) -> None:
     click.echo("\n".join(lines))
 
 
+def print_paragraph(text: str, *, err: bool = False) -> None:
+    click.echo(wrap(text, "", "  "), err=err)
+
+
+def confirm(question: str) -> None:
+    """Ask a question, and abort the command unless the answer is yes."""
+    click.confirm(wrap(f"{question} [y/N]:"), abort=True, show_default=False, prompt_suffix=" ")
+
+
 def print_json(answer: Any) -> None:
     click.echo(json.dumps(answer, indent=2))
 

@@ -282,7 +282,7 @@ def remove(sid: str, wait_s: float | None, *, stop_first: bool, leave_running: b
 def config(only: str, as_json: bool) -> None:
     """Show the configuration of all services, or of one; `hacore status` shows their current states.
 
-    Environment variables and passwords are hidden; `hacore document show resources --secrets` shows them.
+    Environment variables and passwords are hidden; `hacore cluster document resources --secrets` shows them.
     """
     resources = to_builtins(open_cluster().config(only))
     if as_json:

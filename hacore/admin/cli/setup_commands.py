@@ -34,10 +34,19 @@ from hacore.admin.cli.options import (
     json_option,
     needs_extra,
     preset_option,
+    seconds_option,
     timing_option,
     yes_option,
 )
-from hacore.admin.cli.output import format_columns, print_answer, print_lines, print_warnings
+from hacore.admin.cli.output import (
+    confirm,
+    format_columns,
+    print_answer,
+    print_lines,
+    print_paragraph,
+    print_warnings,
+    wrap,
+)
 from hacore.admin.cli.timing_commands import format_timing_summary
 from hacore.admin.machine.processes import handle_signals
 from hacore.core.documents.schema import PAIR_SIZE, check_node
@@ -47,31 +56,57 @@ if TYPE_CHECKING:
     from hacore.admin.api.setup import Setup
     from hacore.admin.machine.credentials import Rotation
 
-JOIN_HELP = """Make this machine a node of a cluster, or a witness, which runs a member of etcd but no services.
-
-LOGIN, such as root@alpha, is any node of the cluster. This machine gets its certificates and the authority from
-there, over ssh. It then sets up DIR/hacore.toml, etcd and the watchdog's kernel module, runs the doctor, and starts
-hacore. A node runs a member of etcd if `hacore cluster create` was given its address, if etcd has fewer than three, or
-in place of a member that is down. A third machine ends a pair, and a witness can join again as a node.
-
-A witness gets no login and no passwords, so a node must invite it: see `hacore node invite --help`.
-
-Join one machine at a time. The command can be repeated after an interruption. It refuses a machine whose etcd is in
-use. Without LOGIN and --invitation, it uses the existing store that DIR/hacore.toml names: see `hacore init --help`.
+JOIN_HELP = """Make this machine a node of a cluster. Run it as root, on one machine at a time.
 
 \b
 Examples:
   hacore node join root@alpha
-  hacore node join root@alpha --replace      in place of a dead machine of this name, or with a new address
-  hacore node join --replace                 repair this machine's etcd member; its data is kept aside
-  hacore node join --invitation beta.json    without ssh; see `hacore node invite --help`
+  hacore node join root@alpha --replace    in place of a dead machine of this
+                                           name, or with a new address
+  hacore node join --replace               repair this machine's etcd member;
+                                           its data is kept aside
+  hacore node join --invitation beta.json  without ssh, or as a witness
+  hacore node join --endpoint https://10.0.0.9:2379   with an etcd of your own
+
+LOGIN is any node of the cluster. This machine gets its certificates and the authority from there, over ssh. It then
+sets up DIR/hacore.toml, etcd and the watchdog's kernel module, runs the doctor, and starts hacore. The command can be
+repeated after an interruption. It refuses a machine whose etcd is in use.
+
+A node runs a member of etcd if `hacore cluster create` was given its address, if etcd has fewer than three, or in
+place of a member that is down. A third machine ends a pair.
+
+A witness runs a member of etcd but no services. It gets no login and no passwords, so a node must invite it: see
+`hacore node invite --help`. It can later join again as a node.
+
+Without LOGIN and --invitation, the node uses an existing store: the one in DIR/hacore.toml. If that file is missing,
+--endpoint or --engine writes it.
 """
+
+_endpoint_option = click.option(
+    "--endpoint", "endpoints", multiple=True, metavar="URL", help="A member of an existing etcd; repeat for each one."
+)
+_engine_option = click.option(
+    "--engine", type=click.Choice(("etcd", "pmxcfs", "sqlite")), help="The kind of an existing store."
+)
+_name_option = click.option("--name", help="This machine's name in the cluster. Default: its host name.")
+
+
+def _configure_store(directory: Path, name: str | None, engine: str | None, endpoints: Sequence[str]) -> None:
+    """Write hacore.toml for an existing store, unless an earlier attempt has done that."""
+    from hacore.admin.machine.template import ensure_config
+
+    if endpoints and engine not in {None, "etcd"}:
+        raise click.UsageError("--endpoint requires --engine etcd")
+    if path := ensure_config(directory, node=name, endpoints=endpoints, engine=engine or "etcd"):
+        print_step(f"wrote {path}; if a check fails, correct that file and repeat this command")
 
 
 @click.command(help=JOIN_HELP)
 @click.argument("login", required=False)
 @click.option("--invitation", "file", type=click.File("rb"), help="The output of `hacore node invite`; - for stdin.")
-@click.option("--name", help="With LOGIN: this machine's name in the cluster. Default: its host name.")
+@_name_option
+@_endpoint_option
+@_engine_option
 @click.option("--replace", is_flag=True, help="Confirm that no other machine with this name is running.")
 @yes_option
 @click.pass_obj
@@ -81,6 +116,8 @@ def join(
     login: str | None,
     file: BinaryIO | None,
     name: str | None,
+    endpoints: tuple[str, ...],
+    engine: str | None,
     replace: bool,
     yes: bool,
 ) -> None:
@@ -95,67 +132,71 @@ def join(
         )
         from hacore.admin.api.setup.join import join_cluster
         from hacore.admin.api.setup.witness import join_as_witness
-    if login and file:
-        raise click.UsageError("give either LOGIN or --invitation")
-    if name and not login:
-        raise click.UsageError("--name requires LOGIN")
+    store = endpoints or engine
+    if len([source for source in (login, file, store) if source]) > 1:
+        raise click.UsageError("give either LOGIN, or --invitation, or --endpoint and --engine")
+    if name and not (login or store):
+        raise click.UsageError("--name requires LOGIN, --endpoint or --engine")
     invitation = parse_invitation(file, file.name) if file else None
     if replace and not yes and not isinstance(invitation, WitnessInvitation):
         if file and not file.seekable():
             raise click.UsageError("with an invitation from a pipe, confirm --replace with --yes")
-        click.confirm(
-            "If another machine with this name is running, its services will run twice. Continue?", abort=True
-        )
-    if login:
+        confirm("If another machine with this name is running, its services will run twice. Continue?")
+    if store:
+        _configure_store(directory, name, engine, endpoints)
+    elif login:
         invitation = fetch_invitation(login, name or find_host_name())
     elif replace and not file:
         invitation = invite_itself(directory)
     if isinstance(invitation, WitnessInvitation):
         join_as_witness(directory, invitation, print_step, replaces=replace)
-        click.echo("this machine is a witness; it gets its vote from `hacore node invite` on the node")
+        print_paragraph("this machine is a witness; it gets its vote from `hacore node invite` on the node")
         return
     print_setup(join_cluster(directory, invitation, replaces=replace, report=print_step))
 
 
 def print_step(step: str) -> None:
-    click.echo(step, err=True)
+    print_paragraph(step, err=True)
 
 
 def print_setup(setup: Setup, next_step: str = "run `hacore node join` on the next one, or invite a witness") -> None:
     print_warnings(setup.warnings)
     click.echo(f"{setup.node} is online" if setup.node else "this machine is a witness")
     if setup.etcd_members:
-        click.echo(f"etcd runs on {', '.join(setup.etcd_members)}")
+        print_paragraph(f"etcd runs on {', '.join(setup.etcd_members)}")
     if setup.lacks_machines:
-        click.echo(f"the cluster cannot survive the loss of a machine yet; {next_step}")
-
-
-MEMBER_HELP = """Add nodes to the running cluster, remove them, or replace their machines.
-
-`hacore node join` adds or replaces a node by itself, and also sets up its machine.
-
-\b
-Examples:
-  hacore node add delta        then start hacore on delta
-  hacore node remove gamma     first move its services away and stop hacore on gamma
-  hacore member replace beta     on the new machine, when the old one is off
-"""
-
-
-@click.group(help=MEMBER_HELP)
-def member() -> None:
-    pass
+        print_paragraph(f"the cluster cannot survive the loss of a machine yet; {next_step}")
 
 
 @click.command()
 @click.argument("node")
-def add(node: str) -> None:
-    """Add NODE to the cluster. Start hacore on it afterwards.
+@click.option("--replace", is_flag=True, help="Make this machine NODE, and confirm that the old one is powered off.")
+@yes_option
+def add(node: str, replace: bool, yes: bool) -> None:
+    """Add NODE, whose machine is set up already, and start hacore on it afterwards. For an empty machine, run
+    `hacore node join` there instead.
+
+    \b
+    Examples:
+      hacore node add delta
+      hacore node add beta --replace    on the new beta, when the old one is off
 
     On pmxcfs, join the Proxmox VE cluster first. corosync's timeouts grow with each node, and this command refuses a
     timing that has become too short for them.
+
+    A node belongs to one machine, so that a clone cannot run its services a second time. Run --replace as root on a new
+    machine, or after replacing a mainboard or a network card; a reboot does not need it. It is refused while the old
+    machine reports to the cluster. If that machine is running but cut off, its services will run twice and may corrupt
+    data.
     """
-    print_membership(open_cluster().add_member(node))
+    cluster = open_cluster()
+    if not replace:
+        print_membership(cluster.add_member(node))
+        return
+    cluster.check_member(node)
+    if not yes:
+        confirm(f"If the old {node} is still running, its services will run twice. Is it off?")
+    print_paragraph(f"{node} belongs to this machine: {cluster.replace_member(node)}")
 
 
 @click.command()
@@ -173,6 +214,11 @@ def add(node: str) -> None:
 def remove(directory: Path, *, node: str, stolen: bool, via: str, yes: bool) -> None:
     """Remove NODE, or a witness, from the cluster. This is refused while services may run on it.
 
+    \b
+    Examples:
+      hacore node remove gamma            first drain gamma, and stop hacore there
+      hacore node remove gamma --stolen
+
     Its etcd member is removed, too, so stop that first. Two nodes that remain without a witness become a pair: see
     docs/howto/change-shape.md.
 
@@ -188,31 +234,12 @@ def remove(directory: Path, *, node: str, stolen: bool, via: str, yes: bool) -> 
     removal = StolenMachineRemoval(directory, node, via, print_step)
     print_step(f"these machines get the new keys: {', '.join(removal.remaining)}")
     if not yes:
-        click.confirm(f"Do you trust them all, and can {node} no longer log in to them?", abort=True)
+        confirm(f"Do you trust them all, and can {node} no longer log in to them?")
     print_membership(removal.run())
-    click.echo(
+    print_paragraph(
         f"{node} is shut out. Now change the passwords of services, fence devices and notifications, "
         "check `hacore export` for changes by the thief, and make a new backup."
     )
-
-
-@member.command(short_help="Make this machine NODE, in place of one that is off.")
-@click.argument("node")
-@yes_option
-def replace(node: str, yes: bool) -> None:
-    """Make this machine NODE, and confirm that the machine that was NODE is powered off.
-
-    A node belongs to one machine, so that a clone cannot run its services a second time. Run this as root on a new
-    machine, or after replacing a mainboard or a network card. A reboot needs no confirmation.
-
-    This is refused while the old machine writes heartbeats. If that machine is running but cut off, its services will
-    run twice and may corrupt data.
-    """
-    cluster = open_cluster()
-    cluster.check_member(node)
-    if not yes:
-        click.confirm(f"If the old {node} is still running, its services will run twice. Is it off?", abort=True)
-    click.echo(f"{node} belongs to this machine: {cluster.replace_member(node)}")
 
 
 @click.command()
@@ -223,17 +250,18 @@ def replace(node: str, yes: bool) -> None:
 def invite(directory: Path, name: str, addresses: tuple[IPv4Address | IPv6Address, ...], witness: bool) -> None:
     """Print the keys with which the machine NAME can join. List all its IP addresses.
 
-    Run this on any node. `hacore node join LOGIN` does so over ssh. An invitation is a master key: it gives root on all
+    \b
+    Examples:
+      hacore node invite beta 10.0.0.2 > beta.json
+      hacore node invite gamma 10.0.0.3 --witness |
+          ssh root@gamma hacore node join --invitation -
+
+    Run this on any node. `hacore node join LOGIN` does so over ssh. An invitation gives root on all
     nodes, can be used again, and does not expire for years. So delete it after use. A file gets the mode 600.
 
     A witness gets only the key of its etcd member, which you must keep as secret. This command then waits for that
     member, and gives it its vote. If you carry a file there, repeat this command afterwards. The witness takes the
     place of one with this name that does not answer, or else the vote of a node that is down.
-
-    \b
-    Examples:
-      hacore node invite beta 10.0.0.2 > beta.json
-      hacore node invite gamma 10.0.0.3 --witness | ssh root@gamma hacore node join --invitation -
     """
     with needs_extra("tls"):
         from hacore.admin.api.setup.invitation import format_invitation, invite
@@ -253,31 +281,34 @@ def invite(directory: Path, name: str, addresses: tuple[IPv4Address | IPv6Addres
 
 def print_membership(membership: Membership) -> None:
     print_warnings(membership.warnings)
-    click.echo(f"cluster nodes: {', '.join(membership.nodes)}")
+    print_paragraph(f"cluster nodes: {', '.join(membership.nodes)}")
 
 
 CREATE_HELP = """\
 Create a cluster, with this machine as its first node. Run `hacore node join` on the other machines afterwards.
+
+\b
+Examples:
+  hacore cluster create --node alpha=10.0.0.1 --node beta=10.0.0.2 \\
+      --node gamma=10.0.0.3
+  hacore cluster create --node alpha=10.0.0.1 --node beta=10.0.0.2 --witness
+  hacore cluster create --node alpha=10.0.0.1 --node beta=10.0.0.2 \\
+      --pair devices.toml
+  hacore cluster create --engine pmxcfs --node pve1 --node pve2 --node pve3
 
 With addresses, this sets up everything: certificates, etcd and its users, DIR/hacore.toml, and the watchdog's kernel
 module. Then it runs the doctor, and starts hacore. Each node with an address runs a member of etcd, so give addresses
 to three or five nodes. Two nodes need --witness or --pair. The command can be repeated after an interruption. It
 refuses a machine whose etcd is in use.
 
-Without addresses, it only writes the nodes and the timing to the existing store that DIR/hacore.toml names: see
-`hacore init --help`. It refuses an etcd without TLS or users, unless hacore.toml accepts that risk. On pmxcfs, it
-derives the timing from corosync's timeouts, and refuses one that is too short for them.
+Without addresses, it only writes the nodes and the timing to an existing store: the one in DIR/hacore.toml. If that
+file is missing, --endpoint or --engine writes it. Then run `hacore node join` on each node, including this one. An etcd
+without TLS or users is refused, unless hacore.toml accepts that risk. On pmxcfs, the timing follows from corosync's
+timeouts, and one that is too short for them is refused.
 
 On etcd, services survive a network outage of 8 s by default, and a failover takes at most 26 s. A switch that reboots
 and cuts all nodes off for longer can kill all services and reset their nodes. Use a redundant network, or --preset
 switch-reboot, which allows 60 s, with failovers of up to 78 s. `hacore cluster timing` compares the presets.
-
-\b
-Examples:
-  hacore cluster create --node alpha=10.0.0.1 --node beta=10.0.0.2 --node gamma=10.0.0.3
-  hacore cluster create --node alpha=10.0.0.1 --node beta=10.0.0.2 --witness --preset fast
-  hacore cluster create --node alpha=10.0.0.1 --node beta=10.0.0.2 --pair devices.toml
-  hacore cluster create --node pve1 --node pve2 --node pve3           in an existing store
 """
 
 
@@ -312,13 +343,35 @@ def parse_nodes(_: click.Context, __: click.Parameter, values: Sequence[str]) ->
 )
 @preset_option
 @timing_option
+@_endpoint_option
+@_engine_option
+@_name_option
 @click.pass_obj
 def create(
-    directory: Path, *, nodes: list[tuple[str, str]], witness: bool, pair_file: Path | None, timing: dict[str, Any]
+    directory: Path,
+    *,
+    nodes: list[tuple[str, str]],
+    witness: bool,
+    pair_file: Path | None,
+    timing: dict[str, Any],
+    endpoints: tuple[str, ...],
+    engine: str | None,
+    name: str | None,
 ) -> None:
+    from hacore.admin.machine.template import find_host_name
+
+    sets_up_etcd = pair_file or any(address for _, address in nodes)
+    if endpoints or engine:
+        if sets_up_etcd or witness:
+            raise click.UsageError("an existing store takes no addresses in --node, no --witness and no --pair")
+        if not name and find_host_name() not in dict(nodes):
+            raise click.UsageError(f"no --node has the host name {find_host_name()}; name this machine with --name")
+        _configure_store(directory, name, engine, endpoints)
+    elif name:
+        raise click.UsageError("--name requires --endpoint or --engine")
     if witness and pair_file:
         raise click.UsageError("give either --witness or --pair")
-    if pair_file or any(address for _, address in nodes):
+    if sets_up_etcd:
         with needs_extra("tls"):
             from hacore.admin.api.setup.create import create_first_node
         if len(nodes) == PAIR_SIZE and not (witness or pair_file):
@@ -332,34 +385,27 @@ def create(
     print_lines(format_timing_summary(directory))
 
 
-INIT_HELP = """Write DIR/hacore.toml, the configuration of this machine: its node name, store and watchdog.
-
-`hacore cluster create` and `hacore node join` do this by themselves, unless you use an existing etcd or pmxcfs.
-
-An existing file is not overwritten. Review the new file, then run `hacore doctor`. NAME defaults to the host name. This
-machine's own etcd member is written first, so you can run the same command on all machines.
-
-With --tls, make certificates and passwords for etcd and hacore instead, on one machine for all nodes. The result is one
-archive per node in DIR/authority, and the commands that install them are printed. Certificates are valid for two years;
-`hacore doctor` warns 60 days before they expire. To renew them, use --rotate. Nothing has to be stopped:
-
-\b
-  --rotate certificates        new certificates of the same authority. etcd and hacore use them
-                               as soon as they are installed.
-  --rotate new-authority       the same from a new authority. The old one remains valid.
-  --rotate drop-old-authority  the old authority is no longer trusted. Run this after the new
-                               certificates are installed and etcd has been restarted on all nodes.
+CERTIFICATES_HELP = """Renew the certificates of all nodes, or make the first ones for an etcd that you set up yourself.
 
 \b
 Examples:
-  hacore -C /etc/hacore init --tls --node alpha=10.0.0.1 --node beta=10.0.0.2 --node gamma=10.0.0.3
-  hacore -C /etc/hacore init --endpoint https://10.0.0.1:2379 --endpoint https://10.0.0.2:2379 \\
-         --endpoint https://10.0.0.3:2379
-  hacore -C /etc/hacore init --engine pmxcfs
+  hacore cluster certificates --rotate certificates
+  hacore cluster certificates --node alpha=10.0.0.1 --node beta=10.0.0.2
+
+Run this on one machine for all nodes. The result is one archive per node in DIR/authority, and the commands that
+install them are printed. Certificates are valid for two years; `hacore status` warns 60 days before they expire.
+Nothing has to be stopped for --rotate:
+
+\b
+  certificates        New certificates of the same authority. etcd and hacore
+                      use them as soon as they are installed.
+  new-authority       The same from a new authority. The old one stays valid.
+  drop-old-authority  The old authority is no longer trusted. Run this after
+                      the new certificates are installed, and etcd has been
+                      restarted on all nodes.
 """
 
 HOST_NAME = re.compile(r"[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?")
-ENGINES = ("etcd", "pmxcfs", "sqlite")
 ROTATIONS = ("certificates", "new-authority", "drop-old-authority")
 
 
@@ -383,47 +429,20 @@ def _is_host(text: str) -> bool:
     return True
 
 
-@click.command(help=INIT_HELP)
-@click.argument("node", metavar="[NAME]", required=False)
-@click.option("--engine", type=click.Choice(ENGINES), default="etcd", show_default=True, help="The store to use.")
-@click.option("--endpoint", "endpoints", multiple=True, metavar="URL", help="URL of an etcd member; repeatable.")
-@click.option("--tls", is_flag=True, help="Make certificates and passwords for all nodes.")
+@click.command(help=CERTIFICATES_HELP)
+@click.option("--rotate", "rotation", type=click.Choice(ROTATIONS), help="Renew the certificates of all nodes.")
 @click.option(
     "--node",
     "nodes",
     multiple=True,
     metavar="NAME=ADDRESS[,ADDRESS...]",
     callback=_parse_node_addresses,
-    help="With --tls: a node, with its IP addresses and DNS names; repeatable.",
+    help="Make certificates and passwords for this node, with its IP addresses and DNS names; repeat for each one.",
 )
-@click.option("--rotate", type=click.Choice(ROTATIONS), help="With --tls: renew the certificates of all nodes.")
 @click.pass_obj
-def init(
-    directory: Path,
-    *,
-    node: str | None,
-    engine: str,
-    endpoints: tuple[str, ...],
-    tls: bool,
-    nodes: dict[str, list[str]],
-    rotate: Rotation | None,
-) -> None:
-    from hacore.admin.machine.template import format_config, write_config
-
-    if tls:
-        _make_credentials(directory, nodes, rotate)
-        return
-    if nodes or rotate:
-        raise click.UsageError("--node and --rotate require --tls")
-    if endpoints and engine != "etcd":
-        raise click.UsageError("--endpoint requires --engine etcd")
-    path = write_config(directory, format_config(directory, node=node, endpoints=endpoints, engine=engine))
-    click.echo(f"wrote {path}; review it, then run `hacore -C {directory} doctor`")
-
-
-def _make_credentials(directory: Path, nodes: dict[str, list[str]], rotation: Rotation | None) -> None:
+def certificates(directory: Path, nodes: dict[str, list[str]], rotation: Rotation | None) -> None:
     if bool(nodes) == bool(rotation):
-        raise click.UsageError("--tls requires either --node NAME=ADDRESS for each node, or --rotate")
+        raise click.UsageError("give either --rotate, or --node NAME=ADDRESS for each node")
     with needs_extra("tls"):
         from hacore.admin.api.setup.invitation import rotate_certificates
         from hacore.admin.machine.credentials import create_credentials
@@ -439,37 +458,38 @@ def _make_credentials(directory: Path, nodes: dict[str, list[str]], rotation: Ro
     if not rotation:
         click.echo("then give etcd these certificates and its users: docs/etcd.md")
     elif rotation != "certificates":
-        click.echo("then restart etcd, on one node after the other, because it reads ca.pem only when it starts:")
+        click.echo("then restart etcd, one node at a time, so that it reads the new ca.pem:")
         for node in made.names:
             click.echo(f"  ssh root@{node} 'systemctl restart etcd && hacore -C {made.home.parent} doctor'")
 
 
 UPDATE_HELP = """Run COMMAND, such as a package update, on this machine (NODE) while its services keep running.
 
-The update is refused unless the store answers, a master is elected, no service of NODE is moving or in state error, and
-no other node is being updated. The master then freezes the node's services, and the LRM releases its watchdog and
-exits. After COMMAND, all daemons of hacore restart with the installed version, and the services are managed again.
-Finally, the command checks that the node has returned to its previous state.
+\b
+Examples:
+  hacore node update alpha -- timeout 300 apt-get -y upgrade
+  hacore node update --rolling --via "ssh root@{node}" -- \\
+      timeout 300 apt-get -y upgrade
+  hacore node update alpha --clear      after an interrupted update
 
-While COMMAND runs, the services of NODE are neither monitored nor recovered. So it must not prompt, and must finish in
-time (`timeout 300 apt-get -y ...`). If `hacore node update` itself is killed, the LRM restarts immediately while
-COMMAND continues.
+While COMMAND runs, the services of NODE are neither monitored nor recovered, and its watchdog is closed. So COMMAND
+must not prompt, and must finish in time. Afterwards, hacore restarts with the installed version, manages the services
+again, and checks that the node has returned to its previous state. If this command itself is killed, hacore takes the
+services back immediately while COMMAND continues.
 
---installed runs no command, and only restarts the daemons in this way. The Debian package does that after its upgrade.
-It waits up to 45 s for a refusal to end, and does nothing if hacore is not running.
+For an update that needs a reboot, move the services away instead: `hacore node drain NODE`.
+
+The update is refused unless the cluster works, no service of NODE is moving or has failed, and no other node is being
+updated.
+
+--installed runs no command, and only restarts hacore in this way. The Debian package does that after its upgrade. It
+waits up to 45 s for a refusal to end, and does nothing if hacore is not running.
 
 --rolling updates all nodes one by one and stops at the first problem. --via is the command prefix that reaches a node;
 {node} stands for its name. Without --via, all nodes must run on this machine.
 
-\b
-Examples:
-  hacore node update alpha -- timeout 300 apt-get -y upgrade
-  hacore node update --rolling --via "ssh root@{node}" -- timeout 300 apt-get -y upgrade
-  hacore node update alpha --clear      clear the marker of an interrupted update
-
-\b
 Exit codes: 0 done; 1 refused, nothing was changed; 2 usage error; 3 the update started but did not finish cleanly
-  (COMMAND failed, or the node is not back to its previous state).
+(COMMAND failed, or the node is not back to its previous state).
 """
 
 
@@ -510,7 +530,7 @@ def update(
         )
     elif rolling:
         nodes = update_all_nodes(directory, command, via)
-        click.echo(f"updated: {', '.join(nodes)}")
+        print_paragraph(f"updated: {', '.join(nodes)}")
     elif via:
         raise click.UsageError("--via requires --rolling")
     else:
@@ -518,107 +538,87 @@ def update(
         update_node(directory, node, command, print_step)
 
 
-WATCHDOG_HELP = """Show and test this machine's watchdogs, which reset it if hacore fails.
-
-hacore.toml selects one of them: `device = "/dev/watchdog0"` in its section `[watchdog]`, or "auto". Without this
-section the nodes have emulated watchdogs, as in a local cluster of `hacore local up`.
-
-\b
-Exit codes: 0 the watchdog can be used; 1 it cannot, and one line gives the reason; 2 usage error.
-"""
-
-
-STATUS_HELP = """Show all watchdogs of this machine, and which one hacore uses, or would use.
-
-"auto" prefers a watchdog that `hacore watchdog test --reset` has seen to reset this machine, then hardware, then
-softdog. If there is no watchdog, this names the modules that would drive one here.
-
-\b
-Example:
-  hacore watchdog status
-"""
-
-
-TEST_HELP = """Test a watchdog: open it, set its timeout and read it back, feed it, close it.
-
-DEVICE is by default the one that hacore uses according to `hacore watchdog status`. The machine is not affected, unless
-this command is killed (SIGKILL) during the few seconds that it takes: the watchdog then resets the machine.
-
-With --reset the watchdog is not fed, so that it resets the machine, without stopping anything. Ctrl-C before that
-closes it. Only this proves that a watchdog works. The result is on disk: `hacore watchdog status` shows it after the
-reset, and hacore does not use a watchdog that has failed.
+WATCHDOG_HELP = """Show or test this machine's watchdogs, which reset it if hacore fails.
 
 \b
 Examples:
-  hacore watchdog test
-  hacore watchdog test /dev/watchdog1 --timeout 30
-  hacore watchdog test --reset --yes
+  hacore node watchdog           all watchdogs, and which one hacore uses
+  hacore node watchdog --test    open, feed and close that one
+  hacore node watchdog /dev/watchdog1 --reset
+
+hacore.toml selects a watchdog in its section [watchdog]: a device, or "auto". "auto" prefers one that --reset has seen
+to reset this machine, then hardware, then softdog. If there is none, this command names the modules that may drive one.
+
+--test does not affect the machine, unless the command is killed (SIGKILL) during the few seconds that it takes: the
+watchdog then resets the machine.
+
+With --reset the watchdog is not fed, so that it resets the machine, without stopping anything. Ctrl-C before that
+closes it. Only this proves that a watchdog works. The result is shown after the next boot, and hacore does not use a
+watchdog that has failed.
+
+Exit codes: 0 the watchdog can be used; 1 it cannot, for the reason printed; 2 usage error.
 """
 
 
-@click.group("watchdog", help=WATCHDOG_HELP)
-def watchdog() -> None:
-    pass
-
-
-@watchdog.command(help=STATUS_HELP, short_help="Show all watchdogs, and which one is used.")
-@click.pass_obj
-def status(directory: Path) -> None:
-    report = read_watchdog_status(directory)
-    print_lines(_format_report(report))
-    if report.problem:
-        raise click.ClickException(report.problem)
-
-
-def _format_report(report: WatchdogStatus) -> Iterator[str]:
-    if report.devices:
-        rows = [("device", "identity", "driver", "timeout", "takes", "state", "nowayout", "held by", "last test")]
-        yield from format_columns(rows + [_format_device(info, report.held_by[info.path]) for info in report.devices])
-        yield ""
-    used = report.uses or "none of them"
-    yield f"hacore uses {used}: {report.why}"
-    if report.uses and not report.tested and not report.problem:
-        yield f"Only a reset proves that it works: {RESET_TEST_COMMAND}"
-    if report.warning:
-        yield f"WARNING: {report.warning}"
-    if not report.devices or report.warning:
-        yield f"Modules that may drive a watchdog here: {', '.join(report.modules)}"
-
-
-def _format_device(device: WatchdogInfo, held_by: list[str]) -> tuple[str, ...]:
-    least_s = device.min_timeout_s or 1
-    most = f"{device.max_timeout_s} s" if device.max_timeout_s else "any"
-    return (
-        str(device.path),
-        _format_value(device.identity),
-        _format_value(device.driver),
-        "?" if device.timeout_s is None else f"{device.timeout_s} s",
-        f"{least_s} s to {most}",
-        {None: "?", True: "armed", False: "disarmed"}[device.active],
-        {None: "?", True: "yes", False: "no"}[device.nowayout],
-        ", ".join(held_by) or "no process",
-        str(device.reset_test or NEVER_TESTED),
-    )
-
-
-@watchdog.command(help=TEST_HELP, short_help="Open, feed and close a watchdog, or let it reset the machine.")
+@click.command(help=WATCHDOG_HELP)
 @click.argument("device", required=False, type=click.Path(path_type=Path))
-@click.option(
-    "--timeout", "timeout_s", type=click.IntRange(1), help="Seconds; default: the cluster's hardware_s, or 10."
-)
+@click.option("--test", is_flag=True, help="Open DEVICE, feed it and close it. Default: the one that hacore uses.")
 @click.option("--reset", is_flag=True, help="Let it reset this machine.")
-@click.option("--yes", is_flag=True, help="Do not ask before a reset.")
+@seconds_option("--timeout", "timeout_s", help="The watchdog's timeout in a test. Default: the cluster's, or 10s.")
+@yes_option
 @json_option
 @click.pass_obj
-def test(directory: Path, *, device: Path | None, timeout_s: int | None, reset: bool, yes: bool, as_json: bool) -> None:
+def watchdog(
+    directory: Path, *, device: Path | None, test: bool, reset: bool, timeout_s: float | None, yes: bool, as_json: bool
+) -> None:
+    if not (test or reset):
+        if device or as_json or timeout_s is not None:
+            raise click.UsageError("DEVICE, --timeout and --json require --test or --reset")
+        report = read_watchdog_status(directory)
+        print_lines(_format_report(report))
+        if report.problem:
+            raise click.ClickException(report.problem)
+        return
+    if timeout_s is not None and (timeout_s < 1 or timeout_s % 1):
+        raise click.UsageError("--timeout must be a whole number of seconds, at least 1s")
     device, seconds = plan_test(directory, device, timeout_s)
     if reset and not yes:
-        click.confirm(f"Reset {socket.gethostname()} in {seconds:g} s, without stopping anything?", abort=True)
+        confirm(f"Reset {socket.gethostname()} in {seconds:g} s, without stopping anything?")
     with handle_signals((signal.SIGTERM, signal.SIGHUP, signal.SIGINT), lambda _: sys.exit(1)):  # closes the watchdog
         if reset:
             run_reset_test(device, seconds, print_step)
         seen = asdict(run_feed_test(device, seconds))
     print_answer(seen, format_columns((key, _format_value(value)) for key, value in seen.items()), as_json)
+
+
+def _format_report(report: WatchdogStatus) -> Iterator[str]:
+    used = report.uses or "no watchdog device"
+    yield wrap(f"hacore uses {used}: {report.why}", "", "  ")
+    if report.uses and not report.tested and not report.problem:
+        yield f"Only a reset proves that it works: {RESET_TEST_COMMAND}"
+    if report.warning:
+        yield wrap(report.warning, "WARNING: ", "  ")
+    if not report.devices or report.warning:
+        yield wrap(f"Modules that may drive a watchdog here: {', '.join(report.modules)}", "", "  ")
+    for device in report.devices:
+        yield f"\n{device.path}"
+        for name, value in _describe_device(device, report.held_by[device.path]).items():
+            yield wrap(_format_value(value), f"  {name:11}")
+
+
+def _describe_device(device: WatchdogInfo, held_by: list[str]) -> dict[str, object]:
+    least_s = device.min_timeout_s or 1
+    most = f"{device.max_timeout_s} s" if device.max_timeout_s else "any"
+    return {
+        "identity": device.identity or None,
+        "driver": device.driver or None,
+        "last test": device.reset_test or NEVER_TESTED,
+        "timeout": None if device.timeout_s is None else f"{device.timeout_s} s",
+        "accepts": f"{least_s} s to {most}",
+        "state": {None: None, True: "armed", False: "disarmed"}[device.active],
+        "nowayout": {None: None, True: "yes", False: "no"}[device.nowayout],
+        "held by": held_by or "no process",
+    }
 
 
 def _format_value(value: object) -> str:

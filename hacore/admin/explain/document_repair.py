@@ -39,12 +39,12 @@ def advise_repair(snapshot: Snapshot, part: InvalidPart) -> str:
     only_operators_know = is_service or path[-1:] == ("state",) or (not path and part.key in NEVER_DELETED)
     if only_operators_know or not _can_delete(part.key, document, path):
         return format_set_command(part.key, path)
-    return f"hacore document delete {shlex.join((part.key, *path))}"
+    return f"hacore cluster document {shlex.join((part.key, *path))} --delete"
 
 
 def format_set_command(key: str, path: tuple[str, ...]) -> str:
     """Return the command that replaces a part."""
-    return f"hacore document set {shlex.join((key, *path))} VALUE"
+    return f"hacore cluster document {shlex.join((key, *path))} --set VALUE"
 
 
 def _can_delete(key: str, document: JSON, path: tuple[str, ...]) -> bool:

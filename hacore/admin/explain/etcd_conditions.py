@@ -20,7 +20,9 @@ from hacore.core.evidence.observations import EtcdHealth, EtcdMemberHealth
 FAULT_TOLERANT_ETCD_MEMBERS = 3
 """The fewest members of etcd that keep their quorum without one of them."""
 EXPIRY_WARNING_DAYS = 60
-RENEWAL_ADVICE = "renew it, on a machine with the certificate authority: hacore init --tls --rotate certificates"
+RENEWAL_ADVICE = (
+    "renew it, on a machine with the certificate authority: hacore cluster certificates --rotate certificates"
+)
 CLOCK_OR_RENEWAL_ADVICE = (
     f"check this machine's clock with `timedatectl`; if the certificate is at fault, {RENEWAL_ADVICE}"
 )

@@ -131,21 +131,22 @@ def _describe_fencing(view: ClusterView, name: str, node: NodeStatus) -> Conditi
         cause = f"only {' and '.join(lock.peers)} can determine whether its services have ended, and none is online"
     if lock.grace_s and not view.is_pair:
         outlook = f"its services are recovered {lock.grace_s:g} s later than usual"
-    remedy = f"switch {' or '.join(lock.peers)} on, or check that {name} is off and run `hacore fencing confirm {name}`"
+    confirm = f"check that {name} is off and run `hacore node fence {name} --already-off`"
+    remedy = f"switch {' or '.join(lock.peers)} on, or {confirm}"
     return Condition(WarningCode.NODE_FENCING, name, problem, remedy, cause=cause, outlook=outlook)
 
 
 def _check_watchdog(view: ClusterView, name: str) -> Iterator[Condition]:
     if view.nodes[name].member and SOFTDOG_REPORT.read(view.snapshot, name):
         problem = f"{name} lacks its hardware watchdog, and uses softdog, which cannot reset a kernel that hangs"
-        remedy = "see `hacore watchdog status` there; load the driver or name a device, then `systemctl reload hacore`"
+        remedy = "see `hacore node watchdog` there; load the driver or name a device, then `systemctl reload hacore`"
         yield Condition(WarningCode.WATCHDOG_FALLBACK, name, problem, remedy)
 
 
 def _check_pair(view: ClusterView, name: str) -> Iterator[Condition]:
     if view.is_pair and view.nodes[name].member and not settings_of(view.snapshot).fencing.get(name):
         problem = f"{name} has no fence device, so the other node of the pair cannot take over by itself"
-        yield Condition(WarningCode.PAIR_WITHOUT_FENCE_DEVICE, name, problem, "see `hacore fencing add --help`")
+        yield Condition(WarningCode.PAIR_WITHOUT_FENCE_DEVICE, name, problem, "see `hacore node device --help`")
 
 
 def check_crash_coverage(snapshot: Snapshot) -> Iterator[Condition]:
@@ -171,7 +172,7 @@ def describe_failing_device(node: str, observers: str, error: str, *, is_pair: b
     effect = "there is no takeover" if is_pair else "a failover waits for the watchdog"
     problem = f"a fence device of {node} fails on {observers}"
     outlook = f"without a working one, {effect}"
-    remedy = f"fix the device or its settings, and run `hacore fencing test {node}` there"
+    remedy = f"fix the device or its settings, and run `hacore node device {node}` there"
     return Condition(WarningCode.FENCE_DEVICE_FAILED, node, problem, remedy, cause=error, outlook=outlook)
 
 

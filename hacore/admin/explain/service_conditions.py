@@ -204,7 +204,7 @@ def _is_faulty(view: ClusterView, node: str) -> bool:
 
 def _advise_thaw(view: ClusterView, node: str, *, is_away: bool) -> str:
     """Return what ends the freeze of a service whose LRM cannot do that; "" if it can."""
-    confirm = f"run `hacore fencing confirm {node}`"
+    confirm = f"run `hacore node fence {node} --already-off`"
     if is_away:
         return f"if {node} is powered off, {confirm}"
     if _is_faulty(view, node):
@@ -235,7 +235,7 @@ def _describe_absent_node(view: ClusterView, sid: str, service: ServiceStatus) -
         name = node or "its node"
         cause = f"{name} is not a node of this cluster"
         return Condition(WarningCode.NO_SUITABLE_NODE, sid, f"{sid} is not started", f"run {add_again}", cause=cause)
-    command = f"`hacore fencing confirm {node}`" if service.followed else add_again
+    command = f"`hacore node fence {node} --already-off`" if service.followed else add_again
     problem = f"{sid} waits for {node}, where it may already run"
     return Condition(WarningCode.WAITS_FOR_NODE, sid, problem, f"if {node} is off, run {command}")
 
@@ -307,7 +307,8 @@ def _find_other_instance(sid: str, node: str, reports: Mapping[str, str]) -> Con
         remedy = "see the log of hacore there"
     elif missing:
         cause = f"{', '.join(missing)} has not reported yet whether it runs there"
-        remedy = f"if that lasts, repair {missing[0]}, or power it off and run `hacore fencing confirm {missing[0]}`"
+        confirm = f"power it off and run `hacore node fence {missing[0]} --already-off`"
+        remedy = f"if that lasts, repair {missing[0]}, or {confirm}"
     else:
         return None
     return Condition(WarningCode.MAY_RUN_ELSEWHERE, sid, f"{sid} is not started on {node}", remedy, cause=cause)
@@ -389,7 +390,7 @@ def check_side_effects(view: ClusterView) -> Iterator[Condition]:
         options = shlex.join(word for name in (*view.resources[sid].holds, *names) for word in ("--holds", name))
         remedy = f"{found.advice}; if it belongs to {sid}, run `hacore set {sid} {options}`"
         if not view.is_online(node):
-            remedy += f"; if {node} is powered off, run `hacore fencing confirm {node}`"
+            remedy += f"; if {node} is powered off, run `hacore node fence {node} --already-off`"
         yield Condition(WarningCode.SIDE_EFFECT, sid, problem, remedy, cause=found.describe(sid))
 
 

@@ -20,7 +20,7 @@ from hacore.linux.clock import now_s
 from hacore.node import fence_agents
 
 METADATA_TIMEOUT_S = 20.0
-WATCHDOG_ADVICE = "rely on hacore's watchdog, or add a device that switches power with `hacore fencing add`"
+WATCHDOG_ADVICE = "rely on hacore's watchdog, or add a device that switches power with `hacore node device`"
 AGENTS_WITHOUT_POWER = re.compile(
     r"fence_(scsi|mpath|kdump|watchdog|brocade|sanbox2|ifmib|cisco_mds|compute|heuristics_.*)"
 )
@@ -127,15 +127,15 @@ def _translate_device(cib: Cib, primitive: Primitive, users: list[str]) -> dict[
     targets = {node: plugs[node.lower()] or node for node in cib.nodes if node.lower() in plugs}
     has_one_machine = agent in BMC_AGENTS or AGENTS_WITHOUT_PLUG.fullmatch(agent)
     if has_one_machine and not {"ip", "ipaddr", "plug", "port"} & parameters.keys():
-        raise UntranslatableError("fencing", "it has no address of its own", "add it with `hacore fencing add`")
+        raise UntranslatableError("fencing", "it has no address of its own", "add it with `hacore node device`")
     is_fixed = has_one_machine or argument == "none" or {"plug", "port", argument} & parameters.keys()
     if not targets or (is_fixed and len(plugs) > 1):
-        advice = "give it a pcmk_host_list with only that node, or a pcmk_host_map; or run `hacore fencing add`"
+        advice = "give it a pcmk_host_list with only that node, or a pcmk_host_map; or run `hacore node device`"
         raise UntranslatableError("fencing", "the CIB does not show which node it switches", advice)
     by_node = {node: parameters if is_fixed else {**parameters, argument: plug} for node, plug in targets.items()}
     for values in by_node.values():
         _check_parameters(agent, values)
-    text = "a fenced node stays off, and the device is no resource with operations; try it with `hacore fencing test`"
+    text = "a fenced node stays off, and the device is no resource with operations; try it with `hacore node device`"
     if left_out := sorted(dropped - {"pcmk_host_list", "pcmk_host_map", "pcmk_host_argument", "pcmk_host_check"}):
         text += f". Left out: {', '.join(left_out)}"
     primitive.element.is_judged, tables = True, {}

@@ -348,4 +348,4 @@ def _compare_rebalancing(result: Translation, origin: Origin, node_count: int) -
 
 def _refuse_hardware_fencing(result: Translation, origin: Origin) -> None:
     reason = "Proxmox's experimental hardware fencing is not imported, so only the watchdog fences"
-    result.refuse(origin, "hardware_fencing", reason, "run `hacore fencing add` for each node")
+    result.refuse(origin, "hardware_fencing", reason, "run `hacore node device` for each node")

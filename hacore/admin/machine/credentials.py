@@ -239,7 +239,9 @@ def rotate_credentials(
         machines = {name: [] for name in archives}
         witnesses = [name for name in archives if is_complete_archive(archives[name], for_witness=True)]
     if not machines or not has_authority(directory):
-        raise NotFoundError(f"no certificates were made in {home}; run `hacore init --tls --node NAME=ADDRESS`")
+        raise NotFoundError(
+            f"no certificates were made in {home}; run `hacore cluster certificates --node NAME=ADDRESS`"
+        )
     names = {name: [*dict.fromkeys([name, *read_addresses(directory, name), *machines[name]])] for name in machines}
     return _write_archives(home, names, rotation, witnesses, with_authority=is_authority_shared(directory))
 
@@ -360,7 +362,8 @@ def _rotate(authority: CertificateAuthority, rotation: Rotation | None, now: dat
         return authority
     if authority.old:
         raise RefusedError(
-            "the authority is already being replaced; first run `hacore init --tls --rotate drop-old-authority`"
+            "the authority is already being replaced; "
+            "first run `hacore cluster certificates --rotate drop-old-authority`"
         )
     return authority.replace(now)
 

@@ -11,10 +11,11 @@ from urllib.parse import urlsplit
 from hacore.core.documents.schema import check_node
 from hacore.core.errors import RefusedError
 from hacore.linux.file_access import replace_file
-from hacore.node.config.machine import CONFIG_NAME, parse_config
+from hacore.node.config.machine import CONFIG_NAME, load_config, parse_config
+from hacore.node.config.store_backends import STORE_ENGINES, EtcdBackend
 
 TEMPLATE = """\
-# Configuration of this machine. Settings that all nodes share are in the store: see `hacore settings`.
+# Configuration of this machine. Settings that all nodes share are in the store: see `hacore export`.
 
 node = {node}   # this machine's name in the cluster
 state = "/var/lib/hacore"   # sockets, locks and traces of its daemons, for root only
@@ -25,7 +26,7 @@ state = "/var/lib/hacore"   # sockets, locks and traces of its daemons, for root
 engine = {engine}
 {store}
 [watchdog]                  # resets this machine if hacore fails: docs/watchdog.md
-device = "auto"             # "auto", or a path such as "/dev/watchdog0": see `hacore watchdog status`
+device = "auto"             # "auto", or a path such as "/dev/watchdog0": see `hacore node watchdog`
 """
 
 WITNESS_TEMPLATE = """\
@@ -96,6 +97,22 @@ def write_config(directory: Path, text: str) -> Path:
     directory.mkdir(parents=True, exist_ok=True)
     replace_file(path, text.encode(), 0o644)
     return path
+
+
+def ensure_config(directory: Path, *, node: str | None, endpoints: Sequence[str], engine: str) -> Path | None:
+    """Create the file for an existing store, and return its path; None if it exists.
+
+    Raises InvalidInputError. Raises RefusedError if an existing file contradicts the arguments.
+    """
+    path = directory / CONFIG_NAME
+    if not path.exists():
+        return write_config(directory, format_config(directory, node=node, endpoints=endpoints, engine=engine))
+    config = load_config(directory)
+    is_same_kind = isinstance(config.store, STORE_ENGINES.load(engine))
+    known = config.store.endpoints if isinstance(config.store, EtcdBackend) else ()
+    if not is_same_kind or not {*endpoints} <= {*known} or node not in {None, config.node}:
+        raise RefusedError(f"{path} names another store or node, and was not changed; correct it, or delete it")
+    return None
 
 
 def _is_remote(url: str) -> bool:

@@ -66,7 +66,7 @@ def holder_pids(path: Path) -> list[int]:
 
 
 class ResetTestLog:
-    """The log during `hacore watchdog test --reset`, which began with the last feeding.
+    """The log during `hacore node watchdog --reset`, which began with the last feeding.
 
     Only a reset proves a watchdog, and a reset ends the program that waits for it. So the program appends how long it
     has waited, several times per second, each time durably. If the log ends with such a line of an earlier boot, the

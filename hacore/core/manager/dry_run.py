@@ -576,9 +576,9 @@ def check_node_can_leave(snapshot: Snapshot, node: str) -> None:
         if state == "online" and "started" in states:  # a maintenance moves no other services
             advice = f"node drain {node}"
         elif state != "online" and states & {"new", "freeze"}:  # no lock shows that these have ended
-            advice = f"fencing confirm {node}` if it is off, or `hacore status"
+            advice = f"node fence {node} --already-off` if it is off, or `hacore status"
         else:
-            advice = f"relocate {min(here)} NODE" if states == {"stopped"} else "status"
+            advice = f"move {min(here)} NODE" if states == {"stopped"} else "status"
         raise RefusedError(f"{node} still has services: {', '.join(sorted(here))}; run `hacore {advice}`")
     if Lock.from_document(snapshot[agent_lock_key(node)]).owner or state in {"online", "maintenance"}:
         raise RefusedError(f"{node} is online; stop hacore on it and wait until `hacore status` shows that")

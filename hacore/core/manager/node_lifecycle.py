@@ -334,7 +334,7 @@ def find_refused_machines(snapshot: Snapshot, node: str, time_of_day_s: float) -
 def advise_refused_machine(node: str) -> str:
     return (
         "on a clone, run `systemctl disable --now hacore`; on new hardware, switch the old machine off and run "
-        f"`hacore member replace {node}`"
+        f"`hacore node add {node} --replace`"
     )
 
 

@@ -27,7 +27,7 @@ A cluster of Proxmox hosts may have them in Proxmox's own cluster file system (d
     path = "/etc/pve/priv/hacore"   # the default
 
     [watchdog]                  # the hardware that resets this machine; without it: emulated by `hacore local up`
-    device = "auto"             # or "/dev/watchdog0": see hacore watchdog status
+    device = "auto"             # or "/dev/watchdog0": see hacore node watchdog
 
 Settings that must be the same on all nodes are not in this file, but in the cluster's documents (``hacore settings``).
 """
@@ -92,7 +92,7 @@ class WatchdogDevice(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             return Path(self.device)
         if watchdog := choose_default(watchdog_info.find_watchdogs(watchdog_info.SYSTEM_ROOT)):
             return watchdog.path
-        advice = "this machine has no watchdog device; `hacore watchdog status` lists the modules to load"
+        advice = "this machine has no watchdog device; `hacore node watchdog` lists the modules to load"
         raise OSError(errno.ENODEV, advice, "/dev/watchdog0")
 
 

@@ -469,7 +469,7 @@ class OperationChecker:
                     sim.nodes[node].hanging.discard(STATE_DISK)
                 self._fenced_by_hand.add(node)
                 operator.give_command(f"fence {node}")
-            case "fencing", "confirm", node:
+            case "node", "fence", node, "--already-off":
                 sim.power_off(node, "an operator makes sure that it is off")
                 self._await_loss()
                 operator.confirm_off(node)

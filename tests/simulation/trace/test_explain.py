@@ -373,7 +373,12 @@ PENDING_CASES: dict[str, tuple[Action, float, str, str]] = {
         *(lambda sim: sim.power_off("n2", "power"), 7.0, ""),
         "vm:2 is unknown ... n2 is being fenced",
     ),
-    "a listed node": (lose_listed_nodes, 30.0, "vm:2", "lists no running node, only n2 and n3 ... fencing confirm n2"),
+    "a listed node": (
+        lose_listed_nodes,
+        30.0,
+        "vm:2",
+        "lists no running node, only n2 and n3 ... node fence n2 --already-off",
+    ),
     "a place": (
         *(lose_node_without_spare, 25.0, "vm:2"),
         "vm:2 is waiting ... vm:2 cannot run on n1, n3: a strict rule does not allow vm:2 on n1, n3",
@@ -384,7 +389,7 @@ PENDING_CASES: dict[str, tuple[Action, float, str, str]] = {
     ),
     "an operator": (fail_stop, 30.0, "vm:2", "vm:2 has FAILED on n2"),
     "a slow stop": (hang_stop, 5.0, "vm:2", "vm:2 is stopping on n2"),
-    "a confirmation": (lose_node_during_update, 20.0, "vm:2", "hacore fencing confirm n2"),
+    "a confirmation": (lose_node_during_update, 20.0, "vm:2", "hacore node fence n2 --already-off"),
     "a reboot": (
         *(reboot_without_return, 20.0, "vm:2"),
         "vm:2 was stopped for a reboot of n2, and starts elsewhere if n2 does not return",

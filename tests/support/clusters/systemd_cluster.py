@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import json
+import shlex
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Generic, TypeVar
 
+from hacore.admin.machine.template import format_config
+from hacore.node.config.machine import SYSTEM_DIRECTORY
 from hacore.node.stores.etcd import EtcdStore
 from tests.support.etcd.member import EtcdMember, wait_for_answer
 from tests.support.etcd.network import Network
@@ -72,8 +75,9 @@ class TwoNodeCluster(SystemdCluster[M]):
         with closing(EtcdStore((self.etcd.url,), MAX_WAIT_S)) as store:
             wait_for_answer(store)
         risks = 'accepted_risks = ["plain-http", "no-authentication"]'
-        for machine in self.both:
-            machine.run_ok(f"hacore init --endpoint {self.etcd.url}; sed -i '1i {risks}' /etc/hacore/hacore.toml")
+        for name, machine in self.machines.items():
+            config = f"{risks}\n{format_config(SYSTEM_DIRECTORY, node=name, endpoints=[self.etcd.url])}"
+            machine.run_ok(f"mkdir -p {SYSTEM_DIRECTORY}; printf %s {shlex.quote(config)} > /etc/hacore/hacore.toml")
         self.b.run_ok(f"hacore cluster create --node a --node b {timing}")
         for machine in self.both:
             machine.run_ok("systemctl enable --now hacore || ! journalctl -u hacore")

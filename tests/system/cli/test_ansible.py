@@ -34,7 +34,7 @@ def test_playbook_changes_the_cluster_once(tmp_path: Path) -> None:
     inventory = tmp_path / "inventory.ini"
     inventory.write_text(f"[hacore]\nlocalhost ansible_connection=local ansible_python_interpreter={sys.executable}\n")
     with closing(ProcessCluster(tmp_path)) as cluster:
-        cluster.run_ok("document", "set", "resources", "{}")
+        cluster.run_ok("cluster", "document", "resources", "--set", "{}")
         cluster.bring_up()
         assert run_playbook(cluster, inventory, "--check") == 1
         assert cluster.status().services == {}

@@ -1,4 +1,4 @@
-"""hacore watchdog."""
+"""hacore node watchdog."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def attach(stack: ExitStack, root: Path, **settings: Any) -> WatchdogMachine:
 
 def read_problem(cluster: FakeCluster) -> str:
     """Return the problem, which the command reports on stderr and with its exit code."""
-    result = cluster.run("watchdog", "status")
+    result = cluster.run("node", "watchdog")
     assert result.exit_code == 1
     (line,) = result.stderr.splitlines()
     return line.removeprefix("hacore: ")
@@ -68,20 +68,20 @@ def test_missing_watchdog_names_the_module_to_load(cluster: FakeCluster, root_wi
     assert read_problem(cluster) == "there is no watchdog: modprobe ipmi_watchdog or softdog"
     configure(cluster, f"{root_without_watchdog}/dev/watchdog0")
     assert "there is no such device: modprobe ipmi_watchdog or softdog" in read_problem(cluster)
-    assert "No such file" in cluster.run_refused("watchdog", "test")
+    assert "No such file" in cluster.run_refused("node", "watchdog", "--test")
 
 
 @pytest.mark.usefixtures("root_without_watchdog")
 def test_local_cluster_has_emulated_watchdogs(cluster: FakeCluster) -> None:
     (cluster.directory / "hacore.toml").unlink()
-    assert "emulated" in cluster.run_ok("watchdog", "status")
-    assert "name a device" in cluster.run_refused("watchdog", "test")
+    assert "emulated" in cluster.run_ok("node", "watchdog")
+    assert "name a device" in cluster.run_refused("node", "watchdog", "--test")
 
 
 @needs_fuse
 def test_hardware_is_used_before_softdog(cluster: FakeCluster, root_without_watchdog: Path, stack: ExitStack) -> None:
     attach(stack, root_without_watchdog, identity="i6300ESB timer", min_timeout_s=2)
-    text = cluster.run_ok("watchdog", "status")
+    text = cluster.run_ok("node", "watchdog")
     assert f"hacore uses {root_without_watchdog}/dev/watchdog0: the first that is not softdog" in text
     assert "i6300ESB timer" in text
     assert "never seen to reset this machine" in text
@@ -94,7 +94,7 @@ def test_softdog_is_the_fallback_with_a_warning(
     cluster: FakeCluster, root_without_watchdog: Path, stack: ExitStack
 ) -> None:
     attach(stack, root_without_watchdog, identity="Software Watchdog")
-    text = cluster.run_ok("watchdog", "status")
+    text = cluster.run_ok("node", "watchdog")
     assert "softdog, because there is no other" in text
     assert (
         "WARNING: softdog is a timer in the kernel: it does not reset the machine if the kernel itself panics or hangs"
@@ -110,12 +110,12 @@ def test_unusable_watchdog(cluster: FakeCluster, root_without_watchdog: Path, st
     cluster.put("settings", {"timing": {"hardware_s": 4}})
     holder = os.open(machine.device, os.O_WRONLY)
     assert f"process {os.getpid()} (" in read_problem(cluster)
-    assert f"{os.getpid()} (" in cluster.run("watchdog", "status").stdout
+    assert f"{os.getpid()} (" in cluster.run("node", "watchdog").stdout
     os.close(holder)
     assert "the process that armed it has died" in read_problem(cluster)
     os.write(holder := os.open(machine.device, os.O_WRONLY), b"V")
     os.close(holder)
-    cluster.run_ok("watchdog", "status")
+    cluster.run_ok("node", "watchdog")
     (root_without_watchdog / "fuse/nowayout").write_text("1")
     assert "nowayout=0" in read_problem(cluster)
 
@@ -126,7 +126,7 @@ def test_test_feeds_and_closes_the_watchdog(
     cluster: FakeCluster, root_without_watchdog: Path, stack: ExitStack
 ) -> None:
     machine = attach(stack, root_without_watchdog, identity="i6300ESB timer", boot_status=0x20)
-    seen = cluster.run_json("watchdog", "test")
+    seen = cluster.run_json("node", "watchdog", "--test")
     assert (seen["identity"], seen["asked_s"], seen["timeout_s"], seen["disarmed"]) == (
         "i6300ESB timer",
         4,
@@ -136,7 +136,7 @@ def test_test_feeds_and_closes_the_watchdog(
     assert seen["left_s"] == [[2, 3]] * 3
     assert seen["last_boot"] == ["the watchdog reset the machine"]
     assert machine.expired_s() is None
-    assert "can be from 1 to 600 s, not 601 s" in cluster.run_refused("watchdog", "test", "--timeout", "601")
+    assert "can be from 1 to 600 s, not 601 s" in cluster.run_refused("node", "watchdog", "--test", "--timeout", "601")
 
 
 @needs_fuse
@@ -145,9 +145,9 @@ def test_reset_needs_confirmation_and_can_be_cancelled(
     cluster: FakeCluster, root_without_watchdog: Path, stack: ExitStack
 ) -> None:
     machine = attach(stack, root_without_watchdog)
-    assert cluster.run("watchdog", "test", "--reset").exit_code == 1, "not confirmed"
+    assert cluster.run("node", "watchdog", "--reset").exit_code == 1, "not confirmed"
     assert machine.state() == "inactive"
-    command = [sys.executable, "-m", "hacore", "watchdog", "test", str(machine.device), "--reset", "--yes"]
+    command = [sys.executable, "-m", "hacore", "node", "watchdog", str(machine.device), "--reset", "--yes"]
 
     def start(timeout_s: int) -> subprocess.Popen[bytes]:
         process = subprocess.Popen(
@@ -164,13 +164,13 @@ def test_reset_needs_confirmation_and_can_be_cancelled(
     assert process.wait(5) == 1
     assert machine.state() == "inactive"
     assert '"end":"interrupted"' in log.read_text()
-    assert f"Only a reset proves that it works: {RESET_TEST_COMMAND}" in cluster.run_ok("watchdog", "status")
+    assert f"Only a reset proves that it works: {RESET_TEST_COMMAND}" in cluster.run_ok("node", "watchdog")
     process, armed_s = start(1), now_s()
     assert process.wait(10) == -signal.SIGKILL
     assert 0.5 < (machine.expired_s() or 0) - armed_s < 3
     wait_until(lambda: machine.state() == "inactive")
     log.write_text(log.read_text().replace(boot_id(), "the boot before"))
-    text = cluster.run_ok("watchdog", "status")
+    text = cluster.run_ok("node", "watchdog")
     assert "the first that was seen to reset this machine" in text
     assert re.search(r"reset after \d\.\d s on \d{4}-\d\d-\d\d", text)
 
@@ -181,7 +181,7 @@ def test_watchdog_that_fails_the_reset_test_is_refused(
 ) -> None:
     """The emulated hardware has no victim here."""
     machine = attach(stack, root_without_watchdog)
-    result = cluster.run("watchdog", "test", "--reset", "--yes", "--timeout", "1")
+    result = cluster.run("node", "watchdog", "--reset", "--yes", "--timeout", "1")
     assert result.exit_code == 1
     assert "it has not reset this machine; hacore will not use it" in result.stderr
     assert machine.state() == "inactive"

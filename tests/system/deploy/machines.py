@@ -6,7 +6,7 @@ import json
 import re
 import shutil
 import subprocess
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
@@ -158,12 +158,11 @@ class DeployedCluster(SystemdCluster[Machine]):
                 return count
         raise AssertionError(f"the page has no more section '{last}'")
 
-    def run_annotated(self, block: str, after_each: Callable[[str, str], object] = lambda *_: None) -> None:
+    def run_annotated(self, block: str) -> None:
         """Run each line on the machines that its comment names."""
         for command, comment in re.findall(r"^(.*?) +# on (.*)", block, re.MULTILINE):
             for name in [name for name in self.machines if name in comment or "each" in comment]:
                 self.run_ok(name, command)
-                after_each(name, command)
 
     def interrupt_at_each_step(self, name: str, command: str) -> int:
         """Repeat a command, and end it one step later each time, until it is done. Return the number of runs."""

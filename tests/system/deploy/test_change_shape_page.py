@@ -97,7 +97,7 @@ def replace_a_machine_of_the_pair(site: Site) -> None:
     """The new pair takes over. Then the new node joins first, and the dead one is removed afterwards."""
     cluster = site.cluster
     # Until its next renewal, alpha still needs beta to extend its lease, as it did before the pair began.
-    show_lock = "hacore document show lock/agent/alpha"
+    show_lock = "hacore cluster document lock/agent/alpha"
     cluster.wait_for("the lock of a pair", lambda: "beta" not in cluster.run_ok("alpha", show_lock))
     site.power_off("beta")
     cluster.wait_for("the failover", lambda: site.list_starts("beta")[-1] == "alpha")
@@ -211,7 +211,7 @@ def restore_on_one_machine(cluster: DeployedCluster) -> None:
     cluster.machines["delta"].power_off()
     assert not cluster.find_web_service()
     restore = "hacore cluster restore /srv/shared/backup --node beta=10.0.0.11 --yes"
-    assert "hacore fencing confirm" in cluster.run_ok("beta", restore)
+    assert "hacore node fence NODE --already-off" in cluster.run_ok("beta", restore)
     (commands,) = read_blocks(HOWTO / "backup.md", "With fewer machines")
     confirm, remove = commands.replace("gamma", "alpha").splitlines()
     cluster.run_ok("beta", f"timeout 60 sh -c 'until {confirm} --yes; do sleep 2; done'; {remove}")

@@ -74,7 +74,7 @@ def check_privileges(cluster: DeployedCluster) -> None:
 
 def check_renewal(cluster: DeployedCluster) -> None:
     """Renewed certificates are valid for the members, and for their clients. beta has invited no machine."""
-    printed = cluster.run_ok("beta", "hacore init --tls --rotate certificates")
+    printed = cluster.run_ok("beta", "hacore cluster certificates --rotate certificates")
     commands = re.findall(r"^ +(ssh .*)", printed, re.MULTILINE)
     assert len(commands) == len(cluster.machines)
     cluster.run_ok("beta", "\n".join(commands))

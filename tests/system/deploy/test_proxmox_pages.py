@@ -88,8 +88,8 @@ def test_move_to_hacore_and_back(cluster: ProxmoxCluster) -> None:
     pve1, pids = cluster.machines["pve1"], cluster.guest_pids()
     assert list(map(len, pids)) == [1, 1, 0]
     cluster.follow(move, "Release the guests")
-    cluster.follow(set_up, "configuration")
-    assert "Proxmox's HA manager is active" in pve1.run("hacore cluster create --node pve1").stderr
+    cluster.follow(set_up, "The watchdog")
+    assert "Proxmox's HA manager is active" in pve1.run("hacore cluster create --engine pmxcfs --node pve1").stderr
     cluster.pmxcfs.advance_clocks(120)
     cluster.follow(set_up, "Start")
     cluster.follow(move, "Adopt the guests")

@@ -108,7 +108,7 @@ def replace_the_first_machine_by_another(cluster: DeployedCluster) -> None:
     assert cluster.list_voters("beta") == ["beta", "gamma"]
     cluster.add_empty_machine("delta")
     cluster.run_ok("delta", f"{INSTALL}\nhacore node join root@gamma")
-    printed = cluster.run_ok("beta", "hacore init --tls --rotate new-authority")
+    printed = cluster.run_ok("beta", "hacore cluster certificates --rotate new-authority")
     cluster.run_ok("beta", "\n".join(re.findall(r"^ +(ssh .* tar .*)", printed, re.MULTILINE)))
     authorities = {
         cluster.run_ok(name, "cat /etc/hacore/authority/authority.pem") for name in cluster.running_machines()

@@ -58,7 +58,7 @@ def check_root(cluster: DeployedCluster) -> None:
     assert cluster.run_ok("alpha", "hacore start proc:id --timeout 60 &> /dev/null; cat /run/id") == "root\n"
     assert "chmod o= /etc/hacore/token" in cluster.run("alpha", "hacore doctor").stdout
     assert cluster.run_ok("beta", "cd; hacore node invite delta 10.0.0.4 > file; stat -c %a file") == "600\n"
-    cluster.run_ok("beta", "hacore init --tls --rotate certificates | grep 'ssh root@gamma' | sh")
+    cluster.run_ok("beta", "hacore cluster certificates --rotate certificates | grep 'ssh root@gamma' | sh")
     history = cluster.run_ok("alpha", "hacore history -n 99")
     assert all(it in history for it in ("invite delta", "the node beta", "the witness gamma", "--rotate certificates"))
 
@@ -113,7 +113,7 @@ def check_metrics_user(cluster: DeployedCluster) -> None:
 
 def check_etcd_user(cluster: DeployedCluster) -> None:
     check_no_keys(cluster, "etcd")
-    key = json.loads(cluster.run_ok("alpha", "hacore document show peers/key --secrets"))["secret"]
+    key = json.loads(cluster.run_ok("alpha", "hacore cluster document peers/key --secrets"))["secret"]
     for machine in ("alpha", "gamma"):
         found = run_as(cluster, "etcd", f"grep -rhoaE 'STORED|FILED|{key}' /var/lib/etcd/hacore", machine)
         assert set(found.split()) == {"STORED", key}

@@ -168,11 +168,11 @@ def test_pip_and_an_existing_etcd(cluster: DeployedCluster) -> None:
     url = start_other_etcd(cluster)
     commands, risks = read_blocks(PAGE, "An existing etcd")
 
-    def accept_risks(name: str, command: str) -> None:
-        if "init" in command:
-            cluster.run_ok(name, f"sed -i '1i {risks}' /etc/hacore/hacore.toml")
-
-    cluster.run_annotated(commands.replace("https://10.0.0.9:2379", url), accept_risks)
+    create, join = (line.partition("#")[0] for line in commands.replace("https://10.0.0.9:2379", url).splitlines())
+    for name, command in (("alpha", create), ("beta", join), ("gamma", join)):
+        assert "accepted_risks" in cluster.run(name, command).stderr
+        cluster.run_ok(name, f"sed -i '1i {risks}' /etc/hacore/hacore.toml\n{command}")
+    cluster.run_ok("alpha", join)
     cluster.run_ok("alpha", f"{ADD_SERVICE}\nsystemctl start hacore-metrics")
     cluster.settle()
     web = cluster.find_web_service()

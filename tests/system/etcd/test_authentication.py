@@ -193,7 +193,7 @@ def test_cluster_is_created_once(directory: Path, member: EtcdMember) -> None:
     status = run_hacore(directory, "status").stdout
     assert "alpha" in status
     assert "no local cluster runs" not in status
-    assert "delta is not a node of this cluster" in run_hacore(directory, "node", "delta").stderr
+    assert "delta is not a node of this cluster" in run_hacore(directory, "daemon", "node", "delta").stderr
 
 
 # --------------------------------------------------------------------------------------------- compaction

@@ -1,4 +1,4 @@
-"""`hacore init --tls`: a real member accepts what it makes, also while certificates and authority are replaced."""
+"""`hacore cluster certificates`: a real member accepts what it makes, also while all of that is replaced."""
 
 import os
 import subprocess
@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from hacore.admin.cli import main
 from hacore.admin.machine.etcd_health import read_expiry_s
+from hacore.admin.machine.template import ensure_config
 from hacore.core.documents.schema import MEMBERS
 from hacore.node.config.machine import CONFIG_NAME, load_config
 from hacore.node.config.store_backends import EtcdBackend
@@ -36,7 +37,7 @@ class Node:
         self.etcd = self.root / "etc" / "etcd"
 
     def init(self, *words: str) -> Result:
-        return CliRunner().invoke(main, ["-C", str(self.operator_directory), "init", "--tls", *words])
+        return CliRunner().invoke(main, ["-C", str(self.operator_directory), "cluster", "certificates", *words])
 
     def init_and_install(self, *words: str) -> str:
         """Make certificates, and unpack alpha's archive as the printed command does."""
@@ -62,8 +63,7 @@ def node(tmp_path: Path) -> Node:
 def member(node: Node, tmp_path: Path) -> Iterator[EtcdMember]:
     node.init_and_install("--node", "alpha=127.0.0.1")
     with one_member(tmp_path, options=node.member_options(), scheme="https") as member:
-        configured = CliRunner().invoke(main, ["-C", str(node.directory), "init", "alpha", "--endpoint", member.url])
-        assert configured.exit_code == 0, configured.output
+        ensure_config(node.directory, node="alpha", endpoints=[member.url], engine="etcd")
         yield member
 
 

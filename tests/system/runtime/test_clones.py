@@ -97,7 +97,7 @@ def test_repeated_requests_for_a_restart_do_not_kill_the_lrm(cluster: ProcessClu
 
 @pytest.mark.slow
 def test_machine_that_was_wrongly_replaced_writes_nothing_and_ends(cluster: ProcessCluster, clone: Path) -> None:
-    replace = ("member", "replace", "node1", "--yes")
+    replace = ("node", "add", "node1", "--replace", "--yes")
     assert "another machine is running as node1" in run_hacore(clone, *replace).stderr
     daemons = silence_while_frozen(cluster)
     assert run_hacore(clone, *replace).returncode == 0

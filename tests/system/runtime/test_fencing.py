@@ -54,7 +54,7 @@ def master_rows(cluster: ProcessCluster) -> list[str]:
 def test_ipmi_fencing_recovers_services_before_the_lock_expires(tmp_path: Path) -> None:
     with running_cluster(tmp_path, LONG_WATCHDOG_TIMING) as cluster:
         with attach_bmcs(cluster) as switches:
-            assert cluster.run_hacore("fencing", "test", "node1").stdout.split()[:4] == [
+            assert cluster.run_hacore("node", "device", "node1").stdout.split()[:4] == [
                 "level",
                 "1",
                 "fence_ipmilan",
@@ -133,7 +133,7 @@ def test_watchdog_resets_the_node_if_the_fence_agent_hangs(tmp_path: Path, monke
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
     with running_cluster(tmp_path, TIMING) as cluster:
         for node in cluster.nodes:
-            cluster.run_ok("fencing", "add", node, "fence_hangs")
+            cluster.run_ok("node", "device", node, "fence_hangs")
         assert set(settings_of(cluster.read()).fencing) == set(cluster.nodes)
         node = pause_daemons(cluster)
         cluster.wait_for("recovery from a reset", lambda: cluster.has_failed_over(node))

@@ -59,8 +59,8 @@ def test_invalid_and_newer_documents_end_no_daemon(cluster: ProcessCluster) -> N
     assert [cluster.daemon_pids(node) for node in cluster.nodes] == pids
     assert running.items() <= cluster.running_services().items()
     answer = cluster.run_hacore("status")
-    assert "hacore document delete resources proc:bad max_restart" in answer.stdout, answer.stderr
-    cluster.run_ok("document", "delete", "resources", "proc:bad")
+    assert "hacore cluster document resources proc:bad max_restart --delete" in answer.stdout, answer.stderr
+    cluster.run_ok("cluster", "document", "--delete", "resources", "proc:bad")
     cluster.set_power("node3", "off")
     cluster.set_power("node3", "on")
     cluster.wait_for("node3 to boot with settings of a newer version", lambda: len(cluster.daemon_pids("node3")) == 3)

@@ -230,7 +230,7 @@ def test_forged_or_replayed_agreement_does_not_count(alpha: Alpha) -> None:
 
 def test_key_is_replaced_as_documented(alpha: Alpha) -> None:
     before = alpha.directory.keys.lease
-    result = run_hacore(alpha.home, "document", "delete", SECRET_KEY)
+    result = run_hacore(alpha.home, "cluster", "document", "--delete", SECRET_KEY)
     assert result.returncode == 0, result.stderr
     wait_until(alpha.refresh)
     assert alpha.directory.keys.lease != before
@@ -252,7 +252,7 @@ def test_former_key_reaches_a_lost_machine_but_resets_no_node(alpha: Alpha, tmp_
     alpha.deliver(PeerMessage("ping", "", "alpha", "nonce", 0, generation=9), old_keys)
     assert (received, alpha.deliver(ASK, old_keys)) == ([], ())
     assert not wait_until(alpha.load_monitor_copy).former_keys
-    assert old_keys.lease not in run_hacore(alpha.home, "document", "show", SECRET_KEY).stdout
+    assert old_keys.lease not in run_hacore(alpha.home, "cluster", "document", SECRET_KEY).stdout
 
 
 def test_doctor_names_the_port_of_a_peer_that_does_not_answer(alpha: Alpha) -> None:
@@ -314,5 +314,5 @@ def test_crm_restarts_during_an_outage_and_operators_see_the_extensions(tmp_path
         cluster.settle()
         assert cluster.running_services() == running
         assert not cluster.hardware_events("watchdog_reset")
-        assert secret not in cluster.run_hacore("document", "show", SECRET_KEY).stdout
+        assert secret not in cluster.run_hacore("cluster", "document", SECRET_KEY).stdout
         assert not [file for file in cluster.directory.rglob("trace/*") if secret in file.read_text()]

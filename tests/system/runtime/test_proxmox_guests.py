@@ -67,11 +67,13 @@ def test_guest_is_not_taken_from_an_unreachable_node(tmp_path: Path) -> None:
         cluster.migrate_in_proxmox("node3")
         cluster.wait_for(
             "a reaction",
-            lambda: nodes_with(SID) != ["node3"] or "fencing confirm node3" in cluster.run_hacore("status").stdout,
+            lambda: (
+                nodes_with(SID) != ["node3"] or "node fence node3 --already-off" in cluster.run_hacore("status").stdout
+            ),
         )
         assert nodes_with(SID) == ["node3"]
         cluster.proxmox.write("state.100", "stopped")
-        cluster.run_ok("fencing", "confirm", "node3", "--yes")
+        cluster.run_ok("node", "fence", "node3", "--already-off", "--yes")
         cluster.wait_for("the recovery", lambda: cluster.is_running(SID))
         assert nodes_with(SID) == [cluster.status().services[SID].node] != ["node3"]
 

@@ -151,7 +151,7 @@ def main() -> None:
     os.environ.update(PATH="/bin", PYTHONPATH="/app", HOME="/root")
     sys.path.insert(0, "/app")
     make_cluster()
-    report("booted", run_hacore("watchdog", "status"))
+    report("booted", run_hacore("node", "watchdog"))
     for line in sys.stdin:
         action, *arguments = line.split()
         ACTIONS[action](*arguments)
@@ -174,7 +174,7 @@ def load_driver(driver: str, options: str = "") -> None:
 
 
 def log_passed_test(*identity: str) -> None:
-    """Write the log that a successful `hacore watchdog test --reset` has left before this boot."""
+    """Write the log that a successful `hacore node watchdog --reset` has left before this boot."""
     log = Path("/var/lib/hacore/watchdog_tests.jsonl")
     log.parent.mkdir(parents=True)
     begin = {"identity": " ".join(identity), "boot_id": "earlier", "date": "2026-01-01", "timeout_s": 6}
@@ -183,7 +183,7 @@ def log_passed_test(*identity: str) -> None:
 
 def start_node() -> None:
     run_hacore("add", "proc:web", "--node", "alpha", "--command", "echo >> /tmp/web; exec sleep 100000")
-    subprocess.Popen([sys.executable, "-m", "hacore", "-C", str(CLUSTER), "node", "alpha"])
+    subprocess.Popen([sys.executable, "-m", "hacore", "-C", str(CLUSTER), "daemon", "node", "alpha"])
     wait_until(Path("/tmp/web").exists)
     report("serving", watchdog_state())
     time.sleep(2 * TIMING["hardware_s"])  # longer than it would run without being fed
@@ -248,7 +248,7 @@ def end_in_order() -> None:
     report("ended", os.waitstatus_to_exitcode(os.waitpid(node, 0)[1]))
     report("after", watchdog_state())
     time.sleep(3 * TIMING["hardware_s"])
-    report("test", run_hacore("watchdog", "test", "--json"))
+    report("test", run_hacore("node", "watchdog", "--test", "--json"))
     survive()
 
 
@@ -291,7 +291,7 @@ def run_multiplexer(fault: str) -> None:
             time.sleep(2.1 * timing.feed_s)
         os.kill(multiplexer.pid, {"kill": signal.SIGKILL, "stop": signal.SIGSTOP}[fault])
         begin_s = now_s()
-        report("test", run_hacore("watchdog", "test", "/dev/watchdog"))
+        report("test", run_hacore("node", "watchdog", "--test", "/dev/watchdog"))
     while True:
         report("waited", f"{now_s() - begin_s:.2f}")
         time.sleep(0.1)
@@ -378,7 +378,7 @@ def join_cluster(etcd_url: str) -> None:
     mount("cgroup2", "/sys/fs/cgroup")
     store = f'[store]\nengine = "etcd"\nendpoints = ["{etcd_url}"]\n'
     (CLUSTER / "hacore.toml").write_text(f'state = "/var/hacore"\n{store}[watchdog]\ndevice = "auto"\n')
-    subprocess.Popen([sys.executable, "-m", "hacore", "-C", str(CLUSTER), "node", "alpha"])
+    subprocess.Popen([sys.executable, "-m", "hacore", "-C", str(CLUSTER), "daemon", "node", "alpha"])
     report("joining")
 
 

@@ -123,7 +123,7 @@ class GuestCluster:
         config = f'node = "beta"\n[store]\nengine = "etcd"\nendpoints = ["{self._etcd_url}"]\n'
         (self.directory / "hacore.toml").write_text(config)
         create(self.directory, ["alpha", "beta"], TIMING, MAX_WAIT_S)
-        commands = {"beta": [sys.executable, "-m", "hacore", "-C", str(self.directory), "node", "beta"]}
+        commands = {"beta": [sys.executable, "-m", "hacore", "-C", str(self.directory), "daemon", "node", "beta"]}
         plan = self.directory / "plan.json"
         plan.write_text(json.dumps({"directory": str(self.directory), "boot_s": 1, "commands": commands}))
         self._run_outside(sys.executable, "-m", "tests.support.clusters.local_cluster", str(plan))

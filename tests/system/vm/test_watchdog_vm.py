@@ -51,7 +51,7 @@ class SavedMachines:
     def ensure_serving(self, driver: str) -> VirtualMachine:
         """Save a machine whose service runs and whose watchdog is fed, unless that was done, and return its events."""
         if driver not in self.saved_runs:
-            with self.resume("booted", f"load-driver {driver}", "hacore watchdog status", "start-node") as vm:
+            with self.resume("booted", f"load-driver {driver}", "hacore node watchdog", "start-node") as vm:
                 assert vm.wait_for("ready").detail == "active", vm.format_events()
                 vm.save()
                 shutil.copy(self._directory / "running", self._directory / driver)
@@ -150,7 +150,7 @@ def test_every_driver_changes_its_timeout_while_it_runs(machines: SavedMachines,
 )
 def test_unreliable_watchdog_is_refused(machines: SavedMachines, driver: str, options: str, says: str) -> None:
     """Neither the multiplexer nor a test, under any name, arms a watchdog that could then not be disarmed."""
-    status, test = "hacore watchdog status", "hacore watchdog test /dev/watchdog"
+    status, test = "hacore node watchdog", "hacore node watchdog /dev/watchdog --test"
     with machines.resume("booted", f"load-driver {driver} {options}", status, test, "survive") as vm:
         assert says in vm.wait_for("output").detail
         vm.wait_for("survived")
@@ -158,25 +158,25 @@ def test_unreliable_watchdog_is_refused(machines: SavedMachines, driver: str, op
 
 def test_watchdog_that_never_resets_is_found_by_its_test(machines: SavedMachines) -> None:
     """iTCO_wdt on QEMU 7.2: `auto` takes softdog instead."""
-    drivers, test = ("load-driver iTCO_wdt", "load-driver softdog"), "hacore watchdog test /dev/watchdog0 --reset --yes"
-    actions = (*drivers, test, "hacore watchdog status", "run-multiplexer kill")
+    drivers, test = ("load-driver iTCO_wdt", "load-driver softdog"), "hacore node watchdog /dev/watchdog0 --reset --yes"
+    actions = (*drivers, test, "hacore node watchdog", "run-multiplexer kill")
     with machines.resume("booted", *actions, tco=False) as vm:
         assert "it has not reset this machine" in vm.wait_for("output").detail
         status = vm.wait_for("output").detail
-        assert re.search(r"iTCO_wdt .* no reset within \d+ s on \d{4}-", status)
+        assert re.search(r"iTCO_wdt\s+last test +no reset within \d+ s on \d{4}-", status)
         assert "softdog, because there is no other that can be trusted" in status
         assert waited_s(vm) < T.hardware_s * MAX_LATENESS
 
 
 def test_reset_is_on_record_after_the_next_boot(machines: SavedMachines) -> None:
-    drivers, test = ("load-driver softdog", "load-driver iTCO_wdt"), "hacore watchdog test /dev/watchdog1 --reset --yes"
+    drivers, test = ("load-driver softdog", "load-driver iTCO_wdt"), "hacore node watchdog /dev/watchdog1 --reset --yes"
     with machines.resume("booted", *drivers, test, reboots=True) as vm:
         vm.wait_for("booted")
-        for action in (*drivers, "hacore watchdog status"):
+        for action in (*drivers, "hacore node watchdog"):
             vm.send_line(action)
         status = vm.wait_for("output").detail
         print(status)
-        assert re.search(r"iTCO_wdt .* reset after [56]\.\d s on \d{4}-", status)
+        assert re.search(r"iTCO_wdt\s+last test +reset after [56]\.\d s on \d{4}-", status)
         assert "hacore uses /dev/watchdog1: the first that was seen to reset this machine" in status
 
 

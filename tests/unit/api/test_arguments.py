@@ -31,4 +31,4 @@ def test_bad_argument_changes_nothing(api: Cluster, populated_cluster: FakeClust
 
 @pytest.mark.parametrize("key", [RESOURCES, STATUS, MEMBERS])
 def test_null_deletes_no_essential_document(populated_cluster: FakeCluster, key: str) -> None:
-    assert "cannot be deleted as a whole" in populated_cluster.run_refused("document", "set", key, "null")
+    assert "cannot be deleted as a whole" in populated_cluster.run_refused("cluster", "document", key, "--set", "null")

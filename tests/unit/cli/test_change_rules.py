@@ -1,4 +1,4 @@
-"""`hacore document` follows the rules of the other commands, and `status` and `doctor` explain conflicts."""
+"""`hacore cluster document` follows the rules of the other commands, and `status` and `doctor` explain conflicts."""
 
 import json
 from pathlib import Path
@@ -27,27 +27,30 @@ def running_services(cluster: FakeCluster) -> None:
 @pytest.mark.parametrize(
     ("command", "problem"),
     [
-        ('set resources unit:db config {"unit":"web.service"}', "unit:web manages web.service already"),
-        ('set resources group:a {"node":"node1","config":{"members":["unit:db"]}}', "unit:db manages unit:db"),
-        ("set resources unit:db node node3", "unit:db may be running on node2"),
-        ("delete members 0", "node1 still has services"),
-        ("delete members 2", "node3 is online"),
-        ('set members ["node1","node2","node3","node3"]', "nodes given twice: node3"),
-        ('set members ["node1","node2","node3","Node4"]', "bad node name"),
-        ('set resources unit:new {"node":"node9"}', "node9 is not a node of this cluster"),
-        ('set resources unit:db config {"unknown":1}', "unknown"),
-        ('set resources unit:db health {"tcp":"no-port"}', "the health check of unit:db"),
-        ('set settings timing {"lock_ttl_s":1}', "unsafe"),
-        ('set settings fencing {"node1":[[{"agent":"fence_absent"}]]}', "fence_absent"),
+        ('resources unit:db config --set {"unit":"web.service"}', "unit:web manages web.service already"),
+        ('resources group:a --set {"node":"node1","config":{"members":["unit:db"]}}', "unit:db manages unit:db"),
+        ("resources unit:db node --set node3", "unit:db may be running on node2"),
+        ("members 0 --delete", "node1 still has services"),
+        ("members 2 --delete", "node3 is online"),
+        ('members --set ["node1","node2","node3","node3"]', "nodes given twice: node3"),
+        ('members --set ["node1","node2","node3","Node4"]', "bad node name"),
+        ('resources unit:new --set {"node":"node9"}', "node9 is not a node of this cluster"),
+        ('resources unit:db config --set {"unknown":1}', "unknown"),
+        ('resources unit:db health --set {"tcp":"no-port"}', "the health check of unit:db"),
+        ('settings timing --set {"lock_ttl_s":1}', "unsafe"),
+        ('settings fencing --set {"node1":[[{"agent":"fence_absent"}]]}', "fence_absent"),
     ],
 )
 def test_unsafe_change_of_a_document_is_refused(cluster: FakeCluster, command: str, problem: str) -> None:
-    assert problem in cluster.run_refused("document", *command.split())
+    assert problem in cluster.run_refused("cluster", "document", *command.split())
 
 
 def test_node_can_change_only_once_the_service_is_handed_over(cluster: FakeCluster) -> None:
     """A disarm that is still deferred can be withdrawn without any record following its configuration."""
-    change, status = ["document", "set", "resources", "unit:db", "node", "node3"], cluster.value("manager/status")
+    change, status = (
+        ["cluster", "document", "resources", "unit:db", "node", "--set", "node3"],
+        cluster.value("manager/status"),
+    )
     cluster.put("manager/status", status | {"disarm": {"mode": "ignore", "state": "deferred"}})
     assert "unit:db may be running on node2" in cluster.run_refused(*change)
     settle(cluster)
@@ -65,24 +68,24 @@ def test_guest_cannot_get_the_disk_of_another(cluster: FakeCluster, tmp_path: Pa
     guests["libvirt:b"]["state"] = "started" if is_readable else "on"
     cluster.put(RESOURCES, SERVICES | guests)
     (other := tmp_path / "other").mkdir()
-    words = ["config", "file", write_guest(other, "b", RBD)]
+    words = ["config", "file", "--set", write_guest(other, "b", RBD)]
     if not is_readable:
-        cluster.run_ok("document", "set", RESOURCES, "libvirt:b", *words)
-        words = ["state", "started"]
-    assert "would destroy its data" in cluster.run_refused("document", "set", RESOURCES, "libvirt:b", *words)
+        cluster.run_ok("cluster", "document", RESOURCES, "libvirt:b", *words)
+        words = ["state", "--set", "started"]
+    assert "would destroy its data" in cluster.run_refused("cluster", "document", RESOURCES, "libvirt:b", *words)
 
 
 def test_pair_gets_no_third_node_without_a_vote(cluster: FakeCluster) -> None:
     cluster.write(**{MEMBERS: NODES[:2], PAIR_KEY: True})
-    assert "needs a vote" in cluster.run_refused("document", "set", MEMBERS, json.dumps(NODES))
-    assert "cannot be changed" in cluster.run_refused("document", "delete", PAIR_KEY)
+    assert "needs a vote" in cluster.run_refused("cluster", "document", MEMBERS, "--set", json.dumps(NODES))
+    assert "cannot be changed" in cluster.run_refused("cluster", "document", "--delete", PAIR_KEY)
 
 
 def test_documents_are_repaired_one_after_the_other(cluster: FakeCluster) -> None:
     cluster.write(**{RESOURCES: "damaged", MEMBERS: 7, SETTINGS: {"timing": {"lock_ttl_s": 1}}})
-    cluster.run_ok("document", "set", RESOURCES, json.dumps(SERVICES))
-    cluster.run_ok("document", "set", MEMBERS, json.dumps(NODES))
-    cluster.run_ok("document", "delete", SETTINGS, "timing")
+    cluster.run_ok("cluster", "document", RESOURCES, "--set", json.dumps(SERVICES))
+    cluster.run_ok("cluster", "document", MEMBERS, "--set", json.dumps(NODES))
+    cluster.run_ok("cluster", "document", "--delete", SETTINGS, "timing")
     assert cluster.run_json("status")["invalid"] == []
 
 
@@ -90,7 +93,7 @@ def test_service_is_not_deleted_during_fencing(cluster: FakeCluster) -> None:
     status = cluster.value(STATUS)
     status["services"]["unit:db"]["state"] = "fence"
     cluster.put(STATUS, status)
-    assert "in state fence" in cluster.run_refused("document", "delete", "resources", "unit:db")
+    assert "in state fence" in cluster.run_refused("cluster", "document", "--delete", "resources", "unit:db")
 
 
 def test_old_unit_is_refused_until_its_service_has_stopped(cluster: FakeCluster) -> None:

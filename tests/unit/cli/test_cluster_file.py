@@ -204,8 +204,8 @@ def test_secrets_are_masked_and_the_mask_is_refused(cluster: FakeCluster, write:
     assert cluster.run_refused("apply", write(outputs[-1])).startswith(f"{place}: *** stands for")
     assert cluster.run_ok("apply", write(cluster.run_ok("export", "--secrets"))) == "no changes\n"
     assert "***" in cluster.run_refused("set", "proc:web", "--set", "environment.A=***")
-    masked = cluster.run_ok("document", "show", "resources")
-    assert "***" in cluster.run_refused("document", "set", "resources", masked)
+    masked = cluster.run_ok("cluster", "document", "resources")
+    assert "***" in cluster.run_refused("cluster", "document", "resources", "--set", masked)
 
 
 CHECK_RULE = '[rules.up]\ntype = "node-check"\nresources = ["proc:web"]\n'

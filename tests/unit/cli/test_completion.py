@@ -23,11 +23,11 @@ PRESS_TAB = 'COMP_LINE=$1; COMP_POINT=${#1}; _hacore_completion "$0" "${1##*[ :]
     ],
 )
 def test_bash_completes(populated_cluster: FakeCluster, typed: str, offered: str) -> None:
-    script = populated_cluster.run_ok("completion", "bash") + PRESS_TAB
+    script = populated_cluster.run_ok("--completion", "bash") + PRESS_TAB
     program, line = Path(sys.executable).with_name("hacore"), f"hacore -C {populated_cluster.directory} {typed}"
     assert subprocess.check_output(["bash", "-c", script, program, line], text=True).strip() == offered
 
 
 @pytest.mark.parametrize("shell", ["zsh", "fish"])
 def test_other_shells_have_a_script(cluster: FakeCluster, shell: str) -> None:
-    assert f"_HACORE_COMPLETE={shell}_complete" in cluster.run_ok("completion", shell)
+    assert f"_HACORE_COMPLETE={shell}_complete" in cluster.run_ok("--completion", shell)

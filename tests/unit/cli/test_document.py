@@ -52,10 +52,11 @@ def test_status_shows_the_command_that_repairs_a_document(
     cluster.put(key, value)
     (invalid,) = cluster.run_json("status")["invalid"]
     verb, *place = repair.split()
-    shown = place if verb == "delete" else [*place[:-1], "VALUE"]
-    assert invalid["repair"] == " ".join(["hacore", "document", verb, *shown])
+    words = [*place, "--delete"] if verb == "delete" else [*place[:-1], "--set", place[-1]]
+    shown = words if verb == "delete" else [*words[:-1], "VALUE"]
+    assert invalid["repair"] == " ".join(["hacore cluster document", *shown])
     assert invalid["repair"] in cluster.run_ok("status")
-    cluster.run_ok("document", verb, *place)
+    cluster.run_ok("cluster", "document", *words)
     assert cluster.run_json("status")["invalid"] == []
 
 
@@ -91,17 +92,17 @@ def test_nothing_is_changed_while_the_services_are_unknown(cluster: FakeCluster)
 
 def test_repair_that_makes_it_worse_is_refused(cluster: FakeCluster) -> None:
     cluster.put(RESOURCES, {"proc:a": resource("node1")})
-    refused = cluster.run_refused("document", "set", RESOURCES, "proc:a", "max_restart", "many")
+    refused = cluster.run_refused("cluster", "document", RESOURCES, "proc:a", "max_restart", "--set", "many")
     assert refused.startswith("nothing was changed, because the result is invalid: resources proc:a max_restart: ")
-    assert "cannot be changed" in cluster.run_refused("document", "delete", "lock/agent/node1")
-    assert "there is no proc:b" in cluster.run_refused("document", "show", RESOURCES, "proc:b")
-    assert json.loads(cluster.run_ok("document", "show", RESOURCES, "proc:a")) == resource("node1")
+    assert "cannot be changed" in cluster.run_refused("cluster", "document", "--delete", "lock/agent/node1")
+    assert "there is no proc:b" in cluster.run_refused("cluster", "document", RESOURCES, "proc:b")
+    assert json.loads(cluster.run_ok("cluster", "document", RESOURCES, "proc:a")) == resource("node1")
 
 
 def test_rule_cannot_be_edited_so_that_it_switches_off_another(cluster: FakeCluster) -> None:
     rules = {"first": RULE, "second": RULE}
     cluster.put(RULES, rules)
-    refused = cluster.run_refused("document", "set", RULES, "second", "affinity", "positive")
+    refused = cluster.run_refused("cluster", "document", RULES, "second", "affinity", "--set", "positive")
     assert refused.startswith("rule second would switch off rule first")
     assert cluster.value(RULES) == rules
 
@@ -130,41 +131,43 @@ def test_no_command_shows_secrets_unless_asked(cluster: FakeCluster) -> None:
     commands = (
         "config",
         "config --json",
-        "fencing",
+        "node device",
         "fencing --json",
         "settings",
         "settings --json",
         "status --json",
     )
-    documents = ("document show resources", "document show settings fencing")
-    for words in (*commands, *documents, "document show resources proc:a config environment"):
+    documents = ("cluster document resources", "cluster document settings fencing")
+    for words in (*commands, *documents, "cluster document resources proc:a config environment"):
         assert "s3cret" not in cluster.run_ok(*words.split()), words
     assert cluster.run_json("config")["proc:a"]["config"]["parameters"] == {"password": "***", "port": 1}
-    assert json.loads(cluster.run_ok("document", "show", RESOURCES, "proc:a", "config", "--secrets")) == config
+    assert json.loads(cluster.run_ok("cluster", "document", RESOURCES, "proc:a", "config", "--secrets")) == config
 
 
 def test_errors_show_no_values(cluster: FakeCluster) -> None:
     cluster.put(RESOURCES, {"proc:a": {"node": "node1", "config": {"environment": {"TOKEN": "s3cret"}}}})
     environment = (RESOURCES, "proc:a", "config", "environment")
-    assert cluster.run_refused("document", "delete", *environment, "X") == "there is no X, only TOKEN"
-    assert cluster.run_refused("document", "delete", *environment, "TOKEN", "X") == "there is no X"
+    assert cluster.run_refused("cluster", "document", "--delete", *environment, "X") == "there is no X, only TOKEN"
+    assert cluster.run_refused("cluster", "document", "--delete", *environment, "TOKEN", "X") == "there is no X"
 
 
 def test_number_that_cannot_be_stored_is_a_text(cluster: FakeCluster) -> None:
     cluster.put(SETTINGS, {"rebalance_threshold": 1})
-    assert "Expected `float`" in cluster.run_refused("document", "set", SETTINGS, "rebalance_threshold", "1e400")
+    assert "Expected `float`" in cluster.run_refused(
+        "cluster", "document", SETTINGS, "rebalance_threshold", "--set", "1e400"
+    )
 
 
 @pytest.mark.parametrize("key", [RESOURCES, MEMBERS, STATUS])
 def test_services_and_nodes_cannot_be_deleted_all_at_once(cluster: FakeCluster, key: str) -> None:
     cluster.write(**{RESOURCES: {"proc:a": resource("node1")}, STATUS: {"services": {"proc:a": RECORD}}})
-    assert f"`hacore document set {key} VALUE`" in cluster.run_refused("document", "delete", key)
+    assert f"`hacore cluster document {key} --set VALUE`" in cluster.run_refused("cluster", "document", "--delete", key)
 
 
 @pytest.mark.parametrize(("key", "field"), [("stats/static", "maxmem"), ("stats/dynamic", "mem")])
 def test_statistics_can_be_created(cluster: FakeCluster, key: str, field: str) -> None:
-    assert "invalid" in cluster.run_refused("document", "set", key, "[]")
-    assert "there is no document" in cluster.run_refused("document", "delete", key)
+    assert "invalid" in cluster.run_refused("cluster", "document", key, "--set", "[]")
+    assert "there is no document" in cluster.run_refused("cluster", "document", "--delete", key)
     value = {"nodes": {"node1": {field: 1024, field.replace("mem", "cpu"): 2}}}
-    cluster.run_ok("document", "set", key, json.dumps(value))
+    cluster.run_ok("cluster", "document", key, "--set", json.dumps(value))
     assert cluster.value(key) == value

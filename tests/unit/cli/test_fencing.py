@@ -1,4 +1,4 @@
-"""hacore fencing add, remove, list, confirm, test."""
+"""hacore node device, and hacore node fence."""
 
 import os
 import threading
@@ -7,13 +7,16 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from click.testing import CliRunner
 
+from hacore.admin.cli import main
 from hacore.core.documents.schema import PAIR_KEY, SETTINGS, STATUS
 from hacore.core.protocol.locks import agent_lock_key, heartbeat_key
 from hacore_lab.local.sqlite import SqliteStore
 from tests.support.fence_agent import write_fence_agent
 from tests.support.needs import needs
 from tests.unit.cli.fake_cluster import FakeCluster
+from tests.unit.cli.transcript import compare_with_golden
 
 BMC = ["fence_bmc", "--set", "ip=10.0.0.11", "--set", "lanplus=1"]
 PDU = ["fence_pdu", "--set", "ip=10.0.0.9"]
@@ -26,6 +29,9 @@ def agents(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyP
     for name in ("fence_bmc", "fence_pdu"):
         write_fence_agent(directory / name, "exit 1", ("ip", "lanplus", "port", "password", "passwd"))
     monkeypatch.setenv("PATH", str(directory), prepend=os.pathsep)
+    names = ["fence_bmc", "fence_pdu", "fence_port"]  # tests/system/drivers/test_fence_agents.py lists the real ones
+    monkeypatch.setattr("hacore.admin.machine.fence_devices.list_installed_agents", lambda: names)
+    write_fence_agent(directory / "fence_port", "", actions=("on", "off", "status"))
     return directory
 
 
@@ -39,12 +45,11 @@ def stored_devices(cluster: FakeCluster) -> Any:
 
 def test_levels_are_added_shown_and_removed(cluster: FakeCluster) -> None:
     cluster.put(SETTINGS, {"shutdown_policy": "freeze"})
-    assert cluster.run_ok("fencing") == "no fence devices; nodes are fenced by their watchdogs\n"
-    output = cluster.run_ok("fencing", "add", "node1", *BMC, "--secret", "password=/etc/hacore/bmc")
-    assert output == "added fence_bmc for node1; test it with `hacore fencing test node1`\n"
-    cluster.run_ok("fencing", "add", "node1", *PDU)
-    cluster.run_ok("fencing", "add", "node1", *PDU, "--set", "port=2", "--level", "2")
-    cluster.run_ok("fencing", "add", "node2", "fence_pdu", "--level", "1", "--set", "port=a=b")
+    output = cluster.run_ok("node", "device", "node1", *BMC, "--secret", "password=/etc/hacore/bmc")
+    assert output == "added fence_bmc for node1; test it with `hacore node device node1`\n"
+    cluster.run_ok("node", "device", "node1", *PDU)
+    cluster.run_ok("node", "device", "node1", *PDU, "--set", "port=2", "--level", "2")
+    cluster.run_ok("node", "device", "node2", "fence_pdu", "--level", "1", "--set", "port=a=b")
     bmc = device(BMC)
     bmc["parameters"]["password"] = {"file": "/etc/hacore/bmc"}
     both = [device(PDU), device([*PDU, "--set", "port=2"])]
@@ -52,46 +57,46 @@ def test_levels_are_added_shown_and_removed(cluster: FakeCluster) -> None:
         "node1": [[bmc], both],
         "node2": [[{"agent": "fence_pdu", "parameters": {"port": "a=b"}}]],
     }
-    assert cluster.run_json("fencing") == stored_devices(cluster)
-    assert [" ".join(line.split()) for line in cluster.run_ok("fencing").splitlines()] == [
+    assert cluster.run_json("node", "device") == stored_devices(cluster)
+    assert [" ".join(line.split()) for line in cluster.run_ok("node", "device").splitlines()[:4]] == [
         "node1 level 1 fence_bmc ip=10.0.0.11 lanplus=1 password=file:/etc/hacore/bmc",
         "node1 level 2 fence_pdu ip=10.0.0.9",
         "node1 level 2 fence_pdu ip=10.0.0.9 port=2",
         "node2 level 1 fence_pdu port=a=b",
     ]
-    assert cluster.run_ok("fencing", "remove", "node1", "--level", "1") == "removed level 1 of node1\n"
+    assert cluster.run_ok("node", "device", "node1", "--remove", "--level", "1") == "removed level 1 of node1\n"
     assert stored_devices(cluster)["node1"] == [both]
-    cluster.run_ok("fencing", "remove", "node1")
-    cluster.run_ok("fencing", "remove", "node2", "--level", "1")
+    cluster.run_ok("node", "device", "node1", "--remove")
+    cluster.run_ok("node", "device", "node2", "--remove", "--level", "1")
     assert cluster.value(SETTINGS) == {"shutdown_policy": "freeze"}
 
 
 def test_pair_is_warned_until_a_device_covers_a_crash(cluster: FakeCluster, agents: Path) -> None:
     warning = "the fence devices of node1 cover no crash"
     write_fence_agent(agents / "fence_redfish", "exit 1", ["ip"])
-    assert warning not in cluster.run("fencing", "add", "node1", *BMC).output
+    assert warning not in cluster.run("node", "device", "node1", *BMC).output
     cluster.put(PAIR_KEY, True)
-    assert warning in cluster.run("fencing", "add", "node1", *PDU).output
-    assert warning not in cluster.run("fencing", "add", "node1", "fence_redfish", "--set", "ip=10.0.0.12").output
+    assert warning in cluster.run("node", "device", "node1", *PDU).output
+    assert warning not in cluster.run("node", "device", "node1", "fence_redfish", "--set", "ip=10.0.0.12").output
 
 
 @pytest.mark.parametrize("node", ["node1", "node2"])
 def test_device_of_another_node_is_refused(cluster: FakeCluster, node: str) -> None:
     """As after copying the command for the first node. The second device of a level has nothing to switch off."""
-    cluster.run_ok("fencing", "add", "node1", *BMC, "--secret", "password=/etc/hacore/bmc1")
-    again = ("fencing", "add", node, *BMC, "--secret", "passwd=/etc/hacore/bmc2")
+    cluster.run_ok("node", "device", "node1", *BMC, "--secret", "password=/etc/hacore/bmc1")
+    again = ("node", "device", node, *BMC, "--secret", "passwd=/etc/hacore/bmc2")
     assert "node1 already has this device: fence_bmc ip=10.0.0.11 lanplus=1" in cluster.run_refused(*again)
     cluster.run_ok(*again, "--set", "port=2")
 
 
 def test_other_settings_keep_the_devices(cluster: FakeCluster) -> None:
-    cluster.run_ok("fencing", "add", "node1", "fence_pdu")
+    cluster.run_ok("node", "device", "node1", "fence_pdu")
     cluster.run_ok("cluster", "set", "shutdown_policy=freeze")
     assert list(stored_devices(cluster)) == ["node1"]
 
 
 def test_password_on_the_command_line_is_refused(cluster: FakeCluster) -> None:
-    error = cluster.run_usage_error("fencing", "add", "node1", *BMC, "--set", "password=s3cret")
+    error = cluster.run_usage_error("node", "device", "node1", *BMC, "--set", "password=s3cret")
     assert "pass --secret password=FILE" in error
     assert "s3cret" not in error
 
@@ -99,31 +104,33 @@ def test_password_on_the_command_line_is_refused(cluster: FakeCluster) -> None:
 @pytest.mark.parametrize(
     ("words", "reason"),
     [
-        ("add node9 fence_pdu", "node9 is not a node of this cluster; its nodes: node1, node2, node3"),
-        ("add node1 /bin/sh", "agent '/bin/sh' is not a fence agent: the name must begin with fence_"),
-        ("add node1 fence_pdu --set action=on", "'action' cannot be set as a parameter of a fence agent"),
-        ("add node1 fence_pdu --level 3", "node1 has 1 levels; the next one is 2"),
-        ("remove node2", "node2 has no fence devices; nodes with fence devices: node1"),
-        ("remove node1 --level 2", "node1 has no level 2, only 1"),
-        ("test node2", "node2 has no fence devices; nodes with fence devices: node1"),
+        ("node9 fence_pdu", "node9 is not a node of this cluster; its nodes: node1, node2, node3"),
+        ("node1 /bin/sh", "agent '/bin/sh' is not a fence agent: the name must begin with fence_"),
+        ("node1 fence_pdu --set action=on", "'action' cannot be set as a parameter of a fence agent"),
+        ("node1 fence_pdu --level 3", "node1 has 1 levels; the next one is 2"),
+        ("node2 --remove", "node2 has no fence devices; nodes with fence devices: node1"),
+        ("node1 --remove --level 2", "node1 has no level 2, only 1"),
+        ("node2", "node2 has no fence devices; nodes with fence devices: node1"),
     ],
 )
 def test_refused_commands_change_nothing(cluster: FakeCluster, words: str, reason: str) -> None:
-    cluster.run_ok("fencing", "add", "node1", "fence_pdu")
-    assert reason in cluster.run_refused("fencing", *words.split())
+    cluster.run_ok("node", "device", "node1", "fence_pdu")
+    assert reason in cluster.run_refused("node", "device", *words.split())
 
 
 def test_confirmation_that_a_node_is_off(cluster: FakeCluster) -> None:
     """The confirmation applies to the current revision of the lock only."""
     cluster.put(agent_lock_key("node1"), {"owner": "", "token": 3})
     revision = cluster.snapshot()[agent_lock_key("node1")].revision
-    assert "Aborted" in cluster.run("fencing", "confirm", "node1").output
+    assert "Aborted" in cluster.run("node", "fence", "node1", "--already-off").output
     assert cluster.queued_commands() == []
-    cluster.run_ok("fencing", "confirm", "node1", "--yes")
+    cluster.run_ok("node", "fence", "node1", "--already-off", "--yes")
     assert cluster.queued_commands() == [f"confirm-off node1 {revision}"]
-    assert "node9 is not a node of this cluster" in cluster.run_refused("fencing", "confirm", "node9", "--yes")
+    assert "node9 is not a node of this cluster" in cluster.run_refused(
+        "node", "fence", "node9", "--already-off", "--yes"
+    )
     cluster.put(STATUS, {"disarm": {"mode": "freeze", "state": "disarmed"}})
-    assert "the cluster is disarmed" in cluster.run_refused("fencing", "confirm", "node1", "--yes")
+    assert "the cluster is disarmed" in cluster.run_refused("node", "fence", "node1", "--already-off", "--yes")
 
 
 def test_node_is_fenced_by_hand_after_a_confirmation(cluster: FakeCluster) -> None:
@@ -137,7 +144,7 @@ def test_node_is_fenced_by_hand_after_a_confirmation(cluster: FakeCluster) -> No
 
 
 def test_usage_errors(cluster: FakeCluster) -> None:
-    assert "is not NAME=VALUE" in cluster.run_usage_error("fencing", "add", "node1", "fence_pdu", "--set", "ip")
+    assert "is not NAME=VALUE" in cluster.run_usage_error("node", "device", "node1", "fence_pdu", "--set", "ip")
 
 
 def test_reports_the_status_of_each_device(cluster: FakeCluster, agents: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -145,12 +152,12 @@ def test_reports_the_status_of_each_device(cluster: FakeCluster, agents: Path, m
     cluster.put(SETTINGS, {"timing": {"round_s": 0.02, "call_timeout_s": 0.01}})  # the wait for a heartbeat is short
     for name, script in (("on", "echo Status: ON"), ("off", "echo Status: OFF; exit 2"), ("deaf", "exec sleep 1000")):
         write_fence_agent(agents / f"fence_{name}", script)
-        cluster.run_ok("fencing", "add", "node1" if name == "deaf" else "node2", f"fence_{name}")
-    assert [" ".join(line.split()[:4]) for line in cluster.run_ok("fencing", "test", "node2").splitlines()] == [
+        cluster.run_ok("node", "device", "node1" if name == "deaf" else "node2", f"fence_{name}")
+    assert [" ".join(line.split()[:4]) for line in cluster.run_ok("node", "device", "node2").splitlines()] == [
         "level 1 fence_on on",
         "level 2 fence_off off",
     ]
-    result = cluster.run("fencing", "test", "node1", "--timeout", "0.1", "--json")
+    result = cluster.run("node", "device", "node1", "--timeout", "0.1", "--json")
     assert result.exit_code == 1
     assert '"state": "unknown"' in result.stdout
     assert "fence_deaf status timed out" in result.stdout
@@ -158,7 +165,7 @@ def test_reports_the_status_of_each_device(cluster: FakeCluster, agents: Path, m
 
 def test_device_that_reports_a_running_node_off_has_a_problem(cluster: FakeCluster, agents: Path) -> None:
     write_fence_agent(agents / "fence_wrong", "echo Status: OFF; exit 2")
-    cluster.run_ok("fencing", "add", "node2", "fence_wrong")
+    cluster.run_ok("node", "device", "node2", "fence_wrong")
     over = threading.Event()
 
     def beat() -> None:
@@ -168,23 +175,36 @@ def test_device_that_reports_a_running_node_off_has_a_problem(cluster: FakeClust
 
     node = threading.Thread(target=beat)
     node.start()
-    result = cluster.run("fencing", "test", "node2")
+    result = cluster.run("node", "device", "node2")
     over.set()
     node.join()
     assert (result.exit_code, "reports off, but node2 is running" in result.stdout) == (1, True)
 
 
-def test_agents_are_listed_with_the_reason_for_a_refusal(
-    cluster: FakeCluster, agents: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Without the agents of this machine, which tests/system/drivers/test_fence_agents.py lists."""
-    monkeypatch.setattr("hacore.node.fence_agents.AGENT_PATH", str(agents))
-    monkeypatch.setenv("PATH", os.defpath)
-    write_fence_agent(agents / "fence_port", "", actions=("on", "off", "status"))
-    listed = dict(line.split(maxsplit=1) for line in cluster.run_ok("fencing", "agents").splitlines())
-    assert listed["fence_bmc"] == "yes"
-    assert listed["fence_port"].startswith("no ")
-    assert "leaves the node running" in listed["fence_port"]
+def test_output_of_node_device(cluster: FakeCluster, agents: Path) -> None:
+    write_fence_agent(agents / "fence_bmc", "echo Status: ON", ("ip", "lanplus", "password"))
+    with compare_with_golden("node device", cluster.directory) as transcript:
+        for words in ("", f"node1 {' '.join(BMC)} --secret password=/etc/hacore/ipmi-password", "node1 fence_pdu"):
+            transcript.run(f"node device {words}".strip())
+        transcript.run("node device")
+        transcript.run("node device node1", (r"\d+\.\d s", "0.1 s"))
+        for words in ("node1 --set ip=10.0.0.9", "node1 fence_pdu --remove", "node1 --remove", "node1"):
+            transcript.run(f"node device {words}")
+
+
+def test_agents_are_listed_without_a_cluster(tmp_path: Path) -> None:
+    assert (
+        "usable agents: fence_bmc, fence_pdu"
+        in CliRunner().invoke(main, ["-C", str(tmp_path), "node", "device"]).stdout
+    )
+
+
+def test_output_of_node_fence(populated_cluster: FakeCluster) -> None:
+    with compare_with_golden("node fence", populated_cluster.directory) as transcript:
+        transcript.run("node fence node1", stdin="n\n")
+        transcript.run("node fence node1 --already-off", stdin="\n")
+        transcript.run("node fence node9 --yes")
+    assert populated_cluster.queued_commands() == []
 
 
 # --------------------------------------------------------------------------------------------------- real agents
@@ -201,7 +221,7 @@ IPMI = "fence_ipmilan --set ip=10.0.0.11"
         ("fence_scsi --set devices=/dev/sdx --set plug=a", "leaves the node running"),
         ("fence_ifmib --set ip=10.0.0.1 --set plug=3", "leaves the node running"),
         ("fence_kdump --set nodename=node1", "cannot report whether a node is off"),
-        ("fence_ack_manual", "hacore fencing confirm"),
+        ("fence_ack_manual", "hacore node fence NODE --already-off"),
         ("fence_impilan --set ip=10.0.0.11", "fence_impilan is not installed; did you mean fence_ipmilan?"),
         (f"{IPMI} --set ipprt=6230", "there is no parameter 'ipprt'; did you mean 'ipport'?"),
         (f"{IPMI} --set port=6230", "'port' is not the network port of the device; that is 'ipport'"),
@@ -219,14 +239,14 @@ IPMI = "fence_ipmilan --set ip=10.0.0.11"
     ],
 )
 def test_device_that_cannot_work_is_refused(cluster: FakeCluster, words: str, reason: str) -> None:
-    assert reason in cluster.run_refused("fencing", "add", "node1", *words.split())
+    assert reason in cluster.run_refused("node", "device", "node1", *words.split())
 
 
 @needs("fence_ipmilan")
 def test_valid_parameters_of_a_real_agent_are_accepted(cluster: FakeCluster) -> None:
     plain = ["--set", "ipport=6230", "--set", "lanplus=yes", "--set", "method=ONOFF", "--set", "power_wait=0"]
-    cluster.run_ok("fencing", "add", "node1", *IPMI.split(), *plain, "--secret", "password=/not/on/this/machine")
-    cluster.run_ok("fencing", "add", "node1", "fence_apc_snmp", "--set", "ip=10.0.0.9", "--set", "port=1,2")
+    cluster.run_ok("node", "device", "node1", *IPMI.split(), *plain, "--secret", "password=/not/on/this/machine")
+    cluster.run_ok("node", "device", "node1", "fence_apc_snmp", "--set", "ip=10.0.0.9", "--set", "port=1,2")
     assert [devices[0]["agent"] for devices in stored_devices(cluster)["node1"]] == ["fence_ipmilan", "fence_apc_snmp"]
 
 
@@ -234,12 +254,12 @@ def test_valid_parameters_of_a_real_agent_are_accepted(cluster: FakeCluster) -> 
 def test_message_names_the_cause_of_a_failure(cluster: FakeCluster) -> None:
     """The last line of an agent's output often only refers to its help."""
     plain = ["--set", "ip=127.0.0.1", "--set", "plug=a", "--set", "username=a", "--set", "identity_file=/etc/hostname"]
-    cluster.run_ok("fencing", "add", "node1", "fence_virsh", *plain, "--set", "ssh_path=/bin/false")
-    assert "Unable to connect/login to fencing device" in cluster.run("fencing", "test", "node1").stdout
+    cluster.run_ok("node", "device", "node1", "fence_virsh", *plain, "--set", "ssh_path=/bin/false")
+    assert "Unable to connect/login to fencing device" in cluster.run("node", "device", "node1").stdout
 
 
 def test_parameter_that_is_not_utf8_is_refused_with_its_option(cluster: FakeCluster) -> None:
     """It once ended all daemons, because it could not be written to their traces."""
-    error = cluster.run_usage_error("fencing", "add", "node1", *BMC, "--set", "port=M\udcfcller")
+    error = cluster.run_usage_error("node", "device", "node1", *BMC, "--set", "port=M\udcfcller")
     assert "--set" in error
     assert "is not UTF-8 text" in error

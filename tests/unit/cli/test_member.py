@@ -1,4 +1,4 @@
-"""``hacore member``: add and remove nodes."""
+"""``hacore node add`` and ``hacore node remove``."""
 
 import pytest
 
@@ -39,7 +39,7 @@ def test_node_in_use_cannot_be_removed(cluster: FakeCluster, obstacle: str) -> N
         ("online", "started", "node drain node1"),
         ("online", "stopped", "move proc:web NODE"),
         ("unknown", "stopped", "move proc:web NODE"),
-        ("unknown", "freeze", "fencing confirm node1` if it is off, or `hacore status"),
+        ("unknown", "freeze", "node fence node1 --already-off` if it is off, or `hacore status"),
     ],
 )
 def test_advice_fits_the_remaining_services(cluster: FakeCluster, node_state: str, state: str, advice: str) -> None:

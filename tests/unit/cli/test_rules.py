@@ -157,7 +157,7 @@ def test_unprintable_rule_id_is_refused(cluster: FakeCluster, id_: str) -> None:
     rule = {"type": "node-avoidance", "resources": ["proc:web"], "nodes": ["node1"]}
     cluster.put("rules", {})
     assert "rule id" in cluster.run_refused("cluster", "rule", id_, "proc:web", "--avoid", "node1")
-    assert "rule id" in cluster.run_refused("document", "set", "rules", json.dumps({id_: rule}))
+    assert "rule id" in cluster.run_refused("cluster", "document", "rules", "--set", json.dumps({id_: rule}))
     cluster.put("rules", {id_: rule})  # as an earlier version has accepted it
     cluster.run_ok("cluster", "rule", "other", "proc:db", "--avoid", "node1")
     cluster.run_ok("rules", "remove", id_)

@@ -298,7 +298,7 @@ def test_stopped_local_cluster(busy_cluster: FakeCluster) -> None:
 def test_last_node_that_ran_needs_a_confirmation(cluster: FakeCluster) -> None:
     cluster.put(STATUS, {"nodes": {"node1": "fence"}})
     cluster.put("lock/agent/node1", {"owner": "node1", "token": 1, "peers": ["node1"]})
-    assert "hacore fencing confirm node1" in cluster.run_ok("status")
+    assert "hacore node fence node1 --already-off" in cluster.run_ok("status")
 
 
 def test_disarmed_cluster(busy_cluster: FakeCluster) -> None:
@@ -390,7 +390,7 @@ def test_timing_with_which_no_node_can_start(cluster: FakeCluster) -> None:
     (invalid,) = cluster.run_json("status")["invalid"]
     assert (invalid["document"], invalid["path"]) == (SETTINGS, ["timing"])
     assert "unsafe: lock_ttl_s" in invalid["reason"]
-    cluster.run_ok("document", "delete", SETTINGS, "timing", "lock_ttl_s")
+    cluster.run_ok("cluster", "document", "--delete", SETTINGS, "timing", "lock_ttl_s")
     assert cluster.run_json("status")["invalid"] == []
 
 
@@ -398,7 +398,7 @@ def test_active_master_and_unreadable_services(active_cluster: FakeCluster) -> N
     active_cluster.put(RESOURCES, "hello")
     text = active_cluster.run_ok("status")
     assert "being removed" not in text
-    assert "run `hacore document set resources VALUE`" in text
+    assert "run `hacore cluster document resources --set VALUE`" in text
 
 
 @pytest.mark.parametrize(

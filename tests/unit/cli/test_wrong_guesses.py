@@ -70,7 +70,7 @@ GUESSES = {
     "resource promote db": "one copy of each service",
     "cluster stop": "systemctl stop hacore",
     "cluster node add node4": "hacore node join",
-    "stonith confirm node1": "hacore fencing confirm NODE",
+    "stonith confirm node1": "hacore node fence NODE --already-off",
     "property set maintenance-mode=true": "hacore cluster pause",
     "cluster set stonith-enabled=false": "watchdogs always fence",
     "add clone:web": "it has no clones",

@@ -160,7 +160,7 @@ def test_watchdog_selection(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> 
     with pytest.raises(FileNotFoundError):
         load_watchdog(tmp_path).open(tmp_path, 5.0)  # the emulated one, which does not run here
     assert WatchdogDevice("/dev/watchdog7").find_path() == Path("/dev/watchdog7")
-    with pytest.raises(OSError, match="no watchdog device; `hacore watchdog status`"):
+    with pytest.raises(OSError, match="no watchdog device; `hacore node watchdog`"):
         WatchdogDevice("auto").find_path()
     (tmp_path / "dev").mkdir()
     (tmp_path / "dev" / "watchdog3").touch()

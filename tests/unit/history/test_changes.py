@@ -37,7 +37,7 @@ COMMANDS = (
     "node drain node3 --no-wait",
     "cluster pause --no-wait",
     "node add node4",
-    f"document set settings fencing '{FENCING}'",
+    f"cluster document settings fencing --set '{FENCING}'",
 )
 
 

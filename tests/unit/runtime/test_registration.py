@@ -48,7 +48,7 @@ def test_one_of_two_machines_that_start_at_once_is_registered(store: Store) -> N
     first, second = Registration("alpha", ORIGINAL), Registration("alpha", CLONE)
     requests = [decide(store, first), decide(store, second)]
     assert [commit(store, request) for request in requests] == [True, False]
-    with pytest.raises(MachineRefusedError, match="hacore member replace alpha"):
+    with pytest.raises(MachineRefusedError, match="hacore node add alpha --replace"):
         decide(store, second, 1e6)
 
 

@@ -206,7 +206,9 @@ def restore_backup(
     steps = restore_store({*backup.addresses.values()} - {""}, make_documents(backup), command, is_repeated=is_repeated)
     voters = run_steps(directory, steps, report, handlers)
     settle_shape(directory, report)
-    report("if a node will not return, run `hacore fencing confirm NODE` and `hacore node remove NODE`")
+    report("if a node will not return, run `hacore node fence NODE --already-off` and `hacore node remove NODE`")
     if read_settings(directory).fencing:
-        report("warning: the fence devices are the old machines'; for other hardware, change them: `hacore fencing`")
+        report(
+            "warning: the fence devices are the old machines'; for other hardware, change them: `hacore node device`"
+        )
     return finish_patiently(lambda: start_node(directory, voters, report))

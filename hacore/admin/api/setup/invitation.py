@@ -130,7 +130,7 @@ def rotate_certificates(directory: Path, rotation: Rotation, report: Report) -> 
         report(f"{problem}; if a machine is missing below, run this command on another node, too")
         return rotate_credentials(directory, rotation)
     made = rotate_credentials(directory, rotation, machines, machines.keys() - nodes)
-    record_in_history(directory, f"init --tls --rotate {rotation}")
+    record_in_history(directory, f"cluster certificates --rotate {rotation}")
     return made
 
 

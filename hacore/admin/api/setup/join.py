@@ -14,12 +14,13 @@ from hacore.admin.api.setup import (
     check_system,
     finish_patiently,
     start_node,
+    summarise,
     write_origin,
 )
 from hacore.admin.api.setup.invitation import Invitation
 from hacore.admin.api.store_access import connect_store, read, record_in_history
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import refuse_failures
+from hacore.admin.explain.codes import WarningCode, refuse_failures
 from hacore.admin.explain.etcd_conditions import FAULT_TOLERANT_ETCD_MEMBERS, INVITE_WITNESS
 from hacore.admin.machine.credentials import (
     extract_root_password,
@@ -130,6 +131,8 @@ def _finish(directory: Path, name: str, report: Report) -> Setup:
     setup = start_node(directory, voters, report)
     # Until then, `hacore status` would advise the join that has just succeeded.
     wait_until(lambda: _has_reported_authority(directory, name), REPORT_TIMEOUT_S, POLL_INTERVAL_S)
+    if any(warning.code is WarningCode.AUTHORITY_SINGLE_COPY for warning in setup.warnings):
+        return summarise(directory, voters)  # the warning may be older than this node's report
     return setup
 
 

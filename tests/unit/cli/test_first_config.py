@@ -1,4 +1,4 @@
-"""``hacore init``: an initial hacore.toml that the daemons accept, and that is never overwritten."""
+"""--endpoint and --engine: an initial hacore.toml that the daemons accept, and that is never overwritten."""
 
 from pathlib import Path
 
@@ -14,15 +14,15 @@ from hacore.proxmox.backend import PmxcfsBackend
 from hacore_lab.local.sqlite import SqliteBackend
 
 
-def run_hacore(directory: Path, *words: str) -> Result:
-    return CliRunner().invoke(main, ["-C", str(directory), *words])
+def join(directory: Path, *words: str) -> Result:
+    """Run a join, which is refused after it has written the file, because hacore.service uses another directory."""
+    return CliRunner().invoke(main, ["-C", str(directory), "node", "join", "--name", *words])
 
 
 def test_written_file_is_valid(tmp_path: Path) -> None:
     members = [f"https://10.0.0.{number}:2379" for number in (1, 2, 3)]
     words = [argument for url in members for argument in ("--endpoint", url)]
-    made = run_hacore(tmp_path / "etc", "init", "alpha", *words)
-    assert made.exit_code == 0, made.output
+    assert join(tmp_path / "etc", "alpha", *words).stderr.startswith("wrote ")
     config = load_config(tmp_path / "etc")
     assert (config.node, config.state, config.watchdog.device) == ("alpha", "/var/lib/hacore", "auto")
     assert isinstance(config.store, EtcdBackend)
@@ -33,14 +33,14 @@ def test_written_file_is_valid(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("words", "kind"),
     [
-        ((), EtcdBackend),
+        (("--engine", "etcd"), EtcdBackend),
         (("--endpoint", "http://10.0.0.1:2379"), EtcdBackend),
         (("--engine", "pmxcfs"), PmxcfsBackend),
         (("--engine", "sqlite"), SqliteBackend),
     ],
 )
 def test_each_engine_with_and_without_commented_settings(tmp_path: Path, words: tuple[str, ...], kind: type) -> None:
-    run_hacore(tmp_path, "init", "alpha", *words)
+    join(tmp_path, "alpha", *words)
     written = (tmp_path / CONFIG_NAME).read_text()
     without_tls = [line for line in written.splitlines() if not line.startswith(("# ca", "# cert", "# key"))]
     for text in (written, "\n".join(without_tls).replace("\n# ", "\n")):
@@ -48,19 +48,28 @@ def test_each_engine_with_and_without_commented_settings(tmp_path: Path, words: 
         assert isinstance(load_config(tmp_path).store, kind)
 
 
-def test_existing_file_is_not_changed(tmp_path: Path) -> None:
-    (tmp_path / CONFIG_NAME).write_text('node = "mine"\n')
-    made = run_hacore(tmp_path, "init", "alpha")
-    assert (made.exit_code, "already exists" in made.stderr) == (1, True)
-    assert (tmp_path / CONFIG_NAME).read_text() == 'node = "mine"\n'
+@pytest.mark.parametrize(
+    ("words", "is_refused"),
+    [
+        ("alpha --endpoint http://a", False),
+        ("beta --endpoint http://a", True),
+        ("alpha --endpoint http://b", True),
+        ("alpha --engine pmxcfs", True),
+    ],
+)
+def test_existing_file_is_not_changed(tmp_path: Path, words: str, is_refused: bool) -> None:
+    text = 'node = "alpha"\n[store]\nengine = "etcd"\nendpoints = ["http://a"]\n'
+    (tmp_path / CONFIG_NAME).write_text(text)
+    assert ("names another store or node" in join(tmp_path, *words.split()).stderr) == is_refused
+    assert (tmp_path / CONFIG_NAME).read_text() == text
 
 
 @pytest.mark.parametrize(
     "words",
-    [("al pha",), ("alpha", "--endpoint", "http://a", "--endpoint", "https://b")],
+    [("al pha", "--engine", "etcd"), ("alpha", "--endpoint", "http://a", "--endpoint", "https://b")],
 )
 def test_invalid_configuration_is_not_written(tmp_path: Path, words: tuple[str, ...]) -> None:
-    assert run_hacore(tmp_path, "init", *words).exit_code == 1
+    assert join(tmp_path, *words).exit_code == 1
     assert not (tmp_path / CONFIG_NAME).exists()
 
 
