@@ -132,7 +132,7 @@ def test_no_command_shows_secrets_unless_asked(cluster: FakeCluster) -> None:
         "config",
         "config --json",
         "node device",
-        "fencing --json",
+        "node device --json",
         "settings",
         "settings --json",
         "status --json",
