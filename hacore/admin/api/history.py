@@ -2,10 +2,22 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
+from msgspec.structs import replace
+
 from hacore.admin.api.change_wording import describe_values
-from hacore.admin.explain.wording import describe_entry, describe_gaps, describe_step, format_time, is_internal
+from hacore.admin.explain.incidents import INCIDENT_S
+from hacore.admin.explain.wording import (
+    FAILURE_EVENTS,
+    describe_entry,
+    describe_gaps,
+    describe_step,
+    find_chain,
+    format_time,
+    is_internal,
+)
 from hacore.core.errors import ArgumentError
 from hacore.node.history.cluster_history import ClusterHistory, Entry
 
@@ -51,8 +63,9 @@ def report_history(
         entry
         for entry in history.entries
         if entry.at_s >= since_s and subject in {"", *entry.services, *_list_nodes(entry)}
-        if verbose or not is_internal(history, entry)
     ]
+    if not verbose:
+        found = _drop_retries(history, _join_problems(entry for entry in found if not is_internal(history, entry)))
     shown = found[-limit:] if limit else found
     begin_s = shown[0].at_s if len(shown) < len(found) else since_s
     missing = describe_gaps(history, begin_s, *history.dropped_until_s)
@@ -62,6 +75,42 @@ def report_history(
         len(found) - len(shown),
         missing,
     )
+
+
+def _join_problems(entries: Iterable[Entry]) -> list[Entry]:
+    """Join each failure with the entry before it that has its reason."""
+    joined: dict[int, Entry] = {}
+    problems: dict[tuple[str, ...], int] = {}
+    for index, entry in enumerate(entries):
+        joined[index], key = entry, (*entry.services, entry.node)
+        earlier = problems.pop(key, None)
+        if entry.event == "operation_failed":
+            problems[key] = index
+        elif entry.event in FAILURE_EVENTS and earlier is not None and entry.at_s - joined[earlier].at_s < INCIDENT_S:
+            joined[index] = replace(entry, about=joined.pop(earlier).about | entry.about)
+    return [*joined.values()]
+
+
+def _drop_retries(history: ClusterHistory, entries: Sequence[Entry]) -> list[Entry]:
+    """Of a service's attempts to start, keep the last move, and the last of equal failures, with their number."""
+    kept = dict(enumerate(entries))
+    attempts: dict[tuple[str, ...], dict[object, list[int]]] = {}
+    for index, entry in enumerate(entries):
+        services, is_failure = tuple(entry.services), entry.event == "start_failed"
+        if not (is_failure or _is_move_to_next_attempt(history, entry)):
+            attempts.pop(services, None)
+            continue
+        kind = (entry.node, entry.about.get("problem")) if is_failure else "move"
+        if alike := attempts.setdefault(services, {}).setdefault(kind, []):
+            del kept[alike[-1]]
+            kept[index] = replace(entry, about=entry.about | {"times": str(len(alike) + 1)})
+        alike.append(index)
+    return [*kept.values()]
+
+
+def _is_move_to_next_attempt(history: ClusterHistory, entry: Entry) -> bool:
+    chain = find_chain(history, entry.services[0], entry) if entry.services and "moved_to" in entry.about else []
+    return any("START_FAILED" in facts for first in chain[:1] for _, facts in first.rows)
 
 
 def _publish(entry: Entry, text: str) -> HistoryEntry:

@@ -11,14 +11,13 @@ from hacore.admin.explain.codes import Condition, Severity, Subject, WarningCode
 from hacore.admin.explain.conditions import find_conditions, find_obstacles
 from hacore.admin.explain.incidents import Evidence, Incident, describe_course, explain_node_past, explain_service_past
 from hacore.admin.explain.vocabulary import NodeState, ServiceState, find_node_state, find_service_state
-from hacore.admin.explain.wording import describe_gaps, format_moment, join_names, write_sentence
+from hacore.admin.explain.wording import FAILURE_EVENTS, describe_gaps, format_moment, join_names, write_sentence
 from hacore.core.documents.schema import RESOURCES
 from hacore.core.errors import NotFoundError
 from hacore.node.history.cluster_history import FAILOVERS, MOVES, NODES, SERVICES, ClusterHistory
 
 MAX_SUBJECTS_PER_CODE = 3
 """The answer for the whole cluster only names further subjects with the same condition."""
-FAILURE_EVENTS = ("service_exited", "start_failed", "stop_failed", "move_failed", "operation_failed", "member_failed")
 OPENINGS = {
     ServiceState.STOPPED: "{sid} is stopped",
     ServiceState.WAITING: "{sid} is waiting",
@@ -107,7 +106,7 @@ def _explain_service(view: ClusterView, history: ClusterHistory, sid: str) -> An
         past = explain_service_past(history, view.snapshot, sid, view.time_of_day_s)
         gaps = describe_gaps(history, 0.0, FAILOVERS, MOVES, SERVICES)
         return _build_answer(view, sentences, state, obstacles, past or Incident("", view.time_of_day_s, missing=gaps))
-    entries = [*history.find(sid, "service_state")[-1:], *history.find(sid, *FAILURE_EVENTS)[-2:]]
+    entries = [*history.find(sid, "service_state")[-1:], *history.find(sid, "operation_failed", *FAILURE_EVENTS)[-2:]]
     steps = describe_course(history, entries, sid)
     return _build_answer(view, sentences, state, obstacles, Incident("", view.time_of_day_s, steps))
 

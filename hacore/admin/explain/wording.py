@@ -110,6 +110,15 @@ COMMANDS = {
     "resume-cluster": "cluster shutdown --cancel",
 }
 """What an operator types, by the verb of a command in the master's queue."""
+FAILURE_EVENTS = (
+    "service_exited",
+    "service_crash_looping",
+    "start_failed",
+    "stop_failed",
+    "move_failed",
+    "member_failed",
+)
+"""Their reason is in the event ``operation_failed`` before them."""
 INTERNAL_EVENTS = frozenset({"master_changed", "fencing_requested", "rebalance"})
 """Their effects have entries of their own."""
 
@@ -241,6 +250,8 @@ def _describe_event(entry: Entry) -> str:
             "command": format_command(about.get("command", "")),
             "problem": about.get("problem", "").removeprefix(f"{subject}: "),
         }
+        sentence += " ({times} times)" if "times" in about else ""
+        sentence += ": {problem}" if entry.event in FAILURE_EVENTS and "problem" in about else ""
         return sentence.format_map(defaultdict(str, about | fields))
     meaning = lower_first(EVENTS[entry.event].meaning) if entry.event in EVENTS else "an event of another version"
     place = f"{subject} on {entry.node}" if subject else entry.node

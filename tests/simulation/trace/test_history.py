@@ -18,7 +18,7 @@ from hacore.node.history.history_store import append, read_history
 from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.simulator import Simulator
 from tests.simulation.recorded_history import record_history
-from tests.simulation.trace.test_explain import SERVICES, Action, ask, give_command
+from tests.simulation.trace.test_explain import SERVICES, Action, ask, fail_start, give_command
 from tests.simulation.tracing import untraced
 from tests.unit.cli.transcript import compare_with_golden
 
@@ -72,12 +72,16 @@ def test_death_of_the_master_is_explained(power_cut: tuple[Path, str, str]) -> N
     assert "No fencing, reset or outage" in ask(directory, new).text
 
 
-def test_output(power_cut: tuple[Path, str, str]) -> None:
+def test_output(power_cut: tuple[Path, str, str], tmp_path: Path) -> None:
     directory, old, _ = power_cut
     with compare_with_golden("history", directory) as transcript:
         transcript.note(f"{old} has lost its power, and is back")
         for line in ("history", "history -n 2", f"history {SID_BY_NODE[old]} --verbose"):
             transcript.run(line)
+        simulate(tmp_path, fail_start, 40.0)
+        transcript.directory = tmp_path
+        transcript.note("vm:2 cannot start anywhere")
+        transcript.run("history vm:2")
 
 
 def test_history_can_be_filtered(power_cut: tuple[Path, str, str]) -> None:

@@ -2,6 +2,7 @@
 
 import re
 
+from hacore.admin.api.history import report_history
 from hacore.admin.explain.wording import COMMANDS, ROW_REASONS, SENTENCES, describe_entry, is_internal
 from hacore.core.manager.commands import COMMAND_ARGUMENTS
 from hacore.core.protocol.catalog import TABLES
@@ -33,3 +34,15 @@ def test_node_is_not_online_again_without_a_new_heartbeat() -> None:
         for at, (way, s) in enumerate([*steps, ("unknown online", 60.0)])
     ]
     assert [is_internal(ClusterHistory(entries), entry) for entry in entries] == [False, False, True, True, False]
+
+
+def test_failure_has_its_reason_and_is_listed_once_until_a_start() -> None:
+    attempt = [("operation_failed", {"problem": "proc:a: not found"}), ("start_failed", {})]
+    events = [*attempt, *attempt, ("service_started", {}), *attempt, attempt[0]]
+    entries = [Entry(at, "n1", event, at, ["proc:a"], "n1", about) for at, (event, about) in enumerate(events)]
+    assert [entry.text for entry in report_history(ClusterHistory(entries), "", 0.0, None).entries] == [
+        "proc:a could not be started on n1 (2 times): not found",
+        "proc:a started on n1",
+        "proc:a could not be started on n1: not found",
+        "proc:a had a problem on n1: not found",
+    ]
