@@ -10,6 +10,7 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, Severity, Subject, WarningCode
 from hacore.admin.explain.conditions import find_conditions, find_obstacles
 from hacore.admin.explain.incidents import Evidence, Incident, describe_course, explain_node_past, explain_service_past
+from hacore.admin.explain.summary import summarize
 from hacore.admin.explain.vocabulary import NodeState, ServiceState, find_node_state, find_service_state
 from hacore.admin.explain.wording import FAILURE_EVENTS, describe_gaps, format_moment, join_names, write_sentence
 from hacore.core.documents.schema import RESOURCES
@@ -56,7 +57,7 @@ def explain(view: ClusterView, history: ClusterHistory, subject: str = "") -> An
         return _explain_node(view, history, subject)
     if any(part.blocks or part.document == RESOURCES for part in view.invalid):
         hiding = [it for it in find_conditions(view) if it.code is WarningCode.INVALID_DOCUMENT]
-        sentences = [f"no valid document names {subject}", *_describe(hiding)]
+        sentences = _describe(f"no valid document names {subject}", hiding)
         return _build_answer(view, sentences, ServiceState.UNKNOWN, hiding, Incident("", view.time_of_day_s))
     raise NotFoundError(advise_name(view, subject))
 
@@ -72,43 +73,49 @@ def advise_name(view: ClusterView, name: str) -> str:
 
 
 def _build_answer(
-    view: ClusterView, sentences: Iterable[str], state: str | None, obstacles: Iterable[Condition], past: Incident
+    view: ClusterView, sentences: Sequence[str], state: str | None, obstacles: Iterable[Condition], past: Incident
 ) -> Answer:
-    opening, *reasons = dict.fromkeys(sentences)
-    if not (reasons and reasons[0].startswith(opening)):
-        reasons.insert(0, opening)
-    text = " ".join([*(write_sentence(it, view.nodes) for it in reasons), past.text]).strip()
+    """Return an answer that has the incident after the first sentence, which names the subject."""
+    opening, *others = (write_sentence(sentence, view.nodes) for sentence in sentences)
+    text = " ".join(filter(None, [opening, past.text, *others]))
     codes = tuple(dict.fromkeys(obstacle.code.value for obstacle in obstacles))
     timeline = sorted(dict.fromkeys(past.steps), key=lambda step: step.at_s)
     return Answer(text, state, codes, past.at_s, tuple(timeline), tuple(past.missing))
 
 
-def _describe(conditions: Sequence[Condition]) -> list[str]:
-    return [condition.text for condition in conditions]
-
-
-def _list_warnings(view: ClusterView, kind: Subject, name: str) -> list[Condition]:
-    return [it for it in find_conditions(view) if it.code.is_warning and it.is_about(kind, name)]
+def _describe(opening: str, conditions: Iterable[Condition]) -> list[str]:
+    """Return the opening, and for each condition its reason, what comes next, and what to do. No cause is repeated."""
+    sentences, causes = [opening], set[str]()
+    for condition in dict.fromkeys(conditions):
+        reason = condition.problem if condition.cause in causes else condition.reason
+        if condition.problem == opening:
+            sentences[0] = reason
+        elif not condition.problem.startswith(f"{opening} or "):  # such as "drained or being drained"
+            sentences.append(reason)
+        causes.add(condition.cause)
+        advice = {"Next": condition.outlook, "Do": condition.remedy}
+        sentences += [f"{label}: {text}" for label, text in advice.items() if text]
+    return sentences
 
 
 def _explain_service(view: ClusterView, history: ClusterHistory, sid: str) -> Answer:
     service, state, obstacles = view.services[sid], find_service_state(view, sid), find_obstacles(view, sid)
-    opening = OPENINGS.get(state, "{sid} is {state} on {node}")
-    sentences = [opening.format(sid=sid, state=state, node=service.node, target=service.target)]
-    # The opening has the state already.
-    reasons = [it for it in obstacles if it.code is not WarningCode.IN_TRANSITION or state is ServiceState.MOVING]
-    sentences += _describe([*reasons, *_list_warnings(view, Subject.SERVICE, sid)])
+    now_s, template = view.time_of_day_s, OPENINGS.get(state, "{sid} is {state} on {node}")
+    opening, advice = template.format(sid=sid, state=state, node=service.node, target=service.target), []
     if state in {ServiceState.STOPPED, ServiceState.UNMANAGED} and service.requested not in {"started", None}:
-        sentences[0] += f", as requested{_describe_request(history, sid, view.time_of_day_s)}"
-        sentences.append(f"to start it, run `hacore start {sid}`")
+        opening += f", as requested{_describe_request(history, sid, now_s)}"
+        advice.append(f"to start it, run `hacore start {sid}`")
     if state is ServiceState.RUNNING:
-        sentences += [f"unexpected exits so far: {service.exits}; see `hacore logs {sid}`"] if service.exits else []
-        past = explain_service_past(history, view.snapshot, sid, view.time_of_day_s)
+        advice += [f"unexpected exits so far: {service.exits}; see `hacore logs {sid}`"] if service.exits else []
         gaps = describe_gaps(history, 0.0, FAILOVERS, MOVES, SERVICES)
-        return _build_answer(view, sentences, state, obstacles, past or Incident("", view.time_of_day_s, missing=gaps))
-    entries = [*history.find(sid, "service_state")[-1:], *history.find(sid, "operation_failed", *FAILURE_EVENTS)[-2:]]
-    steps = describe_course(history, entries, sid)
-    return _build_answer(view, sentences, state, obstacles, Incident("", view.time_of_day_s, steps))
+        past = explain_service_past(history, view.snapshot, sid, now_s) or Incident("", now_s, missing=gaps)
+    else:
+        failures = history.find(sid, "operation_failed", *FAILURE_EVENTS)[-2:]
+        past = Incident("", now_s, describe_course(history, [*history.find(sid, "service_state")[-1:], *failures], sid))
+    # The opening says that the service is in transition; only a move has a remedy.
+    reasons = [it for it in obstacles if it.code is not WarningCode.IN_TRANSITION or it.remedy]
+    warnings = [it for it in find_conditions(view) if it.code.is_warning and it.is_about(Subject.SERVICE, sid)]
+    return _build_answer(view, [*_describe(opening, [*reasons, *warnings]), *advice], state, obstacles, past)
 
 
 def _describe_request(history: ClusterHistory, sid: str, now_s: float) -> str:
@@ -120,40 +127,30 @@ def _describe_request(history: ClusterHistory, sid: str, now_s: float) -> str:
 
 
 def _explain_node(view: ClusterView, history: ClusterHistory, node: str) -> Answer:
-    state, conditions = find_node_state(view, node), list(find_conditions(view))
+    state, conditions = find_node_state(view, node), find_conditions(view)
     own = [it for it in conditions if it.code.severity is Severity.OUTDATED or it.is_about(Subject.NODE, node)]
     opening = f"the state of {node} is unknown" if state is NodeState.UNKNOWN else f"{node} is {state}"
-    none = "No fencing, reset or outage of it is known."
-    past = explain_node_past(history, view.snapshot, node, view.time_of_day_s) or Incident(
-        none, view.time_of_day_s, missing=describe_gaps(history, 0.0, FAILOVERS, NODES)
-    )
-    return _build_answer(view, [opening, *_describe(own)], state, [it for it in own if it.code.is_waited_for], past)
+    gaps = describe_gaps(history, 0.0, FAILOVERS, NODES)
+    nothing = Incident("No fencing, reset or outage of it is known.", view.time_of_day_s, missing=gaps)
+    past = explain_node_past(history, view.snapshot, node, view.time_of_day_s) or nothing
+    return _build_answer(view, _describe(opening, own), state, [it for it in own if it.code.is_waited_for], past)
 
 
 def _explain_cluster(view: ClusterView) -> Answer:
     obstacles, states = find_obstacles(view), {sid: find_service_state(view, sid) for sid in view.services}
-    sentences = []
-    for state in ServiceState:
-        if sids := [sid for sid in states if states[sid] is state]:
-            is_counted = state is ServiceState.RUNNING or len(sids) > MAX_SUBJECTS_PER_CODE
-            names = f"{len(sids)} of {len(states)} services" if is_counted else join_names(sids)
-            verb = "are" if sids[1:] else "is"
-            sentences.append(f"{names} {verb} {state.label}")
     warnings = [it for it in find_conditions(view) if it.code.is_warning and not it.code.is_waited_for]
-    reasons = _abbreviate([it for it in (*obstacles, *warnings) if it.code is not WarningCode.IN_TRANSITION])
-    sentences = ["; ".join(sentences) or "there are no services", *reasons]
-    if not obstacles:
-        sentences.append("the cluster waits for nothing")
-    return _build_answer(view, sentences, None, obstacles, Incident("", view.time_of_day_s))
-
-
-def _abbreviate(conditions: Sequence[Condition]) -> list[str]:
-    """Return the texts; beyond MAX_SUBJECTS_PER_CODE subjects with the same code, only their names."""
+    conditions = [*obstacles, *warnings]
     subjects: dict[WarningCode, dict[str, None]] = {}
     for condition in conditions:
         subjects.setdefault(condition.code, {})[condition.subject] = None
     first = {code: list(names)[:MAX_SUBJECTS_PER_CODE] for code, names in subjects.items()}
-    texts = _describe([it for it in conditions if it.subject in first[it.code]])
+    shown = [it for it in conditions if it.subject in first[it.code]]
+    # A transition is named only if nothing else explains it.
+    explained = {it.subject for it in shown if it.code is not WarningCode.IN_TRANSITION}
+    reasons = [it for it in shown if it.code is not WarningCode.IN_TRANSITION or it.subject not in explained]
+    sentences = _describe(summarize(view, states).text, reasons)
     if others := {it.subject for it in conditions if it.subject not in first[it.code]}:
-        texts.append(f"there are such reasons for {join_names(sorted(others))}, too")
-    return texts
+        sentences.append(f"there are such reasons for {join_names(sorted(others))}, too")
+    if not obstacles:
+        sentences.append("the cluster waits for nothing")
+    return _build_answer(view, sentences, None, obstacles, Incident("", view.time_of_day_s))

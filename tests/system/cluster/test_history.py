@@ -38,7 +38,7 @@ def test_every_survivor_explains_the_death_of_the_master(tmp_path: Path) -> None
 
         for subject, expected in {
             sid: rf"{sid} is running on {new}\. It moved from {old} to {new} at .*: {old} {reason} It ran again ",
-            old: rf"{old} is offline\. .*It {reason}",
+            old: rf"{old} is offline[^.]*\. It {reason}",
         }.items():
             first, second = map(json.loads, ask("why", subject, "--json"))
             assert all(re.match(expected, answer["text"]) for answer in (first, second))

@@ -90,14 +90,14 @@ def check_power_loss_of_the_master(cluster: DeployedCluster) -> None:
 
 def check_explanations(cluster: DeployedCluster, lost: str, heir: str) -> None:
     """Every survivor gives the same, right answers."""
-    reason, survivors = "was fenced.*, after it stopped answering at ", cluster.running_machines()
+    reason, survivors = "was fenced[^,]*, after it stopped answering at ", cluster.running_machines()
 
     def ask(command: str) -> list[str]:
         return [machine.run_ok(f"hacore {command}") for machine in survivors.values()]
 
     wait_for("the record of the start", lambda: f"proc:web started on {heir}" in ask("history -n 9")[0], MAX_WAIT_S)
     for subject, pattern in {"proc:web": f"It moved from {lost} to {heir} at .*: {lost} ", lost: "It "}.items():
-        (past,) = {tuple(re.findall(f"{pattern}{reason}.*", answer)) for answer in ask(f"why {subject}")}
+        (past,) = {tuple(re.findall(f"{pattern}{reason}[^.]*", answer)) for answer in ask(f"why {subject}")}
         assert past
     assert all(f"the records of {lost} itself" in answer for answer in ask(f"why {lost} --json"))
     (history,) = set(ask("history proc:job"))
