@@ -43,7 +43,7 @@ def test_drain_leaves_the_guest_running_until_room_appears() -> None:
     cluster = FullCluster()
     cluster.operator.give_command("enable-node-maintenance n1")
     cluster.assert_never(30, lambda: cluster.operator.find_nodes("vm:1") != ["n1"])
-    assert cluster.textages() == {"vm:1": SHORTAGE}
+    assert cluster.shortages() == {"vm:1": SHORTAGE}
     cluster.operator.request("vm:3", "stopped")
     cluster.wait_until(30, lambda: cluster.operator.find_nodes("vm:1") == ["n3"])
     assert cluster.operator.find_nodes("vm:3") == []
@@ -55,7 +55,7 @@ def test_shutdown_with_the_policy_migrate_ends_although_the_guest_does_not_fit()
     cluster.sim.shut_down("n1", "shutdown")
     cluster.wait_until(120, lambda: cluster.operator.service_state("vm:1") == "recovery")
     cluster.wait_until(120, lambda: not cluster.sim.nodes["n1"].powered)
-    assert cluster.textages() == {"vm:1": SHORTAGE}
+    assert cluster.shortages() == {"vm:1": SHORTAGE}
 
 
 def test_cluster_shutdown_does_not_wait_for_a_guest_that_fits_nowhere() -> None:
@@ -91,7 +91,7 @@ def test_new_service_waits_for_room_unless_it_runs_already() -> None:
     cluster.operator.configure("ct:4", Resource("n1", memory="32G"))
     cluster.operator.configure("ct:5", Resource("n2", memory="32G"))
     cluster.assert_never(20, lambda: [cluster.operator.find_nodes(sid) for sid in ("ct:4", "ct:5")] != [[], ["n2"]])
-    assert (cluster.operator.is_running("ct:5"), list(cluster.textages())) == (True, ["ct:4"])
+    assert (cluster.operator.is_running("ct:5"), list(cluster.shortages())) == (True, ["ct:4"])
     cluster.operator.request("vm:3", "stopped")
     cluster.wait_until(30, lambda: cluster.operator.find_nodes("ct:4") == ["n3"])
 

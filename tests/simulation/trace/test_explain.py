@@ -371,34 +371,29 @@ PENDING_CASES: dict[str, tuple[Action, float, str, str]] = {
     "nothing": (lambda _: None, 2.0, "", "The cluster waits for nothing."),
     "a fence": (
         *(lambda sim: sim.power_off("n2", "power"), 7.0, ""),
-        "vm:2 is unknown ... n2 is being fenced",
+        "n2 is being fenced ... vm:2 waits for n2 to be fenced",
     ),
-    "a listed node": (
-        lose_listed_nodes,
-        30.0,
-        "vm:2",
-        "lists no running node, only n2 and n3 ... node fence n2 --already-off",
-    ),
+    "a listed node": (lose_listed_nodes, 30.0, "vm:2", "only n2 and n3 can determine ... check that n2 is off and run"),
     "a place": (
         *(lose_node_without_spare, 25.0, "vm:2"),
-        "vm:2 is waiting ... vm:2 cannot run on n1, n3: a strict rule does not allow vm:2 on n1, n3",
+        "vm:2 is waiting ... No other node can take vm:2: a strict rule does not allow vm:2 on n1, n3",
     ),
     "a place during maintenance": (
         *(maintain_without_spare, 25.0, ""),
-        "a strict rule does not allow vm:2 on n1, n3 ... the maintenance of n2 waits for vm:2 to leave",
+        "a strict rule does not allow vm:2 on n1, n3 ... vm:2 has not left n2",
     ),
     "an operator": (fail_stop, 30.0, "vm:2", "vm:2 has FAILED on n2"),
     "a slow stop": (hang_stop, 5.0, "vm:2", "vm:2 is stopping on n2"),
     "a confirmation": (lose_node_during_update, 20.0, "vm:2", "hacore node fence n2 --already-off"),
     "a reboot": (
         *(reboot_without_return, 20.0, "vm:2"),
-        "vm:2 was stopped for a reboot of n2, and starts elsewhere if n2 does not return",
+        "vm:2 was stopped for a reboot of n2. Next: it starts elsewhere if n2 does not return",
     ),
     "arming": (
         give_command("disarm-ha freeze"),
         10.0,
         "vm:2",
-        "the cluster is disarmed ... until `hacore cluster resume`",
+        "the cluster is paused ... run `hacore cluster resume`",
     ),
     "a repair": (damage(RESOURCES), 3.0, "vm:2", "the document resources is invalid"),
     "a backup": (
