@@ -103,7 +103,7 @@ COMMANDS = {
     "enable-node-maintenance": "node drain {0}",
     "disable-node-maintenance": "node resume {0}",
     "fence": "node fence {0}",
-    "confirm-off": "node fence {0} --confirm-off",
+    "confirm-off": "node fence {0} --already-off",
     "disarm-ha": "cluster pause --mode {0}",
     "arm-ha": "cluster resume",
     "shutdown-cluster": "cluster shutdown",
@@ -230,7 +230,7 @@ def describe_entry(history: ClusterHistory, entry: Entry) -> str:
 def _describe_change(entry: Entry) -> str:
     subject = entry.about.get("", "")
     if entry.event == "command":
-        return f"ran `hacore {format_command(subject)}`"
+        return subject if subject.startswith("joined ") else f"ran `hacore {format_command(subject)}`"
     is_restart = entry.event == "changed" and "restart_version" in entry.about
     if is_restart and entry.about.keys() == {"", "restart_version"}:
         return f"requested a restart of {subject}"

@@ -131,7 +131,7 @@ def save_backup(directory: Path, path: Path) -> SavedBackup:
     content = msgspec.json.encode(backup)
     replace_private(path, _format_heading(content) + b"\n" + content)
     sync_directory(path.parent)
-    record_in_history(directory, f"backup {path.absolute()}")
+    record_in_history(directory, f"cluster backup {path.absolute()}")
     saved = {directory.absolute() / name for name in common.secrets}
     missing = [str(file) for file in list_secret_files(valid) if file not in saved]
     return SavedBackup(backup.nodes, sorted(resources_of(valid)), missing)
@@ -192,7 +192,7 @@ def restore_backup(
     """
     if unknown := sorted(addresses.keys() - {*backup.nodes}):
         raise NotFoundError(f"the backup has no node {unknown[0]}; its nodes: {', '.join(backup.nodes)}")
-    origin = f"restore {backup.made_at.isoformat()}"
+    origin = f"cluster restore {backup.made_at.isoformat()}"
     is_repeated = read_origin(directory) == origin
     if not is_repeated and (has_authority(directory) or (directory / CONFIG_NAME).exists()):
         raise RefusedError(f"{directory} belongs to a cluster; to empty this machine, see docs/howto/backup.md")

@@ -127,7 +127,7 @@ def _finish(directory: Path, name: str, report: Report) -> Setup:
     settle_shape(directory, report)
     members = open_admin(directory, load_backend(directory).endpoints).list_members()
     voters = [member.name for member in members if not member.is_learner or member.name == name]
-    record_in_history(directory, f"join as the node {name}", name)
+    record_in_history(directory, f"joined as the node {name}", name)
     setup = start_node(directory, voters, report)
     # Until then, `hacore status` would advise the join that has just succeeded.
     wait_until(lambda: _has_reported_authority(directory, name), REPORT_TIMEOUT_S, POLL_INTERVAL_S)

@@ -194,7 +194,7 @@ class StolenMachineRemoval:
         self._await_renewals()
         with connect_store(self._directory) as store:
             update(store, SECRET_KEY, lambda seen: PeerDirectory.of(seen).make_next_key())
-        record_in_history(self._directory, f"node remove {self._name} --stolen: all keys are replaced", self._name)
+        record_in_history(self._directory, f"node remove {self._name} --stolen", self._name)
 
     def _remove_machine(self) -> Membership:
         self._report(f"removing {self._name}, once its services are recovered")

@@ -103,5 +103,5 @@ def admit_witness(directory: Path, invitation: WitnessInvitation, report: Report
         raise OperationFailedError(f"{name} has no vote yet; join there with this invitation, then repeat this command")
     run_steps(directory, grant_vote(endpoints, name, invitation.offer.address), report)
     settle_shape(directory, report)
-    record_in_history(directory, f"join as the witness {name}", name)
+    record_in_history(directory, f"joined as the witness {name}", name)
     report(f"etcd runs on {', '.join(sorted(member.name for member in admin.list_members()))}")
