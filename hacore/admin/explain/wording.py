@@ -230,7 +230,7 @@ def describe_entry(history: ClusterHistory, entry: Entry) -> str:
 def _describe_change(entry: Entry) -> str:
     subject = entry.about.get("", "")
     if entry.event == "command":
-        return subject if subject.startswith("joined ") else f"ran `hacore {format_command(subject)}`"
+        return subject if subject.startswith(("joined ", "restored ")) else f"ran `hacore {format_command(subject)}`"
     is_restart = entry.event == "changed" and "restart_version" in entry.about
     if is_restart and entry.about.keys() == {"", "restart_version"}:
         return f"requested a restart of {subject}"

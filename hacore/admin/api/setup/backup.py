@@ -192,7 +192,7 @@ def restore_backup(
     """
     if unknown := sorted(addresses.keys() - {*backup.nodes}):
         raise NotFoundError(f"the backup has no node {unknown[0]}; its nodes: {', '.join(backup.nodes)}")
-    origin = f"cluster restore {backup.made_at.isoformat()}"
+    origin = f"restore {backup.made_at.isoformat()}"
     is_repeated = read_origin(directory) == origin
     if not is_repeated and (has_authority(directory) or (directory / CONFIG_NAME).exists()):
         raise RefusedError(f"{directory} belongs to a cluster; to empty this machine, see docs/howto/backup.md")
@@ -202,7 +202,7 @@ def restore_backup(
         PingNodes: lambda _: find_answering(backup.peers),
         CreateStore: lambda _: start_first_member(directory, planned, backup.common, origin, report),
     }
-    command = f"restore of the backup of {backup.made_at:%Y-%m-%d %H:%M} UTC"
+    command = f"restored the backup of {backup.made_at:%Y-%m-%d %H:%M} UTC"
     steps = restore_store({*backup.addresses.values()} - {""}, make_documents(backup), command, is_repeated=is_repeated)
     voters = run_steps(directory, steps, report, handlers)
     settle_shape(directory, report)
