@@ -145,6 +145,7 @@ class ProxmoxSettings(TypeSettings, frozen=True):
 class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
     """Base class of virtual machines and containers."""
 
+    settings = (ProxmoxSettings,)
     is_identified_by_config = False
     can_continue_elsewhere = True  # Proxmox's tasks outlive the command, and a migration has a part on the target
     stop_timeout_s: ClassVar[float]
@@ -462,7 +463,7 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
 class VmDriver(_Guest):
     """Manages the ``vm`` services of one node."""
 
-    usage = ("vm:NUMBER   a virtual machine of Proxmox VE    start_timeout_s, migrate_timeout_s, recover_from_replica",)
+    usage = ("vm:NUMBER   a virtual machine of Proxmox VE    start_timeout, migrate_timeout, recover_from_replica",)
     can_migrate = True
     default_cores = 1
     stop_timeout_s = 180.0
@@ -474,7 +475,7 @@ class VmDriver(_Guest):
 class CtDriver(_Guest):
     """Manages the ``ct`` services of one node."""
 
-    usage = ("ct:NUMBER   a container of Proxmox VE          start_timeout_s, migrate_timeout_s, recover_from_replica",)
+    usage = ("ct:NUMBER   a container of Proxmox VE          start_timeout, migrate_timeout, recover_from_replica",)
     can_migrate = False
     stop_timeout_s = 60.0
     locked_shutdown = "lxc-stop --name {} --timeout {} --nokill"

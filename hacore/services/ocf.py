@@ -215,9 +215,10 @@ class OcfDriver(Inspectable, Killable, Packaged):
 
     usage = (
         "ocf:NAME    a resource managed by an OCF resource agent (Debian: resource-agents)",
-        "              agent=PROVIDER:AGENT, parameters.NAME; start_timeout_s, monitor_timeout_s,",
+        "              agent=PROVIDER:AGENT, parameters.NAME; start_timeout, monitor_timeout,",
         "              check_level, require_link=INTERFACE, validate",
     )
+    settings = (OcfSettings,)
     is_identified_by_config = True
     stop_timeout_s: ClassVar[float] = 60.0
     can_continue_elsewhere = False  # no agent that may pass its start on to a daemon counts as contained

@@ -109,8 +109,9 @@ class ProcessDriver(Inspectable, Killable, Packaged):
     usage = (
         "proc:NAME   a shell command that stays in the foreground. Start it with `exec`, so that the",
         "            program itself receives SIGTERM. It runs in / unless `directory` is set.",
-        "              --command TEXT; user, directory, environment.NAME",
+        "              --command TEXT, --user NAME; directory, environment.NAME",
     )
+    settings = (ProcSettings,)
     is_identified_by_config = False
     stop_timeout_s: ClassVar[float] = 10.0
     works_while_alive = runs_commands = True

@@ -46,7 +46,8 @@ class TypeSettings(msgspec.Struct, frozen=True, kw_only=True):
         fields = _list_fields(cls)
         for key in config:
             if key not in fields:
-                raise ServiceError(f"{sid}: unknown key {key!r} (known: {', '.join(fields)})")
+                known = ", ".join(name.removesuffix("_s") for name in fields)
+                raise ServiceError(f"{sid}: unknown key {key!r} (known: {known})")
         values = {key: cls.get(sid, config, key) for key in fields}
         try:
             return cls(**values)
@@ -63,7 +64,7 @@ class TypeSettings(msgspec.Struct, frozen=True, kw_only=True):
         if key in config:
             if _has_zero_byte(config[key]):  # no argument, variable or path can contain one
                 raise ServiceError(f"{sid}: {key!r} contains a zero byte")
-            return _convert(f"{sid}: {key!r}", config[key], field.type)
+            return convert_setting(f"{sid}: {key.removesuffix('_s')!r}", config[key], field.type)
         if field.required:
             description = _find_description(field.type)
             advice = f"it must be {description}" if description else f"add --set {key}=VALUE"
@@ -89,7 +90,7 @@ def _has_zero_byte(value: object) -> bool:
     return isinstance(value, str) and "\0" in value
 
 
-def _convert(subject: str, value: object, kind: Any) -> Any:
+def convert_setting(subject: str, value: object, kind: Any) -> Any:
     """Return the value as ``kind``. Raises :class:`ServiceError` about the subject, or about its wrong entry."""
     try:
         return msgspec.convert(value, kind)
@@ -100,8 +101,8 @@ def _convert(subject: str, value: object, kind: Any) -> Any:
     if get_origin(plain) is dict and isinstance(value, Mapping):
         name_kind, entry_kind = get_args(plain)
         for name, entry in value.items():
-            _convert(f"{subject}: the name {name!r}", name, name_kind)
-            _convert(f"{subject}: {name}", entry, entry_kind)
+            convert_setting(f"{subject}: the name {name!r}", name, name_kind)
+            convert_setting(f"{subject}: {name}", entry, entry_kind)
     raise ServiceError(text)
 
 

@@ -44,7 +44,7 @@ def find_unknown_words(line: str) -> Iterator[str]:
 
 def test_unknown_words_are_found() -> None:
     assert list(find_unknown_words("cluster rule x --apart --apert # --comment")) == ["--apert"]
-    assert list(find_unknown_words("rules ad x")) == ["ad"]
+    assert list(find_unknown_words("node ad x")) == ["ad"]
 
 
 @for_each_page

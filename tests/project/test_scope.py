@@ -20,14 +20,14 @@ from hacore.core.operations.driver import ServiceDriver
 from tools import trusted_base
 
 SCOPE = {
-    "commands": 63,
-    "options": 263,
+    "commands": 60,
+    "options": 279,
     "settings of a service": 12,
     "settings of the cluster, with its timing": 18,
     "codes": 110,
     "methods that a driver must have": 6,
     "methods of all drivers": 20,
-    "trusted lines, rounded up to hundreds": 14_600,
+    "trusted lines, rounded up to hundreds": 14_700,
 }
 
 

@@ -36,20 +36,21 @@ PROGRAMS = ("proc:web", "unit:mail", "ocf:cache", "ocf:stock", "unit:cart", "pro
 CLUSTER_FILE = """
 [services."proc:web"]
 node = "a"
-config.command = "LAB=/srv/shared exec /srv/shared/service.sh proc:web"
+command = "LAB=/srv/shared exec /srv/shared/service.sh proc:web"
 
 [services."unit:mail"]
 node = "a"
 
 [services."ocf:cache"]
 node = "a"
-config = { agent = "lab:agent", parameters = { name = "ocf:cache", lab = "/srv/shared" } }
+agent = "lab:agent"
+parameters = { name = "ocf:cache", lab = "/srv/shared" }
 
 [services."group:shop"]
 node = "a"
-config.members = ["ocf:stock", "unit:cart", "proc:till"]
-config.stock = { agent = "lab:agent", parameters = { name = "ocf:stock", lab = "/srv/shared" } }
-config.till.command = "LAB=/srv/shared exec /srv/shared/service.sh proc:till"
+members = ["ocf:stock", "unit:cart", "proc:till"]
+stock = { agent = "lab:agent", parameters = { name = "ocf:stock", lab = "/srv/shared" } }
+till.command = "LAB=/srv/shared exec /srv/shared/service.sh proc:till"
 """
 
 

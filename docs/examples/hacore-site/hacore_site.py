@@ -20,6 +20,7 @@ class SiteDriver(ServiceDriver):
     """Leaves the server's process to the driver of ``proc``, which also finds and ends all its children."""
 
     usage = ("site:NAME   a directory, served on 127.0.0.1    root, port",)
+    settings = (SiteSettings,)
     stop_timeout_s = 5.0
     is_identified_by_config = False  # a probe finds the process by the service's id
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TypeAlias
 
 from hacore.admin.api.arguments import (
-    refuse_group_member,
+    get_configured,
     require_member,
 )
 from hacore.admin.api.configuration import Revision, list_managed, list_newly_managed
@@ -58,7 +58,7 @@ from hacore.services.local_host import open_service
 
 DISK_ADVICE = "give each guest its own disk, or add <shareable/> to both if their software coordinates the writes"
 Locator: TypeAlias = Callable[..., AbstractContextManager[object]]
-"""Returns a context that adds a place in a cluster file to errors, as ``cluster_file.locate`` does."""
+"""Returns a context that adds a place in a cluster file to errors, as ``file_text.locate`` does."""
 
 
 def without_place(*_: str) -> AbstractContextManager[object]:
@@ -126,7 +126,7 @@ def _check_rule_ids(revision: Revision, locate: Locator) -> None:
 
 
 def check_consistency(revision: Revision, locate: Locator) -> None:
-    """Raise an error if the change names an unknown node, or if the master would hold it back."""
+    """Raise an error if the change names an unknown node or service, or if the master would hold it back."""
     snapshot, old, new = revision.snapshot, revision.old, revision.new
     for sid in sorted(new.services.keys() - old.services.keys()):
         with locate("services", sid, "node"):
@@ -140,7 +140,7 @@ def check_consistency(revision: Revision, locate: Locator) -> None:
             for node in list_named_nodes(rule):
                 require_member(snapshot, node)
             for sid in list_named_services(rule):
-                refuse_group_member(new.services, sid)
+                get_configured(new.services, sid)
     if new.services != old.services or new.nodes != old.nodes:
         check_change(snapshot, revision.result, describe_service)
 
@@ -169,7 +169,7 @@ def check_rules_are_followed(revision: Revision, locate: Locator = without_place
         culprit = min(new_rules, key=lambda id_: reason not in ignored.get(id_, ()))
         problem = f"would switch off rule {victim}"
     with locate("rules", culprit):
-        raise RefusedError(f"rule {culprit} {problem}, because {reason}; nothing was changed; see `hacore rules`")
+        raise RefusedError(f"rule {culprit} {problem}, because {reason}; nothing was changed; see `hacore export`")
 
 
 def _find_new_rules(revision: Revision) -> dict[str, Rule]:
@@ -239,7 +239,7 @@ class ChangeChecks:
 
     def _check_service(self, revision: Revision, sid: str, *, is_new: bool) -> Iterator[Condition]:
         old, services = revision.old.services.get(sid), revision.new.services
-        with self._locate("services", sid, "config"):
+        with self._locate("services", sid):
             check_definitions(sid, services[sid], old)
             check_holds(sid, services[sid])
             self._check_addresses(revision, sid)

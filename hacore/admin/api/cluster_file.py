@@ -6,21 +6,34 @@ The daemons leave out what they cannot read. A file is written by a person, so h
 from __future__ import annotations
 
 import json
-import re
 import tomllib
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from difflib import get_close_matches
 from math import inf
 from pathlib import Path
-from typing import Annotated, Any, Literal, TypeAlias
+from typing import Annotated, Any, Literal, NamedTuple, TypeAlias
 
 import msgspec
 from msgspec.structs import fields
 
+from hacore.admin.api.file_text import ClusterFileError, Mistake, Place, add_lines, format_key, locate
+from hacore.admin.api.file_words import (
+    NODE_RULES,
+    OWN_RULES,
+    drop_own_rules,
+    list_member_keys,
+    name_own_rule,
+    show_own_rules,
+    show_rule,
+    show_service,
+    store_own_rule,
+    store_rule,
+    store_service,
+)
 from hacore.admin.api.settings import SETTINGS, format_default, is_duration, list_settings, nest_timing, parse_setting
-from hacore.core.documents.checks import Check, validate_checks
+from hacore.core.documents.checks import validate_checks
 from hacore.core.documents.redaction import MASK, find_masks, mask_secrets
 from hacore.core.documents.rules import Rule
 from hacore.core.documents.schema import (
@@ -30,20 +43,15 @@ from hacore.core.documents.schema import (
     SettingField,
     Settings,
     check_node,
-    check_sid,
     dump,
     parse_memory,
 )
-from hacore.core.errors import HacoreError, InvalidInputError, RefusedError
+from hacore.core.errors import InvalidInputError, RefusedError
 from hacore.core.protocol.requests import JSON
 from hacore.node.stores.encoding import encode_value
 
 SERVICE_KEYS = (*SERVICE_SETTINGS, "config", "health", "member_health", "holds")
 """The fields of a Resource that a file determines. Its ``node`` counts only when the service is added."""
-
-
-class ClusterFileError(InvalidInputError):
-    """A mistake in a cluster file. The message begins with the key at which it is."""
 
 
 class LevelledDevice(FenceDevice):
@@ -63,6 +71,7 @@ class ClusterFile(msgspec.Struct):
     services: dict[str, Resource] = {}
     """The node of a service is "" if the file leaves it open."""
     rules: dict[str, Rule] = {}
+    """Also those that stand in the tables of services."""
     fence_devices: dict[str, list[LevelledDevice]] = {}
     node_memory: dict[str, str] = {}
     """The memory of each node, for ``hacore plan failures``."""
@@ -71,77 +80,205 @@ class ClusterFile(msgspec.Struct):
 # --------------------------------------------------------------------------------------------------------- reading
 
 
-def read_cluster_file(path: Path) -> ClusterFile:
-    """Return the content of a file, checked as far as that is possible without a cluster. Raises ClusterFileError."""
-    return parse_tables(read_tables(path))
+class Names(NamedTuple):
+    """The nodes and services that a file may name besides its own services. Without nodes, those of the file count."""
+
+    nodes: Collection[str] = ()
+    services: Collection[str] = ()
+
+
+def read_cluster_file(path: Path, known: Names | None = None) -> ClusterFile:
+    """Return the content of a file. With ``known``, the names in rules are checked, too. Raises InvalidInputError."""
+    with add_lines(path):
+        return parse_tables(read_tables(path), known)
 
 
 def read_tables(path: Path) -> dict[str, JSON]:
-    """Return the unchecked tables of a file. Raises ClusterFileError."""
+    """Return the unchecked tables of a file. Raises InvalidInputError."""
     try:
         raw = tomllib.loads(path.read_text(encoding="utf-8"))
     except OSError as problem:
-        raise ClusterFileError(f"{path}: {problem.strerror}") from None
+        raise InvalidInputError(f"{path}: {problem.strerror}") from None
     except (ValueError, RecursionError) as problem:
-        raise ClusterFileError(f"{path} is not valid TOML: {problem}") from None
+        raise InvalidInputError(f"{path} is not valid TOML: {problem}") from None
     if not raw:  # with --prune, a failed export would otherwise remove everything
-        raise ClusterFileError(f"{path} is empty; `hacore export` prints a file to begin with")
+        raise InvalidInputError(f"{path} is empty; `hacore export` prints a file to begin with")
     return raw
 
 
-def parse_tables(raw: Mapping[str, JSON]) -> ClusterFile:
-    """Do the same as :func:`read_cluster_file` for the tables of a file."""
-    _check_keys(raw, ClusterFile.__struct_fields__)
-    for section, table in raw.items():
-        entries = table.items() if isinstance(table, dict) else enumerate([table])
-        for name, entry in entries:
-            with locate(section, name):
+def parse_tables(raw: Mapping[str, JSON], known: Names | None = None) -> ClusterFile:
+    """Do the same as :func:`read_cluster_file` for the tables of a file. The ClusterFileError has all mistakes."""
+    reader = _Reader(raw, known)
+    file = reader.read()
+    if reader.mistakes:
+        raise ClusterFileError(*reader.mistakes)
+    return file
+
+
+class _Reader:
+    """Converts the tables of a file, and continues after a mistake."""
+
+    def __init__(self, raw: Mapping[str, JSON], known: Names | None) -> None:
+        self.mistakes: list[Mistake] = []
+        self._raw, self._known, self._file = raw, known, ClusterFile()
+
+    @contextmanager
+    def _note(self, *place: str | int) -> Iterator[None]:
+        """Record an error as a mistake at this place, and skip the rest of the block."""
+        try:
+            with locate(*place):
+                yield
+        except ClusterFileError as error:
+            self.mistakes += error.mistakes
+
+    def _accept(self, mistakes: Iterable[Mistake]) -> bool:
+        """Record the mistakes, and return whether there were none."""
+        found = list(mistakes)
+        self.mistakes += found
+        return not found
+
+    def _list_entries(self, section: str) -> Iterator[tuple[str, JSON]]:
+        """Yield the entries of a section, except those with a mask, or with a value that cannot be stored."""
+        table = self._raw.get(section, {})
+        if not isinstance(table, dict):
+            self.mistakes.append(Mistake((section,), "must be a table"))
+            return
+        for name, entry in table.items():
+            count = len(self.mistakes)
+            with self._note(section, name):
                 encode_value("value", entry)  # TOML also has dates, NaN and NUL
-    for place in find_masks(raw):
-        alternative = "" if place[-1] in {"command", "http"} else ', or { file = "/PATH" }'
-        with locate(*place):
-            raise InvalidInputError(f"{MASK} stands for a hidden value; write the value{alternative}")
-    return ClusterFile(
-        _parse_machines(raw, "nodes"),
-        _parse_machines(raw, "store_members") if "store_members" in raw else None,
-        _parse_settings(_get_table(raw, "settings")),
-        {sid: _parse_service(sid, entry) for sid, entry in _get_table(raw, "services").items()},
-        {id_: _convert(entry, Rule, "rules", id_) for id_, entry in _get_table(raw, "rules").items()},
-        {node: _parse_devices(node, entry) for node, entry in _get_table(raw, "fence_devices").items()},
-        node_memory={
-            node: _parse_node_memory(raw, node, text) for node, text in _get_table(raw, "node_memory").items()
-        },
-    )
+                self._accept(map(_describe_mask, find_masks(entry, section, name)))
+            if len(self.mistakes) == count:
+                yield name, entry
+
+    def read(self) -> ClusterFile:
+        from hacore.admin.api.file_keys import Key, check_table
+
+        raw, file = self._raw, self._file
+        self._accept(check_table(raw, dict.fromkeys(ClusterFile.__struct_fields__, Key(Any))))
+        for key in ("nodes", "store_members"):
+            if key in raw:
+                with self._note(key):
+                    setattr(file, key, _parse_machines(raw[key]))
+        for name, value in self._list_entries("settings"):
+            self._read_setting(name, value)
+        for sid, table in self._list_entries("services"):
+            self._read_service(sid, table)
+        for id_, table in self._list_entries("rules"):
+            self._read_rule(id_, table)
+        for node, devices in self._list_entries("fence_devices"):
+            self._read_devices(node, devices)
+        for node, size in self._list_entries("node_memory"):
+            self._accept(_find_unknown("node", [node], file.nodes, "node_memory", node))
+            with self._note("node_memory", node):
+                if not parse_memory(size := str(size)):
+                    raise InvalidInputError("a node must have memory")
+                file.node_memory[node] = size
+        return file
+
+    def _read_setting(self, name: str, value: JSON) -> None:
+        if name == "timing" and isinstance(value, dict):
+            for inner, item in value.items():
+                self._read_setting(f"timing.{inner}", item)
+            return
+        with self._note("settings", *name.split(".")):
+            parse_setting(name, value)
+            self._file.settings[name] = value
+
+    def _read_service(self, sid: str, table: JSON) -> None:
+        from hacore.admin.api.file_keys import check_service
+        from hacore.admin.api.service_configs import validate
+
+        place, mistakes = ("services", sid), list(check_service(sid, table, "services", sid))
+        if self._accept(mistakes):
+            with self._note(*place):
+                resource = self._file.services[sid] = msgspec.convert(
+                    {"node": "", **store_service(sid, table)}, Resource
+                )
+                validate(sid, resource.config)
+                validate_checks(sid, resource)
+        if not isinstance(table, dict):
+            return
+        wrong = {mistake.place for mistake in mistakes}
+        for key, value in table.items():
+            if value and (*place, key) not in wrong:
+                if key == "node":
+                    self._check_names([value], [], *place, key)
+                elif key in OWN_RULES:
+                    self._read_own_rule(sid, key, value)
+
+    def _read_own_rule(self, sid: str, key: str, names: list[str]) -> None:
+        nodes, sids = (names, []) if key in NODE_RULES else ([], names)
+        if self._check_names(nodes, sids, "services", sid, key):
+            with self._note("services", sid, key):
+                self._file.rules[name_own_rule(sid, key)] = store_own_rule(sid, key, names)
+
+    def _read_rule(self, id_: str, table: JSON) -> None:
+        from hacore.admin.api.file_keys import RULE_KEYS, check_table
+
+        mistakes = list(check_table(table, RULE_KEYS, "rules", id_))
+        is_valid, wrong = self._accept(mistakes), {mistake.place[-1] for mistake in mistakes}
+        for key in ("services", "after", "requires", "prefer", "avoid"):
+            if isinstance(table, dict) and key in table and key not in wrong:
+                nodes, sids = (table[key], []) if key in NODE_RULES else ([], table[key])
+                is_valid &= self._check_names(nodes, sids, "rules", id_, key)
+        if is_valid:
+            with self._note("rules", id_):
+                if id_ in self._file.rules:
+                    raise InvalidInputError("the table of that service has this rule already; remove one of them")
+                self._file.rules[id_] = store_rule(table)
+
+    def _check_names(self, nodes: Iterable[str], sids: Iterable[str], *place: str) -> bool:
+        """Record the unknown names, and return whether there were none."""
+        if self._known is None:
+            return True
+        tables = self._raw.get("services")
+        tables = tables if isinstance(tables, dict) else {}
+        # A later check explains that a rule cannot name the member of a group.
+        members = [
+            it
+            for sid, table in tables.items()
+            if isinstance(table, dict)
+            for it in list_member_keys(sid, table).values()
+        ]
+        mistakes = list(
+            _find_unknown("service", [it for it in sids if it not in members], [*tables, *self._known.services], *place)
+        )
+        if known_nodes := self._known.nodes or self._file.nodes:
+            mistakes += _find_unknown("node", nodes, known_nodes, *place)
+        return self._accept(mistakes)
+
+    def _read_devices(self, node: str, tables: JSON) -> None:
+        from hacore.admin.api.file_keys import Key, check_table
+
+        self._check_names([node], [], "fence_devices", node)
+        if not isinstance(tables, list):
+            self.mistakes.append(Mistake(("fence_devices", node), f"begin each device with [[fence_devices.{node}]]"))
+            return
+        devices = self._file.fence_devices[node] = []
+        keys = {field.name: Key(Any, is_required=field.required) for field in fields(LevelledDevice)}
+        for number, table in enumerate(tables):
+            if self._accept(check_table(table, keys, "fence_devices", node, number)):
+                with self._note("fence_devices", node, number):
+                    devices.append(msgspec.convert(table, LevelledDevice))
 
 
-@contextmanager
-def locate(*place: str | int) -> Iterator[None]:
-    """Turn an error into a ClusterFileError that names this place in the file."""
-    try:
-        yield
-    except (HacoreError, msgspec.ValidationError) as problem:
-        text, _, inner = str(problem).partition(" - at `$")
-        key = format_key(place) + inner.removesuffix("`").replace("[...]", "")
-        raise ClusterFileError(f"{key}: {text}") from None
+def _describe_mask(place: Place) -> Mistake:
+    alternative = "" if place[-1] in {"command", "http"} else ', or { file = "/PATH" }'
+    return Mistake(place, f"{MASK} stands for a hidden value; write the value{alternative}")
 
 
-def format_key(place: tuple[str | int, ...]) -> str:
-    """Format a place as a dotted key of TOML, such as ``services."proc:web".state``."""
-
-    def format_step(step: str | int) -> str:
-        if isinstance(step, int):
-            return f"[{step}]"
-        return f".{step}" if re.fullmatch(r"[\w-]+", step, re.ASCII) else f".{json.dumps(step)}"
-
-    return "".join(map(format_step, place)).removeprefix(".")
-
-
-def _check_keys(table: Mapping[str, JSON], known: Collection[str], *place: str | int) -> None:
-    for key in table:
-        if key not in known:
-            similar = get_close_matches(key, known, n=1)
-            advice = f"did you mean {similar[0]}?" if similar else f"known keys: {', '.join(known)}"
-            raise ClusterFileError(f"{format_key((*place, key))}: unknown key; {advice}")
+def _find_unknown(noun: str, names: Iterable[str], known: Collection[str], *place: str) -> Iterator[Mistake]:
+    for name in names:
+        if name not in known:
+            similar = get_close_matches(name, known, n=1, cutoff=0.85) or [
+                it for it in known if it.endswith(f":{name}")
+            ]
+            listed = ", ".join(sorted({*known})) or "none"
+            advice = f"the {noun}s are {listed}"
+            if similar and noun == "service":
+                advice = f"did you mean {similar[0]}?"
+            yield Mistake(place, f"there is no {noun} {name}; {advice}")
 
 
 def _get_table(table: Mapping[str, JSON], key: str, *place: str) -> dict[str, JSON]:
@@ -149,57 +286,14 @@ def _get_table(table: Mapping[str, JSON], key: str, *place: str) -> dict[str, JS
         return msgspec.convert(table.get(key, {}), dict[str, JSON])
 
 
-def _convert(table: JSON, kind: Any, *place: str | int) -> Any:
-    """Convert a table to a struct. Unlike msgspec's errors, these name the entry."""
-    with locate(*place):
-        struct = msgspec.convert(table, kind)
-    _check_keys(table, [*struct.__struct_fields__, *filter(None, [struct.__struct_config__.tag_field])], *place)
-    return struct
+def _parse_machines(value: JSON) -> list[str]:
+    from hacore.admin.api.file_keys import Nodes
+    from hacore.services.settings import convert_setting
 
-
-def _parse_machines(raw: Mapping[str, JSON], key: str) -> list[str]:
-    with locate(key):
-        names = [check_node(name) for name in msgspec.convert(raw.get(key, []), list[str])]
-        if twice := [name for name in names if names.count(name) > 1]:
-            raise InvalidInputError(f"{twice[0]} is named twice")
+    names = [check_node(name) for name in convert_setting("it", value, Nodes)]
+    if twice := [name for name in names if names.count(name) > 1]:
+        raise InvalidInputError(f"{twice[0]} is named twice")
     return names
-
-
-def _parse_node_memory(raw: Mapping[str, JSON], node: str, value: JSON) -> str:
-    _check_keys({node: value}, _parse_machines(raw, "nodes"), "node_memory")
-    with locate("node_memory", node):
-        if not parse_memory(text := msgspec.convert(value, str)):
-            raise InvalidInputError("a node must have memory")
-    return text
-
-
-def _parse_settings(table: dict[str, JSON]) -> dict[str, JSON]:
-    timing = {f"timing.{name}": value for name, value in _get_table(table, "timing", "settings").items()}
-    plain = {name: value for name, value in table.items() if name != "timing"}
-    for name, value in (plain | timing).items():
-        with locate("settings", *name.split(".")):
-            parse_setting(name, value)
-    return plain | timing
-
-
-def _parse_service(sid: str, entry: JSON) -> Resource:
-    from hacore.admin.api.service_configs import validate
-
-    table = _get_table({sid: entry}, sid, "services")
-    _check_keys(table, ("node", *SERVICE_KEYS), "services", sid)
-    with locate("services", sid):
-        check_sid(sid)
-        resource = msgspec.convert({"node": "", **table}, Resource)
-        validate_checks(sid, resource)
-    with locate("services", sid, "config"):
-        validate(sid, resource.config)
-    return resource
-
-
-def _parse_devices(node: str, entry: JSON) -> list[LevelledDevice]:
-    with locate("fence_devices", node):
-        tables = msgspec.convert(entry, list[JSON])
-    return [_convert(table, LevelledDevice, "fence_devices", node, number) for number, table in enumerate(tables)]
 
 
 def group_levels(devices: list[LevelledDevice]) -> list[list[FenceDevice]]:
@@ -216,17 +310,21 @@ def group_levels(devices: list[LevelledDevice]) -> list[list[FenceDevice]]:
 def to_tables(settings: Settings, services: Mapping[str, Resource], rules: Mapping[str, Rule]) -> dict[str, JSON]:
     """Return the tables of the file that describes these documents. Defaults and the services' nodes are left out."""
 
-    def describe(resource: Resource) -> JSON:
-        stored = dump(resource)
-        return {key: stored[key] for key in SERVICE_KEYS if key in stored}
+    def describe(sid: str) -> JSON:
+        stored = {key: value for key, value in dump(services[sid]).items() if key != "node"}
+        return show_service(sid, stored) | show_own_rules(sid, rules)
 
     def list_devices(levels: list[list[FenceDevice]]) -> JSON:
-        return [{"level": level, **dump(device)} for level, devices in enumerate(levels, 1) for device in devices]
+        return [
+            dump(device) | ({"level": level} if level > 1 else {})
+            for level, devices in enumerate(levels, 1)
+            for device in devices
+        ]
 
     return {
         "settings": nest_timing(list_settings(settings)),
-        "services": {sid: describe(resource) for sid, resource in sorted(services.items())},
-        "rules": dump(dict(sorted(rules.items()))),
+        "services": {sid: describe(sid) for sid in sorted(services)},
+        "rules": {id_: show_rule(dump(rule)) for id_, rule in sorted(drop_own_rules(rules, services).items())},
         "fence_devices": {node: list_devices(levels) for node, levels in sorted(settings.fencing.items())},
     }
 
@@ -236,10 +334,17 @@ def mask_tables(tables: Mapping[str, JSON]) -> dict[str, JSON]:
     # Only within the entries, because a service, a rule or a node may be named like a secret.
     return {
         **tables,
-        "services": {sid: mask_secrets(service) for sid, service in tables["services"].items()},
-        "rules": {id_: mask_secrets(rule) for id_, rule in tables["rules"].items()},
+        "services": {sid: _mask_entry(service) for sid, service in tables["services"].items()},
+        "rules": {id_: _mask_entry(rule) for id_, rule in tables["rules"].items()},
         "fence_devices": {node: mask_secrets(devices) for node, devices in tables["fence_devices"].items()},
     }
+
+
+def _mask_entry(entry: JSON) -> JSON:
+    """Mask the secrets of an entry, but not the names of nodes and services in its rules."""
+    if not isinstance(entry, dict):
+        return mask_secrets(entry)
+    return mask_secrets(entry) | {key: entry[key] for key in ("services", *OWN_RULES) if key in entry}
 
 
 def _describe_setting(declared: SettingField) -> dict[str, JSON]:
@@ -262,20 +367,18 @@ def _describe_cluster_setting(name: str) -> dict[str, JSON]:
 
 
 def make_schema() -> dict[str, JSON]:
-    """Return the JSON Schema of the file, for editors. What a type of service accepts as ``config`` is left open."""
+    """Return the JSON Schema of the file, for editors."""
+    from hacore.admin.api.file_keys import RULE_KEYS, describe_keys, describe_services
 
     def describe_table(properties: Mapping[str, JSON]) -> JSON:
         return {"type": "object", "properties": dict(properties), "additionalProperties": False}
 
     schema = msgspec.json.schema(ClusterFile)
-    types = schema["$defs"]
+    types = {name: schema["$defs"][name] for name in ("ClusterFile", "LevelledDevice", "Secret")}
     for definition in types.values():
         definition["additionalProperties"] = False
-    service = {field.name: msgspec.json.schema(field.type) for field in fields(Resource)}
-    service |= {name: _describe_setting(declared) for name, declared in SERVICE_SETTINGS.items()}
-    service["health"] = msgspec.json.schema(Check)["$defs"]["Check"]
-    service["member_health"]["additionalProperties"] = service["health"]
-    types["Resource"] = describe_table({key: service[key] for key in ("node", *SERVICE_KEYS)})
+    rules = {"type": "object", "additionalProperties": describe_keys(RULE_KEYS)}
+    types["ClusterFile"]["properties"] |= {"services": describe_services(), "rules": rules}
     settings = nest_timing({name: _describe_cluster_setting(name) for name in SETTINGS})
     top = types.pop("ClusterFile")
     top["properties"]["settings"] = describe_table({**settings, "timing": describe_table(settings["timing"])})
@@ -310,7 +413,7 @@ def find_differences(old: Mapping[str, JSON], new: Mapping[str, JSON]) -> Iterat
 
 def _compare(old: JSON, new: JSON) -> dict[str, tuple[JSON, JSON]]:
     before, after = dict(_flatten(old)), dict(_flatten(new))
-    masked_before, masked_after = dict(_flatten(mask_secrets(old))), dict(_flatten(mask_secrets(new)))
+    masked_before, masked_after = dict(_flatten(_mask_entry(old))), dict(_flatten(_mask_entry(new)))
     return {
         key: (
             masked_before.get(key, MASK) if key in before else None,

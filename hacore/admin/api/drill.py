@@ -102,7 +102,7 @@ def _drill_service(cluster: Controller, sid: str, timeout_s: float) -> DrillRepo
     targets = _choose_targets(view, report)
     report.obstacles += _find_obstacles(cluster, view, sids, report.node)
     if not (targets or report.unavailable or report.obstacles):
-        report.obstacles.append(f"no other node may run {sid}; see `hacore rules`")
+        report.obstacles.append(f"no other node may run {sid}; see `hacore export`")
     if targets and not report.obstacles:
         report.moves = _Tour(cluster, sids, report.node, timeout_s).run(view, targets)
         report.passed = not (report.unavailable or any(move.problem for move in report.moves))

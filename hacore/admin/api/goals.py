@@ -56,7 +56,7 @@ def _make_failure(view: ClusterView, sid: str) -> OperationFailedError:
 
 
 def _make_conflict(sid: str) -> OperationFailedError:
-    return OperationFailedError(f"another command has changed or removed {sid} meanwhile; see `hacore config`")
+    return OperationFailedError(f"another command has changed or removed {sid} meanwhile; see `hacore export`")
 
 
 def process_command(command: int, view: ClusterView) -> Obstacles:

@@ -11,9 +11,10 @@ from msgspec import convert
 from msgspec.structs import replace
 
 from hacore.admin.api.change_checks import check_consistency, check_definitions
-from hacore.admin.api.cluster_file import ClusterFile, ClusterFileError, group_levels, locate, read_cluster_file
+from hacore.admin.api.cluster_file import ClusterFile, Names, group_levels, read_cluster_file
 from hacore.admin.api.configuration import Configuration, Revision, place
 from hacore.admin.api.file_edits import check_file
+from hacore.admin.api.file_text import add_lines, locate
 from hacore.admin.api.store_access import describe_service
 from hacore.core.documents.rules import Rules, StartOrder, compile_rules, rules_of
 from hacore.core.documents.schema import (
@@ -29,6 +30,7 @@ from hacore.core.documents.schema import (
     parse_memory,
     resources_of,
 )
+from hacore.core.errors import InvalidInputError
 from hacore.core.evidence.reset import covers_crash
 from hacore.core.manager.dry_run import find_shortages, plan, settle, with_documents
 from hacore.core.protocol.requests import Document, Snapshot
@@ -89,14 +91,15 @@ def check_redundancy(
     Each simulation begins with the services where ``hacore apply`` would put them in an empty cluster. Raises
     InvalidInputError and RefusedError as that would.
     """
-    file = read_cluster_file(path)
+    file = read_cluster_file(path, Names())
     if not file.nodes:
-        raise ClusterFileError(f'{path} names no nodes; add a first line such as nodes = ["alpha", "beta", "gamma"]')
+        raise InvalidInputError(f'{path} names no nodes; add a first line such as nodes = ["alpha", "beta", "gamma"]')
     if any(service.memory for service in file.services.values()) and not file.node_memory:
-        raise ClusterFileError(
+        raise InvalidInputError(
             f'{path} lacks the memory of nodes; add a line such as node_memory.{file.nodes[0]} = "64G"'
         )
-    return simulate_failures(file, node_count, on_progress)
+    with add_lines(path):
+        return simulate_failures(file, node_count, on_progress)
 
 
 def simulate_failures(
@@ -111,7 +114,7 @@ def simulate_failures(
     check_file(empty, file, configuration)
     check_consistency(Revision(empty, Configuration.from_snapshot(empty), configuration), locate)
     for sid, resource in file.services.items():
-        with locate("services", sid, "config"):
+        with locate("services", sid):
             check_definitions(sid, resource)
     start = settle(with_documents(empty, configuration.to_documents()), describe_service)
     started = tuple(sorted(sid for sid, resource in file.services.items() if resource.state == "started"))

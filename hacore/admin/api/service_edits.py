@@ -18,6 +18,7 @@ from hacore.admin.api.arguments import (
 from hacore.admin.api.change_checks import check_rules_are_followed
 from hacore.admin.api.configuration import Configuration, Revision
 from hacore.admin.api.control import follow
+from hacore.admin.api.file_words import change_own_rules, drop_own_rules
 from hacore.admin.api.group_options import add_group_members
 from hacore.admin.api.service_options import ServiceOptions, apply_options, count_change, update_version
 from hacore.admin.api.store_access import StoreConnection, read
@@ -112,8 +113,8 @@ class ServiceEditor(StoreConnection):
         """
         if ips or disks:
             sid, options = add_group_members(check_sid(sid), options, ips, disks)
-        wanted = apply_options(Resource("" if node is None else check_node(node)), options)
-        revision = write_configuration(self, partial(insert_service, check_sid(sid), wanted), dry_run=dry_run)
+        wanted = apply_options(check_sid(sid), Resource("" if node is None else check_node(node)), options)
+        revision = write_configuration(self, partial(insert_service, sid, wanted, options), dry_run=dry_run)
         added, warnings = revision.new.services[sid], revision.warnings
         if dry_run:
             warnings += warn_of_services(revision, [sid])
@@ -163,10 +164,9 @@ class ServiceEditor(StoreConnection):
         revision = write_configuration(self, edit_first, dry_run=dry_run)
         if is_awaited(revision.snapshot):
             _await_admission(self, sid, revision)
-            complete = write_configuration(self, edit).new.services[sid]
-            revision = Revision(
-                revision.snapshot, revision.old, revision.old.with_service(sid, complete), revision.warnings
-            )
+            complete = write_configuration(self, edit).new
+            new = revision.old.with_service(sid, complete.services[sid])._replace(rules=complete.rules)
+            revision = Revision(revision.snapshot, revision.old, new, revision.warnings)
         return _conclude_service(self, revision, sid)
 
     def start(self, sid: str, *, dry_run: bool = False) -> Applied:
@@ -263,11 +263,13 @@ def _conclude_service(cluster: StoreConnection, revision: Revision, sid: str) ->
     return conclude(cluster, revision, goal, warnings=warn_of_services(revision, [sid]))
 
 
-def insert_service(sid: str, resource: Resource, _: Snapshot, old: Configuration) -> Configuration:
-    """Return the configuration with a new service. Raises RefusedError if it exists."""
+def insert_service(
+    sid: str, resource: Resource, options: ServiceOptions, _: Snapshot, old: Configuration
+) -> Configuration:
+    """Return the configuration with a new service, and the rules in its options. Raises RefusedError if it exists."""
     if sid in old.services:
         raise RefusedError(f"{sid} already exists; change it with `hacore set {sid}`")
-    return old.with_service(sid, resource)
+    return old.with_service(sid, resource)._replace(rules=change_own_rules(old.rules, sid, options))
 
 
 def _await_adoption(cluster: StoreConnection, sid: str, revision: Revision, timeout_s: float) -> None:
@@ -297,7 +299,7 @@ def _withdraw_if_running(cluster: StoreConnection, sid: str) -> None:
         return [node for node, report in reports.items() if report == "running"]
 
     def withdraw(snapshot: Snapshot, old: Configuration) -> Configuration:
-        return old.without_service(sid) if list_running(snapshot) else old
+        return _drop_service(sid, old) if list_running(snapshot) else old
 
     if running := list_running(restore_configuration(cluster, withdraw)):
         raise RefusedError(
@@ -317,19 +319,19 @@ def _change_service(
     sid: str, options: ServiceOptions, snapshot: Snapshot, old: Configuration, *, restart: bool, skip_search: bool
 ) -> Configuration:
     current = get_configured(old.services, sid)
-    new = update_version(current, apply_options(current, options), restart=restart)
+    new = update_version(current, apply_options(sid, current, options), restart=restart)
     if skip_search and _needs_admission(snapshot, sid, options):
         new = replace(new, searched_version=new.version)
-    return old.with_service(sid, new)
+    return old.with_service(sid, new)._replace(rules=change_own_rules(old.rules, sid, options))
 
 
 def _needs_admission(snapshot: Snapshot, sid: str, options: ServiceOptions) -> bool:
     """Whether the options ask for a definition for which the other nodes must search."""
     view = ClusterView(snapshot, time_of_day_s())
     stored, admitted = view.resources[sid], get_admitted(view, sid)
-    new = apply_options(stored, options)
+    new = apply_options(sid, stored, options)
     # Another writer may have stored the same definition, which is still held back and may yet be undone.
-    is_asked = new.config != stored.config or apply_options(admitted, options).config != admitted.config
+    is_asked = new.config != stored.config or apply_options(sid, admitted, options).config != admitted.config
     return is_asked and is_search_needed(view, sid, new)
 
 
@@ -369,7 +371,7 @@ def _await_admission(cluster: StoreConnection, sid: str, revision: Revision) -> 
 
 
 def _drop_service(sid: str, old: Configuration) -> Configuration:
-    return old.without_service(sid)._replace(rules=drop_services(old.rules, {sid}))
+    return old.without_service(sid)._replace(rules=drop_services(drop_own_rules(old.rules, [sid]), {sid}))
 
 
 def _disable_and_wait(cluster: StoreConnection, sid: str, timeout_s: float | None, *, dry_run: bool) -> None:

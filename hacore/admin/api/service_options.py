@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from hacore.admin.api.arguments import (
     convert_argument,
 )
+from hacore.admin.api.file_words import OWN_RULES, list_type_durations, store_durations
 from hacore.core.documents.checks import KINDS
 from hacore.core.documents.redaction import refuse_masks
 from hacore.core.documents.schema import (
@@ -25,13 +26,22 @@ from hacore.core.protocol.requests import JSON
 
 ServiceOptions: TypeAlias = Mapping[str, Any]
 """The keyword arguments of ``add`` and ``change``: see docs/api.md."""
-TYPE_SETTINGS = ("command", "members", "stop_timeout_s")
+TYPE_SETTINGS = ("command", "user", "members", "stop_timeout_s")
 """The settings of types that have an option of their own."""
-_OPTION_NAMES = (*SERVICE_SETTINGS, *TYPE_SETTINGS, "settings", "secrets", "health", "member_health", "holds")
+_OPTION_NAMES = (
+    *SERVICE_SETTINGS,
+    *TYPE_SETTINGS,
+    *OWN_RULES,
+    "settings",
+    "secrets",
+    "health",
+    "member_health",
+    "holds",
+)
 
 
-def apply_options(resource: Resource, options: ServiceOptions) -> Resource:
-    """Return the resource, changed by the options. Raises ArgumentError."""
+def apply_options(sid: str, resource: Resource, options: ServiceOptions) -> Resource:
+    """Return the resource, changed by the options other than rules. Raises ArgumentError."""
     # Other fields of a resource, such as its node and its versions, must change only after their own checks.
     if unknown := sorted(options.keys() - set(_OPTION_NAMES)):
         raise ArgumentError(f"unknown option '{unknown[0]}'; known: {', '.join(_OPTION_NAMES)}")
@@ -39,9 +49,12 @@ def apply_options(resource: Resource, options: ServiceOptions) -> Resource:
     refuse_masks(options.get("command"), "command")
     config = dict(resource.config)
     members = [*resource.part_ids(), *convert_argument("members", options.get("members") or [], list[str])]
-    sections = {member.partition(":")[2] for member in members}
+    sections = {member.partition(":")[2]: member for member in members}
     for key, value in convert_argument("settings", options.get("settings", {}), dict[str, JSON]).items():
-        _set_path(config, _split_key(key, sections), value)
+        *tables, name = _split_key(key, sections)
+        part = sections.get(".".join(tables)) if tables else sid
+        for stored, item in store_durations({name: value}, list_type_durations(part) if part else ()).items():
+            _set_path(config, [*tables, stored], item)
     for key, path in convert_argument("secrets", options.get("secrets", {}), dict[str, str]).items():
         if not re.fullmatch(r"([^.]+\.)?(environment|parameters)\.[^.]+", key) or not path.startswith("/"):
             raise ArgumentError(f"'{key}={path}' is not KEY=/FILE with the key environment.NAME or parameters.NAME")

@@ -51,14 +51,14 @@ class SettingsEditor(StoreConnection):
         return RuleReport(current, compile_rules(current, members_of(seen)).infeasible)
 
     def add_rule(self, id_: str, rule: Rule, *, dry_run: bool = False) -> Applied:
-        """Add a rule. Its services may be added later.
+        """Add a rule for services that exist.
 
         Raises RefusedError if the id is in use, if the rule cannot be followed, or if it would switch off another rule.
         """
 
         def insert(_: Snapshot, old: Configuration) -> Configuration:
             if id_ in old.rules:
-                raise RefusedError(f"rule {id_} already exists; remove it with `hacore rules remove {id_}`")
+                raise RefusedError(f"rule {id_} already exists; remove it with `hacore cluster rule {id_} --remove`")
             return old.with_rules({id_: rule})
 
         return conclude(self, write_configuration(self, insert, dry_run=dry_run))

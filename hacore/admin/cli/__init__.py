@@ -54,9 +54,6 @@ SECTIONS: Sections = {
         "edit": LazyCommand("configuration_commands:edit", "Change the configuration in an editor."),
         "export": LazyCommand("configuration_commands:export", "Print services, rules and settings."),
         "import": LazyCommand("configuration_commands:import_files", "Translate from Pacemaker or Proxmox VE HA."),
-        "config": LazyCommand("service_commands:config", "Show the configuration of all services."),
-        "rules": LazyCommand("configuration_commands:rules", "Show or remove rules."),
-        "settings": LazyCommand("cluster_commands:settings", "Show the cluster's settings."),
     },
     "Machines": {
         "node": LazyCommand(f"{__name__}:node", "Join, drain, update, fence or remove a node."),
@@ -98,7 +95,7 @@ CLUSTER_SECTIONS: Sections = {
     "Setting up": {
         "create": LazyCommand("setup_commands:create", "Create a cluster, with this machine as its first node."),
         "set": LazyCommand("cluster_commands:set_settings", "Change the cluster's settings."),
-        "rule": LazyCommand("configuration_commands:rule", "Add a rule for placement or start order."),
+        "rule": LazyCommand("configuration_commands:rule", "Add or remove a rule for placement or start order."),
         "timing": LazyCommand("timing_commands:timing", "Show what services survive, and the failover time."),
         "metrics": LazyCommand("status_commands:metrics", "Print or serve metrics for Prometheus."),
         "notify": LazyCommand("node_commands:notify", "Send notifications by mail, chat or webhook."),
@@ -147,6 +144,16 @@ class CliUsageError(click.UsageError):
 
         lines = f"Error: {self.message}".splitlines()  # click prints that word before the message
         return "\n".join(it if it.startswith(" ") else wrap(it, "", "  ") for it in lines).removeprefix("Error: ")
+
+
+class MistakesCliError(click.ClickException):
+    """The mistakes in a file, shown as a compiler does: each begins a line with FILE:LINE."""
+
+    def show(self, file: Any = None) -> None:
+        from hacore.admin.cli.output import wrap
+
+        for line in self.message.split("\n"):
+            click.echo(wrap(line, "", "  "), file=file, err=file is None)
 
 
 class UpdateCliError(CliError):
@@ -214,8 +221,11 @@ class MainGroup(LazyGroup):
         except UpdateIncompleteError as error:
             raise UpdateCliError(str(error)) from None
         except (click.ClickException, HacoreError, OSError) as error:  # any other is a bug, and keeps its traceback
+            from hacore.admin.api.file_text import ClusterFileError
             from hacore.admin.cli.suggestions import find_equivalent
 
+            if isinstance(error, ClusterFileError):
+                raise MistakesCliError(str(error)) from None
             text = error.format_message() if isinstance(error, click.ClickException) else str(error)
             if isinstance(error, OSError):
                 if error.filename is None or isinstance(error, BrokenPipeError):

@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Any
 
 import click
-from msgspec.structs import asdict
 
 from hacore.admin.api.node_queries import QUERY_TIMEOUT_S, VALIDATION_TIMEOUT_S, format_parameters
 from hacore.admin.api.settings import SETTINGS, TIMING, format_default, is_duration
@@ -23,7 +22,7 @@ from hacore.admin.cli.options import (
     seconds_option,
     yes_option,
 )
-from hacore.admin.cli.output import confirm, format_columns, format_value, print_answer, print_paragraph, wrap
+from hacore.admin.cli.output import confirm, format_value, print_answer, print_paragraph, wrap
 from hacore.admin.cli.plan_commands import report_change
 from hacore.admin.cli.timing_commands import format_timing_summary
 from hacore.core.documents.redaction import mask_secrets
@@ -59,17 +58,6 @@ Examples:
   hacore cluster set timing.preset=switch-reboot
   hacore cluster set timing.outage=20s hang_limit=
 """
-
-
-@click.command()
-@json_option
-def settings(as_json: bool) -> None:
-    """Show the cluster's settings; `hacore cluster set --help` explains them."""
-    current = asdict(open_cluster().settings())
-    del current["fencing"]  # it may contain passwords; `hacore node device` hides them
-    rows = [(name, format_value(value)) for name, value in current.items() if name != "timing"]
-    rows += [(f"timing.{name}", format_value(value)) for name, value in current["timing"].items()]
-    print_answer(current, format_columns(rows), as_json)
 
 
 @click.command(help=SET_HELP)

@@ -14,8 +14,11 @@ from typing import Any
 import click
 
 from hacore.admin.api.cluster_file import make_schema, parse_tables
+from hacore.admin.api.file_text import ClusterFileError
+from hacore.admin.api.file_words import OWN_RULES, store_rule
 from hacore.admin.api.redundancy import simulate_failures
 from hacore.admin.api.write_path import Applied
+from hacore.admin.cli import CliError, MistakesCliError
 from hacore.admin.cli.api_calls import await_outcome, open_cluster, report, wait_option
 from hacore.admin.cli.completion import complete_node, complete_service
 from hacore.admin.cli.options import (
@@ -35,23 +38,22 @@ from hacore.admin.cli.plan_commands import (
     format_redundancy,
     report_change,
 )
-from hacore.core.documents.redaction import MASK, mask_document, mask_secrets
+from hacore.core.documents.redaction import MASK
 from hacore.core.documents.rules import (
     CheckOfNode,
-    NodeAffinity,
-    NodeAvoidance,
     NodeCheck,
-    ResourceAffinity,
     Rule,
-    StartOrder,
     describe_rule,
 )
-from hacore.core.documents.schema import RULES, dump
+from hacore.core.documents.schema import dump
 from hacore.core.documents.secret_detector import is_secret
-from hacore.core.errors import HacoreError, RefusedError
+from hacore.core.errors import HacoreError, InvalidInputError, RefusedError
+from hacore.core.protocol.requests import JSON
 from hacore.node.stores.encoding import parse_json
 
 EXPORT_HELP = """Print the services, rules, fence devices and settings as a TOML file for `hacore apply`.
+
+With SERVICE, prints only that service and its rules. Keys that have their defaults are left out.
 
 The file does not state where services run, so it stays the same after a failover. Passwords and environment variables
 are masked, and `hacore apply` refuses a masked value. Secrets that are kept in files on the nodes need no mask.
@@ -59,6 +61,7 @@ are masked, and `hacore apply` refuses a masked value. Secrets that are kept in 
 \b
 Examples:
   hacore export > cluster.toml
+  hacore export proc:web
   hacore export --schema > cluster.schema.json
 """
 
@@ -68,7 +71,7 @@ Lists the differences, and the services that are moved, started, stopped or rest
 change is refused, nothing is written. `hacore export` prints a file to begin with.
 
 An entry in FILE replaces that entry as a whole. The node of a service counts only when the service is added. --prune
-removes no service that may be running: set its state to disabled first.
+removes no service that may be running: set its state to stopped first.
 
 \b
 Examples:
@@ -82,16 +85,18 @@ Exit codes: 0 applied, or nothing to change (--json has the key changed); 1 noth
 
 
 @click.command(help=EXPORT_HELP)
+@click.argument("sid", metavar="[SERVICE]", required=False, shell_complete=complete_service)
 @click.option("--secrets", is_flag=True, help="Show environment variables and passwords, too.")
 @click.option("--schema", is_flag=True, help="Print the JSON Schema of the file instead; needs no cluster.")
-def export(secrets: bool, schema: bool) -> None:
+@json_option
+def export(sid: str | None, *, secrets: bool, schema: bool, as_json: bool) -> None:
     if schema:
         print_json(make_schema())
         return
-    exported = open_cluster().export(secrets=secrets)
-    click.echo(exported.text, nl=False)
+    exported = open_cluster().export(sid, secrets=secrets)
+    print_answer(exported.tables, [exported.text.removesuffix("\n")], as_json)
     for warning in exported.warnings:
-        click.echo(f"warning: {warning}", err=True)
+        click.echo(wrap(warning, "warning: ", "  "), err=True)
 
 
 @click.command(help=APPLY_HELP)
@@ -236,55 +241,36 @@ def _edit_until_applied(path: Path, apply_edits: Callable[..., Applied]) -> Appl
                 applied = apply_edits()
                 click.echo("applied")
                 return applied
+        except ClusterFileError as problem:
+            MistakesCliError(str(problem).replace(f"{path}:", "line ")).show()
         except HacoreError as problem:
-            click.echo(f"hacore: {problem}", err=True)
+            CliError(str(problem)).show()
         click.confirm("Edit again?", default=True, abort=True)
 
 
-ADD_HELP = """Add the rule ID for one or more services.
+RULE_HELP = """Add the rule ID for one or more services, or remove it.
 
-\b
-  --on NODE=PRIORITY   run on the node with the highest priority that can take the service (repeat --on for each
-                       node); without --strict, on any other node if none of them can
-  --avoid NODE         run on this node only if no other one can take the service; with --strict never
-  --together           run all of them on the same node; a rule about the nodes of one applies to all
-  --apart              run each of them on a different node. With --if-possible they share a node if no other one can
-                       take them; that counts before --on and --avoid, unless these are strict
-  --after SERVICE      start them when SERVICE runs, on whichever node (may be repeated); after --timeout they start
-                       anyway, with --strict never. Running services are not restarted, and stops are not ordered
-  --requires SERVICE   like --after --strict, but they also stop when SERVICE stops, crashes or is relocated, and start
-                       when it runs again. A planned stop of SERVICE waits for theirs, at most for --timeout
-  --check-cmd TEXT     run them only on nodes where this check passes (or --check-http, --check-tcp); every node
-                       runs it, as root. If it fails everywhere, nothing is stopped
+A plain rule for one service needs no ID: see --prefer and --requires in `hacore set --help`. `hacore export` shows all
+rules.
 
-Running services are moved at once if the rule requires it; the command lists them. With --dry-run it only shows what
-would happen. The services may be added later. A rule is refused if it cannot be followed, or if it would switch off
-another rule.
+Running services are moved at once if the rule requires it; the command lists them. A rule is refused if it cannot be
+followed, or if it would switch off another rule.
+
+With --after, running services are not restarted, and stops are not ordered. With --requires, the services also stop
+when the required one stops, crashes or moves, and start when it runs again; its planned stop waits for theirs.
+
+With a check, the services run only on nodes where it passes. Every node runs it, as root. If it fails everywhere,
+nothing is stopped.
 
 \b
 Examples:
   hacore cluster rule near proc:web proc:db --together
-  hacore cluster rule spread proc:web1 proc:web2 --apart
   hacore cluster rule spread proc:web1 proc:web2 --apart --dry-run
-  hacore cluster rule big proc:db --on node1=2 --on node2=1 --strict
-  hacore cluster rule spare proc:batch --avoid node1
-  hacore cluster rule boot vm:101 --after vm:100 --timeout 120
-  hacore cluster rule needs-db unit:app --requires unit:db
-  hacore cluster rule gateway ocf:vip --check-cmd 'ping -c 1 -W 2 192.0.2.1'
+  hacore cluster rule big proc:a proc:b --prefer node1,node2 --strict
+  hacore cluster rule boot vm:101 --after vm:100 --timeout 2min
+  hacore cluster rule gateway ocf:vip --check-command 'ping -c 1 192.0.2.1'
+  hacore cluster rule spread --remove
 """
-
-
-@click.group(invoke_without_command=True)
-@json_option
-@click.pass_context
-def rules(ctx: click.Context, as_json: bool) -> None:
-    """Show the rules; `hacore cluster rule --help` explains them."""
-    if ctx.invoked_subcommand is None:
-        report = open_cluster().rules()
-        rows = [
-            (id_, report.status_of(id_), _describe(it), mask_secrets(it.comment)) for id_, it in report.rules.items()
-        ]
-        print_answer(mask_document(RULES, dump(report.rules)), format_columns(sorted(rows)) or ["no rules"], as_json)
 
 
 def _describe(rule: Rule) -> str:
@@ -293,96 +279,64 @@ def _describe(rule: Rule) -> str:
     return describe_rule(rule)
 
 
-def _parse_nodes(_: click.Context, __: click.Parameter, values: tuple[str, ...]) -> dict[str, int]:
-    nodes: dict[str, int] = {}
-    for text in values:
-        node, _equals, priority = text.partition("=")
+def _split_names(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> list[str]:
+    return ",".join(texts).replace(",", " ").split()
+
+
+def _parse_preferences(ctx: click.Context, option: click.Parameter, texts: tuple[str, ...]) -> JSON:
+    """Return the nodes in their order, or their priorities if one is given."""
+    names, priorities = _split_names(ctx, option, texts), {}
+    for text in names:
+        node, _, priority = text.partition("=")
         if ":" in node or (priority and not priority.isdecimal()):
             raise click.BadParameter(f"'{text}': write NODE or NODE=PRIORITY, such as node1=2")
-        nodes[node] = int(priority or 0)
-    return nodes
+        priorities[node] = int(priority or 0)
+    return priorities if "=" in "".join(names) else names
 
 
-@click.command(help=ADD_HELP)
+_nodes_option = partial(click.option, multiple=True, metavar="NODE,...", shell_complete=complete_node)
+_services_option = partial(
+    click.option, multiple=True, metavar="SERVICE,...", callback=_split_names, shell_complete=complete_service
+)
+
+
+@click.command(help=RULE_HELP)
 @click.argument("id_", metavar="ID")
-@click.argument("sids", metavar="SERVICE...", nargs=-1, required=True, shell_complete=complete_service)
-@click.option(
-    "--on",
-    "nodes",
-    multiple=True,
-    metavar="NODE[=PRIORITY]",
-    callback=_parse_nodes,
-    shell_complete=complete_node,
-    help="Run the services on this node.",
+@click.argument("sids", metavar="SERVICE...", nargs=-1, shell_complete=complete_service)
+@_nodes_option(
+    "--prefer",
+    callback=_parse_preferences,
+    help=f"{OWN_RULES['prefer']} With NODE=PRIORITY the highest comes first, and nodes can be equal.",
 )
-@click.option("--avoid", multiple=True, metavar="NODE", shell_complete=complete_node, help="Prefer other nodes.")
-@click.option(
-    "--strict", is_flag=True, help="With --on or --avoid: make no exception. With --after: wait without a time limit."
-)
-@click.option(
-    "--after",
-    multiple=True,
-    metavar="SERVICE",
-    shell_complete=complete_service,
-    help="Start the services when this one runs.",
-)
-@click.option(
-    "--requires",
-    multiple=True,
-    metavar="SERVICE",
-    shell_complete=complete_service,
-    help="Start, stop and restart the services with this one.",
-)
-@seconds_option("--timeout", "timeout_s", help="With --after or --requires: the longest wait (default: 300).")
-@click.option("--together", "affinity", flag_value="positive", help="Run all services on the same node.")
-@click.option("--apart", "affinity", flag_value="negative", help="Run each service on a different node.")
+@_nodes_option("--avoid", callback=_split_names, help=OWN_RULES["avoid"])
+@_services_option("--after", help="Start when these services run, or else after --timeout.")
+@_services_option("--requires", help=OWN_RULES["requires"])
+@click.option("--strict", is_flag=True, help="With --prefer, --avoid or --after: make no exception.")
+@seconds_option("--timeout", help="With --after or --requires: the longest wait (default: 5min).")
+@click.option("--together", is_flag=True, help="Run all on the same node; a rule for the nodes of one applies to all.")
+@click.option("--apart", is_flag=True, help="Run each service on a different node.")
 @click.option("--if-possible", is_flag=True, help="With --apart: share a node rather than stay down.")
 @check_options("check", "check-", CheckOfNode)
+@click.option("--comment", default="", metavar="TEXT", help="A note, shown by `hacore export`.")
+@click.option("--remove", is_flag=True, help="Remove the rule ID.")
 @dry_run_option
-@click.option("--comment", default="", metavar="TEXT", help="A note, shown by `hacore rules`.")
-def rule(id_: str, sids: tuple[str, ...], dry_run: bool, **options: Any) -> None:
+def rule(id_: str, sids: tuple[str, ...], remove: bool, dry_run: bool, **options: Any) -> None:
+    if remove:
+        if sids or any(options.values()):
+            raise click.UsageError(f"--remove takes only the rule's ID: `hacore cluster rule {id_} --remove`")
+        report_change(open_cluster().remove_rule(id_, dry_run=dry_run), f"removed {id_}", dry_run=dry_run)
+        return
     if ":" in id_ and id_ not in sids:
         raise click.UsageError(
-            f"the rule's ID comes before the services: `hacore cluster rule ID {id_} {' '.join(sids)}`"
+            f"the rule's ID comes before the services: `hacore cluster rule ID {' '.join((id_, *sids))}`"
         )
-    rule = _make_rule(list(sids), **options)
+    try:
+        rule = store_rule({"services": list(sids), **options})
+    except InvalidInputError as problem:
+        raise click.UsageError(str(problem)) from None
     added = open_cluster().add_rule(id_, rule, dry_run=dry_run)
     effects = format_columns(format_plan(added.plan))
     report_change(added, "\n".join([f"added {id_}: {_describe(rule)}", *effects]), dry_run=dry_run)
-
-
-def _make_rule(sids: list[str], *, strict: bool, if_possible: bool, timeout_s: float | None, **options: Any) -> Rule:
-    kinds = [options.pop(name) for name in ("nodes", "avoid", "affinity", "after", "requires", "check")]
-    nodes, avoid, affinity, after, requires, check = kinds
-    if sum(map(bool, kinds)) != 1:
-        raise click.UsageError(
-            "give one of --on NODE, --avoid NODE, --together, --apart, --after SERVICE, --requires SERVICE and a check"
-        )
-    if if_possible and affinity != "negative":
-        raise click.UsageError("--if-possible requires --apart")
-    if strict and (affinity or check):
-        raise click.UsageError("--strict requires --on, --avoid or --after")
-    if timeout_s is not None:
-        if not requires and (strict or not after):
-            raise click.UsageError("--timeout requires --after without --strict, or --requires")
-        options["timeout_s"] = timeout_s
-    if check:
-        return NodeCheck(sids, CheckOfNode(**check), **options)
-    if after or requires:
-        return StartOrder(sids, list(after or requires), strict=strict, restart=bool(requires), **options)
-    if avoid:
-        return NodeAvoidance(sids, list(avoid), strict, **options)
-    if affinity:
-        return ResourceAffinity(sids, affinity, strict=not if_possible, **options)
-    return NodeAffinity(sids, nodes, strict, **options)
-
-
-@rules.command(short_help="Remove a rule.")
-@click.argument("id_", metavar="ID")
-@dry_run_option
-def remove(id_: str, dry_run: bool) -> None:
-    """Remove the rule ID."""
-    report_change(open_cluster().remove_rule(id_, dry_run=dry_run), f"removed {id_}", dry_run=dry_run)
 
 
 DOCUMENT_HELP = """Show what the store contains, as JSON, or repair an invalid part of it.

@@ -32,26 +32,26 @@ class Duration(click.ParamType[float]):
 
 _SECONDS = Duration()
 _CHECK_OPTIONS: dict[str, tuple[str, str, Any, str]] = {
-    "command": ("cmd", "TEXT", str, "Check with a shell command, which must exit with 0."),
+    "command": ("command", "TEXT", str, "Check with a shell command, which must exit with 0."),
     "http": ("http", "URL", str, "Check with a GET request, whose status must be 200 to 399."),
     "tcp": ("tcp", "HOST:PORT", str, "Check that a connection is accepted."),
-    "interval_s": ("interval", "DURATION", _SECONDS, "Time between checks (default: {:g})."),
-    "timeout_s": ("timeout", "DURATION", _SECONDS, "Time after which a check fails (default: {:g})."),
+    "interval_s": ("interval", "DURATION", _SECONDS, "Time between checks (default: {:g}s)."),
+    "timeout_s": ("timeout", "DURATION", _SECONDS, "Time after which a check fails (default: {:g}s)."),
     "retries": ("retries", "N", int, "Failures in a row before hacore acts (default: {})."),
     "start_period_s": (
         "start-period",
         "DURATION",
         _SECONDS,
-        "Time after a start in which failures do not count (default: {:g}).",
+        "Time after a start in which failures do not count (default: {:g}s).",
     ),
 }
-"""For each field of a check: its option, named as in Docker, and the option's metavar, type and help."""
+"""For each field of a check: its option, and the option's metavar, type and help."""
 
 
 def check_options(
     parameter: str, prefix: str = "", defaults: type[Check] = Check
 ) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
-    """Add the options ``--<prefix>cmd`` and so on. The command gets those that were given as one argument,
+    """Add the options ``--<prefix>command`` and so on. The command gets those that were given as one argument,
     ``parameter``: a dictionary by field of :class:`Check`, or None."""
 
     def decorate(command: Callable[..., Any]) -> Callable[..., Any]:

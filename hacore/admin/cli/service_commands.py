@@ -1,8 +1,9 @@
-"""The commands that add, change, stop and remove services, and show their configuration and output."""
+"""The commands that add, change, stop and remove services, and show their output."""
 
 from __future__ import annotations
 
 import os
+import re
 import signal
 import subprocess
 from collections.abc import Callable
@@ -11,15 +12,14 @@ from typing import Any, Literal
 
 import click
 import msgspec
-from msgspec import to_builtins
 
+from hacore.admin.api.file_words import NODE_RULES, OWN_RULES, STORED_STATES
 from hacore.admin.api.service_edits import REMOVE_MARGIN_S
 from hacore.admin.cli.api_calls import open_cluster, wait_option
 from hacore.admin.cli.completion import complete_node, complete_service, service_argument
-from hacore.admin.cli.options import check_options, dry_run_option, json_option, restart_option, seconds_option
-from hacore.admin.cli.output import format_columns, format_value, print_json, print_lines
+from hacore.admin.cli.options import check_options, dry_run_option, restart_option, seconds_option
 from hacore.admin.cli.plan_commands import report_change
-from hacore.core.documents.schema import REQUESTED_STATES, SERVICE_SETTINGS, SettingField
+from hacore.core.documents.schema import SERVICE_SETTINGS, SettingField
 
 
 def _parse_settings(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> dict[str, Any] | None:
@@ -29,6 +29,8 @@ def _parse_settings(_: click.Context, __: click.Parameter, texts: tuple[str, ...
         key, equals, value = text.partition("=")
         if not equals or "" in key.split("."):
             raise click.BadParameter(f"'{text}' is not KEY=VALUE, such as agent=heartbeat:IPaddr2")
+        if re.fullmatch(r"(?!environment\.|parameters\.)([^.]+\.)?\w+_timeout_s", key):
+            raise click.BadParameter(f"write {key.removesuffix('_s')}, with a unit, such as 30s")
         settings.pop(key, None)  # settings are applied in order
         settings[key] = _parse_value(value) if value else None
     return settings or None
@@ -48,16 +50,30 @@ def _make_option(declared: SettingField) -> Callable[[Callable[..., Any]], Calla
         default = "yes" if declared.default else "no"
         return click.option(f"--{flag}/--no-{flag}", default=None, help=f"{setting.help} Default: {default}.")
     text = f"{setting.help} Default: {declared.default}." if declared.default != "" else setting.help
-    if setting.choices:
-        return click.option(f"--{flag}", type=click.Choice(list(setting.choices)), help=text)
+    if choices := list(STORED_STATES if declared.name == "state" else setting.choices):
+        return click.option(f"--{flag}", type=click.Choice(choices), help=text)
     kind: Any = declared.type
     if setting.minimum is not None:
         kind = click.IntRange(int(setting.minimum)) if declared.type is int else click.FloatRange(setting.minimum)
     return click.option(f"--{flag}", type=kind, metavar=setting.metavar, help=text)
 
 
+def _make_rule_option(key: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    """Return the option for a rule of one service. Its value is None unless it is given."""
+    return click.option(
+        f"--{key.replace('_', '-')}",
+        multiple=True,
+        metavar="NODE,..." if key in NODE_RULES else "SERVICE,...",
+        callback=lambda _, __, texts: ",".join(texts).replace(",", " ").split() if texts else None,
+        shell_complete=complete_node if key in NODE_RULES else complete_service,
+        help=OWN_RULES[key],
+    )
+
+
 _OPTIONS: tuple[Callable[[Callable[..., Any]], Callable[..., Any]], ...] = (
     click.option("--command", metavar="TEXT", help="Shell command to run (proc services only)."),
+    click.option("--user", metavar="NAME", help="The user who runs it (proc services only). Default: root."),
+    *map(_make_rule_option, OWN_RULES),
     click.option(
         "--members",
         metavar="SERVICE,...",
@@ -105,6 +121,7 @@ def service_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 def given(options: dict[str, Any]) -> dict[str, Any]:
     """Return the options that were given, as keyword arguments for the API."""
+    options["state"] = STORED_STATES.get(options["state"])
     health, member = options.pop("health"), options.pop("health_member")
     if options.pop("no_healthcheck"):
         if health:
@@ -116,7 +133,12 @@ def given(options: dict[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in options.items() if value is not None}
 
 
-STATES_HELP = "\n\b\n" + "".join(f"  {state:10} {meaning}\n" for state, meaning in REQUESTED_STATES.items())
+STATES_HELP = """
+\b
+  started    runs, and is started on another node if its node fails
+  stopped    does not run
+  unmanaged  is neither monitored, started, stopped nor recovered
+"""
 
 ADD_HELP = f"""Put a service under management.
 
@@ -170,12 +192,11 @@ The requested states:
 {STATES_HELP}
 \b
 Examples:
-  hacore set proc:web --state stopped     stop it; if its node fails, another one takes it over
-  hacore set proc:web --state disabled    stop it, or reset the state error
-  hacore set proc:web --state started --max-restart 3
+  hacore set proc:web --prefer node1,node2 --requires unit:db
+  hacore set proc:web --prefer ""         remove that rule
   hacore set proc:web --command "exec ./web --port 8000" --restart now
-  hacore set ocf:ip --set parameters.cidr_netmask=24 --set monitor_timeout_s=
-  hacore set group:shop --health-member db --health-cmd "pg_isready -q" --health-start-period 600
+  hacore set ocf:ip --set parameters.nic=eth1 --set start_timeout=2min
+  hacore set group:shop --health-member db --health-command pg_isready
 """
 
 
@@ -273,29 +294,9 @@ def remove(sid: str, wait_s: float | None, *, stop_first: bool, leave_running: b
     removal = open_cluster().remove(sid, if_running=if_running, timeout_s=wait_s, dry_run=dry_run)
     verbs = {"remove": "removed rule", "change": f"removed {sid} from rule"}
     rules = [f"{verbs[it.action]} {it.name}" for it in removal.differences if it.section == "rules"]
+    others = [it for it in removal.differences if (it.section, it.action) == ("services", "change")]
+    rules += [f"removed {sid} from {' and '.join(it.values)} of {it.name}" for it in others]
     report_change(removal, "\n".join([f"{sid} is no longer managed", *rules]), dry_run=dry_run)
-
-
-@click.command()
-@click.argument("only", metavar="[SERVICE]", default="", shell_complete=complete_service)
-@json_option
-def config(only: str, as_json: bool) -> None:
-    """Show the configuration of all services, or of one; `hacore status` shows their current states.
-
-    Environment variables and passwords are hidden; `hacore cluster document resources --secrets` shows them.
-    """
-    resources = to_builtins(open_cluster().config(only))
-    if as_json:
-        print_json(resources)
-        return
-    for sid, fields in resources.items():
-        settings = fields.pop("config")
-        click.echo(sid)
-        shown = {name: value for name, value in fields.items() if value not in ({}, [])} | settings
-        rows = [("", name, format_value(value)) for name, value in shown.items() if value != ""]
-        print_lines(format_columns(rows))
-    if not resources:
-        click.echo("no services are configured; see `hacore add --help`")
 
 
 @click.command(short_help="Start a stopped service.")
@@ -303,7 +304,7 @@ def config(only: str, as_json: bool) -> None:
 @wait_option
 @dry_run_option
 def start(sid: str, wait_s: float | None, dry_run: bool) -> None:
-    """Start a service; its requested state becomes started. An ignored service is managed again.
+    """Start a service; its requested state becomes started. An unmanaged service is managed again.
 
     \b
     Example:

@@ -61,6 +61,8 @@ def suggest_usage(problem: click.UsageError, ctx: click.Context, words: Sequence
         advice = "-C comes first: `hacore -C DIR COMMAND`"
     elif isinstance(problem, click.NoSuchOption) and problem.option_name == "--wait":
         advice = "commands wait by default; see --timeout and --no-wait"
+    elif isinstance(problem, click.NoSuchOption) and problem.option_name == "--on":
+        advice = "write --prefer"
     elif isinstance(problem, click.NoSuchOption) and words[0] in {"add", "set"}:
         advice = FOREIGN_OPTIONS.get(problem.option_name.replace("_", "-"), advice)
     if advice:

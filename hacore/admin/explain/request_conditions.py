@@ -73,7 +73,7 @@ def warn_of_return(expected: Plan, sid: str, node: str) -> Iterator[Condition]:
     arrives = any((event.fields.get("sid"), event.fields.get("target")) == (sid, node) for event in expected.events)
     if arrives and expected.nodes[sid] != node:
         problem = f"{sid} will not stay on {node}, but move to {expected.nodes[sid]}"
-        remedy = f"if it prefers that node, see `hacore rules`, or run `hacore set {sid} --no-failback`"
+        remedy = f"if it prefers that node, see `hacore export`, or run `hacore set {sid} --no-failback`"
         yield Condition(WarningCode.WILL_NOT_STAY, sid, problem, remedy)
 
 

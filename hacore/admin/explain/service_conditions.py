@@ -380,7 +380,7 @@ def _check_request(view: ClusterView, sid: str, service: ServiceStatus) -> Itera
         yield Condition(WarningCode.NODES_UNCHECKED, sid, problem, f"make sure that {sid} does not run there")
     if service.unmonitored == "no process":
         problem = f"{sid} is not monitored, because it has no process"
-        yield Condition(WarningCode.NOT_MONITORED, sid, problem, f"run `hacore set {sid} --health-cmd COMMAND`")
+        yield Condition(WarningCode.NOT_MONITORED, sid, problem, f"run `hacore set {sid} --health-command COMMAND`")
 
 
 def check_side_effects(view: ClusterView) -> Iterator[Condition]:

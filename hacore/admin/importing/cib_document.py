@@ -279,7 +279,7 @@ class Cib:
 
     def refuse_unread(self) -> None:
         """Give a verdict to all that has not been read."""
-        advice = "if it matters, see `hacore add --help`, `hacore cluster rule --help` and `hacore settings`"
+        advice = "if it matters, see `hacore add --help`, `hacore cluster rule --help` and `hacore export`"
         for element, name in dict.fromkeys(self.root.list_unread()):
             if name == "description":
                 text = "its description is not copied, because it may contain a password; use the key comment"

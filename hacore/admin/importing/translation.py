@@ -5,13 +5,13 @@ from __future__ import annotations
 import re
 import textwrap
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from enum import StrEnum, auto
 
-import tomli_w
 from msgspec import Struct
 
-from hacore.admin.api.cluster_file import format_key
+from hacore.admin.api.file_text import render_entries
+from hacore.admin.api.file_words import show_rule, show_service
 from hacore.core.documents.redaction import MASK
 from hacore.core.documents.secret_detector import is_secret
 from hacore.core.errors import InvalidInputError
@@ -76,7 +76,7 @@ class Remark(Struct, frozen=True):
 
 
 class Translation(Struct):
-    """The tables of a cluster file, as in docs/howto/cluster-file.md, and the remarks on them."""
+    """The content of a cluster file, with services and rules in their stored format, and the remarks on it."""
 
     source: str
     """The name of the other manager."""
@@ -137,8 +137,10 @@ class Translation(Struct):
 
     def to_tables(self) -> dict[str, JSON]:
         """Return the content of the cluster file."""
-        filled = {key: table for key in ("node_memory", "settings", *SECTIONS) if (table := getattr(self, key))}
-        return {"nodes": self.nodes, **filled}
+        filled = {key: getattr(self, key) for key in ("node_memory", "settings", *SECTIONS)}
+        filled["services"] = {sid: show_service(sid, stored) for sid, stored in self.services.items()}
+        filled["rules"] = {id_: show_rule(stored) for id_, stored in self.rules.items()}
+        return {"nodes": self.nodes, **{key: table for key, table in filled.items() if table}}
 
     def list_remarks(self) -> list[Remark]:
         """Return each remark once, the worst first. An element with a worse verdict is not also called translated."""
@@ -152,7 +154,7 @@ class Translation(Struct):
 
     def render(self) -> str:
         """Return the cluster file: the things to do, the entries with their differences, and all other remarks."""
-        blocks, tasks = dict(self._render_entries()), self.list_tasks()
+        blocks, tasks = dict(render_entries(self.to_tables())), self.list_tasks()
         heading = [f"# Imported from {self.source}."]
         if tasks:
             heading += ["#", "# TO DO before `hacore apply`:"]
@@ -178,17 +180,6 @@ class Translation(Struct):
             _render_list("These need no entry:", unneeded),
         ]
         return "\n\n".join("\n".join(lines) for lines in paragraphs if lines) + "\n"
-
-    def _render_entries(self) -> Iterator[tuple[tuple[str, ...], list[str]]]:
-        yield ("nodes",), list(_render_keys({"nodes": self.nodes, "node_memory": self.node_memory}))
-        if self.settings:
-            yield ("settings",), ["[settings]", *_render_keys(self.settings)]
-        for section, tables in (("services", self.services), ("rules", self.rules)):
-            for name, table in tables.items():
-                yield (section, name), [f"[{format_key((section, name))}]", *_render_keys(table)]
-        for node, devices in self.fence_devices.items():
-            header = f"[[{format_key(('fence_devices', node))}]]"
-            yield ("fence_devices", node), [line for device in devices for line in (header, *_render_keys(device))]
 
 
 def _describe_remark(remark: Remark) -> str:
@@ -217,18 +208,3 @@ def _render_comment(text: str, first: str, indent: str = "") -> list[str]:
         break_long_words=False,
         break_on_hyphens=False,
     )
-
-
-def _render_keys(table: Mapping[str, JSON], *place: str) -> Iterator[str]:
-    """Yield one line with a dotted key per value, so that an entry stays one block. Empty tables are left out."""
-    for key, value in sorted(table.items(), key=lambda item: isinstance(item[1], dict)):
-        if isinstance(value, dict):
-            yield from _render_keys(value, *place, key)
-        else:
-            yield f"{format_key((*place, key))} = {_render_value(value)}"
-
-
-def _render_value(value: JSON) -> str:
-    if isinstance(value, list):
-        return f"[{', '.join(map(_render_value, value))}]"
-    return tomli_w.dumps({"key": value}).removeprefix("key = ").removesuffix("\n")

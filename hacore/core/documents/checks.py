@@ -59,9 +59,9 @@ class Check(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
         if self.tcp and not _is_address(_TCP_PATTERN, self.tcp):
             raise InvalidInputError("tcp must be HOST:PORT, such as 127.0.0.1:5432")
         if not all(0 < value <= MAX_VALUE for value in (self.interval_s, self.timeout_s, self.retries)):
-            raise InvalidInputError(f"interval_s, timeout_s and retries must be greater than 0, up to {MAX_VALUE:.0f}")
+            raise InvalidInputError(f"interval, timeout and retries must be greater than 0, up to {MAX_VALUE:.0f}")
         if not 0 <= self.start_period_s <= MAX_VALUE:
-            raise InvalidInputError(f"start_period_s must be from 0 to {MAX_VALUE:.0f}")
+            raise InvalidInputError(f"start_period must be from 0 to {MAX_VALUE:.0f}")
 
 
 def _is_address(pattern: re.Pattern[str], text: str) -> bool:

@@ -226,7 +226,7 @@ def _describe_order(rule: StartOrder) -> str:
 
 def _check_resources(sids: list[str]) -> None:
     if not sids:
-        raise InvalidInputError("a rule needs resources")
+        raise InvalidInputError("a rule needs services")
     for sid, count in Counter(sids).items():
         check_sid(sid)
         if count > 1:

@@ -189,7 +189,7 @@ _HOLD_PATTERN = re.compile(
 
 
 class ServiceConfig(msgspec.Struct):
-    """The configuration of a service, as operators see it. The fields are the keys of ``hacore config --json``."""
+    """The configuration of a service, as operators see it."""
 
     node: str
     state: Annotated[str, Setting("The requested state.", choices=REQUESTED_STATES)] = "started"
@@ -213,7 +213,7 @@ class ServiceConfig(msgspec.Struct):
             "nor vetoes --if-isolated kill."
         ),
     ] = True
-    comment: Annotated[str, Setting("A note, shown by `hacore config`.", "TEXT")] = ""
+    comment: Annotated[str, Setting("A note, shown by `hacore export`.", "TEXT")] = ""
     lock: str = ""
     """The operation that currently locks the service, such as a backup. A locked service cannot be started, stopped or
     moved."""

@@ -335,7 +335,7 @@ def interpret(observation: Units) -> list[Evidence]:
 def _explain_overdue(starting: Iterable[Unit], timeout_s: float) -> list[str]:
     """Return the starts that have taken too long. systemd limits neither a queued start nor that of PostgreSQL."""
     overdue = (unit for unit in starting if unit.read_s - update_memory(unit).starting_since_s >= timeout_s)
-    return [f"{unit.name} is still starting after start_timeout_s, {timeout_s:g} s" for unit in overdue]
+    return [f"{unit.name} is still starting after start_timeout, {timeout_s:g} s" for unit in overdue]
 
 
 def explain_failed_start(units: Sequence[Unit]) -> str:

@@ -587,5 +587,5 @@ def check_node_can_leave(snapshot: Snapshot, node: str) -> None:
     for id_, reasons in ignored.items():
         raise RefusedError(
             f"the removal of {node} would switch off rule {id_}, because {reasons[0]}; add another node first, or "
-            f"run `hacore rules remove {id_}`"
+            f"run `hacore cluster rule {id_} --remove`"
         )

@@ -101,5 +101,5 @@ def describe_waits(snapshot: Snapshot) -> dict[str, str]:
     for sid, waits_s in find_ordered_starts(snapshot, status_of(snapshot), start_orders_of(snapshot)).waits_s.items():
         if waits_s:
             limit = "" if inf in waits_s.values() else f", or after a wait of {max(waits_s.values()):g} s"
-            texts[sid] = f"{sid} starts after {' and '.join(waits_s)}{limit}; see `hacore rules`"
+            texts[sid] = f"{sid} starts after {' and '.join(waits_s)}{limit}; see `hacore export`"
     return texts

@@ -19,6 +19,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import ClassVar, NamedTuple, TypeGuard
 
+from msgspec import Struct
+
 from hacore.core.documents.node_reports import ReplicaReport
 from hacore.core.errors import HacoreError
 from hacore.core.evidence.observations import Observations, Software
@@ -177,6 +179,9 @@ class ServiceDriver(ABC):
 
     usage: ClassVar[tuple[str, ...]]
     """The lines of `hacore add --help`: what a service of this type is, and its settings."""
+    settings: ClassVar[tuple[type[Struct], ...]] = ()
+    """The structs that declare its settings, one for each form. The keys and the schema of the cluster file follow from
+    them; a field that ends in ``_s`` is a duration."""
     is_identified_by_config: ClassVar[bool]
     """Whether the configuration determines which instance is managed. Otherwise the id alone does, and determines the
     exclusive uses, too."""

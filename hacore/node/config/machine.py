@@ -29,7 +29,7 @@ A cluster of Proxmox hosts may have them in Proxmox's own cluster file system (d
     [watchdog]                  # the hardware that resets this machine; without it: emulated by `hacore local up`
     device = "auto"             # or "/dev/watchdog0": see hacore node watchdog
 
-Settings that must be the same on all nodes are not in this file, but in the cluster's documents (``hacore settings``).
+Settings that must be the same on all nodes are not in this file, but in the cluster's documents (``hacore export``).
 """
 
 from __future__ import annotations

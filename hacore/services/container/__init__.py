@@ -117,6 +117,7 @@ class ContainerDriver(Inspectable, Killable, Lockable, Packaged):
         "container:NAME  a container or a Compose project, with the engine docker (default) or podman",
         "              image, command, options; or compose; engine, environment.NAME, pull",
     )
+    settings = (ImageSettings, ComposeSettings)
     is_identified_by_config = True
     stop_timeout_s: ClassVar[float] = 30.0
     can_continue_elsewhere = False  # the engine cannot complete a start in a sealed slice

@@ -75,10 +75,11 @@ class LibvirtDriver(Inspectable, Killable, Lockable, Migratable):
 
     usage = (
         "libvirt:NAME  a QEMU guest of libvirt, which migrates live",
-        "              file=XML_FILE; domain, migrate_uri, start_timeout_s, migrate_timeout_s, stall_timeout_s",
+        "              file=XML_FILE; domain, migrate_uri, start_timeout, migrate_timeout, stall_timeout",
     )
     can_migrate = True
     can_continue_elsewhere = True  # libvirt's daemon continues, and a migration has a part on the target
+    settings = (LibvirtSettings,)
     is_identified_by_config = True
     stop_timeout_s = 180.0
 

@@ -118,8 +118,9 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
     usage = (
         "unit:NAME   the systemd unit NAME.service, or as unit:NAME.timer a timer with its job;",
         "              disable it, so that only hacore starts it",
-        "              unit, start_timeout_s; job, if the timer's Unit= is not NAME.service",
+        "              unit, start_timeout; job, if the timer's Unit= is not NAME.service",
     )
+    settings = (UnitSettings,)
     is_identified_by_config = True
     stop_timeout_s: ClassVar[float] = 90.0
     can_continue_elsewhere = False  # a kill cancels the job that systemd has queued

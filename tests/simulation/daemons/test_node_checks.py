@@ -71,7 +71,7 @@ def test_service_leaves_for_the_best_node_that_passes(fault: str) -> None:
     cluster.wait_for_node("n3")
     assert cluster.actions == ["stop n1", "start n3"]
     assert cluster.list_warnings("node_check_failing") == [
-        "the check gateway fails on n1: injected fault; see `hacore rules`"
+        "the check gateway fails on n1: injected fault; see `hacore export`"
     ]
 
 
@@ -184,7 +184,7 @@ def test_cold_start_waits_for_the_first_node_that_passes(first: str) -> None:
     cluster.fail(*NODES)
     cluster.sim.run(60)
     assert cluster.list_warnings("no_suitable_node") == [
-        "ct:1 starts when a node passes its checks: the check gateway fails on n1: injected fault; see `hacore rules`"
+        "ct:1 starts when a node passes its checks: the check gateway fails on n1: injected fault; see `hacore export`"
     ]
     assert cluster.operator.is_running(*SIDS[1:])
     cluster.repair(first)

@@ -89,7 +89,7 @@ class Lab:
         def configure(program: str) -> dict[str, Any]:
             if program.startswith("ocf:"):
                 actions = ("start", "monitor", "stop") if service.agent_timeout_s else ()
-                timeouts = {f"{action}_timeout_s": service.agent_timeout_s for action in actions}
+                timeouts = {f"{action}_timeout": service.agent_timeout_s for action in actions}
                 return {"agent": "lab:agent", "parameters": {"name": program, "lab": str(self.path)}, **timeouts}
             if service.uses_file_server:
                 directory = f"/run/nas/root{self.path}"
@@ -98,13 +98,13 @@ class Lab:
 
         parts = {member.partition(":")[2]: configure(member) for member in service.members}
         config = {"members": service.members, **parts} if parts else configure(service.sid)
-        definition = {"node": service.node, "shared_storage": False, "config": config, **service.settings}
+        definition = {"node": service.node, "shared_storage": False, **config, **service.settings}
         if service.memory_percent:
             node_mib = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // 2**20
             definition["memory"] = f"{node_mib * service.memory_percent // 100}M"
         if service.has_health_check:
             command = "stat /run/nas" if service.uses_file_server else f"touch {self.path}/state/$(uname -n)"
-            definition["health"] = {"command": command, "interval_s": 2, "timeout_s": 5, "retries": 2}
+            definition["health"] = {"command": command, "interval": 2, "timeout": 5, "retries": 2}
         return definition
 
     def close(self) -> None:
@@ -459,15 +459,13 @@ class Lab:
 
 
 def _define_rules(service: Service) -> Iterator[tuple[str, dict[str, Any]]]:
-    name, rule = service.sid.partition(":")[2], {"resources": [service.sid]}
+    name, rule = service.sid.partition(":")[2], {"services": [service.sid]}
     if service.is_pinned or service.prefers_node:
-        yield f"{name}-node", {**rule, "type": "node-affinity", "nodes": {service.node: 1}, "strict": service.is_pinned}
+        yield f"{name}-node", {**rule, "prefer": [service.node], "strict": service.is_pinned}
     if service.after:
-        order = {"strict": True, "restart": service.restarts_with_earlier}
-        yield f"{name}-order", {**rule, "type": "start-order", "after": [service.after], **order}
-    affinity = {"type": "resource-affinity"}
+        kind = "requires" if service.restarts_with_earlier else "after"
+        yield f"{name}-order", {**rule, kind: [service.after], "strict": True}
     if service.companion:
-        yield f"{name}-together", {**affinity, "resources": [service.sid, service.companion], "affinity": "positive"}
+        yield f"{name}-together", {"services": [service.sid, service.companion], "together": True}
     if service.avoids:
-        apart = {"affinity": "negative", "strict": False}
-        yield f"{name}-apart", {**affinity, "resources": [service.sid, *service.avoids], **apart}
+        yield f"{name}-apart", {"services": [service.sid, *service.avoids], "apart": True, "if_possible": True}

@@ -29,7 +29,7 @@ def test_service_leaves_a_node_whose_check_fails(cluster: ProcessCluster, tmp_pa
     cluster.wait_for("the start", lambda: cluster.is_running(SID))
     (tmp_path / "node2.down").write_text("no route\n")
     command = f"! cat {tmp_path}/$HACORE_NODE_NAME.down 2> /dev/null # {SECRET}"
-    cluster.run_ok("cluster", "rule", "gateway", SID, "--check-cmd", command, "--check-interval", "0.5")
+    cluster.run_ok("cluster", "rule", "gateway", SID, "--check-command", command, "--check-interval", "0.5")
     cluster.wait_for("the reports", lambda: read_states() == ["passing", "failing", "passing"])
     refused = cluster.run_hacore("move", SID, "node2", "--timeout", "60")
     assert "the check gateway fails on node2: no route" in refused.stdout + refused.stderr
@@ -46,4 +46,4 @@ def test_service_leaves_a_node_whose_check_fails(cluster: ProcessCluster, tmp_pa
     history = cluster.run_hacore("history").stdout
     assert reason in history
     assert SECRET not in history
-    assert command in cluster.run_hacore("rules").stdout
+    assert command in cluster.run_hacore("export").stdout

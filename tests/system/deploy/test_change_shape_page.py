@@ -191,7 +191,7 @@ def continue_on_the_newest_survivor(cluster: DeployedCluster) -> None:
     cluster.machines["beta"].boot("basic.target")
     cluster.run_ok("beta", f"{join} --yes")
     cluster.run_annotated(remove_keys)
-    assert "newest" in cluster.run_ok("beta", "hacore config")
+    assert "newest" in cluster.run_ok("beta", "hacore export")
 
 
 def change_all_addresses(cluster: DeployedCluster) -> None:

@@ -58,7 +58,7 @@ def check_empty_cluster(cluster: DeployedCluster) -> None:
 
 
 def check_cluster_file(cluster: DeployedCluster) -> None:
-    service = '[services."proc:job"]\nconfig.command = "exec sleep 86400"'
+    service = '[services."proc:job"]\ncommand = "exec sleep 86400"'
     cluster.run_ok("delta", f"hacore export > /srv/shared/cluster.toml; echo '{service}' >> /srv/shared/cluster.toml")
     assert [is_changed_by_file(cluster, name) for name in ("delta", "beta")] == [True, False]
     cluster.run_ok("delta", "hacore start proc:job --timeout 60")

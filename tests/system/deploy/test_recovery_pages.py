@@ -73,7 +73,7 @@ def lose_the_majority(cluster: DeployedCluster) -> None:
     cluster.interrupt_at_each_step("gamma", recover.splitlines()[0])
     cluster.run_ok("gamma", f"{recover}\nhacore start proc:web --timeout 120")
     assert [*cluster.find_web_service()] == ["gamma"]
-    assert "missed" not in cluster.run_ok("gamma", "hacore config")
+    assert "missed" not in cluster.run_ok("gamma", "hacore export")
     cluster.run_section(*join)
     assert cluster.list_voters("alpha") == ALL
 

@@ -174,12 +174,12 @@ def test_parameters_are_checked_with_the_agents_meta_data(config: dict[str, Any]
         ({"agent": "Dummy"}, "'agent' must be PROVIDER:AGENT"),
         ({"agent": "..:Dummy"}, "'agent' must be PROVIDER:AGENT"),
         ({"agent": "a:b/c"}, "'agent' must be PROVIDER:AGENT"),
-        ({"agent": "a:b", "parameter": {}}, "unknown key 'parameter' (known: agent, parameters, start_timeout_s"),
+        ({"agent": "a:b", "parameter": {}}, "unknown key 'parameter' (known: agent, parameters, start_timeout"),
         ({"agent": "a:b", "parameters": ["x"]}, "'parameters' must be a map of names to values"),
         ({"agent": "a:b", "parameters": {"x=": 1}}, "'parameters': the name 'x=' must be"),
         ({"agent": "a:b", "parameters": {"x": [1]}}, "'parameters': x must be a string or a number"),
         ({"agent": "a:b", "parameters": {"x": "a\0b"}}, "'parameters' contains a zero byte"),
-        ({"agent": "a:b", "monitor_timeout_s": "soon"}, "'monitor_timeout_s' must be a number of seconds"),
+        ({"agent": "a:b", "monitor_timeout_s": "soon"}, "'monitor_timeout' must be a number of seconds"),
     ],
 )
 def test_invalid_configuration_is_reported_in_one_line(config: dict[str, Any], message: str) -> None:

@@ -557,9 +557,9 @@ def test_guest_ids_are_numbers(sid: str) -> None:
 
 
 def test_unknown_settings_are_refused() -> None:
-    with pytest.raises(ServiceError, match=r"unknown key 'memory' \(known: start_timeout_s, migrate_timeout_s, rec"):
+    with pytest.raises(ServiceError, match=r"unknown key 'memory' \(known: start_timeout, migrate_timeout, rec"):
         validate("vm:100", {"memory": 1})
-    with pytest.raises(ServiceError, match="'migrate_timeout_s' must be a number of seconds"):
+    with pytest.raises(ServiceError, match="'migrate_timeout' must be a number of seconds"):
         validate("vm:100", {"migrate_timeout_s": "long"})
 
 

@@ -191,7 +191,7 @@ def test_unit_that_never_becomes_active_fails(machine: SystemdMachine, order: st
         machine.write_unit(name, f"Type=notify\nTimeoutStartSec=infinity\n{SERVER}", more)
     machine.run("systemctl", "start", "--no-block", "it-before", "it")
     assert is_running(machine)
-    with pytest.raises(ServiceError, match=r"it\.service is still starting after start_timeout_s"):
+    with pytest.raises(ServiceError, match=r"it\.service is still starting after start_timeout"):
         machine.call_resource("probe", SID, {"start_timeout_s": 0.001})
     machine.call_resource("stop", SID, {}, None)
     machine.run("systemctl", "start", "--no-block", "it")

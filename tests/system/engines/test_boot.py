@@ -82,7 +82,7 @@ def test_running_service_with_a_restart_policy_is_not_added(cluster: EngineClust
     cluster.a.define_guest("other")
     cluster.a.run_ok("systemctl start app; virsh autostart other")
     assert "restart policy always" in cluster.a.run("hacore add unit:app --node a --holds container:app").stderr
-    assert "unit:app" not in cluster.a.run_ok("hacore config")
+    assert "unit:app" not in cluster.a.run_ok("hacore export")
     warnings = cluster.a.run_ok("hacore doctor | sed -n '/^WARN/,/^$/p'")
     assert "docker update --restart=no app-web-1" in warnings
     assert "virsh autostart --disable other" in warnings

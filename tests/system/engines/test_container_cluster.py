@@ -14,19 +14,19 @@ pytestmark = LAB_MARKS
 @pytest.mark.parametrize("engine", ["docker", "podman"])
 def test_group_follows_the_health_of_its_container(cluster: EngineCluster, engine: str) -> None:
     a, ready = cluster.a, cluster.a.shared / "ready"
-    health = "--health-cmd 'test -e /srv/ready' --health-interval 2s --health-retries 2 --health-start-period 40s"
+    health = "--health-command 'test -e /srv/ready' --health-interval 2s --health-retries 2 --health-start-period 40s"
     command = "sh -c 'trap \"echo app >> /srv/order; exit\" TERM; work app & wait'"
     slow_exit = "sleep 3; echo next; exit"
     a.write(
         "/root/all.toml",
         f"""[services."group:all"]
         node = "a"
-        config.members = ["container:app", "proc:next"]
-        config.app.engine = "{engine}"
-        config.app.image = "{IMAGE}"
-        config.app.options = "-v /srv/shared:/srv {health}"
-        config.app.command = {json.dumps(command)}
-        config.next.command = "exec >> /srv/shared/order; trap '{slow_exit}' TERM; while :; do sleep 7777 & wait; done"
+        members = ["container:app", "proc:next"]
+        app.engine = "{engine}"
+        app.image = "{IMAGE}"
+        app.options = "-v /srv/shared:/srv {health}"
+        app.command = {json.dumps(command)}
+        next.command = "exec >> /srv/shared/order; trap '{slow_exit}' TERM; while :; do sleep 7777 & wait; done"
         """,
     )
     a.run_ok("hacore apply /root/all.toml")

@@ -53,8 +53,9 @@ def test_web_server(cluster: GuideCluster) -> None:
     assert "group:web is running on node2. It moved from" in cluster.run_hacore("why", "group:web").stdout
     cluster.run_on(
         "node2",
-        "hacore cluster rule boot proc:app --after group:web --strict; hacore stop group:web --timeout 60\n"
-        "hacore add proc:app --node node2 --command 'exec sleep 1000'",
+        "hacore stop group:web --timeout 60\n"
+        "hacore add proc:app --node node2 --command 'exec sleep 1000' --state stopped\n"
+        "hacore cluster rule boot proc:app --after group:web --strict; hacore start proc:app --no-wait",
     )
     why = "hacore why proc:app"
     cluster.wait_for("the wait", lambda: "starts after group:web" in " ".join(cluster.run_on("node2", why).split()))
@@ -113,7 +114,7 @@ def test_postgresql(cluster: GuideCluster) -> None:
 @needs_postgresql
 def test_paused_postgresql_is_restarted_alone(cluster: GuideCluster) -> None:
     cluster.follow("postgresql.md")
-    cluster.run_on("node1", "hacore set group:shop --set shop-db.monitor_timeout_s=5 --set shop-db.stop_timeout_s=15")
+    cluster.run_on("node1", "hacore set group:shop --set shop-db.monitor_timeout=5 --set shop-db.stop_timeout=15")
     paused = cluster.run_on("node2", "head -1 /srv/shop/data/postmaster.pid").strip()
     cluster.run_on("node2", f"kill -STOP {paused}")
     cluster.wait_for("the restart", lambda: +count_crashes(cluster) == {"group:shop": 1, "ocf:shop-db": 1})

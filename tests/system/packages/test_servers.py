@@ -138,7 +138,7 @@ def test_units_around_a_service(cluster: Cluster) -> None:
         machine.write_unit("rules", "Type=oneshot", "RemainAfterExit=yes", "ExecStart=true")
     assert "not monitored" in b.run_ok("hacore add unit:rules --node b 2>&1")
     cluster.wait_for("the status", lambda: b.has("hacore status | grep 'unit:rules .*running.*not monitored'"))
-    b.run_ok("hacore set unit:rules --health-cmd true")
+    b.run_ok("hacore set unit:rules --health-command true")
     cluster.wait_for("the health check", lambda: b.has("hacore status unit:rules | grep 'Health: *healthy'"))
 
 

@@ -55,7 +55,7 @@ def hold_upgrade(cluster: Cluster, machine: ServerMachine, sid: str, command: st
 @pytest.mark.parametrize(("sid", "options"), [("unit:mariadb", ""), ("group:db", GROUP)], ids=["unit", "group"])
 def test_upgrade_is_no_failure(cluster: Cluster, sid: str, options: str) -> None:
     a = cluster.a
-    programs = add_mariadb(cluster, sid, f"{options} --health-cmd 'mariadb-admin ping'")
+    programs = add_mariadb(cluster, sid, f"{options} --health-command 'mariadb-admin ping'")
     with hold_upgrade(cluster, a, sid, APT):
         pass
     wait_until_running(cluster, programs, a, exits=0)

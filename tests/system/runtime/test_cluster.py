@@ -145,11 +145,14 @@ def test_start_order_and_failed_member_are_explained(cluster: ProcessCluster, tm
         return cluster.run_hacore("why", "group:g").stdout
 
     settings = [f"--set={name}.command=echo I am {name}; echo $$ > {tmp_path / name}; exec sleep 600" for name in "abc"]
-    cluster.run_ok("cluster", "rule", "late", "group:g", "--after", "proc:absent")
-    cluster.run_ok("add", "group:g", "--node", "node1", "--members", "proc:a,proc:b,proc:c", *settings, "--no-wait")
+    cluster.run_ok("add", "proc:absent", "--command", "true", "--state", "stopped", "--no-wait")
+    members = ("--members", "proc:a,proc:b,proc:c", *settings)
+    cluster.run_ok("add", "group:g", "--node", "node1", *members, "--state", "stopped", "--no-wait")
+    cluster.run_ok("cluster", "rule", "late", "group:g", "--after", "proc:absent", "--strict")
+    cluster.run_ok("start", "group:g", "--no-wait")
     cluster.wait_for("the rule in the summary", lambda: "after proc:absent" in explain())
     assert "after proc:absent" in cluster.run_hacore("start", "group:g", "--timeout", "0.1").stderr
-    cluster.run_ok("rules", "remove", "late")
+    cluster.run_ok("cluster", "rule", "late", "--remove")
     cluster.run_ok("start", "group:g", "--timeout", str(MAX_WAIT_S / 2))
 
     os.kill(int((tmp_path / "b").read_text()), signal.SIGKILL)
@@ -169,10 +172,10 @@ def test_dependent_on_another_node_stops_first_and_restarts(cluster: ProcessClus
     def await_starts(count: int) -> None:
         cluster.wait_for("the dependent's start", lambda: log.read_text().count("+client") == count)
 
-    cluster.run_ok("cluster", "rule", "needs", "proc:client", "--requires", "proc:server")
     for name, node in {"server": "node1", "client": "node2"}.items():
         command = f"trap 'echo -{name} >> {log}; exit' TERM; echo $$ > {tmp_path / name}; echo +{name} >> {log}"
-        cluster.run_ok("add", f"proc:{name}", "--node", node, "--command", f"{command}; sleep 600 & wait", *wait)
+        rule = ("--requires", "proc:server") if name == "client" else ()
+        cluster.run_ok("add", f"proc:{name}", "--node", node, "--command", f"{command}; sleep 600 & wait", *wait, *rule)
     await_starts(1)
     cluster.run_ok("restart", "proc:server", *wait)
     await_starts(2)

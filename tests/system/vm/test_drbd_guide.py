@@ -165,7 +165,7 @@ def test_suspended_io_is_reported_and_resumed(shop: Shop) -> None:
     The health check hangs meanwhile, which must not restart the database.
     """
     primary = shop.check()
-    check = "--health-cmd 'date > /srv/shop/check; sync /srv/shop/check' --health-interval 1"
+    check = "--health-command 'date > /srv/shop/check; sync /srv/shop/check' --health-interval 1"
     primary.run(f"hacore set {GROUP} --health-member shop-db {check}")
     wait_for("the health check", lambda: " healthy" in primary.run(f"hacore status {GROUP}"))
     database = primary.run("pgrep --oldest postgres")

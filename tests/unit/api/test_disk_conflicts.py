@@ -69,6 +69,6 @@ def test_change_to_the_disk_of_a_group_member_is_refused(api: Cluster, tmp_path:
 def test_cluster_file_with_two_writers_is_refused(api: Cluster, tmp_path: Path) -> None:
     files = {name: write_guest(tmp_path, name, RBD) for name in ("one", "two")}
     path = tmp_path / "cluster.toml"
-    path.write_text("".join(f'[services."libvirt:{name}"]\nconfig.file = "{file}"\n' for name, file in files.items()))
+    path.write_text("".join(f'[services."libvirt:{name}"]\nfile = "{file}"\n' for name, file in files.items()))
     with pytest.raises(RefusedError, match="both write to rbd:pool/web"):
         api.apply(path)

@@ -119,7 +119,7 @@ def test_wait_fails_when_the_service_is_removed(api: Cluster) -> None:
 
 def test_wait_for_a_file_fails_when_its_definition_is_replaced(api: Cluster, tmp_path: Path) -> None:
     file = tmp_path / "cluster.toml"
-    file.write_text(f'[services."{WEB}"]\nconfig.command = "exec ./from-the-file"\n')
+    file.write_text(f'[services."{WEB}"]\ncommand = "exec ./from-the-file"\n')
     applied = api.apply(file)
     api.change(WEB, command="exec ./other", skip_search=True)
     with pytest.raises(OperationFailedError, match="another command has changed"):

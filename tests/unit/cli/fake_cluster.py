@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import threading
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
@@ -94,10 +95,10 @@ class FakeCluster:
         result = self.run(*words)
         assert result.exit_code == 1, result.output
         assert result.stdout == ""
-        assert result.stderr.startswith("hacore: ")
+        assert re.match(r"hacore: |\S+\.toml:\d+: ", result.stderr)
         assert result.stderr.count("\n") == 1
         assert self.snapshot() == before
-        return result.stderr.removeprefix("hacore: ").strip()
+        return result.stderr.partition(": ")[2].strip()
 
     def run_usage_error(self, *words: str) -> str:
         """Run a command that must end with a usage error and change nothing, and return that error."""

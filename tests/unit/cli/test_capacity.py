@@ -9,7 +9,7 @@ import pytest
 from hacore.admin.api.goals import check_goal, drain_node
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.node_reports import LOAD_REPORT
-from hacore.core.documents.schema import RULES
+from hacore.core.documents.schema import RULES, resources_of
 from tests.unit.cli.fake_cluster import NODES, RESOURCES, FakeCluster, resource
 
 SHORTAGE = "it needs 48G of memory, but only 16G is free on node2"
@@ -36,12 +36,12 @@ def test_options_are_checked_and_exported(full: FakeCluster, tmp_path: Path) -> 
     assert full.value(RESOURCES)["proc:node1"] == resource("node1", memory="48G")
     full.run_ok("set", "proc:node1", "--memory", "20G", "--cpus", "1.5", "--priority", "-1", "--no-rebalance")
     full.run_ok("cluster", "rule", "spare", "proc:node1", "--avoid", "node2", "--strict")
-    before = full.run_json("config"), full.value(RULES)
+    before = resources_of(full.snapshot()), full.value(RULES)
     (file := tmp_path / "cluster.toml").write_text(full.run_ok("export"))
     full.run_ok("set", "proc:node1", "--memory", "0", "--cpus", "0", "--priority", "0", "--rebalance")
-    full.run_ok("rules", "remove", "spare")
+    full.run_ok("cluster", "rule", "spare", "--remove")
     full.run_ok("apply", str(file))
-    assert (full.run_json("config"), full.value(RULES)) == before
+    assert (resources_of(full.snapshot()), full.value(RULES)) == before
     lost = json.loads(full.run("plan", "failures", str(file), "--json").stdout)["losses"]
     assert sorted((loss["services"], loss["reason"]) for loss in lost) == [
         ([f"proc:{node}"], "too little memory is free") for node in NODES

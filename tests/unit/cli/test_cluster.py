@@ -9,7 +9,7 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.schema import Disarm, ServiceRecord, Status, dump
 from hacore.core.protocol.requests import JSON, Document, Snapshot, Unavailable
 from hacore_lab.local.sqlite import SqliteStore
-from tests.unit.cli.fake_cluster import SETTINGS, STATUS, FakeCluster
+from tests.unit.cli.fake_cluster import STATUS, FakeCluster
 
 DISARMED = {"disarm": {"mode": "freeze", "state": "disarmed"}}
 
@@ -103,47 +103,6 @@ def test_wait_for_disarm_and_arm(populated_cluster: FakeCluster) -> None:
 
 
 # ------------------------------------------------------------------------------------------------------- settings
-
-
-def test_settings_are_shown(cluster: FakeCluster) -> None:
-    assert cluster.run_json("settings") == {
-        "hang_limit_s": 60.0,
-        "max_workers": 4,
-        "max_light_workers": 32,
-        "light_types": "proc",
-        "exempt_mounts": "",
-        "memory_ratio": 1,
-        "shutdown_policy": "conditional",
-        "if_isolated": "reset",
-        "scheduler": "basic",
-        "rebalance_on_start": False,
-        "rebalance": False,
-        "rebalance_method": "bruteforce",
-        "rebalance_threshold": 0.3,
-        "rebalance_hold_rounds": 3,
-        "rebalance_margin": 0.1,
-        "timing": {},
-    }
-    cluster.put(SETTINGS, {"shutdown_policy": "migrate", "timing": {"round_s": 0.5}})
-    lines = cluster.run_ok("settings").splitlines()
-    assert [line.split() for line in lines] == [
-        ["shutdown_policy", "migrate"],
-        ["if_isolated", "reset"],
-        ["scheduler", "basic"],
-        ["rebalance_on_start", "false"],
-        ["rebalance", "false"],
-        ["rebalance_method", "bruteforce"],
-        ["rebalance_threshold", "0.3"],
-        ["rebalance_hold_rounds", "3"],
-        ["rebalance_margin", "0.1"],
-        ["memory_ratio", "1.0"],
-        ["hang_limit_s", "60.0"],
-        ["max_workers", "4"],
-        ["max_light_workers", "32"],
-        ["light_types", "proc"],
-        ["exempt_mounts"],
-        ["timing.round_s", "0.5"],
-    ]
 
 
 def test_shutdown_without_a_master_remains_requested(cluster: FakeCluster) -> None:

@@ -10,20 +10,22 @@ from pathlib import Path
 import jsonschema
 import pytest
 
-from hacore.core.documents.schema import RULES, resources_of, status_of
+from hacore.admin.api.cluster_file import read_cluster_file
+from hacore.core.documents.schema import RULES, dump, resources_of, status_of
 from hacore.core.protocol.requests import JSON, Committed, Conflict, Unavailable
 from hacore.linux.clock import time_of_day_s
 from hacore_lab.local.sqlite import SqliteStore
 from tests.unit.cli.fake_cluster import RESOURCES, SETTINGS, FakeCluster, resource
 from tests.unit.cli.test_fencing import agents
+from tests.unit.cli.transcript import compare_with_golden
 
 __all__ = ["agents"]
 
 NODES = 'nodes = ["node1", "node2", "node3"]\n'
-WEB = '[services."proc:web"]\nconfig.command = "web"\n'
-DB = '[services."proc:db"]\nconfig.command = "db"\n'
-APART = '[rules.apart]\ntype = "resource-affinity"\nresources = ["proc:db", "proc:web"]\naffinity = "negative"\n'
-ORDER = '[rules.order]\ntype = "start-order"\nresources = ["proc:web"]\nafter = ["proc:db"]\nstrict = true\n'
+WEB = '[services."proc:web"]\ncommand = "web"\n'
+DB = '[services."proc:db"]\ncommand = "db"\n'
+APART = '[rules.apart]\nservices = ["proc:db", "proc:web"]\napart = true\n'
+ORDER = '[rules.order]\nservices = ["proc:web"]\nafter = ["proc:db"]\nstrict = true\n'
 DEVICE = '[[fence_devices.node1]]\nagent = "fence_bmc"\nparameters = { ip = "10.0.0.1", password = { file = "/p" } }\n'
 ALL = f'{NODES}[settings]\nscheduler = "static"\ntiming.outage = "20s"\n{WEB}{DB}{APART}{DEVICE}'
 
@@ -32,7 +34,7 @@ Write = Callable[[str], str]
 
 def pin(sid: str, *nodes: str) -> str:
     priorities = ", ".join(f"{node} = 1" for node in nodes)
-    return f'[rules.pin]\ntype = "node-affinity"\nresources = ["{sid}"]\nnodes = {{ {priorities} }}\nstrict = true\n'
+    return f'[rules.pin]\nservices = ["{sid}"]\nprefer = {{ {priorities} }}\nstrict = true\n'
 
 
 @pytest.fixture
@@ -89,22 +91,101 @@ def test_export_recreates_the_configuration(cluster: FakeCluster, write: Write, 
     other.store.close()
 
 
-def test_dry_run_lists_differences_moves_and_restarts(cluster: FakeCluster, write: Write) -> None:
+DESIGN = """\
+[services."unit:postgresql"]
+prefer = ["node2"]
+health.tcp = "127.0.0.1:5432"
+
+[services."proc:app"]
+command = "exec /srv/app/run"
+user = "app"
+requires = ["unit:postgresql"]
+stop_timeout = "30s"
+"""
+DETAILS = """\
+[services."group:shop"]
+members = ["ocf:ip", "proc:memory"]
+state = "unmanaged"
+never_on = ["node3"]
+ip = { agent = "lab:agent", parameters.wait_s = 3, start_timeout = 120, health.tcp = "a:1", health.interval = "5s" }
+"proc:memory" = { command = ["a", "b"], environment.TOKEN.file = "/token" }
+
+[rules.tie]
+services = ["proc:app"]
+prefer = { node1 = 1, node2 = 1 }
+
+[rules."proc:app/after"]
+services = ["proc:app"]
+after = ["group:shop"]
+timeout = "1min"
+
+[rules.up]
+services = ["proc:app"]
+check = { tcp = "a:1", start_period = "1h" }
+"""
+MISTAKES = """\
+[services."proc:app"]
+command = '''
+  [exec]
+'''
+max_restart = "3"
+state = "disabled"
+stop_timeout_s = 30
+health.intervall = "5s"
+requires = ["proc:bd"]
+prefer = ["node9"]
+memory = 4
+
+[services."proc:db"]
+config.command = "db"
+
+[services."group:shop"]
+members = ["ocf:ip"]
+ip.start_timeout = "soon"
+
+[services."prog:x"]
+
+[rules.home]
+type = "node-affinity"
+resources = ["proc:db"]
+nodes = ["node1"]
+
+[[fence_devices.node1]]
+agent = "fence_bmc"
+[[fence_devices.node1]]
+agent = "fence_bmc"
+levl = 2
+"""
+
+
+def test_output_of_apply(cluster: FakeCluster, write: Write, monkeypatch: pytest.MonkeyPatch) -> None:
     with cluster.run_master():
-        cluster.run_ok("apply", write(WEB + DB), "--timeout", "60")
+        cluster.run_ok("apply", write(WEB + DB + 'avoid = ["node3"]'), "--timeout", "60")
     before = cluster.snapshot()
-    path = write(WEB.replace('"web"', '"web2"') + "max_restart = 3\n" + DB + pin("proc:db", "node3"))
-    output = cluster.run_ok("apply", path, "--dry-run", "--restart", "now")
-    lines = [" ".join(line.split()) for line in output.splitlines()]
-    assert {
-        "change services proc:web",
-        'config.command: "web" -> "web2"',
-        "max_restart: default -> 3",
-        "add rules pin",
-        "service proc:web is restarted",
-        "service proc:db is relocated from node1 to node3",
-        "2 changes; nothing was written",
-    } <= {*lines}
+    changed = WEB.replace('"web"', '"web2"') + f'stop_timeout = 120\n{DB}only_on = ["node3"]'
+    with compare_with_golden("apply", cluster.directory) as shell:
+        for text, options in (
+            (changed, " --dry-run --restart now"),
+            (MISTAKES, ""),
+            (WEB + 'after = ["proc:web"]', ""),
+        ):
+            monkeypatch.chdir(Path(write(text)).parent)
+            shell.run(f"apply cluster.toml{options}")
+    assert cluster.snapshot() == before
+
+
+def test_output_of_export(cluster: FakeCluster, write: Write) -> None:
+    file = read_cluster_file(Path(write(DESIGN + DETAILS)))
+    services = {sid: dump(service) | {"node": "node1"} for sid, service in file.services.items()}
+    assert services["proc:app"]["config"] == {"command": "exec /srv/app/run", "user": "app", "stop_timeout_s": 30}
+    assert services["group:shop"]["member_health"] == {"ip": {"tcp": "a:1", "interval_s": 5}}
+    services["proc:old"] = {"node": "node1", "state": "disabled", "config": {"command": "old", "environment": {}}}
+    cluster.write(**{RESOURCES: services, RULES: dump(file.rules)})
+    with compare_with_golden("export", cluster.directory) as shell:
+        for words in ("export", "export proc:app", "export unit:postgresql --json", "export proc:ap"):
+            shell.run(words)
+    before = cluster.snapshot()
+    assert cluster.run_json("apply", write(cluster.run_ok("export")), "--prune", "--no-wait")["changed"] is False
     assert cluster.snapshot() == before
 
 
@@ -114,7 +195,7 @@ def test_service_is_restarted_only_on_request(
 ) -> None:
     with cluster.run_master():
         cluster.run_ok("apply", write(WEB + DB), "--timeout", "60")
-    changed = WEB.replace('"web"', '"web2"') + DB + "config.stop_timeout_s = 5\n"
+    changed = WEB.replace('"web"', '"web2"') + DB + "stop_timeout = 5\n"
     answer = cluster.run_json("apply", write(changed), "--restart", when)
     assert [warning["code"] for warning in answer["warnings"]] == codes
     versions = {sid: (new.version, new.restart_version) for sid, new in resources_of(cluster.snapshot()).items()}
@@ -146,7 +227,7 @@ def test_copy_elsewhere_is_reported(cluster: FakeCluster, write: Write) -> None:
 
 
 def test_wait_fails_while_the_master_holds_a_change_back(cluster: FakeCluster, write: Write) -> None:
-    text = '[services."ocf:ip"]\nconfig = { agent = "heartbeat:IPaddr2", parameters.ip = "192.0.2.7" }'
+    text = '[services."ocf:ip"]\nagent = "heartbeat:IPaddr2"\nparameters.ip = "192.0.2.7"'
     with cluster.run_master():  # its nodes do not answer the search for a change
         cluster.run_ok("apply", write(text), "--timeout", "60")
         for _ in range(2):
@@ -161,8 +242,8 @@ def test_rule_keeps_its_service_from_being_pruned(cluster: FakeCluster, write: W
     assert "rule order names proc:db, which does not exist" in cluster.run("export").stderr
 
 
-def test_node_counts_when_a_service_is_no_longer_ignored(cluster: FakeCluster, write: Write) -> None:
-    cluster.run_ok("apply", write(WEB + 'state = "ignored"'))
+def test_node_counts_when_a_service_is_managed_again(cluster: FakeCluster, write: Write) -> None:
+    cluster.run_ok("apply", write(WEB + 'state = "unmanaged"'))
     assert "runs on node3" in cluster.run_ok("apply", write(WEB + 'node = "node3"'))
     assert list_nodes(cluster) == {"proc:web": "node3"}
 
@@ -195,11 +276,11 @@ def test_service_that_starts_during_the_apply_is_not_pruned(
 
 
 def test_secrets_are_masked_and_the_mask_is_refused(cluster: FakeCluster, write: Write) -> None:
-    text = WEB + 'config.environment = { A = "5ecret", B = { file = "/b" } }\n'
+    text = WEB + 'environment = { A = "5ecret", B = { file = "/b" } }\n'
     outputs = [cluster.run_ok("apply", write(text), *more) for more in (["--dry-run", "--json"], ["--dry-run"], [])]
     outputs += [cluster.run_ok("apply", write(text.replace("5ecret", "5ecret2"))), cluster.run_ok("export")]
     assert all("***" in output and "5ecret" not in output for output in outputs)
-    place = 'services."proc:web".config.environment.A'
+    place = 'services."proc:web".environment.A'
     assert f"{place} is masked;" in cluster.run("export").stderr
     assert cluster.run_refused("apply", write(outputs[-1])).startswith(f"{place}: *** stands for")
     assert cluster.run_ok("apply", write(cluster.run_ok("export", "--secrets"))) == "no changes\n"
@@ -208,23 +289,26 @@ def test_secrets_are_masked_and_the_mask_is_refused(cluster: FakeCluster, write:
     assert "***" in cluster.run_refused("cluster", "document", "resources", "--set", masked)
 
 
-CHECK_RULE = '[rules.up]\ntype = "node-check"\nresources = ["proc:web"]\n'
+CHECK_RULE = '[rules.up]\nservices = ["proc:web"]\n'
 
 
 @pytest.mark.parametrize("check", ['http = "http://localhost/?token=5ecret"', 'command = "PGPASSWORD=5ecret psql"'])
 def test_secrets_in_checks_are_masked(cluster: FakeCluster, write: Write, check: str) -> None:
-    group = '[services."group:g"]\nconfig = { members = ["proc:db"], db.command = "db" }\n'
-    text = f"{WEB}health.{check}\n{group}member_health.db.{check}\n{CHECK_RULE}check.{check}\n"
+    group = '[services."group:g"]\nmembers = ["proc:db"]\ndb.command = "db"\n'
+    text = f"{WEB}health.{check}\n{group}db.health.{check}\n{CHECK_RULE}check.{check}\n"
     outputs = [cluster.run_ok("apply", write(text))]
-    outputs += [cluster.run_ok(*words.split()) for words in ("config", "rules", "rules --json", "export")]
+    outputs += [cluster.run_ok(*words.split()) for words in ("export --json", "export proc:web", "export")]
     assert all("***" in output and "5ecret" not in output for output in outputs)
-    assert cluster.run_refused("apply", write(outputs[-1])).endswith("*** stands for a hidden value; write the value")
+    assert (
+        cluster.run("apply", write(outputs[-1])).stderr.count("*** stands for a hidden value; write the value\n") == 3
+    )
     assert cluster.run_ok("apply", write(cluster.run_ok("export", "--secrets"))) == "no changes\n"
 
 
-def test_new_rule_shows_no_secret_and_takes_no_mask(cluster: FakeCluster) -> None:
-    assert "5ecret" not in cluster.run_ok("cluster", "rule", "a", "proc:web", "--check-cmd", "probe --token 5ecret")
-    assert "*** stands for" in cluster.run_refused("cluster", "rule", "b", "proc:web", "--check-cmd", "***")
+def test_new_rule_shows_no_secret_and_takes_no_mask(cluster: FakeCluster, write: Write) -> None:
+    cluster.run_ok("apply", write(WEB), "--no-wait")
+    assert "5ecret" not in cluster.run_ok("cluster", "rule", "a", "proc:web", "--check-command", "probe --token 5ecret")
+    assert "*** stands for" in cluster.run_refused("cluster", "rule", "b", "proc:web", "--check-command", "***")
 
 
 def test_export_of_checks_without_secrets_can_be_applied(cluster: FakeCluster, write: Write) -> None:
@@ -234,20 +318,28 @@ def test_export_of_checks_without_secrets_can_be_applied(cluster: FakeCluster, w
 
 
 SCHEMA_ERRORS = {
+    WEB + "directry = '/'": "directry: unknown key; did you mean directory?",
+    WEB + "directory = 'srv'": "directory: must be an absolute path",
+    WEB + "stop_timeout = '3 weeks'": "stop_timeout: '3 weeks' is not a duration",
+    WEB + "memory = '4'": "memory '4' is not a number with one of the units",
+    WEB + "health = { tcp = 'a:1', interval_s = 3 }": "health.interval_s: unknown key; write interval",
+    '[services."ocf:a"]': "agent is missing",
+    '[services."container:a"]\ncompose = "/c"\nengine = "lxc"': "engine: must be docker or podman",
+    '[services."group:g"]\nmembers = ["unit:a"]\na.unti = "b"': "a.unti: unknown key; did you mean unit?",
     "[service.x]": "service: unknown key; did you mean services?",
-    "services = 1": "services: Expected `object`",
-    'nodes = "node1"': "nodes: Expected `array`",
+    "services = 1": "services: must be a table",
+    'nodes = "node1"': "nodes: it must be a list of nodes",
     WEB + "max_restarts = 1": 'services."proc:web".max_restarts: unknown key; did you mean max_restart?',
     WEB + "version = 7": 'services."proc:web".version: unknown key',
-    WEB + 'max_restart = "3"': 'services."proc:web".max_restart: Expected `int`, got `str`',
-    WEB + 'state = "on"': "services.\"proc:web\": state 'on' is not one of",
-    WEB + pin("proc:web", "node1").replace("true", '"true"'): "rules.pin.strict: Expected `bool`",
+    WEB + 'max_restart = "3"': 'services."proc:web".max_restart: must be a whole number',
+    WEB + 'state = "on"': "state: must be one of started, stopped, unmanaged",
+    WEB + pin("proc:web", "node1").replace("true", '"true"'): "rules.pin.strict: must be true or false",
     WEB + pin("proc:web", "node1").replace("strict", "stric"): "rules.pin.stric: unknown key",
     '[settings]\nscheduler = "best"': "settings.scheduler: scheduler 'best' is not one of",
     "[settings]\nrebalance = 1": "settings.rebalance: rebalance is 1, but must be true or false",
     "[settings]\ntiming.outage_s = 1": "settings.timing.outage_s: unknown setting",
     DEVICE + "level = 0": "fence_devices.node1[0].level: Expected `int` >= 1",
-    DEVICE + "plug = 1": "fence_devices.node1[0]: Object contains unknown field `plug`",
+    DEVICE + "plug = 1": "fence_devices.node1[0].plug: unknown key",
 }
 OTHER_ERRORS = {
     "": "is empty",
@@ -255,17 +347,16 @@ OTHER_ERRORS = {
     "[settings]\ntiming.outage = inf": "settings.timing: value: Out of range",
     "[settings]\ntiming.outage = -5": "'-5' is not a duration",
     "settings" + ".a" * 200 + " = 1": "settings.a: value: lists and objects are nested more than",
-    WEB + "config.directry = '/'": "services.\"proc:web\".config: proc:web: unknown key 'directry'",
-    WEB + 'node = "node9"': 'services."proc:web".node: node9 is not a node',
+    WEB + 'node = "node9"': 'services."proc:web".node: there is no node node9',
     WEB + 'comment = "\\u0000"': "services.\"proc:web\": value comment: '\\x00' contains a NUL",
     WEB.replace("proc:", ""): "services.web: ",
-    WEB + pin("proc:wep", "node1"): "rules.pin: there is no service proc:wep",
-    WEB + pin("proc:web", "node9"): "rules.pin: node9 is not a node",
-    WEB + '[rules.x]\ntype = "start-order"\nresources = ["proc:web"]\nafter = ["proc:web"]': "rules.x: ",
+    WEB + pin("proc:wep", "node1"): "rules.pin.services: there is no service proc:wep; did you mean proc:web?",
+    WEB + pin("proc:web", "node9"): "rules.pin.prefer: there is no node node9",
+    WEB + '[rules.x]\nservices = ["proc:web"]\nafter = ["proc:web"]': "rules.x: ",
     "[settings]\ntiming.lock_ttl_s = 1": "settings.timing.lock_ttl_s: lock_ttl_s is no setting",
-    DEVICE.replace("node1", "node9"): "fence_devices.node9: node9 is not a node",
+    DEVICE.replace("node1", "node9"): "fence_devices.node9: there is no node node9",
     DEVICE + DEVICE.replace("node1", "node2"): "fence_devices.node1: node2 already has this device",
-    '[services."unit:a"]\n[services."group:b"]\nconfig.members = ["unit:a"]': "manages unit:a already",
+    '[services."unit:a"]\n[services."group:b"]\nmembers = ["unit:a"]': "manages unit:a already",
 }
 
 
@@ -278,7 +369,7 @@ def test_schema_agrees_with_apply(cluster: FakeCluster, write: Write) -> None:
     validator = jsonschema.Draft202012Validator(json.loads(cluster.run_ok("export", "--schema")))
     validator.check_schema(validator.schema)
     cluster.run_ok("apply", write(ALL))
-    for text in (ALL, cluster.run_ok("export")):
+    for text in (ALL, DESIGN + DETAILS, cluster.run_ok("export")):
         validator.validate(tomllib.loads(text))
     assert [text for text in SCHEMA_ERRORS if validator.is_valid(tomllib.loads(text))] == []
 
@@ -357,12 +448,12 @@ def test_failures_of_nodes(cluster: FakeCluster, write: Write, text: str, count:
 
 
 def test_conflict_in_a_file_names_both_services_and_the_way_out(cluster: FakeCluster, write: Write) -> None:
-    groups = "".join(f'[services."group:{name}"]\nconfig.members = ["unit:nfs-server"]\n' for name in "ab")
+    groups = "".join(f'[services."group:{name}"]\nmembers = ["unit:nfs-server"]\n' for name in "ab")
     refusal = cluster.run_refused("apply", write(groups))
     assert all(words in refusal for words in ("group:a", "group:b", "nfs-server", "outside hacore", "node check"))
     assert "hacore set" not in refusal
 
 
 def test_previews_state_what_they_have_not_checked(cluster: FakeCluster, write: Write) -> None:
-    path = write(f'{NODES}[services."group:a".config]\nmembers = ["ocf:b"]\nb.agent = "missing:Agent"\n')
+    path = write(f'{NODES}[services."group:a"]\nmembers = ["ocf:b"]\nb.agent = "missing:Agent"\n')
     assert "not checked: whether each node has" in cluster.run_ok("apply", path, "--dry-run")

@@ -19,7 +19,7 @@ PRESS_TAB = 'COMP_LINE=$1; COMP_POINT=${#1}; _hacore_completion "$0" "${1##*[ :]
         ("stop proc:o", "old own"),
         ("move proc:web ", "node1 node2 node3"),
         ("cluster rule r proc:web --after proc:d", "db"),
-        ("cluster rule r proc:web --on ", "node1 node2 node3"),
+        ("cluster rule r proc:web --prefer ", "node1 node2 node3"),
     ],
 )
 def test_bash_completes(populated_cluster: FakeCluster, typed: str, offered: str) -> None:

@@ -36,13 +36,16 @@ def test_option_is_exported_and_applied(cluster: FakeCluster, tmp_path: Path, na
     file.write_text(cluster.run_ok("export"))
     cluster.put(RESOURCES, {"proc:a": resource("node1")})
     cluster.run_ok("apply", str(file))
-    assert cluster.run_json("config")["proc:a"][name] == value
+    assert cluster.value(RESOURCES)["proc:a"][name] == value
 
 
 @pytest.mark.parametrize("name", SERVICE_SETTINGS)
 def test_schema_and_scenarios_have_the_setting(name: str) -> None:
     declared = SERVICE_SETTINGS[name]
-    assert make_schema()["$defs"]["Resource"]["properties"][name]["description"] == declared.setting.help
+    assert (
+        make_schema()["properties"]["services"]["patternProperties"]["^proc:"]["properties"][name]["description"]
+        == declared.setting.help
+    )
     value = choose_other_value(declared)
     given = int(value) if name == "failback" else value  # as in Proxmox VE HA
     services = {"vm:1": {"node": "n1", name: given}}

@@ -49,6 +49,8 @@ def test_status_shows_the_command_that_repairs_a_document(
     cluster: FakeCluster, key: str, value: JSON, repair: str
 ) -> None:
     """Where the command has VALUE, the operator must know the value."""
+    if key == RULES:
+        cluster.put(RESOURCES, {"proc:a": resource("node1"), "proc:b": resource("node2")})
     cluster.put(key, value)
     (invalid,) = cluster.run_json("status")["invalid"]
     verb, *place = repair.split()
@@ -100,6 +102,7 @@ def test_repair_that_makes_it_worse_is_refused(cluster: FakeCluster) -> None:
 
 
 def test_rule_cannot_be_edited_so_that_it_switches_off_another(cluster: FakeCluster) -> None:
+    cluster.put(RESOURCES, {"proc:a": resource("node1"), "proc:b": resource("node2")})
     rules = {"first": RULE, "second": RULE}
     cluster.put(RULES, rules)
     refused = cluster.run_refused("cluster", "document", RULES, "second", "affinity", "--set", "positive")
@@ -117,6 +120,7 @@ def test_rule_cannot_be_edited_so_that_it_switches_off_another(cluster: FakeClus
     ],
 )
 def test_text_that_cannot_be_stored_is_refused(cluster: FakeCluster, words: list[str]) -> None:
+    cluster.put(RESOURCES, {"proc:a": resource("node1"), "proc:b": resource("node2")})
     before = cluster.snapshot()
     error = cluster.run_usage_error(*words)
     assert "is not UTF-8 text" in error
@@ -129,18 +133,16 @@ def test_no_command_shows_secrets_unless_asked(cluster: FakeCluster) -> None:
     cluster.put(RESOURCES, {"proc:a": {**resource("node1"), "config": config}})
     cluster.put(SETTINGS, {"fencing": {"node1": [[device]]}})
     commands = (
-        "config",
-        "config --json",
+        "export",
+        "export --json",
         "node device",
         "node device --json",
-        "settings",
-        "settings --json",
         "status --json",
     )
     documents = ("cluster document resources", "cluster document settings fencing")
     for words in (*commands, *documents, "cluster document resources proc:a config environment"):
         assert "s3cret" not in cluster.run_ok(*words.split()), words
-    assert cluster.run_json("config")["proc:a"]["config"]["parameters"] == {"password": "***", "port": 1}
+    assert cluster.run_json("export")["services"]["proc:a"]["parameters"] == {"password": "***", "port": 1}
     assert json.loads(cluster.run_ok("cluster", "document", RESOURCES, "proc:a", "config", "--secrets")) == config
 
 

@@ -20,13 +20,11 @@ from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster, resource
 
 COMMANDS = (
     ("status",),
-    ("config",),
-    ("settings",),
+    ("export",),
     ("cluster", "set", "shutdown_policy=freeze"),
     ("cluster", "set", "timing.outage=2"),
-    ("rules",),
-    ("cluster", "rule", "x", "proc:x", "--on", "node1"),
-    ("rules", "remove", "x"),
+    ("cluster", "rule", "x", "proc:x", "--prefer", "node1"),
+    ("cluster", "rule", "x", "--remove"),
     ("add", "proc:x", "--node", "node1", "--command", "x"),
     ("set", "proc:x", "--state", "stopped"),
     ("remove", "proc:x"),

@@ -34,7 +34,7 @@ def test_all_started_services_are_drilled_once_and_keep_their_settings(cluster: 
     services = {WEB: resource("node1"), "proc:db": resource("node1"), "proc:mail": resource("node2")}
     cluster.put(RESOURCES, {**services, "proc:off": resource("node3", "stopped")})
     cluster.run_ok("cluster", "rule", "pair", WEB, "proc:db", "--together")
-    cluster.run_ok("cluster", "rule", "home", "proc:mail", "--on", "node2")
+    cluster.run_ok("cluster", "rule", "home", "proc:mail", "--prefer", "node2")
     with cluster.run_master():
         cluster.run_ok("start", WEB, "--timeout", "9")
         reports = cluster.run_json("drill", "--yes")
@@ -59,7 +59,7 @@ def test_offline_standby_fails_the_drill(cluster: FakeCluster) -> None:
 @pytest.mark.parametrize(
     ("command", "reason"),
     [
-        (f"cluster rule only {WEB} --on node1 --on node3 --strict", f"a strict rule does not allow {WEB} on node2"),
+        (f"cluster rule only {WEB} --prefer node1,node3 --strict", f"a strict rule does not allow {WEB} on node2"),
         (f"cluster rule apart {WEB} proc:db --apart", f"{WEB} is kept apart from proc:db on node2"),
         ("node drain node2 --timeout 9", "node2 is in maintenance"),
     ],

@@ -28,7 +28,7 @@ def configured(cluster: FakeCluster) -> FakeCluster:
         ("start proc:old --timeout 60", "runs on node1"),
         ("stop proc:web --timeout 60", "is stopped on node1"),
         ("remove proc:web --stop", "change rules home"),
-        ("rules remove home", "remove rules home"),
+        ("cluster rule home --remove", "remove rules home"),
         ("cluster set scheduler=static --timeout 60", "scheduler"),
     ],
 )
@@ -49,7 +49,7 @@ def test_dry_run_lists_the_change_and_writes_nothing(configured: FakeCluster, wo
         "set proc:web --set unknown=1",
         "stop proc:none",
         "remove proc:web",
-        "rules remove other",
+        "cluster rule other --remove",
         "cluster set timing.watchdog_timeout=0",
     ],
 )
@@ -76,7 +76,7 @@ def test_broken_drbd_file_blocks_only_a_new_drbd_service(
     (tmp_path / "drbdadm").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     cluster.put(RESOURCES, {"group:db": {"node": "node1", "config": {"members": ["drbd:r0"]}}})
-    cluster.run_ok("set", "group:db", "--state", "disabled")
+    cluster.run_ok("set", "group:db", "--state", "stopped")
     cluster.run_ok("set", "group:db", "--set", "r0.start_timeout_s=90")
     (tmp_path / "cluster.toml").write_text(cluster.run_ok("export"))
     cluster.run_ok("apply", str(tmp_path / "cluster.toml"))

@@ -14,6 +14,7 @@ from hacore.admin.api.cluster_file import merge_tables
 from hacore.admin.cli import main
 from hacore.core.protocol.requests import JSON
 from tests.unit.cli.fake_cluster import RESOURCES, SETTINGS, FakeCluster
+from tests.unit.cli.transcript import compare_with_golden
 
 WEB, DB, SECRET = "proc:web", "proc:db", "s3cret"
 CHANGE = "s/serve/serve2/"
@@ -29,7 +30,10 @@ def edit(cluster: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
     cluster.put(RESOURCES, {WEB: web, DB: {"node": "node2", "config": {"command": "query"}}})
 
     def run(script: str, answers: str, *options: str) -> Result:
-        words, variables = ["-C", str(cluster.directory), "edit", *options], {"VISUAL": f"sed -i {shlex.quote(script)}"}
+        words, variables = (
+            ["-C", str(cluster.directory), "edit", "--no-wait", *options],
+            {"VISUAL": f"sed -i {shlex.quote(script)}"},
+        )
         result = CliRunner().invoke(main, words, input="".join(f"{answer}\n" for answer in answers), env=variables)
         assert SECRET not in result.output
         return result
@@ -45,7 +49,7 @@ def find_kept(result: Result) -> str:
 def test_difference_is_shown_and_applied_and_the_secret_stays(cluster: FakeCluster, edit: Edit, tmp_path: Path) -> None:
     result = edit(CHANGE, "y")
     assert result.exit_code == 0
-    assert 'config.command: "serve" -> "serve2"' in result.stdout.partition("Apply?")[0]
+    assert 'command: "serve" -> "serve2"' in result.stdout.partition("Apply?")[0]
     assert cluster.value(RESOURCES)[WEB]["config"] == {"command": "serve2", "environment": {"TOKEN": SECRET}}
     assert not [*tmp_path.glob("hacore-edit-*")]
 
@@ -96,7 +100,7 @@ def test_changes_of_other_commands_remain(cluster: FakeCluster, edit: Edit) -> N
 @pytest.mark.parametrize(
     ("script", "command", "message"),
     [
-        (CHANGE, f"set {WEB} --command other", 'services."proc:web".config.command was set to "other" while'),
+        (CHANGE, f"set {WEB} --command other", 'services."proc:web".command was set to "other" while'),
         (CHANGE, f"remove {WEB}", 'services."proc:web" was removed while'),
         ("/proc:web/d; /serve/d; /TOKEN/d", f"set {WEB} --comment needed", 'services."proc:web" was set to'),
     ],
@@ -116,6 +120,27 @@ def test_deleted_entries_are_removed_unless_they_may_run(cluster: FakeCluster, e
         cluster.run_ok("stop", DB, "--timeout", "60")
     assert edit(f"{DELETE_DB}; /stopped/d; /scheduler/d", "y").exit_code == 0
     assert ([*cluster.value(RESOURCES)], cluster.value(SETTINGS)) == ([WEB], {})
+
+
+def test_rules_of_services_stay_unless_their_keys_are_deleted(cluster: FakeCluster, edit: Edit) -> None:
+    cluster.run_ok("set", WEB, "--requires", DB, "--avoid", "node3", "--no-wait")
+    assert (
+        'services."proc:web".requires: there is no service proc:db'
+        in edit('/"proc:db"]$/{/services/d}; /query/d', "n").stderr
+    )
+    assert edit("s/query/query2/", "y").exit_code == 0
+    assert edit("/avoid/d", "y").exit_code == 0
+    assert list(cluster.value("rules")) == ["proc:web/requires"]
+
+
+@pytest.mark.usefixtures("edit")
+def test_output_of_edit(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    kept = (r"(?s)your text is kept.*?`\n", "your text is kept; ...\n")
+    with compare_with_golden("edit", cluster.directory) as shell:
+        for script, answer in (("s/^command/comand/", "n"), ('/serve"/a prefer = ["node2"]', "y")):
+            shell.note(f"The editor is sed: {script}")
+            monkeypatch.setenv("VISUAL", f"sed -i {shlex.quote(script)}")
+            shell.run("edit --no-wait", kept, stdin=f"{answer}\n")
 
 
 def test_only_edited_services_are_restarted(cluster: FakeCluster, edit: Edit) -> None:

@@ -31,7 +31,7 @@ def make_disk(path: Path, program: str) -> Path:
 @needs("/sbin/mkfs.ext2", "/sbin/blkid")
 def test_service_becomes_the_last_member_with_its_own_settings(cluster: FakeCluster, tmp_path: Path) -> None:
     disk = make_disk(tmp_path / "pci-0:1", "/sbin/mkfs.ext2")
-    own = "--command db --stop-timeout 5 --secret environment.KEY=/key --health-cmd ping --max-restart 3"
+    own = "--command db --stop-timeout 5 --secret environment.KEY=/key --health-command ping --max-restart 3"
     output = add(cluster, f"proc:db {IP} --disk {disk}:/srv/db/ {own} --set db-disk.parameters.options=noatime")
     assert output == "added group:db on node1, requested state started; its members: ocf:db-ip, ocf:db-disk, proc:db\n"
     group = cluster.value(RESOURCES)["group:db"]

@@ -3,6 +3,7 @@
 import pytest
 
 from hacore.admin.explain.cluster_view import ClusterView
+from hacore.core.documents.rules import compile_rules, rules_of
 from hacore.core.documents.schema import RESOURCES, RULES, STATUS, lrm_key
 from tests.unit.cli.fake_cluster import FakeCluster
 
@@ -12,14 +13,14 @@ SHOP = (*ADD, "--members", "unit:redis,proc:app", "--set", "app.command=date")
 
 def test_group_is_added_shown_and_changed(cluster: FakeCluster) -> None:
     cluster.run_ok(*SHOP, "--set", "app.environment.A=5ecret", "--secret", "app.environment.B=/etc/b")
-    assert "5ecret" not in cluster.run_ok("config")
+    assert "5ecret" not in cluster.run_ok("export")
     cluster.put(STATUS, {"nodes": {"node1": "online"}})
     cluster.put(lrm_key("node1"), {"exits": {"group:shop/proc:app": 2}})
     shown = " ".join(cluster.run("status", "group:shop").output.split())
     assert "proc:app unknown 2" in shown
     assert 'hacore_member_exits_total{member="proc:app",service="group:shop"} 2' in cluster.run_ok("cluster", "metrics")
     assert "has not been started on this machine" in cluster.run_refused("logs", "proc:app")
-    cluster.run_ok("set", "group:shop", "--set", "redis.stop_timeout_s=5")
+    cluster.run_ok("set", "group:shop", "--set", "redis.stop_timeout=5")
     assert "version" not in cluster.value(RESOURCES)["group:shop"], "it needs no restart"
     assert "--set app=" in cluster.run_refused("set", "group:shop", "--members", "unit:redis")
     cluster.run_ok("set", "group:shop", "--members", "unit:redis", "--set", "app=")
@@ -47,19 +48,23 @@ def test_member_is_no_service(cluster: FakeCluster) -> None:
     cluster.run_ok(*SHOP)
     assert "group:shop manages" in cluster.run_refused("add", "proc:app", "--node", "node2", "--command", "true")
     assert "is a member of group:shop" in cluster.run_refused("restart", "proc:app")
-    assert "is a member of group:shop" in cluster.run_refused("cluster", "rule", "r", "proc:web", "--after", "proc:app")
+    assert "is a member of group:shop" in cluster.run_refused(
+        "cluster", "rule", "r", "group:shop", "--after", "proc:app"
+    )
 
 
 def test_cycles_are_refused_and_not_followed(cluster: FakeCluster) -> None:
+    cluster.put(RESOURCES, {f"vm:{number}": {"node": "node1"} for number in range(1, 5)})
     assert "vm:1 after vm:2, or after 300 s" in cluster.run_ok("cluster", "rule", "a", "vm:1", "--after", "vm:2")
     cluster.run_ok("cluster", "rule", "b", "vm:2", "--after", "vm:3", "--strict")
     assert "vm:3 after vm:1" in cluster.run_refused("cluster", "rule", "c", "vm:3", "--after", "vm:1")
     assert "vm:4 after vm:4" in cluster.run_refused("cluster", "rule", "c", "vm:4", "--after", "vm:4")
     cluster.put(RULES, {**cluster.value(RULES), "c": {"type": "start-order", "resources": ["vm:3"], "after": ["vm:2"]}})
-    assert [line.split()[1] for line in cluster.run_ok("rules").splitlines()] == ["followed", *["infeasible"] * 2]
+    assert {*compile_rules(rules_of(cluster.snapshot()), ["node1"]).infeasible} == {"b", "c"}
 
 
 def test_status_shows_a_waiting_start(cluster: FakeCluster) -> None:
+    cluster.put(RESOURCES, {sid: {"node": "node1", "config": {"command": "x"}} for sid in ("proc:web", "proc:db")})
     cluster.run_ok("cluster", "rule", "boot", "proc:web", "--after", "proc:db", "--timeout", "60")
     cluster.put(STATUS, {"services": {"proc:web": {"state": "started", "node": "node1", "request_id": "1"}}})
     assert "proc:web starts after proc:db, or after a wait of 60 s" in cluster.run("status").output

@@ -12,7 +12,7 @@ ADD_GROUP = ("add", "group:new", "--node", "node1", "--members", "unit:db,unit:a
 
 
 def test_check_is_changed_and_removed_without_a_restart(cluster: FakeCluster) -> None:
-    cluster.run_ok(*ADD, "--health-cmd", "true", "--health-retries", "5")
+    cluster.run_ok(*ADD, "--health-command", "true", "--health-retries", "5")
     cluster.run_ok("set", "proc:new", "--health-tcp", "[::1]:80")
     assert "version" not in cluster.value(RESOURCES)["proc:new"], "it needs no restart"
     assert cluster.value(RESOURCES)["proc:new"]["health"] == {"tcp": "[::1]:80", "retries": 5}
@@ -24,11 +24,11 @@ def test_check_is_changed_and_removed_without_a_restart(cluster: FakeCluster) ->
     ("options", "message"),
     [
         (("--health-retries", "2"), "exactly one of"),
-        (("--health-cmd", "true", "--health-tcp", "a:1"), "exactly one of"),
+        (("--health-command", "true", "--health-tcp", "a:1"), "exactly one of"),
         (("--health-tcp", "a:65536"), "HOST:PORT"),
         (("--health-http", "localhost/health"), "must be a URL"),
-        (("--health-cmd", "true", "--health-interval", "0"), "greater than 0"),
-        (("--health-cmd", "true", "--health-member", "db"), "has no member 'db'"),
+        (("--health-command", "true", "--health-interval", "0"), "greater than 0"),
+        (("--health-command", "true", "--health-member", "db"), "has no member 'db'"),
         (("--health-member", "db"), "requires another health option"),
     ],
 )
@@ -46,14 +46,14 @@ def test_check_of_a_member_is_exported_and_leaves_with_the_member(cluster: FakeC
     cluster.run_ok("apply", str(file))
     assert cluster.value(RESOURCES)["group:new"]["member_health"] == {"db": {"tcp": "localhost:5433"}}
     file.write_text(file.read_text().replace("tcp", "tpc"))
-    assert "unknown field `tpc`" in cluster.run("apply", str(file)).output
+    assert "db.health.tpc: unknown key" in cluster.run("apply", str(file)).output
     cluster.run_ok("set", "group:new", "--members", "unit:app", "--no-check")
     assert "member_health" not in cluster.value(RESOURCES)["group:new"]
 
 
 @pytest.mark.usefixtures("active_master")
 def test_status_and_metrics_show_the_health(cluster: FakeCluster) -> None:
-    cluster.run_ok(*ADD_GROUP, "--health-member", "db", "--health-cmd", "pg_isready")
+    cluster.run_ok(*ADD_GROUP, "--health-member", "db", "--health-command", "pg_isready")
     record = {"state": "started", "node": "node1", "request_id": "1", "running": True}
     cluster.put(STATUS, {"master": "node1", "nodes": {"node1": "online"}, "services": {"group:new": record}})
     for state, code in (("unknown", "health_unknown"), ("unhealthy", "service_unhealthy")):

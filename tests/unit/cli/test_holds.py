@@ -125,7 +125,7 @@ def test_change_and_cluster_file_are_checked(cluster: FakeCluster, tmp_path: Pat
     cluster.put(RESOURCES, {WEB: resource("node1")})
     assert "--holds guest:NAME" in cluster.run_refused("set", WEB, "--command", "virsh start db")
     file = tmp_path / "cluster.toml"
-    group = '[services."group:shop"]\nconfig.members = ["proc:app"]\nconfig.app.command = "docker start -a app"\n'
+    group = '[services."group:shop"]\nmembers = ["proc:app"]\napp.command = "docker start -a app"\n'
     file.write_text(group)
     assert "calls docker" in cluster.run_refused("apply", str(file))
     file.write_text(group + 'holds = ["container:app"]\n')
@@ -151,7 +151,7 @@ def warned(cluster: FakeCluster) -> FakeCluster:
         ("move", WEB, "node2"),
         ("remove", WEB, "--stop"),
         ("remove", WEB, "--leave-running"),
-        ("set", WEB, "--state", "ignored"),
+        ("set", WEB, "--state", "unmanaged"),
     ],
 )
 def test_service_with_a_warning_stays(warned: FakeCluster, words: tuple[str, ...]) -> None:

@@ -57,19 +57,19 @@ def add_devices(agent: str, *nodes: str) -> str:
 
 
 def test_plan_failures(tmp_path: Path) -> None:
-    pinned = '[rules.pin]\ntype = "node-affinity"\nresources = ["unit:db"]\nnodes.beta = 1\nstrict = true\n'
-    rule = '[rules.{0}]\ntype = "resource-affinity"\naffinity = "{0}"\nresources = ["unit:db", "unit:web"]\n'
+    pinned = '[rules.pin]\nservices = ["unit:db"]\nprefer = ["beta"]\nstrict = true\n'
+    rule = '[rules.{0}]\n{0} = true\nservices = ["unit:db", "unit:web"]\n'
     pair = PAIR + WEB + add_devices("fence_ipmilan", "alpha", "beta")
     situations = {
         "All is well.": NODES + 'store_members = ["alpha", "beta", "gamma"]\n' + WEB + DB,
         "The database may run only on beta.": NODES + WEB + DB + pinned,
-        "No service is started.": NODES + WEB + 'state = "stopped"\n' + DB + 'state = "ignored"\n',
+        "No service is started.": NODES + WEB + 'state = "stopped"\n' + DB + 'state = "unmanaged"\n',
         "Two nodes with a fence device each.": pair,
         "The same, but both are members of etcd.": 'store_members = ["alpha", "beta"]\n' + pair,
         "Only one has a device.": PAIR + WEB + add_devices("fence_ipmilan", "alpha"),
         "Two virtual machines.": PAIR + WEB + add_devices("fence_vmware_rest", "alpha", "beta"),
-        "Rules contradict each other.": NODES + WEB + DB + rule.format("positive") + rule.format("negative"),
-        "An agent is not installed here.": NODES + '[services."ocf:app"]\nconfig.agent = "missing:Agent"\n',
+        "Rules contradict each other.": NODES + WEB + DB + rule.format("together") + rule.format("apart"),
+        "An agent is not installed here.": NODES + '[services."ocf:app"]\nagent = "missing:Agent"\n',
         "A rule names a missing service.": NODES + WEB + pinned,
         "The nodes are missing.": WEB,
     }

@@ -30,11 +30,11 @@ def test_service_outranks_the_setting(cluster: FakeCluster, service: str, settin
 
 def test_cluster_file_declares_only_with_if_isolated(cluster: FakeCluster, tmp_path: Path) -> None:
     file = tmp_path / "cluster.toml"
-    file.write_text(f'[services."{WEB}"]\nconfig.command = "web"\nshared_storage = false\n')
+    file.write_text(f'[services."{WEB}"]\ncommand = "web"\nshared_storage = false\n')
     cluster.run_ok("apply", str(file))
     assert not is_declared(cluster)
 
-    file.write_text(f'[services."{WEB}"]\nconfig.command = "web"\nif_isolated = "kill"\n')
+    file.write_text(f'[services."{WEB}"]\ncommand = "web"\nif_isolated = "kill"\n')
     cluster.run_ok("apply", str(file))
     assert is_declared(cluster)
     assert 'if_isolated = "kill"' in cluster.run_ok("export")

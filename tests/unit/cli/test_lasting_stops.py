@@ -29,7 +29,7 @@ def ordered(cluster: FakeCluster) -> FakeCluster:
     return cluster
 
 
-@pytest.mark.parametrize("state", ["stopped", "ignored"])
+@pytest.mark.parametrize("state", ["stopped", "unmanaged"])
 @pytest.mark.parametrize("command", [f"restart {APP}", f"set {APP} --command other --restart now"])
 def test_restart_is_refused_without_the_strict_predecessor(ordered: FakeCluster, state: str, command: str) -> None:
     assert "is restarted" in ordered.run_ok(*command.split(), "--dry-run")
@@ -43,7 +43,7 @@ def test_file_that_stops_the_predecessor_and_restarts_the_service_is_refused(
     ordered: FakeCluster, tmp_path: Path
 ) -> None:
     (file := tmp_path / "cluster.toml").write_text(
-        f'[services."{FIRST}"]\nstate = "stopped"\nconfig.command = "a"\n[services."{APP}"]\nconfig.command = "b"\n'
+        f'[services."{FIRST}"]\nstate = "stopped"\ncommand = "a"\n[services."{APP}"]\ncommand = "b"\n'
     )
     assert BLOCKED in ordered.run_refused("apply", str(file), "--restart", "now")
 

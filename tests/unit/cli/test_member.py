@@ -49,7 +49,8 @@ def test_advice_fits_the_remaining_services(cluster: FakeCluster, node_state: st
 
 
 def test_removal_that_would_switch_off_a_rule_is_refused(cluster: FakeCluster) -> None:
-    cluster.run_ok("cluster", "rule", "spread", "proc:a", "proc:b", "proc:c", "--apart")
+    spread = {"type": "resource-affinity", "resources": ["proc:a", "proc:b", "proc:c"], "affinity": "negative"}
+    cluster.put("rules", {"spread": spread})
     assert "would switch off rule spread" in cluster.run_refused("node", "remove", "node3")
     assert cluster.value(MEMBERS) == NODES
     cluster.run_ok("node", "add", "node4")

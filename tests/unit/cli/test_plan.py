@@ -65,7 +65,7 @@ def test_impossible_changes_are_refused(two_service_cluster: FakeCluster, words:
 
 
 def test_service_without_an_allowed_node(two_service_cluster: FakeCluster) -> None:
-    two_service_cluster.run_ok("cluster", "rule", "here", "proc:a", "--on", "node1", "--strict")
+    two_service_cluster.run_ok("cluster", "rule", "here", "proc:a", "--prefer", "node1", "--strict")
     result = two_service_cluster.run("plan", "node-down", "node1")
     assert result.exit_code == 1
     assert "proc:a  was on node1; a strict rule does not allow proc:a on node2" in result.output

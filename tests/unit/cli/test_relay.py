@@ -78,7 +78,7 @@ def test_no_output_has_a_secret_and_the_relayed_status_stays_true(cluster: FakeC
     affinity = {"type": "node-affinity", "resources": ["proc:web"], "nodes": {"node1": 1}, "comment": "pw: CANARY"}
     cluster.put("rules", {"up": check, "home": affinity})
     cluster.run_round({}, frozenset(NODES))
-    for command in ("export", "config", "config proc:web --json", "history", "cluster document resources", "rules"):
+    for command in ("export", "export proc:web --json", "history", "cluster document resources"):
         assert "CANARY" not in cluster.run_ok(*command.split())
     assert "CANARY" not in cluster.run("status", "--json").output
     with closing(RelayedStore(relay)) as store:

@@ -1,4 +1,4 @@
-"""hacore rules, rules add and rules remove."""
+"""hacore cluster rule, and the rules among the options of a service."""
 
 import json
 from pathlib import Path
@@ -7,48 +7,93 @@ from typing import Any
 import msgspec
 import pytest
 
+from hacore.admin.api.file_words import show_rule
 from hacore.core.documents.schema import RESOURCES, RULES
 from tests.unit.cli.fake_cluster import FakeCluster, resource
+from tests.unit.cli.transcript import compare_with_golden
 
 PAIR = {"type": "resource-affinity", "resources": ["proc:web", "proc:db"], "affinity": "positive"}
 HOME = {"type": "node-affinity", "resources": ["proc:db"], "nodes": {"node1": 2, "node2": 0}, "strict": True}
 APART = {**PAIR, "affinity": "negative"}
+USAGE = (r"(?s)Usage:.*?\n\n|\nExamples:.*", "")
+"""Leaves out the help around a usage error."""
 
 
-def test_rules_are_added_shown_and_removed(cluster: FakeCluster) -> None:
-    assert cluster.run_ok("rules") == "no rules\n"
-    output = cluster.run_ok(
-        "cluster", "rule", "pair", "proc:web", "proc:db", "--together", "--comment", "see ticket 17"
+def add_services(cluster: FakeCluster, *names: str) -> None:
+    cluster.put(RESOURCES, {f"proc:{name}": resource("node1") for name in names})
+
+
+def test_output_of_cluster_rule(cluster: FakeCluster) -> None:
+    add_services(cluster, "web", "db", "old")
+    with compare_with_golden("cluster rule", cluster.directory) as shell:
+        for words in (
+            "pair proc:web proc:db --together --comment 'see ticket 17'",
+            "home proc:old --prefer node1=2,node2 --strict",
+            "spread proc:old proc:web --apart --dry-run",
+            "pair proc:old --avoid node1",
+            "new proc:wep --avoid node1",
+            "new proc:web --avoid node9",
+            "new proc:web proc:web --together",
+            "new proc:web --check-interval 5",
+            "new proc:web",
+            "new proc:web --prefer node1 --apart",
+            "new proc:web proc:db --apart --strict",
+            "new proc:web proc:db --together --if-possible",
+            "new proc:web --after proc:db --strict --timeout 1min",
+            "new proc:web --prefer node1=high",
+            "new --apart",
+            "new --remove",
+            "pair proc:web --remove",
+        ):
+            shell.run(f"cluster rule {words}", USAGE)
+        assert cluster.value(RULES) == {
+            "pair": {**PAIR, "comment": "see ticket 17"},
+            "home": {**HOME, "resources": ["proc:old"]},
+        }
+        shell.run("cluster rule pair --remove")
+    assert list(cluster.value(RULES)) == ["home"]
+
+
+def test_output_of_set(cluster: FakeCluster) -> None:
+    add_services(cluster, "web", "db")
+    with compare_with_golden("set", cluster.directory) as shell:
+        for options in (
+            "--user www --stop-timeout 2min --health-tcp 127.0.0.1:80 --health-interval 5s --dry-run",
+            "--prefer node1,node2 --requires proc:db --set stop_timeout=90 --no-wait",
+            "--prefer '' --never-on node1 --dry-run",
+            "--state unmanaged --dry-run",
+            "--requires proc:bd",
+            "--prefer node9",
+            "--set stop_timeout_s=5",
+            "--set stop_timeout=soon",
+            "--set directry=/srv",
+        ):
+            shell.run(f"set proc:web {options}", USAGE)
+    assert cluster.value(RESOURCES)["proc:web"]["config"]["stop_timeout_s"] == 90
+    assert list(cluster.value(RULES)) == ["proc:web/prefer", "proc:web/requires"]
+
+
+def test_rules_of_a_service_come_and_go_with_it(cluster: FakeCluster) -> None:
+    add_services(cluster, "a", "b")
+    cluster.run_ok(
+        "add", "proc:c", "--command", "c", "--apart", "proc:a,proc:b", "--only-on", "node3,node2", "--no-wait"
     )
-    assert output == "added pair: proc:web proc:db together\n"
-    cluster.run_ok("cluster", "rule", "home", "proc:old", "--on", "node1=2", "--on", "node2", "--strict")
-    cluster.put(RULES, {**cluster.value(RULES), "later": {**APART, "disable": True}})
-    assert cluster.value(RULES) == {
-        "pair": {**PAIR, "comment": "see ticket 17"},
-        "home": {**HOME, "resources": ["proc:old"]},
-        "later": {**APART, "disable": True},
-    }
-    assert cluster.run_json("rules") == cluster.value(RULES)
-    assert [" ".join(line.split()) for line in cluster.run_ok("rules").splitlines()] == [
-        "home followed proc:old on node1=2 node2=0 only",
-        "later disabled proc:web proc:db apart",
-        "pair followed proc:web proc:db together see ticket 17",
-    ]
-    assert cluster.run_ok("rules", "remove", "pair") == "removed pair\n"
-    assert sorted(cluster.value(RULES)) == ["home", "later"]
+    assert cluster.value(RESOURCES)["proc:c"]["node"] == "node3"
+    cluster.run_ok("remove", "proc:c")
+    assert cluster.value(RULES) == {}
 
 
 def test_node_check_is_exported_applied_and_masked(cluster: FakeCluster, tmp_path: Path) -> None:
     cluster.put(RESOURCES, {"proc:web": resource("node2")})
     cluster.run_ok(
-        "cluster", "rule", "proxy", "proc:web", "--check-cmd", "curl http://me:s3cret@host", "--check-retries", "2"
+        "cluster", "rule", "proxy", "proc:web", "--check-command", "curl http://me:s3cret@host", "--check-retries", "2"
     )
     check = {"command": "curl http://me:s3cret@host", "retries": 2}
     assert cluster.value(RULES) == {"proxy": {"type": "node-check", "resources": ["proc:web"], "check": check}}
-    for words in ("rules", "rules --json", "export"):
+    for words in ("export", "export --json"):
         assert "s3cret" not in cluster.run_ok(*words.split())
     (tmp_path / "cluster.toml").write_text(cluster.run_ok("export", "--secrets"))
-    cluster.run_ok("rules", "remove", "proxy")
+    cluster.run_ok("cluster", "rule", "proxy", "--remove")
     cluster.run_ok("apply", str(tmp_path / "cluster.toml"))
     assert cluster.value(RULES)["proxy"]["check"] == check
 
@@ -57,7 +102,7 @@ def test_node_check_is_exported_applied_and_masked(cluster: FakeCluster, tmp_pat
     ("existing", "words", "added"),
     [
         (PAIR, "proc:web proc:db --apart", APART),
-        (HOME, "proc:db --on node1=2 --on node2 --strict", HOME),
+        (HOME, "proc:db --prefer node1=2 --prefer node2 --strict", HOME),
     ],
 )
 def test_rule_that_would_switch_off_another_is_refused(
@@ -65,16 +110,17 @@ def test_rule_that_would_switch_off_another_is_refused(
 ) -> None:
     cluster.write(**{RULES: {"old": existing}, RESOURCES: {sid: resource("node1") for sid in PAIR["resources"]}})
     file = tmp_path / "cluster.toml"
-    file.write_bytes(msgspec.toml.encode({"rules": {"new": added}}))
+    file.write_bytes(msgspec.toml.encode({"rules": {"new": show_rule(added)}}))
     for command in (("cluster", "rule", "new", *words.split()), ("apply", str(file))):
         assert "rule new would switch off rule old" in cluster.run_refused(*command)
         assert "rule new would switch off rule old" in cluster.run_refused(*command, "--dry-run")
 
 
 def test_existing_contradiction_blocks_no_other_change(cluster: FakeCluster) -> None:
+    add_services(cluster, "x")
     cluster.put(RULES, {"pair": PAIR, "apart": APART})
-    cluster.run_ok("cluster", "rule", "other", "proc:x", "--on", "node1")
-    cluster.run_ok("rules", "remove", "apart")
+    cluster.run_ok("cluster", "rule", "other", "proc:x", "--prefer", "node1")
+    cluster.run_ok("cluster", "rule", "apart", "--remove")
 
 
 def test_adding_a_rule_announces_the_moves(cluster: FakeCluster) -> None:
@@ -87,40 +133,6 @@ def test_adding_a_rule_announces_the_moves(cluster: FakeCluster) -> None:
     assert list(cluster.value(RULES)) == ["spread"]
 
 
-@pytest.mark.parametrize(
-    ("words", "reason"),
-    [
-        ("pair proc:x --on node1", "rule pair already exists; remove it with `hacore rules remove pair`"),
-        ("new proc:x --on node9", "node9 is not a node of this cluster; its nodes: node1, node2, node3"),
-        ("new x --on node1", "bad service id 'x'"),
-        ("new proc:x proc:x --together", "proc:x is named twice"),
-        ("new proc:x --check-interval 5", "a check needs exactly one of command, http and tcp"),
-    ],
-)
-def test_refused_rule_changes_nothing(cluster: FakeCluster, words: str, reason: str) -> None:
-    cluster.put(RULES, {"pair": PAIR})
-    assert reason in cluster.run_refused("cluster", "rule", *words.split())
-
-
-@pytest.mark.parametrize(
-    ("words", "reason"),
-    [
-        ("new proc:x", "give one of --on NODE, --avoid NODE, --together, --apart, --after"),
-        ("new proc:x --on node1 --apart", "give one of --on NODE, --avoid NODE, --together, --apart, --after"),
-        ("new proc:x proc:y --apart --strict", "--strict requires --on"),
-        ("new proc:x proc:y --together --if-possible", "--if-possible requires --apart"),
-        ("new proc:x --on node1=high", "write NODE or NODE=PRIORITY"),
-        ("new --apart", "Missing argument 'SERVICE...'"),
-    ],
-)
-def test_usage_error_changes_nothing(cluster: FakeCluster, words: str, reason: str) -> None:
-    assert reason in cluster.run_usage_error("cluster", "rule", *words.split())
-
-
-def test_removing_an_unknown_rule_is_refused(cluster: FakeCluster) -> None:
-    assert cluster.run_refused("rules", "remove", "pair") == "there is no rule pair; existing rules: none"
-
-
 # ----------------------------------------------------------------------------------------------------------- check
 
 
@@ -131,14 +143,16 @@ def test_status_reports_infeasible_rules(cluster: FakeCluster) -> None:
     assert {it["subject"] for it in warnings if reason in it["text"]} == {"away", "pair"}
 
 
-@pytest.mark.parametrize("command", ["rules remove elsewhere", "remove proc:c --leave-running", "remove proc:c --stop"])
+@pytest.mark.parametrize(
+    "command", ["cluster rule elsewhere --remove", "remove proc:c --leave-running", "remove proc:c --stop"]
+)
 def test_removal_that_would_switch_off_a_rule_is_refused(cluster: FakeCluster, command: str) -> None:
     """The master follows the rule ``spread`` only while the rules of its services name as many nodes as services."""
-    cluster.put(RESOURCES, {"proc:c": resource("node2")})
-    cluster.run_ok("cluster", "rule", "elsewhere", "proc:c", "--on", "node2", "--on", "node3")
+    add_services(cluster, "a", "b", "c")
+    cluster.run_ok("cluster", "rule", "elsewhere", "proc:c", "--prefer", "node2=0,node3=0")
     cluster.run_ok("cluster", "rule", "spread", "proc:a", "proc:b", "proc:c", "--apart")
     for name in "ab":
-        cluster.run_ok("cluster", "rule", f"home-{name}", f"proc:{name}", "--on", "node1", "--strict")
+        cluster.run_ok("cluster", "rule", f"home-{name}", f"proc:{name}", "--prefer", "node1", "--strict")
     before = cluster.snapshot()
     assert "the removal would switch off rule home-a" in cluster.run_refused(*command.split())
     assert cluster.snapshot() == before
@@ -148,19 +162,20 @@ def test_repair_of_a_rule_that_fails_is_refused(cluster: FakeCluster, tmp_path: 
     cluster.put(RESOURCES, {"proc:a": resource("node1")})
     cluster.put(RULES, {"order": {"type": "resource-affinity", "resources": ["proc:a"], "affinity": "positive"}})
     file = tmp_path / "cluster.toml"
-    file.write_text('[rules.order]\ntype = "start-order"\nresources = ["proc:a"]\nafter = ["proc:a"]\n')
+    file.write_text('[rules.order]\nservices = ["proc:a"]\nafter = ["proc:a"]\n')
     assert "rule order would not be followed" in cluster.run_refused("apply", str(file))
 
 
 @pytest.mark.parametrize("id_", ["", " ", "a\nb", "a\x1b"])
 def test_unprintable_rule_id_is_refused(cluster: FakeCluster, id_: str) -> None:
     rule = {"type": "node-avoidance", "resources": ["proc:web"], "nodes": ["node1"]}
+    add_services(cluster, "web", "db")
     cluster.put("rules", {})
     assert "rule id" in cluster.run_refused("cluster", "rule", id_, "proc:web", "--avoid", "node1")
     assert "rule id" in cluster.run_refused("cluster", "document", "rules", "--set", json.dumps({id_: rule}))
     cluster.put("rules", {id_: rule})  # as an earlier version has accepted it
     cluster.run_ok("cluster", "rule", "other", "proc:db", "--avoid", "node1")
-    cluster.run_ok("rules", "remove", id_)
+    cluster.run_ok("cluster", "rule", id_, "--remove")
 
 
 def test_plans_show_what_dependents_do(cluster: FakeCluster) -> None:
@@ -191,5 +206,5 @@ def test_plan_failures_follows_dependencies_and_preferences(cluster: FakeCluster
     cluster.run_ok("cluster", "rule", "spread", "proc:a", "proc:b", "proc:c", "--apart", "--if-possible")
     cluster.run_ok("cluster", "rule", "needs", "proc:b", "--requires", "proc:a")
     assert find_losses() == []
-    cluster.run_ok("cluster", "rule", "pin", "proc:a", "--on", "node1", "--strict")
+    cluster.run_ok("cluster", "rule", "pin", "proc:a", "--prefer", "node1", "--strict")
     assert find_losses() == [(["node1"], ["proc:a"]), (["node1"], ["proc:b"])]

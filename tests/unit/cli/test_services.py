@@ -37,12 +37,12 @@ def test_add_takes_every_option(cluster: FakeCluster) -> None:
 
 
 def test_settings_are_json_or_text(cluster: FakeCluster) -> None:
-    words = ("environment.A=text", 'environment.B="1"', "stop_timeout_s=2.5", "directory=/srv/a=b")
+    words = ("environment.A=text", 'environment.B="1"', "stop_timeout=2.5", "directory=/srv/a=b")
     cluster.run_ok(*ADD, *(argument for each in words for argument in ("--set", each)))
     config = cluster.value(RESOURCES)["proc:new"]["config"]
     assert config.pop("environment") == {"A": "text", "B": "1"}
     assert config == {"command": "exec ./new", "stop_timeout_s": 2.5, "directory": "/srv/a=b"}
-    cluster.run_ok("set", "proc:new", "--set", "environment.A=", "--set", "stop_timeout_s=", "--set", "nothing=")
+    cluster.run_ok("set", "proc:new", "--set", "environment.A=", "--set", "stop_timeout=", "--set", "nothing=")
     config = cluster.value(RESOURCES)["proc:new"]["config"]
     assert config == {"command": "exec ./new", "directory": "/srv/a=b", "environment": {"B": "1"}}
     assert "'directory' is not a group" in cluster.run_usage_error("set", "proc:new", "--set", "directory.x=1")
@@ -65,9 +65,9 @@ def test_invalid_json_number_is_text(cluster: FakeCluster) -> None:
             ("db:1", "--node", "node1", "--command", "x"),
             "unknown type 'db' (known: container, ct, drbd, group, libvirt, ocf, proc, unit, vm)",
         ),
-        (("vm:100", "--node", "node1", "--command", "x"), "unknown key 'command' (known: start_timeout_s"),
+        (("vm:100", "--node", "node1", "--command", "x"), "unknown key 'command' (known: start_timeout"),
         (("vm:web", "--node", "node1"), "the id of a Proxmox guest is a number from 100, such as vm:100"),
-        (("unit:x", "--node", "node1", "--set", "unti=x"), "unknown key 'unti' (known: unit, job, start_timeout_s, "),
+        (("unit:x", "--node", "node1", "--set", "unti=x"), "unknown key 'unti' (known: unit, job, start_timeout, "),
         (("unit:x", "--node", "node1", "--set", "unit=x.socket"), "'unit' must be the name of a systemd service"),
         (("ocf:x", "--node", "node1"), "'agent' is missing; it must be PROVIDER:AGENT, such as heartbeat:IPaddr2"),
         (("ocf:x", "--node", "node1", "--set", "agent=../x:y"), "'agent' must be PROVIDER:AGENT"),
@@ -128,9 +128,9 @@ def test_second_service_for_the_same_thing_is_refused(
     assert f"{first} manages " in refusal
     cluster.run_ok("add", second, "--node", "node1", *common, "--set", different)
     assert cluster.run_refused("set", second, "--set", same[1]) == refusal
-    cluster.run_ok("set", second, "--state", "ignored", "--set", same[1])
+    cluster.run_ok("set", second, "--state", "unmanaged", "--set", same[1])
     assert cluster.run_refused("set", second, "--state", "started") == refusal
-    cluster.run_ok("set", first, "--state", "ignored")
+    cluster.run_ok("set", first, "--state", "unmanaged")
     cluster.run_ok("set", second, "--state", "started")
 
 
@@ -141,12 +141,12 @@ def test_add_needs_a_node(cluster: FakeCluster) -> None:
 def test_set_changes_what_is_given_only(cluster: FakeCluster) -> None:
     config = {"command": "exec ./a", "directory": "/srv", "environment": {"A": "b"}, "stop_timeout_s": 1}
     cluster.put(RESOURCES, {"proc:a": {"node": "node2", "max_restart": 5, "comment": "c", "config": config}})
-    assert cluster.run_ok("set", "proc:a", "--state", "disabled") == "changed proc:a\n"
+    assert cluster.run_ok("set", "proc:a", "--state", "stopped") == "changed proc:a\n"
     cluster.run_ok("set", "proc:a", "--command", "exec ./b", "--stop-timeout", "7", "--no-failback")
     assert cluster.value(RESOURCES)["proc:a"] == {
         "version": 1,
         "node": "node2",
-        "state": "disabled",
+        "state": "stopped",
         "max_restart": 5,
         "failback": False,
         "comment": "c",
@@ -295,46 +295,12 @@ def test_restarts_that_are_refused(populated_cluster: FakeCluster, sid: str, sta
     assert because in populated_cluster.run_refused("restart", sid)
 
 
-def test_config(populated_cluster: FakeCluster) -> None:
-    populated_cluster.run_ok("set", "proc:db", "--comment", "two\nlines")
-    shown = populated_cluster.run_json("config")
-    assert list(shown) == ["proc:db", "proc:old", "proc:own", "proc:web"]
-    assert shown["proc:web"] == {
-        **resource("node1"),
-        "memory": "",
-        "cpus": 0,
-        "priority": 0,
-        "rebalance": True,
-        "max_restart": 1,
-        "crash_limit": 0,
-        "failback": True,
-        "fence_if_stuck": False,
-        "if_isolated": "default",
-        "shared_storage": True,
-        "comment": "",
-        "lock": "",
-        "health": {},
-        "member_health": {},
-        "holds": [],
-        "dismissed": [],
-    }
-    lines = populated_cluster.run_ok("config").splitlines()
-    assert [line for line in lines if not line.startswith(" ")] == list(shown)
-    assert "  comment         two lines" in lines
-    assert list(populated_cluster.run_json("config", "proc:db")) == ["proc:db"]
-
-
 def test_secrets_are_configured_by_their_files(cluster: FakeCluster) -> None:
     cluster.run_ok("add", "proc:a", "--node", "node1", "--command", "x", "--secret", "environment.PASSWORD=/etc/a")
     assert cluster.value(RESOURCES)["proc:a"]["config"]["environment"] == {"PASSWORD": {"file": "/etc/a"}}
-    assert cluster.run_json("config")["proc:a"]["config"]["environment"] == {"PASSWORD": {"file": "/etc/a"}}
+    assert cluster.run_json("export")["services"]["proc:a"]["environment"] == {"PASSWORD": {"file": "/etc/a"}}
     for wrong in ("command=/etc/a", "environment.PASSWORD=secret", "environment.PASSWORD"):
         assert "is not KEY=/FILE" in cluster.run_usage_error("set", "proc:a", "--secret", wrong)
-
-
-def test_config_without_services(cluster: FakeCluster) -> None:
-    assert cluster.run_json("config") == {}
-    assert "no services are configured" in cluster.run_ok("config")
 
 
 # ------------------------------------------------------------------------------------------------------- commands
@@ -362,7 +328,7 @@ def test_moves_against_a_rule(populated_cluster: FakeCluster) -> None:
     """A strict rule forbids them. A preference will undo them, which is announced."""
     home = {"type": "node-affinity", "resources": ["proc:web"], "nodes": {"node1": 0}}
     populated_cluster.put(RULES, {"home": {**home, "strict": True}})
-    refusal = "proc:web cannot move to node2: a strict rule does not allow proc:web on node2; see `hacore rules`"
+    refusal = "proc:web cannot move to node2: a strict rule does not allow proc:web on node2; see `hacore export`"
     assert populated_cluster.run_refused("move", "proc:web", "node2") == refusal
     populated_cluster.put(RULES, {"home": home})
     warning = "warning: proc:web will not stay on node2, but move to node1"

@@ -31,7 +31,7 @@ def test_address_of_a_node_or_its_gateway_is_refused(cluster: FakeCluster, comma
 
 def test_file_with_the_address_of_a_node_is_refused(cluster: FakeCluster, tmp_path: Path) -> None:
     cluster.put("addresses/node2", REPORT)
-    text = '[services."ocf:a"]\nconfig.agent = "heartbeat:IPaddr2"\nconfig.parameters.ip = "203.0.113.2"\n'
+    text = '[services."ocf:a"]\nagent = "heartbeat:IPaddr2"\nparameters.ip = "203.0.113.2"\n'
     (file := tmp_path / "cluster.toml").write_text(text)
     assert "is an address of node2" in cluster.run_refused("apply", str(file))
 

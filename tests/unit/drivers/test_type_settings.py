@@ -27,8 +27,8 @@ def test_missing_settings_get_their_defaults() -> None:
         ({}, "site:a: 'root' is missing; add --set root=VALUE"),
         ({"root": 1}, "site:a: 'root': Expected `str`, got `int`"),
         ({"root": "/", "port": 0}, "site:a: 'port' must be the number of a port"),
-        ({"root": "/", "stop_timeout_s": None}, "site:a: 'stop_timeout_s' must be a number of seconds, 0 or more"),
-        ({"prot": 1}, "site:a: unknown key 'prot' (known: root, port, start_timeout_s, stop_timeout_s)"),
+        ({"root": "/", "stop_timeout_s": None}, "site:a: 'stop_timeout' must be a number of seconds, 0 or more"),
+        ({"prot": 1}, "site:a: unknown key 'prot' (known: root, port, start_timeout, stop_timeout)"),
     ],
 )
 def test_mistake_is_named(config: Config, problem: str) -> None:
@@ -56,7 +56,7 @@ def test_one_setting_can_be_read_despite_mistakes_in_others() -> None:
         ("unit:a", {"unit": "a.service\n"}, "unit"),
         ("vm:100", {"recover_from_replica": 1}, "recover_from_replica"),
         ("ocf:a", {"agent": "a:b", "check_level": False}, "check_level"),
-        ("drbd:a", {"start_timeout_s": float("inf")}, "start_timeout_s"),
+        ("drbd:a", {"start_timeout_s": float("inf")}, "start_timeout"),
     ],
 )
 def test_each_type_refuses_wrong_values(sid: str, config: Config, key: str) -> None:

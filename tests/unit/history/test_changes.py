@@ -29,7 +29,7 @@ COMMANDS = (
     "set proc:new --command 'exec /srv/app/run --quiet' --stop-timeout 2min --max-restart 3 --restart now --no-wait",
     f"set proc:new --command 'exec /srv/app/run --password {SECRET}'",
     f"set proc:db --set environment.A={SECRET}",
-    f"set proc:web --health-cmd 'mysqladmin -p{SECRET} ping' --health-interval 30s",
+    f"set proc:web --health-command 'mysqladmin -p{SECRET} ping' --health-interval 30s",
     "stop proc:new --no-wait",
     "cluster rule apart proc:web proc:db --apart",
     "cluster set scheduler=static timing.monitor_interval=20s",

@@ -93,7 +93,7 @@ def test_guests_keep_their_nodes_and_settings(pve: PveDirectory) -> None:
 
 @pytest.mark.parametrize(
     ("line", "state"),
-    [("", "started"), ("state enabled", "started"), ("state disabled", "disabled"), ("state ignored", "ignored")],
+    [("", "started"), ("state enabled", "started"), ("state disabled", "stopped"), ("state ignored", "ignored")],
 )
 def test_enabled_and_a_missing_state_mean_started(pve: PveDirectory, line: str, state: str) -> None:
     assert pve.load(pve.translate(resources=section("vm: 100", line))).services["vm:100"].state == state

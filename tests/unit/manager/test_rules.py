@@ -298,7 +298,7 @@ PAIR = {"type": "resource-affinity", "resources": ["vm:x", "vm:y"], "affinity": 
         ({**NODE_RULE, "nodes": {"N1": 0}}, "bad node name 'N1'"),
         ({**NODE_RULE, "nodes": {"n1": -1}}, "the priority of n1 must be at least 0"),
         ({**NODE_RULE, "nodes": {"n1": "high"}}, "Expected `int`, got `str`"),
-        ({**NODE_RULE, "resources": []}, "a rule needs resources"),
+        ({**NODE_RULE, "resources": []}, "a rule needs services"),
         ({**PAIR, "resources": ["vm:x", "vm:x"]}, "vm:x is named twice"),
         ({**PAIR, "resources": ["x"]}, "bad service id 'x'"),
         ({**PAIR, "strict": False}, "a positive rule is always strict"),

@@ -102,7 +102,7 @@ class _UnownedFilter(NodeFilter):
 class _RuleFilter(NodeFilter):
     """A filter that enforces one kind of rule."""
 
-    advice = "see `hacore rules`"
+    advice = "see `hacore export`"
     evicts = True
     depends_on_all_services = False
 
@@ -203,7 +203,7 @@ class _LackFilter(NodeFilter):
 class _StartOrderFilter(NodeFilter):
     """Rejects all nodes while a strict start order would keep a service down that the move would stop."""
 
-    advice = "start that first, or see `hacore rules`"
+    advice = "start that first, or see `hacore export`"
 
     def explain(self, placement: Placement, sid: str, node: str) -> str:
         running = filter(placement.is_running, placement.add_dependents(placement.rules.companions(sid)))

@@ -1,0 +1,264 @@
+"""Translates services and rules between the stored format and the words of the cluster file and of the options.
+
+stored                                            in the file
+config.command, config.stop_timeout_s = 30        command, stop_timeout = "30s"
+config.db.agent, member_health.db.interval_s      db.agent, db.health.interval
+state = "disabled" or "ignored"                   state = "stopped" or "unmanaged"
+the rule with the id proc:app/requires            requires, in the table of proc:app
+type, resources, nodes, affinity, restart         services, prefer, avoid, together, apart, requires
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+
+import msgspec
+
+from hacore.admin.api.time_units import format_duration, parse_duration
+from hacore.core.documents.checks import Check
+from hacore.core.documents.rules import Rule
+from hacore.core.documents.schema import SERVICE_SETTINGS, dump
+from hacore.core.errors import InvalidInputError
+from hacore.core.protocol.requests import JSON
+
+STORED_STATES = {"started": "started", "stopped": "stopped", "unmanaged": "ignored"}
+"""The states that an operator can request, and how each is stored."""
+_SHOWN_STATES = {"disabled": "stopped", "ignored": "unmanaged"}
+OWN_RULES = {
+    "prefer": "Run on the first of these nodes that can take it, or else on any other.",
+    "only_on": "Run on the first of these nodes that can take it, and on no other.",
+    "avoid": "Run on these nodes only if no other one can take it.",
+    "never_on": "Never run on these nodes.",
+    "requires": "Start when these services run, and stop and restart with them.",
+    "after": "Start when these services run, or else after 5 minutes.",
+    "together": "Run on the same node as these services.",
+    "apart": "Run this service and these, each on a different node.",
+}
+"""The rules that can stand in the table of a service, and their meanings. The value of each is a list."""
+NODE_RULES = ("prefer", "only_on", "avoid", "never_on")
+"""Those that list nodes. The others list services."""
+_STRICT_RULES = {"only_on": "prefer", "never_on": "avoid"}
+RULE_KINDS = ("prefer", "avoid", "together", "apart", "after", "requires", "check")
+"""The table of a rule has exactly one of these keys."""
+COMMON_KEYS = ("node", *SERVICE_SETTINGS, "health", "holds", *OWN_RULES)
+"""The keys of a service that do not belong to its type."""
+
+# ------------------------------------------------------------------------------------------------------- durations
+
+
+def _list_durations(names: Collection[str]) -> list[str]:
+    return [name.removesuffix("_s") for name in names if name.endswith("_s")]
+
+
+CHECK_DURATIONS = _list_durations(Check.__struct_fields__)
+
+
+def list_type_durations(sid: str) -> list[str]:
+    """Return the keys of the service's type whose values are durations."""
+    from hacore.core.operations.driver import ServiceError
+    from hacore.services.registry import find_driver
+
+    names = ["stop_timeout_s"]
+    with suppress(ServiceError):  # the validation of the service reports an unknown type
+        names += (name for form in find_driver(sid).settings for name in form.__struct_fields__)
+    return _list_durations(names)
+
+
+def store_durations(table: Mapping[str, JSON], keys: Collection[str]) -> dict[str, JSON]:
+    """Return the table with seconds in ``KEY_s`` in place of each of these keys. Raises InvalidInputError."""
+    stored = {}
+    for key, value in table.items():
+        if key in keys:
+            stored[f"{key}_s"] = None if value is None else parse_duration(value)
+        else:
+            stored[key] = value
+    return stored
+
+
+def _show_durations(table: JSON, keys: Collection[str]) -> JSON:
+    """Undo :func:`store_durations`. An invalid value stays as it is."""
+    if not isinstance(table, dict):
+        return table
+    shown = {}
+    for name, value in table.items():
+        if name.endswith("_s") and name.removesuffix("_s") in keys and isinstance(value, int | float):
+            shown[name.removesuffix("_s")] = format_duration(value)
+        else:
+            shown[name] = value
+    return shown
+
+
+# -------------------------------------------------------------------------------------------------------- services
+
+
+def list_member_keys(sid: str, table: Mapping[str, JSON]) -> dict[str, str]:
+    """Return the members of a group by the key of their settings: the name, or the whole id if the name is taken."""
+    members = table.get("members")
+    if not sid.startswith("group:") or not isinstance(members, list):
+        return {}
+    names = {str(member): str(member).partition(":")[2] for member in members}
+    return {member if name in COMMON_KEYS else name: member for member, name in names.items()}
+
+
+def drop_empty_tables(table: Mapping[str, JSON]) -> dict[str, JSON]:
+    """Return the settings of a type without empty tables, which have no effect."""
+    inner = {key: drop_empty_tables(value) if isinstance(value, dict) else value for key, value in table.items()}
+    return {key: value for key, value in inner.items() if value != {}}
+
+
+def show_service(sid: str, stored: Mapping[str, JSON]) -> dict[str, JSON]:
+    """Return the table of a service, without its rules."""
+    config = stored.get("config", {})
+    if members := list_member_keys(sid, config):
+        table = {"members": config["members"]}
+        for key, member in members.items():
+            name = member.partition(":")[2]
+            table[key] = _show_part(member, config.get(name, {}), stored.get("member_health", {}).get(name, {}))
+    else:
+        table = _show_part(sid, config, {})
+        # A plug-in may have a setting with the name of a common key. That one stands below the service's id.
+        table[sid] = {key: table.pop(key) for key in COMMON_KEYS if key in table}
+    common = {key: stored[key] for key in COMMON_KEYS if key in stored}
+    if "state" in common:
+        common["state"] = _SHOWN_STATES.get(common["state"], common["state"])
+    return drop_empty_tables({**table, **common, "health": _show_durations(stored.get("health", {}), CHECK_DURATIONS)})
+
+
+def _show_part(sid: str, config: JSON, check: JSON) -> JSON:
+    table = _show_durations(config, list_type_durations(sid))
+    return {**table, "health": _show_durations(check, CHECK_DURATIONS)} if check else table
+
+
+def store_service(sid: str, table: Mapping[str, JSON]) -> dict[str, JSON]:
+    """Undo :func:`show_service` for a table whose keys and values were checked."""
+    stored = {key: value for key, value in table.items() if key in COMMON_KEYS and key not in OWN_RULES}
+    config = {key: value for key, value in table.items() if key not in COMMON_KEYS}
+    config |= config.pop(sid, {})
+    checks = {}
+    for key, member in list_member_keys(sid, table).items():
+        name, settings = member.partition(":")[2], dict(config.pop(key, {}))
+        if check := settings.pop("health", {}):
+            checks[name] = store_durations(check, CHECK_DURATIONS)
+        if settings:
+            config[name] = store_durations(settings, list_type_durations(member))
+    return stored | {
+        "state": STORED_STATES[table.get("state", "started")],
+        "config": config if sid.startswith("group:") else store_durations(config, list_type_durations(sid)),
+        "health": store_durations(table.get("health", {}), CHECK_DURATIONS),
+        "member_health": checks,
+    }
+
+
+# ----------------------------------------------------------------------------------------------------------- rules
+
+
+def _rank(nodes: list[str]) -> dict[str, int]:
+    """Return the priorities of nodes, of which the first is preferred."""
+    return {node: len(nodes) - position for position, node in enumerate(nodes, 1)}
+
+
+def show_rule(stored: Mapping[str, JSON]) -> dict[str, JSON]:
+    """Return the table of a rule."""
+    table, is_strict = {"services": stored["resources"]}, stored.get("strict", False)
+    match stored["type"]:
+        case "node-affinity":
+            order = sorted(stored["nodes"], key=stored["nodes"].get, reverse=True)
+            table |= {"prefer": order if _rank(order) == stored["nodes"] else stored["nodes"], "strict": is_strict}
+        case "node-avoidance":
+            table |= {"avoid": stored["nodes"], "strict": is_strict}
+        case "resource-affinity":
+            kind = "together" if stored["affinity"] == "positive" else "apart"
+            table |= {kind: True, "if_possible": not stored.get("strict", True)}
+        case "node-check":
+            table["check"] = _show_durations(stored["check"], CHECK_DURATIONS)
+        case _:
+            table |= {"requires": stored["after"]} if stored.get("restart") else {"after": stored["after"]}
+            table["strict"] = is_strict and "after" in table
+            if "timeout_s" in stored and not table["strict"]:
+                table["timeout"] = format_duration(stored["timeout_s"])
+    table |= {key: stored.get(key) for key in ("disable", "comment")}
+    return {key: value for key, value in table.items() if value}
+
+
+def store_rule(table: Mapping[str, JSON]) -> Rule:
+    """Undo :func:`show_rule` for a table whose values have the right types. Raises InvalidInputError."""
+    kind = _find_kind(table)
+    value, stored = table[kind], {key: table[key] for key in ("strict", "disable", "comment") if key in table}
+    match kind:
+        case "prefer":
+            stored |= {"type": "node-affinity", "nodes": value if isinstance(value, dict) else _rank(value)}
+        case "avoid":
+            stored |= {"type": "node-avoidance", "nodes": value}
+        case "together" | "apart":
+            affinity = "positive" if kind == "together" else "negative"
+            stored |= {"type": "resource-affinity", "affinity": affinity, "strict": not table.get("if_possible")}
+        case "check":
+            stored |= {"type": "node-check", "check": store_durations(value, CHECK_DURATIONS)}
+        case _:
+            stored |= {"type": "start-order", "after": value, "restart": kind == "requires"}
+    if table.get("timeout") is not None:
+        stored["timeout_s"] = parse_duration(table["timeout"])
+    try:
+        rule: Rule = msgspec.convert({**stored, "resources": table["services"]}, Rule)
+    except msgspec.ValidationError as problem:
+        raise InvalidInputError(str(problem).partition(" - at `$")[0]) from None
+    return rule
+
+
+def _find_kind(table: Mapping[str, JSON]) -> str:
+    """Return which of RULE_KINDS a rule has. Raises InvalidInputError if its keys contradict each other."""
+    kinds = [kind for kind in RULE_KINDS if table.get(kind)]
+    if len(kinds) != 1:
+        raise InvalidInputError(f"a rule needs exactly one of {', '.join(RULE_KINDS)}")
+    (kind,) = kinds
+    if table.get("if_possible") and kind != "apart":
+        raise InvalidInputError("only apart can be limited to if possible")
+    if table.get("strict") and kind in {"together", "apart", "check"}:
+        raise InvalidInputError("strict applies only to prefer, avoid and after")
+    has_timeout = kind == "requires" or (kind == "after" and not table.get("strict"))
+    if table.get("timeout") is not None and not has_timeout:
+        raise InvalidInputError("timeout applies only to requires, and to after without strict")
+    return kind
+
+
+def name_own_rule(sid: str, key: str) -> str:
+    """Return the id of the rule that a key of a service stands for."""
+    return f"{sid}/{key}"
+
+
+def store_own_rule(sid: str, key: str, names: list[str]) -> Rule:
+    """Return the rule that a key of a service stands for. Raises InvalidInputError."""
+    if key in {"together", "apart"}:
+        return store_rule({"services": [sid, *names], key: True})
+    return store_rule({"services": [sid], _STRICT_RULES.get(key, key): names, "strict": key in _STRICT_RULES})
+
+
+def show_own_rules(sid: str, rules: Mapping[str, Rule]) -> dict[str, list[str]]:
+    """Return the keys for the rules of a service. A rule with further details needs a table of its own."""
+    shown = {}
+    for key in OWN_RULES:
+        if rule := rules.get(name_own_rule(sid, key)):
+            names = show_rule(dump(rule)).get(_STRICT_RULES.get(key, key))
+            names = rule.resources[1:] if names is True else names
+            with suppress(InvalidInputError):
+                if isinstance(names, list) and store_own_rule(sid, key, names) == rule:
+                    shown[key] = names
+    return shown
+
+
+def change_own_rules(rules: Mapping[str, Rule], sid: str, changes: Mapping[str, JSON]) -> dict[str, Rule]:
+    """Return the rules with the keys of OWN_RULES that ``changes`` has. An empty list removes a rule."""
+    changed = dict(rules)
+    for key in OWN_RULES:
+        if changes.get(key):
+            changed[name_own_rule(sid, key)] = store_own_rule(sid, key, changes[key])
+        elif key in changes:
+            changed.pop(name_own_rule(sid, key), None)
+    return changed
+
+
+def drop_own_rules(rules: Mapping[str, Rule], sids: Collection[str]) -> dict[str, Rule]:
+    """Return the rules without those that stand in the tables of these services."""
+    own = {name_own_rule(sid, key) for sid in sids for key in show_own_rules(sid, rules)}
+    return {id_: rule for id_, rule in rules.items() if id_ not in own}
