@@ -13,6 +13,7 @@ from typing import Any
 import click
 import msgspec
 
+from hacore.admin.api.file_words import STATE_MEANINGS
 from hacore.admin.api.metrics import METRICS
 from hacore.admin.api.settings import PRESET, SETTINGS, TIMING, find_preset, format_default, is_duration
 from hacore.admin.api.time_units import format_duration
@@ -133,10 +134,12 @@ def _describe_values(kind: type, setting: Setting) -> str:
 
 def _settings_page() -> Iterator[str]:
     yield from ("## Services", "")
-    yield "These are the keys of a service in the cluster file, and the arguments of `add` and `change` in the API."
+    yield "These are the keys of a service in the cluster file, besides its [rules](../howto/cluster-file.md#rules)."
     yield "`hacore add` and `hacore set` have an option for each: `max_restart` is `--max-restart`."
     yield ""
-    yield from _declared_table(SERVICE_SETTINGS)
+    state = SERVICE_SETTINGS["state"]
+    state = state._replace(setting=Setting(state.setting.help, choices=STATE_MEANINGS))
+    yield from _declared_table(SERVICE_SETTINGS | {"state": state})
     yield from ("", "## Cluster", "")
     yield "`hacore cluster set` changes these settings. In the cluster file, they are in the table `settings`."
     yield ""

@@ -22,6 +22,11 @@ from hacore.core.documents.schema import SERVICE_SETTINGS, dump
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.requests import JSON
 
+STATE_MEANINGS = {
+    "started": "runs, and is started on another node if its node fails",
+    "stopped": "does not run",
+    "unmanaged": "is neither monitored, started, stopped nor recovered",
+}
 STORED_STATES = {"started": "started", "stopped": "stopped", "unmanaged": "ignored"}
 """The states that an operator can request, and how each is stored."""
 _SHOWN_STATES = {"disabled": "stopped", "ignored": "unmanaged"}
@@ -70,7 +75,7 @@ def store_durations(table: Mapping[str, JSON], keys: Collection[str]) -> dict[st
     stored = {}
     for key, value in table.items():
         if key in keys:
-            stored[f"{key}_s"] = None if value is None else parse_duration(value)
+            stored[f"{key}_s"] = None if value is None else round(parse_duration(value), 6)
         else:
             stored[key] = value
     return stored
@@ -127,7 +132,7 @@ def show_service(sid: str, stored: Mapping[str, JSON]) -> dict[str, JSON]:
 
 def _show_part(sid: str, config: JSON, check: JSON) -> JSON:
     table = _show_durations(config, list_type_durations(sid))
-    return {**table, "health": _show_durations(check, CHECK_DURATIONS)} if check else table
+    return {**table, "health": _show_durations(check, CHECK_DURATIONS)} if check and isinstance(table, dict) else table
 
 
 def store_service(sid: str, table: Mapping[str, JSON]) -> dict[str, JSON]:

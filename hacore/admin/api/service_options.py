@@ -53,7 +53,8 @@ def apply_options(sid: str, resource: Resource, options: ServiceOptions) -> Reso
     for key, value in convert_argument("settings", options.get("settings", {}), dict[str, JSON]).items():
         *tables, name = _split_key(key, sections)
         part = sections.get(".".join(tables)) if tables else sid
-        for stored, item in store_durations({name: value}, list_type_durations(part) if part else ()).items():
+        durations = list_type_durations(part) if part else []
+        for stored, item in store_durations({name: value}, durations).items():
             _set_path(config, [*tables, stored], item)
     for key, path in convert_argument("secrets", options.get("secrets", {}), dict[str, str]).items():
         if not re.fullmatch(r"([^.]+\.)?(environment|parameters)\.[^.]+", key) or not path.startswith("/"):

@@ -13,7 +13,7 @@ from typing import Any, Literal
 import click
 import msgspec
 
-from hacore.admin.api.file_words import NODE_RULES, OWN_RULES, STORED_STATES
+from hacore.admin.api.file_words import NODE_RULES, OWN_RULES, STATE_MEANINGS, STORED_STATES
 from hacore.admin.api.service_edits import REMOVE_MARGIN_S
 from hacore.admin.cli.api_calls import open_cluster, wait_option
 from hacore.admin.cli.completion import complete_node, complete_service, service_argument
@@ -133,12 +133,7 @@ def given(options: dict[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in options.items() if value is not None}
 
 
-STATES_HELP = """
-\b
-  started    runs, and is started on another node if its node fails
-  stopped    does not run
-  unmanaged  is neither monitored, started, stopped nor recovered
-"""
+STATES_HELP = "\n\b\n" + "".join(f"  {state:10} {meaning}\n" for state, meaning in STATE_MEANINGS.items())
 
 ADD_HELP = f"""Put a service under management.
 
