@@ -54,6 +54,8 @@ MAX_ATTEMPTS = 100
 """How often a write is tried. A conflict means that another writer succeeded."""
 MAX_DIFFERENCES = 20
 """How many values of one change are recorded."""
+WHOLE_RULE, MAX_RULE_LENGTH = "old and new", 2000
+"""A rule is recorded as a whole in this field, because its keys in the cluster file depend on several stored values."""
 BOOKKEEPING_FIELDS = frozenset({"version", "added_versions", "searched_version"})
 """The fields of a service that commands write for the daemons."""
 
@@ -221,6 +223,8 @@ def _describe_part(base: Entry, key: str, name: str, old: JSON, new: JSON) -> It
     old, new = _add_defaults(Resource, old, new) if key == RESOURCES else (old, new)
     old, new = _without_bookkeeping(old), _without_bookkeeping(new)
     if differences := _list_differences(old, new, mask_secrets(old), mask_secrets(new)):
+        if key == RULES and len(both := json.dumps([mask_secrets(old), mask_secrets(new)])) <= MAX_RULE_LENGTH:
+            differences = {WHOLE_RULE: both}
         services = [name] if key == RESOURCES else _get_field(new or old, "resources")
         yield replace(
             base,
