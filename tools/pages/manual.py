@@ -7,8 +7,8 @@ import click
 from hacore import __version__
 from hacore.admin.cli import main
 
-WIDTH = 120
-"""That of the examples in the help."""
+WIDTH = 78
+"""That of the help in a terminal of 80 columns."""
 
 BEGINNING = rf""".TH HACORE 1 "" "hacore {__version__}"
 .SH NAME

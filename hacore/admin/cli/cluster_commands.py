@@ -1,4 +1,4 @@
-"""The commands that act on the whole cluster, such as ``settings``, ``shutdown`` and ``fencing``."""
+"""The commands that act on the whole cluster, such as ``cluster shutdown``, and those for fencing."""
 
 from __future__ import annotations
 
@@ -109,7 +109,7 @@ EXIT_INCOMPLETE = 3
 def shutdown(ctx: click.Context, timeout_s: float, cancel: bool) -> None:
     """Stop all services of the cluster in the reverse of their start order, and wait for that.
 
-    No machine is switched off. A disarmed cluster is armed first. The shutdown ends when hacore starts on any node, as
+    No machine is switched off. A paused cluster is resumed first. The shutdown ends when hacore starts on any node, as
     after a boot, or with --cancel. Then the services start again on their nodes, unless they were stopped before.
 
     \b
@@ -126,7 +126,7 @@ def shutdown(ctx: click.Context, timeout_s: float, cancel: bool) -> None:
         operation = request(timeout_s=timeout_s)
         operation.wait(max(0.0, timeout_s - round(now_s() - began_s)))
     except (OperationFailedError, WaitTimeoutError) as problem:
-        click.echo(f"hacore: {problem}", err=True)
+        print_paragraph(f"hacore: {problem}", err=True)
         ctx.exit(EXIT_INCOMPLETE)
 
 

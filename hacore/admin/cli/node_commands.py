@@ -18,6 +18,10 @@ from hacore.linux.own_process import list_passed_sockets
 DAEMON_HELP = """Run one of hacore's own processes. The systemd units do this.
 
 \b
+Example:
+  hacore daemon node --check
+
+\b
   node      the watchdog multiplexer, CRM and LRM of the node NAME, which
             defaults to the node in DIR/hacore.toml
   relay     reads the store for the group hacore and the servers, so that
@@ -92,25 +96,27 @@ def _run_relay(directory: Path) -> None:
     run_relay(directory, socket.socket(fileno=passed[0]))
 
 
-NOTIFY_HELP = """Send notifications about cluster events. To enable them, set `notify` in DIR/hacore.toml:
+NOTIFY_HELP = """Send notifications about the cluster's events, by mail, chat or webhook.
+
+\b
+Examples:
+  hacore cluster notify --test      send a test message
+  hacore cluster notify < events    send events given as JSON lines
+
+To have hacore send them, add this line to DIR/hacore.toml:
 
 \b
   notify = "hacore -C /etc/hacore cluster notify"
 
-List recipients in DIR/notify.urls, one Apprise URL per line (https://appriseit.com): mail, webhooks and over a hundred
-services. The file may contain passwords: chmod 600.
+List recipients in DIR/notify.urls, one Apprise URL per line (https://appriseit.com). The file may contain passwords:
+chmod 600.
 
 \b
-  mailtos://ha:secret@example.org?smtp=mail.example.org&from=ha@example.org&to=ops@example.org
+  mailtos://ha:secret@example.org?smtp=mail.example.org&to=ops@example.org
   jsons://example.org/hook
 
 By default, only events that may need action are sent, and a follow-up when they are resolved; --all sends every event.
 Needs the extra `notify`.
-
-\b
-Examples:
-  hacore -C /etc/hacore cluster notify --test      send a test message
-  hacore -C /etc/hacore cluster notify < events    send events given as JSON lines
 """
 
 
@@ -131,28 +137,27 @@ def notify(directory: Path, *, everything: bool, test: bool) -> None:
 
 ACCEPT_HELP = """Make the outdated replica of NAME on NODE the only current one. The writes it has missed are lost.
 
+\b
+Example:
+  hacore node accept-loss drbd:r0 node2
+
 A replica that may have missed a confirmed write is outdated, and its node does not start the service. The replica
 becomes current again by itself, once it is resynchronised.
 
 Use this only if the current replica is lost for good, or the record is damaged. The service then starts on NODE, unless
 the device refuses its disk: see docs/howto/postgresql-drbd.md. If the other node returns after all, its replica stays
 outdated until you discard its data, and it is resynchronised.
-
-\b
-Example:
-  hacore node accept-loss drbd:r0 node2
 """
 
 
 CLAIM_HELP = """Record this node's replica of NAME as the only current one. The device runs this when it loses its peer.
 
-While the store does not answer, or the record is damaged, this command waits. It needs no running daemons.
-
 \b
 Example:
   hacore node claim drbd:r0
 
-\b
+While the store does not answer, or the record is damaged, this command waits. It needs no running daemons.
+
 Exit codes: 0 this node may write alone; 1 its replica is outdated, or another node needs the data; 2 usage error.
 """
 
@@ -163,10 +168,11 @@ Exit codes: 0 this node may write alone; 1 its replica is outdated, or another n
 @yes_option
 def accept_loss(name: str, node: str, yes: bool) -> None:
     from hacore.admin.cli.api_calls import open_cluster
+    from hacore.admin.cli.output import confirm
 
     cluster = open_cluster()
     if not yes:
-        click.confirm(f"All writes to {name} that {node} has missed will be lost. Continue?", abort=True)
+        confirm(f"All writes to {name} that {node} has missed will be lost. Continue?")
     cluster.accept_loss(name, node)
     click.echo(f"{node} has the only current replica of {name}")
 

@@ -7,6 +7,7 @@ from pathlib import Path
 import click
 
 from hacore.admin.cli.options import EXISTING_FILE, FILE, needs_extra, yes_option
+from hacore.admin.cli.output import confirm, print_paragraph
 from hacore.admin.cli.setup_commands import parse_nodes, print_setup, print_step
 
 RETURN_WARNING = (
@@ -19,6 +20,12 @@ PAIR_RETURN_WARNING = (
     "with its old data."
 )
 RECOVER_HELP = """Continue with this machine alone, after the majority of etcd's members is lost for good.
+
+\b
+Examples:
+  hacore cluster recover
+  hacore cluster recover --address 10.1.0.1    if all machines have new
+                                               addresses, and this is its own
 
 You confirm that all other machines are off. If one of them is running but cut off, services run twice and may corrupt
 data. The command is refused while one answers, or its fence device reports on. It can be repeated after an
@@ -35,11 +42,6 @@ accept-loss`. Neither applies to a machine of a pair that has been running since
 If several machines have survived, the refusal names the one with the newest data.
 
 Afterwards, run `hacore node join LOGIN --replace` on new machines. See docs/howto/lost-majority.md.
-
-\b
-Examples:
-  hacore cluster recover
-  hacore cluster recover --address 10.1.0.1     all machines have new addresses, and this is one of this machine's
 """
 
 
@@ -51,25 +53,25 @@ def recover(directory: Path, address: str, yes: bool) -> None:
     with needs_extra("tls"):
         from hacore.admin.api.setup.recover import recover_store
     if not yes:
-        click.echo(f"If another machine is running, services will run twice. {RETURN_WARNING}")
-        click.confirm("Are all others off?", abort=True)
+        print_paragraph(f"If another machine is running, services will run twice. {RETURN_WARNING}")
+        confirm("Are all others off?")
     setup = recover_store(directory, print_step, address=address)
     print_setup(setup, "run `hacore node join LOGIN --replace` on a new one")
-    click.echo(PAIR_RETURN_WARNING if setup.is_pair else RETURN_WARNING)
+    print_paragraph(PAIR_RETURN_WARNING if setup.is_pair else RETURN_WARNING)
 
 
 BACKUP_HELP = """Save nodes, services, rules, settings and fence devices in FILE, while services keep running.
 
+\b
+Example:
+  hacore cluster backup /var/backups/cluster.hacore
+
 FILE also has the secrets that are in use and below DIR, so keep it secret. It has neither the software nor the data of
 your services. An existing file is replaced only if it is a backup.
-
-\b
-Examples:
-  hacore cluster backup /var/backups/cluster.hacore
 """
 
 
-@click.command(help=BACKUP_HELP, short_help="Save what is needed to rebuild the cluster.")
+@click.command(help=BACKUP_HELP)
 @click.argument("file", type=FILE)
 @click.pass_obj
 def backup(directory: Path, file: Path) -> None:
@@ -79,10 +81,17 @@ def backup(directory: Path, file: Path) -> None:
     for path in saved.missing_files:
         print_step(f"warning: the backup lacks {path}; save that file yourself, or keep it below {directory}")
     text = f"wrote {file} (nodes: {len(saved.nodes)}, services: {len(saved.services)}); keep a copy outside the cluster"
-    click.echo(text)
+    print_paragraph(text)
 
 
 RESTORE_HELP = """Create a new cluster from the backup FILE, with this empty machine as its first node.
+
+\b
+Examples:
+  hacore cluster restore cluster.hacore --check
+  hacore cluster restore cluster.hacore
+  hacore cluster restore cluster.hacore --node alpha=10.1.0.1 \\
+      --node beta=10.1.0.2 --node gamma=10.1.0.3
 
 Then run `hacore node join` on the other machines. Each service starts when its node has joined.
 
@@ -94,16 +103,10 @@ The new nodes keep contacting the nodes in the backup. One that they reach runs 
 is running. So keep a trial away from the real cluster. A majority of old machines that boots while cut off from the new
 nodes runs all services a second time. So does a cluster that was restored from this file earlier. Machines
 that have joined or have replaced the document peers/key since the backup count as cut off: keep them off.
-
-\b
-Examples:
-  hacore cluster restore cluster.hacore --check
-  hacore cluster restore cluster.hacore
-  hacore cluster restore cluster.hacore --node alpha=10.1.0.1 --node beta=10.1.0.2 --node gamma=10.1.0.3
 """
 
 
-@click.command(help=RESTORE_HELP, short_help="Rebuild the cluster from a backup, on empty machines.")
+@click.command(help=RESTORE_HELP)
 @click.argument("file", type=EXISTING_FILE)
 @click.option(
     "--node", "nodes", multiple=True, callback=parse_nodes, metavar="NAME=ADDRESS", help="A new address; repeatable."
@@ -119,13 +122,14 @@ def restore(directory: Path, *, file: Path, nodes: list[tuple[str, str]], check:
     saved = read_backup(file)
     text = f"{file} was made on {saved.made_at:%Y-%m-%d %H:%M} UTC, and has the nodes {', '.join(saved.nodes)}"
     if check:
-        click.echo(f"{text}\nafter a restore, root runs or installs these:")
+        print_paragraph(text)
+        click.echo("after a restore, root runs or installs these:")
         for line in saved.list_commands() or ["nothing"]:
             click.echo(f"  {line}")
         return
     print_step(text)
     if not yes:
-        click.echo(f"If an old machine is running, services will run twice. {RETURN_WARNING}")
-        click.confirm("Are all off?", abort=True)
+        print_paragraph(f"If an old machine is running, services will run twice. {RETURN_WARNING}")
+        confirm("Are all off?")
     print_setup(restore_backup(directory, saved, dict(nodes), print_step))
-    click.echo(RETURN_WARNING)
+    print_paragraph(RETURN_WARNING)
