@@ -183,6 +183,16 @@ class LazyGroup(click.Group):
         command.name, command.short_help, command.hidden = cmd_name, summary, not summary
         return command
 
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        words = ctx.meta.setdefault("words", args)  # the whole command line, which the outermost group has set
+        if args[0] not in self._known and not ctx.resilient_parsing:
+            from hacore.admin.cli.suggestions import suggest_command
+
+            raise CliUsageError(f"No such command '{args[0]}'; {suggest_command(ctx, words)}", ctx)
+        return super().resolve_command(ctx, args)
+
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """List the commands. The options are left out, because the usage line and the text already explain them."""
         width = max(map(len, self._known))
@@ -194,16 +204,6 @@ class LazyGroup(click.Group):
 class MainGroup(LazyGroup):
     """Suggests what to type instead of a wrong command line, and shows an error for operators in one line."""
 
-    def resolve_command(
-        self, ctx: click.Context, args: list[str]
-    ) -> tuple[str | None, click.Command | None, list[str]]:
-        ctx.meta["words"] = args
-        if args[0] not in self._known and not ctx.resilient_parsing:
-            from hacore.admin.cli.suggestions import suggest_command
-
-            ctx.fail(f"No such command '{args[0]}'; {suggest_command(ctx, args)}")
-        return super().resolve_command(ctx, args)
-
     def invoke(self, ctx: click.Context) -> Any:
         try:
             return super().invoke(ctx)
@@ -214,7 +214,8 @@ class MainGroup(LazyGroup):
                 error if isinstance(error, click.UsageError) else click.UsageError(str(error), ctx.meta.get("command"))
             )
             failed = problem.ctx
-            if failed is None or failed is ctx or problem.message.startswith("Usage:"):  # advice or help is included
+            has_advice = isinstance(problem, CliUsageError) or problem.message.startswith("Usage:")
+            if failed is None or failed is ctx or has_advice:
                 raise problem from None
             advice = suggest_usage(problem, failed, ctx.meta["words"])
             raise CliUsageError(f"{problem.format_message()}\n\n{advice}".strip(), failed) from None
@@ -250,7 +251,8 @@ def _print_completion(ctx: click.Context, _: click.Parameter, shell: str | None)
         ctx.exit()
 
 
-node = LazyGroup("node", NODE_SECTIONS, help="Change one machine of the cluster. `hacore status` lists the nodes.")
+NODE_HELP = "Change one machine. `hacore status` lists the nodes; systemd runs `hacore daemon node` on each."
+node = LazyGroup("node", NODE_SECTIONS, help=NODE_HELP)
 cluster = LazyGroup("cluster", CLUSTER_SECTIONS, help="Act on the whole cluster. `hacore export` shows its settings.")
 
 
@@ -273,6 +275,7 @@ cluster = LazyGroup("cluster", CLUSTER_SECTIONS, help="Act on the whole cluster.
 )
 @click.option(
     "--completion",
+    "shell",
     type=click.Choice(("bash", "zsh", "fish")),
     is_eager=True,
     expose_value=False,

@@ -1,4 +1,4 @@
-"""Suggests what to type instead of a wrong command line, above all to users of Pacemaker and Proxmox VE HA.
+"""Suggests what to type instead of a wrong command line, above all to users of Pacemaker, Proxmox VE HA or 0.2.0.
 
 A suggestion is only printed, never run: similar commands of other tools differ in their effects.
 """
@@ -18,11 +18,10 @@ _ADVICE: dict[str, dict[str, str]] = {
     name: {key: advice for keys, advice in table.items() for key in keys.split(", ")}
     for name, table in tomllib.loads(Path(__file__).with_suffix(".toml").read_text()).items()
 }
-EQUIVALENTS, OTHER_MEANINGS = _ADVICE["equivalents"], _ADVICE["other_meanings"]
-FOREIGN_OPTIONS, FOREIGN_SETTINGS = _ADVICE["foreign_options"], _ADVICE["foreign_settings"]
+EQUIVALENTS, OPTIONS, FOREIGN_SETTINGS = _ADVICE["equivalents"], _ADVICE["options"], _ADVICE["foreign_settings"]
 
 PREFIXES = frozenset(
-    {"pcs", "crm", "ha-manager", "crm-command", "pvecm", "resource", "service", "cluster", "configure"}
+    {"pcs", "crm", "ha-manager", "crm-command", "pvecm", "resource", "service", "cluster", "node", "configure"}
 )
 """Words that other tools put before a command."""
 
@@ -38,33 +37,30 @@ def find_equivalent(words: Sequence[str]) -> str:
 
 
 def suggest_command(ctx: click.Context, words: Sequence[str]) -> str:
-    """Return the advice for a command line whose first word is no command. ``ctx``: that of `hacore` itself."""
+    """Return the advice for a command line with a word that is no command of the group of ``ctx``."""
     if advice := find_equivalent(words):
         return advice
     if words[0] in PREFIXES:
         return suggest_command(ctx, words[1:] or ["status"])
-    assert isinstance(ctx.command, click.Group)
+    root = ctx.find_root()
+    assert isinstance(root.command, click.Group)
     known = {phrase: advice for phrase, advice in EQUIVALENTS.items() if " " not in phrase}
-    for group_name in GROUPS:
-        group = ctx.command.get_command(ctx, group_name)
+    own_group = ctx.command.name if ctx.parent else ""
+    for name in (*GROUPS, "", own_group):  # of several commands with one name, the last one is suggested
+        group = root.command.get_command(root, name) if name else root.command
         assert isinstance(group, click.Group)
-        known |= {name: f"run `hacore {group_name} {name}`" for name in group.list_commands(ctx)}
-    known |= {name: f"run `hacore {name}`" for name in ctx.command.list_commands(ctx)}
+        prefix = f"hacore {name}".strip()
+        known |= {command: f"run `{prefix} {command}`" for command in group.list_commands(root)}
     similar = get_close_matches(words[0].lower(), known, n=1, cutoff=0.7)
-    return known[similar[0]] if similar else EQUIVALENTS["help"]
+    return known[similar[0]] if similar else f"run `{prefix} --help`"
 
 
 def suggest_usage(problem: click.UsageError, ctx: click.Context, words: Sequence[str]) -> str:
     """Return the advice for wrong arguments of an existing command; "" if there is none."""
-    advice = find_equivalent(words) or OTHER_MEANINGS.get(words[0], "")
-    if isinstance(problem, click.NoSuchOption) and problem.option_name == "-C":
-        advice = "-C comes first: `hacore -C DIR COMMAND`"
-    elif isinstance(problem, click.NoSuchOption) and problem.option_name == "--wait":
-        advice = "commands wait by default; see --timeout and --no-wait"
-    elif isinstance(problem, click.NoSuchOption) and problem.option_name == "--on":
-        advice = "write --prefer"
-    elif isinstance(problem, click.NoSuchOption) and words[0] in {"add", "set"}:
-        advice = FOREIGN_OPTIONS.get(problem.option_name.replace("_", "-"), advice)
+    advice = find_equivalent(words)
+    if isinstance(problem, click.NoSuchOption):
+        option = problem.option_name.replace("_", "-")
+        advice = OPTIONS.get(f"{ctx.command.name} {option}") or OPTIONS.get(option) or advice
     if advice:
         return f"Hint: {advice}"
     if isinstance(problem, click.MissingParameter) and isinstance(problem.param, click.Option):

@@ -7,8 +7,9 @@ import click
 import pytest
 
 from hacore.admin.cli import main
-from hacore.admin.cli.suggestions import EQUIVALENTS, FOREIGN_OPTIONS, FOREIGN_SETTINGS
+from hacore.admin.cli.suggestions import EQUIVALENTS, FOREIGN_SETTINGS, OPTIONS
 from tests.unit.cli.fake_cluster import FakeCluster
+from tests.unit.cli.test_command_line import list_commands
 
 ROOT = Path(__file__).parents[3]
 GUESSES = {
@@ -81,11 +82,57 @@ GUESSES = {
     "set proc:web --set meta.clone-max=2": "it has no clones",
     "status --full": "hacore status --json",
     "status -C here": "hacore -C DIR",
+    "create": "hacore cluster create",
+    "update node1": "hacore node update",
+    "resume node1": "`hacore node resume NODE`; after a pause, run `hacore cluster resume`",
+    "node status": "`hacore status`",
+    "node stop node1": "hacore node drain NODE",
+    "node unstandby node1": "hacore node resume NODE",
+    "node resuem node1": "`hacore node resume`",
+    "cluster resuem": "`hacore cluster resume`",
+    "cluster standby node1": "hacore node drain NODE",
+    "cluster setup": "hacore cluster create",
+    "cluster node remove node3": "hacore node remove NODE",
+    "node xyzzy": "`hacore node --help`",
+    "node join root@node1 --witness": "hacore node invite",
     "stauts": "`hacore status`",
     "stanbdy node1": "node drain NODE",
     "xyzzy": "hacore --help",
 }
 """A part of the answer, by command line."""
+
+
+FORMER_COMMANDS = {
+    "move": "migrate, relocate, plan migrate, plan relocate",
+    "why": "why fenced, why moved, why outage, why waiting",
+    "set": "plan service",
+    "add": "plan add",
+    "--completion": "completion bash",
+    "daemon": "relay, takeover, node --check",
+    "protocol trace": "trace check",
+    "protocol tables": "tables",
+    "node drain": "node-maintenance enable, plan node-maintenance",
+    "node resume": "node-maintenance disable",
+    "node device": "fencing, fencing add, fencing agents, fencing list, fencing remove, fencing test",
+    "node fence": "fencing off",
+    "node fence NODE --already-off": "fencing confirm",
+    "node add NODE --replace": "member replace",
+    "node watchdog": "watchdog status, watchdog test",
+    "cluster certificates": "init --tls",
+    "cluster create": "init --engine pmxcfs",
+    "cluster document": "document show, document set, document delete, plan documents",
+    "cluster repair": "document repair-store",
+    "cluster pause": "disarm",
+    "cluster resume": "arm",
+    "cluster set": "settings set",
+    "cluster rule": "rules add, plan rule",
+    **{f"node {it}": f"member {it}" for it in ("add", "invite", "remove")},
+    **{f"node {it}": f"replica {it}" for it in ("accept-loss", "claim")},
+    **{f"node {it}": it for it in ("join", "update")},
+    **{f"cluster {it}": it for it in ("timing", "shutdown", "metrics", "notify", "recover", "backup", "restore")},
+}
+"""The commands of 0.2.0 that are gone, by their successor."""
+GUESSES |= {old: f"`hacore {new}" for new, names in FORMER_COMMANDS.items() for old in names.split(", ")}
 
 
 @pytest.mark.parametrize("guess", GUESSES)
@@ -98,7 +145,7 @@ def test_wrong_guess_is_answered(populated_cluster: FakeCluster, guess: str) -> 
 
 
 def test_suggested_commands_options_and_pages_exist() -> None:
-    advice = " ".join((*EQUIVALENTS.values(), *FOREIGN_OPTIONS.values(), *FOREIGN_SETTINGS.values()))
+    advice = " ".join((*EQUIVALENTS.values(), *OPTIONS.values(), *FOREIGN_SETTINGS.values()))
     for line in re.findall(r"`hacore (.*?)`", advice):
         command: click.Command | None = main
         for word in line.split():
@@ -106,8 +153,8 @@ def test_suggested_commands_options_and_pages_exist() -> None:
             ctx = click.Context(command)
             if word.startswith("-"):
                 assert any(word in (*option.opts, *option.secondary_opts) for option in command.get_params(ctx)), line
-            elif isinstance(command, click.Group):
+            elif isinstance(command, click.Group) and word.islower():
                 command = command.get_command(ctx, word)
                 assert command is not None, line
     assert all((ROOT / page).exists() for page in re.findall(r"docs/\S+\.md", advice))
-    assert not EQUIVALENTS.keys() & {*main.list_commands(click.Context(main))}
+    assert not EQUIVALENTS.keys() & set(map(" ".join, list_commands(main))), "errors of that command would get the hint"
