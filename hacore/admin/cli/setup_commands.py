@@ -383,6 +383,8 @@ def create(
     else:
         print_membership(create_cluster(directory, [name for name, _ in nodes], timing))
     print_lines(format_timing_summary(directory))
+    if endpoints or engine:
+        print_paragraph("Now run `hacore node join` on each node, with the same --endpoint or --engine.")
 
 
 CERTIFICATES_HELP = """Renew the certificates of all nodes, or make the first ones for an etcd that you set up yourself.

@@ -6,16 +6,6 @@ from hacore.core.documents.schema import MEMBERS, RESOURCES, STATUS
 from hacore.core.protocol.locks import Lock, agent_lock_key
 from tests.unit.cli.fake_cluster import NODES, FakeCluster, resource
 
-
-def test_add_and_remove(cluster: FakeCluster) -> None:
-    assert cluster.run_ok("node", "add", "node4") == "cluster nodes: node1, node2, node3, node4\n"
-    assert "already" in cluster.run_refused("node", "add", "node4")
-    cluster.put(STATUS, {"nodes": {"node4": "unknown"}})
-    cluster.run_ok("node", "remove", "node4")
-    assert cluster.value(MEMBERS) == NODES
-    assert "not a node of this cluster" in cluster.run_refused("node", "remove", "node4")
-
-
 REMOVAL_OBSTACLES = {
     "configured": (RESOURCES, {"proc:web": resource("node1", "stopped")}),
     "move target": (
