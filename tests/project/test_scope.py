@@ -12,7 +12,7 @@ import click
 import pytest
 
 from hacore.admin.api.settings import SETTINGS
-from hacore.admin.cli import main
+from hacore.admin.cli import SECTIONS, main
 from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.schema import SERVICE_SETTINGS
 from hacore.core.operations import driver
@@ -63,6 +63,11 @@ def test_scope_changes_only_on_purpose(monkeypatch: pytest.MonkeyPatch) -> None:
         "methods of all drivers": len(list_driver_methods()),
         "trusted lines, rounded up to hundreds": ceil(trusted_base.count_lines(trusted).total() / 100) * 100,
     } == SCOPE
+
+
+def test_commands_stay_few() -> None:
+    assert len([name for title, section in SECTIONS.items() if title for name in section]) <= 24
+    assert len([command for command in list_commands(main) if not isinstance(command, click.Group)]) <= 60
 
 
 def test_settings_stay_few() -> None:
