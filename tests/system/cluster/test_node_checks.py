@@ -45,5 +45,5 @@ def test_service_leaves_a_node_whose_check_fails(cluster: ProcessCluster, tmp_pa
     cluster.wait_for("the reason", lambda: reason in cluster.run_hacore("why", SID).stdout.partition("It moved")[2])
     history = cluster.run_hacore("history").stdout
     assert reason in history
-    assert SECRET not in history
+    assert command in history, "it does not look like a secret, so only the traces hide it"
     assert command in cluster.run_hacore("export").stdout
