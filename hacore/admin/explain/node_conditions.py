@@ -19,6 +19,7 @@ from hacore.core.documents.node_reports import (
     describe_defects,
     describe_hang,
 )
+from hacore.core.documents.progress import describe_stall
 from hacore.core.documents.schema import PAIR_KEY, dump, format_memory, is_from_this_boot, settings_of
 from hacore.core.evidence.reset import explain_uncovered_crash
 from hacore.core.manager.node_lifecycle import advise_refused_machine
@@ -28,6 +29,7 @@ from hacore.core.protocol.tables.service_table import SERVICE
 
 _GUARDED_STATES = frozenset(row.state for row in SERVICE.rows if row.target == "fence") - {"fence", "stopped"}
 """The states in which a service may run, and is recovered when its node is fenced."""
+_STALL = "a part of hacore is stuck there"
 _EFFECTS_OF_STALLS = {"lrm": "monitor services or take any over", "crm": "manage the cluster"}
 
 
@@ -97,7 +99,10 @@ def _check_defects(view: ClusterView, name: str) -> Iterator[Condition]:
     hangs = HANGS_REPORT.read(view.snapshot, name)
     if has_services and (hangs or reason):
         remedies.append(view.advise_fencing(name, "to recover its services elsewhere now"))
-    if defect := describe_defects(view.snapshot, name):
+    defect = describe_defects(view.snapshot, name)
+    for daemon in _EFFECTS_OF_STALLS:
+        defect = defect.replace(describe_stall(daemon), _STALL)
+    if defect:
         problem, remedy = f"{name} cannot run services", "; ".join(["run `hacore doctor` there", *remedies])
         yield Condition(WarningCode.NODE_DEFECTIVE, name, problem, remedy, cause=defect, outlook=outlook)
     if not view.is_online(name):
@@ -109,7 +114,7 @@ def _check_defects(view: ClusterView, name: str) -> Iterator[Condition]:
     for daemon, effect in _EFFECTS_OF_STALLS.items():
         if not defect and view.is_stalled(name, daemon):
             problem, remedy = f"{name} cannot {effect}", "run `journalctl -u hacore` there"
-            yield Condition(WarningCode.NODE_DEFECTIVE, name, problem, remedy, cause="a part of hacore is stuck there")
+            yield Condition(WarningCode.NODE_DEFECTIVE, name, problem, remedy, cause=_STALL)
     yield from check_mounts(view.snapshot, name)
     if shortage := DISK_REPORT.read(view.snapshot, name):
         remedy = "run `df -h` and `hacore doctor` there"

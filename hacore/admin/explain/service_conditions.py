@@ -300,7 +300,7 @@ def _find_other_instance(sid: str, node: str, reports: Mapping[str, str]) -> Con
         [reporter for reporter, report in reports.items() if report == answer] for answer in ("running", "unknown", "")
     )
     if running:
-        cause = f"it already runs on {', '.join(running)}"
+        cause = f"{sid} already runs on {', '.join(running)}"
         remedy = f"stop it on {', '.join(running)}, or run `hacore remove {sid}` and add it with --node {running[0]}"
     elif failed:
         cause = f"it may run on {', '.join(failed)}, where the check failed"

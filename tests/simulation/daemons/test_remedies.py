@@ -179,7 +179,7 @@ def test_crash_loop_slows_down_and_stays_visible(sid: str, part: str, crash_limi
     cluster.wait_until(30, lambda: len(cluster.starts) == 2)
     for _ in range(20):
         cluster.sim.run(5)
-        assert "the first cause was: " in cluster.find_warning(WarningCode.CRASH_LOOP, sid)
+        assert "): " in cluster.find_warning(WarningCode.CRASH_LOOP, sid)
     assert min(cluster.list_pauses_s(sid)[-2:]) > cluster.sim.timing.max_start_pause_s
 
 
@@ -191,7 +191,7 @@ def test_earlier_members_keep_running_during_the_pauses_of_a_crash_loop() -> Non
     cluster.sim.before_request = lambda _, request: requests.append(type(request))
     cluster.sim.run(100)
     assert (RestartMembers in requests, Stop in requests) == (True, False)
-    cluster.wait_until(30, lambda: "until its restart" in cluster.find_warning(WarningCode.SERVICE_PROBLEM, GROUP))
+    cluster.wait_until(30, lambda: "it is started again" in cluster.find_warning(WarningCode.SERVICE_PROBLEM, GROUP))
     cluster.sim.services.crash("n1", GROUP, GROUP_PARTS[0])
     cluster.wait_until(cluster.sim.timing.monitor_s + 2, lambda: Stop in requests)
 

@@ -37,7 +37,7 @@ def test_failed_stop_has_a_reason() -> None:
     cluster.add_service(WEB, ServiceRecord("error", "n1", "1"), Resource("n1", "stopped"))
     cluster.lrms["n1"].problems[WEB] = Problem("no route", 1.0)
     text = check_goal(partial(reach_state, WEB, "stopped"), ClusterView(cluster.snapshot(), 0.0)).text
-    assert "is in error and not managed" in text
+    assert "could not be stopped, and may still run" in text
     assert text.endswith("on n1: no route")
 
 
