@@ -123,7 +123,7 @@ def _describe_evidence(sid: str, service: ServiceStatus, evidence: RunEvidence) 
 def _check_placement(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
     """Yield why no node takes the service, or starts it."""
     for wait in filter(None, (service.node_check, service.replica_wait)):
-        yield Condition(WarningCode.NO_SUITABLE_NODE, sid, f"{sid} has no suitable node", cause=wait)
+        yield Condition(WarningCode.NO_SUITABLE_NODE, sid, f"{sid} waits for a suitable node", cause=wait)
     if service.shortage:
         step = f"leave {service.node}" if service.state == "started" else "start"
         remedy = "to make room, run `hacore stop` or `hacore move` for another service"

@@ -162,8 +162,8 @@ def _judge_unstarted(view: ClusterView, sid: str, service: ServiceStatus) -> Ser
     if not is_wanted:
         return ServiceState.STOPPED
     is_blocked = service.state == "recovery" or sid in view.rejections or service.node in view.manager.awaited_nodes
-    is_held = is_blocked or view.manager.disarm or not view.is_online(service.node)
-    return ServiceState.WAITING if is_held or _has_reason_to_wait(view, sid) else ServiceState.STARTING
+    is_delayed = is_blocked or view.manager.disarm or not view.is_online(service.node)
+    return ServiceState.WAITING if is_delayed or _has_reason_to_wait(view, sid) else ServiceState.STARTING
 
 
 def _judge_active(view: ClusterView, sid: str, service: ServiceStatus) -> ServiceState:

@@ -12,6 +12,7 @@ from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.state_metrics import list_state_samples
 from hacore.admin.explain.why import explain
 from hacore.core.daemons.defects import LRM_START_S
+from hacore.core.documents.node_reports import describe_defects
 from hacore.core.documents.rules import StartOrder
 from hacore.core.documents.schema import SETTINGS
 from hacore.core.protocol.requests import STATE_DISK, CollectOutcomes, DescribeServices, Read, Spawn, Transact
@@ -219,8 +220,9 @@ def test_standby_without_an_lrm_gets_no_service() -> None:
     cluster = make_cluster(APP, DB)
     cluster.sim.pause(cluster.get_daemon("n3", "lrm"), 1000)
     cluster.wait_until(
-        EXPIRY_S + LRM_START_S + REACTION_S, lambda: WarningCode.NODE_DEFECTIVE in cluster.list_warnings("n3")
+        EXPIRY_S + LRM_START_S + REACTION_S, lambda: bool(describe_defects(cluster.sim.store.read(("",)), "n3"))
     )
+    assert WarningCode.NODE_DEFECTIVE in cluster.list_warnings("n3")
     assert Planner(cluster.checker.read_view().snapshot).node_down("n1").nodes[APP] == "n2"
 
 

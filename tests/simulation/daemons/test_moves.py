@@ -63,7 +63,7 @@ class MovingCluster(SimulatedCluster):
         return ClusterView(self.sim.store.read(("",)), self.sim.now, has_master=True)
 
     def describe_waits(self) -> str:
-        return "; ".join(it.problem for it in find_conditions(self.read_view()) if it.code.is_waited_for)
+        return "; ".join(it.reason for it in find_conditions(self.read_view()) if it.code.is_waited_for)
 
 
 # ---------------------------------------------------------------------------------------------------- cancellation

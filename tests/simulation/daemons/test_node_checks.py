@@ -71,7 +71,7 @@ def test_service_leaves_for_the_best_node_that_passes(fault: str) -> None:
     cluster.wait_for_node("n3")
     assert cluster.actions == ["stop n1", "start n3"]
     assert cluster.list_warnings("node_check_failing") == [
-        "the check gateway fails on n1: injected fault; see `hacore export`"
+        "the check gateway fails on n1: injected fault; fix what the check tests; `hacore export` shows it"
     ]
 
 
@@ -184,6 +184,7 @@ def test_cold_start_waits_for_the_first_node_that_passes(first: str) -> None:
     cluster.fail(*NODES)
     cluster.sim.run(60)
     assert cluster.list_warnings("no_suitable_node") == [
+        "ct:1 waits for a suitable node: "
         "ct:1 starts when a node passes its checks: the check gateway fails on n1: injected fault; see `hacore export`"
     ]
     assert cluster.operator.is_running(*SIDS[1:])
@@ -237,7 +238,7 @@ def test_requested_restart_waits_while_no_start_could_follow() -> None:
     cluster.sim.run(5)
     cluster.operator.configure(APP, Resource("n1", version=1, restart_version=1))
     cluster.assert_left_alone(10)
-    assert cluster.list_warnings("no_suitable_node")[0].startswith("ct:1 is restarted when n1 passes its checks")
+    assert "ct:1 is restarted when n1 passes its checks" in cluster.list_warnings("no_suitable_node")[0]
     cluster.repair(*NODES)
     cluster.wait_until(20, lambda: cluster.actions == ["stop n1", "start n1"])
 

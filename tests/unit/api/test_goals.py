@@ -38,7 +38,7 @@ def test_failed_stop_has_a_reason() -> None:
     cluster.lrms["n1"].problems[WEB] = Problem("no route", 1.0)
     text = check_goal(partial(reach_state, WEB, "stopped"), ClusterView(cluster.snapshot(), 0.0)).text
     assert "could not be stopped, and may still run" in text
-    assert text.endswith("on n1: no route")
+    assert "on n1: no route" in text
 
 
 @pytest.mark.parametrize(("node", "done"), [("n2", True), ("n3", False)])

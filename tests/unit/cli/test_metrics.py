@@ -63,7 +63,7 @@ def test_cluster_metrics(populated_cluster: FakeCluster) -> None:
     assert metrics['hacore_master{node="node1"}'] == 0
     assert metrics['hacore_node_state{node="node1",state="being fenced"}'] == 1
     assert metrics['hacore_node_state{node="node3",state="unknown"}'] == 1
-    assert metrics['hacore_services{state="failed"}'] == 1
+    assert metrics['hacore_services{state="failed"}'] == 2, "a start that fails everywhere counts, too"
     assert metrics['hacore_service_state{node="node1",service="proc:web",state="failed"}'] == 1
     assert metrics['hacore_lock_token{lock="manager"}'] == 16_777_217, "exact to the last digit"
     assert metrics["hacore_paused"] == 0
