@@ -140,7 +140,7 @@ def test_service_that_is_stuck_wherever_it_runs_has_only_one_node_fenced() -> No
     assert cluster.boot_numbers() == [2, 1, 1]
     assert cluster.operator.is_running(DB, OTHER)
     warning = cluster.find_warning(WarningCode.SERVICE_PROBLEM, APP)
-    assert "has --fence-if-stuck, but n2 is not fenced, because n1 has had the same fault" in warning
+    assert "has --fence-if-stuck, but n2 is not fenced: n1 has had the same fault" in warning
 
 
 def test_fencing_for_a_stop_waits_longer_each_time() -> None:
@@ -151,7 +151,7 @@ def test_fencing_for_a_stop_waits_longer_each_time() -> None:
     cluster.wait_until(400, lambda: len(cluster.starts) == 3)
     cluster.sim.run(30)
     warning = cluster.find_warning(WarningCode.SERVICE_PROBLEM, APP)
-    assert "has --fence-if-stuck, but n1 is not fenced, because it has had the same fault recently" in warning
+    assert "has --fence-if-stuck, but n1 is not fenced: it has had the same fault recently" in warning
     cluster.wait_until(200, lambda: len(cluster.starts) == 4)
     first_s, _, third_s = cluster.list_pauses_s(APP)
     assert third_s > first_s + 2 * cluster.sim.timing.failback_delay_s
