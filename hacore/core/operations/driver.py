@@ -17,9 +17,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import ClassVar, NamedTuple, TypeGuard
-
-from msgspec import Struct
+from typing import Any, ClassVar, NamedTuple, TypeGuard
 
 from hacore.core.documents.node_reports import ReplicaReport
 from hacore.core.errors import HacoreError
@@ -179,8 +177,8 @@ class ServiceDriver(ABC):
 
     usage: ClassVar[tuple[str, ...]]
     """The lines of `hacore add --help`: what a service of this type is, and its settings."""
-    settings: ClassVar[tuple[type[Struct], ...]] = ()
-    """The structs that declare its settings, one for each form. The keys and the schema of the cluster file follow from
+    settings: ClassVar[tuple[type[Any], ...]] = ()
+    """Its subclasses of TypeSettings, one for each form. The keys and the schema of the cluster file follow from
     them; a field that ends in ``_s`` is a duration."""
     is_identified_by_config: ClassVar[bool]
     """Whether the configuration determines which instance is managed. Otherwise the id alone does, and determines the
