@@ -253,7 +253,7 @@ class Cib:
     """A CIB during its translation."""
 
     def __init__(self, root: CibElement) -> None:
-        self.root, self.result = root, Translation("Pacemaker")
+        self.root, self.result = root, Translation("Pacemaker", keeps_rule_ids=False)
         found = [root] if root.tag == "configuration" else root.find("configuration")
         if len(found) != 1:
             raise reject(root, "needs one <configuration>")

@@ -85,6 +85,8 @@ class Translation(Struct):
     settings: dict[str, JSON] = {}
     services: dict[str, dict[str, JSON]] = {}
     rules: dict[str, dict[str, JSON]] = {}
+    keeps_rule_ids: bool = True
+    """Otherwise, a simple rule becomes a key of its service."""
     fence_devices: dict[str, list[dict[str, JSON]]] = {}
     remarks: list[Remark] = []
     left_out: list[str] = []
@@ -140,6 +142,11 @@ class Translation(Struct):
         filled = {key: getattr(self, key) for key in ("node_memory", "settings", *SECTIONS)}
         filled["services"] = {sid: show_service(sid, stored) for sid, stored in self.services.items()}
         filled["rules"] = {id_: show_rule(stored) for id_, stored in self.rules.items()}
+        if not self.keeps_rule_ids:
+            commented = {remark.entry for remark in self.remarks if remark.text}
+            for id_, rule in list(filled["rules"].items()):
+                if ("rules", id_) not in commented and _move_to_service(rule, filled["services"]):
+                    del filled["rules"][id_]
         return {"nodes": self.nodes, **{key: table for key, table in filled.items() if table}}
 
     def list_remarks(self) -> list[Remark]:
@@ -180,6 +187,26 @@ class Translation(Struct):
             _render_list("These need no entry:", unneeded),
         ]
         return "\n\n".join("\n".join(lines) for lines in paragraphs if lines) + "\n"
+
+
+def _move_to_service(rule: Mapping[str, JSON], services: Mapping[str, dict[str, JSON]]) -> bool:
+    """Write a rule into the table of its first service, if a key there means the same. Return whether one does."""
+    (sid, *others), details = rule["services"], {key: value for key, value in rule.items() if key != "services"}
+    match details:
+        case {"prefer": dict(scores), **rest} if not (rest or others) and len({*scores.values()}) == len(scores):
+            key, names = "prefer", sorted(scores, key=scores.__getitem__, reverse=True)
+        case {"avoid": names, "strict": True, **rest} if not (rest or others):
+            key = "never_on"
+        case _ if [*details] in (["requires"], ["after"]) and not others:
+            [(key, names)] = details.items()
+        case _ if [*details] in (["together"], ["apart"]):
+            [key], names = details, others
+        case _:
+            return False
+    if key in services[sid]:
+        return False
+    services[sid][key] = names
+    return True
 
 
 def _describe_remark(remark: Remark) -> str:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import json
+import re
 from pathlib import Path
 
 import pytest
 
 from tests.support.cibs import bmc, dummy, group, history, location, make_cib, order, primitive, xml
+from tests.unit.cli.fake_cluster import FakeCluster
 from tests.unit.cli.transcript import compare_with_golden
 
 UP = "monitor=7 start=0"
@@ -50,6 +53,18 @@ def test_import(tmp_path: Path) -> None:
         transcript.note("Pacemaker's configuration as text.")
         transcript.run("import -", stdin="Cluster Name: shop\nCorosync Nodes:\n n1 n2\n")
         transcript.run("import -", stdin="node 1: n1\nprimitive web systemd:nginx\n")
+
+
+def test_imported_file_can_be_applied(cluster: FakeCluster) -> None:
+    resources = group("shop", primitive("db", "systemd:postgresql"), primitive("web", "systemd:nginx"))
+    resources += primitive("mail", "systemd:postfix") + primitive("cache", "systemd:redis")
+    constraints = location("shop", "n1", 50) + location("cache", "n3", 50) + order("shop", "mail")
+    status = history("n1", db=UP, web=UP) + history("n2", mail=UP, cache=UP)
+    Path("cib.xml").write_text(re.sub(r'"n(\d)"', r'"node\1"', make_cib(resources, constraints, status=status)))
+    Path("cluster.toml").write_text(cluster.run("import", "cib.xml").stdout)
+    assert "2 of 3 services" in cluster.run_ok("plan", "failures", "cluster.toml")
+    plan = json.loads(cluster.run_ok("apply", "cluster.toml", "--dry-run", "--json"))["plan"]
+    assert plan["nodes"] == {"group:shop": "node1", "unit:mail": "node2"}
 
 
 def add_devices(agent: str, *nodes: str) -> str:
