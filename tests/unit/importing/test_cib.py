@@ -379,11 +379,11 @@ def test_drbd_9_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, vers
 
 def test_simple_rules_stand_with_their_service() -> None:
     constraints = location("A", "n1", 50) + location("A", "n2", 100) + location("A", "n3") + order("B", "A")
-    constraints += order("C", "A") + colocation("B", "C", "-INFINITY") + location("C", "n1", 5) + location("C", "n2", 5)
-    file = translate(make_cib(A + B + C, constraints)).to_tables()
+    constraints += order("C", "A") + colocation("B", "E") + location("C", "n1", 5) + location("C", "n2", 5)
+    file = translate(make_cib(A + B + C + dummy("E"), constraints)).to_tables()
     wanted = {"prefer": ["n2"], "never_on": ["n3"], "requires": ["ocf:B"]}
     assert {key: file["services"]["ocf:A"][key] for key in wanted} == wanted
-    assert file["services"]["ocf:B"]["apart"] == ["ocf:C"]
+    assert file["services"]["ocf:B"]["together"] == ["ocf:E"]
     assert list(file["rules"].values()) == [
         {"services": ["ocf:A"], "requires": ["ocf:C"]},
         {"services": ["ocf:C"], "prefer": {"n1": 5, "n2": 5}},
