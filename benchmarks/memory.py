@@ -67,7 +67,9 @@ def run_idle_node(directory: Path, build: Path) -> Iterator[None]:
         with subprocess.Popen(command, cwd=build, env=environment, stdout=subprocess.DEVNULL):
             try:
                 service = f"touch {directory}/started; exec sleep infinity"
-                wait_for("the service", lambda: run("add", "proc:idle", "--node", "node1", "--command", service))
+                wait_for(
+                    "the service", lambda: run("add", "proc:idle", "--node", "node1", "--command", service, "--no-wait")
+                )
                 wait_for("its start", (directory / "started").exists)
                 yield
             finally:

@@ -122,10 +122,10 @@ class Workload(Client):
 
     def maintain(self, node: str) -> None:
         """Move the group away by maintenance, after which it returns."""
-        self.cluster.run_on(node, f"hacore node drain {node}")
+        self.cluster.run_on(node, f"hacore node drain {node} --no-wait")
         other = self.cluster.wait_for_move(GROUP, node)
         self.wait_for_rows()
-        self.cluster.run_on(node, f"hacore node resume {node}")
+        self.cluster.run_on(node, f"hacore node resume {node} --no-wait")
         self.cluster.wait_for_move(GROUP, other)
 
     def update(self, node: str) -> None:

@@ -33,7 +33,7 @@ def save(page: Page, name: str, width: int, height: int) -> None:
 def take_screenshots(page: Page, hacore: list[str]) -> None:
     page.get_by_text("0 of 0 services running").wait_for()
     for service in SERVICES:
-        subprocess.run([*hacore, "add", *shlex.split(service)], check=True)
+        subprocess.run([*hacore, "add", "--no-wait", *shlex.split(service)], check=True)
     page.get_by_text("3 of 3 services running").wait_for()
     node = page.locator(".grid .card", has_not_text="master").last.locator("h3").inner_text()
     subprocess.run([*hacore, "local", "power", node, "off"], check=True)

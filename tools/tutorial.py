@@ -11,6 +11,7 @@ import os
 import subprocess
 import sys
 import time
+from itertools import takewhile
 from pathlib import Path
 from shutil import rmtree
 from tempfile import NamedTemporaryFile
@@ -18,6 +19,7 @@ from tempfile import NamedTemporaryFile
 PAGE = Path(__file__).parents[1] / "docs" / "tutorial.md"
 DIRECTORY = Path.home() / "hacore-cluster"
 PROMPT = "    $ "
+CONTINUATION = "    >"
 PAUSE_S = 4.0
 """Pause after each command, about as long as a reader needs."""
 END_OF_OUTPUT = "--- done ---"
@@ -27,7 +29,7 @@ class Shell:
     """A shell in which one command after the other is typed."""
 
     def __init__(self) -> None:
-        env = {**os.environ, "HACORE_DIR": str(DIRECTORY), "COLUMNS": "112"}
+        env = {**os.environ, "HACORE_DIR": str(DIRECTORY), "COLUMNS": "80"}
         env["PATH"] = f"{Path(sys.executable).parent}:{env['PATH']}"
         self._bash = subprocess.Popen(
             ["bash"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, env=env
@@ -51,9 +53,10 @@ def follow(lines: list[str], log: Path) -> list[str]:
     """Return the page's lines with the output of this run. The cluster writes its own output to ``log``."""
     shell, cluster, result, in_output = Shell(), None, list[str](), False
     try:
-        for line in lines:
+        for number, line in enumerate(lines, 1):
             if line.startswith(PROMPT):
-                command, in_output = line.removeprefix(PROMPT), True
+                continued = [*takewhile(lambda it: it.startswith(CONTINUATION), lines[number:])]
+                command, in_output = "\n".join(it[len(PROMPT) :] for it in (line, *continued)), True
                 print(f"$ {command}", flush=True)
                 if " local up" in command:
                     with log.open("w") as stdout:
@@ -67,7 +70,8 @@ def follow(lines: list[str], log: Path) -> list[str]:
                 else:
                     output = shell.run(command)
                     time.sleep(PAUSE_S)
-                result += [line, *(f"    {text.replace(str(Path.home()), '~')}" for text in output)]
+                result += [line, *continued]
+                result += [f"    {text.replace(str(Path.home()), '~')}" for text in output]
             elif not in_output or not line.startswith("    "):
                 in_output = False
                 result.append(line)

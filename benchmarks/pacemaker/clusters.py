@@ -79,10 +79,10 @@ class HacoreCluster(NamespaceCluster):
         return {sid: record.node for sid, record in self.status().services.items()}
 
     def move(self, sid: str, node: str) -> None:
-        self._run("move", sid, node)
+        self._run("move", sid, node, "--no-wait")
 
     def drain(self, node: str) -> None:
-        self._run("node", "drain", node)
+        self._run("node", "drain", node, "--no-wait")
 
     def show_status(self) -> None:
         self._run("status")

@@ -66,7 +66,7 @@ class BasicCluster(TwoNodeCluster[HostMachine]):
                 machine.write_unit(name, "Environment=LAB=/srv/shared", f"ExecStart=/srv/shared/service.sh unit:{name}")
             machine.run_ok("systemctl daemon-reload")
         self.a.write("/root/cluster.toml", CLUSTER_FILE)
-        self.a.run_ok("hacore apply /root/cluster.toml")
+        self.a.run_ok("hacore apply /root/cluster.toml --no-wait")
 
     def list_running(self) -> list[Run]:
         """Return the programs that run now. Fails if one has ever been started while it ran."""
@@ -106,7 +106,7 @@ def test_stop_ends_all_processes_of_the_service(cluster: BasicCluster, sid: str)
     cluster.a.run_ok(f"hacore stop {sid} --timeout {MAX_WAIT_S}")
     assert cluster.list_running() == others
     assert int(cluster.a.run_ok("pgrep -cxf 'sleep infinity'")) == len(others), "each program has a helper process"
-    cluster.a.run_ok(f"hacore start {sid}")
+    cluster.a.run_ok(f"hacore start {sid} --no-wait")
 
 
 def test_services_run_on_while_the_store_is_away(cluster: BasicCluster) -> None:

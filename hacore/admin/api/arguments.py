@@ -2,21 +2,55 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Any
 
 import msgspec
 
-from hacore.core.documents.schema import Resource, check_node, check_sid, members_of, resources_of
+from hacore.core.documents.schema import InvalidNameError, Resource, check_sid, members_of, resources_of
 from hacore.core.errors import ArgumentError, NotFoundError, RefusedError
 from hacore.core.protocol.requests import Snapshot
 
+MIN_SIMILARITY = 0.6
+MAX_SUGGESTIONS = 2
+MAX_LISTED_NAMES = 8
+UNIT_SUFFIXES = (".service", ".timer")
+
+
+def suggest_name(name: str, known: Collection[str]) -> str:
+    """Return the advice for a name that is none of the known ones: the closest of them, or else all."""
+    from difflib import SequenceMatcher
+
+    def rate(other: str) -> float:
+        # The type is the same for many services, so it would make all of them seem close.
+        typed, bare = (it.rpartition(":")[2].removesuffix(".service").lower() for it in (name, other))
+        is_shuffled = sorted(typed) == sorted(bare)
+        return max(SequenceMatcher(None, typed, bare).ratio(), MIN_SIMILARITY if is_shuffled else 0.0)
+
+    if not known:
+        return "there are none yet"
+    ratings = {other: rate(other) for other in sorted(known)}
+    best = max(MIN_SIMILARITY, *ratings.values())
+    meant = [other for other, rating in ratings.items() if rating == best]
+    if 0 < len(meant) <= MAX_SUGGESTIONS:
+        return f"did you mean {' or '.join(meant)}?"
+    return f"choose from {', '.join(sorted(known))}" if len(known) <= MAX_LISTED_NAMES else "see `hacore status`"
+
 
 def require_member(snapshot: Snapshot, node: str) -> None:
-    """Raise InvalidNameError or NotFoundError unless the node belongs to the cluster."""
-    members = members_of(snapshot)
-    if check_node(node) not in members:
-        names = ", ".join(members) or "none"
-        raise NotFoundError(f"{node} is not a node of this cluster; its nodes: {names}")
+    """Raise NotFoundError unless the node belongs to the cluster."""
+    if node not in (members := members_of(snapshot)):
+        raise NotFoundError(f"{node} is not a node of this cluster; {suggest_name(node, members)}")
+
+
+def check_new_sid(sid: str) -> None:
+    """Raise InvalidNameError unless the id of a new service is well formed, and has a type."""
+    if sid and ":" not in sid:
+        unit = f"unit:{sid.removesuffix('.service')}"
+        meant = unit if sid.endswith(UNIT_SUFFIXES) else f"{unit} for a systemd unit, or proc:{sid} for a command"
+        check_sid(unit)
+        raise InvalidNameError(f"the name of a service begins with its type; write {meant}")
+    check_sid(sid)
 
 
 def refuse_group_member(configured: dict[str, Resource], sid: str) -> None:
@@ -31,21 +65,18 @@ def refuse_group_member(configured: dict[str, Resource], sid: str) -> None:
 
 
 def get_configured(configured: dict[str, Resource], sid: str) -> Resource:
-    """Return the configuration of a service. Raises InvalidNameError and NotFoundError."""
-    if meant := [other for other in sorted(configured) if other.partition(":")[2] == sid]:
-        raise NotFoundError(f"the id of a service includes its type: write {' or '.join(meant)}")
-    if check_sid(sid) not in configured:
+    """Return the configuration of a service. Raises NotFoundError."""
+    if sid not in configured:
         refuse_group_member(configured, sid)
-        known = ", ".join(sorted(configured)) or "none"
-        raise NotFoundError(f"there is no service {sid}; configured services: {known}")
+        raise NotFoundError(f"there is no service {sid}; {suggest_name(sid, configured)}")
     return configured[sid]
 
 
 def get_managed(snapshot: Snapshot, sid: str) -> Resource:
-    """Return the same as :func:`get_configured`, but raise RefusedError if the service is ignored."""
+    """Return the same as :func:`get_configured`, but raise RefusedError if the service is unmanaged."""
     resource = get_configured(resources_of(snapshot), sid)
     if resource.state == "ignored":
-        raise RefusedError(f"{sid} is not managed: its requested state is ignored; see `hacore start --help`")
+        raise RefusedError(f"{sid} is unmanaged, so hacore leaves it alone; to manage it, run `hacore start {sid}`")
     return resource
 
 

@@ -26,9 +26,10 @@ from hacore.admin.api.store_access import describe_service, open_as_operator, re
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.request_conditions import explain_no_power_off, warn_of_lost_redundancy, warn_of_quorum
 from hacore.core.documents.schema import resources_of
-from hacore.core.errors import StoreError
+from hacore.core.errors import NotFoundError, StoreError
 from hacore.core.manager.dry_run import Plan, plan
 from hacore.core.protocol.requests import Snapshot
+from hacore.linux.clock import time_of_day_s
 from hacore.node.stores import Store
 
 if TYPE_CHECKING:
@@ -138,9 +139,15 @@ class Cluster(ServiceEditor, FileEditor, SettingsEditor, MemberEditor, DrillCont
         protocol's steps, and describes decisions by their rows.
         """
         from hacore.admin.api.history import report_history
+        from hacore.admin.explain.why import advise_name
         from hacore.node.history.history_store import read_history
 
-        return report_history(read_history(self.store), subject, since_s, limit, verbose=verbose)
+        history = read_history(self.store)
+        if subject and not report_history(history, subject, 0.0, 1, verbose=True).entries:  # it may have been removed
+            view = ClusterView(read(self.store), time_of_day_s())
+            if subject not in {*view.services, *view.nodes}:
+                raise NotFoundError(advise_name(view, subject))
+        return report_history(history, subject, since_s, limit, verbose=verbose)
 
     def close(self) -> None:
         """Close the connection."""

@@ -6,15 +6,16 @@ import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 from functools import partial
+from math import inf
 from time import thread_time
 from typing import Literal
 
 from hacore.admin.api import goals
 from hacore.admin.api.arguments import get_managed, require_member
-from hacore.admin.api.goals import Goal, Progress, check_goal
+from hacore.admin.api.goals import STILL_REQUESTED, Blockage, Goal, Progress, Work, check_goal
 from hacore.admin.api.store_access import StoreConnection, describe_service, read, update
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import Condition
+from hacore.admin.explain.codes import Condition, format_age
 from hacore.admin.explain.node_conditions import check_mounts
 from hacore.admin.explain.request_conditions import warn_of_doubtful_starts, warn_of_return, warn_of_stranded
 from hacore.core.documents.schema import COMMANDS, Command, Commands, commands_of, dump, status_of
@@ -23,7 +24,7 @@ from hacore.core.errors import OperationFailedError, RefusedError, StoreUnavaila
 from hacore.core.manager import commands
 from hacore.core.manager.dry_run import Plan, find_move_rejection, plan, with_documents
 from hacore.core.manager.round_state import NodeObservations, RoundState
-from hacore.core.protocol.locks import agent_lock_key
+from hacore.core.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key, heartbeat_key
 from hacore.core.protocol.requests import Snapshot, Unavailable
 from hacore.linux.clock import now_s, time_of_day_s
 
@@ -33,7 +34,18 @@ POLL_INTERVAL_S = 0.05
 PAUSE_FACTOR = 4
 """A wait pauses this many times as long as its last evaluation has computed, so it uses about a fifth of a core."""
 RETRY_INTERVAL_S = 0.5
-TIMEOUT_ADVICE = "the request remains in effect; see `hacore why`"
+IDLE_TIMEOUT_S = 300.0
+"""By default, a wait ends after this time without a start, stop or move in progress. These have their own timeouts."""
+PATIENCE_S = 10.0
+"""A wait fails after this time without a sign of life from any node, or with the same Blockage."""
+SETTLE_S = 2.0
+"""How long a service must have run before its start is reported, because many mistakes end it within a moment."""
+
+
+class Step(str):
+    """A line of progress that only shows for what a wait is waiting."""
+
+    __slots__ = ()
 
 
 @dataclass(frozen=True)
@@ -45,24 +57,75 @@ class Operation:
     warnings: tuple[Condition, ...] = ()
     command: Command | None = None
     """The entry in the master's queue; None if the request has changed the configuration directly."""
+    _describe: Callable[[ClusterView], str] = field(default=lambda _: "", repr=False)
+    """Returns the sentence for the goal, once that is reached."""
+    _starts_services: bool = field(default=False, repr=False)
 
     def progress(self) -> Progress:
         """Return the current progress, without waiting."""
         return check_goal(self._goal, ClusterView(read(self._cluster.store), time_of_day_s()))
 
-    def wait(self, timeout_s: float | None = None) -> None:
-        """Return when the request has had its effect, even if the store has failed to answer meanwhile.
+    def wait(self, timeout_s: float | None = None) -> str:
+        """Return one sentence when the request has had its effect, even if the store has failed to answer meanwhile.
 
-        Raises OperationFailedError if the master has refused the request or a node has failed to carry it out, and
-        WaitTimeoutError after ``timeout_s``. A timeout cancels nothing, so the caller may wait again.
+        Raises OperationFailedError if the request was refused, a node has failed to carry it out, or it cannot proceed
+        without an operator. Raises WaitTimeoutError after ``timeout_s``; by default, after five minutes in which no
+        node has worked on it. Neither cancels the request, so the caller may wait again.
         """
-        timeout_s = 600.0 if timeout_s is None else timeout_s
-        progress = follow(self._cluster, self._goal, timeout_s)
-        if progress.done is False:
-            raise OperationFailedError(f"not done: {progress.text}")
-        if not progress.done:
-            raise WaitTimeoutError(f"not done after {timeout_s:g} s: {progress.text}; {TIMEOUT_ADVICE}")
-        self._cluster.on_progress("done")
+        watch = _Watch(self._cluster, self._goal, timeout_s)
+        view = watch.await_goal()
+        if self._starts_services:
+            time.sleep(SETTLE_S)
+            view = watch.await_goal()
+        return self._describe(view)
+
+
+class _Watch:
+    """Follows a goal, and gives up when waiting longer is of no use."""
+
+    def __init__(self, cluster: StoreConnection, goal: Goal, timeout_s: float | None) -> None:
+        self._cluster, self._goal, self._timeout_s = cluster, goal, timeout_s
+        self._began_s = self._worked_s = self._checked_s = self._alive_s = now_s()
+        self._blocked_s, self._life_revision = inf, 0
+        self._view: ClusterView | None = None
+
+    def await_goal(self) -> ClusterView:
+        """Return the view in which the goal is reached. Raises as ``Operation.wait``."""
+        while True:
+            progress = follow(self._cluster, self._check, self._find_deadline_s() - now_s())
+            if progress.done and self._view:
+                return self._view
+            if progress.done is False:
+                raise OperationFailedError(progress.text)
+            if not now_s() < self._find_deadline_s():
+                waited_s = now_s() - self._began_s if self._timeout_s is None else self._timeout_s
+                raise WaitTimeoutError(f"not done after {format_age(waited_s)}: {progress.text}. {STILL_REQUESTED}")
+
+    def _find_deadline_s(self) -> float:
+        return self._worked_s + IDLE_TIMEOUT_S if self._timeout_s is None else self._began_s + self._timeout_s
+
+    def _check(self, view: ClusterView) -> goals.Obstacles:
+        self._view = view
+        if (obstacle := next(self._goal(view), None)) is None:
+            return
+        if self._is_deserted(view):
+            advice = "start it with `systemctl start hacore`, or a local cluster with `hacore local up`"
+            raise OperationFailedError(f"hacore runs on no node; {advice}. {STILL_REQUESTED}")
+        if isinstance(obstacle, Work):
+            self._worked_s = now_s()
+        self._blocked_s = min(self._blocked_s, now_s()) if isinstance(obstacle, Blockage) else inf
+        if now_s() - self._blocked_s >= PATIENCE_S:
+            raise OperationFailedError(f"{obstacle}. {STILL_REQUESTED}")
+        yield obstacle
+
+    def _is_deserted(self, view: ClusterView) -> bool:
+        """Whether no node has shown a sign of life lately. The time of an outage of the store does not count."""
+        keys = (key for key in view.snapshot.documents if key.startswith((heartbeat_key(""), MANAGER_LOCK_KEY)))
+        revision = max((view.snapshot[key].revision for key in keys), default=0)
+        if revision != self._life_revision or now_s() - self._checked_s > 2 * READ_INTERVAL_S:
+            self._life_revision, self._alive_s = revision, now_s()
+        self._checked_s = now_s()
+        return now_s() - self._alive_s >= max(PATIENCE_S, view.timing.offline_s)
 
 
 class Controller(StoreConnection):
@@ -79,12 +142,13 @@ class Controller(StoreConnection):
     def cancel_move(self, sid: str) -> Operation:
         """Abort the live move of a service, if it has one; failed if the service has left its node all the same."""
         source = get_managed(read(self.store), sid).node
-        return queue_command(self, lambda _: f"cancel-move {sid}", partial(goals.abort_move, sid, source))
+        operation = queue_command(self, lambda _: f"cancel-move {sid}", partial(goals.abort_move, sid, source))
+        return replace(operation, _describe=partial(goals.describe_move, sid))
 
     def drain(self, node: str) -> Operation:
-        """Move all services away from a node; done when it can be powered off.
+        """Move all services away from a node; done when they run elsewhere, and it can be powered off.
 
-        Raises RefusedError while disarmed, and if a hanging mount would keep a stop from completing.
+        Raises RefusedError while paused, and if a hanging mount would keep a stop from completing.
         """
 
         from hacore.admin.api.status_reader import find_quorum_warnings
@@ -94,47 +158,52 @@ class Controller(StoreConnection):
 
         def make_command(snapshot: Snapshot) -> str:
             require_member(snapshot, node)
-            current = status_of(snapshot).disarm
-            if current is not None and not _is_queued(snapshot, "arm-ha"):
-                raise RefusedError(
-                    f"the cluster is {current.state}, so no service can move; run `hacore cluster resume`"
-                )
+            _refuse_if_paused(snapshot, "no service can move")
             _refuse_stuck_stops(find_stuck_drain(snapshot, node))
             return f"enable-node-maintenance {node}"
 
-        operation = queue_command(self, make_command, partial(goals.drain_node, node))
+        operation = _queue_moves(self, seen, make_command, partial(goals.drain_node, node))
         expected = plan_command(seen, f"enable-node-maintenance {node}")
-        return replace(operation, warnings=(*warnings, *warn_of_stranded(expected), *warn_of_doubtful_starts(expected)))
+        warnings = (*warnings, *warn_of_stranded(expected), *warn_of_doubtful_starts(expected))
+        sentence = f"{node} is drained, and runs no services until `hacore node resume {node}`."
+        return replace(operation, warnings=warnings, _describe=lambda _: sentence)
 
     def resume_node(self, node: str) -> Operation:
-        """Return a node to service; done when it is online. The services that were moved away then move back."""
+        """Return a node to service; done when it is online, and its services have moved back."""
 
         def make_command(snapshot: Snapshot) -> str:
             require_member(snapshot, node)
             return f"disable-node-maintenance {node}"
 
-        return queue_command(self, make_command, partial(goals.return_node, node))
+        operation = _queue_moves(self, read(self.store), make_command, partial(goals.return_node, node))
+        return replace(operation, _describe=partial(goals.describe_node, node))
 
     def pause(self, mode: Literal["freeze", "ignore"] = "freeze") -> Operation:
         """Release all watchdogs; done when work on the network can reset no node.
 
         No service is started, stopped or recovered until ``resume``. In the mode ``ignore``, services may be moved by
-        hand. Raises RefusedError if the cluster is disarmed in the other mode.
+        hand. Raises RefusedError if the cluster is paused in the other mode.
         """
         seen = read(self.store)
         current = status_of(seen).disarm
         if current is None or _is_queued(seen, "arm-ha"):
-            return queue_command(self, lambda _: f"disarm-ha {mode}", goals.release_watchdogs)
-        if current.mode != mode:
-            raise RefusedError(f"the cluster is already {current.state} (mode {current.mode})")
-        return Operation(self, goals.release_watchdogs)
+            operation = queue_command(self, lambda _: f"disarm-ha {mode}", goals.release_watchdogs)
+        elif current.mode != mode:
+            raise RefusedError(f"the cluster is already paused, with --mode {current.mode}")
+        else:
+            operation = Operation(self, goals.release_watchdogs)
+        sentence = (
+            "The cluster is paused: no node is reset, and no service is recovered, until `hacore cluster resume`."
+        )
+        return replace(operation, _describe=lambda _: sentence)
 
     def resume(self) -> Operation:
         """Manage the services again after ``pause``. Unless the cluster is paused, nothing changes."""
         seen = read(self.store)
         if status_of(seen).disarm is None and not _is_queued(seen, "disarm-ha"):
-            return Operation(self, goals.arm_cluster)
-        return queue_command(self, lambda _: "arm-ha", goals.arm_cluster)
+            return Operation(self, partial(goals.reach_all, ()), _describe=lambda _: "The cluster is not paused.")
+        operation = queue_command(self, lambda _: "arm-ha", goals.arm_cluster)
+        return replace(operation, _describe=lambda _: "The cluster manages its services again.")
 
     def shutdown(self, *, timeout_s: float = 0.0) -> Operation:
         """Stop all services in the reverse of their start order; done when none runs. Arms a disarmed cluster.
@@ -160,13 +229,14 @@ class Controller(StoreConnection):
         return sorted(sid for sid, record in status_of(seen).services.items() if record.node == node)
 
     def fence(self, node: str) -> Operation:
-        """Fence a node that seems to run; done when its services can be recovered. Raises RefusedError if disarmed."""
+        """Fence a node that seems to run; done when its services are recovered. Raises RefusedError if paused."""
 
         def make_command(snapshot: Snapshot) -> str:
             _require_fenceable(snapshot, node)
             return f"fence {node}"
 
-        return queue_command(self, make_command, partial(goals.fence_node, node))
+        operation = _queue_moves(self, read(self.store), make_command, partial(goals.fence_node, node))
+        return replace(operation, _describe=lambda _: f"{node} is fenced, and its services have left it.")
 
     def confirm_off(self, node: str) -> Operation:
         """Confirm that a node is powered off, so that its services are recovered. Raises RefusedError if disarmed.
@@ -178,7 +248,8 @@ class Controller(StoreConnection):
             _require_fenceable(snapshot, node)
             return f"confirm-off {node} {snapshot[agent_lock_key(node)].revision}"
 
-        return queue_command(self, make_command, partial(goals.release_services, node))
+        operation = queue_command(self, make_command, partial(goals.release_services, node))
+        return replace(operation, _describe=lambda _: f"{node} counts as off, so its services can run elsewhere.")
 
 
 def queue_command(cluster: StoreConnection, make_command: Callable[[Snapshot], str], *awaited: Goal) -> Operation:
@@ -188,6 +259,15 @@ def queue_command(cluster: StoreConnection, make_command: Callable[[Snapshot], s
         return commands.append(commands_of(snapshot), make_command(snapshot), time_of_day_s())
 
     return _write_queue(cluster, change, *awaited)
+
+
+def _queue_moves(
+    cluster: StoreConnection, seen: Snapshot, make_command: Callable[[Snapshot], str], goal: Goal
+) -> Operation:
+    """Queue a command that is done when the goal is reached, and the services that it has moved run again."""
+    before = ClusterView(seen, time_of_day_s())
+    operation = queue_command(cluster, make_command, goal, partial(goals.run_after_moves, before))
+    return replace(operation, _starts_services=any(record.running for record in before.manager.services.values()))
 
 
 def _queue_with_retries(cluster: StoreConnection, text: str, timeout_s: float, *awaited: Goal) -> Operation:
@@ -235,8 +315,8 @@ def follow(cluster: StoreConnection, goal: Goal, timeout_s: float) -> Progress:
             progress, since = Progress(f"the store does not answer: {seen.reason}"), 0
         else:
             progress, since = check_goal(goal, ClusterView(leave_out_invalid(seen), time_of_day_s())), seen.revision
-        if progress.text not in {shown, ""}:
-            cluster.on_progress(progress.text)
+        if progress.done is None and progress.text not in {shown, ""}:
+            cluster.on_progress(Step(progress.text))
         shown = progress.text
         if progress.done is not None or not now_s() < deadline_s:  # a timeout of NaN has passed, too
             return progress
@@ -297,13 +377,29 @@ def _move(cluster: StoreConnection, verb: str, sid: str, node: str) -> Operation
         is_live = verb == "migrate" and describe_service(sid, resource.config).can_migrate
         if rejection := find_move_rejection(snapshot, sid, node, is_live=is_live):
             raise RefusedError(f"{sid} cannot move to {node}: {rejection.reason}; {rejection.filter.advice}")
+        _refuse_if_paused(snapshot, "no service can move")
         _refuse_stuck_stops(find_stuck_stops(snapshot, verb, [sid]))
         return f"{verb} {sid} {node}"
 
-    operation = queue_command(cluster, make_command, partial(goals.arrive, sid, node))
+    def complete_move(view: ClusterView) -> goals.Obstacles:
+        return goals.complete_move(before, sid, node, view)
+
+    operation = queue_command(cluster, make_command, complete_move)
+    before = ClusterView(attempts[-1], time_of_day_s())
     # The plan only adds warnings, so the move need not wait for it.
     expected = plan_command(attempts[-1], f"{verb} {sid} {node}")
-    return replace(operation, warnings=(*warn_of_return(expected, sid, node), *warn_of_doubtful_starts(expected)))
+    returns = tuple(warn_of_return(expected, sid, node))
+    return replace(
+        operation,
+        warnings=(*returns, *warn_of_doubtful_starts(expected)),
+        _describe=partial(goals.describe_move, sid),
+        _starts_services=before.is_running(sid) and not returns,
+    )
+
+
+def _refuse_if_paused(snapshot: Snapshot, consequence: str) -> None:
+    if status_of(snapshot).disarm and not _is_queued(snapshot, "arm-ha"):
+        raise RefusedError(f"the cluster is paused, so {consequence}; run `hacore cluster resume`")
 
 
 def _is_queued(snapshot: Snapshot, verb: str) -> bool:
@@ -312,5 +408,5 @@ def _is_queued(snapshot: Snapshot, verb: str) -> bool:
 
 def _require_fenceable(snapshot: Snapshot, node: str) -> None:
     require_member(snapshot, node)
-    if disarm := status_of(snapshot).disarm:
-        raise RefusedError(f"the cluster is {disarm.state}, so no services are recovered; run `hacore cluster resume`")
+    if status_of(snapshot).disarm:
+        raise RefusedError("the cluster is paused, so no services are recovered; run `hacore cluster resume`")

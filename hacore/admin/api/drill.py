@@ -131,7 +131,7 @@ def _choose_targets(view: ClusterView, report: DrillReport) -> list[str]:
         if reason := STRICT_RULE.explain(placement, report.services[0], node):
             report.excluded[node] = reason
         elif node in view.manager.maintenance:
-            report.excluded[node] = f"{node} is in maintenance"
+            report.excluded[node] = f"{node} is drained"
         elif node not in placement.online:
             report.unavailable[node] = f"{node} is not online; see `hacore status`"
         elif view.is_stalled(node, "lrm"):
@@ -256,7 +256,7 @@ class _Tour:
     def _check_movable(self, view: ClusterView) -> Obstacles:
         """Wait until no move is queued or in progress, because the master refuses another one meanwhile."""
         if view.commands:
-            yield "waiting for the master"
+            yield "waiting for an earlier request"
         for sid in self._sids:
             if (record := view.manager.services.get(sid)) and record.state not in {"started", "stopped"}:
                 if record.state == "error":

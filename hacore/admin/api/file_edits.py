@@ -31,7 +31,7 @@ from hacore.admin.api.file_words import drop_empty_tables, drop_own_rules
 from hacore.admin.api.service_options import update_version
 from hacore.admin.api.settings import export_settings, list_settings, merge_settings
 from hacore.admin.api.store_access import StoreConnection
-from hacore.admin.api.write_path import Applied, conclude, is_outdated, warn_of_services, write_configuration
+from hacore.admin.api.write_path import Applied, conclude_services, is_outdated, warn_of_services, write_configuration
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.request_conditions import warn_of_other_nodes
 from hacore.core.documents.node_reports import sizes_of
@@ -153,12 +153,11 @@ def _conclude_file(cluster: StoreConnection, file: ClusterFile, revision: Revisi
     for sid in file.services:
         written = revision.new.services[sid]
         if written.state != "ignored":
-            awaited += partial(goals.admit_definition, sid, written), partial(goals.search_other_nodes, sid)
-        awaited.append(partial(goals.reach_state, sid, written.state))
+            awaited.append(partial(goals.admit_definition, sid, written))
     if revision.new.settings.timing != revision.old.settings.timing:
         awaited.append(goals.use_timing)
     warnings = (*warn_of_other_nodes(file.nodes, revision.new.nodes), *warn_of_services(revision, file.services))
-    return conclude(cluster, revision, *awaited, warnings=warnings)
+    return conclude_services(cluster, revision, file.services, *awaited, warnings=warnings)
 
 
 def _merge_file(

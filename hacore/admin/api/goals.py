@@ -6,16 +6,55 @@ reached any more. A goal only selects the services that are not ready; why they 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from math import inf
 from typing import NamedTuple, TypeAlias
 
 from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.conditions import find_obstacles
+from hacore.admin.explain.vocabulary import REQUEST_WORDS, find_node_state
+from hacore.core.documents.checks import STARTING, UNHEALTHY
 from hacore.core.documents.node_reports import collect_reports, find_last_reason, reports_on_new_service
-from hacore.core.documents.schema import UNREADABLE, Resource, ServiceRecord, lrm_key
+from hacore.core.documents.schema import UNREADABLE, Resource, ServiceRecord, lrm_key, lrm_of
 from hacore.core.errors import OperationFailedError
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES, TimingChange
+from hacore.core.manager.start_order import find_ordered_starts, start_orders_of
 from hacore.core.protocol.locks import heartbeat_key
+
+STILL_REQUESTED = "The request remains in effect."
+BLOCKING_CODES = frozenset(
+    {
+        WarningCode.DECISIONS_BLOCKED,
+        WarningCode.NO_ROOM,
+        WarningCode.NO_SUITABLE_NODE,
+        WarningCode.NODE_UNSUITABLE,
+        WarningCode.SERVICE_CONFLICT,
+        WarningCode.SERVICE_ERROR,
+        WarningCode.SERVICE_LOCKED,
+        WarningCode.SERVICE_UNREADABLE,
+        WarningCode.SIDE_EFFECT,
+        WarningCode.WAITS_FOR_NODE,
+    }
+)
+"""The conditions that end within seconds, or else not without an operator."""
+OLD_ATTEMPT_S = 5.0
+"""For how long after a change a failure is put down to the former configuration. Reports do not name their version."""
+JOB_STATES = frozenset({"started", "request_stop", "request_start_balance", "migrate", "relocate"})
+"""The states in which a node starts, stops or moves the service."""
+
+
+class Work(str):
+    """An obstacle on which a node is working. The service's own timeouts limit how long that takes."""
+
+    __slots__ = ()
+
+
+class Blockage(str):
+    """An obstacle with one of BLOCKING_CODES."""
+
+    __slots__ = ()
 
 
 class Progress(NamedTuple):
@@ -46,27 +85,43 @@ def reach_all(goals: Sequence[Goal], view: ClusterView) -> Obstacles:
 
 
 def describe_wait(view: ClusterView, sid: str) -> str:
-    """Return the state of a service that is not as requested, and the reasons."""
-    return "; ".join(obstacle.reason for obstacle in find_obstacles(view, sid)) or f"waiting for {sid}"
+    """Return the state of a service that is not as requested, and the reasons; as Work or a Blockage if it is one."""
+    obstacles, service = find_obstacles(view, sid), view.services[sid]
+    text = "; ".join(obstacle.reason for obstacle in obstacles) or f"waiting for {sid}"
+    is_unfinished = service.outcome is None or service.health == STARTING or service.restart == "requested"
+    is_working = is_unfinished and service.state in JOB_STATES and view.can_work(service.node)
+    if service.target and is_working:  # a move that has begun needs no further node
+        return Work(text)
+    if blocking := [obstacle for obstacle in obstacles if obstacle.code in BLOCKING_CODES]:
+        return Blockage("; ".join(text for it in blocking for text in (it.reason, it.remedy) if text))
+    if "unknown" in service.found.values():
+        return Blockage(_explain_obstacles(view, sid))
+    return Work(text) if is_working else text
+
+
+def _explain_obstacles(view: ClusterView, sid: str) -> str:
+    obstacles = find_obstacles(view, sid)
+    causes = [it for it in obstacles if it.code is not WarningCode.IN_TRANSITION] or obstacles
+    return "; ".join(text for it in causes for text in (it.reason, it.remedy) if text)
 
 
 def _make_failure(view: ClusterView, sid: str) -> OperationFailedError:
     """Return the error for a service that waits for an operator, as in the state error, with the remedies."""
-    return OperationFailedError("; ".join(obstacle.text for obstacle in find_obstacles(view, sid)))
+    text = _explain_obstacles(view, sid)
+    return OperationFailedError(text if view.services[sid].state == "error" else f"{text}. {STILL_REQUESTED}")
 
 
 def _make_conflict(sid: str) -> OperationFailedError:
-    return OperationFailedError(f"another command has changed or removed {sid} meanwhile; see `hacore export`")
+    return OperationFailedError(f"another command has changed or removed {sid} meanwhile; see `hacore history {sid}`")
 
 
 def process_command(command: int, view: ClusterView) -> Obstacles:
     """Wait until the master has taken a command. It leaves the queue in the transaction that writes its effect."""
     if any(queued.id == command for queued in view.commands):
-        master = view.master.node
-        yield f"queued for the master, {master}" if master else "queued: no master is elected"
+        yield "the cluster has not taken up the request yet"
     for refusal in view.manager.refusals:
         if refusal.id == command:
-            raise OperationFailedError(f"refused: {refusal.reason}")
+            raise OperationFailedError(f"the cluster has refused the request: {refusal.reason}")
 
 
 # -------------------------------------------------------------------------------------------------------- services
@@ -78,8 +133,27 @@ def _get_record(view: ClusterView, sid: str) -> ServiceRecord:
     return view.manager.services[sid]
 
 
-def reach_state(sid: str, state: str, view: ClusterView) -> Obstacles:
-    """Wait until the service is in the requested state, after a restart if one is requested."""
+def reach_states(before: ClusterView, states: Mapping[str, str], view: ClusterView) -> Obstacles:
+    """Wait until the services are in their requested states. Fails as soon as one has failed since ``before``."""
+    pending = [late for sid, state in states.items() for late in _list_pending(before, sid, state, view)]
+    return (describe_wait(view, sid) for sid in pending)
+
+
+def recover_states(before: ClusterView, states: Mapping[str, str]) -> Goal:
+    """Return a goal like :func:`reach_states`, for failing services whose configuration was just corrected."""
+    until_s = before.time_of_day_s + OLD_ATTEMPT_S
+
+    def check(view: ClusterView) -> Obstacles:
+        nonlocal before
+        if view.time_of_day_s < until_s:
+            before = view
+        return reach_states(before, states, view)
+
+    return check
+
+
+def _list_pending(before: ClusterView, sid: str, state: str, view: ClusterView) -> Iterator[str]:
+    """Yield the service unless it is in the state, after those for which it waits. Raises OperationFailedError."""
     record, resource = view.manager.services.get(sid), view.resources.get(sid)
     if resource is None or resource.state != state:
         raise _make_conflict(sid)
@@ -88,11 +162,105 @@ def reach_state(sid: str, state: str, view: ClusterView) -> Obstacles:
     elif record.state == "error" and (state != "disabled" or record.stop_tried):  # only disabled leads out of it
         raise _make_failure(view, sid)
     elif state == "started":
-        is_reached = view.is_running(sid) and view.get_started_version(sid) >= resource.restart_version
+        _check_start(before, sid, view)
+        is_reached = is_serving(view, sid)
     else:
         is_reached = record.state == "stopped"
-    if not is_reached:
-        yield describe_wait(view, sid)
+    if is_reached:
+        return
+    earlier = before.manager.services.get(sid)
+    has_stop_failed = record and record.failed_stops > (earlier.failed_stops if earlier else 0)
+    if has_stop_failed or "running" in view.services[sid].found.values():
+        raise _make_failure(view, sid)
+    if view.manager.disarm and not any(command.text == "arm-ha" for command in view.commands):
+        raise OperationFailedError(
+            f"the cluster is paused, so {sid} is left alone until `hacore cluster resume`. {STILL_REQUESTED}"
+        )
+    yield from _list_required(before, sid, view)
+    yield sid
+
+
+def is_serving(view: ClusterView, sid: str) -> bool:
+    """Whether the service runs, after a restart if one is requested, and no health check objects or is awaited."""
+    service = view.services[sid]
+    return service.running and service.restart != "requested" and service.health not in {STARTING, UNHEALTHY}
+
+
+def _check_start(before: ClusterView, sid: str, view: ClusterView) -> None:
+    """Raise OperationFailedError if the service has failed since ``before``, even if a later attempt has succeeded."""
+    service, loop = view.services[sid], view.manager.crash_loops.get(sid)
+    was_serving = sid in before.services and is_serving(before, sid)
+    was_unhealthy = sid in before.services and before.services[sid].health == UNHEALTHY
+    failures = [
+        f"{sid} has failed on {node}: {_shorten(sid, problem.reason)}"
+        for node, lrm in view.lrms.items()
+        if (problem := lrm.problems.get(sid)) and problem != lrm_of(before.snapshot, node).problems.get(sid)
+    ]
+    if service.running:  # the problem may be that of an earlier move
+        failures = []
+    if service.restart != "requested":  # until then, the reports are about the former run
+        if service.health == UNHEALTHY and not was_unhealthy:
+            failures.append(f"{sid} fails its health check on {service.node}: {service.health_reason}")
+        exits = view.lrms[service.node].exits.get(sid, 0), lrm_of(before.snapshot, service.node).exits.get(sid, 0)
+        if exits[0] > exits[1]:
+            when = "" if was_serving else " just after its start"
+            cause = f": {_shorten(sid, loop.first_cause)}" if loop else ""
+            failures.append(f"{sid} has failed on {service.node}{when}{cause}")
+    if failures:
+        raise OperationFailedError(
+            f"{failures[0]}. The request remains in effect, so hacore tries again; see `hacore logs {sid}`."
+        )
+    if view.manager.shutdown:
+        raise _make_failure(view, sid)
+
+
+def _shorten(sid: str, reason: str) -> str:
+    """Return a node's reason without the service's name, and without the path of a log that `hacore logs` shows."""
+    return reason.removeprefix(f"{sid}: ").partition("; see /")[0]
+
+
+def _list_required(before: ClusterView, sid: str, view: ClusterView) -> Iterator[str]:
+    """Yield the pending services without which this one never starts. Fails if one of them is not going to run."""
+    if not view.services[sid].start_order:
+        return
+    waits_s = find_ordered_starts(view.snapshot, view.manager, start_orders_of(view.snapshot)).waits_s[sid]
+    for required in (other for other, wait_s in waits_s.items() if wait_s == inf):
+        resource = view.resources.get(required)
+        if resource is None or resource.state != "started":
+            state, verb = (REQUEST_WORDS[resource.state], "start") if resource else ("not configured", "add")
+            raise OperationFailedError(
+                f"{sid} cannot start before {required}, which is {state}; run `hacore {verb} {required}`. "
+                f"{STILL_REQUESTED}"
+            )
+        yield from _list_pending(before, required, "started", view)
+
+
+def run_after_moves(before: ClusterView, view: ClusterView) -> Obstacles:
+    """Wait until the services run again that ran ``before``, and have changed their node since."""
+    moved = [
+        sid
+        for sid, earlier in sorted(before.manager.services.items())
+        if earlier.running and sid in view.manager.services and sid in view.resources
+        if view.manager.services[sid].node != earlier.node and view.resources[sid].state == "started"
+    ]
+    return reach_states(before, dict.fromkeys(moved, "started"), view)
+
+
+def describe_services(sids: Iterable[str], view: ClusterView) -> str:
+    """Return the sentence for services that are in their requested states."""
+    states = {sid: REQUEST_WORDS[view.resources[sid].state].replace("started", "running") for sid in sids}
+    if len(states) == 1:
+        ((sid, state),) = states.items()
+        return f"{sid} is running on {view.services[sid].node}." if state == "running" else f"{sid} is {state}."
+    counts = sorted(Counter(states.values()).items())
+    clauses = [f"1 service is {state}" if count == 1 else f"{count} services are {state}" for state, count in counts]
+    return f"{', and '.join(clauses)}." if clauses else ""
+
+
+def clear_failed_stop(sid: str, view: ClusterView) -> Obstacles:
+    """Wait until the master has forgotten that the service could not be stopped."""
+    if _get_record(view, sid).stop_tried:
+        yield f"the cluster has not taken up the new stop of {sid} yet"
 
 
 def search_other_nodes(sid: str, view: ClusterView) -> Obstacles:
@@ -139,17 +307,32 @@ def arrive(sid: str, node: str, view: ClusterView) -> Obstacles:
     is_recovered = record.state in {"fence", "recovery"}
     if not is_recovered and (node not in {record.node, record.target} or record.state == "error"):
         reason = _explain_failed_move(view, sid, record, node)
-        raise OperationFailedError(f"{sid} is in state {record.state} on {record.node}; the move to {node} {reason}")
+        state = "FAILED on" if record.state == "error" else "assigned to"
+        raise OperationFailedError(f"the move of {sid} to {node} {reason}. {sid} is {state} {record.node}.")
     if record.node != node or not (record.state == "stopped" or view.is_running(sid)):
         yield describe_wait(view, sid)
 
 
+def complete_move(before: ClusterView, sid: str, node: str, view: ClusterView) -> Obstacles:
+    """Wait like :func:`arrive`, but fail with the first start that fails."""
+    pending = [*arrive(sid, node, view)]
+    return iter([*run_after_moves(before, view), *pending])
+
+
+def describe_move(sid: str, view: ClusterView) -> str:
+    """Return the sentence for a service whose move has ended."""
+    service = view.services[sid]
+    if service.state == "stopped":
+        return f"{sid} is stopped, and is assigned to {service.node}."
+    return f"{sid} is running on {service.node}." if service.running else f"{sid} stays on {service.node}."
+
+
 def _explain_failed_move(view: ClusterView, sid: str, record: ServiceRecord, target: str) -> str:
     if record.failed_target == target and record.move_problem:
-        return f"failed on {record.node}: {record.move_problem}"
+        return f"failed on {record.node}: {_shorten(sid, record.move_problem)}"
     for node in (record.node, target):
         if reason := find_last_reason(view.snapshot, sid, node):
-            return f"failed on {node}: {reason}"
+            return f"failed on {node}: {_shorten(sid, reason)}"
     return f"failed, was undone, or gave way to a recovery; see `hacore why {sid}`"
 
 
@@ -178,19 +361,28 @@ def drain_node(node: str, view: ClusterView) -> Obstacles:
         return node in {record.node, record.target} and not is_idle
 
     if node not in view.manager.maintenance:
-        raise OperationFailedError(f"another command has ended the maintenance of {node}")
+        raise OperationFailedError(f"another command has resumed {node} meanwhile")
     for sid, record in sorted(view.manager.services.items()):
         if record.is_move_held and record.node == node:
             raise _make_failure(view, sid)
     yield from _wait_for_services(view, may_run_there)
     if view.manager.nodes.get(node) in {"online", "fence"}:
-        yield f"{node} is not in maintenance yet"
+        yield f"{node} is not drained yet"
 
 
 def return_node(node: str, view: ClusterView) -> Obstacles:
-    """Wait until the node is online again."""
+    """Wait until the node is online again, and no service is on its way there."""
+    if not view.is_online(node):
+        yield f"{node} is {find_node_state(view, node)}; it gets services when hacore runs there"
     if view.manager.nodes.get(node) != "online":
         yield f"{node} is not online yet"
+    yield from _wait_for_services(view, lambda record: record.target == node)
+
+
+def describe_node(node: str, view: ClusterView) -> str:
+    """Return the sentence for a node that is online."""
+    sids = [sid for sid, service in view.services.items() if service.node == node and service.running]
+    return f"{node} is online, and runs {', '.join(sids)}." if sids else f"{node} is online."
 
 
 def fence_node(node: str, view: ClusterView) -> Obstacles:
@@ -217,16 +409,17 @@ def use_timing(view: ClusterView) -> Obstacles:
 def release_watchdogs(view: ClusterView) -> Obstacles:
     """Wait until no watchdog is armed on any node. A service in the state error stays guarded, and so prevents that."""
     if view.manager.disarm is None:
-        raise OperationFailedError("another command has armed the cluster")
+        raise OperationFailedError("another command has resumed the cluster meanwhile")
     if view.manager.disarm.state != "disarmed":
         yield from _wait_for_services(view, lambda record: record.state == "error")
-        yield "the cluster is not disarmed yet"
+        yield "the cluster is not paused yet"
 
 
 def arm_cluster(view: ClusterView) -> Obstacles:
-    """Wait until the cluster is no longer disarmed."""
+    """Wait until the cluster is no longer disarmed, and the nodes that work have resumed their services."""
     if view.manager.disarm:
-        yield "the cluster is not armed yet"
+        yield "the cluster is still paused"
+    yield from _wait_for_services(view, lambda record: record.state == "freeze" and view.can_work(record.node))
 
 
 def stop_all_services(view: ClusterView) -> Obstacles:
@@ -242,7 +435,7 @@ def stop_all_services(view: ClusterView) -> Obstacles:
 
     # The conditions compare a service with its requested state, which a shutdown does not change.
     left = {sid: record for sid, record in sorted(status.services.items()) if record.state != "stopped"}
-    if text := ", ".join(f"{sid} ({record.state} on {record.node})" for sid, record in left.items()):
+    if text := ", ".join(f"{sid} on {record.node}" for sid, record in left.items()):
         if all(map(is_beyond_reach, left.values())):
             raise OperationFailedError(f"cannot stop {text}; see `hacore status`")
         yield f"waiting for {text}"

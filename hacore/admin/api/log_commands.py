@@ -9,7 +9,7 @@ from pathlib import Path
 from hacore.admin.api.arguments import get_configured
 from hacore.admin.api.store_access import connect_store, has_cluster, read
 from hacore.core.documents.schema import Resource, check_sid, resources_of
-from hacore.core.errors import HacoreError
+from hacore.core.errors import HacoreError, NotFoundError
 from hacore.core.operations.driver import Config, Inspectable
 from hacore.node.config.machine import load_config, state_path
 from hacore.node.stores import StoreError
@@ -51,6 +51,8 @@ def find_log_commands(
     commands += [[*journal, *filters] for filters in (units, fields) if filters]  # together, both would have to match
     if files := [str(path) for places in outputs.values() for path in _find_log_files(places, follow=follow)]:
         commands.append([*tail, "--", *files])
+    if not (commands or resource):
+        raise HacoreError(f"this machine has no output of {sid}")
     if not commands:
         raise HacoreError(
             f"{sid} has not been started on this machine, so it has no output; `hacore why {sid}` shows why"
@@ -71,7 +73,13 @@ def _read_resource(directory: Path, sid: str, warn: Callable[[str], None]) -> Re
     for group in configured.values():
         if sid in group.part_ids():
             return Resource(group.node, config=group.config.get(sid.partition(":")[2], {}))
-    return configured.get(sid) if ":" in sid else get_configured(configured, sid)  # which suggests the type
+    try:
+        return get_configured(configured, sid)
+    except NotFoundError as problem:
+        if ":" not in sid:
+            raise
+        warn(str(problem))
+        return None
 
 
 def _find_log_files(outputs: list[Path | str | None], *, follow: bool) -> list[Path]:

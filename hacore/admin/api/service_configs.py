@@ -1,18 +1,10 @@
-"""What operators' commands derive from a service's configuration alone: whether it is valid, and its stop timeout."""
+"""Checks whether the configuration of a service is valid."""
 
 from __future__ import annotations
 
-from hacore.core.operations.driver import Config, ServiceError, find_stop_timeout_s
+from hacore.core.operations.driver import Config, ServiceError
 from hacore.services.group import is_group, list_members, name_member
 from hacore.services.registry import find_driver, list_parts
-
-
-def stop_timeout_s(sid: str, config: Config) -> float:
-    """Return how long the service may take to stop before it is killed, unless a request sets another timeout.
-
-    Raises :class:`ServiceError`.
-    """
-    return sum(find_stop_timeout_s(find_driver(part.sid), part.config) for part in list_parts(sid, config))
 
 
 def validate(sid: str, config: Config) -> None:

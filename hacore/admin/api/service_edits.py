@@ -12,6 +12,7 @@ from msgspec.structs import asdict, replace
 
 from hacore.admin.api import goals
 from hacore.admin.api.arguments import (
+    check_new_sid,
     get_configured,
     get_managed,
 )
@@ -26,6 +27,7 @@ from hacore.admin.api.write_path import (
     RESTARTABLE_STATES,
     Applied,
     conclude,
+    conclude_services,
     get_admitted,
     is_search_needed,
     restore_configuration,
@@ -36,6 +38,7 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.request_conditions import find_request_warnings
+from hacore.admin.explain.vocabulary import STORED_SERVICE_WORDS
 from hacore.core.documents.node_reports import reports_on_new_service
 from hacore.core.documents.redaction import mask_secrets
 from hacore.core.documents.rules import (
@@ -50,7 +53,7 @@ from hacore.core.documents.schema import (
     status_of,
 )
 from hacore.core.documents.unowned import add_dismissals, unowned_of
-from hacore.core.errors import NotFoundError, RefusedError, WaitTimeoutError
+from hacore.core.errors import NotFoundError, OperationFailedError, RefusedError, WaitTimeoutError
 from hacore.core.manager.dry_run import (
     UNSTABLE_STATES,
     check_stable,
@@ -62,8 +65,6 @@ CHECK_TIMEOUT_S = 10.0
 """How long ``add`` waits by default for the reports of the other nodes."""
 MAX_FIRST_START_WAIT_S = 5.0
 """How long ``add`` waits for the start of a service, after which its node can examine it."""
-REMOVE_MARGIN_S = 30.0
-"""How long ``remove`` waits in addition to the service's stop timeout: master and LRM act in rounds."""
 ADMISSION_TIMEOUT_S = 30.0
 """How long ``change`` waits for the master to admit a configuration that the other nodes must search for."""
 OVERRIDE_ADVICE = "if you are sure that it runs on no other node, add --no-check"
@@ -111,6 +112,7 @@ class ServiceEditor(StoreConnection):
 
         ``ips`` (``ADDRESS/PREFIX``) and ``disks`` (``DEVICE:/DIRECTORY``) put the service into a group with these.
         """
+        check_new_sid(sid)
         if ips or disks:
             sid, options = add_group_members(check_sid(sid), options, ips, disks)
         wanted = apply_options(check_sid(sid), Resource("" if node is None else check_node(node)), options)
@@ -122,10 +124,7 @@ class ServiceEditor(StoreConnection):
             _await_adoption(self, sid, revision, check_timeout_s)
             warnings += _warn_of_new_service(read(self.store), sid)
         return Addition(
-            self,
-            partial(goals.reach_state, sid, added.state),
-            warnings,
-            _revision=revision,
+            **vars(conclude_services(self, revision, [sid])) | {"warnings": warnings},
             sid=sid,
             members=tuple(added.part_ids()),
             node=added.node,
@@ -173,7 +172,7 @@ class ServiceEditor(StoreConnection):
         """Request the state started; done when the service runs. Raises RefusedError if nothing would start it."""
         for condition in find_conditions(ClusterView(read(self.store), time_of_day_s())):
             if condition.code in START_REFUSALS and condition.subject in {"", sid}:
-                raise RefusedError(condition.text)
+                raise RefusedError("; ".join(filter(None, (condition.reason, condition.remedy))))
         return self.change(sid, state="started", dry_run=dry_run)
 
     def restart(self, sid: str, *, dry_run: bool = False) -> Applied:
@@ -185,13 +184,11 @@ class ServiceEditor(StoreConnection):
         def request_restart(snapshot: Snapshot, old: Configuration) -> Configuration:
             resource = get_managed(snapshot, sid)
             if resource.state != "started":
-                raise RefusedError(
-                    f"{sid} is not running: its requested state is {resource.state}; start it with `hacore start {sid}`"
-                )
+                raise RefusedError(f"{sid} is stopped; run `hacore start {sid}`")
             record = status_of(snapshot).services.get(sid)
             if record is None or record.state not in RESTARTABLE_STATES:
-                state = record.state if record else "not managed yet"
-                raise RefusedError(f"{sid} cannot be restarted now ({state}); see `hacore status`")
+                state = STORED_SERVICE_WORDS[record.state if record else "new"]
+                raise RefusedError(f"{sid} cannot be restarted while it is {state}; see `hacore why {sid}`")
             return old.with_service(sid, count_change(resource, restart=True))
 
         revision = write_configuration(self, request_restart, dry_run=dry_run)
@@ -200,15 +197,17 @@ class ServiceEditor(StoreConnection):
     def stop(self, sid: str, *, dry_run: bool = False) -> Applied:
         """Request the state stopped; done when the service has ended. It is killed after its stop timeout.
 
-        A service that is already requested to be stopped or disabled keeps that state.
+        If an earlier stop has failed, it is tried again.
         """
 
         def request_stop(snapshot: Snapshot, old: Configuration) -> Configuration:
-            resource = get_managed(snapshot, sid)
-            return old.with_service(sid, replace(resource, state="stopped")) if resource.state == "started" else old
+            resource, record = get_managed(snapshot, sid), status_of(snapshot).services.get(sid)
+            is_disabled = resource.state == "disabled" or (record and record.state == "error")  # the only way out
+            return old.with_service(sid, replace(resource, state="disabled" if is_disabled else "stopped"))
 
-        revision = write_configuration(self, request_stop, dry_run=dry_run)
-        return conclude(self, revision, partial(goals.reach_state, sid, revision.new.services[sid].state))
+        if not dry_run:
+            _allow_another_stop(self, sid)
+        return conclude_services(self, write_configuration(self, request_stop, dry_run=dry_run), [sid])
 
     def remove(
         self,
@@ -220,8 +219,8 @@ class ServiceEditor(StoreConnection):
     ) -> Applied:
         """Take a service out of management and out of all rules. Rules that lose their meaning are removed.
 
-        ``if_running="stop"`` disables the service and waits like ``Operation.wait``, by default for its stop timeout
-        plus 30 s. ``if_running="leave"`` leaves it running unguarded; if it is then added on another node, it may run
+        ``if_running="stop"`` stops the service, and waits like ``Operation.wait``.
+        ``if_running="leave"`` leaves it running unguarded; if it is then added on another node, it may run
         twice. Raises RefusedError while it is being moved or recovered, or is frozen.
         """
         if if_running == "stop":
@@ -234,7 +233,7 @@ class ServiceEditor(StoreConnection):
             record = status_of(snapshot).services.get(sid)
             if record and record.state != "stopped" and not may_run:
                 raise RefusedError(
-                    f"{sid} may be running on {record.node} (state {record.state}); run `hacore remove {sid} --stop`, "
+                    f"{sid} may be running on {record.node}; run `hacore remove {sid} --stop`, "
                     f"or with --leave-running to leave it as it is"
                 )
             return _drop_service(sid, old)
@@ -259,8 +258,7 @@ class ServiceEditor(StoreConnection):
 
 def _conclude_service(cluster: StoreConnection, revision: Revision, sid: str) -> Applied:
     """Return the result of a change that is done when the service is in its requested state."""
-    goal = partial(goals.reach_state, sid, revision.new.services[sid].state)
-    return conclude(cluster, revision, goal, warnings=warn_of_services(revision, [sid]))
+    return conclude_services(cluster, revision, [sid], warnings=warn_of_services(revision, [sid]))
 
 
 def insert_service(
@@ -374,9 +372,21 @@ def _drop_service(sid: str, old: Configuration) -> Configuration:
     return old.without_service(sid)._replace(rules=drop_services(drop_own_rules(old.rules, [sid]), {sid}))
 
 
-def _disable_and_wait(cluster: StoreConnection, sid: str, timeout_s: float | None, *, dry_run: bool) -> None:
-    from hacore.admin.api.service_configs import stop_timeout_s
+def _allow_another_stop(cluster: StoreConnection, sid: str) -> None:
+    """Return when the state disabled would cause a stop. After a failed one, the master must see another state."""
 
+    def request_stopped(snapshot: Snapshot, old: Configuration) -> Configuration:
+        return old.with_service(sid, replace(get_managed(snapshot, sid), state="stopped"))
+
+    record = status_of(read(cluster.store)).services.get(sid)
+    if record and record.state == "error" and record.stop_tried:
+        write_configuration(cluster, request_stopped)
+        progress = follow(cluster, partial(goals.clear_failed_stop, sid), ADMISSION_TIMEOUT_S)
+        if not progress.done:
+            raise OperationFailedError(f"{progress.text}; see `hacore status`, and run this command again")
+
+
+def _disable_and_wait(cluster: StoreConnection, sid: str, timeout_s: float | None, *, dry_run: bool) -> None:
     def disable(snapshot: Snapshot, old: Configuration) -> Configuration:
         resource = get_configured(old.services, sid)
         if resource.state == "ignored":
@@ -385,12 +395,12 @@ def _disable_and_wait(cluster: StoreConnection, sid: str, timeout_s: float | Non
         check_rules_are_followed(Revision(snapshot, old, _drop_service(sid, old)))  # a refusal must precede the stop
         return old.with_service(sid, replace(resource, state="disabled"))
 
+    if not dry_run:
+        _allow_another_stop(cluster, sid)
     revision = write_configuration(cluster, disable, dry_run=dry_run)
     if dry_run or sid not in status_of(revision.snapshot).services:
         return
-    if timeout_s is None:
-        timeout_s = stop_timeout_s(sid, revision.new.services[sid].config) + REMOVE_MARGIN_S
     try:
-        conclude(cluster, revision, partial(goals.reach_state, sid, "disabled")).wait(timeout_s)
+        conclude_services(cluster, revision, [sid]).wait(timeout_s)
     except WaitTimeoutError as problem:
-        raise WaitTimeoutError(f"{problem}; when it is stopped, run `hacore remove {sid}` again") from None
+        raise WaitTimeoutError(f"{problem} When {sid} is stopped, run `hacore remove {sid}`.") from None

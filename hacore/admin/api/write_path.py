@@ -16,7 +16,7 @@ The daemons do not depend on these checks: see :mod:`hacore.core.manager.admissi
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TypeAlias
 
@@ -130,6 +130,26 @@ def conclude(
 ) -> Applied:
     """Return the result of a change that is done when these goals are reached."""
     return Applied(cluster, partial(goals.reach_all, awaited), (*revision.warnings, *warnings), _revision=revision)
+
+
+def conclude_services(
+    cluster: StoreConnection,
+    revision: Revision,
+    sids: Iterable[str],
+    *awaited: goals.Goal,
+    warnings: Iterable[Condition] = (),
+) -> Applied:
+    """Return the result of a change that is done when the goals are reached, and these services are as requested."""
+    before, services = ClusterView(revision.snapshot, time_of_day_s()), revision.new.services
+    states = {sid: services[sid].state for sid in sids}
+    failing = states.keys() & {*before.problems, *before.manager.crash_loops}
+    is_corrected = any(services[sid] != revision.old.services.get(sid) for sid in failing)
+    goal = goals.recover_states(before, states) if is_corrected else partial(goals.reach_states, before, states)
+    applied = conclude(cluster, revision, *awaited, goal, warnings=warnings)
+    starts = any(state == "started" and not before.is_running(sid) for sid, state in states.items())
+    return replace(
+        applied, _describe=partial(goals.describe_services, states), _starts_services=starts or bool(applied.restarts)
+    )
 
 
 def is_outdated(view: ClusterView, sid: str, resource: Resource) -> bool:

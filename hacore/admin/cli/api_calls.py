@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from contextlib import closing
-from functools import partial, wraps
+from functools import wraps
 from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from hacore.admin.api.control import Operation
+from hacore.admin.api.control import Operation, Step
 from hacore.admin.api.store_access import StoreConnection, connect_store
 from hacore.admin.cli.options import seconds_option
-from hacore.admin.cli.output import print_warnings
+from hacore.admin.cli.output import print_warnings, wrap
 from hacore.node.stores import Store
 
 if TYPE_CHECKING:
@@ -24,9 +25,11 @@ Connection = TypeVar("Connection", bound=StoreConnection)
 
 
 def wait_option(command: Callable[..., None]) -> Callable[..., None]:
-    """Add --timeout and --no-wait. The command gets them as one argument, ``wait_s``, for :func:`await_outcome`."""
+    """Add --timeout and --no-wait. The command gets them as one argument, ``wait_s``, for :func:`report`."""
 
-    @seconds_option("--timeout", "wait_s", help="How long to wait. Default: as long as the services may take.")
+    @seconds_option(
+        "--timeout", "wait_s", help="How long to wait. Default: as long as the services' own timeouts allow."
+    )
     @click.option("--no-wait", is_flag=True, help="Return without waiting for the outcome.")
     @wraps(command)
     def collect(*arguments: Any, wait_s: float | None, no_wait: bool, **options: Any) -> None:
@@ -41,7 +44,14 @@ def open_connection(kind: type[Connection], connect: Callable[[Path], closing[St
     """Open the store of -C until the current command ends. Progress is printed on stderr."""
     ctx = click.get_current_context()
     ctx.meta["command"] = ctx  # for usage errors that the API finds
-    return kind(ctx.obj, ctx.with_resource(connect(ctx.obj)), partial(click.echo, err=True))
+    return kind(ctx.obj, ctx.with_resource(connect(ctx.obj)), _print_progress)
+
+
+def _print_progress(text: str) -> None:
+    if not isinstance(text, Step):
+        click.echo(wrap(text, "", "  "), err=True)
+    elif sys.stderr.isatty():
+        click.secho(wrap(text, "... "), err=True, dim=True)
 
 
 def open_cluster() -> Cluster:
@@ -59,15 +69,12 @@ def read_cluster() -> Cluster:
     return open_connection(Cluster, connect_reader)
 
 
-def report(operation: Operation, wait_s: float | None = None, summary: str = "") -> None:
-    """Print the summary and the warnings. Then wait, if ``wait_s`` is given."""
-    if summary:
-        click.echo(summary)
-    print_warnings(operation.warnings)
-    await_outcome(operation, wait_s)
+def report(operation: Operation, wait_s: float | None = None, summary: str = "", *, as_json: bool = False) -> None:
+    """Print the warnings, and then the outcome of the operation. Without a wait or an outcome, print the summary.
 
-
-def await_outcome(operation: Operation, wait_s: float | None) -> None:
-    """Wait for up to ``wait_s``: not at all if that is None, and for the operation's default if it is infinite."""
-    if wait_s is not None:
-        operation.wait(None if wait_s == inf else wait_s)
+    ``wait_s`` is None for no wait, and infinite for the operation's default. ``as_json`` keeps stdout free of text.
+    """
+    print_warnings(it for it in operation.warnings if wait_s is None or not it.code.is_waited_for)
+    outcome = "" if wait_s is None else operation.wait(None if wait_s == inf else wait_s)
+    if (outcome or summary) and not as_json:
+        click.echo(wrap(outcome) or summary)

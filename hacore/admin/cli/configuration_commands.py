@@ -7,6 +7,7 @@ import tempfile
 import tomllib
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -19,7 +20,7 @@ from hacore.admin.api.file_words import OWN_RULES, store_rule
 from hacore.admin.api.redundancy import simulate_failures
 from hacore.admin.api.write_path import Applied
 from hacore.admin.cli import CliError, MistakesCliError
-from hacore.admin.cli.api_calls import await_outcome, open_cluster, report, wait_option
+from hacore.admin.cli.api_calls import open_cluster, report, wait_option
 from hacore.admin.cli.completion import complete_node, complete_service
 from hacore.admin.cli.options import (
     check_options,
@@ -29,7 +30,7 @@ from hacore.admin.cli.options import (
     restart_option,
     seconds_option,
 )
-from hacore.admin.cli.output import format_columns, print_answer, print_json, print_lines, print_paragraph, wrap
+from hacore.admin.cli.output import print_answer, print_json, print_lines, print_paragraph, wrap
 from hacore.admin.cli.plan_commands import (
     dump_plan,
     dump_redundancy,
@@ -114,7 +115,7 @@ def apply(*, path: Path, dry_run: bool, prune: bool, restart: str, wait_s: float
         "plan": dump_plan(applied.plan),
     }
     print_answer(answer, format_change(applied, dry_run=dry_run), as_json)
-    report(applied, None if dry_run else wait_s)
+    report(applied, None if dry_run else wait_s, as_json=as_json)
 
 
 IMPORT_HELP = """Translate the configuration of Pacemaker or Proxmox VE HA, and print a file for `hacore apply`.
@@ -223,7 +224,7 @@ def edit(kept: Path | None, restart: str, wait_s: float | None) -> None:
         edited.unlink()
         original.unlink()
         directory.rmdir()
-    await_outcome(applied, wait_s)
+    report(replace(applied, warnings=()), wait_s)  # the preview has shown them
 
 
 def _edit_until_applied(path: Path, apply_edits: Callable[..., Applied]) -> Applied:
@@ -335,7 +336,7 @@ def rule(id_: str, sids: tuple[str, ...], remove: bool, dry_run: bool, **options
     except InvalidInputError as problem:
         raise click.UsageError(str(problem)) from None
     added = open_cluster().add_rule(id_, rule, dry_run=dry_run)
-    effects = format_columns(format_plan(added.plan))
+    effects = format_plan(added.plan, is_preview=False)
     report_change(added, "\n".join([f"added {id_}: {_describe(rule)}", *effects]), dry_run=dry_run)
 
 

@@ -40,13 +40,13 @@ def move(sid: str, node: str | None, wait_s: float | None, *, restart: bool, can
     if node is None:
         if restart or dry_run:
             raise click.UsageError("--cancel excludes --restart and --dry-run")
-        report(open_connection(Controller).cancel_move(sid), wait_s)
+        report(open_connection(Controller).cancel_move(sid), wait_s, f"Requested the end of the move of {sid}.")
     elif dry_run:
         from hacore.admin.cli.plan_commands import report_plan
 
         report_plan(open_cluster().plan().move(sid, node, restart=restart))
     else:
-        report(open_connection(Controller).move(sid, node, restart=restart), wait_s)
+        report(open_connection(Controller).move(sid, node, restart=restart), wait_s, f"Requested the move of {sid}.")
 
 
 @click.command()
@@ -69,7 +69,7 @@ def drain(node: str, wait_s: float | None, dry_run: bool) -> None:
 
         report_plan(open_cluster().plan().drain(node))
     else:
-        report(open_connection(Controller).drain(node), wait_s)
+        report(open_connection(Controller).drain(node), wait_s, f"Requested the drain of {node}.")
 
 
 @click.command()
@@ -82,7 +82,7 @@ def resume_node(node: str, wait_s: float | None) -> None:
     Example:
       hacore node resume node2
     """
-    report(open_connection(Controller).resume_node(node), wait_s)
+    report(open_connection(Controller).resume_node(node), wait_s, f"Requested the return of {node}.")
 
 
 @click.command()
@@ -105,7 +105,7 @@ def pause(mode: Literal["freeze", "ignore"], wait_s: float | None) -> None:
     Example:
       hacore cluster pause && echo "You can work on the network now."
     """
-    report(open_connection(Controller).pause(mode), wait_s)
+    report(open_connection(Controller).pause(mode), wait_s, "Requested a pause, which has not begun yet.")
 
 
 @click.command()
@@ -117,4 +117,4 @@ def resume_cluster(wait_s: float | None) -> None:
     Example:
       hacore cluster resume
     """
-    report(open_connection(Controller).resume(), wait_s)
+    report(open_connection(Controller).resume(), wait_s, "Requested the end of the pause.")

@@ -8,32 +8,30 @@ from __future__ import annotations
 import json
 import signal
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 import click
 
+from hacore.admin.api.arguments import get_managed
 from hacore.admin.api.drill import MOVE_TIMEOUT_S, DrillReport
 from hacore.admin.api.redundancy import Redundancy, check_redundancy
+from hacore.admin.api.store_access import read
 from hacore.admin.api.write_path import Applied
 from hacore.admin.cli.api_calls import open_cluster, report
 from hacore.admin.cli.completion import complete_service, node_argument
 from hacore.admin.cli.options import cluster_file_argument, json_option, seconds_option, yes_option
-from hacore.admin.cli.output import format_columns, print_answer, progress_bar, wrap
+from hacore.admin.cli.output import print_answer, progress_bar, wrap
 from hacore.core.documents.schema import dump
 from hacore.core.manager.dry_run import Plan
 from hacore.core.protocol.requests import JSON
 
-HELP = """Preview the effect of a change or failure (dry run).
+HELP = """Preview what happens if nodes fail. Nothing is changed.
 
-Simulates the master on a copy of the cluster's documents, assuming that every start, stop and move succeeds. Lists the
-services that would be moved, started, stopped or recovered, refused commands, services without a node to run on, and
-services that would not leave a node in maintenance or not be recovered.
-Only consequences of the change are listed.
-
-Commands that change the configuration, such as `hacore set`, have --dry-run instead, which accepts all their options.
+The preview assumes that every start and stop succeeds; `hacore drill` tries that. To preview a command, such as
+`hacore move`, `hacore node drain` or `hacore apply`, give it --dry-run.
 
 \b
 Examples:
@@ -41,19 +39,17 @@ Examples:
   hacore plan failures cluster.toml --nodes 2
 
 \b
-Exit codes: 0 possible; 1 a command would be refused, or a service would have no node or be left behind;
-  2 usage error.
+Exit codes: 0 all services survive; 1 one does not; 2 usage error.
 """
 
 STATE_PHRASES = {
-    "migrate": "migrates from {node} to {target}",
-    "relocate": "is relocated from {node} to {target}",
-    "request_start_balance": "will start on {target} instead of {node}",
-    "request_stop": "is stopped on {node}",
-    "freeze": "is frozen on {node}",
-    "error": "is in error on {node}",
+    "migrate": "would move live from {node} to {target}",
+    "relocate": "would move from {node} to {target}",
+    "request_stop": "would stop on {node}",
+    "freeze": "would be left alone on {node}",
+    "error": "would be FAILED on {node}",
 }
-STARTED_FROM = {"new", "request_start", "stopped", "recovery"}
+STARTED_FROM = {"new", "request_start", "request_start_balance", "stopped"}
 
 
 @click.group("plan", help=HELP)
@@ -63,7 +59,7 @@ def plan() -> None:
 
 def report_plan(expected: Plan, *, as_json: bool = False) -> None:
     """Print a plan, and end the command; with exit code 1 unless the plan is possible."""
-    print_answer(dump_plan(expected), format_columns(format_plan(expected)) or ["nothing would change"], as_json)
+    print_answer(dump_plan(expected), format_plan(expected) or ["No service would be affected."], as_json)
     click.get_current_context().exit(0 if expected.is_possible else 1)
 
 
@@ -149,11 +145,10 @@ def format_change(applied: Applied, *, dry_run: bool) -> Iterator[str]:
             old, new = ("default" if value is None else json.dumps(value) for value in values)
             text = {"add": new, "change": f"{old} -> {new}", "remove": old}[difference.action]
             yield f"    {key}: {text}" if key else f"    {text}"
-    restarts = (("service", sid, "is restarted") for sid in applied.restarts)
-    if effects := format_columns([*restarts, *format_plan(applied.plan)]):
-        yield from ("", *effects, "")
+    if effects := format_plan(applied.plan, applied.restarts, is_preview=dry_run):
+        yield from ("", *effects, "") if applied.differences else effects
     if dry_run and any(event.kind == "service_added" for event in applied.plan.events):
-        yield "not checked: whether each node has the programs, units and devices of the new services"
+        yield wrap("not checked: whether each node has what the new services need", "", "  ")
     count = len(applied.differences) or len(applied.restarts)
     changes = "1 change" if count == 1 else f"{count} changes"
     if not count:
@@ -169,43 +164,42 @@ def dump_plan(result: Plan) -> JSON:
     return {**dump(result), "events": [{"event": event.kind, **event.fields} for event in result.events]}
 
 
-def format_plan(result: Plan) -> Iterator[tuple[str, ...]]:
-    """Yield the rows that describe a plan."""
-    for warning in result.warnings:
-        yield "warning", "", warning
-    for event in result.events:
-        yield from _format_event(event.kind, event.fields)
-    for sid, text in (*result.doubtful_starts.items(), *result.not_apart.items()):
-        yield "warning", sid, text
-    for sid, reason in result.waiting.items():
-        if sid not in result.stranded:
-            yield "waits", sid, reason
-    for sid, node in result.unplaced.items():
-        yield "no node", sid, f"was on {node}; {result.reasons[sid]}"
-    for sid, reason in result.stranded.items():
-        yield "stays", sid, reason
-    for id_, reasons in sorted(result.infeasible.items()):
-        for reason in reasons:
-            yield "rule", id_, f"not followed: {reason}"
+def format_plan(result: Plan, restarts: Iterable[str] = (), *, is_preview: bool = True) -> list[str]:
+    """Return one sentence per effect. Without ``is_preview``, the change has been made, and its effects will follow."""
+    events = [it for it in result.events if it.kind != "service_recovered" or it.fields["sid"] not in result.waiting]
+    effects = [
+        *(f"{sid} would restart" for sid in restarts),
+        *filter(None, (_describe_event(event.kind, event.fields) for event in events)),
+        *(f"{sid} would have no node: {result.reasons[sid]}" for sid in result.unplaced),
+    ]
     if not result.converged:
-        yield "unstable", "", "no stable placement: services would keep moving"
+        effects.append("Services would keep moving, because no placement is stable")
+    if not is_preview:
+        effects = [text.replace(" would ", " will ", 1) for text in effects]
+    effects += (f"{sid} {reason}" for sid, reason in {**result.waiting, **result.stranded}.items())
+    warnings = [
+        *result.warnings,
+        *(f"{sid}: {text}" for sid, text in result.doubtful_starts.items()),
+        *(f"{sid} {text}" for sid, text in result.not_apart.items()),
+        *(f"rule {id_} is not followed: {it}" for id_, reasons in sorted(result.infeasible.items()) for it in reasons),
+    ]
+    return [*(wrap(f"{text}.", "", "  ") for text in effects), *(wrap(text, "warning: ", "  ") for text in warnings)]
 
 
-def _format_event(kind: str, fields: Mapping[str, Any]) -> Iterator[tuple[str, ...]]:
+def _describe_event(kind: str, fields: Mapping[str, Any]) -> str:
+    """Return what an event of a plan means; "" if it is only a step towards another one."""
+    phrase = ""
     if kind == "service_state" and fields["to"] in STATE_PHRASES:
-        yield "service", fields["sid"], STATE_PHRASES[fields["to"]].format(**{"target": "", **fields})
+        phrase = f"{{sid}} {STATE_PHRASES[fields['to']]}"
     elif kind == "service_state" and fields["to"] == "started" and fields["from"] in STARTED_FROM:
-        yield "service", fields["sid"], f"runs on {fields['node']}"
+        phrase = "{sid} would run on {node}"
     elif kind == "service_recovered":
-        yield "service", fields["sid"], f"is recovered from {fields['node']} on {fields['target']}"
-    elif kind in {"service_added", "service_removed"}:
-        yield "service", fields["sid"], f"is {kind.rpartition('_')[2]}"
+        phrase = "{sid} would fail over from {node} to {target}"
     elif kind == "fence_done":
-        yield "node", fields["node"], "is fenced"
-    elif kind == "node_state" and fields["to"] == "maintenance":
-        yield "node", fields["node"], "is in maintenance"
+        phrase = "{node} would be fenced"
     elif kind == "command_refused":
-        yield "refused", fields["command"], fields["reason"]
+        phrase = "The request would be refused: {reason}"
+    return phrase.format(**fields)
 
 
 @click.command()
@@ -228,7 +222,7 @@ def drill(ctx: click.Context, sid: str | None, *, timeout_s: float, yes: bool, a
     health check, and for the services that require it.
 
     After a failure or Ctrl-C, the service returns at once; a second Ctrl-C leaves it where it is. Its failback and
-    rebalancing are off meanwhile. Nodes are left out if a rule, maintenance or a lack of memory excludes them.
+    rebalancing are off meanwhile. Nodes are left out if they are drained, or a rule or a lack of memory excludes them.
 
     Exit codes: 0 each standby has run the services; 1 otherwise; 2 usage error.
 
@@ -237,20 +231,21 @@ def drill(ctx: click.Context, sid: str | None, *, timeout_s: float, yes: bool, a
       hacore drill group:shop
       hacore drill --yes
     """
+    cluster = open_cluster()
+    if sid:
+        get_managed(read(cluster.store), sid)  # a misspelt name must not be confirmed first
     if not yes:
         subject = sid or "Every started service"
-        click.confirm(f"{subject} will be stopped and started on each standby. Continue?", abort=True, err=True)
+        click.confirm(f"{subject} will be restarted on each standby. Continue?", abort=True, err=True)
     for number in (signal.SIGTERM, signal.SIGHUP):  # a move of its address may end the operator's session
         if signal.getsignal(number) is signal.SIG_DFL:
             signal.signal(number, _interrupt_once)
             ctx.call_on_close(partial(signal.signal, number, signal.SIG_DFL))
-    reports = open_cluster().drill(sid, timeout_s=timeout_s)
+    reports = cluster.drill(sid, timeout_s=timeout_s)
     has_passed = all(report.passed for report in reports)
     lines = [line for report in reports for line in _describe_drill(report)]
     if any(report.moves for report in reports):
-        lines.append(
-            "Downtimes count from the request. If a node fails, add the time that `hacore cluster timing` shows."
-        )
+        lines.append(wrap("If a node fails, add the failover time that `hacore cluster timing` shows."))
     verdict = "The drill has passed." if has_passed else "The drill has not passed."
     print_answer(dump(reports), [*lines, verdict if reports else "No service is started."], as_json)
     ctx.exit(0 if has_passed else 1)
@@ -264,13 +259,15 @@ def _interrupt_once(*_: object) -> None:
 
 
 def _describe_drill(report: DrillReport) -> Iterator[str]:
-    yield f"{', '.join(report.services)} on {report.node}"
-    yield from (f"  {node} is excluded: {reason}" for node, reason in report.excluded.items())
-    yield from (f"  {node} cannot be tried: {reason}" for node, reason in report.unavailable.items())
-    yield from (f"  nothing was moved: {obstacle}" for obstacle in report.obstacles)
-    goal = "healthy" if report.has_health_check else "started"
+    yield wrap(f"{', '.join(report.services)} on {report.node}", "", "  ")
+    details = [
+        *(f"{node} is no standby: {reason}" for node, reason in report.excluded.items()),
+        *(f"{node} cannot be tried: {reason}" for node, reason in report.unavailable.items()),
+        *(f"nothing was moved: {obstacle}" for obstacle in report.obstacles),
+    ]
     for step in report.moves:
-        outcome = f"failed: {step.problem}" if step.problem else f"{goal} after a downtime of {step.downtime_s} s"
-        yield f"  move to {step.node}: {outcome}"
+        outcome = f"FAILED: {step.problem}" if step.problem else f"running after a downtime of {step.downtime_s} s"
+        details.append(f"move to {step.node}: {outcome}")
     if report.moves and not report.has_health_check:
-        yield "  It has no health check, so clients may have waited longer."
+        details.append("It has no health check, so clients may have waited longer.")
+    yield from (wrap(text, "  ", "    ") for text in details)

@@ -14,10 +14,10 @@ import click
 import msgspec
 
 from hacore.admin.api.file_words import NODE_RULES, OWN_RULES, STATE_MEANINGS, STORED_STATES
-from hacore.admin.api.service_edits import REMOVE_MARGIN_S
 from hacore.admin.cli.api_calls import open_cluster, wait_option
 from hacore.admin.cli.completion import complete_node, complete_service, service_argument
 from hacore.admin.cli.options import check_options, dry_run_option, restart_option, seconds_option
+from hacore.admin.cli.output import wrap
 from hacore.admin.cli.plan_commands import report_change
 from hacore.core.documents.schema import SERVICE_SETTINGS, SettingField
 
@@ -135,7 +135,7 @@ def given(options: dict[str, Any]) -> dict[str, Any]:
 
 STATES_HELP = "\n\b\n" + "".join(f"  {state:10} {meaning}\n" for state, meaning in STATE_MEANINGS.items())
 
-ADD_HELP = f"""Put a service under management.
+ADD_HELP = f"""Put a service under management, start it, and wait until it runs.
 
 NODE is where the service runs now, or where hacore starts it; without --node, hacore chooses one. If the service
 already runs on another node, it is not added, because it would run twice. If it already runs on NODE, it keeps running
@@ -232,9 +232,9 @@ class TypeListingCommand(click.Command):
 @dry_run_option
 def add(sid: str, node: str | None, wait_s: float | None, dry_run: bool, **options: Any) -> None:
     added = open_cluster().add(sid, node, dry_run=dry_run, **given(options))
-    summary = f"added {added.sid} on {added.node}, requested state {added.requested_state}"
-    if options["ips"] or options["disks"]:
-        summary += f"; its members: {', '.join(added.members)}"
+    summary = f"Added {added.sid} on {added.node}."
+    if (options["ips"] or options["disks"]) and not dry_run:
+        click.echo(wrap(f"{added.sid} has the members {', '.join(added.members)}."))
     report_change(added, summary, wait_s, dry_run=dry_run)
 
 
@@ -251,7 +251,7 @@ def change(sid: str, wait_s: float | None, *, restart: str, no_check: bool, dry_
             f"nothing to change; give an option, such as --state stopped, or run `hacore restart {sid}`"
         )
     changed = open_cluster().change(sid, restart=restart == "now", skip_search=no_check, dry_run=dry_run, **options)
-    if "state" not in options and not changed.restarts:
+    if "state" not in options and restart != "now":
         wait_s = None
     report_change(changed, f"changed {sid}", wait_s, dry_run=dry_run)
 
@@ -263,7 +263,7 @@ def change(sid: str, wait_s: float | None, *, restart: str, no_check: bool, dry_
 @seconds_option(
     "--timeout",
     "wait_s",
-    help=f"How long --stop waits. Default: the stop timeout plus {REMOVE_MARGIN_S:g} s.",
+    help="How long --stop waits. Default: as long as the stop may take.",
 )
 @dry_run_option
 def remove(sid: str, wait_s: float | None, *, stop_first: bool, leave_running: bool, dry_run: bool) -> None:
@@ -273,7 +273,7 @@ def remove(sid: str, wait_s: float | None, *, stop_first: bool, leave_running: b
     or recovered. Stop it yourself before you add it again on another node; otherwise it runs twice. Services of
     the types proc and ocf end when hacore.service is stopped on their node.
 
-    The command is refused while the service is being moved or recovered, and while it is frozen. While the service is
+    The command is refused while the service is being moved or recovered, and while the cluster is paused. While it is
     being stopped, only --stop is accepted.
 
     \b
@@ -287,11 +287,12 @@ def remove(sid: str, wait_s: float | None, *, stop_first: bool, leave_running: b
         raise click.UsageError("--timeout requires --stop")
     if_running: Literal["stop", "leave", "refuse"] = "stop" if stop_first else "leave" if leave_running else "refuse"
     removal = open_cluster().remove(sid, if_running=if_running, timeout_s=wait_s, dry_run=dry_run)
-    verbs = {"remove": "removed rule", "change": f"removed {sid} from rule"}
-    rules = [f"{verbs[it.action]} {it.name}" for it in removal.differences if it.section == "rules"]
+    verbs = {"remove": "Removed the rule", "change": f"Removed {sid} from the rule"}
+    rules = [f"{verbs[it.action]} {it.name}." for it in removal.differences if it.section == "rules"]
     others = [it for it in removal.differences if (it.section, it.action) == ("services", "change")]
-    rules += [f"removed {sid} from {' and '.join(it.values)} of {it.name}" for it in others]
-    report_change(removal, "\n".join([f"{sid} is no longer managed", *rules]), dry_run=dry_run)
+    rules += [f"Removed {sid} from {' and '.join(it.values)} of {it.name}." for it in others]
+    remark = ", but was not stopped" if leave_running else ""
+    report_change(removal, "\n".join([*rules, f"{sid} is removed{remark}."]), dry_run=dry_run)
 
 
 @click.command(short_help="Start a stopped service.")
@@ -299,14 +300,17 @@ def remove(sid: str, wait_s: float | None, *, stop_first: bool, leave_running: b
 @wait_option
 @dry_run_option
 def start(sid: str, wait_s: float | None, dry_run: bool) -> None:
-    """Start a service; its requested state becomes started. An unmanaged service is managed again.
+    """Start a service, and wait until it runs and passes its health check. An unmanaged service is managed again.
+
+    If the start fails, the command prints the cause and exits with 1. hacore keeps trying, also on other nodes, until
+    `hacore stop`.
 
     \b
     Example:
       hacore start proc:web
     """
     started = open_cluster().start(sid, dry_run=dry_run)
-    report_change(started, f"{sid}: requested state started", wait_s, dry_run=dry_run)
+    report_change(started, f"Requested the start of {sid}.", wait_s, dry_run=dry_run)
 
 
 @click.command()
@@ -316,9 +320,7 @@ def start(sid: str, wait_s: float | None, dry_run: bool) -> None:
 def restart(sid: str, wait_s: float | None, dry_run: bool) -> None:
     """Stop a running service and start it again on its node, with its current configuration.
 
-    A frozen service is restarted when it is no longer frozen. If the new start fails, it is retried as always: up to
-    --max-restart times on its node, then on others. The master requests the new start, so the service stays down while
-    no master is elected.
+    If the new start fails, it is retried as always: up to --max-restart times on its node, then on others.
 
     The restart is refused if a strict start order, or something that the node lacks, would prevent the new start.
 
@@ -327,7 +329,7 @@ def restart(sid: str, wait_s: float | None, dry_run: bool) -> None:
       hacore restart proc:web
     """
     restarted = open_cluster().restart(sid, dry_run=dry_run)
-    report_change(restarted, f"{sid}: restart requested", wait_s, dry_run=dry_run)
+    report_change(restarted, f"Requested the restart of {sid}.", wait_s, dry_run=dry_run)
 
 
 @click.command(short_help="Stop a service.")
@@ -335,19 +337,18 @@ def restart(sid: str, wait_s: float | None, dry_run: bool) -> None:
 @wait_option
 @dry_run_option
 def stop(sid: str, wait_s: float | None, dry_run: bool) -> None:
-    """Stop a service; its requested state becomes stopped.
+    """Stop a service, and wait until it has ended. It stays stopped until `hacore start`.
 
     It is killed after its stop timeout, which `hacore set SERVICE --stop-timeout` changes.
 
-    If its node fails, the service is assigned to another node, but not started. Start it again with
-    `hacore start SERVICE`.
+    If a stop has failed, the service is FAILED, and may still run. Fix the cause, and run this command again.
 
     \b
     Example:
       hacore stop proc:web
     """
     stopped = open_cluster().stop(sid, dry_run=dry_run)
-    report_change(stopped, f"{sid}: requested state stopped", wait_s, dry_run=dry_run)
+    report_change(stopped, f"Requested the stop of {sid}.", wait_s, dry_run=dry_run)
 
 
 @click.command(short_help="Declare that a mount or container belongs to no service.")

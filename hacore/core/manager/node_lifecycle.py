@@ -79,7 +79,7 @@ def _refusal_reasons(snapshot: Snapshot, node: str) -> Iterator[str]:
     for sid, record in sorted(status.services.items()):
         if node in {record.node, record.target}:
             if record.state == "error":
-                yield f"{sid} is in error: find out why, then run: hacore set {sid} --state disabled"
+                yield f"{sid} is in error: find out why, then run: hacore stop {sid}"
             if record.state not in STABLE_STATES:
                 yield f"{sid} is in state {record.state}: wait until it is started or stopped"
 

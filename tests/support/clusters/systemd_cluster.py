@@ -84,8 +84,8 @@ class TwoNodeCluster(SystemdCluster[M]):
         self.wait_for("both nodes", lambda: self.b.has("test $(hacore status | grep -cE '^[ab] +online') = 2"))
 
     def add(self, sid: str, options: str = "") -> None:
-        """Add a service on ``a``."""
-        self.a.run_ok(f"hacore add {sid} --node a --timeout {MAX_WAIT_S} {options}")
+        """Add a service on ``a``, without waiting for its start."""
+        self.a.run_ok(f"hacore add {sid} --node a --no-wait {options}")
 
     def find_node(self, sid: str) -> M | None:
         """Return the machine on which the service is running, if both nodes are online."""

@@ -82,7 +82,7 @@ class Lab:
         definitions = {service.sid: self._define(service) for service in services}
         rules = {name: rule for service in services for name, rule in _define_rules(service)}
         (self.path / "cluster.toml").write_text(tomli_w.dumps({"services": definitions, "rules": rules}))
-        self.run(f"apply {self.path / 'cluster.toml'}")
+        self.run(f"apply {self.path / 'cluster.toml'} --no-wait")
         self.settle(is_thorough=False)
 
     def _define(self, service: Service) -> dict[str, Any]:
@@ -131,12 +131,15 @@ class Lab:
     def request(self, sid: str, state: str) -> None:
         self.world.services[sid].requested = state
         self._note_step()
-        self.run({"started": f"start {sid}", "stopped": f"stop {sid}"}.get(state, f"set {sid} --state {state}"))
+        if state == "disabled":  # `stop` stores this only after a failed stop
+            self.run(f'cluster document resources {sid} state --set "disabled"')
+        else:
+            self.run(f"start {sid} --no-wait" if state == "started" else f"stop {sid} --no-wait")
 
     def relocate(self, sid: str, node: str) -> None:
         self._allowed_stops.add((sid, self.locate(sid)))
         self._note_step()
-        self.run(f"move {sid} {node}")
+        self.run(f"move {sid} {node} --no-wait")
 
     def begin_maintenance(self, node: str) -> None:
         self.world.nodes[node].is_in_maintenance = True
@@ -144,20 +147,20 @@ class Lab:
             if self.locate(sid) == node:
                 service.drained_from.add(node)
         self._note_step()
-        self.run(f"node drain {node}")
+        self.run(f"node drain {node} --no-wait")
 
     def end_maintenance(self, node: str) -> None:
         self.world.nodes[node].is_in_maintenance = False
         self._note_step()
-        self.run(f"node resume {node}")
+        self.run(f"node resume {node} --no-wait")
 
     def disarm(self) -> None:
         self.world.is_disarmed = True
-        self.run(f"disarm {WAIT}")
+        self.run(f"cluster pause {WAIT}")
 
     def arm(self) -> None:
         self.world.is_disarmed = False
-        self.run(f"arm {WAIT}")
+        self.run(f"cluster resume {WAIT}")
 
     # ------------------------------------------------------------------------------------------------------ faults
 

@@ -37,8 +37,8 @@ def test_last_room_goes_to_the_service_that_starts_first(lab: Lab) -> None:
     lab.power_off("node1")
     lab.settle()
     assert lab.locate("proc:db") == "node2"
-    assert "proc:db runs on node2" in plan
-    assert "proc:app runs on" not in plan
+    assert "proc:db would fail over from node1 to node2" in plan
+    assert "proc:app would fail over" not in plan
 
 
 @pytest.mark.slow

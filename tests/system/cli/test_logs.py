@@ -38,7 +38,9 @@ def test_log_is_followed_to_another_node_of_a_local_cluster(populated_cluster: F
 
 @needs("journalctl", "setpriv")
 def test_group_shows_journal_and_files(cluster: FakeCluster) -> None:
-    cluster.run_ok("add", "group:g", "--node", "node1", "--members", "unit:none,proc:web", "--set", "web.command=date")
+    cluster.run_ok(
+        "add", "group:g", "--node", "node1", "--members", "unit:none,proc:web", "--set", "web.command=date", "--no-wait"
+    )
     write_log(cluster, "node1", "served\n")
     code, out, err = wait_for_exit(start_hacore("-C", str(cluster.directory), "logs", "group:g"))
     assert (code, out.splitlines()[-1]) == (0, "served")

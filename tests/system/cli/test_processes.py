@@ -65,9 +65,16 @@ def test_arguments_that_are_not_utf8(cluster: FakeCluster) -> None:
 
 def test_concurrent_commands_lose_no_change(cluster: FakeCluster) -> None:
     where = ("-C", str(cluster.directory))
-    adding = [start_hacore(*where, "add", f"proc:s{i}", "--node", "node1", "--command", "x") for i in range(8)]
-    again = [start_hacore(*where, "add", "proc:one", "--node", f"node{i}", "--command", "x") for i in (1, 2)]
-    stopping = [start_hacore(*where, "cluster", "pause"), start_hacore(*where, "node", "drain", "node1")]
+    adding = [
+        start_hacore(*where, "add", f"proc:s{i}", "--node", "node1", "--command", "x", "--no-wait") for i in range(8)
+    ]
+    again = [
+        start_hacore(*where, "add", "proc:one", "--node", f"node{i}", "--command", "x", "--no-wait") for i in (1, 2)
+    ]
+    stopping = [
+        start_hacore(*where, "cluster", "pause", "--no-wait"),
+        start_hacore(*where, "node", "drain", "node1", "--no-wait"),
+    ]
     results = [wait_for_exit(process) for process in (*adding, *stopping)]
     assert [code for code, _, _ in results] == [0] * 10, results
     assert sorted(wait_for_exit(process)[0] for process in again) == [0, 1]

@@ -50,7 +50,7 @@ def list_starts(cluster: ProcessCluster, sid: str) -> list[str]:
 def test_drill_visits_each_node_despite_failback(cluster: ProcessCluster) -> None:
     earlier = len(list_starts(cluster, DB))
     answer = cluster.run_hacore("drill", WEB, "--yes")
-    assert (answer.returncode, answer.stdout.count("healthy after a downtime of")) == (0, 3), answer
+    assert (answer.returncode, answer.stdout.count("running after a downtime of")) == (0, 3), answer
     assert list_starts(cluster, DB)[earlier:] == ["node2", "node3", "node1"]
 
 

@@ -40,7 +40,7 @@ def test_unrelated_mount_keeps_no_service_down_at_a_drain_of_real_nodes(tmp_path
         assert warned
         assert f"hacore node dismiss mount:{backup}" in cluster.run_hacore("status").stdout
 
-        cluster.run_ok("node", "drain", "node2")
+        cluster.run_ok("node", "drain", "node2", "--no-wait")
         cluster.wait_for("the drain", lambda: cluster.status().nodes["node2"] == "maintenance")
         cluster.wait_for("the other moves", lambda: all(map(cluster.is_running, SIDS)))
         assert {sid: cluster.status().services[sid] for sid in warned} == warned

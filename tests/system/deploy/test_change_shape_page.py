@@ -154,7 +154,7 @@ def change_one_address(cluster: DeployedCluster) -> None:
     cluster.run_ok("alpha", "hacore node drain delta --timeout 120")
     change_address(cluster, "delta", 4, 14)
     cluster.run_ok("delta", read_blocks(SHAPES, "New addresses")[0])
-    cluster.run_ok("alpha", "hacore node resume delta")
+    cluster.run_ok("alpha", "hacore node resume delta --no-wait")
     cluster.run_ok("alpha", repeat("grep 10.0.0.14:2379 /etc/hacore/hacore.toml"))
     assert cluster.list_voters("alpha") == ["alpha", "beta", "delta"]
 

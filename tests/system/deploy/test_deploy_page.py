@@ -65,7 +65,9 @@ def check_cluster_file(cluster: DeployedCluster) -> None:
 
 
 def is_changed_by_file(cluster: DeployedCluster, name: str) -> bool:
-    return bool(json.loads(cluster.machines[name].run_ok("hacore apply /srv/shared/cluster.toml --json"))["changed"])
+    return bool(
+        json.loads(cluster.machines[name].run_ok("hacore apply /srv/shared/cluster.toml --json --no-wait"))["changed"]
+    )
 
 
 def move_web_service(cluster: DeployedCluster, name: str) -> None:

@@ -13,7 +13,7 @@ ETCDCTL = "etcdctl --endpoints https://10.0.0.1:2379 --dial-timeout 3s"
 WITH_CLIENT = f"cd /etc/hacore; {ETCDCTL} --cacert ca.pem --cert client.pem --key client.key"
 FETCH_METRICS = "curl -fsS --retry 60 --retry-delay 1 --retry-connrefused http://127.0.0.1:9650/metrics"
 FIND_SERVICE = "pgrep -u daemon -xf 'sleep 9999'"
-ADD_SERVICE = "hacore add proc:app --node alpha --command 'TOKEN=STORED exec sleep 9999' --set user=daemon --timeout 90"
+ADD_SERVICE = "hacore add proc:app --node alpha --command 'TOKEN=STORED exec sleep 9999' --set user=daemon"
 PRIVATE_FILES = "/etc/hacore/{password,metrics-password,client.key,authority/authority.pem} /var/lib/hacore/peers.json"
 PYTHON = "/usr/lib/hacore/bin/python -c"
 INTERRUPT_PASSWORD_CHANGE = """from unittest.mock import patch; from hacore.admin.cli import main
@@ -41,7 +41,7 @@ def test_each_role_has_only_its_rights(cluster: DeployedCluster) -> None:
     *nodes, witness = read_blocks(PAGE, "Two nodes and a witness")[0].splitlines()
     cluster.run_annotated("\n".join(nodes))
     cluster.run_ok("alpha", "echo FILED > /etc/hacore/token; systemctl start hacore-metrics")
-    cluster.run_ok("beta", f"{ADD_SERVICE} --secret environment.A=/etc/hacore/token")
+    cluster.run_ok("beta", f"{ADD_SERVICE} --secret environment.A=/etc/hacore/token --no-wait")
     cluster.run_annotated(witness)
     cluster.run_ok("alpha", "hacore start proc:app --timeout 60")
     pid = cluster.run_ok("alpha", FIND_SERVICE)

@@ -142,7 +142,7 @@ def test_upgrade_without_a_freeze_resets_no_node(cluster: DeployedCluster) -> No
     assert cluster.running_versions()[where] == __version__
     assert "hacore node update --installed" in cluster.run(where, "hacore doctor").stdout
 
-    cluster.run_ok(where, "rm /run/stuck; hacore set ocf:stuck --state disabled; hacore node update --installed")
+    cluster.run_ok(where, "rm /run/stuck; hacore stop ocf:stuck --no-wait; hacore node update --installed")
     assert cluster.running_versions()[where] == "99.2"
     assert (cluster.find_web_service(), cluster.reset_machines()) == (web, set())
 

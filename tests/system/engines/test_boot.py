@@ -28,7 +28,7 @@ def test_service_that_its_engine_would_start_at_boot_is_refused(
     for machine in cluster.both:
         machine.write_project("app", "unless-stopped")
         machine.run_ok("virsh autostart app; cd /srv/app; docker compose create")
-    cluster.a.run(f"hacore start {sid}")
+    cluster.a.run(f"hacore start {sid} --no-wait")
     cluster.wait_for("an attempt", lambda: cluster.a.is_running("app") or advice in cluster.a.run_ok("hacore status"))
     assert not any(machine.is_running("app") for machine in cluster.both), "it would run twice after a power loss"
     assert advice in cluster.b.run_ok("hacore doctor | sed -n '/^FAIL .service/,/^$/p'")

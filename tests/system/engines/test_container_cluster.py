@@ -29,7 +29,7 @@ def test_group_follows_the_health_of_its_container(cluster: EngineCluster, engin
         next.command = "exec >> /srv/shared/order; trap '{slow_exit}' TERM; while :; do sleep 7777 & wait; done"
         """,
     )
-    a.run_ok("hacore apply /root/all.toml")
+    a.run_ok("hacore apply /root/all.toml --no-wait")
     cluster.wait_for("the first check", lambda: a.has("hacore status group:all | grep '^container:app .* starting'"))
     assert not a.has_process("^sleep 7777")
     ready.touch()
@@ -72,7 +72,9 @@ def test_restart_waits_for_a_one_off_container(cluster: EngineCluster) -> None:
     cluster.wait_for("the start", lambda: cluster.find_node("container:shop"))
     find = "pgrep -f '^/bin/sh /bin/work app'"
     before = a.run_ok(find)
-    a.run_ok("cd /srv/app; docker compose run -d --rm --name backup web work backup; hacore restart container:shop")
+    a.run_ok(
+        "cd /srv/app; docker compose run -d --rm --name backup web work backup; hacore restart container:shop --no-wait"
+    )
     cluster.wait_for("the wait", lambda: a.has("hacore status | grep 'until its container backup has ended'"))
     assert a.run_ok(find) == before
     a.run_ok("docker stop backup")

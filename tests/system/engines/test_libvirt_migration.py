@@ -31,7 +31,7 @@ class Move:
     target: EngineMachine
     boot: int
 
-    def begin(self, command: str = f"hacore move {SID} {{}}") -> None:
+    def begin(self, command: str = f"hacore move {SID} {{}} --no-wait") -> None:
         """Return during the copy, which takes 24 s at this speed."""
         self.source.run_ok(f"virsh migrate-setspeed web 1; {command.format(self.target.name)}")
         self.wait_for("the copy", self.source, "virsh domjobinfo web | grep -E 'Data processed: .* MiB'")
@@ -163,7 +163,7 @@ def test_migration_that_is_cancelled_too_late_is_completed(move: Move) -> None:
     move.begin()
     move.hold_last_step()
     move.wait_for("the last request", move.source, "grep perform3_done /run/libvirt/qemu/web.xml")
-    move.source.run_ok(f"hacore move {SID} --cancel")
+    move.source.run_ok(f"hacore move {SID} --cancel --no-wait")
     move.cluster.wait_for("the end of virsh", lambda: not move.source.has_process("^virsh .* migrate "))
     move.target.run_ok("pkill -CONT -x libvirtd")
     move.check_end(move.target, was_rebooted=False)
@@ -171,7 +171,7 @@ def test_migration_that_is_cancelled_too_late_is_completed(move: Move) -> None:
 
 def test_stop_aborts_a_migration(move: Move) -> None:
     move.begin()
-    move.source.run_ok(f"hacore stop {SID} --timeout {MAX_WAIT_S} && hacore start {SID}")
+    move.source.run_ok(f"hacore stop {SID} --timeout {MAX_WAIT_S} && hacore start {SID} --no-wait")
     move.check_end(move.source, was_rebooted=True)
 
 

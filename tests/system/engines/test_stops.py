@@ -18,7 +18,7 @@ def start(cluster: EngineCluster, sid: str, options: str = "") -> None:
 
 def check_move(cluster: EngineCluster, sid: str) -> None:
     """Request a move to b, which may fail; the service must not run twice."""
-    cluster.a.run(f"hacore move {sid} b")
+    cluster.a.run(f"hacore move {sid} b --no-wait")
     failure = "journalctl -u hacore | grep 'node=a from=relocate'"
     cluster.wait_for(
         "the end of the move",
@@ -43,7 +43,7 @@ def test_guest_that_ignores_its_shutdown_is_not_reported_as_stopped(cluster: Eng
     cluster.a.write_unit("app", ONESHOT, "ExecStart=virsh start app", "ExecStop=virsh shutdown app")
     assert "the type libvirt" in cluster.a.run("hacore add unit:app --node a").stderr
     start(cluster, "unit:app", "--stop-timeout 3 --holds guest:app")
-    cluster.a.run("hacore stop unit:app")
+    cluster.a.run("hacore stop unit:app --no-wait")
     cluster.wait_for("the end of the stop", lambda: {"stopped", "error"} & {*cluster.read_state("unit:app")})
     assert "error" in cluster.read_state("unit:app") or not cluster.a.is_running("app"), cluster.describe()
 

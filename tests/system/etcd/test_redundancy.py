@@ -60,14 +60,14 @@ def test_lost_witness_is_reported_wherever_it_matters(cluster: EtcdCluster, tmp_
     metrics = run(tmp_path, "cluster metrics").stdout.splitlines()
     assert {'hacore_etcd_member_up{member="m1"} 1.0', 'hacore_etcd_member_up{member="m2"} 0.0'} <= set(metrics)
 
-    assert run(tmp_path, "add proc:web --node m0 --command true").exit_code == 0
+    assert run(tmp_path, "add proc:web --node m0 --command true --no-wait").exit_code == 0
     for node in ("m0", "beta"):
         warning = f"etcd needs {node} for its quorum, because its member m2 fails its check from this machine"
         failure = run(tmp_path, f"plan node-down {node}")
-        assert (failure.exit_code, warning in failure.stdout, "recovered from" in failure.stdout) == (1, True, False)
+        assert (failure.exit_code, warning in failure.stdout, "fail over" in failure.stdout) == (1, True, False)
         assert warning in run(tmp_path, f"node drain {node} --dry-run").stdout
     assert "quorum" not in run(tmp_path, "plan node-down other").output
-    assert "etcd needs beta" in run(tmp_path, "node drain beta").stderr
+    assert "etcd needs beta" in run(tmp_path, "node drain beta --no-wait").stderr
     assert "etcd needs beta" in run(tmp_path, "node update beta -- true").stderr
 
 
@@ -84,10 +84,10 @@ def test_members_whose_large_packets_are_lost_are_not_called_down(cluster: EtcdC
         assert ("from this machine" in text, "MTU" in text, "quorum" in text) == (True, True, False)
     assert [condition.code for condition in check_store(tmp_path, "")].count(WarningCode.ETCD_PACKETS_LOST) == 2
 
-    assert run(tmp_path, f"add proc:large --node m0 --command {'x' * 2000}").exit_code == 0
+    assert run(tmp_path, f"add proc:large --node m0 --command {'x' * 2000} --no-wait").exit_code == 0
     cluster.net.drop_large_answers(0)
     assert [finding.code for finding in check_store(tmp_path, "m0")] == ["store_unavailable", "etcd_packets_lost"]
-    add = f"add proc:second --node m0 --command {'x' * 2000}"
+    add = f"add proc:second --node m0 --command {'x' * 2000} --no-wait"
     failed = run(tmp_path, add)
     assert failed.exit_code == 1
     assert "nothing was changed" in failed.output

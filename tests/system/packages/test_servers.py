@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.clusters.systemd_cluster import MAX_WAIT_S, TwoNodeCluster
+from tests.support.clusters.systemd_cluster import TwoNodeCluster
 from tests.system.packages.servers import SERVER_MARKS, ServerMachine, forbid_double_runs
 
 pytestmark = SERVER_MARKS
@@ -44,7 +44,7 @@ group=/sys/fs/cgroup$(sed -n 's/^0:://p' /proc/$pid/cgroup)/frozen
 mkdir $group
 echo $pid > $group/cgroup.procs
 echo 1 > $group/cgroup.freeze
-hacore move {sid} a > /dev/null &
+hacore move {sid} a --no-wait > /dev/null &
 until systemctl list-jobs | grep -q " {unit}.service " || ! systemctl --quiet is-active {unit}; do sleep 0.5; done
 sleep 4
 echo 0 > $group/cgroup.freeze || true
@@ -63,7 +63,7 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 
 def add_as_advised(cluster: Cluster, sid: str, options: str = "") -> str:
     """Add a service on b, after doing once what its refusal says; return the id with which it was added."""
-    add = f"hacore add {{}} --node b --timeout {MAX_WAIT_S} {options}"
+    add = f"hacore add {{}} --node b --no-wait {options}"
     refusal = cluster.b.run(add.format(sid)).stderr
     advice = re.search(r"on ([a-z, ]+), run `([^`]+)`", refusal)
     assert advice, refusal
@@ -158,7 +158,7 @@ def test_backup_timer_of_postgresql_moves_with_the_server(cluster: Cluster, is_e
         if not is_enabled_first:
             b.run_ok(f"systemctl enable --now {timer}")
         cluster.wait_for("a running backup", lambda: "slow-dump" in b.list_programs())
-        b.run_ok("hacore move unit:postgresql a")
+        b.run_ok("hacore move unit:postgresql a --no-wait")
         wait_until_running(cluster, programs, a, exits=0)
         assert not b.has(f"systemctl is-active {timer}")
         assert a.has(f"systemctl is-active {timer}") == is_enabled_first
@@ -190,7 +190,7 @@ def test_job_of_a_timer_never_runs_twice(cluster: Cluster) -> None:
     programs = {sid: ("slow-job",)}
     with forbid_double_runs(cluster.both, programs):
         wait_until_running(cluster, programs, b, exits=0)
-        b.run_ok(f"hacore move {sid} a")
+        b.run_ok(f"hacore move {sid} a --no-wait")
         wait_until_running(cluster, programs, a, exits=0)
         cluster.net.unplug(0)
         wait_until_running(cluster, programs, b, exits=0)

@@ -70,7 +70,7 @@ def test_upgrade_is_no_failure(cluster: Cluster, sid: str, options: str) -> None
     assert not options or a.run_ok("cat /run/starts") == "\n"
 
 
-@pytest.mark.parametrize("command", ["hacore move unit:mariadb b", "systemctl stop --no-block hacore"])
+@pytest.mark.parametrize("command", ["hacore move unit:mariadb b --no-wait", "systemctl stop --no-block hacore"])
 def test_service_leaves_only_after_the_postinst_that_starts_it(cluster: Cluster, command: str) -> None:
     programs = add_mariadb(cluster, "unit:mariadb")
     cluster.a.run_ok("touch /run/restart")

@@ -75,7 +75,7 @@ def test_clone_is_refused_and_reported(cluster: ProcessCluster, clone: Path) -> 
     cluster.set_power("node1", "off")
     check_refused(cluster, clone)
     cluster.set_power("node1", "on")
-    cluster.run_ok("cluster", "resume")
+    cluster.run_ok("cluster", "resume", "--no-wait")
     cluster.settle()
     assert "another machine has tried to run as node1" in cluster.run_hacore("status").stdout
     assert 'hacore_refused_machines{node="node1"} 1' in cluster.run_hacore("cluster", "metrics").stdout

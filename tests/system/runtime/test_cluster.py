@@ -99,7 +99,6 @@ def test_change_waits_for_a_restart(cluster: ProcessCluster) -> None:
 def test_change_waits_for_a_restart_after_a_service_was_left_running(cluster: ProcessCluster) -> None:
     sid, wait = "proc:left", ("--timeout", str(MAX_WAIT_S / 2))
     cluster.run_ok("add", sid, "--node", "node1", "--command", "exec sleep 600")
-    cluster.run_ok("start", sid, *wait)
     cluster.run_ok("remove", sid, "--leave-running")
     cluster.wait_for("its record to be removed", lambda: sid not in cluster.status().services)
     assert cluster.run_hacore("add", sid, "--node", "node1", "--command", "exec sleep 601", *wait).returncode == 0
@@ -131,7 +130,7 @@ def test_companion_of_a_group_is_stopped_and_started_on_its_own(cluster: Process
     run("restart", "proc:extra")
     run("stop", "proc:extra")
     assert count_starts() == [database_starts, extra_starts + 1]
-    run("relocate", "group:shop", "node2")
+    run("move", "group:shop", "node2")
     assert count_starts() == [database_starts + 1, extra_starts + 1]
     run("start", "proc:extra")
     assert count_starts() == [database_starts + 1, extra_starts + 2]
@@ -243,7 +242,7 @@ def test_changed_parameter_leaves_no_old_instance(cluster: ProcessCluster, tmp_p
         "add", DUMMY, "--node", "node2", "--set", "agent=heartbeat:Dummy", "--set", f"parameters.state={old}"
     )
     cluster.wait_for("the agent's service to be started", lambda: old.exists() and cluster.is_running(DUMMY))
-    cluster.run_ok("set", DUMMY, "--set", f"parameters.state={new}", "--restart", "now")
+    cluster.run_ok("set", DUMMY, "--set", f"parameters.state={new}", "--restart", "now", "--no-wait")
     cluster.wait_for("the restart", new.exists)
     assert not old.exists()
     cluster.wait_for("its start to be recorded", lambda: cluster.is_running(DUMMY))
@@ -290,11 +289,11 @@ def test_lrm_is_restarted_and_its_services_run_on(cluster: ProcessCluster) -> No
     assert cluster.daemon_pid(node, "lrm") != lrm
 
 
-@pytest.mark.parametrize("verb", ["migrate", "relocate"])
-def test_service_moves_by_command(cluster: ProcessCluster, verb: str) -> None:
+@pytest.mark.parametrize("options", [(), ("--restart",)])
+def test_service_moves_by_command(cluster: ProcessCluster, options: tuple[str, ...]) -> None:
     node, pid = cluster.running_services()[WEB]
     target = next(other for other in cluster.nodes if other != node)
-    cluster.run_ok(verb, WEB, target, "--timeout", str(MAX_WAIT_S / 2))
+    cluster.run_ok("move", WEB, target, *options, "--timeout", str(MAX_WAIT_S / 2))
     assert cluster.running_services()[WEB][0] == target
     assert cluster.running_services()[WEB][1] != pid
     assert resources_of(cluster.read())[WEB].node == target
@@ -321,7 +320,8 @@ def test_service_stops_by_command_and_starts_by_its_state(cluster: ProcessCluste
 
 def test_service_that_cannot_start_is_retried_until_it_can(cluster: ProcessCluster) -> None:
     sid = "proc:broken"
-    cluster.run_ok("add", sid, "--node", "node2", "--command", "/does/not/exist", "--max-restart", "1")
+    added = cluster.run_hacore("add", sid, "--node", "node2", "--command", "/does/not/exist", "--max-restart", "1")
+    assert (added.returncode, added.stdout, "/does/not/exist" in added.stderr) == (1, "", True)
     cluster.wait_for("a start on each node", lambda: bool(cluster.status().services[sid].failed_cycles))
     tried = [
         node
@@ -338,10 +338,26 @@ def test_service_that_cannot_start_is_retried_until_it_can(cluster: ProcessClust
     fixed = cluster.make_service(sid, cluster.status().services[sid].node)
     cluster.configure({sid: fixed})
     cluster.wait_for("it to run", cluster.is_settled)
-    cluster.run_ok("set", sid, "--state", "disabled")
+    cluster.run_ok("stop", sid)
     cluster.wait_for("it to be stopped", lambda: record_state(cluster, sid) == "stopped")
     cluster.run_ok("remove", sid)
     cluster.wait_for("it to be forgotten", cluster.is_settled)
+
+
+IMPATIENT_CHECK = "--health-start-period", "1s", "--health-retries", "1"
+
+
+@pytest.mark.parametrize(
+    ("options", "cause"),
+    [
+        (("--command", "sleep 1; exit 3"), "exit code 3"),
+        (("--command", "exec sleep 600", "--health-cmd", "echo ill; false", *IMPATIENT_CHECK), "ill"),
+    ],
+)
+def test_add_fails_with_the_cause(cluster: ProcessCluster, options: tuple[str, ...], cause: str) -> None:
+    added = cluster.run_hacore("add", "proc:bad", *options)
+    cluster.run_ok("remove", "proc:bad", "--stop")
+    assert (added.returncode, added.stdout, cause in added.stderr) == (1, "", True), added.stderr
 
 
 def record_state(cluster: ProcessCluster, sid: str) -> str:

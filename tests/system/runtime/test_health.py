@@ -150,7 +150,15 @@ def test_paused_web_server_is_restarted(tmp_path: Path) -> None:
     try:
         cluster.bring_up()
         cluster.run_ok(
-            *("add", "proc:site", "--node", "node1", "--health-http", f"http://127.0.0.1:{port}/?{SECRET}"),
+            *(
+                "add",
+                "proc:site",
+                "--no-wait",
+                "--node",
+                "node1",
+                "--health-http",
+                f"http://127.0.0.1:{port}/?{SECRET}",
+            ),
             *("--health-interval", "0.1", "--health-timeout", "1", "--health-retries", "2"),
             *("--command", f"echo $$ > {pid_file}; exec {sys.executable} -m http.server {port} --bind 127.0.0.1"),
         )

@@ -54,7 +54,7 @@ def test_invalid_and_newer_documents_end_no_daemon(cluster: ProcessCluster) -> N
     pids, running = [cluster.daemon_pids(node) for node in cluster.nodes], cluster.running_services()
     for key, text in STORED_TEXTS.items():
         add_text(cluster, key, text)
-    cluster.run_ok("add", "proc:later", "--node", "node2", "--command", "exec sleep 1000")
+    cluster.run_ok("add", "proc:later", "--node", "node2", "--command", "exec sleep 1000", "--no-wait")
     cluster.wait_for("the master to manage the rest", lambda: cluster.is_running("proc:later"))
     assert [cluster.daemon_pids(node) for node in cluster.nodes] == pids
     assert running.items() <= cluster.running_services().items()

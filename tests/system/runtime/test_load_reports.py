@@ -50,7 +50,9 @@ def test_reported_sizes_limit_a_start_and_reported_usage_causes_one_move(cluster
     cluster.wait_for("the services", lambda: sum(record.running for record in cluster.status().services.values()) == 2)
     written, size = cluster.read()[LOAD_REPORT.key("node1")], read_reports()["node1"].size
     assert (size.maxcpu, size.maxmem) == read_size(find_root())
-    cluster.run_ok("add", "proc:huge", "--command", "sleep 1000", "--memory", f"{size.maxmem // 1024 + 1}K")
+    cluster.run_ok(
+        "add", "proc:huge", "--command", "sleep 1000", "--memory", f"{size.maxmem // 1024 + 1}K", "--no-wait"
+    )
     cluster.wait_for(
         "the warning", lambda: "proc:huge cannot start: it needs" in cluster.run_hacore("status", "--json").stdout
     )

@@ -73,7 +73,7 @@ def test_guest_is_not_taken_from_an_unreachable_node(tmp_path: Path) -> None:
         )
         assert nodes_with(SID) == ["node3"]
         cluster.proxmox.write("state.100", "stopped")
-        cluster.run_ok("node", "fence", "node3", "--already-off", "--yes")
+        cluster.run_ok("node", "fence", "node3", "--already-off", "--yes", "--no-wait")
         cluster.wait_for("the recovery", lambda: cluster.is_running(SID))
         assert nodes_with(SID) == [cluster.status().services[SID].node] != ["node3"]
 
@@ -89,8 +89,8 @@ def test_guest_is_followed_and_then_moved_and_recovered(tmp_path: Path) -> None:
         cluster.wait_for_record("stopped", "node3")
         cluster.migrate_in_proxmox("node1")
         cluster.wait_for_record("stopped", "node1")
-        for verb, node in (("relocate", "node3"), ("migrate", "node2")):
-            cluster.run_ok(verb, SID, node)
+        for node, options in (("node3", ["--restart"]), ("node2", [])):
+            cluster.run_ok("move", SID, node, *options)
             cluster.wait_for_record("stopped", node)
             assert cluster.proxmox.nodes_with(SID) == [node]
         cluster.run_ok("set", SID, "--state", "started")
@@ -110,7 +110,7 @@ def test_backup_is_waited_for_and_its_stale_lock_is_removed(tmp_path: Path) -> N
         proxmox = cluster.proxmox
         with proxmox.run_backup(SID, "stopped"):
             cluster.wait_for("the lock", lambda: "busy: backup" in cluster.run_hacore("status").stdout)
-            cluster.run_ok("move", SID, "node2")
+            cluster.run_ok("move", SID, "node2", "--no-wait")
             cluster.wait_for("the wait", lambda: "until its backup has ended" in cluster.run_hacore("status").stdout)
             assert proxmox.calls() == ["qm start 100"]
         cluster.wait_for_record("started", "node2")
@@ -129,8 +129,8 @@ def test_guest_with_local_disks_moves_only_with_them(tmp_path: Path) -> None:
     with run_cluster(tmp_path) as cluster:
         proxmox = cluster.proxmox
         proxmox.config(SID).write_text("scsi0: local-zfs:vm-100-disk-0\n")
-        for verb, node in (("migrate", "node2"), ("relocate", "node3")):
-            cluster.run_ok(verb, SID, node)
+        for node, options in (("node2", []), ("node3", ["--restart"])):
+            cluster.run_ok("move", SID, node, *options)
             cluster.wait_for_record("started", node)
         assert [call.split()[3] for call in proxmox.calls("migrate")] == ["node2", "node3"]
 

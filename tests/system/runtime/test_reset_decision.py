@@ -60,7 +60,6 @@ def test_only_nodes_with_undeclared_or_vetoed_services_are_reset(tmp_path: Path)
 
     def add(sid: str, node: str, *options: str) -> None:
         cluster.run_ok("add", sid, "--node", node, "--command", "sleep 1000", *options)
-        cluster.run_ok("start", sid, "--timeout", "60")
 
     with closing(ProcessCluster(tmp_path, timing=OUTAGE_TIMING, if_isolated="kill")) as cluster:
         mount_file_server(tmp_path / "share")

@@ -31,7 +31,7 @@ def test_start_order_waits_until_the_unit_is_active(tmp_path: Path) -> None:
             cluster.add(f"unit:{name}", "--state stopped")
         for name, rule in RULES.items():
             a.run_ok(f"hacore cluster rule {name}-order unit:{name} {rule}")
-        a.run_ok("hacore start unit:db; hacore start unit:app; hacore start unit:report")
+        a.run_ok("for unit in db app report; do hacore start unit:$unit --no-wait; done")
 
         cluster.wait_for("unit:db to be shown as running", lambda: cluster.find_node("unit:db"))
         assert a.has("systemctl is-active db")

@@ -182,7 +182,7 @@ def log_passed_test(*identity: str) -> None:
 
 
 def start_node() -> None:
-    run_hacore("add", "proc:web", "--node", "alpha", "--command", "echo >> /tmp/web; exec sleep 100000")
+    run_hacore("add", "proc:web", "--node", "alpha", "--command", "echo >> /tmp/web; exec sleep 100000", "--no-wait")
     subprocess.Popen([sys.executable, "-m", "hacore", "-C", str(CLUSTER), "daemon", "node", "alpha"])
     wait_until(Path("/tmp/web").exists)
     report("serving", watchdog_state())

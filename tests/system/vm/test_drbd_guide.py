@@ -147,7 +147,7 @@ def test_stale_secondary_is_refused_while_the_current_disk_is_missing(shop: Shop
 
     wait_for("a check of the connected replicas", is_reported)
     assert "no current replica" in stale.try_run("hacore node claim drbd:shop")[1]
-    primary.run(f"drbdadm disconnect shop; drbdadm adjust shop; hacore start {GROUP}")
+    primary.run(f"drbdadm disconnect shop; drbdadm adjust shop; hacore start {GROUP} --no-wait")
     shop.check()
 
 

@@ -65,7 +65,9 @@ def test_running_cluster_is_shown_live_and_without_secrets(page: Page, tmp_path:
         with subprocess.Popen([*HACORE, "-C", tmp_path, "local", "up"]) as nodes:
             try:
                 for sid, command in {"proc:web": "exec sleep 1000", "proc:bad": f"echo '{MARKUP}'; exit 1"}.items():
-                    cluster.run_ok("add", sid, "--node", "node1", "--command", f"TOKEN={SECRET}; {command}")
+                    cluster.run_ok(
+                        "add", sid, "--node", "node1", "--command", f"TOKEN={SECRET}; {command}", "--no-wait"
+                    )
                 page.get_by_role("link", name="Why? proc:web").focus()
                 expect(page.locator("h1")).to_have_text("1 of 2 services is running.")
                 expect(page.locator("main")).to_contain_text(MARKUP)

@@ -71,7 +71,7 @@ def test_fencing_is_checked_before_it_is_queued(api: Cluster, cluster: FakeClust
     assert (api.check_fencing("node1"), api.check_fencing("node2")) == (["proc:web"], [])
     cluster.put(STATUS, {"disarm": {"mode": "freeze", "state": "disarmed"}})
     for method in (api.check_fencing, api.fence, api.confirm_off):
-        with pytest.raises(RefusedError, match="disarmed"):
+        with pytest.raises(RefusedError, match="paused"):
             method("node1")
         with pytest.raises(NotFoundError):
             method("node9")

@@ -4,7 +4,7 @@ from functools import partial
 
 import pytest
 
-from hacore.admin.api.goals import Progress, arrive, check_goal, reach_state, stop_all_services
+from hacore.admin.api.goals import Progress, arrive, check_goal, reach_states, stop_all_services
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.schema import Resource, ServiceRecord
 from hacore.core.manager.dry_run import with_documents
@@ -18,7 +18,7 @@ def test_failed_move_has_the_reason_of_source_or_target(node: str) -> None:
     cluster = ClusterState()
     cluster.add_service(WEB, ServiceRecord("started", "n1", "1"))
     cluster.lrms[node].problems[WEB] = Problem("no route", 1.0)
-    text = f"proc:web is in state started on n1; the move to n2 failed on {node}: no route"
+    text = f"the move of proc:web to n2 failed on {node}: no route. proc:web is assigned to n1."
     assert check_goal(partial(arrive, WEB, "n2"), ClusterView(cluster.snapshot(), 0.0)) == Progress(text, done=False)
 
 
@@ -36,9 +36,9 @@ def test_failed_stop_has_a_reason() -> None:
     cluster = ClusterState()
     cluster.add_service(WEB, ServiceRecord("error", "n1", "1"), Resource("n1", "stopped"))
     cluster.lrms["n1"].problems[WEB] = Problem("no route", 1.0)
-    text = check_goal(partial(reach_state, WEB, "stopped"), ClusterView(cluster.snapshot(), 0.0)).text
-    assert "could not be stopped, and may still run" in text
-    assert "on n1: no route" in text
+    view = ClusterView(cluster.snapshot(), 0.0)
+    progress = check_goal(partial(reach_states, view, {WEB: "stopped"}), view)
+    assert (progress.done, "no route" in progress.text) == (False, True)
 
 
 @pytest.mark.parametrize(("node", "done"), [("n2", True), ("n3", False)])

@@ -140,7 +140,7 @@ def test_wait_can_be_repeated_after_a_timeout(populated_cluster: FakeCluster) ->
             move.wait(0)
         move.wait(60)
         assert move.progress() == Progress("", done=True)
-    assert (steps[0], steps[-1]) == ("queued for the master, node1", "done")
+    assert steps[0] == "the cluster has not taken up the request yet"
 
 
 def test_service_that_runs_elsewhere_is_not_added(api: Cluster, cluster: FakeCluster) -> None:

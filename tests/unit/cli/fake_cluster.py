@@ -8,6 +8,7 @@ import threading
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import cache
+from itertools import count
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from types import SimpleNamespace
@@ -26,6 +27,7 @@ from hacore_lab.local.sqlite import SqliteStore
 from tests.unit.manager.cluster_state import decide
 
 NODES = ["node1", "node2", "node3"]
+ROUNDS_PER_RENEWAL = 50
 
 
 def resource(node: str, state: str = "started", **more: Any) -> dict[str, Any]:
@@ -108,10 +110,11 @@ class FakeCluster:
         assert self.snapshot() == before
         return result.stderr
 
-    def run_round(self, answers: Mapping[str, str], online: frozenset[str]) -> None:
+    def run_round(self, answers: Mapping[str, str], online: frozenset[str], **fields: Any) -> None:
         """Run one round of a master on node1, and of every online LRM.
 
         ``answers`` maps the state of a service to the LRM's result for it; other requests succeed.
+        ``fields`` are further fields of each LRM's status.
         """
         seen = self.snapshot()
         decision = decide("node1", seen, NodeObservations(online=online))
@@ -124,7 +127,7 @@ class FakeCluster:
                 for record in status.services.values()
                 if record.node == node
             }
-            report = dump(LrmStatus(mode, 1 if mode == "disarm" else 0, results))
+            report = dump(LrmStatus(mode, 1 if mode == "disarm" else 0, results, **fields))
             if seen[lrm_key(node)].value != report:
                 writes[lrm_key(node)] = report
             owner = node if results and mode != "disarm" else ""
@@ -159,13 +162,20 @@ class FakeCluster:
 
     @contextmanager
     def run_master(
-        self, answers: Mapping[str, str] | None = None, online: frozenset[str] = frozenset(NODES)
+        self, answers: Mapping[str, str] | None = None, online: frozenset[str] = frozenset(NODES), **fields: Any
     ) -> Iterator[None]:
         """Settle the services; until the context ends, run a round whenever a command or the API waits."""
         self.put(MANAGER_LOCK_KEY, Lock("node1", 1, 0, 1.0).to_document())
         for _ in range(5):
             self.run_round({}, online)
-        with self.replace_sleep(lambda: self.run_round(answers or {}, online)):
+        rounds = count(1)
+
+        def work() -> None:
+            self.run_round(answers or {}, online, **fields)
+            if next(rounds) % ROUNDS_PER_RENEWAL == 0:
+                self.put(MANAGER_LOCK_KEY, Lock.from_document(self.snapshot()[MANAGER_LOCK_KEY]).renew().to_document())
+
+        with self.replace_sleep(work):
             yield
 
     @contextmanager

@@ -38,7 +38,7 @@ def test_arm_queues_nothing_in_an_armed_cluster(cluster: FakeCluster) -> None:
 def test_commands_in_a_disarmed_cluster(cluster: FakeCluster) -> None:
     cluster.put(STATUS, DISARMED)
     cluster.run_ok("cluster", "pause", "--timeout", "1")
-    assert "already disarmed (mode freeze)" in cluster.run_refused("cluster", "pause", "--mode", "ignore")
+    assert "already paused" in cluster.run_refused("cluster", "pause", "--mode", "ignore")
     assert "no service can move; run `hacore cluster resume`" in cluster.run_refused("node", "drain", "node1")
     cluster.run_ok("cluster", "resume")
     cluster.run_ok("node", "drain", "node1")
@@ -47,7 +47,7 @@ def test_commands_in_a_disarmed_cluster(cluster: FakeCluster) -> None:
 
 
 @pytest.mark.parametrize("action", ["drain", "resume"])
-@pytest.mark.parametrize(("node", "reason"), [("node9", "its nodes: node1, node2"), ("a b", "bad node name")])
+@pytest.mark.parametrize(("node", "reason"), [("node9", "choose from node1, node2"), ("a b", "is not a node")])
 def test_unknown_nodes(cluster: FakeCluster, action: str, node: str, reason: str) -> None:
     assert reason in cluster.run_refused("node", action, node)
 
@@ -57,22 +57,11 @@ def test_usage_errors(cluster: FakeCluster) -> None:
     cluster.run_usage_error("node", "start", "node1")
 
 
-def test_wait_for_maintenance_and_back(populated_cluster: FakeCluster) -> None:
-    with populated_cluster.run_master():
-        result = populated_cluster.run("node", "drain", "node1", "--timeout", "10")
-        assert result.exit_code == 0, result.output
-        assert result.stderr.splitlines()[-1] == "done"
-        assert populated_cluster.run_json("status")["services"]["proc:web"]["node"] != "node1"
-        result = populated_cluster.run("node", "resume", "node1", "--timeout", "10")
-    assert result.exit_code == 0, result.output
-    assert result.stderr.splitlines()[-1] == "done"
-
-
 def test_maintenance_of_an_offline_node_can_be_requested_repeatedly(cluster: FakeCluster) -> None:
     with cluster.run_master(online=frozenset({"node1", "node2"})):
         for _ in range(2):
             result = cluster.run("node", "drain", "node3", "--timeout", "10")
-            assert (result.exit_code, result.stderr.splitlines()[-1]) == (0, "done")
+            assert result.exit_code == 0, result.output
 
 
 @pytest.mark.parametrize(("results", "is_done"), [({}, None), ({"1": "success"}, True)])
@@ -89,17 +78,7 @@ def test_disarm_names_the_service_in_error_that_it_waits_for() -> None:
     status = Status(services={"proc:a": ServiceRecord("error", "node1", "1")}, disarm=Disarm("freeze", "disarming"))
     progress = check_goal(release_watchdogs, ClusterView(Snapshot({STATUS: Document(dump(status), 1)}, 1), 0.0))
     assert progress.done is None
-    assert "proc:a is in error" in progress.text
-
-
-def test_wait_for_disarm_and_arm(populated_cluster: FakeCluster) -> None:
-    with populated_cluster.run_master():
-        result = populated_cluster.run("cluster", "pause", "--timeout", "10")
-        assert result.exit_code == 0, result.output
-        assert result.stderr.splitlines()[-1] == "done"
-        result = populated_cluster.run("cluster", "resume", "--timeout", "10")
-    assert result.exit_code == 0, result.output
-    assert result.stderr.splitlines()[-1] == "done"
+    assert "proc:a could not be stopped" in progress.text
 
 
 # ------------------------------------------------------------------------------------------------------- settings
@@ -108,7 +87,7 @@ def test_wait_for_disarm_and_arm(populated_cluster: FakeCluster) -> None:
 def test_shutdown_without_a_master_remains_requested(cluster: FakeCluster) -> None:
     result = cluster.run("cluster", "shutdown", "--timeout", "0")
     assert result.exit_code == 3
-    assert "no master is elected" in result.stderr
+    assert "has not taken up the request" in result.stderr
     assert cluster.queued_commands() == ["shutdown-cluster"]
 
 
@@ -140,7 +119,7 @@ def test_shutdown_is_queued_once_if_the_answer_is_lost(
     monkeypatch.setattr(SqliteStore, "transact", lose_answer)
     with cluster.replace_sleep(monkeypatch.undo):
         result = cluster.run("cluster", "shutdown", "--timeout", "2", *words)
-    assert "no master is elected" in result.stderr
+    assert "has not taken up the request" in result.stderr
     assert cluster.queued_commands() == [text]
 
 

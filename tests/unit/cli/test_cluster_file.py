@@ -223,7 +223,7 @@ def test_copy_elsewhere_is_reported(cluster: FakeCluster, write: Write) -> None:
     cluster.run_round({}, frozenset({"node1", "node2", "node3"}))
     cluster.put("presence/node3", {status_of(cluster.snapshot()).services["proc:web"].request_id: "running"})
     answer = cluster.run("apply", write(WEB), "--timeout", "60")
-    assert (answer.exit_code, "warning: proc:web already runs on node3" in answer.stderr) == (1, True)
+    assert (answer.exit_code, "already runs on node3" in answer.stderr) == (1, True)
 
 
 def test_wait_fails_while_the_master_holds_a_change_back(cluster: FakeCluster, write: Write) -> None:
@@ -244,7 +244,7 @@ def test_rule_keeps_its_service_from_being_pruned(cluster: FakeCluster, write: W
 
 def test_node_counts_when_a_service_is_managed_again(cluster: FakeCluster, write: Write) -> None:
     cluster.run_ok("apply", write(WEB + 'state = "unmanaged"'))
-    assert "runs on node3" in cluster.run_ok("apply", write(WEB + 'node = "node3"'))
+    assert "will run on node3" in cluster.run_ok("apply", write(WEB + 'node = "node3"'))
     assert list_nodes(cluster) == {"proc:web": "node3"}
 
 
@@ -403,7 +403,7 @@ def test_first_nodes_follow_the_rules(cluster: FakeCluster, write: Write) -> Non
 def test_add_chooses_the_online_node_with_the_least_load(cluster: FakeCluster) -> None:
     cluster.put(RESOURCES, {"proc:a": resource("node1")})
     with cluster.run_master(online=frozenset({"node1", "node3"})):
-        assert cluster.run_ok("add", "proc:b", "--command", "b", "--no-wait").startswith("added proc:b on node3")
+        assert cluster.run_ok("add", "proc:b", "--command", "b", "--no-wait").startswith("Added proc:b on node3")
 
 
 def test_service_that_still_has_a_record_returns_to_its_node(cluster: FakeCluster, write: Write) -> None:

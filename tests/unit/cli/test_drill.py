@@ -26,7 +26,7 @@ def test_nothing_is_moved_without_a_confirmation(cluster: FakeCluster) -> None:
         cluster.run_ok("start", WEB, "--timeout", "9")
         before, result = cluster.snapshot(), cluster.run("drill", WEB)
     assert result.exit_code != 0
-    assert f"{WEB} will be stopped" in result.stderr
+    assert f"{WEB} will be restarted" in result.stderr
     assert cluster.snapshot() == before
 
 
@@ -53,7 +53,7 @@ def test_offline_standby_fails_the_drill(cluster: FakeCluster) -> None:
         result = cluster.run("drill", WEB, "--yes")
     assert result.exit_code == 1
     assert "node3 cannot be tried: node3 is not online" in result.stdout
-    assert "move to node2: started" in result.stdout
+    assert "move to node2: running" in result.stdout
 
 
 @pytest.mark.parametrize(
@@ -61,7 +61,7 @@ def test_offline_standby_fails_the_drill(cluster: FakeCluster) -> None:
     [
         (f"cluster rule only {WEB} --prefer node1,node3 --strict", f"a strict rule does not allow {WEB} on node2"),
         (f"cluster rule apart {WEB} proc:db --apart", f"{WEB} is kept apart from proc:db on node2"),
-        ("node drain node2 --timeout 9", "node2 is in maintenance"),
+        ("node drain node2 --timeout 9", "node2 is drained"),
     ],
 )
 def test_excluded_nodes_are_named_with_the_reason(cluster: FakeCluster, command: str, reason: str) -> None:

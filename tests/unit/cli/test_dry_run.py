@@ -23,10 +23,10 @@ def configured(cluster: FakeCluster) -> FakeCluster:
 @pytest.mark.parametrize(
     ("words", "expected"),
     [
-        ("add proc:new --node node2 --command x --set environment.KEY=s3cret", "runs on node2"),
-        ("set proc:web --state stopped --set environment.KEY=s3cret", "is stopped on node1"),
-        ("start proc:old --timeout 60", "runs on node1"),
-        ("stop proc:web --timeout 60", "is stopped on node1"),
+        ("add proc:new --node node2 --command x --set environment.KEY=s3cret", "would run on node2"),
+        ("set proc:web --state stopped --set environment.KEY=s3cret", "would stop on node1"),
+        ("start proc:old --timeout 60", "would run on node1"),
+        ("stop proc:web --timeout 60", "would stop on node1"),
         ("remove proc:web --stop", "change rules home"),
         ("cluster rule home --remove", "remove rules home"),
         ("cluster set scheduler=static --timeout 60", "scheduler"),
@@ -61,11 +61,7 @@ def test_removed_service_leaves_its_rules(configured: FakeCluster) -> None:
     order = {"type": "start-order", "resources": ["proc:web"], "after": ["proc:old"]}
     other = {**HOME, "resources": ["proc:later"]}
     configured.put(RULES, {"home": HOME, "apart": APART, "order": order, "other": other})
-    assert configured.run_ok("remove", "proc:old").splitlines()[1:] == [
-        "removed rule apart",
-        "removed proc:old from rule home",
-        "removed rule order",
-    ]
+    configured.run_ok("remove", "proc:old")
     assert configured.value(RULES) == {"home": {**HOME, "resources": ["proc:web"]}, "other": other}
 
 

@@ -104,7 +104,7 @@ def test_password_on_the_command_line_is_refused(cluster: FakeCluster) -> None:
 @pytest.mark.parametrize(
     ("words", "reason"),
     [
-        ("node9 fence_pdu", "node9 is not a node of this cluster; its nodes: node1, node2, node3"),
+        ("node9 fence_pdu", "node9 is not a node of this cluster; choose from node1, node2, node3"),
         ("node1 /bin/sh", "agent '/bin/sh' is not a fence agent: the name must begin with fence_"),
         ("node1 fence_pdu --set action=on", "'action' cannot be set as a parameter of a fence agent"),
         ("node1 fence_pdu --level 3", "node1 has 1 levels; the next one is 2"),
@@ -130,7 +130,7 @@ def test_confirmation_that_a_node_is_off(cluster: FakeCluster) -> None:
         "node", "fence", "node9", "--already-off", "--yes"
     )
     cluster.put(STATUS, {"disarm": {"mode": "freeze", "state": "disarmed"}})
-    assert "the cluster is disarmed" in cluster.run_refused("node", "fence", "node1", "--already-off", "--yes")
+    assert "the cluster is paused" in cluster.run_refused("node", "fence", "node1", "--already-off", "--yes")
 
 
 def test_node_is_fenced_by_hand_after_a_confirmation(cluster: FakeCluster) -> None:
@@ -140,7 +140,7 @@ def test_node_is_fenced_by_hand_after_a_confirmation(cluster: FakeCluster) -> No
     assert cluster.queued_commands() == ["fence node1"]
     assert "node9 is not a node of this cluster" in cluster.run_refused("node", "fence", "node9", "--yes")
     cluster.put(STATUS, {"disarm": {"mode": "freeze", "state": "disarmed"}})
-    assert "the cluster is disarmed" in cluster.run_refused("node", "fence", "node1", "--yes")
+    assert "the cluster is paused" in cluster.run_refused("node", "fence", "node1", "--yes")
 
 
 def test_usage_errors(cluster: FakeCluster) -> None:

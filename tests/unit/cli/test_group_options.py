@@ -33,7 +33,7 @@ def test_service_becomes_the_last_member_with_its_own_settings(cluster: FakeClus
     disk = make_disk(tmp_path / "pci-0:1", "/sbin/mkfs.ext2")
     own = "--command db --stop-timeout 5 --secret environment.KEY=/key --health-command ping --max-restart 3"
     output = add(cluster, f"proc:db {IP} --disk {disk}:/srv/db/ {own} --set db-disk.parameters.options=noatime")
-    assert output == "added group:db on node1, requested state started; its members: ocf:db-ip, ocf:db-disk, proc:db\n"
+    assert output == "group:db has the members ocf:db-ip, ocf:db-disk, proc:db.\nAdded group:db on node1.\n"
     group = cluster.value(RESOURCES)["group:db"]
     assert (group["max_restart"], group["member_health"]) == (3, {"db": {"command": "ping"}})
     assert group["config"] == {

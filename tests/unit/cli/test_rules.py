@@ -125,11 +125,11 @@ def test_existing_contradiction_blocks_no_other_change(cluster: FakeCluster) -> 
 
 def test_adding_a_rule_announces_the_moves(cluster: FakeCluster) -> None:
     cluster.put(RESOURCES, {sid: resource("node2") for sid in ("proc:a", "proc:x")})
-    move = "service  proc:x  is relocated from node2 to node1\n"
+    move = "proc:x would move from node2 to node1.\n"
     words = ("cluster", "rule", "spread", "proc:a", "proc:x", "--apart")
     assert move in cluster.run_ok(*words, "--dry-run")
     assert cluster.value(RULES) is None
-    assert cluster.run_ok(*words).startswith(f"added spread: proc:a proc:x apart\n{move}")
+    assert cluster.run_ok(*words).startswith(f"added spread: proc:a proc:x apart\n{move.replace('would', 'will')}")
     assert list(cluster.value(RULES)) == ["spread"]
 
 
@@ -185,14 +185,10 @@ def test_plans_show_what_dependents_do(cluster: FakeCluster) -> None:
     assert cluster.value(RULES)["needs"].items() >= {"restart": True, "strict": True, "timeout_s": 20}.items()
     events = cluster.run_json("plan", "node-down", "node2")["events"]
     assert [event["sid"] for event in events if event.get("to") == "started"] == ["proc:db", "proc:app"]
-    assert [
-        " ".join(line.split())
-        for line in cluster.run_ok("stop", "proc:db", "--dry-run").splitlines()
-        if line.startswith(("service ", "waits "))
-    ] == [
-        "service proc:db is stopped on node2",
-        "service proc:app is stopped on node1",
-        "waits proc:app requires proc:db, which does not run",
+    assert [it for it in cluster.run_ok("stop", "proc:db", "--dry-run").splitlines() if it.startswith("proc:")] == [
+        "proc:db would stop on node2.",
+        "proc:app would stop on node1.",
+        "proc:app requires proc:db, which does not run.",
     ]
 
 

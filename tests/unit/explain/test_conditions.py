@@ -12,7 +12,7 @@ import pytest
 from hacore import Cluster
 from hacore.admin.api import doctor, metrics, status_reader, store_checks
 from hacore.admin.api.control import Operation
-from hacore.admin.api.goals import check_goal, reach_state
+from hacore.admin.api.goals import check_goal, reach_states
 from hacore.admin.api.status_reader import build_status
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Severity, Subject, WarningCode
@@ -291,7 +291,7 @@ def test_old_report_does_not_show_that_a_service_runs(view: ClusterView) -> None
     status = build_status(view)
     assert status.warnings
     assert ("hacore_service_running", [WEB], False) in list_state_samples(view)
-    assert check_goal(partial(reach_state, WEB, "started"), ClusterView(view.snapshot, view.time_of_day_s)).done is None
+    assert check_goal(partial(reach_states, view, {WEB: "started"}), view).done is None
     assert explain(view, ClusterHistory(), WEB).obstacles
 
 
@@ -334,10 +334,7 @@ def test_all_commands_agree(code: WarningCode, example: Example) -> None:
 def test_wait_names_the_obstacle(code: WarningCode) -> None:
     view = EXAMPLES[code].build_view()
     condition = next(condition for condition in find_conditions(view) if condition.code is code)
-    assert (
-        condition.problem
-        in check_goal(partial(reach_state, WEB, "started"), ClusterView(view.snapshot, view.time_of_day_s)).text
-    )
+    assert condition.problem in check_goal(partial(reach_states, view, {WEB: "started"}), view).text
 
 
 @pytest.mark.parametrize("sid", [WEB, ""])
