@@ -11,7 +11,7 @@ from pathlib import Path
 import click
 import pytest
 
-from hacore.admin.api.settings import SETTINGS
+from hacore.admin.api.cluster_settings import SETTINGS
 from hacore.admin.cli import SECTIONS, main
 from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.schema import SERVICE_SETTINGS

@@ -13,9 +13,9 @@ from typing import Any
 import click
 import msgspec
 
+from hacore.admin.api.cluster_settings import PRESET, SETTINGS, TIMING, find_preset, format_default, is_duration
 from hacore.admin.api.file_words import STATE_MEANINGS
 from hacore.admin.api.metrics import METRICS
-from hacore.admin.api.settings import PRESET, SETTINGS, TIMING, find_preset, format_default, is_duration
 from hacore.admin.api.time_units import format_duration
 from hacore.admin.cli import main
 from hacore.admin.cli.output import field_docs

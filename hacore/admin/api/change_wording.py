@@ -9,8 +9,8 @@ import json
 import re
 from contextlib import suppress
 
+from hacore.admin.api.cluster_settings import SETTINGS, TIMING
 from hacore.admin.api.file_words import show_rule
-from hacore.admin.api.settings import SETTINGS, TIMING
 from hacore.admin.api.time_units import format_duration
 from hacore.admin.explain.vocabulary import REQUEST_WORDS
 from hacore.core.protocol.requests import JSON

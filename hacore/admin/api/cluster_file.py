@@ -18,6 +18,14 @@ from typing import Annotated, Any, Literal, NamedTuple, TypeAlias
 import msgspec
 from msgspec.structs import fields
 
+from hacore.admin.api.cluster_settings import (
+    SETTINGS,
+    format_default,
+    is_duration,
+    list_settings,
+    nest_timing,
+    parse_setting,
+)
 from hacore.admin.api.file_text import ClusterFileError, Mistake, Place, add_lines, format_key, locate
 from hacore.admin.api.file_words import (
     NODE_RULES,
@@ -32,7 +40,6 @@ from hacore.admin.api.file_words import (
     store_rule,
     store_service,
 )
-from hacore.admin.api.settings import SETTINGS, format_default, is_duration, list_settings, nest_timing, parse_setting
 from hacore.core.documents.checks import validate_checks
 from hacore.core.documents.redaction import MASK, find_masks, mask_secrets
 from hacore.core.documents.rules import Rule

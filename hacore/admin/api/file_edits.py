@@ -25,11 +25,11 @@ from hacore.admin.api.cluster_file import (
     read_cluster_file,
     read_tables,
 )
+from hacore.admin.api.cluster_settings import export_settings, list_settings, merge_settings
 from hacore.admin.api.configuration import Configuration, Revision, read_valid
 from hacore.admin.api.file_text import add_lines, format_key, locate, render_entries
 from hacore.admin.api.file_words import drop_empty_tables, drop_own_rules
 from hacore.admin.api.service_options import update_version
-from hacore.admin.api.settings import export_settings, list_settings, merge_settings
 from hacore.admin.api.store_access import StoreConnection
 from hacore.admin.api.write_path import Applied, conclude_services, is_outdated, warn_of_services, write_configuration
 from hacore.admin.explain.cluster_view import ClusterView

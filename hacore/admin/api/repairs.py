@@ -21,6 +21,7 @@ from hacore.admin.explain.document_repair import (
     replace_part,
 )
 from hacore.admin.machine.etcd_space import make_room
+from hacore.admin.machine.first_documents import check_timing_names
 from hacore.core.documents.node_reports import ReplicaRecord, read_current, record_key
 from hacore.core.documents.redaction import mask_document, refuse_masks
 from hacore.core.documents.schema import (
@@ -28,6 +29,7 @@ from hacore.core.documents.schema import (
     NOT_RUNNING_STATES,
     PAIR_KEY,
     RESOURCES,
+    SETTINGS,
     STATIC_STATS,
     STATUS,
     status_of,
@@ -82,6 +84,9 @@ class Documents:
             document: JSON = {}
         else:
             document = _get_document(seen, key)
+        if key == SETTINGS and path[:-1] == ("timing",) and value is not REMOVED and isinstance(document, dict):
+            check_timing_names(path[-1:])
+            document = {"timing": {}, **document}  # an empty timing is not stored
         new = replace_part(document, path, value)
         invalid_before = check_document(key, document)
         if found := [part for part in check_document(key, new) if part not in invalid_before]:

@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from typing import Literal
 
 from hacore.admin.api import goals
+from hacore.admin.api.cluster_settings import merge_settings
 from hacore.admin.api.configuration import Configuration
 from hacore.admin.api.node_queries import get_levels
-from hacore.admin.api.settings import merge_settings
 from hacore.admin.api.store_access import StoreConnection, read
 from hacore.admin.api.write_path import Applied, conclude, write_configuration
 from hacore.core.documents.rules import (

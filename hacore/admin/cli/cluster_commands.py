@@ -12,8 +12,8 @@ from typing import Any
 
 import click
 
+from hacore.admin.api.cluster_settings import SETTINGS, TIMING, format_default, is_duration
 from hacore.admin.api.node_queries import QUERY_TIMEOUT_S, VALIDATION_TIMEOUT_S, format_parameters
-from hacore.admin.api.settings import SETTINGS, TIMING, format_default, is_duration
 from hacore.admin.cli.api_calls import open_cluster, report, wait_option
 from hacore.admin.cli.completion import complete_node, node_argument
 from hacore.admin.cli.options import (

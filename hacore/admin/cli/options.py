@@ -102,7 +102,7 @@ def _remember_preset(ctx: click.Context, _: click.Parameter, name: str | None) -
 
 def _parse_timing(ctx: click.Context, _: click.Parameter, texts: tuple[str, ...]) -> dict[str, Any]:
     """Return the values of --preset and --set as they are stored."""
-    from hacore.admin.api.settings import INTERNAL_TIMING, TIMING, parse_timing
+    from hacore.admin.api.cluster_settings import INTERNAL_TIMING, TIMING, parse_timing
 
     given, internal = {**ctx.meta.get("timing preset", {})}, {}
     for name, _equals, value in (text.partition("=") for text in texts):

@@ -11,7 +11,7 @@ from typing import Any
 
 import click
 
-from hacore.admin.api.settings import INTERNAL_TIMING, find_preset, list_settings
+from hacore.admin.api.cluster_settings import INTERNAL_TIMING, find_preset, list_settings
 from hacore.admin.api.store_access import has_cluster
 from hacore.admin.api.timing import find_survived_outage_s, has_store, preview_timing, summarize_timing
 from hacore.admin.cli import SYNTHESISE

@@ -636,7 +636,7 @@ class Settings(msgspec.Struct, omit_defaults=True):
 
 
 CLUSTER_SETTINGS = _find_settings(Settings)
-"""The stored fields by name, except timing and fencing. Those that operators set: hacore.admin.api.settings."""
+"""The stored fields, except timing and fencing. Those that operators set: hacore.admin.api.cluster_settings."""
 
 
 class Capacity(msgspec.Struct):

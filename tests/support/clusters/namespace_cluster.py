@@ -20,7 +20,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from hacore.admin.api.settings import SETTINGS as OPERATOR_SETTINGS
+from hacore.admin.api.cluster_settings import SETTINGS as OPERATOR_SETTINGS
 from hacore.core.protocol.durations import PRESETS, Timing
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import ControlGroup, find_cgroup

@@ -100,11 +100,11 @@ def test_default_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> N
     system, runner = tmp_path / "etc", CliRunner(env={"HACORE_DIR": None})
     monkeypatch.setattr("hacore.node.config.machine.SYSTEM_DIRECTORY", system)
     monkeypatch.chdir(tmp_path)
-    assert f"no cluster in {system};" in runner.invoke(main, ["config"]).stderr
+    assert f"no cluster in {system};" in runner.invoke(main, ["export"]).stderr
     run_hacore(tmp_path / "hacore-cluster", "cluster", "create", "--node", "alpha")
-    assert runner.invoke(main, ["config"]).exit_code == 0
+    assert runner.invoke(main, ["export"]).exit_code == 0
     system.mkdir()
-    assert f"no cluster in {system};" in runner.invoke(main, ["config"]).stderr
+    assert f"no cluster in {system};" in runner.invoke(main, ["export"]).stderr
     assert "hacore-cluster" in runner.invoke(main, ["local", "power", "alpha", "off"]).stderr
 
 

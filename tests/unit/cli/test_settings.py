@@ -1,11 +1,15 @@
 """The settings of a cluster, in `hacore cluster set` and in the cluster file."""
 
+import shlex
 import tomllib
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
+from hacore.admin.api import store_checks
 from hacore.node.config.store_backends import EtcdBackend, StoreBackend
+from hacore.proxmox.backend import CorosyncTimeouts, PmxcfsBackend
 from tests.unit.cli.fake_cluster import SETTINGS, FakeCluster
 from tests.unit.cli.transcript import compare_with_golden
 
@@ -83,3 +87,25 @@ def test_empty_value_restores_the_default_of_the_store(cluster: FakeCluster) -> 
 )
 def test_one_mistake_changes_nothing(cluster: FakeCluster, mistake: str) -> None:
     cluster.run_refused("cluster", "set", "shutdown_policy=freeze", mistake)
+
+
+@pytest.mark.parametrize("overrides", [{}, {"watchdog_s": 34}])
+def test_advice_works_when_the_timeouts_of_corosync_have_grown(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, overrides: dict[str, float]
+) -> None:
+    monkeypatch.setattr(store_checks, "load_config", lambda _: SimpleNamespace(store=PmxcfsBackend()))
+    monkeypatch.setattr(store_checks, "read_timeouts", lambda: CorosyncTimeouts(token_s=14.7, consensus_s=17.64))
+    cluster.put(SETTINGS, {"timing": {**PmxcfsBackend.timing, **overrides}})
+    [warning] = store_checks.check_corosync(cluster.directory)
+    cluster.run_ok(*shlex.split(warning.remedy.split("`")[1])[1:])
+    assert cluster.value(SETTINGS)["timing"] == {**PmxcfsBackend.timing, "election_s": 80}
+    assert not list(store_checks.check_corosync(cluster.directory))
+
+
+def test_internal_value_can_be_overridden_if_that_is_safe(cluster: FakeCluster) -> None:
+    cluster.put(SETTINGS, {})
+    assert "unsafe" in cluster.run_refused("cluster", "document", SETTINGS, "timing", "lock_ttl_s", "--set", "1")
+    assert "unknown" in cluster.run_refused("cluster", "document", SETTINGS, "timing", "watchdog", "--set", "20")
+    cluster.run_ok("cluster", "document", SETTINGS, "timing", "watchdog_s", "--set", "20")
+    cluster.run_ok("cluster", "document", SETTINGS, "max_light_workers", "--set", "8")
+    assert cluster.value(SETTINGS) == {"timing": {"watchdog_s": 20}, "max_light_workers": 8}
