@@ -50,7 +50,7 @@ def test_options_are_checked_and_exported(full: FakeCluster, tmp_path: Path) -> 
 
 def test_commands_name_the_service_that_does_not_fit(full: FakeCluster) -> None:
     with full.run_master():
-        assert f"was on node1; {SHORTAGE}" in full.run("plan", "node-down", "node1").stdout
+        assert f"would have no node: {SHORTAGE}" in full.run("plan", "node-down", "node1").stdout
         assert f"cannot leave node1: {SHORTAGE}" in full.run("node", "drain", "node1", "--dry-run").stdout
         assert SHORTAGE in full.run_refused("move", "proc:node1", "node2")
         assert SHORTAGE in full.run("node", "drain", "node1").output

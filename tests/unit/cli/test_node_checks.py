@@ -28,7 +28,7 @@ def test_move_is_refused_at_once(failing: FakeCluster) -> None:
 @pytest.mark.parametrize(
     ("command", "text"),
     [
-        ("plan node-down node1", f"was on node1; {FAILURE}"),
+        ("plan node-down node1", f"would have no node: {FAILURE}"),
         ("node drain node1 --dry-run", f"cannot leave node1: {FAILURE}"),
         ("node drain node1", f"warning: proc:web cannot leave node1: {FAILURE}"),
         ("restart proc:web", "warning: proc:web is restarted when node1 passes its checks"),

@@ -43,7 +43,7 @@ def degraded(cluster: FakeCluster) -> FakeCluster:
     [
         (f"move {SID} node2", f"cannot move to node2: {OUTDATED}"),
         (f"move {SID} node2 --dry-run", OUTDATED),
-        ("plan node-down node1", f"was on node1; {OUTDATED}"),
+        ("plan node-down node1", f"would have no node: {OUTDATED}"),
         ("node drain node1 --dry-run", f"cannot leave node1: {OUTDATED}"),
         (f"status {SID}", f"node1: current, primary, connected Replica: {NAME} on node2: outdated, not reported"),
         ("cluster metrics", f'hacore_replica_current{{node="node2",replica="{NAME}"}} 0'),
