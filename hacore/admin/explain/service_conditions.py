@@ -434,9 +434,9 @@ def check_replica(replica: ReplicaStatus) -> Iterator[Condition]:
         state = f"is {device.link}" if device else f"cannot be inspected: {replica.problem}"
         remedy = "check the link, and `hacore doctor` on both nodes"
         yield Condition(WarningCode.REPLICA_DISCONNECTED, sid, f"{name} {state}", remedy)
-    percent = device.synced_percent if device else None
+    percent = (device and device.synced_percent) or 0
     is_resyncing = device is not None and device.link == "resyncing" and not device.is_current
     if is_resyncing or not replica.is_current:
         problem = f"{name} is outdated, so {sid} cannot start there until it is resynchronised"
-        outlook = f"it is being resynchronised: {percent or 0} % done" if is_resyncing else ""
+        outlook = f"it is being resynchronised: {percent} % done" if is_resyncing else ""
         yield Condition(WarningCode.REPLICA_OUTDATED, sid, problem, outlook=outlook)
