@@ -351,7 +351,7 @@ IMPATIENT_CHECK = "--health-start-period", "1s", "--health-retries", "1"
     ("options", "cause"),
     [
         (("--command", "sleep 1; exit 3"), "exit code 3"),
-        (("--command", "exec sleep 600", "--health-cmd", "echo ill; false", *IMPATIENT_CHECK), "ill"),
+        (("--command", "exec sleep 600", "--health-command", "echo ill; false", *IMPATIENT_CHECK), "ill"),
     ],
 )
 def test_add_fails_with_the_cause(cluster: ProcessCluster, options: tuple[str, ...], cause: str) -> None:

@@ -73,7 +73,7 @@ def test_broken_drbd_file_blocks_only_a_new_drbd_service(
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     cluster.put(RESOURCES, {"group:db": {"node": "node1", "config": {"members": ["drbd:r0"]}}})
     cluster.run_ok("set", "group:db", "--state", "stopped")
-    cluster.run_ok("set", "group:db", "--set", "r0.start_timeout_s=90")
+    cluster.run_ok("set", "group:db", "--set", "r0.start_timeout=90")
     (tmp_path / "cluster.toml").write_text(cluster.run_ok("export"))
     cluster.run_ok("apply", str(tmp_path / "cluster.toml"))
     refusal = cluster.run_refused("add", "group:other", "--members", "drbd:r1")
