@@ -463,7 +463,10 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
 class VmDriver(_Guest):
     """Manages the ``vm`` services of one node."""
 
-    usage = ("vm:NUMBER   a virtual machine of Proxmox VE    start_timeout, migrate_timeout, recover_from_replica",)
+    usage = (
+        "vm:NUMBER       a virtual machine of Proxmox VE",
+        "  start_timeout, migrate_timeout, recover_from_replica",
+    )
     can_migrate = True
     default_cores = 1
     stop_timeout_s = 180.0
@@ -475,7 +478,10 @@ class VmDriver(_Guest):
 class CtDriver(_Guest):
     """Manages the ``ct`` services of one node."""
 
-    usage = ("ct:NUMBER   a container of Proxmox VE          start_timeout, migrate_timeout, recover_from_replica",)
+    usage = (
+        "ct:NUMBER       a container of Proxmox VE",
+        "  start_timeout, migrate_timeout, recover_from_replica",
+    )
     can_migrate = False
     stop_timeout_s = 60.0
     locked_shutdown = "lxc-stop --name {} --timeout {} --nokill"

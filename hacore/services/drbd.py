@@ -65,7 +65,10 @@ class DrbdDriver(Inspectable, Lockable, Replicated):
     There is no kill: an isolated primary cannot be demoted, because its writes are suspended.
     """
 
-    usage = ("drbd:NAME   the DRBD 8.4 resource NAME as primary, first in a group; start_timeout",)
+    usage = (
+        "drbd:NAME       the DRBD 8.4 resource NAME as primary, first in a group",
+        "  start_timeout",
+    )
     settings = (DrbdSettings,)
     is_identified_by_config = False
     stop_timeout_s = 20.0

@@ -214,9 +214,9 @@ class OcfDriver(Inspectable, Killable, Packaged):
     parameters."""
 
     usage = (
-        "ocf:NAME    a resource managed by an OCF resource agent (Debian: resource-agents)",
-        "              agent=PROVIDER:AGENT, parameters.NAME; start_timeout, monitor_timeout,",
-        "              check_level, require_link=INTERFACE, validate",
+        "ocf:NAME        a resource of an OCF agent (Debian: resource-agents)",
+        "  agent=PROVIDER:AGENT, parameters.NAME; start_timeout, monitor_timeout,",
+        "  check_level, require_link=INTERFACE, validate",
     )
     settings = (OcfSettings,)
     is_identified_by_config = True

@@ -107,9 +107,9 @@ class ProcessDriver(Inspectable, Killable, Packaged):
     """
 
     usage = (
-        "proc:NAME   a shell command that stays in the foreground. Start it with `exec`, so that the",
-        "            program itself receives SIGTERM. It runs in / unless `directory` is set.",
-        "              --command TEXT, --user NAME; directory, environment.NAME",
+        "proc:NAME       a shell command that stays in the foreground. Start it",
+        "                with `exec`, so that the program itself gets SIGTERM.",
+        "  --command TEXT, --user NAME; directory (default: /), environment.NAME",
     )
     settings = (ProcSettings,)
     is_identified_by_config = False

@@ -19,18 +19,22 @@ def local() -> None:
 
     \b
     Examples:
-      hacore local demo                       watch two failovers and an update, in half a minute
-      hacore -C ~/c local up                  run a cluster of three nodes until Ctrl-C
-      hacore -C ~/c local power node1 off     power one of them off
+      hacore local demo                    watch two failovers and an update
+      hacore -C ~/c local up               run three nodes until Ctrl-C
+      hacore -C ~/c local power node1 off  power one of them off
     """
 
 
 DEMO_HELP = """Show failover on this machine, with three nodes and four services.
 
 \b
-1. kill     SIGKILL every daemon of one node, and prevent their restart (the watchdog resets the node)
-2. freeze   SIGSTOP the LRM of another node
-3. update   restart the LRM of a third node, as a package update would
+Example:
+  hacore local demo
+
+\b
+1. kill     SIGKILL all of hacore on one node, whose watchdog then resets it
+2. freeze   SIGSTOP the daemon that runs the services of another node
+3. update   restart that daemon on a third node, as a package update would
 
 After 1 and 2 the services must start on other nodes; during 3 they must keep running. The timeline shows the main
 decisions of the daemons, from their traces, and the resets by the emulated hardware. An overlap detector outside the
@@ -38,9 +42,8 @@ cluster checks that no service runs twice: each service locks a file of its own,
 
 The timeouts are short, but safe; see `hacore cluster timing`. Nothing is left running.
 
-\b
 Exit codes: 0 all services were recovered, none ran twice, and none was disturbed needlessly; 1 otherwise;
-  2 usage error.
+2 usage error.
 """
 
 
@@ -86,12 +89,6 @@ def _format_trace(trace: dict[str, Any]) -> str:
 
 UP_HELP = """Run a local cluster: N nodes as process trees on this machine, until Ctrl-C.
 
-Each node has an emulated power supply and hardware watchdog. When its watchdog expires, all processes of the node are
-killed, including its services, and the node boots again after --boot seconds.
-
-DIR (see `hacore -C DIR`) is created if it does not exist. An existing cluster in DIR continues; --nodes and --set apply
-to a new one only.
-
 \b
 Examples:
   hacore -C ~/c local up --nodes 3
@@ -99,6 +96,12 @@ Examples:
       --command "exec python3 -m http.server 8000 --bind 127.0.0.1"
   hacore -C ~/c status
   hacore -C ~/c local power node1 off
+
+Each node has an emulated power supply and hardware watchdog. When its watchdog expires, all processes of the node are
+killed, including its services, and the node boots again after --boot seconds.
+
+DIR (see `hacore -C DIR`) is created if it does not exist. An existing cluster in DIR continues; --nodes and --set apply
+to a new one only.
 """
 
 
@@ -138,11 +141,11 @@ def up(directory: Path, nodes: int, boot_s: float, timing: dict[str, Any]) -> No
 def power(directory: Path, name: str, to: str) -> None:
     """Power the node NAME of a local cluster off or on, or reset it.
 
-    Its processes are killed without warning, as in a power failure.
-
     \b
     Example:
       hacore local power node1 off
+
+    Its processes are killed without warning, as in a power failure.
     """
     node_queries.call_cluster(directory, {"do": "power", "node": name, "to": to})
     click.echo(f"{name} is {to}; see `hacore status --watch`")

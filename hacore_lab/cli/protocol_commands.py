@@ -33,7 +33,7 @@ def protocol() -> None:
     Examples:
       hacore protocol check --quick           model-check and prove the protocol
       hacore protocol diagram                 draw the tables into diagrams/
-      hacore protocol tables                           read them as text
+      hacore protocol tables                  read them as text
     """
 
 
@@ -42,16 +42,31 @@ protocol.add_command(check_traces)
 CHECK_HELP = """Check the protocol, that is, the tables that the daemons run, with several independent tools.
 
 \b
+Examples:
+  hacore protocol check --quick
+  hacore protocol tables --json > mine.json      then edit it, and run:
+  hacore protocol check --quick --tables mine.json
+  hacore protocol check --only lint --only prove
+  hacore protocol check --html report.html --junit report.xml
+  hacore protocol check --upgrade spec/releases/0.2.0.json
+
+\b
   lint          rows that never fire, states that are never reached (Z3)
-  explore       all states of bounded configurations: safety, no deadlock, no needless reset
+  explore       all states of bounded configurations: safety, no deadlock,
+                no needless reset
   reachability  every row fires, and every event that must be possible happens
-  liveness      required progress is made in every fair run, under the assumptions that each line names
-  prove         an inductive invariant, for any number of nodes and services and for dense time (Z3)
+  liveness      required progress is made in every fair run, under the
+                assumptions that each line names
+  prove         an inductive invariant, for any number of nodes and services
+                and for dense time (Z3)
   tlc           TLC counts the same states as the explorer
   must fail     weakened protocols, each of which must break a property
-  pve           each deviation of Proxmox VE HA: it must break a property, or be harmless
-  refine        each step of the model is a step of the specification in spec/ (TLC)
-  spec          the specification in spec/, and its configurations that must fail (TLC)
+  pve           each deviation of Proxmox VE HA: it must break a property,
+                or be harmless
+  refine        each step of the model is a step of the specification in
+                spec/ (TLC)
+  spec          the specification in spec/, and its configurations that must
+                fail (TLC)
 
 Each check prints one line. --quick runs the first five, with small configurations, in about half a minute. The default
 takes some minutes, and --long much longer. Without a C compiler, exploring takes longer. The command stops at the first
@@ -68,15 +83,6 @@ tables --json`. To change a guard there, edit its `text`. hacore's tables are us
 printed by `hacore protocol tables --json` of the old version, and the others run the current tables, in every order.
 Each step of a counterexample shows the version that took it.
 
-\b
-Examples:
-  hacore protocol check --quick
-  hacore protocol tables --json > mine.json; edit mine.json; hacore protocol check --quick --tables mine.json
-  hacore protocol check --only lint --only prove
-  hacore protocol check --html report.html --junit report.xml
-  hacore protocol check --upgrade spec/releases/0.2.0.json
-
-\b
 Exit codes: 0 all checks passed; 12 a safety property is violated; 13 a liveness property is violated, or an event that
 must be possible never happens; 4 not proved, but no run with a violation is known; 3 a check could not be run; 2 usage
 error.
@@ -168,6 +174,12 @@ def _select_jobs(jobs: list[Job], groups: tuple[str, ...]) -> list[Job]:
 
 DIAGRAM_HELP = """Draw the tables that the daemons run.
 
+\b
+Examples:
+  hacore protocol diagram           update diagrams/
+  hacore protocol diagram --check   list stale files, and exit with 1 if there
+                                    are any; needs no Graphviz
+
 For each table this writes a diagram (TABLE.svg, from TABLE.dot) and a page (TABLE.md) with the theory, all rows, and
 the meaning of each fact and action. A large table has an overview and one diagram for each state that operators see;
 README.md lists them all. It also shows four stories (story.NAME.svg): the rows of a failover, an update, a move and a
@@ -176,11 +188,6 @@ failed start, in their order. Only missing and stale files are written; files th
 How to read a diagram: a box is a state, an edge is a row that may fire. The rows of a state are numbered: they are
 tried in this order, and the first whose guard holds fires. `&` is and, `|` is or, `~` is not; the page explains facts
 and actions. The colour of a row shows where it takes effect; a dashed edge ends the daemon's round.
-
-\b
-Examples:
-  hacore protocol diagram                 update diagrams/
-  hacore protocol diagram --check         list stale files, and exit with 1 if there are any; needs no Graphviz
 """
 
 DIAGRAMS = Path("diagrams")
@@ -204,18 +211,17 @@ def diagram(check: bool) -> None:
 MUTANTS_HELP = """\
 Test mutants of the tables: tables with one change. A run that violates a safety property kills a mutant.
 
+\b
+Examples:
+  hacore protocol mutants
+  hacore protocol mutants --row lrm.wait.take_lock
+
 Without options, the command tests the mutants that must be killed, in under a minute. They are listed in
 model_check/mutants/required.py.
 
 --row tests all mutants of one row in all configurations, which takes some minutes, and shows each run that kills one. A
 mutant that survives is not proved safe.
 
-\b
-Examples:
-  hacore protocol mutants
-  hacore protocol mutants --row lrm.wait.take_lock
-
-\b
 Exit codes: 0 done; 1 a mutant that must be killed has survived, or does not exist; 2 usage error.
 """
 
@@ -265,6 +271,14 @@ def _check_required() -> None:
 
 PROVE_HELP = """Prove that the protocol is safe, for any number of nodes, services and masters and for dense time.
 
+\b
+Examples:
+  hacore protocol prove              the whole proof: up to a few minutes
+  hacore protocol prove lrm.wait crm.master.take_agent_lock
+  hacore protocol prove --why        weakened protocols, and when they fail
+  hacore protocol prove --why power  one of them, with an example run
+  hacore protocol prove --why "active before locked"    as in Proxmox VE HA
+
 The model is generated from the tables. Each of its actions must preserve each invariant. Each such pair is an
 obligation, which a solver (Z3) checks separately, assuming all invariants before the step. With ROWs, only actions
 whose names begin with one of them are checked. A refuted obligation is shown with a state and a step that violates it.
@@ -276,15 +290,6 @@ Proofs are cached, so after a change of a row only the obligations that have cha
 two nodes would run one service. With a NAME, or the first part of one, it also shows an example run. NAME may also be a
 difference from Proxmox VE HA, as named in docs/differences-from-proxmox.md.
 
-\b
-Examples:
-  hacore protocol prove                        the whole proof: up to a few minutes
-  hacore protocol prove lrm.wait crm.master.take_agent_lock
-  hacore protocol prove --why                  all weakened protocols, and when they are unsafe
-  hacore protocol prove --why power            one of them, with an example run
-  hacore protocol prove --why "active before locked"     what would follow if hacore did this like Proxmox VE HA
-
-\b
 Exit codes: 0 proved; 4 not proved; 3 undecided, or a weakened protocol has an unexpected result; 2 usage error.
 """
 
@@ -390,14 +395,14 @@ def _explain_deviation(name: str) -> int:
 
 TABLES_HELP = """Show the protocol that the daemons run: all tables, or only the table NAME.
 
+\b
+Examples:
+  hacore protocol tables service   what the master does with a service
+  hacore protocol tables --json    all tables, for `protocol check --tables`
+
 The first row of a state whose guard holds fires. A row shows its id, the next state (`-`: unchanged), the guard (`&`
 and, `|` or, `~` not), its actions after `do`, and after `given` what the store checks in the same transaction. `;` ends
 the daemon's round.
-
-\b
-Examples:
-  hacore protocol tables service              what the master does with a service
-  hacore protocol tables --json > tables.json all tables, for other programs or for `protocol check --tables`
 """
 
 

@@ -34,6 +34,16 @@ def sim() -> None:
 
 FAULTS_HELP = """Simulate one cluster per seed with random faults, running the same daemons and tables as real nodes.
 
+\b
+Examples:
+  hacore sim faults --seeds 200
+  hacore sim faults --seed 1234           repeat one, with its log if it fails
+  hacore sim faults --seed 1234 --shrink  find a minimal set of its faults
+  hacore sim faults --seeds 50 --nodes 5 --services 12 --minutes 1440
+  hacore sim faults --kind hung --kind power   see docs/simulation.md
+  hacore sim faults --kind all            also lasting faults, rules, checks
+  hacore sim faults --tables mine.json    test a changed row
+
 Processes are paused or killed before any request. Nodes are disconnected, lose power, reboot and are updated. Store
 calls are slow, lost or delayed. Services fail, crash and hang. Operators issue commands. In every second seed, nodes
 have fence devices, which may fail, hang or answer late. The seed determines all faults, and which kinds occur. Every
@@ -48,19 +58,8 @@ renewals change, is skipped; the last line reports how much.
 A failing seed is reported immediately. Run it alone to see its log, or with --shrink to find a minimal set of faults
 that reproduces the failure.
 
-\b
-Examples:
-  hacore sim faults --seeds 200
-  hacore sim faults --seed 1234                 repeat this seed, and print its log if it fails
-  hacore sim faults --seed 1234 --shrink        find a minimal set of its faults
-  hacore sim faults --seeds 50 --nodes 5 --services 12 --minutes 1440
-  hacore sim faults --seeds 50 --kind hung --kind power        only these kinds; see docs/simulation.md
-  hacore sim faults --seeds 50 --kind all                      also faults that last for ever, rules and checks
-  hacore sim faults --seeds 100 --tables mine.json             test a changed row
-
-\b
 Exit codes: 0 no failure; 12 a safety property was violated; 13 a cluster did not converge; 14 the simulator or a
-  daemon crashed; 2 usage error.
+daemon crashed; 2 usage error.
 """
 
 
@@ -110,24 +109,24 @@ def faults(*, seeds: int, seed: int, tables: Path | None, shrink: bool, **option
 
 RUN_HELP = """Simulate the scenario in FILE, and print its events.
 
+\b
+Examples:
+  hacore sim run failover.json
+  hacore sim run failover.json --seed 7 --trace t    other delays, and traces
+
 A scenario is a JSON file with nodes, services, rules, settings, and lists of commands. The first list runs after 20 s,
 each following list 100 s later. A minimal example:
 
 \b
   {"nodes": {"node1": {}, "node2": {}, "node3": {}},
    "services": {"vm:101": {"node": "node3", "state": "started"}},
-   "commands": [["power node1 on", "power node2 on", "power node3 on"], ["power node3 off"]]}
+   "commands": [["power node1 on", "power node2 on", "power node3 on"],
+                ["power node3 off"]]}
 
 Clocks drift and every operation takes time; --seed determines how much. Every safety property is checked after every
 event, and after the last command the cluster must converge: services that are requested started run where they may,
 and no others run. See docs/simulation.md.
 
-\b
-Examples:
-  hacore sim run failover.json
-  hacore sim run failover.json --seed 7 --trace t     with other delays and clocks; also write the traces
-
-\b
 Exit codes: 0 success; 2 invalid scenario or usage; 12 a safety property was violated; 13 the cluster did not converge.
 """
 
@@ -164,6 +163,12 @@ def run(file: Path, *, seed: int, trace: Path | None) -> None:
 
 CHECK_HELP = """Check the traces in FILES, which may be directories, as one run of one cluster.
 
+\b
+Examples:
+  hacore protocol trace hacore-cluster    a local cluster, also while it runs
+  hacore sim run failover.json --trace t && hacore protocol trace t
+  hacore protocol trace alpha/lrm.jsonl beta/lrm.jsonl    two daemons only
+
 Each recorded row must follow the tables: it exists, begins in the daemon's current state, is the first whose guard
 holds for the recorded facts, and is followed by its effect and no other. Then each daemon is replayed: given the
 recorded answers, it must make the same requests. Finally, the traces of all nodes are merged by the store's revisions,
@@ -171,15 +176,8 @@ and the safety properties are checked.
 
 With --tla, TLC also checks for each service that the trace is a behaviour of spec/HACluster.tla.
 
-\b
-Examples:
-  hacore protocol trace hacore-cluster                      a local cluster, also while it runs
-  hacore sim run failover.json --trace t && hacore protocol trace t
-  hacore protocol trace alpha/lrm.jsonl beta/lrm.jsonl      two daemons only
-
-\b
 Exit codes: 0 no problems; 12 a line does not follow the tables, or a safety property is violated; 2 there are no
-  traces, or they cannot be read; 3 Java or TLC is not installed; 4 TLC failed.
+traces, or they cannot be read; 3 Java or TLC is not installed; 4 TLC failed.
 """
 
 

@@ -46,17 +46,17 @@ def _list_settings() -> str:
 
 SET_HELP = f"""Change settings of the cluster: all of those given, or none if one of them is invalid.
 
-NAME= (without a value) restores the default. `hacore export` shows the settings that you have changed, and
-`hacore cluster timing` the timing. Services keep running while the nodes take a new timing, one at a time.
-
-\b
-{_list_settings()}
-
 \b
 Examples:
   hacore cluster set shutdown_policy=migrate
   hacore cluster set timing.preset=switch-reboot
   hacore cluster set timing.outage=20s hang_limit=
+
+NAME= (without a value) restores the default. `hacore export` shows the settings that you have changed, and
+`hacore cluster timing` the timing. Services keep running while the nodes take a new timing, one at a time.
+
+\b
+{_list_settings()}
 """
 
 
@@ -109,13 +109,13 @@ EXIT_INCOMPLETE = 3
 def shutdown(ctx: click.Context, timeout_s: float, cancel: bool) -> None:
     """Stop all services of the cluster in the reverse of their start order, and wait for that.
 
-    No machine is switched off. A paused cluster is resumed first. The shutdown ends when hacore starts on any node, as
-    after a boot, or with --cancel. Then the services start again on their nodes, unless they were stopped before.
-
     \b
     Examples:
       hacore cluster shutdown --timeout 240; systemctl poweroff
       hacore cluster shutdown --cancel
+
+    No machine is switched off. A paused cluster is resumed first. The shutdown ends when hacore starts on any node, as
+    after a boot, or with --cancel. Then the services start again on their nodes, unless they were stopped before.
 
     Exit codes: 0 done; 1 nothing was requested, for the reason printed; 2 usage error; 3 not done, but the request may
     be in effect: a service may still run.

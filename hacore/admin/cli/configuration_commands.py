@@ -54,19 +54,24 @@ from hacore.node.stores.encoding import parse_json
 
 EXPORT_HELP = """Print the services, rules, fence devices and settings as a TOML file for `hacore apply`.
 
-With SERVICE, prints only that service and its rules. Keys that have their defaults are left out.
-
-The file does not state where services run, so it stays the same after a failover. Passwords and environment variables
-are masked, and `hacore apply` refuses a masked value. Secrets that are kept in files on the nodes need no mask.
-
 \b
 Examples:
   hacore export > cluster.toml
   hacore export proc:web
   hacore export --schema > cluster.schema.json
+
+With SERVICE, prints only that service and its rules. Keys that have their defaults are left out.
+
+The file does not state where services run, so it stays the same after a failover. Passwords and environment variables
+are masked, and `hacore apply` refuses a masked value. Secrets that are kept in files on the nodes need no mask.
 """
 
 APPLY_HELP = """Make the services, rules, fence devices and settings agree with FILE, in one transaction.
+
+\b
+Examples:
+  hacore apply cluster.toml --dry-run
+  hacore apply cluster.toml --prune --restart now
 
 Lists the differences, and the services that are moved, started, stopped or restarted. If FILE has a mistake, or a
 change is refused, nothing is written. `hacore export` prints a file to begin with.
@@ -74,14 +79,8 @@ change is refused, nothing is written. `hacore export` prints a file to begin wi
 An entry in FILE replaces that entry as a whole. The node of a service counts only when the service is added. --prune
 removes no service that may be running: set its state to stopped first.
 
-\b
-Examples:
-  hacore apply cluster.toml --dry-run
-  hacore apply cluster.toml --prune --restart now
-
-\b
 Exit codes: 0 applied, or nothing to change (--json has the key changed); 1 nothing was written, unless the message
-  states otherwise; 2 usage error.
+states otherwise; 2 usage error.
 """
 
 
@@ -120,6 +119,11 @@ def apply(*, path: Path, dry_run: bool, prune: bool, restart: str, wait_s: float
 
 IMPORT_HELP = """Translate the configuration of Pacemaker or Proxmox VE HA, and print a file for `hacore apply`.
 
+\b
+Examples:
+  cibadmin --query | hacore import - > cluster.toml
+  hacore import /etc/pve > cluster.toml
+
 Needs no cluster, and changes nothing. FILE is a CIB in XML; or Proxmox's resources.cfg, rules.cfg, groups.cfg and
 datacenter.cfg, or their directory; `-` is stdin. The printed file begins with the things to do, such as creating files
 for passwords, and comments state each difference. The last line on stderr counts the services that will be protected.
@@ -128,14 +132,8 @@ A CIB's status shows what runs where. The first `hacore apply` changes none of t
 run is imported as stopped, and one that would be moved or stopped as unmanaged. So is one that needs something which is
 not imported: cluster file systems, most clones, promotion other than DRBD's, bundles, remote nodes, rule expressions.
 
-\b
-Examples:
-  cibadmin --query | hacore import - > cluster.toml
-  hacore import /etc/pve > cluster.toml
-
-\b
 Exit codes: 0 the file is ready; 3 it lists things to do; 4 something that may run will not be protected, or nothing
-  will; 1 a FILE cannot be read, and no file is printed; 2 usage error.
+will; 1 a FILE cannot be read, and no file is printed; 2 usage error.
 """
 
 
@@ -170,6 +168,11 @@ def import_files(paths: tuple[Path, ...], as_json: bool) -> None:
 
 EDIT_HELP = f"""Open the services, rules, fence devices and settings in $VISUAL or $EDITOR, as a cluster file.
 
+\b
+Examples:
+  hacore edit
+  hacore edit --restart now
+
 Then lists the differences and their effects, asks, and applies them in one transaction. Deleted entries are removed,
 but no service that may be running. Changes that other commands make meanwhile remain; if one affects a key that you
 have changed, too, nothing is written.
@@ -179,12 +182,6 @@ their service, or change one of a node's several fence devices, write the value 
 
 After an error you can edit again. A text that was not applied stays in a private directory, for --resume.
 
-\b
-Examples:
-  hacore edit
-  hacore edit --restart now
-
-\b
 Exit codes: 0 applied, or nothing to change; 1 nothing was written, unless the message states otherwise; 2 usage error.
 """
 EDIT_HEADER = f"""\
@@ -251,6 +248,15 @@ def _edit_until_applied(path: Path, apply_edits: Callable[..., Applied]) -> Appl
 
 RULE_HELP = """Add the rule ID for one or more services, or remove it.
 
+\b
+Examples:
+  hacore cluster rule near proc:web proc:db --together
+  hacore cluster rule spread proc:web1 proc:web2 --apart --dry-run
+  hacore cluster rule big proc:a proc:b --prefer node1,node2 --strict
+  hacore cluster rule boot vm:101 --after vm:100 --timeout 2min
+  hacore cluster rule gateway ocf:vip --check-command 'ping -c 1 192.0.2.1'
+  hacore cluster rule spread --remove
+
 A plain rule for one service needs no ID: see --prefer and --requires in `hacore set --help`. `hacore export` shows all
 rules.
 
@@ -262,15 +268,6 @@ when the required one stops, crashes or moves, and start when it runs again; its
 
 With a check, the services run only on nodes where it passes. Every node runs it, as root. If it fails everywhere,
 nothing is stopped.
-
-\b
-Examples:
-  hacore cluster rule near proc:web proc:db --together
-  hacore cluster rule spread proc:web1 proc:web2 --apart --dry-run
-  hacore cluster rule big proc:a proc:b --prefer node1,node2 --strict
-  hacore cluster rule boot vm:101 --after vm:100 --timeout 2min
-  hacore cluster rule gateway ocf:vip --check-command 'ping -c 1 192.0.2.1'
-  hacore cluster rule spread --remove
 """
 
 

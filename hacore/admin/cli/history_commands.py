@@ -30,15 +30,15 @@ subject_argument = click.argument("subject", metavar="[SERVICE|NODE]", default="
 
 WHY_HELP = """Explain the state of a service, a node or the whole cluster, in one paragraph.
 
-For a service that is down, the answer has the cause, what happens next, and what to do. For one that runs, it has the
-reason for its last move or restart. For a node, it has the last fencing, reset or outage. The answer is the same on
-every node, and names the evidence that it lacks.
-
 \b
 Examples:
   hacore why proc:web    why it is down, or why it has moved
   hacore why node2       why it was fenced or reset
   hacore why             what the cluster is waiting for
+
+For a service that is down, the answer has the cause, what happens next, and what to do. For one that runs, it has the
+reason for its last move or restart. For a node, it has the last fencing, reset or outage. The answer is the same on
+every node, and names the evidence that it lacks.
 
 Exit codes: 0 explained; 1 the name is unknown, or the store cannot be read.
 """
@@ -70,15 +70,15 @@ def _format_answer(answer: Answer, *, verbose: bool) -> Iterator[str]:
 
 HISTORY_HELP = """List what has happened to services and nodes, and who changed what.
 
-The history is in the store, so it is the same on every node. Times are in UTC. Passwords and environment variables
-appear as ***.
-
 \b
 Examples:
   hacore history                     the latest entries
   hacore history proc:web            those about a service
   hacore history node2 --since 30d   those about a node, in the last 30 days
   hacore history --since "2026-12-24 18:00" --limit 1000 --json
+
+The history is in the store, so it is the same on every node. Times are in UTC. Passwords and environment variables
+appear as ***.
 """
 
 

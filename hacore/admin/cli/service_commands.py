@@ -137,11 +137,25 @@ STATES_HELP = "\n\b\n" + "".join(f"  {state:10} {meaning}\n" for state, meaning 
 
 ADD_HELP = f"""Put a service under management, start it, and wait until it runs.
 
+\b
+Examples:
+  hacore add unit:nginx --health-http http://127.0.0.1/
+  hacore add proc:app --command "exec /srv/app/run" --user app \\
+      --requires unit:postgresql --stop-timeout 30s
+  hacore add unit:mariadb --ip 192.0.2.8/24 \\
+      --disk /dev/disk/by-label/db:/var/lib/mysql
+  hacore add ocf:ip --set agent=heartbeat:IPaddr2 \\
+      --set parameters.ip=192.0.2.7 --set require_link=eth0
+  hacore add group:shop --members unit:redis,proc:app \\
+      --set app.command="exec ./app"
+  hacore add vm:100 --node pve1 --stop-timeout 5min
+
 NODE is where the service runs now, or where hacore starts it; without --node, hacore chooses one. If the service
 already runs on another node, it is not added, because it would run twice. If it already runs on NODE, it keeps running
 as it is until `hacore restart`.
 
-SERVICE is TYPE:NAME. The types and their settings (--set KEY=VALUE); only --command, --members and agent are required:
+SERVICE is TYPE:NAME. Below each type are its settings, for --set KEY=VALUE. A proc needs --command, a group needs
+--members, and an ocf needs agent.
 
 \b
 {{types}}
@@ -156,21 +170,7 @@ These start first, but after drbd; a service that runs without them is restarted
 system are looked up on this machine, unless you set NAME-ip.parameters.nic and NAME-disk.parameters.fstype.
 
 The requested states:
-{STATES_HELP}
-\b
-Examples:
-  hacore add proc:web --node node1 --set directory=/srv/web \\
-      --command "exec python3 -m http.server 8000 --bind 127.0.0.1"
-  hacore add proc:db --node node2 --command "cd /srv/db && exec ./db" --stop-timeout 60 --max-restart 3
-  hacore add proc:old --node node1 --command "exec ./old" --state stopped --comment "see ticket 17"
-  hacore add unit:nginx --health-http http://127.0.0.1/
-  hacore add unit:mariadb --ip 192.0.2.8/24 --disk /dev/disk/by-label/db:/var/lib/mysql
-  hacore add unit:backup.timer
-  hacore add ocf:ip --node node1 --set agent=heartbeat:IPaddr2 --set parameters.ip=192.0.2.7 \\
-      --set parameters.nic=eth0 --set require_link=eth0
-  hacore add group:shop --node node1 --members unit:redis,proc:app --set app.command="exec ./app"
-  hacore add vm:100 --node pve1 --stop-timeout 300
-"""
+{STATES_HELP}"""
 
 SET_HELP = f"""Change the configuration of a service. Options that are not given keep their values.
 
@@ -196,8 +196,8 @@ Examples:
 
 
 GROUP_USAGE = (
-    "group:NAME  services of the other types, which start in order and move together",
-    "              --members TYPE:MEMBER,...; MEMBER.KEY for each setting of a member",
+    "group:NAME      services that start in order and move together",
+    "  --members TYPE:MEMBER,...; MEMBER.KEY for each setting of a member",
 )
 
 
@@ -374,10 +374,10 @@ HELP = """Show the last output of a service on this machine; in a local cluster,
 \b
   proc           its standard output and standard error
   unit           its journal
-  ocf            the output of its agent, without successful or repeated monitors
+  ocf            its agent's output, without successful or repeated monitors
   container      the output of its containers, from the journal
   libvirt        the log of its QEMU
-  group          the output of all its members; name a member to see only its output
+  group          the output of all its members; name one to see only its own
   other types    hacore's journal entries about it, which include its errors
 
 Logs stay on the node that wrote them. If the service is on another node, the command names that node.

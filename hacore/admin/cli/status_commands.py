@@ -33,6 +33,12 @@ STATUS_HELP = """Show which services run where, whether the cluster can lose a n
 show that service in detail.
 
 \b
+Examples:
+  hacore status
+  hacore status unit:nginx
+  hacore status --json | jq '.services[] | select(.state == "failed")'
+
+\b
 A service is:
   running    seen running lately, and not unhealthy
   starting   being started, or before its first successful health check
@@ -54,12 +60,6 @@ Exit codes of --check, as for monitoring plug-ins:
   1  there is a problem, or a failover is not assured
   2  a service is down or may be, runs twice, or no node manages the cluster
   3  the status cannot be read
-
-\b
-Examples:
-  hacore status
-  hacore status unit:nginx
-  hacore status --json | jq '.services[] | select(.state == "failed")'
 """
 
 REFRESH_INTERVAL_S = 1.0
@@ -157,6 +157,10 @@ def _watch(directory: Path, reader: StatusReader, sid: str | None, *, verbose: b
 
 DOCTOR_HELP = """Check whether this machine is ready to be a node, and how to fix it if not.
 
+\b
+Example:
+  hacore doctor
+
 Shows the warnings of `hacore status`, and the problems of this machine: its configuration and permissions, the store's
 encryption and write latency, etcd's quota and compaction, corosync's timeouts, the watchdog, the clock, control groups,
 the systemd unit, services and shared volumes that something else would start, the fence devices, and whether the other
@@ -165,7 +169,6 @@ Nothing is started, stopped or changed, except for a temporary document that mea
 
 Run this as root on every node, before its first start and after every change. docs/codes.md explains the codes.
 
-\b
 Exit codes: 0 no check failed (there may be warnings); 1 at least one failed; 2 usage error.
 """
 
@@ -188,15 +191,16 @@ def doctor(ctx: click.Context, as_json: bool) -> None:
 
 METRICS_HELP = """Print metrics of the cluster and of this machine for Prometheus. Needs the extra `metrics`.
 
+\b
+Examples:
+  hacore cluster metrics
+  hacore cluster metrics --listen 10.0.0.1:9650
+
 --listen serves them at http://ADDRESS:PORT/metrics, at most a few seconds old. Every client can read them, and they
 name all nodes and services. Without ADDRESS, only this machine can connect.
 
-If the store does not answer, hacore_store_up is 0 and the metrics of the cluster are missing. If no master renews its
-lock, hacore_master is 0 for every node, and the states of nodes and services are missing, because only a master keeps
-them up to date: alert on max(hacore_master) == 0.
-
-A node is dead if its heartbeat does not change: changes(hacore_heartbeat_revision[5m]) == 0. A lock's token grows
-whenever the lock is taken: increase(hacore_lock_token[1h]) counts takeovers, restarts included.
+If the store does not answer, hacore_store_up is 0 and the metrics of the cluster are missing. Each metric is explained
+in docs/reference/metrics.md, and hacore ships alert rules for them: see docs/production.md.
 """
 
 
@@ -230,16 +234,17 @@ def _report(problem: str) -> None:
 
 WEB_HELP = """Serve a read-only status page, until Ctrl-C. Needs the extra `web`.
 
+\b
+Examples:
+  hacore web                                    http://127.0.0.1:9652/
+  hacore web --listen 10.0.0.1:9652 --cert web.crt --key web.key \\
+      --password-file web-password
+  hacore web --listen 10.0.0.1:9652 --proxy 10.0.0.9 --host ha.example.org
+
 The page shows nodes and services, what they wait for, and the recent history.
 
 By default only this machine can connect. Any other address needs --cert and --password-file, or --proxy. See
 docs/web.md.
-
-\b
-Examples:
-  hacore web                                    http://127.0.0.1:9652/
-  hacore web --listen 10.0.0.1:9652 --cert web.crt --key web.key --password-file web-password
-  hacore web --listen 10.0.0.1:9652 --proxy 10.0.0.9 --host ha.example.org
 """
 
 

@@ -22,17 +22,17 @@ from hacore.core.protocol.durations import PRESETS, SAFETY_INEQUALITY, Timing, T
 
 TIMING_HELP = """Show what services survive, and how long a failover takes.
 
-The longer an outage your services survive, the longer a failover takes. A preset chooses between the two, and hacore
-derives safe timeouts from it. A failover lasts from the failure of a node until its services begin to start elsewhere.
-
-This command changes nothing: --preset and --set only preview. `hacore cluster set` changes the timing, and its help
-explains each setting. --set also accepts the internal values that --verbose lists.
-
 \b
 Examples:
   hacore cluster timing
   hacore cluster timing --preset switch-reboot
   hacore cluster timing --set timing.watchdog_timeout=10s --power 4s
+
+The longer an outage your services survive, the longer a failover takes. A preset chooses between the two, and hacore
+derives safe timeouts from it. A failover lasts from the failure of a node until its services begin to start elsewhere.
+
+This command changes nothing: --preset and --set only preview. `hacore cluster set` changes the timing, and its help
+explains each setting. --set also accepts the internal values that --verbose lists.
 """
 
 

@@ -546,8 +546,8 @@ _PARAMETER_PATTERN = re.compile(r"[A-Za-z][A-Za-z0-9_-]*\Z")
 
 
 SHUTDOWN_POLICIES = {
-    "conditional": "frozen on reboot, recovered on other nodes on poweroff",
-    "freeze": "frozen until their node returns",
+    "conditional": "left alone on reboot, recovered elsewhere on poweroff",
+    "freeze": "left alone until their node returns",
     "failover": "recovered on other nodes",
     "migrate": "moved to other nodes before the shutdown",
 }

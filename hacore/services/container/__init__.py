@@ -114,8 +114,8 @@ class ContainerDriver(Inspectable, Killable, Lockable, Packaged):
     """Manages the ``container`` services of one node."""
 
     usage = (
-        "container:NAME  a container or a Compose project, with the engine docker (default) or podman",
-        "              image, command, options; or compose; engine, environment.NAME, pull",
+        "container:NAME  a container or a Compose project, of docker or podman",
+        "  image, command, options; or compose; engine, environment.NAME, pull",
     )
     settings = (ImageSettings, ComposeSettings)
     is_identified_by_config = True

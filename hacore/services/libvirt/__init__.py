@@ -74,8 +74,9 @@ class LibvirtDriver(Inspectable, Killable, Lockable, Migratable):
     """Manages the ``libvirt`` services of one node."""
 
     usage = (
-        "libvirt:NAME  a QEMU guest of libvirt, which migrates live",
-        "              file=XML_FILE; domain, migrate_uri, start_timeout, migrate_timeout, stall_timeout",
+        "libvirt:NAME    a QEMU guest of libvirt, which migrates live",
+        "  file=XML_FILE; domain, migrate_uri, start_timeout, migrate_timeout,",
+        "  stall_timeout",
     )
     can_migrate = True
     can_continue_elsewhere = True  # libvirt's daemon continues, and a migration has a part on the target

@@ -116,9 +116,9 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
     """Manages the ``unit`` services of one node."""
 
     usage = (
-        "unit:NAME   the systemd unit NAME.service, or as unit:NAME.timer a timer with its job;",
-        "              disable it, so that only hacore starts it",
-        "              unit, start_timeout; job, if the timer's Unit= is not NAME.service",
+        "unit:NAME       the systemd unit NAME.service, or as unit:NAME.timer a",
+        "                timer with its job. Disable it: only hacore may start it.",
+        "  unit, start_timeout; job, if the timer's Unit= is not NAME.service",
     )
     settings = (UnitSettings,)
     is_identified_by_config = True

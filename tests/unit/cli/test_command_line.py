@@ -12,7 +12,7 @@ from click.testing import CliRunner
 from hacore.admin import import_without_gc
 from hacore.admin.cli import main
 from tests.unit.cli.fake_cluster import FakeCluster
-from tests.unit.cli.transcript import compare_with_golden
+from tests.unit.cli.transcript import COLUMNS, compare_with_golden
 
 ROOT = Path(__file__).parents[3]
 
@@ -30,11 +30,12 @@ def list_commands(group: click.Group, *parents: str) -> list[tuple[str, ...]]:
 
 
 @pytest.mark.parametrize("words", list_commands(main), ids=" ".join)
-def test_help(words: tuple[str, ...]) -> None:
-    result = CliRunner().invoke(main, [*words, "--help"])
+def test_help_fits_80_columns(words: tuple[str, ...]) -> None:
+    result = CliRunner().invoke(main, [*words, "--help"], prog_name="hacore", terminal_width=COLUMNS - 2)
     assert result.exit_code == 0, result.output
     assert result.stdout.startswith("Usage: ")
     assert len(result.stdout.split("Options:")[0].splitlines()) > 3, "the help text must explain the command"
+    assert [line for line in result.stdout.splitlines() if len(line) > COLUMNS] == []
 
 
 def test_lists_of_commands(tmp_path: Path) -> None:

@@ -96,7 +96,6 @@ GUESSES = {
     "node xyzzy": "`hacore node --help`",
     "node join root@node1 --witness": "hacore node invite",
     "set proc:web --health-cmd true": "write --health-command",
-    "cluster rule r proc:web --on node1": "write --prefer",
     "set proc:web --state disabled": "stopped",
     "stauts": "`hacore status`",
     "stanbdy node1": "node drain NODE",
