@@ -253,11 +253,12 @@ def _list_agents() -> None:
     from hacore.admin.machine.fence_devices import find_agents
 
     reasons = find_agents(VALIDATION_TIMEOUT_S)
-    usable = [agent for agent, reason in reasons.items() if not reason]
+    usable = ", ".join(agent for agent in reasons if not reasons[agent])
     click.echo()
-    print_paragraph(f"usable agents: {', '.join(usable) or 'none here; install the package fence-agents'}")
+    print_paragraph(f"usable agents: {usable}" if usable else "no usable agents here; install the package fence-agents")
     for reason in sorted(set(reasons.values()) - {""}):
-        print_paragraph(f"not usable: {', '.join(agent for agent in reasons if reasons[agent] == reason)}: {reason}")
+        agents = ", ".join(agent for agent in reasons if reasons[agent] == reason)
+        print_paragraph(f"not usable: {agents}: {reason}")
 
 
 def _test_devices(node: str, timeout_s: float, as_json: bool) -> None:
