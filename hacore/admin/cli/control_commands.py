@@ -26,14 +26,14 @@ from hacore.admin.cli.options import dry_run_option
 def move(sid: str, node: str | None, wait_s: float | None, *, restart: bool, cancel: bool, dry_run: bool) -> None:
     """Move a service to NODE, and wait until it runs there.
 
-    A virtual machine moves live. Other services are stopped, and then started on NODE. A stopped service is assigned to
-    NODE, and stays stopped. A move leaves no rule behind.
-
     \b
     Examples:
       hacore move proc:web node2
       hacore move libvirt:web node2 --restart
       hacore move libvirt:web --cancel
+
+    A virtual machine moves live. Other services are stopped, and then started on NODE. A stopped service is assigned to
+    NODE, and stays stopped. A move leaves no rule behind.
     """
     if cancel == (node is not None):
         raise click.UsageError("give either NODE or --cancel")
@@ -56,13 +56,13 @@ def move(sid: str, node: str | None, wait_s: float | None, *, restart: bool, can
 def drain(node: str, wait_s: float | None, dry_run: bool) -> None:
     """Move all services away from NODE, and wait until it can be updated, rebooted or switched off.
 
-    NODE stays drained, even after a reboot, until `hacore node resume NODE`.
-
     \b
     Example:
       hacore node drain node2
       apt upgrade && reboot       # on node2
       hacore node resume node2
+
+    NODE stays drained, even after a reboot, until `hacore node resume NODE`.
     """
     if dry_run:
         from hacore.admin.cli.plan_commands import report_plan
@@ -97,13 +97,13 @@ def resume_node(node: str, wait_s: float | None) -> None:
 def pause(mode: Literal["freeze", "ignore"], wait_s: float | None) -> None:
     """Release all watchdogs of the cluster, so that work on the network does not reset any node.
 
-    Running services keep running, but no service is started, stopped, moved or recovered until `hacore cluster resume`.
-    Moves and recoveries in progress are completed first. Do not touch the network until this command
-    has succeeded.
-
     \b
     Example:
       hacore cluster pause && echo "You can work on the network now."
+
+    Running services keep running, but no service is started, stopped, moved or recovered until `hacore cluster resume`.
+    Moves and recoveries in progress are completed first. Do not touch the network until this command
+    has succeeded.
     """
     report(open_connection(Controller).pause(mode), wait_s, "Requested a pause, which has not begun yet.")
 

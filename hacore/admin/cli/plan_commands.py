@@ -30,15 +30,14 @@ from hacore.core.protocol.requests import JSON
 
 HELP = """Preview what happens if nodes fail. Nothing is changed.
 
-The preview assumes that every start and stop succeeds; `hacore drill` tries that. To preview a command, such as
-`hacore move`, `hacore node drain` or `hacore apply`, give it --dry-run.
-
 \b
 Examples:
   hacore plan node-down node1
   hacore plan failures cluster.toml --nodes 2
 
-\b
+The preview assumes that every start and stop succeeds; `hacore drill` tries that. To preview a command, such as
+`hacore move`, `hacore node drain` or `hacore apply`, give it --dry-run.
+
 Exit codes: 0 all services survive; 1 one does not; 2 usage error.
 """
 
@@ -67,7 +66,12 @@ def report_plan(expected: Plan, *, as_json: bool = False) -> None:
 @node_argument
 @json_option
 def node_down(node: str, as_json: bool) -> None:
-    """Preview what happens if NODE fails now and is fenced."""
+    """Preview what happens if NODE fails now and is fenced.
+
+    \b
+    Example:
+      hacore plan node-down node1
+    """
     report_plan(open_cluster().plan().node_down(node), as_json=as_json)
 
 
@@ -80,13 +84,16 @@ def node_down(node: str, as_json: bool) -> None:
 def failures(path: Path, count: int, as_json: bool) -> None:
     """Check that every started service in FILE survives the failure of any node. FILE is as for `hacore apply`.
 
+    \b
+    Example:
+      hacore plan failures cluster.toml --nodes 2
+
     Each failure begins with the services where `hacore apply` would put them in an empty cluster. The store needs a
     majority of the file's store_members, which are its nodes by default. Without store_members, two nodes that both
     have fence devices count as a pair, of which either takes over.
 
-    \b
     Exit codes: 0 all started services are protected; 1 one is not, FILE protects none, a rule cannot be followed, or
-      FILE has a mistake; 2 usage error.
+    FILE has a mistake; 2 usage error.
     """
     with progress_bar() as advance:
         result = check_redundancy(path, count, advance)
@@ -217,6 +224,11 @@ def _describe_event(kind: str, fields: Mapping[str, Any]) -> str:
 def drill(ctx: click.Context, sid: str | None, *, timeout_s: float, yes: bool, as_json: bool) -> None:
     """Run a service on each of its standbys in turn, and return it to its node. Each move is an outage.
 
+    \b
+    Examples:
+      hacore drill group:shop
+      hacore drill --yes
+
     Without SERVICE, all started services are drilled, one after the other. Services that must stay together move
     together. Guests are shut down, too, because a failover boots them. On each node, the drill waits for the service's
     health check, and for the services that require it.
@@ -225,11 +237,6 @@ def drill(ctx: click.Context, sid: str | None, *, timeout_s: float, yes: bool, a
     rebalancing are off meanwhile. Nodes are left out if they are drained, or a rule or a lack of memory excludes them.
 
     Exit codes: 0 each standby has run the services; 1 otherwise; 2 usage error.
-
-    \b
-    Examples:
-      hacore drill group:shop
-      hacore drill --yes
     """
     cluster = open_cluster()
     if sid:

@@ -174,6 +174,14 @@ The requested states:
 
 SET_HELP = f"""Change the configuration of a service. Options that are not given keep their values.
 
+\b
+Examples:
+  hacore set proc:web --prefer node1,node2 --requires unit:db
+  hacore set proc:web --prefer ""         remove that rule
+  hacore set proc:web --command "exec ./web --port 8000" --restart now
+  hacore set ocf:ip --set parameters.nic=eth1 --set start_timeout=2min
+  hacore set group:shop --health-member db --health-command pg_isready
+
 Timeouts, limits, health checks and the comment take effect at once. All other settings of a type, such as --command,
 take effect when the service starts: with --restart now, or whenever it is started next. Until then it is monitored and
 stopped with the configuration with which it was started. `hacore status` shows changes that wait for a restart.
@@ -184,15 +192,7 @@ runs on another node.
 To change the node of a service, use `hacore move`.
 
 The requested states:
-{STATES_HELP}
-\b
-Examples:
-  hacore set proc:web --prefer node1,node2 --requires unit:db
-  hacore set proc:web --prefer ""         remove that rule
-  hacore set proc:web --command "exec ./web --port 8000" --restart now
-  hacore set ocf:ip --set parameters.nic=eth1 --set start_timeout=2min
-  hacore set group:shop --health-member db --health-command pg_isready
-"""
+{STATES_HELP}"""
 
 
 GROUP_USAGE = (
@@ -269,17 +269,17 @@ def change(sid: str, wait_s: float | None, *, restart: str, no_check: bool, dry_
 def remove(sid: str, wait_s: float | None, *, stop_first: bool, leave_running: bool, dry_run: bool) -> None:
     """Take a service out of management, and out of all rules. Rules that lose their meaning are removed.
 
+    \b
+    Examples:
+      hacore remove proc:web --stop
+      hacore remove unit:nginx --leave-running
+
     A stopped service needs no option. With --leave-running a service keeps running, but is no longer monitored, stopped
     or recovered. Stop it yourself before you add it again on another node; otherwise it runs twice. Services of
     the types proc and ocf end when hacore.service is stopped on their node.
 
     The command is refused while the service is being moved or recovered, and while the cluster is paused. While it is
     being stopped, only --stop is accepted.
-
-    \b
-    Examples:
-      hacore remove proc:web --stop
-      hacore remove unit:nginx --leave-running
     """
     if stop_first and leave_running:
         raise click.UsageError("--stop and --leave-running exclude each other")
@@ -302,12 +302,12 @@ def remove(sid: str, wait_s: float | None, *, stop_first: bool, leave_running: b
 def start(sid: str, wait_s: float | None, dry_run: bool) -> None:
     """Start a service, and wait until it runs and passes its health check. An unmanaged service is managed again.
 
-    If the start fails, the command prints the cause and exits with 1. hacore keeps trying, also on other nodes, until
-    `hacore stop`.
-
     \b
     Example:
       hacore start proc:web
+
+    If the start fails, the command prints the cause and exits with 1. hacore keeps trying, also on other nodes, until
+    `hacore stop`.
     """
     started = open_cluster().start(sid, dry_run=dry_run)
     report_change(started, f"Requested the start of {sid}.", wait_s, dry_run=dry_run)
@@ -320,13 +320,13 @@ def start(sid: str, wait_s: float | None, dry_run: bool) -> None:
 def restart(sid: str, wait_s: float | None, dry_run: bool) -> None:
     """Stop a running service and start it again on its node, with its current configuration.
 
-    If the new start fails, it is retried as always: up to --max-restart times on its node, then on others.
-
-    The restart is refused if a strict start order, or something that the node lacks, would prevent the new start.
-
     \b
     Example:
       hacore restart proc:web
+
+    If the new start fails, it is retried as always: up to --max-restart times on its node, then on others.
+
+    The restart is refused if a strict start order, or something that the node lacks, would prevent the new start.
     """
     restarted = open_cluster().restart(sid, dry_run=dry_run)
     report_change(restarted, f"Requested the restart of {sid}.", wait_s, dry_run=dry_run)
@@ -339,13 +339,13 @@ def restart(sid: str, wait_s: float | None, dry_run: bool) -> None:
 def stop(sid: str, wait_s: float | None, dry_run: bool) -> None:
     """Stop a service, and wait until it has ended. It stays stopped until `hacore start`.
 
-    It is killed after its stop timeout, which `hacore set SERVICE --stop-timeout` changes.
-
-    If a stop has failed, the service is FAILED, and may still run. Fix the cause, and run this command again.
-
     \b
     Example:
       hacore stop proc:web
+
+    It is killed after its stop timeout, which `hacore set SERVICE --stop-timeout` changes.
+
+    If a stop has failed, the service is FAILED, and may still run. Fix the cause, and run this command again.
     """
     stopped = open_cluster().stop(sid, dry_run=dry_run)
     report_change(stopped, f"Requested the stop of {sid}.", wait_s, dry_run=dry_run)
@@ -357,12 +357,12 @@ def stop(sid: str, wait_s: float | None, dry_run: bool) -> None:
 def dismiss(names: tuple[str, ...], dry_run: bool) -> None:
     """End the warning about a container, guest, unit, mount or address that appeared while services were starting.
 
-    These services can then move again. If it does belong to one of them, that service may run twice after a move, so
-    declare it instead, with the command that `hacore status` shows.
-
     \b
     Example:
       hacore node dismiss mount:/mnt/backup
+
+    These services can then move again. If it does belong to one of them, that service may run twice after a move, so
+    declare it instead, with the command that `hacore status` shows.
     """
     released = open_cluster().dismiss(names, dry_run=dry_run)
     verb = "would be" if dry_run else "is"
@@ -370,6 +370,11 @@ def dismiss(names: tuple[str, ...], dry_run: bool) -> None:
 
 
 HELP = """Show the last output of a service on this machine; in a local cluster, on all nodes.
+
+\b
+Examples:
+  hacore logs proc:web -n 100
+  hacore logs unit:nginx -f
 
 \b
   proc           its standard output and standard error
@@ -381,11 +386,6 @@ HELP = """Show the last output of a service on this machine; in a local cluster,
   other types    hacore's journal entries about it, which include its errors
 
 Logs stay on the node that wrote them. If the service is on another node, the command names that node.
-
-\b
-Examples:
-  hacore logs proc:web -n 100
-  hacore logs unit:nginx -f
 """
 
 

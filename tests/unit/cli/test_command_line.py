@@ -30,11 +30,13 @@ def list_commands(group: click.Group, *parents: str) -> list[tuple[str, ...]]:
 
 
 @pytest.mark.parametrize("words", list_commands(main), ids=" ".join)
-def test_help_fits_80_columns(words: tuple[str, ...]) -> None:
+def test_help_begins_with_an_example_and_fits_80_columns(words: tuple[str, ...]) -> None:
     result = CliRunner().invoke(main, [*words, "--help"], prog_name="hacore", terminal_width=COLUMNS - 2)
     assert result.exit_code == 0, result.output
     assert result.stdout.startswith("Usage: ")
-    assert len(result.stdout.split("Options:")[0].splitlines()) > 3, "the help text must explain the command"
+    if "COMMAND [ARGS]" not in result.stdout:  # a group lists its commands instead
+        _usage, _summary, examples, *_ = result.stdout.split("\n\n")
+        assert examples.startswith("  Example")
     assert [line for line in result.stdout.splitlines() if len(line) > COLUMNS] == []
 
 

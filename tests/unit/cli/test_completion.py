@@ -1,4 +1,4 @@
-"""``hacore completion``."""
+"""``hacore --completion``."""
 
 import subprocess
 import sys
