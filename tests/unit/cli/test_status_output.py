@@ -66,7 +66,7 @@ GROUP = Example(
     },
 )
 DETAILS = ("status", f"status {WEB}", "status --check")
-SCENES = {
+SCENES: dict[str, tuple[Example, *tuple[str, ...]]] = {
     "all is well": (with_others(GROUP, DB), *DETAILS, "status --verbose", f"status {WEB} --check", "status proc:wbe"),
     "a long name": (with_others(Example(), LONG), "status"),
     "the command is misspelt": (
