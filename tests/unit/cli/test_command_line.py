@@ -77,7 +77,7 @@ def test_list_of_commands_imports_none_of_them() -> None:
     assert own == {"hacore.admin", "hacore.admin.cli", "hacore.core", "hacore.core.errors"}
 
 
-@pytest.mark.parametrize("command", ["status", "move proc:web node2", "node drain node1"])
+@pytest.mark.parametrize("command", ["status", "move proc:web node2 --no-wait", "node drain node1 --no-wait"])
 def test_frequent_command_imports_only_its_part_of_the_api(populated_cluster: FakeCluster, command: str) -> None:
     imported = list_imports("-C", str(populated_cluster.directory), *command.split())
     assert not imported & {
