@@ -19,7 +19,7 @@ def test_services_run_elsewhere_after_a_power_loss(tmp_path: Path) -> None:
         assert cluster.status().nodes[node] == "unknown"
         assert cluster.host_status()[node]["power"] == "off"
         assert cluster.master().owner != node
-        assert f"{node} is not online" in cluster.run_hacore("doctor").stdout
+        assert f"{node} is offline" in cluster.run_hacore("doctor").stdout
         cluster.run_ok("local", "power", node, "on")
         cluster.wait_for("the node to boot", lambda: cluster.host_status()[node]["pid"])
         cluster.restart_lrm(node)  # harmless before the LRM runs
