@@ -13,6 +13,7 @@ import signal
 import subprocess
 import uuid
 from collections import Counter
+from collections.abc import Iterator
 
 import pytest
 from hypothesis import settings
@@ -63,9 +64,11 @@ def no_package_upgrades(tmp_path_factory: pytest.TempPathFactory) -> None:
 
 
 @pytest.fixture(autouse=True, scope="session")
-def no_line_breaks() -> None:
+def no_line_breaks() -> Iterator[None]:
     """Let commands print as to a pipe, whichever terminal runs the tests. The golden files have their own width."""
-    os.environ["COLUMNS"] = "1000000"
+    with pytest.MonkeyPatch.context() as patch:  # pytest fills its own last lines up to the width
+        patch.setenv("COLUMNS", "1000000")
+        yield
 
 
 def pytest_collection_finish() -> None:

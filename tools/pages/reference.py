@@ -16,11 +16,11 @@ import msgspec
 from hacore.admin.api.cluster_settings import PRESET, SETTINGS, TIMING, find_preset, format_default, is_duration
 from hacore.admin.api.file_words import STATE_MEANINGS
 from hacore.admin.api.metrics import METRICS
-from hacore.admin.api.time_units import format_duration
 from hacore.admin.cli import main
 from hacore.admin.cli.output import field_docs
 from hacore.admin.explain.codes import Severity, Subject, WarningCode
 from hacore.core.documents.schema import SERVICE_SETTINGS, Setting, SettingField
+from hacore.core.documents.time_units import format_duration
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.durations import Timing
 from hacore.node.config.machine import CONFIG_NAME, Config, PeerSettings, WatchdogDevice

@@ -11,8 +11,8 @@ from contextlib import suppress
 
 from hacore.admin.api.cluster_settings import SETTINGS, TIMING
 from hacore.admin.api.file_words import show_rule
-from hacore.admin.api.time_units import format_duration
 from hacore.admin.explain.vocabulary import REQUEST_WORDS
+from hacore.core.documents.time_units import format_duration
 from hacore.core.protocol.requests import JSON
 from hacore.node.history.cluster_history import Entry
 from hacore.node.history.history_store import WHOLE_RULE

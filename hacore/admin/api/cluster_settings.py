@@ -14,8 +14,8 @@ from pathlib import Path
 
 import msgspec
 
-from hacore.admin.api.time_units import format_duration, parse_duration
 from hacore.core.documents.schema import CLUSTER_SETTINGS, Setting, SettingField, Settings, dump
+from hacore.core.documents.time_units import format_duration, parse_duration
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.durations import PRESETS, Timing, TimingError
 from hacore.core.protocol.requests import JSON

@@ -42,7 +42,7 @@ SETTLE_S = 2.0
 """How long a service must have run before its start is reported, because many mistakes end it within a moment."""
 
 
-class Step(str):
+class WaitStep(str):
     """A line of progress that only shows for what a wait is waiting."""
 
     __slots__ = ()
@@ -316,7 +316,7 @@ def follow(cluster: StoreConnection, goal: Goal, timeout_s: float) -> Progress:
         else:
             progress, since = check_goal(goal, ClusterView(leave_out_invalid(seen), time_of_day_s())), seen.revision
         if progress.done is None and progress.text not in {shown, ""}:
-            cluster.on_progress(Step(progress.text))
+            cluster.on_progress(WaitStep(progress.text))
         shown = progress.text
         if progress.done is not None or not now_s() < deadline_s:  # a timeout of NaN has passed, too
             return progress

@@ -13,9 +13,9 @@ from msgspec.structs import fields
 
 from hacore.admin.api.file_text import Mistake, Place
 from hacore.admin.api.file_words import NODE_RULES, OWN_RULES, STORED_STATES, list_member_keys
-from hacore.admin.api.time_units import parse_duration
 from hacore.core.documents.checks import Check
 from hacore.core.documents.schema import SERVICE_SETTINGS, SettingField, check_sid, parse_memory
+from hacore.core.documents.time_units import parse_duration
 from hacore.core.errors import HacoreError
 from hacore.core.protocol.requests import JSON
 from hacore.services.registry import SERVICE_TYPES, find_driver

@@ -15,10 +15,10 @@ from contextlib import suppress
 
 import msgspec
 
-from hacore.admin.api.time_units import format_duration, parse_duration
 from hacore.core.documents.checks import Check
 from hacore.core.documents.rules import Rule
 from hacore.core.documents.schema import SERVICE_SETTINGS, dump
+from hacore.core.documents.time_units import format_duration, parse_duration
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.requests import JSON
 

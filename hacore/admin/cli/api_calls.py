@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from hacore.admin.api.control import Operation, Step
+from hacore.admin.api.control import Operation, WaitStep
 from hacore.admin.api.store_access import StoreConnection, connect_store
 from hacore.admin.cli.options import seconds_option
 from hacore.admin.cli.output import print_warnings, wrap
@@ -48,7 +48,7 @@ def open_connection(kind: type[Connection], connect: Callable[[Path], closing[St
 
 
 def _print_progress(text: str) -> None:
-    if not isinstance(text, Step):
+    if not isinstance(text, WaitStep):
         click.echo(wrap(text, "", "  "), err=True)
     elif sys.stderr.isatty():
         click.secho(wrap(text, "... "), err=True, dim=True)

@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING
 
 import click
 
-from hacore.admin.api.time_units import parse_duration
 from hacore.admin.cli.api_calls import read_cluster
 from hacore.admin.cli.completion import complete_node, complete_service
 from hacore.admin.cli.options import json_option
 from hacore.admin.cli.output import print_answer, print_warnings, wrap
+from hacore.core.documents.time_units import parse_duration
 from hacore.core.errors import InvalidInputError, StoreError
 from hacore.linux.clock import time_of_day_s
 

@@ -12,8 +12,8 @@ from typing import Any
 
 import click
 
-from hacore.admin.api.time_units import parse_duration
 from hacore.core.documents.checks import Check
+from hacore.core.documents.time_units import parse_duration
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.durations import PRESETS
 

@@ -90,6 +90,7 @@ def _remark(view: ClusterView, sid: str, service: ServiceStatus) -> str:
         "keeps crashing": sid in view.manager.crash_loops and view.manager.crash_loops[sid].is_looping,
         "not monitored": service.unmonitored == "no process",
         "being removed": service.requested is None and not view.invalid,
+        f"to abort: `hacore move {sid} --cancel`": service.state == "migrate",
         _PENDING_RESTARTS[service.restart]: service.restart,
     }
     busy = [f"busy: {service.busy.operation}"] if service.busy else []

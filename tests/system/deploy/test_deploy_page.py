@@ -53,7 +53,7 @@ def check_empty_cluster(cluster: DeployedCluster) -> None:
         findings = json.loads(cluster.run_ok(name, "hacore doctor --json"))
         assert {finding["code"] for finding in findings} - {"watchdog_pauses"} == {"watchdog_untested"}
     assert "hacore node join root@alpha --replace" in cluster.run_ok("beta", "man hacore")
-    complete = "COMP_LINE='hacore jo' COMP_POINT=9 _hacore_completion hacore jo; echo ${COMPREPLY[@]}"
+    complete = "COMP_LINE='hacore node jo' COMP_POINT=14 _hacore_completion hacore jo; echo ${COMPREPLY[@]}"
     assert cluster.run_ok("beta", f". /usr/share/bash-completion/completions/hacore; {complete}") == "join\n"
 
 

@@ -17,7 +17,7 @@ from tests.unit.cli.fake_cluster import FakeCluster
 
 
 def write_file(cluster: FakeCluster, count: int) -> Path:
-    services = {f"proc:s{n}": {"node": "node1", "config": {"command": f"sleep {n}"}} for n in range(count)}
+    services = {f"proc:s{n}": {"node": "node1", "command": f"sleep {n}"} for n in range(count)}
     path = cluster.directory / "cluster.toml"
     path.write_bytes(msgspec.toml.encode({"services": services}))
     return path

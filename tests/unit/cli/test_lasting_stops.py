@@ -32,7 +32,7 @@ def ordered(cluster: FakeCluster) -> FakeCluster:
 @pytest.mark.parametrize("state", ["stopped", "unmanaged"])
 @pytest.mark.parametrize("command", [f"restart {APP}", f"set {APP} --command other --restart now"])
 def test_restart_is_refused_without_the_strict_predecessor(ordered: FakeCluster, state: str, command: str) -> None:
-    assert "is restarted" in ordered.run_ok(*command.split(), "--dry-run")
+    assert "would restart" in ordered.run_ok(*command.split(), "--dry-run")
     settle(ordered, f"set {FIRST} --state {state}")
     assert BLOCKED in ordered.run_refused(*command.split())
     assert BLOCKED in ordered.run_refused(*command.split(), "--dry-run")
@@ -108,8 +108,7 @@ def test_move_is_refused_while_a_mount_hangs(ordered: FakeCluster, command: str,
     refusal = ordered.run_refused(*command.split())
     assert f"{victim} would stay down" in refusal
     assert "`hacore cluster set exempt_mounts=/mnt/backup`" in refusal
-    preview = command.replace("node drain", "node-maintenance")
-    assert "would stay down" in ordered.run("plan", *preview.split()).output
+    assert "would stay down" in ordered.run(*command.split(), "--dry-run").output
     ordered.run_ok("cluster", "set", "exempt_mounts=/mnt/backup")
     ordered.run_ok(*command.split())
 

@@ -31,7 +31,7 @@ def test_move_is_refused_at_once(failing: FakeCluster) -> None:
         ("plan node-down node1", f"would have no node: {FAILURE}"),
         ("node drain node1 --dry-run", f"cannot leave node1: {FAILURE}"),
         ("node drain node1", f"warning: proc:web cannot leave node1: {FAILURE}"),
-        ("restart proc:web", "warning: proc:web is restarted when node1 passes its checks"),
+        ("restart proc:web", "suitable node: proc:web is restarted when node1 passes its checks"),
     ],
 )
 def test_check_is_named(failing: FakeCluster, command: str, text: str) -> None:

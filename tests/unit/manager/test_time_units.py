@@ -2,7 +2,7 @@
 
 import pytest
 
-from hacore.admin.api.time_units import format_duration, parse_duration
+from hacore.core.documents.time_units import format_duration, parse_duration
 from hacore.core.errors import InvalidInputError
 
 
