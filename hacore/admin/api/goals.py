@@ -17,7 +17,7 @@ from hacore.admin.explain.conditions import find_obstacles
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, find_node_state
 from hacore.core.documents.checks import STARTING, UNHEALTHY
 from hacore.core.documents.node_reports import collect_reports, find_last_reason, reports_on_new_service
-from hacore.core.documents.schema import UNREADABLE, Resource, ServiceRecord, lrm_key, lrm_of
+from hacore.core.documents.schema import UNREADABLE, LrmStatus, Resource, ServiceRecord, lrm_key
 from hacore.core.errors import OperationFailedError
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES, TimingChange
 from hacore.core.manager.start_order import find_ordered_starts, start_orders_of
@@ -55,6 +55,9 @@ class Blockage(str):
     """An obstacle with one of BLOCKING_CODES."""
 
     __slots__ = ()
+
+
+_NO_REPORT = LrmStatus()
 
 
 class Progress(NamedTuple):
@@ -194,14 +197,14 @@ def _check_start(before: ClusterView, sid: str, view: ClusterView) -> None:
     failures = [
         f"{sid} has failed on {node}: {_shorten(sid, problem.reason)}"
         for node, lrm in view.lrms.items()
-        if (problem := lrm.problems.get(sid)) and problem != lrm_of(before.snapshot, node).problems.get(sid)
+        if (problem := lrm.problems.get(sid)) and problem != before.lrms.get(node, _NO_REPORT).problems.get(sid)
     ]
     if service.running:  # the problem may be that of an earlier move
         failures = []
     if service.restart != "requested":  # until then, the reports are about the former run
         if service.health == UNHEALTHY and not was_unhealthy:
             failures.append(f"{sid} fails its health check on {service.node}: {service.health_reason}")
-        exits = view.lrms[service.node].exits.get(sid, 0), lrm_of(before.snapshot, service.node).exits.get(sid, 0)
+        exits = view.lrms[service.node].exits.get(sid, 0), before.lrms.get(service.node, _NO_REPORT).exits.get(sid, 0)
         if exits[0] > exits[1]:
             when = "" if was_serving else " just after its start"
             cause = f": {_shorten(sid, loop.first_cause)}" if loop else ""
