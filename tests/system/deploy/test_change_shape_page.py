@@ -129,7 +129,8 @@ def fill_etcd(cluster: DeployedCluster) -> None:
     web = cluster.find_web_service()
     cluster.run_ok("alpha", "echo ETCD_QUOTA_BACKEND_BYTES=16777216 >> /etc/default/etcd; systemctl restart etcd")
     cluster.run_ok("alpha", FILL_ETCD)
-    status = cluster.wait_for("the alarm", lambda: re.search(r"etcd is full.*`(.*)`", cluster.describe()))
+    advice = re.compile(r"etcd is full.*\n(?:  .*\n)*?  Do: .*`(.*)`")
+    status = cluster.wait_for("the alarm", lambda: advice.search(cluster.describe()))
     assert "accepts writes" in cluster.run_ok("beta", status[1])
     cluster.settle()
     assert cluster.find_web_service() == web
@@ -176,8 +177,8 @@ def continue_on_the_newest_survivor(cluster: DeployedCluster) -> None:
     cluster.run_ok("delta", INSTALL)
     cluster.run_ok("alpha", format_witness_command("delta", 4))
     cluster.run_ok("beta", "systemctl stop etcd")
-    cluster.run_ok("alpha", repeat("hacore set proc:web --comment newest"))
-    cluster.run_ok("alpha", repeat("hacore set proc:web --max-restart 2"))  # etcd may drop the last write
+    cluster.run_ok("alpha", repeat("hacore set proc:web --comment newest --no-wait"))
+    cluster.run_ok("alpha", repeat("hacore set proc:web --max-restart 2 --no-wait"))  # etcd may drop the last write
     for name in ("alpha", "gamma"):
         cluster.machines[name].power_off()
     cluster.run_ok("beta", "cp /root/hacore.toml /etc/hacore; sleep 3; systemctl start --no-block etcd")

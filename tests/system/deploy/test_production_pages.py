@@ -27,7 +27,9 @@ def test_production_guides(cluster: DeployedCluster) -> None:
     check_firewall(cluster)
     check_privileges(cluster)
     web = cluster.find_web_service()
-    for command in re.findall(r"^    (hacore (?:timing|settings) .*)", (HOWTO / "change-timing.md").read_text(), re.M):
+    timing_page = (HOWTO / "change-timing.md").read_text()
+    preview, change = re.findall(r"^    (hacore cluster (?:timing|set) .*)", timing_page, re.MULTILINE)
+    for command in (preview, change):
         cluster.run_ok("alpha", command)
     check_renewal(cluster)
     replace_machine(cluster, "beta", "alpha")

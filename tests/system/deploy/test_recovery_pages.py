@@ -62,7 +62,7 @@ def lose_the_majority(cluster: DeployedCluster) -> None:
     assert "has a quorum" in cluster.run("gamma", recover).stderr
     # With a partition, the shared kernel could deliver the change after its senders have gone.
     cluster.run_ok("gamma", "systemctl stop etcd")
-    cluster.run_ok("alpha", "until hacore set proc:web --comment missed; do sleep 1; done")
+    cluster.run_ok("alpha", "until hacore set proc:web --comment missed --no-wait; do sleep 1; done")
     cluster.destroy("alpha")
     cluster.run("beta", "systemctl stop etcd")
     cluster.run_ok("gamma", "systemctl start --no-block etcd")

@@ -84,9 +84,12 @@ def test_reboot_of_the_idle_node_leaves_services_running_although_the_witness_is
     wait_for("the extension", lambda: "consent of alpha" in alpha.run("hacore status").stdout, MAX_WAIT_S)
     alpha.run("sleep 20")  # longer than a lease lasts
     cluster.machines["beta"].boot()
-    wait_for(
-        "the quorum", lambda: " store" not in cluster.run_ok("alpha", "hacore status 2>&1 | tail -n +2"), MAX_WAIT_S
-    )
+
+    def has_quorum() -> bool:
+        status = alpha.run("hacore status")
+        return status.returncode == 0 and "consent of" not in status.stdout
+
+    wait_for("the quorum", has_quorum, MAX_WAIT_S)
     assert take_log(cluster) == ["db started"]
     assert not alpha.run("systemctl is-active db").returncode
     assert not cluster.reset_machines()

@@ -148,7 +148,7 @@ def test_killed_libvirtd_leaves_the_guest_on_the_source(move: Move) -> None:
 def test_migration_that_takes_too_long_is_aborted(move: Move) -> None:
     move.source.run_ok(f"hacore set {SID} --set migrate_timeout=3; virsh migrate-setspeed web 1")
     failure = move.source.run(f"hacore move {SID} {move.target.name} --timeout {MAX_WAIT_S}")
-    move.source.run_ok(f"hacore set {SID} --set migrate_timeout=")
+    move.source.run_ok(f"hacore set {SID} --set migrate_timeout= --no-wait")
     assert "timed out after 3 s" in failure.stderr
     move.check_end(move.source, was_rebooted=False)
 
@@ -178,7 +178,7 @@ def test_stop_aborts_a_migration(move: Move) -> None:
 def test_slow_migration_is_not_stalled(move: Move) -> None:
     move.source.run_ok(f"hacore set {SID} --set stall_timeout=12")
     move.begin()
-    move.source.run_ok(f"hacore set {SID} --set stall_timeout=")
+    move.source.run_ok(f"hacore set {SID} --set stall_timeout= --no-wait")
     move.check_end(move.target, was_rebooted=False)
 
 
@@ -188,7 +188,7 @@ def test_stalled_migration_is_aborted(move: Move, side: str) -> None:
     move.source.run_ok(f"hacore set {SID} --set stall_timeout=12")
     move.begin()
     move.wait_for("progress", move.source, "virsh domjobinfo web | grep -E 'Data processed: +([6-9]|1[0-9]).* MiB'")
-    getattr(move, side).run_ok(f"pkill -STOP -f '{QEMU}'; hacore set {SID} --set stall_timeout=")
+    getattr(move, side).run_ok(f"pkill -STOP -f '{QEMU}'; hacore set {SID} --set stall_timeout= --no-wait")
     move.cluster.wait_for("the end of virsh", lambda: not move.source.has_process("^virsh .* migrate "))
     move.wait_for("the cause", move.source, "hacore status --json | grep 'interrupted it.*no progress for 12 s'")
     move.source.run_ok(f"pkill -CONT -f '{QEMU}'")

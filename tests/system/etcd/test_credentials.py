@@ -163,8 +163,8 @@ def test_new_node_gets_the_same_authority_and_passwords(node: Node) -> None:
 @pytest.mark.parametrize(
     ("words", "error"),
     [
-        ((), "requires either --node"),
-        (("--node", "alpha=10.0.0.1", "--rotate", "certificates"), "requires either --node"),
+        ((), "give either --rotate, or --node"),
+        (("--node", "alpha=10.0.0.1", "--rotate", "certificates"), "give either --rotate, or --node"),
         (("--rotate", "certificates"), "no certificates were made"),
         (("--node", "alpha"), "'' is not an IP address or DNS name"),
         (("--node", "alpha=https://10.0.0.1:2379"), "write alpha=10.0.0.1"),

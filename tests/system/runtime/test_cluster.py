@@ -150,7 +150,7 @@ def test_start_order_and_failed_member_are_explained(cluster: ProcessCluster, tm
     cluster.run_ok("cluster", "rule", "late", "group:g", "--after", "proc:absent", "--strict")
     cluster.run_ok("start", "group:g", "--no-wait")
     cluster.wait_for("the rule in the summary", lambda: "after proc:absent" in explain())
-    assert "after proc:absent" in cluster.run_hacore("start", "group:g", "--timeout", "0.1").stderr
+    assert "cannot start before proc:absent, which is stopped" in cluster.run_hacore("start", "group:g").stderr
     cluster.run_ok("cluster", "rule", "late", "--remove")
     cluster.run_ok("start", "group:g", "--timeout", str(MAX_WAIT_S / 2))
 

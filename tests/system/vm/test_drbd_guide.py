@@ -170,7 +170,7 @@ def test_suspended_io_is_reported_and_resumed(shop: Shop) -> None:
     wait_for("the health check", lambda: " healthy" in primary.run(f"hacore status {GROUP}"))
     database = primary.run("pgrep --oldest postgres")
     primary.run("mv /usr/bin/hacore /usr/bin/hacore.real")
-    wrapper = '#!/bin/sh\n[ $1 != replica ] && exec hacore.real "$@"'
+    wrapper = '#!/bin/sh\n[ "$1 $2" != "node claim" ] && exec hacore.real "$@"'
     primary.run(f"echo '{wrapper}' > /usr/bin/hacore; chmod +x /usr/bin/hacore")
     shop.lab.break_replication()
     shop.wait_for_warning("replica_suspended")
