@@ -145,7 +145,7 @@ class _NodeUpdate:
         with self._hold_update_marker() as before:
             daemons = self._daemon_pids()
             with ProcessLock(self.home / "lrm.hold"):
-                self.report(f"restarting the LRM of {self.node}")
+                self.report(f"preparing {self.node} for the update")
                 os.kill(node_pid, signal.SIGHUP)
                 self._wait_until_down()
                 exit_code = self._run_while_frozen(command)
@@ -153,19 +153,18 @@ class _NodeUpdate:
             # Without a command, the caller may be a package's script, for which dpkg waits.
             self._wait_until_restored(before, daemons, awaits_dpkg=bool(command))
             if exit_code:
-                raise UpdateIncompleteError(
-                    f"{self.node} is back to its previous state, but the command exited with {exit_code}"
-                )
+                raise UpdateIncompleteError(f"back to its previous state, but the command exited with {exit_code}")
             if broken_types:  # a rolling update must not break them on the other nodes, too
                 raise UpdateIncompleteError(f"the daemons have restarted, but {broken_types[0]}")
 
     def _run_while_frozen(self, command: Sequence[str]) -> int:
+        self.report("its services keep running, but are not monitored or recovered for now")
         if not command:
-            self.report("the services are frozen and the LRM is down; restarting the daemons")
+            self.report("restarting hacore")
             return 0
-        self.report(f"the services are frozen and the LRM is down; running {' '.join(command)}")
+        self.report(f"running {' '.join(command)}")
         exit_code = _run_command(command)
-        self.report(f"the command exited with {exit_code}; restarting the daemons")
+        self.report(f"the command exited with {exit_code}; restarting hacore")
         return exit_code
 
     def _restart_daemons(self, init: int) -> list[str]:
@@ -189,8 +188,8 @@ class _NodeUpdate:
             stderr = problem.stderr.strip() if isinstance(problem, subprocess.CalledProcessError) else ""
             why = (stderr or str(problem)).splitlines()[-1]
             raise UpdateIncompleteError(
-                f"the installed version of hacore does not run ({why}), so the LRM stays down and the services stay "
-                f"frozen, but running; fix the installation, then run systemctl reload hacore"
+                f"the installed version of hacore does not run ({why}), so the services keep running, but are not "
+                f"monitored or recovered; fix the installation, then run `systemctl reload hacore`"
             ) from None
         os.kill(init, signal.SIGUSR2)
         return checked.stdout.splitlines()
@@ -244,15 +243,15 @@ class _NodeUpdate:
     def _wait_until_down(self) -> None:
         if not wait_until(lambda: lock_holder_pid(self.home / "lrm.lock") is None, self.timeout_s, POLL_INTERVAL_S):
             raise UpdateIncompleteError(
-                f"the LRM did not stop within {self.timeout_s:.0f} s: it still guards its services, and restarts "
-                f"once they are frozen; see hacore status"
+                f"hacore was not ready for the update within {self.timeout_s:.0f} s: it still guards the services, "
+                f"and restarts once it can leave them alone; see `hacore status`"
             )
         try:
             snapshot = read(self.store)
         except StoreError as problem:
-            raise UpdateIncompleteError(f"{problem}; the LRM is restarted") from None
+            raise UpdateIncompleteError(f"{problem}; hacore takes the services back") from None
         if not has_released_lock(snapshot, self.node):
-            raise UpdateIncompleteError("the LRM exited without releasing its lock, and is restarted; try again")
+            raise UpdateIncompleteError("hacore did not stop cleanly, and starts again; repeat the update")
 
     def _wait_until_restored(self, before: Snapshot, daemons: dict[str, int | None], *, awaits_dpkg: bool) -> None:
         give_up_s = now_s() + self.timeout_s

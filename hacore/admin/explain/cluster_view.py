@@ -769,8 +769,10 @@ def _describe_problem(view: ClusterView, sid: str, problem: ServiceProblem, reco
         )
     if not problem.has_start_failed:
         return describe_failure(sid, f"{sid} has failed on {node}", reason, "it is started again")
-    where = "any node" if record.failed_cycles else " and ".join(record.failed_nodes or [node])
+    where = "any node" if record.failed_cycles else " and ".join(dict.fromkeys([*record.failed_nodes, node]))
     wait_s = problem.next_attempt_at_s - view.time_of_day_s
-    when = f"in {wait_s:.0f} s" if wait_s >= 1 else "now"
+    outlook = f"another attempt in {wait_s:.0f} s" if wait_s >= 1 else "another attempt now"
+    if wait_s < 1 and (loop := view.manager.crash_loops.get(sid)) and loop.is_looping:
+        outlook = ""  # a pause may come first, which the warning about the crashes states
     cause = reason if where == node else f"on {node}, {reason.removeprefix(f'{sid}: ')}"
-    return describe_failure(sid, f"{sid} could not be started on {where}", cause, f"another attempt {when}")
+    return describe_failure(sid, f"{sid} could not be started on {where}", cause, outlook)

@@ -51,8 +51,8 @@ def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Iterat
         outlook = f"it counts as stable after a run of {stable_s:g} s"
         if loop.is_down:
             outlook = f"it is started again after a pause of {pause_s:g} s"
-        remedy = f"see `hacore logs {sid}`"
-        yield Condition(WarningCode.CRASH_LOOP, sid, problem, remedy, cause=loop.first_cause, outlook=outlook)
+        remedy, cause = f"see `hacore logs {sid}`", loop.first_cause.removeprefix(f"{sid}: ")
+        yield Condition(WarningCode.CRASH_LOOP, sid, problem, remedy, cause=cause, outlook=outlook)
     yield from _check_health(sid, service)
     if service.state == service.requested == "started":
         yield from _check_members(sid, service)

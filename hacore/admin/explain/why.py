@@ -11,7 +11,13 @@ from hacore.admin.explain.codes import Condition, Severity, Subject, WarningCode
 from hacore.admin.explain.conditions import find_conditions, find_obstacles
 from hacore.admin.explain.incidents import Evidence, Incident, describe_course, explain_node_past, explain_service_past
 from hacore.admin.explain.summary import summarize
-from hacore.admin.explain.vocabulary import NodeState, ServiceState, find_node_state, find_service_state
+from hacore.admin.explain.vocabulary import (
+    NodeState,
+    ServiceState,
+    find_node_state,
+    find_service_state,
+    may_run_after_failure,
+)
 from hacore.admin.explain.wording import FAILURE_EVENTS, describe_gaps, format_moment, join_names, write_sentence
 from hacore.core.documents.schema import RESOURCES
 from hacore.core.errors import NotFoundError
@@ -101,6 +107,8 @@ def _describe(opening: str, conditions: Iterable[Condition]) -> list[str]:
 def _explain_service(view: ClusterView, history: ClusterHistory, sid: str) -> Answer:
     service, state, obstacles = view.services[sid], find_service_state(view, sid), find_obstacles(view, sid)
     now_s, template = view.time_of_day_s, OPENINGS.get(state, "{sid} is {state} on {node}")
+    if state is ServiceState.FAILED and service.failed_cycles and not may_run_after_failure(view, sid):
+        template = "{sid} has FAILED"  # its node is only that of the next attempt
     opening, advice = template.format(sid=sid, state=state, node=service.node, target=service.target), []
     if state in {ServiceState.STOPPED, ServiceState.UNMANAGED} and service.requested not in {"started", None}:
         opening += f", as requested{_describe_request(history, sid, now_s)}"

@@ -231,6 +231,8 @@ def _describe_change(entry: Entry) -> str:
     subject = entry.about.get("", "")
     if entry.event == "command":
         return subject if subject.startswith(("joined ", "restored ")) else f"ran `hacore {format_command(subject)}`"
+    if subject == f"the update of {entry.node}":
+        return f"ended {subject}" if entry.event == "removed" else f"began {subject}"
     is_restart = entry.event == "changed" and "restart_version" in entry.about
     if is_restart and entry.about.keys() == {"", "restart_version"}:
         return f"requested a restart of {subject}"

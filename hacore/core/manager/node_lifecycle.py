@@ -73,7 +73,7 @@ def _refusal_reasons(snapshot: Snapshot, node: str) -> Iterator[str]:
     if status.disarm is not None:
         yield f"the cluster is {status.disarm.state}; run: hacore cluster resume"
     if not Lock.from_document(snapshot[MANAGER_LOCK_KEY]).owner and (status.services or resources_of(snapshot)):
-        yield "there is no master to freeze the services: see hacore status"
+        yield "no node coordinates the cluster at present: see `hacore status`"
     if (state := status.nodes.get(node, "unknown")) not in HEALTHY_NODE_STATES and status.services:
         yield f"{node} is not healthy (state: {state}): see hacore status"
     for sid, record in sorted(status.services.items()):
@@ -123,10 +123,10 @@ def _differences(before: Snapshot, snapshot: Snapshot, node: str) -> Iterator[st
         elif old_record.running and not new[sid].running:  # one that was starting may have become healthy
             yield f"{sid} is not running"
     if (mode := lrm.mode) == "restart":
-        yield "its LRM has not yet reported that it is back"
+        yield "hacore has not yet reported that it is back"
     has_services = any(record.node == node and record.state == "started" for record in new.values())
     if has_services and (mode != "active" or has_released_lock(snapshot, node)):
-        yield f"its LRM does not guard its services: its mode is {mode}"
+        yield f"hacore does not guard its services: its mode is {mode}"
     if new and (state := status_of(snapshot).nodes.get(node, "unknown")) not in HEALTHY_NODE_STATES:
         yield f"its state is {state}"
 

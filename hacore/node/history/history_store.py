@@ -197,11 +197,12 @@ def _describe(base: Entry, key: str, old: JSON, new: JSON) -> Iterator[Entry]:
         old, new = _add_defaults(Settings, old or {}, new or {})
         if differences := _list_differences(old, new, mask_secrets(old), mask_secrets(new)):
             yield replace(base, about={"": "the settings"} | differences)
+    elif key == UPDATE and isinstance(new or old, dict) and (updated := shorten((new or old).get("node", ""))):
+        yield replace(base, event=_choose_event(old, new), node=updated, about={"": f"the update of {updated}"})
     elif key != DYNAMIC_STATS:  # measurements, which a tool may write all the time
         differences = _list_differences(old, new, hide_document(key, old), hide_document(key, new))
-        node = (new or old).get("node", "") if key == UPDATE and isinstance(new or old, dict) else ""
         subject = {"": f"the document {shorten(key)}"}
-        yield replace(base, event=_choose_event(old, new), node=shorten(node), about=subject | differences)
+        yield replace(base, event=_choose_event(old, new), about=subject | differences)
 
 
 def _find_new_commands(old: JSON, new: JSON) -> list[str]:

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from hacore.core.documents.node_reports import find_last_reason
 from hacore.core.documents.rules import NodeCheck, StartOrder, compile_rules, describe_rule, rules_of
-from hacore.core.documents.schema import RESOURCES, STATUS, commands_of, lrm_of, members_of
+from hacore.core.documents.schema import RESOURCES, STATUS, commands_of, lrm_of, members_of, update_of
 from hacore.core.documents.validation import DocumentFilter, valid_value
 from hacore.core.manager.commands import is_shutdown_requested
 from hacore.core.manager.node_checks import read_checks
@@ -109,7 +109,7 @@ def _describe_node(base: Entry, change: SubjectChange, snapshot: Snapshot, fenci
         about["cause"] = shorten(fencing_causes.get(node, f"after it {absence}"))
         about["boot"] = shorten(machine.instance.partition("/")[0]) if machine else ""
     elif about["to"] == "unknown" and "fence" not in _list_states(change):
-        about["cause"] = absence
+        about["cause"] = f"{absence} during its update" if update_of(snapshot).node == node else absence
     if "fence" in _list_states(change):
         fencing_causes.pop(node, None)
     return replace(base, event="node_state", node=node, about=about, rows=_dump_rows(change), since_s=since_s)

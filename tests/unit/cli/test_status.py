@@ -170,7 +170,7 @@ def test_service_waits_for_its_node_after_a_shutdown(active_cluster: FakeCluster
         (
             {"failed_nodes": ["node1"]},
             {},
-            "proc:a could not be started on node1: on node2, no space left; another attempt now",
+            "proc:a could not be started on node1 and node2: on node2, no space left; another attempt now",
         ),
         ({}, {}, "proc:a has failed on node2: no space left; it is started again"),
         (

@@ -30,6 +30,7 @@ def test_clear_requires_the_updated_node(cluster: FakeCluster) -> None:
     assert cluster.value(UPDATE) == {"node": "node1"}
     assert cluster.run_ok("node", "update", "node1", "--clear") == "node1: update marker cleared\n"
     assert cluster.value(UPDATE) is None
+    assert "ended the update of node1" in " ".join(cluster.run_ok("history").split())
 
 
 def test_refused_on_another_machine(cluster: FakeCluster) -> None:

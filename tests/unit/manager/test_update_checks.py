@@ -57,7 +57,7 @@ REFUSALS: dict[str, tuple[dict[str, Any], str]] = {
     "another": ({UPDATE: {"node": "node2"}}, "hacore node update node2 --clear"),
     "itself": ({UPDATE: {"node": "node1"}}, "hacore node update node1 --clear"),
     "disarmed": ({STATUS: status(disarm={"mode": "freeze", "state": "disarmed"})}, "the cluster is disarmed"),
-    "no master": ({MANAGER_LOCK_KEY: Lock("", 1).to_document()}, "there is no master"),
+    "no master": ({MANAGER_LOCK_KEY: Lock("", 1).to_document()}, "no node coordinates the cluster"),
     "unhealthy": ({STATUS: status(nodes={"node1": "unknown"})}, "state: unknown"),
     "error": ({STATUS: web(state="error")}, "proc:web is in error"),
     "frozen": ({STATUS: web(state="freeze")}, "proc:web is in state freeze"),
@@ -82,9 +82,9 @@ DIFFERENCES: dict[str, tuple[dict[str, Any], str]] = {
     "moved": ({STATUS: web(node="node2")}, "proc:web is on node2"),
     "frozen": ({STATUS: web(state="freeze")}, "proc:web is in state freeze, and was started"),
     "down": ({STATUS: web(running=False)}, "proc:web is not running"),
-    "silent": ({lrm_key("node1"): {"mode": "restart"}}, "its LRM has not yet reported that it is back"),
-    "idle": ({lrm_key("node1"): {"mode": "idle"}}, "its LRM does not guard its services"),
-    "no lock": ({agent_lock_key("node1"): Lock().to_document()}, "its LRM does not guard its services"),
+    "silent": ({lrm_key("node1"): {"mode": "restart"}}, "hacore has not yet reported that it is back"),
+    "idle": ({lrm_key("node1"): {"mode": "idle"}}, "hacore does not guard its services"),
+    "no lock": ({agent_lock_key("node1"): Lock().to_document()}, "hacore does not guard its services"),
     "lost": ({STATUS: status(nodes={"node1": "unknown"})}, "its state is unknown"),
 }
 
