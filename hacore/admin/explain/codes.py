@@ -62,7 +62,7 @@ class WarningCode(StrEnum):
 
     @property
     def is_waited_for(self) -> bool:
-        """Whether ``why`` and ``--wait`` give it as a reason."""
+        """Whether ``why`` and a waiting command give it as a reason."""
         return self.severity in {Severity.OUTDATED, Severity.OBSTACLE, Severity.DELAY}
 
     LOCAL_CLUSTER_STOPPED = auto(), Subject.CLUSTER, Severity.OUTDATED

@@ -1,7 +1,7 @@
 """What is wrong with the cluster now, or in progress: the one list of conditions.
 
 :func:`find_conditions` computes the list from a :class:`ClusterView`, with one function per subject. ``status``,
-``why``, ``--wait``, ``doctor``, the warnings after a change, the metrics and the status page only filter that
+``why``, waiting commands, ``doctor``, the warnings after a change, the metrics and the status page only filter that
 list, by the code and by what :class:`WarningCode` declares for it. No code may depend on the wording.
 
 Each subject has a module in this package, such as ``service_conditions``, and ``request_conditions`` has the advice for
