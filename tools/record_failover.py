@@ -108,7 +108,7 @@ def _local_cluster(directory: Path) -> Iterator[None]:
 def _start(directory: Path, command: str) -> subprocess.Popen[str]:
     """Start a shell command, with hacore from this Python's environment."""
     path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
-    environment = {**os.environ, "PATH": path, "HACORE_DIR": "hacore-cluster"}
+    environment = {**os.environ, "PATH": path, "HACORE_DIR": "hacore-cluster", "COLUMNS": str(COLUMNS)}
     return subprocess.Popen(  # noqa: S602 - runs the commands of this file
         command, shell=True, cwd=directory, env=environment, stdout=subprocess.PIPE, text=True
     )
