@@ -86,7 +86,7 @@ def test_timing_is_checked_when_the_cluster_has_grown(directory: Path, monkeypat
     timing = json.dumps({**PmxcfsBackend.timing, "election_s": 80})
     fix = f"cluster document settings timing --set '{timing}'"
     with run_corosync(directory, nodes=20):
-        for command, code in (("node add pve3", 1), ("doctor", 1), ("node", 0)):
+        for command, code in (("node add pve3", 1), ("doctor", 1), ("daemon node", 0)):
             answer = run_hacore(directory, *command.split())
             assert answer.exit_code == code
             assert f"run `hacore {fix}`" in answer.output
