@@ -78,7 +78,7 @@ Examples:
   hacore history --since "2026-12-24 18:00" --limit 1000 --json
 
 The history is in the store, so it is the same on every node. Times are in UTC. Passwords and environment variables
-appear as ***.
+appear as `***`.
 """
 
 

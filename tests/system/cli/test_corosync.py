@@ -83,7 +83,7 @@ def test_timing_is_checked_when_the_cluster_has_grown(directory: Path, monkeypat
     unchecked = run_hacore(directory, "node", "add", "pve2")
     assert unchecked.stderr.startswith("warning: the timing is unchecked: cannot read corosync's timeouts")
     monkeypatch.setattr(NodeSupervisor, "run", lambda *_: None)
-    timing = json.dumps({**PmxcfsBackend.timing, "election_s": 80})
+    timing = json.dumps({**PmxcfsBackend.timing, "election_s": 80}, sort_keys=True)
     fix = f"cluster document settings timing --set '{timing}'"
     with run_corosync(directory, nodes=20):
         for command, code in (("node add pve3", 1), ("doctor", 1), ("daemon node", 0)):
