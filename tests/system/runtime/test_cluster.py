@@ -1,6 +1,7 @@
 """A cluster of real processes under operator commands and failures of services."""
 
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -215,8 +216,9 @@ def test_status_shows_why_a_service_stays_new(cluster: ProcessCluster, tmp_path:
     sid, secret = "ocf:unchecked", tmp_path / "secret"
     settings = "--set", "agent=heartbeat:Dummy", "--set", f"parameters.state={tmp_path}/state"
     cluster.run_hacore("add", sid, "--node", "node2", *settings, "--set", f"parameters.fake.file={secret}", "--no-wait")
-    reason = f"the check of {sid} fails on node1: {sid}: cannot read the secret"
-    cluster.wait_for("the reason", lambda: reason in " ".join(cluster.run_hacore("status").stdout.split()))
+    # The error of its own node comes first, once that has reported.
+    reason = re.compile(f"may run on node1, node3.* the check of {sid} fails on node2: {sid}: cannot read the secret")
+    cluster.wait_for("the reason", lambda: reason.search(" ".join(cluster.run_hacore("status").stdout.split())))
     cluster.run_ok("remove", sid, "--leave-running")
 
 
