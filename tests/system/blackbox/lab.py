@@ -395,7 +395,7 @@ class Lab:
         return list(checker.check_report(self.world, runs, checker.parse_status(status)))
 
     def _check_other_answers(self, runs: list[Run], status: checker.Report) -> Iterator[str]:
-        metrics, moved = self.spawn("cluster", "metrics"), {}
+        metrics, moved = self.spawn("cluster metrics"), {}
         steady = {sid: service for sid, service in self.world.services.items() if not service.is_crashing}
         answers = {sid: self.spawn(f"why {sid} --json") for sid in steady}
         yield from checker.check_report(self.world, runs, checker.parse_metrics(finish(metrics, None)))
