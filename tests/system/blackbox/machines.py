@@ -49,7 +49,7 @@ class LabMachines(NamespaceCluster):
     def _boot_command(self, node: str) -> list[str]:
         etcd = self._etcd_command(self.nodes.index(node), node) if node in self.members else ["sleep", "infinity"]
         file_server = [sys.executable, "-m", "tests.support.fuse_file"]
-        commands = etcd, self.hacore_command(node, "node"), file_server
+        commands = etcd, self.hacore_command(node, "daemon", "node"), file_server
         return [*self._environment, str(SCRIPTS / "boot.sh"), *map(shlex.join, commands)]
 
     def wait_for_boot(self, node: str) -> None:
