@@ -651,7 +651,7 @@ class ClusterView:
         nodes = {*self.manager.nodes}
         nodes.update(resource.node for resource in self.resources.values())
         nodes.update(record.node for record in self.manager.services.values())
-        return {node: lrm_of(self.snapshot, node) for node in nodes}
+        return {node: lrm_of(self.snapshot, node) for node in sorted(nodes)}
 
     def get_started_version(self, sid: str) -> int:
         """Return the version of its configuration with which a managed service was started on its node."""

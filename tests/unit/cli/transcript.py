@@ -10,6 +10,7 @@ import re
 import shlex
 from collections.abc import Iterator
 from contextlib import contextmanager
+from difflib import unified_diff
 from pathlib import Path
 
 from click.testing import CliRunner
@@ -51,4 +52,5 @@ def compare_with_golden(command: str, directory: Path) -> Iterator[Transcript]:
     text = "\n".join(transcript.lines)
     if os.environ.get("HACORE_TEST_UPDATE"):
         path.write_text(text)
-    assert text == path.read_text(), "if this is wanted, run the test with HACORE_TEST_UPDATE=1"
+    changes = "\n".join(unified_diff(path.read_text().split("\n"), transcript.lines, path.name, lineterm=""))
+    assert text == path.read_text(), f"if this is wanted, run the test with HACORE_TEST_UPDATE=1\n{changes}"
