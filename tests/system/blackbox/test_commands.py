@@ -36,7 +36,7 @@ def test_stop_during_an_update_takes_effect(lab: Lab) -> None:
     lab.start(Service("proc:web", "node1"), Service("proc:huge", "node1", memory_percent=200))
     script, updating = lab.path / "update.sh", lab.path / "updating"
     script.write_text(f"touch {updating}; while [ -e {updating} ]; do sleep 0.2; done")
-    update = lab.spawn(f"update node1 -- sh {script}", "node1")
+    update = lab.spawn(f"node update node1 -- sh {script}", "node1")
     lab.wait_until("the update runs", updating.exists)
     lab.request("proc:web", "stopped")
     lab.wait_until("the master has the command", lambda: not json.loads(lab.run("status --json"))["commands"])
