@@ -1,4 +1,4 @@
-"""Load tables from a file: a Python module, or edited output of ``hacore tables --json``."""
+"""Load tables from a file: a Python module, or edited output of ``hacore protocol tables --json``."""
 
 from __future__ import annotations
 
@@ -47,7 +47,8 @@ def _require_own_facts(path: Path, tables: Mapping[str, Table]) -> None:
         for fact in sorted(set(map(str, table.facts)) - own):
             if others := [other.name for other in TABLES.values() if fact in map(str, other.facts)]:
                 raise TableFileError(
-                    f"{path}: {fact} is a fact of the table {others[0]}, not of {name}; see `hacore tables {name}`"
+                    f"{path}: {fact} is a fact of the table {others[0]}, not of {name}; "
+                    f"see `hacore protocol tables {name}`"
                 )
 
 

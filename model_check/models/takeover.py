@@ -12,7 +12,7 @@ power-off command is a loss of power. The model follows one write, which may be 
    in a crash confirms nothing until it has made it again, as if it were stopped.
 
 And this of the host: MEMBER_CONFIRMS includes a barrier; a member starts only after the decision, or its removal, is
-durable; the daemon and `hacore recover` never run a round at the same time; and that command refuses a learner.
+durable; the daemon and `hacore cluster recover` never run a round at the same time; and that command refuses a learner.
 
 An operator may recover any other member at any time. The confirmation must be true, but only at one moment while that
 member is held. A later recovery gets the higher generation. A machine may find a newer store where there is none.

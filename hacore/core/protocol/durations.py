@@ -15,7 +15,7 @@ if
 CLOCK_BOOTTIME is slewed by NTP by at most 500 ppm (man 2 adjtimex), which is the default drift.
 
 The formulas are at the top, each written once. They accept any object with the attributes of :class:`Timing` that
-supports arithmetic: numbers, exact fractions, or a solver's terms (``hacore timing --synthesise``).
+supports arithmetic: numbers, exact fractions, or a solver's terms (``hacore cluster timing --synthesise``).
 """
 
 from __future__ import annotations

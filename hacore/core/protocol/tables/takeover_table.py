@@ -26,13 +26,13 @@ is only an outage of the store, because there is always one store, and it loses 
 6. A forced member drops its newest writes, even confirmed ones, but none that a later confirmed write has followed. So
    in a pair, the store's driver answers a call only after such a *barrier*.
 7. A member that the store has excluded returns empty. It is current again once it votes.
-8. An operator's confirmation replaces the device: `hacore recover` runs this table, also in larger clusters. It accepts
-   a member that is not current. The peer's disk may then have a store of its own, so two stores can exist.
+8. An operator's confirmation replaces the device: `hacore cluster recover` runs this table, also in larger clusters.
+   It accepts a member that is not current. The peer's disk may then have a store of its own, so two stores can exist.
 9. So a machine starts its daemons only once its member is current, and a member that boots as the only voter needs
    evidence for that: the peer has rejoined, or was off at some moment since this boot. Two machines cannot each have
    been on since the other was off.
-10. `hacore recover` raises the store's *generation*. Of two stores, the machine with the lower generation marks its
-    member as outdated, and rejoins. If it has been serving, it is reset first, which ends its services.
+10. `hacore cluster recover` raises the store's *generation*. Of two stores, the machine with the lower generation
+    marks its member as outdated, and rejoins. If it has been serving, it is reset first, which ends its services.
 
 A machine that shuts down *departs* with its vote, so that the peer needs no takeover. It forgets first that its member
 is current, because that member falls behind although its machine was never off. etcd cannot force a member whose log
@@ -88,13 +88,15 @@ NEWER_STORE = Fact(
     "NEWER_STORE", FactSource.DEVICE, "The peer's etcd member has just confirmed a higher generation than the disk has."
 )
 RECOVERY_REQUESTED = Fact(
-    "RECOVERY_REQUESTED", FactSource.LOCAL, "This process is `hacore recover`, and has recorded no decision yet."
+    "RECOVERY_REQUESTED",
+    FactSource.LOCAL,
+    "This process is `hacore cluster recover`, and has recorded no decision yet.",
 )
 OTHERS_OFF = Fact(
     "OTHERS_OFF",
     FactSource.DEVICE,
-    "In `hacore recover`: an operator has confirmed that the others are off, and none has answered since the hold. "
-    "Otherwise: all devices of one of the peer's levels have just reported off, and none on.",
+    "In `hacore cluster recover`: an operator has confirmed that the others are off, and none has answered since "
+    "the hold. Otherwise: all devices of one of the peer's levels have just reported off, and none on.",
 )
 LEAVING = Fact("LEAVING", FactSource.LOCAL, "This process runs at the machine's shutdown, between hacore and etcd.")
 VOTE_SPARE = Fact(
