@@ -76,14 +76,14 @@ class Plugins(Generic[T]):
     def _import(self, name: str) -> type[T]:
         subject, found = f"{self._noun} {name!r}", self._entry_points.select(name=name)
         if not found:
-            from difflib import get_close_matches  # noqa: PLC0415  # daemons do not need it
+            from hacore.spelling import suggest_closest  # noqa: PLC0415  # daemons do not need it
 
             names = sorted([*self.list_names(), *self._built_in])
             known = ", ".join(names)
             if not self.list_names():
                 known = "none, so hacore itself was not installed with pip"
-            for close in get_close_matches(name, names, n=1):
-                known = f"{known}; did you mean {close}?"
+            if question := suggest_closest(name, names):
+                known = f"{known}; {question}"
             raise PluginError(f"unknown {subject} (known: {known}); if it is a plug-in, install it here {RELOAD}")
         packages = " and ".join(sorted(entry.dist.name for entry in found if entry.dist))
         # The wrong driver would report a running service as stopped. But an interrupted pip leaves a package's metadata

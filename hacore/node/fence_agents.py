@@ -27,7 +27,6 @@ import subprocess
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
-from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, TypeVar
 from xml.etree import ElementTree
@@ -48,6 +47,7 @@ from hacore.core.evidence.reset import (
 )
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import SecretFileError, read_secret
+from hacore.spelling import find_closest, suggest_closest
 
 MISSING_ACTIONS = {
     "off": "cannot switch a node off",
@@ -172,7 +172,7 @@ def find_parameter_errors(metadata: AgentMetadata, values: Mapping[str, str | No
 
 def _suggest_name(metadata: AgentMetadata, name: str) -> str:
     current = {parameter.name for parameter in metadata.parameters.values()} - REFUSED_PARAMETERS.keys() - {"action"}
-    similar = get_close_matches(name.lower(), sorted(current), 1)
+    similar = find_closest(name, current)
     return f"; did you mean '{similar[0]}'?" if similar else ""
 
 
@@ -411,8 +411,7 @@ def list_installed_agents() -> list[str]:
 def _find_program(agent: str) -> Path:
     program = shutil.which(agent, path=_search_path())
     if program is None:
-        similar = get_close_matches(agent, list_installed_agents(), 1)
-        fix = f"did you mean {similar[0]}?" if similar else "install the package fence-agents on this node"
+        fix = suggest_closest(agent, list_installed_agents(), "install the package fence-agents on this node")
         raise PowerError(f"{agent} is not installed; {fix}")
     return Path(program)
 

@@ -11,30 +11,18 @@ from hacore.core.documents.schema import InvalidNameError, Resource, check_sid, 
 from hacore.core.errors import ArgumentError, NotFoundError, RefusedError
 from hacore.core.protocol.requests import Snapshot
 
-MIN_SIMILARITY = 0.6
-MAX_SUGGESTIONS = 2
 MAX_LISTED_NAMES = 8
 UNIT_SUFFIXES = (".service", ".timer")
 
 
 def suggest_name(name: str, known: Collection[str]) -> str:
     """Return the advice for a name that is none of the known ones: the closest of them, or else all."""
-    from difflib import SequenceMatcher
-
-    def rate(other: str) -> float:
-        # The type is the same for many services, so it would make all of them seem close.
-        typed, bare = (it.rpartition(":")[2].removesuffix(".service").lower() for it in (name, other))
-        is_shuffled = sorted(typed) == sorted(bare)
-        return max(SequenceMatcher(None, typed, bare).ratio(), MIN_SIMILARITY if is_shuffled else 0.0)
+    from hacore.spelling import suggest_closest
 
     if not known:
         return "there are none yet"
-    ratings = {other: rate(other) for other in sorted(known)}
-    best = max(MIN_SIMILARITY, *ratings.values())
-    meant = [other for other, rating in ratings.items() if rating == best]
-    if 0 < len(meant) <= MAX_SUGGESTIONS:
-        return f"did you mean {' or '.join(meant)}?"
-    return f"choose from {', '.join(sorted(known))}" if len(known) <= MAX_LISTED_NAMES else "see `hacore status`"
+    listed = f"choose from {', '.join(sorted(known))}" if len(known) <= MAX_LISTED_NAMES else "see `hacore status`"
+    return suggest_closest(name, known, listed)
 
 
 def require_member(snapshot: Snapshot, node: str) -> None:

@@ -10,7 +10,6 @@ import tomllib
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
-from difflib import get_close_matches
 from math import inf
 from pathlib import Path
 from typing import Annotated, Any, Literal, NamedTuple, TypeAlias
@@ -18,6 +17,7 @@ from typing import Annotated, Any, Literal, NamedTuple, TypeAlias
 import msgspec
 from msgspec.structs import fields
 
+from hacore.admin.api.arguments import suggest_name
 from hacore.admin.api.cluster_settings import (
     SETTINGS,
     format_default,
@@ -278,14 +278,7 @@ def _describe_mask(place: Place) -> Mistake:
 def _find_unknown(noun: str, names: Iterable[str], known: Collection[str], *place: str) -> Iterator[Mistake]:
     for name in names:
         if name not in known:
-            similar = get_close_matches(name, known, n=1, cutoff=0.85) or [
-                it for it in known if it.endswith(f":{name}")
-            ]
-            listed = ", ".join(sorted({*known})) or "none"
-            advice = f"the {noun}s are {listed}"
-            if similar and noun == "service":
-                advice = f"did you mean {similar[0]}?"
-            yield Mistake(place, f"there is no {noun} {name}; {advice}")
+            yield Mistake(place, f"there is no {noun} {name}; {suggest_name(name, {*known})}")
 
 
 def _get_table(table: Mapping[str, JSON], key: str, *place: str) -> dict[str, JSON]:

@@ -9,7 +9,6 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from dataclasses import fields
-from difflib import get_close_matches
 from pathlib import Path
 
 import msgspec
@@ -20,6 +19,7 @@ from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.durations import PRESETS, Timing, TimingError
 from hacore.core.protocol.requests import JSON
 from hacore.node.config.machine import load_config
+from hacore.spelling import find_closest
 
 TIMING, PRESET = "timing.", "timing.preset"
 _FINE_TUNING = ("rebalance_method", "rebalance_hold_rounds", "rebalance_margin", "max_light_workers", "light_types")
@@ -96,7 +96,7 @@ def _explain_unknown(name: str) -> str:
             f"`hacore cluster document settings {path} --set VALUE`"
         )
     known = {other.removeprefix(TIMING): other for other in SETTINGS} | _BY_STORED_NAME
-    if similar := get_close_matches(short, known, n=1) or [other for other in known if short in other.split("_")]:
+    if similar := find_closest(short, known) or [other for other in known if short in other.split("_")]:
         return f"unknown setting '{name}'; did you mean {known[similar[0]]}?"
     return f"unknown setting '{name}'; `hacore cluster set --help` lists all settings"
 

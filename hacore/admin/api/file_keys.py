@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
-from difflib import get_close_matches
 from math import inf
 from typing import Annotated, Any, Literal, NamedTuple, TypeAlias
 
@@ -20,6 +19,7 @@ from hacore.core.errors import HacoreError
 from hacore.core.protocol.requests import JSON
 from hacore.services.registry import SERVICE_TYPES, find_driver
 from hacore.services.settings import Flag, convert_setting
+from hacore.spelling import suggest_closest
 
 _DURATION_SCHEMA = {"pattern": r"^([0-9]+(\.[0-9]+)? ?(d|h|min|ms|m|s|$) ?)+$", "minimum": 0}
 Duration: TypeAlias = Annotated[str | float, Meta(extra_json_schema=_DURATION_SCHEMA, description='such as "30s"')]
@@ -173,8 +173,7 @@ def suggest_key(name: str, known: Collection[str]) -> str:
         return f'write {name.removesuffix("_s")}, with a unit, such as "30s"'
     if name in _REPLACED_KEYS and ("services" in known or name == "member_health") and "nodes" not in known:
         return _REPLACED_KEYS[name]
-    similar = get_close_matches(name, known, n=1, cutoff=0.72)
-    return f"did you mean {similar[0]}?" if similar else f"the keys are {', '.join(known)}"
+    return suggest_closest(name, known, f"the keys are {', '.join(known)}")
 
 
 # ----------------------------------------------------------------------------------------------------- JSON Schema

@@ -29,6 +29,8 @@ _BEFORE_PROGRAM = r"""^|[\s;&|(`'"]|bin/|(?:^|[;&|(\n]|exec\s)\s*[^\s=]*/"""
 counts only where a command begins, or in a directory of programs."""
 _ROOTLESS_CALL = rf"""(?:{_BEFORE_PROGRAM})(podman(?:-compose)?|(?:virsh|virt-install)(?!.*qemu:///system))['"]?\s"""
 """These programs give each user an engine of their own."""
+_CALL_AS_ROOT = r"(?<![\w.-])sudo(?: +-n)? +[\w/-]+"
+"""A program that sudo runs as root. Other options of sudo may name a user, or keep the user's engine."""
 _EXEC_SETTINGS = (
     *("ExecCondition", "ExecStartPre", "ExecStart", "ExecStartPost"),
     *("ExecReload", "ExecStop", "ExecStopPost"),
@@ -101,7 +103,7 @@ def _check_line(sid: str, line: str, kinds: set[str], user: str) -> None:
         )
     if NOTHING in kinds or _QUADLET_LINE.fullmatch(line):
         return
-    if user != "root" and (call := re.search(_ROOTLESS_CALL, line)):
+    if user != "root" and (call := re.search(_ROOTLESS_CALL, re.sub(_CALL_AS_ROOT, "", line))):
         raise RefusedError(
             f"{sid} calls {call[1]} as {user}, and a stop cannot find the containers and guests of users, so it could "
             f"run twice; run it as root, or if it leaves nothing, declare --holds {NOTHING}"

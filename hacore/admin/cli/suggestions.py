@@ -9,10 +9,12 @@ import inspect
 import re
 import tomllib
 from collections.abc import Sequence
-from difflib import get_close_matches
+from itertools import pairwise
 from pathlib import Path
 
 import click
+
+from hacore.spelling import find_closest
 
 _ADVICE: dict[str, dict[str, str]] = {
     name: {key: advice for keys, advice in table.items() for key in keys.split(", ")}
@@ -51,7 +53,7 @@ def suggest_command(ctx: click.Context, words: Sequence[str]) -> str:
         assert isinstance(group, click.Group)
         prefix = f"hacore {name}".strip()
         known |= {command: f"run `{prefix} {command}`" for command in group.list_commands(root)}
-    similar = get_close_matches(words[0].lower(), known, n=1, cutoff=0.7)
+    similar = find_closest(words[0], known)
     return known[similar[0]] if similar else f"run `{prefix} --help`"
 
 
@@ -61,6 +63,9 @@ def suggest_usage(problem: click.UsageError, ctx: click.Context, words: Sequence
     if isinstance(problem, click.NoSuchOption):
         option = problem.option_name.replace("_", "-")
         advice = OPTIONS.get(f"{ctx.command.name} {option}") or OPTIONS.get(option) or advice
+    elif isinstance(problem, click.BadParameter):
+        for option, value in pairwise(re.split("[ =]", " ".join(words))):
+            advice = OPTIONS.get(f"{option}={value}", advice)
     if advice:
         return f"Hint: {advice}"
     if isinstance(problem, click.MissingParameter) and isinstance(problem.param, click.Option):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from difflib import get_close_matches
 
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, Severity, Subject, WarningCode
@@ -22,6 +21,7 @@ from hacore.admin.explain.wording import FAILURE_EVENTS, describe_gaps, format_m
 from hacore.core.documents.schema import RESOURCES
 from hacore.core.errors import NotFoundError
 from hacore.node.history.cluster_history import FAILOVERS, MOVES, NODES, SERVICES, ClusterHistory
+from hacore.spelling import suggest_closest
 
 MAX_SUBJECTS_PER_CODE = 3
 """The answer for the whole cluster only names further subjects with the same condition."""
@@ -72,9 +72,7 @@ def advise_name(view: ClusterView, name: str) -> str:
     """Return the error for a name that is neither a service nor a node."""
     for group in (sid for sid, resource in view.resources.items() if name in resource.part_ids()):
         return f"{name} is a member of {group}; run `hacore why {group}`"
-    known = {sid.partition(":")[2]: sid for sid in view.services} | {it: it for it in (*view.services, *view.nodes)}
-    similar = get_close_matches(name, known, n=1)
-    advice = f"did you mean {known[similar[0]]}?" if similar else "`hacore status` lists them"
+    advice = suggest_closest(name, [*view.services, *view.nodes], "`hacore status` lists them")
     return f"the cluster has no service or node {name}; {advice}"
 
 

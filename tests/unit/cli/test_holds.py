@@ -72,6 +72,13 @@ def test_declaration_is_not_enough_for_the_engine_of_a_user(cluster: FakeCluster
     assert "run it as root" in cluster.run_refused("set", WEB, "--set", "user=daemon")
 
 
+def test_engine_of_root_may_be_called_through_sudo(cluster: FakeCluster) -> None:
+    add = ("add", WEB, "--user", "daemon", "--holds", "container:web", "--no-wait", "--command")
+    for line in ("sudo -u app podman run web", "sudo true;podman run web", "sudo podman rm a; podman run web"):
+        assert "run it as root" in cluster.run_refused(*add, line)
+    cluster.run_ok(*add, "sudo podman rm web; exec /usr/bin/sudo -n /usr/bin/podman run web")
+
+
 def test_declaration_is_not_enough_for_an_engine_whose_containers_a_stop_cannot_find(cluster: FakeCluster) -> None:
     add = ("add", WEB, "--no-wait", "--command", "nerdctl run --name web image", "--holds")
     assert "Docker or Podman" in cluster.run_refused(*add, "container:web")

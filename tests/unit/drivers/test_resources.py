@@ -23,9 +23,9 @@ SID = "proc:web"
 def test_resource_class_is_chosen_by_type(tmp_path: Path) -> None:
     assert isinstance(LocalHost(tmp_path, "node1").get_driver(SID), ProcessDriver)
     with pytest.raises(
-        ServiceError, match=r"db:1: unknown type 'db' \(known: container, .*, vm; did you mean drbd\?\)"
+        ServiceError, match=r"drdb:1: unknown type 'drdb' \(known: container, .*; did you mean drbd\?\)"
     ):
-        LocalHost(tmp_path, "node1").get_driver("db:1")
+        LocalHost(tmp_path, "node1").get_driver("drdb:1")
 
 
 # ------------------------------------------------------------------------------------------------- the lock
