@@ -10,6 +10,7 @@ from typing import Any
 import click
 
 from hacore.admin.api import node_queries
+from hacore_lab.cli.lab_output import fit_lines
 from hacore_lab.local.event_feed import narrate
 
 
@@ -33,7 +34,7 @@ Example:
 
 \b
 1. kill     SIGKILL all of hacore on one node, whose watchdog then resets it
-2. freeze   SIGSTOP the daemon that runs the services of another node
+2. hang     SIGSTOP the daemon that runs the services of another node
 3. update   restart that daemon on a third node, as a package update would
 
 After 1 and 2 the services must start on other nodes; during 3 they must keep running. The timeline shows the main
@@ -62,7 +63,7 @@ def demo(keep: Path | None, as_json: bool) -> None:
             click.echo(f"{event['t']:6.1f} s  {sentence}")
 
     verdict = run_demo(keep, print_event)
-    click.echo(json.dumps(verdict) if as_json else _format_verdict(verdict))
+    click.echo(json.dumps(verdict) if as_json else fit_lines(_format_verdict(verdict)))
     sys.exit(0 if verdict["ok"] else 1)
 
 
@@ -75,8 +76,8 @@ def _format_verdict(verdict: dict[str, Any]) -> str:
     overlaps = click.style(str(count), fg="red") if count else "none"
     lines.append(f"  overlap  services that ran twice: {overlaps}")
     lines.append(f"  traces   {_format_trace(verdict['trace'])}")
-    bounds = f"{verdict['bound_s']:.1f} s, with the master {verdict['bound_with_master_s']:.1f} s"
-    lines.append(f"  worst case by the settings: {bounds}")
+    bounds = f"{verdict['bound_s']:.1f} s, or {verdict['bound_with_master_s']:.1f} s if the managing node fails"
+    lines.append(f"  limit    a failover may take {bounds}")
     lines.append("  ok" if verdict["ok"] else click.style("  FAILED", fg="red"))
     return "\n".join(lines)
 
@@ -84,7 +85,7 @@ def _format_verdict(verdict: dict[str, Any]) -> str:
 def _format_trace(trace: dict[str, Any]) -> str:
     if trace["problems"]:
         return click.style("\n           ".join(trace["problems"]), fg="red")
-    return f"{trace['rows']} rows fired, as the tables allow; no safety property violated in {trace['lines']} lines"
+    return f"all {trace['rows']} steps of the daemons were safe, and as the protocol demands"
 
 
 UP_HELP = """Run a local cluster: N nodes as process trees on this machine, until Ctrl-C.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import re
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
@@ -15,10 +16,11 @@ from typing import TYPE_CHECKING
 import click
 
 from hacore.admin.cli.options import FILE, json_option, needs_extra
-from hacore.admin.cli.output import format_columns, print_above_bar, print_answer, print_json, print_lines, progress_bar
+from hacore.admin.cli.output import format_columns, print_answer, print_json, print_lines, progress_bar, wrap
 from hacore.core.protocol.catalog import TABLES, export
 from hacore.core.protocol.table import Row, Table
 from hacore_lab.cli.lab_options import no_cache_option, tables_option
+from hacore_lab.cli.lab_output import fit_lines, print_fitted
 from hacore_lab.cli.sim_commands import check_traces
 
 if TYPE_CHECKING:
@@ -139,7 +141,7 @@ def check(
             done.append(result)
             if not as_json and (result.verdict or not quiet):
                 shown = replace(result, violations=tuple(map(abridge, result.violations)))
-                print_above_bar(f"{formats.format_check(result)}\n{formats.format_problem(shown, steps_shown)}".strip())
+                print_fitted(f"{formats.format_check(result)}\n{formats.format_problem(shown, steps_shown)}".strip())
             if ending := formats.describe_early_end(result):
                 break
     about = {"this run": {"level": chosen.value, "tables": str(path) if path else "hacore's own"}}
@@ -149,11 +151,11 @@ def check(
         print_json(formats.as_json(done, about))
     else:
         if quiet and not before:
-            click.echo(formats.format_summary(done), nl=False)
+            click.echo(fit_lines(formats.format_summary(done)), nl=False)
         failed = sum(bool(result.verdict) for result in done)
         from_cache = [result for result in done if result.is_cached]
         cached = f"{len(from_cache)} from the cache, " if from_cache else ""
-        click.echo(f"{len(done)} checks, {failed} failed, {cached}{time.monotonic() - begin:.0f} s{ending}")
+        print_fitted(f"{len(done)} checks, {failed} failed, {cached}{time.monotonic() - begin:.0f} s{ending}")
     if junit:
         junit.write_text(formats.as_junit(done))
     if html:
@@ -246,10 +248,10 @@ def _try_row(row: str) -> None:
         raise click.BadParameter(f"no mutant changes a row '{row}'; see `hacore protocol tables`", param_hint="--row")
     with progress_bar() as advance:
         for result in try_mutants(chosen, CONFIGS, advance):
-            print_above_bar(str(result))
+            print_fitted(str(result))
             for step in result.steps:
                 changes = ", ".join(f"{name}: {old} -> {new}" for name, (old, new) in step.changes.items())
-                click.echo(f"  {step.number:3} {step.name}  {changes}")
+                print_fitted(f"  {step.number:3} {step.name}  {changes}")
 
 
 def _check_required() -> None:
@@ -260,7 +262,7 @@ def _check_required() -> None:
     with progress_bar() as advance:
         for result in check_required(REQUIRED_KILLS, advance):
             results.append(result)
-            print_above_bar(str(result))
+            print_fitted(str(result))
     if failed := [result.mutant for result in results if not result.is_killed]:
         row, _, _ = failed[0].partition(":")
         raise click.ClickException(
@@ -338,7 +340,7 @@ def prove(
     prover = make()
     found = []
     if len(prover.steps) == 1:
-        raise click.ClickException(f"no action's name begins with {' or '.join(rows)}: see hacore protocol tables")
+        raise click.ClickException(f"no action's name begins with {' or '.join(rows)}; see `hacore protocol tables`")
     due = sum(map(len, prover.list_obligations().values()))
     proved = KnownProofs(prover, ResultCache(not no_cache))
     checked = proved.prove_missing() if proved.are_few_missing else prove_all(make, only=proved.missing)
@@ -349,10 +351,10 @@ def prove(
             if writer:
                 writer.write(obligation)
             if not as_json and (obligation.verdict != "proved" or not (quiet or obligation.is_cached)):
-                print_above_bar(f"{len(found) / due:4.0%}  {describe_obligation(obligation)}")
+                print_fitted(f"{len(found) / due:4.0%}  {describe_obligation(obligation)}")
             advance(f"{len(found)} of {due}")
     summary = ProofSummary(rows, found, perf_counter() - started_s, check_unmodelled_rows(TABLES).problem)
-    print_answer(summary.as_json(), [str(summary)], as_json)
+    print_answer(summary.as_json(), [fit_lines(str(summary))], as_json)
     raise SystemExit(int(summary.verdict))
 
 
@@ -374,9 +376,9 @@ def _explain(name: str) -> int:
     found = []
     for protocol in chosen:
         found.append(explain(protocol, with_example=bool(name)))
-        click.echo(f"{render(found[-1])}\n")
+        print_fitted(f"{render(found[-1])}\n")
     if not name:
-        click.echo(
+        print_fitted(
             "Add a name to --why for an example run. hacore's own protocol has no such run: hacore protocol prove."
         )
     return int(Verdict.PASSED if all(explanation.is_expected for explanation in found) else Verdict.BROKEN)
@@ -388,8 +390,8 @@ def _explain_deviation(name: str) -> int:
     from model_check.report.formats import format_check, format_problem, format_violations
 
     found = check_deviation(name)
-    click.echo(f"{format_check(found)}\n  {found.sentence}")
-    click.echo(format_problem(found) or "\n".join(format_violations(found)))
+    print_fitted(f"{format_check(found)}\n  {found.sentence}")
+    print_fitted(format_problem(found) or "\n".join(format_violations(found)))
     return int(found.verdict)
 
 
@@ -417,13 +419,13 @@ def tables(name: str | None, as_json: bool) -> None:
         return
     shown = [TABLES[name]] if name else TABLES.values()
     for table in shown:
-        print_lines(format_table(table))
+        print_fitted(*format_table(table))
 
 
 def format_table(table: Table) -> Iterator[str]:
     """Format a table: its theory, the rows of each state, and the facts and actions that they use."""
     title = f"The {table.name} table"
-    yield from (title, "=" * len(title), "", table.theory.strip(), "")
+    yield from (title, "=" * len(title), "", _fill_theory(table.theory.strip()), "")
     for state in table.states:
         within = f" (operators see {state.parent})" if state.parent else ""
         yield f"{state.name}: {state.sentence}{within}"
@@ -436,6 +438,14 @@ def format_table(table: Table) -> Iterator[str]:
         ("", action.name, action.scope, action.sentence) for action in sorted(table.actions, key=str)
     )
     yield ""
+
+
+def _fill_theory(text: str) -> str:
+    """Break the paragraphs and list items of a theory anew, if the terminal is narrower than their lines."""
+    if fit_lines(text) == text:
+        return text
+    items = re.sub(r"(?<=.)\n(?!\n| *(\d+\.|-) )", " ", text).split("\n")
+    return "\n".join(wrap(item, "", "   " if re.match(r" *(\d+\.|-) ", item) else "") for item in items)
 
 
 def _format_row(row: Row) -> tuple[str, ...]:

@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hacore.admin.cli.output import print_above_bar, print_lines, progress_bar
+from hacore.admin.cli.output import print_paragraph, progress_bar
 from hacore_lab.cli.lab_options import tables_option, trace_option
+from hacore_lab.cli.lab_output import print_fitted
 
 if TYPE_CHECKING:
     from hacore_lab.trace_check.checker import TraceCheckResult
@@ -86,23 +87,23 @@ def faults(*, seeds: int, seed: int, tables: Path | None, shrink: bool, **option
     campaign = Campaign(**options, load_tables=partial(load_tables, tables) if tables else None)
     if campaign.kinds:
         campaign.check_kinds()
-    print_lines(campaign.describe(numbers, str(tables or "hacore")))
+    print_fitted(*campaign.describe(numbers, str(tables or "hacore")))
     results = []
     with background_pool(CAMPAIGN_PROCESSES) as pool, progress_bar(seeds) as advance:
         for result in campaign.run(numbers, pool):
             results.append(result)
             if failure := result.failure:
-                print_above_bar(f"seed {result.seed}: {failure.kind}: {failure.text}")
+                print_fitted(f"seed {result.seed}: {failure.kind}: {failure.text}")
             advance(f"{len(results)} of {seeds}")
     failed = {result.seed: result.failure for result in results if result.failure}
     if shrink and failed:
-        print_lines(campaign.shrink(min(failed)))
+        print_fitted(*campaign.shrink(min(failed)))
     elif seeds == 1 and failed:
-        click.echo(failed[seed].log)
+        print_fitted(failed[seed].log)
     hours = sum(result.simulated_s for result in results) / 3600
     idle_hours = sum(result.idle_s for result in results) / 3600
     idle = f"{idle_hours:.2f} of them idle and skipped"
-    click.echo(f"{len(failed)} of {seeds} seeds failed; {hours:.2f} cluster-hours simulated, {idle}")
+    print_fitted(f"{len(failed)} of {seeds} seeds failed; {hours:.2f} cluster-hours simulated, {idle}")
     failed_kinds = {failure.kind for failure in failed.values()}
     sys.exit(next((code for kind, code in EXIT_CODES.items() if kind in failed_kinds), 0))
 
@@ -145,7 +146,7 @@ def run(file: Path, *, seed: int, trace: Path | None) -> None:
     try:
         scenario_run = ScenarioRun(read_scenario(file), seed)
     except ScenarioError as problem:
-        click.echo(f"hacore: {' '.join(str(problem).split())}", err=True)
+        print_paragraph(f"hacore: {problem}", err=True)
         sys.exit(2)
     simulator = scenario_run.sim
     try:
@@ -157,7 +158,7 @@ def run(file: Path, *, seed: int, trace: Path | None) -> None:
         code, verdict = EXIT_NOT_CONVERGED, f"DID NOT CONVERGE: {problem}"
     else:
         code, verdict = 0, f"ok: {len(simulator.events.entries)} events in {simulator.now:.0f} s"
-    print_lines([*map(format_event, simulator.events.entries), verdict])
+    print_fitted(*map(format_event, simulator.events.entries), verdict)
     sys.exit(code)
 
 
@@ -195,17 +196,17 @@ def check_traces(ctx: click.Context, /, files: tuple[Path, ...], *, tla: bool) -
         report = check_traces(files)
         spec_results = validate_traces(files) if tla and not report.problems else []
     except (TraceError, TlcError) as problem:
-        click.echo(f"hacore: {problem}", err=True)
+        print_paragraph(f"hacore: {problem}", err=True)
         if isinstance(problem, TraceError):
             ctx.exit(2)
         ctx.exit(3 if isinstance(problem, TlcMissingError) else 4)
     for violation in report.problems:
-        click.echo(str(violation))
+        print_fitted(str(violation))
     for result in spec_results:
-        click.echo(result.summary())
+        print_fitted(result.summary())
     refused = sum(not result.ok for result in spec_results)
     by_tlc = f"; {refused} of {len(spec_results)} services refused by TLC" if refused else ""
-    click.echo(_summarize_check(report) + by_tlc)
+    print_fitted(_summarize_check(report) + by_tlc)
     ctx.exit(EXIT_UNSAFE if report.problems or refused else 0)
 
 

@@ -83,7 +83,7 @@ class Demo:
                 lambda: set(self._find_running()) == set(SERVICES),
             )
             self._wait_or_fail("all services to be reported as running", self._is_settled)
-            faults = [self._kill(), self._freeze(), self._update()]
+            faults = [self._kill(), self._hang(), self._update()]
         overlaps = overlap_detector.find_overlaps(overlap_detector.read_events(self.detector_dir))
         trace_report = check([self.directory])
         return {
@@ -104,7 +104,7 @@ class Demo:
     def _kill(self) -> FaultResult:
         """Kill the master's node, so that a new master must be elected as well."""
         node = Lock.from_document(self._read()[MANAGER_LOCK_KEY]).owner
-        self._report_title(f"1. kill: SIGKILL to every daemon of {node}, the master's node, with no restart")
+        self._report_title(f"1. kill: SIGKILL to every daemon of {node}, which manages the cluster")
 
         def kill() -> None:
             # Otherwise the node's main process would restart the daemons, and the services would keep running.
@@ -115,12 +115,10 @@ class Demo:
 
         return self._failover("kill", node, kill)
 
-    def _freeze(self) -> FaultResult:
+    def _hang(self) -> FaultResult:
         node = self._node_with_services()
-        self._report_title(f"2. freeze: SIGSTOP to the LRM of {node}")
-        return self._failover(
-            "freeze", node, lambda: self._stop_outside_transactions(self._daemon_pids(node, "lrm")[0])
-        )
+        self._report_title(f"2. hang: SIGSTOP to the daemon that runs the services of {node}")
+        return self._failover("hang", node, lambda: self._stop_outside_transactions(self._daemon_pids(node, "lrm")[0]))
 
     def _stop_outside_transactions(self, pid: int) -> None:
         """Stop a process that holds no lock of the SQLite store: otherwise it would block all writers, which is another
@@ -153,7 +151,7 @@ class Demo:
     def _update(self) -> FaultResult:
         self._wait_or_fail("a node that is back", lambda: len(self._active_nodes()) > 0)
         node = self._node_with_services()
-        self._report_title(f"3. update: restart the LRM of {node}, services untouched")
+        self._report_title(f"3. update: restart the daemon that runs the services of {node}")
         before = self._find_running()
         generation = lrm_of(self._read(), node).generation
         began_s = now_s()

@@ -17,15 +17,15 @@ _SENTENCES = {
     ("hardware", "watchdog_reset"): "The watchdog resets {node}, which ends everything on it.",
     ("overlap_detector", "up"): "{sid} runs on {node}.",
     ("overlap_detector", "overlap"): "{sid} RUNS TWICE: a second copy has started on {node}.",
-    ("crm", "daemon_state", "master"): "{actor} becomes master.",
-    ("crm", "fence_started"): "{node} is silent, so the master marks it for fencing.",
-    ("crm", "fence_done"): "The lock of {node} has expired, and the master has taken it: nothing runs there any more.",
-    ("crm", "service_state", "freeze"): "The master freezes {sid}: it runs on, but is left alone.",
+    ("crm", "daemon_state", "master"): "{actor} now manages the cluster.",
+    ("crm", "fence_started"): "{node} has stopped answering, and is being fenced.",
+    ("crm", "fence_done"): "The lock of {node} has expired, so nothing runs there any more.",
+    ("crm", "service_state", "freeze"): "{sid} keeps running, but is left alone for now.",
     ("watchdog", "watchdog_state", "expired"): "The deadline of {actor} has passed, so its watchdog is no longer fed.",
-    ("watchdog", "watchdog_state", "closed"): "The LRM of {actor} closes its watchdog.",
+    ("watchdog", "watchdog_state", "closed"): "{actor} closes its watchdog.",
 }
 """By the kind of actor, the event, and for a change of state the new state."""
-_THAW = "The new LRM of {node} guards {sid} again."
+_THAW = "{node} guards {sid} again."
 
 
 def narrate(event: dict[str, Any]) -> str:

@@ -291,7 +291,7 @@ def admit_definition(sid: str, written: Resource, view: ClusterView) -> Obstacle
             nodes = ", ".join(node for node, report in reports.items() if report == answer)
             if nodes and "" not in reports.values():
                 raise OperationFailedError(f"the new configuration of {sid} {problem} {nodes}")
-    yield view.services[sid].conflict or f"no master has admitted the new configuration of {sid} yet"
+    yield view.services[sid].conflict or f"the cluster has not accepted the new configuration of {sid} yet"
 
 
 def finish_first_start(sid: str, view: ClusterView) -> Obstacles:

@@ -138,9 +138,7 @@ class _NodeUpdate:
     def run(self, command: Sequence[str]) -> None:
         node_pid = lock_holder_pid(self.home / "node.lock")
         if not node_pid:
-            raise RefusedError(
-                f"`hacore daemon node {self.node}` is not running on this machine with its state in {self.home}"
-            )
+            raise RefusedError(f"{self.node} is not running on this machine; see `systemctl status hacore`")
         self._require_live_master()
         with self._hold_update_marker() as before:
             daemons = self._daemon_pids()
@@ -207,7 +205,7 @@ class _NodeUpdate:
             if snapshot[MANAGER_LOCK_KEY].revision != first[MANAGER_LOCK_KEY].revision or not master:
                 return
             if now_s() >= give_up_s:
-                raise RefusedError(f"the master, {master}, has not renewed its lock for {self.timing.lock_ttl_s:g} s")
+                raise RefusedError(f"{master} was in charge, and has stopped responding; see `hacore status`")
             time.sleep(POLL_INTERVAL_S)
         raise RefusedError(reason)
 
@@ -222,7 +220,7 @@ class _NodeUpdate:
             answer = commit_change(self.store, snapshot, {UPDATE: dump(Update(self.node))}, (STATUS,))
             if isinstance(answer, Unavailable):
                 raise StoreError(
-                    f"the store did not answer: {answer.reason}; run hacore node update {self.node} --clear"
+                    f"the store did not answer: {answer.reason}; run `hacore node update {self.node} --clear`"
                 )
             if isinstance(answer, Committed):
                 break
@@ -236,7 +234,7 @@ class _NodeUpdate:
         marked = Snapshot({UPDATE: Document(dump(Update(self.node)), revision)}, revision)
         while isinstance(commit_change(self.store, marked, {UPDATE: None}), Unavailable):
             if now_s() >= give_up_s:
-                self.report(f"the store does not answer; once it does, run hacore node update {self.node} --clear")
+                self.report(f"the store does not answer; once it does, run `hacore node update {self.node} --clear`")
                 return
             time.sleep(POLL_INTERVAL_S)
 

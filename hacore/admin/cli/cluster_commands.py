@@ -102,7 +102,7 @@ EXIT_INCOMPLETE = 3
     "timeout_s",
     default=600,
     show_default=True,
-    help="Wait up to SECONDS, also for the store. The stops continue afterwards.",
+    help="Wait this long, also for the store. The stops continue afterwards.",
 )
 @click.option("--cancel", is_flag=True, help="End the shutdown, so that the services start again.")
 @click.pass_context
@@ -128,6 +128,10 @@ def shutdown(ctx: click.Context, timeout_s: float, cancel: bool) -> None:
     except (OperationFailedError, WaitTimeoutError) as problem:
         print_paragraph(f"hacore: {problem}", err=True)
         ctx.exit(EXIT_INCOMPLETE)
+    if cancel:
+        print_paragraph("The cluster is not shut down; `hacore status` shows which services run again.")
+    else:
+        print_paragraph("All managed services are stopped, until the next boot or `hacore cluster shutdown --cancel`.")
 
 
 DEVICE_HELP = """Add, test or remove the fence devices that can switch NODE off.

@@ -168,13 +168,13 @@ Exit codes: 0 this node may write alone; 1 its replica is outdated, or another n
 @yes_option
 def accept_loss(name: str, node: str, yes: bool) -> None:
     from hacore.admin.cli.api_calls import open_cluster
-    from hacore.admin.cli.output import confirm
+    from hacore.admin.cli.output import confirm, print_paragraph
 
     cluster = open_cluster()
     if not yes:
         confirm(f"All writes to {name} that {node} has missed will be lost. Continue?")
     cluster.accept_loss(name, node)
-    click.echo(f"{node} has the only current replica of {name}")
+    print_paragraph(f"{node} now has the only current replica of {name}.")
 
 
 @click.command(help=CLAIM_HELP)

@@ -149,4 +149,5 @@ def open_listener(listen: str) -> socket.socket:
     try:
         return socket.create_server((address.strip("[]") or "127.0.0.1", int(port)), family=family)
     except (OSError, OverflowError) as problem:
-        raise click.ClickException(f"cannot listen on {listen}: {problem}") from None
+        reason = str(problem).partition(" (while")[0]  # the rest repeats the address
+        raise click.ClickException(f"cannot listen on {listen}: {reason}") from None

@@ -168,19 +168,12 @@ def print_warnings(conditions: Iterable[Condition]) -> None:
 def progress_bar(steps: int | None = None) -> Iterator[Callable[[str], None]]:
     """Show a bar on stderr, if that is a terminal. ``steps`` is None if their number is unknown.
 
-    Yields a function that counts one step and shows a text next to the bar. Print with :func:`print_above_bar`.
+    Yields a function that counts one step and shows a text next to the bar.
     """
     file = sys.stderr if sys.stderr.isatty() else io.StringIO()
     with click.progressbar(repeat(""), steps, item_show_func=lambda text: text, width=10, file=file) as bar:
         yield partial(bar.update, 1)
         click.echo(ERASE_LINE, file, nl=False)
-
-
-def print_above_bar(text: str) -> None:
-    """Print in place of the progress bar, which returns with its next step."""
-    if sys.stderr.isatty():
-        click.echo(ERASE_LINE, err=True, nl=False)
-    click.echo(text)
 
 
 def field_docs(struct: type) -> dict[str, str]:

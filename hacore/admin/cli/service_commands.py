@@ -17,7 +17,7 @@ from hacore.admin.api.file_words import NODE_RULES, OWN_RULES, STATE_MEANINGS, S
 from hacore.admin.cli.api_calls import open_cluster, wait_option
 from hacore.admin.cli.completion import complete_node, complete_service, service_argument
 from hacore.admin.cli.options import check_options, dry_run_option, restart_option, seconds_option
-from hacore.admin.cli.output import wrap
+from hacore.admin.cli.output import print_paragraph, wrap
 from hacore.admin.cli.plan_commands import report_change
 from hacore.core.documents.schema import SERVICE_SETTINGS, SettingField
 
@@ -366,7 +366,7 @@ def dismiss(names: tuple[str, ...], dry_run: bool) -> None:
     """
     released = open_cluster().dismiss(names, dry_run=dry_run)
     verb = "would be" if dry_run else "is"
-    click.echo(f"{' and '.join(names)} {verb} dismissed for {', '.join(released)}")
+    print_paragraph(f"The warning about {' and '.join(names)} {verb} dismissed for {', '.join(released)}.")
 
 
 HELP = """Show the last output of a service on this machine; in a local cluster, on all nodes.
@@ -398,7 +398,7 @@ def logs(directory: Path, sid: str, follow: bool, lines: int) -> None:
     from hacore.admin.api.log_commands import find_log_commands
 
     *others, last = find_log_commands(
-        directory, sid, lines=lines, follow=follow, warn=lambda text: click.echo(f"warning: {text}", err=True)
+        directory, sid, lines=lines, follow=follow, warn=lambda text: print_paragraph(f"warning: {text}", err=True)
     )
     for command in others:
         process = subprocess.Popen(["setpriv", "--pdeathsig=TERM", *command])  # ends with the last command

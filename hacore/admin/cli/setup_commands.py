@@ -501,7 +501,7 @@ Exit codes: 0 done; 1 refused, nothing was changed; 2 usage error; 3 the update 
 @click.option("--rolling", is_flag=True, help="Update all nodes, one by one.")
 @click.option("--via", metavar="PREFIX", help='Command prefix to reach a node, such as "ssh {node}".')
 @click.option("--installed", is_flag=True, help="Restart the daemons with the version that is installed already.")
-@click.option("--clear", is_flag=True, help="Clear the marker that an interrupted update of NODE left behind.")
+@click.option("--clear", is_flag=True, help="End an update of NODE that was interrupted.")
 @click.pass_obj
 def update(
     directory: Path,
@@ -525,7 +525,7 @@ def update(
         if not node or command or rolling or via:
             raise click.UsageError("run `hacore node update NODE --clear`")
         clear_update_marker(directory, node)
-        click.echo(f"{node}: update marker cleared")
+        click.echo(f"{node} no longer counts as being updated.")
     elif not command:
         raise click.UsageError(
             "run `hacore node update NODE -- COMMAND...` or `hacore node update --rolling -- COMMAND...`"

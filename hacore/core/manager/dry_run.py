@@ -539,7 +539,7 @@ def check_stable(snapshot: Snapshot, sid: str, unstable_states: Collection[str] 
     _check_side_effects(snapshot, sid)  # otherwise it could be added on another node
     record = status_of(snapshot).services.get(sid)
     if record and record.state in unstable_states:
-        raise RefusedError(f"{sid} is in state {record.state}; wait until that has changed (see `hacore status`)")
+        raise RefusedError(f"{sid} is between two states; wait until `hacore status` shows it as running or stopped")
 
 
 def _check_side_effects(snapshot: Snapshot, sid: str) -> None:

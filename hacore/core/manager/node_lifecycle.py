@@ -68,20 +68,20 @@ def _refusal_reasons(snapshot: Snapshot, node: str) -> Iterator[str]:
     if other := update_of(snapshot).node:
         yield (
             f"{other} is being updated, and only one node may be updated at a time; "
-            f"if that update was interrupted, check {other}, then run: hacore node update {other} --clear"
+            f"if that update was interrupted, check {other}, then run `hacore node update {other} --clear`"
         )
     if status.disarm is not None:
-        yield f"the cluster is {status.disarm.state}; run: hacore cluster resume"
+        yield "the cluster is paused; run `hacore cluster resume`"
     if not Lock.from_document(snapshot[MANAGER_LOCK_KEY]).owner and (status.services or resources_of(snapshot)):
-        yield "no node coordinates the cluster at present: see `hacore status`"
-    if (state := status.nodes.get(node, "unknown")) not in HEALTHY_NODE_STATES and status.services:
-        yield f"{node} is not healthy (state: {state}): see hacore status"
+        yield "no node manages the cluster at present; see `hacore status`"
+    if status.nodes.get(node) not in HEALTHY_NODE_STATES and status.services:
+        yield f"{node} is not online; see `hacore why {node}`"
     for sid, record in sorted(status.services.items()):
         if node in {record.node, record.target}:
             if record.state == "error":
-                yield f"{sid} is in error: find out why, then run: hacore stop {sid}"
+                yield f"{sid} is FAILED; see `hacore why {sid}`, then run `hacore stop {sid}`"
             if record.state not in STABLE_STATES:
-                yield f"{sid} is in state {record.state}: wait until it is started or stopped"
+                yield f"{sid} is between two states; wait until `hacore status` shows it as running or stopped"
 
 
 def has_released_lock(snapshot: Snapshot, node: str) -> bool:

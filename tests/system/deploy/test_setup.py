@@ -137,7 +137,7 @@ def test_upgrade_without_a_freeze_resets_no_node(cluster: DeployedCluster) -> No
         MAX_WAIT_S,
     )
     cluster.set_version("99.2")
-    assert "ocf:stuck is in error" in cluster.upgrade(where)
+    assert "ocf:stuck is FAILED" in cluster.upgrade(where)
     assert re.search("proc:web +running", cluster.run_ok(where, "hacore status"))
     assert cluster.running_versions()[where] == __version__
     assert "hacore node update --installed" in cluster.run(where, "hacore doctor").stdout

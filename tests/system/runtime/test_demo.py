@@ -62,7 +62,7 @@ def check_demo(directory: Path) -> list[Event]:
     assert verdict["overlaps"] == []
     assert verdict["trace"]["problems"] == []
     assert verdict["trace"]["rows"] > 500
-    assert [fault["name"] for fault in verdict["faults"]] == ["kill", "freeze", "update"]
+    assert [fault["name"] for fault in verdict["faults"]] == ["kill", "hang", "update"]
     for fault in verdict["faults"]:
         assert fault.keys() == {"name", "expectation", "ok", "seconds"}
         assert fault["ok"] is True
@@ -76,7 +76,7 @@ def check_demo(directory: Path) -> list[Event]:
 def node_of(events: list[Event], number: int) -> str:
     """Return the node of a fault, taken from its title."""
     title: str = next(event["title"] for event in events if event.get("title", "").startswith(f"{number}. "))
-    return title.partition(" of ")[2].partition(",")[0]
+    return title.rpartition(" of ")[2].partition(",")[0]
 
 
 def check_explanations(directory: Path, events: list[Event]) -> None:
@@ -91,7 +91,7 @@ def check_story(events: list[Event]) -> None:
     sentences = [sentence for event in events if "event" in event and (sentence := narrate(event))]
     assert len(sentences) < 40
     story = iter(sentences)
-    steps = ("runs on", "watchdog resets", "has taken it", "runs on", "freezes", "closes its watchdog", "guards")
+    steps = ("runs on", "watchdog resets", "has expired", "runs on", "left alone", "closes its watchdog", "guards")
     assert [step for step in steps if not any(step in sentence for sentence in story)] == [], sentences
 
 
@@ -143,7 +143,7 @@ class DemoWithIntruder(Demo):
         assert intruder.wait(MAX_WAIT_S) == 0
         return FaultResult("kill", "no daemon is killed", ok=True, seconds=0.0)
 
-    def _freeze(self) -> FaultResult:
+    def _hang(self) -> FaultResult:
         return FaultResult("freeze", "no daemon is stopped", ok=True, seconds=0.0)
 
 

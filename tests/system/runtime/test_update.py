@@ -184,7 +184,7 @@ def state_of(cluster: ProcessCluster, sid: str) -> str:
 
 def test_refusal_names_the_reason(cluster: ProcessCluster) -> None:
     before = {node: cluster.daemon_pids(node) for node in cluster.nodes}
-    assert "`hacore daemon node node9` is not running on this machine" in refusal(cluster, "node9")
+    assert "node9 is not running on this machine" in refusal(cluster, "node9")
     update(cluster.store, UPDATE, lambda _: Update("node3"))
     assert "node3 is being updated" in refusal(cluster, "node1")
     cluster.run_ok("node", "update", "node3", "--clear")
@@ -201,7 +201,7 @@ def test_update_without_a_live_master_is_refused(cluster: ProcessCluster) -> Non
     finally:
         for pid in crms:
             cluster.resume(pid)
-    assert "has not renewed its lock for" in error
+    assert "was in charge, and has stopped responding" in error
     assert cluster.running_services() == running
 
 

@@ -86,7 +86,10 @@ def test_reports_on_an_earlier_change_do_not_count(api: Cluster, cluster: FakeCl
 
 @pytest.mark.usefixtures("reports")
 def test_change_is_undone_without_a_master(api: Cluster, cluster: FakeCluster) -> None:
-    with cluster.replace_sleep(lambda: None), pytest.raises(RefusedError, match="no master has admitted"):
+    with (
+        cluster.replace_sleep(lambda: None),
+        pytest.raises(RefusedError, match="has not accepted the new configuration"),
+    ):
         api.change(SID, settings=OTHER)
     assert cluster.value(RESOURCES) == OLD
 

@@ -48,3 +48,11 @@ def host(
     cluster: FakeCluster, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
 ) -> HealthyHost:
     return HealthyHost(cluster, tmp_path_factory.mktemp("machine"), monkeypatch)
+
+
+@pytest.fixture
+def directory(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """An empty directory on the host alpha. Its path is relative, so that lines always break at the same words."""
+    monkeypatch.chdir(tmp_path_factory.mktemp("machine"))
+    monkeypatch.setattr("socket.gethostname", lambda: "alpha")
+    return Path("DIR")

@@ -93,7 +93,7 @@ def test_service_is_not_deleted_during_fencing(cluster: FakeCluster) -> None:
     status = cluster.value(STATUS)
     status["services"]["unit:db"]["state"] = "fence"
     cluster.put(STATUS, status)
-    assert "in state fence" in cluster.run_refused("cluster", "document", "--delete", "resources", "unit:db")
+    assert "is between two states" in cluster.run_refused("cluster", "document", "--delete", "resources", "unit:db")
 
 
 def test_old_unit_is_refused_until_its_service_has_stopped(cluster: FakeCluster) -> None:

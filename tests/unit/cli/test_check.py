@@ -15,35 +15,6 @@ from hacore.core.protocol.catalog import TABLES, export
 EARLY_ACTIVE = Path(__file__).parents[3] / "docs" / "examples" / "early_active.py"
 
 
-def test_help_explains_checks_and_exit_codes() -> None:
-    answer = CliRunner().invoke(main, ["protocol", "check", "--help"])
-    assert answer.exit_code == 0
-    for term in ("explore", "prove", "tlc", "--tables", "--upgrade", "Exit codes", "12"):
-        assert term in answer.output
-
-
-def test_invalid_tables_file_is_refused(tmp_path: Path) -> None:
-    file = tmp_path / "mine.json"
-    file.write_text("{")
-    answer = CliRunner().invoke(main, ["protocol", "check", "--tables", str(file)])
-    assert answer.exit_code == 1
-    assert "is not JSON" in answer.output
-    assert "Traceback" not in answer.output
-
-
-@pytest.mark.parametrize(
-    ("text", "error"),
-    [("{", "is not JSON"), ('{"lrm": {"name": "lrm"}}', "is not an export of tables"), ("[]", "contains no tables")],
-)
-def test_invalid_upgrade_file_is_refused(tmp_path: Path, text: str, error: str) -> None:
-    file = tmp_path / "old.json"
-    file.write_text(text)
-    answer = CliRunner().invoke(main, ["protocol", "check", "--upgrade", str(file)])
-    assert answer.exit_code == 1
-    assert error in answer.output
-    assert "Traceback" not in answer.output
-
-
 @pytest.mark.thorough
 def test_first_counterexample_is_explained_and_ends_the_check() -> None:
     """The example of docs/verification.md."""

@@ -84,13 +84,6 @@ def test_disarm_names_the_service_in_error_that_it_waits_for() -> None:
 # ------------------------------------------------------------------------------------------------------- settings
 
 
-def test_shutdown_without_a_master_remains_requested(cluster: FakeCluster) -> None:
-    result = cluster.run("cluster", "shutdown", "--timeout", "0")
-    assert result.exit_code == 3
-    assert "has not taken up the request" in result.stderr
-    assert cluster.queued_commands() == ["shutdown-cluster"]
-
-
 OUTAGE = Unavailable("no leader")
 
 

@@ -7,6 +7,7 @@ import pytest
 from hacore.core.documents.schema import STATUS, lrm_key, resources_of
 from hacore.services.engines import ListedContainer
 from tests.unit.cli.fake_cluster import NODES, RESOURCES, FakeCluster, make_report, resource
+from tests.unit.cli.transcript import compare_with_golden
 
 WEB, DB, MOUNT = "proc:web", "proc:db", "mount:/mnt/backup"
 
@@ -183,9 +184,10 @@ def test_stopped_service_cannot_declare_what_it_has_left(warned: FakeCluster) ->
 
 
 def test_dismissal_needs_a_warning_and_outlasts_a_cluster_file(warned: FakeCluster, tmp_path: Path) -> None:
-    assert "no warning names mount:/mnt" in warned.run_refused("node", "dismiss", "mount:/mnt")
     file = tmp_path / "cluster.toml"
     file.write_text(warned.run_ok("export"))
-    assert f"{DB}, {WEB}" in warned.run_ok("node", "dismiss", MOUNT)
+    with compare_with_golden("node dismiss", warned.directory) as shell:
+        for words in ("mount:/mnt", f"{MOUNT} --dry-run", MOUNT):
+            shell.run(f"node dismiss {words}")
     warned.run_ok("apply", str(file))
     assert resources_of(warned.snapshot())[WEB].dismissed == [MOUNT]

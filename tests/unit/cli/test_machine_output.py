@@ -8,18 +8,9 @@ from hacore.core.documents.schema import MEMBERS, RESOURCES, STATUS
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.node.watchdogs import watchdog_info
 from tests.unit.cli.fake_cluster import NODES, FakeCluster, resource
-from tests.unit.cli.transcript import compare_with_golden
+from tests.unit.cli.transcript import ERROR_ONLY, compare_with_golden
 
 DATE = (r"\d{4}-\d\d-\d\d( \d\d:\d\d)?", "DATE")
-ERROR_ONLY = (r"(?s)\AUsage:.*?\n\n|\n\nExamples?:.*", "")
-
-
-@pytest.fixture
-def directory(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """An empty directory on the host alpha. Its path is relative, so that lines always break at the same words."""
-    monkeypatch.chdir(tmp_path_factory.mktemp("machine"))
-    monkeypatch.setattr("socket.gethostname", lambda: "alpha")
-    return Path("DIR")
 
 
 def test_node_add_and_remove(cluster: FakeCluster) -> None:

@@ -155,8 +155,3 @@ def test_connection_to_the_store_is_kept(cluster: FakeCluster, monkeypatch: pyte
     with closing(ClusterMonitor(cluster.directory)) as monitor:
         assert monitor.read(StatusReader.read) == monitor.read(StatusReader.read)
     assert len(opened) == 1
-
-
-@pytest.mark.parametrize(("listen", "code"), [("127.0.0.1:", 2), ("192.0.2.1:9650", 1), (":123456", 1)])
-def test_invalid_listen_address(cluster: FakeCluster, listen: str, code: int) -> None:
-    assert cluster.run("cluster", "metrics", "--listen", listen).exit_code == code

@@ -49,9 +49,3 @@ def test_counterexample_of_a_row() -> None:
     assert "lrm.active.exit_frozen: without RELEASABLE\n  killed: NodeGuarded is broken" in output
     assert "lrm.active.close_to_exit(n=0)  " in output
     assert "lrm.active.exit_frozen: left out\n  survived" in output
-
-
-def test_unknown_row_is_a_usage_error() -> None:
-    code, output = run("--row", "lrm.none")
-    assert code == 2
-    assert "no mutant changes a row 'lrm.none'" in output

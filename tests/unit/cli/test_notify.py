@@ -83,12 +83,8 @@ def test_important_events_are_sent_by_mail_and_webhook(
 
 
 @pytest.mark.thorough
-def test_failed_notifications_and_missing_recipients_are_errors(tmp_path: Path, hook: tuple[int, list[Any]]) -> None:
+def test_failed_notification_is_an_error(tmp_path: Path, hook: tuple[int, list[Any]]) -> None:
     (tmp_path / URLS_FILE).write_text(f"json://127.0.0.1:{hook[0]}/no\n")
     result = run_notify(tmp_path, "--test")
     assert (result.exit_code, hook[1][0]["message"]) == (1, "this is a test")
     assert "some notifications failed" in result.stderr
-    (tmp_path / URLS_FILE).write_text("# no recipients yet\n")
-    assert "has no recipients" in run_notify(tmp_path).stderr
-    (tmp_path / URLS_FILE).unlink()
-    assert f"{tmp_path / URLS_FILE}: No such file" in run_notify(tmp_path).stderr

@@ -153,3 +153,16 @@ def test_drill(cluster: FakeCluster) -> None:
         shell.run(f"drill {WEB}", DOWNTIME, stdin="y\n")
         cluster.put(RULES, PINNED)
         shell.run(f"drill {WEB} --yes")
+
+
+def test_cluster_shutdown(cluster: FakeCluster) -> None:
+    with compare_with_golden("cluster shutdown", cluster.directory) as shell:
+        shell.note("No node manages the cluster.")
+        shell.run("cluster shutdown --timeout 0")
+        assert cluster.queued_commands() == ["shutdown-cluster"]
+        with cluster.run_master():
+            shell.run("cluster shutdown")
+            shell.run("cluster shutdown --cancel")
+        shell.note("Each stop fails.")
+        with cluster.run_master({"request_stop": "stuck"}, problems=make_problem(WEB, "/srv is busy")):
+            shell.run("cluster shutdown")

@@ -138,12 +138,6 @@ def test_summary_of_a_whole_proof_lists_properties_and_assumptions(monkeypatch: 
     assert [assumption for assumption in theorem.ASSUMPTIONS if assumption.sentence not in text] == []
 
 
-def test_unknown_row_is_refused() -> None:
-    result = run("lrm.weit")
-    assert (result.exit_code, result.stdout) == (1, "")
-    assert result.stderr == "hacore: no action's name begins with lrm.weit: see hacore protocol tables\n"
-
-
 def test_every_row_of_a_daemon_is_in_the_proof() -> None:
     actions = {name for action in theorem.build_model().actions for name in (action.row, *action.tags)}
     rows = {row.id for name in ("lrm", "crm") for row in TABLES[name].rows}
@@ -151,17 +145,6 @@ def test_every_row_of_a_daemon_is_in_the_proof() -> None:
 
 
 # ------------------------------------------------------------------------------------------------------------- --why
-
-
-@pytest.mark.thorough
-def test_weakened_protocol_is_explained_with_an_example_run() -> None:
-    text = run_ok("--why", "short_lock")
-    assert "two nodes run the service: lock_ttl_s < watchdog_s + reset_s\n" in text
-    assert "if lock_ttl_s >= watchdog_s + reset_s: impossible\n" in text
-    assert "example with watchdog_s = 5.6, reset_s = 3.5, lock_ttl_s = 9.09:\n" in text
-    lines = [line for line in text.splitlines() if line.startswith("    t=")]
-    assert len(lines) == len(next(protocol.script for protocol in WEAKENED_PROTOCOLS if protocol.name == "short_lock"))
-    assert lines[-1].split() == ["t=", "9.10", "worker.begin.start", "n=1", "s=0", "runs[1,0]:", "False", "->", "True"]
 
 
 def test_first_part_of_a_name_selects_all_that_begin_with_it(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -200,12 +183,6 @@ def stub_explain(monkeypatch: pytest.MonkeyPatch, condition: str = "") -> list[t
 
     monkeypatch.setattr(timing_conditions, "explain", explain)
     return explained
-
-
-def test_unknown_name_is_refused() -> None:
-    result = run("--why", "z")
-    assert result.exit_code == 2
-    assert "no weakened protocol is called 'z', only start.late_watchdog, " in result.stderr
 
 
 @pytest.mark.thorough

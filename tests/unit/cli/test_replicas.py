@@ -5,6 +5,7 @@ import pytest
 from hacore.core.documents.node_reports import REPLICAS_REPORT, record_key
 from hacore.core.protocol.requests import JSON
 from tests.unit.cli.fake_cluster import NODES, RESOURCES, STATUS, FakeCluster, make_report
+from tests.unit.cli.transcript import compare_with_golden
 
 SID, NAME = "mirror:db", "mirror:r0"
 KEY = record_key(NAME)
@@ -82,34 +83,9 @@ def test_waiting_recovery_names_the_way_out(degraded: FakeCluster) -> None:
     assert list_warnings(degraded).keys() == {"replica_outdated", "no_suitable_node"}
     assert advice in list_warnings(degraded)["no_suitable_node"]
     assert advice in " ".join(degraded.run("why", SID).output.split())
-    assert degraded.run(*ACCEPT, "node2").exit_code == 1  # the prompt is not answered
-    assert degraded.value(KEY) == {"current": ["node1"]}
     degraded.run_ok(*ACCEPT, "node2", "--yes")
     assert degraded.value(KEY) == {"current": ["node2"]}
     assert f"ran `hacore node accept-loss {NAME} node2`" in " ".join(degraded.run_ok("history").split())
-    assert "node1 has no current replica" in degraded.run_refused("node", "claim", NAME, "--node", "node1")
-
-
-@pytest.mark.parametrize(
-    ("state", "name", "node", "reason"),
-    [
-        ("started", NAME, "node2", "may still run on node1"),
-        ("fence", NAME, "node2", "may still run on node1"),
-        ("stopped", NAME, "node2", "node1 is still primary"),
-        ("stopped", NAME, "node1", "is current already"),
-        ("stopped", NAME, "node3", "node3 has no replica"),
-        ("stopped", NAME, "node9", "node9"),
-        ("stopped", "mirror:r", "node2", "there is no record"),
-    ],
-)
-def test_acceptance_is_refused(degraded: FakeCluster, state: str, name: str, node: str, reason: str) -> None:
-    place(degraded, state)
-    assert reason in degraded.run_refused("node", "accept-loss", name, node, "--yes")
-
-
-def test_acceptance_needs_a_service(degraded: FakeCluster) -> None:
-    degraded.write(**{RESOURCES: {}, STATUS: {}})
-    assert "add the service first" in degraded.run_refused(*ACCEPT, "node2", "--yes")
 
 
 def test_damaged_record_is_repaired_by_naming_a_node(degraded: FakeCluster) -> None:
@@ -119,3 +95,27 @@ def test_damaged_record_is_repaired_by_naming_a_node(degraded: FakeCluster) -> N
     assert not any(replica["is_current"] for replica in status["replicas"])
     degraded.run_ok(*ACCEPT, "node1", "--yes")
     assert degraded.value(KEY) == {"current": ["node1"]}
+
+
+def test_accept_loss_and_claim(degraded: FakeCluster) -> None:
+    accept = f"node accept-loss {NAME}"
+    with compare_with_golden("node accept-loss", degraded.directory) as shell:
+        for state in ("started", "fence"):
+            place(degraded, state)
+            shell.run(f"{accept} node2 --yes")
+        shell.note(f"{SID} is stopped.")
+        place(degraded, "stopped")
+        for node in ("node2", "node1", "node3", "node9"):
+            shell.run(f"{accept} {node} --yes")
+        shell.run("node accept-loss mirror:r node2 --yes")
+        shell.note("node1 is lost.")
+        place(degraded, "recovery", node1="unknown")
+        shell.run(f"{accept} node2", stdin="n\n")
+        assert degraded.value(KEY) == {"current": ["node1"]}
+        shell.run(f"{accept} node2", stdin="y\n")
+        shell.note("The service was removed.")
+        degraded.write(**{RESOURCES: {}, STATUS: {}})
+        shell.run(f"{accept} node1 --yes")
+    with compare_with_golden("node claim", degraded.directory) as shell:
+        for node in ("node1", "node2"):
+            shell.run(f"node claim {NAME} --node {node}")

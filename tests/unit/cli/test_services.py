@@ -208,7 +208,7 @@ def test_remove_of_a_stopped_service_needs_no_option(populated_cluster: FakeClus
 @pytest.mark.parametrize("option", ["--stop", "--leave-running"])
 def test_remove_of_a_changing_service_is_refused(populated_cluster: FakeCluster, state: str, option: str) -> None:
     put_record(populated_cluster, "proc:web", state)
-    assert f"proc:web is in state {state}; wait" in populated_cluster.run_refused("remove", "proc:web", option)
+    assert "is between two states; wait" in populated_cluster.run_refused("remove", "proc:web", option)
 
 
 def test_remove_stops_a_service_first(populated_cluster: FakeCluster) -> None:
@@ -394,7 +394,7 @@ def test_errors_without_services_and_nodes(cluster: FakeCluster) -> None:
 def test_remove_with_stop_waits_for_a_stop_in_progress(cluster: FakeCluster) -> None:
     cluster.put("resources", {"proc:a": resource("node1", "stopped")})
     cluster.put(STATUS, {"services": {"proc:a": {"state": "request_stop", "node": "node1", "request_id": "1"}}})
-    assert "is in state request_stop; wait" in cluster.run_refused("remove", "proc:a", "--leave-running")
+    assert "is between two states; wait" in cluster.run_refused("remove", "proc:a", "--leave-running")
     assert "not done after 0 s" in cluster.run("remove", "proc:a", "--stop", "--timeout", "0").stderr
     assert cluster.value("resources")["proc:a"]["state"] == "disabled"
     assert "--timeout requires --stop" in cluster.run_usage_error("remove", "proc:a", "--timeout", "1")

@@ -26,13 +26,6 @@ def run(*args: object) -> Result:
     return CliRunner().invoke(main, ["sim", *map(str, args)])
 
 
-def test_events_are_printed(tmp_path: Path) -> None:
-    result = run("run", write_scenario(tmp_path, ("power node1 off",)))
-    assert result.exit_code == 0
-    assert " operator     command              text=power node1 off\n" in result.stdout
-    assert result.stdout.splitlines()[-1].startswith("ok: ")
-
-
 def test_documented_example_runs(tmp_path: Path) -> None:
     text = (Path(__file__).parents[3] / "docs" / "simulation.md").read_text()
     path = tmp_path / "failover.json"
@@ -65,11 +58,7 @@ def test_safety_violation_is_reported_with_the_log(tmp_path: Path, monkeypatch: 
     monkeypatch.setitem(TABLES, "service", RECOVER_WITHOUT_FENCE)
     result = run("run", write_scenario(tmp_path, ("network node2 off",)))
     assert result.exit_code == 12
-    assert (
-        "The last log lines:\
-"
-        in result.stdout
-    )
+    assert "The last log lines:\n" in result.stdout
     assert "SAFETY VIOLATION: " in result.stdout.splitlines()[-1]
 
 
@@ -84,8 +73,6 @@ def test_missing_convergence_is_reported(tmp_path: Path, monkeypatch: pytest.Mon
 @pytest.mark.parametrize(
     ("overrides", "message"),
     [
-        ({"commands": [["powr node1 on"]]}, "unknown command"),
-        ({"commands": [["power node9 on"]]}, "with one of node1, node2, node3"),
         ({"services": {"vm:1": {"node": "node9"}}}, "there is no node node9"),
         ({"services": {"vm 1": {"node": "node1"}}}, "bad service id"),
         ({"settings": {"crs": {"ha": "magic"}}}, "'magic' is not one of basic, static, dynamic"),
@@ -100,12 +87,6 @@ def test_invalid_scenario_is_reported_in_one_line(tmp_path: Path, overrides: Any
     assert result.stderr.count("\n") == 1
 
 
-def test_missing_file_is_reported(tmp_path: Path) -> None:
-    result = run("run", tmp_path / "none.json")
-    assert result.exit_code == 2
-    assert "No such file" in result.stderr
-
-
 # ---------------------------------------------------------------------------------------------------------- faults
 
 
@@ -113,18 +94,10 @@ FAILING_SEED = 10
 """A seed with a service crash among other faults."""
 
 
-def test_fault_rates_are_printed_first_and_the_result_last() -> None:
-    lines = run("faults", "--seed", "7", "--minutes", "0.1").stdout.splitlines()
-    assert lines[0].startswith("seeds 7 to 7: 3 nodes, 4 services, 0.1 min")
-    assert lines[-1].startswith("0 of 1 seeds failed; ")
-
-
 def test_kinds_of_faults_can_be_selected(tmp_path: Path) -> None:
     result = run("faults", "--kind", "hung", "--minutes", "0.5", "--trace", str(tmp_path))
     assert result.exit_code == 0, result.stdout
     assert any("unhealthy" in trace.read_text() for trace in tmp_path.rglob("*.jsonl"))
-    refused = run("faults", "--kind", "flood")
-    assert (refused.exit_code, "(known: all, apart, apply, avoid, " in refused.stderr) == (2, True)
 
 
 def measure_hours(*args: object) -> tuple[float, float]:

@@ -48,7 +48,3 @@ def test_tables_as_text(cluster: FakeCluster, table: Table) -> None:
         assert all(str(name) in line for name in (*row.do, *row.given))
     assert table.theory.strip() in text
     assert text in cluster.run_ok("protocol", "tables")
-
-
-def test_unknown_table(cluster: FakeCluster) -> None:
-    assert "existing tables: crm, lrm, service" in cluster.run_usage_error("protocol", "tables", "services")

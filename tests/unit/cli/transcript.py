@@ -19,6 +19,8 @@ from hacore.admin.cli import main
 
 COLUMNS = 80
 GOLDEN = Path(__file__).with_name("golden")
+ERROR_ONLY = (r"(?s)\AUsage:.*?\n\n|\n\nExamples?:.*", "")
+"""Leaves out the lines around a usage error."""
 
 
 class Transcript:

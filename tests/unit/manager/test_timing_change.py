@@ -106,7 +106,7 @@ def test_obstacles_are_named() -> None:
     disarmed.status.disarm = Disarm("freeze", "disarmed")
     del older.in_use["n3"]
     for cluster, text in (
-        (failed, "proc:n1 is in error"),
+        (failed, "proc:n1 is FAILED"),
         (disarmed, "hacore cluster resume"),
         (older, "n3 has not recorded"),
     ):

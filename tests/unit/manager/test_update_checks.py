@@ -56,13 +56,13 @@ REFUSALS: dict[str, tuple[dict[str, Any], str]] = {
     "no member": ({MEMBERS: ["node2"]}, "node1 is not a node of this cluster: node2"),
     "another": ({UPDATE: {"node": "node2"}}, "hacore node update node2 --clear"),
     "itself": ({UPDATE: {"node": "node1"}}, "hacore node update node1 --clear"),
-    "disarmed": ({STATUS: status(disarm={"mode": "freeze", "state": "disarmed"})}, "the cluster is disarmed"),
-    "no master": ({MANAGER_LOCK_KEY: Lock("", 1).to_document()}, "no node coordinates the cluster"),
-    "unhealthy": ({STATUS: status(nodes={"node1": "unknown"})}, "state: unknown"),
-    "error": ({STATUS: web(state="error")}, "proc:web is in error"),
-    "frozen": ({STATUS: web(state="freeze")}, "proc:web is in state freeze"),
-    "leaving": ({STATUS: web(state="migrate", target="node2")}, "proc:web is in state migrate"),
-    "coming": ({STATUS: web(state="migrate", node="node2", target="node1")}, "proc:web is in state migrate"),
+    "disarmed": ({STATUS: status(disarm={"mode": "freeze", "state": "disarmed"})}, "the cluster is paused"),
+    "no master": ({MANAGER_LOCK_KEY: Lock("", 1).to_document()}, "no node manages the cluster"),
+    "unhealthy": ({STATUS: status(nodes={"node1": "unknown"})}, "node1 is not online"),
+    "error": ({STATUS: web(state="error")}, "proc:web is FAILED"),
+    "frozen": ({STATUS: web(state="freeze")}, "proc:web is between two states"),
+    "leaving": ({STATUS: web(state="migrate", target="node2")}, "proc:web is between two states"),
+    "coming": ({STATUS: web(state="migrate", node="node2", target="node1")}, "proc:web is between two states"),
 }
 
 

@@ -100,9 +100,11 @@ def fence_peer(directory: Path, peer: str, report: Report = lambda _: None) -> N
 
 
 def _wait_for_master(directory: Path, report: Report) -> None:
-    report("waiting for the master")
+    report("waiting for a node to take charge")
     if not wait_until(lambda: _has_master_followed(directory), START_TIMEOUT_S, POLL_INTERVAL_S):
-        raise OperationFailedError("the store was taken over, but no master has fenced the others; see `hacore status`")
+        raise OperationFailedError(
+            "the store was taken over, but the other nodes are not fenced yet; see `hacore status`"
+        )
 
 
 def _has_master_followed(directory: Path) -> bool:

@@ -1,0 +1,32 @@
+"""Fits the reports of the simulator and the model checker, which are laid out for files, into the terminal."""
+
+from __future__ import annotations
+
+import re
+import sys
+import textwrap
+
+import click
+
+from hacore.admin.cli.output import ERASE_LINE, get_width
+
+
+def fit_lines(text: str) -> str:
+    """Shorten each line that is too wide: first by the padding before its last column, then by breaking it."""
+    width = get_width()
+
+    def fit(line: str) -> str:
+        if len(click.unstyle(line)) <= width:
+            return line
+        indent = " " * (len(line) - len(line.lstrip()) + 4)
+        line = re.sub(r"(?<=\S) {4,}(?!.*   )", "  ", line)
+        return textwrap.fill(line, width, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False)
+
+    return "\n".join(map(fit, text.split("\n")))
+
+
+def print_fitted(*texts: str) -> None:
+    """Print in place of a progress bar, which returns with its next step."""
+    if sys.stderr.isatty():
+        click.echo(ERASE_LINE, err=True, nl=False)
+    click.echo(fit_lines("\n".join(texts)))
