@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from typing import Any
 
 import msgspec
 
-from hacore.core.documents.schema import InvalidNameError, Resource, check_sid, members_of, resources_of
-from hacore.core.errors import ArgumentError, NotFoundError, RefusedError
+from hacore.core.documents.schema import InvalidNameError, Resource, check_node, check_sid, members_of, resources_of
+from hacore.core.errors import ArgumentError, InvalidInputError, NotFoundError, RefusedError
 from hacore.core.protocol.requests import Snapshot
 
 MAX_LISTED_NAMES = 8
@@ -29,6 +29,12 @@ def require_member(snapshot: Snapshot, node: str) -> None:
     """Raise NotFoundError unless the node belongs to the cluster."""
     if node not in (members := members_of(snapshot)):
         raise NotFoundError(f"{node} is not a node of this cluster; {suggest_name(node, members)}")
+
+
+def check_node_names(nodes: Sequence[str]) -> None:
+    """Raise InvalidInputError for an invalid or repeated name."""
+    if repeated := sorted({node for node in map(check_node, nodes) if nodes.count(node) > 1}):
+        raise InvalidInputError(f"nodes given twice: {', '.join(repeated)}")
 
 
 def check_new_sid(sid: str) -> None:

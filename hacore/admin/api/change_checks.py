@@ -4,18 +4,20 @@ from __future__ import annotations
 
 import unicodedata
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, nullcontext, suppress
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import suppress
 from functools import cache, cached_property, partial
 from itertools import chain, combinations
 from pathlib import Path
-from typing import TypeAlias
 
 from hacore.admin.api.arguments import (
+    check_node_names,
     get_configured,
     require_member,
 )
 from hacore.admin.api.configuration import Revision, list_managed, list_newly_managed
+from hacore.admin.api.file_text import NO_FILE, Mistakes
+from hacore.admin.api.file_words import NODE_RULES, show_rule
 from hacore.admin.api.holds import check_holds, refuse_second_holder
 from hacore.admin.api.lasting_stops import refuse_lasting_stops
 from hacore.admin.api.node_queries import VALIDATION_TIMEOUT_S, format_parameters
@@ -32,15 +34,12 @@ from hacore.core.documents.rules import (
     compile_rules,
     drop_services,
     find_newly_ignored,
-    list_named_nodes,
-    list_named_services,
 )
 from hacore.core.documents.schema import (
     PAIR_KEY,
     FenceDevice,
     Resource,
     Settings,
-    check_node,
     dump,
     members_of,
 )
@@ -57,47 +56,35 @@ from hacore.node.fence_agents import AgentMetadata
 from hacore.services.local_host import open_service
 
 DISK_ADVICE = "give each guest its own disk, or add <shareable/> to both if their software coordinates the writes"
-Locator: TypeAlias = Callable[..., AbstractContextManager[object]]
-"""Returns a context that adds a place in a cluster file to errors, as ``file_text.locate`` does."""
 
 
-def without_place(*_: str) -> AbstractContextManager[object]:
-    return nullcontext()
-
-
-def _validate_service(sid: str, old: Resource | None, new: Resource) -> None:
-    """Raise InvalidInputError unless the type of the service accepts what is new or changed."""
+def _check_documents(revision: Revision, mistakes: Mistakes) -> None:
+    """Make the checks that need no machine."""
     from hacore.admin.api.service_configs import validate
 
-    def has_changed(*fields: str) -> bool:
-        return old is None or any(getattr(new, name) != getattr(old, name) for name in fields)
-
-    if has_changed("config"):
-        try:
-            validate(sid, new.config)
-        except ServiceError as problem:
-            raise InvalidInputError(str(problem)) from None
-    if has_changed("health", "member_health"):
-        validate_checks(sid, new)
-
-
-def _check_documents(revision: Revision, locate: Locator) -> None:
-    """Make the checks that need no machine."""
-    for sid, resource in revision.new.services.items():
-        _validate_service(sid, revision.old.services.get(sid), resource)
-    _check_holders(revision, locate)
+    for sid, new in revision.new.services.items():
+        old = revision.old.services.get(sid)
+        with mistakes.at("services", sid):
+            if old is None or old.config != new.config:
+                try:
+                    validate(sid, new.config)
+                except ServiceError as problem:
+                    raise InvalidInputError(str(problem)) from None
+            if old is None or (old.health, old.member_health) != (new.health, new.member_health):
+                validate_checks(sid, new)
+    _check_holders(revision, mistakes)
     _check_nodes(revision)
-    _check_rule_ids(revision, locate)
-    check_consistency(revision, locate)
-    check_rules_are_followed(revision, locate)
+    _check_rule_ids(revision, mistakes)
+    check_consistency(revision, mistakes)
+    check_rules_are_followed(revision, mistakes)
 
 
-def _check_holders(revision: Revision, locate: Locator) -> None:
+def _check_holders(revision: Revision, mistakes: Mistakes) -> None:
     """Raise RefusedError if a new declaration is already that of another service."""
     before, managed = list_managed(revision.old.services), list_managed(revision.new.services)
     for sid, resource in managed.items():
         if resource.holds and (sid not in before or before[sid].holds != resource.holds):
-            with locate("services", sid, "holds"):
+            with mistakes.at("services", sid, "holds"):
                 refuse_second_holder(sid, managed)
 
 
@@ -111,41 +98,38 @@ def _check_nodes(revision: Revision) -> None:
             raise RefusedError(f"a third node of a pair needs a vote; run `hacore node join root@NODE` on {added[0]}")
 
 
-def check_node_names(nodes: Sequence[str]) -> None:
-    """Raise InvalidInputError for an invalid or repeated name."""
-    if repeated := sorted({node for node in map(check_node, nodes) if nodes.count(node) > 1}):
-        raise InvalidInputError(f"nodes given twice: {', '.join(repeated)}")
-
-
-def _check_rule_ids(revision: Revision, locate: Locator) -> None:
+def _check_rule_ids(revision: Revision, mistakes: Mistakes) -> None:
     """Raise InvalidInputError if the id of an added rule could not be read in a message."""
     for id_ in sorted(revision.new.rules.keys() - revision.old.rules.keys()):
         if not id_.strip() or any(unicodedata.category(character) == "Cc" for character in id_):
-            with locate("rules", id_):
+            with mistakes.at("rules", id_):
                 raise InvalidInputError(f"the rule id {id_!r} is empty or has a control character; choose another")
 
 
-def check_consistency(revision: Revision, locate: Locator) -> None:
+def check_consistency(revision: Revision, mistakes: Mistakes) -> None:
     """Raise an error if the change names an unknown node or service, or if the master would hold it back."""
     snapshot, old, new = revision.snapshot, revision.old, revision.new
     for sid in sorted(new.services.keys() - old.services.keys()):
-        with locate("services", sid, "node"):
+        with mistakes.at("services", sid, "node"):
             require_member(snapshot, new.services[sid].node)
     for node, _ in _list_new_devices(revision):
-        with locate("fence_devices", node):
+        with mistakes.at("fence_devices", node):
             require_member(snapshot, node)
     for id_, rule in _find_new_rules(revision).items():
-        with locate("rules", id_):
-            refuse_masks(dump(rule).get("check"), "check")
-            for node in list_named_nodes(rule):
-                require_member(snapshot, node)
-            for sid in list_named_services(rule):
-                get_configured(new.services, sid)
+        refuse_masks(dump(rule).get("check"), "check")
+        table = show_rule(dump(rule))
+        for key in ("prefer", "avoid", "services", "after", "requires"):
+            for name in table.get(key, ()):
+                with mistakes.at("rules", id_, key):
+                    if key in NODE_RULES:
+                        require_member(snapshot, name)
+                    else:
+                        get_configured(new.services, name)
     if new.services != old.services or new.nodes != old.nodes:
-        check_change(snapshot, revision.result, describe_service)
+        check_change(snapshot, revision.result, describe_service, partial(mistakes.at, "services"))
 
 
-def check_rules_are_followed(revision: Revision, locate: Locator = without_place) -> None:
+def check_rules_are_followed(revision: Revision, mistakes: Mistakes = NO_FILE) -> None:
     """Raise RefusedError if the master would ignore a new rule, or one that it follows now."""
     if revision.new.rules == revision.old.rules:
         return
@@ -153,23 +137,23 @@ def check_rules_are_followed(revision: Revision, locate: Locator = without_place
     before, after = compile_rules(revision.old.rules, nodes), compile_rules(revision.new.rules, nodes)
     ignored = after.infeasible
     reasons = find_newly_ignored(before, after) | {id_: ignored[id_] for id_ in sorted(new_rules.keys() & ignored)}
-    if not reasons:
-        return
     # The rules of one contradiction share its reason. The worse case comes first: an existing rule is switched off.
-    victim = min(reasons, key=lambda id_: id_ in new_rules)
-    reason = reasons[victim][0]
-    if not new_rules:
-        raise RefusedError(
-            f"the removal would switch off rule {victim}, because {reason}; nothing was changed; change or remove one "
-            f"of these rules first"
-        )
-    if victim in new_rules:
-        culprit, problem = victim, "would not be followed"
-    else:
-        culprit = min(new_rules, key=lambda id_: reason not in ignored.get(id_, ()))
-        problem = f"would switch off rule {victim}"
-    with locate("rules", culprit):
-        raise RefusedError(f"rule {culprit} {problem}, because {reason}; nothing was changed; see `hacore export`")
+    victims: dict[str, str] = {}
+    for id_ in sorted(reasons, key=lambda id_: id_ in new_rules):
+        victims.setdefault(reasons[id_][0], id_)
+    for reason, victim in victims.items():
+        if not new_rules:
+            raise RefusedError(
+                f"the removal would switch off rule {victim}, because {reason}; nothing was changed; change or remove "
+                f"one of these rules first"
+            )
+        if victim in new_rules:
+            culprit, problem = victim, "would not be followed"
+        else:
+            culprit = min(new_rules, key=lambda id_: reason not in ignored.get(id_, ()))
+            problem = f"would switch off rule {victim}"
+        with mistakes.at("rules", culprit):
+            raise RefusedError(f"rule {culprit} {problem}, because {reason}; nothing was changed; see `hacore export`")
 
 
 def _find_new_rules(revision: Revision) -> dict[str, Rule]:
@@ -195,8 +179,8 @@ class ChangeChecks:
     Drivers and agents are slow, so each is asked only once: otherwise every repeated transaction could conflict again.
     """
 
-    def __init__(self, cluster: StoreConnection, locate: Locator = without_place) -> None:
-        self._cluster, self._directory, self._locate = cluster, cluster.directory, locate
+    def __init__(self, cluster: StoreConnection, mistakes: Mistakes = NO_FILE) -> None:
+        self._cluster, self._directory, self._mistakes = cluster, cluster.directory, mistakes
         self._find_home = cache(partial(state_path, cluster.directory))
         self._reserved_addresses: dict[str, str] | None = None
         self._warnings: dict[str, tuple[Condition, ...]] = {}
@@ -210,14 +194,16 @@ class ChangeChecks:
 
     def run(self, revision: Revision) -> tuple[Condition, ...]:
         """Return the warnings. Raises InvalidInputError, NotFoundError, RefusedError and PowerError."""
-        _check_documents(revision, self._locate)
+        _check_documents(revision, self._mistakes)
         warnings = tuple(self._check_on_machine(revision))
+        self._mistakes.raise_any()
         refuse_lasting_stops(self._directory, revision)
         return warnings
 
     def _check_on_machine(self, revision: Revision) -> Iterator[Condition]:
         old, new = revision.old, revision.new
-        check_disks(old.services, new.services)
+        with self._mistakes.at():
+            check_disks(old.services, new.services)
         newly_managed = set(list_newly_managed(revision))
         self._couplings = None  # after a conflict, there may be other services
         for sid, resource in new.services.items():
@@ -228,18 +214,18 @@ class ChangeChecks:
                     self._warnings[key] = tuple(self._check_service(revision, sid, is_new=sid in newly_managed))
                 yield from self._warnings[key]
         for node, device in _list_new_devices(revision):
-            with self._locate("fence_devices", node):
+            with self._mistakes.at("fence_devices", node):
                 self._check_device(node, device, new.settings)
         if new.settings.fencing != old.settings.fencing:
             yield from check_crash_coverage(revision.result)
         # corosync's timeouts grow with each node.
         if new.settings.timing != old.settings.timing or len(new.nodes) > len(old.nodes):
-            with self._locate("settings", "timing"):
+            with self._mistakes.at("settings", "timing"):
                 yield from _check_timing(self._directory, new.settings)
 
     def _check_service(self, revision: Revision, sid: str, *, is_new: bool) -> Iterator[Condition]:
         old, services = revision.old.services.get(sid), revision.new.services
-        with self._locate("services", sid):
+        with self._mistakes.at("services", sid):
             check_definitions(sid, services[sid], old)
             check_holds(sid, services[sid])
             self._check_addresses(revision, sid)
@@ -248,8 +234,9 @@ class ChangeChecks:
         if self._node and (is_new or (old and _manages_more(sid, old, services[sid]))):
             home = self._find_home(self._node)
             self._couplings = self._couplings or _Couplings(services, home, self._node)
-            self._couplings.refuse(sid)
-            yield from check_new_service(home, self._node, sid, services[sid], members_of(revision.snapshot))
+            with self._mistakes.at("services", sid):
+                self._couplings.refuse(sid)
+                yield from check_new_service(home, self._node, sid, services[sid], members_of(revision.snapshot))
 
     def _check_addresses(self, revision: Revision, sid: str) -> None:
         from hacore.admin.api.reserved_addresses import ADVICE, list_cluster_addresses, list_new_addresses

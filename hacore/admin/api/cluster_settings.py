@@ -68,7 +68,7 @@ def parse_setting(name: str, value: JSON) -> JSON:
         return None
     field = SETTINGS[name]
     try:
-        stored = round(parse_duration(value), 6) if is_duration(name) else msgspec.convert(value, field.type)
+        stored = parse_duration(value) if is_duration(name) else msgspec.convert(value, field.type)
         field.setting.check(name, stored)
         if not name.startswith(TIMING):
             msgspec.convert({field.name: stored}, Settings)

@@ -2,20 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from functools import cached_property
-from typing import NamedTuple, Self
+from typing import Literal, NamedTuple, Self, TypeAlias
 
 from msgspec.structs import replace
 
-from hacore.admin.api.cluster_file import (
-    Difference,
-    find_differences,
-    to_tables,
-)
+from hacore.admin.api.cluster_settings import list_settings, nest_timing
+from hacore.admin.api.file_text import format_key
+from hacore.admin.api.file_words import drop_own_rules, mask_entry, show_own_rules, show_rule, show_service
 from hacore.admin.api.store_access import StoreConnection, describe_service, read_unchecked
 from hacore.admin.explain.codes import Condition
+from hacore.core.documents.redaction import MASK
 from hacore.core.documents.rules import (
     Rule,
     Rules,
@@ -72,8 +71,26 @@ class Configuration(NamedTuple):
         }
 
     def to_tables(self) -> dict[str, JSON]:
-        """Return the tables of the cluster file that describes this configuration."""
-        return to_tables(self.settings, self.services, self.rules)
+        """Return the tables of the cluster file for this configuration, without defaults and the services' nodes."""
+
+        def describe(sid: str) -> JSON:
+            stored = {key: value for key, value in dump(self.services[sid]).items() if key != "node"}
+            return show_service(sid, stored) | show_own_rules(sid, self.rules)
+
+        def list_devices(levels: list[list[FenceDevice]]) -> JSON:
+            return [
+                dump(device) | ({"level": level} if level > 1 else {})
+                for level, devices in enumerate(levels, 1)
+                for device in devices
+            ]
+
+        rules = drop_own_rules(self.rules, self.services)
+        return {
+            "settings": nest_timing(list_settings(self.settings)),
+            "services": {sid: describe(sid) for sid in sorted(self.services)},
+            "rules": {id_: show_rule(dump(rules[id_])) for id_ in sorted(rules)},
+            "fence_devices": {node: list_devices(levels) for node, levels in sorted(self.settings.fencing.items())},
+        }
 
     def with_service(self, sid: str, resource: Resource) -> Self:
         """Return the configuration with this service added or replaced."""
@@ -93,6 +110,56 @@ class Configuration(NamedTuple):
         return self._replace(settings=replace(self.settings, fencing=fencing))
 
 
+Action: TypeAlias = Literal["add", "change", "remove"]
+
+
+@dataclass(frozen=True)
+class Difference:
+    """A service, a rule, a setting, or the fence devices of a node."""
+
+    action: Action
+    section: str
+    """``services``, ``rules``, ``settings`` or ``fence_devices``."""
+    name: str
+    values: Mapping[str, tuple[JSON, JSON]]
+    """By key within the entry: the old and the new value. None is the default; the key of a plain setting is ""."""
+
+
+def _find_differences(old: Mapping[str, JSON], new: Mapping[str, JSON]) -> Iterator[Difference]:
+    """Compare two results of ``to_tables``."""
+    for section in new:
+        for name in sorted({*old[section], *new[section]}):
+            before, after = old[section].get(name), new[section].get(name)
+            if before != after:
+                exists = section == "settings" or (before is not None and after is not None)
+                action: Action = "change" if exists else "add" if before is None else "remove"
+                yield Difference(action, section, name, _compare(before, after))
+
+
+def _compare(old: JSON, new: JSON) -> dict[str, tuple[JSON, JSON]]:
+    before, after = dict(_flatten(old)), dict(_flatten(new))
+    masked_before, masked_after = dict(_flatten(mask_entry(old))), dict(_flatten(mask_entry(new)))
+    return {
+        key: (
+            masked_before.get(key, MASK) if key in before else None,
+            masked_after.get(key, MASK) if key in after else None,
+        )
+        for key in before | after
+        if before.get(key) != after.get(key)
+    }
+
+
+def _flatten(value: JSON, *place: str | int) -> Iterator[tuple[str, JSON]]:
+    if isinstance(value, dict):
+        for key, item in value.items():
+            yield from _flatten(item, *place, key)
+    elif isinstance(value, list) and any(isinstance(item, dict) for item in value):
+        for number, item in enumerate(value):
+            yield from _flatten(item, *place, number)
+    elif value is not None:
+        yield format_key(place), value
+
+
 @dataclass(frozen=True)
 class Revision:
     """A checked change of the configuration."""
@@ -110,7 +177,7 @@ class Revision:
 
     @cached_property
     def differences(self) -> tuple[Difference, ...]:
-        return tuple(find_differences(self.old.to_tables(), self.new.to_tables()))
+        return tuple(_find_differences(self.old.to_tables(), self.new.to_tables()))
 
     @cached_property
     def plan(self) -> Plan:

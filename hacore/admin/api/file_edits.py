@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+import json
+from collections.abc import Collection, Mapping
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -14,42 +15,36 @@ from hacore.admin.api.arguments import (
     get_configured,
     require_member,
 )
-from hacore.admin.api.cluster_file import (
-    SERVICE_KEYS,
-    ClusterFile,
-    Names,
-    group_levels,
-    mask_tables,
-    merge_tables,
-    parse_tables,
-    read_cluster_file,
-    read_tables,
-)
+from hacore.admin.api.cluster_file import ClusterFile, parse_tables, read_tables
 from hacore.admin.api.cluster_settings import export_settings, list_settings, merge_settings
 from hacore.admin.api.configuration import Configuration, Revision, read_valid
-from hacore.admin.api.file_text import add_lines, format_key, locate, render_entries
-from hacore.admin.api.file_words import drop_empty_tables, drop_own_rules
+from hacore.admin.api.file_keys import FILE_KEYS, read_table
+from hacore.admin.api.file_text import Mistakes, format_key, render_entries
+from hacore.admin.api.file_words import drop_empty_tables, drop_own_rules, mask_entry
 from hacore.admin.api.service_options import update_version
 from hacore.admin.api.store_access import StoreConnection
 from hacore.admin.api.write_path import Applied, conclude_services, is_outdated, warn_of_services, write_configuration
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.request_conditions import warn_of_other_nodes
 from hacore.core.documents.node_reports import sizes_of
-from hacore.core.documents.redaction import find_masks
+from hacore.core.documents.redaction import find_masks, mask_secrets
 from hacore.core.documents.rules import (
-    list_named_nodes,
     list_named_services,
     rules_of,
 )
 from hacore.core.documents.schema import (
+    SERVICE_SETTINGS,
     Resource,
     members_of,
     resources_of,
     status_of,
 )
-from hacore.core.errors import NotFoundError, RefusedError
+from hacore.core.errors import RefusedError
 from hacore.core.protocol.requests import JSON, Snapshot
 from hacore.linux.clock import time_of_day_s
+
+_SERVICE_FIELDS = (*SERVICE_SETTINGS, "config", "health", "member_health", "holds")
+"""The fields of a Resource that a file determines. Its ``node`` counts only when the service is added."""
 
 
 class Export(NamedTuple):
@@ -74,7 +69,7 @@ class FileEditor(StoreConnection):
         seen = read_valid(self)
         tables = _export_tables(self.directory, Configuration.from_snapshot(seen))
         if not secrets:
-            tables = mask_tables(tables)
+            tables = _mask_tables(tables)
         tables = {"nodes": members_of(seen), **tables}
         if sid:
             get_configured(resources_of(seen), sid)
@@ -102,14 +97,14 @@ class FileEditor(StoreConnection):
 
         What the file does not name remains; with ``prune`` it is removed, or gets its default. With ``restart``,
         running services are restarted if a change needs that. Done when the services of the file are in their requested
-        states, and a new timing is used. Raises InvalidInputError with the place of a mistake, and RefusedError for a
-        change that ``add``, ``change`` or ``remove`` would refuse.
+        states, and a new timing is used. Raises InvalidInputError with all mistakes and their lines. It, or
+        RefusedError, also stands for a change that ``add``, ``change`` or ``remove`` would refuse.
         """
-        # An unreadable service would count as new, and could be placed on another node than the one that runs it.
-        file = read_cluster_file(path, _list_names(Configuration.from_snapshot(read_valid(self))))
-        edit = partial(_merge_file, self.directory, file, prune=prune, restart=restart)
-        with add_lines(path):
-            revision = write_configuration(self, edit, dry_run=dry_run, locate=locate)
+        read_valid(self)  # an unreadable service would count as new, and could be started a second time
+        with Mistakes(path) as mistakes:
+            file = parse_tables(read_tables(path), mistakes)
+            edit = partial(_merge_file, self.directory, file, mistakes, prune=prune, restart=restart)
+            revision = write_configuration(self, edit, dry_run=dry_run, mistakes=mistakes)
         return _conclude_file(self, file, revision)
 
     def apply_edits(self, original: Path, edited: Path, *, restart: bool = False, dry_run: bool = False) -> Applied:
@@ -119,7 +114,8 @@ class FileEditor(StoreConnection):
         changed services are in their requested states. Raises like ``apply`` with ``prune``, and RefusedError if an
         edited key was also changed in the cluster.
         """
-        before, after = read_tables(original), read_tables(edited)
+        mistakes = Mistakes(edited)
+        before, after = read_tables(original), read_table(read_tables(edited), FILE_KEYS, mistakes)
         read_valid(self)
         files: list[ClusterFile] = []
 
@@ -127,21 +123,26 @@ class FileEditor(StoreConnection):
             stored = _export_tables(self.directory, old)
             merged = merge_tables(before, after, stored)
             changed = {sid: entry for sid, entry in merged["services"].items() if entry != stored["services"].get(sid)}
-            files.append(parse_tables({**merged, "services": changed}, _list_names(old)))
+            files.append(parse_tables({**merged, "services": changed}, mistakes))
             spared = merged["services"].keys() - changed.keys()
-            return _merge_file(self.directory, files[-1], snapshot, old, prune=True, restart=restart, spared=spared)
+            return _merge_file(
+                self.directory, files[-1], mistakes, snapshot, old, prune=True, restart=restart, spared=spared
+            )
 
-        with add_lines(edited):
-            revision = write_configuration(self, merge, dry_run=dry_run, locate=locate)
+        with mistakes:
+            revision = write_configuration(self, merge, dry_run=dry_run, mistakes=mistakes)
         return _conclude_file(self, files[-1], revision)
 
 
-def _list_names(old: Configuration) -> Names:
-    """Return what a file may name. A name that a stored rule has already must not block other changes."""
-    nodes = [node for rule in old.rules.values() for node in list_named_nodes(rule)]
-    sids = [sid for rule in old.rules.values() for sid in list_named_services(rule)]
-    members = [member for service in old.services.values() for member in service.part_ids()]
-    return Names({*old.nodes, *nodes}, {*old.services, *sids, *members})
+def _mask_tables(tables: Mapping[str, JSON]) -> dict[str, JSON]:
+    """Return a result of ``to_tables`` without passwords and environment variables."""
+    # Only within the entries, because a service, a rule or a node may be named like a secret.
+    return {
+        **tables,
+        "services": {sid: mask_entry(service) for sid, service in tables["services"].items()},
+        "rules": {id_: mask_entry(rule) for id_, rule in tables["rules"].items()},
+        "fence_devices": {node: mask_secrets(devices) for node, devices in tables["fence_devices"].items()},
+    }
 
 
 def _export_tables(directory: Path, configuration: Configuration) -> dict[str, JSON]:
@@ -163,6 +164,7 @@ def _conclude_file(cluster: StoreConnection, file: ClusterFile, revision: Revisi
 def _merge_file(
     directory: Path,
     file: ClusterFile,
+    mistakes: Mistakes,
     snapshot: Snapshot,
     old: Configuration,
     *,
@@ -180,18 +182,21 @@ def _merge_file(
         changes = dict.fromkeys(list_settings(old.settings)) | changes
     services, view = dict(kept.services), ClusterView(snapshot, time_of_day_s())
     for sid, wanted in file.services.items():
+        if wanted.node:
+            with mistakes.at("services", sid, "node"):
+                require_member(snapshot, wanted.node)
         resource = _merge_service(old.services[sid], wanted, restart=restart) if sid in old.services else wanted
         if restart and is_outdated(view, sid, resource):  # also by an earlier change
             resource = replace(resource, restart_version=resource.version)
         services[sid] = resource
     rules = drop_own_rules(kept.rules, file.services) | file.rules
     new = Configuration(merge_settings(directory, kept.settings, changes), services, rules, old.nodes)
-    check_file(snapshot, file, new)
-    return new.with_fence_devices({node: group_levels(devices) for node, devices in file.fence_devices.items()})
+    _check_pruned(snapshot, old, new, mistakes)
+    return new.with_fence_devices(file.fence_devices)
 
 
 def _merge_service(old: Resource, wanted: Resource, *, restart: bool) -> Resource:
-    new = replace(old, **{key: getattr(wanted, key) for key in SERVICE_KEYS})
+    new = replace(old, **{key: getattr(wanted, key) for key in _SERVICE_FIELDS})
     # A file cannot tell these apart, so they are no changes.
     if (old.state, new.state) == ("disabled", "stopped"):
         new = replace(new, state=old.state)
@@ -202,21 +207,52 @@ def _merge_service(old: Resource, wanted: Resource, *, restart: bool) -> Resourc
     return update_version(old, new, restart=restart)
 
 
-def check_file(snapshot: Snapshot, file: ClusterFile, new: Configuration) -> None:
-    """Raise an error if the file names an unknown node, or prunes a service that may run or that a rule names."""
-    old, records = Configuration.from_snapshot(snapshot), status_of(snapshot).services
-    for sid, wanted in file.services.items():
-        if wanted.node:
-            with locate("services", sid, "node"):
-                require_member(snapshot, wanted.node)
-    removed = old.services.keys() - new.services.keys()
-    for sid in sorted(removed):
-        if sid in records and records[sid].state != "stopped":
-            raise RefusedError(
+def _check_pruned(snapshot: Snapshot, old: Configuration, new: Configuration, mistakes: Mistakes) -> None:
+    """Record the removed services that may run, or that an unchanged rule names."""
+    removed, records = old.services.keys() - new.services.keys(), status_of(snapshot).services
+    for sid in sorted(removed & records.keys()):
+        if records[sid].state != "stopped":
+            mistakes.add(
                 f"{sid} is not in the file, and may be running on {records[sid].node}; nothing was changed; run "
                 f"`hacore remove {sid} --stop`, or apply a file in which its state is stopped first"
             )
     for id_, rule in new.rules.items():
-        for sid in sorted(removed.intersection(list_named_services(rule))):
-            with locate("rules", id_):
-                raise NotFoundError(f"there is no service {sid}")
+        if rule == old.rules.get(id_):
+            for sid in sorted(removed.intersection(list_named_services(rule))):
+                mistakes.add(f"there is no service {sid}", "rules", id_)
+
+
+def merge_tables(
+    original: Mapping[str, JSON], edited: Mapping[str, JSON], stored: Mapping[str, JSON]
+) -> dict[str, JSON]:
+    """Return the ``stored`` tables with the changes from ``original``, an earlier masked export, to ``edited``.
+
+    A mask that is still in its place gets the stored value. Raises RefusedError if both sides have changed a key.
+    """
+    masked, merged = _mask_tables(stored), dict(edited)
+    for section in stored:
+        versions = (tables.get(section, {}) for tables in (original, edited, masked, stored))
+        merged[section] = _merge((section,), *versions)
+    return merged
+
+
+def _merge(place: tuple[str, ...], original: JSON, edited: JSON, masked: JSON, stored: JSON) -> JSON:
+    """Merge the versions of one value. None stands for a missing key."""
+    if edited in (original, masked):
+        return stored
+    versions = (original, edited, masked, stored)
+    if all(isinstance(version, dict) for version in versions):
+        merged = {key: _merge((*place, key), *(it.get(key) for it in versions)) for key in stored | edited}
+        return {key: value for key, value in merged.items() if value is not None}
+    if masked != original:
+        change = "removed" if masked is None else f"set to {json.dumps(masked)}"
+        raise RefusedError(
+            f"{format_key(place)} was {change} while you were editing; nothing was changed; do the same in your "
+            f"text, and change it afterwards"
+        )
+    if not all(isinstance(version, list) for version in versions):
+        return edited
+    if len(edited) == len(stored) == 1:
+        return [_merge(place, *(version[0] for version in versions))]
+    # By position, a fence device could get the password of another one.
+    return [stored[masked.index(item)] if masked.count(item) == 1 else item for item in edited]

@@ -1,8 +1,10 @@
-"""The keys of services and rules in a cluster file, with their types: the source of the checks and of the schema."""
+"""The keys of a cluster file, with their types: the source of the checks and of the schema."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+import json
+import re
+from collections.abc import Mapping
 from math import inf
 from typing import Annotated, Any, Literal, NamedTuple, TypeAlias
 
@@ -10,15 +12,15 @@ import msgspec
 from msgspec import Meta
 from msgspec.structs import fields
 
-from hacore.admin.api.file_text import Mistake, Place
+from hacore.admin.api.cluster_settings import SETTINGS, nest_timing
+from hacore.admin.api.file_text import Mistakes, Place, format_key
 from hacore.admin.api.file_words import NODE_RULES, OWN_RULES, STORED_STATES, list_member_keys
-from hacore.core.documents.checks import Check
-from hacore.core.documents.schema import SERVICE_SETTINGS, SettingField, check_sid, parse_memory
+from hacore.core.documents.checks import KINDS, Check
+from hacore.core.documents.schema import SERVICE_SETTINGS, SettingField, parse_memory
 from hacore.core.documents.time_units import parse_duration
-from hacore.core.errors import HacoreError
 from hacore.core.protocol.requests import JSON
 from hacore.services.registry import SERVICE_TYPES, find_driver
-from hacore.services.settings import Flag, convert_setting
+from hacore.services.settings import Flag, SecretFile, convert_setting
 from hacore.spelling import suggest_closest
 
 _DURATION_SCHEMA = {"pattern": r"^([0-9]+(\.[0-9]+)? ?(d|h|min|ms|m|s|$) ?)+$", "minimum": 0}
@@ -28,6 +30,7 @@ Size: TypeAlias = Annotated[str, Meta(extra_json_schema=_SIZE_SCHEMA, descriptio
 Text: TypeAlias = Annotated[str, Meta(description="a text in quotes")]
 Nodes: TypeAlias = Annotated[list[str], Meta(description='a list of nodes, such as ["alpha"]')]
 Services: TypeAlias = Annotated[list[str], Meta(description='a list of services, such as ["proc:db"]')]
+Table: TypeAlias = Annotated[dict[str, Any], Meta(description='a table, as in [settings] or [services."proc:web"]')]
 _Priorities: TypeAlias = Annotated[
     list[str] | dict[str, int], Meta(description="a list of nodes, or priorities such as { alpha = 2, beta = 1 }")
 ]
@@ -50,6 +53,8 @@ def _declare_setting(declared: SettingField) -> Key:
     kind: Any = {bool: Flag, str: Text}.get(declared.type)
     if choices := tuple(STORED_STATES if declared.name == "state" else setting.choices):
         kind = Annotated[Literal[choices], Meta(description=f"one of {', '.join(choices)}")]
+    elif declared.name.endswith("_s"):
+        kind = Duration
     elif setting.metavar == "SIZE":
         kind = Size
     elif kind is None:
@@ -91,123 +96,161 @@ RULE_KEYS = {
     "check": Key(_HEALTH.kind, "Run only on nodes where this check passes."),
     "comment": Key(Text),
 }
-_REPLACED_KEYS = {
-    "resources": "write services",
-    "member_health": "write MEMBER.health",
-    **dict.fromkeys(("nodes", "on"), "write prefer or avoid"),
-    **dict.fromkeys(
-        ("type", "affinity"), "remove it; a rule has prefer, avoid, together, apart, after, requires or check"
+DEVICE_KEYS = {
+    "agent": Key(Text, "A program of fence-agents, such as fence_ipmilan.", is_required=True),
+    "parameters": Key(dict[str, Annotated[str | SecretFile, Meta(description='a text, or { file = "/PATH" }')]]),
+    "level": Key(
+        Annotated[int, Meta(ge=1, description="a whole number of at least 1")],
+        "Levels are tried in order, and all devices of a level must report off.",
     ),
-    "restart": "write requires in place of after",
 }
+FILE_KEYS = {
+    "nodes": Key(Nodes),
+    "store_members": Key(Nodes, "The machines of which a majority must run, for `hacore plan failures`."),
+    **dict.fromkeys(("settings", "services", "rules", "fence_devices", "node_memory"), Key(Table)),
+}
+_RULE_ADVICE = "remove it; a rule has prefer, avoid, together, apart, after, requires or check"
+_OTHER_WORDS = {
+    "": {"health": "write health.KEY in the table of its service", "timing": "write [settings.timing]"},
+    "services": {
+        "config": "write its keys without config.",
+        "member_health": "write MEMBER.health",
+        "healthcheck": "write health",
+        "env": "write environment",
+        "enabled": "write state",
+        "target-role": "write state",
+        "resource-stickiness": "write failback = false",
+        "migration-threshold": "write max_restart",
+        "location": "write prefer or only_on",
+        "nodes": "write prefer or only_on",
+        "colocation": "write together or apart",
+        "order": "write requires or after",
+        "depends_on": "write requires or after",
+    },
+    "rules": {
+        "resources": "write services",
+        "nodes": "write prefer or avoid",
+        "only_on": "write prefer, and strict = true",
+        "never_on": "write avoid, and strict = true",
+        "type": _RULE_ADVICE,
+        "affinity": _RULE_ADVICE,
+        "restart": "write requires in place of after",
+    },
+}
+"""By section: the advice for keys of hacore 0.2.0, of other tools, and of other sections."""
 
 
-def _list_type_keys(sid: str, table: Mapping[str, JSON]) -> dict[str, Key]:
+def _list_type_keys(sid: str, table: JSON) -> dict[str, Key]:
     """Return the keys of the type's form that fits the table best. Raises ServiceError for an unknown type."""
-    forms = [_declare_fields(form) for form in find_driver(sid).settings]
-    undeclared = dict.fromkeys(table, Key(Any)) | {"stop_timeout": Key(Duration)}
-    return max(forms, key=lambda keys: len(keys.keys() & table.keys()), default=undeclared)
+    names = [*table] if isinstance(table, dict) else []
+    undeclared = dict.fromkeys(names, Key(Any)) | {"stop_timeout": Key(Duration)}
+    forms = map(_declare_fields, find_driver(sid).settings)
+    return max(forms, key=lambda keys: len(keys.keys() & names), default=undeclared)
 
 
-def check_service(sid: str, table: JSON, *place: str) -> Iterator[Mistake]:
-    """Yield the mistakes in the keys of a service, and in the types of their values."""
+def read_service(sid: str, table: JSON, mistakes: Mistakes) -> dict[str, JSON]:
+    """Do the same as :func:`read_table` for a service, whose keys depend on its type."""
+    place = ("services", sid)
     if not isinstance(table, dict):
-        yield Mistake(place, "must be a table")
-        return
-    keys: dict[str, Key] = {}
-    try:
-        if not check_sid(sid).startswith("group:"):
-            keys = _list_type_keys(sid, table)
-            keys[sid] = Key({key: keys.pop(key) for key in _COMMON if key in keys}) if sid in table else Key(Any)
-        else:
+        return read_table(table, _COMMON, mistakes, *place)
+    keys = dict.fromkeys(table, Key(Any))  # if the type or the members are unknown
+    with mistakes.at(*place):
+        if members := list_member_keys(sid, table):
+            keys = {key: Key(_list_type_keys(it, table.get(key)) | {"health": _HEALTH}) for key, it in members.items()}
+            table = {key: {} for key in members} | table  # a member may have required settings
+        if sid.startswith("group:"):
             keys |= _MEMBERS
-            for key, member in list_member_keys(sid, table).items():
-                settings = table.get(key, {})
-                inner = _list_type_keys(member, settings if isinstance(settings, dict) else {})
-                keys[key] = Key(inner | {"health": _HEALTH})
-                table = {key: {}, **table}  # a member may have required settings
-    except HacoreError as problem:
-        yield Mistake(place, str(problem).removeprefix(f"{sid}: "))
-        keys = dict.fromkeys(table, Key(Any))
-    if sid not in table:
-        keys.pop(sid, None)
-    if isinstance(old := table.get("config"), dict) and "config" not in keys:
-        for key in old:
-            yield Mistake((*place, "config", key), f"write {key.removesuffix('_s')}, without config.")
-        table = {key: value for key, value in table.items() if key != "config"}
-        keys = {name: key._replace(is_required=False) for name, key in keys.items()}
-    yield from check_table(table, keys | _COMMON, *place)
+        else:
+            keys = _list_type_keys(sid, table)
+            if sid in table:  # see show_service
+                keys[sid] = Key({key: keys.pop(key) for key in _COMMON if key in keys})
+    return read_table(table, keys | _COMMON, mistakes, *place)
 
 
-def check_table(table: JSON, keys: Keys, *place: str | int) -> Iterator[Mistake]:
-    """Yield a mistake for each key that is unknown or missing, or whose value has the wrong type."""
+def read_table(table: JSON, keys: Keys, mistakes: Mistakes, *place: str | int) -> dict[str, JSON]:
+    """Return the valid keys of a table, with seconds in ``KEY_s`` for a duration. Record wrong and missing keys."""
     if not isinstance(table, dict):
-        yield Mistake(place, "must be a table")
-        return
-    advice = {name: suggest_key(name, keys) for name in table if name not in keys}
-    yield from (Mistake((*place, name), f"unknown key; {text}") for name, text in advice.items())
+        mistakes.add(f"must be a table; the keys are {', '.join(keys)}", *place)
+        return {}
+    valid, meant = {}, {*table}
+    for name, value in table.items():
+        if name in keys:
+            with mistakes.at(*place, name):
+                valid |= _read_value(name, value, keys[name].kind, mistakes, (*place, name))
+        elif advice := _suggest_key(name, keys, place):
+            mistakes.add(f"unknown key; {advice}", *place, name)
+            meant.update(keys if name == "config" else re.findall(r"\w+", advice))
+        else:
+            mistakes.add(f"unknown key; the keys are {', '.join(keys)}", *place, name)
     for name, key in keys.items():
-        if name in table:
-            yield from _check_value(table[name], key.kind, (*place, name))
-        elif key.is_required and not {f"write {name}", f"did you mean {name}?"} & {*advice.values()}:
-            yield Mistake(place, f"{name} is missing")
+        if key.is_required and name not in meant:
+            mistakes.add(f"{name} is missing", *place)
+    # If the kind of a check is misspelt or has a wrong value, that is its only mistake.
+    if keys is _HEALTH.kind and table and meant & {*KINDS} <= valid.keys():
+        with mistakes.at(*place):
+            msgspec.convert(valid, Check)
+    return valid
 
 
-def _check_value(value: JSON, kind: Any, place: Place) -> Iterator[Mistake]:
+def _read_value(name: str, value: JSON, kind: Any, mistakes: Mistakes, place: Place) -> dict[str, JSON]:
     if isinstance(kind, dict):
-        yield from check_table(value, kind, *place)
-        return
-    try:
-        if kind is Duration:
-            parse_duration(value)
-        elif kind is Size:
-            parse_memory(str(value))
-        convert_setting("", value, kind)
-    except HacoreError as problem:
-        yield Mistake(place, str(problem).lstrip(": "))
+        return {name: read_table(value, kind, mistakes, *place)}
+    if kind is Duration:
+        return {f"{name}_s": parse_duration(value)}
+    if kind is Size:
+        parse_memory(str(value))
+    convert_setting("", value, kind)
+    return {name: value}
 
 
-def suggest_key(name: str, known: Collection[str]) -> str:
-    """Return what to write in place of an unknown key."""
-    if name.removesuffix("_s") in known:
+def _suggest_key(name: str, keys: Keys, place: Place) -> str:
+    """Return what to write in place of an unknown key; "" if there is no likely answer."""
+    if name.removesuffix("_s") in keys:
         return f'write {name.removesuffix("_s")}, with a unit, such as "30s"'
-    if name in _REPLACED_KEYS and ("services" in known or name == "member_health") and "nodes" not in known:
-        return _REPLACED_KEYS[name]
-    return suggest_closest(name, known, f"the keys are {', '.join(known)}")
+    if ":" in name and not place:
+        return f'write [services."{name}"]'
+    inner = [f"{outer}.{it}" for outer, key in keys.items() if isinstance(key.kind, dict) for it in key.kind]
+    words = _OTHER_WORDS.get(format_key(place[:-1]), {})
+    return words.get(name) or suggest_closest(name, [*keys, *inner])
 
 
 # ----------------------------------------------------------------------------------------------------- JSON Schema
 
 
-def describe_keys(keys: Keys) -> dict[str, JSON]:
+def _describe_keys(keys: Keys) -> dict[str, JSON]:
     """Return the JSON Schema of a table."""
     properties = {}
     for name, key in keys.items():
-        schema = describe_keys(key.kind) if isinstance(key.kind, dict) else msgspec.json.schema(key.kind)
-        properties[name] = _adapt_patterns(schema) | ({"description": key.help} if key.help else {})
+        schema = _describe_keys(key.kind) if isinstance(key.kind, dict) else msgspec.json.schema(key.kind)
+        properties[name] = schema | ({"description": key.help} if key.help else {})
     required = [name for name, key in keys.items() if key.is_required]
     return {"type": "object", "properties": properties, "required": required, "additionalProperties": False}
 
 
-def _adapt_patterns(schema: JSON) -> JSON:
-    """Return a schema whose regular expressions are JavaScript's, which lacks two anchors of Python."""
-    if isinstance(schema, dict):
-        return {key: _adapt_patterns(value) for key, value in schema.items()}
-    if isinstance(schema, list):
-        return [_adapt_patterns(item) for item in schema]
-    return schema.replace(r"\A", "^").replace(r"\Z", "$") if isinstance(schema, str) else schema
+def make_schema() -> dict[str, JSON]:
+    """Return the JSON Schema of the file, for editors. It has the types of service that this machine has."""
+    settings = nest_timing({name: _declare_setting(declared) for name, declared in SETTINGS.items()})
+    schema = _describe_keys(FILE_KEYS | {"settings": Key(settings | {"timing": Key(settings["timing"])})})
+    sections = schema["properties"]
+    sections["services"] |= {"patternProperties": _describe_services(), "additionalProperties": False}
+    sections["rules"]["additionalProperties"] = _describe_keys(RULE_KEYS)
+    sections["fence_devices"]["additionalProperties"] = {"type": "array", "items": _describe_keys(DEVICE_KEYS)}
+    sections["node_memory"]["additionalProperties"] = msgspec.json.schema(Size)
+    # The regular expressions of JavaScript lack two anchors of Python.
+    text = json.dumps(schema).replace(r"\\A", "^").replace(r"\\Z", "$")
+    return {"$schema": "https://json-schema.org/draft/2020-12/schema", **json.loads(text)}
 
 
-def describe_services() -> dict[str, JSON]:
-    """Return the JSON Schema of the table ``services``, for the types that this machine has."""
+def _describe_services() -> dict[str, JSON]:
+    """Return the JSON Schema of each type, by the pattern of its ids."""
     by_id: dict[str, JSON] = {}
     members: list[JSON] = []
     for name, driver in SERVICE_TYPES.load_all()[0].items():
         forms = [_declare_fields(form) for form in driver.settings]
-        by_id[f"^{name}:"] = _allow_any([describe_keys(keys | _COMMON) for keys in forms])
-        members += [describe_keys(keys | {"health": _HEALTH}) for keys in forms] or [{"type": "object"}]
-    by_id["^group:"] = describe_keys(_MEMBERS | _COMMON) | {"additionalProperties": _allow_any(members)}
-    return {"type": "object", "patternProperties": by_id, "additionalProperties": False}
+        by_id[f"^{name}:"] = _allow_any([_describe_keys(keys | _COMMON) for keys in forms])
+        members += [_describe_keys(keys | {"health": _HEALTH}) for keys in forms] or [{"type": "object"}]
+    by_id["^group:"] = _describe_keys(_MEMBERS | _COMMON) | {"additionalProperties": _allow_any(members)}
+    return by_id
 
 
 def _allow_any(schemas: list[JSON]) -> JSON:

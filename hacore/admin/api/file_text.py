@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
-from typing import NamedTuple, TypeAlias
+from typing import Self, TypeAlias
 
 import msgspec
 
@@ -20,50 +20,73 @@ Place: TypeAlias = tuple[str | int, ...]
 """The keys and indexes that lead to a value."""
 
 
-class Mistake(NamedTuple):
-    """What is wrong at one place of a file."""
-
-    place: Place
-    text: str
-    position: str = ""
-    """``FILE:LINE``, if that is known."""
-
-    def __str__(self) -> str:
-        return ": ".join(filter(None, (self.position, format_key(self.place), self.text)))
-
-
 class ClusterFileError(InvalidInputError):
     """The mistakes in a cluster file. The message has one line for each."""
 
-    def __init__(self, *mistakes: Mistake) -> None:
-        super().__init__("\n".join(map(str, mistakes)))
-        self.mistakes = mistakes
 
+class Mistakes:
+    """Collects the mistakes in a cluster file, so that one run reports all of them.
 
-@contextmanager
-def locate(*place: str | int) -> Iterator[None]:
-    """Turn an error into a ClusterFileError that names this place in the file."""
-    try:
-        yield
-    except (HacoreError, msgspec.ValidationError) as problem:
-        text, _, inner = str(problem).partition(" - at `$")
-        raise ClusterFileError(Mistake((*place, *re.findall(r"\.(\w+)", inner)), text)) from None
+    As a context, it raises them at the end. They replace another error, which may be their consequence.
+    """
 
+    def __init__(self, path: Path | None = None) -> None:
+        self._path = path
+        self._found: list[tuple[Place, str]] = []
+        self.unread: set[Place] = set()
+        """The entries that were read only in part. Errors about one of them as a whole are dropped."""
 
-@contextmanager
-def add_lines(path: Path) -> Iterator[None]:
-    """Add the lines of this file to the mistakes of a ClusterFileError, and sort them by these."""
-    try:
-        yield
-    except ClusterFileError as error:
-        lines, found = _find_lines(path.read_text(encoding="utf-8")), []
-        for mistake in error.mistakes:
-            place = mistake.place
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, _: object, problem: BaseException | None, __: object) -> None:
+        if isinstance(problem, HacoreError | None):
+            self.raise_any()
+
+    @contextmanager
+    def at(self, *place: str | int) -> Iterator[None]:
+        """Record an error as a mistake at this place, and skip the rest of the block."""
+        try:
+            yield
+        except (HacoreError, msgspec.ValidationError) as problem:
+            text = str(problem).partition(" - at `$")[0]
+            for step in place:
+                text = text.removeprefix(f"{step}: ")
+            self.add(text.lstrip(": "), *place)
+
+    def add(self, text: str, *place: str | int) -> None:
+        if place not in self.unread:
+            self._found.append((place, text))
+
+    def list_wrong_keys(self, *table: str | int) -> set[str | int]:
+        """Return the keys of this table that have a mistake; "" stands for the table itself."""
+        return {(*place, "")[len(table)] for place, _ in self._found if place[: len(table)] == table}
+
+    def raise_any(self) -> None:
+        """Raise ClusterFileError if there are mistakes. They are sorted by their lines."""
+        if not self._found:
+            return
+        lines, messages = _find_lines(self._path.read_text(encoding="utf-8")) if self._path else {}, {}
+        for found, text in self._found:
+            place = found
             if place[:1] == ("rules",) and place[:2] not in lines and "/" in str(place[1]):  # a key of a service
                 place = ("services", *str(place[1]).split("/", 1))
-            line = next((lines[place[:end]] for end in range(len(place), 0, -1) if place[:end] in lines), 1)
-            found.append((line, Mistake(place, mistake.text, f"{path}:{line}")))
-        raise ClusterFileError(*(mistake for _, mistake in sorted(found, key=lambda it: it[0]))) from None
+            line, position = 0, "hacore" if self._path else ""
+            if place[:2] in lines:
+                line = next(lines[place[:end]] for end in range(len(place), 0, -1) if place[:end] in lines)
+                position = f"{self._path}:{line}"
+            messages[": ".join(filter(None, (position, format_key(place), text)))] = line
+        raise ClusterFileError("\n".join(sorted(messages, key=messages.__getitem__))) from None
+
+
+class _FirstError(Mistakes):
+    @contextmanager
+    def at(self, *_: str | int) -> Iterator[None]:
+        yield
+
+
+NO_FILE: Mistakes = _FirstError()
+"""For a change that comes from no file: its first error is raised as it is."""
 
 
 def _find_lines(text: str) -> dict[Place, int]:

@@ -15,10 +15,13 @@ from contextlib import suppress
 
 import msgspec
 
+from hacore.admin.api.arguments import check_node_names
+from hacore.admin.explain.vocabulary import REQUEST_WORDS
 from hacore.core.documents.checks import Check
+from hacore.core.documents.redaction import mask_secrets
 from hacore.core.documents.rules import Rule
 from hacore.core.documents.schema import SERVICE_SETTINGS, dump
-from hacore.core.documents.time_units import format_duration, parse_duration
+from hacore.core.documents.time_units import format_duration
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.requests import JSON
 
@@ -29,7 +32,6 @@ STATE_MEANINGS = {
 }
 STORED_STATES = {"started": "started", "stopped": "stopped", "unmanaged": "ignored"}
 """The states that an operator can request, and how each is stored."""
-_SHOWN_STATES = {"disabled": "stopped", "ignored": "unmanaged"}
 OWN_RULES = {
     "prefer": "Run on the first of these nodes that can take it, or else on any other.",
     "only_on": "Run on the first of these nodes that can take it, and on no other.",
@@ -46,48 +48,31 @@ NODE_RULES = ("prefer", "only_on", "avoid", "never_on")
 _STRICT_RULES = {"only_on": "prefer", "never_on": "avoid"}
 RULE_KINDS = ("prefer", "avoid", "together", "apart", "after", "requires", "check")
 """The table of a rule has exactly one of these keys."""
+_RULE_DETAILS = ("strict", "timeout_s", "disable", "comment")
 COMMON_KEYS = ("node", *SERVICE_SETTINGS, "health", "holds", *OWN_RULES)
 """The keys of a service that do not belong to its type."""
 
 # ------------------------------------------------------------------------------------------------------- durations
 
 
-def _list_durations(names: Collection[str]) -> list[str]:
-    return [name.removesuffix("_s") for name in names if name.endswith("_s")]
-
-
-CHECK_DURATIONS = _list_durations(Check.__struct_fields__)
-
-
-def list_type_durations(sid: str) -> list[str]:
-    """Return the keys of the service's type whose values are durations."""
+def list_type_fields(sid: str) -> list[str]:
+    """Return the stored names of the settings of a service's type. Those of durations end in ``_s``."""
     from hacore.core.operations.driver import ServiceError
     from hacore.services.registry import find_driver
 
     names = ["stop_timeout_s"]
     with suppress(ServiceError):  # the validation of the service reports an unknown type
         names += (name for form in find_driver(sid).settings for name in form.__struct_fields__)
-    return _list_durations(names)
+    return names
 
 
-def store_durations(table: Mapping[str, JSON], keys: Collection[str]) -> dict[str, JSON]:
-    """Return the table with seconds in ``KEY_s`` in place of each of these keys. Raises InvalidInputError."""
-    stored = {}
-    for key, value in table.items():
-        if key in keys:
-            stored[f"{key}_s"] = None if value is None else round(parse_duration(value), 6)
-        else:
-            stored[key] = value
-    return stored
-
-
-def _show_durations(table: JSON, keys: Collection[str]) -> JSON:
-    """Undo :func:`store_durations`. An invalid value stays as it is."""
+def _show_durations(table: JSON, fields: Collection[str] = Check.__struct_fields__) -> JSON:
+    """Return the table with units in place of the seconds in these fields. An invalid value stays as it is."""
     if not isinstance(table, dict):
         return table
     shown = {}
     for name, value in table.items():
-        if name.endswith("_s") and name.removesuffix("_s") in keys and isinstance(value, int | float):
+        if name.endswith("_s") and name in fields and isinstance(value, int | float):
             shown[name.removesuffix("_s")] = format_duration(value)
         else:
             shown[name] = value
@@ -126,33 +111,35 @@ def show_service(sid: str, stored: Mapping[str, JSON]) -> dict[str, JSON]:
         table[sid] = {key: table.pop(key) for key in COMMON_KEYS if key in table}
     common = {key: stored[key] for key in COMMON_KEYS if key in stored}
     if "state" in common:
-        common["state"] = _SHOWN_STATES.get(common["state"], common["state"])
-    return drop_empty_tables({**table, **common, "health": _show_durations(stored.get("health", {}), CHECK_DURATIONS)})
+        common["state"] = REQUEST_WORDS.get(common["state"], common["state"])
+    return drop_empty_tables({**table, **common, "health": _show_durations(stored.get("health", {}))})
 
 
 def _show_part(sid: str, config: JSON, check: JSON) -> JSON:
-    table = _show_durations(config, list_type_durations(sid))
-    return {**table, "health": _show_durations(check, CHECK_DURATIONS)} if check and isinstance(table, dict) else table
+    table = _show_durations(config, list_type_fields(sid))
+    return {**table, "health": _show_durations(check)} if check and isinstance(table, dict) else table
 
 
 def store_service(sid: str, table: Mapping[str, JSON]) -> dict[str, JSON]:
-    """Undo :func:`show_service` for a table whose keys and values were checked."""
+    """Undo :func:`show_service` for a result of ``read_service``."""
     stored = {key: value for key, value in table.items() if key in COMMON_KEYS and key not in OWN_RULES}
     config = {key: value for key, value in table.items() if key not in COMMON_KEYS}
     config |= config.pop(sid, {})
     checks = {}
     for key, member in list_member_keys(sid, table).items():
-        name, settings = member.partition(":")[2], dict(config.pop(key, {}))
+        name, settings = member.partition(":")[2], config.pop(key)
         if check := settings.pop("health", {}):
-            checks[name] = store_durations(check, CHECK_DURATIONS)
+            checks[name] = check
         if settings:
-            config[name] = store_durations(settings, list_type_durations(member))
-    return stored | {
-        "state": STORED_STATES[table.get("state", "started")],
-        "config": config if sid.startswith("group:") else store_durations(config, list_type_durations(sid)),
-        "health": store_durations(table.get("health", {}), CHECK_DURATIONS),
-        "member_health": checks,
-    }
+            config[name] = settings
+    return stored | {"state": STORED_STATES[table.get("state", "started")], "config": config, "member_health": checks}
+
+
+def mask_entry(entry: JSON) -> JSON:
+    """Mask the secrets of an entry, but not the names of nodes and services in its rules."""
+    if not isinstance(entry, dict):
+        return mask_secrets(entry)
+    return mask_secrets(entry) | {key: entry[key] for key in ("services", *OWN_RULES) if key in entry}
 
 
 # ----------------------------------------------------------------------------------------------------------- rules
@@ -176,7 +163,7 @@ def show_rule(stored: Mapping[str, JSON]) -> dict[str, JSON]:
             kind = "together" if stored["affinity"] == "positive" else "apart"
             table |= {kind: True, "if_possible": not stored.get("strict", True)}
         case "node-check":
-            table["check"] = _show_durations(stored["check"], CHECK_DURATIONS)
+            table["check"] = _show_durations(stored["check"])
         case _:
             table |= {"requires": stored["after"]} if stored.get("restart") else {"after": stored["after"]}
             table["strict"] = is_strict and "after" in table
@@ -187,11 +174,12 @@ def show_rule(stored: Mapping[str, JSON]) -> dict[str, JSON]:
 
 
 def store_rule(table: Mapping[str, JSON]) -> Rule:
-    """Undo :func:`show_rule` for a table whose values have the right types. Raises InvalidInputError."""
+    """Undo :func:`show_rule` for a result of ``read_table``. Raises InvalidInputError."""
     kind = _find_kind(table)
-    value, stored = table[kind], {key: table[key] for key in ("strict", "disable", "comment") if key in table}
+    value, stored = table[kind], {key: table[key] for key in _RULE_DETAILS if table.get(key) is not None}
     match kind:
         case "prefer":
+            check_node_names([*value])
             stored |= {"type": "node-affinity", "nodes": value if isinstance(value, dict) else _rank(value)}
         case "avoid":
             stored |= {"type": "node-avoidance", "nodes": value}
@@ -199,11 +187,9 @@ def store_rule(table: Mapping[str, JSON]) -> Rule:
             affinity = "positive" if kind == "together" else "negative"
             stored |= {"type": "resource-affinity", "affinity": affinity, "strict": not table.get("if_possible")}
         case "check":
-            stored |= {"type": "node-check", "check": store_durations(value, CHECK_DURATIONS)}
+            stored |= {"type": "node-check", "check": value}
         case _:
             stored |= {"type": "start-order", "after": value, "restart": kind == "requires"}
-    if table.get("timeout") is not None:
-        stored["timeout_s"] = parse_duration(table["timeout"])
     try:
         rule: Rule = msgspec.convert({**stored, "resources": table["services"]}, Rule)
     except msgspec.ValidationError as problem:
@@ -222,7 +208,7 @@ def _find_kind(table: Mapping[str, JSON]) -> str:
     if table.get("strict") and kind in {"together", "apart", "check"}:
         raise InvalidInputError("strict applies only to prefer, avoid and after")
     has_timeout = kind == "requires" or (kind == "after" and not table.get("strict"))
-    if table.get("timeout") is not None and not has_timeout:
+    if table.get("timeout_s") is not None and not has_timeout:
         raise InvalidInputError("timeout applies only to requires, and to after without strict")
     return kind
 

@@ -8,8 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from hacore.admin.api.arguments import require_member
-from hacore.admin.api.change_checks import check_node_names
+from hacore.admin.api.arguments import check_node_names, require_member
 from hacore.admin.api.configuration import Configuration
 from hacore.admin.api.store_access import StoreConnection, read
 from hacore.admin.api.write_path import write_configuration

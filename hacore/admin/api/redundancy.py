@@ -11,10 +11,9 @@ from msgspec import convert
 from msgspec.structs import replace
 
 from hacore.admin.api.change_checks import check_consistency, check_definitions
-from hacore.admin.api.cluster_file import ClusterFile, Names, group_levels, read_cluster_file
+from hacore.admin.api.cluster_file import ClusterFile, parse_tables, read_tables
 from hacore.admin.api.configuration import Configuration, Revision, place
-from hacore.admin.api.file_edits import check_file
-from hacore.admin.api.file_text import add_lines, locate
+from hacore.admin.api.file_text import Mistakes
 from hacore.admin.api.store_access import describe_service
 from hacore.core.documents.rules import Rules, StartOrder, compile_rules, rules_of
 from hacore.core.documents.schema import (
@@ -91,31 +90,33 @@ def check_redundancy(
     Each simulation begins with the services where ``hacore apply`` would put them in an empty cluster. Raises
     InvalidInputError and RefusedError as that would.
     """
-    file = read_cluster_file(path, Names())
-    if not file.nodes:
-        raise InvalidInputError(f'{path} names no nodes; add a first line such as nodes = ["alpha", "beta", "gamma"]')
-    if any(service.memory for service in file.services.values()) and not file.node_memory:
-        raise InvalidInputError(
-            f'{path} lacks the memory of nodes; add a line such as node_memory.{file.nodes[0]} = "64G"'
-        )
-    with add_lines(path):
-        return simulate_failures(file, node_count, on_progress)
+    with Mistakes(path) as mistakes:
+        file = parse_tables(read_tables(path), mistakes)
+        if not file.nodes:
+            raise InvalidInputError(
+                f'{path} names no nodes; add a first line such as nodes = ["alpha", "beta", "gamma"]'
+            )
+        if any(service.memory for service in file.services.values()) and not file.node_memory:
+            raise InvalidInputError(
+                f'{path} lacks the memory of nodes; add a line such as node_memory.{file.nodes[0]} = "64G"'
+            )
+        return simulate_failures(file, mistakes, node_count, on_progress)
 
 
 def simulate_failures(
-    file: ClusterFile, node_count: int = 1, on_progress: Callable[[str], object] = lambda _: None
+    file: ClusterFile, mistakes: Mistakes, node_count: int = 1, on_progress: Callable[[str], object] = lambda _: None
 ) -> Redundancy:
     """Do the same as :func:`check_redundancy` for a file that has been read, and has nodes."""
     sizes = StaticStats({node: Capacity(ASSUMED_CPUS, parse_memory(text)) for node, text in file.node_memory.items()})
     empty = Snapshot({MEMBERS: Document(file.nodes, 1), STATIC_STATS: Document(dump(sizes), 1)}, 1)
-    fencing = {node: group_levels(devices) for node, devices in file.fence_devices.items() if devices}
+    fencing = {node: levels for node, levels in file.fence_devices.items() if levels}
     settings = replace(convert(file.settings, Settings), fencing=fencing)
     configuration = place(empty, Configuration(settings, file.services, file.rules, file.nodes))
-    check_file(empty, file, configuration)
-    check_consistency(Revision(empty, Configuration.from_snapshot(empty), configuration), locate)
+    check_consistency(Revision(empty, Configuration.from_snapshot(empty), configuration), mistakes)
     for sid, resource in file.services.items():
-        with locate("services", sid):
+        with mistakes.at("services", sid):
             check_definitions(sid, resource)
+    mistakes.raise_any()
     start = settle(with_documents(empty, configuration.to_documents()), describe_service)
     started = tuple(sorted(sid for sid, resource in file.services.items() if resource.state == "started"))
     store_members = tuple(file.nodes if file.store_members is None else file.store_members)

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from hacore.admin.api.arguments import (
     convert_argument,
 )
-from hacore.admin.api.file_words import OWN_RULES, list_type_durations, store_durations
+from hacore.admin.api.file_words import OWN_RULES, list_type_fields
 from hacore.core.documents.checks import KINDS
 from hacore.core.documents.redaction import refuse_masks
 from hacore.core.documents.schema import (
@@ -21,6 +21,7 @@ from hacore.core.documents.schema import (
     Resource,
     dump,
 )
+from hacore.core.documents.time_units import parse_duration
 from hacore.core.errors import ArgumentError
 from hacore.core.protocol.requests import JSON
 
@@ -53,9 +54,10 @@ def apply_options(sid: str, resource: Resource, options: ServiceOptions) -> Reso
     for key, value in convert_argument("settings", options.get("settings", {}), dict[str, JSON]).items():
         *tables, name = _split_key(key, sections)
         part = sections.get(".".join(tables)) if tables else sid
-        durations = list_type_durations(part) if part else []
-        for stored, item in store_durations({name: value}, durations).items():
-            _set_path(config, [*tables, stored], item)
+        if part and f"{name}_s" in list_type_fields(part):
+            _set_path(config, [*tables, f"{name}_s"], None if value is None else parse_duration(value))
+        else:
+            _set_path(config, [*tables, name], value)
     for key, path in convert_argument("secrets", options.get("secrets", {}), dict[str, str]).items():
         if not re.fullmatch(r"([^.]+\.)?(environment|parameters)\.[^.]+", key) or not path.startswith("/"):
             raise ArgumentError(f"'{key}={path}' is not KEY=/FILE with the key environment.NAME or parameters.NAME")

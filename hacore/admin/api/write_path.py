@@ -21,12 +21,18 @@ from functools import partial
 from typing import TypeAlias
 
 from hacore.admin.api import goals
-from hacore.admin.api.change_checks import ChangeChecks, Locator, without_place
-from hacore.admin.api.cluster_file import (
+from hacore.admin.api.change_checks import ChangeChecks
+from hacore.admin.api.configuration import (
+    READ_KEYS,
+    Configuration,
     Difference,
+    Revision,
+    find_writes,
+    list_newly_managed,
+    place,
 )
-from hacore.admin.api.configuration import READ_KEYS, Configuration, Revision, find_writes, list_newly_managed, place
 from hacore.admin.api.control import Operation
+from hacore.admin.api.file_text import NO_FILE, Mistakes
 from hacore.admin.api.store_access import StoreConnection, describe_service, update_all
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, WarningCode
@@ -54,15 +60,16 @@ def write_configuration(
     edit: Edit,
     *,
     dry_run: bool = False,
-    locate: Locator = without_place,
+    mistakes: Mistakes = NO_FILE,
     depends_on: tuple[str, ...] = (),
 ) -> Revision:
     """Edit the configuration, check the result, and write it in one transaction. With ``dry_run``, nothing is written.
 
     ``depends_on`` names the documents besides READ_KEYS that must not change between the checks and the write.
+    ``mistakes`` gets the errors of a cluster file; nothing is written if it has any.
     Raises the errors of ``edit``, InvalidInputError, NotFoundError, RefusedError and StoreError.
     """
-    checks = ChangeChecks(cluster, locate)
+    checks = ChangeChecks(cluster, mistakes)
     attempts: list[Revision] = []
 
     def attempt(snapshot: Snapshot) -> dict[str, JSON]:

@@ -14,14 +14,15 @@ from typing import Any
 
 import click
 
-from hacore.admin.api.cluster_file import make_schema, parse_tables
-from hacore.admin.api.file_text import ClusterFileError
+from hacore.admin.api.cluster_file import parse_tables
+from hacore.admin.api.file_keys import make_schema
+from hacore.admin.api.file_text import ClusterFileError, Mistakes
 from hacore.admin.api.file_words import OWN_RULES, store_rule
 from hacore.admin.api.redundancy import simulate_failures
 from hacore.admin.api.write_path import Applied
 from hacore.admin.cli import CliError, MistakesCliError
 from hacore.admin.cli.api_calls import open_cluster, report, wait_option
-from hacore.admin.cli.completion import complete_node, complete_service
+from hacore.admin.cli.completion import complete_service
 from hacore.admin.cli.options import (
     check_options,
     cluster_file_argument,
@@ -39,6 +40,7 @@ from hacore.admin.cli.plan_commands import (
     format_redundancy,
     report_change,
 )
+from hacore.admin.cli.service_commands import rule_option, split_names
 from hacore.core.documents.redaction import MASK
 from hacore.core.documents.rules import (
     CheckOfNode,
@@ -149,7 +151,8 @@ def import_files(paths: tuple[Path, ...], as_json: bool) -> None:
     if result.left_out:
         lines.append(wrap(", ".join(result.left_out), "Not imported: ", "  "))
     try:
-        redundancy = simulate_failures(parse_tables(tomllib.loads(text)))
+        with Mistakes() as mistakes:
+            redundancy = simulate_failures(parse_tables(tomllib.loads(text), mistakes), mistakes)
         lines += format_redundancy(redundancy)
     except HacoreError as problem:
         redundancy = None
@@ -277,13 +280,9 @@ def _describe(rule: Rule) -> str:
     return describe_rule(rule)
 
 
-def _split_names(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> list[str]:
-    return ",".join(texts).replace(",", " ").split()
-
-
 def _parse_preferences(ctx: click.Context, option: click.Parameter, texts: tuple[str, ...]) -> JSON:
     """Return the nodes in their order, or their priorities if one is given."""
-    names, priorities = _split_names(ctx, option, texts), {}
+    names, priorities = split_names(ctx, option, texts) or [], {}
     for text in names:
         node, _, priority = text.partition("=")
         if ":" in node or (priority and not priority.isdecimal()):
@@ -292,25 +291,19 @@ def _parse_preferences(ctx: click.Context, option: click.Parameter, texts: tuple
     return priorities if "=" in "".join(names) else names
 
 
-_nodes_option = partial(click.option, multiple=True, metavar="NODE,...", shell_complete=complete_node)
-_services_option = partial(
-    click.option, multiple=True, metavar="SERVICE,...", callback=_split_names, shell_complete=complete_service
-)
-
-
 @click.command(help=RULE_HELP)
 @click.argument("id_", metavar="ID")
 @click.argument("sids", metavar="SERVICE...", nargs=-1, shell_complete=complete_service)
-@_nodes_option(
-    "--prefer",
-    callback=_parse_preferences,
-    help=f"{OWN_RULES['prefer']} With NODE=PRIORITY the highest comes first, and nodes can be equal.",
+@rule_option(
+    "prefer",
+    f"{OWN_RULES['prefer']} With NODE=PRIORITY the highest comes first, and nodes can be equal.",
+    _parse_preferences,
 )
-@_nodes_option("--avoid", callback=_split_names, help=OWN_RULES["avoid"])
-@_services_option("--after", help="Start when these services run, or else after --timeout.")
-@_services_option("--requires", help=OWN_RULES["requires"])
+@rule_option("avoid")
+@rule_option("after", "Start when these services run, or else after --timeout.")
+@rule_option("requires")
 @click.option("--strict", is_flag=True, help="With --prefer, --avoid or --after: make no exception.")
-@seconds_option("--timeout", help="With --after or --requires: the longest wait (default: 5min).")
+@seconds_option("--timeout", "timeout_s", help="With --after or --requires: the longest wait (default: 5min).")
 @click.option("--together", is_flag=True, help="Run all on the same node; a rule for the nodes of one applies to all.")
 @click.option("--apart", is_flag=True, help="Run each service on a different node.")
 @click.option("--if-possible", is_flag=True, help="With --apart: share a node rather than stay down.")

@@ -58,22 +58,29 @@ def _make_option(declared: SettingField) -> Callable[[Callable[..., Any]], Calla
     return click.option(f"--{flag}", type=kind, metavar=setting.metavar, help=text)
 
 
-def _make_rule_option(key: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
-    """Return the option for a rule of one service. Its value is None unless it is given."""
+def split_names(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> list[str] | None:
+    """Return the names in the values of a repeatable option; None if it is not given."""
+    return ",".join(texts).replace(",", " ").split() if texts else None
+
+
+def rule_option(
+    key: str, text: str = "", callback: Callable[..., Any] = split_names
+) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    """Return the option for one of OWN_RULES. ``text`` replaces its help."""
     return click.option(
         f"--{key.replace('_', '-')}",
         multiple=True,
         metavar="NODE,..." if key in NODE_RULES else "SERVICE,...",
-        callback=lambda _, __, texts: ",".join(texts).replace(",", " ").split() if texts else None,
+        callback=callback,
         shell_complete=complete_node if key in NODE_RULES else complete_service,
-        help=OWN_RULES[key],
+        help=text or OWN_RULES[key],
     )
 
 
 _OPTIONS: tuple[Callable[[Callable[..., Any]], Callable[..., Any]], ...] = (
     click.option("--command", metavar="TEXT", help="Shell command to run (proc services only)."),
     click.option("--user", metavar="NAME", help="The user who runs it (proc services only). Default: root."),
-    *map(_make_rule_option, OWN_RULES),
+    *map(rule_option, OWN_RULES),
     click.option(
         "--members",
         metavar="SERVICE,...",

@@ -403,19 +403,19 @@ def _find_multiple_node_rules(rules: _EnabledRules) -> Iterator[RuleProblem]:
     for sid, ids in rules.node_rules_by_service.items():
         if len(ids) > 1:
             for id_ in ids:
-                yield id_, f"{sid} is in more than one node-affinity rule: {', '.join(ids)}"
+                yield id_, f"{sid} is in more than one rule that prefers nodes: {', '.join(ids)}"
 
 
 def _find_single_resource(rules: _EnabledRules) -> Iterator[RuleProblem]:
     for id_, rule in (rules.positive | rules.negative | rules.preferably_apart).items():
         if len(rule.resources) == 1:
-            yield id_, "it names one resource only"
+            yield id_, "it names only one service"
 
 
 def _find_more_than_nodes(rules: _EnabledRules) -> Iterator[RuleProblem]:
     for id_, rule in rules.negative.items():
         if len(rule.resources) > len(rules.nodes):
-            yield id_, f"it keeps {len(rule.resources)} resources apart, but there are {len(rules.nodes)} nodes"
+            yield id_, f"it keeps {len(rule.resources)} services apart, but there are {len(rules.nodes)} nodes"
 
 
 def _find_contradictions(rules: _EnabledRules) -> Iterator[RuleProblem]:
@@ -447,7 +447,7 @@ def _find_split_companions(rules: _EnabledRules) -> Iterator[RuleProblem]:
             for id_ in (*together, *located):
                 yield (
                     id_,
-                    f"resources of {', '.join(together)} are in more than one node-affinity rule: {', '.join(located)}",
+                    f"services of {', '.join(together)} are in several rules that prefer nodes: {', '.join(located)}",
                 )
 
 
@@ -460,7 +460,7 @@ def _find_too_few_nodes(rules: _EnabledRules) -> Iterator[RuleProblem]:
             for each in (id_, *located):
                 yield (
                     each,
-                    f"{id_} keeps {len(sids)} resources apart that {', '.join(located)} places on {len(nodes)} nodes",
+                    f"{id_} keeps {len(sids)} services apart that {', '.join(located)} places on {len(nodes)} nodes",
                 )
 
 

@@ -17,7 +17,7 @@ def parse_duration(value: object) -> float:
     """
     if not re.fullmatch(f"(?:{_TERM})+", text := str(value)):
         raise InvalidInputError(f"'{value}' is not a duration; write a number with ms, s, min, h or d, such as 30s")
-    return sum(float(number) * UNITS_S[unit] for number, unit in re.findall(_TERM, text))
+    return round(sum(float(number) * UNITS_S[unit] for number, unit in re.findall(_TERM, text)), 6)
 
 
 def format_duration(duration_s: float) -> str:

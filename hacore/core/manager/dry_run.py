@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field, replace
 
 from msgspec.structs import replace as changed
@@ -486,13 +487,22 @@ UNSTABLE_STATES = frozenset(
 """States in which a service is moved or stopped, or in which it is unknown where it runs."""
 
 
-def check_change(before: Snapshot, after: Snapshot, describe: Describer) -> None:
-    """Raise RefusedError if a rule forbids replacing the documents. Both are without invalid parts."""
+def check_change(
+    before: Snapshot,
+    after: Snapshot,
+    describe: Describer,
+    locate: Callable[[str], AbstractContextManager[object]] = nullcontext,
+) -> None:
+    """Raise RefusedError if a rule forbids replacing the documents. Both are without invalid parts.
+
+    ``locate`` returns the context in which a service is removed or compared with others. It may collect the errors.
+    """
     old, new = _list_managed(before), _list_managed(after)
     for node in sorted({*members_of(before)} - {*members_of(after)}):
         check_node_can_leave(before, node)
     for sid in sorted(old.keys() - new.keys()):
-        check_stable(before, sid)
+        with locate(sid):
+            check_stable(before, sid)
     for sid in sorted(old.keys() & new.keys()):
         if old[sid].node != new[sid].node:
             _check_node_can_change(before, sid, new[sid].node)
@@ -503,10 +513,11 @@ def check_change(before: Snapshot, after: Snapshot, describe: Describer) -> None
         if sid in old and old[sid].config == resource.config:
             continue
         instances = describe(sid, resource.config).instances
-        if twice := next((instance for instance in instances if instances.count(instance) > 1), ""):
-            raise RefusedError(f"two members of {sid} manage {twice}; remove one of them")
-        if sid in conflicts:
-            raise RefusedError(f"{sid} is refused, because {conflicts[sid]}")
+        with locate(sid):
+            if twice := next((instance for instance in instances if instances.count(instance) > 1), ""):
+                raise RefusedError(f"two members of {sid} manage {twice}; remove one of them")
+            if sid in conflicts:
+                raise RefusedError(f"{sid} is refused, because {conflicts[sid]}")
 
 
 def find_conflicts(snapshot: Snapshot, describe: Describer) -> dict[str, str]:

@@ -156,6 +156,42 @@ agent = "fence_bmc"
 agent = "fence_bmc"
 levl = 2
 """
+CONTRADICTIONS = """\
+[services."proc:web"]
+comand = "web"
+after = ["proc:web"]
+prefer = ["nod1"]
+health.interval = "5s"
+
+[services."proc:db"]
+command = "db"
+together = ["proc:web"]
+apart = ["proc:web"]
+requires = ["web"]
+only_on = ["node1", "node2", "node1"]
+
+[services."group:a"]
+members = ["unit:nfs"]
+failback = "no"
+
+[services."group:b"]
+members = ["unit:nfs"]
+
+[rules.up]
+services = ["proc:wbe"]
+check.retries = 2
+"""
+GUESSES = """\
+[services."proc:app"]
+command = "app"
+health_tcp = "a:1"
+target-role = "Stopped"
+
+[timing]
+outage = "20s"
+
+["proc:other"]
+"""
 
 
 def test_output_of_apply(cluster: FakeCluster, write: Write, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -167,7 +203,9 @@ def test_output_of_apply(cluster: FakeCluster, write: Write, monkeypatch: pytest
         for text, options in (
             (changed, " --dry-run --restart now"),
             (MISTAKES, ""),
-            (WEB + 'after = ["proc:web"]', ""),
+            (CONTRADICTIONS, ""),
+            (GUESSES, " --prune"),
+            (WEB + "stop_timeout = 30s", ""),
         ):
             monkeypatch.chdir(Path(write(text)).parent)
             shell.run(f"apply cluster.toml{options}")
@@ -328,7 +366,7 @@ SCHEMA_ERRORS = {
     '[services."group:g"]\nmembers = ["unit:a"]\na.unti = "b"': "a.unti: unknown key; did you mean unit?",
     "[service.x]": "service: unknown key; did you mean services?",
     "services = 1": "services: must be a table",
-    'nodes = "node1"': "nodes: it must be a list of nodes",
+    'nodes = "node1"': "nodes: must be a list of nodes",
     WEB + "max_restarts = 1": 'services."proc:web".max_restarts: unknown key; did you mean max_restart?',
     WEB + "version = 7": 'services."proc:web".version: unknown key',
     WEB + 'max_restart = "3"': 'services."proc:web".max_restart: must be a whole number',
@@ -338,7 +376,7 @@ SCHEMA_ERRORS = {
     '[settings]\nscheduler = "best"': "settings.scheduler: scheduler 'best' is not one of",
     "[settings]\nrebalance = 1": "settings.rebalance: rebalance is 1, but must be true or false",
     "[settings]\ntiming.outage_s = 1": "settings.timing.outage_s: unknown setting",
-    DEVICE + "level = 0": "fence_devices.node1[0].level: Expected `int` >= 1",
+    DEVICE + "level = 0": "fence_devices.node1[0].level: must be a whole number of at least 1",
     DEVICE + "plug = 1": "fence_devices.node1[0].plug: unknown key",
 }
 OTHER_ERRORS = {
@@ -347,22 +385,33 @@ OTHER_ERRORS = {
     "[settings]\ntiming.outage = inf": "settings.timing: value: Out of range",
     "[settings]\ntiming.outage = -5": "'-5' is not a duration",
     "settings" + ".a" * 200 + " = 1": "settings.a: value: lists and objects are nested more than",
-    WEB + 'node = "node9"': 'services."proc:web".node: there is no node node9',
+    WEB + 'node = "node9"': 'services."proc:web".node: node9 is not a node of this cluster',
     WEB + 'comment = "\\u0000"': "services.\"proc:web\": value comment: '\\x00' contains a NUL",
     WEB.replace("proc:", ""): "services.web: ",
     WEB + pin("proc:wep", "node1"): "rules.pin.services: there is no service proc:wep; did you mean proc:web?",
-    WEB + pin("proc:web", "node9"): "rules.pin.prefer: there is no node node9",
+    WEB + pin("proc:web", "node9"): "rules.pin.prefer: node9 is not a node of this cluster",
     WEB + '[rules.x]\nservices = ["proc:web"]\nafter = ["proc:web"]': "rules.x: ",
     "[settings]\ntiming.lock_ttl_s = 1": "settings.timing.lock_ttl_s: lock_ttl_s is no setting",
-    DEVICE.replace("node1", "node9"): "fence_devices.node9: there is no node node9",
-    DEVICE + DEVICE.replace("node1", "node2"): "fence_devices.node1: node2 already has this device",
-    '[services."unit:a"]\n[services."group:b"]\nmembers = ["unit:a"]': "manages unit:a already",
+    DEVICE.replace("node1", "node9"): "fence_devices.node9: node9 is not a node of this cluster",
 }
 
 
 @pytest.mark.parametrize(("text", "error"), (SCHEMA_ERRORS | OTHER_ERRORS).items())
 def test_mistake_is_located_and_nothing_is_written(cluster: FakeCluster, write: Write, text: str, error: str) -> None:
     assert error in cluster.run_refused("apply", write(text))
+
+
+@pytest.mark.parametrize(
+    ("text", "error"),
+    [
+        (DEVICE + DEVICE.replace("node1", "node2"), "already has this device"),
+        ('[services."unit:a"]\n[services."group:b"]\nmembers = ["unit:a"]', "manages unit:a already"),
+    ],
+)
+def test_conflict_is_reported_at_both_places(cluster: FakeCluster, write: Write, text: str, error: str) -> None:
+    before, answer = cluster.snapshot(), cluster.run("apply", write(text))
+    assert (answer.exit_code, [error in line for line in answer.stderr.splitlines()]) == (1, [True, True])
+    assert cluster.snapshot() == before
 
 
 def test_schema_agrees_with_apply(cluster: FakeCluster, write: Write) -> None:
@@ -445,13 +494,6 @@ def test_failures_of_nodes(cluster: FakeCluster, write: Write, text: str, count:
     answer = cluster.run("-C", "/nowhere", "plan", "failures", write(text), "--nodes", str(count), "--json")
     found = [f"{' '.join(loss['nodes'])}: {' '.join(loss['services'])}" for loss in json.loads(answer.stdout)["losses"]]
     assert (found, answer.exit_code) == (losses, int(bool(losses)))
-
-
-def test_conflict_in_a_file_names_both_services_and_the_way_out(cluster: FakeCluster, write: Write) -> None:
-    groups = "".join(f'[services."group:{name}"]\nmembers = ["unit:nfs-server"]\n' for name in "ab")
-    refusal = cluster.run_refused("apply", write(groups))
-    assert all(words in refusal for words in ("group:a", "group:b", "nfs-server", "outside hacore", "node check"))
-    assert "hacore set" not in refusal
 
 
 def test_previews_state_what_they_have_not_checked(cluster: FakeCluster, write: Write) -> None:

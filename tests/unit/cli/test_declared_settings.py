@@ -5,7 +5,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from hacore.admin.api.cluster_file import make_schema
+from hacore.admin.api.file_keys import make_schema
 from hacore.core.documents.schema import SERVICE_SETTINGS, SettingField
 from hacore.core.protocol.requests import JSON
 from hacore_lab.sim.scenario_format import Scenario, initial_documents

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from hacore.admin.api.cluster_file import merge_tables
+from hacore.admin.api.file_edits import merge_tables
 from hacore.admin.cli import main
 from hacore.core.protocol.requests import JSON
 from tests.unit.cli.fake_cluster import RESOURCES, SETTINGS, FakeCluster

@@ -111,20 +111,20 @@ def test_reasons_name_the_conflicting_rules() -> None:
     }
     assert compile_named(**rules).infeasible == {
         "home": [
-            "vm:x is in more than one node-affinity rule: home, other",
-            "resources of pair are in more than one node-affinity rule: home, other",
+            "vm:x is in more than one rule that prefers nodes: home, other",
+            "services of pair are in several rules that prefer nodes: home, other",
         ],
         "other": [
-            "vm:x is in more than one node-affinity rule: home, other",
-            "resources of pair are in more than one node-affinity rule: home, other",
+            "vm:x is in more than one rule that prefers nodes: home, other",
+            "services of pair are in several rules that prefer nodes: home, other",
         ],
         "pair": [
             "vm:x and vm:y would be together and apart: pair, split",
-            "resources of pair are in more than one node-affinity rule: home, other",
+            "services of pair are in several rules that prefer nodes: home, other",
         ],
-        "single": ["it names one resource only"],
+        "single": ["it names only one service"],
         "split": [
-            "it keeps 4 resources apart, but there are 3 nodes",
+            "it keeps 4 services apart, but there are 3 nodes",
             "vm:x and vm:y would be together and apart: pair, split",
         ],
     }

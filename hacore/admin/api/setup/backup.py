@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from hacore.admin.api.change_checks import check_node_names
+from hacore.admin.api.arguments import check_node_names
 from hacore.admin.api.machine_checks import list_secret_files
 from hacore.admin.api.setup import (
     CommonSettings,

@@ -7,9 +7,10 @@ lists their etcd members. Each step is skipped or harmless if it was done before
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from itertools import chain
 from pathlib import Path
 
-from hacore.admin.api.change_checks import check_node_names
+from hacore.admin.api.arguments import check_node_names
 from hacore.admin.api.cluster import Cluster
 from hacore.admin.api.cluster_file import read_cluster_file
 from hacore.admin.api.members import create_cluster
@@ -106,7 +107,7 @@ def _check_pair(names: list[str], path: Path) -> None:
     for node in names:
         if not devices.get(node):
             raise RefusedError(f"{path} has no fence device for {node}; add one, {WITNESS_ADVICE}")
-        for device in devices[node]:
+        for device in chain.from_iterable(devices[node]):
             try:
                 if query_status(dump(device), now_s() + DEVICE_TIMEOUT_S) != "on":
                     raise RefusedError(f"the fence device of {node} reports off; switch {node} on, or correct {path}")
