@@ -97,8 +97,8 @@ class FileEditor(StoreConnection):
 
         What the file does not name remains; with ``prune`` it is removed, or gets its default. With ``restart``,
         running services are restarted if a change needs that. Done when the services of the file are in their requested
-        states, and a new timing is used. Raises InvalidInputError with all mistakes and their lines. It, or
-        RefusedError, also stands for a change that ``add``, ``change`` or ``remove`` would refuse.
+        states, and a new timing is used. Raises an error that is both InvalidInputError and RefusedError, with all
+        mistakes and their lines. These include the changes that ``add``, ``change`` or ``remove`` would refuse.
         """
         read_valid(self)  # an unreadable service would count as new, and could be started a second time
         with Mistakes(path) as mistakes:

@@ -13,15 +13,15 @@ from typing import Self, TypeAlias
 
 import msgspec
 
-from hacore.core.errors import HacoreError, InvalidInputError
+from hacore.core.errors import HacoreError, InvalidInputError, RefusedError
 from hacore.core.protocol.requests import JSON
 
 Place: TypeAlias = tuple[str | int, ...]
 """The keys and indexes that lead to a value."""
 
 
-class ClusterFileError(InvalidInputError):
-    """The mistakes in a cluster file. The message has one line for each."""
+class ClusterFileError(InvalidInputError, RefusedError):
+    """The mistakes in a cluster file, and its changes that are refused. The message has one line for each."""
 
 
 class Mistakes:
