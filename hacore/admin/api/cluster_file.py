@@ -113,7 +113,7 @@ def _check_values(entry: JSON, mistakes: Mistakes, *place: str) -> bool:
 
 
 def _read_setting(file: ClusterFile, name: str, value: JSON, mistakes: Mistakes) -> None:
-    values = {(name,): value}
+    values: dict[tuple[str, ...], JSON] = {(name,): value}
     if name == "timing" and isinstance(value, dict):
         values = {(name, inner): item for inner, item in value.items()}
     for keys, item in values.items():

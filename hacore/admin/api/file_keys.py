@@ -172,7 +172,7 @@ def read_table(table: JSON, keys: Keys, mistakes: Mistakes, *place: str | int) -
     if not isinstance(table, dict):
         mistakes.add(f"must be a table; the keys are {', '.join(keys)}", *place)
         return {}
-    valid, meant = {}, {*table}
+    valid, meant = dict[str, JSON](), {*table}
     for name, value in table.items():
         if name in keys:
             with mistakes.at(*place, name):
