@@ -245,7 +245,7 @@ class ProcessDriver(Inspectable, Killable, Packaged):
         # Only children of other threads that have not reached exec yet can still hold the lock: do not wait for them.
         file_locks.unlock(launch_fd, LAUNCH_BYTE)
         ServiceProcesses(self.home, sid).forget()
-        raise ServiceError(f"{sid}: {_failure_reason(settings, report)}; see {log}")
+        raise ServiceError(f"{sid}: {_failure_reason(settings, report, log)}")
 
     def _spawn(self, sid: str, settings: ProcSettings, launch_fd: int, output: int, report: int) -> int:
         """Spawn the launcher, and return its pid. From here on the service may run, even if this process dies."""
@@ -329,12 +329,13 @@ def _read_report(sid: str, pipe: int) -> bytes:
     raise ServiceError(f"{sid}: its command was not executed within {EXEC_WAIT_S:g} s; it may still start")
 
 
-def _failure_reason(settings: ProcSettings, report: bytes) -> str:
+def _failure_reason(settings: ProcSettings, report: bytes, log: Path) -> str:
     step, _, number = report.lstrip(b".").decode().partition(" ")
     if not number:
-        return "the launcher died"
+        return f"the launcher died; see {log}"
     actions = {"directory": f"enter {settings.directory}", "command": f"run {settings.words[0]!r}"}
-    return f"cannot {actions.get(step, step)}: {os.strerror(int(number))}"
+    advice = "fix that on each node, or correct the service with `hacore edit`"  # its log is empty
+    return f"cannot {actions.get(step, step)}: {os.strerror(int(number))}; {advice}"
 
 
 @share_calls

@@ -121,4 +121,4 @@ def read_text(sid: str, value: str | SecretFile) -> str:
     try:
         return value if isinstance(value, str) else read_secret(value["file"])
     except SecretFileError as problem:
-        raise ServiceError(f"{sid}: cannot read the secret in {problem}") from None
+        raise ServiceError(f"{sid}: cannot read the secret in {problem}; fix that file on each node") from None

@@ -13,7 +13,7 @@ from typing import Literal
 from hacore.admin.api import goals
 from hacore.admin.api.arguments import get_managed, require_member
 from hacore.admin.api.goals import STILL_REQUESTED, Blockage, Goal, Progress, Work, check_goal
-from hacore.admin.api.store_access import StoreConnection, describe_service, read, update
+from hacore.admin.api.store_access import StoreConnection, describe_service, read, read_unchecked, update
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, format_age
 from hacore.admin.explain.node_conditions import check_mounts
@@ -63,7 +63,7 @@ class Operation:
 
     def progress(self) -> Progress:
         """Return the current progress, without waiting."""
-        return check_goal(self._goal, ClusterView(read(self._cluster.store), time_of_day_s()))
+        return check_goal(self._goal, _build_view(read_unchecked(self._cluster.store)))
 
     def wait(self, timeout_s: float | None = None) -> str:
         """Return one sentence when the request has had its effect, even if the store has failed to answer meanwhile.
@@ -304,6 +304,13 @@ def _write_queue(cluster: StoreConnection, change: Callable[[Snapshot], Commands
     return Operation(cluster, goal, command=queued)
 
 
+def _build_view(seen: Snapshot) -> ClusterView:
+    """Return the view of unchecked documents. Raises DocumentError if an invalid one blocks all decisions."""
+    view = ClusterView(seen, time_of_day_s())
+    leave_out_invalid(seen, view.document_filter)
+    return view
+
+
 def follow(cluster: StoreConnection, goal: Goal, timeout_s: float) -> Progress:
     """Report the progress until it can no longer change, for up to ``timeout_s``. Returns the last progress."""
     deadline_s = now_s() + timeout_s
@@ -314,7 +321,7 @@ def follow(cluster: StoreConnection, goal: Goal, timeout_s: float) -> Progress:
         if isinstance(seen, Unavailable):
             progress, since = Progress(f"the store does not answer: {seen.reason}"), 0
         else:
-            progress, since = check_goal(goal, ClusterView(leave_out_invalid(seen), time_of_day_s())), seen.revision
+            progress, since = check_goal(goal, _build_view(seen)), seen.revision
         if progress.done is None and progress.text not in {shown, ""}:
             cluster.on_progress(WaitStep(progress.text))
         shown = progress.text

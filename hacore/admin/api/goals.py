@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from math import inf
 from typing import NamedTuple, TypeAlias
 
-from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.explain.cluster_view import ClusterView, describe_failure
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.conditions import find_obstacles
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, find_node_state
@@ -195,7 +195,7 @@ def _check_start(before: ClusterView, sid: str, view: ClusterView) -> None:
     was_serving = sid in before.services and is_serving(before, sid)
     was_unhealthy = sid in before.services and before.services[sid].health == UNHEALTHY
     failures = [
-        f"{sid} has failed on {node}: {_shorten(sid, problem.reason)}"
+        f"{sid} has failed on {node}: {problem.reason.removeprefix(f'{sid}: ')}"
         for node, lrm in view.lrms.items()
         if (problem := lrm.problems.get(sid)) and problem != before.lrms.get(node, _NO_REPORT).problems.get(sid)
     ]
@@ -210,8 +210,9 @@ def _check_start(before: ClusterView, sid: str, view: ClusterView) -> None:
             cause = f": {_shorten(sid, loop.first_cause)}" if loop else ""
             failures.append(f"{sid} has failed on {service.node}{when}{cause}")
     if failures:
+        failure = describe_failure(sid, "", failures[0])
         raise OperationFailedError(
-            f"{failures[0]}. The request remains in effect, so hacore tries again; see `hacore logs {sid}`."
+            f"{failure.cause}. The request remains in effect, so hacore tries again; {failure.remedy}."
         )
     if view.manager.shutdown:
         raise _make_failure(view, sid)

@@ -13,13 +13,13 @@ from hacore.admin.api.status_reader import ClusterStatus
 from hacore.admin.cli.output import format_fields, format_problems, format_table, get_width, wrap
 from hacore.admin.explain.cluster_view import ClusterView, NodeStatus, PartStatus, ReplicaStatus, ServiceStatus
 from hacore.admin.explain.codes import Condition, Severity, Subject, WarningCode, format_age
-from hacore.admin.explain.conditions import find_conditions, find_obstacles
+from hacore.admin.explain.conditions import drop_explained_transitions, find_conditions, find_obstacles
 from hacore.admin.explain.summary import find_since_s
 from hacore.admin.explain.timer_status import TimerStatus
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, ServiceState, may_run_after_failure
 from hacore.core.documents.checks import KINDS
 from hacore.core.documents.redaction import mask_document
-from hacore.core.documents.rules import NodeAffinity, NodeAvoidance, ResourceAffinity, Rule, StartOrder, rules_of
+from hacore.core.documents.rules import Rule, StartOrder, describe_effect, rules_of
 from hacore.core.documents.schema import RESOURCES, dump
 from hacore.core.documents.timer_records import SKIPPED, SUCCESS, UNKNOWN
 from hacore.node.history.cluster_history import ClusterHistory
@@ -87,7 +87,7 @@ def _remark(view: ClusterView, sid: str, service: ServiceStatus) -> str:
     """Return what the state alone would hide."""
     remarks = {
         "may still run": may_run_after_failure(view, sid),
-        "keeps crashing": sid in view.manager.crash_loops and view.manager.crash_loops[sid].is_looping,
+        "keeps crashing": view.is_crashing(sid),
         "not monitored": service.unmonitored == "no process",
         "being removed": service.requested is None and not view.invalid,
         f"to abort: `hacore move {sid} --cancel`": service.state == "migrate",
@@ -111,8 +111,7 @@ def _explain_silent(view: ClusterView, status: ClusterStatus) -> list[Condition]
     if status.outdated or not silent:
         return []
     found = [it for it in find_conditions(view) if it.subject in silent and it.code.severity is Severity.DELAY]
-    explained = {it.subject for it in found if it.code is not WarningCode.IN_TRANSITION}
-    return [it for it in found if it.code is not WarningCode.IN_TRANSITION or it.subject not in explained]
+    return drop_explained_transitions(found)
 
 
 def _list_requests(view: ClusterView, status: ClusterStatus) -> Iterator[str]:
@@ -174,7 +173,7 @@ def format_service(
         *_list_configuration(view, sid),
         ("Health", "" if status.outdated else _format_monitoring(service)),
         ("Crashes", str(service.exits or "")),
-        *(("Rule", f"{_describe_rule(sid, rule)} ({id_})") for id_, rule in rules if not rule.disable),
+        *(("Rule", f"{describe_effect(sid, rule)} ({id_})") for id_, rule in rules if not rule.disable),
         *(("Replica", _describe_replica(it)) for it in status.replicas if it.service == sid),
         *(("Timer", _describe_timer(it)) for it in status.timers if it.service == sid),
         ("Stored", facts if verbose else ""),
@@ -221,27 +220,6 @@ def _list_member(member: PartStatus) -> tuple[str, ...]:
 
 def _list_named(rule: Rule) -> list[str]:
     return [*rule.resources, *rule.after] if isinstance(rule, StartOrder) else rule.resources
-
-
-def _describe_rule(sid: str, rule: Rule) -> str:
-    """Return what the rule means for one of the services that it names."""
-    others = ", ".join(it for it in rule.resources if it != sid)
-    match rule:
-        case NodeAffinity():
-            verb = "runs only on" if rule.strict else "prefers"
-            return f"{verb} {', '.join(sorted(rule.nodes, key=lambda node: -rule.nodes[node]))}"
-        case NodeAvoidance():
-            verb = "never runs on" if rule.strict else "avoids"
-            return f"{verb} {', '.join(rule.nodes)}"
-        case ResourceAffinity():
-            verb = "runs with" if rule.affinity == "positive" else "runs apart from"
-            return f"{verb} {others}" if rule.strict else f"{verb} {others}, if possible"
-        case StartOrder() if sid in rule.after:
-            return f"is required by {others}" if rule.restart else f"starts before {others}"
-        case StartOrder():
-            verb = "requires" if rule.restart else "starts after"
-            return f"{verb} {', '.join(rule.after)}"
-    return "needs a node that passes this check"
 
 
 def _describe_replica(replica: ReplicaStatus) -> str:

@@ -5,10 +5,12 @@ Nothing here reads a clock, a file or the network. The fields of the structs are
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
+from math import inf
 from typing import Literal, NamedTuple
 from urllib.parse import urlsplit
 
@@ -29,6 +31,7 @@ from hacore.core.documents.node_reports import (
     find_problem,
     read_current,
     reports_on_new_service,
+    sizes_of,
     summarize_health,
 )
 from hacore.core.documents.progress import is_stalled, progress_key, read_progress
@@ -59,7 +62,7 @@ from hacore.core.documents.schema import (
     timing_or_default,
 )
 from hacore.core.documents.service_facts import Describer
-from hacore.core.documents.validation import DocumentFilter, find_invalid_parts
+from hacore.core.documents.validation import DocumentFilter
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.manager.dry_run import (
     describe_held_starts,
@@ -116,8 +119,9 @@ class NodeCheckStatus(Struct, frozen=True):
 
 
 class NodeStatus(Struct, frozen=True):
-    """A node. ``state`` is a state of the node table; None until a master has seen the node.
+    """A node. ``state`` is the stored state; None until a master has seen the node.
 
+    JSON calls that ``protocol_state``. Its ``state`` is the plain word from ``ClusterStatus.node_states``.
     While there are neither services nor a master, the age of the node's heartbeat decides whether it is online.
     """
 
@@ -156,14 +160,18 @@ class PartStatus(Struct, frozen=True):
 
 
 class ServiceStatus(Struct, frozen=True):
-    """A service. ``state`` is a state of the service table; None if the service is ignored or not processed yet."""
+    """A service. ``state`` is the stored state, such as ``started`` for "must run"; None without a record.
+
+    JSON calls that ``protocol_state``. Its ``state`` is the plain word from ``ClusterStatus.service_states``.
+    """
 
     state: str | None
     node: str
     target: str | None
     """The node to which the service is moving."""
     requested: str | None
-    """The configured state; None if the configuration was removed or is invalid."""
+    """The stored request; JSON shows ``disabled`` as stopped, and ``ignored`` as unmanaged.
+    None if the configuration was removed or is invalid."""
     running: bool
     """Whether there is fresh evidence that the service runs. False also if that is unknown."""
     observed: Literal["running", "down", "unknown"] | None
@@ -294,9 +302,14 @@ class ClusterView:
     """The nodes by their addresses."""
 
     @cached_property
+    def document_filter(self) -> DocumentFilter:
+        """Checks each document once."""
+        return DocumentFilter()
+
+    @cached_property
     def snapshot(self) -> Snapshot:
         """The valid parts of the documents. Read them with functions such as ``resources_of``."""
-        return DocumentFilter().apply(self.unchecked)
+        return self.document_filter.apply(self.unchecked)
 
     @cached_property
     def manager(self) -> Status:
@@ -345,9 +358,10 @@ class ClusterView:
     @cached_property
     def invalid(self) -> list[InvalidDocument]:
         """The parts of documents that cannot be used, including :attr:`invalid_timing`."""
+        self.document_filter.apply(self.unchecked)
         parts = [
             InvalidDocument(part.key, part.path, part.reason, part.blocks, advise_repair(self.unchecked, part))
-            for part in find_invalid_parts(self.unchecked)
+            for part in self.document_filter.invalid_parts
         ]
         return [*parts, self.invalid_timing] if self.invalid_timing else parts
 
@@ -620,7 +634,8 @@ class ClusterView:
             if record.state == "new":
                 if failed_check := describe_failed_check(self.snapshot, self.manager, sid, record):
                     text = f"{sid} is not started, because it is unknown whether it runs already"
-                    problems[sid] = describe_failure(sid, text, failed_check, "the check is repeated")
+                    remedy = "if the service is configured wrongly, run `hacore edit`"  # it has no output yet
+                    problems[sid] = describe_failure(sid, text, failed_check, "the check is repeated", remedy)
             elif stop := self.describe_failing_stop(sid, record):
                 problems[sid] = stop
             elif problem := find_problem(lrms, record, sid, self.timing):
@@ -629,6 +644,19 @@ class ClusterView:
                 where = ", ".join(record.failed_nodes) or "any node"
                 problems[sid] = describe_failure(sid, f"{sid} could not be started on {where}")
         return problems
+
+    def is_crashing(self, sid: str) -> bool:
+        """Whether the service is in a crash loop, even if it runs at this moment."""
+        return sid in self.manager.crash_loops and self.manager.crash_loops[sid].is_looping
+
+    def foresee(self, sid: str, restart: str) -> str:
+        """Return the outlook of a restart; "" in a crash loop, whose own warning states the pause before it."""
+        return "" if self.is_crashing(sid) else restart
+
+    def fits_no_node(self, sid: str) -> bool:
+        """Whether the service declares more memory than any node has, so that no other stop can make room."""
+        size = sizes_of(self.snapshot, self.resources).services.get(sid)
+        return size is not None and all(size.maxmem > (it.memory_limit_bytes or inf) for it in self.nodes.values())
 
     def describe_failing_stop(self, sid: str, record: ServiceRecord) -> Condition | None:
         """Return why the service cannot be stopped for the shutdown of its node; None if no such stop has failed."""
@@ -752,27 +780,36 @@ def _describe_failed_move(record: ServiceRecord) -> str:
     return record.move_problem or f"the start on {record.failed_target} has not succeeded"
 
 
-def describe_failure(sid: str, text: str, cause: str = "", outlook: str = "", remedy: str = "") -> Condition:
-    """Return the condition of a service that does not work. By default, the remedy is to read its log."""
-    cause, remedy = cause.removeprefix(f"{sid}: "), remedy or f"see `hacore logs {sid}`"
+_ADVICE = re.compile(r"(.*?); ((?:run|see|install|use|fix|remove|name|give|on every node,) [^']*)")
+"""Drivers write an error as "problem; what to do". What a program has printed is in quotes, and so is no advice."""
+
+
+def split_advice(sid: str, reason: str) -> tuple[str, str]:
+    """Return the cause and the advice in a node's reason. A path to the log is no advice: `hacore logs` shows that."""
+    reason = reason.removeprefix(f"{sid}: ").partition("; see /")[0]
+    found = _ADVICE.fullmatch(reason)
+    return (found[1], found[2]) if found else (reason, "")
+
+
+def describe_failure(sid: str, text: str, reason: str = "", outlook: str = "", remedy: str = "") -> Condition:
+    """Return the condition of a service that does not work. Without any other advice, that is to read its log."""
+    cause, advice = split_advice(sid, reason)
+    remedy = "; ".join(filter(None, (advice, remedy))) or f"see `hacore logs {sid}`"
     return Condition(WarningCode.SERVICE_PROBLEM, sid, text, remedy, cause=cause, outlook=outlook)
 
 
 def _describe_problem(view: ClusterView, sid: str, problem: ServiceProblem, record: ServiceRecord) -> Condition:
     """Return what is wrong with the service, and what hacore does about it."""
-    node, reason = problem.node, problem.reason
+    node, reason = problem.node, problem.reason.removeprefix(f"{sid}: ")
     if problem.is_cleanup:
         return view.describe_stuck(sid, f"{sid} has failed on {node}, cannot be stopped", reason)
     if problem.next_attempt_at_s is None:
-        return describe_failure(
-            sid, f"{sid} cannot be monitored on {node}", reason, "it is left alone, and checked again"
-        )
+        outlook = "it is left alone, and checked again"
+        return describe_failure(sid, f"{sid} cannot be monitored on {node}", reason, outlook)
     if not problem.has_start_failed:
-        return describe_failure(sid, f"{sid} has failed on {node}", reason, "it is started again")
+        return describe_failure(sid, f"{sid} has failed on {node}", reason, view.foresee(sid, "it is started again"))
     where = "any node" if record.failed_cycles else " and ".join(dict.fromkeys([*record.failed_nodes, node]))
     wait_s = problem.next_attempt_at_s - view.time_of_day_s
-    outlook = f"another attempt in {wait_s:.0f} s" if wait_s >= 1 else "another attempt now"
-    if wait_s < 1 and (loop := view.manager.crash_loops.get(sid)) and loop.is_looping:
-        outlook = ""  # a pause may come first, which the warning about the crashes states
-    cause = reason if where == node else f"on {node}, {reason.removeprefix(f'{sid}: ')}"
+    outlook = f"another attempt in {wait_s:.0f} s" if wait_s >= 1 else view.foresee(sid, "another attempt now")
+    cause = reason if where == node else f"on {node}, {reason}"
     return describe_failure(sid, f"{sid} could not be started on {where}", cause, outlook)

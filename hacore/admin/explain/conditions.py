@@ -14,7 +14,7 @@ CONTRIBUTING.md.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
 from hacore.admin.explain.cluster_view import (
     ClusterView,
@@ -88,6 +88,12 @@ def find_obstacles(view: ClusterView, sid: str = "") -> list[Condition]:
         if condition.code.subject is Subject.CLUSTER or condition.is_about(Subject.NODE, node)
     ]
     return general + own
+
+
+def drop_explained_transitions(conditions: Collection[Condition]) -> list[Condition]:
+    """Return the conditions, with a service's transition only if no other condition explains it."""
+    explained = {it.subject for it in conditions if it.code is not WarningCode.IN_TRANSITION}
+    return [it for it in conditions if it.code is not WarningCode.IN_TRANSITION or it.subject not in explained]
 
 
 def _check_cluster(view: ClusterView) -> Iterator[Condition]:

@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from hacore.admin.explain.cluster_view import split_advice
 from hacore.admin.explain.wording import (
     describe_entry,
     describe_move,
@@ -48,14 +49,8 @@ EMIT_DELAY_S = 0.5
 START_DELAY_S = 10.0
 """How long after the first heartbeat of a node's LRM its CRM may record the start."""
 FENCING_EVENTS = ("fencing_requested", "powered_off", "power_off_failed", "store_unavailable", *OUTAGE_EVENTS)
-RESTART_EVENTS = (
-    "service_exited",
-    "service_crash_looping",
-    "member_failed",
-    "operation_failed",
-    "service_state",
-    "changed",
-)
+EXIT_EVENTS = ("service_exited", "service_crash_looping")
+RESTART_EVENTS = (*EXIT_EVENTS, "member_failed", "operation_failed", "service_state", "changed")
 RESULT_BY_KILL = {
     "services_killed": "gave up its services without a reset",
     "reset_needed": "needed a reset",
@@ -260,19 +255,25 @@ def _describe_finding(takeover: Entry) -> Evidence:
 # --------------------------------------------------------------------------------------------------------------- moves
 
 
-def explain_service_past(history: ClusterHistory, documents: Snapshot, sid: str, now_s: float) -> Incident | None:
-    """Explain the last move or restart of a service, whichever is later."""
+def explain_service_past(history: ClusterHistory, sid: str, node: str, now_s: float) -> Incident | None:
+    """Explain the last move or restart of a service that runs on ``node``, whichever is later."""
     entries = [it for it in history.find(sid, "service_started", *RESTART_EVENTS) if sid in it.services]
     ends = [index for index, it in enumerate(entries) if it.event == "service_started" or "moved_to" in it.about]
-    if not ends or "moved_to" in (start := entries[ends[-1]]).about:
-        return explain_move(history, documents, sid, now_s)
+    if not ends:
+        return None
+    start, *later = entries[ends[-1] :]
+    has_ended = any(it.event in EXIT_EVENTS or {"fence", "stopped"} & {*it.states} for it in later)
+    if has_ended or start.about.get("moved_to", start.node) != node:  # the history lags behind the state
+        return Incident("", now_s, missing=["its latest start, which has not reached the history"])
+    if "moved_to" in start.about:
+        return explain_move(history, sid, now_s)
     when = format_moment(start.at_s, now_s)
     if not ends[:-1]:
         return Incident(f"It was started {when}.", start.at_s, describe_course(history, [start]))
     previous, *course = entries[ends[-2] : ends[-1] + 1]
     is_move = "moved_to" in previous.about
     if not (cause := _explain_restart(history, previous, course)) and is_move:
-        return explain_move(history, documents, sid, now_s)
+        return explain_move(history, sid, now_s)
     text = f"It was started again {when}" + (f", {cause}." if cause else ".")
     missing = [] if cause else ["the reason for that start, of which there is no record"]
     return Incident(text, start.at_s, describe_course(history, course, sid), missing)
@@ -281,14 +282,12 @@ def explain_service_past(history: ClusterHistory, documents: Snapshot, sid: str,
 def _explain_restart(history: ClusterHistory, previous: Entry, course: Sequence[Entry]) -> str:
     """Return why a service was started again, or "". ``course`` leads from ``previous`` to that start."""
     start = course[-1]
-    problems = [
-        it.about.get("problem", "").removeprefix(f"{start.services[0]}: ")
-        for it in course
-        if it.event == "operation_failed"
-    ]
+    problems = [it.about.get("problem", "") for it in course if it.event == "operation_failed"]
     for entry in course:
-        if entry.event in {"service_exited", "service_crash_looping"}:
-            return ": ".join(["because it had failed", *problems[:1]])
+        if entry.event in EXIT_EVENTS:
+            return ": ".join(
+                ["because it had failed", *(split_advice(start.services[0], it)[0] for it in problems[:1])]
+            )
         if entry.event == "member_failed":
             return f"because its member {entry.about.get('member')} had failed"
         if entry.event == "changed" and "restart_version" in entry.about:
@@ -299,11 +298,11 @@ def _explain_restart(history: ClusterHistory, previous: Entry, course: Sequence[
     return f"after hacore had started on {start.node}" if has_booted and "moved_to" not in previous.about else ""
 
 
-def explain_move(history: ClusterHistory, documents: Snapshot, sid: str, now_s: float) -> Incident | None:
+def explain_move(history: ClusterHistory, sid: str, now_s: float) -> Incident | None:
     """Explain the last move of a service to another node."""
     if not (moves := _list_moves(history, sid)):
         return None
-    move, record = moves[-1], status_of(documents).services.get(sid)
+    move = moves[-1]
     chain, start = find_chain(history, sid, move), _find_start(history, sid, move)
     mark = find_mark(history, move.node, move.revision) if is_failover(chain) else None
     text = describe_move("It", move, explain_chain(history, chain), f" {format_moment(move.at_s, now_s)}") + "."
@@ -312,8 +311,6 @@ def explain_move(history: ClusterHistory, documents: Snapshot, sid: str, now_s: 
     missing = [] if has_beginning(chain) else ["the decision that began the move, of which there is no record"]
     if is_failover(chain) and not mark:
         missing.append(_describe_lost_mark(move.node))
-    if record and record.node != move.about["moved_to"]:
-        missing.append(f"how {sid} got to {record.node} later, of which there is no record")
     steps = describe_course(history, [_find_trigger(history, sid, chain), mark, *chain, start], sid)
     return Incident(text, move.at_s, [*_describe_circumstances(history, mark), *steps], missing)
 

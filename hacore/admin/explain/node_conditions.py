@@ -10,6 +10,7 @@ from hacore.admin.explain.cluster_view import (
     NodeStatus,
 )
 from hacore.admin.explain.codes import OFFLINE_STATES, Condition, WarningCode
+from hacore.admin.explain.vocabulary import NodeState, find_node_state
 from hacore.core.documents.node_reports import (
     DEVICES_REPORT,
     DISK_REPORT,
@@ -29,7 +30,6 @@ from hacore.core.protocol.tables.service_table import SERVICE
 
 _GUARDED_STATES = frozenset(row.state for row in SERVICE.rows if row.target == "fence") - {"fence", "stopped"}
 """The states in which a service may run, and is recovered when its node is fenced."""
-_STALL = "a part of hacore is stuck there"
 _EFFECTS_OF_STALLS = {"lrm": "monitor services or take any over", "crm": "manage the cluster"}
 
 
@@ -52,10 +52,10 @@ def check_node(view: ClusterView, name: str, node: NodeStatus) -> Iterator[Condi
     if node.member:
         yield from _check_defects(view, name)
     if node.maintenance_requested:
-        problem, remedy = (
-            f"{name} is drained or being drained, so it gets no services",
-            f"when done, run `hacore node resume {name}`",
-        )
+        state, remedy = find_node_state(view, name), f"when done, run `hacore node resume {name}`"
+        problem = f"{name} gets no services until it is resumed"
+        if state in {NodeState.DRAINING, NodeState.DRAINED}:
+            problem = f"{name} is {state}, and gets no services"
         yield Condition(WarningCode.NODE_MAINTENANCE, name, problem, remedy)
     elif node.state == "maintenance":
         yield Condition(WarningCode.NODE_MAINTENANCE, name, f"{name} is returning to service")
@@ -68,12 +68,8 @@ def check_node(view: ClusterView, name: str, node: NodeStatus) -> Iterator[Condi
         yield Condition(WarningCode.NODE_OVERCOMMITTED, name, problem, "move one with `hacore move`")
     for check in node.checks.values():
         if check.problem and check.state in {"failing", "unknown"}:
-            yield Condition(
-                WarningCode.NODE_CHECK_FAILING,
-                name,
-                check.problem,
-                "fix what the check tests; `hacore export` shows it",
-            )
+            remedy = "fix what the check tests; `hacore export` shows it"
+            yield Condition(WarningCode.NODE_CHECK_FAILING, name, check.problem, remedy)
 
 
 def check_mounts(snapshot: Snapshot, name: str) -> Iterator[Condition]:
@@ -99,10 +95,7 @@ def _check_defects(view: ClusterView, name: str) -> Iterator[Condition]:
     hangs = HANGS_REPORT.read(view.snapshot, name)
     if has_services and (hangs or reason):
         remedies.append(view.advise_fencing(name, "to recover its services elsewhere now"))
-    defect = describe_defects(view.snapshot, name)
-    for daemon in _EFFECTS_OF_STALLS:
-        defect = defect.replace(describe_stall(daemon), _STALL)
-    if defect:
+    if defect := describe_defects(view.snapshot, name):
         problem, remedy = f"{name} cannot run services", "; ".join(["run `hacore doctor` there", *remedies])
         yield Condition(WarningCode.NODE_DEFECTIVE, name, problem, remedy, cause=defect, outlook=outlook)
     if not view.is_online(name):
@@ -114,7 +107,7 @@ def _check_defects(view: ClusterView, name: str) -> Iterator[Condition]:
     for daemon, effect in _EFFECTS_OF_STALLS.items():
         if not defect and view.is_stalled(name, daemon):
             problem, remedy = f"{name} cannot {effect}", "run `journalctl -u hacore` there"
-            yield Condition(WarningCode.NODE_DEFECTIVE, name, problem, remedy, cause=_STALL)
+            yield Condition(WarningCode.NODE_DEFECTIVE, name, problem, remedy, cause=describe_stall(daemon))
     yield from check_mounts(view.snapshot, name)
     if shortage := DISK_REPORT.read(view.snapshot, name):
         remedy = "run `df -h` and `hacore doctor` there"
@@ -124,7 +117,7 @@ def _check_defects(view: ClusterView, name: str) -> Iterator[Condition]:
 def _describe_fencing(view: ClusterView, name: str, node: NodeStatus) -> Condition:
     lock, problem = node.lock, f"{name} is being fenced"
     if not lock.peers or any(map(view.is_online, lock.peers)):
-        outlook = "its services start elsewhere as soon as they have certainly ended there"
+        outlook = "its services start elsewhere once they cannot be running there"
         return Condition(WarningCode.NODE_FENCING, name, problem, outlook=outlook)
     outlook = "its services are not recovered until you act"
     if view.is_pair:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
+from dataclasses import replace
 
 from hacore.admin.explain.cluster_view import (
     ClusterView,
@@ -26,7 +27,7 @@ from hacore.core.documents.schema import UNREADABLE, ServiceRecord, lrm_of, memb
 from hacore.core.documents.unowned import unowned_of
 from hacore.core.manager.placement.filters import ROOM
 from hacore.core.manager.remedies import explain_sparing_for_stop, find_restart_pause_s, find_stable_run_s
-from hacore.core.manager.start_order import STOPPING_STATES, find_awaited_stops
+from hacore.core.manager.start_order import STOPPING_STATES, describe_requirement, find_awaited_stops
 
 COPY_WARNING_S = 86400.0
 """For how long a second copy that has ended is still a warning: its starter remains, and it may have done damage."""
@@ -45,14 +46,13 @@ def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Iterat
     elif service.state == "freeze" and (stop := view.describe_failing_stop(sid, view.manager.services[sid])):
         yield stop
     yield from _check_sparing(view, sid)
-    if (loop := view.manager.crash_loops.get(sid)) and loop.is_looping:
-        problem = f"{sid} keeps crashing (crashes in a row: {loop.crashes})"
-        pause_s, stable_s = find_restart_pause_s(loop, view.timing), find_stable_run_s(loop, view.timing)
-        outlook = f"it counts as stable after a run of {stable_s:g} s"
+    if view.is_crashing(sid):
+        loop = view.manager.crash_loops[sid]
+        outlook = f"it counts as stable after a run of {find_stable_run_s(loop, view.timing):g} s"
         if loop.is_down:
-            outlook = f"it is started again after a pause of {pause_s:g} s"
-        remedy, cause = f"see `hacore logs {sid}`", loop.first_cause.removeprefix(f"{sid}: ")
-        yield Condition(WarningCode.CRASH_LOOP, sid, problem, remedy, cause=cause, outlook=outlook)
+            outlook = f"it is started again after a pause of {find_restart_pause_s(loop, view.timing):g} s"
+        failure = describe_failure(sid, f"{sid} has crashed {loop.crashes} times in a row", loop.first_cause, outlook)
+        yield replace(failure, code=WarningCode.CRASH_LOOP)
     yield from _check_health(sid, service)
     if service.state == service.requested == "started":
         yield from _check_members(sid, service)
@@ -91,11 +91,11 @@ def _check_transition(view: ClusterView, sid: str, service: ServiceStatus) -> It
         outlook = f"unless {node} returns, it is fenced"
         yield Condition(WarningCode.STEP_PENDING, sid, problem, cause=cause, outlook=outlook)
     elif (evidence := view.find_evidence(sid)) and evidence.reason:
-        yield _describe_evidence(sid, service, evidence)
+        yield _describe_evidence(view, sid, evidence)
     elif cause := _find_early_crash(view, sid):
         yield describe_failure(sid, f"{sid} is not ready on {node}, and has crashed during its start", cause)
     elif cause := view.explain_unobserved_start(sid):
-        yield _describe_evidence(sid, service, RunEvidence("unknown", cause))
+        yield _describe_evidence(view, sid, RunEvidence("unknown", cause))
 
 
 def _find_early_crash(view: ClusterView, sid: str) -> str:
@@ -110,10 +110,12 @@ def _find_early_crash(view: ClusterView, sid: str) -> str:
     return loop.first_cause
 
 
-def _describe_evidence(sid: str, service: ServiceStatus, evidence: RunEvidence) -> Condition:
+def _describe_evidence(view: ClusterView, sid: str, evidence: RunEvidence) -> Condition:
     """Return the warning for a service that was reported as running, and is down or may be."""
+    service = view.services[sid]
     if evidence.state == "down":
-        return describe_failure(sid, f"{sid} is down on {service.node}", evidence.reason, "it is started again")
+        outlook = view.foresee(sid, "it is started again")
+        return describe_failure(sid, f"{sid} is down on {service.node}", evidence.reason, outlook)
     problem, remedy = f"it is unknown whether {sid} runs on {service.node}", "if that lasts, run `hacore doctor` there"
     if service.state == "recovery":
         problem, remedy = f"it is unknown whether {sid} runs", "check that in Proxmox VE"
@@ -127,6 +129,8 @@ def _check_placement(view: ClusterView, sid: str, service: ServiceStatus) -> Ite
     if service.shortage:
         step = f"leave {service.node}" if service.state == "started" else "start"
         remedy = "to make room, run `hacore stop` or `hacore move` for another service"
+        if view.fits_no_node(sid):
+            remedy = "no node has that much; lower its memory with `hacore edit`, or add a larger node"
         yield Condition(WarningCode.NO_ROOM, sid, f"{sid} cannot {step}", remedy, cause=service.shortage)
     companions = {it: view.services[it] for it in view.rules.companions(sid) if it in view.services}
     if service.running and (apart := [it for it, at in companions.items() if at.running and at.node != service.node]):
@@ -150,11 +154,11 @@ def _check_relations(view: ClusterView, sid: str, service: ServiceStatus) -> Ite
     """Yield the stops that dependencies cause or delay, and the unwanted neighbors."""
     advice = f"to see its rules, run `hacore status {sid}`"
     if required := view.manager.dependent_stops.get(sid):
-        cause, outlook = (
-            f"it requires {required}, which has ended or is about to",
-            f"it starts when {required} runs again",
-        )
-        yield Condition(WarningCode.WAITS_FOR_SERVICE, sid, f"{sid} must stop", cause=cause, outlook=outlook)
+        outlook = f"it starts when {required} runs again"
+        problem, cause = f"{sid} must stop", f"it requires {required}, which has ended or is about to"
+        if service.state == "stopped":
+            problem, cause = describe_requirement(sid, required), ""
+        yield Condition(WarningCode.WAITS_FOR_SERVICE, sid, problem, cause=cause, outlook=outlook)
     is_stopping = (service.state in STOPPING_STATES or service.restart == "requested") and not service.busy
     if is_stopping and (waits_s := find_awaited_stops(view.manager, sid, view.rules.required_by)):
         problem = f"{sid} stops after {' and '.join(waits_s)}, or after a wait of {max(waits_s.values()):g} s"
@@ -174,8 +178,8 @@ def _check_state(view: ClusterView, sid: str, service: ServiceStatus) -> Iterato
         cause = "its configuration or its stored state is invalid"
         yield Condition(WarningCode.SERVICE_UNREADABLE, sid, f"{sid} is left alone", cause=cause)
     elif state == "fence":
-        problem, outlook = f"{sid} waits for {node} to be fenced", "after that, it is recovered on another node"
-        yield Condition(WarningCode.WAITS_FOR_FENCING, sid, problem, cause="it may still run there", outlook=outlook)
+        problem = f"{sid} waits for {node} to be fenced, because it may still run there"
+        yield Condition(WarningCode.WAITS_FOR_FENCING, sid, problem, outlook="it is recovered after that")
     elif state == "recovery" and not (service.shortage or service.node_check or service.replica_wait):
         problem, cause = f"{sid} cannot be recovered", _explain_rejections(view, sid) or "no allowed node is online"
         remedy = "bring a node back, or change the rules with `hacore edit`"
@@ -246,10 +250,8 @@ def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Iterato
     is_kept_down = service.state == "started" and busy is not None and busy.is_paused
     is_request_open = service.outcome is None or service.restart == "requested" or is_kept_down
     left_alone = f"{sid} is left alone on {service.node}"
-    if elsewhere := _find_other_instance(sid, service.node, service.found):
-        yield elsewhere
-        if failure:
-            yield failure
+    if elsewhere := list(_check_other_nodes(sid, service, failure)):
+        yield from elsewhere
     elif busy and not busy.is_in_progress:
         problem = f"{left_alone}, because it has the lock '{busy.operation}'"
         yield Condition(WarningCode.SERVICE_LOCKED, sid, problem, busy.advice or "unlock it")
@@ -263,12 +265,9 @@ def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Iterato
     elif failure:
         yield failure
     elif service.start_order:
-        problem, _, _ = service.start_order.partition("; ")
-        earlier = " and ".join(
-            sorted(it for it in view.rules.direct_prerequisites.get(sid, ()) if not view.is_running(it))
-        )
-        remedy = f"if that lasts, find out why {earlier} does not run" if earlier else ""
-        yield Condition(WarningCode.WAITS_FOR_SERVICE, sid, problem, remedy)
+        earlier = sorted(it for it in view.rules.direct_prerequisites.get(sid, ()) if not view.is_running(it))
+        remedy = f"if that lasts, run `hacore why {earlier[0]}`" if earlier else ""
+        yield Condition(WarningCode.WAITS_FOR_SERVICE, sid, service.start_order, remedy)
     elif (later := service.returns_to) and not service.failed_move:
         problem, cause = f"{sid} has not returned to {later} yet", f"{later} has failed recently"
         outlook = f"it returns when {later} has been online for a while"
@@ -294,24 +293,30 @@ def _describe_held_move(view: ClusterView, sid: str, record: ServiceRecord) -> C
     return Condition(WarningCode.MOVE_FAILED, sid, problem, remedy, cause=record.move_problem, outlook=outlook)
 
 
-def _find_other_instance(sid: str, node: str, reports: Mapping[str, str]) -> Condition | None:
-    """Return which report of another node keeps a new service from starting; None if none does."""
+def _check_other_nodes(sid: str, service: ServiceStatus, failure: Condition | None) -> Iterator[Condition]:
+    """Yield which report of another node keeps a new service from starting, and the ``failure`` of a node's check."""
     running, failed, missing = (
-        [reporter for reporter, report in reports.items() if report == answer] for answer in ("running", "unknown", "")
+        [node for node, report in service.found.items() if report == answer] for answer in ("running", "unknown", "")
     )
+    problem = f"{sid} is not started on {service.node}"
     if running:
         cause = f"{sid} already runs on {', '.join(running)}"
         remedy = f"stop it on {', '.join(running)}, or run `hacore remove {sid}` and add it with --node {running[0]}"
+    elif failed and failure:
+        cause = f"it may run on {', '.join(failed)}, and {failure.cause}"
+        yield replace(failure, code=WarningCode.MAY_RUN_ELSEWHERE, problem=problem, cause=cause)
+        return
     elif failed:
-        cause = f"it may run on {', '.join(failed)}, where the check failed"
-        remedy = "see the log of hacore there"
+        cause, remedy = f"it may run on {', '.join(failed)}, where the check failed", "run `hacore doctor` there"
     elif missing:
         cause = f"{', '.join(missing)} has not reported yet whether it runs there"
         confirm = f"power it off and run `hacore node fence {missing[0]} --already-off`"
         remedy = f"if that lasts, repair {missing[0]}, or {confirm}"
     else:
-        return None
-    return Condition(WarningCode.MAY_RUN_ELSEWHERE, sid, f"{sid} is not started on {node}", remedy, cause=cause)
+        return
+    yield Condition(WarningCode.MAY_RUN_ELSEWHERE, sid, problem, remedy, cause=cause)
+    if failure:
+        yield failure
 
 
 def _check_health(sid: str, service: ServiceStatus) -> Iterator[Condition]:

@@ -25,7 +25,8 @@ class Summary(Struct, frozen=True):
     running: int
     wanted: int
     can_lose_node: bool | None
-    """Whether they would all be recovered if any one node failed now; None if that is unknown, or none is wanted."""
+    """Whether all that have a node would be recovered if any one node failed now; None if that is unknown, or none
+    is wanted."""
     text: str
 
 
@@ -118,7 +119,9 @@ def _explain_stranded(view: ClusterView, cache: DecisionCache, node: str) -> str
     This places the services as the master would, but without its rounds, because a full plan takes too long.
     """
     manager, services = view.manager, view.services
-    lost = [sid for sid, it in services.items() if it.node == node and it.requested == "started"]
+    # A service that no node can take now is down with or without this node.
+    homeless = {sid for sid in view.rejections if services[sid].state != "started"}
+    lost = [sid for sid, it in services.items() if (it.node, it.requested) == (node, "started") and sid not in homeless]
     if frozen := [sid for sid in lost if services[sid].state == "freeze"]:
         return f"{frozen[0]} would not be recovered while hacore restarts there"
     budget = cache.budget(view.snapshot, view.rules)

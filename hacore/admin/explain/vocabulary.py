@@ -76,7 +76,7 @@ STORED_SERVICE_WORDS = {
     "stopped": "stopped",
     "migrate": "moving",
     "relocate": "moving",
-    "freeze": "left alone",
+    "freeze": "not monitored",
     "fence": "waiting for its node to be fenced",
     "recovery": "waiting for a node",
     "error": "FAILED",
@@ -184,15 +184,14 @@ def _judge_active(view: ClusterView, sid: str, service: ServiceStatus) -> Servic
 
 def _judge_started(view: ClusterView, sid: str, service: ServiceStatus) -> ServiceState:
     """Return the state of a service that must run on its node."""
-    lrm, loop = view.lrms[service.node], view.manager.crash_loops.get(sid)
     if service.health == UNHEALTHY or service.observed == "down":
         return ServiceState.FAILED
     if service.running:
         return ServiceState.STARTING if service.health == STARTING else ServiceState.RUNNING
     if service.outcome == "unknown" or view.explain_unobserved_start(sid):
         return ServiceState.UNKNOWN
-    has_failed_here = sid in lrm.problems and service.outcome != "success"
-    if service.failed_cycles or has_failed_here or (loop and loop.is_looping):
+    has_failed_here = sid in view.lrms[service.node].problems and service.outcome != "success"
+    if service.failed_cycles or has_failed_here or view.is_crashing(sid):
         return ServiceState.FAILED
     return ServiceState.WAITING if _has_reason_to_wait(view, sid) else ServiceState.STARTING
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, Severity, Subject, WarningCode
-from hacore.admin.explain.conditions import find_conditions, find_obstacles
+from hacore.admin.explain.conditions import drop_explained_transitions, find_conditions, find_obstacles
 from hacore.admin.explain.incidents import Evidence, Incident, describe_course, explain_node_past, explain_service_past
 from hacore.admin.explain.summary import summarize
 from hacore.admin.explain.vocabulary import (
@@ -15,7 +15,6 @@ from hacore.admin.explain.vocabulary import (
     ServiceState,
     find_node_state,
     find_service_state,
-    may_run_after_failure,
 )
 from hacore.admin.explain.wording import FAILURE_EVENTS, describe_gaps, format_moment, join_names, write_sentence
 from hacore.core.documents.schema import RESOURCES
@@ -79,49 +78,70 @@ def advise_name(view: ClusterView, name: str) -> str:
 def _build_answer(
     view: ClusterView, sentences: Sequence[str], state: str | None, obstacles: Iterable[Condition], past: Incident
 ) -> Answer:
-    """Return an answer that has the incident after the first sentence, which names the subject."""
-    opening, *others = (write_sentence(sentence, view.nodes) for sentence in sentences)
-    text = " ".join(filter(None, [opening, past.text, *others]))
+    text = " ".join(write_sentence(sentence, view.nodes) for sentence in sentences if sentence)
     codes = tuple(dict.fromkeys(obstacle.code.value for obstacle in obstacles))
     timeline = sorted(dict.fromkeys(past.steps), key=lambda step: step.at_s)
     return Answer(text, state, codes, past.at_s, tuple(timeline), tuple(past.missing))
 
 
-def _describe(opening: str, conditions: Iterable[Condition]) -> list[str]:
-    """Return the opening, and for each condition its reason, what comes next, and what to do. No cause is repeated."""
-    sentences, causes = [opening], set[str]()
-    for condition in dict.fromkeys(conditions):
-        reason = condition.problem if condition.cause in causes else condition.reason
-        if condition.problem == opening:
-            sentences[0] = reason
-        elif not condition.problem.startswith(f"{opening} or "):  # such as "drained or being drained"
-            sentences.append(reason)
-        causes.add(condition.cause)
-        advice = {"Next": condition.outlook, "Do": condition.remedy}
-        sentences += [f"{label}: {text}" for label, text in advice.items() if text]
+def _describe(opening: str, conditions: Iterable[Condition], subject: str = "", past: str = "") -> list[str]:
+    """Return the opening, the past, and for each subject its problems, what comes next, and what to do.
+
+    Nothing is stated twice. The problems of ``subject`` come first, and call it "it".
+    """
+    sentences, by_subject = [opening, past], {subject: list[Condition]()}
+    for condition in conditions:
+        by_subject.setdefault(condition.subject, []).append(condition)
+    for name, group in by_subject.items():
+        for condition in group:
+            is_known = any(condition.cause in sentence for sentence in sentences)
+            reason = condition.problem if is_known else condition.reason
+            if condition.problem.startswith(sentences[0]):
+                sentences[0] = reason
+            elif name == subject != "" and reason.startswith(f"{name} "):
+                sentences.append("it" + reason.removeprefix(name))
+            else:
+                sentences.append(reason)
+        advice = {"Next": [it.outlook for it in group], "Do": [it.remedy for it in group]}
+        for label, texts in advice.items():
+            if text := "; ".join(filter(None, dict.fromkeys(texts))):
+                sentences.append(f"{label}: {text}")
     return sentences
 
 
 def _explain_service(view: ClusterView, history: ClusterHistory, sid: str) -> Answer:
     service, state, obstacles = view.services[sid], find_service_state(view, sid), find_obstacles(view, sid)
+    warnings = [it for it in find_conditions(view) if it.code.is_warning and it.is_about(Subject.SERVICE, sid)]
+    reasons = [it for it in dict.fromkeys([*obstacles, *warnings]) if not _is_implied(it, obstacles)]
     now_s, template = view.time_of_day_s, OPENINGS.get(state, "{sid} is {state} on {node}")
-    if state is ServiceState.FAILED and service.failed_cycles and not may_run_after_failure(view, sid):
-        template = "{sid} has FAILED"  # its node is only that of the next attempt
+    if state is ServiceState.FAILED and any(it.is_about(Subject.SERVICE, sid) for it in reasons):
+        template = "{sid} has FAILED"  # the reasons name the nodes
+    if state is ServiceState.WAITING and any(it.problem.startswith(f"{sid} waits") for it in reasons):
+        template = "{sid} waits"  # that reason completes the sentence
     opening, advice = template.format(sid=sid, state=state, node=service.node, target=service.target), []
     if state in {ServiceState.STOPPED, ServiceState.UNMANAGED} and service.requested not in {"started", None}:
         opening += f", as requested{_describe_request(history, sid, now_s)}"
         advice.append(f"to start it, run `hacore start {sid}`")
     if state is ServiceState.RUNNING:
-        advice += [f"unexpected exits so far: {service.exits}; see `hacore logs {sid}`"] if service.exits else []
+        if service.exits and not view.is_crashing(sid):
+            advice.append(f"unexpected exits so far: {service.exits}; see `hacore logs {sid}`")
         gaps = describe_gaps(history, 0.0, FAILOVERS, MOVES, SERVICES)
-        past = explain_service_past(history, view.snapshot, sid, now_s) or Incident("", now_s, missing=gaps)
+        past = explain_service_past(history, sid, service.node, now_s) or Incident("", now_s, missing=gaps)
     else:
         failures = history.find(sid, "operation_failed", *FAILURE_EVENTS)[-2:]
         past = Incident("", now_s, describe_course(history, [*history.find(sid, "service_state")[-1:], *failures], sid))
-    # The opening says that the service is in transition; only a move has a remedy.
-    reasons = [it for it in obstacles if it.code is not WarningCode.IN_TRANSITION or it.remedy]
-    warnings = [it for it in find_conditions(view) if it.code.is_warning and it.is_about(Subject.SERVICE, sid)]
-    return _build_answer(view, [*_describe(opening, [*reasons, *warnings]), *advice], state, obstacles, past)
+    return _build_answer(view, [*_describe(opening, reasons, sid, past.text), *advice], state, obstacles, past)
+
+
+def _is_implied(condition: Condition, others: Iterable[Condition]) -> bool:
+    """Whether the answer for a service says that anyway. Its opening has the transition."""
+    if condition.remedy:
+        return False
+    if condition.code is WarningCode.NODE_UNSUITABLE:
+        return any(it.cause == condition.cause and it.code is not condition.code for it in others)
+    if condition.code is WarningCode.NODE_FENCING and not condition.cause:
+        return any(it.code is WarningCode.WAITS_FOR_FENCING for it in others)
+    return condition.code is WarningCode.IN_TRANSITION
 
 
 def _describe_request(history: ClusterHistory, sid: str, now_s: float) -> str:
@@ -137,9 +157,10 @@ def _explain_node(view: ClusterView, history: ClusterHistory, node: str) -> Answ
     own = [it for it in conditions if it.code.severity is Severity.OUTDATED or it.is_about(Subject.NODE, node)]
     opening = f"the state of {node} is unknown" if state is NodeState.UNKNOWN else f"{node} is {state}"
     gaps = describe_gaps(history, 0.0, FAILOVERS, NODES)
-    nothing = Incident("No fencing, reset or outage of it is known.", view.time_of_day_s, missing=gaps)
+    nothing = Incident("" if own else "No fencing, reset or outage of it is known.", view.time_of_day_s, missing=gaps)
     past = explain_node_past(history, view.snapshot, node, view.time_of_day_s) or nothing
-    return _build_answer(view, _describe(opening, own), state, [it for it in own if it.code.is_waited_for], past)
+    sentences = _describe(opening, own, node, past.text)
+    return _build_answer(view, sentences, state, [it for it in own if it.code.is_waited_for], past)
 
 
 def _explain_cluster(view: ClusterView) -> Answer:
@@ -151,10 +172,7 @@ def _explain_cluster(view: ClusterView) -> Answer:
         subjects.setdefault(condition.code, {})[condition.subject] = None
     first = {code: list(names)[:MAX_SUBJECTS_PER_CODE] for code, names in subjects.items()}
     shown = [it for it in conditions if it.subject in first[it.code]]
-    # A transition is named only if nothing else explains it.
-    explained = {it.subject for it in shown if it.code is not WarningCode.IN_TRANSITION}
-    reasons = [it for it in shown if it.code is not WarningCode.IN_TRANSITION or it.subject not in explained]
-    sentences = _describe(summarize(view, states).text, reasons)
+    sentences = _describe(summarize(view, states).text, drop_explained_transitions(shown))
     if others := {it.subject for it in conditions if it.subject not in first[it.code]}:
         sentences.append(f"there are such reasons for {join_names(sorted(others))}, too")
     if not obstacles:

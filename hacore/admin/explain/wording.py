@@ -92,7 +92,7 @@ ROW_REASONS = {
     "service.stopped.registered": "its configuration names that node",
     "node_off": "its node was verified to be off",
     "not_returned": "its node did not return from a reboot in time",
-    "freeze": "hacore restarts there, or the node reboots",
+    "freeze": "hacore is restarting on that node",
 }
 """Why a row fires, by its id or the last part of that, for the decisions that have no recorded cause."""
 COMMANDS = {

@@ -156,5 +156,5 @@ class LrmWatch:
         if self.absence_time.elapsed_s < self.limit_s:
             return {}
         published = DEFECTS_REPORT.read(snapshot, self._node)
-        defects = published | {NO_LRM: "its LRM does not run, or cannot take its lock"}
+        defects = published | {NO_LRM: "the part of hacore that runs services does not start there"}
         return DEFECTS_REPORT.make_writes(self._node, defects, published)

@@ -230,7 +230,8 @@ def describe_failed_check(snapshot: Snapshot, status: Status, sid: str, record: 
     reasons = collect_reports(snapshot, status, reason_entry(record.request_id), record.node)
     if record.node in status.nodes and (problem := lrm_of(snapshot, record.node).problems.get(sid)):
         reasons = {record.node: problem.reason} | reasons
-    return next((f"the check of {sid} fails on {node}: {reason}" for node, reason in reasons.items() if reason), "")
+    failures = ((node, reason.removeprefix(f"{sid}: ")) for node, reason in reasons.items() if reason)
+    return next((f"the check of {sid} fails on {node}: {reason}" for node, reason in failures), "")
 
 
 def load_reports_of(snapshot: Snapshot) -> dict[str, LoadReport]:
@@ -374,7 +375,7 @@ def list_working_levels(snapshot: Snapshot, node: str) -> list[list[FenceDevice]
 
 def describe_hang(subject: str) -> str:
     """Return a key of the report of hangs as a clause about the node."""
-    of_node = {STATE_DISK: "the disk with its state does not answer", ENDED_THREAD: "a thread of its LRM has ended"}
+    of_node = {STATE_DISK: "the disk with its state does not answer", ENDED_THREAD: "a part of hacore has crashed"}
     return of_node.get(subject, f"an operation on {subject} hangs")
 
 

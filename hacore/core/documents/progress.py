@@ -77,4 +77,5 @@ def name_stall(daemon: str) -> str:
 
 def describe_stall(daemon: str) -> str:
     """Return that a daemon is stalled, as a clause about its node."""
-    return f"its {daemon.upper()} completes no rounds"
+    task = "runs services" if daemon == "lrm" else "manages the cluster"
+    return f"the part of hacore that {task} is stuck there"

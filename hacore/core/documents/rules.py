@@ -216,6 +216,27 @@ def describe_rule(rule: Rule) -> str:
     return f"{services} on {nodes} only" if rule.strict else f"{services} on {nodes}"
 
 
+def describe_effect(sid: str, rule: Rule) -> str:
+    """Return what the rule means for one of the services that it names, such as ``prefers node1``."""
+    others = ", ".join(it for it in rule.resources if it != sid)
+    match rule:
+        case NodeAffinity():
+            verb = "runs only on" if rule.strict else "prefers"
+            return f"{verb} {', '.join(sorted(rule.nodes, key=lambda node: -rule.nodes[node]))}"
+        case NodeAvoidance():
+            verb = "never runs on" if rule.strict else "avoids"
+            return f"{verb} {', '.join(rule.nodes)}"
+        case ResourceAffinity():
+            verb = "runs with" if rule.affinity == "positive" else "runs apart from"
+            return f"{verb} {others}" if rule.strict else f"{verb} {others}, if possible"
+        case StartOrder() if sid in rule.after:
+            return f"is required by {others}" if rule.restart else f"starts before {others}"
+        case StartOrder():
+            verb = "requires" if rule.restart else "starts after"
+            return f"{verb} {', '.join(rule.after)}"
+    return "needs a node that passes this check"
+
+
 def _describe_order(rule: StartOrder) -> str:
     services, earlier = " ".join(rule.resources), " ".join(rule.after)
     if rule.restart:

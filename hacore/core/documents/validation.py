@@ -222,9 +222,12 @@ class DocumentFilter:
         return Snapshot(_mark_unreadable(snapshot, documents, found), snapshot.revision)
 
 
-def leave_out_invalid(snapshot: Snapshot) -> Snapshot:
-    """Return the snapshot without its invalid parts. Raises DocumentError if nothing can be decided without them."""
-    documents = DocumentFilter()
+def leave_out_invalid(snapshot: Snapshot, documents: DocumentFilter | None = None) -> Snapshot:
+    """Return the snapshot without its invalid parts. Raises DocumentError if nothing can be decided without them.
+
+    The filter ``documents`` saves the checks that it has made already.
+    """
+    documents = documents or DocumentFilter()
     valid = documents.apply(snapshot)
     for part in documents.invalid_parts:
         if part.blocks:

@@ -162,8 +162,8 @@ class _Admission:
             self._hold_back(sid, f"its configuration conflicts with {conflict[0]}")
             return False
         if undescribed := self.holdings.find_undescribed(sid):
-            advice = f"run `hacore doctor` on {self.round_state.status.master}"
-            self._hold_back(sid, f"the master lacks a working driver for {undescribed}; {advice}")
+            node = self.round_state.status.master
+            self._hold_back(sid, f"{node} lacks a working driver for {undescribed}; run `hacore doctor` on {node}")
             return False
         self.held_back.pop(sid, None)
         self.holdings.add(sid, self.facts[sid].wanted_uses)

@@ -248,7 +248,7 @@ def _request_fencing(round_state: RoundState, command: Command, node: str) -> No
     if node not in round_state.status.nodes:
         raise CommandError(f"{node} is not a node of this cluster")
     if round_state.status.disarm is not None:
-        raise CommandError("the cluster is disarmed")
+        raise CommandError("the cluster is paused")
     round_state.fence_commands[node] = command
     round_state.invalidate_nodes()
 
@@ -263,7 +263,7 @@ def _confirm_off(round_state: RoundState, node: str, revision: str) -> None:
     if round_state.snapshot[agent_lock_key(node)].revision != int(revision):
         raise CommandError(f"{node} has been running since it was confirmed to be off")
     if round_state.status.disarm is not None:
-        raise CommandError("the cluster is disarmed")
+        raise CommandError("the cluster is paused")
     round_state.powered_off.add(node)
     round_state.invalidate_nodes()
 
@@ -323,6 +323,6 @@ def _enable_maintenance(round_state: RoundState, node: str) -> None:
     if node in round_state.status.maintenance:
         return
     if round_state.status.disarm is not None:
-        raise CommandError("the cluster is disarmed")
+        raise CommandError("the cluster is paused")
     round_state.status.maintenance.append(node)
     round_state.invalidate_nodes()

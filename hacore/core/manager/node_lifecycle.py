@@ -232,7 +232,7 @@ class TimingChange:
         """Return the progress in one sentence; "" if the change is complete."""
         node = self._find_next_node()
         is_online = self._status.nodes.get(node) in HEALTHY_NODE_STATES
-        activity = "restarts its daemons" if is_online else "is not online, and its services are frozen"
+        activity = "restarts its daemons" if is_online else "is not online, and its services wait for it"
         step = self.find_obstacle() or f"{node} {activity}"
         return f"the new timing is not yet in use on {', '.join(sorted(self.pending))}: {step}" if self.pending else ""
 

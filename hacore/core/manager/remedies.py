@@ -98,7 +98,7 @@ def explain_sparing(
     if faults.keys() == {HANG} and not any(_is_worth_reset(it, status, resources, node) for it in overdue):
         return "a reset is not expected to bring a service back"
     if votes is None:
-        return "the master cannot find out whether the store would keep its quorum"
+        return "it is unknown whether the store would keep its quorum"
     return explain_quorum_cost(snapshot, status, votes, node)
 
 

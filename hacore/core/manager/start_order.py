@@ -97,9 +97,17 @@ def find_awaited_stops(status: Status, sid: str, required_by: Mapping[str, Mappi
 
 def describe_waits(snapshot: Snapshot) -> dict[str, str]:
     """Return for each service whose start is delayed what it waits for. Raises DocumentError."""
-    texts = {}
-    for sid, waits_s in find_ordered_starts(snapshot, status_of(snapshot), start_orders_of(snapshot)).waits_s.items():
-        if waits_s:
+    texts, rules = {}, start_orders_of(snapshot)
+    for sid, waits_s in find_ordered_starts(snapshot, status_of(snapshot), rules).waits_s.items():
+        required = {it for rule in rules if rule.restart and sid in rule.resources for it in rule.after}
+        if awaited := sorted(required & waits_s.keys()):
+            texts[sid] = describe_requirement(sid, " and ".join(awaited))
+        elif waits_s:
             limit = "" if inf in waits_s.values() else f", or after a wait of {max(waits_s.values()):g} s"
-            texts[sid] = f"{sid} starts after {' and '.join(waits_s)}{limit}; see `hacore export`"
+            texts[sid] = f"{sid} starts after {' and '.join(waits_s)}{limit}"
     return texts
+
+
+def describe_requirement(sid: str, required: str) -> str:
+    """Return that a service is down until one that it requires runs."""
+    return f"{sid} waits for {required}, which it requires"

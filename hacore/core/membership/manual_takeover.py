@@ -53,7 +53,7 @@ def _check_peer(peer: str) -> RequestGenerator[None]:
         )
     if not noted.is_armed:
         raise RefusedError(
-            f"the store is down, and the cluster is disarmed; switch {peer} off, and run `hacore cluster recover`"
+            f"the store is down, and the cluster is paused; switch {peer} off, and run `hacore cluster recover`"
         )
 
 

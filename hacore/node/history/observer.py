@@ -9,7 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from hacore.core.documents.node_reports import find_last_reason
-from hacore.core.documents.rules import NodeCheck, StartOrder, compile_rules, describe_rule, rules_of
+from hacore.core.documents.rules import NodeCheck, StartOrder, compile_rules, describe_effect, rules_of
 from hacore.core.documents.schema import RESOURCES, STATUS, commands_of, lrm_of, members_of, update_of
 from hacore.core.documents.validation import DocumentFilter, valid_value
 from hacore.core.manager.commands import is_shutdown_requested
@@ -225,9 +225,10 @@ def _list_placement_reasons(sid: str, record: Mapping[str, Any], target: str, sn
         if records[other].get("maintenance_node") == target
     ]
     return returns + [
-        f"rule {name}: {describe_rule(rule)}"
+        f"{named} {describe_effect(named, rule)} (rule {name})"
         for name, rule in rules_of(snapshot).items()
-        if companions.intersection(rule.resources) and not (rule.disable or isinstance(rule, StartOrder | NodeCheck))
+        if not (rule.disable or isinstance(rule, StartOrder | NodeCheck))
+        for named in [it for it in (sid, *sorted(companions)) if it in rule.resources][:1]
     ]
 
 

@@ -140,7 +140,7 @@ def test_standby_with_a_paused_lrm_cannot_take_over() -> None:
     cluster.sim.run(EXPIRY_S)
     assert cluster.list_warnings("n3") == [WarningCode.NODE_DEFECTIVE]
     plan = Planner(cluster.checker.read_view().snapshot).node_down("n1")
-    assert plan.stranded == {APP: "cannot start on n3: its LRM completes no rounds"}
+    assert plan.stranded == {APP: "cannot start on n3: the part of hacore that runs services is stuck there"}
     cluster.wait_until(5, lambda: not cluster.list_warnings("n3"))
 
 

@@ -255,7 +255,7 @@ def fail_start(sim: Simulator) -> None:
 
 def restrict_nodes(sim: Simulator, **nodes: int) -> None:
     """Add a rule that allows vm:2 only on these nodes."""
-    only = {"type": "node-affinity", "id": "only", "resources": ["vm:2"], "nodes": nodes, "strict": 1}
+    only = {"type": "node-affinity", "id": "home", "resources": ["vm:2"], "nodes": nodes, "strict": 1}
     sim.write(RULES, dump(parse_rules([only], RULES)))
 
 
@@ -272,8 +272,8 @@ MOVE_CASES: dict[str, tuple[Action, str, str]] = {
     "shutdown": (lambda sim: sim.shut_down("n2", "shutdown"), "vm:2", "n2 was fenced, after it was shut down"),
     "command": (give_command("migrate vm:1 n3"), "vm:1", "an operator requested it"),
     "maintenance": (give_command("enable-node-maintenance n2"), "vm:2", "n2 was drained"),
-    "rule": (lambda sim: restrict_nodes(sim, n3=1), "vm:2", "rule only: vm:2 on n3=1 only."),
-    "rule, after a disarm": (restrict_while_disarmed, "vm:2", "UTC: rule only: vm:2 on n3=1 only."),
+    "rule": (lambda sim: restrict_nodes(sim, n3=1), "vm:2", "vm:2 runs only on n3 (rule home)."),
+    "rule, after a disarm": (restrict_while_disarmed, "vm:2", "UTC: vm:2 runs only on n3 (rule home)."),
     "failed start": (fail_start, "vm:2", "its start failed on n2"),
 }
 COLD_MOVES = {"power", "fence", "shutdown"}
@@ -286,7 +286,7 @@ def test_move_is_explained(case: str, tmp_path: Path) -> None:
     action, sid, text = MOVE_CASES[case]
     simulate(tmp_path, action)
     view, history = read_evidence(tmp_path)
-    answer = explain_move(history, view.snapshot, sid, view.time_of_day_s)
+    answer = explain_move(history, sid, view.time_of_day_s)
     assert answer
     assert answer.text.startswith(f"It moved from {SERVICES[sid]} to ")
     assert text in answer.text
@@ -300,7 +300,7 @@ def test_removal_is_not_a_move(tmp_path: Path) -> None:
 
     simulate(tmp_path, migrate_and_remove, 20.0)
     view, history = read_evidence(tmp_path)
-    answer = explain_move(history, view.snapshot, "vm:1", view.time_of_day_s)
+    answer = explain_move(history, "vm:1", view.time_of_day_s)
     assert answer
     assert answer.text.startswith("It moved from n1 to n3 ")
 
@@ -376,18 +376,18 @@ PENDING_CASES: dict[str, tuple[Action, float, str, str]] = {
     "a listed node": (lose_listed_nodes, 30.0, "vm:2", "only n2 and n3 can determine ... check that n2 is off and run"),
     "a place": (
         *(lose_node_without_spare, 25.0, "vm:2"),
-        "vm:2 is waiting ... No other node can take vm:2: a strict rule does not allow vm:2 on n1, n3",
+        "vm:2 is waiting ... It cannot be recovered: a strict rule does not allow vm:2 on n1, n3",
     ),
     "a place during maintenance": (
         *(maintain_without_spare, 25.0, ""),
         "a strict rule does not allow vm:2 on n1, n3 ... vm:2 has not left n2",
     ),
-    "an operator": (fail_stop, 30.0, "vm:2", "vm:2 has FAILED on n2"),
+    "an operator": (fail_stop, 30.0, "vm:2", "vm:2 has FAILED. It could not be stopped, and may still run on n2"),
     "a slow stop": (hang_stop, 5.0, "vm:2", "vm:2 is stopping on n2"),
     "a confirmation": (lose_node_during_update, 20.0, "vm:2", "hacore node fence n2 --already-off"),
     "a reboot": (
         *(reboot_without_return, 20.0, "vm:2"),
-        "vm:2 was stopped for a reboot of n2. Next: it starts elsewhere if n2 does not return",
+        "It was stopped for a reboot of n2. Next: it starts elsewhere if n2 does not return",
     ),
     "arming": (
         give_command("disarm-ha freeze"),
@@ -398,7 +398,7 @@ PENDING_CASES: dict[str, tuple[Action, float, str, str]] = {
     "a repair": (damage(RESOURCES), 3.0, "vm:2", "the document resources is invalid"),
     "a backup": (
         lambda sim: Operator(sim).configure("vm:2", Resource("n2", "stopped", lock="backup")),
-        *(25.0, "vm:2", "vm:2 is left alone on n2 until"),
+        *(25.0, "vm:2", "It is left alone on n2 until"),
     ),
     "nothing, as it is requested stopped": (request_state("stopped"), 15.0, "vm:2", "vm:2 is stopped, as requested"),
 }
@@ -421,6 +421,11 @@ def crash(sim: Simulator) -> None:
     sim.nodes["n2"].running.discard("vm:2")
 
 
+def crash_repeatedly(sim: Simulator) -> None:
+    crash(sim)
+    sim.schedule(0.5, lambda: crash_repeatedly(sim))
+
+
 def lose_power_for_a_while(sim: Simulator) -> None:
     sim.power_off("n2", "power")
     sim.schedule(15.0, lambda: sim.boot("n2"))
@@ -433,10 +438,12 @@ SITUATIONS: dict[str, tuple[Action, float, str]] = {
     "n2 was cut off": (lambda sim: sim.cut("n2"), 15.0, "n2"),
     "the store was down for 6 s": (lose_store("n1", "n2", "n3", seconds=6.0), 12.0, "n2"),
     "vm:2 has crashed once": (crash, 12.0, "vm:2"),
+    "vm:2 keeps crashing": (crash_repeatedly, 14.0, "vm:2"),
     "vm:2 cannot start anywhere": (fail_start, 25.0, ",vm:2"),
     "vm:2 cannot be stopped": (fail_stop, 30.0, "vm:2"),
     "vm:2 is allowed only on a lost node": (lose_node_without_spare, 20.0, "vm:2"),
     "vm:2 was stopped": (request_state("stopped"), 5.0, "vm:2"),
+    "a rule was added": (lambda sim: restrict_nodes(sim, n3=1), 9.0, "vm:2"),
     "n2 is drained": (give_command("enable-node-maintenance n2"), 8.0, "vm:2,n2"),
 }
 

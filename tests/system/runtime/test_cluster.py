@@ -217,7 +217,7 @@ def test_status_shows_why_a_service_stays_new(cluster: ProcessCluster, tmp_path:
     settings = "--set", "agent=heartbeat:Dummy", "--set", f"parameters.state={tmp_path}/state"
     cluster.run_hacore("add", sid, "--node", "node2", *settings, "--set", f"parameters.fake.file={secret}", "--no-wait")
     # The error of its own node comes first, once that has reported.
-    reason = re.compile(f"may run on node1, node3.* the check of {sid} fails on node2: {sid}: cannot read the secret")
+    reason = re.compile(f"may run on node1, node3.* the check of {sid} fails on node2: cannot read the secret")
     cluster.wait_for("the reason", lambda: reason.search(" ".join(cluster.run_hacore("status").stdout.split())))
     cluster.run_ok("remove", sid, "--leave-running")
 

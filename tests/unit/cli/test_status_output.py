@@ -6,13 +6,15 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
+from hacore import Cluster
 from hacore.admin.api import status_reader
 from hacore.admin.api.node_queries import PeerStatus
 from hacore.admin.api.status_reader import build_status
 from hacore.admin.api.store_access import describe_service, read_unchecked
 from hacore.admin.cli import main
 from hacore.admin.explain.codes import WarningCode
-from hacore.core.documents.schema import PAIR_KEY, RULES, STATIC_STATS
+from hacore.admin.explain.why import explain
+from hacore.core.documents.schema import PAIR_KEY, RULES, STATIC_STATS, reason_entry
 from hacore.core.manager.dry_run import plan
 from hacore.core.protocol.requests import WHOLE, Unavailable, Votes
 from hacore.node.history.cluster_history import ClusterHistory, Entry
@@ -65,6 +67,25 @@ GROUP = Example(
         }
     },
 )
+NO_USER = {
+    "problems": {
+        WEB: {"reason": f"{WEB}: this node has no user app; run `useradd --system app` on each node", "at_s": NOW_S}
+    }
+}
+EXIT = f"{WEB}: exited right after its start: 'bad option; use -p'; see /var/lib/hacore/web.log"
+CRASHING = in_state(
+    "started",
+    lrm={"problems": {WEB: {"reason": EXIT, "at_s": NOW_S}}},
+    status={"crash_loops": {WEB: {"crashes": 3, "first_cause": EXIT, "is_looping": True, "is_down": True}}},
+)
+NO_SECRET = {
+    "2": "unknown",
+    reason_entry("2"): f"{WEB}: cannot read the secret in /etc/key; fix that file on each node",
+}
+UNCHECKED = in_state("new", documents={"presence/node2": NO_SECRET, "presence/node3": NO_SECRET})
+REQUIRING = with_others(
+    in_state("started", documents=make_rule("start-order", after=[DB], strict=True, restart=True)), DB, node="node1"
+)
 DETAILS = ("status", f"status {WEB}", "status --check")
 SCENES: dict[str, tuple[Example, *tuple[str, ...]]] = {
     "all is well": (with_others(GROUP, DB), *DETAILS, "status --verbose", f"status {WEB} --check", "status proc:wbe"),
@@ -73,10 +94,17 @@ SCENES: dict[str, tuple[Example, *tuple[str, ...]]] = {
         with_others(Example(record={"running": False, "request_id": "2", "failed_cycles": 3}, lrm=NOT_FOUND), DB),
         *DETAILS,
     ),
+    "the user does not exist": (
+        Example(record={"running": False, "request_id": "2", "failed_cycles": 3}, lrm=NO_USER),
+        f"status {WEB}",
+    ),
+    "it keeps crashing": (CRASHING, f"status {WEB}"),
+    "no node can check a new service": (UNCHECKED, f"status {WEB}"),
     "the health check fails": (with_health("unhealthy"), "status"),
     "the first health check is pending": (with_health("starting"), "status", "status --check"),
     "the only allowed node is lost": (in_state("recovery", nodes=NODE1_LOST, documents=ONLY_ON_NODE1), "status"),
-    "the service does not fit": (EXAMPLES[WarningCode.NO_ROOM], "status"),
+    "the service fits on no node": (with_others(EXAMPLES[WarningCode.NO_ROOM], DB), "status"),
+    "a required service does not run": (REQUIRING, f"status {WEB}"),
     "an earlier service does not run": (
         with_others(in_state("started", documents=make_rule("start-order", after=[DB], strict=True)), DB, node="node1"),
         f"status {WEB}",
@@ -85,6 +113,7 @@ SCENES: dict[str, tuple[Example, *tuple[str, ...]]] = {
     "a node has just stopped responding": (Example(nodes=NODE1_LOST), "status"),
     "a node is lost": (with_others(in_state("fence", nodes={"node1": "fence"}), DB, node="node1"), "status"),
     "a node is drained": (Example(nodes={"node2": "maintenance"}, status={"maintenance": ["node2"]}), "status"),
+    "a node is being drained": (Example(status={"maintenance": ["node1"]}), "status"),
     "paused": (in_state("freeze", status={"disarm": {"mode": "freeze", "state": "disarmed"}}), "status"),
     "no master": (Example(view={"has_master": False}), "status", "status --check"),
     "no master, and a group": (replace(GROUP, view={"has_master": False}), f"status {WEB}"),
@@ -122,6 +151,18 @@ def test_status(cluster: FakeCluster, shown: list[Example], monkeypatch: pytest.
         transcript.note("the store does not answer")
         transcript.run("status")
         transcript.run("status --check")
+
+
+def test_why(cluster: FakeCluster, shown: list[Example], monkeypatch: pytest.MonkeyPatch) -> None:
+    """The situations that the simulator's services do not get into."""
+    monkeypatch.setattr(Cluster, "why", lambda _, sid: explain(shown[-1].build_view(), ClusterHistory(HISTORY), sid))
+    scenes = {name: example for name, (example, *lines) in SCENES.items() if lines == [f"status {WEB}"]}
+    moved = Example(record={"node": "node2"}, documents=make_report("node2", "1"))
+    with compare_with_golden("why causes", cluster.directory) as transcript:
+        for situation, example in {**scenes, "the history lacks the failover so far": moved}.items():
+            shown.append(example)
+            transcript.note(situation)
+            transcript.run(f"why {WEB}")
 
 
 def test_states_have_colors_on_a_terminal(cluster: FakeCluster, shown: list[Example]) -> None:

@@ -7,6 +7,7 @@ import pytest
 
 from hacore.core.daemons.crm import EXPIRY_DELAY_S, Crm
 from hacore.core.documents.node_reports import CHECKS_REPORT
+from hacore.core.documents.progress import describe_stall
 from hacore.core.documents.rules import CheckOfNode, NodeCheck
 from hacore.core.documents.schema import (
     COMMANDS,
@@ -411,7 +412,7 @@ def test_stalled_lrm_is_reported_until_it_completes_a_round(crm: CrmBench, excus
     crm.put(STATUS, Status(nodes={"n1": "fence"}, services={WEB: ServiceRecord("fence", "n1", "7")}))
     crm.daemon.granted = excuse != "outage"
     *_, early, due = (report(at_s) for at_s in range(100, 165, 5))
-    expected = {"defects/n1": {"stalled lrm": "its LRM completes no rounds"}, "heartbeat/n1/mark": True}
+    expected = {"defects/n1": {"stalled lrm": describe_stall("lrm")}, "heartbeat/n1/mark": True}
     assert ("defects/n1" in early, due) == (False, {} if excuse else expected)
     crm.put("defects/n1", expected["defects/n1"])
     crm.put("heartbeat/n1/lrm", {"at_s": 165})
@@ -428,7 +429,7 @@ def test_master_reports_the_stalled_crm_of_another_online_node(crm: CrmBench, ex
             crm.put(heartbeat_key("n3"), {"at_s": at_s})
         crm.observe(at_s)
         reports = crm.serve(crm.daemon.make_reports())
-    assert reports.get("defects/n3") == (None if excuse else {"stalled crm": "its CRM completes no rounds"})
+    assert reports.get("defects/n3") == (None if excuse else {"stalled crm": describe_stall("crm")})
 
 
 def test_departing_crm_announces_the_end_of_its_rounds(crm: CrmBench) -> None:

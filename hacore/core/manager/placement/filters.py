@@ -76,7 +76,7 @@ class _MaintenanceFilter(NodeFilter):
     depends_on_all_services = False
 
     def explain(self, placement: Placement, sid: str, node: str) -> str:
-        return f"{node} is entering maintenance" if node in placement.draining else ""
+        return f"{node} is being drained" if node in placement.draining else ""
 
     def keep(self, placement: Placement, sid: str, nodes: frozenset[str]) -> frozenset[str]:
         return nodes - placement.draining
