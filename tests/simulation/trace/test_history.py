@@ -82,6 +82,11 @@ def test_output(power_cut: tuple[Path, str, str], tmp_path: Path) -> None:
         transcript.directory = tmp_path
         transcript.note("vm:2 cannot start anywhere")
         transcript.run("history vm:2")
+        for file in tmp_path.glob("store.db*"):
+            file.unlink()
+        simulate(tmp_path, lambda sim: sim.send_signal(sim.nodes["n2"], "lrm", "restart"), 3.0)
+        transcript.note("hacore is reloaded on n2")
+        transcript.run("history vm:2")
 
 
 def test_history_can_be_filtered(power_cut: tuple[Path, str, str]) -> None:
