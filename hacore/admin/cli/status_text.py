@@ -16,7 +16,7 @@ from hacore.admin.explain.codes import Condition, Severity, Subject, WarningCode
 from hacore.admin.explain.conditions import drop_explained_transitions, find_conditions, find_obstacles
 from hacore.admin.explain.summary import find_since_s
 from hacore.admin.explain.timer_status import TimerStatus
-from hacore.admin.explain.vocabulary import REQUEST_WORDS, ServiceState, may_run_after_failure
+from hacore.admin.explain.vocabulary import REQUEST_WORDS, ServiceState, format_command, may_run_after_failure
 from hacore.core.documents.checks import KINDS
 from hacore.core.documents.redaction import mask_document
 from hacore.core.documents.rules import Rule, StartOrder, describe_effect, rules_of
@@ -116,12 +116,12 @@ def _explain_silent(view: ClusterView, status: ClusterStatus) -> list[Condition]
 
 def _list_requests(view: ClusterView, status: ClusterStatus) -> Iterator[str]:
     for command in status.commands:
-        yield wrap(command.text, "Not carried out yet: ", "  ")
+        yield wrap(f"hacore {format_command(command.text)}", "Not carried out yet: ", "  ")
     for refusal in status.refusals:
-        if refusal.queued_at_s is None:
-            yield wrap(f"{refusal.text}: {refusal.reason}", "Refused: ", "  ")
-        elif (age_s := max(0.0, view.time_of_day_s - refusal.queued_at_s)) < REFUSAL_SHOWN_S:
-            yield wrap(f"{refusal.text}: {refusal.reason}", f"Refused {format_age(age_s)} ago: ", "  ")
+        age_s = None if refusal.queued_at_s is None else max(0.0, view.time_of_day_s - refusal.queued_at_s)
+        if age_s is None or age_s < REFUSAL_SHOWN_S:
+            label = "Refused: " if age_s is None else f"Refused {format_age(age_s)} ago: "
+            yield wrap(f"hacore {format_command(refusal.text)}: {refusal.reason}", label, "  ")
 
 
 # ---------------------------------------------------------------------------------------------------------- --verbose
@@ -181,13 +181,12 @@ def format_service(
     members = [
         (it.id, _paint("unknown"), str(it.exits), "") if status.outdated else _list_member(it) for it in service.members
     ]
-    own = [it for it in status.warnings if it.is_about(Subject.SERVICE, sid)]
+    own = [it for it in [*status.warnings, *_explain_silent(view, status)] if it.is_about(Subject.SERVICE, sid)]
     obstacles = [it for it in find_obstacles(view, sid) if it.code.is_warning]
-    silent = [it for it in _explain_silent(view, status) if it.subject == sid]
     return _join(
         [wrap("".join(answer)).replace(f" {state.label}", f" {_paint(state.label)}", 1), *format_fields(fields)],
         format_table(("MEMBER", "STATE", "CRASHES", "HEALTH"), members),
-        format_problems(dict.fromkeys([*own, *silent, *obstacles])),
+        format_problems(dict.fromkeys([*own, *obstacles])),
     )
 
 
@@ -258,17 +257,16 @@ def judge_for_plugin(status: ClusterStatus, sid: str | None) -> tuple[str, str]:
     """Return one of PLUGIN_LEVELS and its reason, for one service or else the cluster."""
     states = {sid: status.service_states[sid]} if sid else status.service_states
     warnings = [it for it in status.warnings if not sid or it.is_about(Subject.SERVICE, sid)]
-    head = (
-        f"{sid} is {states[sid].label}"
-        if sid
-        else f"{status.summary.running} of {status.summary.wanted} services running"
-    )
+    head = f"{status.summary.running} of {status.summary.wanted} services running"
     wanted = {name: state for name, state in states.items() if status.services[name].requested == "started"}
     down = {ServiceState.WAITING, ServiceState.UNKNOWN, ServiceState.STOPPED}
     failed = [name for name, state in states.items() if state is ServiceState.FAILED or wanted.get(name) in down]
     changing = [name for name, state in wanted.items() if state is not ServiceState.RUNNING]
     grave = [it for it in warnings if it.code is WarningCode.SECOND_COPY_RUNNING]
     grave += [it for it in warnings if it.code is WarningCode.INVALID_DOCUMENT and it.outlook]
+
+    if sid:
+        head = f"{sid} is {states[sid].label}"
 
     def describe(names: list[str]) -> list[str]:
         return ["" if sid else f"{name} {states[name].label}" for name in names]

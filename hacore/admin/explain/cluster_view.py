@@ -662,9 +662,7 @@ class ClusterView:
         """Return why the service cannot be stopped for the shutdown of its node; None if no such stop has failed."""
         lrm = self.lrms[record.node]
         problem = lrm.problems.get(sid)
-        if not (problem and problem.is_for_shutdown) or lrm.mode == "active":
-            return None
-        if not self.has_current_report(record.node):
+        if not (problem and problem.is_for_shutdown and self.has_current_report(record.node)) or lrm.mode == "active":
             return None
         return self.describe_stuck(sid, f"{sid} cannot be stopped for the shutdown of {record.node}", problem.reason)
 

@@ -51,11 +51,6 @@ START_DELAY_S = 10.0
 FENCING_EVENTS = ("fencing_requested", "powered_off", "power_off_failed", "store_unavailable", *OUTAGE_EVENTS)
 EXIT_EVENTS = ("service_exited", "service_crash_looping")
 RESTART_EVENTS = (*EXIT_EVENTS, "member_failed", "operation_failed", "service_state", "changed")
-RESULT_BY_KILL = {
-    "services_killed": "gave up its services without a reset",
-    "reset_needed": "needed a reset",
-    "kill_failed": "needed a reset",
-}
 
 
 @dataclass(frozen=True, slots=True)
@@ -205,9 +200,7 @@ def _describe_reset(history: ClusterHistory, entries: Sequence[Entry]) -> list[s
 
 def _find_return(history: ClusterHistory, mark: Entry) -> Entry | None:
     """Return the first sign of the node after its mark: a start of hacore, or else its heartbeat."""
-    later = [
-        entry for entry in history.find(mark.node, "node_started", "node_state") if entry.revision >= mark.revision
-    ]
+    later = [it for it in history.find(mark.node, "node_started", "node_state") if it.revision >= mark.revision]
     online = next((entry for entry in later if entry.states[-1:] == ["online"] and not is_echo(history, entry)), None)
     start = next((entry for entry in later if entry.event == "node_started"), None)
     if start and online and start.revision > online.revision and start.at_s > online.at_s + START_DELAY_S:
@@ -316,9 +309,7 @@ def explain_move(history: ClusterHistory, sid: str, now_s: float) -> Incident | 
 
 
 def _list_moves(history: ClusterHistory, sid: str) -> list[Entry]:
-    return [
-        entry for entry in history.find(sid, "service_state") if "moved_to" in entry.about and sid in entry.services
-    ]
+    return [it for it in history.find(sid, "service_state") if "moved_to" in it.about and sid in it.services]
 
 
 def _find_trigger(history: ClusterHistory, sid: str, chain: list[Entry]) -> Entry | None:
@@ -355,11 +346,13 @@ def _explain_outage(history: ClusterHistory, node: str, now_s: float) -> Inciden
         return None
     since_s = last.since_s  # the entries of one outage have the time of the same renewal, unless the LRM is new
     course = [it for it in entries if it.since_s == since_s and (since_s or 0 <= it.at_s - last.at_s < INCIDENT_S)]
-    missing, result = [], RESULT_BY_KILL.get(last.event)
-    if not result and course[-1].event == "lock_renewed":
+    missing = []
+    if last.event in KILL_EVENTS:
+        result = "gave up its services without a reset" if last.event == "services_killed" else "needed a reset"
+    elif course[-1].event == "lock_renewed":
         duration = f" of {course[-1].at_s - since_s:.1f} s" if since_s else ""
         result = f"kept its services through an outage{duration}"
-    elif not result:
+    else:
         result, missing = "had an outage", ["the end of the outage, of which there is no record"]
     events = "; ".join(describe_entry(history, entry) for entry in course if entry.event in OUTAGE_EVENTS)
     text, steps = f"It {result} {format_moment(last.at_s, now_s)}: {events}.", describe_course(history, course)

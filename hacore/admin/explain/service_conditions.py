@@ -23,7 +23,7 @@ from hacore.core.documents.node_reports import (
     describe_defects,
     describe_doubtful_start,
 )
-from hacore.core.documents.schema import UNREADABLE, ServiceRecord, lrm_of, members_of
+from hacore.core.documents.schema import UNREADABLE, ServiceRecord, members_of
 from hacore.core.documents.unowned import unowned_of
 from hacore.core.manager.placement.filters import ROOM
 from hacore.core.manager.remedies import explain_sparing_for_stop, find_restart_pause_s, find_stable_run_s
@@ -65,7 +65,7 @@ def _check_sparing(view: ClusterView, sid: str) -> Iterator[Condition]:
     resource, record = view.resources.get(sid), view.manager.services.get(sid)
     if not (resource and resource.fence_if_stuck and record) or record.state in {"fence", "recovery"}:
         return
-    node, problem = record.node, lrm_of(view.snapshot, record.node).problems.get(sid)
+    node, problem = record.node, view.lrms[record.node].problems.get(sid)
     is_stuck = record.state == "error" or record.failed_stops or record.is_move_held or (problem and problem.is_cleanup)
     if is_stuck and (reason := explain_sparing_for_stop(view.snapshot, view.manager, view.votes, node)):
         text = f"{sid} has --fence-if-stuck, but {node} is not fenced"
@@ -322,8 +322,8 @@ def _check_other_nodes(sid: str, service: ServiceStatus, failure: Condition | No
 def _check_health(sid: str, service: ServiceStatus) -> Iterator[Condition]:
     node, cause = service.node, service.health_reason or ""
     if service.health == UNHEALTHY:
-        problem, remedy = f"{sid} is unhealthy on {node}", f"see `hacore logs {sid}`"
-        yield Condition(WarningCode.SERVICE_UNHEALTHY, sid, problem, remedy, cause=cause, outlook="it is restarted")
+        failure = describe_failure(sid, f"{sid} is unhealthy on {node}", cause, "it is restarted")
+        yield replace(failure, code=WarningCode.SERVICE_UNHEALTHY)
     elif service.health == UNKNOWN:
         problem = f"{sid} has a health check that cannot be run on {node}, so a hang would not be noticed"
         yield Condition(WarningCode.HEALTH_UNKNOWN, sid, problem, "fix the check with `hacore edit`", cause=cause)
@@ -352,8 +352,7 @@ def _check_departure(view: ClusterView, sid: str, service: ServiceStatus) -> Ite
     if state not in {"started", "error", "migrate", "relocate"}:
         return
     yield from _check_move(view, sid, service)
-    node_state = view.get_node_state(node)
-    if node_state == "maintenance" or (node_state == "online" and node in view.manager.maintenance):
+    if view.get_node_state(node) == "maintenance" or (view.is_online(node) and node in view.manager.maintenance):
         problem = f"{sid} has not left {node}, which is being drained"
         yield Condition(WarningCode.BLOCKS_MAINTENANCE, sid, problem, cause=_explain_rejections(view, sid))
     if state in {"migrate", "relocate"} and service.last_failure and not service.problem:

@@ -59,16 +59,13 @@ def _judge_tolerance(view: ClusterView, wanted: list[str]) -> tuple[bool | None,
         return False, "The cluster is shut down."
     if view.etcd and view.etcd.has_space_alarm:
         return False, f"The cluster cannot lose {more} node: its store is full."
-    if doubt := _explain_unsettled(view, wanted):
-        losses = {node: _explain_lost_store(view, node) for node in online}
-    else:
-        cache = DecisionCache()
-        losses = {node: _explain_lost_store(view, node) or _explain_stranded(view, cache, node) for node in online}
+    doubt, cache = _explain_unsettled(view, wanted), DecisionCache()
+    losses = {
+        it: _explain_lost_store(view, it) or ("" if doubt else _explain_stranded(view, cache, it)) for it in online
+    }
     if needed := [node for node, reason in losses.items() if reason]:
         reason = losses[needed[0]]
-        if len(needed) == 1:
-            return False, f"The cluster cannot lose {needed[0]}: {reason}."
-        subject = f"{more} node" if needed == online else " or ".join(needed)
+        subject = f"{more} node" if needed == online and needed[1:] else " or ".join(needed)
         example = "" if len({*losses.values()} - {""}) == 1 else f"without {needed[0]}, "
         return False, f"The cluster cannot lose {subject}: {example}{reason}."
     if doubt := doubt or next(_list_doubts(view, wanted), ""):
@@ -127,8 +124,8 @@ def _explain_stranded(view: ClusterView, cache: DecisionCache, node: str) -> str
     budget = cache.budget(view.snapshot, view.rules)
     others = [name for name in manager.online_nodes() if name != node and name not in manager.maintenance]
     if others and all(map(view.can_work, others)) and not budget.memory:  # a service without limits fits anywhere
-        limited = [sid for sid in lost if sid in view.rules.affected_services or sid in manager.replicas]
-        lost = [sid for sid in lost if sid in view.rules.prerequisites or sid in limited]
+        limited = view.rules.affected_services, view.rules.prerequisites, manager.replicas
+        lost = [sid for sid in lost if any(sid in sids for sids in limited)]
     if not lost:
         return ""
     records = {sid: replace(it, state="recovery") if it.node == node else it for sid, it in manager.services.items()}

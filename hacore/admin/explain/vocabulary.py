@@ -76,7 +76,7 @@ STORED_SERVICE_WORDS = {
     "stopped": "stopped",
     "migrate": "moving",
     "relocate": "moving",
-    "freeze": "not monitored",
+    "freeze": "temporarily not monitored",
     "fence": "waiting for its node to be fenced",
     "recovery": "waiting for a node",
     "error": "FAILED",
@@ -92,6 +92,27 @@ STORED_NODE_WORDS = {
     "removed": NodeState.REMOVED,
 }
 """The same for a node."""
+COMMANDS = {
+    "migrate": "move {0} {1}",
+    "relocate": "move {0} {1} --restart",
+    "cancel-move": "move {0} --cancel",
+    "stop": "stop {0}",
+    "enable-node-maintenance": "node drain {0}",
+    "disable-node-maintenance": "node resume {0}",
+    "fence": "node fence {0}",
+    "confirm-off": "node fence {0} --already-off",
+    "disarm-ha": "cluster pause --mode {0}",
+    "arm-ha": "cluster resume",
+    "shutdown-cluster": "cluster shutdown",
+    "resume-cluster": "cluster shutdown --cancel",
+}
+"""What an operator types, by the verb of a command in the master's queue."""
+
+
+def format_command(text: str) -> str:
+    """Return a command of the master's queue as the words after ``hacore``. Other texts stay as they are."""
+    verb, *arguments = text.split() or [""]
+    return COMMANDS[verb].format(*arguments, "", "").removesuffix(" --mode freeze") if verb in COMMANDS else text
 
 
 def is_outdated(view: ClusterView) -> bool:

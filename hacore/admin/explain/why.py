@@ -96,8 +96,8 @@ def _describe(opening: str, conditions: Iterable[Condition], subject: str = "", 
         for condition in group:
             is_known = any(condition.cause in sentence for sentence in sentences)
             reason = condition.problem if is_known else condition.reason
-            if condition.problem.startswith(sentences[0]):
-                sentences[0] = reason
+            if condition.problem.lower().startswith(sentences[0].lower()):
+                sentences[0] += reason[len(sentences[0]) :]
             elif name == subject != "" and reason.startswith(f"{name} "):
                 sentences.append("it" + reason.removeprefix(name))
             else:

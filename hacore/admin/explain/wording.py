@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 
 from msgspec.structs import replace
 
-from hacore.admin.explain.vocabulary import STORED_NODE_WORDS, STORED_SERVICE_WORDS
+from hacore.admin.explain.vocabulary import STORED_NODE_WORDS, STORED_SERVICE_WORDS, format_command
 from hacore.core.protocol.requests import HISTORY
 from hacore.node.history.cluster_history import MOVING_STATES, TAKEOVER_EVENT, ClusterHistory, Entry
 from hacore.node.history.event_types import EVENTS, format_event
@@ -95,21 +95,6 @@ ROW_REASONS = {
     "freeze": "hacore is restarting on that node",
 }
 """Why a row fires, by its id or the last part of that, for the decisions that have no recorded cause."""
-COMMANDS = {
-    "migrate": "move {0} {1}",
-    "relocate": "move {0} {1} --restart",
-    "cancel-move": "move {0} --cancel",
-    "stop": "stop {0}",
-    "enable-node-maintenance": "node drain {0}",
-    "disable-node-maintenance": "node resume {0}",
-    "fence": "node fence {0}",
-    "confirm-off": "node fence {0} --already-off",
-    "disarm-ha": "cluster pause --mode {0}",
-    "arm-ha": "cluster resume",
-    "shutdown-cluster": "cluster shutdown",
-    "resume-cluster": "cluster shutdown --cancel",
-}
-"""What an operator types, by the verb of a command in the master's queue."""
 FAILURE_EVENTS = (
     "service_exited",
     "service_crash_looping",
@@ -128,23 +113,12 @@ def join_names(names: Sequence[str]) -> str:
     return " and ".join([", ".join(names[:-1]), names[-1]] if len(names) > 1 else names)
 
 
-def lower_first(sentence: str) -> str:
-    """Format a sentence as a part of another one."""
-    return (sentence[0] if sentence[1:2].isupper() else sentence[0].lower()) + sentence[1:].rstrip(".")
-
-
 def write_sentence(text: str, nodes: Collection[str]) -> str:
     """Return a text with a capital and a period. A leading name, such as one of ``nodes``, keeps its case."""
     first = text.partition(" ")[0]
     is_word = first.isalpha() and first not in {"hacore", "etcd", *nodes}
     initial = text[0].upper() if is_word else text[0]
     return f"{initial}{text[1:].rstrip('.')}."
-
-
-def format_command(text: str) -> str:
-    """Return a command of the master's queue as the words after ``hacore``. Other texts stay as they are."""
-    verb, *arguments = text.split() or [""]
-    return COMMANDS[verb].format(*arguments, "", "").removesuffix(" --mode freeze") if verb in COMMANDS else text
 
 
 def format_clock(at_s: float) -> str:
@@ -255,7 +229,7 @@ def _describe_event(entry: Entry) -> str:
         sentence += " ({times} times)" if "times" in about else ""
         sentence += ": {problem}" if entry.event in FAILURE_EVENTS and "problem" in about else ""
         return sentence.format_map(defaultdict(str, about | fields))
-    meaning = lower_first(EVENTS[entry.event].meaning) if entry.event in EVENTS else "an event of another version"
+    meaning = EVENTS[entry.event].meaning.rstrip(".") if entry.event in EVENTS else "an event of another version"
     place = f"{subject} on {entry.node}" if subject else entry.node
     return f"{place}: {meaning} ({format_event(entry.event, about)})"
 

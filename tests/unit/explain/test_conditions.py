@@ -325,7 +325,7 @@ def test_all_commands_agree(code: WarningCode, example: Example) -> None:
             is_named = (code.is_waited_for or code.is_warning) and code is not WarningCode.IN_TRANSITION
             is_implied = sid and code is WarningCode.NODE_UNSUITABLE  # another sentence has its cause
             words = condition.cause if is_implied else condition.problem.removeprefix(sid)
-            assert words[1:] in answer.text or not is_named
+            assert words.lower() in answer.text.lower() or not is_named
     if code.subject is Subject.SERVICE and code.severity in {Severity.WARNING, Severity.ADVICE}:
         assert condition in find_request_warnings(view, {WEB: [code]})
 
