@@ -425,7 +425,7 @@ def test_refusal_shows_its_age(cluster: FakeCluster, monkeypatch: pytest.MonkeyP
     monkeypatch.setattr("hacore.admin.api.status_reader.time_of_day_s", lambda: 1300.0)
     cluster.run_ok("node", "fence", "node2", "--yes")
     cluster.run_round({}, frozenset({"node1"}))
-    assert "Refused 5 min ago: fence node2" in cluster.run_ok("status")
+    assert "Refused 5 min ago: hacore node fence node2" in cluster.run_ok("status")
 
 
 def test_nodes_of_an_empty_cluster_are_online_by_their_heartbeats(cluster: FakeCluster) -> None:

@@ -82,4 +82,4 @@ def test_incomplete_entries_harm_no_command(populated_cluster: FakeCluster, even
     for command in ("why proc:web", "why node1", "history --verbose"):
         populated_cluster.run_ok(*command.split())
     history = history_store.read_history(populated_cluster.store)
-    explain_service_past(history, populated_cluster.snapshot(), "proc:web", 0.0)
+    explain_service_past(history, "proc:web", "node2", 0.0)

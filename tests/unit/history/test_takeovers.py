@@ -60,8 +60,8 @@ def test_takeover_is_told_as_it_happened(
 
 
 def test_downtime_counts_from_the_last_heartbeat(cluster: FakeCluster) -> None:
-    history, documents = take_over(cluster, BY_DEVICE)
-    answer = explain_move(add_failover(history, 140), documents, "proc:web", 999.0)
+    history, _ = take_over(cluster, BY_DEVICE)
+    answer = explain_move(add_failover(history, 140), "proc:web", 999.0)
     assert answer
     assert ("switched it off" in answer.text, "ran again 41.0 s after the last answer" in answer.text) == (True, True)
 

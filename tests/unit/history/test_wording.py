@@ -3,7 +3,8 @@
 import re
 
 from hacore.admin.api.history import report_history
-from hacore.admin.explain.wording import COMMANDS, ROW_REASONS, SENTENCES, describe_entry, is_internal
+from hacore.admin.explain.vocabulary import COMMANDS
+from hacore.admin.explain.wording import ROW_REASONS, SENTENCES, describe_entry, is_internal
 from hacore.core.manager.commands import COMMAND_ARGUMENTS
 from hacore.core.protocol.catalog import TABLES
 from hacore.node.history.cluster_history import CHANGES, DOCUMENT_BY_EVENT, ClusterHistory, Entry
