@@ -21,7 +21,7 @@ def describe_minimum(timing: Timing, fixed: dict[str, Any]) -> list[str]:
         "The shortest safe timeouts for these settings, as proved by Z3:",
         *format_columns([("", "", "minimum", "used by hacore"), *rows]),
         "",
-        f"An LRM that hangs for up to {float(synthesis.pause_s):g} s does not cause a reset.",
+        f"A daemon that hangs for up to {float(synthesis.pause_s):g} s does not cause a reset.",
         wrap(
             "Shorter timeouts are unsafe. If a lock expired a thousandth earlier, after "
             f"{float(synthesis.early_takeover.lock_ttl_s):.6g} s, this could happen, in seconds from the last renewal:"

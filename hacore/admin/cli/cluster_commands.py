@@ -295,7 +295,8 @@ def fence(directory: Path, *, node: str, already_off: bool, yes: bool, wait_s: f
         confirm(f"If {node} is still running, its services will run twice and may corrupt data. Is {node} powered off?")
     elif not yes:
         confirm(f"Everything on {node} will end by force ({here}). Continue?")
-    report(cluster.confirm_off(node) if already_off else cluster.fence(node), wait_s)
+    summary = f"Requested the fencing of {node}."
+    report(cluster.confirm_off(node) if already_off else cluster.fence(node), wait_s, summary)
 
 
 def _fence_without_store(directory: Path, node: str, *, yes: bool) -> None:

@@ -38,23 +38,11 @@ def test_arm_queues_nothing_in_an_armed_cluster(cluster: FakeCluster) -> None:
 def test_commands_in_a_disarmed_cluster(cluster: FakeCluster) -> None:
     cluster.put(STATUS, DISARMED)
     cluster.run_ok("cluster", "pause", "--timeout", "1")
-    assert "already paused" in cluster.run_refused("cluster", "pause", "--mode", "ignore")
     assert "no service can move; run `hacore cluster resume`" in cluster.run_refused("node", "drain", "node1")
     cluster.run_ok("cluster", "resume")
     cluster.run_ok("node", "drain", "node1")
     cluster.run_ok("cluster", "pause")
     assert cluster.queued_commands() == ["arm-ha", "enable-node-maintenance node1", "disarm-ha freeze"]
-
-
-@pytest.mark.parametrize("action", ["drain", "resume"])
-@pytest.mark.parametrize(("node", "reason"), [("node9", "choose from node1, node2"), ("a b", "is not a node")])
-def test_unknown_nodes(cluster: FakeCluster, action: str, node: str, reason: str) -> None:
-    assert reason in cluster.run_refused("node", action, node)
-
-
-def test_usage_errors(cluster: FakeCluster) -> None:
-    cluster.run_usage_error("cluster", "pause", "--mode", "maybe")
-    cluster.run_usage_error("node", "start", "node1")
 
 
 def test_maintenance_of_an_offline_node_can_be_requested_repeatedly(cluster: FakeCluster) -> None:

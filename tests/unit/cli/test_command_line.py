@@ -12,7 +12,7 @@ from click.testing import CliRunner
 from hacore.admin import import_without_gc
 from hacore.admin.cli import main
 from tests.unit.cli.fake_cluster import FakeCluster
-from tests.unit.cli.transcript import COLUMNS, compare_with_golden
+from tests.unit.cli.transcript import COLUMNS, ERROR_ONLY, compare_with_golden
 
 ROOT = Path(__file__).parents[3]
 
@@ -44,6 +44,8 @@ def test_lists_of_commands(tmp_path: Path) -> None:
     with compare_with_golden("help", tmp_path) as transcript:
         for line in ("--help", "node --help", "cluster --help"):
             transcript.run(line)
+        for line in ("up", "check", "faults", "arm-ha"):
+            transcript.run(line, ERROR_ONLY)
 
 
 @pytest.mark.parametrize("columns", [80, 100])
@@ -51,16 +53,6 @@ def test_list_of_commands_fits_on_one_screen(columns: int) -> None:
     lines = CliRunner().invoke(main, ["--help"], terminal_width=columns).stdout.splitlines()
     assert len(lines) <= 50
     assert max(map(len, lines)) <= columns
-
-
-@pytest.mark.parametrize(
-    ("typed", "suggested"),
-    [("up", "local up"), ("check", "protocol check"), ("faults", "sim faults"), ("arm-ha", "cluster resume")],
-)
-def test_unknown_command_suggests_a_replacement(typed: str, suggested: str) -> None:
-    result = CliRunner().invoke(main, [typed])
-    assert result.exit_code == 2
-    assert f"No such command '{typed}'; run `hacore {suggested}`" in result.stderr
 
 
 def list_imports(*words: str) -> set[str]:

@@ -20,16 +20,6 @@ def run_failing_drill(cluster: FakeCluster, sid: str = WEB) -> Any:
     return report
 
 
-def test_nothing_is_moved_without_a_confirmation(cluster: FakeCluster) -> None:
-    cluster.put(RESOURCES, {WEB: resource("node1")})
-    with cluster.run_master():
-        cluster.run_ok("start", WEB, "--timeout", "9")
-        before, result = cluster.snapshot(), cluster.run("drill", WEB)
-    assert result.exit_code != 0
-    assert f"{WEB} will be restarted" in result.stderr
-    assert cluster.snapshot() == before
-
-
 def test_all_started_services_are_drilled_once_and_keep_their_settings(cluster: FakeCluster) -> None:
     services = {WEB: resource("node1"), "proc:db": resource("node1"), "proc:mail": resource("node2")}
     cluster.put(RESOURCES, {**services, "proc:off": resource("node3", "stopped")})

@@ -45,8 +45,7 @@ def stored_devices(cluster: FakeCluster) -> Any:
 
 def test_levels_are_added_shown_and_removed(cluster: FakeCluster) -> None:
     cluster.put(SETTINGS, {"shutdown_policy": "freeze"})
-    output = cluster.run_ok("node", "device", "node1", *BMC, "--secret", "password=/etc/hacore/bmc")
-    assert output == "added fence_bmc for node1; test it with `hacore node device node1`\n"
+    cluster.run_ok("node", "device", "node1", *BMC, "--secret", "password=/etc/hacore/bmc")
     cluster.run_ok("node", "device", "node1", *PDU)
     cluster.run_ok("node", "device", "node1", *PDU, "--set", "port=2", "--level", "2")
     cluster.run_ok("node", "device", "node2", "fence_pdu", "--level", "1", "--set", "port=a=b")
@@ -58,12 +57,6 @@ def test_levels_are_added_shown_and_removed(cluster: FakeCluster) -> None:
         "node2": [[{"agent": "fence_pdu", "parameters": {"port": "a=b"}}]],
     }
     assert cluster.run_json("node", "device") == stored_devices(cluster)
-    assert [" ".join(line.split()) for line in cluster.run_ok("node", "device").splitlines()[:4]] == [
-        "node1 level 1 fence_bmc ip=10.0.0.11 lanplus=1 password=file:/etc/hacore/bmc",
-        "node1 level 2 fence_pdu ip=10.0.0.9",
-        "node1 level 2 fence_pdu ip=10.0.0.9 port=2",
-        "node2 level 1 fence_pdu port=a=b",
-    ]
     assert cluster.run_ok("node", "device", "node1", "--remove", "--level", "1") == "removed level 1 of node1\n"
     assert stored_devices(cluster)["node1"] == [both]
     cluster.run_ok("node", "device", "node1", "--remove")
@@ -99,52 +92,6 @@ def test_password_on_the_command_line_is_refused(cluster: FakeCluster) -> None:
     error = cluster.run_usage_error("node", "device", "node1", *BMC, "--set", "password=s3cret")
     assert "pass --secret password=FILE" in error
     assert "s3cret" not in error
-
-
-@pytest.mark.parametrize(
-    ("words", "reason"),
-    [
-        ("node9 fence_pdu", "node9 is not a node of this cluster; choose from node1, node2, node3"),
-        ("node1 /bin/sh", "agent '/bin/sh' is not a fence agent: the name must begin with fence_"),
-        ("node1 fence_pdu --set action=on", "'action' cannot be set as a parameter of a fence agent"),
-        ("node1 fence_pdu --level 3", "node1 has 1 levels; the next one is 2"),
-        ("node2 --remove", "node2 has no fence devices; nodes with fence devices: node1"),
-        ("node1 --remove --level 2", "node1 has no level 2, only 1"),
-        ("node2", "node2 has no fence devices; nodes with fence devices: node1"),
-    ],
-)
-def test_refused_commands_change_nothing(cluster: FakeCluster, words: str, reason: str) -> None:
-    cluster.run_ok("node", "device", "node1", "fence_pdu")
-    assert reason in cluster.run_refused("node", "device", *words.split())
-
-
-def test_confirmation_that_a_node_is_off(cluster: FakeCluster) -> None:
-    """The confirmation applies to the current revision of the lock only."""
-    cluster.put(agent_lock_key("node1"), {"owner": "", "token": 3})
-    revision = cluster.snapshot()[agent_lock_key("node1")].revision
-    assert "Aborted" in cluster.run("node", "fence", "node1", "--already-off").output
-    assert cluster.queued_commands() == []
-    cluster.run_ok("node", "fence", "node1", "--already-off", "--yes")
-    assert cluster.queued_commands() == [f"confirm-off node1 {revision}"]
-    assert "node9 is not a node of this cluster" in cluster.run_refused(
-        "node", "fence", "node9", "--already-off", "--yes"
-    )
-    cluster.put(STATUS, {"disarm": {"mode": "freeze", "state": "disarmed"}})
-    assert "the cluster is paused" in cluster.run_refused("node", "fence", "node1", "--already-off", "--yes")
-
-
-def test_node_is_fenced_by_hand_after_a_confirmation(cluster: FakeCluster) -> None:
-    assert "Aborted" in cluster.run("node", "fence", "node1").output
-    assert cluster.queued_commands() == []
-    cluster.run_ok("node", "fence", "node1", "--yes")
-    assert cluster.queued_commands() == ["fence node1"]
-    assert "node9 is not a node of this cluster" in cluster.run_refused("node", "fence", "node9", "--yes")
-    cluster.put(STATUS, {"disarm": {"mode": "freeze", "state": "disarmed"}})
-    assert "the cluster is paused" in cluster.run_refused("node", "fence", "node1", "--yes")
-
-
-def test_usage_errors(cluster: FakeCluster) -> None:
-    assert "is not NAME=VALUE" in cluster.run_usage_error("node", "device", "node1", "fence_pdu", "--set", "ip")
 
 
 def test_reports_the_status_of_each_device(cluster: FakeCluster, agents: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -188,8 +135,21 @@ def test_output_of_node_device(cluster: FakeCluster, agents: Path) -> None:
             transcript.run(f"node device {words}".strip())
         transcript.run("node device")
         transcript.run("node device node1", (r"\d+\.\d s", "0.1 s"))
-        for words in ("node1 --set ip=10.0.0.9", "node1 fence_pdu --remove", "node1 --remove", "node1"):
-            transcript.run(f"node device {words}")
+        transcript.run_refused(
+            "node device",
+            "node1 --set ip=10.0.0.9",
+            "node1 fence_pdu --set ip",
+            "node1 fence_pdu --remove",
+            "node9 fence_pdu",
+            "node1 /bin/sh",
+            "node1 fence_pdu --set action=on",
+            "node1 fence_pdu --level 4",
+            "node2 --remove",
+            "node1 --remove --level 3",
+            "node2",
+        )
+        transcript.run("node device node1 --remove")
+        transcript.run("node device node1")
 
 
 def test_agents_are_listed_without_a_cluster(tmp_path: Path) -> None:
@@ -199,12 +159,19 @@ def test_agents_are_listed_without_a_cluster(tmp_path: Path) -> None:
     )
 
 
-def test_output_of_node_fence(populated_cluster: FakeCluster) -> None:
-    with compare_with_golden("node fence", populated_cluster.directory) as transcript:
+def test_node_fence(cluster: FakeCluster) -> None:
+    """A confirmation that a node is off applies to the current revision of its lock only."""
+    cluster.put(agent_lock_key("node1"), {"owner": "", "token": 3})
+    revision = cluster.snapshot()[agent_lock_key("node1")].revision
+    with compare_with_golden("node fence", cluster.directory) as transcript:
         transcript.run("node fence node1", stdin="n\n")
         transcript.run("node fence node1 --already-off", stdin="\n")
-        transcript.run("node fence node9 --yes")
-    assert populated_cluster.queued_commands() == []
+        transcript.run_refused("node fence node9 --yes", "", "--already-off")
+        transcript.run("node fence node1 --yes --no-wait")
+        transcript.run("node fence node1 --already-off --yes --no-wait")
+        cluster.put(STATUS, {"disarm": {"mode": "freeze", "state": "disarmed"}})
+        transcript.run_refused("node fence node1 --yes", "", "--already-off")
+    assert cluster.queued_commands() == ["fence node1", f"confirm-off node1 {revision}"]
 
 
 # --------------------------------------------------------------------------------------------------- real agents

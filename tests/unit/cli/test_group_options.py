@@ -75,27 +75,10 @@ def test_order_of_members(cluster: FakeCluster, words: str, members: str) -> Non
     assert cluster.value(RESOURCES)["group:a"]["config"]["members"] == members.split()
 
 
-@pytest.mark.parametrize(
-    ("words", "code", "message"),
-    [
-        ("unit:a --ip 127.0.0.50", 2, "is not ADDRESS/PREFIX"),
-        ("unit:a --ip host/24", 2, "is not ADDRESS/PREFIX"),
-        ("unit:a --ip 127.0.1.0/24", 2, "is reserved in 127.0.1.0/24"),
-        ("unit:a --ip 127.0.0.1/8", 1, "127.0.0.1 is an address of this machine"),
-        ("unit:a --ip 203.0.113.50/24", 1, "--set a-ip.parameters.nic=INTERFACE"),
-        ("unit:a --disk /dev/sdz", 2, "is not DEVICE:/DIRECTORY"),
-        ("unit:a --disk /dev/sdz://", 2, "is not DEVICE:/DIRECTORY"),
-        ("unit:a --disk /dev/missing:/srv", 1, "--set a-disk.parameters.fstype=TYPE"),
-        (f"unit:php8.2-fpm {IP}", 2, "`unit:php8-2-fpm --set unit=php8.2-fpm.service`"),
-        (f"vm:100 {IP}", 2, "configure them in the guest"),
-        ("unit:a --set job=b.service", 1, "only a timer has a 'job'"),
-        ("unit:a@.timer", 1, "is a template"),
-        ("unit:a.timer --set job=hacore.service", 1, "cannot be one of its own services"),
-    ],
-)
-def test_mistakes(cluster: FakeCluster, words: str, code: int, message: str) -> None:
-    run = cluster.run_refused if code == 1 else cluster.run_usage_error
-    assert message in run("add", *words.split())
+def test_address_and_disk_are_compared_with_this_machine(cluster: FakeCluster) -> None:
+    assert "is an address of this machine" in cluster.run_refused("add", "unit:a", "--ip", "127.0.0.1/8")
+    assert "--set a-ip.parameters.nic=INTERFACE" in cluster.run_refused("add", "unit:a", "--ip", "203.0.113.50/24")
+    assert "--set a-disk.parameters.fstype=TYPE" in cluster.run_refused("add", "unit:a", "--disk", "/dev/missing:/srv")
 
 
 @pytest.mark.parametrize("other", ["unit:job", "unit:job.timer", "unit:b.timer --set job=job.service"])

@@ -1,7 +1,5 @@
 """The commands for groups and start order."""
 
-import pytest
-
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.rules import compile_rules, rules_of
 from hacore.core.documents.schema import RESOURCES, RULES, STATUS, lrm_key
@@ -25,23 +23,6 @@ def test_group_is_added_shown_and_changed(cluster: FakeCluster) -> None:
     assert "--set app=" in cluster.run_refused("set", "group:shop", "--members", "unit:redis")
     cluster.run_ok("set", "group:shop", "--members", "unit:redis", "--set", "app=")
     assert cluster.value(RESOURCES)["group:shop"]["config"].keys() == {"members", "redis"}
-
-
-@pytest.mark.parametrize(
-    ("options", "error"),
-    [
-        ("", "needs a list of members"),
-        ("--members group:inner", "unknown type 'group'"),
-        ("--members unit:a,proc:a", "different names"),
-        ("--members unit:a.b", "cannot contain a dot"),
-        ("--members proc:a", "proc:a: 'command' is missing"),
-        ("--members unit:a --set a=1", "--set a.KEY=VALUE"),
-        ("--members unit:a,unit:b --set b.unit=a.service", "two members of group:shop manage a.service"),
-        ("--members ocf:a --set a.agent=test:a --set a.check_level=3", "'check_level' must be"),
-    ],
-)
-def test_invalid_group_is_refused(cluster: FakeCluster, options: str, error: str) -> None:
-    assert error in cluster.run_refused(*ADD, *options.split())
 
 
 def test_member_is_no_service(cluster: FakeCluster) -> None:

@@ -20,25 +20,6 @@ def test_check_is_changed_and_removed_without_a_restart(cluster: FakeCluster) ->
     assert cluster.value(RESOURCES)["proc:new"] == {"node": "node1", "config": {"command": "exec ./new"}}
 
 
-@pytest.mark.parametrize(
-    ("options", "message"),
-    [
-        (("--health-retries", "2"), "exactly one of"),
-        (("--health-command", "true", "--health-tcp", "a:1"), "exactly one of"),
-        (("--health-tcp", "a:65536"), "HOST:PORT"),
-        (("--health-http", "localhost/health"), "must be a URL"),
-        (("--health-command", "true", "--health-interval", "0"), "greater than 0"),
-        (("--health-command", "true", "--health-member", "db"), "has no member 'db'"),
-        (("--health-member", "db"), "requires another health option"),
-    ],
-)
-def test_invalid_check_is_refused(cluster: FakeCluster, options: tuple[str, ...], message: str) -> None:
-    result = cluster.run(*ADD, *options)
-    assert result.exit_code
-    assert message in result.output
-    assert not cluster.value(RESOURCES)
-
-
 def test_check_of_a_member_is_exported_and_leaves_with_the_member(cluster: FakeCluster, tmp_path: Path) -> None:
     cluster.run_ok(*ADD_GROUP, "--health-member", "unit:db", "--health-tcp", "localhost:5432")
     file = tmp_path / "cluster.toml"

@@ -22,6 +22,16 @@ def test_node_add_and_remove(cluster: FakeCluster) -> None:
     with compare_with_golden("node remove", cluster.directory) as transcript:
         for node in ("node2", "node4", "node4"):
             transcript.run(f"node remove {node}")
+        for node_state, state in (
+            ("online", "started"),
+            ("online", "stopped"),
+            ("unknown", "stopped"),
+            ("unknown", "freeze"),
+        ):
+            record = {"state": state, "node": "node1", "request_id": "1"}
+            cluster.put(STATUS, {"nodes": {"node1": node_state}, "services": {"proc:web": record}})
+            transcript.note(f"The stored state of node1 is {node_state}, and that of proc:web is {state}.")
+            transcript.run_refused("node remove", "node1")
     assert cluster.value(MEMBERS) == NODES
 
 
@@ -91,7 +101,15 @@ def test_cluster_document_and_repair(cluster: FakeCluster) -> None:
         transcript.run("cluster document")
         for words in ("", " max_restart --set 3", " max_restart --set few", " max_restart --delete", " max_restart"):
             transcript.run(f"cluster document resources proc:web{words}")
-        for words in ("resources --delete", "--delete", "settings --set {} --delete"):
-            transcript.run(f"cluster document {words}", ERROR_ONLY)
+        transcript.run_refused(
+            "cluster document",
+            "resources --delete",
+            "--delete",
+            "settings --set {} --delete",
+            "lock/agent/node1 --delete",
+            "resources proc:b",
+            "resources proc:web max_restart --set many",
+            "settings rebalance_threshold --set 1e400",
+        )
     with compare_with_golden("cluster repair", cluster.directory) as transcript:
         transcript.run("cluster repair")

@@ -23,21 +23,6 @@ def test_node_in_use_cannot_be_removed(cluster: FakeCluster, obstacle: str) -> N
     assert cluster.run_refused("node", "remove", "node1")
 
 
-@pytest.mark.parametrize(
-    ("node_state", "state", "advice"),
-    [
-        ("online", "started", "node drain node1"),
-        ("online", "stopped", "move proc:web NODE"),
-        ("unknown", "stopped", "move proc:web NODE"),
-        ("unknown", "freeze", "node fence node1 --already-off` if it is off, or `hacore status"),
-    ],
-)
-def test_advice_fits_the_remaining_services(cluster: FakeCluster, node_state: str, state: str, advice: str) -> None:
-    record = {"state": state, "node": "node1", "request_id": "1"}
-    cluster.put(STATUS, {"nodes": {"node1": node_state}, "services": {"proc:web": record}})
-    assert cluster.run_refused("node", "remove", "node1").endswith(f"run `hacore {advice}`")
-
-
 def test_removal_that_would_switch_off_a_rule_is_refused(cluster: FakeCluster) -> None:
     spread = {"type": "resource-affinity", "resources": ["proc:a", "proc:b", "proc:c"], "affinity": "negative"}
     cluster.put("rules", {"spread": spread})

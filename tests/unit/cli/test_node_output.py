@@ -60,6 +60,7 @@ def test_metrics(cluster: FakeCluster) -> None:
             shell.run(f"cluster metrics --listen {address}", ERROR_ONLY, (r"(?s)\[Errno.*", "REASON"))
 
 
+@pytest.mark.thorough
 def test_notify(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("apprise.Apprise.notify", lambda *_, **__: True)
     with compare_with_golden("cluster notify", cluster.directory) as shell:

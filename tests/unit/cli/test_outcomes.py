@@ -24,14 +24,69 @@ def make_problem(sid: str, reason: str, at_s: float = 1.0) -> dict[str, Problem]
     return {sid: Problem(f"{sid}: {reason}", at_s)}
 
 
-def test_add(cluster: FakeCluster) -> None:
+def test_add(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("OCF_ROOT", "/nonexistent")
     with compare_with_golden("add", cluster.directory) as shell:
         with cluster.run_master():
             shell.run("add proc:app --command 'exec ./app' --dry-run")
             shell.run("add proc:app --command 'exec ./app'")
             shell.run("add proc:job --command 'exec ./job' --no-wait")
-            for words in ("nginx.service", "nginx", "prco:x --command x", "proc:x --command x --node nod2"):
-                shell.run(f"add {words}")
+            shell.run_refused(
+                "add",
+                "nginx.service",
+                "nginx",
+                "prco:x --command x",
+                "--command x",
+                "proc:web --command x",
+                "proc:x --command x --node nod2",
+                "proc:x --command x --node 'Node 1'",
+                "proc:x",
+                "proc:x --command '  '",
+                "vm:100 --command x",
+                "vm:web",
+                "unit:x --set unti=x",
+                "unit:x --set unit=x.socket",
+                "ocf:x",
+                "ocf:x --set agent=../x:y",
+                "ocf:x --set agent=a:b --set parameters=1",
+                "ocf:x --set agent=heartbeat:ethmonitor",
+                "ocf:x --set agent=ocf:heartbeat:storage-mon",
+                "group:a --members ocf:b --set b.agent=pacemaker:ClusterMon",
+                "unit:a --set job=b.service",
+                "unit:a@.timer",
+                "unit:a.timer --set job=hacore.service",
+            )
+            shell.run_refused(
+                "add proc:x --command x",
+                "--health-retries 2",
+                "--health-command true --health-tcp a:1",
+                "--health-tcp a:65536",
+                "--health-http localhost/health",
+                "--health-command true --health-interval 0",
+                "--health-command true --health-member db",
+                "--health-member db",
+            )
+            shell.run_refused(
+                "add group:shop",
+                "--node node1",
+                "--members group:inner",
+                "--members unit:a,proc:a",
+                "--members unit:a.b",
+                "--members proc:a",
+                "--members unit:a --set a=1",
+                "--members unit:a,unit:b --set b.unit=a.service",
+                "--members ocf:a --set a.agent=test:a --set a.check_level=3",
+            )
+            shell.run_refused(
+                "add",
+                "unit:a --ip 127.0.0.50",
+                "unit:a --ip host/24",
+                "unit:a --ip 127.0.1.0/24",
+                "unit:a --disk /dev/sdz",
+                "unit:a --disk /dev/sdz://",
+                "unit:php8.2-fpm --ip 127.0.0.50/8",
+                "vm:100 --ip 127.0.0.50/8",
+            )
         with cluster.run_master({"started": "failed"}, problems=make_problem("proc:bad", "./ngnix: not found")):
             shell.run("add proc:bad --command 'exec ./ngnix'")
         with cluster.replace_sleep(lambda: None):
@@ -66,7 +121,7 @@ def test_start(cluster: FakeCluster) -> None:
 def test_stop(cluster: FakeCluster) -> None:
     with compare_with_golden("stop", cluster.directory) as shell:
         with cluster.run_master():
-            shell.run("stop web")
+            shell.run_refused("stop", "web", "proc:x", "proc:web --timeout -1", "proc:web --timeout nan0")
             shell.run(f"stop {DB} --timeout 0")
             shell.run(f"stop {DB}")
         shell.note("Each stop fails, until the cause is fixed.")
@@ -83,35 +138,54 @@ def test_restart(cluster: FakeCluster) -> None:
     with compare_with_golden("restart", cluster.directory) as shell, cluster.run_master(versions={WEB: 1}):
         shell.run(f"restart {WEB} --dry-run")
         shell.run(f"restart {WEB}")
-        shell.run("restart proc:wbe")
+        shell.run_refused("restart", "proc:wbe")
         cluster.run_ok("stop", DB)
-        shell.run(f"restart {DB}")
+        shell.run_refused("restart", DB)
+        cluster.put(RESOURCES, {WEB: resource("node1"), DB: resource("node2", "ignored")})
+        shell.run_refused("restart", DB)
+        for state in ("new", "error", "migrate"):
+            cluster.put(STATUS, {"services": {WEB: {"state": state, "node": "node1", "request_id": "1"}}})
+            shell.run_refused("restart", WEB)
 
 
 def test_move(cluster: FakeCluster) -> None:
     with compare_with_golden("move", cluster.directory) as shell:
         with cluster.run_master():
-            for words in ("node3 --dry-run", "node3", "node3", "nod2"):
-                shell.run(f"move {WEB} {words}")
+            shell.run(f"move {WEB} node3 --dry-run")
+            shell.run(f"move {WEB} node3")
+            shell.run_refused("move", "proc:web node3", "proc:web nod2", "proc:web NODE", "proc:x node2", "proc node2")
             cluster.run_ok("stop", DB, "--timeout", "9")
             shell.run(f"move {DB} node1")
         with cluster.run_master({"relocate": "failed"}, problems=make_problem(WEB, "/srv is busy")):
             shell.run(f"move {WEB} node1")
         with cluster.run_master(online=frozenset({"node1", "node3"})):
             shell.run(f"move {WEB} node2")
+        shell.note(f"{WEB} may run only on node1, and {DB} is unmanaged.")
+        cluster.write(
+            **{RULES: PINNED, RESOURCES: {WEB: resource("node1"), DB: resource("node2", "ignored")}, STATUS: {}}
+        )
+        shell.run_refused("move", f"{WEB} node2", f"{DB} node3")
+        shell.note(f"{WEB} only prefers node1.")
+        cluster.put(RULES, {"home": {**PINNED["home"], "strict": False}})
+        shell.run(f"move {WEB} node2 --no-wait")
 
 
 def test_remove(cluster: FakeCluster) -> None:
     cluster.put(RULES, PINNED)
     with compare_with_golden("remove", cluster.directory) as shell, cluster.run_master():
-        for words in (WEB, f"{WEB} --stop", f"{DB} --leave-running"):
-            shell.run(f"remove {words}")
+        shell.run_refused("remove", "proc:web", "proc:web --stop --leave-running", "proc:web --timeout 1")
+        shell.run(f"remove {WEB} --stop")
+        assert cluster.value(STATUS)["services"][WEB]["state"] == "stopped"
+        shell.run_refused("remove", WEB)
+        shell.run(f"remove {DB} --leave-running")
+    assert not cluster.value(RESOURCES)
 
 
 def test_node_drain(cluster: FakeCluster) -> None:
     with compare_with_golden("node drain", cluster.directory) as shell, cluster.run_master():
-        for words in ("node2 --dry-run", "node2", "node11"):
-            shell.run(f"node drain {words}")
+        shell.run("node drain node2 --dry-run")
+        shell.run("node drain node2")
+        shell.run_refused("node drain", "node11", "'a b'")
         shell.note(f"{WEB} may run only on node1.")
         cluster.put(RULES, PINNED)
         shell.run("node drain node1 --dry-run")
@@ -122,12 +196,14 @@ def test_node_resume(cluster: FakeCluster) -> None:
     with compare_with_golden("node resume", cluster.directory) as shell, cluster.run_master():
         cluster.run_ok("node", "drain", "node1", "--timeout", "9")
         shell.run("node resume node1")
+        shell.run_refused("node resume", "node9", "'a b'")
 
 
 def test_cluster_pause(cluster: FakeCluster) -> None:
     with compare_with_golden("cluster pause", cluster.directory) as shell, cluster.run_master():
         for line in ("cluster pause", f"stop {WEB}", f"move {DB} node3", "node drain node1"):
             shell.run(line)
+        shell.run_refused("cluster pause", "--mode ignore", "--mode maybe")
 
 
 def test_cluster_resume(cluster: FakeCluster) -> None:
@@ -149,7 +225,7 @@ def test_plan_node_down(cluster: FakeCluster) -> None:
 
 def test_drill(cluster: FakeCluster) -> None:
     with compare_with_golden("drill", cluster.directory) as shell, cluster.run_master():
-        shell.run("drill proc:wbe")
+        shell.run_refused("drill", "proc:wbe", "proc:web")
         shell.run(f"drill {WEB}", DOWNTIME, stdin="y\n")
         cluster.put(RULES, PINNED)
         shell.run(f"drill {WEB} --yes")

@@ -10,13 +10,11 @@ import pytest
 from hacore.admin.api.file_words import show_rule
 from hacore.core.documents.schema import RESOURCES, RULES
 from tests.unit.cli.fake_cluster import FakeCluster, resource
-from tests.unit.cli.transcript import compare_with_golden
+from tests.unit.cli.transcript import ERROR_ONLY, compare_with_golden
 
 PAIR = {"type": "resource-affinity", "resources": ["proc:web", "proc:db"], "affinity": "positive"}
 HOME = {"type": "node-affinity", "resources": ["proc:db"], "nodes": {"node1": 2, "node2": 0}, "strict": True}
 APART = {**PAIR, "affinity": "negative"}
-USAGE = (r"(?s)Usage:.*?\n\n|\nExamples:.*", "")
-"""Leaves out the help around a usage error."""
 
 
 def add_services(cluster: FakeCluster, *names: str) -> None:
@@ -45,7 +43,7 @@ def test_output_of_cluster_rule(cluster: FakeCluster) -> None:
             "new --remove",
             "pair proc:web --remove",
         ):
-            shell.run(f"cluster rule {words}", USAGE)
+            shell.run(f"cluster rule {words}", ERROR_ONLY)
         assert cluster.value(RULES) == {
             "pair": {**PAIR, "comment": "see ticket 17"},
             "home": {**HOME, "resources": ["proc:old"]},
@@ -68,7 +66,18 @@ def test_output_of_set(cluster: FakeCluster) -> None:
             "--set stop_timeout=soon",
             "--set directry=/srv",
         ):
-            shell.run(f"set proc:web {options}", USAGE)
+            shell.run(f"set proc:web {options}", ERROR_ONLY)
+        shell.run_refused(
+            "set",
+            "proc:x --state stopped",
+            "x --state stopped",
+            "proc:web",
+            "proc:web --command ''",
+            "proc:web --set command.x=1",
+            "proc:web --secret command=/etc/a",
+            "proc:web --secret environment.PASSWORD=secret",
+            "proc:web --secret environment.PASSWORD",
+        )
     assert cluster.value(RESOURCES)["proc:web"]["config"]["stop_timeout_s"] == 90
     assert list(cluster.value(RULES)) == ["proc:web/prefer", "proc:web/requires"]
 
@@ -153,9 +162,7 @@ def test_removal_that_would_switch_off_a_rule_is_refused(cluster: FakeCluster, c
     cluster.run_ok("cluster", "rule", "spread", "proc:a", "proc:b", "proc:c", "--apart")
     for name in "ab":
         cluster.run_ok("cluster", "rule", f"home-{name}", f"proc:{name}", "--prefer", "node1", "--strict")
-    before = cluster.snapshot()
     assert "the removal would switch off rule home-a" in cluster.run_refused(*command.split())
-    assert cluster.snapshot() == before
 
 
 def test_repair_of_a_rule_that_fails_is_refused(cluster: FakeCluster, tmp_path: Path) -> None:

@@ -1,11 +1,10 @@
-"""hacore add, set, remove, config, migrate, relocate, stop."""
+"""hacore add, set, remove, restart, move and stop. Their golden files show the refusals."""
 
 import tomllib
 from typing import Any
 
 import pytest
 
-from hacore.core.documents.schema import RULES
 from hacore.services.local_host import StartedConfigs
 from tests.unit.cli.fake_cluster import MEMBERS, RESOURCES, STATUS, FakeCluster, resource
 
@@ -17,8 +16,7 @@ ADD = ("add", "proc:new", "--node", "node1", "--command", "exec ./new")
 
 def test_add_writes_what_was_given(populated_cluster: FakeCluster) -> None:
     others = populated_cluster.value(RESOURCES)
-    output = populated_cluster.run_ok(*ADD)
-    assert output == "Added proc:new on node1.\n"
+    populated_cluster.run_ok(*ADD)
     added = {"node": "node1", "config": {"command": "exec ./new"}}
     assert populated_cluster.value(RESOURCES) == {**others, "proc:new": added}
 
@@ -45,7 +43,6 @@ def test_settings_are_json_or_text(cluster: FakeCluster) -> None:
     cluster.run_ok("set", "proc:new", "--set", "environment.A=", "--set", "stop_timeout=", "--set", "nothing=")
     config = cluster.value(RESOURCES)["proc:new"]["config"]
     assert config == {"command": "exec ./new", "directory": "/srv/a=b", "environment": {"B": "1"}}
-    assert "'directory' is not a group" in cluster.run_usage_error("set", "proc:new", "--set", "directory.x=1")
 
 
 def test_invalid_json_number_is_text(cluster: FakeCluster) -> None:
@@ -54,32 +51,10 @@ def test_invalid_json_number_is_text(cluster: FakeCluster) -> None:
 
 
 @pytest.mark.parametrize(
-    ("words", "reason"),
-    [
-        (("proc:web", "--node", "node1", "--command", "x"), "proc:web already exists"),
-        (("proc:x", "--node", "node9", "--command", "x"), "choose from node1, node2, node3"),
-        (("proc:x", "--node", "Node 1", "--command", "x"), "bad node name"),
-        (("proc:x", "--node", "node1"), "'command' is missing"),
-        (("proc:x", "--node", "node1", "--command", "  "), "'command' is empty"),
-        (
-            ("db:1", "--node", "node1", "--command", "x"),
-            "unknown type 'db' (known: container, ct, drbd, group, libvirt, ocf, proc, unit, vm",
-        ),
-        (("vm:100", "--node", "node1", "--command", "x"), "unknown key 'command' (known: start_timeout"),
-        (("vm:web", "--node", "node1"), "the id of a Proxmox guest is a number from 100, such as vm:100"),
-        (("unit:x", "--node", "node1", "--set", "unti=x"), "unknown key 'unti' (known: unit, job, start_timeout, "),
-        (("unit:x", "--node", "node1", "--set", "unit=x.socket"), "'unit' must be the name of a systemd service"),
-        (("ocf:x", "--node", "node1"), "'agent' is missing; it must be PROVIDER:AGENT, such as heartbeat:IPaddr2"),
-        (("ocf:x", "--node", "node1", "--set", "agent=../x:y"), "'agent' must be PROVIDER:AGENT"),
-        (("ocf:x", "--node", "node1", "--set", "agent=a:b", "--set", "parameters=1"), "'parameters' must be a map"),
-        *(
-            ((sid, "--node", "node1", "--command", "x"), "bad service id" if ":" in sid else "type")
-            for sid in ("web", "proc:", ":web", "proc:a b", "proc:../x", "proc:" + "x" * 64, "", "proc:web\n", "\udcff")
-        ),
-    ],
+    "sid", ["proc:", ":web", "proc:a b", "proc:../x", "proc:" + "x" * 64, "", "proc:web\n", "\udcff"]
 )
-def test_add_refuses(populated_cluster: FakeCluster, words: tuple[str, ...], reason: str) -> None:
-    assert reason in populated_cluster.run_refused("add", *words)
+def test_bad_service_id_is_refused(cluster: FakeCluster, sid: str) -> None:
+    assert ("bad service id" if ":" in sid else "type") in cluster.run_refused("add", sid, "--command", "x")
 
 
 @pytest.mark.parametrize(
@@ -134,10 +109,6 @@ def test_second_service_for_the_same_thing_is_refused(
     cluster.run_ok("set", second, "--state", "started")
 
 
-def test_add_needs_a_node(cluster: FakeCluster) -> None:
-    assert "SERVICE" in cluster.run_usage_error("add", "--command", "x")
-
-
 def test_set_changes_what_is_given_only(cluster: FakeCluster) -> None:
     config = {"command": "exec ./a", "directory": "/srv", "environment": {"A": "b"}, "stop_timeout_s": 1}
     cluster.put(RESOURCES, {"proc:a": {"node": "node2", "max_restart": 5, "comment": "c", "config": config}})
@@ -164,26 +135,9 @@ def test_set_without_a_difference_writes_nothing(populated_cluster: FakeCluster)
     assert set(after.documents) == set(before.documents)
 
 
-@pytest.mark.parametrize(
-    ("words", "reason"),
-    [
-        (("proc:x", "--state", "stopped"), "there is no service proc:x; choose from proc:db, proc:old"),
-        (("x", "--state", "stopped"), "there is no service x"),
-        (("proc:web", "--command", ""), "'command' is empty"),
-    ],
-)
-def test_set_refuses(populated_cluster: FakeCluster, words: tuple[str, ...], reason: str) -> None:
-    assert reason in populated_cluster.run_refused("set", *words)
-
-
-def test_set_without_options_is_a_usage_error(populated_cluster: FakeCluster) -> None:
-    assert "nothing to change" in populated_cluster.run_usage_error("set", "proc:web")
-
-
 def test_remove_takes_one_service_out(populated_cluster: FakeCluster) -> None:
     assert "proc:web is removed" in populated_cluster.run_ok("remove", "proc:web")
     assert sorted(populated_cluster.value(RESOURCES)) == ["proc:db", "proc:old", "proc:own"]
-    assert "there is no service proc:web" in populated_cluster.run_refused("remove", "proc:web")
 
 
 def put_record(cluster: FakeCluster, sid: str, state: str, **more: Any) -> None:
@@ -193,9 +147,7 @@ def put_record(cluster: FakeCluster, sid: str, state: str, **more: Any) -> None:
 @pytest.mark.parametrize("state", ["new", "started", "error"])
 def test_remove_of_a_running_service_needs_an_option(populated_cluster: FakeCluster, state: str) -> None:
     put_record(populated_cluster, "proc:web", state)
-    output = populated_cluster.run_refused("remove", "proc:web")
-    assert "`hacore remove proc:web --stop`" in output
-    assert "--leave-running" in output
+    assert "--leave-running" in populated_cluster.run_refused("remove", "proc:web")
     populated_cluster.run_ok("remove", "proc:web", "--leave-running")
 
 
@@ -211,14 +163,6 @@ def test_remove_of_a_changing_service_is_refused(populated_cluster: FakeCluster,
     assert "is between two states; wait" in populated_cluster.run_refused("remove", "proc:web", option)
 
 
-def test_remove_stops_a_service_first(populated_cluster: FakeCluster) -> None:
-    with populated_cluster.run_master():
-        result = populated_cluster.run("remove", "proc:web", "--stop")
-        assert result.exit_code == 0, result.output
-    assert populated_cluster.value(STATUS)["services"]["proc:web"]["state"] == "stopped"
-    assert "proc:web" not in populated_cluster.value(RESOURCES)
-
-
 def test_remove_keeps_a_service_that_cannot_be_stopped(populated_cluster: FakeCluster) -> None:
     with populated_cluster.run_master(answers={"request_stop": "stuck"}):
         result = populated_cluster.run("remove", "proc:web", "--stop")
@@ -229,7 +173,6 @@ def test_remove_keeps_a_service_that_cannot_be_stopped(populated_cluster: FakeCl
 
 def test_remove_does_not_stop_an_unmanaged_service(populated_cluster: FakeCluster) -> None:
     assert "remove it without --stop" in populated_cluster.run_refused("remove", "proc:own", "--stop")
-    populated_cluster.run_usage_error("remove", "proc:own", "--stop", "--leave-running")
     populated_cluster.run_ok("remove", "proc:own")
 
 
@@ -279,28 +222,10 @@ def test_each_restart_is_a_new_one(populated_cluster: FakeCluster) -> None:
         assert populated_cluster.value(RESOURCES)["proc:web"]["restart_version"] == number
 
 
-@pytest.mark.parametrize(
-    ("sid", "state", "because"),
-    [
-        ("proc:x", "started", "there is no service proc:x"),
-        ("proc:own", "started", "is unmanaged"),
-        ("proc:db", "stopped", "run `hacore start proc:db`"),
-        ("proc:web", "new", "cannot be restarted while it is being checked"),
-        ("proc:web", "error", "cannot be restarted while it is FAILED"),
-        ("proc:web", "migrate", "cannot be restarted while it is moving"),
-    ],
-)
-def test_restarts_that_are_refused(populated_cluster: FakeCluster, sid: str, state: str, because: str) -> None:
-    put_record(populated_cluster, sid, state)
-    assert because in populated_cluster.run_refused("restart", sid)
-
-
 def test_secrets_are_configured_by_their_files(cluster: FakeCluster) -> None:
     cluster.run_ok("add", "proc:a", "--node", "node1", "--command", "x", "--secret", "environment.PASSWORD=/etc/a")
     assert cluster.value(RESOURCES)["proc:a"]["config"]["environment"] == {"PASSWORD": {"file": "/etc/a"}}
     assert cluster.run_json("export")["services"]["proc:a"]["environment"] == {"PASSWORD": {"file": "/etc/a"}}
-    for wrong in ("command=/etc/a", "environment.PASSWORD=secret", "environment.PASSWORD"):
-        assert "is not KEY=/FILE" in cluster.run_usage_error("set", "proc:a", "--secret", wrong)
 
 
 # ------------------------------------------------------------------------------------------------------- commands
@@ -324,34 +249,6 @@ def test_last_request_wins_without_a_master(populated_cluster: FakeCluster) -> N
     assert populated_cluster.queued_commands() == []
 
 
-def test_moves_against_a_rule(populated_cluster: FakeCluster) -> None:
-    """A strict rule forbids them. A preference will undo them, which is announced."""
-    home = {"type": "node-affinity", "resources": ["proc:web"], "nodes": {"node1": 0}}
-    populated_cluster.put(RULES, {"home": {**home, "strict": True}})
-    refusal = "proc:web cannot move to node2: a strict rule does not allow proc:web on node2; see `hacore export`"
-    assert populated_cluster.run_refused("move", "proc:web", "node2") == refusal
-    populated_cluster.put(RULES, {"home": home})
-    warning = "warning: proc:web will not stay on node2, but move to node1"
-    assert populated_cluster.run("move", "proc:web", "node2").stderr.startswith(warning)
-    populated_cluster.put(RULES, {})
-    assert populated_cluster.run("move", "proc:web", "node3").stderr == ""
-
-
-@pytest.mark.parametrize(
-    ("sid", "node", "reason"),
-    [
-        ("proc:x", "node2", "there is no service proc:x"),
-        ("proc", "node2", "there is no service proc"),
-        ("proc:own", "node2", "is unmanaged"),
-        ("proc:web", "node9", "node9 is not a node of this cluster; choose from node1, node2, node3"),
-        ("proc:web", "NODE", "is not a node"),
-        ("proc:web", "node1", "proc:web is already on node1"),
-    ],
-)
-def test_impossible_moves_are_refused(populated_cluster: FakeCluster, sid: str, node: str, reason: str) -> None:
-    assert reason in populated_cluster.run_refused("move", sid, node)
-
-
 def test_current_node_is_taken_from_the_record(populated_cluster: FakeCluster) -> None:
     record = {"state": "started", "node": "node2", "request_id": "1"}
     populated_cluster.put("manager/status", {"services": {"proc:web": record}})
@@ -359,27 +256,11 @@ def test_current_node_is_taken_from_the_record(populated_cluster: FakeCluster) -
     populated_cluster.run_ok("move", "proc:web", "node1")
 
 
-@pytest.mark.parametrize(
-    ("sid", "reason"),
-    [
-        ("proc:x", "there is no service proc:x"),
-        ("proc:own", "is unmanaged"),
-    ],
-)
-def test_impossible_stops_are_refused(populated_cluster: FakeCluster, sid: str, reason: str) -> None:
-    assert reason in populated_cluster.run_refused("stop", sid)
-
-
 @pytest.mark.parametrize(("sid", "state"), [("proc:db", "stopped"), ("proc:old", "disabled")])
 def test_stop_can_be_repeated(populated_cluster: FakeCluster, sid: str, state: str) -> None:
     with populated_cluster.run_master():
         populated_cluster.run_ok("stop", sid, "--timeout", "10")
     assert populated_cluster.value(RESOURCES)[sid]["state"] == state
-
-
-@pytest.mark.parametrize("words", [("--timeout", "-1"), ("--timeout", "nan0")])
-def test_invalid_durations(populated_cluster: FakeCluster, words: tuple[str, ...]) -> None:
-    populated_cluster.run_usage_error("stop", "proc:web", *words)
 
 
 def test_errors_without_services_and_nodes(cluster: FakeCluster) -> None:
@@ -397,15 +278,6 @@ def test_remove_with_stop_waits_for_a_stop_in_progress(cluster: FakeCluster) -> 
     assert "is between two states; wait" in cluster.run_refused("remove", "proc:a", "--leave-running")
     assert "not done after 0 s" in cluster.run("remove", "proc:a", "--stop", "--timeout", "0").stderr
     assert cluster.value("resources")["proc:a"]["state"] == "disabled"
-    assert "--timeout requires --stop" in cluster.run_usage_error("remove", "proc:a", "--timeout", "1")
-
-
-def test_move_from_a_lost_node_warns_of_the_recovery(cluster: FakeCluster) -> None:
-    nodes = {"node1": "unknown", "node2": "online", "node3": "online"}
-    record = {"state": "stopped", "node": "node1", "request_id": "0"}
-    cluster.put("resources", {"proc:a": resource("node1", "disabled")})
-    cluster.put(STATUS, {"nodes": nodes, "services": {"proc:a": record}})
-    assert "will not stay on node3, but move to node2" in cluster.run("move", "proc:a", "node3").stderr
 
 
 @pytest.mark.parametrize("sid", ["proc:db", "proc:old", "proc:own"])

@@ -30,6 +30,13 @@ MISTAKES = (
     "max_workers=0",
     "exempt_mounts=backup",
     "rebalance",
+    "timing={}",
+    "rebalance=1",
+    "memory_ratio=NaN",
+    "timing.pause=-1",
+    "timing.pause=99d",
+    "shutdown_policy=freeze outage=30",
+    "shutdown_policy=freeze timing.pause=99d",
 )
 
 
@@ -46,8 +53,7 @@ def test_output(cluster: FakeCluster) -> None:
         transcript.run("cluster set hang_limit=")
         transcript.run("cluster set timing.preset=switch-reboot --dry-run")
         transcript.run("cluster set timing.outage=20s")
-        for mistake in MISTAKES:
-            transcript.run(f"cluster set {mistake}")
+        transcript.run_refused("cluster set", *MISTAKES)
 
 
 @pytest.mark.parametrize(
@@ -79,14 +85,6 @@ def test_empty_value_restores_the_default_of_the_store(cluster: FakeCluster) -> 
     cluster.run_ok("cluster", "set", "rebalance=true", "timing.preset=fast", "timing.watchdog_timeout=10s")
     cluster.run_ok("cluster", "set", "rebalance=", "timing.preset=", "timing.watchdog_timeout=")
     assert cluster.value(SETTINGS) == INTERNAL
-
-
-@pytest.mark.parametrize(
-    "mistake",
-    ["outage=30", "timing={}", "rebalance=1", "memory_ratio=NaN", "timing.pause=-1", "timing.pause=99d"],
-)
-def test_one_mistake_changes_nothing(cluster: FakeCluster, mistake: str) -> None:
-    cluster.run_refused("cluster", "set", "shutdown_policy=freeze", mistake)
 
 
 @pytest.mark.parametrize("overrides", [{}, {"watchdog_s": 34}])

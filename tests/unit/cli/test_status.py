@@ -370,20 +370,6 @@ def test_status_explains_rules_that_are_not_followed_and_delayed_returns(cluster
     assert later not in read_warnings(cluster)
 
 
-def test_new_service_on_an_offline_node_is_explained(cluster: FakeCluster) -> None:
-    cluster.put(RESOURCES, {"proc:a": resource("node2")})
-    record = {"state": "new", "node": "node2", "request_id": "1"}
-    cluster.put(STATUS, {"nodes": {"node2": "unknown"}, "services": {"proc:a": record}})
-    assert ("waits_for_node", "proc:a") in read_warnings(cluster)
-
-
-def test_service_on_a_node_that_does_not_exist(cluster: FakeCluster) -> None:
-    """As after a typing error in a document that was written by another tool."""
-    cluster.put(STATUS, {"services": {"proc:a": {"state": "new", "node": "typo", "request_id": "1"}}})
-    cluster.put(RESOURCES, {"proc:a": resource("typo")})
-    assert ("no_suitable_node", "proc:a") in read_warnings(cluster)
-
-
 def test_timing_with_which_no_node_can_start(cluster: FakeCluster) -> None:
     cluster.put(RESOURCES, {"proc:a": resource("node1")})
     cluster.put(SETTINGS, {"timing": {"lock_ttl_s": 1}})

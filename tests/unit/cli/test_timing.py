@@ -21,6 +21,10 @@ def test_output(cluster: FakeCluster) -> None:
         for mistake in ("outage=20", "timing.outage", "scheduler=static", "round_s=soon", "lock_ttl_s=1"):
             transcript.run(f"cluster timing --set {mistake}")
         assert cluster.snapshot() == before
+        transcript.note("with the timing of a local cluster")
+        cluster.put(SETTINGS, {})
+        for options in ("", " --set watchdog_s=20", " --set lock_ttl_s=1"):
+            transcript.run(f"cluster timing --synthesise{options}")
         transcript.note("without a cluster")
         transcript.run("-C /none cluster timing --preset fast")
 
@@ -41,20 +45,3 @@ def test_invalid_settings_document_is_refused(cluster: FakeCluster) -> None:
     assert "round_s is 'x'" in cluster.run_refused("cluster", "timing")
     cluster.put(SETTINGS, {"timing": 1})
     assert cluster.run_refused("cluster", "timing") == "settings timing: Expected `object`, got `int`"
-
-
-def test_synthesised_minimum(cluster: FakeCluster) -> None:
-    text, timing = cluster.run_ok("cluster", "timing", "--synthesise"), Timing()
-    lines = [line.split() for line in text.splitlines()]
-    assert ["watchdog_s", f"{timing.watchdog_s:g}", f"{timing.watchdog_s:g}"] in lines
-    assert ["lock_ttl_s", f"{182091 / 19990:.6g}", f"{timing.lock_ttl_s:g}"] in lines
-
-
-def test_synthesised_minimum_as_text(cluster: FakeCluster) -> None:
-    text = cluster.run_ok("cluster", "timing", "--synthesise", "--set", "watchdog_s=20")
-    lines = [line.split() for line in text.splitlines()]
-    assert ["watchdog_s", "20", "20"] in lines
-    assert ["lock_ttl_s", "23.5235", "23.53"] in lines
-    assert "for up to 17.2 s does not cause a reset" in text
-    assert text.splitlines()[-1].endswith("after its lock was taken")
-    assert "unsafe: " in cluster.run_refused("cluster", "timing", "--synthesise", "--set", "lock_ttl_s=1")

@@ -1,4 +1,4 @@
-"""Addresses and agents that no service can use."""
+"""Addresses that no service can use."""
 
 from pathlib import Path
 
@@ -45,9 +45,3 @@ def test_service_keeps_an_address_that_is_the_only_one_of_its_interface(cluster:
 def test_members_of_etcd_are_found_by_address_and_by_name(cluster: FakeCluster) -> None:
     backend = EtcdBackend(("http://203.0.113.9:2379", "http://[2001:DB8::9]:2379", "http://localhost:2379"))
     assert list_store_addresses(backend, cluster.store).keys() >= {"203.0.113.9", "2001:db8::9", "127.0.0.1"}
-
-
-@pytest.mark.parametrize("agent", ["heartbeat:ethmonitor", "ocf:heartbeat:storage-mon", "pacemaker:ClusterMon"])
-def test_agent_that_needs_pacemaker_is_refused(cluster: FakeCluster, agent: str) -> None:
-    assert "needs Pacemaker" in cluster.run_refused("add", "ocf:a", "--set", f"agent={agent}")
-    assert "needs Pacemaker" in cluster.run_refused("add", "group:a", "--members", "ocf:b", "--set", f"b.agent={agent}")

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from click.testing import CliRunner
 
+from hacore.admin.api.store_access import connect_store
 from hacore.admin.cli import main
 
 COLUMNS = 80
@@ -33,8 +34,11 @@ class Transcript:
         """Explain the situation of the next commands."""
         self.lines.append(f"# {situation}")
 
-    def run(self, line: str, *varying: tuple[str, str], stdin: str | None = None) -> None:
-        """Run ``hacore LINE``. Each of ``varying`` is a pattern in its output, such as a time, and the replacement."""
+    def run(self, line: str, *varying: tuple[str, str], stdin: str | None = None) -> int:
+        """Run ``hacore LINE``, and return its exit code.
+
+        Each of ``varying`` is a pattern in its output, such as a time, and the replacement.
+        """
         words = ["-C", str(self.directory), *shlex.split(line.replace("DIR", str(self.directory)))]
         runner = CliRunner(env={"COLUMNS": str(COLUMNS)})
         result = runner.invoke(main, words, stdin, catch_exceptions=False, prog_name="hacore", terminal_width=COLUMNS)
@@ -44,6 +48,15 @@ class Transcript:
         assert [it for it in output.splitlines() if len(it) > COLUMNS] == [], f"hacore {line} is too wide"
         exit_code = [f"[exit code {result.exit_code}]"] if result.exit_code else []
         self.lines += [f"$ hacore {line}", *output.splitlines(), *exit_code, ""]
+        return result.exit_code
+
+    def run_refused(self, command: str, *arguments: str) -> None:
+        """Run a command with each of these arguments. Each time it must fail, and change nothing in the store."""
+        with connect_store(self.directory) as store:
+            before = store.read(("",))
+            for words in arguments:
+                assert self.run(f"{command} {words}".strip(), ERROR_ONLY), words
+                assert store.read(("",)) == before, words
 
 
 @contextmanager
