@@ -49,7 +49,7 @@ def clone(cluster: ProcessCluster, tmp_path: Path) -> Iterator[Path]:
 def check_refused(cluster: ProcessCluster, clone: Path) -> None:
     trace = clone / "nodes/node1/trace/crm.jsonl"
     copied = trace.stat().st_size
-    with subprocess.Popen(hacore_command(clone, "node"), stderr=subprocess.PIPE, text=True, cwd=ROOT) as node:
+    with subprocess.Popen(hacore_command(clone, "daemon", "node"), stderr=subprocess.PIPE, text=True, cwd=ROOT) as node:
         try:
             cluster.wait_for("the clone", lambda: node.poll() is not None or trace.stat().st_size > copied)
         finally:
