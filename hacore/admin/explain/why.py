@@ -100,7 +100,7 @@ def _describe(opening: str, conditions: Iterable[Condition], subject: str = "", 
                 sentences[0] += reason[len(sentences[0]) :]
             elif name == subject != "" and reason.startswith(f"{name} "):
                 sentences.append("it" + reason.removeprefix(name))
-            else:
+            elif reason.lower() not in opening.lower():  # the summary has a pause and a shutdown
                 sentences.append(reason)
         advice = {"Next": [it.outlook for it in group], "Do": [it.remedy for it in group]}
         for label, texts in advice.items():

@@ -67,7 +67,7 @@ def test_services_return_after_a_shutdown_of_a_disarmed_node_and_of_the_cluster(
 def test_cluster_shutdown_is_explained_and_cancelled(cluster: ProcessCluster) -> None:
     before = find_nodes(cluster)
     cluster.run_ok("cluster", "shutdown")
-    assert "the cluster is shut down" in cluster.run_hacore("why").stdout
+    assert "The cluster is shut down" in cluster.run_hacore("why").stdout
     cluster.run_ok("cluster", "shutdown", "--cancel")
     cluster.settle()
     assert find_nodes(cluster) == before

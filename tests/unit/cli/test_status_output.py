@@ -163,6 +163,9 @@ def test_why(cluster: FakeCluster, shown: list[Example], monkeypatch: pytest.Mon
             shown.append(example)
             transcript.note(situation)
             transcript.run(f"why {WEB}")
+        shown.append(Example(status={"shutdown": True}, record={"state": "stopped", "running": False}))
+        transcript.note("the cluster is shut down")
+        transcript.run("why")
 
 
 def test_states_have_colors_on_a_terminal(cluster: FakeCluster, shown: list[Example]) -> None:
