@@ -18,7 +18,7 @@ from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.durations import PRESETS
 
 
-class Duration(click.ParamType[float]):
+class Duration(click.ParamType):  # type: ignore[type-arg] # it is not generic in click 8.1, which Debian has
     """A duration with a unit, such as 30s. The command gets it in seconds."""
 
     name = "duration"
