@@ -381,6 +381,8 @@ def _move(cluster: StoreConnection, verb: str, sid: str, node: str) -> Operation
         record = status_of(snapshot).services.get(sid)
         if node == (record.node if record else resource.node):
             raise RefusedError(f"{sid} is already on {node}; to restart it there, run `hacore restart {sid}`")
+        if node in status_of(snapshot).maintenance and not _is_queued(snapshot, "disable-node-maintenance"):
+            raise RefusedError(f"{node} gets no services until `hacore node resume {node}`")
         is_live = verb == "migrate" and describe_service(sid, resource.config).can_migrate
         if rejection := find_move_rejection(snapshot, sid, node, is_live=is_live):
             raise RefusedError(f"{sid} cannot move to {node}: {rejection.reason}; {rejection.filter.advice}")

@@ -384,9 +384,12 @@ def return_node(node: str, view: ClusterView) -> Obstacles:
 
 
 def describe_node(node: str, view: ClusterView) -> str:
-    """Return the sentence for a node that is online."""
+    """Return the sentences for a node that is online."""
     sids = [sid for sid, service in view.services.items() if service.node == node and service.running]
-    return f"{node} is online, and runs {', '.join(sids)}." if sids else f"{node} is online."
+    text = f"{node} is online, and runs {', '.join(sids)}." if sids else f"{node} is online."
+    if late := [sid for sid, service in view.services.items() if service.returns_to == node]:
+        text += f" Because of a recent failure there, {', '.join(late)} will return later; see `hacore status`."
+    return text
 
 
 def fence_node(node: str, view: ClusterView) -> Obstacles:

@@ -255,7 +255,9 @@ class _NodeUpdate:
         give_up_s = now_s() + self.timeout_s
         while difference := self._find_difference(before, daemons, awaits_dpkg=awaits_dpkg):
             if now_s() >= give_up_s:
-                raise UpdateIncompleteError(f"{self.node} did not return to its previous state: {difference}")
+                raise UpdateIncompleteError(
+                    f"it did not return to its previous state: {difference}; see `hacore why {self.node}`"
+                )
             time.sleep(POLL_INTERVAL_S)
         self.report(f"{self.node} is back to its previous state")
 

@@ -124,7 +124,7 @@ class WarningCode(StrEnum):
     NODE_SHUTTING_DOWN = auto(), Subject.NODE, Severity.OBSTACLE
     """The node stops its services for a shutdown. They start elsewhere when that is done."""
     NODE_MAINTENANCE = auto(), Subject.NODE, Severity.WARNING
-    """The node is drained, or is being drained."""
+    """The node is draining, is drained, or is being updated."""
     NODE_OVERCOMMITTED = auto(), Subject.NODE, Severity.WARNING
     """Its services have declared more [memory](operating.md#what-if-not-everything-fits) than it has."""
     NODE_CHECK_FAILING = auto(), Subject.NODE, Severity.WARNING
@@ -202,7 +202,7 @@ class WarningCode(StrEnum):
     MOVE_CANCELLED = auto(), Subject.SERVICE, Severity.OBSTACLE
     """A live move is [cancelled](operating.md#a-move-hangs-or-fails), and its node has not aborted it yet."""
     RETURN_DELAYED = auto(), Subject.SERVICE, Severity.OBSTACLE
-    """The service returns to its preferred node later, because that node has failed recently."""
+    """The service returns to its preferred node later, because of a recent failure there."""
     RULE_UNMET = auto(), Subject.SERVICE, Severity.WARNING
     """The service runs without one with which it must stay, or next to one from which it should stay apart."""
     TIMER_FAILING = auto(), Subject.SERVICE, Severity.WARNING

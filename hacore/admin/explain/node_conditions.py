@@ -21,7 +21,7 @@ from hacore.core.documents.node_reports import (
     describe_hang,
 )
 from hacore.core.documents.progress import describe_stall
-from hacore.core.documents.schema import PAIR_KEY, dump, format_memory, is_from_this_boot, settings_of
+from hacore.core.documents.schema import PAIR_KEY, dump, format_memory, is_from_this_boot, settings_of, update_of
 from hacore.core.evidence.reset import explain_uncovered_crash
 from hacore.core.manager.node_lifecycle import advise_refused_machine
 from hacore.core.protocol.locks import has_departed, is_switched_off
@@ -51,14 +51,7 @@ def check_node(view: ClusterView, name: str, node: NodeStatus) -> Iterator[Condi
         yield Condition(WarningCode.NODE_SHUTTING_DOWN, name, problem, remedy)
     if node.member:
         yield from _check_defects(view, name)
-    if node.maintenance_requested:
-        state, remedy = find_node_state(view, name), f"when done, run `hacore node resume {name}`"
-        problem = f"{name} gets no services until it is resumed"
-        if state in {NodeState.DRAINING, NodeState.DRAINED}:
-            problem = f"{name} is {state}, and gets no services"
-        yield Condition(WarningCode.NODE_MAINTENANCE, name, problem, remedy)
-    elif node.state == "maintenance":
-        yield Condition(WarningCode.NODE_MAINTENANCE, name, f"{name} is returning to service")
+    yield from _check_maintenance(view, name, node)
     yield from _check_watchdog(view, name)
     yield from _check_pair(view, name)
     yield from _check_devices(view, name)
@@ -70,6 +63,20 @@ def check_node(view: ClusterView, name: str, node: NodeStatus) -> Iterator[Condi
         if check.problem and check.state in {"failing", "unknown"}:
             remedy = "fix what the check tests; `hacore export` shows it"
             yield Condition(WarningCode.NODE_CHECK_FAILING, name, check.problem, remedy)
+
+
+def _check_maintenance(view: ClusterView, name: str, node: NodeStatus) -> Iterator[Condition]:
+    if update_of(view.snapshot).node == name:
+        remedy = f"if that update was interrupted, check {name}, then run `hacore node update {name} --clear`"
+        yield Condition(WarningCode.NODE_MAINTENANCE, name, f"{name} is being updated", remedy)
+    elif node.maintenance_requested:
+        state, remedy = find_node_state(view, name), f"when done, run `hacore node resume {name}`"
+        problem = f"{name} gets no services until it is resumed"
+        if state in {NodeState.DRAINING, NodeState.DRAINED}:
+            problem = f"{name} is {state}, and gets no services"
+        yield Condition(WarningCode.NODE_MAINTENANCE, name, problem, remedy)
+    elif node.state == "maintenance":
+        yield Condition(WarningCode.NODE_MAINTENANCE, name, f"{name} is returning to service")
 
 
 def check_mounts(snapshot: Snapshot, name: str) -> Iterator[Condition]:

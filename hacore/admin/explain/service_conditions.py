@@ -269,9 +269,7 @@ def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Iterato
         remedy = f"if that lasts, run `hacore why {earlier[0]}`" if earlier else ""
         yield Condition(WarningCode.WAITS_FOR_SERVICE, sid, service.start_order, remedy)
     elif (later := service.returns_to) and not service.failed_move:
-        problem, cause = f"{sid} has not returned to {later} yet", f"{later} has failed recently"
-        outlook = f"it returns when {later} has been online for a while"
-        yield Condition(WarningCode.RETURN_DELAYED, sid, problem, cause=cause, outlook=outlook)
+        yield _describe_delayed_return(view, sid, later)
     if record and record.is_move_held:  # it may have caused a later problem, so both are shown
         yield _describe_held_move(view, sid, record)
     elif record and service.failed_move:
@@ -283,6 +281,15 @@ def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Iterato
     if service.restart == "needed" and not service.conflict:
         problem = f"{sid} still runs with its old configuration"
         yield Condition(WarningCode.RESTART_NEEDED, sid, problem, f"run `hacore restart {sid}`")
+
+
+def _describe_delayed_return(view: ClusterView, sid: str, node: str) -> Condition:
+    counts = view.manager.failures[node]
+    cause = f"{node} was offline recently" if "" in counts else f"a service or a check has failed on {node} recently"
+    wait = format_age(view.timing.failback_wait_s(max(counts.values())))
+    outlook = f"it returns when {node} has worked for up to {wait} without a failure"
+    problem, remedy = f"{sid} has not returned to {node} yet", f"to return now, run `hacore move {sid} {node}`"
+    return Condition(WarningCode.RETURN_DELAYED, sid, problem, remedy, cause=cause, outlook=outlook)
 
 
 def _describe_held_move(view: ClusterView, sid: str, record: ServiceRecord) -> Condition:

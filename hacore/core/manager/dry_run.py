@@ -25,6 +25,7 @@ from hacore.core.documents.schema import (
     SETTINGS,
     UNREADABLE,
     LrmStatus,
+    NodeFailure,
     Resource,
     ServiceRecord,
     Status,
@@ -302,20 +303,28 @@ def _list_started(snapshot: Snapshot) -> set[tuple[str, str]]:
 
 
 def find_delayed_returns(snapshot: Snapshot) -> dict[str, str]:
-    """Return the services that wait to return to a node that has failed recently, and that node."""
+    """Return the services that only a recent failure keeps from a better node, and that node."""
     status = status_of(snapshot)
     if not status.failures:
         return {}
-    observations = NodeObservations(overcome_failures=status.node_failures())
-    view = RoundState.from_snapshot("", snapshot, observations)
+    now, later = _choose_nodes(snapshot, frozenset()), _choose_nodes(snapshot, status.node_failures())
+    return {
+        sid: node
+        for sid, node in later.items()
+        if node in status.failures and node not in {now.get(sid), status.services[sid].node}
+    }
+
+
+def _choose_nodes(snapshot: Snapshot, overcome: frozenset[NodeFailure]) -> dict[str, str | None]:
+    """Return the node that the master would choose for each started service, if these failures no longer counted."""
+    view = RoundState.from_snapshot("", snapshot, NodeObservations(overcome_failures=overcome))
     returning = {sid for sid, it in view.resources.items() if it.failback and view.placement.can_start_again(sid)}
     returning -= view.placement.crashing
-    better = {
+    return {
         sid: choose_node("stay", sid, record, view.placement, failback=sid in returning)
-        for sid, record in status.services.items()
+        for sid, record in view.status.services.items()
         if record.state == "started" and sid in view.resources and not view.is_move_held(sid)
     }
-    return {sid: node for sid, node in better.items() if node in status.failures and node != status.services[sid].node}
 
 
 def _find_stranded(snapshot: Snapshot) -> dict[str, str]:

@@ -125,8 +125,8 @@ def _differences(before: Snapshot, snapshot: Snapshot, node: str) -> Iterator[st
     if (mode := lrm.mode) == "restart":
         yield "hacore has not yet reported that it is back"
     has_services = any(record.node == node and record.state == "started" for record in new.values())
-    if has_services and (mode != "active" or has_released_lock(snapshot, node)):
-        yield f"hacore does not guard its services: its mode is {mode}"
+    if has_services and (mode not in {"active", "maintenance"} or has_released_lock(snapshot, node)):
+        yield "hacore does not monitor its services yet"
     if new and (state := status_of(snapshot).nodes.get(node, "unknown")) not in HEALTHY_NODE_STATES:
         yield f"its state is {state}"
 

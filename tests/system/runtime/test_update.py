@@ -94,6 +94,15 @@ def test_failed_command_is_reported_after_the_node_is_restored(cluster: ProcessC
     assert cluster.running_services() == running
 
 
+@pytest.mark.slow
+def test_node_whose_drain_cannot_end_is_updated(cluster: ProcessCluster) -> None:
+    cluster.run_ok("add", "proc:pinned", "--command", "exec sleep 600", "--only-on", "node1")
+    assert cluster.run_hacore("node", "drain", "node1").returncode == 1
+    cluster.run_ok("node", "update", "node1", "--", "true")
+    cluster.run_ok("node", "resume", "node1")
+    cluster.run_ok("remove", "proc:pinned", "--stop")
+
+
 def test_broken_version_never_replaces_a_running_one(cluster: ProcessCluster, tmp_path: Path) -> None:
     """Not even if the working directory has another version, which works, as a newer checkout does."""
     (tmp_path / "hacore").mkdir()

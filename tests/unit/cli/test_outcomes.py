@@ -195,8 +195,14 @@ def test_node_drain(cluster: FakeCluster) -> None:
 def test_node_resume(cluster: FakeCluster) -> None:
     with compare_with_golden("node resume", cluster.directory) as shell, cluster.run_master():
         cluster.run_ok("node", "drain", "node1", "--timeout", "9")
+        shell.run_refused("move", f"{WEB} node1")
         shell.run("node resume node1")
         shell.run_refused("node resume", "node9", "'a b'")
+        shell.note(f"{WEB} prefers node3, which has failed while it was drained.")
+        cluster.run_ok("node", "drain", "node3", "--timeout", "9")
+        cluster.put(RULES, {"home": {**PINNED["home"], "nodes": {"node3": 1}, "strict": False}})
+        cluster.put(STATUS, {**cluster.value(STATUS), "failures": {"node3": {"": 2}}})
+        shell.run("node resume node3")
 
 
 def test_cluster_pause(cluster: FakeCluster) -> None:

@@ -12,7 +12,7 @@ import pytest
 from hacore.admin.api import status_reader
 from hacore.admin.api.cluster import Cluster
 from hacore.admin.explain.codes import format_age
-from hacore.core.documents.schema import RULES, SETTINGS, LrmStatus, dump, lrm_key
+from hacore.core.documents.schema import RULES, SETTINGS, UPDATE, LrmStatus, dump, lrm_key
 from hacore.core.evidence.observations import EtcdHealth, EtcdMemberHealth
 from hacore.core.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock, agent_lock_key, heartbeat_key
 from hacore.core.protocol.requests import Problem, Unavailable
@@ -368,6 +368,15 @@ def test_status_explains_rules_that_are_not_followed_and_delayed_returns(cluster
     assert ("rule_infeasible", "alone") in warnings
     cluster.put(STATUS, {**status, "failures": {"node3": {"": 1}}})
     assert later not in read_warnings(cluster)
+    for rule, failed in ((home, "proc:other"), ({**home, "strict": True}, "")):  # neither failure delays the move
+        cluster.put(RULES, {"home": rule})
+        cluster.put(STATUS, {**status, "failures": {"node1": {failed: 1}}})
+        assert later not in read_warnings(cluster)
+
+
+def test_status_shows_an_update_that_may_have_been_interrupted(cluster: FakeCluster) -> None:
+    cluster.put(UPDATE, {"node": "node2"})
+    assert ("node_maintenance", "node2") in read_warnings(cluster)
 
 
 def test_timing_with_which_no_node_can_start(cluster: FakeCluster) -> None:

@@ -83,8 +83,8 @@ DIFFERENCES: dict[str, tuple[dict[str, Any], str]] = {
     "frozen": ({STATUS: web(state="freeze")}, "proc:web is in state freeze, and was started"),
     "down": ({STATUS: web(running=False)}, "proc:web is not running"),
     "silent": ({lrm_key("node1"): {"mode": "restart"}}, "hacore has not yet reported that it is back"),
-    "idle": ({lrm_key("node1"): {"mode": "idle"}}, "hacore does not guard its services"),
-    "no lock": ({agent_lock_key("node1"): Lock().to_document()}, "hacore does not guard its services"),
+    "idle": ({lrm_key("node1"): {"mode": "idle"}}, "hacore does not monitor its services"),
+    "no lock": ({agent_lock_key("node1"): Lock().to_document()}, "hacore does not monitor its services"),
     "lost": ({STATUS: status(nodes={"node1": "unknown"})}, "its state is unknown"),
 }
 
@@ -93,6 +93,11 @@ DIFFERENCES: dict[str, tuple[dict[str, Any], str]] = {
 def test_difference_after_the_update_is_reported(how: str) -> None:
     changed, expected = DIFFERENCES[how]
     assert expected in first_difference(snapshot(), snapshot(**changed), "node1")
+
+
+def test_draining_node_that_keeps_a_service_is_no_difference() -> None:
+    draining = snapshot(**{lrm_key("node1"): {"mode": "maintenance"}})
+    assert first_difference(draining, draining, "node1") == ""
 
 
 def test_service_that_a_backup_has_stopped_is_no_difference() -> None:
