@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 import sys
 from pathlib import Path
 from typing import Any
@@ -104,6 +105,24 @@ killed, including its services, and the node boots again after --boot seconds.
 DIR (see `hacore -C DIR`) is created if it does not exist. An existing cluster in DIR continues; --nodes and --set apply
 to a new one only.
 """
+_UP_SENTENCES = {
+    "leftovers_killed": "Processes of an earlier run were killed.",
+    "cluster_up": """The local cluster starts, and runs until you press Ctrl-C. In another terminal:
+  export HACORE_DIR={directory}
+  hacore status       # the cluster is ready when all nodes are online
+  hacore add --help   # how to add a service""",
+    "node_up": "{node} boots.",
+    "boot_failed": "{node} cannot boot: {reason}",
+    "node_off": "{node} has shut down.",
+    "node_died": "{node} has ended with exit code {code}.",
+    "watchdog_reset": "The watchdog resets {node}, which ends everything on it.",
+    "power_on": "{node} is powered on.",
+    "power_off": "{node} is powered off.",
+    "power_reset": "{node} is reset.",
+    "cluster_stopping": "The nodes shut down; press Ctrl-C again to kill them.",
+    "cluster_down": "The local cluster has stopped.",
+}
+"""By the event of the emulated hardware."""
 
 
 def _parse_stored_timing(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> dict[str, Any]:
@@ -129,8 +148,8 @@ def up(directory: Path, nodes: int, boot_s: float, timing: dict[str, Any]) -> No
     from hacore_lab.local.emulated_cluster import run_local_cluster
 
     def print_event(event: dict[str, Any]) -> None:
-        fields = " ".join(f"{key}={value}" for key, value in event.items() if key not in {"t", "event"})
-        click.echo(f"{event['t']:.2f}  {event['event']}  {fields}")
+        sentence = _UP_SENTENCES.get(event["event"], "{event}")  # an error here would end all nodes
+        click.echo(sentence.format(directory=shlex.quote(str(directory)), **event))
 
     run_local_cluster(directory, nodes, timing, boot_s, print_event)
 

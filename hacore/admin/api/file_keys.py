@@ -18,6 +18,7 @@ from hacore.admin.api.file_words import NODE_RULES, OWN_RULES, STORED_STATES, li
 from hacore.core.documents.checks import KINDS, Check
 from hacore.core.documents.schema import SERVICE_SETTINGS, SettingField, parse_memory
 from hacore.core.documents.time_units import parse_duration
+from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.requests import JSON
 from hacore.services.registry import SERVICE_TYPES, find_driver
 from hacore.services.settings import Flag, SecretFile, convert_setting
@@ -78,7 +79,8 @@ def _declare_fields(struct: type[msgspec.Struct]) -> dict[str, Key]:
     }
 
 
-_HEALTH = Key(_declare_fields(Check), "A health check, with one of command, http and tcp.")
+_TCP = Key(Annotated[str, Meta(description='HOST:PORT in quotes, such as "127.0.0.1:5432"')])
+_HEALTH = Key(_declare_fields(Check) | {"tcp": _TCP}, "A health check, with one of command, http and tcp.")
 _COMMON = {
     "node": Key(Text, "Where it runs already, or is started first. Counts only when the service is added."),
     **{name: _declare_setting(declared) for name, declared in SERVICE_SETTINGS.items()},
@@ -118,6 +120,7 @@ _OTHER_WORDS = {
         "healthcheck": "write health",
         "env": "write environment",
         "enabled": "write state",
+        "restart": "remove it; hacore restarts a failed service automatically",
         "target-role": "write state",
         "resource-stickiness": "write failback = false",
         "migration-threshold": "write max_restart",
@@ -197,6 +200,8 @@ def _read_value(name: str, value: JSON, kind: Any, mistakes: Mistakes, place: Pl
         return {name: read_table(value, kind, mistakes, *place)}
     if kind is Duration:
         return {f"{name}_s": parse_duration(value)}
+    if kind is _COMMON["state"].kind and value == "disabled":
+        raise InvalidInputError('write "stopped"')
     if kind is Size:
         parse_memory(str(value))
     convert_setting("", value, kind)

@@ -95,7 +95,9 @@ def describe_wait(view: ClusterView, sid: str) -> str:
     is_working = is_unfinished and service.state in JOB_STATES and view.can_work(service.node)
     if service.target and is_working:  # a move that has begun needs no further node
         return Work(text)
-    if blocking := [obstacle for obstacle in obstacles if obstacle.code in BLOCKING_CODES]:
+    # Of the conditions with one cause, only the one with a remedy is stated.
+    advised = {it.cause: it for it in obstacles if it.cause and it.remedy}
+    if blocking := dict.fromkeys(advised.get(it.cause, it) for it in obstacles if it.code in BLOCKING_CODES):
         return Blockage("; ".join(text for it in blocking for text in (it.reason, it.remedy) if text))
     if "unknown" in service.found.values():
         return Blockage(_explain_obstacles(view, sid))

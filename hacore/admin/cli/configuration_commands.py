@@ -218,7 +218,8 @@ def edit(kept: Path | None, restart: str, wait_s: float | None) -> None:
         applied = _edit_until_applied(edited, partial(cluster.apply_edits, original, edited, restart=restart == "now"))
     except BaseException:
         command = shlex.join(("hacore", "-C", str(cluster.directory), "edit", "--resume", str(directory)))
-        click.echo(f"your text is kept; to continue, run `{command}`", err=True)
+        # A prompt without an answer has left its line open.
+        click.echo(f"\nyour text is kept; to continue, run\n  {command}", err=True)
         raise
     with suppress(OSError):  # the editor may have left files of its own
         edited.unlink()
@@ -233,7 +234,7 @@ def _edit_until_applied(path: Path, apply_edits: Callable[..., Applied]) -> Appl
         click.edit(filename=str(path))
         try:
             shown, preview = path.read_bytes(), apply_edits(dry_run=True)
-            report_change(preview, dry_run=True)
+            report(preview, summary="\n".join(format_change(preview, dry_run=True, is_asking=True)))
             if not preview.is_changed:
                 return preview
             if click.confirm("Apply?"):

@@ -144,7 +144,7 @@ def report_change(applied: Applied, summary: str = "", wait_s: float | None = No
         report(applied, wait_s, summary)
 
 
-def format_change(applied: Applied, *, dry_run: bool) -> Iterator[str]:
+def format_change(applied: Applied, *, dry_run: bool, is_asking: bool = False) -> Iterator[str]:
     """Yield the lines that describe the differences of a change, and its effects."""
     for difference in applied.differences:
         yield f"{difference.action} {difference.section} {difference.name}"
@@ -161,7 +161,7 @@ def format_change(applied: Applied, *, dry_run: bool) -> Iterator[str]:
     if not count:
         yield "no changes"
     elif dry_run:
-        yield f"{changes}; nothing was written"
+        yield changes if is_asking else f"{changes}; nothing was written"
     else:
         yield f"{changes} applied"
 

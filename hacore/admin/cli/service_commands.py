@@ -49,7 +49,7 @@ def _make_option(declared: SettingField) -> Callable[[Callable[..., Any]], Calla
     if declared.type is bool:
         default = "yes" if declared.default else "no"
         return click.option(f"--{flag}/--no-{flag}", default=None, help=f"{setting.help} Default: {default}.")
-    text = f"{setting.help} Default: {declared.default}." if declared.default != "" else setting.help
+    text = f"{setting.help} Default: {declared.default}." if declared.default else setting.help
     if choices := list(STORED_STATES if declared.name == "state" else setting.choices):
         return click.option(f"--{flag}", type=click.Choice(choices), help=text)
     kind: Any = declared.type

@@ -25,7 +25,7 @@ from hacore.core.documents.node_reports import (
 )
 from hacore.core.documents.schema import UNREADABLE, ServiceRecord, members_of
 from hacore.core.documents.unowned import unowned_of
-from hacore.core.manager.placement.filters import ROOM
+from hacore.core.manager.placement.filters import ROOM, STRICT_RULE, get_reason
 from hacore.core.manager.remedies import explain_sparing_for_stop, find_restart_pause_s, find_stable_run_s
 from hacore.core.manager.start_order import STOPPING_STATES, describe_requirement, find_awaited_stops
 
@@ -361,7 +361,12 @@ def _check_departure(view: ClusterView, sid: str, service: ServiceStatus) -> Ite
     yield from _check_move(view, sid, service)
     if view.get_node_state(node) == "maintenance" or (view.is_online(node) and node in view.manager.maintenance):
         problem = f"{sid} has not left {node}, which is being drained"
-        yield Condition(WarningCode.BLOCKS_MAINTENANCE, sid, problem, cause=_explain_rejections(view, sid))
+        cause, remedy = _explain_rejections(view, sid), ""
+        if cause and not service.shortage:
+            is_forbidden = get_reason(view.rejections[sid], STRICT_RULE)
+            fix = "change that rule with `hacore edit`" if is_forbidden else "make another node available"
+            remedy = f"{fix}, or run `hacore stop {sid}`, or end the drain with `hacore node resume {node}`"
+        yield Condition(WarningCode.BLOCKS_MAINTENANCE, sid, problem, remedy, cause=cause)
     if state in {"migrate", "relocate"} and service.last_failure and not service.problem:
         problem = f"the last operation on {sid} has failed on {node}"
         yield Condition(WarningCode.LAST_FAILURE, sid, problem, cause=service.last_failure)
@@ -387,8 +392,8 @@ def _check_move(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator
 def _check_request(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
     """Yield the advice for an operator who has just added or changed the service."""
     if absent := view.unsearched_members:
-        problem = f"not checked: {', '.join(absent)}, not online"
-        yield Condition(WarningCode.NODES_UNCHECKED, sid, problem, f"make sure that {sid} does not run there")
+        problem = f"hacore is not online on {', '.join(absent)}, so it cannot check whether {sid} runs there already"
+        yield Condition(WarningCode.NODES_UNCHECKED, sid, problem, "make sure that it does not")
     if service.unmonitored == "no process":
         problem = f"{sid} is not monitored, because it has no process"
         yield Condition(WarningCode.NOT_MONITORED, sid, problem, f"run `hacore set {sid} --health-command COMMAND`")

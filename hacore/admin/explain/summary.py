@@ -70,11 +70,7 @@ def _judge_tolerance(view: ClusterView, wanted: list[str]) -> tuple[bool | None,
         return False, f"The cluster cannot lose {subject}: {example}{reason}."
     if doubt := doubt or next(_list_doubts(view, wanted), ""):
         return None, f"It is unknown whether the cluster can lose {more} node: {doubt}."
-    reason = "" if view.votes and view.votes.total else ", because its store needs no majority of the nodes"
-    return (
-        True,
-        f"The cluster can lose another node{reason}." if view.absent_members else "The cluster can lose one node.",
-    )
+    return True, "The cluster can lose another node." if view.absent_members else "The cluster can lose one node."
 
 
 def _explain_unsettled(view: ClusterView, wanted: list[str]) -> str:

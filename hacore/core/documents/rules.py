@@ -288,6 +288,8 @@ class CompiledRules:
     """By leader: the leaders of the services that its companions are kept apart from if possible."""
     required_by: dict[str, dict[str, float]] = field(default_factory=dict)
     """See :func:`index_requirements`."""
+    strict_rules: dict[str, NodeAffinity | NodeAvoidance] = field(default_factory=dict)
+    """By id: the rules that forbid nodes. Only for messages; :meth:`allows` is faster."""
 
     def leader_of(self, sid: str) -> str:
         """The first by name of the service and its companions."""
@@ -298,6 +300,15 @@ class CompiledRules:
         rule = self.node_rules.get(self.leader_of(sid))
         is_forbidden = self.unwanted_nodes.get(self.leader_of(sid), {}).get(node)
         return not is_forbidden and (rule is None or not rule.strict or node in rule.nodes)
+
+    def find_forbidding(self, sid: str, nodes: Collection[str]) -> list[str]:
+        """Return the ids of the rules that forbid one of the nodes, for the service or a companion."""
+        return [
+            id_
+            for id_, rule in self.strict_rules.items()
+            if self.leader_of(sid) in map(self.leader_of, rule.resources)
+            if any((node in rule.nodes) == isinstance(rule, NodeAvoidance) for node in nodes)
+        ]
 
     def checks_of(self, sid: str) -> Sequence[str]:
         """The names of the node checks that the service needs."""
@@ -347,6 +358,12 @@ def compile_rules(rules: Rules, nodes: Iterable[str], *, like_pve: bool = False)
         needed_checks=_needed_checks(kept),
         unwanted_neighbors=_find_unwanted_neighbors(kept),
         required_by=index_requirements(kept.rules.values()),
+        strict_rules={
+            id_: rule
+            for id_, rule in kept.rules.items()
+            if isinstance(rule, NodeAffinity | NodeAvoidance)
+            if rule.strict
+        },
     )
 
 

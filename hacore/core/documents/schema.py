@@ -221,9 +221,9 @@ class ServiceConfig(msgspec.Struct):
     cpus: Annotated[
         float, Setting("Processors that it uses at most, to rank nodes.", minimum=0, maximum=MAX_FACTOR)
     ] = 0.0
-    priority: Annotated[int, Setting("If not all services fit, higher ones come first.")] = 0
+    priority: Annotated[int, Setting("If not all services fit, higher ones come first; 0 if unset.")] = 0
     rebalance: Annotated[bool, Setting("Allow moves that even out the load.")] = True
-    crash_limit: Annotated[int, Setting("Try another node at each Nth crash in a row; 0 stands for 3.", minimum=0)] = 0
+    crash_limit: Annotated[int, Setting("Try another node at each Nth crash in a row; 3 if unset or 0.", minimum=0)] = 0
     config: dict[str, Any] = {}
     """The settings of the service's type."""
     health: dict[str, Any] = {}

@@ -376,11 +376,11 @@ PENDING_CASES: dict[str, tuple[Action, float, str, str]] = {
     "a listed node": (lose_listed_nodes, 30.0, "vm:2", "only n2 and n3 can determine ... check that n2 is off and run"),
     "a place": (
         *(lose_node_without_spare, 25.0, "vm:2"),
-        "vm:2 is waiting ... It cannot be recovered: a strict rule does not allow vm:2 on n1, n3",
+        "vm:2 is waiting ... It cannot be recovered: the rule ... does not allow vm:2 on n1, n3",
     ),
     "a place during maintenance": (
         *(maintain_without_spare, 25.0, ""),
-        "a strict rule does not allow vm:2 on n1, n3 ... vm:2 has not left n2",
+        "the rule ... does not allow vm:2 on n1, n3 ... vm:2 has not left n2",
     ),
     "an operator": (fail_stop, 30.0, "vm:2", "vm:2 has FAILED. It could not be stopped, and may still run on n2"),
     "a slow stop": (hang_stop, 5.0, "vm:2", "vm:2 is stopping on n2"),

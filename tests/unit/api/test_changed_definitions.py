@@ -147,7 +147,7 @@ def test_definition_of_another_writer_is_not_undone(api: Cluster, cluster: FakeC
 def test_offline_node_is_named(api: Cluster, cluster: FakeCluster) -> None:
     cluster.run_round({}, frozenset(NODES[:2]))
     _, warning = api.change(SID, settings=OTHER).warnings
-    assert (warning.code, "not checked: node3" in warning.text) == ("nodes_unchecked", True)
+    assert (warning.code, "not online on node3," in warning.text) == ("nodes_unchecked", True)
     assert cluster.value(RESOURCES) == NEW
 
 

@@ -129,7 +129,7 @@ command = '''
   [exec]
 '''
 max_restart = "3"
-state = "disabled"
+state = "off"
 stop_timeout_s = 30
 health.intervall = "5s"
 requires = ["proc:bd"]
@@ -186,6 +186,9 @@ GUESSES = """\
 command = "app"
 health_tcp = "a:1"
 target-role = "Stopped"
+restart = "always"
+state = "disabled"
+health.tcp = 5432
 
 [timing]
 outage = "20s"
@@ -257,7 +260,7 @@ def test_restart_can_follow_in_a_later_run(cluster: FakeCluster, write: Write) -
 
 def test_copy_elsewhere_is_reported(cluster: FakeCluster, write: Write) -> None:
     cluster.put("heartbeat/node1", {"at_s": time_of_day_s() + 1000})
-    assert "not checked: node2, node3, not online" in cluster.run("apply", write(WEB)).stderr
+    assert "hacore is not online on node2, node3, so" in cluster.run("apply", write(WEB)).stderr
     cluster.run_round({}, frozenset({"node1", "node2", "node3"}))
     cluster.put("presence/node3", {status_of(cluster.snapshot()).services["proc:web"].request_id: "running"})
     answer = cluster.run("apply", write(WEB), "--timeout", "60")

@@ -44,7 +44,7 @@ def test_lists_of_commands(tmp_path: Path) -> None:
     with compare_with_golden("help", tmp_path) as transcript:
         for line in ("--help", "node --help", "cluster --help"):
             transcript.run(line)
-        for line in ("up", "check", "faults", "arm-ha"):
+        for line in ("up", "check", "faults", "arm-ha", "node set"):
             transcript.run(line, ERROR_ONLY)
 
 

@@ -49,7 +49,7 @@ def test_offline_standby_fails_the_drill(cluster: FakeCluster) -> None:
 @pytest.mark.parametrize(
     ("command", "reason"),
     [
-        (f"cluster rule only {WEB} --prefer node1,node3 --strict", f"a strict rule does not allow {WEB} on node2"),
+        (f"cluster rule only {WEB} --prefer node1,node3 --strict", f"the rule only does not allow {WEB} on node2"),
         (f"cluster rule apart {WEB} proc:db --apart", f"{WEB} is kept apart from proc:db on node2"),
         ("node drain node2 --timeout 9", "node2 is drained"),
     ],

@@ -43,7 +43,7 @@ def edit(cluster: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
 
 def find_kept(result: Result) -> str:
     assert result.exit_code == 1
-    return result.stderr.partition("--resume ")[2].partition("`")[0]
+    return result.stderr.partition("--resume ")[2].partition("\n")[0]
 
 
 def test_difference_is_shown_and_applied_and_the_secret_stays(cluster: FakeCluster, edit: Edit, tmp_path: Path) -> None:
@@ -135,12 +135,12 @@ def test_rules_of_services_stay_unless_their_keys_are_deleted(cluster: FakeClust
 
 @pytest.mark.usefixtures("edit")
 def test_output_of_edit(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    kept = (r"(?s)your text is kept.*?`\n", "your text is kept; ...\n")
+    kept = (r"hacore -C .* --resume .*", "hacore -C DIR edit --resume KEPT")
     with compare_with_golden("edit", cluster.directory) as shell:
-        for script, answer in (("s/^command/comand/", "n"), ('/serve"/a prefer = ["node2"]', "y")):
+        for script, answer in (("s/^command/comand/", "n\n"), ('/serve"/a prefer = ["node2"]', "y\n")):
             shell.note(f"The editor is sed: {script}")
             monkeypatch.setenv("VISUAL", f"sed -i {shlex.quote(script)}")
-            shell.run("edit --no-wait", kept, stdin=f"{answer}\n")
+            shell.run("edit --no-wait", kept, stdin=answer)
 
 
 def test_only_edited_services_are_restarted(cluster: FakeCluster, edit: Edit) -> None:

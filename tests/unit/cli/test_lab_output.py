@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from hacore_lab.local import demo
+from hacore_lab.local import demo, emulated_cluster
 from tests.simulation.simulator.make_scenario import write_scenario
 from tests.unit.cli.transcript import ERROR_ONLY, compare_with_golden
 
@@ -32,10 +32,19 @@ def replay_demo(_: object, report: Any) -> dict[str, Any]:
     return {"ok": True, "faults": faults, "overlaps": [], "trace": trace, "bound_s": 5, "bound_with_master_s": 6}
 
 
+def replay_local_cluster(*arguments: Any) -> None:
+    """Report each event of the emulated hardware to the last argument."""
+    events = "leftovers_killed cluster_up node_up boot_failed watchdog_reset power_off power_on power_reset node_died"
+    for event in (*events.split(), "cluster_stopping", "node_off", "cluster_down"):
+        arguments[-1]({"t": 1.0, "event": event, "node": "node1", "code": 1, "reason": "out of memory"})
+
+
 def test_local(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with compare_with_golden("local up", directory) as shell:
         for words in ("--nodes 0", "--set round_s=fast", "--set rounds=1", "--set lock_ttl_s=1"):
             shell.run(f"local up {words}", ERROR_ONLY)
+        monkeypatch.setattr(emulated_cluster, "run_local_cluster", replay_local_cluster)
+        shell.run("local up")
     with compare_with_golden("local power", directory) as shell:
         shell.run("local power node1 off")
         monkeypatch.setattr("hacore.admin.api.node_queries.call_cluster", lambda *_: {})

@@ -116,6 +116,13 @@ def test_start(cluster: FakeCluster) -> None:
 
         with cluster.replace_sleep(crash_when_running):
             shell.run(f"start {DB}")
+        shell.note(f"{WEB} may run only on node1, which is lost.")
+        cluster.run_ok("set", WEB, "--only-on", "node1", "--timeout", "9")
+        with cluster.run_master(online=frozenset({"node2", "node3"})):
+            lost = {"state": "recovery", "node": "node1", "request_id": "9"}
+            nodes = {"node1": "unknown", "node2": "online", "node3": "online"}
+            cluster.put(STATUS, {**cluster.value(STATUS), "nodes": nodes, "services": {WEB: lost}})
+            shell.run(f"start {WEB}")
 
 
 def test_stop(cluster: FakeCluster) -> None:

@@ -103,6 +103,10 @@ SCENES: dict[str, tuple[Example, *tuple[str, ...]]] = {
     "the health check fails": (with_health("unhealthy"), "status"),
     "the first health check is pending": (with_health("starting"), "status", "status --check"),
     "the only allowed node is lost": (in_state("recovery", nodes=NODE1_LOST, documents=ONLY_ON_NODE1), "status"),
+    "a rule blocks a drain": (
+        Example(nodes={"node1": "maintenance"}, status={"maintenance": ["node1"]}, documents=ONLY_ON_NODE1),
+        "status",
+    ),
     "the service fits on no node": (with_others(EXAMPLES[WarningCode.NO_ROOM], DB), "status"),
     "a required service does not run": (REQUIRING, f"status {WEB}"),
     "an earlier service does not run": (

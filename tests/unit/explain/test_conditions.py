@@ -128,7 +128,7 @@ ETCD_EXAMPLES = {
 }
 NODE1_LOST = {"node1": "unknown"}
 REPLICATED = {"replicas": {WEB: ["drbd:r0"]}}
-ONLY_ON_NODE1 = make_rule("node-affinity", nodes={"node1": 0}, strict=True)
+ONLY_ON_NODE1 = {RULES: {f"{WEB}/only_on": make_rule("node-affinity", nodes={"node1": 0}, strict=True)[RULES]["rule"]}}
 PREFERS_NODE2 = make_rule("node-affinity", nodes={"node2": 0})
 CURRENT_ON_NODE1 = {"replica/record/drbd:r0": {"current": ["node1"]}}
 SMALL_NODES = {STATIC_STATS: {"nodes": {node: {"maxcpu": 1, "maxmem": GIB} for node in NODES}}}
@@ -331,12 +331,18 @@ def test_all_commands_agree(code: WarningCode, example: Example) -> None:
 
 
 @pytest.mark.parametrize(
-    "code", [WarningCode.SERVICE_PROBLEM, WarningCode.NO_ROOM, WarningCode.NODE_UNSUITABLE, WarningCode.SERVICE_FROZEN]
+    "code", [WarningCode.SERVICE_PROBLEM, WarningCode.NO_ROOM, WarningCode.NO_SUITABLE_NODE, WarningCode.SERVICE_FROZEN]
 )
 def test_wait_names_the_obstacle(code: WarningCode) -> None:
     view = EXAMPLES[code].build_view()
     condition = next(condition for condition in find_conditions(view) if condition.code is code)
     assert condition.problem in check_goal(partial(reach_states, view, {WEB: "started"}), view).text
+
+
+def test_wait_states_a_cause_once() -> None:
+    view = EXAMPLES[WarningCode.NODE_UNSUITABLE].build_view()
+    condition = next(it for it in find_conditions(view) if it.code is WarningCode.NODE_UNSUITABLE)
+    assert check_goal(partial(reach_states, view, {WEB: "started"}), view).text.count(condition.cause) == 1
 
 
 @pytest.mark.parametrize("sid", [WEB, ""])

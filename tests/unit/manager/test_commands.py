@@ -210,7 +210,7 @@ def test_move_to_a_forbidden_node_is_refused() -> None:
     rule = {"type": "node-affinity", "resources": [WEB], "nodes": {"n1": 0}, "strict": True}
     decision = decide(MASTER_NODE, with_documents(cluster.snapshot(), {RULES: {"home": rule}}), cluster.observations)
     reason = only_event(decision, "command_refused")["reason"]
-    assert reason == f"a strict rule does not allow {WEB} on n2"
+    assert reason == f"the rule home does not allow {WEB} on n2"
 
 
 def test_service_that_could_not_leave_for_maintenance_stays_where_a_later_command_moves_it() -> None:

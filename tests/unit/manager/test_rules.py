@@ -54,6 +54,14 @@ def test_without_rules_a_service_is_a_group_by_itself() -> None:
     assert (NO_RULES.leader_of("vm:1"), NO_RULES.companions("vm:1")) == ("vm:1", ("vm:1",))
 
 
+def test_rules_that_forbid_a_node_are_found_also_through_companions() -> None:
+    never = NodeAvoidance(sids_of("2"), ["n2"], strict=True)
+    only, other = keep_on("1", "n1 n2", strict=True), keep_on("3", "n1", strict=True)
+    rules = compile_named(only=only, never=never, other=other, both=keep_together("12"))
+    assert [rules.find_forbidding("vm:1", [node]) for node in NODES] == [[], ["never"], ["only"]]
+    assert rules.find_forbidding("vm:2", NODES) == ["never", "only"]
+
+
 # --------------------------------------------------------------------------------------------------------- checks
 
 

@@ -117,7 +117,13 @@ class _StrictRuleFilter(_RuleFilter):
         return "" if placement.rules.allows(sid, node) else self.explain_all(placement, sid, frozenset({node}))
 
     def explain_all(self, placement: Placement, sid: str, nodes: frozenset[str]) -> str:
-        return f"a strict rule does not allow {sid} on {', '.join(sorted(nodes))}"
+        rules = " or ".join(placement.rules.find_forbidding(sid, nodes))
+        return f"the rule {rules} does not allow {sid} on {', '.join(sorted(nodes))}"
+
+    def keep(self, placement: Placement, sid: str, nodes: frozenset[str]) -> frozenset[str]:
+        if not self.applies_to(sid, placement.resource(sid), placement.rules):
+            return nodes
+        return frozenset(node for node in nodes if placement.rules.allows(sid, node))  # a text would search all rules
 
 
 class _ReplicaFilter(NodeFilter):
