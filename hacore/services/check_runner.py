@@ -48,7 +48,7 @@ def run_check(check: Check, variables: Mapping[str, str] | None = None) -> Check
     except (TimeoutError, helper_process.HelperTimeoutError):
         if now_s() - started_s > check.timeout_s + MAX_OVERRUN_S:
             return CheckResult("unknown", "the node was paused during the check")
-        return CheckResult("failed", f"timed out after {check.timeout_s:g} s")
+        result = CheckResult("failed", f"timed out after {check.timeout_s:g} s")
     except OSError as problem:
         is_local = bool(check.command) or problem.errno in _LOCAL_ERRORS
         result = CheckResult("unknown" if is_local else "failed", problem.strerror or str(problem))
@@ -58,7 +58,11 @@ def run_check(check: Check, variables: Mapping[str, str] | None = None) -> Check
         result = CheckResult("failed", "the answer is not HTTP")
     except Exception as problem:  # whatever it is: the end of a check's thread would have its node fenced
         result = CheckResult("unknown", str(problem.__cause__ or problem))
-    return result._replace(reason=result.reason[-MAX_REASON_LENGTH:])
+    reason = result.reason
+    if result.outcome == "failed" and not check.command:
+        address = check.tcp or urlsplit(check.http).netloc  # the rest of a URL may have a secret
+        reason += f" at {address}"
+    return result._replace(reason=reason[-MAX_REASON_LENGTH:])
 
 
 def _run_command(check: Check, variables: Mapping[str, str] | None) -> CheckResult:

@@ -17,7 +17,8 @@ from hacore.admin.explain.conditions import find_obstacles
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, find_node_state
 from hacore.core.documents.checks import STARTING, UNHEALTHY
 from hacore.core.documents.node_reports import collect_reports, find_last_reason, reports_on_new_service
-from hacore.core.documents.schema import UNREADABLE, LrmStatus, Resource, ServiceRecord, lrm_key
+from hacore.core.documents.rules import close_transitively
+from hacore.core.documents.schema import UNREADABLE, LrmStatus, Resource, ServiceRecord, join_names, lrm_key
 from hacore.core.errors import OperationFailedError
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES, TimingChange
 from hacore.core.manager.start_order import find_ordered_starts, start_orders_of
@@ -257,10 +258,20 @@ def describe_services(sids: Iterable[str], view: ClusterView) -> str:
     states = {sid: REQUEST_WORDS[view.resources[sid].state].replace("started", "running") for sid in sids}
     if len(states) == 1:
         ((sid, state),) = states.items()
+        if state == "stopped" and (dependents := _list_dependents(view, sid)):
+            return f"{sid} is stopped. That also stops {join_names(dependents)}, until `hacore start {sid}`."
         return f"{sid} is running on {view.services[sid].node}." if state == "running" else f"{sid} is {state}."
     counts = sorted(Counter(states.values()).items())
     clauses = [f"1 service is {state}" if count == 1 else f"{count} services are {state}" for state, count in counts]
     return f"{', and '.join(clauses)}." if clauses else ""
+
+
+def _list_dependents(view: ClusterView, sid: str) -> list[str]:
+    """Return the services that should run and require this one, also indirectly."""
+    required_by = close_transitively({it: {*others} for it, others in view.rules.required_by.items()})
+    return sorted(
+        it for it in view.resources.keys() & required_by.get(sid, ()) if view.resources[it].state == "started"
+    )
 
 
 def clear_failed_stop(sid: str, view: ClusterView) -> Obstacles:

@@ -87,7 +87,7 @@ def _remark(view: ClusterView, sid: str, service: ServiceStatus) -> str:
     """Return what the state alone would hide."""
     remarks = {
         "may still run": may_run_after_failure(view, sid),
-        "keeps crashing": view.is_crashing(sid),
+        "keeps failing": view.is_crashing(sid),
         "not monitored": service.unmonitored == "no process",
         "being removed": service.requested is None and not view.invalid,
         f"to abort: `hacore move {sid} --cancel`": service.state == "migrate",

@@ -52,6 +52,7 @@ from hacore.core.documents.schema import (
     admitted_of,
     commands_of,
     is_from_this_boot,
+    join_names,
     lrm_key,
     lrm_of,
     member_key,
@@ -640,10 +641,18 @@ class ClusterView:
                 problems[sid] = stop
             elif problem := find_problem(lrms, record, sid, self.timing):
                 problems[sid] = _describe_problem(self, sid, problem, record)
+            elif record.state in {"request_stop", "stopped"}:  # the record keeps its failed nodes
+                continue
             elif record.failed_nodes or (record.failed_cycles and record.state == "started"):
-                where = ", ".join(record.failed_nodes) or "any node"
-                problems[sid] = describe_failure(sid, f"{sid} could not be started on {where}")
+                problems[sid] = describe_failure(sid, self.describe_attempts(sid, record.failed_nodes))
         return problems
+
+    def describe_attempts(self, sid: str, nodes: Sequence[str]) -> str:
+        """Return that the service did not work on these nodes; without any, that it worked nowhere."""
+        where = join_names(dict.fromkeys(nodes))
+        if self.is_crashing(sid):  # the master counts crashes as failed starts, but the service has run
+            return f"{sid} has failed on {where}" if where else f"{sid} has failed on every node that was tried"
+        return f"{sid} could not be started on {where}" if where else f"{sid} could not be started on any node"
 
     def is_crashing(self, sid: str) -> bool:
         """Whether the service is in a crash loop, even if it runs at this moment."""
@@ -718,6 +727,8 @@ def _select_absent(parts: Mapping[str, Health]) -> dict[str, Health]:
 
 
 def _describe_part(part: str, health: Health) -> str:
+    if health.state == UNOBSERVED and health.reason:
+        return f"{part}: {health.reason}" if part else health.reason
     subject = part or "it"
     state = f"{subject} is {health.state}"
     return f"{state}: {health.reason}" if health.reason else state
@@ -792,7 +803,10 @@ def split_advice(sid: str, reason: str) -> tuple[str, str]:
 def describe_failure(sid: str, text: str, reason: str = "", outlook: str = "", remedy: str = "") -> Condition:
     """Return the condition of a service that does not work. Without any other advice, that is to read its log."""
     cause, advice = split_advice(sid, reason)
-    remedy = "; ".join(filter(None, (advice, remedy))) or f"see `hacore logs {sid}`"
+    default = f"see `hacore logs {sid}`"
+    if "health check" in text + cause:  # the log has nothing about a check of the wrong address
+        default = f"if the health check is wrong, correct it with `hacore edit`; otherwise {default}"
+    remedy = "; ".join(filter(None, (advice, remedy))) or default
     return Condition(WarningCode.SERVICE_PROBLEM, sid, text, remedy, cause=cause, outlook=outlook)
 
 
@@ -806,8 +820,8 @@ def _describe_problem(view: ClusterView, sid: str, problem: ServiceProblem, reco
         return describe_failure(sid, f"{sid} cannot be monitored on {node}", reason, outlook)
     if not problem.has_start_failed:
         return describe_failure(sid, f"{sid} has failed on {node}", reason, view.foresee(sid, "it is started again"))
-    where = "any node" if record.failed_cycles else " and ".join(dict.fromkeys([*record.failed_nodes, node]))
+    nodes = [] if record.failed_cycles else [*record.failed_nodes, node]
     wait_s = problem.next_attempt_at_s - view.time_of_day_s
     outlook = f"another attempt in {wait_s:.0f} s" if wait_s >= 1 else view.foresee(sid, "another attempt now")
-    cause = reason if where == node else f"on {node}, {reason}"
-    return describe_failure(sid, f"{sid} could not be started on {where}", cause, outlook)
+    cause = reason if {*nodes} == {node} else f"on {node}, {reason}"
+    return describe_failure(sid, view.describe_attempts(sid, nodes), cause, outlook)

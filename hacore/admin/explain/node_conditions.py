@@ -21,7 +21,15 @@ from hacore.core.documents.node_reports import (
     describe_hang,
 )
 from hacore.core.documents.progress import describe_stall
-from hacore.core.documents.schema import PAIR_KEY, dump, format_memory, is_from_this_boot, settings_of, update_of
+from hacore.core.documents.schema import (
+    PAIR_KEY,
+    dump,
+    format_memory,
+    is_from_this_boot,
+    join_names,
+    settings_of,
+    update_of,
+)
 from hacore.core.evidence.reset import explain_uncovered_crash
 from hacore.core.manager.node_lifecycle import advise_refused_machine
 from hacore.core.protocol.locks import has_departed, is_switched_off
@@ -133,7 +141,7 @@ def _describe_fencing(view: ClusterView, name: str, node: NodeStatus) -> Conditi
     elif lock.peers == (name,):
         cause = "it was the last node that ran, so it may still run its services"
     else:
-        cause = f"only {' and '.join(lock.peers)} can determine whether its services have ended, and none is online"
+        cause = f"only {join_names(lock.peers)} can determine whether its services have ended, and none is online"
     if lock.grace_s and not view.is_pair:
         outlook = f"its services are recovered {lock.grace_s:g} s later than usual"
     confirm = f"check that {name} is off and run `hacore node fence {name} --already-off`"

@@ -15,15 +15,15 @@ from hacore.admin.explain.cluster_view import (
     describe_failure,
 )
 from hacore.admin.explain.codes import OFFLINE_STATES, Condition, WarningCode, format_age
-from hacore.admin.explain.vocabulary import STORED_SERVICE_WORDS, find_node_state, is_stopped_for_reboot
-from hacore.core.documents.checks import FAILED, STARTING, STUCK, UNHEALTHY, UNKNOWN, is_ready
+from hacore.admin.explain.vocabulary import REQUEST_WORDS, STORED_SERVICE_WORDS, find_node_state, is_stopped_for_reboot
+from hacore.core.documents.checks import FAILED, STARTING, STUCK, UNHEALTHY, UNKNOWN, UNOBSERVED, is_ready
 from hacore.core.documents.node_reports import (
     HANGS_REPORT,
     PREREQUISITES_REPORT,
     describe_defects,
     describe_doubtful_start,
 )
-from hacore.core.documents.schema import UNREADABLE, ServiceRecord, members_of
+from hacore.core.documents.schema import UNREADABLE, ServiceRecord, join_names, members_of
 from hacore.core.documents.unowned import unowned_of
 from hacore.core.manager.placement.filters import ROOM, STRICT_RULE, get_reason
 from hacore.core.manager.remedies import explain_sparing_for_stop, find_restart_pause_s, find_stable_run_s
@@ -51,7 +51,7 @@ def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Iterat
         outlook = f"it counts as stable after a run of {find_stable_run_s(loop, view.timing):g} s"
         if loop.is_down:
             outlook = f"it is started again after a pause of {find_restart_pause_s(loop, view.timing):g} s"
-        failure = describe_failure(sid, f"{sid} has crashed {loop.crashes} times in a row", loop.first_cause, outlook)
+        failure = describe_failure(sid, f"{sid} has failed {loop.crashes} times in a row", loop.first_cause, outlook)
         yield replace(failure, code=WarningCode.CRASH_LOOP)
     yield from _check_health(sid, service)
     if service.state == service.requested == "started":
@@ -117,9 +117,12 @@ def _describe_evidence(view: ClusterView, sid: str, evidence: RunEvidence) -> Co
         outlook = view.foresee(sid, "it is started again")
         return describe_failure(sid, f"{sid} is down on {service.node}", evidence.reason, outlook)
     problem, remedy = f"it is unknown whether {sid} runs on {service.node}", "if that lasts, run `hacore doctor` there"
+    parts, outlook = view.lrms[service.node].health.get(service.request_id or "", {}), ""
     if service.state == "recovery":
         problem, remedy = f"it is unknown whether {sid} runs", "check that in Proxmox VE"
-    return Condition(WarningCode.REPORT_OUTDATED, sid, problem, remedy, cause=evidence.reason)
+    elif view.has_current_report(service.node) and any(it.state == UNOBSERVED for it in parts.values()):
+        outlook, remedy = f"{service.node} is checking that", f"see `hacore logs {sid}`"
+    return Condition(WarningCode.REPORT_OUTDATED, sid, problem, remedy, cause=evidence.reason, outlook=outlook)
 
 
 def _check_placement(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
@@ -161,7 +164,7 @@ def _check_relations(view: ClusterView, sid: str, service: ServiceStatus) -> Ite
         yield Condition(WarningCode.WAITS_FOR_SERVICE, sid, problem, cause=cause, outlook=outlook)
     is_stopping = (service.state in STOPPING_STATES or service.restart == "requested") and not service.busy
     if is_stopping and (waits_s := find_awaited_stops(view.manager, sid, view.rules.required_by)):
-        problem = f"{sid} stops after {' and '.join(waits_s)}, or after a wait of {max(waits_s.values()):g} s"
+        problem = f"{sid} stops after {join_names(waits_s)}, or after a wait of {max(waits_s.values()):g} s"
         yield Condition(WarningCode.WAITS_FOR_DEPENDENTS, sid, problem, advice)
     if sid in view.shared_nodes:
         yield Condition(WarningCode.RULE_UNMET, sid, f"{sid} {view.shared_nodes[sid]}", advice)
@@ -265,9 +268,8 @@ def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Iterato
     elif failure:
         yield failure
     elif service.start_order:
-        earlier = sorted(it for it in view.rules.direct_prerequisites.get(sid, ()) if not view.is_running(it))
-        remedy = f"if that lasts, run `hacore why {earlier[0]}`" if earlier else ""
-        yield Condition(WarningCode.WAITS_FOR_SERVICE, sid, service.start_order, remedy)
+        cause, remedy = _explain_earlier(view, sid)
+        yield Condition(WarningCode.WAITS_FOR_SERVICE, sid, service.start_order, remedy, cause=cause)
     elif (later := service.returns_to) and not service.failed_move:
         yield _describe_delayed_return(view, sid, later)
     if record and record.is_move_held:  # it may have caused a later problem, so both are shown
@@ -290,6 +292,15 @@ def _describe_delayed_return(view: ClusterView, sid: str, node: str) -> Conditio
     outlook = f"it returns when {node} has worked for up to {wait} without a failure"
     problem, remedy = f"{sid} has not returned to {node} yet", f"to return now, run `hacore move {sid} {node}`"
     return Condition(WarningCode.RETURN_DELAYED, sid, problem, remedy, cause=cause, outlook=outlook)
+
+
+def _explain_earlier(view: ClusterView, sid: str) -> tuple[str, str]:
+    """Return the cause, if it is known, and the remedy for a start that waits for other services."""
+    earlier = sorted(it for it in view.rules.direct_prerequisites.get(sid, ()) if not view.is_running(it))
+    for other in filter(view.resources.__contains__, earlier):
+        if (state := view.resources[other].state) != "started":
+            return f"{other} is {REQUEST_WORDS[state]}", f"run `hacore start {other}`"
+    return "", f"if that lasts, run `hacore why {earlier[0]}`" if earlier else ""
 
 
 def _describe_held_move(view: ClusterView, sid: str, record: ServiceRecord) -> Condition:
@@ -329,7 +340,7 @@ def _check_other_nodes(sid: str, service: ServiceStatus, failure: Condition | No
 def _check_health(sid: str, service: ServiceStatus) -> Iterator[Condition]:
     node, cause = service.node, service.health_reason or ""
     if service.health == UNHEALTHY:
-        failure = describe_failure(sid, f"{sid} is unhealthy on {node}", cause, "it is restarted")
+        failure = describe_failure(sid, f"{sid} fails its health check on {node}", cause, "it is restarted")
         yield replace(failure, code=WarningCode.SERVICE_UNHEALTHY)
     elif service.health == UNKNOWN:
         problem = f"{sid} has a health check that cannot be run on {node}, so a hang would not be noticed"

@@ -134,7 +134,8 @@ def _explain_stranded(view: ClusterView, cache: DecisionCache, node: str) -> str
         if not view.can_work(target):
             return f"{sid} would go to {target}, which cannot start it"
         placement.set_record(sid, ServiceRecord("started", target, "", running=True))
-    return next(filter(None, map(placement.explain_blocked_start, lost)), "")
+    running = (sid for sid in lost if manager.services[sid].running)  # the others wait with this node, too
+    return next(filter(None, map(placement.explain_blocked_start, running)), "")
 
 
 _FAILURE_EVENTS = ("start_failed", "service_exited", "stop_failed")

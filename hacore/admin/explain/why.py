@@ -16,8 +16,8 @@ from hacore.admin.explain.vocabulary import (
     find_node_state,
     find_service_state,
 )
-from hacore.admin.explain.wording import FAILURE_EVENTS, describe_gaps, format_moment, join_names, write_sentence
-from hacore.core.documents.schema import RESOURCES
+from hacore.admin.explain.wording import FAILURE_EVENTS, describe_gaps, format_moment, write_sentence
+from hacore.core.documents.schema import RESOURCES, join_names
 from hacore.core.errors import NotFoundError
 from hacore.node.history.cluster_history import FAILOVERS, MOVES, NODES, SERVICES, ClusterHistory
 from hacore.spelling import suggest_closest

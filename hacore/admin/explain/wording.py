@@ -7,12 +7,13 @@ A sentence gives the cause that was recorded, in the words of :mod:`hacore.admin
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator
 from datetime import UTC, datetime
 
 from msgspec.structs import replace
 
 from hacore.admin.explain.vocabulary import STORED_NODE_WORDS, STORED_SERVICE_WORDS, format_command
+from hacore.core.documents.schema import join_names
 from hacore.core.protocol.requests import HISTORY
 from hacore.node.history.cluster_history import MOVING_STATES, TAKEOVER_EVENT, ClusterHistory, Entry
 from hacore.node.history.event_types import EVENTS, format_event
@@ -106,11 +107,6 @@ FAILURE_EVENTS = (
 """Their reason is in the event ``operation_failed`` before them."""
 INTERNAL_EVENTS = frozenset({"master_changed", "fencing_requested", "rebalance"})
 """Their effects have entries of their own."""
-
-
-def join_names(names: Sequence[str]) -> str:
-    """Format names as ``a``, ``a and b``, or ``a, b and c``."""
-    return " and ".join([", ".join(names[:-1]), names[-1]] if len(names) > 1 else names)
 
 
 def write_sentence(text: str, nodes: Collection[str]) -> str:

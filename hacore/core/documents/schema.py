@@ -28,7 +28,7 @@ heartbeat/*     each node's daemons, for their own node
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
 from math import inf
@@ -59,6 +59,12 @@ def check_sid(sid: str) -> str:
             "(letters, digits, '_', '.', '@', '-', at most 63)"
         )
     return sid
+
+
+def join_names(names: Collection[str]) -> str:
+    """Format names as ``a``, ``a and b``, or ``a, b and c``."""
+    *first, last = names or [""]
+    return f"{', '.join(first)} and {last}" if first else last
 
 
 def check_node(node: str) -> str:

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from math import inf
 
 from hacore.core.documents.rules import StartOrder, close_transitively, find_cycles, rules_of
-from hacore.core.documents.schema import Status, lrm_of, status_of
+from hacore.core.documents.schema import Status, join_names, lrm_of, status_of
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES
 from hacore.core.protocol.requests import Snapshot
 
@@ -101,10 +101,10 @@ def describe_waits(snapshot: Snapshot) -> dict[str, str]:
     for sid, waits_s in find_ordered_starts(snapshot, status_of(snapshot), rules).waits_s.items():
         required = {it for rule in rules if rule.restart and sid in rule.resources for it in rule.after}
         if awaited := sorted(required & waits_s.keys()):
-            texts[sid] = describe_requirement(sid, " and ".join(awaited))
+            texts[sid] = describe_requirement(sid, join_names(awaited))
         elif waits_s:
             limit = "" if inf in waits_s.values() else f", or after a wait of {max(waits_s.values()):g} s"
-            texts[sid] = f"{sid} starts after {' and '.join(waits_s)}{limit}"
+            texts[sid] = f"{sid} starts after {join_names(waits_s)}{limit}"
     return texts
 
 

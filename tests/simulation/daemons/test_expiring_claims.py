@@ -100,7 +100,7 @@ def test_monitor_that_hangs_is_named_also_after_the_expiry() -> None:
     cluster.sim.services.faults.operations["n1", APP, ANY, "monitor"] = "times_out"
     cluster.sim.run(TIMING.monitor_s + 35)  # the second of three tries
     assert_shown_as_unknown(cluster, APP)
-    assert ": it is unobserved: " in explain(cluster.checker.read_view(), ClusterHistory(), APP).text
+    assert ": its monitor has no result" in explain(cluster.checker.read_view(), ClusterHistory(), APP).text
 
 
 def test_exit_is_shown_while_the_stop_waits_for_a_mount() -> None:

@@ -64,7 +64,7 @@ def test_command_is_not_run_again_while_a_killed_process_is_left(monkeypatch: py
 def test_http_status_decides_and_no_proxy_is_used(address: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("http_proxy", "http://127.0.0.1:1")
     assert run_check(Check(http=f"http://{address}?status=302")) == ("passed", "")
-    assert run_check(Check(http=f"http://{address}/?status=503")) == ("failed", "HTTP status 503")
+    assert run_check(Check(http=f"http://{address}/?status=503")) == ("failed", f"HTTP status 503 at {address}")
 
 
 @pytest.mark.thorough
@@ -109,5 +109,8 @@ def test_server_that_never_answers_passes_only_tcp() -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         address = f"127.0.0.1:{listener.getsockname()[1]}"
         assert run_check(Check(tcp=address)) == ("passed", "")
-        assert run_check(Check(http=f"http://{address}", timeout_s=0.05)) == ("failed", "timed out after 0.05 s")
-    assert run_check(Check(tcp=address)) == ("failed", "Connection refused")
+        assert run_check(Check(http=f"http://{address}", timeout_s=0.05)) == (
+            "failed",
+            f"timed out after 0.05 s at {address}",
+        )
+    assert run_check(Check(tcp=address)) == ("failed", f"Connection refused at {address}")

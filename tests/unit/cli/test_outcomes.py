@@ -139,6 +139,10 @@ def test_stop(cluster: FakeCluster) -> None:
         with cluster.run_master():
             shell.run(f"stop {WEB}")
             shell.run(f"start {WEB}")
+            shell.note(f"{WEB} requires {DB}.")
+            cluster.run_ok("start", DB)
+            cluster.put(RULES, REQUIRES)
+            shell.run(f"stop {DB}")
 
 
 def test_restart(cluster: FakeCluster) -> None:

@@ -86,6 +86,19 @@ UNCHECKED = in_state("new", documents={"presence/node2": NO_SECRET, "presence/no
 REQUIRING = with_others(
     in_state("started", documents=make_rule("start-order", after=[DB], strict=True, restart=True)), DB, node="node1"
 )
+REQUIRED_STOPPED = replace(
+    REQUIRING,
+    status={"services": {**REQUIRING.status["services"], DB: {"state": "stopped", "node": "node2", "request_id": "3"}}},
+    documents={**REQUIRING.documents, RESOURCES: {WEB: resource("node1"), DB: resource("node2", "stopped")}},
+)
+REFUSED = f"{WEB}: health check failed: Connection refused at 127.0.0.1:58081"
+SICK = Example(
+    record={"running": False, "failed_nodes": ["node2"]},
+    lrm={"health": {"1": {WHOLE: {"state": "starting"}}}},
+    status={"crash_loops": {WEB: {"crashes": 3, "first_cause": REFUSED, "is_looping": True}}},
+    documents={"lrm/node2": {"mode": "active", "problems": {WEB: {"reason": REFUSED, "at_s": NOW_S}}}},
+)
+EXITED = Example(lrm={"health": {"1": {WHOLE: {"state": "unobserved", "reason": "a main process has exited"}}}})
 DETAILS = ("status", f"status {WEB}", "status --check")
 SCENES: dict[str, tuple[Example, *tuple[str, ...]]] = {
     "all is well": (with_others(GROUP, DB), *DETAILS, "status --verbose", f"status {WEB} --check", "status proc:wbe"),
@@ -99,6 +112,16 @@ SCENES: dict[str, tuple[Example, *tuple[str, ...]]] = {
         f"status {WEB}",
     ),
     "it keeps crashing": (CRASHING, f"status {WEB}"),
+    "it has crashed on each node": (
+        replace(CRASHING, record={**CRASHING.record, "failed_nodes": ["node3", "node2"]}),
+        f"status {WEB}",
+    ),
+    "it has just exited": (EXITED, f"status {WEB}"),
+    "it never passes its health check": (SICK, f"status {WEB}"),
+    "it was stopped after failed starts": (
+        Example(config={"state": "stopped"}, record={"state": "stopped", "running": False, "failed_nodes": ["node2"]}),
+        f"status {WEB}",
+    ),
     "no node can check a new service": (UNCHECKED, f"status {WEB}"),
     "the health check fails": (with_health("unhealthy"), "status"),
     "the first health check is pending": (with_health("starting"), "status", "status --check"),
@@ -109,6 +132,7 @@ SCENES: dict[str, tuple[Example, *tuple[str, ...]]] = {
     ),
     "the service fits on no node": (with_others(EXAMPLES[WarningCode.NO_ROOM], DB), "status"),
     "a required service does not run": (REQUIRING, f"status {WEB}"),
+    "a required service is stopped": (REQUIRED_STOPPED, "status", f"status {WEB}"),
     "an earlier service does not run": (
         with_others(in_state("started", documents=make_rule("start-order", after=[DB], strict=True)), DB, node="node1"),
         f"status {WEB}",
@@ -160,7 +184,7 @@ def test_status(cluster: FakeCluster, shown: list[Example], monkeypatch: pytest.
 def test_why(cluster: FakeCluster, shown: list[Example], monkeypatch: pytest.MonkeyPatch) -> None:
     """The situations that the simulator's services do not get into."""
     monkeypatch.setattr(Cluster, "why", lambda _, sid: explain(shown[-1].build_view(), ClusterHistory(HISTORY), sid))
-    scenes = {name: example for name, (example, *lines) in SCENES.items() if lines == [f"status {WEB}"]}
+    scenes = {name: example for name, (example, *lines) in SCENES.items() if lines[-1] == f"status {WEB}"}
     moved = Example(record={"node": "node2"}, documents=make_report("node2", "1"))
     with compare_with_golden("why causes", cluster.directory) as transcript:
         for situation, example in {**scenes, "the history lacks the failover so far": moved}.items():

@@ -92,7 +92,7 @@ function serviceRow([sid, service]) {
     service.comment,
     service.protocol_state === "error" && "may still run",
     monitoring(service),
-    service.failed_nodes.length && `failed on ${service.failed_nodes.join(", ")}`,
+    service.state !== "stopped" && service.failed_nodes.length && `failed on ${service.failed_nodes.join(", ")}`,
     service.exits && `crashes: ${service.exits}`,
     RESTARTS[service.restart],
   ];
