@@ -88,7 +88,7 @@ def test_outdated_password_is_reported(pair: Site) -> None:
     file = "/etc/hacore/bmc-password"
     with pair.expect_failover("alpha"):
         pair.cluster.run_ok("beta", f"cp {file} {file}.right; echo outdated > {file}")
-        wait_for_output("hacore status", "a fence device of alpha fails on beta")
+        wait_for_output("hacore status", "A fence device of alpha fails on beta")
         assert "alpha has no working fence device" in pair.cluster.run("beta", "hacore plan node-down alpha").stdout
         pair.power_off("alpha")
         wait_for_output("hacore cluster metrics", "hacore_store_up 0")

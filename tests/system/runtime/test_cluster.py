@@ -163,6 +163,7 @@ def test_start_order_and_failed_member_are_explained(cluster: ProcessCluster, tm
     output = cluster.run_hacore("logs", "group:g").stdout
     assert [output.count(f"I am {name}") for name in "abc"] == [1, 2, 2]
     cluster.run_ok("remove", "group:g", "--stop")
+    cluster.run_ok("remove", "proc:absent")
 
 
 @pytest.mark.slow
