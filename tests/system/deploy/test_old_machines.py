@@ -16,7 +16,7 @@ OUTDATED = "this machine is outdated"
 
 
 def wait_for_status(cluster: DeployedCluster, name: str, text: str) -> None:
-    wait_for(f"'{text}' on {name}", lambda: text in cluster.run(name, "hacore status").stdout, MAX_WAIT_S)
+    wait_for(f"'{text}' on {name}", lambda: text in cluster.run(name, "hacore status").stdout.lower(), MAX_WAIT_S)
 
 
 def wait_for_services(site: Site, name: str) -> None:

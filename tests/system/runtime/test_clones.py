@@ -77,7 +77,7 @@ def test_clone_is_refused_and_reported(cluster: ProcessCluster, clone: Path) -> 
     cluster.set_power("node1", "on")
     cluster.run_ok("cluster", "resume", "--no-wait")
     cluster.settle()
-    assert "another machine has tried to run as node1" in cluster.run_hacore("status").stdout
+    assert "Another machine has tried to run as node1" in cluster.run_hacore("status").stdout
     assert 'hacore_refused_machines{node="node1"} 1' in cluster.run_hacore("cluster", "metrics").stdout
     findings = json.loads(run_hacore(clone, "doctor", "--json").stdout)
     assert [finding["level"] for finding in findings if finding["code"] == "node_not_registered"] == ["fail"]
