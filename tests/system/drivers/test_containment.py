@@ -205,7 +205,7 @@ def test_exec_lines_of_parts_and_with_prefixes_are_checked_but_not_those_of_quad
     machine.write_unit("all.service", f"{ONESHOT}\nExecStart=true", "[Unit]\nWants=part@1.service")
     machine.write_unit("part@.service", "ExecStart=docker start -a web%i", "[Unit]\nPartOf=all.service")
     machine.write_unit("renamed.service", "ExecStart=-@/usr/bin/docker web start -a web")
-    run = '/usr/bin/podman run --cgroups=split --health-command "true || false" image'
+    run = '/usr/bin/podman run --cgroups=split --health-cmd "true || false" image'
     machine.write_unit("quadlet.service", f"ExecStart={run}\nExecStopPost=-/usr/bin/podman rm -f -i web")
     refusals = [find_refusal(machine, f"unit:{name}") for name in ("all", "renamed")]
     assert ["calls docker" in refusal for refusal in refusals] == [True, True]

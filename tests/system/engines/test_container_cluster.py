@@ -14,7 +14,7 @@ pytestmark = LAB_MARKS
 @pytest.mark.parametrize("engine", ["docker", "podman"])
 def test_group_follows_the_health_of_its_container(cluster: EngineCluster, engine: str) -> None:
     a, ready = cluster.a, cluster.a.shared / "ready"
-    health = "--health-command 'test -e /srv/ready' --health-interval 2s --health-retries 2 --health-start-period 40s"
+    health = "--health-cmd 'test -e /srv/ready' --health-interval 2s --health-retries 2 --health-start-period 40s"
     command = "sh -c 'trap \"echo app >> /srv/order; exit\" TERM; work app & wait'"
     slow_exit = "sleep 3; echo next; exit"
     a.write(

@@ -87,7 +87,7 @@ class TestContract(DriverContract):
             services = {"app": {**WORK, "restart": "always"}, "db": {**WORK, "command": "work db"}}
             config = {"engine": engine, **write_project(machine, {"services": services})}
         if request.param == "group":
-            config["options"] = "--health-command true"
+            config["options"] = "--health-cmd true"
             members = {
                 "my-app": config,
                 "db": {"command": "exec /bin/bash -c 'exec -a \"/bin/sh /bin/work db\" sleep 99d'"},
@@ -230,7 +230,7 @@ def test_grace_period_gives_a_container_more_time(machine: EngineMachine, start:
 
 @pytest.mark.parametrize("engine", ["docker"])
 def test_pause_is_no_failure_and_prevents_no_kill(machine: EngineMachine, start: DriverCall) -> None:
-    call = start(options="--health-command true --health-interval 1s")
+    call = start(options="--health-cmd true --health-interval 1s")
     check = f"sh -c {shlex.quote(read_details(call).health_check['command'])}"
     machine.run_ok(f"for i in $(seq 60); do {check} && break; sleep 1; done; docker pause my-app")
     machine.run_ok("timeout 60 sh -c 'until docker inspect my-app | grep unhealthy; do sleep 0.2; done'")
