@@ -32,7 +32,7 @@ def test_edit_keeps_a_secret_and_a_concurrent_change(
         wait_for_answer(store)
         cluster.run_ok("cluster", "create", "--node", "node1", "--set", "timing.store_timeout=2s")
         cluster.run_ok("add", WEB, "--command", "serve", "--set", "environment.TOKEN=s3cret", "--no-wait")
-        words = ["-C", str(cluster.directory), "edit"]
+        words = ["-C", str(cluster.directory), "edit", "--no-wait"]
         result = CliRunner().invoke(main, words, input="y\n", env={"VISUAL": f"sh {editor}"})
         web = resources_of(read(store))[WEB]
     assert result.exit_code == 0, result.output
