@@ -658,9 +658,9 @@ class ClusterView:
         """Whether the service is in a crash loop, even if it runs at this moment."""
         return sid in self.manager.crash_loops and self.manager.crash_loops[sid].is_looping
 
-    def foresee(self, sid: str, restart: str) -> str:
-        """Return the outlook of a restart; "" in a crash loop, whose own warning states the pause before it."""
-        return "" if self.is_crashing(sid) else restart
+    def describe_restart(self, sid: str) -> str:
+        """Return the outlook of a service that is down; "" if the warning of its crash loop states the pause."""
+        return "" if self.is_crashing(sid) and self.manager.crash_loops[sid].is_down else "it is started again"
 
     def fits_no_node(self, sid: str) -> bool:
         """Whether the service declares more memory than any node has, so that no other stop can make room."""
@@ -819,9 +819,11 @@ def _describe_problem(view: ClusterView, sid: str, problem: ServiceProblem, reco
         outlook = "it is left alone, and checked again"
         return describe_failure(sid, f"{sid} cannot be monitored on {node}", reason, outlook)
     if not problem.has_start_failed:
-        return describe_failure(sid, f"{sid} has failed on {node}", reason, view.foresee(sid, "it is started again"))
+        return describe_failure(sid, f"{sid} has failed on {node}", reason, view.describe_restart(sid))
     nodes = [] if record.failed_cycles else [*record.failed_nodes, node]
     wait_s = problem.next_attempt_at_s - view.time_of_day_s
-    outlook = f"another attempt in {wait_s:.0f} s" if wait_s >= 1 else view.foresee(sid, "another attempt now")
+    outlook = f"another attempt in {wait_s:.0f} s" if wait_s >= 1 else "another attempt now"
+    if wait_s < 1 and view.is_crashing(sid):
+        outlook = ""  # a pause may come first, which the warning of the crash loop states
     cause = reason if {*nodes} == {node} else f"on {node}, {reason}"
     return describe_failure(sid, view.describe_attempts(sid, nodes), cause, outlook)

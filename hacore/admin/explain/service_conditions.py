@@ -114,8 +114,7 @@ def _describe_evidence(view: ClusterView, sid: str, evidence: RunEvidence) -> Co
     """Return the warning for a service that was reported as running, and is down or may be."""
     service = view.services[sid]
     if evidence.state == "down":
-        outlook = view.foresee(sid, "it is started again")
-        return describe_failure(sid, f"{sid} is down on {service.node}", evidence.reason, outlook)
+        return describe_failure(sid, f"{sid} is down on {service.node}", evidence.reason, view.describe_restart(sid))
     problem, remedy = f"it is unknown whether {sid} runs on {service.node}", "if that lasts, run `hacore doctor` there"
     parts, outlook = view.lrms[service.node].health.get(service.request_id or "", {}), ""
     if service.state == "recovery":

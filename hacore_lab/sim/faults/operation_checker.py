@@ -659,12 +659,12 @@ def _find_reasons(before: Snapshot, status: Status, sid: str) -> Iterator[str]:
     if lrm.results.get(old.request_id) in {"failed", "wrong_node"}:
         yield f"failed on {old.node}"
     yield from (f"the check {name}" for name in read_checks(before).find_failed(sid, old.node))
-    yield from (f"rule {id_}:" for id_ in rules.find_broken(sid, old.node, status_of(before), status))
+    yield from (f"(rule {id_})" for id_ in rules.find_broken(sid, old.node, status_of(before), status))
     can_resume = all(it in resources and resources[it].state == "started" for it in rules.list_prerequisites(sid))
     if can_resume and sid not in PREREQUISITES_REPORT.read(before, new.target):
         yield from _find_optional_reasons(before, sid, new.target)
         if resources[sid].failback:
-            yield from (f"rule {id_}:" for id_ in rules.find_separating(sid, old.node, status_of(before), status))
+            yield from (f"(rule {id_})" for id_ in rules.find_separating(sid, old.node, status_of(before), status))
 
 
 def _find_optional_reasons(before: Snapshot, sid: str, target: str) -> Iterator[str]:
@@ -675,4 +675,4 @@ def _find_optional_reasons(before: Snapshot, sid: str, target: str) -> Iterator[
     if any(records[it].maintenance_node == target for it in rules.find_companions(sid) & records.keys()):
         yield f"{target} was resumed after a drain"
     if resource.failback:
-        yield from (f"rule {id_}:" for id_ in rules.find_preferring(sid, records[sid].node, target))
+        yield from (f"(rule {id_})" for id_ in rules.find_preferring(sid, records[sid].node, target))

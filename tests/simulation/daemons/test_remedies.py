@@ -179,7 +179,7 @@ def test_crash_loop_slows_down_and_stays_visible(sid: str, part: str, crash_limi
     cluster.wait_until(30, lambda: len(cluster.starts) == 2)
     for _ in range(20):
         cluster.sim.run(5)
-        assert "): " in cluster.find_warning(WarningCode.CRASH_LOOP, sid)
+        assert "times in a row: " in cluster.find_warning(WarningCode.CRASH_LOOP, sid), "its cause follows"
     assert min(cluster.list_pauses_s(sid)[-2:]) > cluster.sim.timing.max_start_pause_s
 
 
