@@ -311,7 +311,8 @@ def find_delayed_returns(snapshot: Snapshot) -> dict[str, str]:
     return {
         sid: node
         for sid, node in later.items()
-        if node in status.failures and node not in {now.get(sid), status.services[sid].node}
+        if node in status.failures and node != status.services[sid].node
+        if node != now.get(sid) or status.services[sid].failed_target  # a failed move is repeated only after a pause
     }
 
 
