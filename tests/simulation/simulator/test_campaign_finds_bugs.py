@@ -39,7 +39,9 @@ BUGS = {
     ),
     "evidence never expires": OperationBug(JobQueue.list_unconfirmed, "< now_s", "< -inf", "Truth"),
     "a stalled daemon is not noticed": OperationBug(progress.is_stalled, "> timing.overdue_s", "< 0", "Availability"),
-    "a crash loop has no warning": OperationBug(service_conditions.check_service, "loop.is_looping", "False", "Truth"),
+    "a crash loop has no warning": OperationBug(
+        service_conditions.check_service, "view.is_crashing(sid)", "False", "Truth"
+    ),
     "a crash is noticed after a minute": OperationBug(JobQueue._is_check_due, ">= interval_s", ">= 60", "Availability"),
     "a hanging node is never fenced": OperationBug(DefectReporter.make_reports, "= 0 < ", "= 0 > ", "Availability"),
     "a service that fails tries no other node": OperationBug(
