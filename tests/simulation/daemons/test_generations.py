@@ -323,3 +323,17 @@ def test_pair_without_a_list_of_its_voters_gets_no_third_one() -> None:
     error = room.finish(room.sim.join("n3", "n1"))
     assert [member.name for member in room.sim.newest_log.state.list_voters()] == ["n1", "n2"]
     assert "no third machine" in error
+
+
+def test_removed_node_returns_as_a_witness() -> None:
+    room = Room(nodes=3)
+    room.sim.shut_down("n3", "shutdown")
+    room.wait_until(200, lambda: not room.sim.nodes["n3"].powered)
+    room.sim.run(30)
+    assert not room.finish(room.sim.remove_member("n1", "n3"))
+    room.boot("n3")
+    assert not room.finish(room.sim.join("n3", "n1", is_witness=True))
+    room.sim.run(10)  # until its next renewal, a lock is still that of a pair, which only a power-off ends
+    room.switch_off("n1")
+    room.wait_for_services("n2")
+    assert not room.sim.store.read((PAIR_KEY,))[PAIR_KEY].value

@@ -89,6 +89,7 @@ def run_each_step() -> None:
         test_member_faults.run(0, kind, nodes, None)
     test_generations.test_older_store_that_has_resumed_gives_way()
     test_generations.test_reloaded_node_waits_for_the_store_of_its_generation()
+    test_generations.test_removed_node_returns_as_a_witness()
 
 
 def check_calls(run: Callable[[], None], functions: Mapping[str, CodeType], exceptions: Iterable[str]) -> None:
