@@ -314,7 +314,7 @@ def _copy_software(directory: Path) -> None:
         shutil.copytree(ROOT / package, directory / package)
     shutil.copytree(ROOT / "packaging/systemd", directory / "units")
     write_metadata(directory, "hacore", (ROOT / "pyproject.toml").read_text())
-    for name in (*PACKAGES, "tomli_w", "cryptography"):
+    for name in (*PACKAGES, "cryptography"):
         for source in Path(sysconfig.get_path("purelib")).glob(name if name != "six" else "six.py"):
             (shutil.copytree if source.is_dir() else shutil.copy)(source, directory / source.name)
     assert compileall.compile_dir(directory, quiet=1)

@@ -163,7 +163,7 @@ def test_watchdog_that_never_resets_is_found_by_its_test(machines: SavedMachines
     with machines.resume("booted", *actions, tco=False) as vm:
         assert "it has not reset this machine" in vm.wait_for("output").detail
         status = vm.wait_for("output").detail
-        assert re.search(r"iTCO_wdt\s+last test +no reset within \d+ s on \d{4}-", status)
+        assert re.search(r"iTCO_wdt[ |]+last test +no reset within \d+ s on \d{4}-", status)
         assert "softdog, because there is no other that can be trusted" in status
         assert waited_s(vm) < T.hardware_s * MAX_LATENESS
 
@@ -176,7 +176,7 @@ def test_reset_is_on_record_after_the_next_boot(machines: SavedMachines) -> None
             vm.send_line(action)
         status = vm.wait_for("output").detail
         print(status)
-        assert re.search(r"iTCO_wdt\s+last test +reset after [56]\.\d s on \d{4}-", status)
+        assert re.search(r"iTCO_wdt[ |]+last test +reset after [56]\.\d s on \d{4}-", status)
         assert "hacore uses /dev/watchdog1: the first that was seen to reset this machine" in status
 
 
