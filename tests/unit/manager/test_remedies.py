@@ -55,7 +55,7 @@ def judge(states: str, votes: Votes | None, more: dict[str, object], expired: st
         pytest.param("online online online", count(3, "n1 n2"), {}, "quorum", id="an online node's member is down"),
         pytest.param("online online online", count(3, "n2 n3"), {}, "", id="its own member is down"),
         pytest.param("online online online", count(3, "n2"), {}, "quorum", id="the count cannot be right"),
-        pytest.param("online online online", None, {}, "cannot find out", id="no count"),
+        pytest.param("online online online", None, {}, "unknown whether", id="no count"),
         pytest.param("online online", count(3, "n1 n2 witness"), {}, "", id="witness"),
         pytest.param("online online", count(3, "n1 n2"), {}, "quorum", id="the witness is down"),
         pytest.param("online online unknown", count(3, "e1 e2"), {}, "", id="external etcd"),
