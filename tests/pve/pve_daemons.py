@@ -155,6 +155,10 @@ class PveRoundState(RoundState):
     def note_moves(self) -> None:
         """Proxmox VE HA rebalances with whatever figures it has."""
 
+    def has_failing_service(self) -> bool:
+        """Proxmox VE HA also rebalances while starts fail."""
+        return False
+
     def can_skip(self, sid: str) -> bool:
         """Return whether the decision for a service can be skipped."""
         # The condition of a node does not show whether it was just fenced.

@@ -186,10 +186,10 @@ def _rebalance(round_state: RoundState) -> None:
     status = round_state.status
     if not round_state.settings.rebalance or round_state.has_outdated_usage():
         return
-    started = [record for record in status.services.values() if record.state == "started"]
     # A service that keeps failing keeps changing its node, and each change would call for the move of a healthy one.
-    if status.list_crashing() or any(record.failed_nodes or record.failed_cycles for record in started):
+    if round_state.has_failing_service():
         return
+    started = (record for record in status.services.values() if record.state == "started")
     # The cause of a failed stop may be the node: with a hanging mount, each further move would fail after its stop.
     held_nodes = {record.node for record in started if record.is_move_held}
     held = {sid for sid, record in status.services.items() if record.node in held_nodes}

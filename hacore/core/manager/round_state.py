@@ -390,6 +390,11 @@ class RoundState:
         if is_used and any(record.state in {"migrate", "relocate"} for record in self.status.services.values()):
             self.status.outdated_usage = self.snapshot[DYNAMIC_STATS].revision
 
+    def has_failing_service(self) -> bool:
+        """Whether a service is in a crash loop, or has not run since a start has failed."""
+        started = (record for record in self.status.services.values() if record.state == "started")
+        return bool(self.status.list_crashing()) or any(it.failed_nodes or it.failed_cycles for it in started)
+
     def has_outdated_usage(self) -> bool:
         """Whether the scheduler would use figures from before the end of the last move."""
         revision = self.snapshot[DYNAMIC_STATS].revision
