@@ -242,7 +242,7 @@ def test_reset_after_an_expired_deadline_resets_the_machine(start: Start) -> Non
     after_s = node.wait_for_expiry_s(node.open(1.5))
     assert HARDWARE_S - HARDWARE_S / 4 - SLACK_S < after_s < 2 * HARDWARE_S + SLACK_S
     assert node.trace()[-1]["about"] == {"from": "armed", "to": "expired"}
-    assert "did not extend its deadline" in get_entry_path(node.home, RESET_EVENT).read_text()
+    assert "had stopped feeding it" in get_entry_path(node.home, RESET_EVENT).read_text()
 
 
 @needs_fuse
