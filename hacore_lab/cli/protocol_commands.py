@@ -441,7 +441,7 @@ def format_table(table: Table) -> Iterator[str]:
 
 
 def _fill_theory(text: str) -> str:
-    """Break the paragraphs and list items of a theory anew, if the terminal is narrower than their lines."""
+    """Rewrap the paragraphs and list items of a table's description, if the terminal is narrower than their lines."""
     if fit_lines(text) == text:
         return text
     items = re.sub(r"(?<=.)\n(?!\n| *(\d+\.|-) )", " ", text).split("\n")
