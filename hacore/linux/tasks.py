@@ -12,8 +12,9 @@ from __future__ import annotations
 import errno
 import threading
 from collections import deque
-from collections.abc import Callable, Hashable
-from functools import wraps
+from collections.abc import Callable, Hashable, Sequence
+from contextlib import AbstractContextManager, nullcontext
+from functools import partial, wraps
 from math import inf
 from typing import Generic, ParamSpec, TypeVar
 
@@ -24,6 +25,7 @@ A = TypeVar("A")
 T = TypeVar("T", bound="Task")
 
 ErrorHandler = Callable[[BaseException], object]
+_ANY_TIME = nullcontext()
 
 
 class Task(threading.Thread):
@@ -77,26 +79,24 @@ class TaskRunner(Generic[A]):
 
     def start(self, name: str, work: Callable[[], A], on_error: Callable[[BaseException], A]) -> None:
         """Start ``work`` without waiting. If it raises or gets no thread, ``on_error`` returns the result instead."""
-        self.start_as(Task, name, work, on_error)
+        self.prepare(Task, name, work, on_error).start()
 
-    def start_as(
+    def prepare(
         self,
         make_task: Callable[[str, Callable[[], None], ErrorHandler], T],
         name: str,
         work: Callable[[], A],
         on_error: Callable[[BaseException], A],
     ) -> T:
-        """Like :meth:`start`, with a subclass of :class:`Task`. Return the task."""
+        """Like :meth:`start`, but return the task, which the caller must start."""
 
         def add_result(result: A) -> None:
             self._results.append((name, result))
             if self._is_urgent(result):
                 self._wake.set()
 
-        task = make_task(name, lambda: add_result(work()), lambda problem: add_result(on_error(problem)))
-        task.start()
         self._pending.append(name)
-        return task
+        return make_task(name, lambda: add_result(work()), lambda problem: add_result(on_error(problem)))
 
     def is_pending(self, name: str) -> bool:
         """Whether a task of this name was started, and its result is not collected yet."""
@@ -108,6 +108,19 @@ class TaskRunner(Generic[A]):
         for name, _ in ended:
             self._pending.remove(name)
         return tuple(result for _, result in ended)
+
+
+def start_all(tasks: Sequence[Task], turns: AbstractContextManager[object] = _ANY_TIME) -> None:
+    """Start the tasks in the background, each when one of the ``turns`` is free. Each task needs an ``on_error``."""
+
+    def start_each(pace: AbstractContextManager[object]) -> None:
+        for task in tasks:
+            with pace:
+                task.start()
+
+    # A start waits until the new thread runs. On a busy node that has taken 0.1 s, and an LRM must renew its lock.
+    if tasks:
+        Task("starter", partial(start_each, turns), lambda _: start_each(_ANY_TIME)).start()
 
 
 class BackgroundTask:

@@ -116,6 +116,12 @@ SHORTEST_TIMEOUT_S = 1.0
 """The shortest timeout of the hardware watchdogs."""
 
 
+def _starts_thread(request: Request[Any]) -> bool:
+    if isinstance(request, FindServices | FindCopies):
+        return bool(request.jobs)
+    return isinstance(request, Spawn | StopCopy | RunCheck)
+
+
 class RequestHandler:
     """Answers requests, immediately or by a later event."""
 
@@ -185,7 +191,11 @@ class RequestHandler:
 
     def handle(self, process: SimProcess, request: Request[Any]) -> object:
         """Return the answer, or ANSWER_LATER."""
-        return self._handlers[type(request)](process, request)
+        answer = self._handlers[type(request)](process, request)
+        if self.sim.thread_start_s and _starts_thread(request):
+            self.sim.schedule(self.sim.thread_start_s, partial(self.sim.answer, process, answer))
+            return ANSWER_LATER
+        return answer
 
     def answer(self, process: SimProcess, request: Request[Any]) -> None:
         """Handle a request that had to wait, and let the process continue once there is an answer."""

@@ -111,6 +111,8 @@ class SimulatorCore(EventQueue):
         self.latency_s = 0.004
         self.store_delay_s = 0.0
         """How much longer each call takes, because the store's disks are slow."""
+        self.thread_start_s = 0.0
+        """How long an LRM waits when it begins a worker, a search or a node check, because its node is busy."""
         self.adapts_timeouts = False
         """Whether the timeout of calls grows while the store is slow, as with etcd."""
         self.slow_call_probability = 0.0

@@ -283,7 +283,8 @@ class TableChecker:
     def check_line(self, line: Line) -> Iterator[TraceProblem]:
         """Check the next line of this state machine."""
         is_in_batch = self.may_spawn_more
-        if line.fields.keys().isdisjoint({"event", "begin"}):  # drivers emit events, and files are rotated, at any time
+        # Drivers emit events, and files are rotated, at any time. Between two spawns, the LRM reads the clock.
+        if line.fields.keys().isdisjoint({"event", "begin"}) and line.request != "Clock":
             self.may_spawn_more = line.request == "Spawn" and line.fields["job"]["state"] != "migrate"
         if line.row:
             self.may_lack_row = False

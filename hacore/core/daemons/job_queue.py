@@ -18,7 +18,7 @@ from hacore.core.protocol.durations import Timing, start_pause_s
 from hacore.core.protocol.requests import EXIT_NOTICE, Job, Outcome, Purpose
 
 MIN_BATCH_SIZE, MAX_BATCH_SIZE = 5, 64
-"""How many jobs one step starts, if not just one. More would delay the next renewal."""
+"""How many jobs one step chooses, if not just one. It spawns only those that come before the next renewal is due."""
 SLOW_JOB_S = 10.0
 """A job that takes longer may hang until its timeout. Jobs of healthy services then get a further worker."""
 MAX_EARLY_CHECKS = 2

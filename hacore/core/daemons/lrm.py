@@ -339,7 +339,7 @@ class Lrm(Daemon):
         protocol.LOCK_LEFT_BEHIND: lambda lrm: Lock.from_document(lrm.snapshot[lrm._lock_key]).owner == lrm.node,
         protocol.WATCHDOG_DEFECT: lambda lrm: WATCHDOG in DEFECTS_REPORT.read(lrm.snapshot, lrm.node),
         protocol.RELEASE_PUBLISHED: lambda lrm: lrm.publication.is_release_published,
-        protocol.ROUND_LATE: lambda lrm: lrm.round.has_worked and lrm.now_s - lrm.round_start_s > lrm.timing.round_s,
+        protocol.ROUND_LATE: lambda lrm: lrm._is_renewal_due(lrm.now_s),
         protocol.RELEASABLE: lambda lrm: lrm.duties.is_idle(),
         protocol.NOTHING_GUARDED: lambda lrm: (
             lrm.duties.has_nothing_guarded() and not lrm.jobs.workers.running and not lrm.jobs.changes.has_news
@@ -368,7 +368,8 @@ class Lrm(Daemon):
         protocol.PEERS_AGREED: lambda lrm: lrm.lease.extension.is_agreed,
         protocol.KILL_DUE: lambda lrm: lrm.now_s >= lrm.deadline.kill_at_s,
         protocol.UPKEEP_READY: lambda lrm: (
-            lrm.jobs.upkeep_job is not None and not (lrm.round.is_recovering or lrm._must_stop())
+            lrm.jobs.upkeep_job is not None
+            and not (lrm.round.is_recovering or lrm._must_stop() or lrm._is_renewal_due(lrm.now_s))
         ),
         protocol.GUARD_ATTEMPTS_LEFT: lambda lrm: lrm.is_shutting_down and lrm.shutdown.has_guard_attempts_left,
         protocol.SERVICES_LEFT: lambda lrm: lrm.is_shutting_down and lrm._has_untried_stops(),
@@ -378,6 +379,10 @@ class Lrm(Daemon):
         ),
         protocol.STOPS_DONE: lambda lrm: lrm.is_shutting_down and lrm._has_ended_stops(),
     }
+
+    def _is_renewal_due(self, now_s: float) -> bool:
+        """Whether further work must wait for the next round. Each round may do some, however slow the store is."""
+        return self.round.has_worked and now_s - self.round_start_s > self.timing.round_s
 
     def _can_move_services(self) -> bool:
         must_move = self.duties.settings.shutdown_policy == "migrate" or self.shutdown.is_stop_overdue
@@ -599,6 +604,12 @@ class Lrm(Daemon):
         for job in jobs:
             yield from ask(Spawn(self.jobs.start(job, self.round_start_s, is_shutdown=is_shutdown)))
             self.jobs.workers.starting = None
+            if job is jobs[-1]:
+                return
+            # On a busy node, 32 spawns have taken 3.8 s, which cost it its lock. The next round selects the rest again.
+            now_s = yield from ask(Clock())
+            if self._is_renewal_due(now_s):
+                return
 
 
 def _is_guarding(snapshot: Snapshot, node: str) -> bool:

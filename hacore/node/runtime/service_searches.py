@@ -18,7 +18,7 @@ from hacore.core.operations.driver import Part, ServiceError
 from hacore.core.operations.searches import CopySearch, is_present, shows_copy
 from hacore.core.operations.service import Service
 from hacore.core.protocol.requests import FindCopies, FindServices, Job, Outcome, StopCopy
-from hacore.linux.tasks import TaskRunner
+from hacore.linux.tasks import Task, TaskRunner, start_all
 from hacore.node.reports.collectors import make_problem
 from hacore.node.runtime.workers import Workers
 from hacore.services.execution import CancelledError, OperationThread, helper_process, raise_if_cancelled
@@ -34,11 +34,11 @@ class ServiceFinder:
 
     def find(self, request: FindServices) -> tuple[Outcome, ...]:
         """See :class:`FindServices`. A search that is in progress is not started again."""
-        for job in request.jobs:
-            name = f"find {job.request_id}"
-            if not self._tasks.is_pending(name):
-                self._tasks.start(name, partial(self._search, job), partial(self._fail, job))
+        start_all([self._prepare(job) for job in request.jobs if not self._tasks.is_pending(job.request_id)])
         return self._tasks.collect()
+
+    def _prepare(self, job: Job) -> Task:
+        return self._tasks.prepare(Task, job.request_id, partial(self._search, job), partial(self._fail, job))
 
     def _search(self, job: Job) -> Outcome:
         code = "running" if is_present(self._workers, job, self._workers.list_jobs()) else "absent"
@@ -74,15 +74,16 @@ class CopyFinder(CopySearch):
         for job in request.jobs:
             if job.sid not in self.workers.copy_threads:  # it has had a worker since, so earlier findings are void
                 self.forget(job.sid)
-            self._begin(job, partial(self._search, job, request.own), "unknown")
+        searches = [self._prepare(job, partial(self._search, job, request.own), "unknown") for job in request.jobs]
+        start_all(searches, self._turns)
         return self._tasks.collect()
 
     def stop(self, request: StopCopy) -> None:
         """See :class:`StopCopy`."""
-        self._begin(request.job, partial(self._stop, request.job, request.own), "stuck")
+        self._prepare(request.job, partial(self._stop, request.job, request.own), "stuck").start()
 
-    def _begin(self, job: Job, operate: Callable[[], str], failure_code: str) -> None:
-        """Start an operation that returns the code of its outcome, in a thread that a worker or a kill can cancel."""
+    def _prepare(self, job: Job, operate: Callable[[], str], failure_code: str) -> Task:
+        """Return a thread for an operation that returns the code of its outcome. A worker or a kill can cancel it."""
 
         def work() -> Outcome:
             code = operate()
@@ -93,9 +94,9 @@ class CopyFinder(CopySearch):
             problem = None if isinstance(error, CancelledError) else make_problem(error)
             return Outcome(job.request_id, job.sid, failure_code, problem=problem)
 
-        thread = self._tasks.start_as(partial(OperationThread, self.workers.home), job.sid, work, fail)
-        if thread.has_started:
-            self.workers.copy_threads[job.sid] = thread
+        thread = self._tasks.prepare(partial(OperationThread, self.workers.home), job.sid, work, fail)
+        self.workers.copy_threads[job.sid] = thread
+        return thread
 
     def _search(self, job: Job, own: Sequence[Job]) -> str:
         while not self._turns.acquire(timeout=CANCEL_POLL_S):

@@ -137,14 +137,13 @@ class Workers(LocalHost):
         self._exits.forget_all()
         self._outcomes = deque()  # the workers keep the old queue
         with self._cancelling:
-            threads = [it for it in (*self._threads, *self._tasks) if it.has_started]
-            threads += self.copy_threads.copy().values()
+            threads = [*self._threads, *self._tasks, *self.copy_threads.copy().values()]
             for thread in threads:
                 thread.cancelled.set()
         for worker in self._threads:
             worker.news.set()
         self.supervision.retain(None)
-        return threads
+        return [thread for thread in threads if thread.has_started]
 
     def peek_outcomes(self) -> tuple[Outcome, ...]:
         """Return the outcomes that are not collected yet."""
@@ -156,7 +155,7 @@ class Workers(LocalHost):
     def _run_job(self, job: Job, outcomes: deque[Outcome]) -> None:
         if search := self.copy_threads.get(job.sid):  # it must neither delay a start, nor probe during one
             search.cancelled.set()
-            search.join()
+            search.wait(None)  # one that has not begun yet ends before its first probe
             self.copy_threads.pop(job.sid, None)
         self._problems.pop(job.sid, None)
         operations, is_cleanup = JobOperations(self, self.supervision, job), False

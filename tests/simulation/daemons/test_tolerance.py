@@ -117,3 +117,25 @@ def test_long_calls_leave_time_to_kill_the_services(seed: int, preset: str, dela
     sim.cut("n2")
     sim.run(2 * sim.timing.failover_s)
     assert (sim.nodes["n2"].running, sim.nodes["n2"].boot_number, sim.nodes["n2"].powered) == (set(), 1, True)
+
+
+def start_busy_cluster(seed: int) -> tuple[Simulator, dict[str, str]]:
+    """Return a cluster with the preset `fast` that has just got 120 services. Its LRMs take 0.15 s per new thread."""
+    sim = Simulator(seed, timing=Timing.from_settings({**EtcdBackend.timing, **PRESETS["fast"]}))
+    sim.thread_start_s = 0.15
+    services = {f"proc:s{number}": f"n{number % 3 + 1}" for number in range(120)}
+    sim.start_cluster(services)
+    return sim, services
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("seed", SEEDS)
+def test_busy_nodes_keep_their_locks_during_starts_a_failover_and_an_outage(seed: int) -> None:
+    sim, services = start_busy_cluster(seed)
+    assert sim.run(120, lambda: sum(len(node.running) for node in sim.nodes.values()) == len(services))
+    sim.power_off("n3", "power")
+    assert sim.run(120, lambda: sum(len(node.running) for node in sim.nodes.values()) == len(services))
+    for node in sim.nodes.values():
+        node.store_fails = True
+    assert not is_disturbed(sim, 20)
+    assert [node.boot_number for node in sim.nodes.values()] == [1, 1, 1]

@@ -59,9 +59,10 @@ parameters = {"device": "/usr", "directory": "/run/data", "fstype": "none", "opt
 own, other = (Job("", f"ocf:{name}", "", {"agent": "heartbeat:Filesystem", "parameters": parameters}) for name in "ab")
 finder = CopyFinder(Workers("node1", pathlib.Path("/run/hacore"), None), threading.Event(), shares_machine=False)
 for own_services in ((), (own,)):
-    early = finder.find(FindCopies((other,), own_services))
-    finder.workers.copy_threads[other.sid].join()
-    print((early or finder.find(FindCopies((), ())))[0].code)
+    outcomes = finder.find(FindCopies((other,), own_services))
+    while not outcomes:
+        outcomes = finder.find(FindCopies((), ()))
+    print(outcomes[0].code)
 """
 CHECK_HOLDS = """
 import sys

@@ -1,6 +1,7 @@
 """Which members of a group a real node stops as second copies, and how its searches get along with workers."""
 
 import threading
+import time
 
 import pytest
 
@@ -27,13 +28,13 @@ def finder(node: Node, wake: threading.Event) -> CopyFinder:
 
 def search(finder: CopyFinder, job: Job = JOB, *own: Job) -> str:
     early = finder.find(FindCopies((job,), own))
-    return early[0].code if early else await_outcome(finder, job)
+    return early[0].code if early else await_outcome(finder)
 
 
-def await_outcome(finder: CopyFinder, job: Job = JOB) -> str:
-    if thread := finder.workers.copy_threads.get(job.sid):
-        thread.join()
-    return finder.find(FindCopies((), ()))[0].code
+def await_outcome(finder: CopyFinder) -> str:
+    while not (outcomes := finder.find(FindCopies((), ()))):
+        time.sleep(0.01)
+    return outcomes[0].code
 
 
 @pytest.mark.parametrize("code", [1, 2, 5, 6, 7])
@@ -88,4 +89,4 @@ def test_command_that_was_left_running_is_stopped(node: Node, finder: CopyFinder
     ServiceCalls(node.home, "node1").start(job.sid, job.config)
     assert search(finder, job) == "running"
     finder.stop(StopCopy(job, ()))
-    assert (await_outcome(finder, job), search(finder, job)) == ("success", "absent")
+    assert (await_outcome(finder), search(finder, job)) == ("success", "absent")

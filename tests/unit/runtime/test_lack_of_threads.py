@@ -1,6 +1,7 @@
 """A thread that cannot be started gives the result of a failure, and blocks nothing afterwards."""
 
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -120,3 +121,24 @@ def test_task_is_pending_until_its_result_is_collected() -> None:
 def test_master_that_cannot_count_the_votes_makes_way_for_another() -> None:
     with no_threads(), pytest.raises(RuntimeError, match="count the votes"):
         VoteCounter(Votes).get_recent()
+
+
+def test_lrm_starts_one_thread_for_any_number_of_searches(workers: Workers) -> None:
+    jobs = tuple(Job(str(number), f"proc:s{number}", "new", JOB.config) for number in range(20))
+    copies, services = (
+        CopyFinder(workers, threading.Event(), shares_machine=False),
+        ServiceFinder(workers, threading.Event()),
+    )
+    starters, start = [], threading.Thread.start
+
+    def record_start(thread: threading.Thread) -> None:
+        starters.append(threading.current_thread())
+        start(thread)
+
+    with patch.object(threading.Thread, "start", record_start):
+        outcomes = copies.find(FindCopies(jobs, ())) + services.find(FindServices(jobs))
+        while len(outcomes) < 2 * len(jobs):
+            time.sleep(0.01)
+            outcomes += copies.find(FindCopies((), ())) + services.find(FindServices(()))
+    assert {outcome.code for outcome in outcomes} == {"absent"}
+    assert starters.count(threading.current_thread()) == 2
