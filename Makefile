@@ -3,7 +3,7 @@
 .NOTPARALLEL:
 MAKEFLAGS += --no-print-directory
 unexport PYTHONDONTWRITEBYTECODE # otherwise each process that the tests start compiles hacore again
-.PHONY: help setup run check-quick check check-changed check-long confirm-proof mutants code-mutants faults-short faults test lint types tests test-models test-failover test-basic test-thorough test-system test-long long-models long-system coverage test-deploy test-guides test-engines test-packages test-etcd test-vm deb benchmark benchmark-speed diagrams pages docs recording screenshots format audit clean constraints
+.PHONY: help setup run check-quick check check-changed check-long confirm-proof mutants code-mutants faults-short faults test lint types tests test-models test-failover test-basic test-thorough test-system test-long long-models long-system coverage test-deploy test-guides test-engines test-packages test-etcd test-vm deb benchmark benchmark-speed soak diagrams pages docs recording screenshots format audit clean constraints
 
 BIN := .venv/bin
 PYTEST := $(BIN)/pytest --dist loadfile --no-loadscope-reorder
@@ -135,6 +135,9 @@ benchmark: setup ## Measure this build beside an older one and Pacemaker, as roo
 
 benchmark-speed: setup ## The same for planned operations and full nodes
 	@$(BIN)/python -m benchmarks.pacemaker --old 188b024 --rows planned full growth
+
+soak: setup ## Check for two hours, or MINUTES, that no process and no directory keeps growing; as root
+	@$(BIN)/python -m benchmarks.soak $(MINUTES)
 
 diagrams: setup ## Draw the tables into diagrams/
 	@$(BIN)/hacore protocol diagram

@@ -6,14 +6,20 @@ import os
 import re
 import shlex
 import subprocess
+import tarfile
 import urllib.request
 from collections.abc import Mapping
 from itertools import cycle
 from pathlib import Path
-from typing import TypeAlias
+from typing import Any, TypeAlias
 from xml.etree import ElementTree
 from xml.sax.saxutils import quoteattr
 
+from hacore.admin.machine.credentials import create_credentials
+from hacore.admin.machine.etcd_setup import list_users, set_up_users
+from hacore.admin.machine.template import format_config, write_config
+from hacore.node.config.machine import open_store
+from hacore.node.runtime.member_host import load_backend, open_admin
 from hacore_lab.local import overlap_detector
 from tests.support.clusters.namespace_cluster import NamespaceCluster, NamespaceMachines
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT
@@ -107,6 +113,34 @@ class HacoreCluster(NamespaceCluster):
                     map(float, re.findall(rb"\netcd_network_client_grpc_\w+_bytes_total (\S+)", answer.read()))
                 )
         return round(total)
+
+
+class SecureCluster(HacoreCluster):
+    """The same with the certificates, users and hacore.toml of `hacore cluster create`."""
+
+    scheme = "https"
+
+    def _configure_nodes(self) -> None:
+        addresses = {node: [self.net.address(number)] for number, node in enumerate(self.nodes)}
+        credentials = create_credentials(self.config_dir("node1"), addresses)
+        for node in self.nodes:
+            directory = self.config_dir(node)
+            text = format_config(directory, node=node, endpoints=self._list_endpoints(node))
+            text = text.replace("/var/lib/hacore", str(self.home(node))).replace('device = "auto"', 'device = ""')
+            write_config(directory, text)
+            with tarfile.open(credentials.home / f"{node}.tar") as archive:
+                for entry in archive:
+                    archive.extract(entry.replace(name=Path(entry.name).name), directory, filter="data")
+        self.store.close()
+        self.store = open_store(self.config_dir("node1"), 5.0)
+
+    def bring_up(self) -> None:
+        super().bring_up()
+        directory = self.config_dir("node1")
+        set_up_users(open_admin(directory, self.urls), list_users(load_backend(directory), directory))
+
+    def _call_member(self, url: str, path: str, message: dict[str, Any]) -> dict[str, Any]:
+        return open_admin(self.config_dir("node1"), [url]).retry(f"call {path}", lambda call: call(path, message))
 
 
 class PacemakerCluster(NamespaceMachines):

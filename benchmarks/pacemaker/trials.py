@@ -225,7 +225,9 @@ TRIALS = {
     "loss": Trial(partial(cut_power, loss_percent=5)),
     "delay": Trial(partial(cut_power, round_trip_s=0.12)),
     "fsync": Trial(cut_power, {"fsync_delay_s": 0.1}),
-    "election": Trial(cut_power, {"election_timeout_ms": 1000}),
+    "election": Trial(
+        cut_power, {"etcd_settings": {"ETCD_ELECTION_TIMEOUT": "1000", "ETCD_HEARTBEAT_INTERVAL": "100"}}
+    ),
     "failover": Trial(partial(cut_power, of_leader=False)),
     "network": Trial(unplug_network),
     "pause": Trial(pause_node),

@@ -32,8 +32,8 @@ def read_cpu_s(pid: int) -> float:
     return own_s + sum(map(int, children_ticks)) / os.sysconf("SC_CLK_TCK")
 
 
-def _read_field(pid: int, file: str, name: str) -> int:
-    (value,) = re.findall(rf"^{name}: +(\d+)", Path(f"/proc/{pid}/{file}").read_text(), re.MULTILINE)
+def read_field(pid: int, file: str, name: str) -> int:
+    (value,) = re.findall(rf"^{name}:\s+(\d+)", Path(f"/proc/{pid}/{file}").read_text(), re.MULTILINE)
     return int(value)
 
 
@@ -43,7 +43,7 @@ def count_work(pids: Iterable[int]) -> Counter[str]:
     for pid, is_etcd in _select_processes(pids):
         with suppress(OSError):
             cpu_us = round(1e6 * read_cpu_s(pid))
-            total.update(cpu=0 if is_etcd else cpu_us, cpu_with_etcd=cpu_us, disk=_read_field(pid, "io", "write_bytes"))
+            total.update(cpu=0 if is_etcd else cpu_us, cpu_with_etcd=cpu_us, disk=read_field(pid, "io", "write_bytes"))
             total["network"] = int(Path(f"/proc/{pid}/net/dev").read_text().partition("eth0:")[2].split()[8])
     return total
 
@@ -53,7 +53,7 @@ def count_memory(pids: Iterable[int]) -> Counter[str]:
     total: Counter[str] = Counter()
     for pid, is_etcd in _select_processes(pids):
         with suppress(OSError):
-            pss, anonymous = (_read_field(pid, "smaps_rollup", name) for name in ("Pss", "Pss_Anon"))
+            pss, anonymous = (read_field(pid, "smaps_rollup", name) for name in ("Pss", "Pss_Anon"))
             total.update(pss_with_etcd=pss)
             if not is_etcd:
                 total.update(pss=pss, anonymous=anonymous)
@@ -63,4 +63,4 @@ def count_memory(pids: Iterable[int]) -> Counter[str]:
 def count_trace_bytes(pids: Iterable[int]) -> int:
     """Return how much the writers of traces among the processes have written, including files that were rotated."""
     writers = (pid for pid in pids if b"trace_file.py" in (read_file(f"/proc/{pid}/cmdline") or b""))
-    return sum(_read_field(pid, "io", "wchar") for pid in writers)
+    return sum(read_field(pid, "io", "wchar") for pid in writers)

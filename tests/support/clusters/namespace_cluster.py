@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shlex
 import signal
 import subprocess
@@ -21,6 +22,8 @@ from pathlib import Path
 from typing import Any
 
 from hacore.admin.api.cluster_settings import SETTINGS as OPERATOR_SETTINGS
+from hacore.core.membership.etcd_member import DATA_DIRECTORY, ETCD_DIRECTORY, format_settings, format_url
+from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
 from hacore.core.protocol.durations import PRESETS, Timing
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import ControlGroup, find_cgroup
@@ -36,11 +39,8 @@ from tests.support.etcd.releases import ETCD
 
 UNSHARE = ("unshare", "--pid", "--uts", "--ipc", "--cgroup", "--fork", "--kill-child", "--mount-proc")
 BOOT_SCRIPT = str(Path(__file__).with_name("boot_namespaces.sh"))
-PEER_PORT, CLIENT_PORT = 2380, 2379
 BOOT_S = 14.0
 """Longer than a lock's lifetime: a node that reboots faster keeps its lock and its service, without a failover."""
-ELECTION_TIMEOUT_MS = 500
-"""As `hacore cluster create` sets them."""
 
 
 def _is_retransmitting(pid: int, port: int) -> bool:
@@ -68,8 +68,13 @@ class NamespaceMachines(Machines, ABC):
             super().close()
         finally:
             self.net.close()
-            if parent := find_cgroup("self"):
-                ControlGroup(parent / self._cgroup).remove()
+            if cgroup := self.find_cgroup():
+                ControlGroup(cgroup).remove()
+
+    def find_cgroup(self) -> Path | None:
+        """Return the control group that has one for each node; None if this computer does not show it."""
+        parent = find_cgroup("self")
+        return parent and parent / self._cgroup
 
     def bring_up(self) -> None:
         plan = self.directory / "plan.json"
@@ -181,11 +186,14 @@ class NamespaceMachines(Machines, ABC):
 class NamespaceCluster(NamespaceMachines, ProcessCluster):
     """Nodes in ``path``, of which the first three have an etcd member. They use etcd's timing, changed by ``timing``.
 
+    etcd has the settings of `hacore cluster create`, changed by ``etcd_settings``, but neither TLS nor users.
     With ``fsync_delay_s``, each of etcd's flushes takes that much longer, as on a busy disk; that needs strace.
     With ``has_fake_clocks``, a test can call :meth:`set_clocks`; that needs a C compiler.
 
     They run the package hacore in the directory ``build``. Of their two networks, etcd uses only the first.
     """
+
+    scheme = "http"
 
     def __init__(
         self,
@@ -194,7 +202,7 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
         *,
         boot_s: float = BOOT_S,
         build: Path = ROOT,
-        election_timeout_ms: int = ELECTION_TIMEOUT_MS,
+        etcd_settings: Mapping[str, str] = {},
         fsync_delay_s: float = 0.0,
         node_count: int = 3,
         has_second_network: bool = True,
@@ -202,13 +210,15 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
         **service_settings: Any,
     ) -> None:
         self.service_settings = service_settings
-        self.build, self.election_timeout_ms, self.fsync_delay_s = build, election_timeout_ms, fsync_delay_s
+        self.build, self.etcd_settings, self.fsync_delay_s = build, etcd_settings, fsync_delay_s
         self._python = ["env", f"PYTHONPATH={build}", sys.executable, "-P"]
         super().__init__(path, boot_s, node_count)
         if has_second_network:
             self.net.add_second_network()
         self.members = self.nodes[:3]
-        self.urls = tuple(f"http://{self.net.address(number)}:{CLIENT_PORT}" for number in range(len(self.members)))
+        self.urls = tuple(
+            f"{self.scheme}://{self.net.address(number)}:{CLIENT_PORT}" for number in range(len(self.members))
+        )
         self.store = EtcdStore(self.urls, 5.0)
         self.settings = dict(timing)
         self._clocks = NodeClocks(path, self.nodes) if has_fake_clocks else None
@@ -223,8 +233,7 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
 
     def create_cluster(self) -> None:
         """Power on all nodes, and create a cluster without services."""
-        for node in self.nodes:
-            self._configure(node)
+        self._configure_nodes()
         self.bring_up()
         self.wait_for("etcd to answer", self._try_create)
         (self.directory / "created").touch()
@@ -236,36 +245,43 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
         # Until there is a cluster, the daemons would start and exit in a loop, which takes all CPU with many nodes.
         boot = f"until [ -e {shlex.quote(str(self.directory / 'created'))} ]; do sleep 0.2; done; {boot}"
         if node in self.members:
-            boot = f"while :; do {shlex.join(self._etcd_command(self.nodes.index(node), node))}; sleep 1; done & {boot}"
+            boot = f"while :; do {shlex.join(self._etcd_command(node))}; sleep 1; done & {boot}"
         return ["sh", "-c", f"cd {shlex.quote(str(ROOT))}; {boot}"]
 
-    def _etcd_command(self, number: int, node: str) -> list[str]:
-        address = self.net.address(number)
-        peers = [f"{name}=http://{self.net.address(other)}:{PEER_PORT}" for other, name in enumerate(self.members)]
+    def _etcd_command(self, node: str) -> list[str]:
         delay = f"--inject=fsync,fdatasync:delay_exit={self.fsync_delay_s}s"
         slow_disk = ["strace", "-f", "--seccomp-bpf", "-o", os.devnull, "--trace=fsync,fdatasync", delay]
         return [
+            *("env", *(f"{name}={value}" for name, value in self._make_etcd_settings(node).items())),
             *("nice", "-n", "-20"),  # as docs/production.md asks
             *(slow_disk if self.fsync_delay_s else ()),
-            *(ETCD, "--name", node, "--data-dir", str(self.config_dir(node) / "etcd"), "--pre-vote=true"),
-            *("--listen-client-urls", f"http://{address}:{CLIENT_PORT}", "--advertise-client-urls", self.urls[number]),
-            *("--listen-peer-urls", f"http://{address}:{PEER_PORT}"),
-            *("--initial-advertise-peer-urls", f"http://{address}:{PEER_PORT}", "--initial-cluster", ",".join(peers)),
-            f"--election-timeout={self.election_timeout_ms}",
-            f"--heartbeat-interval={self.election_timeout_ms // 10}",
-            *(["--backend-batch-interval=10s"] if self.build == ROOT else []),  # the guides of older builds lack it
-            *("--logger", "zap", "--log-outputs", str(self.config_dir(node) / "etcd.log")),
+            *(ETCD, "--logger", "zap", "--log-outputs", str(self.config_dir(node) / "etcd.log")),
         ]
 
-    def _configure(self, node: str) -> None:
-        """Write a configuration in which each node prefers its own etcd member, if it has one."""
-        own = self.urls[self.nodes.index(node) % len(self.urls)]
-        endpoints = json.dumps([own, *(url for url in self.urls if url != own)])
-        self.config_dir(node).mkdir(parents=True)
-        (self.config_dir(node) / CONFIG_NAME).write_text(
-            f'node = "{node}"\nstate = "{self.home(node)}"\naccepted_risks = ["plain-http", "no-authentication"]\n'
-            f'[store]\nengine = "etcd"\nendpoints = {endpoints}\n'
+    def _make_etcd_settings(self, node: str) -> dict[str, str]:
+        """Return the settings that `hacore cluster create` writes, with the node's paths, and its scheme in URLs."""
+        addresses = {name: self.net.address(number) for number, name in enumerate(self.members)}
+        text = format_settings(
+            node, addresses[node], {name: format_url(at, PEER_PORT) for name, at in addresses.items()}
         )
+        text = text.replace(DATA_DIRECTORY, str(self.config_dir(node) / "etcd"))
+        text = text.replace(f"={ETCD_DIRECTORY}", f"={self.config_dir(node)}").replace("https:", f"{self.scheme}:")
+        settings = dict(re.findall(r"^(\w+)=(.*)", text, re.MULTILINE))
+        if self.scheme == "http":
+            settings = {name: value for name, value in settings.items() if not re.search("CERT|_FILE", name)}
+        return settings | {"ETCD_INITIAL_CLUSTER_STATE": "new", **self.etcd_settings}
+
+    def _list_endpoints(self, node: str) -> list[str]:
+        """Return etcd's URLs, that of the node's own member first."""
+        return sorted(self.urls, key=lambda url: url != self.urls[self.nodes.index(node) % len(self.urls)])
+
+    def _configure_nodes(self) -> None:
+        for node in self.nodes:
+            self.config_dir(node).mkdir(parents=True)
+            (self.config_dir(node) / CONFIG_NAME).write_text(
+                f'node = "{node}"\nstate = "{self.home(node)}"\naccepted_risks = ["plain-http", "no-authentication"]\n'
+                f'[store]\nengine = "etcd"\nendpoints = {json.dumps(self._list_endpoints(node))}\n'
+            )
 
     def _try_create(self) -> bool:
         """Create the cluster with the defaults of its build. That fails until etcd has a leader."""
@@ -331,7 +347,7 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
         """
         try:
             for url in self.urls:
-                call_member(url, "kv/range", {"key": "AA=="})
+                self._call_member(url, "kv/range", {"key": "AA=="})
         except OSError:
             return False
         return not any(_is_retransmitting(self.etcd_pid(node), PEER_PORT) for node in self.members)
@@ -339,10 +355,13 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
     def etcd_leader(self) -> tuple[str, int]:
         """Return the node with the leading etcd member, and its pid; all members must be healthy."""
         for node, url in zip(self.members, self.urls, strict=True):
-            status = call_member(url, "maintenance/status", {})
+            status = self._call_member(url, "maintenance/status", {})
             if status["leader"] == status["header"]["member_id"]:
                 return node, self.etcd_pid(node)
         raise AssertionError("etcd has no leader")
+
+    def _call_member(self, url: str, path: str, message: dict[str, Any]) -> dict[str, Any]:
+        return call_member(url, path, message)
 
     def etcd_pid(self, node: str) -> int:
         return self.find_pid(node, "etcd")

@@ -19,7 +19,7 @@ from typing import Any
 import pytest
 import tomli_w
 
-from tests.support.clusters.namespace_cluster import CLIENT_PORT, PEER_PORT
+from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
 from tests.system.blackbox import checker
 from tests.system.blackbox.checker import Fault, Node, Run, Service, World
 from tests.system.blackbox.machines import LabMachines

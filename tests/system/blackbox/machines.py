@@ -47,7 +47,7 @@ class LabMachines(NamespaceCluster):
         return (super().home(node) / "console.log").read_text(errors="replace")
 
     def _boot_command(self, node: str) -> list[str]:
-        etcd = self._etcd_command(self.nodes.index(node), node) if node in self.members else ["sleep", "infinity"]
+        etcd = self._etcd_command(node) if node in self.members else ["sleep", "infinity"]
         file_server = [sys.executable, "-m", "tests.support.fuse_file"]
         commands = etcd, self.hacore_command(node, "daemon", "node"), file_server
         return [*self._environment, str(SCRIPTS / "boot.sh"), *map(shlex.join, commands)]
