@@ -73,7 +73,10 @@ ETCD_HEARTBEAT_INTERVAL=50
 ETCD_BACKEND_BATCH_INTERVAL=10s
 ETCD_AUTO_COMPACTION_MODE=periodic
 ETCD_AUTO_COMPACTION_RETENTION=10m
+ETCD_SNAPSHOT_COUNT=1000
+ETCD_EXPERIMENTAL_SNAPSHOT_CATCHUP_ENTRIES=500
 """
+"""etcd ignores an unknown variable, but 3.6 does not start if a setting has both its experimental and its new name."""
 IDENTITY_PREFIXES = ("ETCD_NAME=", "ETCD_LISTEN_CLIENT_U", "ETCD_LISTEN_PEER_", "ETCD_ADVERTISE_", "ETCD_INITIAL_")
 
 STOP_TIMEOUT_S = 3.0
@@ -390,6 +393,14 @@ def force_member() -> RequestGenerator[None]:
     yield from _clear_outdated_mark()
     yield from RemovePath(HOLD_FILE)
     yield from control_unit("start", "etcd")
+
+
+def remove_learners(endpoints: Sequence[str]) -> RequestGenerator[None]:
+    """Remove the learners of a forced member, because their logs may have entries that it has dropped."""
+    # etcd 3.4 and 3.5.16 keep those of their last snapshot: findings/etcd-forced-member-keeps-a-learner.sh.
+    for member in (yield from ListMembers(endpoints)):
+        if member.is_learner:
+            yield from RemoveMember(endpoints, member.id)
 
 
 def clear_decision() -> RequestGenerator[None]:

@@ -2,7 +2,7 @@
 
 Elections and replication take no time. These quirks of the real etcd are simulated:
 
-- A forced member removes all others, and drops its last write. In a pair, the driver's barrier is that write.
+- A forced member removes all other voters, and drops its last write. In a pair, the driver's barrier is that write.
 - A member exits when it meets one that has removed it. One whose own log has that removal cannot be forced.
 - In 3.4 and 3.5, a removal reaches the disk only with the next write. A lone member that restarts before has no quorum.
 """
@@ -95,7 +95,7 @@ class MemberData:
         return replace(self, old_state=self.state.clone())
 
     def force(self, *, has_barriers: bool, is_confirmed: bool) -> None:
-        """Begin a new log in which this member is the only one."""
+        """Begin a new log in which this member is the only voter."""
         old, state = self.log, self.state.clone()
         if self.old_state is None:
             old.followers.remove(self)
@@ -104,8 +104,8 @@ class MemberData:
         if state.overwritten and not has_barriers:
             state.store.documents |= state.overwritten
             state.writes, state.overwritten = state.writes - 1, {}
-        state.removed |= state.members.keys() - {self.id}
-        state.members = {it.id: it._replace(is_learner=False) for it in state.members.values() if it.id == self.id}
+        state.removed |= {it.id for it in state.list_voters()} - {self.id}
+        state.members = {it.id: it for it in state.members.values() if it.id not in state.removed}
         state.unsynced_removal = None
         origin = (old, state.writes) if old.is_used else old.origin
         self.log = RaftLog(state, origin, is_confirmed, is_unfinished=True)

@@ -292,7 +292,8 @@ class MachineHandlers:
         """Try the work again and again, until it returns something."""
 
         def attempt() -> A | None:
-            group = next(filter(None, (self._find_serving(find_host(url)) for url in endpoints)), None)
+            groups = (self._find_serving(find_host(url), int(url.rpartition(":")[2])) for url in endpoints)
+            group = next(filter(None, groups), None)
             return work(group) if group else None
 
         yield Wait(self._sim.latency_s)

@@ -4,8 +4,10 @@ from itertools import product
 
 import pytest
 
+from hacore.core.evidence.observations import EtcdMember
 from hacore_lab.sim.faults.member_faults import CLUSTER_FAULTS, CRASH_EFFECTS, PAIR_FAULTS, Crash, MemberFaultRun
 from hacore_lab.sim.faults.member_sequences import MemberSequenceRun
+from hacore_lab.sim.members.fake_etcd import change_members
 from hacore_lab.sim.members.machine_simulator import MachineSimulator
 from tests.simulation.tracing import untraced
 
@@ -57,6 +59,23 @@ def test_recover_names_the_survivor_with_the_newest_data(asked: str) -> None:
     command = sim.recover(asked)
     sim.run(30)
     assert "`systemctl poweroff` on n1, and then `hacore cluster recover` on n2" in command.error
+
+
+@pytest.mark.parametrize("nodes", [2, 3])
+def test_forced_member_keeps_no_learner(nodes: int) -> None:
+    sim = MachineSimulator(0, nodes=nodes)
+    sim.start_cluster(SERVICES)
+    sim.run(20)
+    server = sim.machines["n1"].server
+    change_members(sim.etcd.find_quorum(server), EtcdMember("late", "", "https://192.0.2.9:2380", "", is_learner=True))
+    for name in {*sim.nodes} - {"n1"}:
+        sim.power_off(name, "power")
+    if not sim.is_pair:
+        sim.run(120)  # the survivor is reset, and boots
+        sim.recover("n1")
+    sim.run(60)
+    assert server.data
+    assert [member.name for member in server.data.state.members.values()] == ["n1"]
 
 
 @pytest.mark.parametrize("seeds", [SEEDS, pytest.param(range(100, 150), marks=pytest.mark.slow)])
