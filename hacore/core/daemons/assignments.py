@@ -238,10 +238,11 @@ class NodeDuties:
     @cached_property
     def services_to_find(self) -> Sequence[Job]:
         """New services of other nodes, and proposed configurations: neither must run here already."""
+        local = dict(self.local_records)
         proposed = [
             Job(entry.proposal_id, sid, "new", entry.proposed_config, here=False)
             for sid, entry in sorted(self.admitted.items())
-            if entry.proposal_id and sid not in dict(self.local_records)
+            if entry.proposal_id and sid not in local
         ]
         return proposed + [
             Job(record.request_id, sid, record.state, resource.config, here=False, holds=tuple(resource.holds))
@@ -259,14 +260,17 @@ class NodeDuties:
 
     def belongs_here(self, sid: str) -> bool:
         """Whether the service's record or its configuration names this node."""
-        record, resource = self.status.services.get(sid), self.resources.get(sid)
-        is_in_record = record is not None and self.node in {record.node, record.target}
-        return is_in_record or (resource is not None and resource.node == self.node)
+        return sid in self._own_sids
+
+    @cached_property
+    def _own_sids(self) -> frozenset[str]:
+        recorded = (sid for sid, record in self.records if self.node in {record.node, record.target})
+        return frozenset(recorded).union(sid for sid, resource in self.resources.items() if resource.node == self.node)
 
     @cached_property
     def foreign_services(self) -> Sequence[str]:
         """The services that must not run here."""
-        return [sid for sid in sorted(self.resources) if self.is_managed(sid) and not self.belongs_here(sid)]
+        return list(filter(self.is_managed, sorted(self.resources.keys() - self._own_sids)))
 
     @cached_property
     def own_services(self) -> tuple[Job, ...]:

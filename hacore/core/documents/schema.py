@@ -168,12 +168,6 @@ def _find_settings(struct: type[msgspec.Struct]) -> dict[str, SettingField]:
     return found
 
 
-def _list_limits(settings: Mapping[str, SettingField]) -> list[tuple[str, Setting]]:
-    return [
-        (name, setting) for name, _, _, setting in settings.values() if setting.choices or setting.minimum is not None
-    ]
-
-
 REQUESTED_STATES = {
     "started": "runs; started on another node if its node fails",
     "stopped": "does not run; assigned to another node if its node fails",
@@ -245,7 +239,7 @@ class ServiceConfig(msgspec.Struct):
 
 SERVICE_SETTINGS = _find_settings(ServiceConfig)
 """The settings that services of all types have, by name."""
-_SERVICE_LIMITS = _list_limits(SERVICE_SETTINGS)
+_SERVICE_LIMITS = [it for it in SERVICE_SETTINGS.values() if it.setting.choices or it.setting.minimum is not None]
 
 
 class Resource(ServiceConfig, omit_defaults=True):
@@ -263,9 +257,11 @@ class Resource(ServiceConfig, omit_defaults=True):
     """The version for which the master need not search, because of `hacore set --no-check`."""
 
     def __post_init__(self) -> None:
-        for name, setting in _SERVICE_LIMITS:
-            setting.check(name, getattr(self, name))
-        parse_memory(self.memory or "0")
+        for limited in _SERVICE_LIMITS:
+            if (value := getattr(self, limited.name)) != limited.default:  # daemons check each service after each move
+                limited.setting.check(limited.name, value)
+        if self.memory:
+            parse_memory(self.memory)
         for name in self.holds:
             if not _HOLD_PATTERN.fullmatch(name):
                 raise ValueError(

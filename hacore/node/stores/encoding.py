@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import json
 import sys
 from collections.abc import Callable, Iterable
@@ -38,15 +39,17 @@ def encode_value(key: str, value: JSON) -> str:
     Raises UnstorableValueError for text that no program can use, for values nested too deeply, and for values that
     would not be read back unchanged.
     """
-    if _is_too_deep(value):
-        raise UnstorableValueError([key], f"lists and objects are nested more than {MAX_DEPTH} deep")
     try:
         text = _encode(value)
+        read_back = json.loads(text)
+        _refuse_deep_nesting(read_back)
+    except RecursionError:
+        raise UnstorableValueError([key], f"lists and objects are nested more than {MAX_DEPTH} deep") from None
     except (TypeError, ValueError) as problem:
         raise UnstorableValueError([key], str(problem)) from None
     if _may_have_unusable_text(text):
         _map_texts(value, (key,), _refuse_unusable_text)
-    if json.loads(text) != value:
+    if read_back != value:
         raise UnstorableValueError([key], "the value would not be read back unchanged: use lists, and strings as keys")
     return text
 
@@ -84,14 +87,15 @@ def _escape_unusable_text(text: str, _: tuple[object, ...]) -> str:
     return text.replace("\0", "\\x00").encode(errors="backslashreplace").decode()
 
 
-def _is_too_deep(value: JSON) -> bool:
-    level, containers = [value], (dict, list)
+def _refuse_deep_nesting(parsed: JSON) -> None:
+    """Raise RecursionError, as the parser itself does at a greater depth."""
+    level = [parsed]
     for _ in range(MAX_DEPTH):
-        inner = [part.values() if isinstance(part, dict) else part for part in level if isinstance(part, containers)]
-        level = [part for parts in inner for part in parts if isinstance(part, containers)]
+        level = gc.get_referents(*level)  # the items of all lists and objects, without a loop in Python
         if not level:
-            return False
-    return True
+            return
+    if any(isinstance(part, dict | list) for part in level):
+        raise RecursionError
 
 
 class DocumentDecoder:
@@ -116,10 +120,9 @@ def _decode_value(raw: str | bytes) -> JSON:
     text = raw if isinstance(raw, str) else raw.decode(errors="replace")
     try:
         value = parse_json(text)
+        _refuse_deep_nesting(value)
     except (ValueError, RecursionError):
         return _escape_unusable_text(text, ())
-    if _is_too_deep(value):
-        return text
     return _map_texts(value, (), _escape_unusable_text) if _may_have_unusable_text(text) else value
 
 
