@@ -91,10 +91,15 @@ def change_address(address: str) -> RequestGenerator[None]:
 def _ask_own_member(address: str) -> RequestGenerator[list[EtcdMember]]:
     """Start the member, and return the members that it lists. Raises RefusedError unless it is one that votes."""
     yield from etcd_member.release_member()
-    yield from poll(lambda: iter(AskMembers(address)), MEMBER_START_S)
-    members = yield from AskMembers(address)
     name = yield from etcd_member.read_setting("ETCD_NAME")  # the list may still have an old address
-    if not any(member.name == name and not member.is_learner for member in members):
+    members: list[EtcdMember] = []
+
+    def is_voter() -> RequestGenerator[bool]:
+        members[:] = yield from AskMembers(address)
+        return any(member.name == name and not member.is_learner for member in members)
+
+    # One answer decides nothing: without a quorum, systemd restarts the member every 90 s, and it then replays its log.
+    if not (yield from poll(is_voter, MEMBER_START_S)):
         raise RefusedError(f"this machine's etcd member does not run, or has not finished joining; {ELSEWHERE_ADVICE}")
     return members
 

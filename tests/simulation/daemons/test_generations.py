@@ -7,14 +7,17 @@ import pytest
 
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY
 from hacore.core.documents.shape import ETCD_KEY, endpoints_of, etcd_urls_of
+from hacore.core.evidence.observations import EtcdMember
 from hacore.core.membership.etcd_member import DATA_DIRECTORY, DECISION_FILE, OUTDATED_FILE
 from hacore.core.membership.generation_guards import RECORD_TIMEOUT_S
+from hacore.core.membership.machine_requests import AskMembers
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.properties import ONE_STORE
-from hacore.core.protocol.requests import STATE_DISK
+from hacore.core.protocol.requests import STATE_DISK, RequestGenerator
 from hacore.core.protocol.tables.takeover_table import TAKEOVER
 from hacore_lab.sim.faults.local_faults import DEFAULT_TIMING
 from hacore_lab.sim.members.fake_systemd import SimMachine
+from hacore_lab.sim.members.machine_handlers import MachineHandlers
 from hacore_lab.sim.members.machine_simulator import MachineSimulator, OperatorCommand
 from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.state_checker import ViolationError
@@ -337,3 +340,16 @@ def test_removed_node_returns_as_a_witness() -> None:
     room.switch_off("n1")
     room.wait_for_services("n2")
     assert not room.sim.store.read((PAIR_KEY,))[PAIR_KEY].value
+
+
+def test_recovery_waits_for_a_member_that_still_replays_its_log(monkeypatch: pytest.MonkeyPatch) -> None:
+    room, ask_members, lengths = Room(nodes=3), MachineHandlers._ask_members, [1, 0]
+
+    def list_first_members(host: MachineHandlers, request: AskMembers) -> RequestGenerator[list[EtcdMember]]:
+        members = yield from ask_members(host, request)
+        return members[: lengths.pop(0)] if lengths else members
+
+    room.switch_off("n1", "n2")
+    monkeypatch.setattr(MachineHandlers, "_ask_members", list_first_members)
+    room.recover("n3")
+    assert not lengths
