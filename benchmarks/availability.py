@@ -16,13 +16,14 @@ import argparse
 import json
 import sys
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass
 from functools import partial
 from random import Random
 from statistics import mean
 from typing import NamedTuple, TypeAlias
 
 import msgspec
+from msgspec.structs import replace
 
 from hacore.core.documents.rules import CheckOfNode, NodeCheck
 from hacore.core.documents.schema import RULES, Settings, dump

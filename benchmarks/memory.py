@@ -22,6 +22,8 @@ from contextlib import contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
 
+from msgspec.structs import astuple
+
 from benchmarks.failover import export_build
 from hacore.admin.machine.credentials import CertificateAuthority
 from hacore.node.config.machine import CONFIG_NAME
@@ -47,7 +49,7 @@ def run_idle_node(directory: Path, build: Path) -> Iterator[None]:
     compileall.compile_dir(build / "hacore", quiet=1)  # as in an installation
     authority = CertificateAuthority.create(now := datetime.now(UTC))
     files = {directory / "ca.pem": authority.trusted()}
-    files[directory / "cert.pem"], files[directory / "cert.key"] = authority.issue(["127.0.0.1"], now)
+    files[directory / "cert.pem"], files[directory / "cert.key"] = astuple(authority.issue(["127.0.0.1"], now))
     for path, content in files.items():
         path.write_bytes(content)
     ca, cert, key = map(str, files)

@@ -8,7 +8,7 @@ is left alone until an LRM with lock and watchdog has reported on it. hacore's o
     hacore protocol check --upgrade docs/examples/early_active.py
 """
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from hacore.core.protocol.table import Row
 from hacore.core.protocol.tables.lrm_table import FROZEN_SERVICES, LRM, MODE_ACTIVE, SET_MODE_ACTIVE

@@ -1,6 +1,6 @@
 """Unsafe tables: the master recovers a service as soon as its node seems lost, without fencing the node."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from hacore.core.protocol.tables.service_table import NODE_LOST, SERVICE
 

@@ -10,7 +10,9 @@ import socket
 import struct
 from collections.abc import Collection, Iterator
 from ipaddress import ip_address
-from typing import NamedTuple
+
+from msgspec import Struct
+from msgspec.structs import astuple
 
 from hacore.linux import procfs
 from hacore.linux.process_search import list_sockets
@@ -25,7 +27,7 @@ _SHOW_NAME_PEER_UID, _UNIX_DIAG_NAME, _UNIX_DIAG_PEER, _UNIX_DIAG_UID = 0x45, 0,
 _ADDRESS_BYTES = {socket.AF_INET: 4, socket.AF_INET6: 16}
 
 
-class UnixServer(NamedTuple):
+class UnixServer(Struct, frozen=True):
     """The end of a connection that a server has accepted."""
 
     path: str
@@ -33,7 +35,7 @@ class UnixServer(NamedTuple):
     uid: int
 
 
-class TcpConnection(NamedTuple):
+class TcpConnection(Struct, frozen=True):
     """The addresses and ports of a TCP socket, and the interface to which it is bound."""
 
     source: bytes
@@ -43,7 +45,7 @@ class TcpConnection(NamedTuple):
     interface: int = 0
 
 
-class TcpSocket(NamedTuple):
+class TcpSocket(Struct, frozen=True):
     """A TCP socket. Its ``inode`` is 0 once it is closed."""
 
     connection: TcpConnection
@@ -92,7 +94,7 @@ def list_tcp_sockets(states: Collection[int]) -> Iterator[TcpSocket]:
 
 def abort_connection(connection: TcpConnection) -> None:
     """Discard the connection's data, as a reset would. Needs root, and a kernel with CONFIG_INET_DIAG_DESTROY."""
-    source, source_port, target, target_port, interface = connection
+    source, source_port, target, target_port, interface = astuple(connection)
     [family] = (family for family, size in _ADDRESS_BYTES.items() if size == len(target))
     endpoints = struct.pack("!HH16s16s", source_port, target_port, source, target)
     request = struct.pack("=BB2xI36s3I", family, socket.IPPROTO_TCP, _ANY, endpoints, interface, _ANY, _ANY)
@@ -134,7 +136,7 @@ _LISTEN = 10
 
 def list_server_ports() -> set[tuple[bytes, int]]:
     """Return the addresses and ports that listen in this network namespace. Raises OSError."""
-    return {sock.connection[:2] for sock in _list_sockets({_LISTEN})}
+    return {(sock.connection.source, sock.connection.source_port) for sock in _list_sockets({_LISTEN})}
 
 
 def find_orphaned_connections(former_ports: Collection[tuple[bytes, int]] = ()) -> set[TcpConnection]:
@@ -148,7 +150,10 @@ def find_orphaned_connections(former_ports: Collection[tuple[bytes, int]] = ()) 
     is no write.
     """
     sockets = _list_sockets({_LISTEN, *_CLOSING_STATES})
-    listening = {*former_ports, *(sock.connection[:2] for sock in sockets if sock.state == _LISTEN)}
+    listening = {
+        *former_ports,
+        *((sock.connection.source, sock.connection.source_port) for sock in sockets if sock.state == _LISTEN),
+    }
     # The FIN counts as an unsent byte.
     closing = (sock for sock in sockets if sock.state in _CLOSING_STATES and sock.unsent_bytes > 1)
     writers = [sock for sock in closing if not _is_accepted(sock.connection, listening) and _is_remote(sock.connection)]

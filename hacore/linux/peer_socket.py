@@ -14,10 +14,12 @@ from collections.abc import Callable
 from contextlib import suppress
 from ipaddress import ip_address
 from pathlib import Path
-from typing import Literal, NamedTuple, TypeAlias
+from typing import Literal, TypeAlias
 
 import ifaddr
 import msgspec
+from msgspec import Struct
+from msgspec.structs import astuple
 
 from hacore.linux.own_process import list_passed_sockets
 
@@ -29,7 +31,7 @@ Endpoint: TypeAlias = tuple[str, int]
 """An IP address and a port."""
 
 
-class PeerMessage(msgspec.Struct, frozen=True, omit_defaults=True):
+class PeerMessage(Struct, frozen=True, omit_defaults=True):
     """A request (``ask``, ``ping``) or its answer (``agree`` or ``retry``, ``pong``)."""
 
     kind: Literal["ask", "agree", "retry", "ping", "pong"]
@@ -54,7 +56,7 @@ class PeerMessage(msgspec.Struct, frozen=True, omit_defaults=True):
     ``retry`` with it."""
 
 
-class PeerKeys(NamedTuple):
+class PeerKeys(Struct, frozen=True, array_like=True):
     """The keys of a cluster. While one is empty, its messages are neither sent nor accepted."""
 
     lease: str
@@ -100,7 +102,7 @@ class PeerSocket:
         with suppress(msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             datagram, source = self._socket.recvfrom(MAX_DATAGRAM_BYTES)
             mac, body, keys = datagram[:MAC_BYTES], datagram[MAC_BYTES:], self._get_keys()
-            for secret in filter(None, keys):
+            for secret in filter(None, astuple(keys)):
                 if hmac.compare_digest(mac, _sign(secret, body)):
                     message = msgspec.json.decode(body, type=PeerMessage)
                     return (message, source[:2]) if secret == keys.select(message) else None

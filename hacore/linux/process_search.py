@@ -11,7 +11,8 @@ import stat
 import struct
 import time
 from collections.abc import Collection, Iterable, Iterator
-from typing import NamedTuple
+
+from msgspec import Struct
 
 from hacore.linux import procfs
 from hacore.linux.procfs import GONE_ERRORS, Process
@@ -25,7 +26,7 @@ _STATX_FORMAT = "28x H 98x 4I 112x"
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
-class CachedStatus(NamedTuple):
+class CachedStatus(Struct, frozen=True):
     """What the kernel has cached about a file."""
 
     mode: int

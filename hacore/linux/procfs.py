@@ -15,9 +15,9 @@ import os
 import re
 import signal
 from collections.abc import Callable, Collection, Iterator
-from dataclasses import dataclass, field
 from functools import lru_cache
 from pathlib import Path
+from typing import NamedTuple
 
 from hacore.linux.clock import now_s
 
@@ -63,8 +63,7 @@ _HIDDEN_ERRORS = {errno.ENOENT, errno.ESRCH, errno.EACCES, errno.EPERM, errno.EN
 _OCTAL = re.compile(r"\\([0-7]{3})")
 
 
-@dataclass(frozen=True, slots=True, order=True)
-class Process:
+class Process(NamedTuple):  # not a Struct: a node's main process and cgroup_exec do not load msgspec
     """A process and its state when it was read.
 
     ``pid`` and ``start_ticks`` (clock ticks since boot) identify it, because pids are reused; only they are compared.
@@ -72,14 +71,23 @@ class Process:
 
     pid: int
     start_ticks: int
-    parent: int = field(default=0, compare=False)
-    session: int = field(default=0, compare=False)
-    was_alive: bool = field(default=False, compare=False)
+    parent: int = 0
+    session: int = 0
+    was_alive: bool = False
     """Whether it could still run code: a zombie cannot, unless only its first thread has ended."""
-    main_thread_ended: bool = field(default=False, compare=False)
+    main_thread_ended: bool = False
     """Whether its first thread has ended. If others still run, the files of ``/proc/PID`` itself are empty."""
-    is_kernel_thread: bool = field(default=False, compare=False)
+    is_kernel_thread: bool = False
     """Whether it is a thread of the kernel."""
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Process) and self[:2] == other[:2]
+
+    def __ne__(self, other: object) -> bool:
+        return not self == other
+
+    def __hash__(self) -> int:
+        return hash(self[:2])
 
 
 def read_process(pid: int) -> Process | None:
@@ -100,8 +108,7 @@ def read_process(pid: int) -> Process | None:
     )
 
 
-@dataclass(frozen=True, slots=True)
-class Mount:
+class Mount(NamedTuple):
     """A line of a process's mount table (man 5 proc_pid_mountinfo)."""
 
     device: str

@@ -17,7 +17,8 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple
+
+from msgspec import Struct
 
 from hacore.linux import procfs
 from hacore.linux.clock import boot_id
@@ -41,7 +42,7 @@ ASSEMBLED_DISK = re.compile(r"(bcache|dm-|md)\d+")
 """Block devices that write to other devices, which sysfs lists as slaves."""
 
 
-class Storage(NamedTuple):
+class Storage(Struct, frozen=True):
     """Storage that is not known to be local."""
 
     description: str
@@ -167,7 +168,7 @@ def _read(path: Path) -> str:
     return (procfs.read_file(str(path)) or b"").decode(errors="replace").strip()
 
 
-class RawDisk(NamedTuple):
+class RawDisk(Struct, frozen=True):
     """A block device through which a service can write to shared storage without a file system of this machine.
 
     Each has a cache of its own: a disk, its partitions, and all that is built on them. ``directory`` is in sysfs.

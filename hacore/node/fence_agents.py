@@ -26,11 +26,13 @@ import signal
 import subprocess
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, TypeVar
 from xml.etree import ElementTree
 from xml.etree.ElementTree import ParseError
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from hacore.core.documents.redaction import MASK
 from hacore.core.documents.secret_detector import is_secret
@@ -89,8 +91,7 @@ MAY_BE_EMPTY = frozenset({"password"})
 TRUE_VALUES, FALSE_VALUES = frozenset({"1", "yes", "on", "true"}), frozenset({"0", "no", "off", "false"})
 
 
-@dataclass(frozen=True, slots=True)
-class AgentParameter:
+class AgentParameter(Struct, frozen=True):
     """A parameter as the agent describes it. ``name`` is its current name if it was looked up by a deprecated one."""
 
     name: str
@@ -112,8 +113,7 @@ class AgentParameter:
         return ""
 
 
-@dataclass(frozen=True, slots=True)
-class AgentMetadata:
+class AgentMetadata(Struct, frozen=True):
     """What a fence agent offers: its actions, and its parameters by current and by deprecated name."""
 
     actions: frozenset[str]
@@ -225,8 +225,7 @@ class RefusedAgentError(PowerError):
         self.reason = reason
 
 
-@dataclass(frozen=True, slots=True)
-class Outlet:
+class Outlet(Struct, frozen=True):
     """One power outlet, or one machine, that an agent switches."""
 
     agent: str

@@ -6,9 +6,10 @@ import math
 import re
 import subprocess
 from collections.abc import Mapping
-from dataclasses import dataclass
 from pathlib import Path
 from typing import ClassVar
+
+from msgspec import Struct
 
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import Votes
@@ -29,8 +30,7 @@ class CorosyncError(Exception):
     """corosync's timeouts cannot be read."""
 
 
-@dataclass(frozen=True, slots=True)
-class CorosyncTimeouts:
+class CorosyncTimeouts(Struct, frozen=True):
     """corosync's timeouts in effect, and the timing that a cluster on pmxcfs needs with them.
 
     pmxcfs does not answer while corosync forms a new membership. That takes up to the token timeout plus the consensus

@@ -28,7 +28,9 @@ from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, ClassVar, NamedTuple
+from typing import Any, ClassVar
+
+from msgspec import Struct
 
 from hacore.core.documents.schema import STALE_LOCKS
 from hacore.core.evidence import verdicts
@@ -72,7 +74,7 @@ _TITLE = re.compile(r"task UPID:(?:[^:]*:){4}([^:]*):([^:]*):")
 _OPERATIONS = {"vzdump": "backup", "qmigrate": "migration", "vzmigrate": "migration", "move_volume": "move"}
 
 
-class GuestTask(NamedTuple):
+class GuestTask(Struct, frozen=True):
     """A running task, and what it does: ``backup``, ``start``, ``rollback``, ..."""
 
     operation: str

@@ -45,11 +45,12 @@ import zlib
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
-from dataclasses import dataclass, field
 from io import BytesIO
 from pathlib import Path
 from typing import Any
 from zipfile import ZipFile
+
+from msgspec import Struct
 
 from hacore.core.protocol.requests import ABSENT, HISTORY, JSON, Committed, Conflict, Document, Snapshot, Unavailable
 from hacore.linux.clock import now_s
@@ -67,8 +68,7 @@ RAW_DEFLATE = -zlib.MAX_WBITS
 """Selects zlib's format without a header."""
 
 
-@dataclass
-class Content:
+class Content(Struct):
     """The documents of one revision, encoded as a *base* file with all of them, and a *patch* in the head's name.
 
     Every change of a file makes pmxcfs write at least a page of its database on every node, and a new base takes four
@@ -76,8 +76,8 @@ class Content:
     compressed, with the base as the dictionary, and become part of the head's name. Such a transaction is one rename.
     """
 
-    documents: dict[str, Document] = field(default_factory=dict)
-    removed: dict[str, int] = field(default_factory=dict)
+    documents: dict[str, Document] = {}
+    removed: dict[str, int] = {}
     """The revision in which a document was removed, for the latest removals."""
     forgotten: int = 0
     """The newest revision whose removals are no longer known."""

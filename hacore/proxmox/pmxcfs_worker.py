@@ -68,7 +68,7 @@ class ActionRequiredError(Exception):
     """A problem that an operator must fix."""
 
 
-class ProcessGroup(NamedTuple):
+class ProcessGroup(NamedTuple):  # not a Struct: this program runs without site-packages
     """The pmxcfs processes that receive this node's writes."""
 
     votes: dict[str, int]

@@ -12,6 +12,8 @@ from contextlib import closing, suppress
 from typing import Any
 from urllib.parse import urlsplit
 
+from msgspec.structs import replace
+
 from hacore.core.documents.checks import Check, CheckResult
 from hacore.core.operations.driver import ServiceError
 from hacore.linux import procfs
@@ -62,7 +64,7 @@ def run_check(check: Check, variables: Mapping[str, str] | None = None) -> Check
     if result.outcome == "failed" and not check.command:
         address = check.tcp or urlsplit(check.http).netloc  # the rest of a URL may have a secret
         reason += f" at {address}"
-    return result._replace(reason=reason[-MAX_REASON_LENGTH:])
+    return replace(result, reason=reason[-MAX_REASON_LENGTH:])
 
 
 def _run_command(check: Check, variables: Mapping[str, str] | None) -> CheckResult:

@@ -11,7 +11,8 @@ import shutil
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple
+
+from msgspec import Struct
 
 from hacore.core.operations.driver import ServiceError, Starters
 from hacore.linux import process_search, procfs
@@ -30,7 +31,7 @@ _TEMPLATE = (
 )
 
 
-class ListedContainer(NamedTuple):
+class ListedContainer(Struct, frozen=True):
     """A container that exists, whether or not it runs."""
 
     engine: str
@@ -72,11 +73,11 @@ def check_starters(names: Collection[str] | None = None) -> Starters:
     has_container = names is None or any(name.startswith("container:") for name in names)
     containers = list_containers() if has_container else []
     for container in containers:
-        engine, _, name, policy, is_running, _ = container
+        engine, name, policy = container.engine, container.name, container.policy
         if policy not in {"", "no", "never"} and (names is None or not {*container.names}.isdisjoint(names)):
             fix = f"remove that setting, and run `{engine} update --restart=no {name}`"
             found.append(f"the container {name} has the restart policy {policy}; {fix}")
-            stops += [(engine, "stop", name)] if is_running else []
+            stops += [(engine, "stop", name)] if container.is_running else []
     for link in sorted(LIBVIRT_DIR.glob("*/autostart/*.xml")):
         if (name := read_guest_name(link)) and (names is None or f"guest:{name}" in names):  # a pool has no such name
             found.append(f"libvirt starts the guest {name} at boot; run `virsh autostart --disable {name}`")

@@ -13,9 +13,10 @@ import os
 import re
 import sys
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass
 from ipaddress import ip_address
 from pathlib import Path
+
+from msgspec import Struct
 
 from hacore.linux import process_search, procfs
 from hacore.linux.procfs import Mount
@@ -35,8 +36,7 @@ _BY_ID = re.compile(r"(?:-U|--uuid|UUID|(-L|--label|LABEL))[\s=]*(.+)")
 _OPEN_EXCLUSIVELY = "import os, sys\ntry: os.open(sys.argv[1], os.O_EXCL)\nexcept OSError as e: sys.exit(e.errno)"
 
 
-@dataclass(frozen=True, slots=True)
-class AddressCheck:
+class AddressCheck(Struct, frozen=True):
     """An IP address, on any interface. ``parameter`` is the agent's parameter that contains it."""
 
     parameter: str

@@ -12,6 +12,7 @@ from pathlib import Path
 from urllib.parse import unquote
 
 import msgspec
+from msgspec import Struct
 
 from hacore.core.evidence.observations import Observations, PackageActivity, PendingWrites
 from hacore.core.operations.driver import Config, Part, ServiceDriver, ServiceError, as_service_error
@@ -31,7 +32,7 @@ from hacore.services.pending_writes import observe_storage
 from hacore.services.service_processes import service_file
 
 
-class _Record(msgspec.Struct):
+class _Record(Struct):
     boot: str
     config: dict[str, object]
 

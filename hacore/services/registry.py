@@ -63,7 +63,10 @@ def list_exclusive_uses(sid: str, config: Config) -> list[str]:
     """
     try:
         if is_group(sid):  # an invalid part hides no other, because those before it are started all the same
-            return [sid, *(use for part in list_parts(sid, config) for use in list_exclusive_uses(*part))]
+            return [
+                sid,
+                *(use for part in list_parts(sid, config) for use in list_exclusive_uses(part.sid, part.config)),
+            ]
         return [sid, *find_driver(sid).describe_uses(sid, config).exclusive]
     except DriverUnavailableError:
         raise
@@ -75,7 +78,7 @@ def describe_service(sid: str, config: Config) -> ServiceDescription:
     """Return the driver's answers for the master. Accepts any id and configuration, and never raises."""
     try:
         parts, uses = list_parts(sid, config), tuple(list_exclusive_uses(sid, config))
-        instances = tuple(_name_instance(*part) for part in parts)
+        instances = tuple(_name_instance(part.sid, part.config) for part in parts)
         replicas = tuple(part.sid for part in parts if issubclass(find_driver(part.sid), Replicated))
         if is_group(sid):
             return ServiceDescription(False, True, uses, instances, replicas=replicas)

@@ -14,7 +14,7 @@ from functools import cache
 from typing import Annotated, Any, Literal, Self, TypeAlias, get_args, get_origin
 
 import msgspec
-from msgspec import Meta
+from msgspec import Meta, Struct
 from msgspec.structs import FieldInfo
 
 from hacore.core.operations.driver import Config, ServiceError, get_duration_s
@@ -34,7 +34,7 @@ _VariableValue: TypeAlias = Annotated[str | SecretFile, Meta(description="a stri
 Environment: TypeAlias = Annotated[dict[_VariableName, _VariableValue], Meta(description="a map of names to strings")]
 
 
-class TypeSettings(msgspec.Struct, frozen=True, kw_only=True):
+class TypeSettings(Struct, frozen=True, kw_only=True):
     """Base class of the settings of a type. ``__post_init__`` may raise ValueError with a further error."""
 
     stop_timeout_s: Seconds | msgspec.UnsetType = msgspec.UNSET

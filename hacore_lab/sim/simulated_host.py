@@ -7,10 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeAlias
+
+from msgspec.structs import replace
 
 from hacore.core.daemons import replica_runs
 from hacore.core.documents.node_reports import ReplicaReport, read_current, record_key
@@ -478,13 +480,13 @@ class _Records(StartRecords):
         return [*self._configs]
 
     def is_part_started(self, part: Part) -> bool:
-        return (_find_service(*part), part.sid) in self._parts
+        return (_find_service(part.sid, part.config), part.sid) in self._parts
 
     def write_part(self, part: Part) -> None:
-        self._parts.add((_find_service(*part), part.sid))
+        self._parts.add((_find_service(part.sid, part.config), part.sid))
 
     def remove_part(self, part: Part) -> None:
-        self._parts.discard((_find_service(*part), part.sid))
+        self._parts.discard((_find_service(part.sid, part.config), part.sid))
 
 
 class SimulatedHost(ServiceHost):
@@ -535,7 +537,7 @@ class SimulatedHost(ServiceHost):
 
     def require_current(self, parts: Iterable[Part]) -> None:
         for part in parts:
-            if refusal := self._replicas.promote(self._node, *part):
+            if refusal := self._replicas.promote(self._node, part.sid, part.config):
                 raise StartRefusedError(refusal)
 
     def read_clock_s(self) -> float:

@@ -20,9 +20,10 @@ What is simulated:
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import replace
 from functools import cache, partial
 from typing import Any, Protocol
+
+from msgspec.structs import replace
 
 from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.lrm import Lrm

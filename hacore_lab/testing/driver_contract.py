@@ -77,7 +77,7 @@ class DriverContract:
         validate(service.sid, service.config)
         for part in list_parts(service.sid, service.config):
             driver = find_driver(part.sid)
-            assert driver.describe_uses(*part).exclusive or not driver.is_identified_by_config
+            assert driver.describe_uses(part.sid, part.config).exclusive or not driver.is_identified_by_config
             if issubclass(driver, Migratable) and driver.can_migrate:
                 assert not issubclass(driver, Killable) or driver.can_continue_elsewhere
 

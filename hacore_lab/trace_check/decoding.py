@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import zlib
-from dataclasses import MISSING
 from typing import Any
 
 import msgspec
@@ -70,7 +69,7 @@ def decode_answer(kind: str, raw: Any) -> Any:
 
 
 _RECORDED_DEFAULTS = {
-    kind: as_recorded({name: value for name, value in defaults.items() if value is not MISSING})
+    kind: as_recorded({name: value for name, value in defaults.items() if value is not msgspec.NODEFAULT})
     for kind, defaults in DEFAULTS.items()
 }
 

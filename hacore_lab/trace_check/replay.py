@@ -49,7 +49,7 @@ class _Replay:
         self.jobs: dict[tuple[str, str], deque[Job]] = defaultdict(deque)
         self.lines_ahead = iter(process_run.lines)
         self.workers: dict[tuple[str, str], _ReplayedProcess] = {}
-        self.outcomes: Counter[Outcome] = Counter()
+        self.outcomes: Counter[tuple[object, ...]] = Counter()
         self.ignored: set[tuple[str, str]] = set()
         """Workers that are no longer checked."""
         self._expect_workers()
@@ -120,13 +120,13 @@ class _Replay:
             self.ignored.add(worker)
             yield problem
         elif one.result is not None:
-            self.outcomes[one.result] += 1
+            self.outcomes[_select_own_fields(one.result)] += 1
             del self.workers[worker]
 
     def _check_outcomes(self, line: Line) -> Iterator[TraceProblem]:
         for outcome in decode_answer("CollectOutcomes", line.fields["answer"]):
-            if self.outcomes[outcome]:
-                self.outcomes[outcome] -= 1
+            if self.outcomes[own := _select_own_fields(outcome)]:
+                self.outcomes[own] -= 1
             elif (outcome.sid, outcome.request_id) in self.workers and outcome.code == "unknown":
                 del self.workers[outcome.sid, outcome.request_id]  # its host reported this for it
             elif self.jobs[outcome.sid, outcome.request_id] and outcome.code == "unknown":
@@ -169,3 +169,8 @@ class _ReplayedProcess:
 def _run_rounds(daemon: Daemon) -> RequestGenerator:
     while (yield from daemon.run_round()) is not None:
         pass
+
+
+def _select_own_fields(it: Outcome) -> tuple[object, ...]:
+    """Return the fields of an outcome that its worker decides. The host adds the others."""
+    return it.request_id, it.sid, it.code, it.started, it.failed_member, it.is_absent, it.busy, it.side_effects

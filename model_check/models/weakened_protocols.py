@@ -12,6 +12,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 
+from msgspec import structs
+
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import ALWAYS, Row, State, Table
 from hacore.core.protocol.tables import FENCED, RESTART_REQUESTED, crm_table, lrm_table, service_table
@@ -100,9 +102,9 @@ LOCK_FIRST = pve_tables("lock before watchdog")
 NO_RECHECK = substitute_rows(
     LRM,
     {
-        "lrm.wait.needed": replace(LRM.by_id["lrm.wait.needed"], do=(lrm_table.CHOOSE_JOB,)),
+        "lrm.wait.needed": structs.replace(LRM.by_id["lrm.wait.needed"], do=(lrm_table.CHOOSE_JOB,)),
         "lrm.wait.granted": (
-            replace(LRM.by_id["lrm.wait.granted"], target="wait.fed"),
+            structs.replace(LRM.by_id["lrm.wait.granted"], target="wait.fed"),
             Row("lrm.wait.guarded", "wait.fed", lrm_table.ACCEPTED, "active.spawning"),
             Row("lrm.wait.too_late", "wait.fed", ALWAYS, "lost.round_done"),
         ),

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import cache, reduce
 from operator import and_
+
+from msgspec.structs import replace
 
 from hacore.core.protocol.catalog import TABLES, flatten
 from hacore.core.protocol.table import ALWAYS, And, Guard, Row, Table, TableError

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from hacore.core.protocol.table import ALWAYS, Row, Table
 from hacore.core.protocol.tables import service_table

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import replace
 from functools import partial
+
+from msgspec.structs import replace
 
 from hacore.core.protocol.table import Action, Fact, Table
 from hacore.core.protocol.tables import SERVICES_MAY_HAVE_MOVED, lrm_table

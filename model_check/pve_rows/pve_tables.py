@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from hacore.core.protocol.table import ALWAYS, Action, Guard, Row, State
 from hacore.core.protocol.tables import (

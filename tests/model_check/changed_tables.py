@@ -1,8 +1,9 @@
 """All of hacore's tables, with one row changed."""
 
 from collections.abc import Mapping
-from dataclasses import replace
 from typing import Any
+
+from msgspec.structs import replace
 
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import Table

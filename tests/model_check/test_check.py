@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from msgspec import structs
 
 from hacore.core.protocol.catalog import TABLES, export
 from hacore.core.protocol.table import ALWAYS, Row, Table
@@ -28,8 +29,8 @@ CONFIGS_BY_NAME = {config.name: config for config in DEFAULT_CONFIGS}
 
 def change_row(table: Table, row_id: str, **changes: object) -> Mapping[str, Table]:
     """Return all tables, with one row of one table changed."""
-    rows = tuple(replace(row, **changes) if row.id == row_id else row for row in table.rows)  # type: ignore[arg-type]
-    return {**TABLES, table.name: replace(table, rows=rows)}
+    rows = tuple(structs.replace(row, **changes) if row.id == row_id else row for row in table.rows)
+    return {**TABLES, table.name: structs.replace(table, rows=rows)}
 
 
 @pytest.mark.thorough
@@ -111,7 +112,7 @@ def test_levels_are_nested_and_names_unique() -> None:
 def test_lint_findings_fail_the_check() -> None:
     assert lint_tables({"disarm": TABLES["disarm"]}).verdict is Verdict.PASSED
     shadowed = (Row("disarm.armed.never", "armed", ALWAYS, "armed"), *TABLES["disarm"].rows)
-    assert lint_tables({"disarm": replace(TABLES["disarm"], rows=shadowed)}).verdict is Verdict.BROKEN
+    assert lint_tables({"disarm": structs.replace(TABLES["disarm"], rows=shadowed)}).verdict is Verdict.BROKEN
 
 
 # --------------------------------------------------------------------------------------------- tables of one's own
@@ -129,7 +130,7 @@ def test_exported_tables_are_loaded_unchanged(tmp_path: Path) -> None:
 def test_module_may_define_a_single_table(tmp_path: Path) -> None:
     file = tmp_path / "mine.py"
     file.write_text(
-        "from dataclasses import replace\n"
+        "from msgspec.structs import replace\n"
         "from hacore.core.protocol.tables.crm_table import CRM\n"
         "MINE = replace(CRM, theory='mine')\n"
     )

@@ -2,13 +2,13 @@
 
 import sys
 from collections.abc import Iterable
-from dataclasses import replace
 from itertools import product
 
 import pytest
 from click.testing import CliRunner
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from hacore.admin.cli import main
 from hacore.core.protocol.catalog import TABLES, declared_names

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import replace
 
 import pytest
+from msgspec.structs import replace
 
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import ALWAYS, Table

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import asdict, replace
 
 import pytest
+from msgspec import structs
 
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import ALWAYS, Row, Table
@@ -32,7 +33,7 @@ LOOK_AFTER_FEEDING = "watchdog.armed.fed_late"
 
 
 def change_row(row: str, table: Table = TABLE, **changes: object) -> Table:
-    return substitute_rows(table, {row: replace(ROWS[row], **changes)})[TABLE.name]  # type: ignore[arg-type]
+    return substitute_rows(table, {row: structs.replace(ROWS[row], **changes)})[TABLE.name]
 
 
 def without_rows(*rows: str) -> Table:

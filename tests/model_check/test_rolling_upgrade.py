@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from msgspec import structs
 
 from hacore.core.protocol.catalog import TABLES, export
 from hacore.core.protocol.table import State, Table
@@ -37,9 +38,10 @@ EXAMPLE_FILE = Path(__file__).parents[2] / "docs" / "examples" / "early_active.p
 NEEDED_ROW, START_ROW = lrm_table.LRM.by_id["lrm.wait.needed"], service_table.SERVICE.by_id["service.stopped.start"]
 HARMLESS_TABLES: Mapping[str, Table] = {
     **TABLES,
-    **substitute_rows(lrm_table.LRM, {NEEDED_ROW.id: replace(NEEDED_ROW, id="lrm.wait.wanted")}),
+    **substitute_rows(lrm_table.LRM, {NEEDED_ROW.id: structs.replace(NEEDED_ROW, id="lrm.wait.wanted")}),
     **substitute_rows(
-        service_table.SERVICE, {START_ROW.id: replace(START_ROW, guard=START_ROW.guard & ~service_table.NODE_LOST)}
+        service_table.SERVICE,
+        {START_ROW.id: structs.replace(START_ROW, guard=START_ROW.guard & ~service_table.NODE_LOST)},
     ),
 }
 """A previous version: one LRM row has another name, and a master does not start stopped services on a lost node."""
@@ -126,7 +128,7 @@ def test_daemon_changes_its_version_only_at_a_restart() -> None:
 
 def test_orphaned_worker_may_have_either_version() -> None:
     """Its steps are reported as "left behind", without a version."""
-    renamed = replace(TABLES["worker"].by_id["worker.begin.idle"], id="worker.begin.pause")
+    renamed = structs.replace(TABLES["worker"].by_id["worker.begin.idle"], id="worker.begin.pause")
     model = mixed_version_model(
         UPDATE, {**TABLES, **substitute_rows(TABLES["worker"], {"worker.begin.idle": renamed})}, TABLES
     )

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
+from msgspec import structs
 
 from hacore.admin.cli import main
 from hacore.core.protocol.catalog import TABLES
@@ -35,7 +36,7 @@ def test_each_obligation_of_a_row_is_confirmed(tmp_path: Path) -> None:
 
 @pytest.mark.thorough
 def test_broken_table_is_refuted_although_its_proof_is_claimed(tmp_path: Path) -> None:
-    row = replace(TABLES["lrm"].by_id["lrm.lost.release"], given=())
+    row = structs.replace(TABLES["lrm"].by_id["lrm.lost.release"], given=())
     prover = make_prover([row.id], tables=lambda: {**TABLES, "lrm": TABLES["lrm"].replace_rows({row.id: row})})
     refuted = next(each for each in prover.prove(invariants=["LateRequestsChecked"]) if each.counterexample)
     SmtLibWriter(prover, tmp_path).write(replace(refuted, verdict=ProofVerdict.PROVED, used=(refuted.invariant,)))

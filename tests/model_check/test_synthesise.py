@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 from hypothesis import assume, given, settings
 from hypothesis import strategies as st
+from msgspec.structs import force_setattr
 
 from hacore.core.protocol.durations import REQUIREMENTS, SAFETY_INEQUALITY, Timing, TimingError
 from model_check.proof.synthesise import (
@@ -93,7 +94,7 @@ def test_timing_is_safe_exactly_if_no_early_takeover_exists(basic: dict[str, Any
     timing = Timing.from_settings(basic)
     lock_ttl_s = round(timing.lock_ttl_s + hundredths_more / 100, 2)
     assume(lock_ttl_s > 0)
-    object.__setattr__(timing, "lock_ttl_s", lock_ttl_s)
+    force_setattr(timing, "lock_ttl_s", lock_ttl_s)
     slack = timing.lock_ttl_s * (1 - timing.drift) - (timing.watchdog_s + timing.reset_s) * (1 + timing.drift)
     assume(abs(slack) > NOISE * lock_ttl_s)
     found = find_early_takeover(

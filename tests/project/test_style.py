@@ -26,6 +26,8 @@ WALL_CLOCK_ALLOWED = {
 }
 """Files that read dates for operators. No daemon decides anything by them."""
 
+OTHER_RECORD = re.compile("dataclass|NamedTuple|namedtuple")
+
 ROOT = Path(__file__).parents[2]
 MODULES = sorted(path for top in ("hacore", "hacore_lab", "model_check") for path in (ROOT / top).rglob("*.py"))
 PRODUCT = [path for path in MODULES if not path.is_relative_to(ROOT / "model_check")]
@@ -86,6 +88,13 @@ def test_no_cycle_leads_through_the_init_file_of_a_package() -> None:
     packages = {module for module in graph.modules if graph.find_children(module)} - {"hacore"}  # it loads the API late
     imports = [(package, module) for package in packages for module in graph.find_modules_directly_imported_by(package)]
     assert [(package, module) for package, module in imports if graph.chain_exists(module, package)] == []
+
+
+def test_records_are_structs() -> None:
+    """A dataclass takes a millisecond to define, and a named tuple a fifth of that. Each exception has its reason."""
+    sources = {path: path.read_text() for path in MODULES if path.is_relative_to(ROOT / "hacore")}
+    others = {f"{path.parent.name}/{path.stem}" for path, source in sources.items() if OTHER_RECORD.search(source)}
+    assert others == {"cli/__init__", "linux/procfs", "protocol/properties", "proxmox/pmxcfs_worker"}
 
 
 def test_nothing_reads_the_wall_clock() -> None:

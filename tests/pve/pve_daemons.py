@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, field, replace
 from typing import Any, ClassVar, cast
 
 import msgspec
-from msgspec import structs
+from msgspec import field, structs
+from msgspec.structs import replace
 
 from hacore.core.daemons.base import Evaluators, performs
 from hacore.core.daemons.crm import Crm
@@ -102,7 +102,6 @@ MAX_RELOCATE = "manager/max_relocate"
 """The document with this setting, which hacore lacks, by service. The default is 1."""
 
 
-@dataclass
 class PveRoundState(RoundState):
     """The state of a round, with what only the rows of Proxmox VE HA read or write."""
 

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 import pytest
+from msgspec import structs
 
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import Row, Table, TableError
@@ -41,7 +42,7 @@ def test_every_difference_comes_from_a_substitution() -> None:
             known = {substitution.transforms[name](row) for row in known} if name in substitution.transforms else known
         known |= {row for substitution in SUBSTITUTIONS for row in substitution.first_rows}
         for substitution in SUBSTITUTIONS:
-            known = {replace(row, guard=replace_facts(row.guard, substitution.facts)) for row in known}
+            known = {structs.replace(row, guard=replace_facts(row.guard, substitution.facts)) for row in known}
         assert {*table.rows} <= known
 
 

@@ -7,12 +7,12 @@ import subprocess
 import sys
 import sysconfig
 from collections.abc import Iterator
-from dataclasses import replace
 from pathlib import Path
 from xml.etree import ElementTree
 
 import pytest
 from click.testing import CliRunner
+from msgspec.structs import replace
 
 from hacore.admin.cli import main
 from hacore.core.errors import HacoreError
@@ -57,7 +57,7 @@ def diagrams_dir(tmp_path: Path) -> Path:
 
 def change_row(table: Table, number: int, **fields: object) -> Table:
     rows = list(table.rows)
-    rows[number] = replace(rows[number], **fields)  # type: ignore[arg-type]
+    rows[number] = replace(rows[number], **fields)
     return replace(table, rows=tuple(rows))
 
 

@@ -12,6 +12,7 @@ from typing import Any
 
 import click
 import msgspec
+from msgspec.structs import replace
 
 from hacore.admin.api.cluster_settings import PRESET, SETTINGS, TIMING, find_preset, format_default, is_duration
 from hacore.admin.api.file_words import STATE_MEANINGS
@@ -116,9 +117,9 @@ def _format_default(field: Any) -> str:
 
 def _declared_table(settings: Mapping[str, SettingField]) -> Iterable[str]:
     rows = []
-    for name, (_, kind, default, setting) in settings.items():
-        shown = "" if default == "" else f"`{str(default).lower()}`"
-        rows.append((f"`{name}`", shown, _describe_values(kind, setting), setting.help))
+    for name, it in settings.items():
+        shown = "" if it.default == "" else f"`{str(it.default).lower()}`"
+        rows.append((f"`{name}`", shown, _describe_values(it.type, it.setting), it.setting.help))
     return markdown_table(("setting", "default", "values", "meaning"), rows)
 
 
@@ -138,14 +139,14 @@ def _settings_page() -> Iterator[str]:
     yield "`hacore add` and `hacore set` have an option for each: `max_restart` is `--max-restart`."
     yield ""
     state = SERVICE_SETTINGS["state"]
-    state = state._replace(setting=Setting(state.setting.help, choices=STATE_MEANINGS))
+    state = replace(state, setting=Setting(state.setting.help, choices=STATE_MEANINGS))
     yield from _declared_table(SERVICE_SETTINGS | {"state": state})
     yield from ("", "## Cluster", "")
     yield "`hacore cluster set` changes these settings. In the cluster file, they are in the table `settings`."
     yield ""
     yield from _declared_table(
         {
-            name: field._replace(type=timedelta, default=format_default(name)) if is_duration(name) else field
+            name: replace(field, type=timedelta, default=format_default(name)) if is_duration(name) else field
             for name, field in SETTINGS.items()
             if not name.startswith(TIMING)
         }

@@ -273,13 +273,13 @@ def check_definitions(sid: str, new: Resource, old: Resource | None = None) -> N
     before = {}
     if old:
         with suppress(ServiceError):  # the change may repair it
-            before = dict(list_parts(sid, old.config))
+            before = {part.sid: part.config for part in list_parts(sid, old.config)}
     try:
-        for part, settings in list_parts(sid, new.config):
-            if part not in before or changed_start_settings(before[part], settings):
-                check_parameters(part, settings)
-                if part.startswith("drbd:"):
-                    drbd.check_files(part)
+        for part in list_parts(sid, new.config):
+            if part.sid not in before or changed_start_settings(before[part.sid], part.config):
+                check_parameters(part.sid, part.config)
+                if part.sid.startswith("drbd:"):
+                    drbd.check_files(part.sid)
     except ServiceError as problem:
         raise InvalidInputError(str(problem)) from None
 
@@ -311,7 +311,9 @@ def check_recovery(service: Service) -> str:
     """Return what prevents a recovery of the parts without a loss of data; else "". Raises ServiceError."""
     from hacore.core.operations.driver import Inspectable
 
-    return "; ".join(filter(None, (driver.check_recovery(*part) for driver, part in service.select(Inspectable))))
+    return "; ".join(
+        filter(None, (driver.check_recovery(part.sid, part.config) for driver, part in service.select(Inspectable)))
+    )
 
 
 class _Couplings:
@@ -391,7 +393,7 @@ def _read_disks(resources: Mapping[str, Resource]) -> dict[str, dict[str, bool]]
         for part in parts:
             if part.sid.startswith("libvirt:"):
                 with suppress(ServiceError):
-                    disks[part.sid] = read_disks(*part)
+                    disks[part.sid] = read_disks(part.sid, part.config)
     return disks
 
 

@@ -6,10 +6,11 @@ Most methods are defined by its base classes, each in the module of its subject.
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
+
+from msgspec.structs import replace
 
 from hacore.admin.api.arguments import get_configured, require_member
 from hacore.admin.api.control import find_stuck_drain, find_stuck_stops, plan_command

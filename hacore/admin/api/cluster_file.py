@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
+from msgspec import Struct
 
 from hacore.admin.api.arguments import check_node_names, suggest_name
 from hacore.admin.api.cluster_settings import parse_setting
@@ -33,7 +34,7 @@ _INDEPENDENT_KEYS = {*COMMON_KEYS} - {"state", "holds"}
 """A service with a mistake in one of these keys can still be compared with the others."""
 
 
-class ClusterFile(msgspec.Struct):
+class ClusterFile(Struct):
     """The configuration of a cluster, as far as a file has no mistakes."""
 
     nodes: list[str] = []

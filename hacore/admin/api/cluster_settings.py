@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import fields
 from pathlib import Path
 
 import msgspec
@@ -16,7 +15,7 @@ import msgspec
 from hacore.core.documents.schema import CLUSTER_SETTINGS, Setting, SettingField, Settings, dump
 from hacore.core.documents.time_units import format_duration, parse_duration
 from hacore.core.errors import InvalidInputError
-from hacore.core.protocol.durations import PRESETS, Timing, TimingError
+from hacore.core.protocol.durations import PRESETS, SETTING_NAMES, Timing, TimingError
 from hacore.core.protocol.requests import JSON
 from hacore.node.config.machine import load_config
 from hacore.spelling import find_closest
@@ -52,7 +51,7 @@ SETTINGS: Mapping[str, SettingField] = {
 }
 """By the name that operators write. The field has the stored name, and no default if that depends on the store."""
 _BY_STORED_NAME = {field.name: name for name, field in SETTINGS.items() if field.name}
-INTERNAL_TIMING = [field.name for field in fields(Timing) if field.init and field.name not in _BY_STORED_NAME]
+INTERNAL_TIMING = [name for name in SETTING_NAMES if name not in _BY_STORED_NAME]
 
 
 def is_duration(name: str) -> bool:

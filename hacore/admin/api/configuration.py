@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
 from functools import cached_property
-from typing import Literal, NamedTuple, Self, TypeAlias
+from typing import Literal, Self, TypeAlias
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.admin.api.cluster_settings import list_settings, nest_timing
@@ -50,7 +50,7 @@ READ_KEYS = (RESOURCES, RULES, SETTINGS, MEMBERS, STATUS, ADMITTED, PAIR_KEY)
 """The documents on which an edit and its checks depend."""
 
 
-class Configuration(NamedTuple):
+class Configuration(Struct, frozen=True):
     """The documents that operators write. A cluster file determines all but the ``nodes``."""
 
     settings: Settings
@@ -94,27 +94,26 @@ class Configuration(NamedTuple):
 
     def with_service(self, sid: str, resource: Resource) -> Self:
         """Return the configuration with this service added or replaced."""
-        return self._replace(services={**self.services, sid: resource})
+        return replace(self, services={**self.services, sid: resource})
 
     def without_service(self, sid: str) -> Self:
         """Return the configuration without this service. The rules stay as they are."""
-        return self._replace(services={other: kept for other, kept in self.services.items() if other != sid})
+        return replace(self, services={other: kept for other, kept in self.services.items() if other != sid})
 
     def with_rules(self, rules: Rules) -> Self:
         """Return the configuration with these rules added or replaced."""
-        return self._replace(rules={**self.rules, **rules})
+        return replace(self, rules={**self.rules, **rules})
 
     def with_fence_devices(self, levels: Mapping[str, list[list[FenceDevice]]]) -> Self:
         """Return the configuration in which these nodes have these levels of devices."""
         fencing = {node: kept for node, kept in {**self.settings.fencing, **levels}.items() if kept}
-        return self._replace(settings=replace(self.settings, fencing=fencing))
+        return replace(self, settings=replace(self.settings, fencing=fencing))
 
 
 Action: TypeAlias = Literal["add", "change", "remove"]
 
 
-@dataclass(frozen=True)
-class Difference:
+class Difference(Struct, frozen=True):
     """A service, a rule, a setting, or the fence devices of a node."""
 
     action: Action
@@ -160,8 +159,7 @@ def _flatten(value: JSON, *place: str | int) -> Iterator[tuple[str, JSON]]:
         yield format_key(place), value
 
 
-@dataclass(frozen=True)
-class Revision:
+class Revision(Struct, frozen=True, dict=True):
     """A checked change of the configuration."""
 
     snapshot: Snapshot
@@ -197,7 +195,7 @@ class Revision:
                 services[sid] = resource
         without_rebalancing = replace(self.new.settings, rebalance=False)
         return with_documents(
-            settled, self.new._replace(settings=without_rebalancing, services=services).to_documents()
+            settled, replace(self.new, settings=without_rebalancing, services=services).to_documents()
         )
 
 
@@ -210,7 +208,7 @@ def place(snapshot: Snapshot, new: Configuration) -> Configuration:
     """Return the configuration with a node for each service, chosen by its own rules and settings."""
     if all(resource.node for resource in new.services.values()):
         return new
-    return new._replace(services=assign_first_nodes(with_documents(snapshot, new.to_documents()), new.services))
+    return replace(new, services=assign_first_nodes(with_documents(snapshot, new.to_documents()), new.services))
 
 
 def read_valid(cluster: StoreConnection) -> Snapshot:

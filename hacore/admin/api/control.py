@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field, replace
 from functools import partial
 from math import inf
 from time import thread_time
 from typing import Literal
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from hacore.admin.api import goals
 from hacore.admin.api.arguments import get_managed, require_member
@@ -48,18 +50,19 @@ class WaitStep(str):
     __slots__ = ()
 
 
-@dataclass(frozen=True)
-class Operation:
+class Operation(Struct, frozen=True):
     """A request that is in the store. The daemons carry it out, whether or not the caller waits."""
 
-    _cluster: StoreConnection = field(repr=False)
-    _goal: Goal = field(repr=False)
+    _cluster: StoreConnection
+    _goal: Goal
     warnings: tuple[Condition, ...] = ()
     command: Command | None = None
     """The entry in the master's queue; None if the request has changed the configuration directly."""
-    _describe: Callable[[ClusterView], str] = field(default=lambda _: "", repr=False)
+    _describe: Callable[[ClusterView], str] = lambda _: ""
     """Returns the sentence for the goal, once that is reached."""
-    _starts_services: bool = field(default=False, repr=False)
+    _starts_services: bool = False
+
+    __repr__ = object.__repr__  # the fields include the configuration, with its secrets
 
     def progress(self) -> Progress:
         """Return the current progress, without waiting."""

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import replace
 from pathlib import Path
+
+from msgspec.structs import replace
 
 from hacore.admin.api import change_checks, machine_checks, store_checks
 from hacore.admin.api.machine_checks import list_secret_files

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -169,7 +168,7 @@ class _Tour:
             with suppress(OSError):  # a lost terminal must not prevent the return
                 cluster.on_progress(text)
 
-        self._cluster = dataclasses.replace(cluster, on_progress=report)
+        self._cluster = Controller(cluster.directory, cluster.store, report)
         self._sids, self._home, self._timeout_s = sids, home, timeout_s
         self._down_since_s: float | None = None
         self._dependents: list[str] = []

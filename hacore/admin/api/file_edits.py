@@ -6,8 +6,8 @@ import json
 from collections.abc import Collection, Mapping
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.admin.api import goals
@@ -47,7 +47,7 @@ _SERVICE_FIELDS = (*SERVICE_SETTINGS, "config", "health", "member_health", "hold
 """The fields of a Resource that a file determines. Its ``node`` counts only when the service is added."""
 
 
-class Export(NamedTuple):
+class Export(Struct, frozen=True):
     """A cluster file, and the reasons why it could not be applied to an empty cluster as it is."""
 
     text: str

@@ -6,10 +6,10 @@ import json
 import re
 from collections.abc import Mapping
 from math import inf
-from typing import Annotated, Any, Literal, NamedTuple, TypeAlias
+from typing import Annotated, Any, Literal, TypeAlias
 
 import msgspec
-from msgspec import Meta
+from msgspec import Meta, Struct
 from msgspec.structs import fields
 
 from hacore.admin.api.cluster_settings import SETTINGS, nest_timing
@@ -37,7 +37,7 @@ _Priorities: TypeAlias = Annotated[
 ]
 
 
-class Key(NamedTuple):
+class Key(Struct, frozen=True):
     """What a key may contain."""
 
     kind: Any
@@ -69,7 +69,7 @@ def _declare_setting(declared: SettingField) -> Key:
     return Key(kind, setting.help)
 
 
-def _declare_fields(struct: type[msgspec.Struct]) -> dict[str, Key]:
+def _declare_fields(struct: type[Struct]) -> dict[str, Key]:
     kinds = {str: Text, int: Annotated[int, Meta(description="a whole number, without quotes")]}
     return {
         field.name.removesuffix("_s"): Key(

@@ -9,7 +9,9 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from math import inf
-from typing import NamedTuple, TypeAlias
+from typing import TypeAlias
+
+from msgspec import Struct
 
 from hacore.admin.explain.cluster_view import ClusterView, describe_failure
 from hacore.admin.explain.codes import WarningCode
@@ -61,7 +63,7 @@ class Blockage(str):
 _NO_REPORT = LrmStatus()
 
 
-class Progress(NamedTuple):
+class Progress(Struct, frozen=True):
     """The progress of a request. ``done`` is True after success, False after failure, and None until then."""
 
     text: str

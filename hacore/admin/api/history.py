@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.admin.api.change_wording import describe_values
@@ -22,8 +22,7 @@ from hacore.core.errors import ArgumentError
 from hacore.node.history.cluster_history import ClusterHistory, Entry
 
 
-@dataclass(frozen=True)
-class HistoryEntry:
+class HistoryEntry(Struct, frozen=True):
     """A decision of a master, an event on a node, or a change by an operator."""
 
     time: str
@@ -41,8 +40,7 @@ class HistoryEntry:
     text: str
 
 
-@dataclass(frozen=True)
-class HistoryReport:
+class HistoryReport(Struct, frozen=True):
     """The result of ``Cluster.history``."""
 
     entries: list[HistoryEntry]

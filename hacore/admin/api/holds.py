@@ -88,7 +88,7 @@ def _list_command_lines(part: Part) -> Iterator[str]:
         yield " ".join(command) if isinstance(command, list) else command
     elif part.sid.startswith("unit:"):
         with suppress(ServiceError):  # without systemd, the other members must still be checked
-            names = list_exclusive_uses(*part)[1:]
+            names = list_exclusive_uses(part.sid, part.config)[1:]
             for unit in systemctl.show(part.sid, names, ["ConsistsOf"]):
                 names += split_names(unit, "ConsistsOf")
             for unit in systemctl.show(part.sid, names, _EXEC_SETTINGS):

@@ -32,7 +32,7 @@ def find_log_commands(
     if follow:
         journal.append("--follow")
         tail.append("-F")
-    configs = dict(list_parts(sid, resource.config)) if resource else {check_sid(sid): {}}
+    configs = {it.sid: it.config for it in list_parts(sid, resource.config)} if resource else {check_sid(sid): {}}
     outputs = {part: [_find_output(part, config, home, own_node) for home in homes] for part, config in configs.items()}
     matches = [word for output, *_ in outputs.values() if isinstance(output, str) for word in output.split()]
     commands = []

@@ -6,7 +6,9 @@ import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from hacore.admin.api.arguments import check_node_names, require_member
 from hacore.admin.api.configuration import Configuration
@@ -31,7 +33,7 @@ from hacore.node.runtime.shape_keeper import settle_shape
 from hacore.proxmox.backend import CorosyncError, PmxcfsBackend, read_timeouts
 
 
-class Membership(NamedTuple):
+class Membership(Struct, frozen=True):
     """The nodes of a cluster after a change, and the warnings about that change."""
 
     nodes: list[str]
@@ -73,7 +75,7 @@ class MemberEditor(StoreConnection):
         def append(_: Snapshot, old: Configuration) -> Configuration:
             if node in old.nodes:
                 raise RefusedError(f"{node} is already a node of this cluster")
-            return old._replace(nodes=[*old.nodes, node])
+            return replace(old, nodes=[*old.nodes, node])
 
         revision = write_configuration(self, append)
         return Membership(revision.new.nodes, revision.warnings)
@@ -87,7 +89,7 @@ class MemberEditor(StoreConnection):
 
         def drop(snapshot: Snapshot, old: Configuration) -> Configuration:
             require_member(snapshot, node)
-            return old._replace(nodes=[member for member in old.nodes if member != node])
+            return replace(old, nodes=[member for member in old.nodes if member != node])
 
         voters = etcd_urls_of(read(self.store))
         is_node = node in self.members()

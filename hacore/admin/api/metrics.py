@@ -6,8 +6,8 @@ from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple
 
+from msgspec import Struct
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from prometheus_client.registry import Collector
 
@@ -22,7 +22,7 @@ from hacore.node.stores import StoreError
 from hacore.node.watchdogs.watchdog_info import describe
 
 
-class Metric(NamedTuple):
+class Metric(Struct, frozen=True):
     """A metric's type, meaning and labels."""
 
     kind: str
@@ -91,9 +91,9 @@ class ClusterCollector(Collector):
     def collect(self) -> list[CounterMetricFamily | GaugeMetricFamily]:
         """Read the metrics that have a value now. Raises ConfigError if hacore.toml is invalid."""
         families: dict[str, CounterMetricFamily | GaugeMetricFamily] = {}
-        for name, (kind, meaning, labels) in METRICS.items():
-            family_type = CounterMetricFamily if kind == "counter" else GaugeMetricFamily
-            families[name] = family_type(name, meaning, labels=labels.split())
+        for name, metric in METRICS.items():
+            family_type = CounterMetricFamily if metric.kind == "counter" else GaugeMetricFamily
+            families[name] = family_type(name, metric.meaning, labels=metric.labels.split())
         for name, label_values, value in self._read_samples():
             families[name].add_metric(label_values, value)
         return [family for family in families.values() if family.samples]

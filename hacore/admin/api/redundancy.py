@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping
-from dataclasses import dataclass
 from itertools import combinations
 from pathlib import Path
 
-from msgspec import convert
+from msgspec import Struct, convert
 from msgspec.structs import replace
 
 from hacore.admin.api.change_checks import check_consistency, check_definitions
@@ -41,8 +40,7 @@ ASSUMED_CPUS = 16
 """Per node. The file does not state them, because they limit nothing."""
 
 
-@dataclass(frozen=True)
-class Loss:
+class Loss(Struct, frozen=True):
     """Services that do not run while these nodes are down, although they survive the failure of any part of them."""
 
     nodes: tuple[str, ...]
@@ -50,8 +48,7 @@ class Loss:
     reason: str
 
 
-@dataclass(frozen=True)
-class Redundancy:
+class Redundancy(Struct, frozen=True):
     """The result of :func:`check_redundancy`."""
 
     services: tuple[str, ...]
@@ -161,7 +158,11 @@ def _list_missing_agents(services: Mapping[str, Resource]) -> tuple[str, ...]:
     from hacore.services.registry import list_parts
 
     parts = (part for sid, resource in services.items() for part in list_parts(sid, resource.config))
-    missing = {agent_id(*part) for part in parts if part.sid.startswith("ocf:") and not locate_agent(*part).exists()}
+    missing = {
+        agent_id(part.sid, part.config)
+        for part in parts
+        if part.sid.startswith("ocf:") and not locate_agent(part.sid, part.config).exists()
+    }
     return tuple(sorted(missing))
 
 

@@ -16,7 +16,7 @@ def validate(sid: str, config: Config) -> None:
     _check_members(sid, config)
     for part in parts:
         try:
-            validate(*part)
+            validate(part.sid, part.config)
         except ServiceError as problem:
             advice = f"a group defines its own members, with --set {name_member(part.sid)}.KEY=VALUE"
             raise ServiceError(f"{problem}; {advice}") from problem

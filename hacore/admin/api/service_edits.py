@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from functools import partial
 from typing import Any, Literal
 
@@ -72,8 +71,7 @@ START_REFUSALS = frozenset({WarningCode.SERVICE_ERROR, WarningCode.SHUT_DOWN})
 """The conditions under which the requested state started would not start a service."""
 
 
-@dataclass(frozen=True, kw_only=True)
-class Addition(Applied):
+class Addition(Applied, frozen=True, kw_only=True):
     """A new service. ``wait`` returns when the service is in its requested state."""
 
     sid: str
@@ -124,7 +122,7 @@ class ServiceEditor(StoreConnection):
             _await_adoption(self, sid, revision, check_timeout_s)
             warnings += _warn_of_new_service(read(self.store), sid)
         return Addition(
-            **vars(conclude_services(self, revision, [sid])) | {"warnings": warnings},
+            **asdict(conclude_services(self, revision, [sid])) | {"warnings": warnings},
             sid=sid,
             members=tuple(added.part_ids()),
             node=added.node,
@@ -164,7 +162,7 @@ class ServiceEditor(StoreConnection):
         if is_awaited(revision.snapshot):
             _await_admission(self, sid, revision)
             complete = write_configuration(self, edit).new
-            new = revision.old.with_service(sid, complete.services[sid])._replace(rules=complete.rules)
+            new = replace(revision.old.with_service(sid, complete.services[sid]), rules=complete.rules)
             revision = Revision(revision.snapshot, revision.old, new, revision.warnings)
         return _conclude_service(self, revision, sid)
 
@@ -250,7 +248,7 @@ class ServiceEditor(StoreConnection):
             unowned = unowned_of(snapshot)
             if unknown := {*names}.difference(*(found.names for found in unowned.values())):
                 raise NotFoundError(f"no warning names {min(unknown)}; see `hacore status`")
-            return old._replace(services=add_dismissals(old.services, unowned, names))
+            return replace(old, services=add_dismissals(old.services, unowned, names))
 
         revision = write_configuration(self, note, dry_run=dry_run)
         return sorted(sid for sid, resource in revision.new.services.items() if resource != revision.old.services[sid])
@@ -267,7 +265,7 @@ def insert_service(
     """Return the configuration with a new service, and the rules in its options. Raises RefusedError if it exists."""
     if sid in old.services:
         raise RefusedError(f"{sid} already exists; change it with `hacore set {sid}`")
-    return old.with_service(sid, resource)._replace(rules=change_own_rules(old.rules, sid, options))
+    return replace(old.with_service(sid, resource), rules=change_own_rules(old.rules, sid, options))
 
 
 def _await_adoption(cluster: StoreConnection, sid: str, revision: Revision, timeout_s: float) -> None:
@@ -320,7 +318,7 @@ def _change_service(
     new = update_version(current, apply_options(sid, current, options), restart=restart)
     if skip_search and _needs_admission(snapshot, sid, options):
         new = replace(new, searched_version=new.version)
-    return old.with_service(sid, new)._replace(rules=change_own_rules(old.rules, sid, options))
+    return replace(old.with_service(sid, new), rules=change_own_rules(old.rules, sid, options))
 
 
 def _needs_admission(snapshot: Snapshot, sid: str, options: ServiceOptions) -> bool:
@@ -369,7 +367,7 @@ def _await_admission(cluster: StoreConnection, sid: str, revision: Revision) -> 
 
 
 def _drop_service(sid: str, old: Configuration) -> Configuration:
-    return old.without_service(sid)._replace(rules=drop_services(drop_own_rules(old.rules, [sid]), {sid}))
+    return replace(old.without_service(sid), rules=drop_services(drop_own_rules(old.rules, [sid]), {sid}))
 
 
 def _allow_another_stop(cluster: StoreConnection, sid: str) -> None:

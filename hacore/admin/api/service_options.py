@@ -125,7 +125,7 @@ def count_change(resource: Resource, *, restart: bool) -> Resource:
     """Return the resource with a new version, so that a service that runs with an older one is recognized."""
     version = resource.version + 1
     restart_version = version if restart else resource.restart_version
-    return msgspec.structs.replace(resource, version=version, restart_version=restart_version)
+    return replace(resource, version=version, restart_version=restart_version)
 
 
 def update_version(old: Resource, new: Resource, *, restart: bool) -> Resource:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Literal
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from hacore.admin.api import goals
 from hacore.admin.api.cluster_settings import merge_settings
@@ -30,8 +32,7 @@ from hacore.core.errors import ArgumentError, NotFoundError, RefusedError
 from hacore.core.protocol.requests import JSON, Snapshot
 
 
-@dataclass(frozen=True, slots=True)
-class RuleReport:
+class RuleReport(Struct, frozen=True):
     """Rules by id, and the reasons why some of them cannot be followed. The master follows the others."""
 
     rules: Rules
@@ -70,7 +71,7 @@ class SettingsEditor(StoreConnection):
             if id_ not in old.rules:
                 existing = ", ".join(sorted(old.rules)) or "none"
                 raise NotFoundError(f"there is no rule {id_}; existing rules: {existing}")
-            return old._replace(rules={name: rule for name, rule in old.rules.items() if name != id_})
+            return replace(old, rules={name: rule for name, rule in old.rules.items() if name != id_})
 
         return conclude(self, write_configuration(self, drop, dry_run=dry_run))
 
@@ -86,7 +87,7 @@ class SettingsEditor(StoreConnection):
         """
 
         def merge(_: Snapshot, old: Configuration) -> Configuration:
-            return old._replace(settings=merge_settings(self.directory, old.settings, changes))
+            return replace(old, settings=merge_settings(self.directory, old.settings, changes))
 
         # A repeated command also waits for the timing, which the nodes may not use yet.
         awaited = [goals.use_timing] if any(name.startswith("timing.") for name in changes) else []

@@ -7,12 +7,12 @@ import socket
 import time
 from collections.abc import Callable
 from contextlib import closing, suppress
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn, TypeVar
 
 from msgspec import Struct, to_builtins
+from msgspec.structs import replace
 
 from hacore.admin.api.node_queries import (
     ClusterNotRunningError,

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from contextlib import closing
-from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar
 
@@ -24,13 +23,11 @@ WITNESS_ORIGIN = "witness"
 A = TypeVar("A")
 
 
-@dataclass(eq=False)
 class StoreConnection:
     """An open store, and the cluster's directory. Each subclass adds the methods of ``Cluster`` for one subject."""
 
-    directory: Path
-    store: Store
-    on_progress: Callable[[str], object] = lambda _: None
+    def __init__(self, directory: Path, store: Store, on_progress: Callable[[str], object] = lambda _: None) -> None:
+        self.directory, self.store, self.on_progress = directory, store, on_progress
 
 
 def open_as_operator(directory: Path) -> Store:

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import fields
 from math import ceil
 from pathlib import Path
 from typing import Any
 
 from hacore.admin.api.store_access import has_cluster
 from hacore.admin.machine.first_documents import check_timing_names
-from hacore.core.protocol.durations import DERIVABLE_NAMES, PRESETS, Timing
+from hacore.core.protocol.durations import DERIVABLE_NAMES, DERIVED_NAMES, PRESETS, Timing
 from hacore.node.config.directory import read_members, read_settings
 from hacore.node.config.machine import CONFIG_NAME, load_config
 from hacore.node.config.store_backends import EtcdBackend
@@ -33,7 +32,7 @@ def preview_timing(directory: Path, changes: Mapping[str, Any]) -> tuple[Timing,
     check_timing_names(changes)
     given = {**configured, **changes}
     derived = [name for name in DERIVABLE_NAMES if not given.get(name)]
-    return Timing.from_settings(given), derived + [field.name for field in fields(Timing) if not field.init]
+    return Timing.from_settings(given), [*derived, *DERIVED_NAMES]
 
 
 def has_store(directory: Path) -> bool:

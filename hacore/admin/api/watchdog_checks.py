@@ -6,9 +6,10 @@ import os
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import NoReturn
+
+from msgspec import Struct
 
 from hacore.admin.api.store_access import has_cluster
 from hacore.admin.machine.processes import is_daemon
@@ -45,8 +46,7 @@ GIVE_UP_AFTER_TIMEOUTS = 3
 LOG_INTERVAL_S = 0.1
 
 
-@dataclass(frozen=True, slots=True)
-class WatchdogStatus:
+class WatchdogStatus(Struct, frozen=True):
     """This machine's watchdogs, the path of the one that hacore ``uses`` or would use, and ``why``."""
 
     devices: list[WatchdogInfo]
@@ -63,8 +63,7 @@ class WatchdogStatus:
     """Why the watchdog cannot be used; "" if it can."""
 
 
-@dataclass(frozen=True, slots=True)
-class FeedTest:
+class FeedTest(Struct, frozen=True):
     """The answers of a watchdog's driver during :func:`run_feed_test`. None: the driver does not report the value."""
 
     device: str

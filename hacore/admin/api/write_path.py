@@ -16,9 +16,10 @@ The daemons do not depend on these checks: see :mod:`hacore.core.manager.admissi
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TypeAlias
+
+from msgspec.structs import replace
 
 from hacore.admin.api import goals
 from hacore.admin.api.change_checks import ChangeChecks
@@ -102,11 +103,10 @@ def restore_configuration(cluster: StoreConnection, undo: Edit) -> Snapshot:
     return attempts[-1]
 
 
-@dataclass(frozen=True, kw_only=True)
-class Applied(Operation):
+class Applied(Operation, frozen=True, kw_only=True):
     """A change of the configuration that was written, or would be after a dry run."""
 
-    _revision: Revision = field(repr=False)
+    _revision: Revision
 
     @property
     def differences(self) -> tuple[Difference, ...]:

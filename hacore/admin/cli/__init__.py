@@ -17,7 +17,7 @@ from hacore.admin import import_without_gc
 from hacore.core.errors import ArgumentError, HacoreError, UpdateIncompleteError
 
 
-class LazyCommand(NamedTuple):
+class LazyCommand(NamedTuple):  # not a Struct: the help and the Tab key do not load msgspec
     """A command whose module need not be imported to list it."""
 
     location: str
@@ -176,11 +176,11 @@ class LazyGroup(click.Group):
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name not in self._known:
             return None
-        location, summary = self._known[cmd_name]
-        module, _, name = location.partition(":")
+        known = self._known[cmd_name]
+        module, _, name = known.location.partition(":")
         command = getattr(import_without_gc(module if "." in module else f"{__name__}.{module}"), name)
         assert isinstance(command, click.Command)
-        command.name, command.short_help, command.hidden = cmd_name, summary, not summary
+        command.name, command.short_help, command.hidden = cmd_name, known.summary, not known.summary
         return command
 
     def resolve_command(

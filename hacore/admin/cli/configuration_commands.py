@@ -7,12 +7,12 @@ import tempfile
 import tomllib
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 import click
+from msgspec.structs import replace
 
 from hacore.admin.api.cluster_file import parse_tables
 from hacore.admin.api.file_keys import make_schema

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import asdict
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 import click
+from msgspec import to_builtins
 
 from hacore.admin.cli.api_calls import read_cluster
 from hacore.admin.cli.completion import complete_node, complete_service
@@ -56,7 +56,7 @@ def why(subject: str, verbose: bool, as_json: bool) -> None:
     except StoreError:
         print_warnings(diagnose_outage(click.get_current_context().obj))
         raise
-    print_answer(asdict(answer), _format_answer(answer, verbose=verbose), as_json)
+    print_answer(to_builtins(answer), _format_answer(answer, verbose=verbose), as_json)
 
 
 def _format_answer(answer: Answer, *, verbose: bool) -> Iterator[str]:
@@ -118,4 +118,4 @@ def history(subject: str, since_s: float, limit: int, verbose: bool, as_json: bo
         lines += [wrap(entry.text, f"{entry.time.removesuffix(' UTC')}  ") for entry in report.entries]
     else:
         lines.append(wrap("The history has no such entries" + (f" about {subject}." if subject else ".")))
-    print_answer(asdict(report), lines, as_json)
+    print_answer(to_builtins(report), lines, as_json)

@@ -11,12 +11,12 @@ import stat
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import asdict
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO
 
 import click
+from msgspec.structs import asdict
 
 from hacore.admin.api.members import Membership, create_cluster
 from hacore.admin.api.watchdog_checks import (

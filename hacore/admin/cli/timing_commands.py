@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import asdict
 from math import ceil
 from pathlib import Path
 from pkgutil import resolve_name
 from typing import Any
 
 import click
+from msgspec.structs import asdict
 
 from hacore.admin.api.cluster_settings import INTERNAL_TIMING, find_preset, list_settings
 from hacore.admin.api.store_access import has_cluster

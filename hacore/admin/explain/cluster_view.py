@@ -8,13 +8,12 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
 from functools import cached_property
 from math import inf
-from typing import Literal, NamedTuple
+from typing import Literal
 from urllib.parse import urlsplit
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.explain.document_repair import advise_repair
@@ -271,7 +270,7 @@ class LocalPower(Struct, frozen=True):
     power: dict[str, str]
 
 
-class RunEvidence(NamedTuple):
+class RunEvidence(Struct, frozen=True):
     """What is known of a service that its node has reported as running."""
 
     state: Literal["running", "down", "unknown"]
@@ -279,8 +278,7 @@ class RunEvidence(NamedTuple):
     """Why the state is not ``running``; "" if another condition explains that."""
 
 
-@dataclass(frozen=True)
-class ClusterView:
+class ClusterView(Struct, frozen=True, dict=True):
     """All that is known of a cluster at one moment. Each property is computed on first use."""
 
     unchecked: Snapshot
@@ -292,14 +290,14 @@ class ClusterView:
     """None for a local cluster that is not running."""
     describe: Describer | None = None
     """Describes a configuration. Without it, only the conflicts are known that the master has recorded."""
-    extenders: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    extenders: Mapping[str, Sequence[str]] = {}
     """By node that has answered a ping: the nodes that extend its lease."""
     etcd: EtcdHealth | None = None
     votes: Votes | None = None
     """The votes for the store's quorum; None if they are unknown."""
     outdated_machine: tuple[str, str] | None = None
     """Why the machine that has read this runs no services, and the remedy."""
-    addresses: Mapping[str, str] = field(default_factory=dict)
+    addresses: Mapping[str, str] = {}
     """The nodes by their addresses."""
 
     @cached_property

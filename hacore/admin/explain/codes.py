@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass, field
 from enum import Enum, StrEnum, auto
 from typing import Self
+
+from msgspec import Struct
+from msgspec.structs import force_setattr
 
 from hacore.core.errors import RefusedError
 
@@ -287,8 +289,7 @@ class WarningCode(StrEnum):
     """The size of an etcd member, corosync's timeouts or the members of pmxcfs cannot be read."""
 
 
-@dataclass(frozen=True)
-class Condition:
+class Condition(Struct, frozen=True):
     """Something that is wrong, or in progress. Only the code and the subject are stable; the wording may change."""
 
     code: WarningCode
@@ -298,15 +299,15 @@ class Condition:
     """The headline: what is the case, in words that name the subject."""
     remedy: str = ""
     """What an operator can do."""
-    cause: str = field(default="", kw_only=True)
+    cause: str = ""
     """Why it is the case."""
-    outlook: str = field(default="", kw_only=True)
+    outlook: str = ""
     """What hacore does next. Only this may have a countdown."""
-    text: str = field(init=False)
-    """All of these in one line."""
+    text: str = ""
+    """All of these in one line; always derived."""
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "text", "; ".join(filter(None, (self.reason, self.outlook, self.remedy))))
+        force_setattr(self, "text", "; ".join(filter(None, (self.reason, self.outlook, self.remedy))))
 
     @property
     def reason(self) -> str:

@@ -6,11 +6,10 @@ Each text continues a paragraph about its node or service, and so calls that "it
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 from math import inf
-from typing import NamedTuple
 
 import msgspec
+from msgspec import Struct
 
 from hacore.admin.explain.cluster_view import split_advice
 from hacore.admin.explain.wording import (
@@ -53,15 +52,14 @@ EXIT_EVENTS = ("service_exited", "service_crash_looping")
 RESTART_EVENTS = (*EXIT_EVENTS, "member_failed", "operation_failed", "service_state", "changed")
 
 
-@dataclass(frozen=True, slots=True)
-class Evidence:
+class Evidence(Struct, frozen=True):
     """One step of an explanation, and its time of day."""
 
     at_s: float
     text: str
 
 
-class Incident(NamedTuple):
+class Incident(Struct, frozen=True):
     """A past event: its explanation, its time of day, its course, and the evidence that the history lacks."""
 
     text: str

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterator
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from hacore.admin.explain.cluster_view import (
     ClusterView,
@@ -411,7 +412,7 @@ def _check_request(view: ClusterView, sid: str, service: ServiceStatus) -> Itera
 
 def check_side_effects(view: ClusterView) -> Iterator[Condition]:
     for sid, found in unowned_of(view.snapshot).items():
-        node, names = found
+        node, names = found.node, found.names
         problem = f"{sid} leaves {node} only if that node is reset or switched off"
         options = shlex.join(word for name in (*view.resources[sid].holds, *names) for word in ("--holds", name))
         remedy = f"{found.advice}; if it belongs to {sid}, run `hacore set {sid} {options}`"

@@ -7,7 +7,8 @@ from collections.abc import Iterable, Iterator
 from datetime import datetime
 from enum import Enum, auto
 from itertools import combinations, pairwise, product
-from typing import NamedTuple
+
+from msgspec import Struct
 
 from hacore.admin.importing.cib_document import (
     INFINITY,
@@ -43,21 +44,21 @@ NEEDS = (Bond.WITH, *ORDERS)
 PROMOTED = {"master", "promoted"}
 
 
-class CibRelation(NamedTuple):
+class CibRelation(Struct, frozen=True):
     element: CibElement
     dependent: Primitive
     bond: Bond
     primary: Primitive
 
 
-class NodeScore(NamedTuple):
+class NodeScore(Struct, frozen=True):
     element: CibElement
     primitive: Primitive
     node: str
     score: int
 
 
-class _Operand(NamedTuple):
+class _Operand(Struct, frozen=True):
     """A resource in a constraint, with its role or action."""
 
     primitives: list[Primitive]
@@ -79,7 +80,7 @@ class _Operand(NamedTuple):
         return role in PROMOTED and not self.primitives[0].is_promotable
 
 
-class _ResourceSet(NamedTuple):
+class _ResourceSet(Struct, frozen=True):
     operands: list[_Operand]
     is_sequential: bool
     element: CibElement

@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Container, Iterable, Iterator
-from dataclasses import dataclass, field
 from itertools import count
 from pathlib import Path
 from typing import TypeVar
 from xml.parsers import expat
+
+from msgspec import Struct, field
 
 from hacore.admin.importing.translation import MalformedSourceError, Origin, Translation
 
@@ -84,14 +85,13 @@ def choose_name(wanted: str, taken: Container[str]) -> str:
     return next(name for name in numbered if name not in taken)
 
 
-@dataclass(eq=False)
-class CibElement:
+class CibElement(Struct, eq=False):
     """An XML element. Direct access to ``attributes`` and ``children`` marks nothing as read."""
 
     tag: str
     attributes: dict[str, str]
     origin: Origin
-    children: list[CibElement] = field(default_factory=list)
+    children: list[CibElement] = []
     read_attributes: set[str] = field(default_factory=lambda: {"id", "id-ref"})
     is_read: bool = False
     is_judged: bool = False

@@ -5,8 +5,9 @@ from __future__ import annotations
 import re
 import shlex
 from collections import defaultdict
-from dataclasses import dataclass, field
 from typing import Literal
+
+from msgspec import Struct
 
 from hacore.admin.api.agent_meta_data import PROMOTABLE_AGENTS, check_parameters, needs_pacemaker
 from hacore.admin.api.reserved_addresses import ADVICE, list_local_addresses, list_taken_addresses
@@ -49,8 +50,7 @@ DIFFERENT_OPTIONS = {
 """By meta-attribute: the values that hacore follows anyway, and what it does for the others."""
 
 
-@dataclass(eq=False)
-class Primitive:
+class Primitive(Struct, eq=False):
     """A primitive with what it inherits, or a bundle."""
 
     element: CibElement
@@ -62,7 +62,7 @@ class Primitive:
     agent: str = ""
     name: str = ""
     """The part of its id in hacore after the colon."""
-    config: dict[str, JSON] = field(default_factory=dict)
+    config: dict[str, JSON] = {}
     """The settings of its type, or of its node check."""
     attribute: str = ""
     """The node attribute in which a check publishes its result."""
@@ -76,7 +76,7 @@ class Primitive:
     priority: int = 0
     memory_mib: int = 0
     cpus: int = 0
-    differences: list[tuple[str, str]] = field(default_factory=list)
+    differences: list[tuple[str, str]] = []
     """Codes and texts."""
 
     @property

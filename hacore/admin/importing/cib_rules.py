@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections import defaultdict
 from functools import partial
 from itertools import combinations
-from typing import NamedTuple
 
 import msgspec
+from msgspec import Struct
+from msgspec.structs import astuple, replace
 
 from hacore.admin.importing.cib_constraints import NEEDS, Bond, CibConstraints, CibRelation, NodeScore
 from hacore.admin.importing.cib_document import INFINITY, Cib, CibElement, add_scores, choose_name, clean_name
@@ -41,7 +42,7 @@ DIFFERENCES = {
 """Codes and texts, in which {0} is the dependent service, and {1} the other."""
 
 
-class _Proposal(NamedTuple):
+class _Proposal(Struct, frozen=True):
     table: dict[str, JSON]
     elements: list[CibElement]
     restricted: list[Primitive]
@@ -85,11 +86,11 @@ class CibRules:
         return "rules", id_
 
     def _translate_relation(self, relation: CibRelation) -> None:
-        element, dependent, bond, primary = relation
+        element, dependent, bond, primary = astuple(relation)
         services = self._services
         if dependent.is_part and primary.kind == "check" and bond in NEEDS:
             for needed in sorted(services.needed_checks[primary], key=services.primitives.index):
-                self._require_check(relation._replace(primary=needed))
+                self._require_check(replace(relation, primary=needed))
         elif not (dependent.is_part and primary.is_part):
             self._refuse_without_service(relation)
         elif services.service_of[dependent] is services.service_of[primary]:
@@ -116,7 +117,7 @@ class CibRules:
 
     def _refuse_without_service(self, relation: CibRelation) -> None:
         """Refuse a relation of which hacore does not run both sides."""
-        element, dependent, bond, primary = relation
+        element, dependent, bond, primary = astuple(relation)
         if element.tag != "group":
             missing = join_ids(each for each in (dependent, primary) if not each.is_part)
             self._result.refuse(element.origin, "content", f"hacore does not run {missing}", "see the remarks there")
@@ -133,7 +134,7 @@ class CibRules:
             self._constraints.hold([dependent, primary], reason)
 
     def _check_within_group(self, relation: CibRelation) -> None:
-        element, dependent, bond, primary = relation
+        element, dependent, bond, primary = astuple(relation)
         service = self._services.service_of[dependent]
         is_later = service.members.index(dependent) > service.members.index(primary)
         if bond in {Bond.WITH, Bond.PREFERABLY_WITH} or (RULE_TABLES[bond]["type"] == "start-order" and is_later):
@@ -144,7 +145,7 @@ class CibRules:
             self._constraints.hold([dependent], f"{element.origin.element} is refused")
 
     def _require_check(self, relation: CibRelation) -> None:
-        element, dependent, _, check = relation
+        element, dependent, _, check = astuple(relation)
         if check not in self._check_ids:
             table = {"type": "node-check", "resources": [], "check": check.config}
             self._check_ids[check] = self._propose(check.id, _Proposal(table, [], []))[1]
@@ -186,7 +187,7 @@ class CibRules:
             self._set_failback(parts, owners, sorted(set(totals.values())))
 
     def _judge_score(self, found: NodeScore, allowed: set[str]) -> None:
-        element, primitive, node, score = found
+        element, primitive, node, score = astuple(found)
         entry, affected = self._services.service_of[primitive].entry, list_ids(self._services.companions[primitive])
         differ = partial(self._result.differ, element.origin, entry, services=affected, causes=[node])
         self._result.accept(element.origin, entry)

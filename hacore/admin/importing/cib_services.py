@@ -9,9 +9,10 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import TypeAlias
+
+from msgspec import Struct
 
 from hacore.admin.importing.cib_constraints import NEEDS, ORDERS, Bond, CibConstraints
 from hacore.admin.importing.cib_document import INFINITY, Cib, add_scores, choose_name, clean_name, parse_flag
@@ -48,13 +49,12 @@ def join_ids(primitives: Iterable[Primitive]) -> str:
     return ", ".join(list_ids(primitives))
 
 
-@dataclass(eq=False)
-class ImportedService:
+class ImportedService(Struct, eq=False):
     """A service, its primitives in start order, and its table in the cluster file."""
 
     sid: str
     members: list[Primitive]
-    table: dict[str, JSON] = field(default_factory=dict)
+    table: dict[str, JSON] = {}
 
     @property
     def entry(self) -> tuple[str, str]:

@@ -21,16 +21,17 @@ import pwd
 import secrets
 import tarfile
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import Literal, NamedTuple, TypeAlias
+from typing import Literal, TypeAlias
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_pem_private_key
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+from msgspec import Struct
+from msgspec.structs import replace
 
 from hacore.core.errors import InvalidInputError, NotFoundError, RefusedError
 from hacore.core.membership.etcd_member import ETCD_DIRECTORY, ETCD_MEMBER_NAME
@@ -43,15 +44,14 @@ CLOCK_TOLERANCE = timedelta(days=1)
 """How far a node's clock may be behind when it gets a new certificate."""
 
 
-class KeyPair(NamedTuple):
+class KeyPair(Struct, frozen=True):
     """A certificate, followed by those that connect it to older authorities, and its private key, in PEM."""
 
     certificate: bytes
     key: bytes
 
 
-@dataclass(frozen=True)
-class CertificateAuthority:
+class CertificateAuthority(Struct, frozen=True):
     """An authority: its private key and its own certificate. While it replaces another one, also that one's
     certificate, and its own as signed by that one."""
 
@@ -190,7 +190,7 @@ MEMBER_FILES = ("ca.pem", "member.pem", "member.key")
 """The files of an etcd member. A witness gets no others."""
 
 
-class ArchivedFile(NamedTuple):
+class ArchivedFile(Struct, frozen=True):
     """A file of an archive, with the user that owns it on the node."""
 
     path: Path
@@ -198,7 +198,7 @@ class ArchivedFile(NamedTuple):
     owner: str = "root"
 
 
-class Credentials(NamedTuple):
+class Credentials(Struct, frozen=True):
     """The archives that were written: NODE.tar in the directory ``home``, which also holds the authority's key."""
 
     home: Path

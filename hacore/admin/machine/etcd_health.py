@@ -13,9 +13,11 @@ import ssl
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
-from dataclasses import dataclass, replace
 from email.utils import parsedate_to_datetime
 from pathlib import Path
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from hacore.core.evidence.etcd_verdicts import has_leader
 from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
@@ -44,8 +46,7 @@ MAX_KEPT_REVISIONS = 1_000_000
 """The most revisions that a retention period explains: more than a day at ten revisions per second."""
 
 
-@dataclass(frozen=True, slots=True)
-class EtcdMemberSpace:
+class EtcdMemberSpace(Struct, frozen=True):
     """The database of one etcd member."""
 
     size_bytes: int
@@ -71,8 +72,7 @@ class EtcdMemberSpace:
         return self.kept_revisions > limit
 
 
-@dataclass(frozen=True, slots=True)
-class SpaceReport:
+class SpaceReport(Struct, frozen=True):
     """The space of the etcd members that answer. When one reaches its quota, the whole cluster rejects writes."""
 
     members: Mapping[str, EtcdMemberSpace]
@@ -182,8 +182,7 @@ def _read_own_expiry_s(tls: TlsFiles | None) -> dict[str, float]:
     return {str(cert.absolute()): read_expiry_s(ca, cert, key)} if ca and cert and key else {}
 
 
-@dataclass
-class _MemberProbe:
+class _MemberProbe(Struct):
     """Requests ``/metrics`` of one etcd member. That page fills many packets, and unlike ``/health`` ignores alarms."""
 
     name: str

@@ -6,7 +6,9 @@ from base64 import b64encode
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
-from typing import Literal, NamedTuple
+from typing import Literal
+
+from msgspec import Struct
 
 from hacore.admin.machine.processes import has_unit, is_active
 from hacore.core.documents.schema import SECRET_KEY
@@ -65,7 +67,7 @@ def _has_never_written() -> bool:
     return False
 
 
-class EtcdUser(NamedTuple):
+class EtcdUser(Struct, frozen=True):
     """A user, with a role of the same name that has this access to the ranges of keys, each a start and an end."""
 
     password: str

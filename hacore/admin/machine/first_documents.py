@@ -5,12 +5,11 @@ from __future__ import annotations
 import time
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import closing
-from dataclasses import fields
 from pathlib import Path
 from typing import Any
 
 from hacore.core.documents.schema import MEMBERS, SETTINGS, Settings, check_node, dump
-from hacore.core.protocol.durations import Timing, TimingError
+from hacore.core.protocol.durations import SETTING_NAMES, TimingError
 from hacore.core.protocol.requests import Committed, Snapshot, Unavailable
 from hacore.linux.clock import now_s
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S, timing_of
@@ -21,14 +20,11 @@ from hacore.node.stores import StoreError
 POLL_INTERVAL_S = 0.2
 
 
-TIMING_NAMES = tuple(field.name for field in fields(Timing) if field.init)
-
-
 def check_timing_names(names: Iterable[str]) -> None:
     """Raise TimingError if an operator gives a timing setting that does not exist."""
     for name in names:
-        if name not in TIMING_NAMES:
-            raise TimingError(f"unknown timing setting '{name}'; known settings: {', '.join(TIMING_NAMES)}")
+        if name not in SETTING_NAMES:
+            raise TimingError(f"unknown timing setting '{name}'; known settings: {', '.join(SETTING_NAMES)}")
 
 
 def create(directory: Path, nodes: Sequence[str], timing: Mapping[str, Any], store_timeout_s: float = 0.0) -> bool:

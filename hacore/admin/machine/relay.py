@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Literal, TypeAlias
 
 import msgspec
+from msgspec import Struct
 
 from hacore.admin.machine.etcd_health import SpaceReport, read_member_health, read_space
 from hacore.core.documents.redaction import hide_document, mask_document
@@ -34,7 +35,7 @@ ANSWER_TIMEOUT_S = 30.0
 _Request: TypeAlias = tuple[str, ...] | Literal["space", "health", "peers"]
 
 
-class _Answer(msgspec.Struct, omit_defaults=True):
+class _Answer(Struct, omit_defaults=True):
     snapshot: Snapshot | None = None
     unavailable: Unavailable | None = None
     space: SpaceReport | None = None

@@ -38,7 +38,12 @@ def find_autoactivation(services: Mapping[str, Sequence[Part]]) -> Iterator[tupl
 
     Raises ServiceError if LVM does not answer.
     """
-    uses = [(sid, use, part) for sid, parts in services.items() for part in parts for use in list_exclusive_uses(*part)]
+    uses = [
+        (sid, use, part)
+        for sid, parts in services.items()
+        for part in parts
+        for use in list_exclusive_uses(part.sid, part.config)
+    ]
     assembles_arrays = False
     for sid, use, part in uses:
         if use.startswith(ARRAY):

@@ -7,12 +7,13 @@ import hmac
 from base64 import b64decode
 from collections.abc import Callable, Collection, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field
 from http import HTTPStatus
 from ipaddress import IPv4Network, IPv6Network, ip_address
 from pathlib import Path
 from typing import Generic, TypeVar
 from urllib.parse import urlsplit
+
+from msgspec import Struct
 
 from hacore.core.documents.decoders import prepare_decoders
 from hacore.core.errors import InvalidInputError
@@ -23,16 +24,17 @@ MIN_PASSWORD_LENGTH = 16
 """Wrong guesses are not limited, because a limit would let any client lock operators out."""
 
 
-@dataclass(frozen=True, slots=True)
-class Access:
+class Access(Struct, frozen=True):
     """The conditions for reading the page."""
 
-    password: str = field(default="", repr=False)
+    password: str = ""
     has_tls: bool = False
     proxies: Collection[IPv4Network | IPv6Network] = ()
     """If there are any, only they may connect."""
     hosts: Collection[str] = ()
     """The names under which the page is served, besides localhost and IP addresses."""
+
+    __repr__ = object.__repr__  # without the password
 
     @property
     def can_leave_loopback(self) -> bool:

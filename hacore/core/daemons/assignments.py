@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from functools import cached_property
+
+from msgspec import Struct, field
+from msgspec.structs import astuple, replace
 
 from hacore.core.documents.rules import StartOrder, index_requirements
 from hacore.core.documents.schema import (
@@ -48,8 +50,7 @@ def is_check(job: Job) -> bool:
     return job.state in {"watch", "stopped"} and not job.restart
 
 
-@dataclass(frozen=True)
-class NodeDuties:
+class NodeDuties(Struct, frozen=True, dict=True):
     """The services for which one node is responsible, according to the documents. Rebuilt when these change."""
 
     node: str
@@ -60,7 +61,7 @@ class NodeDuties:
     guarding_nodes: frozenset[str] = frozenset()
     """Nodes whose LRM owns its lock and has published a mode in which it guards services that arrive."""
     ordered_starts: OrderedStarts = field(default_factory=OrderedStarts)
-    admitted: Mapping[str, Admitted] = field(default_factory=dict)
+    admitted: Mapping[str, Admitted] = {}
     start_orders: Sequence[StartOrder] = ()
 
     @classmethod
@@ -344,25 +345,24 @@ def needs_monitoring(state: str, outcome: str) -> bool:
     return (state == "started" and outcome in {"success", "unknown"}) or state == "stopped"
 
 
-@dataclass
-class StatusChanges:
+class StatusChanges(Struct):
     """Unpublished entries for the fields of :class:`LrmStatus` with the same names. None removes an entry."""
 
-    results: dict[str, str] = field(default_factory=dict)
-    holders: dict[str, str] = field(default_factory=dict)
-    not_running: set[str] = field(default_factory=set)
-    versions: dict[str, int] = field(default_factory=dict)
+    results: dict[str, str] = {}
+    holders: dict[str, str] = {}
+    not_running: set[str] = set()
+    versions: dict[str, int] = {}
     exits: Counter[str] = field(default_factory=Counter)
     """Added to the published counts."""
-    problems: dict[str, Problem | None] = field(default_factory=dict)
-    obsolete_problems: set[str] = field(default_factory=set)
+    problems: dict[str, Problem | None] = {}
+    obsolete_problems: set[str] = set()
     """The services that have run on another node since their problem was published. That is worth no write."""
-    busy: dict[str, Busy | None] = field(default_factory=dict)
-    cleared: dict[str, list[str]] = field(default_factory=dict)
-    health: dict[str, Mapping[str, Health]] = field(default_factory=dict)
-    start_ids: dict[str, str] = field(default_factory=dict)
-    side_effects: dict[str, list[str]] = field(default_factory=dict)
-    crash_loops: dict[str, CrashLoop] = field(default_factory=dict)
+    busy: dict[str, Busy | None] = {}
+    cleared: dict[str, list[str]] = {}
+    health: dict[str, Mapping[str, Health]] = {}
+    start_ids: dict[str, str] = {}
+    side_effects: dict[str, list[str]] = {}
+    crash_loops: dict[str, CrashLoop] = {}
 
     @property
     def has_news(self) -> bool:
@@ -485,7 +485,7 @@ class StatusChanges:
             changes.clear()
 
     def mark_published(self) -> None:
-        for changes in vars(self).values():
+        for changes in astuple(self):
             changes.clear()
 
 

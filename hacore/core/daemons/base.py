@@ -11,8 +11,9 @@ from collections.abc import Callable, Collection, Mapping
 from functools import cache, partial
 from math import inf
 from types import MethodType
-from typing import Any, ClassVar, NamedTuple, TypeVar
+from typing import Any, ClassVar, TypeVar
 
+from msgspec import Struct
 from transitions import EventData, Machine
 
 from hacore.core.documents.progress import LastRound, make_progress_writes, progress_key
@@ -129,7 +130,7 @@ def _bind(attribute: str, names: tuple[Any, ...]) -> Callable[[F], F]:
     return mark
 
 
-class StateInputs(NamedTuple):
+class StateInputs(Struct, frozen=True):
     """The inputs that a machine needs in a state before it can step."""
 
     facts: tuple[Fact, ...]

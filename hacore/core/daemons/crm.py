@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping
-from dataclasses import replace
 from functools import partial
 from math import inf
 from typing import ClassVar
+
+from msgspec.structs import replace
 
 from hacore.core.daemons.base import Daemon, Evaluators, performs, store_checks
 from hacore.core.daemons.defects import LrmWatch, StallWatch, Stopwatch

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from math import inf
-from typing import NamedTuple
 
-from msgspec.structs import replace as changed
+from msgspec import Struct
+from msgspec.structs import replace
 
 from hacore.core.daemons.assignments import MAX_PROBES, NodeDuties, Pool, StatusChanges, is_check, needs_monitoring
 from hacore.core.daemons.shutdown import ShutdownStops
@@ -170,16 +169,16 @@ class CrashCounter:
             part = outcome.failed_member or sid
             cause = outcome.problem.reason if outcome.problem else f"{part} has exited"
             loop = remedies.add_crash(loop, cause, run_s, self._get_limit(sid, duties))
-            loop = changed(loop, is_down=not runs)
+            loop = replace(loop, is_down=not runs)
         elif outcome.started or (runs and loop.is_down):
-            loop = changed(loop, is_down=False)
+            loop = replace(loop, is_down=False)
         elif runs and is_ready(outcome.health) and working_s >= remedies.find_stable_run_s(loop, self._timing):
             loop = CrashLoop()
         if loop != known and sid in duties.status.services:
             self._changes.crash_loops[duties.status.services[sid].request_id] = loop
 
 
-class FailedStops(NamedTuple):
+class FailedStops(Struct, frozen=True):
     """The stops for one request that have failed in a row. Another request does not wait for them."""
 
     request_id: str

@@ -7,7 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 from math import inf
-from typing import NamedTuple
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.schema import PAIR_KEY, members_of, status_summary_of
@@ -166,7 +168,7 @@ class Lease:
     def add_peers(self, lock: Lock) -> Lock:
         """Return the lock with the selected peers, whose agreement is needed from now on."""
         self.extension.include(self._peers, self._selection.grace_s)
-        return lock._replace(peers=self._peers, grace_s=self._selection.grace_s)
+        return replace(lock, peers=self._peers, grace_s=self._selection.grace_s)
 
     def record_renewal(self) -> None:
         """Record that the deadline now rests on the last lock request."""
@@ -241,7 +243,7 @@ class WatchdogDeadline:
             self.at_s = request.deadline_s
 
 
-class KillOrder(NamedTuple):
+class KillOrder(Struct, frozen=True):
     """The circumstances of a kill of all services of a node."""
 
     duties: NodeDuties

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import traceback
 from collections.abc import Mapping
-from dataclasses import dataclass
 from math import inf
 from typing import ClassVar
+
+from msgspec import Struct
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.base import Daemon, Evaluators, performs, store_checks
@@ -120,8 +121,7 @@ class DocumentView:
         return self._duties
 
 
-@dataclass
-class LrmRound:
+class LrmRound(Struct):
     """What has happened in one round of an LRM, and in the round before."""
 
     is_recovering: bool = False
@@ -140,8 +140,7 @@ class LrmRound:
         return LrmRound(is_recovering=self.was_interrupted, is_retrying=self.retry_s < inf)
 
 
-@dataclass
-class Publication:
+class Publication(Struct):
     """The mode that an LRM publishes next, and whether it has published one in which it releases its services."""
 
     status: LrmStatus

@@ -7,7 +7,6 @@ daemons' rounds. A device's writes wait for :func:`claim`, which starts as a new
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from itertools import count
 from math import inf
 from typing import ClassVar
@@ -41,18 +40,15 @@ START_TRIES = 3
 """One slow answer of the store must not count as a failed start."""
 
 
-@dataclass(frozen=True, slots=True)
-class InspectReplica(Request[ReplicaReport | None]):
+class InspectReplica(Request[ReplicaReport | None], frozen=True):
     """Read the device's view of the replicated data; None if this node has no replica."""
 
 
-@dataclass(frozen=True, slots=True)
-class RepeatClaim(Request[None]):
+class RepeatClaim(Request[None], frozen=True):
     """Make a device that waits for a claim request another one, unless a claim is in progress."""
 
 
-@dataclass(frozen=True, slots=True)
-class AwaitRetry(Request[None]):
+class AwaitRetry(Request[None], frozen=True):
     """Wait, because the last run has decided nothing, for this ``reason``."""
 
     duration_s: float

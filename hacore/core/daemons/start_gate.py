@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping
 from math import inf
-from typing import NamedTuple
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.daemons.assignments import NodeDuties, StatusChanges
@@ -31,7 +31,7 @@ from hacore.core.protocol.requests import (
 _NOT_PASSING = frozenset({"failing", "unknown"})
 
 
-class Questions(NamedTuple):
+class Questions(Struct, frozen=True):
     """What was known when a run began, so that its result is newer. A new question makes a run due at once."""
 
     failures: frozenset[tuple[str, int]] = frozenset()

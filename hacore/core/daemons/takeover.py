@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
 from math import inf
 from typing import ClassVar
 
-import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
 
 from hacore.core.daemons.base import Evaluators, StateMachine, performs
 from hacore.core.documents.node_reports import record_key
@@ -40,7 +40,7 @@ def find_turn(snapshot: Snapshot, node: str, peer: str) -> int:
     return 0 if running.count(node) >= running.count(peer) else 2
 
 
-class PairSettings(msgspec.Struct, frozen=True):
+class PairSettings(Struct, frozen=True):
     """What a takeover needs of the documents, which cannot be read by then."""
 
     peer: str
@@ -76,8 +76,7 @@ class PairSettings(msgspec.Struct, frozen=True):
         )
 
 
-@dataclass(frozen=True, slots=True)
-class PairObservation:
+class PairObservation(Struct, frozen=True):
     """What a machine has just observed. The table's facts explain the fields."""
 
     has_decision: bool = False
@@ -97,35 +96,29 @@ class PairObservation:
     """What was noted together with the member being current; None if the member is not current."""
 
 
-@dataclass(frozen=True, slots=True)
-class ObservePair(Request[PairObservation]):
+class ObservePair(Request[PairObservation], frozen=True):
     """Examine this machine's etcd member and the peer."""
 
 
-@dataclass(frozen=True, slots=True)
-class AskPeerAgain(Request[float | None]):
+class AskPeerAgain(Request[float | None], frozen=True):
     """Return a new :attr:`PairObservation.peer_failing_s`. The store cannot answer, because the member is held."""
 
     peer: str
 
 
-@dataclass(frozen=True, slots=True)
-class CheckVote(Request[bool]):
+class CheckVote(Request[bool], frozen=True):
     """Return the fact VOTE_SPARE."""
 
 
-@dataclass(frozen=True, slots=True)
-class QueryPeerPower(Request[frozenset[str]]):
+class QueryPeerPower(Request[frozenset[str]], frozen=True):
     """Return what the peer's devices report, ``on`` or ``off``, as far as they answer."""
 
 
-@dataclass(frozen=True, slots=True)
-class AreOthersOff(Request[bool]):
+class AreOthersOff(Request[bool], frozen=True):
     """Return the fact OTHERS_OFF."""
 
 
-@dataclass(frozen=True, slots=True)
-class TakeoverStep(Request[bool]):
+class TakeoverStep(Request[bool], frozen=True):
     """Carry out an action of the table, and return whether it has succeeded."""
 
     action: Action

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import replace
 from typing import ClassVar
+
+from msgspec.structs import replace
 
 from hacore.core.daemons.base import Evaluators, StateMachine, performs
 from hacore.core.protocol.requests import (

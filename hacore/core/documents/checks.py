@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
 from math import inf
-from typing import Literal, NamedTuple
+from typing import Literal
 
 import msgspec
+from msgspec import Struct
 
 from hacore.core.documents.schema import Resource
 from hacore.core.errors import InvalidInputError
@@ -31,7 +31,7 @@ _HTTP_PATTERN = re.compile(rf"https?://{_HOST}(?::(\d+))?(?:[/?][!-~]*)?", re.AS
 _PORTS = range(1, 65536)
 
 
-class Check(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
+class Check(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """A test that is repeated on a node. It has exactly one of ``command``, ``http`` and ``tcp``."""
 
     command: str = ""
@@ -99,7 +99,7 @@ def is_unmonitored(health: Mapping[str, Health]) -> bool:
     return any(part.state == UNMONITORED for part in health.values())
 
 
-class CheckResult(NamedTuple):
+class CheckResult(Struct, frozen=True):
     """The result of one run. ``unknown`` means that the check could not be run, which is no evidence of a failure."""
 
     outcome: Literal["passed", "failed", "unknown"]
@@ -107,8 +107,7 @@ class CheckResult(NamedTuple):
     """Why it has not passed. It contains neither the command nor the URL, which may be secret."""
 
 
-@dataclass
-class CheckCounter:
+class CheckCounter(Struct):
     """Turns the results of a check into ``starting``, ``healthy`` or ``unhealthy``."""
 
     check: Check

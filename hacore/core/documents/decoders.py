@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 import msgspec
+from msgspec import Struct
 
 
 def prepare_decoders() -> None:
@@ -10,9 +13,10 @@ def prepare_decoders() -> None:
 
     msgspec 0.22 has crashed starting CRMs (SIGSEGV) that left this analysis to their threads.
     """
-    structs: list[type[msgspec.Struct]] = [msgspec.Struct]
+    structs: list[type[Struct]] = [Struct]
     while structs:
         struct = structs.pop()
         structs += struct.__subclasses__()
         if struct.__module__.startswith("hacore."):
-            msgspec.json.Decoder(struct)
+            with suppress(TypeError, NameError):  # it has a field that no document can have
+                msgspec.json.Decoder(struct)

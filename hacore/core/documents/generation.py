@@ -8,6 +8,7 @@ and their power may return. So both commands raise the generation; nothing else 
 from __future__ import annotations
 
 import msgspec
+from msgspec import Struct
 
 from hacore.core.documents.schema import LISTENERS
 from hacore.core.protocol.locks import heartbeat_key, is_switched_off
@@ -17,7 +18,7 @@ GENERATION_KEY = "generation"
 MICROSECONDS = 1_000_000
 
 
-class Generation(msgspec.Struct, frozen=True, omit_defaults=True):
+class Generation(Struct, frozen=True, omit_defaults=True):
     """The document. A store that was never recovered or restored has none, which is generation 0."""
 
     number: int = 0

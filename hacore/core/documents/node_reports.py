@@ -15,10 +15,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass
-from typing import Annotated, Any, Generic, Literal, NamedTuple, TypeAlias, TypeVar, get_origin
+from typing import Annotated, Any, Generic, Literal, TypeAlias, TypeVar, get_origin
 
 import msgspec
+from msgspec import Struct
 
 from hacore.core.documents.checks import HEALTHY, STARTING, UNHEALTHY, UNKNOWN
 from hacore.core.documents.schema import (
@@ -51,8 +51,7 @@ from hacore.core.protocol.requests import ENDED_THREAD, JSON, STATE_DISK, Health
 T = TypeVar("T")
 
 
-@dataclass(frozen=True)
-class NodeReport(Generic[T]):
+class NodeReport(Struct, Generic[T], frozen=True):
     """A kind of document of which each node writes its own: the prefix of its key, and the type of its content."""
 
     prefix: str
@@ -82,7 +81,7 @@ SIGNIFICANT_SHARE = 0.05
 """By which share of the node's size a usage must change until it is reported again."""
 
 
-class LoadReport(msgspec.Struct, omit_defaults=True):
+class LoadReport(Struct, omit_defaults=True):
     """What a node has measured."""
 
     size: Capacity
@@ -114,7 +113,7 @@ class LoadReport(msgspec.Struct, omit_defaults=True):
 Link: TypeAlias = Literal["connected", "resyncing", "disconnected", "standalone", "split_brain", "down"]
 
 
-class ReplicaReport(msgspec.Struct, frozen=True):
+class ReplicaReport(Struct, frozen=True):
     """One node's view of replicated data, read from its device."""
 
     name: str
@@ -135,7 +134,7 @@ class ReplicaReport(msgspec.Struct, frozen=True):
     """How the device's configuration can lose data, and how to fix that."""
 
 
-class Lack(msgspec.Struct, frozen=True):
+class Lack(Struct, frozen=True):
     """Something that a node was found to lack for the start of a service."""
 
     reason: str
@@ -282,7 +281,7 @@ def has_outdated_report(snapshot: Snapshot, records: Mapping[str, ServiceRecord]
     return any(sids != reports[node].service_usages.keys() for node, sids in expected.items())
 
 
-class ReplicaRecord(msgspec.Struct):
+class ReplicaRecord(Struct):
     """The nodes that have all confirmed writes. Any other is outdated, so a misspelt name cannot defeat the record."""
 
     current: Annotated[list[str], msgspec.Meta(min_length=1)]
@@ -329,7 +328,7 @@ def explain_foreign_use(snapshot: Snapshot, name: str, node: str) -> str:
     return ""
 
 
-class ServiceProblem(NamedTuple):
+class ServiceProblem(Struct, frozen=True):
     """The last failed operation on a service that should run."""
 
     node: str

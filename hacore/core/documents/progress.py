@@ -14,6 +14,7 @@ stops, too, the master notices that on its own clock.
 from __future__ import annotations
 
 import msgspec
+from msgspec import Struct
 
 from hacore.core.documents.schema import dump
 from hacore.core.protocol.durations import Timing
@@ -24,7 +25,7 @@ REFRESH_S = 4.0
 """A newer time alone is written only this often, because each document adds to the idle cost of the store."""
 
 
-class LastRound(msgspec.Struct, frozen=True, omit_defaults=True):
+class LastRound(Struct, frozen=True, omit_defaults=True):
     """The last complete round of a daemon."""
 
     at_s: float

@@ -11,11 +11,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import fields, replace
-from functools import cache, lru_cache
+from functools import lru_cache
 from typing import Any, TypeAlias, TypeVar
 
 import msgspec
+from msgspec.structs import asdict, replace
 
 from hacore.core.documents.checks import Check
 from hacore.core.documents.generation import GENERATION_KEY
@@ -71,14 +71,9 @@ def hide_request(request: R) -> R:
         return request
     if isinstance(request, Transact):
         return replace(request, writes={key: hide_document(key, value) for key, value in request.writes.items()})
-    values = {name: getattr(request, name) for name in _list_fields(type(request))}  # type: ignore[arg-type] # a type is hashable
+    values = asdict(request)
     hidden = {name: hide(item) if name == "config" else _hide_jobs(item) for name, item in values.items()}
-    return request if hidden == values else replace(request, **hidden)  # type: ignore[type-var] # requests are dataclasses
-
-
-@cache
-def _list_fields(kind: type[Any]) -> tuple[str, ...]:
-    return tuple(field.name for field in fields(kind))
+    return request if hidden == values else replace(request, **hidden)
 
 
 def hide_job_fields(values: dict[str, Any]) -> dict[str, Any]:

@@ -21,13 +21,12 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
 from graphlib import CycleError, TopologicalSorter
 from itertools import pairwise, product
 from math import inf
 from typing import Any, Literal, TypeAlias
 
-import msgspec
+from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.documents.checks import Check
@@ -36,7 +35,7 @@ from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.requests import JSON, Document, Snapshot
 
 
-class NodeAffinity(msgspec.Struct, tag="node-affinity", tag_field="type", omit_defaults=True):
+class NodeAffinity(Struct, tag="node-affinity", tag_field="type", omit_defaults=True):
     """Services belong on the nodes of the highest priority that can take them."""
 
     resources: list[str]
@@ -57,7 +56,7 @@ class NodeAffinity(msgspec.Struct, tag="node-affinity", tag_field="type", omit_d
                 raise InvalidInputError(f"the priority of {node} must be at least 0")
 
 
-class NodeAvoidance(msgspec.Struct, tag="node-avoidance", tag_field="type", omit_defaults=True):
+class NodeAvoidance(Struct, tag="node-avoidance", tag_field="type", omit_defaults=True):
     """Services run on these nodes only if no other one can take them."""
 
     resources: list[str]
@@ -75,7 +74,7 @@ class NodeAvoidance(msgspec.Struct, tag="node-avoidance", tag_field="type", omit
             check_node(node)
 
 
-class ResourceAffinity(msgspec.Struct, tag="resource-affinity", tag_field="type", omit_defaults=True):
+class ResourceAffinity(Struct, tag="resource-affinity", tag_field="type", omit_defaults=True):
     """Services belong together on one node (``positive``), or each on a different node (``negative``)."""
 
     resources: list[str]
@@ -91,7 +90,7 @@ class ResourceAffinity(msgspec.Struct, tag="resource-affinity", tag_field="type"
             raise InvalidInputError("a positive rule is always strict; remove `strict`")
 
 
-class StartOrder(msgspec.Struct, tag="start-order", tag_field="type", omit_defaults=True):
+class StartOrder(Struct, tag="start-order", tag_field="type", omit_defaults=True):
     """Services start when those in ``after`` run, on whichever nodes."""
 
     resources: list[str]
@@ -119,7 +118,7 @@ class CheckOfNode(Check, frozen=True):
     start_period_s: float = 0.0
 
 
-class NodeCheck(msgspec.Struct, tag="node-check", tag_field="type", omit_defaults=True):
+class NodeCheck(Struct, tag="node-check", tag_field="type", omit_defaults=True):
     """Services run only on nodes on which the check passes. The rule's id is the name of the check."""
 
     resources: list[str]
@@ -254,41 +253,40 @@ def _check_resources(sids: list[str]) -> None:
             raise InvalidInputError(f"{sid} is named twice")
 
 
-@dataclass(frozen=True, slots=True)
-class CompiledRules:
+class CompiledRules(Struct, frozen=True):
     """The rules in force, as lookup tables for placement."""
 
-    leader: dict[str, str] = field(default_factory=dict)
+    leader: dict[str, str] = {}
     """By service: the first of its companions. A service not listed here is its own leader: see :meth:`leader_of`."""
-    companions_by_leader: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    companions_by_leader: dict[str, tuple[str, ...]] = {}
     """By leader: itself and its companions, if it has any."""
-    separate_services: dict[str, frozenset[str]] = field(default_factory=dict)
+    separate_services: dict[str, frozenset[str]] = {}
     """By leader: the services that its companions must be kept apart from."""
-    separate_leaders: dict[str, frozenset[str]] = field(default_factory=dict)
+    separate_leaders: dict[str, frozenset[str]] = {}
     """By service: the leaders of the companions that it must be kept apart from because a rule names it."""
-    node_rules: dict[str, NodeAffinity] = field(default_factory=dict)
+    node_rules: dict[str, NodeAffinity] = {}
     """By leader: the one rule about the nodes of its companions."""
-    needed_by: dict[str, set[str]] = field(default_factory=dict)
+    needed_by: dict[str, set[str]] = {}
     """By service: its companions that start after it."""
-    prerequisites: dict[str, set[str]] = field(default_factory=dict)
+    prerequisites: dict[str, set[str]] = {}
     """By service: those without which it never starts, because of strict start orders, also indirectly."""
-    direct_prerequisites: dict[str, set[str]] = field(default_factory=dict)
+    direct_prerequisites: dict[str, set[str]] = {}
     """The same, without the indirect ones."""
     affected_services: frozenset[str] = frozenset()
     """The services that are named in a rule other than a start order."""
-    infeasible: dict[str, list[str]] = field(default_factory=dict)
+    infeasible: dict[str, list[str]] = {}
     """By id: the reasons why a rule was dropped."""
-    unwanted_nodes: dict[str, dict[str, bool]] = field(default_factory=dict)
+    unwanted_nodes: dict[str, dict[str, bool]] = {}
     """By leader: the nodes that its companions avoid, and whether strictly."""
-    checks: dict[str, Check] = field(default_factory=dict)
+    checks: dict[str, Check] = {}
     """The node checks, by name."""
-    needed_checks: dict[str, list[str]] = field(default_factory=dict)
+    needed_checks: dict[str, list[str]] = {}
     """By leader: the names of the node checks that its companions need."""
-    unwanted_neighbors: dict[str, set[str]] = field(default_factory=dict)
+    unwanted_neighbors: dict[str, set[str]] = {}
     """By leader: the leaders of the services that its companions are kept apart from if possible."""
-    required_by: dict[str, dict[str, float]] = field(default_factory=dict)
+    required_by: dict[str, dict[str, float]] = {}
     """See :func:`index_requirements`."""
-    strict_rules: dict[str, NodeAffinity | NodeAvoidance] = field(default_factory=dict)
+    strict_rules: dict[str, NodeAffinity | NodeAvoidance] = {}
     """By id: the rules that forbid nodes. Only for messages; :meth:`allows` is faster."""
 
     def leader_of(self, sid: str) -> str:

@@ -29,12 +29,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import dataclass, field
 from functools import lru_cache
 from math import inf
-from typing import Annotated, Any, NamedTuple, TypeVar, get_args
+from typing import Annotated, Any, TypeVar, get_args
 
 import msgspec
+from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.errors import InvalidInputError
@@ -126,14 +126,13 @@ def format_memory(size_bytes: int) -> str:
     return f"{size_bytes / MEMORY_UNITS[unit]:.4g}{unit}" if size_bytes else "0"
 
 
-@dataclass(frozen=True, eq=False)
-class Setting:
+class Setting(Struct, frozen=True, eq=False):
     """Declares a field as a setting. Options, file keys, the API's arguments, checks and reference follow from it."""
 
     help: str
     metavar: str = "N"
     """Stands for the value in the help."""
-    choices: Mapping[str, str] = field(default_factory=dict)
+    choices: Mapping[str, str] = {}
     """The allowed values, each with its meaning."""
     minimum: float | None = None
     maximum: float = inf
@@ -150,7 +149,7 @@ class Setting:
         raise ValueError(f"{name} must be between {self.minimum:g} and {self.maximum:.0f}")
 
 
-class SettingField(NamedTuple):
+class SettingField(Struct, frozen=True):
     """A field that is declared as a setting."""
 
     name: str
@@ -159,7 +158,7 @@ class SettingField(NamedTuple):
     setting: Setting
 
 
-def _find_settings(struct: type[msgspec.Struct]) -> dict[str, SettingField]:
+def _find_settings(struct: type[Struct]) -> dict[str, SettingField]:
     found = {}
     for info in msgspec.structs.fields(struct):
         match get_args(info.type):
@@ -188,7 +187,7 @@ _HOLD_PATTERN = re.compile(
 )
 
 
-class ServiceConfig(msgspec.Struct):
+class ServiceConfig(Struct):
     """The configuration of a service, as operators see it."""
 
     node: str
@@ -280,7 +279,7 @@ class Resource(ServiceConfig, omit_defaults=True):
         return [str(member) for member in members] if isinstance(members, list) else []
 
 
-class Admitted(msgspec.Struct, omit_defaults=True):
+class Admitted(Struct, omit_defaults=True):
     """The fields of a :class:`Resource` as the master has admitted them: see hacore.core.manager.admission."""
 
     config: dict[str, Any]
@@ -295,7 +294,7 @@ class Admitted(msgspec.Struct, omit_defaults=True):
     proposal_id: str = ""
 
 
-class ServiceRecord(msgspec.Struct, omit_defaults=True):
+class ServiceRecord(Struct, omit_defaults=True):
     """The master's request to the LRM of a service's node; the LRM publishes the outcome under ``request_id``."""
 
     state: str
@@ -348,7 +347,7 @@ class ServiceRecord(msgspec.Struct, omit_defaults=True):
         return self.state == "freeze" or (self.state == "new" and self.followed)
 
 
-class Refusal(msgspec.Struct, omit_defaults=True):
+class Refusal(Struct, omit_defaults=True):
     """A command that the master could not carry out, and why."""
 
     id: int
@@ -358,14 +357,14 @@ class Refusal(msgspec.Struct, omit_defaults=True):
     """See :class:`Command`."""
 
 
-class Disarm(msgspec.Struct):
+class Disarm(Struct):
     """A disarm request: its mode (freeze or ignore) and its state in the disarm table."""
 
     mode: str
     state: str
 
 
-class NodeFailure(NamedTuple):
+class NodeFailure(Struct, frozen=True, order=True):
     """A kind of failure of a node."""
 
     node: str
@@ -373,7 +372,7 @@ class NodeFailure(NamedTuple):
     """The service that could not be started or moved there, a check, or a fault; "" if the node was offline."""
 
 
-class CrashLoop(msgspec.Struct, frozen=True, omit_defaults=True):
+class CrashLoop(Struct, frozen=True, omit_defaults=True):
     """The crashes of a service since its last stable run, on any node: see hacore.core.manager.remedies."""
 
     crashes: int = 0
@@ -386,7 +385,7 @@ class CrashLoop(msgspec.Struct, frozen=True, omit_defaults=True):
     """Whether no start has followed the last crash yet."""
 
 
-class Status(msgspec.Struct, omit_defaults=True):
+class Status(Struct, omit_defaults=True):
     """The manager status: everything that a new master needs to continue."""
 
     master: str = ""
@@ -442,7 +441,7 @@ class Status(msgspec.Struct, omit_defaults=True):
         return frozenset(NodeFailure(node, sid) for node, counts in self.failures.items() for sid in counts)
 
 
-class LrmStatus(msgspec.Struct):
+class LrmStatus(Struct):
     """The published status of an LRM."""
 
     mode: str = ""
@@ -480,7 +479,7 @@ class LrmStatus(msgspec.Struct):
         return sid in self.busy and self.busy[sid].is_paused
 
 
-class CopyReport(msgspec.Struct, omit_defaults=True):
+class CopyReport(Struct, omit_defaults=True):
     """The last second copy of a service on a node, for operators. No decision depends on it."""
 
     state: str
@@ -498,7 +497,7 @@ class CopyReport(msgspec.Struct, omit_defaults=True):
         return self.state in {"found", "stuck"}
 
 
-class CheckReport(msgspec.Struct, frozen=True, omit_defaults=True):
+class CheckReport(Struct, frozen=True, omit_defaults=True):
     """The state of a node check on one node: see hacore.core.manager.node_checks."""
 
     state: str
@@ -520,13 +519,13 @@ class CheckReport(msgspec.Struct, frozen=True, omit_defaults=True):
         return f"the check {name} {verb} on {node}" + (f": {self.reason}" if self.reason else " yet")
 
 
-class Secret(msgspec.Struct, forbid_unknown_fields=True):
+class Secret(Struct, forbid_unknown_fields=True):
     """A secret value: the content of a file that exists on each node."""
 
     file: str
 
 
-class FenceDevice(msgspec.Struct, forbid_unknown_fields=True):
+class FenceDevice(Struct, forbid_unknown_fields=True):
     """A device that can switch a node off: its fence agent and the agent's parameters."""
 
     agent: str
@@ -564,7 +563,7 @@ _REBALANCE_METHODS = {
 }
 
 
-class Settings(msgspec.Struct, omit_defaults=True):
+class Settings(Struct, omit_defaults=True):
     """The settings of the whole cluster."""
 
     shutdown_policy: Annotated[
@@ -641,7 +640,7 @@ CLUSTER_SETTINGS = _find_settings(Settings)
 """The stored fields, except timing and fencing. Those that operators set: hacore.admin.api.cluster_settings."""
 
 
-class Capacity(msgspec.Struct):
+class Capacity(Struct):
     """The size of a node, or the maximum size of a service."""
 
     maxcpu: float = 0
@@ -653,7 +652,7 @@ class Capacity(msgspec.Struct):
         _require_amounts(self.maxcpu, self.maxmem)
 
 
-class Usage(msgspec.Struct):
+class Usage(Struct):
     """The measured usage of a node or a service."""
 
     cpu: float = 0
@@ -670,7 +669,7 @@ def _require_amounts(cpu: float, mem: int) -> None:
         raise ValueError("processors and memory must be numbers of at least 0")
 
 
-class StaticStats(msgspec.Struct):
+class StaticStats(Struct):
     """Sizes by node and by service."""
 
     nodes: dict[str, Capacity] = {}
@@ -682,14 +681,14 @@ class StaticStats(msgspec.Struct):
                 raise ValueError(f"node {node} must have processors and memory")
 
 
-class DynamicStats(msgspec.Struct):
+class DynamicStats(Struct):
     """Measured usage by node and by service."""
 
     nodes: dict[str, Usage] = {}
     services: dict[str, Usage] = {}
 
 
-class Command(msgspec.Struct, omit_defaults=True):
+class Command(Struct, omit_defaults=True):
     """One command of an operator, as text: ``migrate proc:web node2``."""
 
     id: int
@@ -713,20 +712,20 @@ class Command(msgspec.Struct, omit_defaults=True):
         return replace(self, text=" ".join((verb, sid, *arguments)))
 
 
-class Commands(msgspec.Struct):
+class Commands(Struct):
     """The queue of commands."""
 
     last_id: int = 0
     queue: list[Command] = []
 
 
-class Update(msgspec.Struct):
+class Update(Struct):
     """The node that is being updated. The document's revision identifies the update."""
 
     node: str = ""
 
 
-class StatusSummary(msgspec.Struct):
+class StatusSummary(Struct):
     """The parts of the manager status that can be read without decoding every record."""
 
     nodes: dict[str, str] = {}

@@ -12,9 +12,9 @@ because an operator can make up for a run, but cannot undo one. Its result is UN
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import NamedTuple
 
 import msgspec
+from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.protocol.requests import Snapshot
@@ -24,7 +24,7 @@ MAX_CLOCK_LAG_S = 86400.0
 """A record from further in the future is discarded. Otherwise one wrong clock could stop a timer for years."""
 
 
-class TimerRun(msgspec.Struct, frozen=True):
+class TimerRun(Struct, frozen=True):
     """A run that has ended."""
 
     began_at_s: int
@@ -34,7 +34,7 @@ class TimerRun(msgspec.Struct, frozen=True):
     systemd's name of a failure, such as ``exit-code``."""
 
 
-class TimerRecord(msgspec.Struct, frozen=True):
+class TimerRecord(Struct, frozen=True):
     """All times are times of day."""
 
     job: str
@@ -48,7 +48,7 @@ class TimerRecord(msgspec.Struct, frozen=True):
     last_run: TimerRun | None = None
 
 
-class TimerObservation(NamedTuple):
+class TimerObservation(Struct, frozen=True):
     """What one node's systemd shows of a timer and its job. Times are times of day, and 0 if there is none."""
 
     job: str

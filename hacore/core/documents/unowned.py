@@ -12,8 +12,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from shlex import join
-from typing import NamedTuple
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.documents.schema import (
@@ -32,7 +32,7 @@ FENCED_STATES = frozenset({"fence", "recovery"})
 """The states in which a service leaves its node whatever has appeared there."""
 
 
-class Unowned(NamedTuple):
+class Unowned(Struct, frozen=True):
     """What has appeared on a node during the start of a service, and is neither declared nor dismissed."""
 
     node: str

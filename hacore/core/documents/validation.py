@@ -17,11 +17,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, replace
 from functools import lru_cache
-from typing import Any, NamedTuple
+from typing import Any
 
 import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
 
 from hacore.core.documents.node_reports import (
     NODE_REPORTS,
@@ -68,8 +69,7 @@ Path = tuple[str | int, ...]
 """The keys and indices that lead to a part of a document."""
 
 
-@dataclass(frozen=True, slots=True)
-class InvalidPart:
+class InvalidPart(Struct, frozen=True):
     """A part of a document that cannot be used, and why."""
 
     key: str
@@ -82,7 +82,7 @@ class InvalidPart:
         return f"{' '.join(map(str, (self.key, *self.path)))}: {self.reason}"
 
 
-class DocumentType(NamedTuple):
+class DocumentType(Struct, frozen=True):
     """The type of a document, and the parts that are left out by themselves, innermost first ("*" is any key)."""
 
     type: Any

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
 from enum import StrEnum, auto
-from typing import Literal, NamedTuple, TypeAlias
+from typing import Literal, TypeAlias
+
+from msgspec import Struct
 
 
-@dataclass(frozen=True, slots=True)
-class Report:
+class Report(Struct, frozen=True):
     """The answer of the program that manages the service, such as a resource agent, systemd or libvirt.
 
     ``failed``: parts of the service may run until it is stopped. ``error``: the program could not find out.
@@ -25,13 +25,11 @@ class Report:
     text: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class PendingStart:
+class PendingStart(Struct, frozen=True):
     """A start that is in progress or queued, so that the service may come up without any further request."""
 
 
-@dataclass(frozen=True, slots=True)
-class MainProcess:
+class MainProcess(Struct, frozen=True):
     """A process without which the service does not work."""
 
     is_alive: bool
@@ -40,16 +38,14 @@ class MainProcess:
     text: str = "its main process has ended"
 
 
-@dataclass(frozen=True, slots=True)
-class Processes:
+class Processes(Struct, frozen=True):
     """The result of a search for all processes of the service, as in its control groups."""
 
     found: str
     """Such as ``812 (postgres), 813 (postgres)``; "" if there is none."""
 
 
-@dataclass(frozen=True, slots=True)
-class HeldResource:
+class HeldResource(Struct, frozen=True):
     """The kernel's answer about something that the service holds without any process, such as an address or a disk."""
 
     holder: str
@@ -58,28 +54,24 @@ class HeldResource:
     """Whether the resource is all of the service, and the kernel cannot miss it."""
 
 
-@dataclass(frozen=True, slots=True)
-class Leftover:
+class Leftover(Struct, frozen=True):
     """Something outside the service's processes that belongs to it, such as a container that it has requested."""
 
     text: str
 
 
-@dataclass(frozen=True, slots=True)
-class PendingWrites:
+class PendingWrites(Struct, frozen=True):
     """Writes that may still reach shared storage, although their processes have ended."""
 
     text: str
     """Where they wait; "" if the barriers have shown that there is none."""
 
 
-@dataclass(frozen=True, slots=True)
-class Unmonitored:
+class Unmonitored(Struct, frozen=True):
     """The service is up without any process, so only a health check can notice its failure."""
 
 
-@dataclass(frozen=True, slots=True)
-class Unknown:
+class Unknown(Struct, frozen=True):
     """Stands for any observation that could not be made."""
 
     text: str
@@ -88,7 +80,7 @@ class Unknown:
 # --------------------------------------------------------------------------------------------------- systemd units
 
 
-class UnitLinks(NamedTuple):
+class UnitLinks(Struct, frozen=True):
     """The dependencies of a unit that show what belongs to it. systemd lists only loaded units as dependents."""
 
     consists_of: tuple[str, ...] = ()
@@ -103,14 +95,14 @@ class UnitLinks(NamedTuple):
     """Only for the timer that a service names: the unit that it activates, and the configured one if that differs."""
 
 
-class TopProcess(NamedTuple):
+class TopProcess(Struct, frozen=True):
     """A process of a unit whose parent is outside the unit."""
 
     pid: int
     session: int
 
 
-class FailedCommand(NamedTuple):
+class FailedCommand(Struct, frozen=True):
     """A command of a unit that has failed, and has no prefix that allows that."""
 
     setting: str
@@ -120,8 +112,7 @@ class FailedCommand(NamedTuple):
     was_killed: bool
 
 
-@dataclass(frozen=True, slots=True)
-class UnitMemory:
+class UnitMemory(Struct, frozen=True):
     """What a node has seen earlier, during the start of a unit that systemd identifies as ``invocation``."""
 
     invocation: str = ""
@@ -138,8 +129,7 @@ class UnitMemory:
     """When its pending start was first seen; 0 if it has none. systemd does not show the age of a queued start."""
 
 
-@dataclass(frozen=True, slots=True)
-class Unit:
+class Unit(Struct, frozen=True):
     """A unit as systemd and the kernel show it. ``state`` is its ``ActiveState``."""
 
     name: str
@@ -147,7 +137,7 @@ class Unit:
     sub_state: str = ""
     result: str = "success"
     has_job: bool = False
-    links: UnitLinks = UnitLinks()  # noqa: RUF009 - immutable
+    links: UnitLinks = UnitLinks()
     type: str = "simple"
     remains_after_exit: bool = False
     was_skipped: bool = False
@@ -175,8 +165,7 @@ class Unit:
     memory: UnitMemory = UnitMemory()
 
 
-@dataclass(frozen=True, slots=True)
-class Units:
+class Units(Struct, frozen=True):
     """A unit, followed by its parts. :mod:`hacore.core.evidence.units` turns them into the observations above."""
 
     units: Sequence[Unit]
@@ -189,8 +178,7 @@ Evidence: TypeAlias = (
 Observations: TypeAlias = Sequence[Evidence | Units]
 
 
-@dataclass(frozen=True, slots=True)
-class PackageActivity:
+class PackageActivity(Struct, frozen=True):
     """The node's package manager, while it holds a lock or has just finished."""
 
     unfinished: Collection[str] = ()
@@ -203,8 +191,7 @@ class PackageActivity:
     """Whether it removes hacore, or the machine shuts down. Its scripts may then wait until hacore has stopped."""
 
 
-@dataclass(frozen=True, slots=True)
-class Software:
+class Software(Struct, frozen=True):
     """The installed files and units of a service, through which an upgrade or another service can affect it."""
 
     programs: tuple[str, ...]
@@ -235,7 +222,7 @@ class EtcdContact(StrEnum):
     OTHER_ERROR = auto()
 
 
-class EtcdMember(NamedTuple):
+class EtcdMember(Struct, frozen=True, array_like=True):
     """An etcd member. Until its first start, it has neither a name nor a client URL."""
 
     id: str
@@ -245,8 +232,7 @@ class EtcdMember(NamedTuple):
     is_learner: bool
 
 
-@dataclass(frozen=True, slots=True)
-class EtcdMemberHealth:
+class EtcdMemberHealth(Struct, frozen=True):
     """An etcd member with a vote."""
 
     name: str
@@ -260,8 +246,7 @@ class EtcdMemberHealth:
     """How far its clock is ahead of this machine's; None if unknown."""
 
 
-@dataclass(frozen=True, slots=True)
-class EtcdHealth:
+class EtcdHealth(Struct, frozen=True):
     """An etcd cluster as this machine sees it."""
 
     members: Sequence[EtcdMemberHealth]

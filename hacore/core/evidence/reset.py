@@ -9,7 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, TypeAlias
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from hacore.core.evidence.observations import Unknown
 from hacore.core.protocol.requests import Job
@@ -94,7 +97,7 @@ QUERIES_S = 35.0
 """The time for starting an agent, and for the queries before and after it switches. Some BMCs need 14 s for each."""
 
 
-class Device(NamedTuple):
+class Device(Struct, frozen=True):
     """What is known of a fence device before it is used."""
 
     agent: str
@@ -102,7 +105,7 @@ class Device(NamedTuple):
     """Whether :func:`is_explicit` holds for it, and :meth:`PowerHistory.has_been_on` for its reports."""
 
 
-class PowerHistory(NamedTuple):
+class PowerHistory(Struct, frozen=True, array_like=True):
     """When a device has reported what, and when its node was last alive. The times are of one boot; 0 is never."""
 
     on_s: float = 0.0
@@ -114,8 +117,8 @@ class PowerHistory(NamedTuple):
     def add_report(self, state: str, began_s: float, ended_s: float) -> PowerHistory:
         """Return the history after a query that has reported ``on`` or ``off``."""
         if state == "on":
-            return self._replace(on_s=began_s, off_s=0.0)
-        return self._replace(off_s=self.off_s or ended_s)
+            return replace(self, on_s=began_s, off_s=0.0)
+        return replace(self, off_s=self.off_s or ended_s)
 
     def has_been_on(self) -> bool:
         """Whether the device reported on when its node was last alive, however long ago that was."""

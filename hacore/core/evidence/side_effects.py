@@ -25,10 +25,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 
-import msgspec
+from msgspec import Struct
 
 
-class Baseline(msgspec.Struct):
+class Baseline(Struct):
     """A machine at one moment. Control groups have an age, but mounts and addresses must be listed."""
 
     at_s: float
@@ -38,7 +38,7 @@ class Baseline(msgspec.Struct):
     """An address on a newer interface, such as the bridge of a container engine, is no side effect."""
 
 
-class Footprint(msgspec.Struct):
+class Footprint(Struct):
     """The record of a service, or of a part of a group. It lasts until the node boots."""
 
     managed: tuple[str, ...] = ()

@@ -16,14 +16,15 @@ The second barrier, the *flush*, is not needed before a restart on the same node
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import NamedTuple
+
+from msgspec import Struct
 
 from hacore.core.evidence.observations import PendingWrites
 
 MAX_SUSPECTS = 8
 
 
-class Barriers(NamedTuple):
+class Barriers(Struct, frozen=True):
     """What was left when the waits for the barriers ended."""
 
     disks: Sequence[str]

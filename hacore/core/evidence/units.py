@@ -25,7 +25,9 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from hacore.core.evidence.observations import (
     Evidence,
@@ -69,7 +71,7 @@ def link_sockets(instances: Mapping[str, str], links: Mapping[str, UnitLinks]) -
     linked = dict(links)
     for socket, instance in instances.items():
         for name in links.keys() & links.get(instance, UnitLinks()).pulls_in:
-            linked[name] = linked[name]._replace(started_by=(*linked[name].started_by, socket))
+            linked[name] = replace(linked[name], started_by=(*linked[name].started_by, socket))
     return linked
 
 
@@ -405,8 +407,7 @@ def _join_pids(pids: Collection[int], limit: int = 5) -> str:
 # own parts, the units that hacore has started, and the jobs of its timers do not count for being active.
 
 
-@dataclass(frozen=True, slots=True)
-class StartLinks:
+class StartLinks(Struct, frozen=True):
     """The ways in which one unit can be started."""
 
     started_by: tuple[str, ...] = ()
@@ -424,8 +425,7 @@ class StartLinks:
     """The file from whose section [Install] a generator, such as Quadlet, creates its links at each reload."""
 
 
-@dataclass(frozen=True, slots=True)
-class StarterAdvice:
+class StarterAdvice(Struct, frozen=True):
     """Clauses for operators about the starters, and the commands that remove them; both empty if there is none."""
 
     found: tuple[str, ...]

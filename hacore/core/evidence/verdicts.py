@@ -16,7 +16,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable
 from enum import Enum
-from typing import Literal, NamedTuple, TypeAlias, assert_never
+from typing import Literal, TypeAlias, assert_never
+
+from msgspec import Struct
 
 from hacore.core.evidence.observations import (
     Evidence,
@@ -64,14 +66,14 @@ class Truth(Enum):
 YES, NO, UNKNOWN = Truth.YES, Truth.NO, Truth.UNKNOWN
 
 
-class Verdict(NamedTuple):
+class Verdict(Struct, frozen=True):
     """An answer, and the text of the observation that has decided it."""
 
     answer: Truth
     reason: str = ""
 
 
-class Weight(NamedTuple):
+class Weight(Struct, frozen=True):
     """What one observation contributes to each question; None for nothing."""
 
     works: Truth | None
@@ -81,7 +83,7 @@ class Weight(NamedTuple):
     """Whether it shows the service itself on this node. A failure or a side effect may have other causes."""
 
 
-class Context(NamedTuple):
+class Context(Struct, frozen=True):
     """What hacore has done with the service on this node. It decides whether an agent's lack of an answer counts."""
 
     was_started: bool = True
@@ -90,7 +92,7 @@ class Context(NamedTuple):
     """Whether an earlier part of its group is stopped, such as the disk with its configuration."""
 
 
-class Judgement(NamedTuple):
+class Judgement(Struct, frozen=True):
     """Both verdicts about a service or a part of a group, from the same observations."""
 
     sid: str

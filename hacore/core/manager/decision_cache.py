@@ -8,10 +8,10 @@ inputs are the same.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
-from typing import NamedTuple, TypeAlias
+from typing import TypeAlias
 
 import msgspec
+from msgspec import Struct
 
 from hacore.core.documents.node_reports import LOAD_REPORT, PRESENCE_REPORT, sizes_of, usages_of
 from hacore.core.documents.rules import NO_RULES, CompiledRules, compile_rules, rules_of
@@ -46,8 +46,7 @@ from hacore.core.manager.placement.filters import Placement
 from hacore.core.protocol.requests import Busy, ServiceFacts, Snapshot
 
 
-@dataclass(frozen=True, slots=True)
-class NodeCondition:
+class NodeCondition(Struct, frozen=True):
     """The state of a node, as far as the steps of its services depend on it."""
 
     online: bool
@@ -68,7 +67,7 @@ VersionFunction: TypeAlias = Callable[[Placement, str], tuple[int, ...]]
 """Returns a version that changes whenever the placement changes as far as a service depends on it."""
 
 
-class SkippedStep(NamedTuple):
+class SkippedStep(Struct, frozen=True):
     """The inputs of a step that changed nothing."""
 
     record: ServiceRecord
@@ -80,7 +79,7 @@ class SkippedStep(NamedTuple):
     """The result of ``version_of`` at that step."""
 
 
-class _Figures(NamedTuple):
+class _Figures(Struct, frozen=True):
     static: StaticStats
     dynamic: DynamicStats
     budget: Budget
@@ -184,8 +183,9 @@ class DecisionCache(DocumentCache):
         leaving = (node for node in online if self.lrm(snapshot, node).is_stop_overdue)
         draining = frozenset(online).intersection(status.maintenance).union(leaving)
         recent_failures = status.node_failures() - overcome_failures
-        static, dynamic, budget = self._read_figures(snapshot, rules)
-        budget = budget.hold_back(status.held_back)
+        figures = self._read_figures(snapshot, rules)
+        static, dynamic = figures.static, figures.dynamic
+        budget = figures.budget.hold_back(status.held_back)
         checks = read_checks(snapshot, rules)
         settings = self.read(snapshot, SETTINGS, settings_of)
         resources = self._read_service_settings(snapshot)

@@ -13,9 +13,9 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
-from dataclasses import dataclass, field, replace
 
-from msgspec.structs import replace as changed
+from msgspec import Struct
+from msgspec.structs import replace
 
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, PRESENCE_REPORT, describe_doubtful_start
 from hacore.core.documents.progress import describe_stall, is_stalled
@@ -152,8 +152,7 @@ _UNRECOVERED_STATES = frozenset({"new", "freeze", "error"})
 """States that a service may keep when its node is lost."""
 
 
-@dataclass(frozen=True)
-class Plan:
+class Plan(Struct, frozen=True):
     """The effects of a change."""
 
     events: tuple[Event, ...]
@@ -170,15 +169,15 @@ class Plan:
     """Whether the cluster reaches a state in which nothing changes any more."""
     warnings: tuple[str, ...] = ()
     """What the master does not consider: that the store needs the node, or that redundancy is lost."""
-    shortages: Mapping[str, str] = field(default_factory=dict)
+    shortages: Mapping[str, str] = {}
     """By service: how much memory it would lack at the end."""
-    doubtful_starts: Mapping[str, str] = field(default_factory=dict)
+    doubtful_starts: Mapping[str, str] = {}
     """By service: what its new node has reported to lack."""
-    reasons: Mapping[str, str] = field(default_factory=dict)
+    reasons: Mapping[str, str] = {}
     """By unplaced service: why each remaining node cannot take it."""
-    waiting: Mapping[str, str] = field(default_factory=dict)
+    waiting: Mapping[str, str] = {}
     """By service that would be down because it requires another one: which one."""
-    not_apart: Mapping[str, str] = field(default_factory=dict)
+    not_apart: Mapping[str, str] = {}
     """By service: the others with which it would share a node, although they are kept apart if possible."""
 
     @property
@@ -200,7 +199,7 @@ def with_documents(snapshot: Snapshot, values: Mapping[str, JSON]) -> Snapshot:
 
 def settle(snapshot: Snapshot, describe: Describer) -> Snapshot:
     """Return the documents as they are when the work in progress is done, with rebalancing turned off."""
-    start = with_documents(snapshot, {SETTINGS: dump(changed(settings_of(snapshot), rebalance=False))})
+    start = with_documents(snapshot, {SETTINGS: dump(replace(settings_of(snapshot), rebalance=False))})
     return _run_until_idle(start, frozenset(), describe)[0]
 
 
@@ -477,7 +476,7 @@ def assign_first_nodes(snapshot: Snapshot, services: Mapping[str, Resource]) -> 
     budget = cache.budget(snapshot, rules)
     states = dict.fromkeys(services, "started") | dict.fromkeys(budget.memory.keys() - budget.wanted, "stopped")
     records = {sid: ServiceRecord(states[sid], node, "") for sid, node in nodes.items()}
-    status = changed(status, nodes=dict.fromkeys(usable, "online"), services=records)
+    status = replace(status, nodes=dict.fromkeys(usable, "online"), services=records)
     placement = cache.placement(snapshot, rules, status, frozenset())
 
     def order(sid: str) -> tuple[object, ...]:
@@ -488,7 +487,7 @@ def assign_first_nodes(snapshot: Snapshot, services: Mapping[str, Resource]) -> 
         allowed = [node for node in (*usable, *members) if rules.allows(sid, node)] or usable
         nodes[sid] = choose_node("best", sid, ServiceRecord("new", "", ""), placement) or allowed[0]
         placement.set_record(sid, ServiceRecord(states[sid], nodes[sid], ""))
-    return {sid: changed(service, node=nodes[sid]) for sid, service in services.items()}
+    return {sid: replace(service, node=nodes[sid]) for sid, service in services.items()}
 
 
 UNSTABLE_STATES = frozenset(

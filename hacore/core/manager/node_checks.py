@@ -17,8 +17,8 @@ A node without a current replica of a service's data is avoided in the same way,
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
-from typing import NamedTuple
+
+from msgspec import Struct
 
 from hacore.core.documents.node_reports import (
     CHECKS_REPORT,
@@ -55,7 +55,7 @@ def failure_of_check(name: str) -> str:
     return f"check {name}"
 
 
-class ExpectedFailure(NamedTuple):
+class ExpectedFailure(Struct, frozen=True):
     """Why a start on a node would fail, according to that node."""
 
     reason: str
@@ -77,18 +77,17 @@ def _read_expected_failures(snapshot: Snapshot, rules: CompiledRules) -> dict[st
     return failures
 
 
-@dataclass(frozen=True)
-class CheckReports:
+class CheckReports(Struct, frozen=True):
     """The reports of all nodes on the checks in force."""
 
     rules: CompiledRules
     by_check: Mapping[str, Mapping[str, CheckReport]]
     """By check and node."""
-    replicas: Mapping[str, Mapping[str, list[str] | None]] = field(default_factory=dict)
+    replicas: Mapping[str, Mapping[str, list[str] | None]] = {}
     """By service, and by its replicated data or that of a companion: the nodes with a current replica."""
-    defects: Mapping[str, str] = field(default_factory=dict)
+    defects: Mapping[str, str] = {}
     """By node: why it cannot run any service."""
-    expected_failures: Mapping[str, Mapping[str, ExpectedFailure]] = field(default_factory=dict)
+    expected_failures: Mapping[str, Mapping[str, ExpectedFailure]] = {}
     """By service and node."""
 
     def of_service(self, sid: str, node: str) -> dict[str, CheckReport]:

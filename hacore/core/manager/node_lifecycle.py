@@ -22,10 +22,11 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import asdict, replace
 from types import SimpleNamespace
 
 import msgspec
+from msgspec import Struct
+from msgspec.structs import asdict, replace
 
 from hacore.core.documents.schema import (
     dump,
@@ -269,7 +270,7 @@ class MachineRefusedError(RefusedError):
     """The node belongs to another machine."""
 
 
-class MachineBoot(msgspec.Struct, frozen=True):
+class MachineBoot(Struct, frozen=True):
     """One boot of a machine."""
 
     instance: str
@@ -296,7 +297,7 @@ class MachineBoot(msgspec.Struct, frozen=True):
         return f"{self.hostname} ({identity})"
 
 
-class RefusedMachine(msgspec.Struct, frozen=True):
+class RefusedMachine(Struct, frozen=True):
     """The last attempt of a machine to run as a node."""
 
     machine: MachineBoot

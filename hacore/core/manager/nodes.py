@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
-from typing import NamedTuple
+
+from msgspec import Struct
 
 from hacore.core.manager.round_state import RoundState
 from hacore.core.protocol.table import Action, Fact
@@ -11,7 +12,7 @@ from hacore.core.protocol.tables import FENCED, MAINTENANCE_REQUESTED
 from hacore.core.protocol.tables import node_table as table
 
 
-class NodeStep(NamedTuple):
+class NodeStep(Struct, frozen=True):
     """One node in one round, and the nodes for whose fencing services are waiting."""
 
     round_state: RoundState
@@ -106,7 +107,7 @@ def _unfenced_nodes(round_state: RoundState) -> Iterator[str]:
 
 
 def _step(case: NodeStep) -> None:
-    round_state, node, _ = case
+    round_state, node = case.round_state, case.node
     old = round_state.node_state(node)
     compiled = round_state.tables["node"]
     match = compiled.find(old, case)

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Any
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.documents.schema import (
@@ -43,8 +43,7 @@ _BINDINGS = {"service": services, "node": nodes, "disarm": disarm_steps}
 """By table: the module with its facts and actions."""
 
 
-@dataclass(frozen=True, slots=True)
-class Decision:
+class Decision(Struct, frozen=True):
     """The result of a round: documents to write, the revisions on which they are based, and events to report."""
 
     writes: Mapping[str, JSON]

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
 from typing import Any, Self
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.documents.node_reports import has_outdated_report
@@ -46,8 +46,7 @@ MAX_REFUSALS = 10
 NO_LRM = LrmStatus()
 
 
-@dataclass(frozen=True, slots=True)
-class NodeObservations:
+class NodeObservations(Struct, frozen=True):
     """What a CRM has observed of the nodes, on its own clock. Code in this package never reads a clock itself."""
 
     online: frozenset[str] = frozenset()
@@ -84,8 +83,7 @@ class NodeObservations:
     """Whether this is a further decision of the same round: the nodes have already taken their steps."""
 
 
-@dataclass(frozen=True, slots=True)
-class Event:
+class Event(Struct, frozen=True):
     """Something worth reporting to operators. No decision depends on it."""
 
     kind: str
@@ -94,8 +92,7 @@ class Event:
     """Whether the event is reported at the end of the round."""
 
 
-@dataclass(slots=True)
-class RoundState:
+class RoundState(Struct):
     """The state of a round: the documents as read, and ``status`` and ``resources`` as a working copy."""
 
     own_node: str
@@ -116,41 +113,41 @@ class RoundState:
     lrms: dict[str, LrmStatus]
     fenced: frozenset[str]
     """Nodes whose lock is held for fencing."""
-    tables: Mapping[str, CompiledTable[Any]] = field(default_factory=dict)
+    tables: Mapping[str, CompiledTable[Any]] = {}
     """By name; only decisions need them."""
-    facts: Mapping[str, ServiceFacts] = field(default_factory=dict)
+    facts: Mapping[str, ServiceFacts] = {}
     """By service; only decisions need them."""
-    pending: dict[str, Command] = field(default_factory=dict)
+    pending: dict[str, Command] = {}
     """This round's command to each service, until a row takes it."""
-    fence_commands: dict[str, Command] = field(default_factory=dict)
+    fence_commands: dict[str, Command] = {}
     """This round's commands to fence a node."""
-    faulty: set[str] = field(default_factory=set)
+    faulty: set[str] = set()
     """The nodes that count as lost because of a defect or a hang: see :meth:`judge_faults`."""
     disarm_command: Command | None = None
     """This round's command to disarm or to arm, until a row takes it."""
-    powered_off: set[str] = field(default_factory=set)
+    powered_off: set[str] = set()
     """Nodes that are verified to be off, and whose lock has not been written since."""
     due_stops: frozenset[str] = frozenset()
     """The services that a shutdown of the cluster stops now."""
-    restarting: set[str] = field(default_factory=set)
+    restarting: set[str] = set()
     """The dependents whose stop has just succeeded. They keep their memory: see
     :mod:`hacore.core.manager.dependencies`."""
-    unowned: Mapping[str, Unowned] = field(default_factory=dict)
+    unowned: Mapping[str, Unowned] = {}
     """By service: the side effects that keep it on its node."""
     unguarded: frozenset[str] = frozenset()
     """Those of these services whose node may have closed its watchdog."""
-    holders: set[str] = field(default_factory=set)
+    holders: set[str] = set()
     """Nodes that were found in this round to have a service that was moved there without hacore."""
-    new_failures: set[NodeFailure] = field(default_factory=set)
+    new_failures: set[NodeFailure] = set()
     """The failures that were counted in this decision."""
-    released_nodes: list[str] = field(default_factory=list)
+    released_nodes: list[str] = []
     """Nodes whose lock is freed, because everything that required their fencing is decided."""
-    events: list[Event] = field(default_factory=list)
-    row_decisions: list[RowDecision] = field(default_factory=list)
+    events: list[Event] = []
+    row_decisions: list[RowDecision] = []
     """The rows that have changed something in this round so far."""
     _placement: Placement | None = None
     _budget: Budget | None = None
-    _conditions: dict[str, NodeCondition] = field(default_factory=dict)
+    _conditions: dict[str, NodeCondition] = {}
 
     @classmethod
     def from_snapshot(
@@ -211,7 +208,7 @@ class RoundState:
         at_risk = {node: kinds for node, kinds in faults.items() if node not in harmless}
         for failure in remedies.list_failures(self.snapshot, at_risk):
             if failure not in self.status.node_failures():
-                self.add_failure(*failure)
+                self.add_failure(failure.node, failure.sid)
         self.status.spared = {}
         for node in filter(at_risk.get, at_risk):
             status, votes = self.status_for_placement(), self.observations.votes
@@ -355,7 +352,7 @@ class RoundState:
         """Count a failing check as a failure of its node; again only if services were already allowed to return."""
         delayed = self.status.node_failures() - self.observations.overcome_failures
         for failure in sorted(self.observations.failing_checks - delayed):
-            self.add_failure(*failure)
+            self.add_failure(failure.node, failure.sid)
 
     def forget_failures(self) -> None:
         """Remove the failures that no longer count, and those of nodes that were removed."""

@@ -13,8 +13,9 @@ In the same way, the LRM delays the planned stop of a service that others requir
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
 from math import inf
+
+from msgspec import Struct
 
 from hacore.core.documents.rules import StartOrder, close_transitively, find_cycles, rules_of
 from hacore.core.documents.schema import Status, join_names, lrm_of, status_of
@@ -25,13 +26,12 @@ STOPPING_STATES = frozenset({"request_stop", "relocate"})
 _AWAITED_STATES = STOPPING_STATES | {"started", "migrate", "new"}
 
 
-@dataclass(frozen=True)
-class OrderedStarts:
+class OrderedStarts(Struct, frozen=True):
     """The requested starts to which a start-order rule applies."""
 
-    waits_s: dict[str, dict[str, float]] = field(default_factory=dict)
+    waits_s: dict[str, dict[str, float]] = {}
     """By service to start: the services that it still waits for, each with the longest wait."""
-    requests: dict[str, list[str]] = field(default_factory=dict)
+    requests: dict[str, list[str]] = {}
     """By service that must run first: the request ids of the starts after it."""
 
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import suppress
-from dataclasses import dataclass
 
 from hacore.core.documents.generation import GENERATION_KEY, generation_of, is_missing
 from hacore.core.documents.node_reports import LOST_MACHINES_REPORT, LostMachine
@@ -25,29 +24,25 @@ RECORD_TIMEOUT_S = 5.0
 """For how long the reset of an outdated machine waits for its disk."""
 
 
-@dataclass
-class ReadAnyStore(MachineRequest[Snapshot]):
+class ReadAnyStore(MachineRequest[Snapshot], frozen=True):
     """The documents with this prefix, from the first endpoint in hacore.toml that answers. Raises a HacoreError."""
 
     prefix: str
 
 
-@dataclass
-class SendNotices(MachineRequest[list[str]]):
+class SendNotices(MachineRequest[list[str]], frozen=True):
     """Send the generation of these documents to their lost machines, and return those that answer."""
 
     snapshot: Snapshot
 
 
-@dataclass
-class RunLocked(MachineRequest[None]):
+class RunLocked(MachineRequest[None], frozen=True):
     """Run the steps with the lock of the member. Raises BlockingIOError if another process has that lock."""
 
     steps: RequestGenerator[None]
 
 
-@dataclass
-class RunInBackground(MachineRequest[bool]):
+class RunInBackground(MachineRequest[bool], frozen=True):
     """Run the steps, and return whether they have ended in time. They continue after a timeout."""
 
     steps: RequestGenerator[None]

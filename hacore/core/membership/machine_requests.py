@@ -8,8 +8,9 @@ Write ``text = yield from ReadFile(path)``. A request that fails raises OSError 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
-from typing import NamedTuple, TypeVar
+from typing import TypeVar
+
+from msgspec import Struct
 
 from hacore.core.documents.schema import FenceDevice
 from hacore.core.evidence.observations import EtcdMember
@@ -22,7 +23,7 @@ CLIENT_PORT, PEER_PORT = 2379, 2380
 POLL_INTERVAL_S = 0.2
 
 
-class MachineRequest(Request[A]):
+class MachineRequest(Request[A], frozen=True):
     """A request that can follow ``yield from`` without :func:`ask`."""
 
     def __iter__(self) -> RequestGenerator[A]:
@@ -32,22 +33,19 @@ class MachineRequest(Request[A]):
 # --------------------------------------------------------------------------------------------------------- files
 
 
-@dataclass
-class ReadFile(MachineRequest[str]):
+class ReadFile(MachineRequest[str], frozen=True):
     """The text of a file; "" if it does not exist."""
 
     path: str
 
 
-@dataclass
-class HasPath(MachineRequest[bool]):
+class HasPath(MachineRequest[bool], frozen=True):
     """Whether a file or a directory exists."""
 
     path: str
 
 
-@dataclass
-class WriteFile(MachineRequest[None]):
+class WriteFile(MachineRequest[None], frozen=True):
     """Replace a file as a whole. A power loss can undo that, until its directory has been synced."""
 
     path: str
@@ -55,23 +53,20 @@ class WriteFile(MachineRequest[None]):
     mode: int = 0o644
 
 
-@dataclass
-class RemovePath(MachineRequest[None]):
+class RemovePath(MachineRequest[None], frozen=True):
     """Remove a file or a whole directory, if it exists. A power loss can undo that, too."""
 
     path: str
 
 
-@dataclass
-class RenamePath(MachineRequest[None]):
+class RenamePath(MachineRequest[None], frozen=True):
     """Rename a directory. A power loss can undo that, too."""
 
     path: str
     new_path: str
 
 
-@dataclass
-class CopyPath(MachineRequest[bool]):
+class CopyPath(MachineRequest[bool], frozen=True):
     """Copy a directory with its owners, and return whether that has succeeded in time. Nothing is synced."""
 
     path: str
@@ -79,21 +74,19 @@ class CopyPath(MachineRequest[bool]):
     timeout_s: float
 
 
-@dataclass
-class MakeDirectory(MachineRequest[None]):
+class MakeDirectory(MachineRequest[None], frozen=True):
     """Create a directory, unless it exists."""
 
     path: str
 
 
-@dataclass
-class SyncDirectory(MachineRequest[None]):
+class SyncDirectory(MachineRequest[None], frozen=True):
     """Wait until the changes of the names in a directory are on disk."""
 
     path: str
 
 
-class MachineConfig(NamedTuple):
+class MachineConfig(Struct, frozen=True):
     """What the steps need of hacore.toml. A witness has no ``node``."""
 
     node: str
@@ -101,13 +94,11 @@ class MachineConfig(NamedTuple):
     is_pair: bool
 
 
-@dataclass
-class LoadConfig(MachineRequest[MachineConfig]):
+class LoadConfig(MachineRequest[MachineConfig], frozen=True):
     """Read hacore.toml. Raises RefusedError unless the store is etcd."""
 
 
-@dataclass
-class SaveShape(MachineRequest[None]):
+class SaveShape(MachineRequest[None], frozen=True):
     """Replace these two settings in hacore.toml, and wait until the file is on disk."""
 
     endpoints: Sequence[str]
@@ -117,28 +108,24 @@ class SaveShape(MachineRequest[None]):
 # --------------------------------------------------------------------------------------------- units and the process
 
 
-@dataclass
-class Systemctl(MachineRequest[bool]):
+class Systemctl(MachineRequest[bool], frozen=True):
     """Run systemctl, and return whether it has succeeded in time. Its job continues after a timeout."""
 
     words: Sequence[str]
     timeout_s: float | None = None
 
 
-@dataclass
-class ResetMachine(MachineRequest[None]):
+class ResetMachine(MachineRequest[None], frozen=True):
     """Restart the machine at once, without writing its buffers. Raises OSError."""
 
 
-@dataclass
-class Pause(MachineRequest[None]):
+class Pause(MachineRequest[None], frozen=True):
     """Do nothing for this time."""
 
     duration_s: float
 
 
-@dataclass
-class ReportStep(MachineRequest[None]):
+class ReportStep(MachineRequest[None], frozen=True):
     """Show a step or a problem to the operator."""
 
     text: str
@@ -157,8 +144,7 @@ def poll(condition: Callable[[], RequestGenerator[object]], timeout_s: float) ->
 # ---------------------------------------------------------------------------------------------------------- etcd
 
 
-@dataclass
-class CallStore(MachineRequest[A]):
+class CallStore(MachineRequest[A], frozen=True):
     """Send a Read or a Transact through the member at ``address``; without one, through any member."""
 
     call: Request[A]
@@ -167,14 +153,13 @@ class CallStore(MachineRequest[A]):
     timeout_s: float = 2.0
 
 
-@dataclass
-class RecordCommand(MachineRequest[None]):
+class RecordCommand(MachineRequest[None], frozen=True):
     """Add a command to the history. A failure is only logged."""
 
     text: str
 
 
-class TakeoverCause(NamedTuple):
+class TakeoverCause(Struct, frozen=True, array_like=True):
     """Why a machine continues the store alone. Only the history needs that."""
 
     at_s: float = 0.0
@@ -185,8 +170,7 @@ class TakeoverCause(NamedTuple):
     """What its devices did."""
 
 
-@dataclass
-class RecordTakeover(MachineRequest[None]):
+class RecordTakeover(MachineRequest[None], frozen=True):
     """Add to the history that ``node`` continues without the other members in ``seen``. A failure is only logged."""
 
     node: str
@@ -196,53 +180,46 @@ class RecordTakeover(MachineRequest[None]):
     port: int
 
 
-@dataclass
-class AskMembers(MachineRequest[list[EtcdMember]]):
+class AskMembers(MachineRequest[list[EtcdMember]], frozen=True):
     """The members that the one at this address has on record, also without a quorum; none if it is silent."""
 
     address: str
 
 
-@dataclass
-class AskRevision(MachineRequest[int]):
+class AskRevision(MachineRequest[int], frozen=True):
     """The revision that the member at this address has applied, also without a quorum; 0 if it is silent."""
 
     address: str
 
 
-@dataclass
-class ListMembers(MachineRequest[list[EtcdMember]]):
+class ListMembers(MachineRequest[list[EtcdMember]], frozen=True):
     """The members of the cluster. This and the next four requests retry for a minute, and then raise StoreError."""
 
     endpoints: Sequence[str]
 
 
-@dataclass
-class AddLearner(MachineRequest[list[EtcdMember]]):
+class AddLearner(MachineRequest[list[EtcdMember]], frozen=True):
     """Add a member without a vote, unless one has this URL. Returns the new list."""
 
     endpoints: Sequence[str]
     peer_url: str
 
 
-@dataclass
-class PromoteLearner(MachineRequest[None]):
+class PromoteLearner(MachineRequest[None], frozen=True):
     """Let a member vote, once it has all data."""
 
     endpoints: Sequence[str]
     peer_url: str
 
 
-@dataclass
-class MoveLeader(MachineRequest[None]):
+class MoveLeader(MachineRequest[None], frozen=True):
     """If the member at the endpoint is the leader, have it hand that role to the one with this id."""
 
     endpoints: Sequence[str]
     member_id: str
 
 
-@dataclass
-class RemoveMember(MachineRequest[None]):
+class RemoveMember(MachineRequest[None], frozen=True):
     """Remove a member, if it is listed."""
 
     endpoints: Sequence[str]
@@ -252,27 +229,23 @@ class RemoveMember(MachineRequest[None]):
 # ------------------------------------------------------------------------------------------------- other machines
 
 
-@dataclass
-class FindListening(MachineRequest[list[str]]):
+class FindListening(MachineRequest[list[str]], frozen=True):
     """Those of these addresses that belong to another machine, on which a member of any cluster accepts connections."""
 
     addresses: Sequence[str]
 
 
-@dataclass
-class PingNodes(MachineRequest[dict[str, float]]):
+class PingNodes(MachineRequest[dict[str, float]], frozen=True):
     """The other nodes whose CRM answers a ping, each with the age of the time in its WORKED_FILE; 0 without one."""
 
 
-@dataclass
-class HasCarrier(MachineRequest[bool]):
+class HasCarrier(MachineRequest[bool], frozen=True):
     """Whether the link of the interface with this address is up."""
 
     address: str
 
 
-@dataclass
-class MonitorDevices(MachineRequest[list[PowerHistory]]):
+class MonitorDevices(MachineRequest[list[PowerHistory]], frozen=True):
     """Query the devices of ``target`` in the background, if that is due. QueryPeerPower asks the same devices.
 
     Returns the history of each device since this boot.
@@ -286,15 +259,13 @@ class MonitorDevices(MachineRequest[list[PowerHistory]]):
     """When a ping was sent that the target has just answered."""
 
 
-@dataclass
-class QueryDevices(MachineRequest[list[str]]):
+class QueryDevices(MachineRequest[list[str]], frozen=True):
     """What each of these devices reports now: ``on``, ``off``, or "" if it fails."""
 
     devices: Sequence[FenceDevice]
 
 
-@dataclass
-class SwitchOff(MachineRequest[str]):
+class SwitchOff(MachineRequest[str], frozen=True):
     """Switch a machine off, and return what its devices did. Raises a HacoreError unless it is verified to be off."""
 
     levels: list[list[FenceDevice]]

@@ -9,7 +9,6 @@ wrong since.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass
 
 from hacore.core.daemons.takeover import Takeover, distrust_replicas
 from hacore.core.documents.generation import choose_generation
@@ -192,8 +191,7 @@ def select_documents(snapshot: Snapshot) -> dict[str, JSON]:
     return {key: snapshot[key].value for key in SAVED_KEYS if snapshot[key].revision} | distrust_replicas(snapshot)
 
 
-@dataclass
-class CreateStore(MachineRequest[list[str]]):
+class CreateStore(MachineRequest[list[str]], frozen=True):
     """Make new credentials, and start the first member of an empty store, unless that was done. Returns the voters."""
 
 

@@ -7,7 +7,8 @@ set etcd up, and the steps leave the documents alone.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import NamedTuple
+
+from msgspec import Struct
 
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY, members_of
 from hacore.core.documents.shape import (
@@ -63,7 +64,7 @@ def join_member(endpoints: Sequence[str], name: str, address: str, *, replaces: 
     yield from grant_vote(endpoints, name, address)
 
 
-class VoteOffer(NamedTuple):
+class VoteOffer(Struct, frozen=True, array_like=True):
     """What a witness needs to start its member, and cannot ask for, because it has no password."""
 
     address: str

@@ -15,9 +15,10 @@ import math
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, ClassVar, NamedTuple, TypeGuard
+from typing import Any, ClassVar, TypeGuard
+
+from msgspec import Struct
 
 from hacore.core.documents.node_reports import ReplicaReport
 from hacore.core.errors import HacoreError
@@ -27,7 +28,7 @@ from hacore.core.protocol.requests import JSON, Busy, EmitEvent
 Config = Mapping[str, JSON]
 
 
-class Part(NamedTuple):
+class Part(Struct, frozen=True):
     """A part of a group, or a service that is no group."""
 
     sid: str
@@ -115,8 +116,7 @@ def as_service_error(sid: str) -> Iterator[None]:
         raise ServiceError(f"{sid}: {error}") from error
 
 
-@dataclass(frozen=True)
-class Containment:
+class Containment(Struct, frozen=True):
     """Whether the kernel can show that a service has ended."""
 
     is_contained: bool
@@ -124,8 +124,7 @@ class Containment:
     """The evidence, or what could survive a kill unnoticed: a clause for operators, without the service's id."""
 
 
-@dataclass(frozen=True)
-class Starters:
+class Starters(Struct, frozen=True):
     """The result of a search for anything but hacore that would start a service on this node."""
 
     found: tuple[str, ...]
@@ -159,7 +158,7 @@ class Starters:
         return f"{sid}: only hacore may start it, but {'; '.join((*self.found, *advice))}"
 
 
-class Uses(NamedTuple):
+class Uses(Struct, frozen=True):
     """What a service manages besides its id."""
 
     exclusive: Sequence[str] = ()
@@ -319,7 +318,7 @@ class Claiming(ServiceDriver):
         """
 
 
-class NodeTies(NamedTuple):
+class NodeTies(Struct, frozen=True):
     """What ties a service to one node outside hacore."""
 
     holder: str = ""
@@ -368,7 +367,7 @@ class Packaged(ServiceDriver):
         """Return that software, whether or not the service runs."""
 
 
-class Details(NamedTuple):
+class Details(Struct, frozen=True):
     """What a node shows of a service besides its state."""
 
     output: Path | str | None = None
@@ -377,7 +376,7 @@ class Details(NamedTuple):
     """The directory that shows its usage."""
     size: tuple[float, int] | None = None
     """The processors (0 for all) and bytes of memory that are configured for it outside hacore."""
-    health_check: Config = {}  # noqa: RUF012 - a Mapping is not changed
+    health_check: Config = {}
     """The settings of a check that it has brought along, as an image does. A configured check replaces it."""
 
 

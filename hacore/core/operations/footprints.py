@@ -5,7 +5,8 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from hacore.core.documents.schema import NOTHING
 from hacore.core.evidence.observations import Leftover, Unknown
@@ -45,8 +46,7 @@ class SideEffectHost(ABC):
         """Search these containers for restart policies, and these guests for autostart."""
 
 
-@dataclass(frozen=True)
-class Footprints:
+class Footprints(Struct, frozen=True):
     """The side effects of one service. Its methods may raise :class:`ServiceError`."""
 
     host: SideEffectHost

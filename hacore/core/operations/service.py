@@ -14,8 +14,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import replace
 from typing import TypeVar, cast
+
+from msgspec.structs import replace
 
 from hacore.core.evidence.observations import Observations, PendingStart, Report, Unknown
 from hacore.core.evidence.verdicts import (
@@ -58,7 +59,7 @@ HOLD_POLL_INTERVAL_S = 0.2
 def collect(part: Part, observe: Callable[[str, Config], Observations]) -> Observations:
     """Return a driver's observations. An error is an observation, too."""
     try:
-        return observe(*part)
+        return observe(part.sid, part.config)
     except (ServiceError, OSError) as problem:
         text = str(problem).removeprefix(f"{part.sid}: ")
         return [Report("missing", text) if isinstance(problem, NotInstalledError) else Unknown(text)]
@@ -66,7 +67,7 @@ def collect(part: Part, observe: Callable[[str, Config], Observations]) -> Obser
 
 def list_probed_names(driver: ServiceDriver, part: Part) -> Sequence[str]:
     """Return the names by which a probe recognizes the part."""
-    uses = driver.describe_uses(*part)
+    uses = driver.describe_uses(part.sid, part.config)
     return uses.probed_names or [part.sid, *uses.exclusive]
 
 
@@ -126,7 +127,7 @@ class Service:
         observations = collect(part, driver.observe)
         if isinstance(driver, Inspectable) and driver.brings_health_check:
             with suppress(ServiceError):
-                return observations, dict(driver.read_details(*part).health_check)
+                return observations, dict(driver.read_details(part.sid, part.config).health_check)
         return observations, {}
 
     def is_recorded(self, part: Part) -> bool:
@@ -151,9 +152,9 @@ class Service:
         if self.is_group:
             self.host.started.write_part(part)
         if isinstance(driver, Claiming):
-            driver.claim(*part, ())
+            driver.claim(part.sid, part.config, ())
         with suppress(ServiceError):  # at worst, its side effects cause a warning about other services
-            self.footprints.record_adoption(part, driver.check_starters(*part).managed)
+            self.footprints.record_adoption(part, driver.check_starters(part.sid, part.config).managed)
 
     # ---------------------------------------------------------------------------------------------------- starting
 
@@ -168,7 +169,7 @@ class Service:
         try:
             self.host.require_current([part])
             if isinstance(driver, Claiming):
-                driver.claim(*part, released_by)
+                driver.claim(part.sid, part.config, released_by)
             # The records come first, because a kill may follow.
             started.write(self.sid, split_config(self.config)[0])
             if self.is_group:
@@ -198,7 +199,7 @@ class Service:
         if refusal:
             raise StartRefusedError(refusal)
         with as_service_error(part.sid):
-            driver.start(*part)
+            driver.start(part.sid, part.config)
         # A starter may show only now, such as the restart policy of a container that a program has created.
         with suppress(ServiceError):  # the start has succeeded, even if the second search fails
             refusal = self.check_starters_of(part).explain(part.sid)
@@ -212,7 +213,7 @@ class Service:
     def check_starters_of(self, part: Part) -> Starters:
         """Search for what else would start the part, or the containers and guests that the service has declared."""
         driver = self._drivers[part.sid]
-        starters = driver.check_starters(*part)
+        starters = driver.check_starters(part.sid, part.config)
         if driver.runs_commands and self.footprints.holds:
             return Starters.join([starters, self.host.side_effects.check_starters(self.footprints.declared)])
         return starters
@@ -243,7 +244,11 @@ class Service:
             try:
                 with as_service_error(part.sid):
                     # A part that cannot be killed is not contained, so a reset follows its stop in any case.
-                    remains = driver.kill(*part) if isinstance(driver, Killable) else driver.stop(*part, 0)
+                    remains = (
+                        driver.kill(part.sid, part.config)
+                        if isinstance(driver, Killable)
+                        else driver.stop(part.sid, part.config, 0)
+                    )
                 require_end(part.sid, remains)
             except NotInstalledError as problem:
                 if self.is_group:  # callers would take it for "no part can run here"
@@ -259,7 +264,7 @@ class Service:
         if timeout_s is None:
             timeout_s = find_stop_timeout_s(driver, part.config)
         with as_service_error(part.sid):
-            require_end(part.sid, driver.stop(*part, timeout_s))
+            require_end(part.sid, driver.stop(part.sid, part.config, timeout_s))
         self.footprints.record_end(part)
 
     def stop_part(self, part: Part, timeout_s: float | None = None, until_s: float | None = None) -> None:
@@ -325,7 +330,9 @@ class Service:
         """Return the first part that is not contained, if there is one."""
         for part in self.parts:
             driver = self._drivers[part.sid]
-            containment = driver.check_containment(*part) if isinstance(driver, Killable) else NOT_KILLABLE
+            containment = (
+                driver.check_containment(part.sid, part.config) if isinstance(driver, Killable) else NOT_KILLABLE
+            )
             if containment.is_contained and (survivor := self._find_side_effect(part)):
                 containment = Containment(False, survivor)
             if not self.is_group:
@@ -338,7 +345,7 @@ class Service:
         driver, machine = self._drivers[part.sid], self.host.side_effects
         baseline = machine.read(part).baseline
         if baseline is None and driver.runs_commands:  # it is stopped, or was adopted
-            pids = judge(part.sid, driver.glance(*part)).list_main_pids()
+            pids = judge(part.sid, driver.glance(part.sid, part.config)).list_main_pids()
             baseline = machine.take_baseline(pids) if pids else None
         return self.footprints.explain_survivor(part, baseline)
 
@@ -354,7 +361,9 @@ class Service:
         """Return what starts or stops with the parts on this node."""
         with as_service_error(self.sid):
             return {
-                use for driver, part in self.select(Packaged) for use in driver.observe_software(*part).coupled_uses
+                use
+                for driver, part in self.select(Packaged)
+                for use in driver.observe_software(part.sid, part.config).coupled_uses
             }
 
     def list_probed_names(self) -> set[str]:
@@ -370,7 +379,7 @@ def is_upgrading(host: ServiceHost, job: Job) -> bool:
         for config in possible_configs(job.config, host.started.read(job.sid)):
             service = Service(host, job.sid, config)
             for driver, part in service.select(Packaged):
-                software = driver.observe_software(*part)
+                software = driver.observe_software(part.sid, part.config)
                 if is_being_upgraded(activity, software, host.find_packages, was_started=service.is_recorded(part)):
                     return True
     return False
@@ -413,7 +422,9 @@ def _can_continue_elsewhere(host: ServiceHost, sid: str, config: Config) -> bool
         driver = host.get_driver(part.sid)
         if not isinstance(driver, Killable) or driver.can_continue_elsewhere:
             return True
-        if not driver.check_containment(*part).is_contained:  # its type has answered only for contained services
+        if not driver.check_containment(
+            part.sid, part.config
+        ).is_contained:  # its type has answered only for contained services
             return True
     return False
 

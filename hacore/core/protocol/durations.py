@@ -22,9 +22,11 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field, fields
 from math import inf
 from typing import Any
+
+from msgspec import Struct
+from msgspec.structs import force_setattr
 
 from hacore.core.errors import InvalidInputError
 
@@ -159,11 +161,12 @@ class TimingError(InvalidInputError):
 
 DERIVABLE_NAMES = ("heartbeat_s", "watchdog_s", "lock_ttl_s", "offline_s", "offline_delay_s")
 """The settings that are derived from the others if they are 0."""
+DERIVED_NAMES = ("kill_s", "reset_s", "feed_s", "long_hardware_s", "long_lead_s", "max_call_s")
+"""The values that are no settings: they are always derived, whatever is given for them."""
 _MAY_BE_ZERO = {*DERIVABLE_NAMES, "outage_s", "pause_s", "election_s", "failback_delay_s", "margin_s", "drift"}
 
 
-@dataclass(frozen=True, slots=True)
-class Timing:
+class Timing(Struct, frozen=True):
     """The settings, followed by the values derived from them. Times are in seconds.
 
     Raises :class:`TimingError` if the settings violate one of :data:`REQUIREMENTS`.
@@ -220,24 +223,23 @@ class Timing:
     isolation_s: float = 20.0
     """For how long after outage_s peers extend the lease of a node that cannot reach the store, while they can."""
 
-    kill_s: float = field(init=False)
+    kill_s: float = 0.0
     """An LRM that can neither renew nor extend its lease kills its services this long before its deadline."""
-    reset_s: float = field(init=False)
+    reset_s: float = 0.0
     """From a passed deadline to the reset of the node, at most."""
-    feed_s: float = field(init=False)
+    feed_s: float = 0.0
     """Time between two feedings of the hardware watchdog, with the timeout hardware_s."""
-    long_hardware_s: float = field(init=False)
+    long_hardware_s: float = 0.0
     """The timeout of the hardware watchdog that outlasts pause_s: hardware_s, or a whole number of seconds."""
-    long_lead_s: float = field(init=False)
+    long_lead_s: float = 0.0
     """The long timeout is used while all deadlines lie further ahead than this; 0 if it equals hardware_s."""
-    max_call_s: float = field(init=False)
+    max_call_s: float = 0.0
     """The longest timeout of a call, with which a round and an extension end before services are killed."""
 
     def __post_init__(self) -> None:
-        for setting in fields(self):
-            if setting.init:
-                self._check_setting(setting.name, getattr(self, setting.name))
-        put = object.__setattr__
+        for name, value in self.settings().items():
+            self._check_setting(name, value)
+        put = force_setattr
         put(self, "outage_s", max(self.outage_s, self.pause_s))
         put(self, "heartbeat_s", max(self.round_s, self.heartbeat_s or self._derive_heartbeat_s()))
         pause_timeout_s = float(math.ceil(self.pause_s + MIN_FEED_SLACK_S)) if self.pause_s else 0.0
@@ -283,12 +285,11 @@ class Timing:
     @classmethod
     def from_settings(cls, settings: Mapping[str, Any]) -> Timing:
         """Return the timing with these settings. Unknown names are ignored: a newer version may have written them."""
-        known = {setting.name for setting in fields(cls) if setting.init}
-        return cls(**{name: value for name, value in settings.items() if name in known})
+        return cls(**{name: value for name, value in settings.items() if name in SETTING_NAMES})
 
     def settings(self) -> dict[str, int | float]:
         """Return the settings, without the values that are always derived."""
-        return {setting.name: getattr(self, setting.name) for setting in fields(self) if setting.init}
+        return {name: getattr(self, name) for name in SETTING_NAMES}
 
     def _refuse_unsafe(self) -> None:
         if not self.is_safe():
@@ -388,6 +389,9 @@ class Timing:
     def failover_with_master_s(self) -> float:
         """The same if the failed node's CRM was master. Only the election is added, as all CRMs watch both locks."""
         return float(failover_with_master_s(self, max(failover_waits_s(self))))
+
+
+SETTING_NAMES = tuple(name for name in Timing.__struct_fields__ if name not in DERIVED_NAMES)
 
 
 # --------------------------------------------------------------------------- the timeout of a call to the store

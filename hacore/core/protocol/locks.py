@@ -26,7 +26,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from math import inf
-from typing import NamedTuple
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from hacore.core.protocol.durations import MAX_VALUE
 from hacore.core.protocol.requests import JSON, Document, Snapshot
@@ -69,7 +71,7 @@ def expiry_key(node: str) -> str:
     return f"expiry/{node}"
 
 
-class Lock(NamedTuple):
+class Lock(Struct, frozen=True):
     """A lock document. ``owner`` is "" when it is free."""
 
     owner: str = ""
@@ -120,7 +122,7 @@ class Lock(NamedTuple):
         return Lock(self.owner, self.token, self.renewals + 1, self.lifetime_s, self.peers, self.grace_s)
 
     def release(self) -> Lock:
-        return self._replace(owner="", peers=(), grace_s=0.0)
+        return replace(self, owner="", peers=(), grace_s=0.0)
 
     def to_document(self) -> JSON:
         fields = {"owner": self.owner, "token": self.token, "renewals": self.renewals, "lifetime_s": self.lifetime_s}

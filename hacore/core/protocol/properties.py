@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 
-class PropertyDeclaration(NamedTuple):
+class PropertyDeclaration(NamedTuple):  # not a Struct: the checkers unpack it in front of a formula
     """The name of a property in all reports, and its meaning."""
 
     name: str

@@ -11,9 +11,10 @@ cannot be set. It is never compared with another node's clock.
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Mapping
-from dataclasses import dataclass, field
 from enum import Enum
-from typing import Any, Generic, Literal, NamedTuple, TypeAlias, TypeVar
+from typing import Any, Generic, Literal, TypeAlias, TypeVar
+
+from msgspec import Struct, field
 
 HIDDEN = "~"
 """Begins the keys of hidden documents. They are read only on request, so they are in no daemon's snapshot or trace."""
@@ -26,10 +27,18 @@ JSON: TypeAlias = Any
 A = TypeVar("A")
 
 
-class Request(Generic[A]):
+class Request(Struct, Generic[A], frozen=True):
     """A request to the host; ``A`` is the type of the answer."""
 
-    __slots__ = ()
+    def public_fields(self) -> dict[str, Any]:
+        """Return the fields without those that are never logged or traced, because they may contain passwords."""
+        return {name: getattr(self, name) for name in self.__struct_fields__ if name not in _SECRET_FIELDS}
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}({self.public_fields()})"
+
+
+_SECRET_FIELDS = {"check", "snapshot", "levels"}
 
 
 RequestGenerator: TypeAlias = Generator[Request[Any], Any, A]
@@ -65,8 +74,7 @@ def run_requests(
 # ---------------------------------------------------------------------------------------------------- the store
 
 
-@dataclass(frozen=True, slots=True)
-class Document:
+class Document(Struct, frozen=True):
     """A document and its revision: the number of the last transaction that wrote it. Revision 0 means absent."""
 
     value: JSON
@@ -76,8 +84,7 @@ class Document:
 ABSENT = Document(None, 0)
 
 
-@dataclass(frozen=True, slots=True)
-class Snapshot:
+class Snapshot(Struct, frozen=True):
     """All requested documents as of one moment; ``revision`` is that of the last transaction before it."""
 
     documents: Mapping[str, Document]
@@ -87,36 +94,31 @@ class Snapshot:
         return self.documents.get(key, ABSENT)
 
 
-@dataclass(frozen=True, slots=True)
-class Committed:
+class Committed(Struct, frozen=True):
     """The transaction was committed; every document that it wrote now has this revision."""
 
     revision: int
 
 
-@dataclass(frozen=True, slots=True)
-class Conflict:
+class Conflict(Struct, frozen=True):
     """The transaction was rejected: ``key`` did not have the expected revision."""
 
     key: str
 
 
-@dataclass(frozen=True, slots=True)
-class Unavailable:
+class Unavailable(Struct, frozen=True):
     """No answer in time. A transaction may have been committed, may still be committed, or may never be."""
 
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
-class Read(Request[Snapshot | Unavailable]):
+class Read(Request[Snapshot | Unavailable], frozen=True):
     """A linearizable read of all documents whose key begins with one of ``prefixes`` ("" is all of them)."""
 
     prefixes: tuple[str, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class Transact(Request[Committed | Conflict | Unavailable]):
+class Transact(Request[Committed | Conflict | Unavailable], frozen=True):
     """Write all of ``writes`` (None removes a document) if every key of ``checks`` has its revision; else nothing."""
 
     checks: Mapping[str, int] = field(default_factory=dict)
@@ -126,23 +128,19 @@ class Transact(Request[Committed | Conflict | Unavailable]):
 # ----------------------------------------------------------------------------------------- the clock and the round
 
 
-@dataclass(frozen=True, slots=True)
-class Clock(Request[float]):
+class Clock(Request[float], frozen=True):
     """CLOCK_BOOTTIME in seconds."""
 
 
-@dataclass(frozen=True, slots=True)
-class WallClock(Request[float]):
+class WallClock(Request[float], frozen=True):
     """The time of day, in seconds since 1970. It is shown to operators, and orders two recoveries of a store."""
 
 
-@dataclass(frozen=True, slots=True)
-class PendingSignals(Request[frozenset[str]]):
+class PendingSignals(Request[frozenset[str]], frozen=True):
     """The requests of the init system or an operator to this daemon so far: ``restart``, ``shutdown``, ``reboot``."""
 
 
-@dataclass(frozen=True, slots=True)
-class Sleep(Request[None]):
+class Sleep(Request[None], frozen=True):
     """The round is over. Continue at ``until_s``, or when a document below ``wake_on`` is newer than ``since``."""
 
     until_s: float
@@ -156,8 +154,7 @@ class Sleep(Request[None]):
         return outcome.code != "success" or outcome.sid not in self.routine_checks
 
 
-@dataclass(frozen=True, slots=True)
-class RowDecision:
+class RowDecision(Struct, frozen=True):
     """A row that changes a service's record, a node's state, the disarm request, or the state of a second copy."""
 
     row: str
@@ -167,15 +164,13 @@ class RowDecision:
     """The facts that held, of those that were evaluated to find the row."""
 
 
-@dataclass(frozen=True, slots=True)
-class RowsDecided(Request[None]):
+class RowsDecided(Request[None], frozen=True):
     """A notification without an answer: rows of the copy table fired."""
 
     decided: tuple[RowDecision, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class RowFired(Request[None]):
+class RowFired(Request[None], frozen=True):
     """A notification without an answer: a row fired. ``facts`` are the facts of the state that held."""
 
     row: str
@@ -186,8 +181,7 @@ class RowFired(Request[None]):
     """If the row chooses changes of the documents: the rows that led to these changes, in order."""
 
 
-@dataclass(frozen=True, slots=True)
-class EmitEvent(Request[None]):
+class EmitEvent(Request[None], frozen=True):
     """A notification without an answer: an event for logs, notifications and the timeline. No decision uses it."""
 
     event: str
@@ -197,26 +191,22 @@ class EmitEvent(Request[None]):
 # -------------------------------------------------------------------------------------------- the watchdog's client
 
 
-@dataclass(frozen=True, slots=True)
-class Accepted:
+class Accepted(Struct, frozen=True):
     deadline_s: float = 0.0
     """In the answer to :class:`ResumeWatchdog`: the deadline that was taken over."""
 
 
-@dataclass(frozen=True, slots=True)
-class Refused:
+class Refused(Struct, frozen=True):
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
-class OpenWatchdog(Request[Accepted | Refused]):
+class OpenWatchdog(Request[Accepted | Refused], frozen=True):
     """Become a client of the multiplexer. The node is then reset at the deadline unless it is moved in time."""
 
     deadline_s: float
 
 
-@dataclass(frozen=True, slots=True)
-class ResumeWatchdog(Request[Accepted | Refused]):
+class ResumeWatchdog(Request[Accepted | Refused], frozen=True):
     """Become a client in the place of one that has vanished, with its deadline. After any refusal but
     :data:`NO_DEADLINE`, such a deadline may be left."""
 
@@ -227,50 +217,43 @@ NO_DEADLINE = Refused("the watchdog is closed, or the deadline has passed")
 """The refusal of a multiplexer that has no clients."""
 
 
-@dataclass(frozen=True, slots=True)
-class KeepAlive(Request[Accepted | Refused]):
+class KeepAlive(Request[Accepted | Refused], frozen=True):
     """Move this client's deadline. Refused if the current deadline has passed: the node will be reset."""
 
     deadline_s: float
 
 
-@dataclass(frozen=True, slots=True)
-class CloseWatchdog(Request[Accepted | Refused]):
+class CloseWatchdog(Request[Accepted | Refused], frozen=True):
     """Stop being a client, so that this client's deadline no longer resets the node."""
 
 
 # ------------------------------------------------------------------------------------- lease extension by peers
 
 
-@dataclass(frozen=True, slots=True)
-class LeaseMessage:
+class LeaseMessage(Struct, frozen=True):
     """A request of ``node`` to extend its lease, or the agreement of ``node``; ``number`` identifies the request."""
 
     node: str
     number: int
 
 
-@dataclass(frozen=True, slots=True)
-class AskPeers(Request[None]):
+class AskPeers(Request[None], frozen=True):
     """Ask the CRMs of these nodes to extend this node's lease, without waiting. Messages may be lost or delayed."""
 
     peers: tuple[str, ...]
     number: int
 
 
-@dataclass(frozen=True, slots=True)
-class CollectAgreements(Request[tuple[LeaseMessage, ...]]):
+class CollectAgreements(Request[tuple[LeaseMessage, ...]], frozen=True):
     """The authentic agreements that have arrived since the last request, to requests of this process run only."""
 
 
-@dataclass(frozen=True, slots=True)
-class CollectLeaseRequests(Request[tuple[LeaseMessage, ...]]):
+class CollectLeaseRequests(Request[tuple[LeaseMessage, ...]], frozen=True):
     """The authentic requests that have arrived since the last request, at most one per node. An arrival ends a CRM's
     :class:`Sleep`."""
 
 
-@dataclass(frozen=True, slots=True)
-class SendAgreement(Request[None]):
+class SendAgreement(Request[None], frozen=True):
     """Agree to the request of ``peer`` that was collected last, without waiting."""
 
     peer: str
@@ -302,8 +285,7 @@ class Purpose(Enum):
         return next((it for it in cls if request_id.startswith(f"{it.value} ")), cls.REQUEST)
 
 
-@dataclass(frozen=True, slots=True)
-class Job:
+class Job(Struct, frozen=True):
     """The task of one worker: bring a service into the state that the record with this ``request_id`` requests."""
 
     request_id: str
@@ -336,7 +318,7 @@ class Job:
     """See the worker's fact RECOVERED."""
     is_urgent: bool = False
     """See the worker's fact URGENT."""
-    checks: Mapping[str, JSON] = field(default_factory=dict)
+    checks: Mapping[str, JSON] = {}
     """The settings of its health checks, by the name of a member or WHOLE."""
     is_target_overdue: bool = False
     """Whether a live move has waited too long for the target's LRM, or was cancelled meanwhile."""
@@ -359,8 +341,7 @@ class Job:
         return self.state in {"started", "watch"}
 
 
-@dataclass(frozen=True, slots=True)
-class Problem:
+class Problem(Struct, frozen=True):
     """Why an operation on a service failed. Decisions depend only on the flags."""
 
     reason: str
@@ -380,8 +361,7 @@ WHOLE = ""
 """Stands for a service itself, in place of a member."""
 
 
-@dataclass(frozen=True, slots=True)
-class Health:
+class Health(Struct, frozen=True):
     """The state of a service or a member that has a health check, or of a member that does not run."""
 
     state: str
@@ -393,8 +373,7 @@ PACKAGE_UPGRADE = "package upgrade"
 """The operation of a service whose software the node's package manager is changing."""
 
 
-@dataclass(frozen=True, slots=True)
-class Busy:
+class Busy(Struct, frozen=True):
     """A lock on a service by an operation outside hacore, such as a backup."""
 
     operation: str
@@ -411,8 +390,7 @@ class Busy:
         return self.operation == PACKAGE_UPGRADE
 
 
-@dataclass(frozen=True, slots=True)
-class Outcome:
+class Outcome(Struct, frozen=True):
     """The result of a job: a final state of the worker's table. It is ``unknown``, too, if the host could not determine
     whether the service runs."""
 
@@ -421,23 +399,23 @@ class Outcome:
     code: str
     started: bool = False
     """Whether the worker has requested a start. Otherwise a running service was started earlier."""
-    problem: Problem | None = field(default=None, compare=False)
+    problem: Problem | None = None
     """Added by the host: the last operation that failed."""
     failed_member: str = ""
     """The member of a group that was found to have failed."""
     is_absent: bool = False
     """Whether a new service, or one whose live move has failed, was found not to run."""
-    holder: str = field(default="", compare=False)
+    holder: str = ""
     """Added by the host, if nothing of the service is left here: the node to which it was moved without hacore."""
     busy: Busy | None = None
     """The lock that the last probe has found, unless the worker has ended it."""
-    health: Mapping[str, Health] = field(default_factory=dict, compare=False)
+    health: Mapping[str, Health] = {}
     """Added by the host, by member or WHOLE: see :mod:`hacore.core.evidence.health`."""
-    detection_s: float = field(default=0.0, compare=False)
+    detection_s: float = 0.0
     """Added by the host: how long the health checks may need, from a start, to find the service unhealthy."""
-    copied_members: tuple[str, ...] = field(default=(), compare=False)
+    copied_members: tuple[str, ...] = ()
     """Of a search for second copies: the members of the group that it has found."""
-    is_self_reporting: bool = field(default=False, compare=False)
+    is_self_reporting: bool = False
     """Added by the host: whether each failure that a probe could find causes an :data:`EXIT_NOTICE`."""
     side_effects: tuple[str, ...] | None = None
     """The :attr:`Observation.side_effects` of the last probe."""
@@ -460,20 +438,17 @@ WORKED_FILE = "/run/hacore-takeover/worked"
 """On a machine of a pair: the clock when its etcd member and its disk last worked. The CRM reports the age to pings."""
 
 
-@dataclass(frozen=True, slots=True)
-class Spawn(Request[None]):
+class Spawn(Request[None], frozen=True):
     """Start a worker for a job; it runs in parallel with the daemon's rounds."""
 
     job: Job
 
 
-@dataclass(frozen=True, slots=True)
-class CollectOutcomes(Request[tuple[Outcome, ...]]):
+class CollectOutcomes(Request[tuple[Outcome, ...]], frozen=True):
     """The outcomes of the workers that have finished since the last request, each once; and the host's notices."""
 
 
-@dataclass(frozen=True, slots=True)
-class FindResetReasons(Request[tuple[str, ...]]):
+class FindResetReasons(Request[tuple[str, ...]], frozen=True):
     """Find out why a kill of the services of these jobs cannot replace a reset: sentences that name the service.
 
     The answer is empty only if all these services are declared safe to kill, and no finding vetoes that. It arrives
@@ -490,8 +465,7 @@ class FindResetReasons(Request[tuple[str, ...]]):
     """The node's services that should not run. A registered one that runs all the same is a reason, too."""
 
 
-@dataclass(frozen=True, slots=True)
-class KillServices(Request[bool]):
+class KillServices(Request[bool], frozen=True):
     """End all workers, discard their outcomes, and stop the services of these jobs by force, all at the same time.
 
     Answers True once it is verified that nothing of these services runs here, and that no operation on any service is
@@ -502,21 +476,18 @@ class KillServices(Request[bool]):
     until_s: float
 
 
-@dataclass(frozen=True, slots=True)
-class EndOrphans(Request[bool]):
+class EndOrphans(Request[bool], frozen=True):
     """End the commands that workers of a killed LRM have left running, as after their timeouts; services keep running.
 
     Answers whether none is left.
     """
 
 
-@dataclass(frozen=True, slots=True)
-class ListStarted(Request[tuple[str, ...]]):
+class ListStarted(Request[tuple[str, ...]], frozen=True):
     """List the services that were started on this node since it booted, and have not been stopped."""
 
 
-@dataclass(frozen=True, slots=True)
-class FindCopies(Request[tuple[Outcome, ...]]):
+class FindCopies(Request[tuple[Outcome, ...]], frozen=True):
     """Search in the background for parts of these services that run on this node, and belong to none of ``own``.
 
     Answers the outcomes since the last request, each once. Of searches: ``running``, ``absent`` if nothing shows a
@@ -527,16 +498,14 @@ class FindCopies(Request[tuple[Outcome, ...]]):
     own: tuple[Job, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class StopCopy(Request[None]):
+class StopCopy(Request[None], frozen=True):
     """Stop in the background what :class:`FindCopies` would find."""
 
     job: Job
     own: tuple[Job, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class FindServices(Request[tuple[Outcome, ...]]):
+class FindServices(Request[tuple[Outcome, ...]], frozen=True):
     """Check in the background whether the services of these jobs run on this node, and change nothing.
 
     Answers the outcomes since the last request, each once: ``running``, ``absent``, or ``unknown`` if the check failed.
@@ -545,8 +514,7 @@ class FindServices(Request[tuple[Outcome, ...]]):
     jobs: tuple[Job, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class Observation:
+class Observation(Struct, frozen=True):
     """The state of a service on one node."""
 
     state: Literal["running", "stopped", "broken"]
@@ -566,29 +534,25 @@ class Observation:
     """What has appeared on the node during its starts, and is not known to have ended; None if that is unknown."""
 
 
-@dataclass(frozen=True, slots=True)
-class Probe(Request[Observation]):
+class Probe(Request[Observation], frozen=True):
     """Check the service on this node, without starting or stopping anything."""
 
     sid: str
     config: Mapping[str, JSON]
 
 
-@dataclass(frozen=True, slots=True)
-class Start(Request[None]):
+class Start(Request[None], frozen=True):
     """Start the service on this node. Use :class:`Probe` to check whether it runs afterwards."""
 
     sid: str
     config: Mapping[str, JSON]
 
 
-@dataclass(frozen=True, slots=True)
-class RestartMembers(Start):
+class RestartMembers(Start, frozen=True):
     """Stop and start the members of a group as the part table has them due, and leave the others alone."""
 
 
-@dataclass(frozen=True, slots=True)
-class Stop(Request[bool]):
+class Stop(Request[bool], frozen=True):
     """Stop the service on this node, by force after ``timeout_s``. Answers whether the stop succeeded."""
 
     sid: str
@@ -598,31 +562,27 @@ class Stop(Request[bool]):
     """Whether the flush of disks and file servers is left out: see :attr:`Observation.is_unflushed`."""
 
 
-@dataclass(frozen=True, slots=True)
-class Flush(Request[bool]):
+class Flush(Request[bool], frozen=True):
     """Wait for the writes that stops for a restart have left. Answers whether none is pending any more."""
 
     sid: str
 
 
-@dataclass(frozen=True, slots=True)
-class AbortOperation(Request[bool]):
+class AbortOperation(Request[bool], frozen=True):
     """End the operation that has locked the service. Answers whether that succeeded."""
 
     sid: str
     config: Mapping[str, JSON]
 
 
-@dataclass(frozen=True, slots=True)
-class RemoveLock(Request[bool]):
+class RemoveLock(Request[bool], frozen=True):
     """Remove the lock of an operation that has ended with its node. Answers whether that succeeded."""
 
     sid: str
     config: Mapping[str, JSON]
 
 
-@dataclass(frozen=True, slots=True)
-class Migrate(Request[bool]):
+class Migrate(Request[bool], frozen=True):
     """Move a service to ``target``; ``live``: while it runs. Of a stopped service, only the data is moved.
 
     Answers True if the service no longer runs here and, after a live move, runs on the target.
@@ -637,24 +597,22 @@ class Migrate(Request[bool]):
 # ----------------------------------------------------------------------------------------------------- node checks
 
 
-@dataclass(frozen=True, slots=True)
-class RunCheck(Request[None]):
+class RunCheck(Request[None], frozen=True):
     """Run a node check once, in the background. If it ``is_awaited``, its result ends a :class:`Sleep`."""
 
     name: str
     is_awaited: bool
-    check: JSON = field(repr=False)
+    check: JSON
 
 
-@dataclass(frozen=True, slots=True)
-class CollectCheckResults(Request[Mapping[str, tuple[Any, str]]]):
+class CollectCheckResults(Request[Mapping[str, tuple[Any, str]]], frozen=True):
     """By name: outcome and reason of the runs that have ended since the last request, each once."""
 
 
 # ------------------------------------------------------------------------------------------- the types of services
 
 
-class ServiceDescription(NamedTuple):
+class ServiceDescription(Struct, frozen=True):
     """A driver's answers about a service with one configuration. They may contain secrets."""
 
     can_migrate: bool
@@ -679,7 +637,7 @@ UNKNOWN_USE = -1
 """Stands for the exclusive uses that are missing in an incomplete description."""
 
 
-class ServiceFacts(NamedTuple):
+class ServiceFacts(Struct, frozen=True, array_like=True):
     """What the master needs of a service's configurations. Exclusive uses are numbers, valid within one answer."""
 
     can_migrate: bool
@@ -703,29 +661,25 @@ class ServiceFacts(NamedTuple):
         return self.admitted_uses + self.earlier_uses
 
 
-@dataclass(frozen=True, slots=True)
-class DescribeServices(Request[Mapping[str, ServiceFacts]]):
+class DescribeServices(Request[Mapping[str, ServiceFacts]], frozen=True):
     """The facts of each service that is configured or has a record, from its driver. Answered without waiting."""
 
-    snapshot: Snapshot = field(repr=False)
+    snapshot: Snapshot
 
 
-@dataclass(frozen=True, slots=True)
-class Votes:
+class Votes(Struct, frozen=True):
     """The votes for the store's quorum. A store that depends on no node has none."""
 
     total: int = 0
-    working: Mapping[str, int] = field(default_factory=dict)
+    working: Mapping[str, int] = {}
     """The votes that count now, by the name of their node, or of another machine such as a witness."""
 
 
-@dataclass(frozen=True, slots=True)
-class CountVotes(Request[Votes | None]):
+class CountVotes(Request[Votes | None], frozen=True):
     """The votes as counted in the last few seconds; None if there is no such count. Answered without waiting."""
 
 
-@dataclass(frozen=True, slots=True)
-class CanMigrate(Request[bool]):
+class CanMigrate(Request[bool], frozen=True):
     """Whether the service's driver moves it without stopping it."""
 
     sid: str
@@ -734,8 +688,7 @@ class CanMigrate(Request[bool]):
 # ------------------------------------------------------------------------------------------------- power fencing
 
 
-@dataclass(frozen=True, slots=True)
-class PowerOff(Request[None]):
+class PowerOff(Request[None], frozen=True):
     """Have the fencing devices of the node ``target`` switch it off and verify that it is off.
 
     This runs in parallel with the daemon's rounds. If the node is not verified to be off by ``until_s``, the attempt is
@@ -746,13 +699,12 @@ class PowerOff(Request[None]):
     revision: int
     """The revision of the target's lock, read before this request. It identifies this fencing."""
     until_s: float
-    levels: JSON = field(repr=False)
+    levels: JSON
     """The node's devices, as in the settings: levels to try in order; all devices of a level must report off. They may
     contain passwords, so they are never logged."""
 
 
-@dataclass(frozen=True, slots=True)
-class PowerOutcome:
+class PowerOutcome(Struct, frozen=True):
     """The result of one power-off. ``off``: every device of one level has switched off and then reported off."""
 
     target: str
@@ -762,16 +714,14 @@ class PowerOutcome:
     """Why the node is not verified to be off."""
 
 
-@dataclass(frozen=True, slots=True)
-class CollectPowerOutcomes(Request[tuple[PowerOutcome, ...]]):
+class CollectPowerOutcomes(Request[tuple[PowerOutcome, ...]], frozen=True):
     """The outcomes of the power-offs that have finished since the last request, each once."""
 
 
 # --------------------------------------------------------------------------------- the multiplexer and its hardware
 
 
-@dataclass(frozen=True, slots=True)
-class Message:
+class Message(Struct, frozen=True):
     """A client's message: ``open``, ``resume``, ``keepalive`` or ``close``; ``gone`` if the client has vanished."""
 
     client: int
@@ -779,45 +729,38 @@ class Message:
     deadline_s: float = 0.0
 
 
-@dataclass(frozen=True, slots=True)
-class Receive(Request[Message | None]):
+class Receive(Request[Message | None], frozen=True):
     """The next message of a client, or None at ``until_s``."""
 
     until_s: float
 
 
-@dataclass(frozen=True, slots=True)
-class Reply(Request[None]):
+class Reply(Request[None], frozen=True):
     """Answer a client's message."""
 
     client: int
     answer: Accepted | Refused
 
 
-@dataclass(frozen=True, slots=True)
-class SaveDeadlines(Request[None]):
+class SaveDeadlines(Request[None], frozen=True):
     """Save the deadline of each client for the next multiplexer, in case this one is killed."""
 
     deadlines: Mapping[int, float]
 
 
-@dataclass(frozen=True, slots=True)
-class OpenHardware(Request[bool]):
+class OpenHardware(Request[bool], frozen=True):
     """Open the hardware watchdog, which then resets the node unless it is fed. False: it could not be opened."""
 
 
-@dataclass(frozen=True, slots=True)
-class FeedHardware(Request[None]):
+class FeedHardware(Request[None], frozen=True):
     """Feed the hardware watchdog, which then resets the node after ``timeout_s``."""
 
     timeout_s: float
 
 
-@dataclass(frozen=True, slots=True)
-class ShortenTimeout(Request[None]):
+class ShortenTimeout(Request[None], frozen=True):
     """Set the hardware watchdog's shortest timeout, which begins at once."""
 
 
-@dataclass(frozen=True, slots=True)
-class CloseHardware(Request[None]):
+class CloseHardware(Request[None], frozen=True):
     """Disarm the hardware watchdog (magic close)."""

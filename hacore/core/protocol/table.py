@@ -19,10 +19,12 @@ answers and turns actions into requests, the model gives each name a formula, a 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import cached_property
-from typing import Any, Generic, NamedTuple, NoReturn, TypeAlias, TypeVar
+from typing import Any, Generic, NoReturn, TypeAlias, TypeVar
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 NO_TRUTH_VALUE_MESSAGE = (
     "a guard has no truth value of its own: combine guards with & | ~ (and parentheses), "
@@ -58,10 +60,8 @@ class Scope(StrEnum):
     """A service of this node, or the worker process that handles it."""
 
 
-class Guard:
+class Guard(Struct, frozen=True):
     """A condition over facts. Built with ``&``, ``|`` and ``~``."""
-
-    __slots__ = ()
 
     def __and__(self, other: Guard) -> Guard:
         return And(self, _require_guard(other))
@@ -90,16 +90,29 @@ def _require_guard(value: object) -> Guard:
     return value
 
 
-@dataclass(frozen=True)
-class Fact(Guard):
-    """A named boolean that a daemon can evaluate, or that the store can check."""
+class _Named(Struct, frozen=True):
+    """Identified by its name alone, so that the tables of another release may describe it differently."""
 
     name: str
-    source: FactSource = field(compare=False)
-    sentence: str = field(compare=False)
+
+    def __eq__(self, other: object) -> bool:
+        return type(other) is type(self) and other.name == self.name
+
+    def __ne__(self, other: object) -> bool:
+        return not self == other
 
     def __hash__(self) -> int:
         return hash(self.name)
+
+    def __str__(self) -> str:
+        return self.name
+
+
+class Fact(_Named, Guard, frozen=True):
+    """A named boolean that a daemon can evaluate, or that the store can check."""
+
+    source: FactSource
+    sentence: str
 
     def holds(self, is_true: Callable[[Fact], bool]) -> bool:
         return is_true(self)
@@ -107,12 +120,8 @@ class Fact(Guard):
     def facts(self) -> Iterator[Fact]:
         yield self
 
-    def __str__(self) -> str:
-        return self.name
 
-
-@dataclass(frozen=True)
-class Not(Guard):
+class Not(Guard, frozen=True):
     inner: Guard
 
     def holds(self, is_true: Callable[[Fact], bool]) -> bool:
@@ -125,8 +134,7 @@ class Not(Guard):
         return f"~{self.inner}" if isinstance(self.inner, Fact) else f"~({self.inner})"
 
 
-@dataclass(frozen=True)
-class And(Guard):
+class And(Guard, frozen=True):
     left: Guard
     right: Guard
 
@@ -141,8 +149,7 @@ class And(Guard):
         return " & ".join(f"({part})" if isinstance(part, Or) else str(part) for part in (self.left, self.right))
 
 
-@dataclass(frozen=True)
-class Or(Guard):
+class Or(Guard, frozen=True):
     left: Guard
     right: Guard
 
@@ -157,8 +164,7 @@ class Or(Guard):
         return f"{self.left} | {self.right}"
 
 
-@dataclass(frozen=True)
-class _Always(Guard):
+class _Always(Guard, frozen=True):
     def holds(self, is_true: Callable[[Fact], bool]) -> bool:
         return True
 
@@ -173,20 +179,14 @@ ALWAYS: Guard = _Always()
 """The guard of a state's last row."""
 
 
-@dataclass(frozen=True)
-class Action:
+class Action(_Named, frozen=True):
     """A named step that a row performs. ``scope`` is where it takes effect."""
 
-    name: str
-    scope: Scope = field(compare=False)
-    sentence: str = field(compare=False)
-
-    def __str__(self) -> str:
-        return self.name
+    scope: Scope
+    sentence: str
 
 
-@dataclass(frozen=True)
-class State:
+class State(Struct, frozen=True):
     """A state of a table. A phase is a state within a state (``parent``); operators see only the outer state."""
 
     name: str
@@ -199,8 +199,7 @@ class State:
         return self.parent or self.name
 
 
-@dataclass(frozen=True)
-class Row:
+class Row(Struct, frozen=True):
     """One transition. ``given``: facts that the store checks in the transaction that carries the effect."""
 
     id: str
@@ -218,8 +217,7 @@ class Row:
         return next((action for action in self.do if action.scope is not Scope.LOCAL), None)
 
 
-@dataclass(frozen=True, eq=False)
-class Table:
+class Table(Struct, frozen=True, eq=False, dict=True):
     """States, and the rows that lead from one to another, in order.
 
     Raises :class:`TableError` when a name is unknown or used twice, a state cannot be left, or a row has two effects.
@@ -352,8 +350,7 @@ class Table:
 T = TypeVar("T")
 
 
-@dataclass(frozen=True, slots=True)
-class DecisionNode:
+class DecisionNode(Struct, frozen=True):
     """Evaluate the fact, and continue with the branch of its value."""
 
     fact: Fact
@@ -365,7 +362,7 @@ Branch: TypeAlias = "DecisionNode | Row | None"
 """The next fact to evaluate; or the row that fires; or None if the guard of no row holds."""
 
 
-class Match(NamedTuple):
+class Match(Struct, frozen=True):
     """The row that fires, and why."""
 
     row: Row

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import replace
 from functools import partial
 from typing import Literal
+
+from msgspec.structs import replace
 
 from hacore.core.evidence.health import find_detection_s
 from hacore.core.evidence.observations import Report
@@ -97,21 +98,21 @@ class JobOperations:
         if self._job.state in {"request_stop", "stopped"} and any(it.is_left_behind for it in registrations):
             for driver, part in self._open(self._job.config).select(Claiming):
                 with suppress(ServiceError):  # the next check tries again
-                    driver.claim(*part, self._job.released_by)
+                    driver.claim(part.sid, part.config, self._job.released_by)
         holder = next((it.holder for it in registrations if it.holder not in {"", self._job.target}), "")
         # The master assigns the service to its holder, so that is a way off this node, too.
         return replace(outcome, holder=holder) if holder and self.flush() else outcome
 
     def _read_registrations(self) -> list[NodeTies]:
         parts = self._open(self._job.config).select(Registered)
-        return [driver.read_registration(*part, self._job.released_by) for driver, part in parts]
+        return [driver.read_registration(part.sid, part.config, self._job.released_by) for driver, part in parts]
 
     def _find_lock(self) -> Busy | None:
         if is_upgrading(self._host, self._job):
             return Busy(PACKAGE_UPGRADE)
         with suppress(ServiceError):  # an error counts as no lock, because starts and stops check again
             for driver, part in self._open(self._job.config).select(Lockable):
-                if busy := driver.find_lock(*part, self._job.released_by):
+                if busy := driver.find_lock(part.sid, part.config, self._job.released_by):
                     return busy
         return None
 
@@ -274,7 +275,7 @@ class JobOperations:
         """End the operation that has locked the service, or remove its lock. Returns whether that succeeded."""
         is_abort = isinstance(request, AbortOperation)
         parts = self._open(request.config).select(Lockable)
-        return all(self._try(driver.unlock, *part, is_abort) for driver, part in parts)
+        return all(self._try(driver.unlock, part.sid, part.config, is_abort) for driver, part in parts)
 
     def migrate(self, request: Migrate) -> bool:
         """Move the service; return whether it has left. Raises :class:`ServiceError` if it may be on either node."""

@@ -11,10 +11,11 @@ tasks of one part at once.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Generator, Mapping
-from dataclasses import dataclass
 from functools import partial
 from math import inf
 from typing import Any, ClassVar, Literal, TypeAlias, TypeVar
+
+from msgspec import Struct
 
 from hacore.core.daemons.assignments import NodeDuties, is_check
 from hacore.core.daemons.base import Evaluators, StateMachine, performs
@@ -49,8 +50,7 @@ START_WAIT_S = 15.0
 START_POLL_S = 0.1
 
 
-@dataclass(eq=False)
-class PartTask:
+class PartTask(Struct, eq=False):
     """A monitor, start or stop of one part, from ``began_s`` by the node's clock."""
 
     job: Job

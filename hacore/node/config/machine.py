@@ -43,6 +43,7 @@ from pathlib import Path
 from typing import Annotated, Literal, TypeAlias
 
 import msgspec
+from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.errors import InvalidInputError
@@ -66,7 +67,7 @@ class ConfigError(InvalidInputError):
     """An error in the file. The message is one line."""
 
 
-class WatchdogDevice(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class WatchdogDevice(Struct, frozen=True, forbid_unknown_fields=True):
     """The machine's hardware watchdog: ``auto``, the path of a device, or nothing for the emulated one of a local
     cluster."""
 
@@ -99,7 +100,7 @@ class WatchdogDevice(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 WATCHDOG_PLUGINS = Plugins("hacore.watchdogs", WatchdogDevice, "watchdog")
 
 
-class PeerSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class PeerSettings(Struct, frozen=True, forbid_unknown_fields=True):
     """Where the other nodes reach this one while the store is unavailable."""
 
     port: Annotated[int, msgspec.Meta(gt=0, lt=65535)] = 9651
@@ -116,7 +117,7 @@ def _create_default_store() -> StoreBackend:
     return STORE_ENGINES.load(DEFAULT_ENGINE)()
 
 
-class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class Config(Struct, frozen=True, forbid_unknown_fields=True):
     """The file's content."""
 
     node: str = ""

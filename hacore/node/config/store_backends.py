@@ -8,7 +8,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, cast
 
-import msgspec
+from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.documents.schema import SECRET_KEY
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 SYSFS = Path("/sys")
 
 
-class StoreBackend(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class StoreBackend(Struct, frozen=True, forbid_unknown_fields=True):
     """A kind of store. Its fields are the keys of ``[store]``, and the name of its entry point is the ``engine``.
 
     The methods get the cluster's directory, to which the names of files are relative.

@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections import Counter, defaultdict, deque
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Annotated, TypeAlias
 
 import msgspec
+from msgspec import Struct
 
 from hacore.core.protocol.locks import heartbeat_key
 from hacore.core.protocol.requests import HISTORY, Snapshot
@@ -55,7 +55,7 @@ MOVING_STATES = frozenset({"migrate", "relocate", "request_start_balance", *FENC
 TimeOfDay: TypeAlias = Annotated[float, msgspec.Meta(ge=0, lt=1e11)]
 
 
-class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
+class Entry(Struct, frozen=True, omit_defaults=True):
     """A decision of a master, an event on a node, or a change by an operator."""
 
     at_s: TimeOfDay
@@ -138,12 +138,11 @@ def select_dropped(entries: Sequence[Entry], sizes: Sequence[int], max_bytes: in
     return dropped
 
 
-@dataclass(frozen=True)
-class ClusterHistory:
+class ClusterHistory(Struct, frozen=True, dict=True):
     """All entries, the oldest first."""
 
     entries: Sequence[Entry] = ()
-    dropped_until_s: Mapping[str, float] = field(default_factory=dict)
+    dropped_until_s: Mapping[str, float] = {}
     """By document that has been full: the time of the latest entry that it has dropped."""
 
     def find(self, subject: str, *events: str) -> list[Entry]:

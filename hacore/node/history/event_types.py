@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, NamedTuple
+from typing import Any
+
+from msgspec import Struct
 
 ERROR, WARNING, NOTICE, INFO = 3, 4, 5, 6
 """Severities as in syslog: needs action; a problem that is being handled; worth knowing; everything else."""
 
 
-class EventType(NamedTuple):
+class EventType(Struct, frozen=True):
     """What an event means, and which fields it may have."""
 
     meaning: str

@@ -16,6 +16,7 @@ from itertools import islice
 from pathlib import Path
 
 import msgspec
+from msgspec import Struct
 from msgspec.structs import fields, replace
 
 from hacore.core.documents.redaction import MASK, hide_document, mask_secrets
@@ -62,7 +63,7 @@ BOOKKEEPING_FIELDS = frozenset({"version", "added_versions", "searched_version"}
 _encode_sorted = msgspec.json.Encoder(order="sorted").encode  # the store does not keep the order of keys
 
 
-class _Document(msgspec.Struct):
+class _Document(Struct):
     entries: list[JSON] = []
     dropped_until_s: TimeOfDay = 0.0
     """The time of the latest entry that was dropped."""

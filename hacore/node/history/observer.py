@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import Any
 
 import msgspec
+from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.documents.node_reports import find_last_reason
@@ -41,7 +42,7 @@ FiredRows = Sequence[tuple[Row, frozenset[str]]]
 """Rows, each with the recorded facts that held."""
 
 
-class SubjectChange(NamedTuple):
+class SubjectChange(Struct, frozen=True):
     """What one transaction of a master has changed in a service or a node."""
 
     table: str
@@ -72,7 +73,7 @@ def _get_state(status: Mapping[str, Any], table: str, subject: str) -> Mapping[s
     return {"state": status.get("nodes", {}).get(subject, "unknown")}
 
 
-class MasterTransaction(NamedTuple):
+class MasterTransaction(Struct, frozen=True):
     """A transaction of a master: the documents that it had read, the rows that fired, and the new status."""
 
     seen: Snapshot

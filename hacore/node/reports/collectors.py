@@ -11,7 +11,7 @@ import os
 import re
 import shutil
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import closing, suppress
 from math import inf
 from pathlib import Path
@@ -239,7 +239,9 @@ class LoadCollector(Collector[LoadReport]):
         for sid in local - self._asked:
             with suppress(Exception):  # one driver must not prevent the report
                 service = open_service(sid, duties.resources[sid].config, self._home, duties.node)
-                sizes = [driver.read_details(*part).size for driver, part in service.select(Inspectable)]
+                sizes = [
+                    driver.read_details(part.sid, part.config).size for driver, part in service.select(Inspectable)
+                ]
                 if known := [size for size in sizes if size]:
                     self._sizes[sid] = Capacity(sum(cpus for cpus, _ in known), sum(memory for _, memory in known))
                 self._asked.add(sid)
@@ -255,8 +257,8 @@ class LoadCollector(Collector[LoadReport]):
         if before.keys() != readings.keys():
             return {}
         return {
-            name: Usage(round(max(0.0, cpu_s - before[name].cpu_s) / (self._read_s - began_s), 3), memory_bytes)
-            for name, (cpu_s, memory_bytes) in readings.items()
+            name: Usage(round(max(0.0, it.cpu_s - before[name].cpu_s) / (self._read_s - began_s), 3), it.memory_bytes)
+            for name, it in readings.items()
         }
 
     def _read(self, duties: NodeDuties, sid: str) -> Reading:
@@ -264,14 +266,14 @@ class LoadCollector(Collector[LoadReport]):
         with suppress(Exception):  # a service that cannot be measured counts as using nothing
             service = open_service(sid, duties.resources[sid].config, self._home, duties.node)
             for driver, part in service.select(Inspectable):
-                cgroup = driver.read_details(*part).control_group
+                cgroup = driver.read_details(part.sid, part.config).control_group
                 if cgroup and cgroup.exists():
                     readings.append(read_cgroup(cgroup))
         return _add(readings)
 
 
-def _add(readings: Iterable[Reading]) -> Reading:
-    return Reading(*map(sum, zip(Reading(0.0, 0), *readings, strict=True)))
+def _add(readings: Collection[Reading]) -> Reading:
+    return Reading(sum((it.cpu_s for it in readings), 0.0), sum(it.memory_bytes for it in readings))
 
 
 MIN_PAUSE_S, MAX_PAUSE_S = 15.0, 300.0
@@ -299,7 +301,7 @@ def _find_lack(service: Service) -> Lack | None:
     lacks = []
     for driver, part in service.select(Inspectable):
         try:
-            driver.check_prerequisites(*part)
+            driver.check_prerequisites(part.sid, part.config)
         except HelperTimeoutError:
             raise
         except ServiceError as problem:

@@ -13,7 +13,8 @@ from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple
+
+from msgspec import Struct
 
 from hacore.core.documents.checks import CheckResult, parse_check
 from hacore.core.evidence.health import Monitor
@@ -117,7 +118,7 @@ class HealthChecks:
             pause(monitor.counter.interval_s(now_s()))
 
 
-class _CheckRun(NamedTuple):
+class _CheckRun(Struct, frozen=True):
     request: RunCheck
     result: CheckResult
 
@@ -144,4 +145,4 @@ class CheckRunner:
 
     def collect_results(self, _: CollectCheckResults) -> dict[str, tuple[str, str]]:
         """See :class:`CollectCheckResults`."""
-        return {request.name: (result.outcome, result.reason) for request, result in self._tasks.collect()}
+        return {run.request.name: (run.result.outcome, run.result.reason) for run in self._tasks.collect()}

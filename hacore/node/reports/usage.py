@@ -5,13 +5,14 @@ from __future__ import annotations
 import os
 from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple
+
+from msgspec import Struct
 
 from hacore.linux import procfs
 from hacore.linux.control_group import ControlGroup
 
 
-class Reading(NamedTuple):
+class Reading(Struct, frozen=True):
     """The processor time used so far, and the memory in use now, without caches."""
 
     cpu_s: float

@@ -11,6 +11,8 @@ import threading
 from functools import partial
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from hacore.core.daemons.crm import Crm
 from hacore.core.documents.schema import SETTINGS, dump, settings_of
 from hacore.core.documents.service_facts import collect_facts
@@ -118,7 +120,7 @@ class DeviceMonitor:
         """Record that the node was alive at this time, or later."""
         with self._lock:
             had_been_on = self.history.has_been_on()
-            self.history = self.history._replace(alive_s=max(alive_s, self.history.alive_s))
+            self.history = replace(self.history, alive_s=max(alive_s, self.history.alive_s))
             if had_been_on and not self.history.has_been_on():  # the node has returned, and may soon fail again
                 self._task.start()
 

@@ -21,9 +21,10 @@ from contextlib import closing, suppress
 from functools import partial
 from itertools import count
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, NamedTuple
+from typing import TYPE_CHECKING, Annotated
 
 import msgspec
+from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.documents.schema import LISTENERS, MEMBERS, SECRET_KEY, dump
@@ -61,19 +62,19 @@ def listener_key(node: str) -> str:
     return LISTENERS + node
 
 
-class Listener(msgspec.Struct, frozen=True):
+class Listener(Struct, frozen=True):
     """Where a CRM listens."""
 
     addresses: Annotated[list[str], msgspec.Meta(max_length=MAX_ADDRESSES)]
     port: Annotated[int, msgspec.Meta(gt=0, lt=65536)]
 
 
-class _Secret(msgspec.Struct):
+class _Secret(Struct):
     secret: Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{64}\Z")]
     former: list[_Secret] = []
 
 
-class PeerDirectory(msgspec.Struct, frozen=True):
+class PeerDirectory(Struct, frozen=True):
     """The keys, and the listeners by node."""
 
     keys: PeerKeys = NO_KEYS
@@ -117,7 +118,7 @@ class PeerDirectory(msgspec.Struct, frozen=True):
 
     def for_successor(self) -> PeerDirectory:
         """Return the directory for a backup. A cluster that is restored from it sends notices to the old machines."""
-        keys, *former = (it._replace(lease="") for it in (self.keys, *self.former_keys))
+        keys, *former = (replace(it, lease="") for it in (self.keys, *self.former_keys))
         return PeerDirectory(keys, self.listeners, former)
 
     def list_keys(self) -> list[PeerKeys]:
@@ -228,7 +229,7 @@ class LeaseClient:
                 self._agreements[message.sender] = max(message.number, self._agreements.get(message.sender, 0))
 
 
-class _Request(NamedTuple):
+class _Request(Struct, frozen=True):
     message: PeerMessage
     sources: set[Endpoint]
     """The agreement takes every path on which the request has arrived."""
@@ -300,10 +301,11 @@ class LeaseServer:
         return tuple(LeaseMessage(node, request.message.number) for node, request in self._collected.items())
 
     def agree(self, request: SendAgreement) -> None:
-        asked, sources = self._collected[request.peer]
+        asked = self._collected[request.peer]
         self._agreed_s = {**self._agreed_s, request.peer: now_s()}
-        for source in sources:
-            self._socket.send(PeerMessage("agree", self._node, request.peer, asked.nonce, request.number), source)
+        agreement = PeerMessage("agree", self._node, request.peer, asked.message.nonce, request.number)
+        for source in asked.sources:
+            self._socket.send(agreement, source)
 
     def _on_message(self, message: PeerMessage, source: Endpoint) -> None:
         if message.generation:
@@ -336,7 +338,7 @@ def _measure_failing_s() -> float:
     return 0.0
 
 
-class PeerReport(NamedTuple):
+class PeerReport(Struct, frozen=True):
     """What a ping has shown about a node's CRM."""
 
     addresses: list[str]
@@ -366,5 +368,5 @@ def ping_peers(directory: PeerDirectory, own_node: str = "", generation: int = 0
                 node, (address, _) = waiting.pop(pong.number)
                 reports[node].addresses.append(address)
                 reports[node].extended.update(pong.extended)
-                reports[node] = reports[node]._replace(failing_s=pong.failing_s)
+                reports[node] = replace(reports[node], failing_s=pong.failing_s)
     return reports

@@ -160,7 +160,9 @@ def _serve_clients(
     for warning in warnings:
         log.log(f"the watchdog multiplexer runs {warning}", WARNING)
     hardware = _Hardware(open_watchdog, record, log)
-    deadlines, connections, hardware.device = record.left[1:] if record.left else ({}, {}, None)
+    deadlines, connections = {}, {}
+    if left := record.left:
+        deadlines, connections, hardware.device = left.deadlines, left.connections, left.watchdog
     server = WatchdogServer(home / "mux.sock", {number: connections.get(number) for number in deadlines})
     stop_signals: list[int] = []
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGUSR1):

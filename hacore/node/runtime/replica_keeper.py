@@ -67,8 +67,8 @@ class ReplicaKeeper(Collector[dict[str, ReplicaReport | str]]):
         try:
             driver, part = self._find_user(name, service)
             handlers: Handlers = {
-                replica_runs.InspectReplica: lambda _: driver.read_replica(*part),
-                replica_runs.RepeatClaim: lambda _: driver.repeat_claim(*part),
+                replica_runs.InspectReplica: lambda _: driver.read_replica(part.sid, part.config),
+                replica_runs.RepeatClaim: lambda _: driver.repeat_claim(part.sid, part.config),
             }
             run = run_on_store(replica_runs.check(self._node, name), self._store, handlers)
         except NotInstalledError:
@@ -91,7 +91,7 @@ class ReplicaKeeper(Collector[dict[str, ReplicaReport | str]]):
 
     def _find_user(self, name: str, service: Part) -> tuple[Replicated, Part]:
         """Return the part that has this replica. Raises :class:`NotInstalledError` if its configuration has none."""
-        for driver, part in open_service(*service, self._home, self._node).select(Replicated):
+        for driver, part in open_service(service.sid, service.config, self._home, self._node).select(Replicated):
             if name == part.sid:
                 return driver, part
         raise NotInstalledError(f"{service.sid} no longer uses {name}")

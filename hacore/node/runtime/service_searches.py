@@ -126,7 +126,7 @@ class CopyFinder(CopySearch):
         # The driver's own stop is not used, because a guest's clean shutdown would write for minutes.
         with suppress(ServiceError):
             if not self.shares_machine:
-                return Service(self.workers, *part, job.holds).check_starters().stop_commands
+                return Service(self.workers, part.sid, part.config, job.holds).check_starters().stop_commands
         return ()
 
     def is_shared(self, part: Part) -> bool:
@@ -134,7 +134,7 @@ class CopyFinder(CopySearch):
         if not self.shares_machine:
             return False
         stranger = LocalHost(self.workers.home / NO_NODE, NO_NODE).get_driver(part.sid)
-        seen = judge(part.sid, stranger.glance(*part))
+        seen = judge(part.sid, stranger.glance(part.sid, part.config))
         if seen.is_present or seen.works.answer is UNKNOWN:  # in doubt, it is the instance of another node
             return True
         return not shows_copy(self.workers.get_driver(part.sid), part)  # it may just have ended

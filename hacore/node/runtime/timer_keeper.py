@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import cached_property
-from typing import NamedTuple
+
+from msgspec import Struct
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.schema import dump
@@ -35,7 +36,7 @@ MAX_CLOCK_WAIT_S = 20.0
 _Rule = Callable[[TimerRecord | None, str, TimerObservation, float], TimerRecord | None]
 
 
-class _Timer(NamedTuple):
+class _Timer(Struct, frozen=True):
     part_id: str
     name: str
     job: str
@@ -107,7 +108,7 @@ class TimerKeeper:
             if not isinstance(snapshot, Snapshot):
                 continue
             with as_service_error(timer.part_id):
-                seen = observe_timer(*timer)
+                seen = observe_timer(timer.part_id, timer.name, timer.job)
             old = read_timer_record(snapshot, timer.part_id)
             new = rule(old, self._node, seen, time_of_day_s())
             if new != old:
@@ -137,6 +138,6 @@ def _list_timers_of(sid: str, config: Config) -> list[_Timer]:
 
 def _select_timers(parts: Iterable[Part]) -> Iterator[_Timer]:
     for part in parts:
-        units = SystemdDriver.describe_uses(*part).exclusive if part.sid.startswith("unit:") else ()
+        units = SystemdDriver.describe_uses(part.sid, part.config).exclusive if part.sid.startswith("unit:") else ()
         if any(map(is_timer, units)):
             yield _Timer(part.sid, *units)

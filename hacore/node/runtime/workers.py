@@ -6,10 +6,11 @@ import threading
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import contextmanager, nullcontext, suppress
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
+
+from msgspec.structs import replace
 
 from hacore.core.daemons.assignments import MAX_PROBES, NodeDuties, is_check
 from hacore.core.daemons.worker import Worker, undetermined_outcome

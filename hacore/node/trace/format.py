@@ -10,8 +10,8 @@ also have ``worker`` (the service) and ``request_id``. In addition, each line ha
 ``row``      a row that fired: the states ``from`` and ``to``, and the ``facts`` that held. If the row chooses changes
              of the documents, ``decided`` lists the rows behind these changes
 ``event``    an event for operators, with its fields in ``about``
-``request``  a request: its kind, its fields, and its ``answer``. Fields that the request omits from its ``repr`` may be
-             secret, and are omitted here as well
+``request``  a request: its kind, its fields, and its ``answer``. Fields that may be secret are omitted, as in the
+             request's ``repr``
 
 Real daemons shorten their lines in two ways, which the lab's reader reverses: jobs and outcomes lack the fields that
 have their default values, and lines with documents contain only the changes, see :class:`LineSeries`.
@@ -20,11 +20,12 @@ have their default values, and lines with documents contain only the changes, se
 from __future__ import annotations
 
 import zlib
-from dataclasses import MISSING, fields
 from functools import cache
 from typing import Any
 
 import msgspec
+from msgspec import NODEFAULT
+from msgspec.structs import fields
 
 from hacore import __version__
 from hacore.core.documents.redaction import EncodedValue, hide_job_fields, hide_request
@@ -92,24 +93,15 @@ def request_fields(request: Request[Any]) -> dict[str, Any]:
         return {"event": request.event, "about": request.fields}
     if isinstance(request, Reply):
         return {"request": "Reply", "client": request.client, "reply": {type(request.answer).__name__: request.answer}}
-    open_names = _public_fields(type(request))  # type: ignore[arg-type] # mypy takes a type for unhashable
-    return {"request": type(request).__name__, **{name: getattr(request, name) for name in open_names}}
-
-
-@cache
-def _public_fields(kind: type[Any]) -> tuple[str, ...]:
-    """Return the fields of a kind of request that are not secret."""
-    return tuple(each.name for each in fields(kind) if each.repr)
+    return {"request": type(request).__name__, **request.public_fields()}
 
 
 # ------------------------------------------------------------------------------------------------- default values
 
 
 def _find_defaults(kind: type[Any]) -> dict[str, Any]:
-    """Return the default value of each field of a dataclass; MISSING if it has none."""
-    return {
-        each.name: each.default if each.default_factory is MISSING else each.default_factory() for each in fields(kind)
-    }
+    """Return the default value of each field of a record; NODEFAULT if it has none."""
+    return {it.name: it.default if it.default_factory is NODEFAULT else it.default_factory() for it in fields(kind)}
 
 
 DEFAULTS: dict[type, dict[str, Any]] = {kind: _find_defaults(kind) for kind in (Job, Outcome)}

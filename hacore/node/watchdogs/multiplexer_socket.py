@@ -19,9 +19,9 @@ from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple
 
 import msgspec
+from msgspec import Struct
 
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import NO_ANSWER, Accepted, Message, Refused
@@ -232,7 +232,7 @@ def _error_text(problem: Exception) -> str:
     return getattr(problem, "strerror", None) or str(problem) or type(problem).__name__
 
 
-class LeftClients(NamedTuple):
+class LeftClients(Struct, frozen=True):
     """What a killed multiplexer has left."""
 
     timing: Timing
@@ -242,7 +242,7 @@ class LeftClients(NamedTuple):
     watchdog: HardwareWatchdog
 
 
-class _Content(msgspec.Struct):
+class _Content(Struct):
     timing: dict[str, int | float]
     deadlines: dict[int, float]
     connected: tuple[int, ...]

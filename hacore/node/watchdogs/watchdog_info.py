@@ -10,12 +10,12 @@ from __future__ import annotations
 import os
 import stat
 from contextlib import suppress
-from dataclasses import dataclass
 from enum import StrEnum
 from pathlib import Path
 from typing import Any
 
 import msgspec
+from msgspec import Struct
 
 from hacore.linux.clock import boot_id
 from hacore.linux.procfs import read_attribute
@@ -29,8 +29,7 @@ class IdentitySource(StrEnum):
     NONE = "nowhere"
 
 
-@dataclass(frozen=True, slots=True)
-class WatchdogDriver:
+class WatchdogDriver(Struct, frozen=True):
     """How a driver of the kernel differs from Documentation/watchdog/watchdog-api.rst.
 
     docs/reference/watchdog-drivers.md shows :data:`DRIVERS`; tests/system/vm compares them with the real ones. A driver
@@ -99,8 +98,7 @@ EARLY_S = 1.0
 INTERRUPTED, NOT_RESET = "interrupted", "not reset"
 
 
-@dataclass(frozen=True, slots=True)
-class ResetTest:
+class ResetTest(Struct, frozen=True):
     """One test of the log."""
 
     identity: str
@@ -158,8 +156,7 @@ SYSTEM_ROOT = Path("/")
 SOFTDOG_WARNING = "softdog is a timer in the kernel: it does not reset the machine if the kernel itself panics or hangs"
 
 
-@dataclass(frozen=True, slots=True)
-class WatchdogInfo:
+class WatchdogInfo(Struct, frozen=True):
     """A watchdog as described in sysfs. None: unknown."""
 
     path: Path

@@ -26,7 +26,7 @@ from pathlib import Path
 from typing import Annotated, Any, ClassVar, Literal, TypeAlias
 
 import msgspec
-from msgspec import Meta, field
+from msgspec import Meta, Struct, field
 
 from hacore.core.evidence.observations import Leftover, MainProcess, Observations, Processes, Report, Software
 from hacore.core.evidence.verdicts import judge
@@ -102,7 +102,7 @@ class ImageSettings(ContainerSettings, frozen=True):
     options: _Words = ""
 
 
-class _Record(msgspec.Struct):
+class _Record(Struct):
     containers: list[Container] = []
     """Empty until the start is complete."""
     health_check: dict[str, JSON] = {}

@@ -11,9 +11,9 @@ from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 from posixpath import normpath
-from typing import Any, NamedTuple
+from typing import Any
 
-import msgspec
+from msgspec import Struct
 
 from hacore.core.operations.driver import Config, ServiceError
 from hacore.linux import procfs
@@ -38,12 +38,22 @@ ip -brief link show | while read -r name _ mac _; do
 done"""
 
 
-class Container(msgspec.Struct, frozen=True):
+class _StoredProcess(Struct, frozen=True):
+    """The identity of a process, which a service's record has as an object."""
+
+    pid: int
+    start_ticks: int
+
+    def to_process(self) -> procfs.Process:
+        return procfs.Process(self.pid, self.start_ticks)
+
+
+class Container(Struct, frozen=True):
     """A container right after its start: all that is needed to monitor and end it without the engine."""
 
     id: str
     name: str
-    main: procfs.Process | None
+    main: _StoredProcess | None
     stop_signal: int
     grace_s: float
     may_complete: bool
@@ -66,10 +76,11 @@ class Container(msgspec.Struct, frozen=True):
         attempt_ns = (check.get("Interval") or 30e9) + (check.get("Timeout") or 30e9)
         has_check = (check.get("Test") or ["NONE"]) != ["NONE"]
         unhealthy_after_ns = check.get("StartPeriod", 0) + (check.get("Retries") or 3) * attempt_ns
+        main = procfs.read_process(found["State"]["Pid"])
         return cls(
             id=found["Id"],
             name=found["Name"].removeprefix("/"),
-            main=procfs.read_process(found["State"]["Pid"]),
+            main=_StoredProcess(main.pid, main.start_ticks) if main else None,
             stop_signal=_parse_signal(str(config.get("StopSignal", ""))),
             grace_s=max(1, config.get("StopTimeout") or DEFAULT_GRACE_S),
             may_complete=_JOB_LABEL in config["Labels"],
@@ -80,17 +91,17 @@ class Container(msgspec.Struct, frozen=True):
         )
 
     def is_alive(self) -> bool:
-        return self.main is not None and procfs.is_alive(self.main)
+        return self.main is not None and procfs.is_alive(self.main.to_process())
 
     def stop(self, within_s: float) -> None:
         """Send the stop signal, and SIGKILL after the time. Raises OSError."""
         if self.main:
-            procfs.send_signal(self.main, self.stop_signal)
+            procfs.send_signal(self.main.to_process(), self.stop_signal)
             wait_until(lambda: not self.is_alive(), within_s, POLL_INTERVAL_S)
-            procfs.send_signal(self.main, signal.SIGKILL)
+            procfs.send_signal(self.main.to_process(), signal.SIGKILL)
 
 
-class Stranger(NamedTuple):
+class Stranger(Struct, frozen=True, array_like=True, order=True):
     """A container of the service that hacore has not created."""
 
     name: str

@@ -12,7 +12,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
+
+from msgspec import Struct
 
 from hacore.core.operations.driver import NotProvisionedError, ServiceError, as_service_error
 from hacore.linux import procfs
@@ -26,7 +28,7 @@ FSTAB = "/etc/fstab"
 _NO_DATA = re.compile(r"(/var)?/(run|dev|proc|sys)(/.*)?")
 
 
-class Volume(NamedTuple):
+class Volume(Struct, frozen=True):
     """A volume or bind mount of a container."""
 
     source: str
@@ -36,7 +38,7 @@ class Volume(NamedTuple):
     """False if it is read-only, or in memory."""
 
 
-class Layout(NamedTuple):
+class Layout(Struct, frozen=True):
     """The image and the volumes of a container, before it is created."""
 
     image: str
@@ -122,7 +124,7 @@ def describe_local_data(engine: Engine, layout: Layout) -> Iterator[str]:
         declared = json.loads(engine.call("image", "inspect", "--format={{json .Config.Volumes}}", layout.image)) or {}
     targets = {volume.target.rstrip("/") for volume in layout.volumes}
     implicit = [Volume("", target, holds_data=True) for target in declared if target.rstrip("/") not in targets]
-    for source, target, _ in sorted(volume for volume in implicit + layout.volumes if volume.holds_data):
+    for source, target in sorted((it.source, it.target) for it in implicit + layout.volumes if it.holds_data):
         if not source:
             yield f"{target} is an anonymous volume, which is empty after each start; mount shared storage there"
         elif paths := _list_paths(engine, source):

@@ -15,9 +15,10 @@ import sys
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import IO
+
+from msgspec import Struct
 
 from hacore.core.operations.driver import ServiceError
 from hacore.linux import cgroup_exec, process_search, procfs
@@ -137,8 +138,7 @@ class HelperTimeoutError(ServiceError):
         self.session, self.output, self.errors = session, output, errors
 
 
-@dataclass(frozen=True, slots=True)
-class ProcessResult:
+class ProcessResult(Struct, frozen=True):
     """How a helper ended: its exit code (or minus the signal that ended it), and its output."""
 
     code: int

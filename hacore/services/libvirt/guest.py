@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from pathlib import Path
-from typing import Annotated, NamedTuple
+from typing import Annotated
 from xml.etree import ElementTree
 
-from msgspec import Meta
+from msgspec import Meta, Struct
 
 from hacore.core.operations.driver import (
     Config,
@@ -54,7 +54,7 @@ class LibvirtSettings(TypeSettings, frozen=True):
     stall_timeout_s: Seconds = 120.0
 
 
-class GuestStatus(NamedTuple):
+class GuestStatus(Struct, frozen=True):
     """What libvirt has saved about an active guest, in its own words. All fields are empty if it has saved nothing."""
 
     state: str = ""

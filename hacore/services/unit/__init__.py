@@ -19,11 +19,11 @@ from __future__ import annotations
 import re
 import signal
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, ClassVar
 
 from msgspec import Meta
+from msgspec.structs import replace
 
 from hacore.core.evidence.observations import Observations, Software, Unit, Units
 from hacore.core.evidence.units import (

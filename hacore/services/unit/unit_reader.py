@@ -8,11 +8,12 @@ import shlex
 import time
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 from typing import TypeVar
 
 import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
 
 from hacore.core.evidence.observations import FailedCommand, TopProcess, Unit, UnitLinks, UnitMemory
 from hacore.core.evidence.units import (
@@ -63,7 +64,7 @@ _last_linked: dict[str, list[str]] = {}
 """By unit: the units that its last reading needed. They are requested together with the unit, which saves calls."""
 
 
-class _Record(msgspec.Struct):
+class _Record(Struct):
     boot: str
     memories: dict[str, UnitMemory]
 

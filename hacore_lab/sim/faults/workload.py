@@ -193,12 +193,12 @@ class Workload(FaultActions):
 
     def _draw_setting(self, declared: Mapping[str, SettingField]) -> dict[str, Any]:
         """Return one of the declared settings with a value. Raises KeyError if no values are known for it."""
-        name, kind, _, setting = self.rng.choice(list(declared.values()))
+        name, field = self.rng.choice(list(declared.items()))
         if name == "if_isolated":  # otherwise the declaration could be wrong
             self.sim.services.undetectable.clear()
         if name == "shared_storage" and name in self.active_kinds:
             return {name: True}
-        values = (False, True) if kind is bool else list(setting.choices) or SETTING_VALUES[name]
+        values = (False, True) if field.type is bool else list(field.setting.choices) or SETTING_VALUES[name]
         return {name: self.rng.choice(values)}
 
     def _change_service(self, sid: str, **changes: Any) -> str:

@@ -10,6 +10,8 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from urllib.parse import urlsplit
 
+from msgspec.structs import replace
+
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY, members_of
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.evidence.reset import PowerHistory
@@ -184,7 +186,7 @@ class EtcdUnits:
             added = group and find_member(list_members(group), machine.server.address)
             if not added or added.name:
                 return None
-            own, log = added._replace(name=named["name"], client_url=named["client_url"]), group[0].log
+            own, log = replace(added, name=named["name"], client_url=named["client_url"]), group[0].log
             change_members(group, own)
         data = log.add_follower(MemberData(own.id, log))
         machine.disk.change({DATA_DIRECTORY: data})

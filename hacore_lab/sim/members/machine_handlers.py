@@ -8,10 +8,11 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Generator
-from dataclasses import dataclass
 from functools import partial
 from math import inf
 from typing import Any, TypeVar
+
+from msgspec.structs import replace
 
 from hacore.core.daemons.takeover import QueryPeerPower
 from hacore.core.errors import HacoreError, OperationFailedError, StoreError
@@ -48,8 +49,7 @@ MONITOR_INTERVAL_S, RETRY_INTERVAL_S = 60.0, 10.0
 PING_TIMEOUT_S, CONNECT_TIMEOUT_S, QUERY_TIMEOUT_S, ADMIN_TIMEOUT_S, UNIT_TIMEOUT_S = 0.5, 2.0, 20.0, 60.0, 90.0
 
 
-@dataclass
-class Wait(requests.MachineRequest[None]):
+class Wait(requests.MachineRequest[None], frozen=True):
     """Time passes within a call."""
 
     duration_s: float
@@ -200,7 +200,7 @@ class MachineHandlers:
         self._machine.disk.sync(request.path)
 
     def _save_shape(self, request: requests.SaveShape) -> None:
-        self._machine.config = self._machine.config._replace(endpoints=request.endpoints, is_pair=request.is_pair)
+        self._machine.config = replace(self._machine.config, endpoints=request.endpoints, is_pair=request.is_pair)
 
     def _reset_machine(self, _: requests.ResetMachine) -> RequestGenerator[None]:
         self._sim.power_off(self._machine.node.name, "reset")
@@ -354,7 +354,7 @@ class MachineHandlers:
             revision = request.snapshot[heartbeat_key(request.target)].revision
             alive_s = now_s if revision != self._heartbeat_revision else alive_s
             self._heartbeat_revision = revision
-        machine.peer_history = machine.peer_history._replace(alive_s=alive_s)
+        machine.peer_history = replace(machine.peer_history, alive_s=alive_s)
         is_credible = machine.peer_history.has_been_on()
         interval_s = MONITOR_INTERVAL_S if is_credible else RETRY_INTERVAL_S
         if self._target and (had_been_on != is_credible or now_s >= self._monitored_s + interval_s):
@@ -412,7 +412,7 @@ def _promote(peer_url: str, group: list[MemberData]) -> bool:
     member = find_member(list_members(group), find_host(peer_url))
     if member is None or member.id not in {data.id for data in group}:
         return member is not None and not member.is_learner
-    change_members(group, member._replace(is_learner=False))
+    change_members(group, replace(member, is_learner=False))
     return True
 
 

@@ -19,6 +19,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
+from msgspec.structs import replace
+
 from hacore.core.daemons.takeover import QueryPeerPower, Takeover
 from hacore.core.documents.generation import GENERATION_KEY, Generation, choose_generation, generation_of, is_missing
 from hacore.core.documents.node_reports import read_current, record_key
@@ -52,6 +54,7 @@ from hacore.core.protocol.requests import (
     Committed,
     Conflict,
     Read,
+    Request,
     RequestGenerator,
     Snapshot,
     Transact,
@@ -113,7 +116,7 @@ class MachineSimulator(MachineControl):
         """Whether a superseded store may serve again, while no other one does. That can follow a pair's recovery."""
         if self.is_pair:
             self.require_devices()
-        seen_only = (*MachineRequest.__subclasses__(), QueryPeerPower)
+        seen_only: list[type[Request[Any]]] = [*MachineRequest.__subclasses__(), QueryPeerPower]
         self.handler.add_handlers({**dict.fromkeys(seen_only, lambda *_: None), Wait: self._wait})
 
     def require_devices(self) -> None:
@@ -577,9 +580,9 @@ class MachineSimulator(MachineControl):
 
     def _announce_address(self, machine: SimMachine) -> None:
         peer_url, client_url = (format_url(machine.server.address, port) for port in (PEER_PORT, CLIENT_PORT))
-        machine.config = machine.config._replace(endpoints=sorted({client_url, *machine.config.endpoints}))
+        machine.config = replace(machine.config, endpoints=sorted({client_url, *machine.config.endpoints}))
         if (group := self.etcd.find_quorum(machine.server)) and (data := machine.server.data):
-            change_members(group, data.state.members[data.id]._replace(peer_url=peer_url, client_url=client_url))
+            change_members(group, replace(data.state.members[data.id], peer_url=peer_url, client_url=client_url))
 
     def fence_peer(self, name: str, peer: str) -> OperatorCommand:
         """Run `hacore node fence --yes` while the store is down."""

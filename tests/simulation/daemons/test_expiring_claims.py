@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import replace
 
 import pytest
+from msgspec.structs import replace
 
 from hacore.admin.api.cluster import Planner
 from hacore.admin.explain.codes import WarningCode

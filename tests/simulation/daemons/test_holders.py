@@ -1,8 +1,7 @@
 """A guest that was moved without hacore is followed. On a lost node, it waits until that node is verified to be off."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from hacore.core.documents.rules import NodeAffinity, StartOrder
 from hacore.core.documents.schema import RULES, SETTINGS, Resource, dump

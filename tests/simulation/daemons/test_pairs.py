@@ -4,6 +4,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from hacore.core.documents.schema import COMMANDS, Resource
 from hacore.core.protocol.catalog import TABLES
@@ -69,7 +70,7 @@ class Pair(SimulatedCluster):
 
     def use_outlets(self) -> None:
         """Use devices whose answer "already off" does not count."""
-        self.devices.device = self.devices.device._replace(is_off_credible=False)
+        self.devices.device = replace(self.devices.device, is_off_credible=False)
 
 
 @pytest.mark.parametrize("is_frozen", [False, True])

@@ -1,10 +1,10 @@
 """A new service is not started while it runs on another node, where it was left running or started by hand."""
 
 from collections.abc import Callable
-from dataclasses import replace
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from hacore.core.documents.schema import Resource
 from hacore.core.protocol.catalog import TABLES

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any
+
+from msgspec.structs import force_setattr, replace
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.base import performs
@@ -195,7 +197,7 @@ RETRY_WITH_SAME_REQUEST_ID = service_table.SERVICE.replace_rows(
 def make_short_lock_timing() -> Timing:
     """Return durations with a lock that expires before the hardware watchdog resets the node."""
     timing = Timing()
-    object.__setattr__(timing, "lock_ttl_s", timing.watchdog_s * 0.9)
+    force_setattr(timing, "lock_ttl_s", timing.watchdog_s * 0.9)
     return timing
 
 

@@ -6,9 +6,11 @@ Most variants replace rows of hacore's tables. The others are daemons that imple
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, ClassVar
+
+from msgspec.structs import replace
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.base import Evaluators
@@ -115,7 +117,7 @@ FORGETS_FAILURES = {
 }
 
 
-class ServicesOnlyDuties(NodeDuties):
+class ServicesOnlyDuties(NodeDuties, frozen=True):
     """Considers the node marked for fencing only while one of its services is."""
 
     def is_fence_requested(self) -> bool:
@@ -161,7 +163,7 @@ class OwnLifetimeTracker(ChangeTracker):
     """Judges the expiry of a lock by the reader's own lifetime, not by the one in the lock."""
 
     def remaining_s(self, key: str, lock: Lock, lifetime_s: float, now_s: float) -> float:
-        return super().remaining_s(key, lock._replace(lifetime_s=lifetime_s), lifetime_s, now_s)
+        return super().remaining_s(key, replace(lock, lifetime_s=lifetime_s), lifetime_s, now_s)
 
 
 class OwnLifetimeCrm(reproductions.ReconfiguredCrm):

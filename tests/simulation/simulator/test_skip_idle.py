@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from hacore_lab.sim import skip_idle
 from hacore_lab.sim.faults.fault_injection import TIMING, FaultRun

@@ -2,6 +2,7 @@
 
 import re
 import subprocess
+from collections import Counter
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
@@ -86,7 +87,7 @@ def test_new_member_gets_its_vote_only_when_it_runs(tmp_path: Path, monkeypatch:
         set_up_users(admin, list_users(backend, tmp_path))
         admin.add_learner(f"http://127.0.0.1:{free_port()}")  # abandoned
         members = admin.add_learner(peer_url)
-        assert sorted(admin.add_learner(peer_url)) == sorted(members)
+        assert Counter(admin.add_learner(peer_url)) == Counter(members)
         with closing(backend.open(tmp_path, TIMEOUT_S)) as store:
             assert isinstance(store.transact({}, {"a": 1}), Committed), "the quorum does not need the new member"
         cluster = ",".join(f"{member.name or 'new'}={member.peer_url}" for member in members)

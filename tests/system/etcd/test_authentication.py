@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner, Result
+from msgspec.structs import astuple
 
 from hacore.admin.cli import main
 from hacore.admin.machine.credentials import CertificateAuthority
@@ -42,7 +43,7 @@ def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
     authority = CertificateAuthority.create(now)
     (directory / "ca.pem").write_bytes(authority.trusted())
     for name in ("member", "node"):
-        certificate, key = authority.issue(["127.0.0.1"], now)
+        certificate, key = astuple(authority.issue(["127.0.0.1"], now))
         (directory / f"{name}.pem").write_bytes(certificate)
         (directory / f"{name}.key").write_bytes(key)
     (directory / "other.pem").write_bytes(CertificateAuthority.create(now).trusted())

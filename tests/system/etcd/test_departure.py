@@ -3,12 +3,12 @@
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
-from dataclasses import replace
 from itertools import compress
 from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import asdict, replace
 
 from hacore.core.daemons.takeover import Takeover
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY
@@ -66,7 +66,7 @@ class Pair:
             return True
 
         def run_in_root(request: Any) -> object:
-            paths = {key: f"{self._directory / name}{path}" for key, path in vars(request).items() if "path" in key}
+            paths = {key: f"{self._directory / name}{path}" for key, path in asdict(request).items() if "path" in key}
             return run_steps(self._directory, iter(replace(request, **paths)))
 
         handlers: Handlers = {

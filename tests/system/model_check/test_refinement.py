@@ -7,6 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from msgspec import structs
 
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import Table
@@ -23,7 +24,11 @@ IDLE_CONFIG = replace(SINGLE_FAILOVER_CONFIG, name="no events", events=frozenset
 NO_FENCING = Path(__file__).parents[3] / "docs/examples/no_fencing.py"
 NO_FREEZE = substitute_rows(
     LRM,
-    {"lrm.active.exit_frozen": replace(LRM.by_id["lrm.active.exit_frozen"], guard=RESTART_REQUESTED & ~WORKER_RUNNING)},
+    {
+        "lrm.active.exit_frozen": structs.replace(
+            LRM.by_id["lrm.active.exit_frozen"], guard=RESTART_REQUESTED & ~WORKER_RUNNING
+        )
+    },
 )
 
 

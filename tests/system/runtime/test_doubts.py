@@ -5,10 +5,10 @@ test_reset_decision.py and test_service_killer.py have the cases in which the ex
 
 import threading
 from collections.abc import Iterator
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from hacore.core.evidence.observations import Observations, Processes, Unknown
 from hacore.core.operations.driver import Containment, NotInstalledError

@@ -123,7 +123,7 @@ def test_only_an_authentic_notice_is_received(alpha: Alpha) -> None:
     alpha.server.receive_notice = receive
     keys, notice = alpha.directory.keys, PeerMessage("ping", "", "alpha", "nonce", 0, generation=5)
     assert not wait_until(alpha.load_monitor_copy).keys.notice
-    for forged in (keys._replace(notice=keys.ping), PeerKeys.derive("0" * 64)):
+    for forged in (replace(keys, notice=keys.ping), PeerKeys.derive("0" * 64)):
         alpha.deliver(notice, forged)
     assert received == []
     wait_until(lambda: ping_peers(alpha.directory.for_successor(), generation=7)["alpha"].addresses)

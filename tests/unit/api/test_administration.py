@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from hacore import Cluster
-from hacore.admin.api.members import create_cluster
+from hacore.admin.api.members import Membership, create_cluster
 from hacore.admin.api.node_queries import DeviceStatus
 from hacore.admin.api.timing import preview_timing
 from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, StartOrder
@@ -89,7 +89,7 @@ def test_members_are_added_and_removed(api: Cluster) -> None:
 
 def test_cluster_is_created_once(tmp_path: Path) -> None:
     assert preview_timing(tmp_path / "c", {})[0] == Timing.from_settings(EtcdBackend.timing)
-    assert create_cluster(tmp_path / "c", ["alpha"], {"round_s": 2.0}) == (["alpha"], [])
+    assert create_cluster(tmp_path / "c", ["alpha"], {"round_s": 2.0}) == Membership(["alpha"], [])
     with pytest.raises(RefusedError, match="already has a cluster"):
         create_cluster(tmp_path / "c", ["beta"], {})
     assert preview_timing(tmp_path / "c", {"hardware_s": 10})[0] == Timing(round_s=2.0, hardware_s=10)

@@ -1,12 +1,12 @@
 """A machine for tests of ``hacore doctor``."""
 
 import json
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 from click.testing import CliRunner, Result
+from msgspec.structs import replace
 
 from hacore.admin.api import machine_checks
 from hacore.admin.api.status_reader import StatusReader

@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner
+from msgspec import structs
 
 from hacore import Cluster
 from hacore.admin.api import status_reader
@@ -156,7 +157,7 @@ def shown(monkeypatch: pytest.MonkeyPatch) -> list[Example]:
     def read_view(reader: status_reader.StatusReader) -> object:
         read_unchecked(reader.store)
         view = examples[-1].build_view()
-        return replace(view, votes=Votes(3, {node: 1 for node in NODES if view.is_online(node)}))
+        return structs.replace(view, votes=Votes(3, {node: 1 for node in NODES if view.is_online(node)}))
 
     def read_history(_: object) -> ClusterHistory:
         return ClusterHistory([*HISTORY, FAILED_START] if examples[-1].lrm == NOT_FOUND else HISTORY)
@@ -237,7 +238,7 @@ BIG = Example(config={"memory": "5G"}, documents=SIZES)
     ],
 )
 def test_answer_agrees_with_the_plans(example: Example, can_lose: bool) -> None:
-    view = replace(example.build_view(), votes=Votes())
+    view = structs.replace(example.build_view(), votes=Votes())
     assert build_status(view).summary.can_lose_node is can_lose
     plans = (plan(view.snapshot, lambda seen: seen, [node], describe=describe_service) for node in NODES)
     assert all(it.is_possible for it in plans) is can_lose
@@ -259,4 +260,4 @@ def test_answer_agrees_with_the_plans(example: Example, can_lose: bool) -> None:
     ],
 )
 def test_answer_considers_what_plans_do_not(example: Example, votes: Votes | None, can_lose: bool | None) -> None:
-    assert build_status(replace(example.build_view(), votes=votes)).summary.can_lose_node is can_lose
+    assert build_status(structs.replace(example.build_view(), votes=votes)).summary.can_lose_node is can_lose

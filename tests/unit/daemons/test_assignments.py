@@ -1,11 +1,11 @@
 """The jobs and conditions that an LRM derives from the master's records."""
 
-from dataclasses import replace
 from typing import Any
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from hacore.core.daemons.assignments import NodeDuties, needs_monitoring
 from hacore.core.documents.rules import StartOrder

@@ -1,9 +1,7 @@
 """The facts and actions of the CRM, one at a time."""
 
-import dataclasses
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from hacore.core.daemons.crm import EXPIRY_DELAY_S, Crm
 from hacore.core.documents.node_reports import CHECKS_REPORT
@@ -628,6 +626,6 @@ def test_failback_to_a_node_that_was_fenced_for_a_fault_waits_two_hours(crm: Crm
 
 
 def test_fault_is_remembered_without_a_failback_delay() -> None:
-    crm = CrmBench(dataclasses.replace(TIMING, failback_delay_s=0))
+    crm = CrmBench(replace(TIMING, failback_delay_s=0))
     crm.put(STATUS, Status(failures={"n1": {"": 1, "fault hang": 1}}))
     assert [len(crm.observe(at_s).forgotten_failures) for at_s in (100, 7299, 7300)] == [0, 0, 2]

@@ -1,6 +1,7 @@
 """The parts of a lease: the peers in the lock, their agreements, the watchdog's deadline, and the final kill."""
 
 import pytest
+from msgspec.structs import replace
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.leases import FinalKill, KillOrder, Lease, LeaseExtension, PeerSelection, WatchdogDeadline
@@ -247,7 +248,7 @@ def test_marked_node_is_reset() -> None:
     host, duties = ScriptedHost(), NodeDuties.of_started("a", ["proc:x"])
     duties.status.nodes["a"] = "fence"
     host.answers[FindResetReasons] = lambda request: request.known
-    host.serve(FinalKill().kill_services(ORDER._replace(duties=duties)))
+    host.serve(FinalKill().kill_services(replace(ORDER, duties=duties)))
     fields = {"services": ["proc:x"], "marked": True, "missing_peers": [], "reasons": [*duties.list_reset_reasons()]}
     assert host.list_asked(EmitEvent) == [EmitEvent("reset_needed", fields)]
 
@@ -255,7 +256,7 @@ def test_marked_node_is_reset() -> None:
 def test_end_of_orphans_does_not_count_for_a_kill_without_documents() -> None:
     host, kill = ScriptedHost(), FinalKill()
     results = [kill.is_nothing_left]
-    for action in (kill.end_orphans(), kill.kill_services(ORDER._replace(has_documents=False))):
+    for action in (kill.end_orphans(), kill.kill_services(replace(ORDER, has_documents=False))):
         host.serve(action)
         results.append(kill.is_nothing_left)
     assert results == [False, True, False]
@@ -282,5 +283,5 @@ def test_kill_is_reported_unless_a_shutdown_has_stopped_everything(
 ) -> None:
     host = ScriptedHost()
     host.answers[KillServices] = is_killed
-    host.serve(FinalKill().kill_services(ORDER._replace(is_shutting_down=is_shutting_down, stopped=stopped)))
+    host.serve(FinalKill().kill_services(replace(ORDER, is_shutting_down=is_shutting_down, stopped=stopped)))
     assert host.list_events() == events

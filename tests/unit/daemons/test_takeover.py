@@ -1,11 +1,11 @@
 """The rounds of the takeover daemon, its settings, and what a takeover writes."""
 
-from dataclasses import replace
 from itertools import product
 from typing import Any
 
 import pytest
 from msgspec import structs
+from msgspec.structs import replace
 
 from hacore.core.daemons.takeover import (
     TURNS_WITHOUT_LINK,

@@ -1,11 +1,12 @@
 """Every row of the worker table fires, and a worker reports the observed state, not the requested one."""
 
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import Any
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from hacore.core.daemons.worker import Worker
 from hacore.core.protocol.requests import (

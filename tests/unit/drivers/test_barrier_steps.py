@@ -7,7 +7,7 @@ import errno
 import os
 import sys
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from math import inf
 from pathlib import Path
 from typing import Any
@@ -25,7 +25,7 @@ from hacore.services.pending_writes import DRAIN_S, MIN_ANSWER_S, TIMEOUT_S, WAT
 
 SID, PORTS, PEER = "proc:db", ((bytes(4), 80),), "192.0.2.1 port 3260"
 SHARE = Mount("0:57", "/", "/srv", "nfs4", "server:/", False)
-BACKUP = replace(SHARE, device="0:58", point="/mnt/backup")
+BACKUP = SHARE._replace(device="0:58", point="/mnt/backup")
 MOUNTS = [
     Mount("8:1", "/", "/", "ext4", "/dev/sda1", False),
     Mount("0:59", "/", "/etc/pve", "fuse", "/dev/fuse", False),
@@ -199,7 +199,7 @@ def test_file_system_is_exempt_only_with_all_its_mount_points(kernel: ScriptedKe
     kernel.hanging = ("/mnt/backup", "/mnt/backup/bound")
     assert observe("/mnt/backup") == []
     kernel.steps.clear()
-    kernel.mounts = (replace(BACKUP, point="/mnt/backup/bound"), *MOUNTS)
+    kernel.mounts = (BACKUP._replace(point="/mnt/backup/bound"), *MOUNTS)
     assert observe("/mnt/backup") == ["to /mnt/backup/bound, which does not answer"]
 
 

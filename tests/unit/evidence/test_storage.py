@@ -1,6 +1,7 @@
 """Which results of the barriers count as pending writes. tests/system/vm shows the barriers on a real kernel."""
 
 import pytest
+from msgspec.structs import replace
 
 from hacore.core.evidence.storage import Barriers, find_pending_writes
 
@@ -10,7 +11,7 @@ PASSED = Barriers(
 
 
 @pytest.mark.parametrize(
-    "barriers", [PASSED, PASSED._replace(writing_disks=["/dev/sdb"]), PASSED._replace(can_see_rings=False)]
+    "barriers", [PASSED, replace(PASSED, writing_disks=["/dev/sdb"]), replace(PASSED, can_see_rings=False)]
 )
 def test_nothing_is_pending(barriers: Barriers) -> None:
     assert find_pending_writes(barriers) == []
@@ -19,12 +20,12 @@ def test_nothing_is_pending(barriers: Barriers) -> None:
 @pytest.mark.parametrize(
     ("barriers", "place"),
     [
-        (PASSED._replace(is_ring_ending=True), "possibly to /dev/sdb;"),
-        (PASSED._replace(is_ring_ending=True, writing_disks=["/dev/sdc"]), "/dev/sdc, which has writes in flight"),
-        (PASSED._replace(is_ring_ending=True, silent_storage=["/srv"]), "/srv, which does not answer"),
-        (PASSED._replace(can_see_rings=False, writing_disks=["/dev/sdb"]), "/dev/sdb, which has writes in flight"),
-        (PASSED._replace(is_ring_ending=True, disks=[]), "possibly to its storage;"),
-        (PASSED._replace(unsent_to=["192.0.2.1 port 3260"]), "192.0.2.1 port 3260"),
+        (replace(PASSED, is_ring_ending=True), "possibly to /dev/sdb;"),
+        (replace(PASSED, is_ring_ending=True, writing_disks=["/dev/sdc"]), "/dev/sdc, which has writes in flight"),
+        (replace(PASSED, is_ring_ending=True, silent_storage=["/srv"]), "/srv, which does not answer"),
+        (replace(PASSED, can_see_rings=False, writing_disks=["/dev/sdb"]), "/dev/sdb, which has writes in flight"),
+        (replace(PASSED, is_ring_ending=True, disks=[]), "possibly to its storage;"),
+        (replace(PASSED, unsent_to=["192.0.2.1 port 3260"]), "192.0.2.1 port 3260"),
     ],
 )
 def test_first_observation_names_the_storage_and_the_next_command(barriers: Barriers, place: str) -> None:

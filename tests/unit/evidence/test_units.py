@@ -1,8 +1,7 @@
 """Which units belong to a ``unit`` service, whether they work, and whether they have ended."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from hacore.core.evidence.observations import (
     FailedCommand,
@@ -67,7 +66,7 @@ def with_processes(
     Each of ``forked`` is in a session whose leader has ended. The ``others`` are in the session of the start command.
     """
     sessions = {pid: pid for pid in leaders} | {pid: pid + 100 for pid in forked} | dict.fromkeys(others, 1)
-    top = tuple(map(TopProcess._make, sessions.items()))
+    top = tuple(TopProcess(*item) for item in sessions.items())
     unit = replace(unit, memory=update_memory(unit), command_pids=frozenset({1}))
     return replace(unit, pids=frozenset(sessions), top_processes=top)
 
@@ -119,12 +118,12 @@ def test_instances_of_one_target_are_no_parts_of_each_other() -> None:
 
 
 def test_starters_of_a_shared_part_are_left_alone() -> None:
-    shared = LINKS["shared.service"]._replace(started_by=("dump.service",))
+    shared = replace(LINKS["shared.service"], started_by=("dump.service",))
     assert "dump.timer" not in list_parts("db.service", BACKUP | LINKS | {"shared.service": shared})
 
 
 def test_unit_that_only_wants_the_service_is_not_needed_and_gets_its_own_stop() -> None:
-    wrapper = replace(WRAPPER, links=WRAPPER_LINKS._replace(pulls_in=("db@1.service", "archiver.service")))
+    wrapper = replace(WRAPPER, links=replace(WRAPPER_LINKS, pulls_in=("db@1.service", "archiver.service")))
     archiver = Unit("archiver.service", "activating", "auto-restart")
     units = (wrapper, INSTANCE, archiver, Unit("dump.timer", "active"), Unit("dump.service", "failed"))
     assert find(*units).state == "running"
@@ -250,7 +249,7 @@ def test_script_that_had_a_daemon_must_have_one_after_its_next_start(kind: str, 
 
 
 def test_failed_stop_command_counts_unless_the_daemon_had_crashed_or_was_killed() -> None:
-    daemon, killed = with_processes(SCRIPT, leaders=(7,)), FAILED_STOP._replace(was_killed=True)
+    daemon, killed = with_processes(SCRIPT, leaders=(7,)), replace(FAILED_STOP, was_killed=True)
     assert find(after_failed_stop(daemon)).state == "broken"
     assert find(after_failed_stop(with_processes(daemon))).state == "stopped"
     assert find(after_failed_stop(daemon, killed)).state == "stopped"
@@ -270,7 +269,7 @@ def test_stop_command_may_give_up_on_a_slow_daemon(kind: str, waited_s: float, s
     unit = with_processes(replace(SCRIPT, type=kind), leaders=(7,))
     unit = replace(unit, state="deactivating", sub_state="stop", state_age_s=waited_s, memory=record_stop_request(unit))
     unit = replace(unit, memory=record_stop_progress(unit))
-    assert find(after_failed_stop(unit, FAILED_STOP._replace(setting=setting))).state == state
+    assert find(after_failed_stop(unit, replace(FAILED_STOP, setting=setting))).state == state
 
 
 def test_failed_stop_lasts_until_the_unit_is_reset() -> None:

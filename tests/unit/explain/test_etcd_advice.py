@@ -6,6 +6,7 @@ from itertools import product
 from pathlib import Path
 
 import pytest
+from msgspec import structs
 
 from hacore.admin.api import status_reader
 from hacore.admin.api.cluster import Planner
@@ -61,7 +62,7 @@ FENCED_PAIR = fence_pair("fence_ipmilan")
 
 
 def observe(*states: str) -> EtcdHealth:
-    members = [replace(MEMBERS_BY_STATE[state], name=node) for node, state in zip(NODES, states, strict=False)]
+    members = [structs.replace(MEMBERS_BY_STATE[state], name=node) for node, state in zip(NODES, states, strict=False)]
     return EtcdHealth(members, {}, is_listed_by_etcd=False)
 
 
@@ -99,8 +100,8 @@ def test_recover_is_advised_only_if_nothing_else_explains_the_outage() -> None:
         if "hacore cluster recover" in list_advice(health):
             present = [state for state in states if state not in {"no_connection", "refused", "never_started"}]
             assert present in ([], ["no_leader"], ["stalled"])
-            assert "hacore cluster recover" not in list_advice(replace(health, is_listed_by_etcd=True))
-            assert "hacore cluster recover" not in list_advice(replace(health, is_own_certificate_valid=False))
+            assert "hacore cluster recover" not in list_advice(structs.replace(health, is_listed_by_etcd=True))
+            assert "hacore cluster recover" not in list_advice(structs.replace(health, is_own_certificate_valid=False))
 
 
 @pytest.mark.parametrize("is_pair", [False, True])

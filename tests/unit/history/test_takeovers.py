@@ -1,8 +1,7 @@
 """`why` and the history date a takeover to the power-off, although the master decides only when the store is back."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from hacore.admin.explain.incidents import explain_fencing, explain_move
 from hacore.admin.explain.wording import describe_entry

@@ -2,14 +2,13 @@
 
 import os
 import shutil
-from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
 from hacore.linux import procfs, shared_storage
-from hacore.linux.shared_storage import SeenStorage, find_shared_storage
+from hacore.linux.shared_storage import SeenStorage, Storage, find_shared_storage
 
 
 def describe() -> list[str]:
@@ -83,7 +82,7 @@ def test_disk_counts_unless_it_is_known_to_be_local(
 def test_multipath_map_counts_in_place_of_its_paths(sysfs: Path, paths: int) -> None:
     disks = [add_disk(sysfs, f"platform/host{number}/block/sd{'bc'[number]}", {}) for number in range(paths)]
     assemble(sysfs, "dm-2", {"dm/uuid": "LVM-x"}, assemble(sysfs, "dm-1", {"dm/uuid": "mpath-36001"}, *disks))
-    assert find_shared_storage() == [("the disk /dev/dm-1", "/dev/dm-1")]
+    assert find_shared_storage() == [Storage("the disk /dev/dm-1", "/dev/dm-1")]
 
 
 @pytest.mark.parametrize("name", ["dm-1", "md127", "bcache0"])
@@ -133,14 +132,14 @@ SHARE = procfs.Mount("0:57", "/", "/srv", "nfs4", "server:/", False)
     "filesystem", ["nfs", "nfs4", "cifs", "ceph", "gfs2", "ocfs2", "virtiofs", "9p", "fuse", "new"]
 )
 def test_writable_file_system_counts_unless_it_is_known_to_be_local(filesystem: str) -> None:
-    share = replace(SHARE, filesystem=filesystem)
-    mounts = (share, replace(share, is_read_only=True), replace(share, point="/proc/meminfo"))
+    share = SHARE._replace(filesystem=filesystem)
+    mounts = (share, share._replace(is_read_only=True), share._replace(point="/proc/meminfo"))
     assert list(filter(shared_storage.is_shared, mounts)) == [share]
 
 
 def test_read_only_share_hides_no_unmounted_one_of_its_type(sysfs: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    read_only = replace(SHARE, filesystem="cifs", is_read_only=True)
-    mount(monkeypatch, read_only, replace(read_only, point="/bound"))
+    read_only = SHARE._replace(filesystem="cifs", is_read_only=True)
+    mount(monkeypatch, read_only, read_only._replace(point="/bound"))
     (sysfs / "class/bdi/cifs-1").mkdir()
     assert describe() == []
     (sysfs / "class/bdi/cifs-2").mkdir()
@@ -151,9 +150,9 @@ def test_mounts_of_all_namespaces_count_once(sysfs: Path, monkeypatch: pytest.Mo
     for target in ("0:57", "cifs-1", "mtd-0"):
         (sysfs / "class/bdi" / target).mkdir()
     mount(monkeypatch, SHARE)
-    foreign = [replace(SHARE, point="/bound"), replace(SHARE, device="0:58", filesystem="cifs")]
+    foreign = [SHARE._replace(point="/bound"), SHARE._replace(device="0:58", filesystem="cifs")]
     monkeypatch.setattr(procfs, "read_mount_tables", lambda: [(1, [SHARE]), (2, foreign)])
-    assert find_shared_storage() == [("/srv (nfs4)", "/srv"), ("/srv (cifs)", "")]
+    assert find_shared_storage() == [Storage("/srv (nfs4)", "/srv"), Storage("/srv (cifs)", "")]
     assert list(filter(shared_storage.is_local, ["/etc/a", "/srv/a", "relative"])) == ["/etc/a"]
 
 

@@ -1,9 +1,9 @@
 """The evidence on which the master admits, moves and forgets a service."""
 
-from dataclasses import replace
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from hacore.core.documents.node_reports import DEFECTS_REPORT, PRESENCE_REPORT
 from hacore.core.documents.schema import (

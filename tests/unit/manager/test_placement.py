@@ -1,12 +1,12 @@
 """The choice of a node for a service."""
 
 from collections.abc import Callable
-from dataclasses import replace
 
 import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from hacore.core.documents.rules import NodeAffinity, NodeAvoidance, ResourceAffinity, Rule, compile_rules
 from hacore.core.documents.schema import NodeFailure, ServiceRecord

@@ -1,8 +1,7 @@
 """Which nodes the rule for remedies lets the master fence, with each kind of store; and the times of a crash loop."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from hacore.core.documents.schema import (
     MEMBERS,

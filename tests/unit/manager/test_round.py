@@ -1,12 +1,13 @@
 """A round of the master: every row of the node table, and safety properties of decisions for any documents."""
 
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any
 from unittest.mock import patch
 
 import pytest
 from hypothesis import given, settings
+from msgspec.structs import replace
 
 from hacore.core.documents.schema import (
     COMMANDS,

@@ -1,9 +1,10 @@
 """Structural properties that the tables must have, each as a function that finds the rows which violate it."""
 
 from collections.abc import Callable, Iterable
-from dataclasses import replace
 from itertools import product
 from typing import Any
+
+from msgspec.structs import replace
 
 from hacore.core.protocol.table import Action, Fact, FactSource, Guard, Row, Scope, Table
 from hacore.core.protocol.tables import GRANTED, HEARTBEAT, QUORATE, crm_table, lrm_table
@@ -27,9 +28,7 @@ def forbids(row: Row, fact: Fact) -> bool:
 def _negate_fact(guard: Guard, fact: Fact) -> Guard:
     """The guard with the fact's values swapped."""
 
-    class Swapped(Guard):
-        __slots__ = ()
-
+    class Swapped(Guard, frozen=True):
         def holds(self, value: Callable[[Fact], bool]) -> bool:
             return guard.holds(lambda each: value(each) ^ (each == fact))
 

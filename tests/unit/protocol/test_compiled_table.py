@@ -7,6 +7,7 @@ from unittest.mock import patch
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import astuple
 
 from hacore.core.protocol import table as module
 from hacore.core.protocol.catalog import TABLES
@@ -49,7 +50,7 @@ def test_compiled_protocol_table_finds_the_same_row(data: st.DataObject) -> None
     table = data.draw(st.sampled_from(ALL_TABLES))
     state = data.draw(st.sampled_from([state.name for state in table.states if not state.final]))
     facts = {fact: data.draw(st.booleans(), fact.name) for fact in table.facts_of(state)}
-    row, grounds = find_asking_once(table, state, facts)
+    row, grounds = astuple(find_asking_once(table, state, facts))
     assert row is table.find_row(state, facts.__getitem__)
     assert row is table.find_row(state, lambda fact: fact.name in grounds)
 

@@ -3,6 +3,7 @@
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from hacore.core.protocol.locks import (
     FENCING_OWNER,
@@ -55,7 +56,7 @@ def test_acquiring_raises_the_token_and_sets_the_owner() -> None:
 
 def test_renewing_changes_the_document_and_keeps_owner_and_token() -> None:
     lock = Lock("n1", 4, 17, 5.0)
-    assert lock.renew() == lock._replace(renewals=18)
+    assert lock.renew() == replace(lock, renewals=18)
 
 
 def test_releasing_keeps_the_token() -> None:
@@ -179,7 +180,7 @@ def test_unobserved_lock_is_not_expired() -> None:
 
 def test_lock_with_a_lease_keeps_it_until_it_is_released_or_taken() -> None:
     lock = Lock("n1", 3, 4, 0.5, ("n1", "n2"), 0.25)
-    assert Lock.from_document(Document(lock.renew().to_document(), 1)) == lock._replace(renewals=5)
+    assert Lock.from_document(Document(lock.renew().to_document(), 1)) == replace(lock, renewals=5)
     assert lock.release().to_document() == {"owner": "", "token": 3, "renewals": 4, "lifetime_s": 0.5}
     assert [it.is_timed_by("n3") for it in (lock, lock.acquire("n1", 1))] == [False, True]
     assert lock.is_timed_by("n2")

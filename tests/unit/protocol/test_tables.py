@@ -1,10 +1,11 @@
 """The tables have their structural properties, and a deliberately broken table is detected."""
 
 from collections.abc import Callable
-from dataclasses import replace
+from copy import copy
 from typing import Any
 
 import pytest
+from msgspec.structs import force_setattr, replace
 
 from hacore.core.protocol.catalog import TABLES, declared_names
 from hacore.core.protocol.table import ALWAYS, Action, Scope, Table, TableError
@@ -102,11 +103,9 @@ def change_row(table: Table, row: str, **changes: Any) -> Table:
     """The table with one row changed, without the checks that a table makes itself."""
     rows = tuple(replace(each, **changes) if each.id == row else each for each in table.rows)
     assert row in table.by_id
-    copy = object.__new__(Table)
-    for name in ("name", "theory", "states", "assumptions"):
-        object.__setattr__(copy, name, getattr(table, name))
-    object.__setattr__(copy, "rows", rows)
-    return copy
+    changed = copy(table)
+    force_setattr(changed, "rows", rows)
+    return changed
 
 
 def swap_rows(table: Table, one: str, other: str) -> Table:

@@ -2,7 +2,6 @@
 
 import math
 from collections.abc import Callable
-from dataclasses import fields
 from typing import Any
 
 import pytest
@@ -16,7 +15,7 @@ from hacore.node.config.directory import timing_of
 
 ROUNDING_ERROR = 1e-9
 """Largest relative error of floating-point arithmetic."""
-SETTINGS = [setting.name for setting in fields(Timing) if setting.init]
+SETTINGS = list(Timing().settings())
 DERIVED = {"heartbeat_s", "watchdog_s", "lock_ttl_s", "offline_s", "offline_delay_s"}
 MAY_BE_ZERO = DERIVED | {"outage_s", "pause_s", "election_s", "margin_s", "drift", "failback_delay_s"}
 INTEGER_SETTINGS = {"missed_rounds", "idle_rounds"}

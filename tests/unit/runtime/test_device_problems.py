@@ -1,10 +1,10 @@
 """A fence device that fails its query: from the agent's error to the report, the warning and the metric."""
 
 import os
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.schema import FenceDevice, Secret, Settings, dump

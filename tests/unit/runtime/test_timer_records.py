@@ -19,8 +19,8 @@ JOB = "it.service"
 ON_A = TimerRecord(JOB, "a", 100.5, 200, last_run=TimerRun(100, "a", "success"))
 """The timer runs each 100 s."""
 STOPPED = TimerObservation(JOB, False, False, 100.5, 0, False, 0, "success", booted_at_s=50)
-WAITING = STOPPED._replace(is_active=True, next_run_at_s=200, began_at_s=100)
-RUNNING = WAITING._replace(stamp_s=200.5, next_run_at_s=0, is_running=True, began_at_s=200)
+WAITING = replace(STOPPED, is_active=True, next_run_at_s=200, began_at_s=100)
+RUNNING = replace(WAITING, stamp_s=200.5, next_run_at_s=0, is_running=True, began_at_s=200)
 LOST = TimerRun(200, "a", "unknown")
 
 
@@ -37,21 +37,21 @@ def test_record_changes_only_when_a_run_begins_or_ends() -> None:
     running = update_record(ON_A, "a", RUNNING, 201)
     assert running == replace(ON_A, stamp_s=200.5, running_since_s=200)
     assert update_record(running, "a", RUNNING, 250) == running
-    ended = update_record(running, "a", RUNNING._replace(is_running=False, result="timeout", next_run_at_s=300), 260)
+    ended = update_record(running, "a", replace(RUNNING, is_running=False, result="timeout", next_run_at_s=300), 260)
     assert ended == TimerRecord(JOB, "a", 200.5, 300, last_run=TimerRun(200, "a", "timeout"))
 
 
 @pytest.mark.parametrize("own_stamp_s", [0, 10, 240])
 def test_move_keeps_the_stamp_of_the_last_run(own_stamp_s: float) -> None:
-    released = update_record(ON_A, "a", STOPPED._replace(stamp_s=200.5), 201)
-    taken = take_record(released, "b", STOPPED._replace(stamp_s=own_stamp_s), 350)
+    released = update_record(ON_A, "a", replace(STOPPED, stamp_s=200.5), 201)
+    taken = take_record(released, "b", replace(STOPPED, stamp_s=own_stamp_s), 350)
     assert (taken.holder, taken.stamp_s, taken.last_run) == ("b", 200.5, TimerRun(200, "a", "success"))
 
 
 def test_only_the_holder_releases_the_record_and_only_after_its_job() -> None:
     assert update_record(ON_A, "b", STOPPED, 150) == ON_A
     assert update_record(ON_A, "a", STOPPED, 150) == replace(ON_A, holder=None)
-    assert update_record(ON_A, "a", RUNNING._replace(is_active=False), 201) == update_record(ON_A, "a", RUNNING, 201)
+    assert update_record(ON_A, "a", replace(RUNNING, is_active=False), 201) == update_record(ON_A, "a", RUNNING, 201)
 
 
 def test_failover_before_the_next_run_changes_only_the_holder() -> None:
@@ -65,27 +65,27 @@ def test_failover_repeats_no_run_that_may_have_begun(record: TimerRecord) -> Non
 
 @pytest.mark.parametrize("own_stamp_s", [10, 100.5], ids=["lost with the power", "kept"])
 def test_node_catches_up_after_its_own_boot(own_stamp_s: float) -> None:
-    assert take_record(ON_A, "a", STOPPED._replace(stamp_s=own_stamp_s, booted_at_s=900), 950) == ON_A
+    assert take_record(ON_A, "a", replace(STOPPED, stamp_s=own_stamp_s, booted_at_s=900), 950) == ON_A
 
 
 def test_run_that_a_boot_has_cut_off_is_no_success() -> None:
-    taken = take_record(ON_A, "a", STOPPED._replace(stamp_s=200.5, booted_at_s=220), 230)
+    taken = take_record(ON_A, "a", replace(STOPPED, stamp_s=200.5, booted_at_s=220), 230)
     assert (taken.stamp_s, taken.last_run) == (200.5, LOST)
 
 
 def test_run_whose_job_has_not_begun_is_no_success() -> None:
-    assert update_record(ON_A, "a", WAITING._replace(stamp_s=200.5), 201) == replace(ON_A, stamp_s=200.5, last_run=LOST)
+    assert update_record(ON_A, "a", replace(WAITING, stamp_s=200.5), 201) == replace(ON_A, stamp_s=200.5, last_run=LOST)
 
 
 def test_only_a_later_run_replaces_a_failure() -> None:
     failed = replace(ON_A, last_run=TimerRun(100, "a", "exit-code"))
     assert update_record(failed, "a", WAITING, 150) == failed
-    by_hand = update_record(failed, "a", WAITING._replace(began_at_s=140), 150)
+    by_hand = update_record(failed, "a", replace(WAITING, began_at_s=140), 150)
     assert by_hand == replace(ON_A, last_run=TimerRun(140, "a", "success"))
 
 
 def test_elapsed_timer_has_no_next_run_and_loses_none() -> None:
-    elapsed = update_record(ON_A, "a", WAITING._replace(is_elapsed=True, next_run_at_s=0), 150)
+    elapsed = update_record(ON_A, "a", replace(WAITING, is_elapsed=True, next_run_at_s=0), 150)
     assert take_record(elapsed, "b", STOPPED, 950) == replace(ON_A, holder="b", next_run_at_s=None)
 
 

@@ -1,6 +1,5 @@
 """Readers restore shortened trace lines exactly, or report that they cannot."""
 
-from dataclasses import fields
 from pathlib import Path
 from typing import Any
 
@@ -78,12 +77,12 @@ REQUESTS: list[Any] = [
     for kind in Request.__subclasses__()
     if kind.__module__ == requests.__name__ and kind is getattr(requests, kind.__name__)
 ]
-REQUESTS_WITH_JOBS = [kind for kind in REQUESTS if any("Job" in str(each.type) for each in fields(kind))]
+REQUESTS_WITH_JOBS = [kind for kind in REQUESTS if any("Job" in text for text in kind.__annotations__.values())]
 
 
 @pytest.mark.parametrize("kind", [requests.CollectOutcomes, *REQUESTS_WITH_JOBS])
 def test_short_lines_lack_only_secrets_and_defaults(kind: Any) -> None:
-    request = kind(*(FIELD_VALUES.get(str(each.type)) for each in fields(kind)))
+    request = kind(*map(FIELD_VALUES.get, kind.__annotations__.values()))
     answer = (OUTCOME,) if "Outcome" in str(kind.__orig_bases__) else None
     line = as_recorded(make_short_line(request, answer))
     assert not [text for text in ("s3cret", "retries_left", "is_absent") if text in repr(line)]

@@ -10,9 +10,9 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple, TypeAlias
+from typing import TypeAlias
 
-import msgspec
+from msgspec import Struct
 
 from hacore.admin.api.doctor import run_checks
 from hacore.admin.api.machine_checks import list_secret_files
@@ -92,7 +92,7 @@ ABOUT_OTHER_MACHINES = {
 """Warnings that are expected until all machines have joined."""
 
 
-class Setup(NamedTuple):
+class Setup(Struct, frozen=True):
     """A machine that has been set up. A witness has no ``node``; an existing store has no ``etcd_members``."""
 
     node: str | None
@@ -107,7 +107,7 @@ class Setup(NamedTuple):
         return 0 < len(self.etcd_members) < needed
 
 
-class CommonSettings(msgspec.Struct, frozen=True):
+class CommonSettings(Struct, frozen=True):
     """What all machines need besides the store and the certificates. Invitations and backups have it."""
 
     notify: str = ""

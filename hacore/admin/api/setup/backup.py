@@ -13,9 +13,10 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from hashlib import sha256
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 import msgspec
+from msgspec import Struct
 
 from hacore.admin.api.arguments import check_node_names
 from hacore.admin.api.machine_checks import list_secret_files
@@ -59,7 +60,7 @@ from hacore.node.runtime.shape_keeper import settle_shape
 MAGIC, FORMAT = b"hacore-backup", b"1"
 
 
-class Backup(msgspec.Struct, frozen=True):
+class Backup(Struct, frozen=True):
     """The content of a backup. It has passwords."""
 
     made_at: datetime
@@ -102,7 +103,7 @@ class Backup(msgspec.Struct, frozen=True):
         return [json.dumps({name: value})[1:-1] for name, value in found.items() if value]  # without control characters
 
 
-class SavedBackup(NamedTuple):
+class SavedBackup(Struct, frozen=True):
     """What a backup has, and the files of secrets that it lacks because they are not in the cluster's directory."""
 
     nodes: list[str]

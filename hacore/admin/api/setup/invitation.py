@@ -10,6 +10,7 @@ from hashlib import sha256
 from pathlib import Path
 
 import msgspec
+from msgspec import Struct
 
 from hacore.admin.api.setup import CommonSettings, Report
 from hacore.admin.api.store_access import record_in_history
@@ -35,7 +36,7 @@ from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.runtime.member_host import load_backend, open_admin, run_steps
 
 
-class Invitation(msgspec.Struct, frozen=True, tag=True):
+class Invitation(Struct, frozen=True, tag=True):
     """A secret that gives root on all nodes."""
 
     name: str
@@ -48,7 +49,7 @@ class Invitation(msgspec.Struct, frozen=True, tag=True):
     common: CommonSettings
 
 
-class WitnessInvitation(msgspec.Struct, frozen=True, tag=True):
+class WitnessInvitation(Struct, frozen=True, tag=True):
     """The key of an etcd member, and its place among the others."""
 
     name: str
@@ -56,7 +57,7 @@ class WitnessInvitation(msgspec.Struct, frozen=True, tag=True):
     offer: VoteOffer
 
 
-class _Envelope(msgspec.Struct):
+class _Envelope(Struct):
     sha256: str
     content: msgspec.Raw
 

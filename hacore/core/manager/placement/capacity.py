@@ -25,9 +25,11 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
 from math import dist, fsum, inf, sqrt
-from typing import NamedTuple, TypeAlias
+from typing import TypeAlias
+
+from msgspec import Struct
+from msgspec.structs import astuple, replace
 
 from hacore.core.documents.rules import CompiledRules
 from hacore.core.documents.schema import (
@@ -103,7 +105,7 @@ NANO = 10**9
 """Processors are counted in integer billionths, so that sums are exact."""
 
 
-class ResourceDemand(NamedTuple):
+class ResourceDemand(Struct, frozen=True):
     """Resources of a node that services use, or that the node has."""
 
     cpu: int = 0
@@ -174,7 +176,7 @@ class Load:
         """The part of :meth:`loads_to_balance` that these services cause."""
         demand_of = self._configured_demand if self.scheduler == "static" else self._measured_demand
         demands = [demand_of(sid) for sid in sids]
-        return ResourceDemand(*map(sum, zip(*demands, strict=True)))
+        return ResourceDemand(*map(sum, zip(*map(astuple, demands), strict=True)))
 
     def shares(self, demand: ResourceDemand) -> list[tuple[int, int]]:
         """The processor and memory load that this demand would be on each node, in the order of ``nodes``."""
@@ -214,7 +216,7 @@ def _load_share(demand: ResourceDemand, capacity: ResourceDemand) -> tuple[int, 
 _STATES_WITHOUT_RECOVERY = frozenset({"freeze", "error", UNREADABLE})
 
 
-class Rank(NamedTuple):
+class Rank(Struct, frozen=True, order=True):
     """The place of a service in the order in which services get nodes. Companions share it."""
 
     negated_priority: int = 0
@@ -225,17 +227,16 @@ class Rank(NamedTuple):
     leader: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class Budget:
+class Budget(Struct, frozen=True):
     """The sizes and priorities that limit placement. Memory is in bytes."""
 
-    limits: Mapping[str, int] = field(default_factory=dict)
+    limits: Mapping[str, int] = {}
     """By node."""
-    memory: Mapping[str, int] = field(default_factory=dict)
+    memory: Mapping[str, int] = {}
     """By service, if it or a companion has a size."""
     wanted: frozenset[str] = frozenset()
     """Those of them whose requested state is started. Only they need room."""
-    ranks: Mapping[str, Rank] = field(default_factory=dict)
+    ranks: Mapping[str, Rank] = {}
     held_back: frozenset[str] = frozenset()
     """The services that stay stopped until a change of their configuration is admitted. No room is kept for them."""
 

@@ -12,7 +12,9 @@ from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from functools import reduce
-from typing import Literal, NamedTuple, TypeAlias
+from typing import Literal, TypeAlias
+
+from msgspec import Struct
 
 from hacore.core.documents.node_reports import describe_doubtful_start, describe_outdated_replica
 from hacore.core.documents.rules import CompiledRules
@@ -261,7 +263,7 @@ def may_be_evicted(sid: str, resource: Resource, rules: CompiledRules) -> bool:
     return any(node_filter.evicts and node_filter.applies_to(sid, resource, rules) for node_filter in FILTERS)
 
 
-class Rejection(NamedTuple):
+class Rejection(Struct, frozen=True):
     """The nodes that one filter rejects for a service, and why."""
 
     filter: NodeFilter
@@ -289,7 +291,7 @@ _STATES_BEFORE_RUNNING = frozenset({"new", "started", "migrate", "relocate", "re
 _STATES_USING_TARGET = frozenset({"migrate", "relocate", "request_start_balance"})
 
 
-class Occupancy(NamedTuple):
+class Occupancy(Struct, frozen=True):
     """The nodes that a service occupies."""
 
     nodes: tuple[str, ...] = ()
@@ -401,15 +403,16 @@ class Placement:
         return Occupancy(nodes, runs_on, state if sid in self.rules.affected_services else "", is_trying)
 
     def _add_to_loads(self, sid: str, times: int) -> None:
-        nodes, runs_on, _, is_trying = self._occupied[sid]
+        occupied = self._occupied[sid]
+        nodes = occupied.nodes
         for node in nodes:
-            self.load.add(sid, node, running=node == runs_on, times=times)
+            self.load.add(sid, node, running=node == occupied.runs_on, times=times)
         if sid in self.rules.affected_services:
             self._change_counts[sid] += 1
         if sid in self.rules.leader:
             leader = self.rules.leader[sid]
             self._change_counts[leader] += 1
-            if not is_trying:
+            if not occupied.is_trying:
                 self._companion_destinations[leader][nodes[-1]] += times
             for node in nodes:
                 self._companion_nodes[leader][node] += times

@@ -37,7 +37,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Container, Iterator, Mapping, Sequence
 from math import sqrt, trunc
-from typing import NamedTuple, TypeAlias
+from typing import TypeAlias
+
+from msgspec import Struct
 
 from hacore.core.documents.schema import NodeFailure, ServiceRecord, Settings
 from hacore.core.manager.placement.capacity import Loads, topsis_scores
@@ -155,7 +157,7 @@ Bundles: TypeAlias = Iterator[tuple[str, Sequence[str], str]]
 """Each bundle: its first service, all its services, and their node."""
 
 
-class RebalanceMove(NamedTuple):
+class RebalanceMove(Struct, frozen=True):
     """A move to command, and the imbalance before and after it."""
 
     sid: str
@@ -164,7 +166,7 @@ class RebalanceMove(NamedTuple):
     after: float
 
 
-class Move(NamedTuple):
+class Move(Struct, frozen=True, order=True):
     """The move of a bundle, named by its first service. ``source`` and ``target`` are indices of nodes."""
 
     sid: str
