@@ -10,7 +10,8 @@ import re
 import stat
 import struct
 import time
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
 
 from msgspec import Struct
 
@@ -48,9 +49,9 @@ def read_cached_status(path: str) -> CachedStatus | None:
 
 MAX_NAMED_USERS = 3
 """Further users of a mount would crowd the reason for a failed stop out of its warning."""
-MAX_SCANS = 20
-"""How often /proc is read at most: a process may fork and end before it is read, and only the next scan has its
-child."""
+MAX_SCANS = 40
+"""How often a search reads the new processes at most: one may fork and end before it is read, and only the next
+listing has its child."""
 
 
 def find_process(pid: int) -> Process | None:
@@ -59,16 +60,20 @@ def find_process(pid: int) -> Process | None:
     return process if process and process.was_alive and not process.is_kernel_thread else None
 
 
-def processes_newest_first(known: Collection[int] = ()) -> Iterator[Process]:
-    """Yield all processes but this one and those whose pids are ``known``, each read when it is requested; highest pid
-    first, which is usually the newest."""
-    pids = sorted(set(procfs.pids()) - {os.getpid(), *known}, reverse=True)
-    return (found for pid in pids if (found := find_process(pid)))
+def find_processes(pids: Iterable[int]) -> Iterator[Process]:
+    """Yield the processes with these pids, except this one, each read when it is requested; highest pid first, which is
+    usually the newest."""
+    return filter(None, map(find_process, sorted({*pids} - {os.getpid()}, reverse=True)))
 
 
-def running_processes(known: Collection[int] = ()) -> dict[int, Process]:
-    """Return all processes but this one and those whose pids are ``known``, by pid."""
-    return {process.pid: process for process in processes_newest_first(known)}
+def processes_newest_first() -> Iterator[Process]:
+    """Return :func:`find_processes` for all pids."""
+    return find_processes(procfs.pids())
+
+
+def running_processes() -> dict[int, Process]:
+    """Return all processes but this one, by pid."""
+    return {process.pid: process for process in processes_newest_first()}
 
 
 def with_environment(processes: Iterable[Process], variable: bytes) -> set[int]:
@@ -79,49 +84,48 @@ def with_environment(processes: Iterable[Process], variable: bytes) -> set[int]:
     return {process.pid for process, text in _read_environments(processes) if b"\0" + variable + b"\0" in text}
 
 
-class ProcessTable:
-    """Processes, indexed so that finding a few of them does not take longer on a machine with many."""
-
-    def __init__(self, variable: str, processes: Collection[Process] = ()) -> None:
-        self._pattern = re.compile(b"\0%s=([^\0]*)" % variable.encode())
-        self.by_pid: dict[int, Process] = {}
-        self.by_session: dict[int, list[int]] = {}
-        self.by_value: dict[bytes, dict[int, bool]] = {}
-        """By the value of the environment variable: the pids, each with the answer of :func:`is_from_trusted_user`."""
-        self._children: dict[int, list[int]] = {}
-        self.add(processes)
-
-    def add(self, processes: Collection[Process]) -> None:
-        """Examine the processes, and add them."""
-        for process in processes:
-            self.by_pid[process.pid] = process
-            self.by_session.setdefault(process.session, []).append(process.pid)
-            self._children.setdefault(process.parent, []).append(process.pid)
-        for process, text in _read_environments(processes):
-            if found := self._pattern.search(text):  # as for getenv, only the first one counts
-                self.by_value.setdefault(found[1], {})[process.pid] = is_from_trusted_user(process)
-
-    def with_descendants(self, pids: Iterable[int]) -> list[Process]:
-        """Return the processes with these pids and all their descendants."""
-        found: dict[int, Process] = {}
-        waiting = list(pids)
-        while waiting:
-            pid = waiting.pop()
-            if pid not in found:
-                found[pid] = self.by_pid[pid]
-                waiting += self._children.get(pid, [])
-        return list(found.values())
-
-
 @share_calls
-def scan_processes(variable: str) -> ProcessTable:
-    """Return all processes but this one, indexed by the environment variable with this name."""
-    table = ProcessTable(variable)
+def scan_environments(variable: str) -> dict[bytes, set[int]]:
+    """Return the pids of the other processes that have had this environment variable during the scan, by its value."""
+    # Old processes are read, too: the start time of a process costs more to read than its environment.
+    pattern = re.compile(b"\0%s=([^\0]*)" % variable.encode())
+    found: dict[bytes, set[int]] = {}
+    seen = {os.getpid()}
     for _ in range(MAX_SCANS):
-        if not (new := running_processes(table.by_pid)):
+        # One listing can miss a process: its parent has just ended, and its own pid is low after a wrap-around.
+        new = {*procfs.pids()} - seen or {*procfs.pids()} - seen
+        if not new:
             break
-        table.add(new.values())
-    return table
+        seen |= new
+        texts = {pid: procfs.read_file(f"/proc/{pid}/environ") for pid in sorted(new, reverse=True)}
+        unread = find_processes(pid for pid, text in texts.items() if not text)
+        texts |= {process.pid: text for process, text in _read_environments(unread)}
+        for pid, text in texts.items():
+            if text and (match := pattern.search(b"\0" + text)):  # as for getenv, only the first one counts
+                found.setdefault(match[1], set()).add(pid)
+    return found
+
+
+def in_session(session: int) -> list[Process]:
+    """Return the processes of a session."""
+    pids = []
+    for pid in procfs.pids():
+        with suppress(ProcessLookupError, PermissionError):
+            if os.getsid(pid) == session:
+                pids.append(pid)
+    return [process for process in find_processes(pids) if process.session == session]
+
+
+def with_descendants(processes: Iterable[Process]) -> list[Process]:
+    """Return the processes and all their descendants."""
+    found = {process.pid: process for process in processes}
+    parents = list(found)
+    for parent in parents:
+        for child in find_processes({*procfs.children(parent)} - found.keys()):
+            if child.parent in found:
+                found[child.pid] = child
+                parents.append(child.pid)
+    return list(found.values())
 
 
 def is_from_trusted_user(process: Process) -> bool:
@@ -208,7 +212,7 @@ def _read_environments(processes: Iterable[Process]) -> Iterator[tuple[Process, 
     """Yield the processes whose environment can be read, each with its variables between zero bytes."""
     unread = list(processes)
     # During an exec a process shows an empty environment for some microseconds: read those again.
-    for pause_s in (0, 0.001, 0.002):
+    for pause_s in (0, 0.001, 0.002, 0.004):
         if unread and pause_s:
             time.sleep(pause_s)
         environments = [(process, _read_environment(process)) for process in unread]

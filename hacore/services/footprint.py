@@ -69,6 +69,9 @@ class LocalSideEffects(SideEffectHost):
     def write(self, part: Part, footprint: Footprint) -> None:
         path = service_file(self._home, part.sid, ".footprint")
         with as_service_error(part.sid):
+            if footprint == Footprint():
+                path.unlink(missing_ok=True)
+                return
             make_private_directory(path.parent)
             replace_private(path, msgspec.json.encode((boot_id(), footprint)))
 

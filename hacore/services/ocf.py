@@ -351,8 +351,7 @@ class OcfDriver(Inspectable, Killable, Packaged):
         with as_service_error(sid):
             failure = self._try_to_stop(sid, config, stop_s)
             if processes.wait_for_end(LEFTOVER_S) is not None:
-                processes.terminate(TERMINATE_S)
-                if (survivors := processes.kill()).found:
+                if (survivors := processes.terminate(TERMINATE_S)).found:
                     return [survivors]
                 failure = self._try_to_stop(sid, config, stop_s)  # removes what the processes needed, such as mounts
             check = held_resources.CHECKS.get(agent_id(sid, config))
@@ -386,7 +385,7 @@ class OcfDriver(Inspectable, Killable, Packaged):
                 and process_search.is_from_trusted_user(process)
                 and process_search.command_line(process)[-2:] == command
             ]
-            return bool(ServiceProcesses(self.home, sid).find_by_environment(starters))
+            return bool(ServiceProcesses(self.home, sid).select_marked(starters))
 
     def _observe_remains(self, sid: str, config: Config, within_s: float) -> list[Evidence]:
         """Return what the kernel has of the service. Its processes get up to ``within_s`` to end."""

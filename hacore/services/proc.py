@@ -77,7 +77,7 @@ _RESET_SIGNALS = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}
 _children: dict[int, Path] = {}
 """Each with the log of its service."""
 _exit_codes: dict[Path, int] = {}
-"""By log: how the last of these children has ended; negative for a signal. A new LRM is no parent, and gets none."""
+"""By log: how the last of these children has ended, until a stop; negative for a signal. A new LRM gets none."""
 
 
 class ProcSettings(TypeSettings, frozen=True):
@@ -192,14 +192,18 @@ class ProcessDriver(Inspectable, Killable, Packaged):
         with as_service_error(sid), self._start_stop_lock(sid, timeout_s + KILL_WAIT_S + START_STOP_WAIT_S):
             processes = ServiceProcesses(self.home, sid)
             processes.restore_mark()
-            processes.terminate(timeout_s)
-            return [_kill(processes)]
+            return self._conclude_stop(sid, processes.terminate(timeout_s))
 
     def kill(self, sid: str, config: Config) -> Observations:
         """See :meth:`Killable.kill`. Does not wait for other starters and stoppers."""
         processes = ServiceProcesses(self.home, sid)
         processes.restore_mark()
-        return [_kill(processes)]
+        return self._conclude_stop(sid, processes.kill())
+
+    def _conclude_stop(self, sid: str, survivors: Processes) -> Observations:
+        _reap()
+        _exit_codes.pop(self._file(sid, ".log"), None)
+        return [survivors]
 
     # ------------------------------------------------------------------------------------------------- names and locks
 
@@ -282,12 +286,6 @@ def _prepare_user(sid: str, name: str) -> tuple[list[str], dict[str, str]]:
         raise ServiceError(f"{sid}: the setting user needs the program setpriv; install util-linux")
     prefix = [setpriv, f"--reuid={user.pw_uid}", f"--regid={user.pw_gid}", "--init-groups", "--"]
     return prefix, {"HOME": user.pw_dir, "USER": name, "LOGNAME": name}
-
-
-def _kill(processes: ServiceProcesses) -> Processes:
-    survivors = processes.kill()
-    _reap()
-    return survivors
 
 
 @contextmanager

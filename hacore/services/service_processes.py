@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import os
 import signal
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
@@ -30,7 +30,6 @@ from hacore.linux import file_locks, process_search, procfs
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.control_group import create_cgroup, find_linked_cgroup
 from hacore.linux.file_access import make_private_directory, replace_private
-from hacore.linux.process_search import ProcessTable
 from hacore.linux.procfs import Process
 from hacore.services.execution import pause
 
@@ -57,6 +56,8 @@ class ServiceProcesses:
     def __init__(self, home: Path, sid: str) -> None:
         self.home, self.sid = home, sid
         self.cgroup = find_linked_cgroup(self.file(".group"), f"hacore-{sid}")
+        self._found: list[Process] = []
+        """The result of the last search. Some of it cannot be found again once its parents have ended."""
 
     def file(self, suffix: str) -> Path:
         """Return the path of one of the service's files: ``.lock``, ``.log``, ``.group`` or ``.mark``."""
@@ -86,8 +87,9 @@ class ServiceProcesses:
         if self.read_main():
             return  # it was started in this boot, and recorded on this disk
         beginning = os.fsencode(f"{self.home}/{self.sid}/")
-        for value, marked in process_search.scan_processes(MARK_VARIABLE).by_value.items():
-            if value.startswith(beginning) and value != beginning and any(marked.values()):
+        for value, pids in process_search.scan_environments(MARK_VARIABLE).items():
+            is_own = value.startswith(beginning) and value != beginning
+            if is_own and any(map(process_search.is_from_trusted_user, process_search.find_processes(pids))):
                 make_private_directory(self.home / "services")
                 replace_private(self.file(".mark"), value.removeprefix(beginning))
                 return
@@ -102,36 +104,44 @@ class ServiceProcesses:
         with suppress(OSError):  # on a disk that fails, it remains valid
             self.file(".mark").unlink(missing_ok=True)
 
-    def _find_own_pids(self, table: ProcessTable) -> set[int]:
-        """Return the pids of those processes that are in the cgroup, or that have left it with the mark; if there is no
-        cgroup, of all that are marked."""
-        marked = self._find_marked(table)
-        if not self.cgroup.exists():
-            return set(marked)
-        return {pid for pid, is_trusted in marked.items() if is_trusted} | (table.by_pid.keys() & self.cgroup.pids())
+    def _select_own(self, processes: Collection[Process]) -> list[Process]:
+        """Return those processes that are in the cgroup, or that have left it with the mark; if there is no cgroup, all
+        that are marked."""
+        inside = self.cgroup.pids()
+        outside = self.select_marked(process for process in processes if process.pid not in inside)
+        if self.cgroup.exists():
+            outside = [*filter(process_search.is_from_trusted_user, outside)]
+        return [process for process in processes if process.pid in inside] + outside
 
-    def _find_marked(self, table: ProcessTable) -> dict[int, bool]:
+    def select_marked(self, processes: Iterable[Process]) -> list[Process]:
+        """Return those processes that have the mark."""
+        if not (mark := self.read_mark().get(MARK_VARIABLE)):
+            return []
+        candidates = {process.pid: process for process in processes}
+        marked = process_search.with_environment(candidates.values(), os.fsencode(f"{MARK_VARIABLE}={mark}"))
+        return [candidates[pid] for pid in marked]
+
+    def _scan_marked(self) -> Collection[int]:
+        """Return the pids that have had the mark during a scan of all processes."""
         mark = self.read_mark().get(MARK_VARIABLE)
-        return table.by_value.get(os.fsencode(mark), {}) if mark else {}
-
-    def find_by_environment(self, processes: Collection[Process]) -> set[int]:
-        """Return the pids of those ``processes`` that are marked."""
-        return set(self._find_marked(ProcessTable(MARK_VARIABLE, processes)))
+        return process_search.scan_environments(MARK_VARIABLE).get(os.fsencode(mark), ()) if mark else ()
 
     def find(self) -> list[Process]:
         """Return all processes of the service."""
-        if not (self.file(".mark").exists() or self.cgroup.exists() or self.is_main_alive()):
-            return []  # nothing could match, so the scan is saved
-        table = process_search.scan_processes(MARK_VARIABLE)
-        found = self._find_own_pids(table)
+        return self._find(self._scan_marked())
+
+    def _find(self, marked: Collection[int]) -> list[Process]:
+        # Each pid is checked again after its process was read, because another process may have got it since the scan.
+        found = self._select_own([*process_search.find_processes({*marked, *self.cgroup.pids()})])
         main = self.read_main()
-        if main and table.by_pid.get(main.pid) == main:
-            found.add(main.pid)
+        known = {process for process in (main, *self._found) if process}
+        found += (it for it in process_search.find_processes(process.pid for process in known) if it in known)
         # A session's number is not reused while any process is in it. So if a process known to belong to the service is
         # in the session of its main process, the whole session belongs to the service.
-        if main and any(table.by_pid[own].session == main.pid for own in found):
-            found.update(table.by_session[main.pid])
-        return table.with_descendants(found)
+        if main and any(process.session == main.pid for process in found):
+            found += process_search.in_session(main.pid)
+        self._found = process_search.with_descendants(found)
+        return self._found
 
     def read_main(self) -> Process | None:
         """Return the process that hacore has started last in this boot for a ``proc`` service. It may have ended."""
@@ -158,32 +168,43 @@ class ServiceProcesses:
         """Return the service's processes, or None if there are none left: its cgroup is empty, and no launch is in
         progress.
 
-        The list is empty if the remaining processes are not visible to this user.
+        The list is empty if the remaining processes are not visible to this user, or change too fast.
         """
-        for _ in range(2):  # a process may have forked and ended while /proc was read
-            if processes := self.find():
+        for _ in range(2):
+            marked = self._scan_marked()
+            if processes := self._find(marked):
                 return processes
             # In this order, because a launcher enters the cgroup before it drops the lock.
             if file_locks.is_locked(self.file(".lock"), LAUNCH_BYTE) or self.cgroup.is_populated():
                 return []
-        return None
+            if not marked:
+                return None
+        # Other users may have the mark. But a process that has ended since the scan may have forked first.
+        return None if all(map(process_search.find_process, marked)) else []
 
     def wait_for_end(self, within_s: float) -> list[Process] | None:
         """Wait until no process is left; return what :meth:`find_remaining` returns then, or after ``within_s``."""
+        return self._await_end(self.find_remaining(), within_s)
+
+    def _await_end(self, remaining: list[Process] | None, within_s: float) -> list[Process] | None:
         deadline_s = now_s() + within_s
-        while (remaining := self.find_remaining()) is not None and now_s() < deadline_s:
+        while remaining is not None and now_s() < deadline_s:
             _wait_for_exit(remaining, deadline_s)
+            remaining = self.find_remaining()
         return remaining
 
-    def terminate(self, timeout_s: float) -> None:
-        """Send SIGTERM to all processes, and wait for their end. :meth:`kill` must follow."""
-        remaining = self.find_remaining() or []
+    def terminate(self, timeout_s: float) -> Processes:
+        """Send SIGTERM to all processes, and :meth:`kill` them after the timeout. Return those that have survived."""
+        remaining = self.find_remaining()
         # Parents first: a script whose child has ended may exit before its own signal, and skip its cleanup.
-        for process in sorted(remaining, key=lambda it: (it.start_ticks, it.pid)):
+        for process in sorted(remaining or (), key=lambda it: (it.start_ticks, it.pid)):
             procfs.send_signal(process, signal.SIGTERM)
             procfs.send_signal(process, signal.SIGCONT)
-        if self.wait_for_end(timeout_s) is not None:
+        if self._await_end(remaining, timeout_s) is not None:
             self._kill_containers()
+            return self.kill()
+        self.forget()
+        return Processes("")
 
     def kill(self) -> Processes:
         """Send SIGKILL to all processes at once, and return those that have survived it."""
@@ -233,10 +254,8 @@ class ServiceProcesses:
     def _freeze_newest(self) -> None:
         """Send SIGSTOP to each of the newest processes that has the mark, as soon as it is found."""
         # A process that keeps forking and exiting is gone before a scan has finished. It is among the newest.
-        mark = os.fsencode(f"{MARK_VARIABLE}={self.read_mark().get(MARK_VARIABLE, '')}")
         for process in islice(process_search.processes_newest_first(), NEWEST_PROCESSES):
-            is_marked = process_search.with_environment([process], mark)  # the cheap test first: most have no mark
-            if is_marked and self._find_own_pids(ProcessTable(MARK_VARIABLE, [process])):
+            if self.select_marked([process]) and self._select_own([process]):  # the cheap test first: most have no mark
                 procfs.send_signal(process, signal.SIGSTOP)
 
 

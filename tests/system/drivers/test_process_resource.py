@@ -11,7 +11,7 @@ import pytest
 
 from hacore.core.evidence.verdicts import judge
 from hacore.core.operations.driver import ServiceError
-from hacore.linux import process_search, procfs
+from hacore.linux import procfs
 from hacore.linux.control_group import ControlGroup
 from hacore.node.reports import service_logs
 from hacore.node.reports.service_logs import cap_logs
@@ -321,7 +321,7 @@ def test_service_with_surviving_processes_is_not_reported_as_stopped(
         patch.setattr(ControlGroup, "kill", lambda _: None)
         with pytest.raises(ServiceError, match=r"its processes run: \d+ \(sleep\), despite SIGKILL"):
             resource.stop(SID, {}, 0)
-        patch.setattr(process_search, "running_processes", dict)
+        patch.setattr(procfs, "read_process", lambda _: None)
         with pytest.raises(ServiceError, match="not visible to this user"):
             resource.stop(SID, {}, 0)
     assert resource.probe(SID, {})
@@ -332,6 +332,6 @@ def test_unreadable_processes_are_an_error(resource: ServiceCalls, monkeypatch: 
         raise OSError(24, "Too many open files")
 
     with monkeypatch.context() as patch:
-        patch.setattr(process_search, "running_processes", full)
+        patch.setattr(procfs, "pids", full)
         with pytest.raises(ServiceError, match=r"^proc:web: .*Too many open files"):
             resource.probe(SID, {})
