@@ -54,11 +54,9 @@ from hacore.linux.tasks import share_calls
 from hacore.services import footprint
 from hacore.services.execution import launch, raise_if_cancelled, wait_until
 from hacore.services.execution.helper_process import clean_environment
-from hacore.services.service_processes import KILL_WAIT_S, LAUNCH_BYTE, ServiceProcesses, service_file
+from hacore.services.service_processes import KILL_WAIT_S, LAUNCH_BYTE, START_STOP_BYTE, ServiceProcesses, service_file
 from hacore.services.settings import AbsolutePath, Environment, TypeSettings, read_text
 
-START_STOP_BYTE = 1
-"""The byte of a service's lock file that starters and stoppers lock."""
 START_STOP_WAIT_S = 5.0 + footprint.MAX_SETTLE_S
 """How long to wait for another start or stop of the same service, in addition to the timeout of a stop."""
 EXEC_WAIT_S = 10.0

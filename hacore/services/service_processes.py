@@ -35,6 +35,8 @@ from hacore.services.execution import pause
 
 LAUNCH_BYTE = 0
 """The byte of a service's lock file that is locked while a launch is in progress."""
+START_STOP_BYTE = 1
+"""The byte that starters and stoppers lock."""
 KILL_WAIT_S = 10.0
 """How long to wait for processes to exit after SIGKILL: they may be in an uninterruptible sleep."""
 CLEANUP_S = 5.0

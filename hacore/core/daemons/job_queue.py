@@ -54,7 +54,7 @@ class RunningJobs:
         """By service: when the round began that started its last worker; -inf if it may have ended since."""
         self._began_s: dict[str, float] = {}
         """The same for the running jobs, whatever notices have come."""
-        self._notices_s: dict[str, list[float]] = {}
+        self.notices_s: dict[str, list[float]] = {}
         """By service: when notices of its exit have made a check due."""
 
     def is_busy(self, sid: str) -> bool:
@@ -82,9 +82,9 @@ class RunningJobs:
     def record_notice(self, sid: str, now_s: float) -> None:
         """Make a check of the service due, because it may have exited."""
         self.self_reporting.discard(sid)
-        recent_s = [at_s for at_s in self._notices_s.get(sid, ()) if now_s - at_s < self._monitor_s]
+        recent_s = [at_s for at_s in self.notices_s.get(sid, ()) if now_s - at_s < self._monitor_s]
         if sid in self.kept and len(recent_s) < MAX_EARLY_CHECKS:
-            self._notices_s[sid] = [*recent_s, now_s]
+            self.notices_s[sid] = [*recent_s, now_s]
             self.last_started_s[sid] = -inf
 
     def forget_unstarted(self) -> None:
@@ -114,7 +114,7 @@ class CrashCounter:
         self._timing, self._changes = timing, changes
         self.watched: set[str] = set()
         """Services whose exit is a crash: this LRM has handled them, and has not stopped them or found them locked."""
-        self._since_s: dict[str, float] = {}
+        self.since_s: dict[str, float] = {}
         """By service: when it was last started here, or found to have crashed."""
 
     def add_limits(self, job: Job, duties: NodeDuties, now_s: float) -> Job:
@@ -137,7 +137,7 @@ class CrashCounter:
     def is_restart_paused(self, sid: str, duties: NodeDuties, now_s: float) -> bool:
         """Whether the pause since the last start still lasts, for a job that would find a crash and start at once."""
         pause_s = remedies.find_restart_pause_s(self._changes.get_crash_loop(sid, duties), self._timing)
-        return now_s - self._since_s.get(sid, -inf) < pause_s
+        return now_s - self.since_s.get(sid, -inf) < pause_s
 
     def record_outcome(self, job: Job, outcome: Outcome, duties: NodeDuties, now_s: float) -> bool:
         """Count an unexpected exit if the job has found one, and return whether it has."""
@@ -154,17 +154,17 @@ class CrashCounter:
         if job.wants_running:
             self._follow_run(outcome, duties, now_s, has_crashed=has_crashed)
         else:
-            self._since_s.pop(job.sid, None)
+            self.since_s.pop(job.sid, None)
         return has_crashed
 
     def _follow_run(self, outcome: Outcome, duties: NodeDuties, now_s: float, *, has_crashed: bool) -> None:
         sid, runs = outcome.sid, outcome.code == "success"
         loop = known = self._changes.get_crash_loop(sid, duties)
-        run_s = now_s - self._since_s.setdefault(sid, now_s)
+        run_s = now_s - self.since_s.setdefault(sid, now_s)
         # Without the time that its health check needs, a service that is slow to fail would seem stable each time.
         working_s = run_s - outcome.detection_s
         if has_crashed or outcome.started:
-            self._since_s[sid] = now_s
+            self.since_s[sid] = now_s
         if has_crashed:
             part = outcome.failed_member or sid
             cause = outcome.problem.reason if outcome.problem else f"{part} has exited"
@@ -195,7 +195,7 @@ class Retries:
         """By request id: when starts have failed here since the last outcome for the master."""
         self.failed_stops: dict[str, FailedStops] = {}
         """By service, if its last job could not stop it."""
-        self._locked_requests: dict[str, str] = {}
+        self.locked_requests: dict[str, str] = {}
         """By service: the request whose last job has found it locked outside hacore."""
 
     def record_outcome(self, outcome: Outcome, now_s: float) -> None:
@@ -205,9 +205,9 @@ class Retries:
             tries = last.tries + 1 if last and last.request_id == outcome.request_id else 1
             pause_s = start_pause_s(self._timing, tries)
             self.failed_stops[outcome.sid] = FailedStops(outcome.request_id, tries, now_s + pause_s)
-        self._locked_requests.pop(outcome.sid, None)
+        self.locked_requests.pop(outcome.sid, None)
         if outcome.code == "busy" and outcome.busy:
-            self._locked_requests[outcome.sid] = outcome.request_id
+            self.locked_requests[outcome.sid] = outcome.request_id
 
     def is_stop_paused(self, sid: str, request_id: str, now_s: float) -> bool:
         last = self.failed_stops.get(sid)
@@ -215,7 +215,7 @@ class Retries:
 
     def is_paused(self, sid: str, request_id: str, now_s: float, round_start_s: float, workers: RunningJobs) -> bool:
         """Whether the request must not be repeated yet: after a failed stop, a lock, or a failed start this round."""
-        is_locked = self._locked_requests.get(sid) == request_id
+        is_locked = self.locked_requests.get(sid) == request_id
         return (
             self.is_stop_paused(sid, request_id, now_s)
             or (is_locked and round_start_s - workers.last_started_s.get(sid, -inf) < self._timing.monitor_s)
@@ -352,6 +352,21 @@ class JobQueue:
         else:
             self.retries.failed_starts_s.pop(outcome.request_id, None)
             self.changes.record_result(job, outcome, duties)
+
+    def forget_removed(self, duties: NodeDuties) -> None:
+        """Forget the services that have neither a record nor a worker, and the requests that have ended."""
+        workers, crashes, retries = self.workers, self.crashes, self.retries
+        known = duties.status.services.keys() | workers.running.keys()
+        for sids in (workers.kept, workers.self_reporting, crashes.watched):
+            sids.intersection_update(known)
+        for by_service in (
+            *(workers.last_started_s, workers.notices_s, crashes.since_s),
+            *(retries.failed_stops, retries.locked_requests, self._confirmed_until_s),
+        ):
+            for sid in by_service.keys() - known:
+                del by_service[sid]
+        for request_id in retries.failed_starts_s.keys() - {record.request_id for _, record in duties.records}:
+            del retries.failed_starts_s[request_id]
 
     def report_shutdown_stops(self, duties: NodeDuties) -> None:
         """Answer the requests of frozen services that were stopped for the shutdown, and list the other such services.

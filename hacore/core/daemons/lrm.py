@@ -244,11 +244,12 @@ class Lrm(Daemon):
         return tuple(keys)
 
     def _follow_documents(self, valid: Snapshot) -> None:
-        published = self.duties.lrm_status
-        self.duties = self._read_duties(valid)
+        earlier, self.duties = self.duties, self._read_duties(valid)
+        if self.duties is not earlier:
+            self.jobs.forget_removed(self.duties)
         if valid[RULES].revision != self.snapshot[RULES].revision:
             self.jobs.node_checks.follow_rules(compile_rules(rules_of(valid), members_of(valid)), self.now_s)
-        self.jobs.changes.restore_lost(published, self.duties)
+        self.jobs.changes.restore_lost(earlier.lrm_status, self.duties)
         self.snapshot, self.view.read_s = valid, self.now_s
         self.publication.status = self.duties.lrm_status
         if not self._holds_lock():

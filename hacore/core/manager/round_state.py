@@ -261,6 +261,8 @@ class RoundState(Struct):
         released = {node for node in {found.node for found in self.unowned.values()} if not self._is_guarded(node)}
         self.unguarded = frozenset(sid for sid, found in self.unowned.items() if found.node in released)
         self.cache.set_skip_basis((*basis, self.unowned, self.unguarded))
+        for removed in self.cache.skipped_steps.keys() - self.status.services.keys():
+            del self.cache.skipped_steps[removed]
 
     def _is_guarded(self, node: str) -> bool:
         """Whether the node is reset before its lock ends.

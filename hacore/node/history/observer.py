@@ -317,7 +317,8 @@ class DaemonObserver:
         if last and last.about == entry.about and 0 <= entry.at_s - last.at_s < REPEAT_AFTER_S:
             self._failures[sid] = last
             return []
-        self._failures[sid] = entry
+        recent = {other: it for other, it in self._failures.items() if entry.at_s - it.at_s < REPEAT_AFTER_S}
+        self._failures = recent | {sid: entry}
         return [entry]
 
     def _observe_decision(self, status: JSON, answer: object, at_s: float) -> Iterable[Entry]:

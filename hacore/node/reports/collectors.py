@@ -246,7 +246,8 @@ class LoadCollector(Collector[LoadReport]):
                     self._sizes[sid] = Capacity(sum(cpus for cpus, _ in known), sum(memory for _, memory in known))
                 self._asked.add(sid)
         self._asked &= local
-        return {sid: size for sid, size in self._sizes.items() if sid in duties.resources}
+        self._sizes = {sid: size for sid, size in self._sizes.items() if sid in duties.resources}
+        return self._sizes.copy()
 
     def _measure(self, duties: NodeDuties) -> dict[str, Usage]:
         """Return the usage since the last call; nothing if the node had other services then."""

@@ -33,6 +33,7 @@ from hacore.core.protocol.requests import (
     StopCopy,
     run_requests,
 )
+from hacore.linux.tasks import BackgroundTask
 from hacore.node.history.observer import DaemonObserver
 from hacore.node.reports.addresses import AddressCollector
 from hacore.node.reports.collectors import (
@@ -55,6 +56,7 @@ from hacore.node.runtime.service_searches import CopyFinder, ServiceFinder
 from hacore.node.runtime.timer_keeper import TimerKeeper
 from hacore.node.runtime.workers import Workers
 from hacore.node.watchdogs.multiplexer_socket import WatchdogClient
+from hacore.services import old_logs
 
 
 def run_lrm(directory: Path, node: str, init_pid: int) -> None:
@@ -86,6 +88,7 @@ class LrmHost(DaemonHost[Lrm]):
         service_finder = ServiceFinder(self.workers, self.wake)
         copy_finder = CopyFinder(self.workers, self.wake, shares_machine=self.config.is_local)
         checks = CheckRunner(node, self.wake)
+        self.cleanup = BackgroundTask(self._delete_old_logs, "cleanup")
         self.disk = DiskCollector(home)
         collectors: list[Collector[Any]] = [
             self.disk,
@@ -124,6 +127,11 @@ class LrmHost(DaemonHost[Lrm]):
         self.replicas.require_current(starting)
         self.timers.require_current(starting)
 
+    def _delete_old_logs(self) -> None:
+        duties = self.daemon.duties
+        sids = {*duties.configured, *duties.status.services}
+        old_logs.delete_old_logs(self.workers, {sid: duties.resource_or_default(sid).config for sid in sids})
+
     def _collect_outcomes(self, request: CollectOutcomes) -> tuple[Outcome, ...]:
         hanging = self.workers.list_hanging()
         if self.disk.is_hanging:
@@ -157,6 +165,7 @@ class LrmHost(DaemonHost[Lrm]):
             self.workers.exempt_mounts = self.daemon.duties.settings.list_exempt_mounts()
             self.killer.record_storage(self.daemon.duties)
             self.timers.observe(self.daemon.duties)
+            self.cleanup.start_if_due(old_logs.INTERVAL_S)
             for publisher in self.publishers:
                 publisher.observe(self.daemon.duties)
 

@@ -71,9 +71,8 @@ class CopyFinder(CopySearch):
 
     def find(self, request: FindCopies) -> tuple[Outcome, ...]:
         """See :class:`FindCopies`."""
-        for job in request.jobs:
-            if job.sid not in self.workers.copy_threads:  # it has had a worker since, so earlier findings are void
-                self.forget(job.sid)
+        for sid in {*self._found} - {*self.workers.copy_threads}:  # each has had a worker since, or was removed
+            self.forget(sid)
         searches = [self._prepare(job, partial(self._search, job, request.own), "unknown") for job in request.jobs]
         start_all(searches, self._turns)
         return self._tasks.collect()

@@ -131,7 +131,12 @@ class Workers(LocalHost):
         workers = self._list_workers()
         for worker in workers:
             worker.is_move_cancelled = worker.job.request_id in duties.cancelled_moves
-        self.supervision.retain(duties, [worker.sid for worker in workers])
+        working = [worker.sid for worker in workers]
+        self.supervision.retain(duties, working)
+        for sid in {*self.copy_threads, *self._problems}.difference(duties.status.services, working):
+            if (search := self.copy_threads.get(sid)) is None or (search.has_started and not search.is_alive()):
+                self.copy_threads.pop(sid, None)
+                self._problems.pop(sid, None)
 
     def cancel(self) -> list[OperationThread]:
         """Cancel all workers, discard their outcomes, and return their threads, which may not have ended yet."""

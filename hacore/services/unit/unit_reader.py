@@ -8,6 +8,7 @@ import shlex
 import time
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
+from functools import lru_cache
 from pathlib import Path
 from typing import TypeVar
 
@@ -60,8 +61,11 @@ _PROPERTIES = (
 )
 _START_PROPERTIES = ("Id", "Names", "ActiveState", "SourcePath", "Before", "ConsistsOf", *_STARTERS)
 
-_last_linked: dict[str, list[str]] = {}
-"""By unit: the units that its last reading needed. They are requested together with the unit, which saves calls."""
+
+@lru_cache(4096)
+def _get_last_linked(_name: str) -> list[str]:
+    """Return the units that the last reading of a unit needed. They are requested with the unit, which saves calls."""
+    return []
 
 
 class _Record(Struct):
@@ -101,7 +105,7 @@ class UnitReader:
         """Return the unit and all its parts, including those of this reader's earlier readings."""
         earlier = [*self.properties][1:]
         # A timer is read before its job. Otherwise it could start the job and stop in between, and both seem down.
-        names = filter(None, (self.name, self.job, *earlier, *_last_linked.get(self.name, ())))
+        names = filter(None, (self.name, self.job, *earlier, *_get_last_linked(self.name)))
         shown = self._show(dict.fromkeys(names))
         unit, *others = shown
         # systemd forgets a running job if the timer's file is changed or removed, so the configured one counts, too.
@@ -116,7 +120,7 @@ class UnitReader:
             self._links = link_sockets(instances, self._links)
             return [*dict.fromkeys((*list_linked(unit, self._links), *sockets, *instances.values()))]
 
-        _last_linked[self.name] = _complete(shown, self._show, list_wanted)[1:]
+        _get_last_linked(self.name)[:] = _complete(shown, self._show, list_wanted)[1:]
         self.properties = {name: shown[name] for name in (*list_parts(unit, self._links), *earlier)}
         root = find_root()
         return [

@@ -11,7 +11,7 @@ import pytest
 
 from hacore.core.evidence.verdicts import judge
 from hacore.core.operations.driver import ServiceError
-from hacore.linux import procfs
+from hacore.linux import process_search, procfs
 from hacore.linux.control_group import ControlGroup
 from hacore.node.reports import service_logs
 from hacore.node.reports.service_logs import cap_logs
@@ -256,7 +256,7 @@ def test_sigkill_is_sent_only_after_the_timeout(resource: ServiceCalls) -> None:
 
 
 def test_script_gets_sigterm_before_its_children(resource: ServiceCalls, monkeypatch: pytest.MonkeyPatch) -> None:
-    send_signal, find = procfs.send_signal, service_processes.ServiceProcesses.find
+    send_signal, find = procfs.send_signal, process_search.with_descendants
 
     def send_slowly(process: procfs.Process, number: int) -> None:
         send_signal(process, number)
@@ -265,7 +265,7 @@ def test_script_gets_sigterm_before_its_children(resource: ServiceCalls, monkeyp
     resource.start(SID, {"command": "trap 'echo bye; exit' TERM; sleep 0.02; sleep 300 & echo ready; wait"})
     wait_until(lambda: read_log(resource))
     monkeypatch.setattr(procfs, "send_signal", send_slowly)
-    monkeypatch.setattr(service_processes.ServiceProcesses, "find", lambda self: sorted(find(self), reverse=True))
+    monkeypatch.setattr(process_search, "with_descendants", lambda roots: sorted(find(roots), reverse=True))
     resource.stop(SID, {"stop_timeout_s": 5}, None)
     assert read_log(resource).endswith("bye\n")
 

@@ -1,4 +1,4 @@
-"""A stop reads little of the other processes, and finds all of its own, however old they are and whatever their pids."""
+"""A stop reads little of the other processes, and finds all of its own, whatever their ages and pids."""
 
 import os
 import signal
@@ -35,9 +35,14 @@ def test_stop_reads_only_the_environment_of_a_neighbour_twice(
 ) -> None:
     resource.start(SID, CONFIG)
     reads, read_bytes = Counter[str](), procfs.read_bytes
+
+    def count_and_read(path: Path | str) -> bytes:
+        reads[str(path)] += 1
+        return read_bytes(path)
+
     with run_shell(f"exec sleep 1{TOKEN}", HACORE_SERVICE="another") as neighbour:
         wait_until(lambda: find_pids(f"sleep\0001{TOKEN}", "cmdline"))
-        monkeypatch.setattr(procfs, "read_bytes", lambda path: reads.update([str(path)]) or read_bytes(path))
+        monkeypatch.setattr(procfs, "read_bytes", count_and_read)
         resource.stop(SID, CONFIG, 5)
         directory = f"/proc/{neighbour.pid}/"
         assert {path: count for path, count in reads.items() if directory in path} == {f"{directory}environ": 2}

@@ -6,7 +6,7 @@ import shutil
 import signal
 import subprocess
 import time
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager
 from pathlib import Path
 from typing import Any
@@ -182,9 +182,9 @@ def proxmox_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeProx
     monkeypatch.setenv("FAKE_PROXMOX", str(tmp_path))
     list_all = process_search.processes_newest_first
 
-    def list_own(known: Collection[int] = ()) -> Iterator[Process]:
+    def list_own() -> Iterator[Process]:
         """Hide the tasks of other tests that run at the same time, because their guests have the same ids."""
-        found = list(list_all(known))
+        found = list(list_all())
         own = process_search.with_environment(found, f"FAKE_PROXMOX={tmp_path}".encode())
         return (process for process in found if process.pid in own)
 

@@ -5,6 +5,7 @@ import time
 
 import pytest
 
+from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.protocol.requests import FindCopies, Job, StopCopy
 from hacore.node.runtime.service_searches import CopyFinder
 from hacore_lab.testing import ServiceCalls
@@ -49,6 +50,16 @@ def test_failing_monitor_does_not_show_the_end_of_a_copy(node: Node, finder: Cop
     assert search(finder) == "running"
     node.write("monitor-db", 2)
     assert search(finder) == "running"
+
+
+def test_copy_of_a_removed_service_is_forgotten(node: Node, finder: CopyFinder) -> None:
+    node.write("up-db", "")
+    assert search(finder) == "running"
+    node.write("monitor-db", 2)
+    for sids, code in (([SID], "running"), ([], "absent")):
+        node.workers.copy_threads[SID].join()
+        node.workers.follow(NodeDuties.of_started("node2", sids))
+        assert search(finder) == code
 
 
 def test_copy_that_a_worker_has_stopped_is_forgotten(node: Node, finder: CopyFinder) -> None:

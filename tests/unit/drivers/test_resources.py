@@ -13,8 +13,8 @@ from hacore.admin.api.service_configs import validate
 from hacore.core.operations.driver import ServiceError
 from hacore.linux import file_locks
 from hacore.services.local_host import LocalHost
-from hacore.services.proc import START_STOP_BYTE, ProcessDriver
-from hacore.services.service_processes import LAUNCH_BYTE
+from hacore.services.proc import ProcessDriver
+from hacore.services.service_processes import LAUNCH_BYTE, START_STOP_BYTE
 from hacore_lab.testing import ServiceCalls
 
 SID = "proc:web"

@@ -1,0 +1,59 @@
+"""Services with ever new names leave nothing in the daemons or in the store."""
+
+import gc
+from types import FunctionType, ModuleType
+
+from hacore.core.documents.schema import Resource
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.tracing import untraced
+
+pytestmark = untraced
+
+
+def list_strings(root: object) -> set[str]:
+    """Return the strings that an object refers to, directly or not."""
+    strings, seen, waiting = set[str](), set[int](), [root]
+    while waiting:
+        item = waiting.pop()
+        if isinstance(item, str):
+            strings.add(item)
+        elif id(item) not in seen and not isinstance(item, type | FunctionType | ModuleType):
+            seen.add(id(item))
+            waiting += [*gc.get_referents(item), *(item if isinstance(item, dict) else ())]
+    return strings
+
+
+def add_and_remove(cluster: SimulatedCluster, batch: int) -> list[str]:
+    """Add services that crash, move, fail to start or to stop, or are locked. Remove them in whatever state.
+
+    Returns their ids, and those of their last requests.
+    """
+    sim, operator = cluster.sim, cluster.operator
+    sids = crashing, moving, failing, stuck, locked, stopped = [f"ct:{batch}00{number}" for number in range(6)]
+    sim.services.failing.add(failing)
+    for sid in sids:
+        operator.configure(sid, Resource("n1", max_restart=100))
+    cluster.wait_until(60, lambda: operator.is_running(*{*sids} - {failing}))
+    sim.services.crash("n1", crashing, crashing)
+    sim.services.stuck.add(stuck)
+    operator.change_service(locked, "lock")
+    for sid in (stuck, locked, stopped):
+        operator.request(sid, "stopped")
+    operator.give_command(f"relocate {moving} n2")
+    sim.run(10)
+    request_ids = [operator.status["services"][sid]["request_id"] for sid in sids]
+    for sid in sids:
+        operator.configure(sid, None)
+    sim.run(10)
+    return sids + request_ids
+
+
+def test_removed_services_are_forgotten() -> None:
+    cluster = SimulatedCluster()
+    names = add_and_remove(cluster, 1)
+    for batch in (2, 3):  # a report keeps an entry until it has other news
+        add_and_remove(cluster, batch)
+    daemons = [node.daemons[kind].machine for node in cluster.sim.nodes.values() for kind in ("crm", "lrm")]
+    strings = list_strings([daemons, cluster.sim.store.read(("",))])
+    assert "ct:1" in strings
+    assert not [text for text in strings if any(name in text for name in names)]
