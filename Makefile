@@ -130,11 +130,11 @@ test-vm: setup ## Test watchdogs, late writes and DRBD in virtual machines: see 
 deb: ## Build the package for Debian 12 and 13 into dist/; needs debhelper and python3-venv
 	@tools/build-deb.sh
 
-benchmark: setup ## Measure this build beside an older one and Pacemaker, as root; see docs/comparison.md
-	@$(BIN)/python -m benchmarks.pacemaker --old 86c897d
+benchmark: setup ## Measure tolerance, failover and idle cost beside Pacemaker, as root; OPTIONS=--help shows more
+	@$(BIN)/python -m benchmarks.pacemaker $(OPTIONS)
 
-benchmark-speed: setup ## The same for planned operations and full nodes
-	@$(BIN)/python -m benchmarks.pacemaker --old 188b024 --rows planned full growth
+benchmark-speed: setup ## The same for planned operations and memory, also beside an older build
+	@$(BIN)/python -m benchmarks.pacemaker.speed $(OPTIONS)
 
 soak: setup ## Check for two hours, or MINUTES, that no process and no directory keeps growing; as root
 	@$(BIN)/python -m benchmarks.soak $(MINUTES)

@@ -25,7 +25,7 @@ from dataclasses import dataclass
 from itertools import product
 from pathlib import Path
 
-from benchmarks.failover import export_build
+from benchmarks.builds import export_build
 from hacore.admin.api.node_queries import LocalClusterError, call_cluster
 from hacore.admin.api.store_access import update
 from hacore.core.documents.schema import RESOURCES, Resource, status_of

@@ -1,13 +1,13 @@
-"""Measure failovers, resets and interruptions on etcd, for this build and an older one.
+"""Measure failovers, resets and interruptions on etcd.
 
 Each of the three nodes has its own network and PID namespace with an etcd member, the daemons, an emulated watchdog
 that resets it, and a service with an overlap detector. A second network connects the nodes, but not their etcd members.
-Each row has a new cluster: of this build with ``--preset``, and of the older one with its default timing.
+Each row has a new cluster.
 
 A failover lasts from the fault to the start of the last service elsewhere. Faults in turn: all cables unplugged, every
 process stopped, `hacore daemon node` killed, power loss; every third on the master's node. Any may hit etcd's leader.
 
-An overlap or an invalid trace ends the run. The exit code is 1, too, if a failover of this build exceeds the bound of
+An overlap or an invalid trace ends the run. The exit code is 1, too, if a failover exceeds the bound of
 `cluster timing`, or disturbs a healthy node. Run it as root from the repository: ``python -m benchmarks.failover``.
 """
 
@@ -15,17 +15,12 @@ from __future__ import annotations
 
 import argparse
 import compileall
-import json
-import subprocess
 import sys
 import tempfile
 import time
-import tomllib
 from collections.abc import Callable
-from configparser import ConfigParser
 from contextlib import closing
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 from statistics import median
 
@@ -120,66 +115,31 @@ def _format_impact(impact: outages.Impact) -> str:
     return f"{len(impact.reset)} reset, {len(impact.interrupted)} interrupted"
 
 
-def export_build(revision: str, directory: Path) -> Path:
-    """Write the packages of a git revision into the directory; return the directory."""
-    archive = subprocess.run(
-        ["git", "archive", revision, "hacore*", "pyproject.toml"], cwd=ROOT, stdout=subprocess.PIPE, check=True
-    )
-    subprocess.run(["tar", "-x"], cwd=directory, input=archive.stdout, check=True)
-    _register_entry_points(directory)
-    return directory
-
-
-def _register_entry_points(build: Path) -> None:
-    """Give a build its own metadata. Otherwise it would load its drivers by the names of the installed version."""
-    project = tomllib.loads((build / "pyproject.toml").read_text())["project"]
-    entry_points = ConfigParser()
-    entry_points.read_dict(project.get("entry-points", {}))
-    (metadata := build / "hacore-0.dist-info").mkdir(exist_ok=True)
-    (metadata / "METADATA").write_text("Name: hacore\nVersion: 0\n")
-    with (metadata / "entry_points.txt").open("w") as file:
-        entry_points.write(file)
-
-
-def measure(row: str, build: Path, options: argparse.Namespace) -> tuple[str, bool]:
+def measure(row: str, options: argparse.Namespace) -> tuple[str, bool]:
     """Return a cell of the table, and whether its check has failed."""
-    compileall.compile_dir(build / "hacore", quiet=1)  # as in an installation
-    make_cluster = partial(
-        NamespaceCluster,
-        timing=PRESETS[options.preset] if build == ROOT else {},
-        boot_s=BOOT_S + 2 * PRESETS[options.preset]["outage_s"],  # so that the lock expires first
-        build=build,
-    )
-    with tempfile.TemporaryDirectory() as directory, closing(make_cluster(Path(directory))) as cluster:
+    timing = PRESETS[options.preset]
+    boot_s = BOOT_S + 2 * timing["outage_s"]  # so that the lock expires first
+    with tempfile.TemporaryDirectory() as path, closing(NamespaceCluster(Path(path), timing, boot_s=boot_s)) as cluster:
         cluster.start()
         measurement = Measurement(cluster, options)
-        text = ROWS[row][2](measurement)
-        print(f"{row}, {'this build' if build == ROOT else options.old}: {text}", file=sys.stderr)
-        return text, measurement.has_failed
+        return ROWS[row][2](measurement), measurement.has_failed
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--old", metavar="REVISION", help="also measure this git revision")
     parser.add_argument("--rows", nargs="+", choices=ROWS, default=list(ROWS), help="default: all")
-    parser.add_argument("--runs", type=int, default=20, help="failovers per row and build")
+    parser.add_argument("--runs", type=int, default=20, help="failovers per row")
     parser.add_argument("--pause-s", type=float, default=600.0, help="duration of the row pause")
     parser.add_argument("--unplug-s", type=float, default=300.0, help="duration of the row long-unplug")
-    parser.add_argument("--preset", choices=PRESETS, default="default", help="the timing of this build")
-    parser.add_argument("--json", action="store_true", help="print one line of JSON per row")
+    parser.add_argument("--preset", choices=PRESETS, default="default", help="the timing")
     options, has_failed = parser.parse_args(), False
-    with tempfile.TemporaryDirectory() as directory:
-        builds = {options.old: export_build(options.old, Path(directory))} if options.old else {}
-        builds["this build"] = ROOT
-        if not options.json:
-            print(f"| | {' | '.join(builds)} | target |\n{'|---' * (len(builds) + 2)}|", flush=True)
-        for row in options.rows:
-            title, target, _ = ROWS[row]
-            results = {name: measure(row, build, options) for name, build in builds.items()}
-            has_failed |= results["this build"][1]
-            texts = {name: text for name, (text, _) in results.items()}
-            cells = {"row": title.format_map(vars(options)), **texts, "target": target}
-            print(json.dumps(cells) if options.json else f"| {' | '.join(cells.values())} |", flush=True)
+    compileall.compile_dir(ROOT / "hacore", quiet=1)  # as in an installation
+    print("| | result | target |\n|---|---|---|", flush=True)
+    for row in options.rows:
+        title, target, _ = ROWS[row]
+        text, has_row_failed = measure(row, options)
+        has_failed |= has_row_failed
+        print(f"| {title.format_map(vars(options))} | {text} | {target} |", flush=True)
     sys.exit(has_failed)
 
 

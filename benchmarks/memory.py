@@ -24,7 +24,7 @@ from pathlib import Path
 
 from msgspec.structs import astuple
 
-from benchmarks.failover import export_build
+from benchmarks.builds import export_build
 from hacore.admin.machine.credentials import CertificateAuthority
 from hacore.node.config.machine import CONFIG_NAME
 from tests.support.clusters.process_cluster import ROOT, find_processes, hacore_command, kill_processes

@@ -1,19 +1,17 @@
-"""Compare this build with an older one and Pacemaker: faults, failover, idle cost, and planned operations.
+"""Compare this build with Pacemaker: faults, failover, and idle cost.
 
-All systems get the same three machines in namespaces, with an emulated watchdog and a service that detects a double
-run. docs/comparison.md describes the set-up. Pacemaker is installed into ~/.cache/hacore on first use.
+Both get the same three machines in namespaces, with an emulated watchdog and a service that detects a double run.
+hacore has the default fencing, and the TLS and users of `hacore cluster create`. docs/comparison.md has the details.
 
 Exit code: 0 if no target is missed, 1 if one is or a trial of this build fails, 3 if a service ran twice, which ends
-the run. Run it as root from the repository, with TMPDIR on a disk: ``python -m benchmarks.pacemaker --old 86c897d``.
+the run. Run it as root from the repository, with TMPDIR on a disk: ``make benchmark``.
 """
 
 from __future__ import annotations
 
 import argparse
 import compileall
-import json
 import signal
-import subprocess
 import sys
 import tempfile
 import traceback
@@ -22,81 +20,75 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 
-from benchmarks.failover import export_build
-from benchmarks.pacemaker.clusters import Cluster, HacoreCluster, PacemakerCluster
-from benchmarks.pacemaker.table import OLD, PACEMAKER, ROWS, SYSTEMS, THIS, Cell, Result, evaluate, format_markdown
+from benchmarks.pacemaker.clusters import Cluster, PacemakerCluster, SecureCluster, build_pacemaker_root
+from benchmarks.pacemaker.operations import BOOT_S
+from benchmarks.pacemaker.table import PACEMAKER, ROWS, THIS, Cell, Result, format_figures, print_table
 from benchmarks.pacemaker.trials import TRIALS, Run
 from hacore.core.protocol.durations import PRESETS
 from hacore.linux.clock import now_s
 from tests.support.clusters.process_cluster import ROOT
 
-BOOT_S = 2.0
+NAMES = {THIS: "this build", PACEMAKER: "Pacemaker"}
 MISSED_EXIT_CODE, DOUBLE_RUN_EXIT_CODE = 1, 3
 
 
 class Benchmark:
-    """Runs trials and collects their results. ``builds`` has the directory of each build of hacore."""
+    """Runs trials and collects their results."""
 
-    def __init__(self, builds: dict[str, Path], run_count: int) -> None:
+    def __init__(self, run_count: int) -> None:
         self.results: dict[Cell, Result] = {}
         self.has_double_run = self._is_stopped = False
-        self._builds, self._run_count, self._began_s = builds, run_count, now_s()
+        self._run_count, self._began_s = run_count, now_s()
 
     def measure_all(self, cells: Sequence[Cell], job_count: int) -> None:
         """Run the exclusive trials one by one, and then the others on up to ``job_count`` clusters at once."""
-        exclusive: dict[tuple[str, str], list[Cell]] = {}
-        for trial, system in cells:
-            if TRIALS[trial].is_exclusive:
-                kind = trial if TRIALS[trial].needs_own_cluster else str(TRIALS[trial].options)
-                exclusive.setdefault((system, kind), []).append((trial, system))
-        for group in exclusive.values():
-            self._measure(group)
+        for cell in cells:
+            if TRIALS[cell[0]].is_exclusive:
+                self._measure(cell)
         with ThreadPoolExecutor(job_count) as pool:
             try:
-                list(pool.map(self._measure, ([cell] for cell in cells if not TRIALS[cell[0]].is_exclusive)))
+                list(pool.map(self._measure, (cell for cell in cells if not TRIALS[cell[0]].is_exclusive)))
             finally:
                 self._is_stopped = True  # after an interrupt, each cluster ends with its current run
 
-    def _measure(self, cells: Sequence[Cell]) -> None:
-        """Run trials on one new cluster. If that fails, the current trial gets a problem, and the others go on."""
-        left = list(cells)
-        while left and not self._is_stopped:
-            cell = left[0]
+    def _measure(self, cell: Cell) -> None:
+        """Run a trial. If its cluster fails, the trial gets a problem, and the other clusters go on."""
+        trial = TRIALS[cell[0]]
+        count = self._run_count if trial.is_repeated else 1
+        batches = [[number] for number in range(count)] if trial.needs_own_cluster else [[*range(count)]]
+        for numbers in batches:
+            if self._is_stopped:
+                return
             try:
                 with tempfile.TemporaryDirectory() as path, closing(self._make_cluster(cell, Path(path))) as cluster:
                     try:
                         cluster.start()
-                        while left:
-                            self._repeat(cell := left.pop(0), cluster)
+                        for number in numbers:
+                            self._run(cell, Run(cluster, number, count))
                     finally:
                         self._check_overlaps(cell, cluster)
             except Exception as error:
                 self._report(cell, traceback.format_exc())
                 self.results.setdefault(cell, Result()).problem = str(error).partition("\n")[0] or repr(error)
-                left = [other for other in left if other != cell]
 
     def _make_cluster(self, cell: Cell, path: Path) -> Cluster:
         trial, system = cell
         self._report(cell, "starting a cluster")
         if system == PACEMAKER:
             return PacemakerCluster(path, BOOT_S)
-        options = {"timing": PRESETS["default"] if system == THIS else {}, **TRIALS[trial].options}
-        return HacoreCluster(path, boot_s=BOOT_S, build=self._builds[system], has_second_network=False, **options)
+        options = {"timing": PRESETS["default"], **TRIALS[trial].options}
+        return SecureCluster(path, boot_s=BOOT_S, has_second_network=False, **options)
 
-    def _repeat(self, cell: Cell, cluster: Cluster) -> None:
-        trial = TRIALS[cell[0]]
-        count = self._run_count if trial.is_repeated else 1
-        for number in range(count):
-            if self._is_stopped:
-                return
-            cluster.restore_placement()
-            figures = trial.measure(Run(cluster, number, count))
-            self.results.setdefault(cell, Result()).runs.append(figures)
-            text = ", ".join(f"{name} {value:.4g}" for name, value in figures.items())
-            self._report(cell, f"run {number + 1} of {count}: {text}")
-            self._check_overlaps(cell, cluster)
-            if cell[1] == THIS and figures.get("interrupted"):
-                self._report(cell, cluster.format_timeline())
+    def _run(self, cell: Cell, run: Run) -> None:
+        if self._is_stopped:
+            return
+        run.cluster.restore_placement()
+        figures = TRIALS[cell[0]].measure(run)
+        self.results.setdefault(cell, Result()).runs.append(figures)
+        self._report(cell, f"run {run.number + 1} of {run.count}: {format_figures(figures)}")
+        self._check_overlaps(cell, run.cluster)
+        if cell[1] == THIS and figures.get("interrupted"):
+            self._report(cell, run.cluster.format_timeline())
 
     def _check_overlaps(self, cell: Cell, cluster: Cluster) -> None:
         if overlaps := cluster.detector_events("overlap"):
@@ -110,16 +102,12 @@ class Benchmark:
 def _parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     usual = [name for name, trial in TRIALS.items() if not trial.needs_own_cluster]
-    parser.add_argument("--old", metavar="REVISION", help="also measure this git revision")
-    parser.add_argument("--systems", nargs="+", choices=SYSTEMS, help="default: all; old only with --old")
-    parser.add_argument("--rows", nargs="+", choices=TRIALS, default=usual, help="default: all with few services")
+    parser.add_argument("--systems", nargs="+", choices=NAMES, default=NAMES, help="default: both")
+    parser.add_argument("--rows", nargs="+", choices=TRIALS, default=usual, help="default: all but crowd")
     parser.add_argument("--runs", type=int, default=10, help="of each fault, per system; default: 10")
     parser.add_argument("--jobs", type=int, default=2, help="clusters at once, in rows that allow it; default: 2")
     parser.add_argument("--json", action="store_true", help="print one line of JSON per row, with all runs")
     options = parser.parse_args()
-    options.systems = options.systems or [system for system in SYSTEMS if system != OLD or options.old]
-    if OLD in options.systems and not options.old:
-        parser.error("the system old needs --old REVISION")
     if min(options.runs, options.jobs) < 1:
         parser.error("--runs and --jobs must be at least 1")
     return options
@@ -127,32 +115,25 @@ def _parse_options() -> argparse.Namespace:
 
 def main() -> int:
     options = _parse_options()
-    names = {THIS: "this build", OLD: options.old or "the old build", PACEMAKER: "Pacemaker"}
-    rows = [row for row in ROWS if row.trial in options.rows]
-    needed = {cell for row in rows for cell in row.list_cells().values()}
     cells = [
         (name, system)
         for name, trial in TRIALS.items()
         for system in options.systems
-        if (name, system) in needed and not (system == PACEMAKER and trial.options)
+        if name in options.rows and not (system == PACEMAKER and trial.options)
     ]
-    if PACEMAKER in options.systems:
-        subprocess.run([ROOT / "tools/build-debian-root.sh", "pacemaker"], stdout=sys.stderr, check=True)
-    with tempfile.TemporaryDirectory() as directory:
-        builds = {THIS: ROOT} | ({OLD: export_build(options.old, Path(directory))} if OLD in options.systems else {})
-        for build in builds.values():
-            compileall.compile_dir(build / "hacore", quiet=1)  # as in an installation
-        benchmark = Benchmark(builds, options.runs)
-        try:
-            benchmark.measure_all(cells, options.jobs)
-        finally:  # an interrupted run shows what it has measured
-            table = [evaluate(row, benchmark.results, names) for row in rows]
-            headings = {system: names[system] for system in SYSTEMS if system in options.systems}
-            print("\n".join(map(json.dumps, table)) if options.json else format_markdown(table, headings))
+    if any(system == PACEMAKER for _, system in cells):
+        build_pacemaker_root()
+    compileall.compile_dir(ROOT / "hacore", quiet=1)  # as in an installation
+    benchmark = Benchmark(options.runs)
+    try:
+        benchmark.measure_all(cells, options.jobs)
+    finally:  # an interrupted run shows what it has measured
+        rows = [row for row in ROWS if row.trial in options.rows]
+        has_missed = print_table(rows, benchmark.results, NAMES, as_json=options.json)
     if benchmark.has_double_run:
         return DOUBLE_RUN_EXIT_CODE
     has_failed = any(result.problem for (_, system), result in benchmark.results.items() if system == THIS)
-    return MISSED_EXIT_CODE if has_failed or any(row["is_met"] is False for row in table) else 0
+    return MISSED_EXIT_CODE if has_failed or has_missed else 0
 
 
 if __name__ == "__main__":

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import os
-import re
 import shlex
 import subprocess
+import sys
 import tarfile
-import urllib.request
 from collections.abc import Mapping
 from itertools import cycle
 from pathlib import Path
@@ -26,7 +25,6 @@ from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT
 
 FILES = Path(__file__).parent
 PACEMAKER_ROOT = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "hacore/pacemaker"
-"""Made by tools/build-debian-root.sh."""
 MONITOR_S = 5
 WATCHDOG_S = 5
 """sbd's default. Pacemaker waits twice as long for a lost node, as its manual recommends."""
@@ -49,6 +47,11 @@ nodelist {{
 """
 
 
+def build_pacemaker_root() -> None:
+    """Install Pacemaker into PACEMAKER_ROOT, unless it is there."""
+    subprocess.run([ROOT / "tools/build-debian-root.sh", "pacemaker"], stdout=sys.stderr, check=True)
+
+
 def _describe_resource(sid: str, command: str) -> str:
     """Return Pacemaker's configuration of a service, which moves only for a constraint or a fault."""
     name = sid.removeprefix("proc:")
@@ -61,11 +64,7 @@ def _describe_resource(sid: str, command: str) -> str:
 
 
 class HacoreCluster(NamespaceCluster):
-    """A build of hacore on etcd."""
-
-    def check_traces(self) -> None:
-        if self.build == ROOT:  # a known defect of an old build must not void its figures
-            super().check_traces()
+    """hacore on etcd. Its commands do not wait for the outcome, because those of Pacemaker do not."""
 
     def add_service(self, sid: str, node: str, prelude: str = "") -> None:
         """Add a service, which runs the shell commands ``prelude`` when it starts."""
@@ -103,16 +102,6 @@ class HacoreCluster(NamespaceCluster):
     def find_leader(self) -> str:
         """Return the node with etcd's leader."""
         return self.etcd_leader()[0]
-
-    def count_store_bytes(self) -> int:
-        """Return the size of all requests to etcd and of its answers so far, without the encoding as JSON and HTTP."""
-        total = 0.0
-        for url in self.urls:
-            with urllib.request.urlopen(f"{url}/metrics", timeout=MAX_WAIT_S) as answer:  # noqa: S310 - it is HTTP
-                total += sum(
-                    map(float, re.findall(rb"\netcd_network_client_grpc_\w+_bytes_total (\S+)", answer.read()))
-                )
-        return round(total)
 
 
 class SecureCluster(HacoreCluster):

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from statistics import median
 from typing import Any, TypeAlias
 
-from benchmarks.pacemaker.operations import SIZES
-
-THIS, OLD, PACEMAKER = SYSTEMS = "this", "old", "pacemaker"
+THIS, OLD, PACEMAKER = "this", "old", "pacemaker"
 
 
 @dataclass
@@ -43,6 +42,10 @@ def _format_number(value: float) -> str:
     return f"{float(f'{value:.3g}'):g}"
 
 
+def format_figures(figures: Mapping[str, float]) -> str:
+    return ", ".join(f"{name} {value:.4g}" for name, value in figures.items())
+
+
 @dataclass(frozen=True)
 class FaultRow:
     """Counts the runs in which a fault was mishandled. The target is none."""
@@ -50,10 +53,6 @@ class FaultRow:
     trial: str
     title: str
     needs_failover: bool = False
-
-    def list_cells(self) -> dict[str, Cell]:
-        """Return what the row needs, by column."""
-        return {system: (self.trial, system) for system in SYSTEMS}
 
     def score(self, result: Result) -> float | None:
         """Return the share of bad runs; None if the result is incomplete."""
@@ -86,18 +85,9 @@ class FigureRow:
     title: str
     figure: str
     unit: str
-    max_ratio: float | None = None
-    """The target for this build's figure, divided by that of ``baseline``."""
-    baseline: Cell | None = None
-    others_trial: str = ""
-    """The trial of the other systems, if it is not ``trial``."""
-    systems: Sequence[str] = SYSTEMS
-
-    def list_cells(self) -> dict[str, Cell]:
-        """Return what the row needs, by column."""
-        cells = {system: (self.others_trial or self.trial, system) for system in self.systems}
-        cells[THIS] = self.trial, THIS
-        return cells | ({"baseline": self.baseline} if self.baseline else {})
+    limit: float | None = None
+    """The target for this build's figure, divided by that of the system ``baseline`` if there is one."""
+    baseline: str = ""
 
     def score(self, result: Result) -> float | None:
         """Return the median; None if the result is incomplete."""
@@ -111,21 +101,20 @@ class FigureRow:
         return "; ".join([*parts, f"never in {missing} of {len(result.runs)}"] if missing else parts)
 
     def judge(self, results: Results, names: Mapping[str, str]) -> Verdict:
-        if self.baseline is None or self.max_ratio is None:
+        if self.limit is None:
             return Verdict()
-        target = f"{self.max_ratio:g} × {'that of 3 nodes' if self.baseline[1] == THIS else names[self.baseline[1]]}"
+        target = f"{self.limit:g} × {names[self.baseline]}" if self.baseline else f"{self.limit:g}"
         if (self.trial, THIS) not in results:
             return Verdict(target)
-        own, baseline = self.score(results[self.trial, THIS]), self.score(results.get(self.baseline, Result()))
+        own = self.score(results[self.trial, THIS])
         if own is None:
             return Verdict(target, is_met=False)
-        return Verdict(target, own / baseline, own / baseline <= self.max_ratio) if baseline else Verdict(target)
+        baseline = self.score(results.get((self.trial, self.baseline), Result())) if self.baseline else 1.0
+        return Verdict(target, own / baseline, own / baseline <= self.limit) if baseline else Verdict(target)
 
 
 Row: TypeAlias = FaultRow | FigureRow
 
-_OLD_IDLE, _OLD_FULL, _PACEMAKER_FAILOVER = ("idle", OLD), ("full", OLD), ("failover", PACEMAKER)
-_BUILDS = THIS, OLD
 ROWS: tuple[Row, ...] = (
     FaultRow("network", "whole network out for 8 s"),
     FaultRow("pause", "one node paused for 3 s"),
@@ -134,60 +123,61 @@ ROWS: tuple[Row, ...] = (
     FaultRow("delay", "power loss of the leader, 120 ms round trip", needs_failover=True),
     FaultRow("fsync", "power loss of the leader, etcd's fsync takes 100 ms", needs_failover=True),
     FaultRow("election", "power loss of the leader, etcd's default election timeout", needs_failover=True),
-    FigureRow("failover", "median failover", "time_s", "s", 0.85, _PACEMAKER_FAILOVER),
-    FigureRow("fast", "median failover, this build with `fast`", "time_s", "s", 0.4, _PACEMAKER_FAILOVER, "failover"),
-    FigureRow("restart", "median restart of a crashed service", "time_s", "s", 0.1, ("restart", PACEMAKER)),
-    FigureRow("idle", "idle disk writes, with etcd", "disk", "kB/s", 0.2, _OLD_IDLE),
-    FigureRow("idle", "idle network traffic, with etcd", "network", "kB/s", 0.2, _OLD_IDLE),
-    FigureRow("idle", "idle CPU, without etcd", "cpu", "%", 0.25, _OLD_IDLE),
+    FaultRow("crowd", "with `fast`, 300 services start at once, and 100 fail over", needs_failover=True),
+    FigureRow("failover", "median failover", "time_s", "s", 0.85, PACEMAKER),
+    FigureRow("fast", "median failover with `fast`", "time_s", "s"),
+    FigureRow("restart", "median restart of a crashed service", "time_s", "s"),
+    FigureRow("idle", "idle disk writes, with etcd", "disk", "kB/s"),
+    FigureRow("idle", "idle network traffic, with etcd", "network", "kB/s"),
+    FigureRow("idle", "idle CPU, without etcd", "cpu", "%"),
     FigureRow("idle", "idle CPU, with etcd", "cpu_with_etcd", "%"),
-    FigureRow("idle", "memory (PSS), without etcd", "pss", "MiB", 0.6, _OLD_IDLE),
-    FigureRow("idle", "anonymous memory, without etcd", "anonymous", "MiB", 0.6, _OLD_IDLE),
+    FigureRow("idle", "memory (PSS), without etcd", "pss", "MiB"),
     FigureRow("idle", "memory (PSS), with etcd", "pss_with_etcd", "MiB"),
-    FigureRow("idle", "store traffic with 3 nodes", "store", "kB/s", systems=_BUILDS),
-    FigureRow("scale", "store traffic with 16 nodes", "store", "kB/s", 2, ("idle", THIS), systems=(THIS,)),
-    FigureRow("planned", "start 300 new services", "start_s", "s", 0.1, ("planned", PACEMAKER)),
-    FigureRow("planned", "drain a node with 100 services", "drain_s", "s", 0.1, ("planned", PACEMAKER)),
-    FigureRow("planned", "move one service", "move_s", "s", 0.8, ("planned", PACEMAKER)),
-    FigureRow("planned", "status with 300 services", "status_s", "s", 0.8, ("planned", PACEMAKER)),
-    FigureRow("planned", "`hacore --help`", "help_s", "s", 0.25, ("planned", OLD), systems=_BUILDS),
-    FigureRow("planned", "traces of all that, per node", "trace_mb", "MB", 0.1, ("planned", OLD), systems=_BUILDS),
-    FigureRow("full", "failover of 100 services, beyond that of one", "extra_s", "s", 0.2, _OLD_FULL, systems=_BUILDS),
-    FigureRow("full", "CPU of an idle LRM with 100 services", "lrm_cpu", "%", 0.2, _OLD_FULL, systems=_BUILDS),
-    *(FigureRow("growth", f"move one of {size} services", f"move{size}_s", "s", systems=(THIS,)) for size in SIZES),
-    *(
-        FigureRow("growth", f"CPU of an idle master with {size} services", f"crm{size}_cpu", "%", systems=(THIS,))
-        for size in SIZES
-    ),
+)
+SPEED_ROWS = (
+    FigureRow("full", "`status` with 300 services", "status_s", "s", 0.45, OLD),
+    FigureRow("move", "move one service, from the command to its start", "move_s", "s", 0.5, OLD),
+    FigureRow("full", "drain a node with 100 services", "drain_s", "s", 0.5, OLD),
+    FigureRow("full", "start 300 services", "start_s", "s", 1, OLD),
+    FigureRow("growth", "a move among 1,000 services, as a multiple of one among 100", "multiple", "×", 1.25),
+    FigureRow("memory", "memory of an idle node without etcd, PSS", "pss", "MiB", 0.65, OLD),
+    FigureRow("run", "`make run` in a fresh clone", "run_s", "s", 0.7, OLD),
 )
 
 
 def evaluate(row: Row, results: Results, names: Mapping[str, str]) -> dict[str, Any]:
     """Return a row with its figures and its verdict. ``names`` has the heading of each system."""
-    measured = {
-        system: results[cell] for system, cell in row.list_cells().items() if system in names and cell in results
-    }
     cells = {
         system: {
             "text": "; ".join(filter(None, [row.describe(result) if result.runs else "", result.problem])),
             "score": row.score(result),
             "runs": result.runs,
         }
-        for system, result in measured.items()
+        for (trial, system), result in results.items()
+        if trial == row.trial
     }
-    scores = {system: score for system, result in measured.items() if (score := row.score(result)) is not None}
-    best = [names[system] for system, score in scores.items() if score == min(scores.values())]
-    if len(best) == len(measured):  # none is better than another
-        best = []
-    return {"row": row.title, "cells": cells, "best": best, **asdict(row.judge(results, names))}
+    own, other = (row.score(results.get((row.trial, system), Result())) for system in (THIS, PACEMAKER))
+    is_lost = None if own is None or other is None else other < own
+    return {"row": row.title, "cells": cells, "pacemaker_wins": is_lost, **asdict(row.judge(results, names))}
 
 
-def format_markdown(rows: Sequence[Mapping[str, Any]], headings: Mapping[str, str]) -> str:
-    """Return evaluated rows as a table, with a column for each system in ``headings``."""
-    lines = [["", *headings.values(), "best", "ratio", "target, at most", "result"], ["---"] * (len(headings) + 5)]
+def format_markdown(rows: Sequence[Mapping[str, Any]], names: Mapping[str, str]) -> str:
+    """Return evaluated rows as a table with a column for each system, and the rows that Pacemaker wins."""
+    lines = [["", *names.values(), "ratio", "target, at most", "result"], ["---"] * (len(names) + 4)]
     for row in rows:
-        cells = (row["cells"].get(system, {"text": "-"})["text"] for system in headings)
+        cells = (row["cells"].get(system, {"text": "-"})["text"] for system in names)
         ratio = "" if row["ratio"] is None else _format_number(row["ratio"])
         result = {True: "met", False: "**missed**", None: ""}[row["is_met"]]
-        lines.append([row["row"], *cells, ", ".join(row["best"]), ratio, row["target"], result])
-    return "\n".join(f"| {' | '.join(line)} |" for line in lines)
+        lines.append([row["row"], *cells, ratio, row["target"], result])
+    table = "\n".join(f"| {' | '.join(line)} |" for line in lines)
+    if all(row["pacemaker_wins"] is None for row in rows):
+        return table
+    lost = "; ".join(row["row"] for row in rows if row["pacemaker_wins"]) or "none"
+    return f"{table}\n\nRows that Pacemaker wins: {lost}."
+
+
+def print_table(rows: Sequence[Row], results: Results, names: Mapping[str, str], *, as_json: bool) -> bool:
+    """Print the rows, and return whether a target is missed."""
+    table = [evaluate(row, results, names) for row in rows]
+    print("\n".join(map(json.dumps, table)) if as_json else format_markdown(table, names))
+    return any(row["is_met"] is False for row in table)

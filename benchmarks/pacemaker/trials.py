@@ -14,8 +14,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any, TypeAlias
 
-from benchmarks.pacemaker.clusters import MONITOR_S, Cluster, HacoreCluster
-from benchmarks.pacemaker.operations import grow_cluster, isolate_full_node, time_planned_operations
+from benchmarks.pacemaker.clusters import MONITOR_S, Cluster
+from benchmarks.pacemaker.operations import SERVICE_COUNT, Sleepers
 from benchmarks.pacemaker.usage import count_memory, count_work
 from hacore.core.protocol.durations import PRESETS
 from hacore.linux.clock import now_s
@@ -141,6 +141,11 @@ def take_all_cpu(run: Run) -> Figures:
     return figures
 
 
+def _lose_power(cluster: Cluster, node: str) -> None:
+    cluster.unplug(node)  # otherwise the kernel would close the node's connections in good order
+    cluster.power_off(node)
+
+
 def cut_power(run: Run, *, of_leader: bool = True, loss_percent: int = 0, round_trip_s: float = 0.0) -> Figures:
     cluster = run.cluster
     node = cluster.find_leader() if of_leader else run.node
@@ -153,12 +158,26 @@ def cut_power(run: Run, *, of_leader: bool = True, loss_percent: int = 0, round_
         time.sleep(2)
         run.wait_for_phase()
         began_s = now_s()
-        cluster.unplug(node)  # otherwise the kernel would close the node's connections in good order
-        cluster.power_off(node)
+        _lose_power(cluster, node)
         figures.update(run.time_start(sid, began_s))
         time.sleep(2)
     cluster.heal()
     cluster.set_power(node, "on")
+    return figures
+
+
+def crowd_nodes(run: Run) -> Figures:
+    """Start many services at once. If that has interrupted none, cut the power of a node with a third of them."""
+    cluster, sleepers = run.cluster, Sleepers(run.cluster)
+    with _watch_services(cluster) as figures:
+        figures["start_s"] = sleepers.time_growth_s(SERVICE_COUNT)
+        time.sleep(AFTERMATH_S)
+    if not figures["interrupted"]:
+        with _watch_services(cluster, run.node) as later:
+            later["time_s"] = sleepers.time_departure_s(run.node, partial(_lose_power, cluster))
+            time.sleep(AFTERMATH_S)
+        figures |= later
+    figures["interrupted"] += sleepers.count_surplus_starts()
     return figures
 
 
@@ -179,21 +198,16 @@ def stay_idle(run: Run) -> Figures:
     def add_up(count: Callable[[list[int]], Counter[str]]) -> Counter[str]:
         return sum((count(cluster.list_pids(node)) for node in cluster.nodes), Counter())
 
-    def count_store_bytes() -> int:
-        return cluster.count_store_bytes() if isinstance(cluster, HacoreCluster) else 0
-
     time.sleep(WARM_UP_S)
     with _watch_services(cluster) as watched:
-        store_bytes = count_store_bytes()  # outside of the other counts, because etcd's metrics are long
         began_s, work = now_s(), add_up(count_work)
         time.sleep(IDLE_S)
         node_s, work_after = (now_s() - began_s) * len(cluster.nodes), add_up(count_work)
-        store_bytes = count_store_bytes() - store_bytes
     assert not watched["interrupted"], "services were interrupted"
     figures = {name: kib / 1024 / len(cluster.nodes) for name, kib in add_up(count_memory).items()}
     for name, unit in {"cpu": 1e4, "cpu_with_etcd": 1e4, "disk": 1e3, "network": 1e3}.items():
         figures[name] = (work_after[name] - work[name]) / unit / node_s
-    return figures | {"store": store_bytes / 1e3 / node_s}
+    return figures
 
 
 @dataclass(frozen=True)
@@ -202,24 +216,17 @@ class Trial:
 
     measure: Callable[[Run], Figures]
     options: Mapping[str, Any] = field(default_factory=dict)
-    """Arguments of HacoreCluster. A trial that has any does not apply to Pacemaker."""
+    """Arguments of SecureCluster. A trial that has any does not apply to Pacemaker."""
     is_exclusive: bool = False
     """Whether other clusters on this machine would change its figures."""
     is_repeated: bool = True
     needs_own_cluster: bool = False
-
-
-def _make_crowded_trial(measure: Callable[[Cluster], Figures]) -> Trial:
-    """Return a trial that leaves its cluster full of services."""
-    return Trial(lambda run: measure(run.cluster), is_exclusive=True, is_repeated=False, needs_own_cluster=True)
+    """Whether each run needs a new cluster."""
 
 
 TRIALS = {
     "idle": Trial(stay_idle, is_exclusive=True, is_repeated=False),
-    "scale": Trial(stay_idle, {"node_count": 16}, is_exclusive=True, is_repeated=False),
-    "planned": _make_crowded_trial(time_planned_operations),
-    "full": _make_crowded_trial(isolate_full_node),
-    "growth": _make_crowded_trial(grow_cluster),
+    "crowd": Trial(crowd_nodes, {"timing": PRESETS["fast"]}, is_exclusive=True, needs_own_cluster=True),
     "restart": Trial(crash_service, is_exclusive=True),
     "load": Trial(take_all_cpu, is_exclusive=True),
     "loss": Trial(partial(cut_power, loss_percent=5)),
@@ -233,4 +240,4 @@ TRIALS = {
     "pause": Trial(pause_node),
     "fast": Trial(partial(cut_power, of_leader=False), {"timing": PRESETS["fast"]}),
 }
-"""By name, in the order in which they run. Exclusive trials with the same options may share a cluster."""
+"""By name, in the order in which they run."""

@@ -10,7 +10,6 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from hacore.linux.procfs import read_file
 from hacore_lab.local import overlap_detector
 
 CPUCLOCK_SCHED = 2  # include/linux/posix-timers_types.h
@@ -53,14 +52,6 @@ def count_memory(pids: Iterable[int]) -> Counter[str]:
     total: Counter[str] = Counter()
     for pid, is_etcd in _select_processes(pids):
         with suppress(OSError):
-            pss, anonymous = (read_field(pid, "smaps_rollup", name) for name in ("Pss", "Pss_Anon"))
-            total.update(pss_with_etcd=pss)
-            if not is_etcd:
-                total.update(pss=pss, anonymous=anonymous)
+            pss = read_field(pid, "smaps_rollup", "Pss")
+            total.update(pss=0 if is_etcd else pss, pss_with_etcd=pss)
     return total
-
-
-def count_trace_bytes(pids: Iterable[int]) -> int:
-    """Return how much the writers of traces among the processes have written, including files that were rotated."""
-    writers = (pid for pid in pids if b"trace_file.py" in (read_file(f"/proc/{pid}/cmdline") or b""))
-    return sum(read_field(pid, "io", "wchar") for pid in writers)

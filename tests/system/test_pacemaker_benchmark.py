@@ -8,7 +8,7 @@ import pytest
 
 from benchmarks.pacemaker.__main__ import DOUBLE_RUN_EXIT_CODE, MISSED_EXIT_CODE, main
 from benchmarks.pacemaker.clusters import PACEMAKER_ROOT
-from benchmarks.pacemaker.table import SYSTEMS
+from benchmarks.pacemaker.table import OLD, PACEMAKER, THIS
 from benchmarks.pacemaker.trials import TRIALS, Figures, Run, Trial
 from hacore_lab.local import overlap_detector
 from tests.support.clusters.process_cluster import ROOT
@@ -20,13 +20,24 @@ pytestmark = [needs_etcd, needs_namespaces, pytest.mark.slow, pytest.mark.timed,
 
 
 @needs("cc", str(PACEMAKER_ROOT))
-def test_each_system_fails_over() -> None:
-    options = ["--old", "HEAD", "--rows", "failover", "--runs", "1", "--json"]
-    command = [sys.executable, "-m", "benchmarks.pacemaker", *options]
+@pytest.mark.parametrize(
+    ("module", "row", "systems"),
+    [
+        ("benchmarks.pacemaker", "failover", {THIS, PACEMAKER}),
+        ("benchmarks.pacemaker.speed", "move", {THIS, OLD, PACEMAKER}),
+    ],
+)
+def test_each_system_is_measured(module: str, row: str, systems: set[str]) -> None:
+    command = [sys.executable, "-m", module, "--rows", row, "--runs", "1", "--json"]
     run = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, check=False)
-    row = json.loads(run.stdout)
-    assert all(row["cells"][system]["score"] for system in SYSTEMS), row
-    assert run.returncode == (0 if row["is_met"] else MISSED_EXIT_CODE)
+    result = json.loads(run.stdout)
+    assert {system for system, cell in result["cells"].items() if cell["score"]} == systems, result
+    assert run.returncode == (0 if result["is_met"] else MISSED_EXIT_CODE)
+
+
+def test_start_and_failover_of_many_services_reset_no_healthy_node() -> None:
+    command = [sys.executable, "-m", "benchmarks.pacemaker", "--rows", "crowd", "--runs", "1"]
+    subprocess.run(command, cwd=ROOT, check=True)
 
 
 def test_double_run_ends_the_benchmark(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:

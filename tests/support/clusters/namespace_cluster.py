@@ -190,7 +190,7 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
     With ``fsync_delay_s``, each of etcd's flushes takes that much longer, as on a busy disk; that needs strace.
     With ``has_fake_clocks``, a test can call :meth:`set_clocks`; that needs a C compiler.
 
-    They run the package hacore in the directory ``build``. Of their two networks, etcd uses only the first.
+    Of their two networks, etcd uses only the first.
     """
 
     scheme = "http"
@@ -201,7 +201,6 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
         timing: Mapping[str, Any] = PRESETS["fast"],
         *,
         boot_s: float = BOOT_S,
-        build: Path = ROOT,
         etcd_settings: Mapping[str, str] = {},
         fsync_delay_s: float = 0.0,
         node_count: int = 3,
@@ -210,8 +209,7 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
         **service_settings: Any,
     ) -> None:
         self.service_settings = service_settings
-        self.build, self.etcd_settings, self.fsync_delay_s = build, etcd_settings, fsync_delay_s
-        self._python = ["env", f"PYTHONPATH={build}", sys.executable, "-P"]
+        self.etcd_settings, self.fsync_delay_s = etcd_settings, fsync_delay_s
         super().__init__(path, boot_s, node_count)
         if has_second_network:
             self.net.add_second_network()
@@ -284,19 +282,12 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
             )
 
     def _try_create(self) -> bool:
-        """Create the cluster with the defaults of its build. That fails until etcd has a leader."""
+        """Create the cluster. That fails until etcd has a leader."""
         names = {field.name: name for name, field in OPERATOR_SETTINGS.items()}
         settings = (f"--set={names.get(name, name)}={value}" for name, value in self.settings.items())
         return (
             self.run_hacore("cluster", "create", *(f"--node={node}" for node in self.nodes), *settings).returncode == 0
         )
-
-    def check_traces(self) -> None:
-        """Check the traces against the tables of the build that wrote them."""
-        if self.build == ROOT:
-            super().check_traces()
-        else:
-            self.run_ok("protocol", "trace", str(self.directory))
 
     # -------------------------------------------------------------------------------------------- operating it
 
@@ -305,8 +296,18 @@ class NamespaceCluster(NamespaceMachines, ProcessCluster):
         return self.directory / "etc" / node
 
     def hacore_command(self, node: str, *words: str) -> list[str]:
-        """Return a command of the cluster's build, with the configuration of this node."""
-        return [*self._python, "-m", "hacore", "-C", str(self.config_dir(node)), *words]
+        """Return a command with the configuration of this node."""
+        return [
+            "env",
+            f"PYTHONPATH={ROOT}",
+            sys.executable,
+            "-P",
+            "-m",
+            "hacore",
+            "-C",
+            str(self.config_dir(node)),
+            *words,
+        ]
 
     def run_hacore(self, *words: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run(self.hacore_command("node1", *words), capture_output=True, text=True, check=False)

@@ -1,0 +1,26 @@
+"""Other builds of hacore, which run with the Python and the dependencies of this one."""
+
+from __future__ import annotations
+
+import compileall
+import subprocess
+import tomllib
+from configparser import ConfigParser
+from pathlib import Path
+
+from tests.support.clusters.process_cluster import ROOT
+
+
+def export_build(revision: str, directory: Path) -> Path:
+    """Write a git revision into the directory, and compile it as an installation does; return the directory."""
+    archive = subprocess.check_output(["git", "archive", revision], cwd=ROOT)
+    subprocess.run(["tar", "-x"], cwd=directory, input=archive, check=True)
+    compileall.compile_dir(directory, quiet=2)
+    # Without metadata of its own, the build would load its drivers by the names of the installed version.
+    entry_points = ConfigParser()
+    entry_points.read_dict(tomllib.loads((directory / "pyproject.toml").read_text())["project"]["entry-points"])
+    (metadata := directory / "hacore-0.dist-info").mkdir(exist_ok=True)
+    (metadata / "METADATA").write_text("Name: hacore\nVersion: 0\n")
+    with (metadata / "entry_points.txt").open("w") as file:
+        entry_points.write(file)
+    return directory

@@ -1,0 +1,102 @@
+"""Compare this build with an older one and Pacemaker: planned operations, idle memory, and `make run`.
+
+Both builds are exported from git and compiled alike, so only committed changes count. They have the default timing and
+fencing, and etcd without TLS and users. No system's command waits for the outcome: a time lasts from the command to the
+start of the last service. `make run` has empty caches, so it downloads its packages.
+
+Exit code: 1 if a target is missed or a trial fails. Run it as root on an idle machine: ``make benchmark-speed``.
+"""
+
+from __future__ import annotations
+
+import argparse
+import compileall
+import json
+import os
+import signal
+import subprocess
+import sys
+import sysconfig
+import tempfile
+from itertools import product
+from pathlib import Path
+
+from benchmarks.builds import export_build
+from benchmarks.pacemaker import operations
+from benchmarks.pacemaker.clusters import build_pacemaker_root
+from benchmarks.pacemaker.table import OLD, PACEMAKER, SPEED_ROWS, THIS, Cell, Result, format_figures, print_table
+from tests.support.clusters.process_cluster import ROOT
+
+TRIALS = (*operations.OPERATIONS, "run")
+WITHOUT_PACEMAKER = {"growth", "run"}
+"""Pacemaker would need too long to start 1,000 services."""
+UNSET_VARIABLES = {"PYTHONDONTWRITEBYTECODE", "HACORE_RESULTS_DIR", "MAKEFLAGS", "MAKELEVEL"}
+
+
+def _run(command: list[str], directory: Path, **variables: str) -> bytes:
+    """Return the output of a command, or raise CalledProcessError. After an interrupt, the command can clean up."""
+    environment = {name: value for name, value in os.environ.items() if name not in UNSET_VARIABLES} | variables
+    child = subprocess.Popen(command, cwd=directory, env=environment, stdout=subprocess.PIPE, process_group=0)
+    try:
+        output, _ = child.communicate()
+    finally:
+        child.terminate()
+        child.wait()
+    if child.returncode:
+        raise subprocess.CalledProcessError(child.returncode, command)
+    return output
+
+
+def time_first_run(revision: str) -> dict[str, float]:
+    with tempfile.TemporaryDirectory() as path:
+        clone, commit = Path(path, "clone"), _run(["git", "rev-parse", revision], ROOT).decode().strip()
+        _run(["git", "clone", "-q", "--no-checkout", str(ROOT), str(clone)], ROOT)
+        _run(["git", "checkout", "-q", "--detach", commit], clone)
+        return {"run_s": operations.time_s(lambda: _run(["make", "run"], clone, XDG_CACHE_HOME=f"{path}/cache"))}
+
+
+def measure(cell: Cell, revision: str) -> dict[str, float]:
+    """Return the figures of one run, with the clusters of a revision. Raises CalledProcessError."""
+    if cell[0] == "run":
+        return time_first_run(revision)
+    with tempfile.TemporaryDirectory() as path:
+        build = export_build(revision, Path(path))
+        return dict(json.loads(_run([sys.executable, "-P", operations.__file__, *cell], build, PYTHONPATH=path)))
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--old", metavar="REVISION", default="4ae60882", help="default: %(default)s")
+    parser.add_argument("--systems", nargs="+", choices=(THIS, OLD, PACEMAKER), help="default: all")
+    parser.add_argument("--rows", nargs="+", choices=TRIALS, default=TRIALS, help="full: status, drain and start")
+    parser.add_argument("--runs", type=int, default=1, help="of each row and system, for a median; default: 1")
+    parser.add_argument("--json", action="store_true", help="print one line of JSON per row, with all runs")
+    options, results = parser.parse_args(), dict[Cell, Result]()
+    names = {THIS: "this build", OLD: options.old, PACEMAKER: "Pacemaker"}
+    cells = [
+        (trial, system)
+        for trial, system in product(options.rows, options.systems or names)
+        if not (system == PACEMAKER and trial in WITHOUT_PACEMAKER)
+    ]
+    if any(system == PACEMAKER for _, system in cells):
+        build_pacemaker_root()
+    compileall.compile_dir(sysconfig.get_path("purelib"), quiet=2)  # otherwise the first build would pay for that
+    revisions = dict.fromkeys(names, _run(["git", "rev-parse", "HEAD"], ROOT).decode().strip()) | {OLD: options.old}
+    try:
+        for cell in cells * options.runs:
+            try:
+                figures = measure(cell, revisions[cell[1]])
+            except subprocess.CalledProcessError:
+                results.setdefault(cell, Result()).problem = "failed"
+            else:
+                results.setdefault(cell, Result()).runs.append(figures)
+                print(f"{', '.join(cell)}: {format_figures(figures)}", file=sys.stderr)
+    finally:  # an interrupted run shows what it has measured
+        rows = [row for row in SPEED_ROWS if row.trial in options.rows]
+        has_missed = print_table(rows, results, names, as_json=options.json)
+    return int(has_missed or any(result.problem for result in results.values()))
+
+
+if __name__ == "__main__":
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the cluster is removed
+    sys.exit(main())
