@@ -71,17 +71,12 @@ def processes_newest_first() -> Iterator[Process]:
     return find_processes(procfs.pids())
 
 
-def running_processes() -> dict[int, Process]:
-    """Return all processes but this one, by pid."""
-    return {process.pid: process for process in processes_newest_first()}
-
-
-def with_environment(processes: Iterable[Process], variable: bytes) -> set[int]:
-    """Return the pids of the processes that have ``variable`` (``NAME=value``) in their environment.
+def with_environment(processes: Iterable[Process], variable: str) -> list[Process]:
+    """Return the processes that have ``variable`` (``NAME=value``) in their environment.
 
     Processes whose environment this user may not read are omitted.
     """
-    return {process.pid for process, text in _read_environments(processes) if b"\0" + variable + b"\0" in text}
+    return [process for process, text in _read_environments(processes) if os.fsencode(f"\0{variable}\0") in text]
 
 
 @share_calls
@@ -118,14 +113,11 @@ def in_session(session: int) -> list[Process]:
 
 def with_descendants(processes: Iterable[Process]) -> list[Process]:
     """Return the processes and all their descendants."""
-    found = {process.pid: process for process in processes}
-    parents = list(found)
-    for parent in parents:
-        for child in find_processes({*procfs.children(parent)} - found.keys()):
-            if child.parent in found:
-                found[child.pid] = child
-                parents.append(child.pid)
-    return list(found.values())
+    found: set[Process] = set()
+    for process in processes:
+        if process not in found:
+            found |= {process, *procfs.find_descendants(process.pid, [os.getpid()])}
+    return [process for process in found if process.was_alive]
 
 
 def is_from_trusted_user(process: Process) -> bool:
@@ -165,7 +157,7 @@ def describe_mount_users(point: str) -> str:
         is_mapped = os.fsencode(f" {below}") in (procfs.read_file(f"/proc/{pid}/maps") or b"")
         return is_mapped or any(f"{path}/".startswith(below) for path in paths)
 
-    users = sorted(filter(is_user, running_processes()))[:MAX_NAMED_USERS]
+    users = sorted(filter(is_user, {*procfs.pids()} - {os.getpid()}))[:MAX_NAMED_USERS]
     return ", ".join(f"process {describe(pid)}" for pid in users)
 
 

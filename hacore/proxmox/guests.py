@@ -111,7 +111,7 @@ def signal_tasks(tasks: Collection[GuestTask], number: signal.Signals) -> None:
     pids = {task.process.pid for task in tasks}
     if not pids:
         return
-    for process in process_search.running_processes().values():
+    for process in process_search.processes_newest_first():
         if process.pid in pids or (number == signal.SIGKILL and process.session in pids):
             send_signal(process, number)
 
@@ -218,7 +218,7 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
         """Return a start in progress, or the processes in the guest's control group, without Proxmox's slow tools."""
         number = _guest_id(sid)
         with as_service_error(sid):
-            processes = process_search.running_processes().values()
+            processes = [*process_search.processes_newest_first()]
             if any(self._is_starter(number, process) for process in processes):
                 return [PendingStart()]
             if process_search.in_cgroup(processes, self.cgroup.format(number)):
@@ -256,7 +256,7 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
         with as_service_error(sid):
             tasks = _find_tasks(sid)
             signal_tasks([task for task in tasks if task.operation != "migration"], signal.SIGKILL)
-            processes = process_search.running_processes()
+            processes = {process.pid: process for process in process_search.processes_newest_first()}
             for pid in process_search.in_cgroup(processes.values(), self.cgroup.format(number)):
                 send_signal(processes[pid], signal.SIGKILL)
         for task in tasks:

@@ -162,7 +162,7 @@ def _find_disk_user(disk: Path) -> str:
         for mount in mounts:
             if names & {mount.device, mount.source}:
                 return f"{disk} is mounted on {mount.point}{owner}"
-    pids = sorted(process_search.with_open_files(process_search.running_processes().values(), number))
+    pids = sorted(process_search.with_open_files(process_search.processes_newest_first(), number))
     users = ", ".join(map(process_search.describe, pids)) or "the kernel (see lsblk)"
     return f"{disk} is not mounted, but in use by {users}"
 

@@ -379,7 +379,7 @@ class OcfDriver(Inspectable, Killable, Packaged):
             command = [str(locate_agent(sid, config)), "start"]
             starters = [
                 process
-                for process in process_search.running_processes().values()
+                for process in process_search.processes_newest_first()
                 # What a finished start has left in the background has the same command line, but not its own session.
                 if process.session == process.pid
                 and process_search.is_from_trusted_user(process)

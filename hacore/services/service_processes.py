@@ -117,11 +117,8 @@ class ServiceProcesses:
 
     def select_marked(self, processes: Iterable[Process]) -> list[Process]:
         """Return those processes that have the mark."""
-        if not (mark := self.read_mark().get(MARK_VARIABLE)):
-            return []
-        candidates = {process.pid: process for process in processes}
-        marked = process_search.with_environment(candidates.values(), os.fsencode(f"{MARK_VARIABLE}={mark}"))
-        return [candidates[pid] for pid in marked]
+        mark = self.read_mark().get(MARK_VARIABLE)
+        return process_search.with_environment(processes, f"{MARK_VARIABLE}={mark}") if mark else []
 
     def _scan_marked(self) -> Collection[int]:
         """Return the pids that have had the mark during a scan of all processes."""

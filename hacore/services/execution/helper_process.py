@@ -50,7 +50,7 @@ def find_commands(home: Path) -> list[Process]:
         for process in process_search.processes_newest_first()
         if process.session == process.pid
         and any(
-            process_search.with_environment([process], os.fsencode(f"HACORE_COMMAND={home}{identity}"))
+            process_search.with_environment([process], f"HACORE_COMMAND={home}{identity}")
             for identity in ("", f" {process.pid} {process.start_ticks}")
         )
         and process_search.is_from_trusted_user(process)
@@ -78,7 +78,7 @@ class Orphans:
     def end(self) -> bool:
         """Send SIGTERM and then SIGKILL to their process groups; return whether none is left. Raises OSError."""
         found = [command for command in find_commands(self._home) if command.parent != os.getpid()]
-        if process_search.with_environment(found, f"{MUST_FINISH_VARIABLE}=1".encode()):
+        if process_search.with_environment(found, f"{MUST_FINISH_VARIABLE}=1"):
             return False
         sessions = {process.session for process in (*found, *filter(procfs.is_alive, self._left))}
         self._left = _list_process_groups(sessions) if sessions else []

@@ -186,7 +186,7 @@ def list_pids(properties: UnitProperties, root: Path | None) -> set[int]:
     paths = list_cgroup_paths(properties)
     if root:
         return {pid for path in paths for pid in ControlGroup(root / path.removeprefix("/")).pids()}
-    processes = process_search.running_processes().values()
+    processes = [*process_search.processes_newest_first()]
     return {pid for path in paths for pid in process_search.in_cgroup(processes, path)}
 
 

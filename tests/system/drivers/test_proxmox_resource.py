@@ -184,9 +184,7 @@ def proxmox_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeProx
 
     def list_own() -> Iterator[Process]:
         """Hide the tasks of other tests that run at the same time, because their guests have the same ids."""
-        found = list(list_all())
-        own = process_search.with_environment(found, f"FAKE_PROXMOX={tmp_path}".encode())
-        return (process for process in found if process.pid in own)
+        return iter(process_search.with_environment(list_all(), f"FAKE_PROXMOX={tmp_path}"))
 
     monkeypatch.setattr(process_search, "processes_newest_first", list_own)
     return made

@@ -149,7 +149,7 @@ def test_file_systems_of_other_processes_are_not_accessed(
         assert resource.probe(SID, CONFIG)
         resource.stop(SID, CONFIG, 1)
         assert not resource.probe(SID, CONFIG)
-        everything = process_search.running_processes().values()
+        everything = [*process_search.processes_newest_first()]
         assert holder.pid in process_search.with_open_files(everything, device)
         assert holder.pid not in process_search.with_open_files(everything, device + 1)
 
