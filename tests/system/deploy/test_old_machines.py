@@ -12,7 +12,7 @@ from tests.system.deploy.pairs import GUIDE, PEERS, Site
 pytestmark = [*DEPLOY_MARKS, needs(python="pyghmi")]
 
 OLD = ("beta", "gamma")
-OUTDATED = "this machine is outdated"
+OUTDATED = "This machine is outdated"
 
 
 def wait_for_status(cluster: DeployedCluster, name: str, text: str) -> None:
@@ -94,7 +94,7 @@ def test_old_majority_gives_way_and_remembers_that(cluster: DeployedCluster) -> 
     cluster.net.isolate(0)
     boot(cluster, *OLD)
     for name in OLD:
-        wait_for_status(cluster, name, OUTDATED)
+        wait_for_status(cluster, name, OUTDATED.lower())
         assert cluster.run(name, "systemctl start etcd; systemctl is-active etcd").stdout == "inactive\n"
     cluster.net.heal()
     for name in OLD:
