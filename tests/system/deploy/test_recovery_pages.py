@@ -11,11 +11,21 @@ pytestmark = DEPLOY_MARKS
 INSTALL = read_steps(PAGE)[0][1][0]
 BACKUP = "/var/backups/cluster.hacore"
 ALL = ["alpha", "beta", "gamma"]
+FILL_LOG = """/usr/lib/hacore/bin/python - <<'END'
+from pathlib import Path
+from hacore.node.config.machine import open_store
+store = open_store(Path("/etc/hacore"), 10.0)
+for _ in range({writes}):
+    store.transact({{}}, {{"absent": None}})
+END"""
+WRITES_IN_MEMORY = {12: 6000, 13: 1500}
+"""By release of Debian. After more writes, a new member of etcd gets a snapshot, as in any cluster that is not new."""
 
 
 @pytest.mark.parametrize("release", [12, 13])
-def test_each_disaster_has_a_way_out(cluster: DeployedCluster) -> None:
+def test_each_disaster_has_a_way_out(cluster: DeployedCluster, release: int) -> None:
     cluster.follow(iter(read_steps(PAGE)), "A service")
+    cluster.run_ok("alpha", FILL_LOG.format(writes=WRITES_IN_MEMORY[release]))
     cluster.settle()
     for check in (repair_a_member, lose_the_majority, restore_a_backup, replace_the_first_machine_by_another):
         check(cluster)
@@ -53,6 +63,7 @@ def repair_a_member(cluster: DeployedCluster) -> None:
     cluster.interrupt_at_each_step(damaged, command)
     cluster.run_ok(damaged, f"{command}\nls /var/lib/etcd/hacore.old1/member/wal/*.wal")
     assert (cluster.list_voters(damaged), cluster.find_web_service()) == (ALL, web)
+    assert re.search("applying (incoming )?snapshot", cluster.run_ok(damaged, "journalctl -u etcd"))
 
 
 def lose_the_majority(cluster: DeployedCluster) -> None:
