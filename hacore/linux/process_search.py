@@ -52,6 +52,8 @@ MAX_NAMED_USERS = 3
 MAX_SCANS = 40
 """How often a search reads the new processes at most: one may fork and end before it is read, and only the next
 listing has its child."""
+SLOW_EXEC_PAUSES_S = (0.01, 0.02, 0.04, 0.08, 0.15, 0.2)
+"""The wait for an exec is limited, because any user can make one hang."""
 
 
 def find_process(pid: int) -> Process | None:
@@ -203,13 +205,24 @@ def _proc_dirs(process: Process) -> list[str]:
 def _read_environments(processes: Iterable[Process]) -> Iterator[tuple[Process, bytes]]:
     """Yield the processes whose environment can be read, each with its variables between zero bytes."""
     unread = list(processes)
-    # During an exec a process shows an empty environment for some microseconds: read those again.
-    for pause_s in (0, 0.001, 0.002, 0.004):
+    # During an exec a process shows an empty environment: read those again. On a busy node, 7 ms were not enough.
+    for pause_s in (0, 0.001, 0.002, 0.004, *SLOW_EXEC_PAUSES_S):
+        if pause_s in SLOW_EXEC_PAUSES_S:
+            unread = [process for process in unread if _may_have_environment(process)]
         if unread and pause_s:
             time.sleep(pause_s)
         environments = [(process, _read_environment(process)) for process in unread]
         yield from ((process, b"\0" + text) for process, text in environments if text)
         unread = [process for process, text in environments if text == b""]
+
+
+def _may_have_environment(process: Process) -> bool:
+    """Whether the process is in an exec, or has an environment by now (man 5 proc_pid_stat)."""
+    fields = (procfs.read_file(f"/proc/{process.pid}/stat") or b"").rpartition(b") ")[2].split()
+    if not fields:
+        return False
+    memory_bytes, code_start, environment_start, environment_end = (int(fields[index]) for index in (20, 23, 47, 48))
+    return memory_bytes > 0 and (code_start == 0 or environment_start < environment_end)  # an exec sets the code last
 
 
 def _read_environment(process: Process) -> bytes | None:

@@ -254,9 +254,11 @@ def thread_dirs(pid: int) -> list[str]:
 
 
 def children(pid: int) -> Iterator[int]:
-    """Return the pids of a process's children (requires CONFIG_PROC_CHILDREN, which distributions set)."""
-    for thread in thread_dirs(pid):
-        yield from map(int, (read_file(f"{thread}/children") or b"").split())
+    """Return the pids of a process's children."""
+    listings = [read_file(f"{thread}/children") for thread in thread_dirs(pid)]
+    if {*listings} == {None}:  # a kernel without CONFIG_PROC_CHILDREN
+        return (process.pid for process in map(read_process, pids()) if process and process.parent == pid)
+    return map(int, b" ".join(filter(None, listings)).split())
 
 
 def read_bytes(path: Path | str) -> bytes:

@@ -173,8 +173,9 @@ class ServiceProcesses:
             marked = self._scan_marked()
             if processes := self._find(marked):
                 return processes
-            # In this order, because a launcher enters the cgroup before it drops the lock.
-            if file_locks.is_locked(self.file(".lock"), LAUNCH_BYTE) or self.cgroup.is_populated():
+            # In this order, because a launcher enters the cgroup and records its pid before it drops the lock.
+            is_launching = file_locks.is_locked(self.file(".lock"), LAUNCH_BYTE)
+            if is_launching or self.cgroup.is_populated() or self.is_main_alive():
                 return []
             if not marked:
                 return None

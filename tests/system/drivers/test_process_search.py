@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.linux import process_search, procfs
+from hacore.linux import file_locks, process_search, procfs
 from hacore.services.service_processes import ServiceProcesses
 from hacore_lab.testing import ServiceCalls
 from tests.support.needs import needs
@@ -65,7 +65,13 @@ def test_older_process_counts_only_once_it_has_taken_the_mark(resource: ServiceC
         assert (worker.poll(), by_hand.poll()) == (-signal.SIGTERM, None)
 
 
-def test_child_that_outlives_its_parent_during_the_stop_is_killed(resource: ServiceCalls) -> None:
+@pytest.mark.parametrize("lists_children", [True, False])
+def test_child_that_outlives_its_parent_during_the_stop_is_killed(
+    resource: ServiceCalls, monkeypatch: pytest.MonkeyPatch, lists_children: bool
+) -> None:
+    if not lists_children:  # a kernel without CONFIG_PROC_CHILDREN
+        read_file = procfs.read_file
+        monkeypatch.setattr(procfs, "read_file", lambda path: None if path.endswith("/children") else read_file(path))
     child = f"trap '' TERM; echo ready; exec sleep 2{TOKEN}"
     resource.start(SID, {"command": f'env -i setsid sh -c "{child}" & wait'})
     wait_until(lambda: read_log(resource))
@@ -92,6 +98,40 @@ def test_process_that_ends_during_each_search_is_no_evidence_of_the_end(
         patch.setattr(process_search, "scan_environments", scan_with_short_process)
         assert processes.find_remaining() == []
     assert processes.find_remaining() is None
+
+
+@pytest.mark.parametrize("has_code", [True, False])
+def test_process_in_a_slow_exec_is_found(
+    resource: ServiceCalls, monkeypatch: pytest.MonkeyPatch, has_code: bool
+) -> None:
+    """With code, each exec has ended just after the environment was read."""
+    processes, read_file = ServiceProcesses(resource.home, SID), procfs.read_file
+    empty_reads = [b""] * 6
+
+    def read_during_exec(path: str) -> bytes | None:
+        if empty_reads and path == f"/proc/{process.pid}/environ":
+            return empty_reads.pop()
+        if empty_reads and not has_code and path == f"/proc/{process.pid}/stat":
+            fields = (read_file(path) or b"").split()
+            fields[25] = fields[49] = fields[50] = b"0"
+            return b" ".join(fields)
+        return read_file(path)
+
+    with run_shell(f"exec sleep 3{TOKEN}", **processes.create_mark()) as process:
+        wait_until(lambda: find_pids(f"sleep\0003{TOKEN}", "cmdline"))
+        monkeypatch.setattr(procfs, "read_file", read_during_exec)
+        assert processes.find_remaining() == [procfs.read_process(process.pid)]
+
+
+def test_launch_that_ends_just_after_the_scan_is_found(resource: ServiceCalls, monkeypatch: pytest.MonkeyPatch) -> None:
+    def finish_launch(_path: Path, _byte: int) -> bool:
+        patch.undo()
+        resource.start(SID, CONFIG)
+        return False
+
+    with monkeypatch.context() as patch:
+        patch.setattr(file_locks, "is_locked", finish_launch)
+        assert ServiceProcesses(resource.home, SID).find_remaining() is not None
 
 
 REUSES_PID = """
