@@ -27,6 +27,16 @@ _SHOW_NAME_PEER_UID, _UNIX_DIAG_NAME, _UNIX_DIAG_PEER, _UNIX_DIAG_UID = 0x45, 0,
 _ADDRESS_BYTES = {socket.AF_INET: 4, socket.AF_INET6: 16}
 
 
+class InterfaceAddress(Struct, frozen=True):
+    """An address of the interface with this index."""
+
+    ip: str
+    prefix_length: int
+    interface: int
+    is_static: bool
+    """Whether it does not expire, and other networks can reach it."""
+
+
 class UnixServer(Struct, frozen=True):
     """The end of a connection that a server has accepted."""
 
@@ -56,13 +66,20 @@ class TcpSocket(Struct, frozen=True):
 
 def list_addresses() -> dict[str, int]:
     """Return the static addresses that other networks can reach, each with the index of its interface."""
-    addresses = {}
+    return {it.ip: it.interface for it in list_all_addresses() if it.is_static}
+
+
+def list_all_addresses() -> list[InterfaceAddress]:
+    """Return the addresses of all interfaces, in the order of these."""
+    addresses = []
     for message in ask_kernel(socket.NETLINK_ROUTE, _RTM_GETADDR, bytes(8)):
-        family, _, flags, scope, interface = struct.unpack_from("BBBBI", message)
-        if family in {socket.AF_INET, socket.AF_INET6} and flags & _IFA_F_PERMANENT and scope < _RT_SCOPE_LINK:
+        family, prefix_length, flags, scope, interface = struct.unpack_from("BBBBI", message)
+        if family in _ADDRESS_BYTES:
             attributes = parse_attributes(message[8:])
-            addresses[socket.inet_ntop(family, attributes.get(_IFA_LOCAL) or attributes[_IFA_ADDRESS])] = interface
-    return addresses
+            ip = socket.inet_ntop(family, attributes.get(_IFA_LOCAL) or attributes[_IFA_ADDRESS])
+            is_static = bool(flags & _IFA_F_PERMANENT) and scope < _RT_SCOPE_LINK
+            addresses.append(InterfaceAddress(ip, prefix_length, interface, is_static))
+    return sorted(addresses, key=lambda it: it.interface)
 
 
 @share_calls

@@ -16,11 +16,11 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import Literal, TypeAlias
 
-import ifaddr
 import msgspec
 from msgspec import Struct
 from msgspec.structs import astuple
 
+from hacore.linux.netlink import list_all_addresses
 from hacore.linux.own_process import list_passed_sockets
 
 MAC_BYTES = 32
@@ -138,15 +138,14 @@ def _sign(secret: str, body: bytes) -> bytes:
 
 def has_carrier(address: str) -> bool:
     """Whether an interface with this address has a link. A network manager may remove the address with the link."""
-    for adapter in ifaddr.get_adapters():
-        if address in {entry.ip if isinstance(entry.ip, str) else entry.ip[0] for entry in adapter.ips}:
+    for own in list_all_addresses():
+        if own.ip == address:
             with suppress(OSError):  # the interface is down
-                return Path("/sys/class/net", adapter.name.partition(":")[0], "carrier").read_text() == "1\n"
+                return Path("/sys/class/net", socket.if_indextoname(own.interface), "carrier").read_text() == "1\n"
     return False
 
 
 def find_addresses() -> list[str]:
     """Return the addresses of all interfaces that other machines may be able to reach."""
-    entries = (entry.ip for adapter in ifaddr.get_adapters() for entry in adapter.ips)
-    addresses = (ip_address(entry if isinstance(entry, str) else entry[0]) for entry in entries)
+    addresses = (ip_address(it.ip) for it in list_all_addresses())
     return [str(address) for address in addresses if not (address.is_loopback or address.is_link_local)]

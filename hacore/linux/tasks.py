@@ -4,6 +4,7 @@ Each such thread is a :class:`Task`, for which a failed start is a failure like 
 when a task starts:
 
     TaskRunner          any number at a time; each has exactly one result, which the caller collects later
+    map_in_parallel     one per item, and the caller waits for all
     BackgroundTask      one function, at most once at a time, on demand or at intervals
 """
 
@@ -12,7 +13,7 @@ from __future__ import annotations
 import errno
 import threading
 from collections import deque
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial, wraps
 from math import inf
@@ -22,6 +23,7 @@ from hacore.linux.clock import now_s
 
 P = ParamSpec("P")
 A = TypeVar("A")
+B = TypeVar("B")
 T = TypeVar("T", bound="Task")
 
 ErrorHandler = Callable[[BaseException], object]
@@ -121,6 +123,24 @@ def start_all(tasks: Sequence[Task], turns: AbstractContextManager[object] = _AN
     # A start waits until the new thread runs. On a busy node that has taken 0.1 s, and an LRM must renew its lock.
     if tasks:
         Task("starter", partial(start_each, turns), lambda _: start_each(_ANY_TIME)).start()
+
+
+def map_in_parallel(function: Callable[[B], A], items: Iterable[B]) -> list[A]:
+    """Call the function for all items at once. When all calls have ended, raises the error of the first that failed."""
+    results: dict[int, A] = {}
+    problems: dict[int, BaseException] = {}
+
+    def call(index: int, item: B) -> None:
+        results[index] = function(item)
+
+    tasks = [Task("call", partial(call, *it), partial(problems.__setitem__, it[0])) for it in enumerate(items)]
+    for task in tasks:
+        task.start()
+    for task in tasks:
+        task.wait(None)
+    if problems:
+        raise problems[min(problems)]
+    return [results[index] for index in sorted(results)]
 
 
 class BackgroundTask:

@@ -24,10 +24,9 @@ import re
 import shutil
 import signal
 import subprocess
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 from xml.etree import ElementTree
 from xml.etree.ElementTree import ParseError
 
@@ -49,6 +48,7 @@ from hacore.core.evidence.reset import (
 )
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import SecretFileError, read_secret
+from hacore.linux.tasks import map_in_parallel
 from hacore.spelling import find_closest, suggest_closest
 
 MISSING_ACTIONS = {
@@ -209,9 +209,6 @@ _USAGE_HINT = "Please use '-h' for usage"
 _metadata_cache: dict[tuple[Path, int, int], AgentMetadata] = {}
 """By an agent's path, time of change and size. Saves one run of the agent per power-off."""
 
-T = TypeVar("T")
-U = TypeVar("U")
-
 
 class PowerError(HacoreError):
     """The power could not be verified to be off. The message is one line, for operators."""
@@ -256,21 +253,15 @@ def power_off(levels: Levels, until_s: float, were_on: Sequence[DeviceSettings] 
 
 
 def _switch_off(devices: Sequence[DeviceSettings], until_s: float, were_on: Sequence[DeviceSettings]) -> str:
-    found = _run_on_all(lambda device: _find_outlets(device, until_s), devices)
+    found = map_in_parallel(lambda device: _find_outlets(device, until_s), devices)
     described = [
         (Device(device["agent"], is_explicit(device) and device in were_on), outlets)
         for device, outlets in zip(devices, found, strict=True)
     ]
-    were_off = _run_on_all(lambda pair: _cut_power(*pair, until_s), described)
-    if doubt := explain_remaining_power(_run_on_all(lambda outlets: _read_state(outlets, until_s), found)):
+    were_off = map_in_parallel(lambda pair: _cut_power(*pair, until_s), described)
+    if doubt := explain_remaining_power(map_in_parallel(lambda outlets: _read_state(outlets, until_s), found)):
         raise PowerError(doubt)
     return "found it off" if all(were_off) else "switched it off"
-
-
-def _run_on_all(action: Callable[[T], U], items: Sequence[T]) -> list[U]:
-    """Run ``action`` on all items in parallel. Once all have finished, raises the error of the first that failed."""
-    with ThreadPoolExecutor(max(1, len(items))) as pool:
-        return list(pool.map(action, items))
 
 
 def query_status(device: DeviceSettings, until_s: float) -> str:

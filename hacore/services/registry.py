@@ -78,11 +78,12 @@ def describe_service(sid: str, config: Config) -> ServiceDescription:
     """Return the driver's answers for the master. Accepts any id and configuration, and never raises."""
     try:
         parts, uses = list_parts(sid, config), tuple(list_exclusive_uses(sid, config))
-        instances = tuple(_name_instance(part.sid, part.config) for part in parts)
-        replicas = tuple(part.sid for part in parts if issubclass(find_driver(part.sid), Replicated))
+        drivers = [find_driver(part.sid) for part in parts]
+        instances = tuple(map(_name_instance, drivers, parts))
+        replicas = tuple(part.sid for it, part in zip(drivers, parts, strict=True) if issubclass(it, Replicated))
         if is_group(sid):
             return ServiceDescription(False, True, uses, instances, replicas=replicas)
-        driver = find_driver(sid)
+        (driver,) = drivers
         can_migrate = issubclass(driver, Migratable) and driver.can_migrate
         return ServiceDescription(
             can_migrate,
@@ -100,9 +101,9 @@ def describe_service(sid: str, config: Config) -> ServiceDescription:
         )
 
 
-def _name_instance(sid: str, config: Config) -> str:
+def _name_instance(driver: type[ServiceDriver], part: Part) -> str:
     """Return what a probe searches for. Without exclusive uses, any setting may name the instance."""
-    if not find_driver(sid).is_identified_by_config:
-        return sid
-    uses = list_exclusive_uses(sid, config)[1:]
-    return ", ".join(uses) or f"{sid} {json.dumps(split_config(config)[0], sort_keys=True)}"
+    if not driver.is_identified_by_config:
+        return part.sid
+    uses = list_exclusive_uses(part.sid, part.config)[1:]
+    return ", ".join(uses) or f"{part.sid} {json.dumps(split_config(part.config)[0], sort_keys=True)}"

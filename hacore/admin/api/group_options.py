@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv6Address, ip_interface
 from os.path import normpath
+from socket import if_indextoname
 from typing import Any
 
 from hacore.admin.api.arguments import convert_argument
@@ -17,6 +18,7 @@ from hacore.admin.api.store_access import describe_service
 from hacore.core.errors import ArgumentError, InvalidInputError
 from hacore.core.operations.driver import ServiceError
 from hacore.core.protocol.requests import JSON
+from hacore.linux.netlink import list_all_addresses
 from hacore.services.execution.helper_process import run
 
 BLKID_TIMEOUT_S = 10.0
@@ -92,16 +94,8 @@ def _define_address(member: str, text: str, given: Mapping[str, JSON]) -> JSON:
 
 def _find_interface(address: IPv4Address | IPv6Address) -> str:
     """Return the only interface whose network has the address; else ""."""
-    import ifaddr
-
-    names = set()
-    for adapter in ifaddr.get_adapters():
-        for entry in adapter.ips:
-            host = entry.ip if isinstance(entry.ip, str) else entry.ip[0]
-            own = ip_interface((host, entry.network_prefix))
-            if address in own.network:
-                names.add(adapter.name.partition(":")[0])
-    return names.pop() if len(names) == 1 else ""
+    found = {it.interface for it in list_all_addresses() if address in ip_interface((it.ip, it.prefix_length)).network}
+    return if_indextoname(found.pop()) if len(found) == 1 else ""
 
 
 def _define_disk(member: str, text: str, given: Mapping[str, JSON]) -> JSON:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Mapping
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
@@ -24,6 +23,7 @@ from hacore.core.protocol.requests import (
 )
 from hacore.linux.clock import now_s
 from hacore.linux.peer_socket import PeerMessage, PeerSocket
+from hacore.linux.tasks import map_in_parallel
 from hacore.linux.unix_socket import Message, SocketClient, connect
 from hacore.node.config.directory import timing_of
 from hacore.node.config.machine import Config, ConfigError, load_config, state_path
@@ -178,8 +178,7 @@ def query_devices(store: Store, node: str, timeout_s: float) -> list[DeviceStatu
     """
     settings = settings_of(read(store))
     devices = [(number, device) for number, level in enumerate(get_levels(settings, node), 1) for device in level]
-    with ThreadPoolExecutor(len(devices)) as pool:
-        answers = list(pool.map(lambda numbered: _query_device(*numbered, timeout_s=timeout_s), devices))
+    answers = map_in_parallel(lambda numbered: _query_device(*numbered, timeout_s=timeout_s), devices)
     if any(answer.state == "off" for answer in answers) and _has_heartbeat(store, node, timing_of(settings).offline_s):
         problem = f"reports off, but {node} is running: check the device's address and plug"
         return [replace(answer, problem=problem) if answer.state == "off" else answer for answer in answers]

@@ -43,7 +43,7 @@ from hacore.admin.explain.vocabulary import REQUEST_WORDS, NodeState, ServiceSta
 from hacore.admin.machine.etcd_health import SpaceReport, probe_endpoints, read_member_health, read_space
 from hacore.admin.machine.relay import RELAY_SOCKET, RelayedStore, needs_relay, serve_client
 from hacore.core.documents.decoders import prepare_decoders
-from hacore.core.documents.schema import Command, Disarm, Refusal, timing_or_default
+from hacore.core.documents.schema import SETTINGS, Command, Disarm, Refusal, timing_or_default
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, ChangeTracker, Lock
@@ -176,7 +176,7 @@ class StatusReader:
 
     def __init__(self, directory: Path, store: Store) -> None:
         self._directory, self.store = directory, store
-        self._tracker, self._documents = ChangeTracker(), DocumentFilter()
+        self._tracker = ChangeTracker()
         self._read_s = self._health_due_s = 0.0
         self._health: EtcdHealth | None = None
 
@@ -232,7 +232,7 @@ class StatusReader:
         while True:
             snapshot, self._read_s = read_unchecked(self.store), now_s()
             self._tracker.observe(snapshot, (MANAGER_LOCK_KEY,), self._read_s)
-            limit_s = timing_or_default(self._documents.apply(snapshot)).offline_s
+            limit_s = timing_or_default(DocumentFilter().apply(Snapshot({SETTINGS: snapshot[SETTINGS]}, 0))).offline_s
             if not (master := Lock.from_document(snapshot[MANAGER_LOCK_KEY]).owner):
                 return snapshot, False
             if self._tracker.has_changed_within(MANAGER_LOCK_KEY, limit_s, self._read_s):

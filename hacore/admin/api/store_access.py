@@ -51,7 +51,7 @@ def is_keyless_witness(directory: Path) -> bool:
 
 
 def record_in_history(directory: Path, command: str, machine: str = "") -> None:
-    """Record a command that changes no document. Logs a warning if the store does not answer."""
+    """Record a command that changes no document. Prints a warning if the store does not answer."""
     with connect_store(directory) as store:
         record_command(store, command, machine)
 

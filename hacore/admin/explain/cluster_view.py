@@ -299,11 +299,8 @@ class ClusterView(Struct, frozen=True, dict=True):
     """Why the machine that has read this runs no services, and the remedy."""
     addresses: Mapping[str, str] = {}
     """The nodes by their addresses."""
-
-    @cached_property
-    def document_filter(self) -> DocumentFilter:
-        """Checks each document once."""
-        return DocumentFilter()
+    document_filter: DocumentFilter = field(default_factory=DocumentFilter)
+    """Checks each revision of a document once, also for the copies of this view."""
 
     @cached_property
     def snapshot(self) -> Snapshot:
@@ -431,7 +428,8 @@ class ClusterView(Struct, frozen=True, dict=True):
     @cached_property
     def silent_lock_holders(self) -> list[str]:
         """The nodes that may hold their lock without renewing it."""
-        holders = [name for name, node in self.nodes.items() if node.lock.owner == name]
+        nodes = sorted({*members_of(self.snapshot), *self.manager.nodes})
+        holders = [node for node in nodes if Lock.from_document(self.snapshot[agent_lock_key(node)]).owner == node]
         return [node for node in holders if not self.has_master or self.get_node_state(node) == "unknown"]
 
     def advise_fencing(self, node: str, purpose: str) -> str:
@@ -459,9 +457,10 @@ class ClusterView(Struct, frozen=True, dict=True):
 
     def get_node_state(self, node: str) -> str | None:
         """Return a node's state. Without services no master is elected, so then its heartbeat decides."""
-        state, age_s = self.manager.nodes.get(node), self._get_heartbeat_age_s(node)
+        state = self.manager.nodes.get(node)
         is_idle = not (self.manager.services or self.snapshot[RESOURCES].value or self.master.node)
-        if is_idle and age_s is not None and state in {None, "unknown", "online", "maintenance"}:
+        age_s = self._get_heartbeat_age_s(node) if is_idle else None
+        if age_s is not None and state in {None, "unknown", "online", "maintenance"}:
             alive = "maintenance" if node in self.manager.maintenance else "online"
             return alive if age_s < self.timing.offline_s else "unknown"
         return state

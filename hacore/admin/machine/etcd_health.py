@@ -10,11 +10,12 @@ import http.client
 import json
 import socket
 import ssl
-from collections.abc import Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
 from email.utils import parsedate_to_datetime
+from functools import partial
 from pathlib import Path
+from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -22,6 +23,7 @@ from msgspec.structs import replace
 from hacore.core.evidence.etcd_verdicts import has_leader
 from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
 from hacore.linux.clock import now_s, time_of_day_s
+from hacore.linux.tasks import map_in_parallel
 from hacore.node.stores import StoreError
 from hacore.node.stores.etcd_admin import parse_etcd_members
 from hacore.node.stores.etcd_connection import (
@@ -85,18 +87,20 @@ class SpaceReport(Struct, frozen=True):
 
 def read_space(gateway: Gateway) -> SpaceReport:
     """Return the space of all etcd members. They are asked at once, so that takes at most the gateway's timeout."""
-    with ThreadPoolExecutor(len(gateway.endpoints)) as pool:
-        answers = {endpoint.url: pool.submit(_read_space_of, gateway, endpoint) for endpoint in gateway.endpoints}
-        has_alarm = _read_alarm(gateway)
-    members, problems = {}, {}
-    for url, answer in answers.items():
+
+    def ask(endpoint: EtcdEndpoint) -> EtcdMemberSpace | str | None:
         try:
-            members[url] = answer.result()
+            return _read_space_of(gateway, endpoint)
         except NoAnswerError:
-            continue
+            return None
         except StoreError as problem:
-            problems[url] = str(problem)
-    return SpaceReport(members, problems, has_alarm)
+            return str(problem)
+
+    calls: list[Callable[[], Any]] = [partial(_read_alarm, gateway), *(partial(ask, it) for it in gateway.endpoints)]
+    has_alarm, *answers = map_in_parallel(lambda call: call(), calls)
+    by_url = {endpoint.url: answer for endpoint, answer in zip(gateway.endpoints, answers, strict=True)}
+    members = {url: it for url, it in by_url.items() if isinstance(it, EtcdMemberSpace)}
+    return SpaceReport(members, {url: it for url, it in by_url.items() if isinstance(it, str)}, has_alarm)
 
 
 def _read_space_of(gateway: Gateway, endpoint: EtcdEndpoint) -> EtcdMemberSpace:
@@ -168,8 +172,7 @@ def _probe_all(gateway: Gateway, targets: Sequence[tuple[str, str]]) -> EtcdHeal
     except StoreError:
         expiry_s, is_valid = {}, False
     probes = [_MemberProbe(name, url, gateway.tls) for name, url in targets]
-    with ThreadPoolExecutor(max(1, len(probes))) as pool:
-        members = list(pool.map(lambda probe: probe.observe(gateway.timeout_s), probes))
+    members = map_in_parallel(lambda probe: probe.observe(gateway.timeout_s), probes)
     expiry_s.update({probe.name: probe.expiry_s for probe in probes if probe.expiry_s})
     health = EtcdHealth(members, expiry_s, endpoint_count=len(gateway.endpoints), is_own_certificate_valid=is_valid)
     # Without a leader, the question would only cost another timeout.

@@ -44,7 +44,7 @@ from hacore.core.documents.unowned import unowned_of
 from hacore.core.errors import RefusedError
 from hacore.core.manager.admission import Holdings
 from hacore.core.manager.decision_cache import DecisionCache
-from hacore.core.manager.node_checks import assume_passing
+from hacore.core.manager.node_checks import assume_passing, read_checks
 from hacore.core.manager.placement.capacity import find_occupied
 from hacore.core.manager.placement.filters import (
     APART,
@@ -120,15 +120,15 @@ def find_move_rejection(snapshot: Snapshot, sid: str, node: str, *, is_live: boo
 def describe_held_starts(snapshot: Snapshot) -> dict[str, str]:
     """Return for each service that a check or its data keeps from starting or restarting why. Raises DocumentError."""
     view = RoundState.from_snapshot("", snapshot, NodeObservations())
-    return {sid: text for sid in view.status.services if (text := _describe_held_start(view, sid))}
+    checks, services = read_checks(snapshot, view.rules), view.status.services
+    texts = {sid: checks.explain_replica_wait(sid, view.status) or _describe_held_start(view, sid) for sid in services}
+    return {sid: text for sid, text in texts.items() if text}
 
 
 def _describe_held_start(view: RoundState, sid: str) -> str:
-    placement, record = view.placement, view.status.services[sid]
-    if wait := placement.checks.explain_replica_wait(sid, view.status):
-        return wait
     if not view.rules.checks_of(sid):
         return ""
+    placement, record = view.placement, view.status.services[sid]
     if record.state == "recovery":
         failure = get_reason(placement.find_rejections(sid, placement.online), NODE_CHECK)
     else:
@@ -306,24 +306,25 @@ def find_delayed_returns(snapshot: Snapshot) -> dict[str, str]:
     status = status_of(snapshot)
     if not status.failures:
         return {}
-    now, later = _choose_nodes(snapshot, frozenset()), _choose_nodes(snapshot, status.node_failures())
+    chosen = _choose_nodes(snapshot, status.node_failures(), status.services)
+    later = {sid: node for sid, node in chosen.items() if node in status.failures and node != status.services[sid].node}
+    now = _choose_nodes(snapshot, frozenset(), later) if later else {}
     return {
         sid: node
         for sid, node in later.items()
-        if node in status.failures and node != status.services[sid].node
         if node != now.get(sid) or status.services[sid].failed_target  # a failed move is repeated only after a pause
     }
 
 
-def _choose_nodes(snapshot: Snapshot, overcome: frozenset[NodeFailure]) -> dict[str, str | None]:
-    """Return the node that the master would choose for each started service, if these failures no longer counted."""
+def _choose_nodes(snapshot: Snapshot, overcome: frozenset[NodeFailure], sids: Collection[str]) -> dict[str, str]:
+    """Return the master's choice of a node for each of the started ``sids``, if these failures no longer counted."""
     view = RoundState.from_snapshot("", snapshot, NodeObservations(overcome_failures=overcome))
     returning = {sid for sid, it in view.resources.items() if it.failback and view.placement.can_start_again(sid)}
     returning -= view.placement.crashing
     return {
         sid: choose_node("stay", sid, record, view.placement, failback=sid in returning)
         for sid, record in view.status.services.items()
-        if record.state == "started" and sid in view.resources and not view.is_move_held(sid)
+        if sid in sids and record.state == "started" and sid in view.resources and not view.is_move_held(sid)
     }
 
 

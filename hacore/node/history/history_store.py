@@ -6,14 +6,15 @@ The changes of operators are recorded here: when, on which host, by which user, 
 from __future__ import annotations
 
 import json
-import logging
 import os
 import pwd
 import socket
+import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import msgspec
 from msgspec import Struct
@@ -34,7 +35,6 @@ from hacore.core.documents.schema import (
 from hacore.core.documents.secret_detector import is_secret
 from hacore.core.documents.validation import valid_value
 from hacore.core.errors import OUTAGE_ADVICE, StoreUnavailableError
-from hacore.core.membership.machine_requests import RecordTakeover
 from hacore.core.protocol.requests import HISTORY, JSON, Committed, Conflict, Snapshot, Unavailable
 from hacore.linux.clock import time_of_day_s
 from hacore.node.history.cluster_history import (
@@ -50,6 +50,9 @@ from hacore.node.history.cluster_history import (
 )
 from hacore.node.stores import Store, StoreError
 from hacore.node.stores.encoding import count_bytes
+
+if TYPE_CHECKING:
+    from hacore.core.membership.machine_requests import RecordTakeover
 
 MAX_ATTEMPTS = 100
 """How often a write is tried. A conflict means that another writer succeeded."""
@@ -136,18 +139,18 @@ def commit_change(
 
 
 def record_change(store: Store, seen: Snapshot, writes: Mapping[str, JSON], revision: int) -> None:
-    """Record what a transaction has changed in the documents ``seen``. Logs a warning if that fails."""
+    """Record what a transaction has changed in the documents ``seen``. Prints a warning if that fails."""
     base = _make_entry("changed", revision)
     _record(store, [entry for key, value in writes.items() for entry in _describe(base, key, seen[key].value, value)])
 
 
 def record_command(store: Store, text: str, node: str) -> None:
-    """Record a command about a node that has taken effect without the master's queue. Logs a warning if that fails."""
+    """Record a command about a node that has taken effect without the master's queue. Warns if that fails."""
     _record(store, [replace(_make_entry("command", 0), node=node, about={"": shorten(text)})])
 
 
 def record_takeover(store: Store, request: RecordTakeover) -> None:
-    """Record an entry for each node without which the store continues, once. Logs a warning if that fails."""
+    """Record an entry for each node without which the store continues, once. Prints a warning if that fails."""
     node, cause, seen = request.node, request.cause, request.seen
     base = _make_entry(TAKEOVER_EVENT, seen.revision)
     base = replace(base, at_s=round(cause.at_s, 3) or base.at_s, host=node or base.host)
@@ -171,7 +174,7 @@ def _record(store: Store, entries: list[Entry]) -> None:
         if entries:
             append(store, entries[0].document, entries)
     except StoreError as problem:
-        logging.getLogger("hacore").warning("the change was made, but the history may lack it: %s", problem)
+        print(f"the change was made, but the history may lack it: {problem}", file=sys.stderr)
 
 
 def _find_login_user() -> str:

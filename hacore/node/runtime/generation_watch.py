@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import select
 from collections.abc import Callable, Iterable
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -28,7 +27,7 @@ from hacore.core.membership import generation_guards as guards
 from hacore.core.membership import generations
 from hacore.core.protocol.requests import Handlers, RequestGenerator, Snapshot
 from hacore.linux.clock import now_s
-from hacore.linux.tasks import BackgroundTask
+from hacore.linux.tasks import BackgroundTask, map_in_parallel
 from hacore.node.config.directory import read_documents
 from hacore.node.config.machine import SYSTEM_DIRECTORY, load_config, state_path
 from hacore.node.runtime.lease_messages import Listener, PeerDirectory, listen, ping_peers
@@ -67,8 +66,7 @@ def send_notices(snapshot: Snapshot) -> list[str]:
     """Send the generation to the lost machines, and return those whose daemons run with a lower one."""
     lost = list_lost_machines(snapshot)
     # Each call waits for silent machines. One after the other, they could miss the wait of a machine that boots.
-    with ThreadPoolExecutor(len(lost) or 1) as pool:
-        answers = pool.map(partial(ping_peers, generation=generation_of(snapshot).number), lost)
+    answers = map_in_parallel(partial(ping_peers, generation=generation_of(snapshot).number), lost)
     return [node for reports in answers for node, report in reports.items() if report.addresses]
 
 

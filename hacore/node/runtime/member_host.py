@@ -8,7 +8,6 @@ import shutil
 import socket
 import time
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from itertools import compress
 from pathlib import Path
@@ -35,6 +34,7 @@ from hacore.linux.file_access import open_lock_file, replace_file, sync_director
 from hacore.linux.peer_socket import find_addresses, has_carrier
 from hacore.linux.reboot import reboot_without_sync
 from hacore.linux.systemd_units import run_program
+from hacore.linux.tasks import map_in_parallel
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S
 from hacore.node.config.machine import load_config, state_path
 from hacore.node.config.store_backends import EtcdBackend
@@ -211,8 +211,7 @@ def is_listening(address: str) -> bool:
 
 def _find_listening(addresses: Sequence[str]) -> list[str]:
     others = sorted({*addresses} - {*find_addresses()})
-    with ThreadPoolExecutor() as pool:
-        return list(compress(others, pool.map(is_listening, others)))
+    return list(compress(others, map_in_parallel(is_listening, others)))
 
 
 def find_answering(peers: PeerDirectory, own_node: str = "") -> dict[str, float]:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sys
 import time
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from itertools import chain
 from pathlib import Path
@@ -24,6 +23,7 @@ from hacore.core.protocol.requests import Handlers
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import replace_private
 from hacore.linux.systemd_status import SystemdNotifier
+from hacore.linux.tasks import map_in_parallel
 from hacore.node.config.machine import SYSTEM_DIRECTORY, load_config, state_path
 from hacore.node.fence_agents import PowerError, power_off, query_status
 from hacore.node.runtime.crm_host import MONITOR_INTERVAL_S, MONITOR_TIMEOUT_S, DeviceMonitor
@@ -60,8 +60,7 @@ def _query_devices(request: QueryDevices) -> list[str]:
             return query_status(dump(device), now_s() + MONITOR_TIMEOUT_S)
         return ""
 
-    with ThreadPoolExecutor() as pool:
-        return list(pool.map(query, request.devices))
+    return map_in_parallel(query, request.devices)
 
 
 def run_departure(directory: Path) -> None:
@@ -115,8 +114,7 @@ class PeerDevices:
             is_credible = is_explicit(monitor.device) and monitor.history.has_been_on()
             return state if state == "on" or is_credible else ""
 
-        with ThreadPoolExecutor() as pool:
-            return frozenset(pool.map(query, self._monitors)) - {""}
+        return frozenset(map_in_parallel(query, self._monitors)) - {""}
 
     def _switch_off(self, request: SwitchOff) -> str:
         were_on = [monitor.device for monitor in self._monitors if monitor.history.has_been_on()]

@@ -27,7 +27,7 @@ SERVER_MARKS = [
     require("the root file system with the servers", is_met=SERVER_ROOT.exists()),
     require("Python 3.11, whose libraries Debian 12 can load", is_met=sys.version_info[:2] == (3, 11)),
 ]
-LIBRARIES = ("click", "ifaddr", "msgspec", "six", "tomli_w", "transitions")
+LIBRARIES = ("click", "msgspec", "six", "tomli_w", "transitions")
 SAMPLE_INTERVAL_S = 0.05
 
 

@@ -25,7 +25,7 @@ from tests.system.vm.guest import DISK_MODULES, MODULES, NETWORK_MODULES, STORAG
 
 ROOT = Path(__file__).parents[3]
 CACHE = Path(os.environ.get("HACORE_VM_CACHE") or Path.home() / ".cache" / "hacore-vm")
-PACKAGES = ("click", "ifaddr", "msgspec", "six", "tomli_w", "transitions")
+PACKAGES = ("click", "msgspec", "six", "tomli_w", "transitions")
 """The programs that hacore needs on a node."""
 EXCLUDED_NAMES = {
     "site-packages",

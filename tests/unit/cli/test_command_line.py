@@ -76,8 +76,12 @@ def test_frequent_command_imports_only_its_part_of_the_api(populated_cluster: Fa
         "hacore.admin.api.cluster",
         "hacore.admin.api.configuration",
         "hacore.node.runtime.joining",
+        "concurrent.futures",
+        "importlib.metadata",
+        "logging",
         "transitions",
     }
+    assert len([name for name in imported if name.startswith("hacore.")]) <= 155
 
 
 def test_garbage_is_collected_again_after_an_import() -> None:

@@ -165,11 +165,11 @@ def add_100(seen: Snapshot) -> int:
     return value + 100
 
 
-def test_conflict_is_retried_with_the_new_documents(caplog: pytest.LogCaptureFixture) -> None:
+def test_conflict_is_retried_with_the_new_documents(capsys: pytest.CaptureFixture[str]) -> None:
     store = ContestedStore(Conflict("key"), Conflict("other"), Committed(9))
     assert update(store, "key", add_100, ("other",)) == 103
     assert store.transaction_count == 3
-    assert "the change was made, but the history may lack it" in caplog.text
+    assert "the change was made, but the history may lack it" in capsys.readouterr().err
 
 
 def test_number_of_retries_is_limited() -> None:

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from hacore.linux.clock import now_s
-from hacore.linux.tasks import BackgroundTask
+from hacore.linux.tasks import BackgroundTask, map_in_parallel
 
 
 def test_threads_that_start_it_together_share_one_run(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -41,3 +41,15 @@ def test_exception_is_raised_in_the_caller_and_the_next_call_runs_again() -> Non
     assert task.finish(now_s() + 30)
     with pytest.raises(IndexError):
         task.finish(now_s() + 30)
+
+
+def test_parallel_calls_keep_their_order_and_raise_the_first_error() -> None:
+    together = threading.Barrier(3, timeout=60)
+
+    def parse(text: str) -> int:
+        together.wait()
+        return int(text)
+
+    assert map_in_parallel(parse, "312") == [3, 1, 2]
+    with pytest.raises(ValueError, match="'a'"):
+        map_in_parallel(parse, "1ab")
