@@ -22,6 +22,7 @@ from hacore.core.membership.machine_requests import (
     AskMembers,
     CallStore,
     HasPath,
+    ListForcedMembers,
     ListMembers,
     MakeDirectory,
     ReadFile,
@@ -395,12 +396,12 @@ def force_member() -> RequestGenerator[None]:
     yield from control_unit("start", "etcd")
 
 
-def remove_learners(endpoints: Sequence[str]) -> RequestGenerator[None]:
+def remove_learners(address: str) -> RequestGenerator[None]:
     """Remove the learners of a forced member, because their logs may have entries that it has dropped."""
     # etcd 3.4 and 3.5.16 keep those of their last snapshot: findings/etcd-forced-member-keeps-a-learner.sh.
-    for member in (yield from ListMembers(endpoints)):
+    for member in (yield from ListForcedMembers(address)):
         if member.is_learner:
-            yield from RemoveMember(endpoints, member.id)
+            yield from RemoveMember([format_url(address, FORCED_PORT)], member.id)
 
 
 def clear_decision() -> RequestGenerator[None]:

@@ -192,6 +192,12 @@ class AskRevision(MachineRequest[int], frozen=True):
     address: str
 
 
+class ListForcedMembers(MachineRequest[list[EtcdMember]], frozen=True):
+    """The list of a forced member, read as the node's user, so that a takeover needs no root. Raises StoreError."""
+
+    address: str
+
+
 class ListMembers(MachineRequest[list[EtcdMember]], frozen=True):
     """The members of the cluster. This and the next four requests retry for a minute, and then raise StoreError."""
 

@@ -286,7 +286,7 @@ class TakeoverSteps:
         snapshot = yield from CallStore(Read(("",)), *forced)
         if not isinstance(snapshot, Snapshot):
             raise StoreError(f"the forced etcd member does not answer: {snapshot.reason}")
-        yield from etcd_member.remove_learners([etcd_member.format_url(*forced)])
+        yield from etcd_member.remove_learners(self._address)
         yield from RecordTakeover(self._node, (yield from etcd_member.read_cause()), snapshot, *forced)
         writes = confirm_others_off(snapshot, self._node)
         if (yield from etcd_member.may_be_old()):

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from hacore.core.errors import HacoreError, RefusedError, StoreError
 from hacore.core.membership import machine_requests as requests
-from hacore.core.membership.etcd_member import ETCD_DIRECTORY, format_url
+from hacore.core.membership.etcd_member import ETCD_DIRECTORY, FORCED_PORT, format_url
 from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
 from hacore.core.protocol.requests import (
     Clock,
@@ -92,6 +92,7 @@ class MemberHost:
             requests.RecordTakeover: lambda it: record_takeover(self._connect(it.address, it.port), it),
             requests.AskMembers: _ask_as_peer,
             requests.AskRevision: _ask_as_peer,
+            requests.ListForcedMembers: self._list_forced_members,
             requests.ListMembers: lambda it: open_admin(directory, it.endpoints).list_members(),
             requests.AddLearner: lambda it: open_admin(directory, it.endpoints).add_learner(it.peer_url),
             requests.PromoteLearner: lambda it: open_admin(directory, it.endpoints).promote(it.peer_url),
@@ -146,6 +147,13 @@ class MemberHost:
         if isinstance(answer, Unavailable) and key in self._stores:
             self._stores.pop(key).close()
         return answer
+
+    def _list_forced_members(self, request: requests.ListForcedMembers) -> object:
+        from hacore.node.stores import etcd, etcd_admin  # noqa: PLC0415 - a CRM with another store needs no etcd
+
+        store = self._connect(request.address, FORCED_PORT)
+        assert isinstance(store, etcd.EtcdStore)
+        return etcd_admin.read_members(store.gateway)
 
     def _ping_nodes(self, _: requests.PingNodes) -> dict[str, float]:
         node = load_config(self._directory).node

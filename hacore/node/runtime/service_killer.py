@@ -21,7 +21,7 @@ from hacore.core.operations.searches import explain_outside_starts
 from hacore.core.operations.service import find_survivor, is_kill_complete, kill_instances, kill_service
 from hacore.core.protocol.requests import EndOrphans, FindResetReasons, Job, KillServices, Start
 from hacore.linux import procfs
-from hacore.linux.clock import boot_id
+from hacore.linux.clock import boot_id, now_s
 from hacore.linux.file_access import replace_private
 from hacore.linux.shared_storage import SeenStorage
 from hacore.linux.tasks import BackgroundTask, Task
@@ -160,7 +160,7 @@ class ServiceKiller:
         for thread in threads:
             thread.start()
         for thread in (*threads, *cancelled):
-            thread.join()
+            thread.wait(None)
         if is_kill_complete(self._workers, jobs, killed, self._observe_operations()):
             self._verified = killed
 
@@ -175,10 +175,9 @@ class ServiceKiller:
         """Wait for the end of the cancelled workers, and kill the service."""
         # Only a kill after the end of all workers counts, because a worker may still start the service.
         for worker in workers:
-            worker.join(WORKER_WAIT_S)
-            if worker.is_alive():
+            if not worker.wait(now_s() + WORKER_WAIT_S):
                 with suppress(ServiceError):
                     kill_instances(self._workers, sid, config)
-                worker.join()
+                worker.wait(None)
         kill_service(self._workers, sid, config, self._workers.unfinished.get(sid))
         self._workers.unfinished.pop(sid, None)

@@ -158,12 +158,17 @@ def _fetch_as_peer(peer_url: str, tls: TlsFiles | None, timeout_s: float, path: 
     return None
 
 
-def check_voters(gateway: Gateway) -> list[EtcdMemberHealth]:
-    """Ask each etcd member with a vote whether it is healthy. Raises StoreError if etcd does not list them."""
+def read_members(gateway: Gateway) -> list[EtcdMember]:
+    """Return etcd's members, which any of its users may list. Raises StoreError."""
     try:
-        members = parse_etcd_members(gateway.call("/v3/cluster/member/list", {}, idempotent=True))
+        return parse_etcd_members(gateway.call("/v3/cluster/member/list", {}, idempotent=True))
     except NoAnswerError as problem:
         raise StoreError(str(problem)) from None
+
+
+def check_voters(gateway: Gateway) -> list[EtcdMemberHealth]:
+    """Ask each etcd member with a vote whether it is healthy. Raises StoreError if etcd does not list them."""
+    members = read_members(gateway)
     return [EtcdMemberHealth(it.name, it.client_url, _find_problem(gateway, it)) for it in members if not it.is_learner]
 
 

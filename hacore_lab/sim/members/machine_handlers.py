@@ -19,7 +19,7 @@ from hacore.core.errors import HacoreError, OperationFailedError, StoreError
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.evidence.reset import PowerHistory, explain_doubtful_switch
 from hacore.core.membership import machine_requests as requests
-from hacore.core.membership.etcd_member import find_host, find_member
+from hacore.core.membership.etcd_member import FORCED_PORT, find_host, find_member, format_url
 from hacore.core.protocol.locks import has_departed, heartbeat_key
 from hacore.core.protocol.requests import (
     WORKED_FILE,
@@ -117,6 +117,7 @@ class MachineHandlers:
             requests.RecordTakeover: lambda it: self._call_store(requests.CallStore(Transact(), it.address, it.port)),
             requests.AskMembers: self._ask_members,
             requests.AskRevision: self._ask_revision,
+            requests.ListForcedMembers: self._list_forced_members,
             requests.ListMembers: lambda it: self._administer(it.endpoints, list_members),
             requests.AddLearner: lambda it: self._administer(it.endpoints, partial(self._add_learner, it.peer_url)),
             requests.PromoteLearner: lambda it: self._administer(it.endpoints, partial(_promote, it.peer_url)),
@@ -274,6 +275,9 @@ class MachineHandlers:
     def _ask_members(self, request: requests.AskMembers) -> RequestGenerator[list[EtcdMember]]:
         data = yield from self._ask_as_peer(request.address)
         return list_members([data]) if data else []
+
+    def _list_forced_members(self, request: requests.ListForcedMembers) -> RequestGenerator[list[EtcdMember]]:
+        return self._administer([format_url(request.address, FORCED_PORT)], list_members)
 
     def _ask_revision(self, request: requests.AskRevision) -> RequestGenerator[int]:
         data = yield from self._ask_as_peer(request.address)

@@ -42,11 +42,9 @@ def test_service_is_started_relocated_and_recovered(tmp_path: Path, monkeypatch:
         up = ("local", "up", "--boot", "600", "--set", "round_s=2", "--set", "hardware_s=1", "--set", "offline_s=8")
         site = subprocess.Popen(hacore_command(directory, *up, "--set", "election_s=0"), cwd=ROOT)
         try:
-            until("local running")
+            until("node1 online node2 online node3 online")
             added = run_hacore(directory, "add", "proc:a", "--node", "node2", "--command", "exec sleep 1000")
             assert added.returncode == 0, added.stderr
-            for node in ("node1", "node2", "node3"):
-                until(f"node {node} online")
             until("proc:a running node2")
             moved = run_hacore(directory, "move", "proc:a", "node3", "--timeout", "60")
             assert moved.returncode == 0, moved.stderr
