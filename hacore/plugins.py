@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-import os
-import re
-import sys
-from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from functools import cached_property
-from importlib import import_module
 from inspect import get_annotations, isabstract
-from operator import attrgetter
-from pathlib import Path
-from typing import Generic, TypeVar
+from typing import TYPE_CHECKING, Generic, TypeVar
 
 from hacore.core.errors import HacoreError
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+    from importlib.metadata import EntryPoints
 
 T = TypeVar("T")
 
@@ -23,27 +19,6 @@ RELOAD = "and run `systemctl reload hacore`"
 
 class PluginError(HacoreError):
     """A plug-in is not installed, is installed twice, or is broken. The message names the fix."""
-
-
-def _read_entry_points(namespace: str) -> Iterator[tuple[str, str, str]]:
-    """Yield the package, the name and the target of each entry point. Raises OSError and ValueError.
-
-    The format is PyPA's "Entry points specification". ``importlib.metadata`` would cost each daemon a megabyte, and
-    each command ten milliseconds.
-    """
-    files: dict[str, str] = {}
-    for directory in filter(os.path.isdir, (it or "." for it in sys.path)):
-        with suppress(PermissionError):  # no module can be imported from there either
-            for info in sorted(it for it in os.listdir(directory) if it.endswith((".dist-info", ".egg-info"))):  # noqa: PTH208 - faster
-                # A package hides those of the same name that are later in the path.
-                files.setdefault(re.split(r"-|\.egg", info)[0].lower(), f"{directory}/{info}/entry_points.txt")
-    for package, file in files.items():
-        if os.path.exists(file):  # noqa: PTH110 - faster
-            lines = Path(file).read_text("utf-8").partition(f"[{namespace}]")[2].partition("\n[")[0]
-            for line in lines.replace(" ", "").split("\n"):
-                if line and not line.startswith(("#", ";")):
-                    name, target = line.split("=")
-                    yield package, name, target.partition("[")[0]
 
 
 class Plugins(Generic[T]):
@@ -59,19 +34,17 @@ class Plugins(Generic[T]):
         self._outcomes: dict[str, type[T] | str] = {}
 
     @cached_property
-    def _entry_points(self) -> dict[str, dict[str, str]]:
-        """By name: each ``module:class``, and the package that registers it."""
-        found: dict[str, dict[str, str]] = {}
+    def _entry_points(self) -> EntryPoints:
+        from importlib.metadata import entry_points  # noqa: PLC0415 - slow to import, and not every command needs it
+
         try:
-            for package, name, target in _read_entry_points(self._namespace):
-                found.setdefault(name, {}).setdefault(target, package)
-        except (OSError, ValueError) as problem:
+            return entry_points(group=self._namespace)
+        except Exception as problem:
             raise PluginError(f"an installed package has a damaged entry_points.txt ({problem!r}); remove it") from None
-        return found
 
     def list_names(self) -> list[str]:
         """Return the installed names, without importing anything. Raises :class:`PluginError`."""
-        return sorted(self._entry_points)
+        return sorted(self._entry_points.names)
 
     def load(self, name: str) -> type[T]:
         """Return the class with this name. Raises :class:`PluginError`."""
@@ -101,7 +74,7 @@ class Plugins(Generic[T]):
         return loaded, problems
 
     def _import(self, name: str) -> type[T]:
-        subject, found = f"{self._noun} {name!r}", self._entry_points.get(name)
+        subject, found = f"{self._noun} {name!r}", self._entry_points.select(name=name)
         if not found:
             from hacore.spelling import suggest_closest  # noqa: PLC0415  # daemons do not need it
 
@@ -112,14 +85,13 @@ class Plugins(Generic[T]):
             if question := suggest_closest(name, names):
                 known = f"{known}; {question}"
             raise PluginError(f"unknown {subject} (known: {known}); if it is a plug-in, install it here {RELOAD}")
-        packages = " and ".join(sorted(found.values()))
+        packages = " and ".join(sorted(entry.dist.name for entry in found if entry.dist))
         # The wrong driver would report a running service as stopped. But an interrupted pip leaves a package's metadata
         # twice, and both copies name the same class.
-        if len(found) > 1:
+        if len({entry.value for entry in found}) > 1:
             raise PluginError(f"{subject} is defined by both {packages}; uninstall one {RELOAD}")
-        module, _, attribute = min(found).partition(":")
         try:
-            return self._check(attrgetter(attribute)(import_module(module)))
+            return self._check(found[name].load())
         except (Exception, SystemExit) as problem:
             raise PluginError(f"cannot load {subject} ({problem!r}); fix or reinstall {packages} {RELOAD}") from None
 

@@ -23,7 +23,6 @@ from hacore.core.protocol.requests import (
     Unavailable,
     Votes,
 )
-from hacore.node.trace.format import DEFAULTS, FIELDS_WITH_DEFAULTS
 
 ANSWER_KINDS = {
     kind.__name__: kind
@@ -66,25 +65,6 @@ def decode_answer(kind: str, raw: Any) -> Any:
         if name in ANSWER_KINDS:
             return msgspec.convert(value, ANSWER_KINDS[name])
     return raw
-
-
-_RECORDED_DEFAULTS = {
-    kind: as_recorded({name: value for name, value in defaults.items() if value is not msgspec.NODEFAULT})
-    for kind, defaults in DEFAULTS.items()
-}
-
-
-def restore_defaults(line: dict[str, Any]) -> None:
-    """Add the defaults that :func:`make_short_line` omits to a decoded line, which may be malformed."""
-    for name, kind in FIELDS_WITH_DEFAULTS.get(str(line.get("request")), {}).items():
-        if name in line:
-            line[name] = _with_defaults(line[name], kind)
-
-
-def _with_defaults(value: object, kind: type) -> object:
-    if isinstance(value, list):
-        return [_with_defaults(item, kind) for item in value]
-    return _RECORDED_DEFAULTS[kind] | value if isinstance(value, dict) else value
 
 
 class SeriesExpander:

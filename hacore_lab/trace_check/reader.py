@@ -34,7 +34,7 @@ from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.durations import Timing, TimingError
 from hacore.core.protocol.properties import STORE_ORDER, PropertyDeclaration
 from hacore.node.trace.format import HARDWARE_EVENTS_FILE
-from hacore_lab.trace_check.decoding import SeriesExpander, recorded_timing, restore_defaults
+from hacore_lab.trace_check.decoding import SeriesExpander, recorded_timing
 
 NODE_DOWN_EVENTS = frozenset({"watchdog_reset", "node_died", "node_off", "power_off", "power_reset"})
 """Hardware events after which nothing runs on the node."""
@@ -169,14 +169,13 @@ def decode_line(text: bytes) -> dict[str, Any] | None:
 
 
 def decode_lines(content: bytes) -> NumberedLines:
-    """Yield the number and the fields of each line of a file, with deltas expanded and defaults restored."""
+    """Yield the number and the fields of each line of a file, with deltas expanded."""
     series = SeriesExpander()
     for number, text in enumerate(content.split(b"\n"), 1):
         if not text:
             continue
         if fields := decode_line(text):
             fields = series.expand(text, fields)
-            restore_defaults(fields)
         yield number, fields
 
 

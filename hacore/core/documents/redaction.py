@@ -76,19 +76,11 @@ def hide_request(request: R) -> R:
     return request if hidden == values else replace(request, **hidden)
 
 
-def hide_job_fields(values: dict[str, Any]) -> dict[str, Any]:
-    """Return some or all fields of a job without secrets."""
-    hidden = {**values, "config": hide(values["config"])}
-    if "checks" in values:
-        hidden["checks"] = _hide_health_checks(values["checks"])
-    return hidden
-
-
 def _hide_jobs(value: object) -> object:
     if isinstance(value, tuple) and value and isinstance(value[0], Job):
         return tuple([_hide_jobs(item) for item in value])
     if isinstance(value, Job):
-        return replace(value, **hide_job_fields({"config": value.config, "checks": value.checks}))
+        return replace(value, config=hide(value.config), checks=_hide_health_checks(value.checks))
     return value
 
 

@@ -173,11 +173,6 @@ def list_named_services(rule: Rule) -> list[str]:
     return [*rule.resources, *(rule.after if isinstance(rule, StartOrder) else ())]
 
 
-def list_named_nodes(rule: Rule) -> list[str]:
-    """Return all nodes that a rule names."""
-    return list(rule.nodes) if isinstance(rule, NodeAffinity | NodeAvoidance) else []
-
-
 def drop_services(rules: Rules, sids: Collection[str]) -> dict[str, Rule]:
     """Return the rules without these services, and without the rules that have no meaning then."""
     remaining: dict[str, Rule] = {}

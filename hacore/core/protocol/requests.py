@@ -285,7 +285,7 @@ class Purpose(Enum):
         return next((it for it in cls if request_id.startswith(f"{it.value} ")), cls.REQUEST)
 
 
-class Job(Struct, frozen=True):
+class Job(Struct, frozen=True, omit_defaults=True):
     """The task of one worker: bring a service into the state that the record with this ``request_id`` requests."""
 
     request_id: str
@@ -390,7 +390,7 @@ class Busy(Struct, frozen=True):
         return self.operation == PACKAGE_UPGRADE
 
 
-class Outcome(Struct, frozen=True):
+class Outcome(Struct, frozen=True, omit_defaults=True):
     """The result of a job: a final state of the worker's table. It is ``unknown``, too, if the host could not determine
     whether the service runs."""
 

@@ -13,8 +13,8 @@ also have ``worker`` (the service) and ``request_id``. In addition, each line ha
 ``request``  a request: its kind, its fields, and its ``answer``. Fields that may be secret are omitted, as in the
              request's ``repr``
 
-Real daemons shorten their lines in two ways, which the lab's reader reverses: jobs and outcomes lack the fields that
-have their default values, and lines with documents contain only the changes, see :class:`LineSeries`.
+Jobs and outcomes lack the fields that have their default values. In the trace of a real daemon, lines with documents
+contain only the changes, which the lab's reader reverses: see :class:`LineSeries`.
 """
 
 from __future__ import annotations
@@ -24,20 +24,16 @@ from functools import cache
 from typing import Any
 
 import msgspec
-from msgspec import NODEFAULT
-from msgspec.structs import fields
 
 from hacore import __version__
-from hacore.core.documents.redaction import EncodedValue, hide_job_fields, hide_request
+from hacore.core.documents.redaction import EncodedValue
 from hacore.core.protocol.catalog import TABLES, digest
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import (
     CloseHardware,
     EmitEvent,
-    Job,
     Message,
     OpenHardware,
-    Outcome,
     Reply,
     Request,
     RowFired,
@@ -94,47 +90,6 @@ def request_fields(request: Request[Any]) -> dict[str, Any]:
     if isinstance(request, Reply):
         return {"request": "Reply", "client": request.client, "reply": {type(request.answer).__name__: request.answer}}
     return {"request": type(request).__name__, **request.public_fields()}
-
-
-# ------------------------------------------------------------------------------------------------- default values
-
-
-def _find_defaults(kind: type[Any]) -> dict[str, Any]:
-    """Return the default value of each field of a record; NODEFAULT if it has none."""
-    return {it.name: it.default if it.default_factory is NODEFAULT else it.default_factory() for it in fields(kind)}
-
-
-DEFAULTS: dict[type, dict[str, Any]] = {kind: _find_defaults(kind) for kind in (Job, Outcome)}
-FIELDS_WITH_DEFAULTS: dict[str, dict[str, type]] = {
-    "CollectOutcomes": {"answer": Outcome},
-    "FindCopies": {"jobs": Job, "own": Job, "answer": Outcome},
-    "FindResetReasons": {"jobs": Job, "stopped": Job},
-    "FindServices": {"jobs": Job, "answer": Outcome},
-    "KillServices": {"jobs": Job},
-    "Spawn": {"job": Job},
-    "StopCopy": {"job": Job, "own": Job},
-}
-"""By the kind of request: the fields of its line that have jobs or outcomes. The other fields must be public."""
-
-
-def make_short_line(request: Request[Any], answer: object) -> dict[str, Any]:
-    """Return :func:`request_line` without the request's secrets, and without the defaults of jobs and outcomes."""
-    names = FIELDS_WITH_DEFAULTS.get(type(request).__name__)
-    if names is None:
-        return request_line(hide_request(request), answer)
-    line = request_line(request, answer)  # hide_request would copy each job, which takes longer than all the rest
-    return line | {name: _shorten(line[name]) for name in names}
-
-
-def _shorten(value: object) -> object:
-    if isinstance(value, tuple):
-        return [_shorten(item) for item in value]
-    kept = {
-        name: item
-        for name, default in DEFAULTS[type(value)].items()
-        if (item := getattr(value, name)) is not default and (item != default or type(item) is not type(default))
-    }
-    return hide_job_fields(kept) if isinstance(value, Job) else kept
 
 
 # ---------------------------------------------------------------------------------------------------------- deltas

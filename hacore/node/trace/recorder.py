@@ -22,13 +22,13 @@ from typing import IO, Any
 
 import msgspec
 
-from hacore.core.documents.redaction import DocumentHider, EncodedValue, to_json_text
+from hacore.core.documents.redaction import DocumentHider, EncodedValue, hide_request, to_json_text
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import DescribeServices, EmitEvent, FindCopies, Job, Request, Snapshot, Transact
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.tasks import BackgroundTask
 from hacore.node.trace import trace_file
-from hacore.node.trace.format import LineSeries, is_routine, make_short_line, process_start, request_line
+from hacore.node.trace.format import LineSeries, is_routine, process_start, request_line
 
 MAX_FILE_BYTES = 16 * 1024 * 1024
 """The size up to which a trace file grows before it is rotated; one older file is kept."""
@@ -72,7 +72,7 @@ class Trace:
                 head = {**source, "request": type(request).__name__, "series": series}
                 self._writer.write(head, self._encode_content(request, answer))
             else:
-                self._writer.write(source | make_short_line(request, answer))
+                self._writer.write(source | request_line(hide_request(request), answer))
         except Exception as problem:
             about = {"request": type(request).__name__, "problem": ascii(problem)}
             self._writer.write({**source, **request_line(EmitEvent("trace_incomplete", about), None)})
@@ -84,7 +84,7 @@ class Trace:
             line = request_line(request, answer)
             hidden["writes"] = {key: self._hider.hide_value(key, value) for key, value in request.writes.items()}
         else:
-            line = make_short_line(request, answer)
+            line = request_line(hide_request(request), answer)
         if isinstance(answer, Snapshot):
             hidden["answer"] = {"Snapshot": self._hider.hide_snapshot(answer)}
         del line["request"]

@@ -77,7 +77,6 @@ def test_frequent_command_imports_only_its_part_of_the_api(populated_cluster: Fa
         "hacore.admin.api.configuration",
         "hacore.node.runtime.joining",
         "concurrent.futures",
-        "importlib.metadata",
         "logging",
         "transitions",
     }

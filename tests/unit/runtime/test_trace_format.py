@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 from hacore.core.documents.redaction import EncodedValue, hide_request, to_json_text
 from hacore.core.protocol import requests
 from hacore.core.protocol.requests import JSON, Busy, Job, Outcome, Request
-from hacore.node.trace.format import LineSeries, make_short_line, request_line
-from hacore_lab.trace_check.decoding import as_recorded, restore_defaults
+from hacore.node.trace.format import LineSeries, request_line
+from hacore_lab.trace_check.decoding import as_recorded
 from hacore_lab.trace_check.reader import decode_lines, read_traces
 
 HEAD = {"node": "node1", "daemon": "crm", "request": "DescribeServices"}
@@ -81,10 +81,8 @@ REQUESTS_WITH_JOBS = [kind for kind in REQUESTS if any("Job" in text for text in
 
 
 @pytest.mark.parametrize("kind", [requests.CollectOutcomes, *REQUESTS_WITH_JOBS])
-def test_short_lines_lack_only_secrets_and_defaults(kind: Any) -> None:
+def test_lines_lack_secrets_and_defaults(kind: Any) -> None:
     request = kind(*map(FIELD_VALUES.get, kind.__annotations__.values()))
     answer = (OUTCOME,) if "Outcome" in str(kind.__orig_bases__) else None
-    line = as_recorded(make_short_line(request, answer))
+    line = as_recorded(request_line(hide_request(request), answer))
     assert not [text for text in ("s3cret", "retries_left", "is_absent") if text in repr(line)]
-    restore_defaults(line)
-    assert line == as_recorded(request_line(hide_request(request), answer))
