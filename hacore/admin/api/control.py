@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from math import inf
 from time import thread_time
-from typing import Any, Literal
+from typing import Literal
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -20,7 +20,6 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, format_age
 from hacore.admin.explain.node_conditions import check_mounts
 from hacore.admin.explain.request_conditions import warn_of_doubtful_starts, warn_of_return, warn_of_stranded
-from hacore.core.documents.node_reports import MOUNTS_REPORT, PREREQUISITES_REPORT, NodeReport
 from hacore.core.documents.schema import COMMANDS, Command, Commands, commands_of, dump, status_of
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.errors import OperationFailedError, RefusedError, StoreUnavailableError, WaitTimeoutError
@@ -350,8 +349,6 @@ def plan_command(snapshot: Snapshot, text: str) -> Plan:
 
 def find_stuck_stops(snapshot: Snapshot, verb: str, moved: Iterable[str]) -> dict[str, str]:
     """Return the running services that these moves would stop, and that a hanging mount would keep down, and why."""
-    if not _has_report(snapshot, MOUNTS_REPORT):
-        return {}
     state = RoundState.from_snapshot("", snapshot, NodeObservations())
     placement, stuck = state.placement, {}
     for leader in moved:
@@ -384,11 +381,10 @@ def _move(cluster: StoreConnection, verb: str, sid: str, node: str) -> Operation
         attempts.append(snapshot)
         resource = get_managed(snapshot, sid)
         require_member(snapshot, node)
-        status = status_of(snapshot)
-        record = status.services.get(sid)
+        record = status_of(snapshot).services.get(sid)
         if node == (record.node if record else resource.node):
             raise RefusedError(f"{sid} is already on {node}; to restart it there, run `hacore restart {sid}`")
-        if node in status.maintenance and not _is_queued(snapshot, "disable-node-maintenance"):
+        if node in status_of(snapshot).maintenance and not _is_queued(snapshot, "disable-node-maintenance"):
             raise RefusedError(f"{node} gets no services until `hacore node resume {node}`")
         is_live = verb == "migrate" and describe_service(sid, resource.config).can_migrate
         if rejection := find_move_rejection(snapshot, sid, node, is_live=is_live):
@@ -402,29 +398,15 @@ def _move(cluster: StoreConnection, verb: str, sid: str, node: str) -> Operation
 
     operation = queue_command(cluster, make_command, complete_move)
     before = ClusterView(attempts[-1], time_of_day_s())
-    returns, doubts = [], []
-    # The plan only adds warnings, so the move need not wait for it. It takes longer than all the rest of the command.
-    if not _will_stay(before, sid, node) or _has_report(before.snapshot, PREREQUISITES_REPORT):
-        expected = plan_command(before.snapshot, f"{verb} {sid} {node}")
-        returns, doubts = [*warn_of_return(expected, sid, node)], [*warn_of_doubtful_starts(expected)]
+    # The plan only adds warnings, so the move need not wait for it.
+    expected = plan_command(attempts[-1], f"{verb} {sid} {node}")
+    returns = tuple(warn_of_return(expected, sid, node))
     return replace(
         operation,
-        warnings=(*returns, *doubts),
+        warnings=(*returns, *warn_of_doubtful_starts(expected)),
         _describe=partial(goals.describe_move, sid),
         _starts_services=before.is_running(sid) and not returns,
     )
-
-
-def _will_stay(view: ClusterView, sid: str, node: str) -> bool:
-    """Whether a running service goes to an online node, and no rule, former node or other command can take it away."""
-    if view.commands or sid in view.rules.affected_services or view.rules.checks_of(sid):
-        return False
-    return view.is_running(sid) and view.is_online(node) and not view.manager.services[sid].maintenance_node
-
-
-def _has_report(snapshot: Snapshot, report: NodeReport[Any]) -> bool:
-    """Whether any node has something to report."""
-    return any(document.value for key, document in snapshot.documents.items() if key.startswith(report.prefix))
 
 
 def _refuse_if_paused(snapshot: Snapshot, consequence: str) -> None:

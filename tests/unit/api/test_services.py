@@ -177,15 +177,6 @@ def test_warnings_of_a_start_without_effect(api: Cluster, cluster: FakeCluster) 
     assert codes(api.change(WEB, state="disabled")) == []
 
 
-def test_move_without_rules_and_reports_is_not_planned(
-    api: Cluster, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """A plan runs the master on all services, while the daemons need the processor for the move."""
-    monkeypatch.delattr("hacore.admin.api.control.plan")
-    with cluster.run_master():
-        assert codes(api.move(WEB, "node2")) == []
-
-
 def test_warning_of_a_target_without_prerequisites(api: Cluster, cluster: FakeCluster) -> None:
     cluster.put(PREREQUISITES_REPORT.key("node2"), {WEB: "no image"})
     assert api.plan().move(WEB, "node2").doubtful_starts == {WEB: "the start on node2 may fail: no image"}
