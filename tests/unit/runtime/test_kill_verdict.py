@@ -328,10 +328,11 @@ def test_parts_that_may_run_are_killed_in_reverse_order(
 def test_only_a_kill_after_the_end_of_the_worker_counts(
     node: FakeNode, sid: str, is_slow: bool, steps: list[str]
 ) -> None:
-    def join(timeout_s: float = 0) -> None:
-        node.log.append("wait" if timeout_s else "end")
+    def wait(until_s: float | None) -> bool:
+        node.log.append("wait" if until_s else "end")
+        return not (until_s and is_slow)
 
-    node.threads = [SimpleNamespace(sid=sid, join=join, is_alive=lambda: is_slow)]
+    node.threads = [SimpleNamespace(sid=sid, wait=wait)]
     assert node.kill_all(JOB)
     assert (node.log, node.ended_parts) == (["cancel", *steps], [])
 
