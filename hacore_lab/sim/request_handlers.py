@@ -192,11 +192,12 @@ class RequestHandler:
 
     def handle(self, process: SimProcess, request: Request[Any]) -> object:
         """Return the answer, or ANSWER_LATER."""
-        answer = self._handlers[type(request)](process, request)
-        if self.sim.thread_start_s and _starts_thread(request):
-            self.sim.schedule(self.sim.thread_start_s, partial(self.sim.answer, process, answer))
-            return ANSWER_LATER
-        return answer
+        sim, handler = self.sim, self._handlers[type(request)]
+        if not (sim.thread_start_s and _starts_thread(request)):
+            return handler(process, request)
+        finish = partial(sim.proceed, process, lambda: sim.answer(process, handler(process, request)))
+        sim.schedule(sim.thread_start_s, finish)
+        return ANSWER_LATER
 
     def answer(self, process: SimProcess, request: Request[Any]) -> None:
         """Handle a request that had to wait, and let the process continue once there is an answer."""

@@ -563,7 +563,8 @@ class Lrm(Daemon):
         published = COPIES_REPORT.read(self.snapshot, self.node)
         self.copies.reports = published | self.copies.reports
         is_fresh = self.quorate and self.public_state != "lost_agent_lock"
-        yield from self.copies.run_round(self.duties, self.now_s, is_fresh=is_fresh)
+        renewal_s = self.round_start_s + self.timing.round_s
+        yield from self.copies.run_round(self.duties, self.now_s, renewal_s, is_fresh=is_fresh)
         return COPIES_REPORT.make_writes(self.node, self.copies.reports, published)
 
     def _check_presence(self) -> RequestGenerator[dict[str, JSON]]:

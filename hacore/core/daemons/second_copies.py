@@ -15,6 +15,7 @@ from hacore.core.daemons.base import Evaluators, StateMachine, performs
 from hacore.core.daemons.job_queue import RunningJobs
 from hacore.core.documents.schema import CopyReport, reason_entry
 from hacore.core.protocol.requests import (
+    Clock,
     EmitEvent,
     FindCopies,
     Job,
@@ -143,8 +144,13 @@ class SecondCopies:
         """The services that are not in the first state of the table."""
         self._searched_s: dict[str, float] = {}
 
-    def run_round(self, duties: NodeDuties, now_s: float, *, is_fresh: bool) -> RequestGenerator[None]:
-        """Begin the searches that are due, and take one step with each service that was found."""
+    def run_round(
+        self, duties: NodeDuties, now_s: float, renewal_s: float, *, is_fresh: bool
+    ) -> RequestGenerator[None]:
+        """Begin the searches that are due, and take one step with each service that was found.
+
+        From the time ``renewal_s`` on, the documents count as old, so further stops wait for the next round.
+        """
         searches = self._select_searches(duties, now_s) if is_fresh else ()
         ended: dict[str, Outcome] = {}
         if searches or self.pending:
@@ -155,7 +161,9 @@ class SecondCopies:
             copy = self._found[sid] = self._found.get(sid) or Copy(sid, self, duties)
             copy.outcome, copy.duties, copy.is_fresh = ended.get(sid, Outcome("", sid, "")), duties, is_fresh
             copy.members = copy.outcome.copied_members or copy.members
-            yield from copy.step()
+            row = yield from copy.step()
+            if protocol.STOP_COPY in row.do:
+                is_fresh = (yield from ask(Clock())) < renewal_s
             if copy.state == copy.table.initial:
                 del self._found[sid]
         for sid in sorted(self.reports.keys() - self._found.keys()):

@@ -139,3 +139,14 @@ def test_busy_nodes_keep_their_locks_during_starts_a_failover_and_an_outage(seed
         node.store_fails = True
     assert not is_disturbed(sim, 20)
     assert [node.boot_number for node in sim.nodes.values()] == [1, 1, 1]
+
+
+@pytest.mark.thorough
+def test_busy_node_keeps_its_lock_while_it_stops_many_copies() -> None:
+    sim, services = start_busy_cluster(0)
+    assert sim.run(120, lambda: sum(len(node.running) for node in sim.nodes.values()) == len(services))
+    node = sim.nodes["n3"]
+    node.copies.update(sorted(sim.nodes["n1"].running))
+    sim.reload(node)  # the next LRM searches for all services at once
+    assert sim.run(120, lambda: not node.copies)
+    assert (node.boot_number, node.powered) == (1, True)
