@@ -81,7 +81,10 @@ def test_start_probe_stop(machine: SystemdMachine) -> None:
     machine.call_resource("start", "unit:it", {})
     assert is_running(machine)
     machine.call_resource("start", "unit:it", {})
-    assert machine.call_resource("read_details", "unit:it", {})[1] == "/sys/fs/cgroup/system.slice/it.service"
+    assert (
+        machine.call_resource("read_details", "unit:it", {})["control_group"]
+        == "/sys/fs/cgroup/system.slice/it.service"
+    )
     machine.call_resource("stop", "unit:it", {}, None)
     assert not is_running(machine)
     machine.call_resource("stop", "unit:it", {}, None)
@@ -348,7 +351,7 @@ def test_stop_of_a_wrapper_ends_all_instances(machine: SystemdMachine, action: t
     machine.run("systemctl", "start", "it@2")
     assert machine.call_resource("probe_copy", "unit:it", {})
     machine.call_resource("start", "unit:it", {})
-    assert machine.call_resource("read_details", "unit:it", {})[0] == "it.service it@1.service it@2.service"
+    assert machine.call_resource("read_details", "unit:it", {})["output"] == "it.service it@1.service it@2.service"
     machine.call_resource(action[0], "unit:it", {}, *action[1:])
     assert not has_process(machine, "sleep 100.")
 

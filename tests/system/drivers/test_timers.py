@@ -54,7 +54,7 @@ def test_running_job_ends_with_its_timer(machine: SystemdMachine, job: str, acti
     start_job(machine, job)
     assert is_running(machine, SID)
     assert machine.call_resource("check_containment", SID, {})["is_contained"]
-    assert machine.call_resource("read_details", SID, {})[0] == "it.timer it.service"
+    assert machine.call_resource("read_details", SID, {})["output"] == "it.timer it.service"
     machine.call_resource(action[0], SID, {}, *action[1:])
     assert not has_process(machine, "sleep 1000")
     assert not is_running(machine, SID)

@@ -140,4 +140,4 @@ class EngineCluster(TwoNodeCluster[EngineMachine]):
 
 def read_details(call: Callable[[str], Any]) -> Any:
     """Return a driver's details by their names, which JSON has dropped."""
-    return Details(*call("read_details"))
+    return Details(**call("read_details"))

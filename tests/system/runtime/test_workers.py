@@ -79,8 +79,8 @@ class WorkerNode:
         self.has_failed_cleanup = outcome.problem is not None and outcome.problem.is_cleanup
         has_started = "validate-all" in self.agent_calls()
         assert outcome.side_effects in (None, ())
-        expected = Outcome("request_id", SID, outcome.code, started=has_started, side_effects=outcome.side_effects)
-        assert outcome == expected
+        assert (outcome.request_id, outcome.sid, outcome.started) == ("request_id", SID, has_started)
+        assert (outcome.failed_member, outcome.is_absent, outcome.busy) == ("", False, None)
         return outcome.code
 
     def run_address_job(self, state: str, ip: str, **more: Any) -> str:
