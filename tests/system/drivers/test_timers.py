@@ -1,8 +1,8 @@
 """Timers as services of type ``unit``, with a real systemd."""
 
-import json
 from collections.abc import Iterator
 
+import msgspec
 import pytest
 
 from hacore.core.documents.timer_records import TimerObservation
@@ -147,8 +147,9 @@ def test_timer_whose_runs_cannot_move_starts_only_after_the_printed_command(
 
 
 def observe(machine: SystemdMachine) -> TimerObservation:
-    call = "import json, hacore.services.unit.timer_unit as it; print(json.dumps(it.observe_timer('', *{})))"
-    return TimerObservation(*json.loads(machine.run(*PYTHON, "-c", call.format(["it.timer", "it.service"])).stdout))
+    call = "msgspec.json.encode(it.observe_timer('', 'it.timer', 'it.service')).decode()"
+    printed = machine.run(*PYTHON, "-c", f"import msgspec, hacore.services.unit.timer_unit as it; print({call})")
+    return msgspec.json.decode(printed.stdout, type=TimerObservation)
 
 
 @pytest.mark.parametrize(

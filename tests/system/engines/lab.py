@@ -139,5 +139,5 @@ class EngineCluster(TwoNodeCluster[EngineMachine]):
 
 
 def read_details(call: Callable[[str], Any]) -> Any:
-    """Return a driver's details by their names, which JSON has dropped."""
+    """Return a driver's details from their JSON."""
     return Details(**call("read_details"))
