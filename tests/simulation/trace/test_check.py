@@ -57,7 +57,8 @@ def test_one_row_may_spawn_many_jobs_but_no_live_moves() -> None:
     sim.run(20)
     assert check_merged(traces, merge_traces(traces)).problems == ()
     (lrm,) = traces.by_daemon["n1", "lrm"]
-    pairs = [pair for pair in pairwise(lrm.lines) if {line.request for line in pair} == {"Spawn"}]
+    lines = [line for line in lrm.lines if line.request != "Clock"]
+    pairs = [pair for pair in pairwise(lines) if {line.request for line in pair} == {"Spawn"}]
     assert {line.fields["job"]["state"] for _, line in pairs} >= {"started", "watch"}
     for line in pairs[0]:
         line.fields["job"]["state"] = "migrate"
