@@ -1,14 +1,16 @@
 """docs/reference/ is generated from the program, and complete."""
 
 import ast
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from hacore.core.protocol.requests import JSON, EmitEvent
+from hacore.core.protocol.requests import EmitEvent
 from hacore.node.history.event_types import EVENTS
 from hacore_lab.sim.faults.fault_injection import FaultRun
+from hacore_lab.sim.node_state import SimProcess
+from hacore_lab.sim.request_handlers import RequestHandler
 from tools.pages.reference import reference_pages
 
 ROOT = Path(__file__).parents[3]
@@ -41,13 +43,13 @@ def _event_names() -> Iterator[str]:
 @pytest.mark.thorough
 def test_emitted_events_have_the_documented_fields(monkeypatch: pytest.MonkeyPatch) -> None:
     emitted = dict[str, set[str]]()
-    create = EmitEvent.__init__
+    emit = RequestHandler._emit_event
 
-    def record(self: EmitEvent, event: str, fields: Mapping[str, JSON]) -> None:
-        emitted.setdefault(event, set()).update(fields)
-        create(self, event, fields)
+    def record(self: RequestHandler, process: SimProcess, request: EmitEvent) -> None:
+        emitted.setdefault(request.event, set()).update(request.fields)
+        emit(self, process, request)
 
-    monkeypatch.setattr(EmitEvent, "__init__", record)
+    monkeypatch.setattr(RequestHandler, "_emit_event", record)
     for seed in range(4):
         FaultRun(seed).run()
     assert len(emitted) >= 15
