@@ -1,4 +1,4 @@
-"""The soak tells a leak from a warm-up, a sawtooth, noise, and growth up to a cap."""
+"""The soak distinguishes a leak from a warm-up, a sawtooth, noise, and growth up to a cap."""
 
 from collections.abc import Callable
 
