@@ -146,8 +146,8 @@ class _SpecTraceBuilder:
         """By node: whether the lock was requested since the last row that requests it."""
         self.master = ""
         self.restarts: dict[str, int] = {}
-        self.written_revisions: set[int] = set()
-        """The revisions of the LRMs' recorded transactions."""
+        self.confirmed_revisions = {line.commit_revision for line in self.lines}
+        """The revisions of the transactions that are recorded as confirmed."""
         self.decisions: dict[str, list[dict[str, Any]]] = {}
         """By node: the last decisions of its master."""
         self.first_home = next((record["node"] for line in self.lines if (record := self._written_record(line))), "")
@@ -188,6 +188,8 @@ class _SpecTraceBuilder:
     def steps(self) -> Iterator[SpecStep]:
         """Yield the steps. Raises OutsideSpecError at the first thing that the specification does not cover."""
         for line in self.lines:
+            if line.read_revision >= 0 and self.record:
+                self._reject_unconfirmed_write(line)
             if line.daemon == "hardware" and line.fields.get("event") in NODE_DOWN_EVENTS:
                 yield from self._crash_steps(line.node, line)
             elif line.daemon == "lrm" and line.worker:
@@ -290,7 +292,6 @@ class _SpecTraceBuilder:
             elif line.commit_revision and self.phase[node] in {"exited", "wait.round_done"}:
                 yield SpecStep("released", node, line)
         elif line.commit_revision and f"lrm/{node}" in writes:
-            self.written_revisions.add(line.commit_revision)
             status = writes[f"lrm/{node}"]
             yield from self._report_steps(node, status["results"], line)
             if status["mode"] == "restart" and status["generation"] != self.restarts.get(node):
@@ -338,8 +339,6 @@ class _SpecTraceBuilder:
     # ----------------------------------------------------------------------------------------------------- masters
 
     def _master_steps(self, line: Line) -> Iterator[SpecStep]:
-        if line.read_revision >= 0 and self.record and not self.record.get("is_reported"):
-            self._reject_unlogged_answer(line)
         if line.row == "crm.master.choose_changes":  # also without decisions, so that no earlier ones count again
             self.decisions[line.node] = line.fields.get("decided", [])
         if not line.commit_revision:
@@ -358,15 +357,16 @@ class _SpecTraceBuilder:
         if STATUS in writes:
             yield from self._status_steps(line, self._written_record(line))
 
-    def _reject_unlogged_answer(self, line: Line) -> None:
-        """Raise OutsideSpecError for an outcome that is not recorded: the LRM was killed right after writing it."""
-        status = line.answer("Snapshot")["documents"].get(f"lrm/{self.record['node']}")
-        if (
-            status
-            and self.record["request_id"] in status["value"]["results"]
-            and status["revision"] not in self.written_revisions
-        ):
+    def _reject_unconfirmed_write(self, line: Line) -> None:
+        """Raise OutsideSpecError if a read shows a write whose answer was lost, or whose daemon was killed first."""
+        documents, request_id = line.answer("Snapshot")["documents"].items(), self.record["request_id"]
+        unconfirmed = {key: it["value"] for key, it in documents if it["revision"] not in self.confirmed_revisions}
+        results = unconfirmed.get(f"lrm/{self.record['node']}", {}).get("results", ())
+        if line.daemon == "crm" and request_id in results and not self.record.get("is_reported"):
             raise OutsideSpecError(f"an outcome that its LRM did not record ({line.place})")
+        record = unconfirmed.get(STATUS, {}).get("services", {}).get(self.sid, self.record)
+        if (record["request_id"], record["state"]) != (request_id, self.record["state"]):
+            raise OutsideSpecError(f"a decision that its master did not record ({line.place})")
 
     def _status_steps(self, line: Line, record: dict[str, Any]) -> Iterator[SpecStep]:
         """Yield the steps from the previous record to the written one, row by row."""

@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 from hacore.admin.cli import main
-from hacore.core.documents.schema import Resource
+from hacore.core.documents.schema import STATUS, Resource
 from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
 from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.simulator import Simulator
@@ -122,6 +122,18 @@ def test_first_line_of_a_worker_may_come_before_its_start(tmp_path: Path) -> Non
     write(path, lines)
     assert [step.action for step in read_spec_trace(tmp_path, "ct:1").steps] == before
     assert "spawn" in before
+
+
+def test_write_of_a_master_that_takes_effect_without_an_answer_is_not_covered(tmp_path: Path) -> None:
+    simulate(tmp_path, 3.0)
+    assert read_spec_trace(tmp_path, "ct:1").end == ""
+    for path, lines in load(tmp_path).items():
+        for line in [line for line in lines if STATUS in line.get("writes", ())][1:]:
+            line["answer"] = {"Unavailable": {"reason": "timed out"}}
+        write(path, lines)
+    trace = read_spec_trace(tmp_path, "ct:1")
+    assert "a decision that its master did not record" in trace.end
+    assert "spawn" not in [step.action for step in trace.steps]
 
 
 def test_lrm_that_leaves_before_the_service_has_a_record_is_not_covered(tmp_path: Path) -> None:
