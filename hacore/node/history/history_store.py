@@ -63,8 +63,6 @@ WHOLE_RULE, MAX_RULE_LENGTH = "old and new", 2000
 BOOKKEEPING_FIELDS = frozenset({"version", "added_versions", "searched_version"})
 """The fields of a service that commands write for the daemons."""
 
-_encode_sorted = msgspec.json.Encoder(order="sorted").encode  # the store does not keep the order of keys
-
 
 class _Document(Struct):
     entries: list[JSON] = []
@@ -85,8 +83,7 @@ def append(store: Store, key: str, new: Sequence[Entry]) -> None:
     for _ in range(MAX_ATTEMPTS):
         seen = _read(store, key)[key]
         entries, dropped_until_s = _parse(seen.value)
-        known = set(map(_encode_sorted, entries))
-        entries += [entry for entry in new if _encode_sorted(entry) not in known]
+        entries += [entry for entry in new if entry not in entries]
         answer = store.transact({key: seen.revision}, {key: _dump_bounded(key, entries, dropped_until_s)})
         if isinstance(answer, Committed):
             return

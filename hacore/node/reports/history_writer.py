@@ -34,7 +34,7 @@ BURST_WRITES, WRITE_INTERVAL_S = 60, 60.0
 """After a burst of writes, a document is written once per interval, so that a crash loop does not wear out disks."""
 RETRY_S = 2.0
 """The pause after a call without an answer. An unused connection is closed after the same time."""
-PAUSE_FACTOR, MAX_PAUSE_S = 20, 0.5
+PAUSE_FACTOR, MAX_PAUSE_S = 50, 1.0
 """After a write, entries accumulate for this multiple of its processor time, because each write has all entries."""
 FLUSH_TIMEOUT_S = 1.0
 """How long a daemon's exit waits for pending entries."""
@@ -57,7 +57,7 @@ class HistoryWriter:
         """By document: from when on a whole burst is allowed again."""
         self._store: Store | None = None
         self._wake = threading.Event()
-        self._is_finishing = False
+        self._finishing = threading.Event()
         self._last_problem = ""
         self._thread = Task("history", self._run)
         self._thread.start()
@@ -80,7 +80,7 @@ class HistoryWriter:
 
     def finish(self) -> None:
         """Write the pending entries, unless that takes too long."""
-        self._is_finishing = True
+        self._finishing.set()
         self._wake.set()
         self._thread.join(FLUSH_TIMEOUT_S)
 
@@ -90,12 +90,12 @@ class HistoryWriter:
             has_work = self._store or self._observed or any(self._pending.values())
             is_woken = self._wake.wait(RETRY_S if has_work else None)
             self._wake.clear()
-            is_last_turn = self._is_finishing
+            is_last_turn = self._finishing.is_set()
             try:
                 began_s = time.thread_time()
                 has_written = self._write_due_documents()
-                if has_written and not self._is_finishing:
-                    time.sleep(min(PAUSE_FACTOR * (time.thread_time() - began_s), MAX_PAUSE_S))
+                if has_written:
+                    self._finishing.wait(min(PAUSE_FACTOR * (time.thread_time() - began_s), MAX_PAUSE_S))
                 if is_last_turn or not (has_written or is_woken):
                     self._disconnect()
             except StoreUnavailableError:  # the daemon reports outages
@@ -113,7 +113,8 @@ class HistoryWriter:
                 self._pending[entry.document].append(entry)
         has_written = False
         for key, pending in self._pending.items():
-            if pending and (self._is_finishing or self._full_burst_s[key] < now_s() + BURST_WRITES * WRITE_INTERVAL_S):
+            is_allowed = self._full_burst_s[key] < now_s() + BURST_WRITES * WRITE_INTERVAL_S
+            if pending and (is_allowed or self._finishing.is_set()):
                 self._store = self._store or self._open_store()
                 append(self._store, key, pending)
                 pending.clear()

@@ -8,6 +8,8 @@ import sys
 from collections.abc import Callable, Iterable
 from math import isfinite
 
+import msgspec
+
 from hacore.core.errors import ArgumentError
 from hacore.core.protocol.requests import HIDDEN, JSON, Document
 
@@ -56,7 +58,8 @@ def encode_value(key: str, value: JSON) -> str:
 
 def count_bytes(value: JSON) -> int:
     """Return the length of :func:`encode_value`, without its checks."""
-    return len(_encode(value))
+    text = msgspec.json.encode(value)  # ten times as fast, but it does not escape other characters than ASCII
+    return len(text if text.isascii() else _encode(value))
 
 
 def _map_texts(value: JSON, place: tuple[object, ...], change: Callable[[str, tuple[object, ...]], str]) -> JSON:
