@@ -150,8 +150,11 @@ class ProcessDriver(Inspectable, Killable, Packaged):
             return [PendingStart()]
         processes = ServiceProcesses(self.home, sid)
         processes.restore_mark()
-        # If the record was lost with its disk, the oldest process is the main process most likely.
-        main = processes.read_main() or min(processes.find(), key=attrgetter("start_ticks", "pid"), default=None)
+        main = processes.read_main()
+        if main is None:  # if the record was lost with its disk, the oldest process is the main process most likely
+            if (remaining := processes.find_remaining()) is None:
+                return [Processes("")]
+            main = min(remaining, key=attrgetter("start_ticks", "pid"), default=None)
         if main and procfs.is_alive(main):
             return [MainProcess(is_alive=True, pid=main.pid)]
         return [_describe_exit(self._file(sid, ".log")), processes.observe()] if main else [processes.observe()]

@@ -49,7 +49,7 @@ MARK_VARIABLE = "HACORE_SERVICE"
 
 def service_file(home: Path, sid: str, suffix: str) -> Path:
     """Return the path of a file about the service ``sid`` of the node whose files are below ``home``."""
-    return home / "services" / (quote(sid, safe="") + suffix)
+    return home / f"services/{quote(sid, safe='')}{suffix}"
 
 
 class ServiceProcesses:
@@ -57,6 +57,7 @@ class ServiceProcesses:
 
     def __init__(self, home: Path, sid: str) -> None:
         self.home, self.sid = home, sid
+        self._mark_file, self._lock_file = self.file(".mark"), self.file(".lock")
         self.cgroup = find_linked_cgroup(self.file(".group"), f"hacore-{sid}")
         self._found: list[Process] = []
         """The result of the last search. Some of it cannot be found again once its parents have ended."""
@@ -68,16 +69,16 @@ class ServiceProcesses:
     def read_mark(self) -> dict[str, str]:
         """Return the environment variable that marks the service's processes; empty if there can be none."""
         try:
-            word = procfs.read_bytes(self.file(".mark")).decode()
+            word = procfs.read_bytes(self._mark_file).decode()
         except (FileNotFoundError, NotADirectoryError):
             return {}
         return {MARK_VARIABLE: f"{self.home}/{self.sid}/{word}"}
 
     def create_mark(self) -> dict[str, str]:
         """Return the environment variable for processes that are about to be started."""
-        if not self.file(".mark").exists():
+        if not self._mark_file.exists():
             make_private_directory(self.home / "services")
-            replace_private(self.file(".mark"), token_hex().encode())
+            replace_private(self._mark_file, token_hex().encode())
         return self.read_mark()
 
     def restore_mark(self) -> None:
@@ -93,7 +94,7 @@ class ServiceProcesses:
             is_own = value.startswith(beginning) and value != beginning
             if is_own and any(map(process_search.is_from_trusted_user, process_search.find_processes(pids))):
                 make_private_directory(self.home / "services")
-                replace_private(self.file(".mark"), value.removeprefix(beginning))
+                replace_private(self._mark_file, value.removeprefix(beginning))
                 return
 
     def create_cgroup(self) -> Path | None:
@@ -104,7 +105,7 @@ class ServiceProcesses:
         """Remove the cgroup and the mark. No process may be left; the next start makes new ones."""
         self.cgroup.remove()
         with suppress(OSError):  # on a disk that fails, it remains valid
-            self.file(".mark").unlink(missing_ok=True)
+            self._mark_file.unlink(missing_ok=True)
 
     def _select_own(self, processes: Collection[Process]) -> list[Process]:
         """Return those processes that are in the cgroup, or that have left it with the mark; if there is no cgroup, all
@@ -131,7 +132,8 @@ class ServiceProcesses:
 
     def _find(self, marked: Collection[int]) -> list[Process]:
         # Each pid is checked again after its process was read, because another process may have got it since the scan.
-        found = self._select_own([*process_search.find_processes({*marked, *self.cgroup.pids()})])
+        candidates = [*process_search.find_processes({*marked, *self.cgroup.pids()})]
+        found = self._select_own(candidates) if candidates else []
         main = self.read_main()
         known = {process for process in (main, *self._found) if process}
         found += (it for it in process_search.find_processes(process.pid for process in known) if it in known)
@@ -145,7 +147,7 @@ class ServiceProcesses:
     def read_main(self) -> Process | None:
         """Return the process that hacore has started last in this boot for a ``proc`` service. It may have ended."""
         with suppress(FileNotFoundError, NotADirectoryError, ValueError):  # launch.write_pid_record has the format
-            pid, start_ticks, boot = procfs.read_bytes(self.file(".lock")).decode().split()
+            pid, start_ticks, boot = procfs.read_bytes(self._lock_file).decode().split()
             if boot == boot_id():
                 return Process(int(pid), int(start_ticks))
         return None
@@ -174,7 +176,7 @@ class ServiceProcesses:
             if processes := self._find(marked):
                 return processes
             # In this order, because a launcher enters the cgroup and records its pid before it drops the lock.
-            is_launching = file_locks.is_locked(self.file(".lock"), LAUNCH_BYTE)
+            is_launching = file_locks.is_locked(self._lock_file, LAUNCH_BYTE)
             if is_launching or self.cgroup.is_populated() or self.is_main_alive():
                 return []
             if not marked:
