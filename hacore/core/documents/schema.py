@@ -31,6 +31,7 @@ import re
 from collections.abc import Callable, Collection, Mapping
 from functools import lru_cache
 from math import inf
+from operator import attrgetter
 from typing import Annotated, Any, TypeVar, get_args
 
 import msgspec
@@ -239,6 +240,8 @@ class ServiceConfig(Struct):
 SERVICE_SETTINGS = _find_settings(ServiceConfig)
 """The settings that services of all types have, by name."""
 _SERVICE_LIMITS = [it for it in SERVICE_SETTINGS.values() if it.setting.choices or it.setting.minimum is not None]
+_get_limited = attrgetter(*(it.name for it in _SERVICE_LIMITS))
+_DEFAULT_LIMITS = tuple(it.default for it in _SERVICE_LIMITS)
 
 
 class Resource(ServiceConfig, omit_defaults=True):
@@ -256,9 +259,10 @@ class Resource(ServiceConfig, omit_defaults=True):
     """The version for which the master need not search, because of `hacore set --no-check`."""
 
     def __post_init__(self) -> None:
-        for limited in _SERVICE_LIMITS:
-            if (value := getattr(self, limited.name)) != limited.default:  # daemons check each service after each move
-                limited.setting.check(limited.name, value)
+        if _get_limited(self) != _DEFAULT_LIMITS:  # daemons check each service after each move
+            for limited in _SERVICE_LIMITS:
+                if (value := getattr(self, limited.name)) != limited.default:
+                    limited.setting.check(limited.name, value)
         if self.memory:
             parse_memory(self.memory)
         for name in self.holds:

@@ -93,15 +93,14 @@ class DocumentType(Struct, frozen=True):
 
 
 def _find_unknown_state(status: Status) -> str:
-    states = [
-        *((SERVICE, record.state, ".services[...].state") for record in status.services.values()),
-        *((NODE, state, ".nodes[...]") for state in status.nodes.values()),
-        *((DISARM, disarm.state, ".disarm.state") for disarm in (status.disarm,) if disarm),
-    ]
-    unknown = ((state, place) for table, state, place in states if state not in table.states_by_name)
-    return next(
-        (f"state '{state}' is unknown to this version of hacore - at `${place}`" for state, place in unknown), ""
-    )
+    for table, states, place in (
+        (SERVICE, {record.state for record in status.services.values()}, ".services[...].state"),
+        (NODE, {*status.nodes.values()}, ".nodes[...]"),
+        (DISARM, {status.disarm.state} if status.disarm else set(), ".disarm.state"),
+    ):
+        if unknown := states - table.states_by_name.keys():
+            return f"state '{min(unknown)}' is unknown to this version of hacore - at `${place}`"
+    return ""
 
 
 _OUTCOMES = frozenset(state.name for state in WORKER.states if state.final) - {"busy"}
@@ -110,10 +109,9 @@ _OUTCOMES = frozenset(state.name for state in WORKER.states if state.final) - {"
 
 def _find_unknown_outcome(lrm: LrmStatus) -> str:
     """Return which outcome is unknown. It counts as none, so the service is left as it is."""
-    unknown = (outcome for outcome in lrm.results.values() if outcome not in _OUTCOMES)
-    return next(
-        (f"outcome '{outcome}' is unknown to this version of hacore - at `$.results[...]`" for outcome in unknown), ""
-    )
+    if unknown := {*lrm.results.values()} - _OUTCOMES:
+        return f"outcome '{min(unknown)}' is unknown to this version of hacore - at `$.results[...]`"
+    return ""
 
 
 _EACH_ENTRY = (("*",),)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import faulthandler
+import gc
 import os
 import signal
 import threading
@@ -66,6 +67,7 @@ def become_daemon(name: str, directory: Path, node: str, init_pid: int) -> Itera
     SERVICE_TYPES.load_all()  # a broken type is reported for each service that has it
     timing = read_timing(directory)
     prepare_decoders()
+    gc.freeze()  # the program lasts as long as the process, so no search for garbage needs to visit it
     with ProcessLock(home / f"{name}.lock"):
         yield timing
 

@@ -27,6 +27,7 @@ from __future__ import annotations
 
 import os
 from base64 import b64decode, b64encode
+from bisect import bisect_left
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
@@ -111,13 +112,10 @@ class EtcdStore:
             return answer, True
         documents = {**basis.documents, **dict(map(self._decode, _found_keys(answer)))}
         counts = [int(response["response_range"].get("count", 0)) for response in answer.get("responses", [])[1:]]
-        is_complete = not basis.documents or counts == [self._count_keys(documents, keys) for keys in ranges]
+        keys = sorted(self._prefix + name.encode() for name in documents)
+        known_counts = [bisect_left(keys, end) - bisect_left(keys, start) for start, end in ranges]
+        is_complete = not basis.documents or counts == known_counts
         return Snapshot(dict(sorted(documents.items())), int(answer["header"]["revision"])), is_complete
-
-    def _count_keys(self, names: Iterable[str], keys: tuple[bytes, bytes]) -> int:
-        """Return how many of the documents are in the range ``keys``."""
-        start, end = keys
-        return sum(1 for name in names if start <= self._prefix + name.encode() < end)
 
     def transact(self, checks: Mapping[str, int], writes: Mapping[str, JSON]) -> Committed | Conflict | Unavailable:
         """See :meth:`hacore.node.stores.Store.transact`."""
