@@ -120,7 +120,7 @@ SHORTEST_TIMEOUT_S = 1.0
 def _starts_thread(request: Request[Any]) -> bool:
     if isinstance(request, FindServices | FindCopies):
         return bool(request.jobs)
-    return isinstance(request, Spawn | StopCopy | RunCheck)
+    return isinstance(request, Spawn | StopCopy)
 
 
 class RequestHandler:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import select
 import threading
+from collections import deque
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import partial
@@ -21,7 +22,7 @@ from hacore.core.evidence.health import Monitor
 from hacore.core.protocol.requests import CollectCheckResults, RunCheck
 from hacore.linux.clock import now_s
 from hacore.linux.procfs import open_pidfd
-from hacore.linux.tasks import BackgroundTask, Task, TaskRunner
+from hacore.linux.tasks import BackgroundTask, Task, TaskRunner, drain, start_all
 from hacore.services.check_runner import run_check
 from hacore.services.execution import OperationThread, pause, raise_if_cancelled
 from hacore.services.execution.helper_process import Orphans
@@ -129,9 +130,10 @@ class CheckRunner:
     def __init__(self, node: str, wake: threading.Event) -> None:
         self._node = node
         self._tasks = TaskRunner[_CheckRun](wake, lambda run: run.request.is_awaited)
+        self._prepared: deque[Task] = deque()
 
-    def start(self, request: RunCheck) -> None:
-        """See :class:`RunCheck`."""
+    def prepare(self, request: RunCheck) -> None:
+        """See :class:`RunCheck`. The run begins with :meth:`start_prepared`."""
 
         def run() -> _CheckRun:
             return _CheckRun(
@@ -141,7 +143,11 @@ class CheckRunner:
         def fail(problem: BaseException) -> _CheckRun:
             return _CheckRun(request, CheckResult("unknown", type(problem).__name__))
 
-        self._tasks.start(f"check {request.name}", run, fail)
+        self._prepared.append(self._tasks.prepare(Task, f"check {request.name}", run, fail))
+
+    def start_prepared(self) -> None:
+        """Begin the runs of a round together, so that their number does not delay the next renewal."""
+        start_all(drain(self._prepared))
 
     def collect_results(self, _: CollectCheckResults) -> dict[str, tuple[str, str]]:
         """See :class:`CollectCheckResults`."""

@@ -87,7 +87,7 @@ class LrmHost(DaemonHost[Lrm]):
         killer = self.killer = ServiceKiller(self.workers)
         service_finder = ServiceFinder(self.workers, self.wake)
         copy_finder = CopyFinder(self.workers, self.wake, shares_machine=self.config.is_local)
-        checks = CheckRunner(node, self.wake)
+        checks = self.checks = CheckRunner(node, self.wake)
         self.cleanup = BackgroundTask(self._delete_old_logs, "cleanup")
         self.disk = DiskCollector(home)
         collectors: list[Collector[Any]] = [
@@ -118,7 +118,7 @@ class LrmHost(DaemonHost[Lrm]):
             FindCopies: copy_finder.find,
             StopCopy: copy_finder.stop,
             RowsDecided: lambda _: None,
-            RunCheck: checks.start,
+            RunCheck: checks.prepare,
             CollectCheckResults: checks.collect_results,
         }
 
@@ -160,6 +160,7 @@ class LrmHost(DaemonHost[Lrm]):
         return not self.watchdog.is_open
 
     def follow_round(self) -> None:
+        self.checks.start_prepared()
         if self.daemon.quorate:
             self.workers.follow(self.daemon.duties)
             self.workers.exempt_mounts = self.daemon.duties.settings.list_exempt_mounts()

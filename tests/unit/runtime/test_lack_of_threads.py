@@ -76,7 +76,8 @@ def test_search_shows_no_copy_and_a_stop_is_stuck(workers: Workers) -> None:
 def test_node_check_is_unknown() -> None:
     checks = CheckRunner("node1", threading.Event())
     with no_threads():
-        checks.start(RunCheck("gateway", is_awaited=True, check={"command": "true"}))
+        checks.prepare(RunCheck("gateway", is_awaited=True, check={"command": "true"}))
+        checks.start_prepared()
     assert checks.collect_results(CollectCheckResults())["gateway"][0] == "unknown"
 
 
