@@ -16,8 +16,8 @@ from hacore.core.manager import remedies
 from hacore.core.protocol.durations import Timing, start_pause_s
 from hacore.core.protocol.requests import EXIT_NOTICE, Job, Outcome, Purpose
 
-MIN_BATCH_SIZE, MAX_BATCH_SIZE = 5, 64
-"""How many jobs one step chooses, if not just one. It spawns only those that come before the next renewal is due."""
+MIN_BATCH_SIZE = 5
+"""The fewest jobs that one step chooses together. It spawns only those that come before the next renewal is due."""
 SLOW_JOB_S = 10.0
 """A job that takes longer may hang until its timeout. Jobs of healthy services then get a further worker."""
 MAX_EARLY_CHECKS = 2
@@ -64,6 +64,11 @@ class RunningJobs:
         """Return the running jobs that are not slow. Live moves count as slow, because they may take an hour."""
         jobs = (job for job in self.running.values() if job.state != "migrate")
         return [job for job in jobs if now_s - self._began_s[job.sid] < SLOW_JOB_S]
+
+    def list_running_batch(self, now_s: float) -> list[str]:
+        """Return the services of the recent jobs other than checks, the newest last; none if they are only a few."""
+        sids = [job.sid for job in self.list_recent(now_s) if not is_check(job)]
+        return sids if len(sids) >= MIN_BATCH_SIZE else []
 
     def record_start(self, job: Job, round_start_s: float) -> None:
         self.starting = self.running[job.sid] = job
@@ -264,7 +269,7 @@ class Backlog:
             return []
         ready = [job for job in self.waiting if job.sid not in self.early and duties.find_pool(job) is pool]
         free = duties.count_free_workers(workers.running.values())[pool]
-        return ready[1 : min(free, MAX_BATCH_SIZE)] if len(ready) >= MIN_BATCH_SIZE else []
+        return ready[1:free] if len(ready) >= MIN_BATCH_SIZE else []
 
 
 class JobQueue:

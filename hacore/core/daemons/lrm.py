@@ -293,7 +293,9 @@ class Lrm(Daemon):
         # In other modes, the LRM releases its lock as soon as no worker is left.
         checks = self.jobs.find_routine_checks(self.duties) if self.duties.lrm_status.mode == "active" else frozenset()
         due_s = self.now_s if self.round.is_start_cleared else self.round.retry_s
-        return Sleep(min(sleep.until_s, due_s), sleep.since, sleep.wake_on, checks)
+        # Each publication costs all nodes a round, so a batch is published when its newest job has ended.
+        batch = self.jobs.workers.list_running_batch(self.now_s)
+        return Sleep(min(sleep.until_s, due_s), sleep.since, () if batch else sleep.wake_on, checks.union(batch[:-1]))
 
     def abandon_round(self, problem: Exception) -> RequestGenerator[Sleep]:
         """End a round that an unexpected exception has interrupted. Returns when the next one is due.
@@ -380,9 +382,13 @@ class Lrm(Daemon):
         protocol.STOPS_DONE: lambda lrm: lrm.is_shutting_down and lrm._has_ended_stops(),
     }
 
+    @property
+    def _renewal_s(self) -> float:
+        return self.round_start_s + self.timing.round_s
+
     def _is_renewal_due(self, now_s: float) -> bool:
         """Whether further work must wait for the next round. Each round may do some, however slow the store is."""
-        return self.round.has_worked and now_s - self.round_start_s > self.timing.round_s
+        return self.round.has_worked and now_s > self._renewal_s
 
     def _can_move_services(self) -> bool:
         must_move = self.duties.settings.shutdown_policy == "migrate" or self.shutdown.is_stop_overdue
@@ -563,8 +569,7 @@ class Lrm(Daemon):
         published = COPIES_REPORT.read(self.snapshot, self.node)
         self.copies.reports = published | self.copies.reports
         is_fresh = self.quorate and self.public_state != "lost_agent_lock"
-        renewal_s = self.round_start_s + self.timing.round_s
-        yield from self.copies.run_round(self.duties, self.now_s, renewal_s, is_fresh=is_fresh)
+        yield from self.copies.run_round(self.duties, self.now_s, self._renewal_s, is_fresh=is_fresh)
         return COPIES_REPORT.make_writes(self.node, self.copies.reports, published)
 
     def _check_presence(self) -> RequestGenerator[dict[str, JSON]]:

@@ -146,12 +146,12 @@ class Sleep(Request[None], frozen=True):
     until_s: float
     since: int = 0
     wake_on: tuple[str, ...] = ()
-    routine_checks: frozenset[str] = frozenset()
-    """The services whose workers only confirm what is known, if they succeed."""
+    deferred_sids: frozenset[str] = frozenset()
+    """The services whose workers need no round at once if they succeed: routine checks, and most jobs of a batch."""
 
     def is_ended_by(self, outcome: Outcome) -> bool:
         """Whether a worker's outcome needs a round at once. Each round writes to the store."""
-        return outcome.code != "success" or outcome.sid not in self.routine_checks
+        return outcome.code != "success" or outcome.sid not in self.deferred_sids
 
 
 class RowDecision(Struct, frozen=True):

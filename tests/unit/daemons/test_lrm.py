@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from hacore.core.daemons.assignments import MAX_PROBES
+from hacore.core.daemons.job_queue import SLOW_JOB_S
 from hacore.core.daemons.lrm import Lrm
 from hacore.core.documents.node_reports import CHECKS_REPORT, COPIES_REPORT, DEFECTS_REPORT, PRESENCE_REPORT
 from hacore.core.documents.rules import CheckOfNode, NodeCheck
@@ -443,6 +444,17 @@ def test_batch_is_spawned_once(lrm: LrmBench) -> None:
     assert [spawn.job.is_urgent for spawn in lrm.list_asked(Spawn)] == [True]
 
 
+@pytest.mark.parametrize(("count", "waking"), [(4, range(4)), (6, [5])])
+def test_batch_needs_a_round_only_for_its_newest_job_or_a_failure(lrm: LrmBench, count: int, waking: Any) -> None:
+    lrm.put(OWN_STATUS, LrmStatus("active"))
+    lrm.assign("started", tuple(f"proc:{number}" for number in range(count)))
+    sleep = lrm.run_round(101)
+    assert [it for it in range(count) if sleep.is_ended_by(Outcome("", f"proc:{it}", "success"))] == [*waking]
+    assert sleep.is_ended_by(Outcome("", "proc:0", "failed"))
+    assert bool(sleep.wake_on) == (count == 4)
+    assert lrm.run_round(101 + SLOW_JOB_S).wake_on  # jobs that hang must not delay all news
+
+
 @pytest.mark.parametrize("is_shutdown", [False, True])
 def test_stop_is_urgent_during_a_shutdown_of_the_cluster(lrm: LrmBench, is_shutdown: bool) -> None:
     lrm.put(STATUS, Status(services={WEB: ServiceRecord("request_stop", "n1", "7")}, shutdown=is_shutdown))
@@ -738,7 +750,7 @@ def test_guarded_rounds_of_a_shutdown_use_up_no_attempts(lrm: LrmBench) -> None:
     lrm.put(OWN_STATUS, LrmStatus("active", results={"7": "success"}))
     lrm.spawn()
     lrm.shut_down()
-    assert not any(lrm.run_round(now_s).routine_checks for now_s in (101, 102, 103))
+    assert not any(lrm.run_round(now_s).deferred_sids for now_s in (101, 102, 103))
     assert lrm.holds(table.GUARD_ATTEMPTS_LEFT)
 
 

@@ -25,7 +25,9 @@ COPY_RUNS = Fact(
     "COPY_RUNS", FactSource.DEVICE, "A search has just found the service, or a member of it, running here."
 )
 DOCUMENTS_FRESH = Fact(
-    "DOCUMENTS_FRESH", FactSource.READ, "This round has read valid documents, and the LRM has not lost its lock."
+    "DOCUMENTS_FRESH",
+    FactSource.READ,
+    "This round has read valid documents, the LRM has not lost its lock, and no stop has delayed its renewal.",
 )
 MANAGED = Fact(
     "MANAGED",

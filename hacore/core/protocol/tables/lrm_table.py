@@ -177,7 +177,8 @@ KILL_DUE = Fact("KILL_DUE", FactSource.DEVICE, "At most kill_s are left until th
 UPKEEP_READY = Fact(
     "UPKEEP_READY",
     FactSource.DEVICE,
-    "A service is due for a check, and the last job that this process chose for it was to start or to check it.",
+    "A service is due for a check, and the last job that this process chose for it was to start or to check it. "
+    "No renewal is due.",
 )
 STOP_DUE = Fact(
     "STOP_DUE",
