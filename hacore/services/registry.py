@@ -1,4 +1,4 @@
-"""Finds the driver of a service: the part of its id before the colon names an entry point in ``hacore.services``."""
+"""Finds the driver of a service: the part of its id before the colon names a built-in type, or a plug-in."""
 
 from __future__ import annotations
 
@@ -20,7 +20,21 @@ from hacore.core.protocol.requests import ServiceDescription
 from hacore.plugins import PluginError, Plugins
 from hacore.services.group import is_group, list_members
 
-SERVICE_TYPES = Plugins("hacore.services", ServiceDriver, "type", ["group"])  # type: ignore[type-abstract] # a base
+BUILT_IN_TYPES = {
+    "container": "hacore.services.container:ContainerDriver",
+    "drbd": "hacore.services.drbd:DrbdDriver",
+    "libvirt": "hacore.services.libvirt:LibvirtDriver",
+    "ocf": "hacore.services.ocf:OcfDriver",
+    "proc": "hacore.services.proc:ProcessDriver",
+    "unit": "hacore.services.unit:SystemdDriver",
+}
+SERVICE_TYPES = Plugins(
+    "hacore.services",
+    ServiceDriver,  # type: ignore[type-abstract] # a base
+    "type",
+    BUILT_IN_TYPES,
+    ["group"],
+)
 
 
 def find_driver(sid: str) -> type[ServiceDriver]:

@@ -7,14 +7,14 @@ from pathlib import Path
 LIST_MODULES = """
 import sys
 from contextlib import suppress
-from importlib.metadata import entry_points
 from hacore.admin.cli import main
+from hacore.node.config.store_backends import STORE_ENGINES
+from hacore.services.registry import SERVICE_TYPES
 
 for words in (["daemon", "node", "n1", "--check"], *map(str.split, sys.argv[1:])):
     with suppress(SystemExit):  # each ends after its imports: there is no cluster
         main(words)
-for entry in (*entry_points(group="hacore.services"), *entry_points(group="hacore.stores")):
-    entry.load()
+assert not SERVICE_TYPES.load_all()[1] + STORE_ENGINES.load_all()[1]
 print(*sys.modules)
 """
 

@@ -97,7 +97,7 @@ class WatchdogDevice(Struct, frozen=True, forbid_unknown_fields=True):
         raise OSError(errno.ENODEV, advice, "/dev/watchdog0")
 
 
-WATCHDOG_PLUGINS = Plugins("hacore.watchdogs", WatchdogDevice, "watchdog")
+WATCHDOG_PLUGINS = Plugins("hacore.watchdogs", WatchdogDevice, "watchdog", {})
 
 
 class PeerSettings(Struct, frozen=True, forbid_unknown_fields=True):

@@ -25,7 +25,7 @@ SYSFS = Path("/sys")
 
 
 class StoreBackend(Struct, frozen=True, forbid_unknown_fields=True):
-    """A kind of store. Its fields are the keys of ``[store]``, and the name of its entry point is the ``engine``.
+    """A kind of store. Its fields are the keys of ``[store]``, and its name as a plug-in is the ``engine``.
 
     The methods get the cluster's directory, to which the names of files are relative.
     """
@@ -160,4 +160,9 @@ def read_password(path: Path) -> str:
         raise StoreError(f"cannot read {path} ({problem}); fix the file, or set another one in hacore.toml") from None
 
 
-STORE_ENGINES = Plugins("hacore.stores", StoreBackend, "engine")  # type: ignore[type-abstract] # a base
+STORE_ENGINES = Plugins(
+    "hacore.stores",
+    StoreBackend,  # type: ignore[type-abstract] # a base
+    "engine",
+    {"etcd": f"{__name__}:EtcdBackend"},
+)

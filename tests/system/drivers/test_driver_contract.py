@@ -13,6 +13,7 @@ from types import SimpleNamespace
 import pytest
 
 from hacore.core.operations.driver import Config
+from hacore.services.registry import BUILT_IN_TYPES
 from hacore_lab.testing.driver_contract import DriverCall, DriverContract, ExampleService
 from tests.support.needs import check_needs, needs
 from tests.support.systemd_machine import SystemdMachine
@@ -39,7 +40,8 @@ EXAMPLES: dict[str, tuple[str, Config]] = {
 GUESTS = ("vm:", "ct:")
 LAB_TYPES = {"container", "drbd", "libvirt"}
 """These pass the contract in a lab that has their real software."""
-OWN_TYPES = sorted(metadata.distribution("hacore").entry_points.select(group="hacore.services").names - LAB_TYPES)
+OWN_PLUG_INS = metadata.distribution("hacore").entry_points.select(group="hacore.services").names
+OWN_TYPES = sorted({*BUILT_IN_TYPES, *OWN_PLUG_INS} - LAB_TYPES)
 
 
 @pytest.fixture(scope="module")

@@ -1,4 +1,4 @@
-"""Types of service and stores are found through entry points, and a missing or broken one is evidence of nothing."""
+"""Plug-ins for types and stores are found through entry points, and a missing or broken one is evidence of nothing."""
 
 import re
 import shutil
@@ -6,7 +6,6 @@ import subprocess
 import sys
 import threading
 from collections.abc import Callable, Iterator
-from importlib.metadata import entry_points
 from pathlib import Path
 from typing import TypeAlias
 
@@ -36,9 +35,8 @@ from hacore.node.runtime.service_killer import ServiceKiller
 from hacore.node.runtime.service_searches import CopyFinder, ServiceFinder
 from hacore.node.runtime.workers import Workers
 from hacore.node.trace.recorder import Trace
-from hacore.plugins import Plugins
 from hacore.services.local_host import LocalHost
-from hacore.services.registry import SERVICE_TYPES, describe_service, find_driver
+from hacore.services.registry import BUILT_IN_TYPES, SERVICE_TYPES, describe_service, find_driver
 from hacore_lab.testing.driver_contract import DriverCall, DriverContract, ExampleService
 from tests.support.plugins import write_metadata
 from tests.unit.cli.conftest import cluster
@@ -103,9 +101,9 @@ def install(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Install
 def test_process_imports_only_the_drivers_that_it_uses() -> None:
     script = "import sys, hacore.node.runtime.crm_host as it; it.describe_service('proc:a', {}); print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", script], text=True)
-    types = {entry.module for entry in entry_points(group="hacore.services")}
+    types = {location.partition(":")[0] for location in BUILT_IN_TYPES.values()}
     assert types & set(loaded.split()) == {"hacore.services.proc"}
-    assert not re.findall(r"stores\.(?:etcd|pmxcfs)|hacore_lab", loaded)
+    assert not re.findall(r"stores\.etcd|proxmox|hacore_lab|importlib\.metadata", loaded)
 
 
 @pytest.mark.thorough
@@ -126,11 +124,19 @@ def test_metadata_that_an_interrupted_pip_has_left_is_no_second_package(install:
     assert find_driver("disk:a").__module__ == "hacore_first"
 
 
-def test_missing_and_damaged_metadata_is_reported(install: Install, tmp_path: Path) -> None:
-    assert "no type is registered" in Plugins("hacore.absent", object, "type").load_all()[1][0]
+def test_damaged_metadata_is_reported(install: Install, tmp_path: Path) -> None:
     install(DISK)
     (tmp_path / "site/first-0.dist-info/entry_points.txt").write_text("[hacore.services]\ndisk")
     assert ["damaged entry_points.txt" in finding.text for finding in check_service_types()] == [True]
+    assert find_driver("proc:a")
+
+
+def test_daemon_refuses_a_built_in_type_whose_name_a_plug_in_has(install: Install) -> None:
+    install(DISK, name="drbd")
+    assert find_driver("drbd:a")
+    SERVICE_TYPES.load_all()
+    with pytest.raises(DriverUnavailableError, match="type 'drbd' is defined by both first and hacore"):
+        find_driver("drbd:a")
 
 
 class TestContract:
