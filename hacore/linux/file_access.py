@@ -139,3 +139,11 @@ def read_head(path: Path) -> str:
             with path.open("rb") as file:
                 return file.read(1 << 16).decode(errors="replace")
     return ""
+
+
+def read_attribute(path: Path) -> str:
+    """Return the value in a file of /sys; "" after any error, because a device that is being removed has several."""
+    try:
+        return os.fsdecode(path.read_bytes()).strip()
+    except OSError:
+        return ""

@@ -9,7 +9,7 @@ import os
 from hashlib import sha256
 from pathlib import Path
 
-from hacore.linux.procfs import read_attribute
+from hacore.linux.file_access import read_attribute
 
 FIRMWARE_FILES = ("class/dmi/id/product_uuid", "firmware/devicetree/base/serial-number")
 NET_ADDR_PERM = "0"

@@ -284,14 +284,6 @@ def read_file(path: str) -> bytes | None:
         return None
 
 
-def read_attribute(path: Path) -> str:
-    """Return the value in a file of /sys; "" after any error, because a device that is being removed has several."""
-    try:
-        return os.fsdecode(path.read_bytes()).strip()
-    except OSError:
-        return ""
-
-
 def read_link(path: str) -> str:
     """Return the target of a link in /proc; "" if its process is gone or this user may not read it."""
     try:

@@ -22,8 +22,8 @@ from msgspec import Struct
 
 from hacore.linux import procfs
 from hacore.linux.clock import boot_id
-from hacore.linux.file_access import replace_private
-from hacore.linux.procfs import Mount, read_attribute
+from hacore.linux.file_access import read_attribute, replace_private
+from hacore.linux.procfs import Mount
 
 SYSFS = Path("/sys")
 HOST_PID_NAMESPACE = "pid:[4026531836]"  # PROC_PID_INIT_INO

@@ -15,7 +15,7 @@ from hacore.admin.api.arguments import (
     get_configured,
     require_member,
 )
-from hacore.admin.api.configuration import Revision, list_managed, list_newly_managed
+from hacore.admin.api.configuration import Revision, list_newly_managed
 from hacore.admin.api.file_text import NO_FILE, Mistakes
 from hacore.admin.api.file_words import NODE_RULES, show_rule
 from hacore.admin.api.holds import check_holds, refuse_second_holder
@@ -47,6 +47,7 @@ from hacore.core.errors import InvalidInputError, RefusedError
 from hacore.core.manager.dry_run import (
     check_change,
 )
+from hacore.core.manager.queries import list_managed
 from hacore.core.operations.driver import ServiceError
 from hacore.core.operations.service import Service
 from hacore.linux.clock import now_s

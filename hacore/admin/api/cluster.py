@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Self
 from msgspec.structs import replace
 
 from hacore.admin.api.arguments import get_configured, require_member
-from hacore.admin.api.control import find_stuck_drain, find_stuck_stops, plan_command
+from hacore.admin.api.control import find_stuck_drain, find_stuck_stops, plan_command, read_view
 from hacore.admin.api.drill import DrillController
 from hacore.admin.api.file_edits import FileEditor
 from hacore.admin.api.members import MemberEditor
@@ -30,7 +30,6 @@ from hacore.core.documents.schema import resources_of
 from hacore.core.errors import NotFoundError, StoreError
 from hacore.core.manager.dry_run import Plan, plan
 from hacore.core.protocol.requests import Snapshot
-from hacore.linux.clock import time_of_day_s
 from hacore.node.stores import Store
 
 if TYPE_CHECKING:
@@ -53,16 +52,16 @@ class Planner:
         require_member(self._snapshot, node)
         view = view_with_members(self._store, self._snapshot)
         warnings, reason = _list_warnings(view, node), explain_no_power_off(view, node)
-        if not (reason or any(warn_of_quorum(view, node))):
-            recovered = plan(self._snapshot, lambda seen: seen, (node,), describe=describe_service)
-            return replace(recovered, warnings=warnings)
-        unchanged = plan(self._snapshot, lambda seen: seen, describe=describe_service)
-        started = [sid for sid, resource in resources_of(self._snapshot).items() if resource.state == "started"]
+        is_recovered = not (reason or any(warn_of_quorum(view, node)))
+        expected = plan(self._snapshot, lambda seen: seen, [node] if is_recovered else [], describe=describe_service)
+        if is_recovered:
+            return replace(expected, warnings=warnings)
+        started = [sid for sid, resource in view.resources.items() if resource.state == "started"]
         if view.is_pair:  # the other node keeps its services without the store
-            started = [sid for sid in started if unchanged.nodes.get(sid) == node]
+            started = [sid for sid in started if expected.nodes.get(sid) == node]
         reason = reason or NO_QUORUM
         stranded = dict.fromkeys(started, f"is not recovered, because {reason}")
-        return replace(unchanged, stranded=stranded, warnings=warnings)
+        return replace(expected, stranded=stranded, warnings=warnings)
 
     def drain(self, node: str) -> Plan:
         """Preview what happens if the node is drained."""
@@ -145,7 +144,7 @@ class Cluster(ServiceEditor, FileEditor, SettingsEditor, MemberEditor, DrillCont
 
         history = read_history(self.store)
         if subject and not report_history(history, subject, 0.0, 1, verbose=True).entries:  # it may have been removed
-            view = ClusterView(read(self.store), time_of_day_s())
+            view = read_view(self)
             if subject not in {*view.services, *view.nodes}:
                 raise NotFoundError(advise_name(view, subject))
         return report_history(history, subject, since_s, limit, verbose=verbose)

@@ -13,6 +13,7 @@ from hacore.admin.api.cluster_settings import list_settings, nest_timing
 from hacore.admin.api.file_text import format_key
 from hacore.admin.api.file_words import drop_own_rules, mask_entry, show_own_rules, show_rule, show_service
 from hacore.admin.api.store_access import StoreConnection, describe_service, read_unchecked
+from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition
 from hacore.core.documents.redaction import MASK
 from hacore.core.documents.rules import (
@@ -44,7 +45,9 @@ from hacore.core.manager.dry_run import (
     plan,
     with_documents,
 )
+from hacore.core.manager.queries import list_managed
 from hacore.core.protocol.requests import JSON, Snapshot
+from hacore.linux.clock import time_of_day_s
 
 READ_KEYS = (RESOURCES, RULES, SETTINGS, MEMBERS, STATUS, ADMITTED, PAIR_KEY)
 """The documents on which an edit and its checks depend."""
@@ -95,10 +98,6 @@ class Configuration(Struct, frozen=True):
     def with_service(self, sid: str, resource: Resource) -> Self:
         """Return the configuration with this service added or replaced."""
         return replace(self, services={**self.services, sid: resource})
-
-    def without_service(self, sid: str) -> Self:
-        """Return the configuration without this service. The rules stay as they are."""
-        return replace(self, services={other: kept for other, kept in self.services.items() if other != sid})
 
     def with_rules(self, rules: Rules) -> Self:
         """Return the configuration with these rules added or replaced."""
@@ -174,6 +173,19 @@ class Revision(Struct, frozen=True, dict=True):
         return with_documents(self.snapshot, find_writes(self.old, self.new))
 
     @cached_property
+    def before(self) -> ClusterView:
+        return ClusterView(self.snapshot, time_of_day_s())
+
+    @cached_property
+    def after(self) -> ClusterView:
+        return ClusterView(self.result, time_of_day_s())
+
+    def list_restart_requests(self) -> list[str]:
+        """Return the services whose restart the change requests."""
+        old, new = self.old.services, self.new.services
+        return [sid for sid in new if sid in old and new[sid].restart_version > old[sid].restart_version]
+
+    @cached_property
     def differences(self) -> tuple[Difference, ...]:
         return tuple(_find_differences(self.old.to_tables(), self.new.to_tables()))
 
@@ -223,7 +235,3 @@ def read_valid(cluster: StoreConnection) -> Snapshot:
 def list_newly_managed(revision: Revision) -> list[str]:
     """Return the services that are added, or no longer ignored."""
     return sorted(list_managed(revision.new.services).keys() - list_managed(revision.old.services).keys())
-
-
-def list_managed(resources: Mapping[str, Resource]) -> dict[str, Resource]:
-    return {sid: resource for sid, resource in resources.items() if resource.state != "ignored"}

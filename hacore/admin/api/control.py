@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from math import inf
 from time import thread_time
-from typing import Literal
+from typing import TYPE_CHECKING, Literal
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -24,11 +24,14 @@ from hacore.core.documents.schema import COMMANDS, Command, Commands, commands_o
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.errors import OperationFailedError, RefusedError, StoreUnavailableError, WaitTimeoutError
 from hacore.core.manager import commands
-from hacore.core.manager.dry_run import Plan, find_move_rejection, plan, with_documents
-from hacore.core.manager.round_state import NodeObservations, RoundState
+from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES
+from hacore.core.manager.queries import find_move_rejection, read_state
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key, heartbeat_key
 from hacore.core.protocol.requests import Snapshot, Unavailable
 from hacore.linux.clock import now_s, time_of_day_s
+
+if TYPE_CHECKING:
+    from hacore.core.manager.dry_run import Plan
 
 READ_INTERVAL_S = 3.0
 """The store is read at least this often, because only a call shows that it, or one of its members, has failed."""
@@ -154,20 +157,20 @@ class Controller(StoreConnection):
         Raises RefusedError while paused, and if a hanging mount would keep a stop from completing.
         """
 
-        from hacore.admin.api.status_reader import find_quorum_warnings
-
-        seen = read(self.store)
-        warnings = find_quorum_warnings(self.store, seen, node)
-
         def make_command(snapshot: Snapshot) -> str:
             require_member(snapshot, node)
             _refuse_if_paused(snapshot, "no service can move")
             _refuse_stuck_stops(find_stuck_drain(snapshot, node))
             return f"enable-node-maintenance {node}"
 
-        operation = _queue_moves(self, seen, make_command, partial(goals.drain_node, node))
-        expected = plan_command(seen, f"enable-node-maintenance {node}")
-        warnings = (*warnings, *warn_of_stranded(expected), *warn_of_doubtful_starts(expected))
+        before = read_view(self)
+        operation = _queue_moves(self, before, make_command, partial(goals.drain_node, node))
+        # The rest only adds warnings, so the drain need not wait for it, or for its imports.
+        from hacore.admin.api.status_reader import find_quorum_warnings
+
+        quorum = find_quorum_warnings(self.store, before.snapshot, node)
+        expected = plan_command(before.snapshot, f"enable-node-maintenance {node}")
+        warnings = (*quorum, *warn_of_stranded(expected), *warn_of_doubtful_starts(expected))
         sentence = f"{node} is drained, and runs no services until `hacore node resume {node}`."
         return replace(operation, warnings=warnings, _describe=lambda _: sentence)
 
@@ -178,7 +181,7 @@ class Controller(StoreConnection):
             require_member(snapshot, node)
             return f"disable-node-maintenance {node}"
 
-        operation = _queue_moves(self, read(self.store), make_command, partial(goals.return_node, node))
+        operation = _queue_moves(self, read_view(self), make_command, partial(goals.return_node, node))
         return replace(operation, _describe=partial(goals.describe_node, node))
 
     def pause(self, mode: Literal["freeze", "ignore"] = "freeze") -> Operation:
@@ -238,7 +241,7 @@ class Controller(StoreConnection):
             _require_fenceable(snapshot, node)
             return f"fence {node}"
 
-        operation = _queue_moves(self, read(self.store), make_command, partial(goals.fence_node, node))
+        operation = _queue_moves(self, read_view(self), make_command, partial(goals.fence_node, node))
         return replace(operation, _describe=lambda _: f"{node} is fenced, and its services have left it.")
 
     def confirm_off(self, node: str) -> Operation:
@@ -265,12 +268,16 @@ def queue_command(cluster: StoreConnection, make_command: Callable[[Snapshot], s
 
 
 def _queue_moves(
-    cluster: StoreConnection, seen: Snapshot, make_command: Callable[[Snapshot], str], goal: Goal
+    cluster: StoreConnection, before: ClusterView, make_command: Callable[[Snapshot], str], goal: Goal
 ) -> Operation:
     """Queue a command that is done when the goal is reached, and the services that it has moved run again."""
-    before = ClusterView(seen, time_of_day_s())
     operation = queue_command(cluster, make_command, goal, partial(goals.run_after_moves, before))
     return replace(operation, _starts_services=any(record.running for record in before.manager.services.values()))
+
+
+def read_view(cluster: StoreConnection) -> ClusterView:
+    """Read all documents. Raises StoreError and DocumentError."""
+    return _build_view(read_unchecked(cluster.store))
 
 
 def _queue_with_retries(cluster: StoreConnection, text: str, timeout_s: float, *awaited: Goal) -> Operation:
@@ -340,6 +347,7 @@ def follow(cluster: StoreConnection, goal: Goal, timeout_s: float) -> Progress:
 
 def plan_command(snapshot: Snapshot, text: str) -> Plan:
     """Return the effects of a command in the master's queue, such as ``stop proc:web 10``."""
+    from hacore.core.manager.dry_run import plan, with_documents
 
     def append(settled: Snapshot) -> Snapshot:
         return with_documents(settled, {COMMANDS: dump(commands.append(commands_of(settled), text))})
@@ -349,17 +357,19 @@ def plan_command(snapshot: Snapshot, text: str) -> Plan:
 
 def find_stuck_stops(snapshot: Snapshot, verb: str, moved: Iterable[str]) -> dict[str, str]:
     """Return the running services that these moves would stop, and that a hanging mount would keep down, and why."""
-    state = RoundState.from_snapshot("", snapshot, NodeObservations())
-    placement, stuck = state.placement, {}
+    status = status_of(snapshot)
+    reachable = (node for node, state in status.nodes.items() if state in HEALTHY_NODE_STATES)
+    hanging = {node: warning.text for node in reachable for warning in check_mounts(snapshot, node)}
+    if not hanging:  # then no driver need be imported
+        return {}
+    placement, stuck = read_state(snapshot).placement, {}
     for leader in moved:
         stopped = [*filter(placement.is_running, placement.rules.companions(leader))]
         if verb == "migrate":
             stopped = [it for it in stopped if not describe_service(it, placement.resource(it).config).can_migrate]
         for sid in placement.add_dependents(stopped):
-            node = state.status.services[sid].node
-            if placement.resource(sid).shared_storage and state.node_state(node) in {"online", "maintenance"}:
-                for warning in check_mounts(snapshot, node):
-                    stuck[sid] = f"would stay down: {warning.text}"
+            if placement.resource(sid).shared_storage and (text := hanging.get(status.services[sid].node)):
+                stuck[sid] = f"would stay down: {text}"
     return stuck
 
 
@@ -381,13 +391,17 @@ def _move(cluster: StoreConnection, verb: str, sid: str, node: str) -> Operation
         attempts.append(snapshot)
         resource = get_managed(snapshot, sid)
         require_member(snapshot, node)
-        record = status_of(snapshot).services.get(sid)
+        state = read_state(snapshot)
+        record = state.status.services.get(sid)
         if node == (record.node if record else resource.node):
             raise RefusedError(f"{sid} is already on {node}; to restart it there, run `hacore restart {sid}`")
-        if node in status_of(snapshot).maintenance and not _is_queued(snapshot, "disable-node-maintenance"):
+        if node in state.status.maintenance and not _is_queued(snapshot, "disable-node-maintenance"):
             raise RefusedError(f"{node} gets no services until `hacore node resume {node}`")
-        is_live = verb == "migrate" and describe_service(sid, resource.config).can_migrate
-        if rejection := find_move_rejection(snapshot, sid, node, is_live=is_live):
+        rejection = find_move_rejection(state.placement, sid, node)
+        # A live move has fewer obstacles. Only now is the driver asked, because its import would delay every move.
+        if rejection and verb == "migrate" and describe_service(sid, resource.config).can_migrate:
+            rejection = find_move_rejection(state.placement, sid, node, is_live=True)
+        if rejection:
             raise RefusedError(f"{sid} cannot move to {node}: {rejection.reason}; {rejection.filter.advice}")
         _refuse_if_paused(snapshot, "no service can move")
         _refuse_stuck_stops(find_stuck_stops(snapshot, verb, [sid]))

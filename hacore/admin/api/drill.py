@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from hacore.admin.api import control, goals
 from hacore.admin.api.arguments import get_managed
 from hacore.admin.api.configuration import Configuration
-from hacore.admin.api.control import Controller
+from hacore.admin.api.control import Controller, read_view
 from hacore.admin.api.goals import Obstacles
 from hacore.admin.api.status_reader import find_quorum_warnings
 from hacore.admin.api.store_access import StoreConnection, describe_service, read
@@ -20,8 +20,7 @@ from hacore.admin.api.write_path import restore_configuration, write_configurati
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.checks import HEALTHY, STARTING, UNKNOWN, UNMONITORED, is_ready
 from hacore.core.documents.progress import describe_stall
-from hacore.core.documents.rules import close_transitively
-from hacore.core.documents.schema import members_of, resources_of, settings_of
+from hacore.core.documents.schema import resources_of, settings_of
 from hacore.core.errors import (
     HacoreError,
     OperationFailedError,
@@ -29,11 +28,11 @@ from hacore.core.errors import (
     StoreError,
     StoreUnavailableError,
 )
-from hacore.core.manager.dry_run import find_move_rejection, plan
+from hacore.core.manager.dry_run import plan
 from hacore.core.manager.placement.filters import APART, ROOM, STRICT_RULE
-from hacore.core.manager.round_state import NodeObservations, RoundState
+from hacore.core.manager.queries import find_move_rejection
 from hacore.core.protocol.requests import Health, Snapshot
-from hacore.linux.clock import now_s, time_of_day_s
+from hacore.linux.clock import now_s
 
 MOVE_TIMEOUT_S = 600.0
 
@@ -93,7 +92,7 @@ class DrillController(Controller):
 
 
 def _drill_service(cluster: Controller, sid: str, timeout_s: float) -> DrillReport:
-    view = _read_view(cluster)
+    view = read_view(cluster)
     get_managed(view.snapshot, sid)
     companions = sorted((view.resources.keys() - {sid}).intersection(view.rules.companions(sid)))
     sids = [sid, *(other for other in companions if view.resources[other].state == "started")]
@@ -106,10 +105,6 @@ def _drill_service(cluster: Controller, sid: str, timeout_s: float) -> DrillRepo
         report.moves = _Tour(cluster, sids, report.node, timeout_s).run(view, targets)
         report.passed = not (report.unavailable or any(move.problem for move in report.moves))
     return report
-
-
-def _read_view(cluster: StoreConnection) -> ClusterView:
-    return ClusterView(read(cluster.store), time_of_day_s())
 
 
 def _is_serving(view: ClusterView, sid: str, node: str) -> bool:
@@ -125,8 +120,8 @@ def _choose_targets(view: ClusterView, report: DrillReport) -> list[str]:
 
     Only what operators have configured counts as an exclusion.
     """
-    placement, targets = RoundState.from_snapshot("", view.snapshot, NodeObservations()).placement, []
-    for node in sorted({*members_of(view.snapshot)} - {report.node}):
+    placement, targets = view.state.placement, []
+    for node in sorted(view.state.members - {report.node}):
         if reason := STRICT_RULE.explain(placement, report.services[0], node):
             report.excluded[node] = reason
         elif node in view.manager.maintenance:
@@ -156,7 +151,7 @@ def _find_obstacles(cluster: StoreConnection, view: ClusterView, sids: Sequence[
             yield f"if {home} fails, {sid} has no node: {expected.reasons[sid]}"
         elif reason := expected.stranded.get(sid) or expected.waiting.get(sid):
             yield f"if {home} fails, {sid} {reason}"
-        elif rejection := find_move_rejection(view.snapshot, sid, home):
+        elif rejection := find_move_rejection(view.state.placement, sid, home):
             yield f"{sid} could not return to {home}: {rejection.reason}"
 
 
@@ -194,7 +189,7 @@ class _Tour:
 
     def _visit(self, node: str) -> DrillMove:
         try:
-            before = _read_view(self._cluster)
+            before = read_view(self._cluster)
             self._move(node, self._timeout_s)
         except HacoreError as problem:
             return DrillMove(node, None, str(problem))
@@ -231,7 +226,7 @@ class _Tour:
 
     def _move(self, node: str, timeout_s: float) -> None:
         """Return when all services work on the node. Raises RefusedError if the move has not begun."""
-        before, began_s = _read_view(self._cluster), now_s()
+        before, began_s = read_view(self._cluster), now_s()
         records = before.manager.services
         if away := [sid for sid in self._sids if sid in records and records[sid].node != node]:
             command = self._cluster.move(away[0], node, restart=True).command
@@ -310,7 +305,7 @@ def _require_started(view: ClusterView, sid: str) -> None:
 
 def _list_working_dependents(view: ClusterView, sids: Sequence[str]) -> list[str]:
     """Return the other services that work, and require one of these, also indirectly; each after those it requires."""
-    required_by = close_transitively({sid: {*others} for sid, others in view.rules.required_by.items()})
+    required_by = view.dependents
     dependents = view.resources.keys() & {it for sid in sids for it in required_by.get(sid, ()) if it not in sids}
     working = (sid for sid in dependents if _is_serving(view, sid, view.services[sid].node))
     return sorted(working, key=lambda sid: (-len(required_by.get(sid, ())), sid))

@@ -13,13 +13,12 @@ from typing import TypeAlias
 
 from msgspec import Struct
 
-from hacore.admin.explain.cluster_view import ClusterView, describe_failure
+from hacore.admin.explain.cluster_view import ClusterView, describe_failure, shorten_reason
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.conditions import find_obstacles
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, find_node_state
 from hacore.core.documents.checks import STARTING, UNHEALTHY
 from hacore.core.documents.node_reports import collect_reports, find_last_reason, reports_on_new_service
-from hacore.core.documents.rules import close_transitively
 from hacore.core.documents.schema import UNREADABLE, LrmStatus, Resource, ServiceRecord, join_names, lrm_key
 from hacore.core.errors import OperationFailedError
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES, TimingChange
@@ -212,7 +211,7 @@ def _check_start(before: ClusterView, sid: str, view: ClusterView) -> None:
         exits = view.lrms[service.node].exits.get(sid, 0), before.lrms.get(service.node, _NO_REPORT).exits.get(sid, 0)
         if exits[0] > exits[1]:
             when = "" if was_serving else " just after its start"
-            cause = f": {_shorten(sid, loop.first_cause)}" if loop else ""
+            cause = f": {shorten_reason(sid, loop.first_cause)}" if loop else ""
             failures.append(f"{sid} has failed on {service.node}{when}{cause}")
     if failures:
         failure = describe_failure(sid, "", failures[0])
@@ -221,11 +220,6 @@ def _check_start(before: ClusterView, sid: str, view: ClusterView) -> None:
         )
     if view.manager.shutdown:
         raise _make_failure(view, sid)
-
-
-def _shorten(sid: str, reason: str) -> str:
-    """Return a node's reason without the service's name, and without the path of a log that `hacore logs` shows."""
-    return reason.removeprefix(f"{sid}: ").partition("; see /")[0]
 
 
 def _list_required(before: ClusterView, sid: str, view: ClusterView) -> Iterator[str]:
@@ -270,10 +264,8 @@ def describe_services(sids: Iterable[str], view: ClusterView) -> str:
 
 def _list_dependents(view: ClusterView, sid: str) -> list[str]:
     """Return the services that should run and require this one, also indirectly."""
-    required_by = close_transitively({it: {*others} for it, others in view.rules.required_by.items()})
-    return sorted(
-        it for it in view.resources.keys() & required_by.get(sid, ()) if view.resources[it].state == "started"
-    )
+    dependents = view.resources.keys() & view.dependents.get(sid, ())
+    return sorted(it for it in dependents if view.resources[it].state == "started")
 
 
 def clear_failed_stop(sid: str, view: ClusterView) -> Obstacles:
@@ -294,7 +286,7 @@ def search_other_nodes(sid: str, view: ClusterView) -> Obstacles:
 
 def admit_definition(sid: str, written: Resource, view: ClusterView) -> Obstacles:
     """Wait until the master has admitted the definition. Fails if another node runs it, or cannot search for it."""
-    status, entry, current = view.manager, view.admitted.get(sid), view.resources.get(sid)
+    status, entry, current = view.manager, view.state.admitted.get(sid), view.resources.get(sid)
     if current is None or current.config != written.config:
         raise _make_conflict(sid)
     is_new = sid not in status.services  # then the nodes search for it as for a new service
@@ -348,10 +340,10 @@ def describe_move(sid: str, view: ClusterView) -> str:
 
 def _explain_failed_move(view: ClusterView, sid: str, record: ServiceRecord, target: str) -> str:
     if record.failed_target == target and record.move_problem:
-        return f"failed on {record.node}: {_shorten(sid, record.move_problem)}"
+        return f"failed on {record.node}: {shorten_reason(sid, record.move_problem)}"
     for node in (record.node, target):
         if reason := find_last_reason(view.snapshot, sid, node):
-            return f"failed on {node}: {_shorten(sid, reason)}"
+            return f"failed on {node}: {shorten_reason(sid, reason)}"
     return f"failed, was undone, or gave way to a recovery; see `hacore why {sid}`"
 
 

@@ -5,14 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
-from hacore.admin.api.configuration import Revision, list_managed
+from hacore.admin.api.configuration import Revision
 from hacore.core.documents.node_reports import Lack
-from hacore.core.documents.schema import status_of
 from hacore.core.errors import RefusedError
-from hacore.core.manager.placement.filters import CERTAIN_LACK, START_ORDER, Placement
-from hacore.core.manager.round_state import NodeObservations, RoundState
+from hacore.core.manager.placement.filters import CERTAIN_LACK, START_ORDER
+from hacore.core.manager.queries import list_managed
 from hacore.core.operations.driver import NoSuchServiceError, ServiceError
-from hacore.core.protocol.requests import Snapshot
 from hacore.node.config.machine import load_config, state_path
 from hacore.services.local_host import open_service
 
@@ -23,18 +21,11 @@ def refuse_lasting_stops(directory: Path, revision: Revision) -> None:
         raise RefusedError(problem)
 
 
-def _read_placement(snapshot: Snapshot) -> Placement:
-    return RoundState.from_snapshot("", snapshot, NodeObservations()).placement
-
-
 def _check_restarts(directory: Path, revision: Revision) -> Iterator[str]:
     old, new = revision.old.services, revision.new.services
-    restarted = [sid for sid in new if sid in old and new[sid].restart_version > old[sid].restart_version]
-    if not restarted:
-        return
-    placement, records = _read_placement(revision.result), status_of(revision.snapshot).services
-    for sid in restarted:
-        record, refusal = records.get(sid), f"{sid} is not restarted, because"
+    for sid in revision.list_restart_requests():
+        placement, record = revision.after.state.placement, revision.before.manager.services.get(sid)
+        refusal = f"{sid} is not restarted, because"
         if record and record.state == "freeze":  # the earlier services may be frozen, too, and run again by the thaw
             for earlier in sorted(placement.rules.prerequisites.get(sid, ())):
                 if earlier not in new or new[earlier].state != "started":
@@ -77,8 +68,8 @@ def _check_dependencies(revision: Revision) -> Iterator[str]:
     """Yield the running services that a new rule would stop, because what they then require is down already."""
     if revision.new.rules == revision.old.rules:
         return
-    before, after = _read_placement(revision.snapshot), _read_placement(revision.result)
-    records, managed = status_of(revision.snapshot).services, list_managed(revision.new.services)
+    before, after = revision.before.state.placement, revision.after.state.placement
+    records, managed = revision.before.manager.services, list_managed(revision.new.services)
     for required, dependents in after.rules.required_by.items():
         is_frozen = required in records and records[required].state == "freeze"
         if required not in managed or is_frozen or before.is_running(required):

@@ -12,10 +12,11 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from prometheus_client.registry import Collector
 
 from hacore.admin.api.node_queries import ask_peers, find_failing_devices
-from hacore.admin.api.status_reader import ClusterMonitor, ClusterStatus, build_status, read_etcd_space
+from hacore.admin.api.status_reader import ClusterMonitor, ClusterStatus, build_status
 from hacore.admin.explain.codes import Condition
 from hacore.admin.explain.state_metrics import Samples, list_state_samples
 from hacore.admin.machine.etcd_health import SpaceReport
+from hacore.admin.machine.relay import read_etcd_space
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.node.config.machine import load_config
 from hacore.node.stores import StoreError

@@ -30,7 +30,8 @@ from hacore.core.documents.schema import (
 )
 from hacore.core.errors import InvalidInputError
 from hacore.core.evidence.reset import covers_crash
-from hacore.core.manager.dry_run import find_shortages, plan, settle, with_documents
+from hacore.core.manager.dry_run import plan, settle, with_documents
+from hacore.core.manager.queries import find_shortages
 from hacore.core.protocol.requests import Document, Snapshot
 
 NO_NODE, NO_QUORUM = "the rules allow no other node", "etcd has no majority"

@@ -11,8 +11,8 @@ from contextlib import suppress
 from ipaddress import ip_address
 from urllib.parse import urlsplit
 
-from hacore.admin.api.status_reader import read_health
 from hacore.admin.api.store_access import StoreConnection
+from hacore.admin.machine.relay import read_health
 from hacore.core.documents.node_reports import ADDRESSES_REPORT, AddressRole
 from hacore.core.documents.schema import Resource, members_of
 from hacore.core.operations.driver import Config, ServiceError

@@ -17,7 +17,7 @@ from hacore.admin.api.arguments import (
 )
 from hacore.admin.api.change_checks import check_rules_are_followed
 from hacore.admin.api.configuration import Configuration, Revision
-from hacore.admin.api.control import follow
+from hacore.admin.api.control import follow, read_view
 from hacore.admin.api.file_words import change_own_rules, drop_own_rules
 from hacore.admin.api.group_options import add_group_members
 from hacore.admin.api.service_options import ServiceOptions, apply_options, count_change, update_version
@@ -120,7 +120,7 @@ class ServiceEditor(StoreConnection):
             warnings += warn_of_services(revision, [sid])
         else:
             _await_adoption(self, sid, revision, check_timeout_s)
-            warnings += _warn_of_new_service(read(self.store), sid)
+            warnings += _warn_of_new_service(read_view(self), sid)
         return Addition(
             **asdict(conclude_services(self, revision, [sid])) | {"warnings": warnings},
             sid=sid,
@@ -168,7 +168,7 @@ class ServiceEditor(StoreConnection):
 
     def start(self, sid: str, *, dry_run: bool = False) -> Applied:
         """Request the state started; done when the service runs. Raises RefusedError if nothing would start it."""
-        for condition in find_conditions(ClusterView(read(self.store), time_of_day_s())):
+        for condition in find_conditions(read_view(self)):
             if condition.code in START_REFUSALS and condition.subject in {"", sid}:
                 raise RefusedError("; ".join(filter(None, (condition.reason, condition.remedy))))
         return self.change(sid, state="started", dry_run=dry_run)
@@ -304,11 +304,11 @@ def _withdraw_if_running(cluster: StoreConnection, sid: str) -> None:
         )
 
 
-def _warn_of_new_service(snapshot: Snapshot, sid: str) -> tuple[Condition, ...]:
+def _warn_of_new_service(view: ClusterView, sid: str) -> tuple[Condition, ...]:
     advice = [WarningCode.NOT_MONITORED]
-    if sid in status_of(snapshot).services:
+    if sid in view.manager.services:
         advice.append(WarningCode.NODES_UNCHECKED)
-    return find_request_warnings(ClusterView(snapshot, time_of_day_s()), {sid: advice})
+    return find_request_warnings(view, {sid: advice})
 
 
 def _change_service(
@@ -367,7 +367,8 @@ def _await_admission(cluster: StoreConnection, sid: str, revision: Revision) -> 
 
 
 def _drop_service(sid: str, old: Configuration) -> Configuration:
-    return replace(old.without_service(sid), rules=drop_services(drop_own_rules(old.rules, [sid]), {sid}))
+    services = {other: kept for other, kept in old.services.items() if other != sid}
+    return replace(old, services=services, rules=drop_services(drop_own_rules(old.rules, [sid]), {sid}))
 
 
 def _allow_another_stop(cluster: StoreConnection, sid: str) -> None:
@@ -396,7 +397,7 @@ def _disable_and_wait(cluster: StoreConnection, sid: str, timeout_s: float | Non
     if not dry_run:
         _allow_another_stop(cluster, sid)
     revision = write_configuration(cluster, disable, dry_run=dry_run)
-    if dry_run or sid not in status_of(revision.snapshot).services:
+    if dry_run or sid not in revision.before.manager.services:
         return
     try:
         conclude_services(cluster, revision, [sid]).wait(timeout_s)

@@ -40,8 +40,8 @@ from hacore.admin.explain.request_conditions import warn_of_quorum
 from hacore.admin.explain.summary import Summary, summarize
 from hacore.admin.explain.timer_status import TimerStatus, list_timers
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, NodeState, ServiceState, find_node_state, find_service_state
-from hacore.admin.machine.etcd_health import SpaceReport, probe_endpoints, read_member_health, read_space
-from hacore.admin.machine.relay import RELAY_SOCKET, RelayedStore, needs_relay, serve_client
+from hacore.admin.machine.etcd_health import probe_endpoints
+from hacore.admin.machine.relay import RELAY_SOCKET, RelayedStore, needs_relay, read_health, serve_client
 from hacore.core.documents.decoders import prepare_decoders
 from hacore.core.documents.schema import SETTINGS, Command, Disarm, Refusal, timing_or_default
 from hacore.core.documents.validation import DocumentFilter
@@ -124,20 +124,6 @@ def build_status(view: ClusterView) -> ClusterStatus:
         timers=list(list_timers(view)),
         warnings=[condition for condition in find_conditions(view) if condition.code.is_warning],
     )
-
-
-def read_health(store: Store) -> EtcdHealth | None:
-    """Return None for other stores than etcd. A member that is down costs the store's timeout."""
-    if isinstance(store, RelayedStore):
-        return store.fetch_health()
-    return read_member_health(store.gateway) if isinstance(store, EtcdStore) else None
-
-
-def read_etcd_space(store: Store) -> SpaceReport | None:
-    """Return the size and quota of etcd's members; None for other stores."""
-    if isinstance(store, RelayedStore):
-        return store.fetch_space()
-    return read_space(store.gateway) if isinstance(store, EtcdStore) else None
 
 
 def diagnose_outage(directory: Path) -> list[Condition]:

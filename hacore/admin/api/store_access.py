@@ -12,6 +12,8 @@ from hacore.core.documents.validation import keep_unread_parts, leave_out_invali
 from hacore.core.errors import OUTAGE_ADVICE, StoreError, StoreUnavailableError
 from hacore.core.protocol.requests import JSON, Committed, ServiceDescription, Snapshot, Unavailable
 from hacore.linux.file_access import read_head
+from hacore.node.config.directory import OPERATOR_TIMEOUT_S
+from hacore.node.config.machine import load_config
 from hacore.node.history.history_store import commit_change, record_command
 from hacore.node.stores import Store
 
@@ -32,17 +34,15 @@ class StoreConnection:
 
 def open_as_operator(directory: Path) -> Store:
     """Open the store of the cluster in ``directory``. Raises StoreError, with the command that may fix the problem."""
-    from hacore.node.config.directory import OPERATOR_TIMEOUT_S
-    from hacore.node.config.machine import load_config
-
-    if not has_cluster(directory):
+    backend = load_config(directory).store
+    if not backend.exists(directory):
         raise StoreError(
             f"no cluster in {directory}; give its directory (`hacore -C DIR ...` or HACORE_DIR), "
             f"or create one: `hacore cluster create --help` for several machines, `hacore local up` for a trial here"
         )
     if is_keyless_witness(directory):
         raise StoreError("this machine is a witness, which has no password for the store; run this on a node")
-    return load_config(directory).store.open(directory, OPERATOR_TIMEOUT_S)
+    return backend.open(directory, OPERATOR_TIMEOUT_S)
 
 
 def is_keyless_witness(directory: Path) -> bool:
@@ -63,8 +63,6 @@ def connect_store(directory: Path) -> closing[Store]:
 
 def has_cluster(directory: Path) -> bool:
     """Whether there is a cluster in ``directory``. Also true if that cannot be determined."""
-    from hacore.node.config.machine import load_config
-
     return load_config(directory).store.exists(directory)
 
 

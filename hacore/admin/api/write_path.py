@@ -48,7 +48,6 @@ from hacore.core.manager.dry_run import (
     Plan,
 )
 from hacore.core.protocol.requests import JSON, Snapshot
-from hacore.linux.clock import time_of_day_s
 
 RESTARTABLE_STATES = frozenset({"started", "freeze"})
 """States in which a service runs, and in which a requested restart is carried out."""
@@ -121,10 +120,9 @@ class Applied(Operation, frozen=True, kw_only=True):
     @property
     def restarts(self) -> tuple[str, ...]:
         """The running services that are restarted."""
-        view = ClusterView(self._revision.snapshot, time_of_day_s())
-        old, new = self._revision.old.services, self._revision.new.services
-        requested = (sid for sid in new if sid in old and new[sid].restart_version > old[sid].restart_version)
-        return tuple(sid for sid in requested if is_outdated(view, sid, new[sid]))
+        revision = self._revision
+        requested = revision.list_restart_requests()
+        return tuple(sid for sid in requested if is_outdated(revision.before, sid, revision.new.services[sid]))
 
     @property
     def is_changed(self) -> bool:
@@ -147,7 +145,7 @@ def conclude_services(
     warnings: Iterable[Condition] = (),
 ) -> Applied:
     """Return the result of a change that is done when the goals are reached, and these services are as requested."""
-    before, services = ClusterView(revision.snapshot, time_of_day_s()), revision.new.services
+    before, services = revision.before, revision.new.services
     states = {sid: services[sid].state for sid in sids}
     failing = states.keys() & {*before.problems, *before.manager.crash_loops}
     is_corrected = any(services[sid] != revision.old.services.get(sid) for sid in failing)
@@ -164,19 +162,19 @@ def is_outdated(view: ClusterView, sid: str, resource: Resource) -> bool:
     record = view.manager.services.get(sid) if resource.state == "started" and resource.version else None
     if record is None or not record.running or record.state not in RESTARTABLE_STATES:
         return False
-    return view.get_started_version(sid) < resource.version
+    return view.lrms[record.node].versions.get(sid, 0) < resource.version
 
 
 def warn_of_services(revision: Revision, sids: Iterable[str]) -> tuple[Condition, ...]:
     """Return the conditions of these services that matter after the change."""
     old, new = revision.old.services, revision.new.services
     advice: dict[str, list[WarningCode]] = {sid: [] for sid in sids}
-    newly_managed, before = set(list_newly_managed(revision)), ClusterView(revision.snapshot, time_of_day_s())
+    newly_managed = set(list_newly_managed(revision))
     redefined = {sid for sid in advice if sid in old and new[sid].config != old[sid].config}
     for sid, codes in advice.items():
-        if sid in newly_managed or (sid in redefined and is_search_needed(before, sid, new[sid])):
+        if sid in newly_managed or (sid in redefined and is_search_needed(revision.before, sid, new[sid])):
             codes.append(WarningCode.NODES_UNCHECKED)
-    return find_request_warnings(ClusterView(revision.result, time_of_day_s()), advice, redefined)
+    return find_request_warnings(revision.after, advice, redefined)
 
 
 def is_search_needed(view: ClusterView, sid: str, new: Resource) -> bool:
@@ -190,5 +188,5 @@ def is_search_needed(view: ClusterView, sid: str, new: Resource) -> bool:
 
 
 def get_admitted(view: ClusterView, sid: str) -> Resource:
-    entry = view.admitted.get(sid)
+    entry = view.state.admitted.get(sid)
     return apply_admitted({sid: view.resources[sid]}, {sid: entry} if entry else {})[sid]

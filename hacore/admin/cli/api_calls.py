@@ -15,7 +15,7 @@ import click
 from hacore.admin.api.control import Operation, WaitStep
 from hacore.admin.api.store_access import StoreConnection, connect_store
 from hacore.admin.cli.options import seconds_option
-from hacore.admin.cli.output import print_warnings, wrap
+from hacore.admin.cli.output import print_step, print_warnings, wrap
 from hacore.node.stores import Store
 
 if TYPE_CHECKING:
@@ -49,7 +49,7 @@ def open_connection(kind: type[Connection], connect: Callable[[Path], closing[St
 
 def _print_progress(text: str) -> None:
     if not isinstance(text, WaitStep):
-        click.echo(wrap(text, "", "  "), err=True)
+        print_step(text)
     elif sys.stderr.isatty():
         click.secho(wrap(text, "... "), err=True, dim=True)
 

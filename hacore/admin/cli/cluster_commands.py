@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import textwrap
 from contextlib import suppress
-from functools import partial
 from itertools import chain
 from pathlib import Path
 from typing import Any
@@ -22,7 +21,7 @@ from hacore.admin.cli.options import (
     seconds_option,
     yes_option,
 )
-from hacore.admin.cli.output import confirm, format_value, print_answer, print_paragraph, wrap
+from hacore.admin.cli.output import confirm, format_value, print_answer, print_paragraph, print_step, wrap
 from hacore.admin.cli.plan_commands import report_change
 from hacore.admin.cli.timing_commands import format_timing_summary
 from hacore.core.documents.redaction import mask_secrets
@@ -126,7 +125,7 @@ def shutdown(ctx: click.Context, timeout_s: float, cancel: bool) -> None:
         operation = request(timeout_s=timeout_s)
         operation.wait(max(0.0, timeout_s - round(now_s() - began_s)))
     except (OperationFailedError, WaitTimeoutError) as problem:
-        print_paragraph(f"hacore: {problem}", err=True)
+        print_step(f"hacore: {problem}")
         ctx.exit(EXIT_INCOMPLETE)
     if cancel:
         print_paragraph("The cluster is not shut down; `hacore status` shows which services run again.")
@@ -304,5 +303,5 @@ def _fence_without_store(directory: Path, node: str, *, yes: bool) -> None:
 
     if not yes:
         confirm(f"The store is down. Switch {node} off, and continue on this machine alone?")
-    fence_peer(directory, node, partial(print_paragraph, err=True))
+    fence_peer(directory, node, print_step)
     print_paragraph(f"{node} is off, and this machine has taken over; {node} rejoins when you switch it on")

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial, wraps
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeAlias
 
 import click
 
@@ -16,6 +16,8 @@ from hacore.core.documents.checks import Check
 from hacore.core.documents.time_units import parse_duration
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.durations import PRESETS
+
+Decorator: TypeAlias = Callable[[Callable[..., Any]], Callable[..., Any]]
 
 
 class Duration(click.ParamType):  # type: ignore[type-arg] # it is not generic in click 8.1, which Debian has
@@ -48,9 +50,7 @@ _CHECK_OPTIONS: dict[str, tuple[str, str, Any, str]] = {
 """For each field of a check: its option, and the option's metavar, type and help."""
 
 
-def check_options(
-    parameter: str, prefix: str = "", defaults: type[Check] = Check
-) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+def check_options(parameter: str, prefix: str = "", defaults: type[Check] = Check) -> Decorator:
     """Add the options ``--<prefix>command`` and so on. The command gets those that were given as one argument,
     ``parameter``: a dictionary by field of :class:`Check`, or None."""
 

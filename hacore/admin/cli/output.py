@@ -7,7 +7,6 @@ import inspect
 import io
 import json
 import re
-import shutil
 import sys
 import textwrap
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -36,6 +35,8 @@ def format_columns(rows: Iterable[Sequence[object]]) -> list[str]:
 
 def get_width() -> int:
     """Return $COLUMNS, or else the terminal's width. Output to a file or a pipe has no limit, so that grep works."""
+    import shutil  # it loads three libraries for compression
+
     return shutil.get_terminal_size((sys.maxsize, 0)).columns
 
 
@@ -140,6 +141,10 @@ def print_lines(lines: Iterable[str]) -> None:
 
 def print_paragraph(text: str, *, err: bool = False) -> None:
     click.echo(wrap(text, "", "  "), err=err)
+
+
+def print_step(text: str) -> None:
+    print_paragraph(text, err=True)
 
 
 def confirm(question: str) -> None:

@@ -7,8 +7,8 @@ from pathlib import Path
 import click
 
 from hacore.admin.cli.options import EXISTING_FILE, FILE, needs_extra, yes_option
-from hacore.admin.cli.output import confirm, print_paragraph
-from hacore.admin.cli.setup_commands import parse_nodes, print_setup, print_step
+from hacore.admin.cli.output import confirm, print_paragraph, print_step
+from hacore.admin.cli.setup_commands import parse_nodes, print_setup
 
 RETURN_WARNING = (
     "The old machines keep their data: if a majority of them boots without reaching a running node of this "

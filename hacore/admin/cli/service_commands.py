@@ -16,7 +16,7 @@ import msgspec
 from hacore.admin.api.file_words import NODE_RULES, OWN_RULES, STATE_MEANINGS, STORED_STATES
 from hacore.admin.cli.api_calls import open_cluster, wait_option
 from hacore.admin.cli.completion import complete_node, complete_service, service_argument
-from hacore.admin.cli.options import check_options, dry_run_option, restart_option, seconds_option
+from hacore.admin.cli.options import Decorator, check_options, dry_run_option, restart_option, seconds_option
 from hacore.admin.cli.output import print_paragraph, wrap
 from hacore.admin.cli.plan_commands import report_change
 from hacore.core.documents.schema import SERVICE_SETTINGS, SettingField
@@ -43,7 +43,7 @@ def _parse_value(value: str) -> Any:
         return value
 
 
-def _make_option(declared: SettingField) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+def _make_option(declared: SettingField) -> Decorator:
     """Return the option for a setting of services. Its value is None unless it is given."""
     setting, flag = declared.setting, declared.name.replace("_", "-")
     if declared.type is bool:
@@ -63,9 +63,7 @@ def split_names(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -
     return ",".join(texts).replace(",", " ").split() if texts else None
 
 
-def rule_option(
-    key: str, text: str = "", callback: Callable[..., Any] = split_names
-) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+def rule_option(key: str, text: str = "", callback: Callable[..., Any] = split_names) -> Decorator:
     """Return the option for one of OWN_RULES. ``text`` replaces its help."""
     return click.option(
         f"--{key.replace('_', '-')}",
@@ -77,7 +75,7 @@ def rule_option(
     )
 
 
-_OPTIONS: tuple[Callable[[Callable[..., Any]], Callable[..., Any]], ...] = (
+_OPTIONS: tuple[Decorator, ...] = (
     click.option("--command", metavar="TEXT", help="Shell command to run (proc services only)."),
     click.option("--user", metavar="NAME", help="The user who runs it (proc services only). Default: root."),
     *map(rule_option, OWN_RULES),
@@ -302,7 +300,7 @@ def remove(sid: str, wait_s: float | None, *, stop_first: bool, leave_running: b
     report_change(removal, "\n".join([*rules, f"{sid} is removed{remark}."]), dry_run=dry_run)
 
 
-@click.command(short_help="Start a stopped service.")
+@click.command()
 @service_argument
 @wait_option
 @dry_run_option
@@ -339,7 +337,7 @@ def restart(sid: str, wait_s: float | None, dry_run: bool) -> None:
     report_change(restarted, f"Requested the restart of {sid}.", wait_s, dry_run=dry_run)
 
 
-@click.command(short_help="Stop a service.")
+@click.command()
 @service_argument
 @wait_option
 @dry_run_option
@@ -358,7 +356,7 @@ def stop(sid: str, wait_s: float | None, dry_run: bool) -> None:
     report_change(stopped, f"Requested the stop of {sid}.", wait_s, dry_run=dry_run)
 
 
-@click.command(short_help="Declare that a mount or container belongs to no service.")
+@click.command()
 @click.argument("names", metavar="KIND:NAME...", nargs=-1, required=True)
 @dry_run_option
 def dismiss(names: tuple[str, ...], dry_run: bool) -> None:

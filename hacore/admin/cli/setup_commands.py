@@ -44,6 +44,7 @@ from hacore.admin.cli.output import (
     print_answer,
     print_lines,
     print_paragraph,
+    print_step,
     print_warnings,
     wrap,
 )
@@ -153,10 +154,6 @@ def join(
         print_paragraph("this machine is a witness; it gets its vote from `hacore node invite` on the node")
         return
     print_setup(join_cluster(directory, invitation, replaces=replace, report=print_step))
-
-
-def print_step(step: str) -> None:
-    print_paragraph(step, err=True)
 
 
 def print_setup(setup: Setup, next_step: str = "run `hacore node join` on the next one, or invite a witness") -> None:

@@ -19,7 +19,7 @@ from hacore.admin.explain.timer_status import TimerStatus
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, ServiceState, format_command, may_run_after_failure
 from hacore.core.documents.checks import KINDS
 from hacore.core.documents.redaction import mask_document
-from hacore.core.documents.rules import Rule, StartOrder, describe_effect, rules_of
+from hacore.core.documents.rules import describe_effect, list_named_services, rules_of
 from hacore.core.documents.schema import RESOURCES, dump
 from hacore.core.documents.timer_records import SKIPPED, SUCCESS, UNKNOWN
 from hacore.node.history.cluster_history import ClusterHistory
@@ -165,7 +165,7 @@ def format_service(
     node, since = _locate(view, sid, state), _format_since(view, history, sid, state)
     answer = [f"{sid}: {state.label}", "" if node == "-" else f" on {node}", since and f", for {since}"]
     facts = "state {}, requested {}, request {}, outcome {}".format(*_list_service_facts(service))
-    rules = [(id_, rule) for id_, rule in rules_of(view.snapshot).items() if sid in _list_named(rule)]
+    rules = [(id_, rule) for id_, rule in rules_of(view.snapshot).items() if sid in list_named_services(rule)]
     fields = [
         ("Note", _remark(view, sid, service)),
         ("Requested", REQUEST_WORDS.get(service.requested or "", "")),
@@ -215,10 +215,6 @@ def _list_member(member: PartStatus) -> tuple[str, ...]:
     state = "FAILED" if member.state in {"failed", "stuck"} else member.state
     health = "cannot be stopped, may still run" if member.state == "stuck" else _format_health(member)
     return member.id, _paint(state), str(member.exits), health
-
-
-def _list_named(rule: Rule) -> list[str]:
-    return [*rule.resources, *rule.after] if isinstance(rule, StartOrder) else rule.resources
 
 
 def _describe_replica(replica: ReplicaStatus) -> str:

@@ -35,47 +35,44 @@ from hacore.core.documents.node_reports import (
 )
 from hacore.core.documents.progress import is_stalled, progress_key, read_progress
 from hacore.core.documents.redaction import mask_secrets
-from hacore.core.documents.rules import CompiledRules, compile_rules, rules_of
+from hacore.core.documents.rules import CompiledRules, close_transitively
 from hacore.core.documents.schema import (
     NOT_RUNNING_STATES,
     PAIR_KEY,
     RESOURCES,
     SETTINGS,
     UNREADABLE,
-    Admitted,
     Command,
     LrmStatus,
     Resource,
     ServiceRecord,
     Status,
-    admitted_of,
-    commands_of,
     is_from_this_boot,
     join_names,
     lrm_key,
     lrm_of,
     member_key,
     members_of,
-    resources_of,
-    settings_of,
     status_of,
     timing_or_default,
 )
 from hacore.core.documents.service_facts import Describer
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.evidence.observations import EtcdHealth
-from hacore.core.manager.dry_run import (
+from hacore.core.manager.node_checks import NO_REPORT
+from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES, find_refused_machines
+from hacore.core.manager.placement.filters import ROOM, Rejection, get_reason
+from hacore.core.manager.queries import (
     describe_held_starts,
     find_blocked_services,
     find_conflicts,
     find_delayed_returns,
     find_shared_nodes,
     read_memory,
+    read_state,
 )
-from hacore.core.manager.node_checks import NO_REPORT, read_checks
-from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES, find_refused_machines
-from hacore.core.manager.placement.filters import ROOM, Rejection, get_reason
 from hacore.core.manager.remedies import explain_quorum_cost
+from hacore.core.manager.round_state import RoundState
 from hacore.core.manager.start_order import describe_waits
 from hacore.core.protocol.durations import Timing, TimingError
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key, heartbeat_key
@@ -308,28 +305,28 @@ class ClusterView(Struct, frozen=True, dict=True):
         return self.document_filter.apply(self.unchecked)
 
     @cached_property
+    def state(self) -> RoundState:
+        """The documents as the master reads them. Nothing may change them."""
+        return read_state(self.snapshot)
+
+    @cached_property
     def manager(self) -> Status:
         """The master's document."""
-        return status_of(self.snapshot)
+        return self.state.status
 
     @cached_property
     def resources(self) -> Mapping[str, Resource]:
         """The configuration of each service."""
-        return resources_of(self.snapshot)
+        return self.state.resources
 
-    @cached_property
-    def admitted(self) -> Mapping[str, Admitted]:
-        """The definitions that the master has admitted."""
-        return admitted_of(self.snapshot)
-
-    @cached_property
+    @property
     def rules(self) -> CompiledRules:
-        return compile_rules(rules_of(self.snapshot), members_of(self.snapshot))
+        return self.state.rules
 
-    @cached_property
+    @property
     def commands(self) -> list[Command]:
         """The commands that no master has processed yet."""
-        return commands_of(self.snapshot).queue
+        return self.state.commands.queue
 
     @cached_property
     def timing(self) -> Timing:
@@ -365,7 +362,7 @@ class ClusterView(Struct, frozen=True, dict=True):
     def invalid_timing(self) -> InvalidDocument | None:
         """Why the timing cannot be used, if so. Daemons read it when they start."""
         try:
-            Timing.from_settings(settings_of(self.snapshot).timing)
+            Timing.from_settings(self.state.settings.timing)
         except TimingError as problem:
             reason, repair = f"{problem}; no node can start", "hacore cluster document settings timing NAME --set VALUE"
             return InvalidDocument(SETTINGS, ("timing",), reason, blocks=False, repair=repair)
@@ -375,7 +372,7 @@ class ClusterView(Struct, frozen=True, dict=True):
     def second_copies(self) -> list[SecondCopy]:
         return [
             SecondCopy(sid, node, copy.may_run, copy.problem, copy.state, copy.at_s, copy.count, copy.members)
-            for node in sorted(members_of(self.snapshot))
+            for node in sorted(self.state.members)
             for sid, copy in COPIES_REPORT.read(self.snapshot, node).items()
         ]
 
@@ -389,9 +386,9 @@ class ClusterView(Struct, frozen=True, dict=True):
     def nodes(self) -> dict[str, NodeStatus]:
         """The members, and the other nodes that the master has a record of."""
         snapshot, nodes = self.snapshot, {}
-        checks = read_checks(snapshot).by_check
-        for node, (limit_bytes, declared_bytes) in sorted(read_memory(snapshot).items()):
-            lrm, lock = lrm_of(snapshot, node), Lock.from_document(snapshot[agent_lock_key(node)])
+        checks = self.state.placement.checks.by_check
+        for node, (limit_bytes, declared_bytes) in sorted(read_memory(self.state).items()):
+            lrm, lock = self.state.lrms[node], Lock.from_document(snapshot[agent_lock_key(node)])
             reports = {name: by_node.get(node, NO_REPORT) for name, by_node in checks.items()}
             results = {
                 name: NodeCheckStatus(report.state, None if report.state == "passing" else report.describe(name, node))
@@ -399,7 +396,7 @@ class ClusterView(Struct, frozen=True, dict=True):
             }
             nodes[node] = NodeStatus(
                 state=self.get_node_state(node),
-                member=node in members_of(snapshot),
+                member=node in self.state.members,
                 maintenance_requested=node in self.manager.maintenance,
                 lrm=LrmMode(lrm.mode or None, lrm.generation) if snapshot[lrm_key(node)].revision else None,
                 lock=NodeLock(lock.owner or None, lock.token, lock.peers, lock.grace_s),
@@ -428,9 +425,11 @@ class ClusterView(Struct, frozen=True, dict=True):
     @cached_property
     def silent_lock_holders(self) -> list[str]:
         """The nodes that may hold their lock without renewing it."""
-        nodes = sorted({*members_of(self.snapshot), *self.manager.nodes})
-        holders = [node for node in nodes if Lock.from_document(self.snapshot[agent_lock_key(node)]).owner == node]
+        holders = filter(self._has_lock, sorted(self.state.lrms))
         return [node for node in holders if not self.has_master or self.get_node_state(node) == "unknown"]
+
+    def _has_lock(self, node: str) -> bool:
+        return Lock.from_document(self.snapshot[agent_lock_key(node)]).owner == node
 
     def advise_fencing(self, node: str, purpose: str) -> str:
         """Return the advice to fence the node for this purpose, or a warning if that would cost the quorum."""
@@ -453,7 +452,11 @@ class ClusterView(Struct, frozen=True, dict=True):
 
     def can_work(self, node: str) -> bool:
         """Whether the node is online, and can start and monitor services."""
-        return self.is_online(node) and not (self.is_stalled(node, "lrm") or describe_defects(self.snapshot, node))
+        return self.is_online(node) and node not in self._unfit_nodes
+
+    @cached_property
+    def _unfit_nodes(self) -> set[str]:
+        return {it for it in self.state.lrms if self.is_stalled(it, "lrm") or describe_defects(self.snapshot, it)}
 
     def get_node_state(self, node: str) -> str | None:
         """Return a node's state. Without services no master is elected, so then its heartbeat decides."""
@@ -467,9 +470,8 @@ class ClusterView(Struct, frozen=True, dict=True):
 
     def _get_heartbeat_age_s(self, node: str) -> float | None:
         """Return how long ago the node wrote its heartbeat, by its own time of day; None if that is unknown."""
-        heartbeat = self.snapshot[heartbeat_key(node)].value
-        at_s = heartbeat.get("at_s") if isinstance(heartbeat, dict) else None
-        return round(max(0.0, self.time_of_day_s - at_s), 1) if isinstance(at_s, int | float) else None
+        heartbeat = read_progress(self.snapshot, heartbeat_key(node))
+        return round(max(0.0, self.time_of_day_s - heartbeat.at_s), 1) if heartbeat else None
 
     # ----------------------------------------------------------------------------------------------------- services
 
@@ -477,8 +479,8 @@ class ClusterView(Struct, frozen=True, dict=True):
     def services(self) -> dict[str, ServiceStatus]:
         """The configuration of each service, combined with the master's record of it; either may be missing."""
         snapshot, manager, services = self.snapshot, self.manager, {}
-        returns, waits, held = find_delayed_returns(snapshot), describe_waits(snapshot), describe_held_starts(snapshot)
-        checks, conflicts = read_checks(snapshot), self._explain_admissions()
+        returns, held = find_delayed_returns(self.state), describe_held_starts(self.state)
+        checks, waits, conflicts = self.state.placement.checks, describe_waits(snapshot), self._explain_admissions()
         exits = sum((Counter(self.lrms[node].exits) for node in manager.nodes), Counter[str]())
         for sid in sorted({*self.resources, *manager.services}):
             resource = self.resources.get(sid)
@@ -491,7 +493,7 @@ class ClusterView(Struct, frozen=True, dict=True):
             health = summarize_health(parts) if record.state == "started" else None
             replica_wait = checks.explain_replica_wait(sid, manager)
             part_ids = resource.part_ids() if resource else ()
-            evidence = self.find_evidence(sid)
+            evidence = self.evidence.get(sid)
             new_parts = _find_new_parts(resource, lrm.versions.get(sid, 0))
             report = (None, {}) if WHOLE in _select_absent(parts) else (outcome, parts)
             members = [
@@ -535,15 +537,19 @@ class ClusterView(Struct, frozen=True, dict=True):
 
     def is_running(self, sid: str) -> bool:
         """Whether there is fresh evidence that the service runs."""
-        return self.find_evidence(sid) == RunEvidence("running")
+        return self.evidence.get(sid) == RunEvidence("running")
 
-    def find_evidence(self, sid: str) -> RunEvidence | None:
-        """Return what shows whether the service runs; None if it has no recorded start, and is no lost guest."""
-        record = self.manager.services.get(sid)
-        # Only the LRM of a guest's next node would find out where the guest is, and there may be no such node.
-        if record and record.state == "recovery" and self._is_registered(sid):
-            return RunEvidence("unknown", f"it may have been migrated before {record.node} failed")
-        return self._judge_report(sid, record) if record and record.running else None
+    @cached_property
+    def evidence(self) -> dict[str, RunEvidence]:
+        """What shows whether a service runs, for those that have a recorded start, and for lost guests."""
+        found = {}
+        for sid, record in self.manager.services.items():
+            # Only the LRM of a guest's next node would find out where the guest is, and there may be no such node.
+            if record.state == "recovery" and self._is_registered(sid):
+                found[sid] = RunEvidence("unknown", f"it may have been migrated before {record.node} failed")
+            elif record.running:
+                found[sid] = self._judge_report(sid, record)
+        return found
 
     def _judge_report(self, sid: str, record: ServiceRecord) -> RunEvidence:
         """Return what the report of its node shows about a service whose start the master has recorded."""
@@ -583,10 +589,9 @@ class ClusterView(Struct, frozen=True, dict=True):
         """By node: why the status of its LRM does not count; "" if it does."""
         snapshot, reasons = self.snapshot, {}
         for node in self.lrms:
-            has_lock = Lock.from_document(snapshot[agent_lock_key(node)]).owner == node
             if self.manager.nodes.get(node) not in HEALTHY_NODE_STATES:
                 reasons[node] = "that node has stopped responding"
-            elif not (has_lock and is_from_this_boot(snapshot, lrm_key(node), node)):
+            elif not (self._has_lock(node) and is_from_this_boot(snapshot, lrm_key(node), node)):
                 reasons[node] = "that node has not reported since its boot, or since it was cut off"
             else:
                 reasons[node] = "hacore is stuck on that node" if self.is_stalled(node, "lrm") else ""
@@ -610,9 +615,14 @@ class ClusterView(Struct, frozen=True, dict=True):
         return {request_id for report in reports if report for request_id in report.unconfirmed}
 
     @cached_property
+    def dependents(self) -> dict[str, set[str]]:
+        """By service: the others that require it, also indirectly."""
+        return close_transitively({sid: {*others} for sid, others in self.rules.required_by.items()})
+
+    @cached_property
     def shared_nodes(self) -> dict[str, str]:
         """By service: the others on its node from which it is kept apart if possible."""
-        return find_shared_nodes(self.snapshot)
+        return find_shared_nodes(self.state)
 
     @cached_property
     def restart_blockers(self) -> dict[str, str]:
@@ -622,7 +632,7 @@ class ClusterView(Struct, frozen=True, dict=True):
     @cached_property
     def rejections(self) -> dict[str, list[Rejection]]:
         """By service that needs a node and has no candidate: why the online nodes cannot take it."""
-        return find_blocked_services(self.snapshot)
+        return find_blocked_services(self.state)
 
     @cached_property
     def problems(self) -> dict[str, Condition]:
@@ -685,13 +695,9 @@ class ClusterView(Struct, frozen=True, dict=True):
         nodes.update(record.node for record in self.manager.services.values())
         return {node: lrm_of(self.snapshot, node) for node in sorted(nodes)}
 
-    def get_started_version(self, sid: str) -> int:
-        """Return the version of its configuration with which a managed service was started on its node."""
-        return self.lrms[self.manager.services[sid].node].versions.get(sid, 0)
-
     def _explain_admissions(self) -> dict[str, str]:
         """Return why services or their changes are held back, and the conflicts between admitted services."""
-        conflicts = find_conflicts(self.snapshot, self.describe) if self.describe else {}
+        conflicts = find_conflicts(self.state, self.describe) if self.describe else {}
         texts = {sid: f"{sid} is in conflict: {reason}" for sid, reason in conflicts.items()}
         for sid, reason in self.manager.held_back.items():
             subject = f"the change of {sid}" if sid in self.manager.services else sid
@@ -790,9 +796,14 @@ _ADVICE = re.compile(r"(.*?); ((?:run|see|install|use|fix|remove|name|give|on ev
 """Drivers write an error as "problem; what to do". What a program has printed is in quotes, and so is no advice."""
 
 
+def shorten_reason(sid: str, reason: str) -> str:
+    """Return a node's reason without the service's name, and without the path of a log that `hacore logs` shows."""
+    return reason.removeprefix(f"{sid}: ").partition("; see /")[0]
+
+
 def split_advice(sid: str, reason: str) -> tuple[str, str]:
-    """Return the cause and the advice in a node's reason. A path to the log is no advice: `hacore logs` shows that."""
-    reason = reason.removeprefix(f"{sid}: ").partition("; see /")[0]
+    """Return the cause and the advice in a node's reason."""
+    reason = shorten_reason(sid, reason)
     found = _ADVICE.fullmatch(reason)
     return (found[1], found[2]) if found else (reason, "")
 

@@ -60,8 +60,8 @@ def check_node(view: ClusterView, name: str, node: NodeStatus) -> Iterator[Condi
     if node.member:
         yield from _check_defects(view, name)
     yield from _check_maintenance(view, name, node)
-    yield from _check_watchdog(view, name)
-    yield from _check_pair(view, name)
+    if node.member:
+        yield from _check_fencing(view, name)
     yield from _check_devices(view, name)
     if node.memory_limit_bytes is not None and node.memory_declared_bytes > node.memory_limit_bytes:
         declared, limit = format_memory(node.memory_declared_bytes), format_memory(node.memory_limit_bytes)
@@ -149,15 +149,12 @@ def _describe_fencing(view: ClusterView, name: str, node: NodeStatus) -> Conditi
     return Condition(WarningCode.NODE_FENCING, name, problem, remedy, cause=cause, outlook=outlook)
 
 
-def _check_watchdog(view: ClusterView, name: str) -> Iterator[Condition]:
-    if view.nodes[name].member and SOFTDOG_REPORT.read(view.snapshot, name):
+def _check_fencing(view: ClusterView, name: str) -> Iterator[Condition]:
+    if SOFTDOG_REPORT.read(view.snapshot, name):
         problem = f"{name} lacks its hardware watchdog, and uses softdog, which cannot reset a kernel that hangs"
         remedy = "see `hacore node watchdog` there; load the driver or name a device, then `systemctl reload hacore`"
         yield Condition(WarningCode.WATCHDOG_FALLBACK, name, problem, remedy)
-
-
-def _check_pair(view: ClusterView, name: str) -> Iterator[Condition]:
-    if view.is_pair and view.nodes[name].member and not settings_of(view.snapshot).fencing.get(name):
+    if view.is_pair and not view.state.settings.fencing.get(name):
         problem = f"{name} has no fence device, so the other node of the pair cannot take over by itself"
         yield Condition(WarningCode.PAIR_WITHOUT_FENCE_DEVICE, name, problem, "see `hacore node device --help`")
 

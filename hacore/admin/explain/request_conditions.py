@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
+from typing import TYPE_CHECKING
 
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, Subject, WarningCode
@@ -12,8 +13,10 @@ from hacore.core.documents.node_reports import list_working_levels
 from hacore.core.documents.schema import dump, settings_of, status_of
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.evidence.reset import covers_crash
-from hacore.core.manager.dry_run import Plan
 from hacore.core.protocol.requests import Snapshot
+
+if TYPE_CHECKING:
+    from hacore.core.manager.dry_run import Plan
 
 _LOST_REDUNDANCY = {
     WarningCode.ETCD_TOO_FEW_MEMBERS,

@@ -91,7 +91,7 @@ def _check_transition(view: ClusterView, sid: str, service: ServiceStatus) -> It
         problem, cause = f"{sid} may be down", f"{node} has stopped responding"
         outlook = f"unless {node} returns, it is fenced"
         yield Condition(WarningCode.STEP_PENDING, sid, problem, cause=cause, outlook=outlook)
-    elif (evidence := view.find_evidence(sid)) and evidence.reason:
+    elif (evidence := view.evidence.get(sid)) and evidence.reason:
         yield _describe_evidence(view, sid, evidence)
     elif cause := _find_early_crash(view, sid):
         yield describe_failure(sid, f"{sid} is not ready on {node}, and has crashed during its start", cause)
@@ -423,9 +423,8 @@ def check_side_effects(view: ClusterView) -> Iterator[Condition]:
 
 def check_node_reports(view: ClusterView) -> Iterator[Condition]:
     """Yield what the nodes have found about services: what a start lacks."""
-    snapshot = view.snapshot
-    for node in members_of(snapshot):
-        for sid, lack in PREREQUISITES_REPORT.read(snapshot, node).items():
+    for node in members_of(view.snapshot):
+        for sid, lack in PREREQUISITES_REPORT.read(view.snapshot, node).items():
             if sid in view.resources and view.rules.allows(sid, node):
                 remedy = f"fix that on {node}, unless the service's group provides it; or avoid {node} with a rule"
                 yield Condition(WarningCode.START_MAY_FAIL, sid, describe_doubtful_start(node, lack), remedy)

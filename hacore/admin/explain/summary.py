@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping
+from itertools import islice
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -59,10 +60,8 @@ def _judge_tolerance(view: ClusterView, wanted: list[str]) -> tuple[bool | None,
         return False, "The cluster is shut down."
     if view.etcd and view.etcd.has_space_alarm:
         return False, f"The cluster cannot lose {more} node: its store is full."
-    doubt, cache = _explain_unsettled(view, wanted), DecisionCache()
-    losses = {
-        it: _explain_lost_store(view, it) or ("" if doubt else _explain_stranded(view, cache, it)) for it in online
-    }
+    doubt = _explain_unsettled(view, wanted)
+    losses = {it: _explain_lost_store(view, it) or ("" if doubt else _explain_stranded(view, it)) for it in online}
     if needed := [node for node, reason in losses.items() if reason]:
         reason = losses[needed[0]]
         subject = f"{more} node" if needed == online and needed[1:] else " or ".join(needed)
@@ -106,7 +105,7 @@ def _explain_lost_store(view: ClusterView, node: str) -> str:
     return "" if has_quorum else "the store would lose its majority"
 
 
-def _explain_stranded(view: ClusterView, cache: DecisionCache, node: str) -> str:
+def _explain_stranded(view: ClusterView, node: str) -> str:
     """Return why a service of the node would not be recovered; "" if all would.
 
     This places the services as the master would, but without its rounds, because a full plan takes too long.
@@ -117,7 +116,7 @@ def _explain_stranded(view: ClusterView, cache: DecisionCache, node: str) -> str
     lost = [sid for sid, it in services.items() if (it.node, it.requested) == (node, "started") and sid not in homeless]
     if frozen := [sid for sid in lost if services[sid].state == "freeze"]:
         return f"{frozen[0]} would not be recovered while hacore restarts there"
-    budget = cache.budget(view.snapshot, view.rules)
+    budget = view.state.budget
     others = [name for name in manager.online_nodes() if name != node and name not in manager.maintenance]
     if others and all(map(view.can_work, others)) and not budget.memory:  # a service without limits fits anywhere
         limited = view.rules.affected_services, view.rules.prerequisites, manager.replicas
@@ -126,7 +125,7 @@ def _explain_stranded(view: ClusterView, cache: DecisionCache, node: str) -> str
         return ""
     records = {sid: replace(it, state="recovery") if it.node == node else it for sid, it in manager.services.items()}
     status = replace(manager, nodes={**manager.nodes, node: "unknown"}, services=records)
-    placement = cache.placement(view.snapshot, view.rules, status, frozenset())
+    placement = DecisionCache().placement(view.snapshot, view.rules, status, frozenset())
     for sid in sorted(lost, key=lambda sid: (budget.rank(sid), sid)):
         if not (target := choose_node("best", sid, records[sid], placement)):
             reason = describe_rejections(placement.find_rejections(sid, placement.online))
@@ -147,8 +146,8 @@ def find_since_s(view: ClusterView, history: ClusterHistory, sid: str, state: Se
     entries = history.find(sid, "service_state", "service_started", *_FAILURE_EVENTS)
     found: list[Entry] = []
     if state is ServiceState.RUNNING:
-        ends = [it for it in entries if not {*it.states} <= {"started", "freeze"} or not it.states]
-        found = [it for it in ends[-1:] if (it.event, it.host) == ("service_started", service.node)]
+        ends = (it for it in reversed(entries) if not {*it.states} <= {"started", "freeze"} or not it.states)
+        found = [it for it in islice(ends, 1) if (it.event, it.host) == ("service_started", service.node)]
     elif state is ServiceState.FAILED and service.state != "error":
         for entry in entries:
             if entry.event == "service_started" or entry.states[-1:] == ["stopped"]:

@@ -62,13 +62,7 @@ def serve_client(
 
 def _read(store: Store, request: _Request) -> _Answer:
     if isinstance(request, str):
-        if not isinstance(store, EtcdStore):
-            return _Answer()
-        return (
-            _Answer(space=read_space(store.gateway))
-            if request == "space"
-            else _Answer(health=read_member_health(store.gateway))
-        )
+        return _Answer(space=read_etcd_space(store)) if request == "space" else _Answer(health=read_health(store))
     if isinstance(answer := store.read(request), Unavailable):
         return _Answer(unavailable=answer)
     documents = {key: _hide_secrets(key, it) for key, it in answer.documents.items() if key != SECRET_KEY}
@@ -81,6 +75,20 @@ def _hide_secrets(key: str, document: Document) -> Document:
     # A masked URL would make its rule invalid, so the checks of rules are replaced first.
     value = hide_document(key, document.value) if key == RULES else document.value
     return Document(mask_document(key, value), document.revision)
+
+
+def read_health(store: Store) -> EtcdHealth | None:
+    """Return None for other stores than etcd. A member that is down costs the store's timeout."""
+    if isinstance(store, RelayedStore):
+        return store.ask("health").health
+    return read_member_health(store.gateway) if isinstance(store, EtcdStore) else None
+
+
+def read_etcd_space(store: Store) -> SpaceReport | None:
+    """Return the size and quota of etcd's members; None for other stores."""
+    if isinstance(store, RelayedStore):
+        return store.ask("space").space
+    return read_space(store.gateway) if isinstance(store, EtcdStore) else None
 
 
 def needs_relay(directory: Path) -> bool:
@@ -97,20 +105,12 @@ class RelayedStore:
         self._answers, self._is_connected = self._socket.makefile("rb"), False
 
     def read(self, prefixes: tuple[str, ...]) -> Snapshot | Unavailable:
-        answer = self._ask(prefixes)
+        answer = self.ask(prefixes)
         return answer.snapshot or answer.unavailable or Unavailable("the relay has sent an empty answer")
-
-    def fetch_space(self) -> SpaceReport | None:
-        """Return the size and quota of etcd's members; None for other stores."""
-        return self._ask("space").space
-
-    def fetch_health(self) -> EtcdHealth | None:
-        """Return which of etcd's members work; None for other stores."""
-        return self._ask("health").health
 
     def fetch_peers(self) -> PeerDirectory:
         """Return this machine's copy of the nodes' addresses, with the key for pings. This needs no store."""
-        return self._ask("peers").peers or PeerDirectory()
+        return self.ask("peers").peers or PeerDirectory()
 
     def transact(self, checks: Mapping[str, int], writes: Mapping[str, JSON]) -> Committed | Conflict | Unavailable:
         raise StoreError(f"the relay at {self._path} only reads; run this as root")
@@ -122,7 +122,8 @@ class RelayedStore:
         self._answers.close()
         self._socket.close()
 
-    def _ask(self, request: _Request) -> _Answer:
+    def ask(self, request: _Request) -> _Answer:
+        """Send a request, and return the answer of the relay."""
         try:
             if not self._is_connected:
                 self._socket.connect(str(self._path))

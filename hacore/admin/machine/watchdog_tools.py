@@ -14,6 +14,7 @@ import msgspec
 
 from hacore.linux import procfs
 from hacore.linux.clock import boot_id, now_s
+from hacore.linux.file_access import read_attribute
 from hacore.linux.process_search import list_open_files
 from hacore.node.watchdogs.watchdog_device import GETBOOTSTATUS, LinuxWatchdog
 from hacore.node.watchdogs.watchdog_info import (
@@ -38,15 +39,13 @@ def driver_modules(root: Path) -> list[str]:
     modules_dir = root / "lib" / "modules" / os.uname().release
     watchdog_modules = {
         Path(line.partition(":")[0]).name.partition(".")[0].replace("-", "_")
-        for line in procfs.read_attribute(modules_dir / "modules.dep").splitlines()
+        for line in read_attribute(modules_dir / "modules.dep").splitlines()
         if line.startswith("kernel/drivers/watchdog/")
     }
     module_of = DEVICE_CREATORS | {module: module for module in watchdog_modules}
-    device_ids = {procfs.read_attribute(path) for path in (root / "sys" / "bus").glob("*/devices/*/modalias")}
+    device_ids = {read_attribute(path) for path in (root / "sys" / "bus").glob("*/devices/*/modalias")}
     aliases = [
-        line.split()
-        for line in procfs.read_attribute(modules_dir / "modules.alias").splitlines()
-        if line.startswith("alias ")
+        line.split() for line in read_attribute(modules_dir / "modules.alias").splitlines() if line.startswith("alias ")
     ]
     matching = {
         module_of[module]

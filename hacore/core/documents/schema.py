@@ -25,8 +25,7 @@ expiry/*        each node's CRM, for its own node
 heartbeat/*     each node's daemons, for their own node
 """
 
-from __future__ import annotations
-
+# No `from __future__ import annotations`: msgspec would compile the text of each annotation in every process.
 import re
 from collections.abc import Callable, Collection, Mapping
 from functools import lru_cache
@@ -272,7 +271,7 @@ class Resource(ServiceConfig, omit_defaults=True):
                     f"unit:NAME.service or {NOTHING}"
                 )
 
-    def is_safe_to_kill(self, settings: Settings) -> bool:
+    def is_safe_to_kill(self, settings: "Settings") -> bool:
         """Whether an operator has declared that its node may kill it, and stay up. See hacore.core.evidence.reset."""
         policy = settings.if_isolated if self.if_isolated == "default" else self.if_isolated
         return policy == "kill"
@@ -710,7 +709,7 @@ class Command(Struct, omit_defaults=True):
         """Whether the command stops a service."""
         return self.text.startswith("stop ")
 
-    def for_service(self, sid: str) -> Command:
+    def for_service(self, sid: str) -> "Command":
         """Return the same command for another service."""
         verb, _, *arguments = self.text.split()
         return replace(self, text=" ".join((verb, sid, *arguments)))

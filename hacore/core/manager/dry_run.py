@@ -10,7 +10,6 @@ refusals: see :mod:`hacore.core.manager.admission`.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 
@@ -23,9 +22,7 @@ from hacore.core.documents.rules import CompiledRules, compile_rules, find_newly
 from hacore.core.documents.schema import (
     RESOURCES,
     SETTINGS,
-    UNREADABLE,
     LrmStatus,
-    NodeFailure,
     Resource,
     ServiceRecord,
     Status,
@@ -35,113 +32,34 @@ from hacore.core.documents.schema import (
     members_of,
     resources_of,
     settings_of,
-    started_version,
     status_of,
     timing_or_default,
 )
-from hacore.core.documents.service_facts import Describer, collect_named_facts
+from hacore.core.documents.service_facts import Describer
 from hacore.core.documents.unowned import unowned_of
 from hacore.core.errors import RefusedError
-from hacore.core.manager.admission import Holdings
 from hacore.core.manager.decision_cache import DecisionCache
-from hacore.core.manager.node_checks import assume_passing, read_checks
-from hacore.core.manager.placement.capacity import find_occupied
+from hacore.core.manager.node_checks import assume_passing
 from hacore.core.manager.placement.filters import (
-    APART,
-    MOVE_FILTERS,
-    NODE_CHECK,
     ROOM,
-    STRICT_RULE,
-    NodeFilter,
     Rejection,
     describe_rejections,
     get_reason,
 )
 from hacore.core.manager.placement.selection import choose_node
+from hacore.core.manager.queries import (
+    describe_shortages,
+    find_blocked_services,
+    find_conflicts,
+    find_delayed_returns,
+    find_shared_nodes,
+    list_managed,
+    read_state,
+)
 from hacore.core.manager.round import decide
 from hacore.core.manager.round_state import Event, NodeObservations, RoundState
 from hacore.core.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
 from hacore.core.protocol.requests import JSON, Document, Snapshot
-
-
-def read_memory(snapshot: Snapshot) -> dict[str, tuple[int | None, int]]:
-    """Return the limit of each node, and the memory of the started services on it. Raises DocumentError."""
-    view = RoundState.from_snapshot("", snapshot, NodeObservations())
-    budget, used = view.budget, Counter[str]()
-    for sid in budget.wanted & view.status.services.keys():
-        if (record := view.status.services[sid]).state != "request_stop":
-            used.update(dict.fromkeys(find_occupied(record), budget.memory[sid]))
-    return {node: (budget.limits.get(node), used[node]) for node in view.lrms}
-
-
-def find_blocked_services(snapshot: Snapshot) -> dict[str, list[Rejection]]:
-    """Return the services that need a node and have no candidate, each with the filters' reasons.
-
-    Such a service waits for its start or its recovery, or should leave its node. Raises DocumentError.
-    """
-    view = RoundState.from_snapshot("", snapshot, NodeObservations())
-    placement, blocked = view.placement, {}
-    for sid, record in sorted(view.status.services.items()):
-        is_reachable = view.node_state(record.node) in {"online", "maintenance"}
-        must_leave = record.state == "started" and is_reachable and not placement.can_stay(sid, record.node)
-        needs_node = must_leave or record.state in {"recovery", "request_start"}
-        if not needs_node:
-            continue
-        rejections = placement.find_rejections(sid, placement.online, also=MOVE_FILTERS if must_leave else ())
-        if placement.online.difference(*(rejection.nodes for rejection in rejections)):
-            continue
-        blocked[sid] = rejections
-        starts_in_place = record.state == "request_start" and not placement.available_nodes(sid)
-        if starts_in_place and (shortage := ROOM.explain(placement, sid, record.node)):
-            blocked[sid].append(Rejection(ROOM, frozenset({record.node}), shortage))
-    return blocked
-
-
-def _select_reasons(blocked: Mapping[str, list[Rejection]], *filters: NodeFilter) -> dict[str, str]:
-    """Return the reasons of these filters as one text, for each service for which they have rejected a node."""
-    selected = {sid: [it for it in rejections if it.filter in filters] for sid, rejections in blocked.items()}
-    return {sid: describe_rejections(rejections) for sid, rejections in selected.items() if rejections}
-
-
-def find_shortages(snapshot: Snapshot) -> dict[str, str]:
-    """Return the services that cannot start or leave their node for lack of room, and why. Raises DocumentError."""
-    return _select_reasons(find_blocked_services(snapshot), ROOM)
-
-
-def find_move_rejection(snapshot: Snapshot, sid: str, node: str, *, is_live: bool = False) -> Rejection | None:
-    """Return why the master would refuse to move the service to the node; None if only the master can decide that."""
-    placement = RoundState.from_snapshot("", snapshot, NodeObservations()).placement
-    # Queued commands may change which services are there, and the reports of an offline node are outdated.
-    undecided = (APART,) if node in placement.online else (APART, NODE_CHECK)
-    rejections = placement.find_rejections(sid, [node], without=undecided)
-    return rejections[0] if rejections else placement.find_certain_outage(sid, node, is_live=is_live)
-
-
-def describe_held_starts(snapshot: Snapshot) -> dict[str, str]:
-    """Return for each service that a check or its data keeps from starting or restarting why. Raises DocumentError."""
-    view = RoundState.from_snapshot("", snapshot, NodeObservations())
-    checks, services = read_checks(snapshot, view.rules), view.status.services
-    texts = {sid: checks.explain_replica_wait(sid, view.status) or _describe_held_start(view, sid) for sid in services}
-    return {sid: text for sid, text in texts.items() if text}
-
-
-def _describe_held_start(view: RoundState, sid: str) -> str:
-    if not view.rules.checks_of(sid):
-        return ""
-    placement, record = view.placement, view.status.services[sid]
-    if record.state == "recovery":
-        failure = get_reason(placement.find_rejections(sid, placement.online), NODE_CHECK)
-    else:
-        failure = get_reason(placement.find_rejections(sid, [record.node], without=(STRICT_RULE,)), NODE_CHECK)
-    if not failure:
-        return ""
-    is_held = any(sid in report.held for report in placement.checks.of_service(sid, record.node).values())
-    if record.state == "recovery" or (record.state == "started" and is_held):
-        return f"{sid} starts when a node passes its checks: {failure}; {NODE_CHECK.advice}"
-    if record.running and started_version(view.snapshot, sid, record.node) < placement.resource(sid).restart_version:
-        return f"{sid} is restarted when {record.node} passes its checks: {failure}; {NODE_CHECK.advice}"
-    return ""
-
 
 MAX_DECISIONS, MAX_ROUNDS = 200, 20
 """Limits: decisions per round, and rounds until nothing changes. Beyond them the simulation is stopped."""
@@ -200,7 +118,7 @@ def with_documents(snapshot: Snapshot, values: Mapping[str, JSON]) -> Snapshot:
 def settle(snapshot: Snapshot, describe: Describer) -> Snapshot:
     """Return the documents as they are when the work in progress is done, with rebalancing turned off."""
     start = with_documents(snapshot, {SETTINGS: dump(replace(settings_of(snapshot), rebalance=False))})
-    return _run_until_idle(start, frozenset(), describe)[0]
+    return _run_until_idle(start, (), describe)[0]
 
 
 def plan(
@@ -214,41 +132,37 @@ def plan(
 
     Raises DocumentError if a document is malformed, and the errors of ``change``.
     """
-    before = settle(snapshot, describe)
-    on_failed_nodes = {sid for sid, record in status_of(before).services.items() if record.node in failed_nodes}
-    stranded_before = _find_stranded(before).keys() - on_failed_nodes
-    after, events, converged = _run_until_idle(change(before), frozenset(failed_nodes), describe)
-    if converged and status_of(after).failures:
+    before = read_state(settle(snapshot, describe))
+    on_failed_nodes = {sid for sid, record in before.status.services.items() if record.node in failed_nodes}
+    stranded_before = _find_stranded(before, find_blocked_services(before)).keys() - on_failed_nodes
+    changed, events, converged = _run_until_idle(change(before.snapshot), failed_nodes, describe)
+    if converged and status_of(changed).failures:
         unrelated = find_delayed_returns(before).keys() - {event.fields.get("sid") for event in events}
-        after, later, converged = _run_until_idle(after, frozenset(failed_nodes), describe, after_delays=True)
+        changed, later, converged = _run_until_idle(changed, failed_nodes, describe, after_delays=True)
         events += tuple(event for event in later if event.fields.get("sid") not in unrelated)
-    records = status_of(after).services
+    after = read_state(changed)
+    records, blocked = sorted(after.status.services.items()), find_blocked_services(after)
     starts = sorted(_list_started(after) - _list_started(before))
-    unplaced = {sid: record.node for sid, record in sorted(records.items()) if record.state in {"recovery", "fence"}}
-    blocked = find_blocked_services(after)
-    homeless = {sid: rejections for sid, rejections in blocked.items() if sid in unplaced}
-    stranded = {sid: reason for sid, reason in _find_stranded(after).items() if sid not in stranded_before}
+    unplaced = {sid: record.node for sid, record in records if record.state in {"recovery", "fence"}}
+    stranded = {sid: reason for sid, reason in _find_stranded(after, blocked).items() if sid not in stranded_before}
+    waiting, waiting_before = (_find_unmet_requirements(it.status, it.rules).items() for it in (after, before))
     return Plan(
         events,
         unplaced,
         stranded | _find_futile_recoveries(after, events) | _find_unattended_starts(snapshot, starts),
-        {sid: record.node for sid, record in sorted(records.items())},
-        compile_rules(rules_of(after), members_of(after)).infeasible,
+        {sid: record.node for sid, record in records},
+        after.rules.infeasible,
         converged,
-        shortages=_select_reasons(blocked, ROOM),
-        waiting=dict(sorted(_find_waiting(after).items() - _find_waiting(before).items())),
+        shortages=describe_shortages(blocked),
+        waiting=dict(sorted(waiting - waiting_before)),
         not_apart=dict(sorted(find_shared_nodes(after).items() - find_shared_nodes(before).items())),
-        reasons={sid: describe_rejections(homeless.get(sid, ())) for sid in unplaced},
+        reasons={sid: describe_rejections(blocked.get(sid, ())) for sid in unplaced},
         doubtful_starts={
             sid: describe_doubtful_start(node, lack)
             for sid, node in starts
-            if (lack := PREREQUISITES_REPORT.read(after, node).get(sid))
+            if (lack := PREREQUISITES_REPORT.read(changed, node).get(sid))
         },
     )
-
-
-def _find_waiting(snapshot: Snapshot) -> dict[str, str]:
-    return _find_unmet_requirements(status_of(snapshot), compile_rules(rules_of(snapshot), members_of(snapshot)))
 
 
 def _find_unmet_requirements(status: Status, rules: CompiledRules) -> dict[str, str]:
@@ -263,24 +177,9 @@ def _find_unmet_requirements(status: Status, rules: CompiledRules) -> dict[str, 
     }
 
 
-def find_shared_nodes(snapshot: Snapshot) -> dict[str, str]:
-    """Return the running services that have an unwanted neighbor, and which. Raises DocumentError."""
-    if not compile_rules(rules_of(snapshot), members_of(snapshot)).unwanted_neighbors:
-        return {}
-    view, shared = RoundState.from_snapshot("", snapshot, NodeObservations()), {}
-    for sid in filter(view.placement.is_running, view.rules.affected_services):
-        node = view.status.services[sid].node
-        leaders = view.placement.find_unwanted_neighbors(sid, node)
-        if others := [
-            it for leader in leaders for it in view.rules.companions(leader) if view.placement.is_running(it)
-        ]:
-            shared[sid] = f"shares {node} with {', '.join(others)}, although they are kept apart if possible"
-    return shared
-
-
-def _find_futile_recoveries(after: Snapshot, events: Collection[Event]) -> dict[str, str]:
+def _find_futile_recoveries(after: RoundState, events: Collection[Event]) -> dict[str, str]:
     """Return the recovered services that their new LRM would not start, and why."""
-    placement, futile = RoundState.from_snapshot("", after, NodeObservations()).placement, {}
+    placement, futile = after.placement, {}
     recovered = {event.fields["sid"] for event in events if event.kind == "service_recovered"}
     for sid, node in sorted(it for it in _list_started(after) if it[0] in recovered):
         failure = placement.checks.expected_failures.get(sid, {}).get(node)
@@ -297,42 +196,15 @@ def _find_unattended_starts(snapshot: Snapshot, starts: Collection[tuple[str, st
     return {sid: f"cannot start on {node}: {describe_stall('lrm')}" for sid, node in starts if node in stalled}
 
 
-def _list_started(snapshot: Snapshot) -> set[tuple[str, str]]:
-    return {(sid, record.node) for sid, record in status_of(snapshot).services.items() if record.state == "started"}
+def _list_started(view: RoundState) -> set[tuple[str, str]]:
+    return {(sid, record.node) for sid, record in view.status.services.items() if record.state == "started"}
 
 
-def find_delayed_returns(snapshot: Snapshot) -> dict[str, str]:
-    """Return the services that only a recent failure keeps from a better node, and that node."""
-    status = status_of(snapshot)
-    if not status.failures:
-        return {}
-    chosen = _choose_nodes(snapshot, status.node_failures(), status.services)
-    later = {sid: node for sid, node in chosen.items() if node in status.failures and node != status.services[sid].node}
-    now = _choose_nodes(snapshot, frozenset(), later) if later else {}
-    return {
-        sid: node
-        for sid, node in later.items()
-        if node != now.get(sid) or status.services[sid].failed_target  # a failed move is repeated only after a pause
-    }
-
-
-def _choose_nodes(snapshot: Snapshot, overcome: frozenset[NodeFailure], sids: Collection[str]) -> dict[str, str]:
-    """Return the master's choice of a node for each of the started ``sids``, if these failures no longer counted."""
-    view = RoundState.from_snapshot("", snapshot, NodeObservations(overcome_failures=overcome))
-    returning = {sid for sid, it in view.resources.items() if it.failback and view.placement.can_start_again(sid)}
-    returning -= view.placement.crashing
-    return {
-        sid: choose_node("stay", sid, record, view.placement, failback=sid in returning)
-        for sid, record in view.status.services.items()
-        if sid in sids and record.state == "started" and sid in view.resources and not view.is_move_held(sid)
-    }
-
-
-def _find_stranded(snapshot: Snapshot) -> dict[str, str]:
+def _find_stranded(view: RoundState, blocked: Mapping[str, list[Rejection]]) -> dict[str, str]:
     """Find the services that stay on a node which they should leave, and explain why."""
-    status, stranded, blocked = status_of(snapshot), dict[str, str](), find_blocked_services(snapshot)
-    for sid, record in sorted(status.services.items()):
-        state = status.nodes.get(record.node, "unknown")
+    stranded = {}
+    for sid, record in sorted(view.status.services.items()):
+        state = view.node_state(record.node)
         rejections = blocked.get(sid, [])
         lacks_room = bool(get_reason(rejections, ROOM))
         if record.state == "request_start" and lacks_room:
@@ -375,7 +247,7 @@ def simulate_round(
 
 
 def _run_until_idle(
-    snapshot: Snapshot, failed_nodes: frozenset[str], describe: Describer, *, after_delays: bool = False
+    snapshot: Snapshot, failed_nodes: Collection[str], describe: Describer, *, after_delays: bool = False
 ) -> tuple[Snapshot, tuple[Event, ...], bool]:
     """Run rounds until nothing changes any more; return the documents, the events, and whether that was reached.
 
@@ -387,7 +259,7 @@ def _run_until_idle(
     delayed: list[Event] = []
     for _ in range(MAX_ROUNDS + 2 * len(rules.required_by)):  # each link of a chain stops, and starts
         status = status_of(snapshot)
-        observations = _observe_nodes(snapshot, status, failed_nodes)
+        observations = _observe_nodes(snapshot, status, frozenset(failed_nodes))
         if after_delays:
             observations = replace(observations, overcome_failures=status.node_failures())
         if not observations.online:
@@ -507,7 +379,7 @@ def check_change(
 
     ``locate`` returns the context in which a service is removed or compared with others. It may collect the errors.
     """
-    old, new = _list_managed(before), _list_managed(after)
+    old, new = list_managed(resources_of(before)), list_managed(resources_of(after))
     for node in sorted({*members_of(before)} - {*members_of(after)}):
         check_node_can_leave(before, node)
     for sid in sorted(old.keys() - new.keys()):
@@ -518,7 +390,7 @@ def check_change(
             _check_node_can_change(before, sid, new[sid].node)
         if added := {*new[sid].holds} - {*old[sid].holds}:
             _check_can_declare(before, sid, added)
-    conflicts = find_conflicts(after, describe)
+    conflicts = find_conflicts(read_state(after), describe)
     for sid, resource in sorted(new.items()):
         if sid in old and old[sid].config == resource.config:
             continue
@@ -528,31 +400,6 @@ def check_change(
                 raise RefusedError(f"two members of {sid} manage {twice}; remove one of them")
             if sid in conflicts:
                 raise RefusedError(f"{sid} is refused, because {conflicts[sid]}")
-
-
-def find_conflicts(snapshot: Snapshot, describe: Describer) -> dict[str, str]:
-    """Return the services that are configured to use what another one holds, and what to do about each.
-
-    A configuration that no master has examined yet counts as admitted.
-    """
-    facts, names = collect_named_facts(snapshot, describe)
-    managed, status = _list_managed(snapshot), status_of(snapshot)
-    holders = (sid for sid, record in status.services.items() if sid in managed or record.state == UNREADABLE)
-    holdings = Holdings(facts, holders)
-    for sid in managed.keys() - status.held_back.keys():
-        holdings.add(sid, facts[sid].wanted_uses)
-
-    def explain(holder: str, use: int) -> str:
-        if use in facts[holder].wanted_uses or holder in status.held_back:
-            advice = "if both need it, run it outside hacore on every node, with a node check"
-            return f"{holder} manages {names[use]} already; change or remove one of the two; {advice}"
-        return f"{holder} manages {names[use]} until its next stop; run `hacore restart {holder}` first"
-
-    return {sid: explain(*conflict) for sid in managed if (conflict := holdings.find_conflict(sid))}
-
-
-def _list_managed(snapshot: Snapshot) -> dict[str, Resource]:
-    return {sid: resource for sid, resource in resources_of(snapshot).items() if resource.state != "ignored"}
 
 
 def check_stable(snapshot: Snapshot, sid: str, unstable_states: Collection[str] = UNSTABLE_STATES) -> None:

@@ -34,13 +34,14 @@ from hacore.core.manager.dependencies import note_dependent_stops
 from hacore.core.manager.placement.selection import rebalance
 from hacore.core.manager.remedies import collect_crash_loops
 from hacore.core.manager.round_state import Event, NodeObservations, RoundState
-from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.locks import Lock, agent_lock_key
 from hacore.core.protocol.requests import JSON, UNKNOWN_USE, RowDecision, ServiceFacts, Snapshot
 from hacore.core.protocol.table import CompiledTable, Table
+from hacore.core.protocol.tables import disarm_table, node_table, service_table
 
 _BINDINGS = {"service": services, "node": nodes, "disarm": disarm_steps}
 """By table: the module with its facts and actions."""
+MASTER_TABLES = {table.name: table for table in (service_table.SERVICE, node_table.NODE, disarm_table.DISARM)}
 
 
 class Decision(Struct, frozen=True):
@@ -102,7 +103,7 @@ def decide(
     own_node: str,
     snapshot: Snapshot,
     observations: NodeObservations,
-    tables: Mapping[str, Table] = TABLES,
+    tables: Mapping[str, Table] = MASTER_TABLES,
     cache: DecisionCache | None = None,
     *,
     facts: Mapping[str, ServiceFacts],

@@ -29,7 +29,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from hacore.linux.procfs import read_attribute
+from hacore.linux.file_access import read_attribute
 from hacore.node.watchdogs.watchdog_info import (
     SOFTDOG_IDENTITY,
     SOFTDOG_WARNING,

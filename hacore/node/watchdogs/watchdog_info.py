@@ -18,7 +18,7 @@ import msgspec
 from msgspec import Struct
 
 from hacore.linux.clock import boot_id
-from hacore.linux.procfs import read_attribute
+from hacore.linux.file_access import read_attribute
 
 
 class IdentitySource(StrEnum):

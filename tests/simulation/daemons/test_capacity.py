@@ -7,7 +7,7 @@ import pytest
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.why import explain
 from hacore.core.documents.schema import STATIC_STATS, Capacity, Resource, StaticStats, dump
-from hacore.core.manager.dry_run import find_shortages
+from hacore.core.manager.queries import find_shortages
 from hacore.core.protocol.requests import Snapshot
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore_lab.sim.scenario_runner import ScenarioRun

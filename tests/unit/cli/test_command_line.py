@@ -75,12 +75,37 @@ def test_frequent_command_imports_only_its_part_of_the_api(populated_cluster: Fa
     assert not imported & {
         "hacore.admin.api.cluster",
         "hacore.admin.api.configuration",
+        "hacore.core.protocol.catalog",
         "hacore.node.runtime.joining",
         "concurrent.futures",
         "logging",
         "transitions",
     }
-    assert len([name for name in imported if name.startswith("hacore.")]) <= 155
+    assert ("hacore.core.manager.round" in imported) == (command != "status")
+    assert len([name for name in imported if name.startswith("hacore.")]) <= 150
+
+
+def test_status_on_etcd_searches_for_no_plug_ins(tmp_path: Path) -> None:
+    (tmp_path / "hacore.toml").write_text('[store]\nengine = "etcd"\nendpoints = ["http://127.0.0.1:1"]')
+    code = (
+        "import sys, pathlib, hacore.admin.cli.status_commands, hacore.admin.api.store_access as it; "
+        "it.open_as_operator(pathlib.Path(sys.argv[1])); it.describe_service('proc:a', {}); print(*sys.modules)"
+    )
+    imported = subprocess.check_output([sys.executable, "-c", code, tmp_path], cwd=ROOT, text=True).split()
+    assert "hacore.services.proc" in imported
+    assert "importlib.metadata" not in imported
+
+
+@pytest.mark.parametrize("command", ["move proc:web node2 --no-wait", "node drain node1 --no-wait"])
+def test_command_is_queued_before_the_imports_for_its_warnings(populated_cluster: FakeCluster, command: str) -> None:
+    code = (
+        "import sys, hacore.admin.cli, hacore.admin.api.store_access as it; "
+        "it.commit_change = lambda *_: sys.exit(print(*sys.modules)); hacore.admin.cli.main()"
+    )
+    words = [sys.executable, "-c", code, "-C", str(populated_cluster.directory), *command.split()]
+    imported = set(subprocess.check_output(words, cwd=ROOT, text=True).split())
+    assert "hacore.admin.api.control" in imported
+    assert not imported & {"hacore.admin.api.status_reader", "hacore.core.manager.dry_run", "hacore.services.registry"}
 
 
 def test_garbage_is_collected_again_after_an_import() -> None:

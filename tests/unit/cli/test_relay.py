@@ -10,9 +10,9 @@ from tempfile import TemporaryDirectory
 import pytest
 from hypothesis import given
 
-from hacore.admin.api.status_reader import RELAY_VARIABLE, ClusterMonitor, StatusReader, read_etcd_space, run_relay
+from hacore.admin.api.status_reader import RELAY_VARIABLE, ClusterMonitor, StatusReader, run_relay
 from hacore.admin.api.store_access import connect_store, open_as_operator
-from hacore.admin.machine.relay import RelayedStore, serve_client
+from hacore.admin.machine.relay import RelayedStore, read_etcd_space, serve_client
 from hacore.core.documents.schema import SECRET_KEY
 from hacore.core.protocol.requests import Snapshot
 from hacore.node.config.machine import CONFIG_NAME

@@ -20,7 +20,8 @@ from hacore.core.documents.schema import (
 )
 from hacore.core.errors import InvalidInputError
 from hacore.core.manager.decision_cache import DecisionCache
-from hacore.core.manager.dry_run import assign_first_nodes, find_shortages, plan, with_documents
+from hacore.core.manager.dry_run import assign_first_nodes, plan, with_documents
+from hacore.core.manager.queries import find_shortages
 from hacore.services.registry import describe_service
 from tests.unit.manager.cluster_state import MASTER_NODE, NODES, ClusterState, apply_decision, decide, only_event
 

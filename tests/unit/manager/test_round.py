@@ -24,9 +24,8 @@ from hacore.core.documents.schema import (
     status_of,
 )
 from hacore.core.manager.dry_run import with_documents
-from hacore.core.manager.round import can_be_master, has_pending_work
+from hacore.core.manager.round import MASTER_TABLES, can_be_master, has_pending_work
 from hacore.core.manager.round_state import NodeObservations
-from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
 from hacore.core.protocol.requests import Document, Snapshot
 from hacore.core.protocol.table import ALWAYS
@@ -340,7 +339,7 @@ def test_violation_by_a_broken_row_is_detected(
     cluster.resources["proc:b"].node = "n2"
     cluster.lrms["n1"] = LrmStatus("idle")
     check(DecisionRun.of(cluster))
-    with patch.dict(TABLES, service=replace(SERVICE, rows=rows)), pytest.raises(AssertionError):
+    with patch.dict(MASTER_TABLES, service=replace(SERVICE, rows=rows)), pytest.raises(AssertionError):
         check(DecisionRun.of(cluster))
 
 

@@ -29,8 +29,8 @@ from hacore.admin.api.setup import (
     start_node,
 )
 from hacore.admin.api.setup.create import start_first_member
-from hacore.admin.api.status_reader import read_health
 from hacore.admin.api.store_access import connect_store, read_unchecked, record_in_history
+from hacore.admin.machine.relay import read_health
 from hacore.core.documents.generation import GENERATION_KEY, Generation, choose_generation, generation_of
 from hacore.core.documents.node_reports import record_key
 from hacore.core.documents.schema import (

@@ -1,0 +1,178 @@
+"""What keeps the master from placing, starting or moving services now. The answers need none of its rounds.
+
+Most queries take the result of :func:`read_state`, so that several of them decode the documents only once.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Mapping
+
+from hacore.core.documents.schema import (
+    UNREADABLE,
+    NodeFailure,
+    Resource,
+    started_version,
+)
+from hacore.core.documents.service_facts import Describer, collect_named_facts
+from hacore.core.manager.admission import Holdings
+from hacore.core.manager.placement.capacity import find_occupied
+from hacore.core.manager.placement.filters import (
+    APART,
+    MOVE_FILTERS,
+    NODE_CHECK,
+    ROOM,
+    STRICT_RULE,
+    Placement,
+    Rejection,
+    describe_rejections,
+    get_reason,
+)
+from hacore.core.manager.placement.selection import choose_node
+from hacore.core.manager.round_state import NodeObservations, RoundState
+from hacore.core.protocol.requests import Snapshot
+
+
+def read_state(snapshot: Snapshot) -> RoundState:
+    """Return the documents as a master would begin a round with them. Raises DocumentError."""
+    return RoundState.from_snapshot("", snapshot, NodeObservations())
+
+
+def read_memory(view: RoundState) -> dict[str, tuple[int | None, int]]:
+    """Return the limit of each node, and the memory of the started services on it."""
+    budget, used = view.budget, Counter[str]()
+    for sid in budget.wanted & view.status.services.keys():
+        if (record := view.status.services[sid]).state != "request_stop":
+            used.update(dict.fromkeys(find_occupied(record), budget.memory[sid]))
+    return {node: (budget.limits.get(node), used[node]) for node in view.lrms}
+
+
+def find_blocked_services(view: RoundState) -> dict[str, list[Rejection]]:
+    """Return the services that need a node and have no candidate, each with the filters' reasons.
+
+    Such a service waits for its start or its recovery, or should leave its node.
+    """
+    placement, blocked = view.placement, {}
+    for sid, record in sorted(view.status.services.items()):
+        is_reachable = view.node_state(record.node) in {"online", "maintenance"}
+        must_leave = record.state == "started" and is_reachable and not placement.can_stay(sid, record.node)
+        needs_node = must_leave or record.state in {"recovery", "request_start"}
+        if not needs_node:
+            continue
+        rejections = placement.find_rejections(sid, placement.online, also=MOVE_FILTERS if must_leave else ())
+        if placement.online.difference(*(rejection.nodes for rejection in rejections)):
+            continue
+        blocked[sid] = rejections
+        starts_in_place = record.state == "request_start" and not placement.available_nodes(sid)
+        if starts_in_place and (shortage := ROOM.explain(placement, sid, record.node)):
+            blocked[sid].append(Rejection(ROOM, frozenset({record.node}), shortage))
+    return blocked
+
+
+def describe_shortages(blocked: Mapping[str, list[Rejection]]) -> dict[str, str]:
+    """Return those of the blocked services that cannot start or leave their node for lack of room, and why."""
+    selected = {sid: [it for it in rejections if it.filter is ROOM] for sid, rejections in blocked.items()}
+    return {sid: describe_rejections(rejections) for sid, rejections in selected.items() if rejections}
+
+
+def find_shortages(snapshot: Snapshot) -> dict[str, str]:
+    """Return the result of :func:`describe_shortages` for these documents. Raises DocumentError."""
+    return describe_shortages(find_blocked_services(read_state(snapshot)))
+
+
+def find_move_rejection(placement: Placement, sid: str, node: str, *, is_live: bool = False) -> Rejection | None:
+    """Return why the master would refuse to move the service to the node; None if only the master can decide that."""
+    # Queued commands may change which services are there, and the reports of an offline node are outdated.
+    undecided = (APART,) if node in placement.online else (APART, NODE_CHECK)
+    rejections = placement.find_rejections(sid, [node], without=undecided)
+    return rejections[0] if rejections else placement.find_certain_outage(sid, node, is_live=is_live)
+
+
+def describe_held_starts(view: RoundState) -> dict[str, str]:
+    """Return for each service that a check or its data keeps from starting or restarting why."""
+    explain_wait = view.placement.checks.explain_replica_wait
+    texts = {sid: explain_wait(sid, view.status) or _describe_held_start(view, sid) for sid in view.status.services}
+    return {sid: text for sid, text in texts.items() if text}
+
+
+def _describe_held_start(view: RoundState, sid: str) -> str:
+    if not view.rules.checks_of(sid):
+        return ""
+    placement, record = view.placement, view.status.services[sid]
+    if record.state == "recovery":
+        failure = get_reason(placement.find_rejections(sid, placement.online), NODE_CHECK)
+    else:
+        failure = get_reason(placement.find_rejections(sid, [record.node], without=(STRICT_RULE,)), NODE_CHECK)
+    if not failure:
+        return ""
+    is_held = any(sid in report.held for report in placement.checks.of_service(sid, record.node).values())
+    if record.state == "recovery" or (record.state == "started" and is_held):
+        return f"{sid} starts when a node passes its checks: {failure}; {NODE_CHECK.advice}"
+    if record.running and started_version(view.snapshot, sid, record.node) < placement.resource(sid).restart_version:
+        return f"{sid} is restarted when {record.node} passes its checks: {failure}; {NODE_CHECK.advice}"
+    return ""
+
+
+def find_shared_nodes(view: RoundState) -> dict[str, str]:
+    """Return the running services that have an unwanted neighbor, and which."""
+    shared = {}
+    for sid in filter(view.placement.is_running, view.rules.affected_services):
+        node = view.status.services[sid].node
+        leaders = view.placement.find_unwanted_neighbors(sid, node)
+        if others := [
+            it for leader in leaders for it in view.rules.companions(leader) if view.placement.is_running(it)
+        ]:
+            shared[sid] = f"shares {node} with {', '.join(others)}, although they are kept apart if possible"
+    return shared
+
+
+def find_delayed_returns(view: RoundState) -> dict[str, str]:
+    """Return the services that only a recent failure keeps from a better node, and that node."""
+    snapshot, status = view.snapshot, view.status
+    if not status.failures:
+        return {}
+    chosen = _choose_nodes(snapshot, status.node_failures(), status.services)
+    later = {sid: node for sid, node in chosen.items() if node in status.failures and node != status.services[sid].node}
+    now = _choose_nodes(snapshot, frozenset(), later) if later else {}
+    return {
+        sid: node
+        for sid, node in later.items()
+        if node != now.get(sid) or status.services[sid].failed_target  # a failed move is repeated only after a pause
+    }
+
+
+def _choose_nodes(snapshot: Snapshot, overcome: frozenset[NodeFailure], sids: Collection[str]) -> dict[str, str]:
+    """Return the master's choice of a node for each of the started ``sids``, if these failures no longer counted."""
+    view = RoundState.from_snapshot("", snapshot, NodeObservations(overcome_failures=overcome))
+    returning = {sid for sid, it in view.resources.items() if it.failback and view.placement.can_start_again(sid)}
+    returning -= view.placement.crashing
+    return {
+        sid: choose_node("stay", sid, record, view.placement, failback=sid in returning)
+        for sid, record in view.status.services.items()
+        if sid in sids and record.state == "started" and sid in view.resources and not view.is_move_held(sid)
+    }
+
+
+def find_conflicts(view: RoundState, describe: Describer) -> dict[str, str]:
+    """Return the services that are configured to use what another one holds, and what to do about each.
+
+    A configuration that no master has examined yet counts as admitted.
+    """
+    facts, names = collect_named_facts(view.snapshot, describe)
+    managed, status = list_managed(view.resources), view.status
+    holders = (sid for sid, record in status.services.items() if sid in managed or record.state == UNREADABLE)
+    holdings = Holdings(facts, holders)
+    for sid in managed.keys() - status.held_back.keys():
+        holdings.add(sid, facts[sid].wanted_uses)
+
+    def explain(holder: str, use: int) -> str:
+        if use in facts[holder].wanted_uses or holder in status.held_back:
+            advice = "if both need it, run it outside hacore on every node, with a node check"
+            return f"{holder} manages {names[use]} already; change or remove one of the two; {advice}"
+        return f"{holder} manages {names[use]} until its next stop; run `hacore restart {holder}` first"
+
+    return {sid: explain(*conflict) for sid in managed if (conflict := holdings.find_conflict(sid))}
+
+
+def list_managed(resources: Mapping[str, Resource]) -> dict[str, Resource]:
+    return {sid: resource for sid, resource in resources.items() if resource.state != "ignored"}
