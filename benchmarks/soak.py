@@ -33,7 +33,7 @@ from benchmarks.pacemaker.usage import read_field
 from hacore.core.protocol.durations import PRESETS
 from hacore.linux.clock import now_s
 from hacore.linux.procfs import read_file, read_process
-from hacore.node.trace.recorder import MAX_FILE_BYTES
+from hacore.node.trace.writer import MAX_FILE_BYTES
 from tests.support.clusters.process_cluster import ROOT
 
 MIB = 1024 * 1024

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ctypes
 import errno
 import os
 import re
@@ -10,13 +9,12 @@ import resource
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+from hacore.linux.procfs import call_libc
+
 MCL_CURRENT, MCL_FUTURE = 1, 2
 
 
 HIGHEST_NICE = -20
-
-
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 def set_realtime_priority(*, reset_on_fork: bool = False) -> None:
@@ -49,9 +47,7 @@ def lock_memory() -> None:
     """
     if resource.getrlimit(resource.RLIMIT_MEMLOCK)[0] != resource.RLIM_INFINITY and not _can_lock_memory():
         raise PermissionError(errno.EPERM, os.strerror(errno.EPERM))
-    if _libc.mlockall(MCL_CURRENT | MCL_FUTURE) != 0:
-        number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number))
+    call_libc("mlockall", MCL_CURRENT | MCL_FUTURE)
 
 
 def _can_lock_memory() -> bool:

@@ -39,11 +39,12 @@ def signal_pidfd(pidfd: int, number: int) -> None:
 
 
 def _call_kernel(*arguments: int) -> int:
-    return _check(_libc.syscall(*map(ctypes.c_long, arguments)))
+    return call_libc("syscall", *map(ctypes.c_long, arguments))
 
 
-def _check(result: int) -> int:
+def call_libc(function: str, *arguments: object) -> int:
     """Return the result of a function of the C library, or raise its error."""
+    result: int = getattr(_libc, function)(*arguments)
     if result < 0:
         code = ctypes.get_errno()
         raise OSError(code, os.strerror(code))
@@ -309,7 +310,7 @@ def become_subreaper() -> None:
 
     The caller must then also reap children that it did not start (man 2 prctl, PR_SET_CHILD_SUBREAPER).
     """
-    _check(_libc.prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0))
+    call_libc("prctl", PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
 
 
 def die_with_parent(parent: int) -> None:
@@ -318,7 +319,7 @@ def die_with_parent(parent: int) -> None:
     ``parent`` is the pid that the parent read with getpid before it forked. It must have forked in its main thread: the
     kernel watches that thread. Survives exec, but not that of a set-user-id program (man 2 prctl, PR_SET_PDEATHSIG).
     """
-    _check(_libc.prctl(PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0))
+    call_libc("prctl", PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
     if os.getppid() != parent:  # it died before prctl
         os.kill(os.getpid(), signal.SIGKILL)
 

@@ -13,7 +13,7 @@ CLOCK_BOOTTIME that both ends share:
     {"do": "feed", "t": 54.1}                      not answered; cancels an earlier magic
     {"do": "set", "timeout_s": 4.0, "t": 54.1}     not answered; sets the timeout, and feeds
     {"do": "shorten", "t": 54.1}                   not answered; sets the shortest timeout, and feeds
-    {"do": "magic"}                                not answered; if the connection ends now, the watchdog is disarmed
+    {"do": "magic", "t": 54.1}                     not answered; if the connection ends now, the watchdog is disarmed
 
 The timeout counts from ``t``: real hardware has no queue, so time in the socket's queue must not extend the timeout. If
 the connection ends without the magic, the watchdog is fed once more, as the kernel does.
@@ -26,6 +26,7 @@ import os
 import selectors
 import socket
 from collections.abc import Sequence
+from contextlib import closing
 from pathlib import Path
 
 from hacore.linux.clock import now_s
@@ -68,16 +69,18 @@ class EmulatedWatchdog:
         match message.get("do"):
             case "open":
                 self._open(client, message)
-            case "feed" if client is self._opener:
+            case _ if client is not self._opener:
+                raise ValueError("the watchdog is not open")
+            case "feed":
                 self._magic_close = False
                 self._restart_timeout(get_number(message, "t"))
-            case "set" if client is self._opener:
+            case "set":
                 self._timeout_s = get_number(message, "timeout_s")
                 self._restart_timeout(get_number(message, "t"))
-            case "shorten" if client is self._opener:
+            case "shorten":
                 self._timeout_s = min(self._timeout_s, SHORTEST_TIMEOUT_S)
                 self._restart_timeout(get_number(message, "t"))
-            case "magic" if client is self._opener:
+            case "magic":
                 self._magic_close = True
             case _:
                 raise ValueError("unknown message")
@@ -113,7 +116,7 @@ class EmulatedWatchdogClient:
     """The client's end; a :class:`hacore.node.watchdogs.HardwareWatchdog`. Created by :meth:`open`."""
 
     def __init__(self, client: SocketClient) -> None:
-        self._client: SocketClient | None = client
+        self._client = client
 
     @classmethod
     def open(cls, path: Path, timeout_s: float) -> EmulatedWatchdogClient:
@@ -128,7 +131,7 @@ class EmulatedWatchdogClient:
             client.send({"do": "open", "timeout_s": timeout_s, "t": called_s}, ANSWER_TIMEOUT_S)
             answer = client.receive(called_s + ANSWER_TIMEOUT_S)
             if error := answer.get("error"):
-                code = {"EBUSY": errno.EBUSY, "EINVAL": errno.EINVAL}.get(error, errno.EPROTO)
+                code = getattr(errno, error)
                 raise OSError(code, os.strerror(code), str(path))
         except BaseException:
             client.close()
@@ -143,7 +146,7 @@ class EmulatedWatchdogClient:
     @property
     def files(self) -> tuple[int, ...]:
         """See :attr:`hacore.node.watchdogs.HardwareWatchdog.files`."""
-        return (self._client.file,) if self._client else ()
+        return (self._client.file,)
 
     def feed(self) -> None:
         """See :meth:`hacore.node.watchdogs.HardwareWatchdog.feed`."""
@@ -158,22 +161,17 @@ class EmulatedWatchdogClient:
         self._call("shorten")
 
     def _call(self, what: str, **arguments: float) -> None:
-        if self._client is None:
-            raise OSError(errno.EBADF, "the watchdog is closed")
         self._client.send({"do": what, **arguments, "t": now_s()}, ANSWER_TIMEOUT_S)
 
     def close(self) -> None:
         """See :meth:`hacore.node.watchdogs.HardwareWatchdog.close`."""
-        if self._client is not None:
-            client, self._client = self._client, None
-            try:
-                client.send({"do": "magic"}, ANSWER_TIMEOUT_S)
-            finally:
-                client.close()
+        if self._client.file >= 0:
+            with closing(self._client):
+                self._call("magic")
 
 
 class EmulatedDevice(WatchdogDevice, frozen=True):
-    """The watchdog of a node whose ``hacore.toml`` names no device. The multiplexer finds it by its entry point."""
+    """The watchdog of a node whose ``hacore.toml`` names no device. The multiplexer imports it by its name."""
 
     def open(self, home: Path, timeout_s: float) -> EmulatedWatchdogClient:
         return EmulatedWatchdogClient.open(home / "watchdog.sock", timeout_s)

@@ -15,6 +15,7 @@ import msgspec
 
 from hacore.core.protocol.requests import Request
 from hacore.node.trace.format import HARDWARE_EVENTS_FILE, is_routine, process_start, request_line
+from hacore.node.trace.tables_digest import TABLES_DIGEST
 from hacore_lab.sim.node_state import Node, SimProcess
 from hacore_lab.sim.simulator import Simulator
 
@@ -43,7 +44,7 @@ class Tracer:
         sim.observers.append(self)
 
     def on_daemon_started(self, process: SimProcess) -> None:
-        self._write(process, process_start(process.node.boot_id, self.sim.timings[process.node.name]))
+        self._write(process, process_start(process.node.boot_id, self.sim.timings[process.node.name], TABLES_DIGEST))
 
     def on_answer(self, process: SimProcess, request: Request[Any], answer: Any) -> None:
         if process.kind == "worker":

@@ -8,7 +8,8 @@ from itertools import chain
 from pathlib import Path
 
 from hacore.core.protocol.properties import WELL_FORMED
-from hacore.node.trace.format import own_tables_digest
+from hacore.node.trace.format import WATCHDOG_DIGEST
+from hacore.node.trace.tables_digest import TABLES_DIGEST
 from hacore_lab.trace_check.conformance import check_steps, check_watchdog_mux
 from hacore_lab.trace_check.needless_resets import find_needless_resets
 from hacore_lab.trace_check.reader import MergedTrace, TraceError, TraceProblem, Traces, merge_traces, read_traces
@@ -53,10 +54,10 @@ def check_merged(traces: Traces, order: MergedTrace) -> TraceCheckResult:
 def require_same_tables(traces: Traces) -> None:
     """Raise TraceError if a process ran with other tables: it can be checked only with its own."""
     for run in traces.process_runs:
-        if run.tables not in {"", own_tables_digest()}:
+        if run.tables not in {"", TABLES_DIGEST, WATCHDOG_DIGEST}:
             raise TraceError(
                 f"{run.lines[0].place} was written with other tables ({run.tables}) than those of this hacore "
-                f"({own_tables_digest()}): check it with the hacore that wrote it"
+                f"({TABLES_DIGEST}): check it with the hacore that wrote it"
             )
 
 

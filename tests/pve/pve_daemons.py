@@ -13,9 +13,9 @@ import msgspec
 from msgspec import field, structs
 from msgspec.structs import replace
 
-from hacore.core.daemons.base import Evaluators, performs
 from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.lrm import Lrm
+from hacore.core.daemons.state_machine import Evaluators, performs
 from hacore.core.daemons.watchdog_mux import WatchdogMux
 from hacore.core.daemons.worker import Worker
 from hacore.core.documents.rules import compile_rules, rules_of

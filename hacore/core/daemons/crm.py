@@ -9,9 +9,10 @@ from typing import ClassVar
 
 from msgspec.structs import replace
 
-from hacore.core.daemons.base import Daemon, Evaluators, performs, store_checks
+from hacore.core.daemons.base import Daemon
 from hacore.core.daemons.defects import LrmWatch, StallWatch, Stopwatch
 from hacore.core.daemons.shutdown import Departure
+from hacore.core.daemons.state_machine import Evaluators, performs, store_checks
 from hacore.core.documents.node_reports import CHECKS_REPORT, DEFECTS_REPORT, HANGS_REPORT, PRESENCE_REPORT
 from hacore.core.documents.progress import LastRound, progress_key
 from hacore.core.documents.rules import CompiledRules

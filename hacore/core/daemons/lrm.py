@@ -10,12 +10,13 @@ from typing import ClassVar
 from msgspec import Struct
 
 from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.daemons.base import Daemon, Evaluators, performs, store_checks
+from hacore.core.daemons.base import Daemon
 from hacore.core.daemons.defects import WATCHDOG, DefectReporter
 from hacore.core.daemons.job_queue import JobQueue
 from hacore.core.daemons.leases import FinalKill, KillOrder, Lease, WatchdogDeadline
 from hacore.core.daemons.second_copies import PresenceChecks, SecondCopies
 from hacore.core.daemons.shutdown import LrmShutdown
+from hacore.core.daemons.state_machine import Evaluators, performs, store_checks
 from hacore.core.documents.node_reports import (
     CHECKS_REPORT,
     COPIES_REPORT,

@@ -11,7 +11,7 @@ from itertools import count
 from math import inf
 from typing import ClassVar
 
-from hacore.core.daemons.base import Evaluators, StateMachine, performs, store_checks
+from hacore.core.daemons.state_machine import Evaluators, StateMachine, performs, store_checks
 from hacore.core.documents.node_reports import (
     ReplicaReport,
     describe_outdated_replica,

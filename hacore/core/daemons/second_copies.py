@@ -11,8 +11,8 @@ from math import inf
 from typing import ClassVar
 
 from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.daemons.base import Evaluators, StateMachine, performs
 from hacore.core.daemons.job_queue import RunningJobs
+from hacore.core.daemons.state_machine import Evaluators, StateMachine, performs
 from hacore.core.documents.schema import CopyReport, reason_entry
 from hacore.core.protocol.requests import (
     Clock,

@@ -9,7 +9,7 @@ from typing import ClassVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hacore.core.daemons.base import Evaluators, StateMachine, performs
+from hacore.core.daemons.state_machine import Evaluators, StateMachine, performs
 from hacore.core.documents.node_reports import record_key
 from hacore.core.documents.schema import COMMANDS, FenceDevice, commands_of, dump, members_of, settings_of, status_of
 from hacore.core.documents.validation import DocumentFilter

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import ClassVar
 
-from hacore.core.daemons.base import Evaluators, StateMachine, performs
+from hacore.core.daemons.state_machine import Evaluators, StateMachine, performs
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import (
     NO_DEADLINE,
@@ -37,10 +37,10 @@ class WatchdogMux(StateMachine):
     table = protocol.WATCHDOG
     name = "watchdog"
 
-    def __init__(self, timing: Timing, deadlines: Mapping[int, float] | None = None) -> None:
+    def __init__(self, timing: Timing, deadlines: Mapping[int, float] = {}) -> None:
         super().__init__()
         self.timing = timing
-        self.deadlines = {**(deadlines or {})}
+        self.deadlines = {**deadlines}
         """The deadline of each admitted client, on CLOCK_BOOTTIME. Clients that have vanished keep theirs."""
         self.vanished_clients: set[int] = set()
         self.message: Message | None = None

@@ -7,7 +7,7 @@ from typing import ClassVar
 
 from msgspec.structs import replace
 
-from hacore.core.daemons.base import Evaluators, StateMachine, performs
+from hacore.core.daemons.state_machine import Evaluators, StateMachine, performs
 from hacore.core.protocol.requests import (
     JSON,
     AbortOperation,

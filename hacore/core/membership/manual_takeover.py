@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from hacore.core.daemons.base import Evaluators
+from hacore.core.daemons.state_machine import Evaluators
 from hacore.core.daemons.takeover import Takeover
 from hacore.core.errors import OperationFailedError, RefusedError
 from hacore.core.membership.etcd_member import record_decision

@@ -18,7 +18,7 @@ from typing import Any, ClassVar, Literal, TypeAlias, TypeVar
 from msgspec import Struct
 
 from hacore.core.daemons.assignments import NodeDuties, is_check
-from hacore.core.daemons.base import Evaluators, StateMachine, performs
+from hacore.core.daemons.state_machine import Evaluators, StateMachine, performs
 from hacore.core.documents import checks
 from hacore.core.documents.node_reports import shorten_reason
 from hacore.core.evidence.health import HealthTracker

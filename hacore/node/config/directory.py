@@ -1,4 +1,4 @@
-"""A cluster's directory on one machine: its layout, and the settings that daemons read at their start.
+"""A cluster's directory on one machine: its layout, and reading its documents.
 
     DIR/hacore.toml                   configuration of this machine, absent in a local cluster: see machine.py
     DIR/nodes/NODE/mux.sock           the node's watchdog multiplexer
@@ -11,8 +11,6 @@ hacore_lab.local.emulated_cluster.
 
 from __future__ import annotations
 
-import json
-import os
 from contextlib import closing
 from pathlib import Path
 
@@ -25,8 +23,6 @@ from hacore.node.config.machine import open_store
 from hacore.node.stores import StoreError
 
 OPERATOR_TIMEOUT_S = 2.0
-TIMING_VARIABLE = "HACORE_TIMING"
-"""The timing that the node's main process has read. With it, a daemon restarts even while the store is unavailable."""
 
 
 def timing_of(settings: Settings) -> Timing:
@@ -37,12 +33,6 @@ def timing_of(settings: Settings) -> Timing:
 def read_settings(directory: Path) -> Settings:
     """Read the settings of an existing cluster, without invalid ones. Raises StoreError, ConfigError or TimingError."""
     return settings_of(require_readable_timing(read_documents(directory, SETTINGS)))
-
-
-def read_timing(directory: Path) -> Timing:
-    """Return the timing of this node's daemons; the configured one for a daemon that was started by hand."""
-    inherited = os.environ.pop(TIMING_VARIABLE, "")
-    return Timing.from_settings(json.loads(inherited) if inherited else read_settings(directory).timing)
 
 
 def require_readable_timing(snapshot: Snapshot) -> Snapshot:

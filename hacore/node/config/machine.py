@@ -35,9 +35,11 @@ Settings that must be the same on all nodes are not in this file, but in the clu
 from __future__ import annotations
 
 import errno
+import json
 import os
 import tomllib
 from collections.abc import Sequence
+from importlib import import_module
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Annotated, Literal, TypeAlias
@@ -47,20 +49,24 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.errors import InvalidInputError
+from hacore.core.protocol.durations import Timing
 from hacore.linux.file_access import find_exposed, is_shared
 from hacore.node.config.store_backends import STORE_ENGINES, EtcdBackend, StoreBackend
 from hacore.node.stores import Store
 from hacore.node.watchdogs import HardwareWatchdog, watchdog_info
 from hacore.node.watchdogs.watchdog_device import LinuxWatchdog, choose_default, open_trusted
-from hacore.plugins import PluginError, Plugins
+from hacore.plugins import PluginError
 
 Risk: TypeAlias = Literal["plain-http", "no-authentication", "readable-files", "paused-vm"]
 
 CONFIG_NAME = "hacore.toml"
 DEFAULT_ENGINE = "sqlite"
-"""The store of a local cluster. Like the emulated watchdog, it is a plug-in in ``hacore_lab.local``."""
+"""The store of a local cluster. It is a plug-in in ``hacore_lab.local``."""
+EMULATED_WATCHDOG = "hacore_lab.local.emulated_watchdog"
 SYSTEM_DIRECTORY = Path("/etc/hacore")
 """The directory that the systemd units use."""
+TIMING_VARIABLE = "HACORE_TIMING"
+"""The timing that the node's main process has read. With it, a daemon restarts even while the store is unavailable."""
 
 
 class ConfigError(InvalidInputError):
@@ -95,9 +101,6 @@ class WatchdogDevice(Struct, frozen=True, forbid_unknown_fields=True):
             return watchdog.path
         advice = "this machine has no watchdog device; `hacore node watchdog` lists the modules to load"
         raise OSError(errno.ENODEV, advice, "/dev/watchdog0")
-
-
-WATCHDOG_PLUGINS = Plugins("hacore.watchdogs", WatchdogDevice, "watchdog", {})
 
 
 class PeerSettings(Struct, frozen=True, forbid_unknown_fields=True):
@@ -154,10 +157,14 @@ def load_config(directory: Path) -> Config:
 
 
 def load_watchdog(directory: Path) -> WatchdogDevice:
-    """Load the watchdog's configuration, without the store's plug-in. Raises ConfigError or PluginError."""
-    configured = _parse_without_store(_read_file(directory), directory / CONFIG_NAME)[0].watchdog
-    # A real device is no plug-in, because the search for entry points would add to the multiplexer's locked memory.
-    return configured if configured.device else WATCHDOG_PLUGINS.load("emulated")()
+    """Load the watchdog's configuration, without the store's plug-in. Raises ConfigError."""
+    configured = _load_without_store(directory).watchdog
+    # The emulated one is no plug-in, because the search for entry points would add to the multiplexer's locked memory.
+    return configured if configured.device else import_module(EMULATED_WATCHDOG).EmulatedDevice()
+
+
+def _load_without_store(directory: Path) -> Config:
+    return _parse_without_store(_read_file(directory), directory / CONFIG_NAME)[0]
 
 
 def _read_file(directory: Path) -> bytes:
@@ -204,6 +211,13 @@ def _parse_without_store(text: bytes | str, path: Path) -> tuple[Config, object]
         raise ConfigError(f"{path}: {problem}") from None
 
 
+def read_timing() -> Timing:
+    """Return the timing that the node's main process has passed to this daemon. Raises ConfigError."""
+    if TIMING_VARIABLE not in os.environ:
+        raise ConfigError("only a node's main process starts this daemon; run `hacore daemon node`")
+    return Timing.from_settings(json.loads(os.environ.pop(TIMING_VARIABLE)))
+
+
 def open_store(directory: Path, timeout_s: float) -> Store:
     """Open the store of the cluster in ``directory``; each call waits ``timeout_s`` at most. Raises StoreError,
     ConfigError."""
@@ -212,5 +226,5 @@ def open_store(directory: Path, timeout_s: float) -> Store:
 
 def state_path(directory: Path, node: str) -> Path:
     """Return the directory where the daemons of ``node`` keep sockets, locks and traces."""
-    state = _parse_without_store(_read_file(directory), directory / CONFIG_NAME)[0].state
+    state = _load_without_store(directory).state
     return Path(state) if state else directory / "nodes" / node

@@ -1,4 +1,7 @@
-"""The store backends that ``hacore.toml`` can select: their settings, their timing, and how a store is opened."""
+"""The store backends that ``hacore.toml`` can select: their settings, their timing, and how a store is opened.
+
+The multiplexer loads this module with the configuration, and locks its memory. So the methods import what they need.
+"""
 
 from __future__ import annotations
 
@@ -11,10 +14,8 @@ from typing import TYPE_CHECKING, Any, ClassVar, cast
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hacore.core.documents.schema import SECRET_KEY
 from hacore.core.protocol.durations import PRESETS, CallTimeout
 from hacore.core.protocol.requests import Votes
-from hacore.linux.hardware import read_firmware_id, read_mac_addresses
 from hacore.node.stores import Store, StoreError
 from hacore.plugins import Plugins
 
@@ -64,6 +65,8 @@ class StoreBackend(Struct, frozen=True, forbid_unknown_fields=True):
 
     def identify_place(self, directory: Path) -> tuple[str, list[str], str]:
         """Return what distinguishes a node from its clones: the firmware's id, the MAC addresses and the directory."""
+        from hacore.linux.hardware import read_firmware_id, read_mac_addresses
+
         return read_firmware_id(SYSFS), read_mac_addresses(SYSFS), str(directory.resolve())
 
 
@@ -123,6 +126,7 @@ class EtcdBackend(StoreBackend, frozen=True):
         return self.open(directory, timeout.shortest_s, adaptive=timeout, on_change=on_change, follows_members=True)
 
     def open(self, directory: Path, timeout_s: float, **options: Any) -> Store:
+        from hacore.core.documents.schema import SECRET_KEY
         from hacore.node.stores.etcd import EtcdStore
         from hacore.node.stores.etcd_connection import TlsFiles
 

@@ -36,15 +36,15 @@ from hacore.linux.file_access import make_private_directory
 from hacore.linux.file_locks import ProcessLock
 from hacore.linux.procfs import die_with_parent
 from hacore.linux.tasks import Task
-from hacore.node.config.directory import OPERATOR_TIMEOUT_S, read_timing
-from hacore.node.config.machine import load_config, open_store, state_path
+from hacore.node.config.directory import OPERATOR_TIMEOUT_S
+from hacore.node.config.machine import load_config, open_store, read_timing, state_path
 from hacore.node.history.event_types import WARNING
 from hacore.node.history.observer import DaemonObserver
 from hacore.node.reports.background_writer import BackgroundWriter
 from hacore.node.reports.history_writer import HistoryWriter
 from hacore.node.reports.log import Log, Notifier, StoreHealth
 from hacore.node.runtime.daemon_sleep import Sleeper
-from hacore.node.runtime.joining import NodeStore, identify_machine
+from hacore.node.runtime.joining import NodeStore
 from hacore.node.runtime.supervisor import INSTANCE_VARIABLE
 from hacore.node.stores import Store, StoreError
 from hacore.node.trace.recorder import Trace
@@ -65,7 +65,7 @@ def become_daemon(name: str, directory: Path, node: str, init_pid: int) -> Itera
     home = state_path(directory, node)
     make_private_directory(home)
     SERVICE_TYPES.load_all()  # a broken type is reported for each service that has it
-    timing = read_timing(directory)
+    timing = read_timing()
     prepare_decoders()
     gc.freeze()  # the program lasts as long as the process, so no search for garbage needs to visit it
     with ProcessLock(home / f"{name}.lock"):
@@ -79,7 +79,7 @@ class DaemonHost(ABC, Generic[D]):
         self.daemon, self.directory, self.init_pid = daemon, directory, init_pid
         self.home = state_path(directory, daemon.node)
         self.config = load_config(directory)
-        self.instance = os.environ.pop(INSTANCE_VARIABLE, "") or identify_machine(directory, daemon.node).instance
+        self.instance = os.environ.pop(INSTANCE_VARIABLE)
         self.sleeper = Sleeper(daemon, self.config.store, self.has_news)
         self.wake, self.signals = self.sleeper.wake, self.sleeper.signals
         self.store = self.connect(self.sleeper.check_news)

@@ -32,8 +32,8 @@ from hacore.core.protocol.durations import Timing, TimingError
 from hacore.core.protocol.requests import JSON, Committed, Conflict, Snapshot, Transact, Unavailable
 from hacore.linux.clock import boot_id, now_s, time_of_day_s
 from hacore.linux.file_locks import ProcessLock
-from hacore.node.config.directory import OPERATOR_TIMEOUT_S, TIMING_VARIABLE, read_documents, require_readable_timing
-from hacore.node.config.machine import ConfigError, load_config, load_watchdog, open_store, state_path
+from hacore.node.config.directory import OPERATOR_TIMEOUT_S, read_documents, require_readable_timing
+from hacore.node.config.machine import TIMING_VARIABLE, ConfigError, load_config, load_watchdog, open_store, state_path
 from hacore.node.reports.softdog_fallback import provide_watchdog
 from hacore.node.runtime.supervisor import DAEMONS, INSTANCE_VARIABLE, RESTART_INTERVAL_S, NodeSupervisor
 from hacore.node.stores import Store, StoreError

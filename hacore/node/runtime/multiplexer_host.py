@@ -1,7 +1,7 @@
 """The watchdog multiplexer's process on a real node.
 
 If it stops feeding the watchdog, the machine is reset. So its loop waits only for clients and the hardware: not for a
-CPU or memory (:mod:`hacore.linux.priority`), not for the disk of its trace (:mod:`hacore.node.trace.recorder`), and
+CPU or memory (:mod:`hacore.linux.priority`), not for the disk of its trace (:mod:`hacore.node.trace.writer`), and
 not for the reader of its output (:mod:`hacore.node.reports.background_writer`).
 """
 
@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import signal
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import NoReturn
+from typing import Any, NoReturn
 
 from hacore.core.daemons.watchdog_mux import WatchdogMux
 from hacore.core.errors import HacoreError
@@ -26,6 +26,7 @@ from hacore.core.protocol.requests import (
     OpenHardware,
     Receive,
     Reply,
+    Request,
     RowFired,
     SaveDeadlines,
     ShortenTimeout,
@@ -37,14 +38,14 @@ from hacore.linux.file_locks import ProcessLock
 from hacore.linux.own_process import SurvivingRecord
 from hacore.linux.priority import protect_process
 from hacore.linux.procfs import die_with_parent
-from hacore.node.config.directory import read_timing
-from hacore.node.config.machine import load_watchdog, state_path
+from hacore.node.config.machine import WatchdogDevice, load_watchdog, read_timing, state_path
 from hacore.node.history.event_types import ERROR, INFO, WARNING
 from hacore.node.history.reset_record import make_reset_entry, save_entry
 from hacore.node.reports.background_writer import BackgroundWriter
 from hacore.node.reports.log import Log
 from hacore.node.runtime.spare_process import wait_until_needed
-from hacore.node.trace.recorder import FilteredTrace
+from hacore.node.trace.format import is_routine
+from hacore.node.trace.writer import PlainTrace
 from hacore.node.watchdogs import HardwareWatchdog
 from hacore.node.watchdogs.multiplexer_socket import MultiplexerRecord, WatchdogServer
 
@@ -53,22 +54,22 @@ STACK_BYTES = 512 * 1024
 
 
 class _Hardware:
-    """The hardware watchdog, open or closed. ``open_watchdog`` opens it.
+    """The hardware watchdog, open or closed.
 
     ``record`` keeps it open even if this process is killed. Otherwise the kernel would feed it then.
     """
 
-    def __init__(self, open_watchdog: Callable[[], HardwareWatchdog], record: MultiplexerRecord, log: Log) -> None:
-        self._open_watchdog, self._record, self._log = open_watchdog, record, log
+    def __init__(self, configured: WatchdogDevice, record: MultiplexerRecord, log: Log) -> None:
+        self._configured, self._record, self._log = configured, record, log
         self._last_message = ""
-        self.device: HardwareWatchdog | None = None
+        self.device = record.watchdog
         self._timeout_s: float | None = None
         """The timeout that the device has; None if it is unknown."""
 
-    def open(self, timing: Timing) -> bool:
+    def open(self, home: Path, timing: Timing) -> bool:
         self._timeout_s = timing.hardware_s
         try:
-            self.device = self._open_watchdog()
+            self.device = self._configured.open(home, timing.hardware_s)
             for timeout_s in (timing.long_hardware_s, timing.hardware_s):  # a later refusal would reset the node
                 self._set_timeout(self.device, timeout_s)
         except OSError as problem:
@@ -130,7 +131,7 @@ def run_watchdog_mux(
     """
     if is_spare:
         with suppress(HacoreError):  # reported below, if the file is still wrong then
-            load_watchdog(directory)  # imports the plug-in, if there is one
+            load_watchdog(directory)  # imports the emulated one, if that is used
         if not wait_until_needed():
             return
     if init_pid:
@@ -141,42 +142,37 @@ def run_watchdog_mux(
     watchdog = load_watchdog(directory)
     kept = SurvivingRecord.inherit(descriptors) if descriptors else SurvivingRecord.create()
     record = MultiplexerRecord(kept, watchdog.resume)
-    # With clients left, the watchdog must be fed soon, and the store may not answer in time.
-    timing = record.left.timing if record.left else read_timing(directory)
+    timing = record.timing or read_timing()  # the deadlines of the clients that are left rely on their timing
     with ProcessLock(home / "watchdog.lock"):
-        _serve_clients(home, node, timing, lambda: watchdog.open(home, timing.hardware_s), record)
+        _serve_clients(home, node, timing, watchdog, record)
 
 
-def _serve_clients(
-    home: Path, node: str, timing: Timing, open_watchdog: Callable[[], HardwareWatchdog], record: MultiplexerRecord
-) -> None:
-    """Run the multiplexer's loop. If a killed multiplexer has left clients in ``record``, it continues with them.
-
-    ``open_watchdog`` opens the hardware watchdog with the timeout ``timing.hardware_s``, or raises OSError.
-    """
-    warnings = list(protect_process())
+def _serve_clients(home: Path, node: str, timing: Timing, watchdog: WatchdogDevice, record: MultiplexerRecord) -> None:
+    """Run the multiplexer's loop. If a killed multiplexer has left clients in ``record``, it continues with them."""
+    warnings = list(protect_process())  # before the thread starts, which must inherit the priority
     background = BackgroundWriter()
     log = Log("watchdog", background)
     for warning in warnings:
         log.log(f"the watchdog multiplexer runs {warning}", WARNING)
-    hardware = _Hardware(open_watchdog, record, log)
-    deadlines, connections = {}, {}
-    if left := record.left:
-        deadlines, connections, hardware.device = left.deadlines, left.connections, left.watchdog
-    server = WatchdogServer(home / "mux.sock", {number: connections.get(number) for number in deadlines})
+    hardware = _Hardware(watchdog, record, log)
+    server = WatchdogServer(home / "mux.sock", record.connections)
     stop_signals: list[int] = []
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGUSR1):
         signal.signal(number, lambda number, _: stop_signals.append(number))
-    mux = WatchdogMux(timing, deadlines)
-    trace = FilteredTrace(home / "trace" / "watchdog.jsonl", node, mux.name)
+    mux = WatchdogMux(timing, record.deadlines)
+    trace = PlainTrace(home / "trace" / "watchdog.jsonl", node, mux.name)
     trace.write_start(timing)
+
+    def write_unless_routine(request: Request[Any], answer: object) -> None:
+        if not is_routine(request, answer):
+            trace.write_request(request, answer)
 
     handlers: Handlers = {
         Clock: lambda _: now_s(),
         Receive: lambda request: server.receive(request.until_s),
         Reply: lambda request: server.reply(request.client, request.answer),
         SaveDeadlines: lambda request: hardware.save(timing, request.deadlines, server.connections),
-        OpenHardware: lambda _: hardware.open(timing),
+        OpenHardware: lambda _: hardware.open(home, timing),
         FeedHardware: lambda request: hardware.feed(request.timeout_s),
         ShortenTimeout: lambda _: hardware.shorten_timeout(),
         CloseHardware: lambda _: hardware.close(),
@@ -184,7 +180,7 @@ def _serve_clients(
         EmitEvent: log.log_event,
     }
     while not mux.is_finished and not (stop_signals and not mux.deadlines):
-        run_requests(mux.run_round(), handlers, trace.write_request)
+        run_requests(mux.run_round(), handlers, write_unless_routine)
     if mux.is_finished:
         _await_reset(home, node, has_lrm_ended=bool(mux.vanished_clients))
     server.close()

@@ -20,14 +20,11 @@ contain only the changes, which the lab's reader reverses: see :class:`LineSerie
 from __future__ import annotations
 
 import zlib
-from functools import cache
-from typing import Any
+from typing import Any, TypeAlias
 
 import msgspec
 
 from hacore import __version__
-from hacore.core.documents.redaction import EncodedValue
-from hacore.core.protocol.catalog import TABLES, digest
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import (
     CloseHardware,
@@ -39,21 +36,20 @@ from hacore.core.protocol.requests import (
     RowFired,
     ShortenTimeout,
 )
+from hacore.core.protocol.tables.watchdog_table import WATCHDOG
 
 HARDWARE_EVENTS_FILE = "events.jsonl"
 """The log of a local cluster's emulated hardware: watchdog resets, and nodes that were switched on or off."""
 UNNAMED_KINDS = frozenset({"float", "bool", "NoneType", "tuple", "frozenset", "dict"})
 
 
-@cache
-def own_tables_digest() -> str:
-    """Return the digest of the tables that this program runs."""
-    return digest(TABLES.values())
+WATCHDOG_DIGEST = f"{zlib.crc32(repr(WATCHDOG.rows).encode()):08x}"
+"""A real multiplexer's ``tables``. For the digest of all tables, it would have to lock them and OpenSSL in memory."""
 
 
-def process_start(boot: str, timing: Timing, instance: str = "") -> dict[str, Any]:
+def process_start(boot: str, timing: Timing, tables_digest: str, instance: str = "") -> dict[str, Any]:
     """Return the fields of a process's first line."""
-    about = {"boot": boot, "version": __version__, "tables": own_tables_digest(), "timing": timing.settings()}
+    about = {"boot": boot, "version": __version__, "tables": tables_digest, "timing": timing.settings()}
     return {"begin": {**about, "instance": instance} if instance else about}
 
 
@@ -95,6 +91,8 @@ def request_fields(request: Request[Any]) -> dict[str, Any]:
 # ---------------------------------------------------------------------------------------------------------- deltas
 
 _encode = msgspec.json.Encoder().encode
+_Value: TypeAlias = msgspec.Raw | dict[str, Any]
+"""A JSON text, or an object of such values."""
 _decode_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
@@ -114,7 +112,7 @@ class LineSeries:
         self._bases: dict[str, tuple[int, dict[str, Any]]] = {}
         """The checksum and the content of the last line, by series."""
 
-    def encode(self, head: dict[str, Any], content: dict[str, EncodedValue]) -> bytes:
+    def encode(self, head: dict[str, Any], content: dict[str, Any]) -> bytes:
         """Return the text of a line. ``head`` includes ``series``, is always written, and has fixed keys."""
         line = head | content
         if head["series"] in self._bases:
@@ -126,14 +124,14 @@ class LineSeries:
         return text
 
 
-def _split_object(value: EncodedValue) -> dict[str, Any] | None:
+def _split_object(value: _Value) -> dict[str, Any] | None:
     """Return the members of an object; None for any other value."""
     if isinstance(value, dict):
         return value
     return _decode_members(value) if memoryview(value)[0] == ord("{") else None
 
 
-def _find_delta(before: EncodedValue, after: EncodedValue) -> dict[str, Any] | None:
+def _find_delta(before: _Value, after: _Value) -> dict[str, Any] | None:
     """Return the delta of two objects; None if one is no object, or if their common keys are in another order."""
     if (new := _split_object(after)) is None or (old := _split_object(before)) is None:
         return None

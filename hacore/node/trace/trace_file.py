@@ -1,6 +1,6 @@
 """Appends a daemon's trace to its file: a process of its own, which reads the lines from its standard input.
 
-Run as a plain file by :mod:`hacore.node.trace.recorder`, so it imports the standard library only:
+Run as a plain file by :mod:`hacore.node.trace.writer`, so it imports the standard library only:
 
     python -I -S trace_file.py PATH MAX_BYTES
 

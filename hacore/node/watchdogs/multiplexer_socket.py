@@ -36,14 +36,6 @@ MAX_UNANSWERED = 64
 message; one with more is disconnected."""
 
 
-class _Client:
-    """A connection that has sent at least one message."""
-
-    def __init__(self, connection: Connection) -> None:
-        self.connection = connection
-        self.unanswered: deque[int] = deque()
-
-
 class WatchdogServer:
     """Listens at ``path`` and serves all clients, only while one of its methods is called.
 
@@ -53,22 +45,23 @@ class WatchdogServer:
     A dead multiplexer's socket file is replaced, so the caller must hold the multiplexer's lock.
     """
 
-    def __init__(self, path: Path, clients: Mapping[int, int | None] | None = None) -> None:
+    def __init__(self, path: Path, clients: Mapping[int, int | None] = {}) -> None:
         self._selector = selectors.DefaultSelector()
         self._received: deque[Message] = deque()
-        self._clients: dict[int, _Client] = {}
+        self._clients: dict[int, tuple[Connection, deque[int]]] = {}
+        """The connections that have sent a message, each with the numbers of its unanswered messages."""
         self._server = Server(path, self._selector, self._on_message, self._on_disconnect)
-        for number, connection in (clients or {}).items():
+        for number, connection in clients.items():
             if connection is None:
                 self._server.reserve(number)
                 self._received.append(Message(number, "gone"))
             else:
-                self._clients[number] = _Client(self._server.adopt(number, socket.socket(fileno=connection)))
+                self._clients[number] = self._server.adopt(number, socket.socket(fileno=connection)), deque()
 
     @property
     def connections(self) -> dict[int, int]:
         """The descriptor of each client's connection."""
-        return {number: client.connection.sock.fileno() for number, client in self._clients.items()}
+        return {number: connection.sock.fileno() for number, (connection, _) in self._clients.items()}
 
     def receive(self, until_s: float) -> Message | None:
         """Return the next message, which may be ``gone``; None if there is none by ``until_s``.
@@ -85,15 +78,15 @@ class WatchdogServer:
 
     def reply(self, client: int, answer: Accepted | Refused) -> None:
         """Answer the earliest unanswered message of ``client``; does nothing if the client is gone."""
-        client_state = self._clients.get(client)
-        if client_state is None:
+        if client not in self._clients:
             return
-        n = client_state.unanswered.popleft()
+        connection, unanswered = self._clients[client]
+        n = unanswered.popleft()
         if isinstance(answer, Refused):
-            client_state.connection.send({"n": n, "refused": answer.reason})
+            connection.send({"n": n, "refused": answer.reason})
         else:
             deadline = {"deadline_s": answer.deadline_s} if answer.deadline_s else {}
-            client_state.connection.send({"n": n, "ok": True, **deadline})
+            connection.send({"n": n, "ok": True, **deadline})
 
     def close(self) -> None:
         """Disconnect all clients and remove the socket file."""
@@ -105,15 +98,14 @@ class WatchdogServer:
         if action not in ("open", "resume", "keepalive", "close") or not isinstance(n, int):
             raise ValueError("unknown message")
         deadline_s = get_number(request, "deadline_s") if action in {"open", "keepalive"} else 0.0
-        message = Message(connection.number, action, deadline_s)
-        client = self._clients.setdefault(connection.number, _Client(connection))
-        if len(client.unanswered) >= MAX_UNANSWERED:
+        _, unanswered = self._clients.setdefault(connection.number, (connection, deque()))
+        if len(unanswered) >= MAX_UNANSWERED:
             raise ValueError("too many unanswered messages")
-        client.unanswered.append(n)
-        self._received.append(message)
+        unanswered.append(n)
+        self._received.append(Message(connection.number, action, deadline_s))
 
     def _on_disconnect(self, connection: Connection) -> None:
-        if self._clients.pop(connection.number, None) is not None:
+        if self._clients.pop(connection.number, None):
             self._received.append(Message(connection.number, "gone"))
 
 
@@ -143,16 +135,16 @@ class WatchdogClient:
 
         Refused means that this process is not registered.
         """
-        return self._register("open", deadline_s)
+        return self._register("open", deadline_s=deadline_s)
 
     def resume(self) -> Accepted | Refused:
         """Register in the place of a client that has vanished; the answer has its deadline.
 
         After a timeout this process vanishes in turn. It must not send ``close``: that deadline guards services.
         """
-        return self._register("resume", None)
+        return self._register("resume")
 
-    def _register(self, verb: str, deadline_s: float | None) -> Accepted | Refused:
+    def _register(self, verb: str, **fields: float) -> Accepted | Refused:
         until_s = now_s() + self._timeout_s
         if self._client is not None:
             if not self._client.is_disconnected():
@@ -162,7 +154,7 @@ class WatchdogClient:
             self._client = SocketClient(connect(self._path, self._timeout_s))
         except OSError as problem:
             return Refused(f"no multiplexer: {_error_text(problem)}")
-        answer = self._ask(verb, deadline_s, until_s)
+        answer = self._ask(verb, until_s, **fields)
         if isinstance(answer, Refused):
             if answer == NO_ANSWER and verb == "open":
                 self._send_close()
@@ -171,7 +163,7 @@ class WatchdogClient:
 
     def keepalive(self, deadline_s: float) -> Accepted | Refused:
         """Move the deadline. After a Refused because of a timeout, it may have been moved nevertheless."""
-        return self._ask("keepalive", deadline_s, now_s() + self._timeout_s)
+        return self._ask("keepalive", now_s() + self._timeout_s, deadline_s=deadline_s)
 
     def close(self) -> Accepted | Refused:
         """Unregister, which removes the deadline. After a Refused this process may still be registered.
@@ -179,22 +171,19 @@ class WatchdogClient:
         The connection is closed even if no answer comes in time: the multiplexer receives the ``close`` before the end
         of the connection, and this process may open again.
         """
-        answer = self._ask("close", None, now_s() + self._timeout_s)
+        answer = self._ask("close", now_s() + self._timeout_s)
         if answer == NO_ANSWER:
             self._send_close()  # a multiplexer that was killed may have taken the first one with it
         if isinstance(answer, Accepted) or answer == NO_ANSWER:
             self._disconnect()
         return answer
 
-    def _ask(self, verb: str, deadline_s: float | None, until_s: float) -> Accepted | Refused:
+    def _ask(self, verb: str, until_s: float, **fields: float) -> Accepted | Refused:
         if self._client is None:
             return Refused("not open")
         self._sent_count += 1
-        request: unix_socket.Message = {"n": self._sent_count, "do": verb}
-        if deadline_s is not None:
-            request["deadline_s"] = deadline_s
         try:
-            self._client.send(request, until_s - now_s())
+            self._client.send({"n": self._sent_count, "do": verb, **fields}, until_s - now_s())
         except (OSError, ValueError) as problem:  # the line may be incomplete, so the connection is unusable
             self._disconnect()
             return Refused(_error_text(problem))
@@ -232,16 +221,6 @@ def _error_text(problem: Exception) -> str:
     return getattr(problem, "strerror", None) or str(problem) or type(problem).__name__
 
 
-class LeftClients(Struct, frozen=True):
-    """What a killed multiplexer has left."""
-
-    timing: Timing
-    deadlines: dict[int, float]
-    connections: dict[int, int]
-    """The descriptor of each client that was connected."""
-    watchdog: HardwareWatchdog
-
-
 class _Content(Struct):
     timing: dict[str, int | float]
     deadlines: dict[int, float]
@@ -255,26 +234,20 @@ class MultiplexerRecord:
     So clients notice at most that an answer is missing. The node's main process keeps the record. If that is killed as
     well, the hardware resets the machine. ``resume`` continues with the files of a watchdog that was left open, and
     raises OSError if that does not answer.
+
+    The attributes are what was left when this process started; they are empty unless there were clients.
     """
 
     def __init__(self, record: SurvivingRecord, resume: Callable[[Sequence[int]], HardwareWatchdog]) -> None:
         self._record = record
-        self.left = self._read(resume)
-        """What a killed multiplexer has left, if it had clients."""
-
-    def _read(self, resume: Callable[[Sequence[int]], HardwareWatchdog]) -> LeftClients | None:
-        data, files = self._record.read()
-        if not data:
-            return None
-        content = msgspec.json.decode(data, type=_Content)
-        first = len(files) - len(content.connected)
-        connections = dict(zip(content.connected, files[first:], strict=True))
-        return LeftClients(
-            Timing.from_settings(content.timing),
-            content.deadlines,
-            connections,
-            resume(files[:first]),
-        )
+        data, files = record.read()
+        left = msgspec.json.decode(data, type=_Content) if data else _Content({}, {}, ())
+        first = len(files) - len(left.connected)
+        self.timing = Timing.from_settings(left.timing) if data else None
+        self.watchdog = resume(files[:first]) if data else None
+        self.deadlines = left.deadlines
+        self.connections = dict.fromkeys(left.deadlines) | dict(zip(left.connected, files[first:], strict=True))
+        """The descriptor of each client's connection; None for a client that was gone."""
 
     def write(
         self, timing: Timing, deadlines: Mapping[int, float], connections: Mapping[int, int], watchdog: HardwareWatchdog

@@ -9,7 +9,7 @@ Watchdogs that lack what hacore relies on are rejected:
 - without magic close: the kernel would disarm the watchdog when the process that opened it dies;
 - with an alarm only, instead of a reset;
 - with *nowayout*: it cannot be disarmed, so every orderly exit of the multiplexer would reset the machine;
-- left armed by an earlier process of this boot, see :class:`_WatchdogLock`;
+- left armed by an earlier process of this boot, see :func:`_take_lock`;
 - without a description, so that some of this cannot be checked before opening them.
 
 Drivers differ from the documentation in the ways that :mod:`hacore.node.watchdogs.watchdog_info` lists.
@@ -29,6 +29,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from hacore.linux.clock import boot_id
 from hacore.linux.file_access import read_attribute
 from hacore.node.watchdogs.watchdog_info import (
     SOFTDOG_IDENTITY,
@@ -90,7 +91,7 @@ class LinuxWatchdog:
     """An open and armed /dev/watchdogN; a :class:`hacore.node.watchdogs.HardwareWatchdog`. Created by
     :meth:`open`."""
 
-    def __init__(self, info: WatchdogInfo, fd: int, identity: str, lock: _WatchdogLock) -> None:
+    def __init__(self, info: WatchdogInfo, fd: int, identity: str, lock: int) -> None:
         self._path, self._fd, self._lock = info.path, fd, lock
         self.identity = identity
         self._driver = driver_of(identity)
@@ -111,17 +112,17 @@ class LinuxWatchdog:
         info = describe(path)
         if reason := unusable_reason(info, timeout_s):
             raise OSError(errno.EINVAL, reason, str(path))
-        lock = _WatchdogLock.take(info)
+        lock = _take_lock(info)
         try:
             fd = os.open(info.path, os.O_WRONLY | os.O_CLOEXEC)
             options, identity = _read_support(fd, path)
         except BaseException:
-            lock.release()
+            _release_lock(lock)
             raise
         watchdog = cls(info, fd, identity, lock)
         try:
-            watchdog._check_identity(info)
-            watchdog._check_options(options)
+            if reason := _explain_unsuitable(info, identity, options):
+                raise watchdog._error(errno.ENOTSUP, f"{reason}; use another watchdog")
             watchdog.set_timeout(timeout_s)
             watchdog.feed()  # some drivers are armed by this only
         except BaseException:
@@ -135,14 +136,14 @@ class LinuxWatchdog:
         fd, lock = files
         path = Path(f"/proc/self/fd/{fd}").readlink()
         _, identity = _read_support(fd, path)
-        watchdog = cls(describe(path), fd, identity, _WatchdogLock(lock))
+        watchdog = cls(describe(path), fd, identity, lock)
         watchdog.driver_timeout_s = watchdog._ioctl(GETTIMEOUT)
         return watchdog
 
     @property
     def files(self) -> tuple[int, ...]:
         """See :attr:`hacore.node.watchdogs.HardwareWatchdog.files`."""
-        return (self._fd, self._lock.file)
+        return (self._fd, self._lock)
 
     @property
     def timeout_s(self) -> int:
@@ -196,26 +197,7 @@ class LinuxWatchdog:
                 raise self._error(
                     errno.EBUSY, "it was closed but is still armed (nowayout?), and will reset the machine"
                 )
-            self._lock.release()
-
-    def _check_identity(self, info: WatchdogInfo) -> None:
-        if self.identity != info.identity:
-            raise self._error(
-                errno.ENOTSUP, f"it belongs to {self.identity}, not to {info.identity}; use another watchdog"
-            )
-
-    def _check_options(self, options: int) -> None:
-        if not self._driver.reports_options:
-            return
-        if missing := [what for bit, what in REQUIRED_OPTIONS.items() if not options & bit]:
-            raise self._error(
-                errno.ENOTSUP, f"{self.identity} does not support {' and '.join(missing)}; use another watchdog"
-            )
-        if options & ALARMONLY:
-            raise self._error(
-                errno.ENOTSUP,
-                f"{self.identity} only raises an alarm, but does not reset the machine; use another watchdog",
-            )
+            _release_lock(self._lock)
 
     def _error(self, code: int, what: str) -> OSError:
         return OSError(code, what, str(self._path))
@@ -229,62 +211,63 @@ class LinuxWatchdog:
     def _ioctl(self, request: int, value: int = 0) -> int:
         if self._fd < 0:
             raise self._error(errno.EBADF, "the watchdog is closed")
-        buffer = bytearray(struct.pack("=i", value))
-        fcntl.ioctl(self._fd, request, buffer)
-        result: int = struct.unpack("=i", buffer)[0]
+        result: int = struct.unpack("=i", fcntl.ioctl(self._fd, request, struct.pack("=i", value)))[0]
         return result
+
+
+def _explain_unsuitable(info: WatchdogInfo, identity: str, options: int) -> str:
+    """Return why the identity and the options that an open watchdog reports rule it out; "" if they do not."""
+    if identity != info.identity:
+        return f"it belongs to {identity}, not to {info.identity}"
+    if not driver_of(identity).reports_options:
+        return ""
+    if missing := [what for bit, what in REQUIRED_OPTIONS.items() if not options & bit]:
+        return f"{identity} does not support {' and '.join(missing)}"
+    return f"{identity} only raises an alarm, but does not reset the machine" if options & ALARMONLY else ""
 
 
 def _read_support(fd: int, path: Path) -> tuple[int, str]:
     """Return the watchdog's options and identity. Closes a device that is not a watchdog, without writing to it."""
-    buffer = bytearray(INFO.size)
     try:
-        fcntl.ioctl(fd, GETSUPPORT, buffer)
+        options, _, identity = INFO.unpack(fcntl.ioctl(fd, GETSUPPORT, bytes(INFO.size)))
     except OSError:
         os.close(fd)
         raise OSError(errno.ENOTSUP, "it is not a watchdog device", str(path)) from None
-    options, _, identity = INFO.unpack(buffer)
     return options, identity.split(b"\0")[0].decode(errors="replace")
 
 
-class _WatchdogLock:
-    """Prevents a process from opening a watchdog that an earlier one of this boot has left armed.
+def _take_lock(info: WatchdogInfo) -> int:
+    """Lock the watchdog's file, and return its descriptor. Raises OSError with EBUSY if it is open or was left armed.
 
     The file /run/hacore/NAME is locked (man 2 flock) while a process has the watchdog open, and contains the boot id
     while it is armed. NAME is the kernel's name of the device, so links and aliases share the file. The kernel's own
     ``state`` in sysfs is preferred: it covers other programs, and a process that died before it opened the device. For
     drivers without sysfs (ipmi_watchdog) there is only the file.
     """
-
-    def __init__(self, file: int) -> None:
-        self.file = file
-
-    @classmethod
-    def take(cls, info: WatchdogInfo) -> _WatchdogLock:
-        """Lock the watchdog's file. Raises OSError with EBUSY if the watchdog is open or was left armed."""
-        path = info.path
-        boot_id = Path("/proc/sys/kernel/random/boot_id").read_bytes()
-        lock_path = info.root / "run" / "hacore" / path.name
-        lock_path.parent.mkdir(parents=True, exist_ok=True)
-        file = os.open(lock_path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    path = info.path
+    mark = f"{boot_id()}\n".encode()
+    lock_path = info.root / "run" / "hacore" / path.name
+    lock_path.parent.mkdir(parents=True, exist_ok=True)
+    file = os.open(lock_path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    try:
         try:
-            try:
-                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            except BlockingIOError:
-                raise OSError(errno.EBUSY, "another hacore process has it open", str(path)) from None
-            armed = os.pread(file, len(boot_id), 0) == boot_id if info.active is None else info.active
-            if armed:
-                raise OSError(errno.EBUSY, "an earlier process left it armed; reboot the machine", str(path))
-            os.pwrite(file, boot_id, 0)
-        except BaseException:
-            os.close(file)
-            raise
-        return cls(file)
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise OSError(errno.EBUSY, "another hacore process has it open", str(path)) from None
+        armed = os.pread(file, len(mark), 0) == mark if info.active is None else info.active
+        if armed:
+            raise OSError(errno.EBUSY, "an earlier process left it armed; reboot the machine", str(path))
+        os.pwrite(file, mark, 0)
+    except BaseException:
+        os.close(file)
+        raise
+    return file
 
-    def release(self) -> None:
-        """Mark the watchdog as disarmed, and unlock it."""
-        os.truncate(self.file, 0)
-        os.close(self.file)
+
+def _release_lock(file: int) -> None:
+    """Mark the watchdog as disarmed, and unlock it."""
+    os.truncate(file, 0)
+    os.close(file)
 
 
 HARMFUL_SOFTDOG_OPTION = re.compile(r"soft_noboot=1|soft_reboot_cmd=(?!<not set>)\S+")

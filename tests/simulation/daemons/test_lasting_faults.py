@@ -11,10 +11,10 @@ from msgspec.structs import replace
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.state_metrics import list_state_samples
-from hacore.core.daemons.base import Evaluators
 from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.defects import PROBATION_S
 from hacore.core.daemons.lrm import Lrm
+from hacore.core.daemons.state_machine import Evaluators
 from hacore.core.documents.rules import CheckOfNode, NodeAffinity, NodeCheck, ResourceAffinity, Rule, StartOrder
 from hacore.core.documents.schema import RULES, SETTINGS, STATIC_STATS, Resource, admitted_of, dump, lrm_of
 from hacore.core.protocol.catalog import TABLES

@@ -13,9 +13,9 @@ from typing import Any, ClassVar
 from msgspec.structs import replace
 
 from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.daemons.base import Evaluators
 from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.lrm import Lrm
+from hacore.core.daemons.state_machine import Evaluators
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.locks import ChangeTracker, Lock
 from hacore.core.protocol.requests import Snapshot

@@ -29,7 +29,7 @@ from hacore.core.protocol.requests import (
 )
 from hacore.core.protocol.table import Table
 from hacore.linux.procfs import descendants
-from hacore.node.trace import recorder
+from hacore.node.trace import writer as trace_writer
 from hacore.node.trace.recorder import Trace
 from hacore_lab.local.event_feed import EventFeed
 from hacore_lab.trace_check.checker import check
@@ -143,7 +143,7 @@ def read_lines(path: Path) -> list[Event]:
 
 
 def test_trace_keeps_two_files_of_limited_size(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(recorder, "MAX_FILE_BYTES", 4000)
+    monkeypatch.setattr(trace_writer, "MAX_FILE_BYTES", 4000)
     path = tmp_path / "there" / "crm.jsonl"
     writer = Trace(path, "node1", "crm")
     for number in range(200):
@@ -157,7 +157,7 @@ def test_trace_keeps_two_files_of_limited_size(tmp_path: Path, monkeypatch: pyte
 
 
 def test_each_file_says_at_its_head_whose_it_is(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(recorder, "MAX_FILE_BYTES", 4000)
+    monkeypatch.setattr(trace_writer, "MAX_FILE_BYTES", 4000)
     writer = Trace(tmp_path / "crm.jsonl", "node1", "crm")
     writer.write_start(Timing())
     for number in range(200):
@@ -190,7 +190,7 @@ def test_hidden_fields_are_not_written(tmp_path: Path) -> None:
 
 def test_lost_lines_are_recorded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The disk does not answer: the daemon continues, and its trace begins anew after the gap."""
-    monkeypatch.setattr(recorder, "MAX_UNSENT_BYTES", 4000)
+    monkeypatch.setattr(trace_writer, "MAX_UNSENT_BYTES", 4000)
     path = tmp_path / "trace" / "crm.jsonl"
     tracer = Trace(path, "node1", "crm")
     tracer.write_start(Timing())
@@ -216,7 +216,7 @@ def test_threads_may_write_to_one_trace(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
     """A worker is a thread of its LRM. Nothing is lost, also when the file is full."""
-    monkeypatch.setattr(recorder, "MAX_FILE_BYTES", 150_000)  # more than half of what is written
+    monkeypatch.setattr(trace_writer, "MAX_FILE_BYTES", 150_000)  # more than half of what is written
     writer = Trace(tmp_path / "lrm.jsonl", "node1", "lrm")
     go = threading.Barrier(4)
 
@@ -320,7 +320,7 @@ def test_lines_do_not_grow_with_unchanged_services(tmp_path: Path) -> None:
 @pytest.mark.parametrize("max_bytes", [1500, 6000, 7001])
 def test_each_rotated_file_is_readable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, max_bytes: int) -> None:
     """With the smallest size, each line exceeds a segment."""
-    monkeypatch.setattr(recorder, "MAX_FILE_BYTES", max_bytes)
+    monkeypatch.setattr(trace_writer, "MAX_FILE_BYTES", max_bytes)
     for revisions in (range(1, 90), range(90, 100)):
         trace = Trace(tmp_path / "crm.jsonl", "node1", "crm")
         trace.write_start(Timing())
@@ -336,7 +336,7 @@ def test_series_begins_anew_after_lost_lines(tmp_path: Path, monkeypatch: pytest
     trace = Trace(path := tmp_path / "crm.jsonl", "node1", "crm")
     trace.write_start(Timing())
     for revision, limit in enumerate((4000, 4000, -1, 4000, 4000), 1):
-        monkeypatch.setattr(recorder, "MAX_UNSENT_BYTES", limit)
+        monkeypatch.setattr(trace_writer, "MAX_UNSENT_BYTES", limit)
         write_read(trace, revision)
     trace.close()
     assert check_reads(path) == [1, 2, 4, 5]

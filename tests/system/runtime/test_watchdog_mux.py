@@ -18,12 +18,11 @@ from pathlib import Path
 
 import pytest
 
-from hacore.admin.machine.first_documents import create
 from hacore.core.protocol.requests import NO_ANSWER, NO_DEADLINE, Accepted, Refused
 from hacore.linux.clock import now_s
 from hacore.linux.own_process import SurvivingRecord, own_command
 from hacore.linux.systemd_status import SystemdNotifier
-from hacore.node.config.directory import TIMING_VARIABLE
+from hacore.node.config.machine import TIMING_VARIABLE
 from hacore.node.history.cluster_history import RESET_EVENT
 from hacore.node.history.reset_record import get_entry_path
 from hacore.node.reports import background_writer
@@ -45,9 +44,9 @@ class MultiplexerNode:
     """A multiplexer on a fake machine's watchdog, with one client."""
 
     def __init__(self, directory: Path, machine: WatchdogMachine, timing: dict[str, float], **environment: str) -> None:
-        create(directory, ["alpha"], timing)
+        directory.mkdir(exist_ok=True)
         (directory / "hacore.toml").write_text(f'[watchdog]\ndevice = "{machine.device}"\n')
-        self.directory, self.environment = directory, os.environ | environment
+        self.directory, self.environment = directory, {**os.environ, **environment, TIMING_VARIABLE: json.dumps(timing)}
         self.machine, self.home, self.stderr_path = machine, directory / "nodes" / "alpha", directory / "stderr"
         self.record = SurvivingRecord.create()
         """What the node's main process keeps."""
@@ -113,16 +112,30 @@ def start(tmp_path: Path) -> Iterator[Start]:
 def test_second_multiplexer_exits_and_leaves_the_socket_alone(start: Start) -> None:
     node = start(LONG_HARDWARE_S)
     command = own_command(node.directory, "daemon", "watchdog", "alpha")
-    second = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    second = subprocess.run(command, env=node.environment, capture_output=True, text=True, timeout=60, check=False)
     assert (second.returncode, "already running" in second.stderr) == (1, True)
     node.open()
+
+
+def test_emulated_watchdog_needs_no_search_for_plug_ins(tmp_path: Path) -> None:
+    command = own_command(tmp_path, "daemon", "watchdog", "alpha", "--spare")
+    spare = subprocess.run(
+        command, env=os.environ | {"PYTHONVERBOSE": "1"}, input="", capture_output=True, text=True, check=True
+    )
+    assert "import 'hacore_lab.local.emulated_watchdog'" in spare.stderr
+    assert "import 'importlib.metadata'" not in spare.stderr
+
+
+def test_multiplexer_does_not_start_without_the_timing_of_its_node(tmp_path: Path) -> None:
+    command = own_command(tmp_path, "daemon", "watchdog", "alpha")
+    alone = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    assert (alone.returncode, "run `hacore daemon node`" in alone.stderr) == (1, True)
 
 
 @needs_fuse
 def test_multiplexer_imports_only_its_program_and_nothing_later(start: Start) -> None:
     """A spare has no time for imports when it takes over, and pip may be replacing the files."""
-    timing = {TIMING_VARIABLE: json.dumps({"hardware_s": LONG_HARDWARE_S})}
-    node = start(LONG_HARDWARE_S, PYTHONVERBOSE="1", **timing)
+    node = start(LONG_HARDWARE_S, PYTHONVERBOSE="1")
     node.open()
     node.kill()
     with (node.directory / "hacore.toml").open("a") as config:
@@ -133,7 +146,8 @@ def test_multiplexer_imports_only_its_program_and_nothing_later(start: Start) ->
     for output in node.stderr_path.read_text().split("import _frozen_importlib # frozen")[1:]:
         modules = re.findall(r"^import '([\w.]+)'", output, re.MULTILINE)
         assert modules[-1] == "hacore.node.runtime.multiplexer_host"
-        assert not {"click", "hacore_lab", "importlib.metadata", "ssl"} & set(modules)
+        assert not {"click", "hacore_lab", "hashlib", "importlib.metadata", "ssl"} & set(modules)
+        assert not [name for name in modules if name.startswith(("hacore.core.documents", "hacore.node.stores."))]
 
 
 @needs_fuse

@@ -272,7 +272,8 @@ def run_multiplexer(fault: str) -> None:
 
     timing = Timing(**TIMING)
     command = [sys.executable, "-c", MULTIPLEXER_SOURCE, str(CLUSTER)]
-    multiplexer = subprocess.Popen(command, stderr=subprocess.STDOUT)
+    environment = os.environ | {"HACORE_TIMING": json.dumps(TIMING)}
+    multiplexer = subprocess.Popen(command, stderr=subprocess.STDOUT, env=environment)
     socket = state_path(CLUSTER, "alpha") / "mux.sock"
     wait_until(socket.exists)
     deadline_s = now_s() + timing.watchdog_s

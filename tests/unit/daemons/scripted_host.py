@@ -106,7 +106,7 @@ class DaemonBench(ScriptedHost, Generic[D]):
     def perform(self, *actions: Action, given: tuple[Fact, ...] = ()) -> None:
         self.daemon.given = given
         for action in actions:
-            if generator := self.daemon._find_action_method(action)():
+            if generator := self.daemon._perform(action):
                 self.serve(generator)
 
     def get_checks(self, *facts: Fact) -> dict[str, int] | None:

@@ -4,9 +4,10 @@ from typing import Any, ClassVar
 
 import pytest
 
-from hacore.core.daemons.base import Daemon, performs, store_checks
+from hacore.core.daemons.base import Daemon
 from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.lrm import Lrm
+from hacore.core.daemons.state_machine import performs, store_checks
 from hacore.core.daemons.watchdog_mux import WatchdogMux
 from hacore.core.daemons.worker import Worker
 from hacore.core.protocol.catalog import TABLES

@@ -39,7 +39,7 @@ HARDWARE_REQUESTS = (OpenHardware, FeedHardware, ShortenTimeout, CloseHardware)
 class MuxHarness:
     """A multiplexer with fake hardware and a clock that the test controls."""
 
-    def __init__(self, deadlines: Mapping[int, float] | None = None, timing: Timing = TIMING) -> None:
+    def __init__(self, deadlines: Mapping[int, float] = {}, timing: Timing = TIMING) -> None:
         self.mux = WatchdogMux(timing, deadlines)
         self.now_s = 100.0
         self.can_open = True

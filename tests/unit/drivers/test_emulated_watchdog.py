@@ -90,7 +90,7 @@ def test_magic_close_disarms(watchdog_thread: WatchdogThread) -> None:
     client.close()
     watchdog_thread.wait_until(lambda watchdog: watchdog.expires_s is None)
     client.close()
-    with pytest.raises(OSError, match="closed"):
+    with pytest.raises(OSError, match="Bad file descriptor"):
         client.feed()
     assert watchdog_thread.expires_s() is None
 

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.core.daemons.base import Stepper, build_machine
+from hacore.core.daemons.state_machine import Stepper, build_machine
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table, TableError
 from hacore_lab.table_stepper import TableStepper
@@ -85,10 +85,10 @@ def test_every_row_fires_in_some_case(table: Table) -> None:
 
 @pytest.mark.parametrize("table", TABLES.values(), ids=TABLES)
 def test_machine_with_reversed_rows_is_detected(table: Table) -> None:
-    machine = build_machine(table)
-    for transitions in machine.events["step"].transitions.values():
+    copy = table.replace_rows({})  # it has a machine of its own
+    for transitions in build_machine(copy).events["step"].transitions.values():
         transitions.reverse()
-    assert next(find_differences(table, Stepper(table, machine=machine)), None)
+    assert next(find_differences(table, Stepper(copy)), None)
 
 
 @given(st.sampled_from(list(TABLES.values())), st.sampled_from([Stepper, TableStepper]), st.data())
@@ -106,7 +106,8 @@ def test_steppers_follow_the_table_over_many_steps(table: Table, kind: type[Step
 
 
 def test_final_state_has_no_step() -> None:
-    stepper = Stepper(SMALL, "open")
+    stepper = Stepper(SMALL)
+    stepper.step([HOT])
     with pytest.raises(TableError, match="state open is final"):
         stepper.step([HOT])
     assert stepper.state == "open"
@@ -121,11 +122,6 @@ def test_state_is_kept_if_a_fact_cannot_be_evaluated() -> None:
     with pytest.raises(LookupError, match="HOT"):
         stepper.step(Unknown())
     assert stepper.state == "shut"
-
-
-def test_state_of_another_table_is_refused() -> None:
-    with pytest.raises(TableError, match="room has no state active"):
-        Stepper(SMALL, "active")
 
 
 def test_steppers_of_one_table_are_independent() -> None:
@@ -145,5 +141,7 @@ def test_machine_uses_only_the_facts_of_its_state(table: Table) -> None:
 
     for state in (each for each, rows in table.by_state.items() if rows):
         asked.clear()
-        Stepper(table, state).step(Noting())
+        stepper = Stepper(table)
+        stepper.state = state
+        stepper.step(Noting())
         assert set(asked) <= set(table.facts_of(state))
