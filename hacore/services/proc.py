@@ -50,6 +50,7 @@ from hacore.core.operations.driver import (
 from hacore.linux import file_locks, procfs
 from hacore.linux.clock import now_s
 from hacore.linux.file_access import make_private_directory, open_lock_file
+from hacore.linux.priority import ordinary_priority_prefix
 from hacore.linux.tasks import share_calls
 from hacore.services import footprint
 from hacore.services.execution import launch, raise_if_cancelled, wait_until
@@ -257,10 +258,12 @@ class ProcessDriver(Inspectable, Killable, Packaged):
         processes = ServiceProcesses(self.home, sid)
         switch, account = _prepare_user(sid, settings.user)
         environment = self._variables(sid, settings, account) | processes.create_mark()
-        launcher = [sys.executable, "-I", "-S", launch.__file__, str(launch_fd), str(report)]
+        # With the LRM's priority, the interpreters of 32 launchers have made its calls to etcd time out.
+        launcher = [*ordinary_priority_prefix(), sys.executable, "-I", "-S", launch.__file__]
+        launcher += [str(launch_fd), str(report)]
         launcher += [os.fspath(processes.create_cgroup() or ""), settings.directory]
-        return os.posix_spawn(
-            sys.executable,
+        return os.posix_spawnp(
+            launcher[0],
             [*launcher, *switch, *settings.words],
             environment,
             file_actions=[

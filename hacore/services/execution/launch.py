@@ -54,8 +54,6 @@ def reset_process_settings() -> None:
     not."""
     if os.sched_getscheduler(0) & ~os.SCHED_RESET_ON_FORK in (os.SCHED_FIFO, os.SCHED_RR):
         os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
-    if os.getpriority(os.PRIO_PROCESS, 0) < 0:
-        os.setpriority(os.PRIO_PROCESS, 0, 0)
     os.umask(0o022)
     with open("/proc/self/oom_score_adj", "r+") as file:
         if int(file.read()) < 0:

@@ -108,7 +108,7 @@ def test_starter_frozen_before_the_spawn_counts_as_running(resource: ServiceCall
         os._exit(0)
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(os, "posix_spawn", freeze)
+        patch.setattr(os, "posix_spawnp", freeze)
         starter = run_in_child(lambda: resource.start(SID, CONFIG))
     os.waitpid(starter, os.WUNTRACED)
     assert resource.probe(SID, {})
