@@ -36,7 +36,7 @@ class TlsFiles:
 
     def __init__(self, ca: Path, cert: Path | None = None, key: Path | None = None) -> None:
         self.paths = ca, cert, key
-        self._context = make_tls_context(ca, cert, key)
+        self._contents, self._context = _read_files(self.paths), make_tls_context(ca, cert, key)
         self._reading = BackgroundTask(self._read_again)
 
     def wrap_socket(self, sock: socket.socket, host: str) -> ssl.SSLSocket:
@@ -45,15 +45,20 @@ class TlsFiles:
         return self._context.wrap_socket(sock, server_hostname=host)
 
     def _read_again(self) -> None:
-        self._context = make_tls_context(*self.paths)
+        # Loading a key takes half as long as a handshake, and a busy node that misses its timeouts reconnects often.
+        if (contents := _read_files(self.paths)) != self._contents:
+            self._contents, self._context = contents, make_tls_context(*self.paths)
+
+
+def _read_files(paths: Sequence[Path | None]) -> list[bytes]:
+    try:
+        return [path.read_bytes() for path in filter(None, paths)]
+    except OSError as error:
+        raise StoreError(f"{error.filename}: {error.strerror}; fix the file, or set another one in hacore.toml") from None
 
 
 def make_tls_context(ca: Path, cert: Path | None, key: Path | None) -> ssl.SSLContext:
-    for path in filter(None, (ca, cert, key)):
-        try:
-            path.read_bytes()
-        except OSError as problem:
-            raise StoreError(f"{path}: {problem.strerror}; fix the file, or set another one in hacore.toml") from None
+    _read_files((ca, cert, key))  # the errors of ssl do not name the file
     try:
         context = ssl.create_default_context(cafile=ca)
         if cert:

@@ -20,7 +20,8 @@ from hacore.node.stores.etcd_ranking import PROBE_TIMEOUT_S
 
 SILENCE_LIMIT_S = 60.0
 """A connection without messages for this long is replaced, because it may have broken unnoticed."""
-
+RECONNECT_PAUSE_S = 2.0
+"""Each slow call ends the watches. On a busy node, their immediate TLS handshakes have made further calls slow."""
 
 BUSY_KEYS = (b"heartbeat/", b"lock0")
 """The range of the heartbeats and locks. Every node writes there all the time, and daemons do not wake up for that."""
@@ -104,7 +105,7 @@ class _RangeWatch:
         while not self.closed.is_set():
             with suppress(NoAnswerError, StoreError):  # the next read or transaction reports the error
                 self._listen()
-            self.closed.wait(self._gateway.timeout_s)
+            self.closed.wait(RECONNECT_PAUSE_S)
             if 0 < self._last_revision < self._read_revision:  # spares etcd a search through old revisions
                 self._first_revision = self._last_revision = self._read_revision
 
