@@ -82,7 +82,8 @@ class DaemonHost(ABC, Generic[D]):
         self.instance = os.environ.pop(INSTANCE_VARIABLE)
         self.sleeper = Sleeper(daemon, self.config.store, self.has_news)
         self.wake, self.signals = self.sleeper.wake, self.sleeper.signals
-        self.store = self.connect(self.sleeper.check_news)
+        store = self.config.store.open_for_daemon(directory, daemon.call_timeout, self.sleeper.check_news)
+        self.store = NodeStore(store, daemon.node, self.instance)
         self.store_health = StoreHealth(daemon.timing, self.emit)
         self.background = BackgroundWriter()
         self.notifier = Notifier(self.config.notify, daemon.node, daemon.name)
@@ -121,10 +122,10 @@ class DaemonHost(ABC, Generic[D]):
         """Whether something has happened that ends the sleep."""
         return self.store.has_changed(sleep.since, sleep.wake_on)
 
-    def connect(self, on_change: Callable[[], None] = lambda: None) -> NodeStore:
-        """Open a connection to the store with the daemon's timeouts, and bind it to the node's registration."""
-        store = load_config(self.directory).store.open_for_daemon(self.directory, self.daemon.call_timeout, on_change)
-        return NodeStore(store, self.daemon.node, self.instance)
+    def connect_as_node(self) -> NodeStore:
+        """Open a connection for work in the background, and bind it to the node's registration."""
+        # The daemon's own timeout is too short for a TLS handshake and a login, so each attempt would repeat both.
+        return NodeStore(self.connect_as_operator(), self.daemon.node, self.instance)
 
     def connect_as_operator(self) -> Store:
         """Open a connection to the store as a command does."""

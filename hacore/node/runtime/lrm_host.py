@@ -101,7 +101,7 @@ class LrmHost(DaemonHost[Lrm]):
             AuthorityCollector(directory, self.config.store),
             AddressCollector(shares_machine=self.config.store.is_local),
         ]
-        self.publishers = [ReportPublisher(collector, self.connect, self.warn) for collector in collectors]
+        self.publishers = [ReportPublisher(collector, self.connect_as_node, self.warn) for collector in collectors]
         self.handlers |= self.peers.handlers
         self.handlers |= {
             OpenWatchdog: lambda request: self.watchdog.open(request.deadline_s),
