@@ -44,12 +44,9 @@ from hacore.admin.cli.service_commands import rule_option, split_names
 from hacore.core.documents.redaction import MASK
 from hacore.core.documents.rules import (
     CheckOfNode,
-    NodeCheck,
-    Rule,
     describe_rule,
 )
 from hacore.core.documents.schema import dump
-from hacore.core.documents.secret_detector import is_secret
 from hacore.core.errors import HacoreError, InvalidInputError, RefusedError
 from hacore.core.protocol.requests import JSON
 from hacore.node.stores.encoding import parse_json
@@ -275,12 +272,6 @@ nothing is stopped.
 """
 
 
-def _describe(rule: Rule) -> str:
-    if isinstance(rule, NodeCheck) and is_secret("", rule.check.command or rule.check.http):
-        return f"{' '.join(rule.resources)} where {MASK} passes"
-    return describe_rule(rule)
-
-
 def _parse_preferences(ctx: click.Context, option: click.Parameter, texts: tuple[str, ...]) -> JSON:
     """Return the nodes in their order, or their priorities if one is given."""
     names, priorities = split_names(ctx, option, texts) or [], {}
@@ -328,7 +319,7 @@ def rule(id_: str, sids: tuple[str, ...], remove: bool, dry_run: bool, **options
         raise click.UsageError(str(problem)) from None
     added = open_cluster().add_rule(id_, rule, dry_run=dry_run)
     effects = format_plan(added.plan, is_preview=False)
-    report_change(added, "\n".join([f"added {id_}: {_describe(rule)}", *effects]), dry_run=dry_run)
+    report_change(added, "\n".join([f"added {id_}: {describe_rule(rule)}", *effects]), dry_run=dry_run)
 
 
 DOCUMENT_HELP = """Show what the store contains, as JSON, or repair an invalid part of it.

@@ -193,21 +193,9 @@ def drop_services(rules: Rules, sids: Collection[str]) -> dict[str, Rule]:
 
 
 def describe_rule(rule: Rule) -> str:
-    """Describe a rule in one line, such as ``vm:1 vm:2 apart``."""
-    services = " ".join(rule.resources)
-    if isinstance(rule, StartOrder):
-        return _describe_order(rule)
-    if isinstance(rule, NodeCheck):
-        target = rule.check.command or rule.check.http or rule.check.tcp
-        return f"{services} where `{target}` passes"
-    if isinstance(rule, ResourceAffinity):
-        apart = "apart" if rule.strict else "apart if possible"
-        return f"{services} together" if rule.affinity == "positive" else f"{services} {apart}"
-    if isinstance(rule, NodeAvoidance):
-        adverb = "never" if rule.strict else "preferably not"
-        return f"{services} {adverb} on {' '.join(rule.nodes)}"
-    nodes = " ".join(f"{node}={priority}" for node, priority in sorted(rule.nodes.items()))
-    return f"{services} on {nodes} only" if rule.strict else f"{services} on {nodes}"
+    """Describe a rule in one line, such as ``vm:1 prefers node1; vm:2 prefers node1``."""
+    sids = rule.resources[:-1] if isinstance(rule, ResourceAffinity) else rule.resources
+    return "; ".join(f"{sid} {describe_effect(sid, rule)}" for sid in sids)
 
 
 def describe_effect(sid: str, rule: Rule) -> str:
@@ -227,16 +215,9 @@ def describe_effect(sid: str, rule: Rule) -> str:
             return f"is required by {others}" if rule.restart else f"starts before {others}"
         case StartOrder():
             verb = "requires" if rule.restart else "starts after"
-            return f"{verb} {', '.join(rule.after)}"
+            limit = "" if rule.restart or rule.strict else f", or after {rule.timeout_s:g} s"
+            return f"{verb} {', '.join(rule.after)}{limit}"
     return "needs a node that passes this check"
-
-
-def _describe_order(rule: StartOrder) -> str:
-    services, earlier = " ".join(rule.resources), " ".join(rule.after)
-    if rule.restart:
-        verb = "requires" if len(rule.resources) == 1 else "require"
-        return f"{services} {verb} {earlier}"
-    return f"{services} after {earlier}" + ("" if rule.strict else f", or after {rule.timeout_s:g} s")
 
 
 def _check_resources(sids: list[str]) -> None:

@@ -54,7 +54,9 @@ def _read_files(paths: Sequence[Path | None]) -> list[bytes]:
     try:
         return [path.read_bytes() for path in filter(None, paths)]
     except OSError as error:
-        raise StoreError(f"{error.filename}: {error.strerror}; fix the file, or set another one in hacore.toml") from None
+        raise StoreError(
+            f"{error.filename}: {error.strerror}; fix the file, or set another one in hacore.toml"
+        ) from None
 
 
 def make_tls_context(ca: Path, cert: Path | None, key: Path | None) -> ssl.SSLContext:

@@ -36,7 +36,7 @@ def test_member_is_no_service(cluster: FakeCluster) -> None:
 
 def test_cycles_are_refused_and_not_followed(cluster: FakeCluster) -> None:
     cluster.put(RESOURCES, {f"vm:{number}": {"node": "node1"} for number in range(1, 5)})
-    assert "vm:1 after vm:2, or after 300 s" in cluster.run_ok("cluster", "rule", "a", "vm:1", "--after", "vm:2")
+    assert "vm:1 starts after vm:2, or after 300 s" in cluster.run_ok("cluster", "rule", "a", "vm:1", "--after", "vm:2")
     cluster.run_ok("cluster", "rule", "b", "vm:2", "--after", "vm:3", "--strict")
     assert "vm:3 after vm:1" in cluster.run_refused("cluster", "rule", "c", "vm:3", "--after", "vm:1")
     assert "vm:4 after vm:4" in cluster.run_refused("cluster", "rule", "c", "vm:4", "--after", "vm:4")

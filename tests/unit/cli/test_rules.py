@@ -138,7 +138,9 @@ def test_adding_a_rule_announces_the_moves(cluster: FakeCluster) -> None:
     words = ("cluster", "rule", "spread", "proc:a", "proc:x", "--apart")
     assert move in cluster.run_ok(*words, "--dry-run")
     assert cluster.value(RULES) is None
-    assert cluster.run_ok(*words).startswith(f"added spread: proc:a proc:x apart\n{move.replace('would', 'will')}")
+    assert cluster.run_ok(*words).startswith(
+        f"added spread: proc:a runs apart from proc:x\n{move.replace('would', 'will')}"
+    )
     assert list(cluster.value(RULES)) == ["spread"]
 
 
