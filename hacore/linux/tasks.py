@@ -69,7 +69,7 @@ class Task(threading.Thread):
 
 
 class TaskRunner(Generic[A]):
-    """Starts tasks, and keeps their results. Only one thread may call its methods.
+    """Makes tasks, and keeps their results. Only one thread may call its methods.
 
     ``wake`` is set after each result for which ``is_urgent`` holds.
     """
@@ -79,10 +79,6 @@ class TaskRunner(Generic[A]):
         self._pending: list[str] = []
         self._results: deque[tuple[str, A]] = deque()
 
-    def start(self, name: str, work: Callable[[], A], on_error: Callable[[BaseException], A]) -> None:
-        """Start ``work`` without waiting. If it raises or gets no thread, ``on_error`` returns the result instead."""
-        self.prepare(Task, name, work, on_error).start()
-
     def prepare(
         self,
         make_task: Callable[[str, Callable[[], None], ErrorHandler], T],
@@ -90,7 +86,7 @@ class TaskRunner(Generic[A]):
         work: Callable[[], A],
         on_error: Callable[[BaseException], A],
     ) -> T:
-        """Like :meth:`start`, but return the task, which the caller must start."""
+        """Return a task for the caller to start. If ``work`` raises or gets no thread, ``on_error`` has the result."""
 
         def add_result(result: A) -> None:
             self._results.append((name, result))

@@ -28,7 +28,7 @@ from hacore.core.protocol.requests import (
     Snapshot,
 )
 from hacore.linux.clock import boot_id, now_s
-from hacore.linux.tasks import BackgroundTask, TaskRunner
+from hacore.linux.tasks import BackgroundTask, Task, TaskRunner
 from hacore.node.fence_agents import PowerError, power_off, query_status
 from hacore.node.history.observer import DaemonObserver
 from hacore.node.reports.device_problems import record_answer
@@ -183,7 +183,8 @@ class FencingWorkers:
 
     def power_off(self, request: PowerOff) -> None:
         """See :class:`PowerOff`."""
-        self._tasks.start(f"fence {request.target}", partial(self._switch_off, request), partial(self._fail, request))
+        switch_off, fail = partial(self._switch_off, request), partial(self._fail, request)
+        self._tasks.prepare(Task, f"fence {request.target}", switch_off, fail).start()
 
     def collect_outcomes(self, _: CollectPowerOutcomes) -> tuple[PowerOutcome, ...]:
         """See :class:`CollectPowerOutcomes`."""

@@ -23,7 +23,7 @@ from hacore.core.protocol.requests import (
     Votes,
 )
 from hacore.linux.clock import now_s
-from hacore.linux.tasks import BackgroundTask, TaskRunner
+from hacore.linux.tasks import BackgroundTask, Task, TaskRunner
 from hacore.node.reports.monitoring import CheckRunner
 from hacore.node.reports.vote_counter import VoteCounter
 from hacore.node.runtime.crm_host import FencingWorkers
@@ -112,7 +112,7 @@ def test_regular_task_stays_due() -> None:
 def test_task_is_pending_until_its_result_is_collected() -> None:
     runner = TaskRunner[str](threading.Event())
     with no_threads():
-        runner.start("task", lambda: "done", lambda _: "failed")
+        runner.prepare(Task, "task", lambda: "done", lambda _: "failed").start()
     assert runner.is_pending("task")
     assert runner.collect() == ("failed",)
     assert not runner.is_pending("task")
