@@ -170,6 +170,7 @@ class WatchdogInfo(Struct, frozen=True):
     """The shortest time, in whole seconds, after which it can be relied on to reset the machine."""
     max_timeout_s: int | None = None
     pretimeout_s: int | None = None
+    time_left_s: int | None = None
     reset_test: ResetTest | None = None
     """The last test of whether it resets this machine."""
 
@@ -223,6 +224,7 @@ def describe(path: Path) -> WatchdogInfo:
         min_timeout_s=max(read_number("min_timeout") or 0, driver.min_timeout_s) * per_timeout,
         max_timeout_s=max_timeout_s and max_timeout_s * per_timeout,
         pretimeout_s=read_number("pretimeout"),
+        time_left_s=read_number("timeleft"),
         reset_test=read_reset_tests(root).get(identity or ""),
     )
 

@@ -157,23 +157,20 @@ class Campaign:
         size = f"{len(minimal.faults)} of {len(found.faults)} faults, found in {runs} runs"
         return [f"seed {seed}: {minimal.name} by {size}:", *describe_faults(minimal), minimal.text]
 
+    def _list_options(self) -> dict[str, Any]:
+        """Return the arguments that all kinds of run have."""
+        options = {"services": assign_round_robin(self.services, self.nodes), "nodes": self.nodes}
+        return options | {"tables": self.load_tables()} if self.load_tables else options
+
     def _make_run(self, seed: int, keep: Sequence[str] | None = None) -> FaultRun:
-        placement = assign_round_robin(self.services, self.nodes)
-        options: dict[str, Any] = {"nodes": self.nodes, "make_simulator": MachineSimulator if self.pair else Simulator}
-        if self.load_tables:
-            options["tables"] = self.load_tables()
-        return FaultRun(seed, placement, self.minutes * 60, fault_kinds=self.kinds, keep=keep, **options)
+        options = {**self._list_options(), "make_simulator": MachineSimulator if self.pair else Simulator}
+        return FaultRun(seed, duration_s=self.minutes * 60, fault_kinds=self.kinds, keep=keep, **options)
 
     def _make_local_run(self, seed: int, number: int, keep: Sequence[str] | None = None) -> FaultRun:
-        return LocalFaultRun(seed, number, assign_round_robin(self.services, self.nodes), keep=keep, nodes=self.nodes)
+        return LocalFaultRun(seed, number, keep=keep, **self._list_options())
 
-    def _make_member_run(self, seed: int, keep: Sequence[str] | None = None) -> FaultRun:
-        options = {"tables": self.load_tables()} if self.load_tables else {}
-        return MemberFaultRun(seed, assign_round_robin(self.services, self.nodes), "", self.nodes, keep=keep, **options)
-
-    def _make_sequence_run(self, seed: int, keep: Sequence[str] | None = None) -> FaultRun:
-        options = {"tables": self.load_tables()} if self.load_tables else {}
-        return MemberSequenceRun(seed, assign_round_robin(self.services, self.nodes), self.nodes, keep=keep, **options)
+    def _make_member_run(self, kind: type[MemberFaultRun], seed: int, keep: Sequence[str] | None = None) -> FaultRun:
+        return kind(seed, keep=keep, **self._list_options())
 
     def _list_runs(self, seed: int) -> dict[str, Callable[[Sequence[str] | None], FaultRun]]:
         """Return a factory for each run of the seed, by the directory of its traces."""
@@ -182,8 +179,8 @@ class Campaign:
         runs = {f"seed-{seed}-local-{number}": partial(self._make_local_run, seed, number) for number in numbers}
         has_disaster = has_local_runs and self.nodes >= MIN_STORE_MEMBERS and seed % DISASTER_PERIOD == 0
         if has_disaster or (self.pair and {*self.kinds} <= {ALL_KINDS}):
-            runs[f"seed-{seed}-members"] = partial(self._make_member_run, seed)
-            runs[f"seed-{seed}-sequence"] = partial(self._make_sequence_run, seed)
+            runs[f"seed-{seed}-members"] = partial(self._make_member_run, MemberFaultRun, seed)
+            runs[f"seed-{seed}-sequence"] = partial(self._make_member_run, MemberSequenceRun, seed)
         return {**runs, f"seed-{seed}": partial(self._make_run, seed)}
 
     def _run_seed(self, seed: int) -> SeedResult:
