@@ -1,11 +1,14 @@
 """A real member with TLS and authentication, configured in ``hacore.toml``; and compaction."""
 
 import re
+import shutil
+import ssl
 import subprocess
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from datetime import UTC, datetime
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from click.testing import CliRunner, Result
@@ -16,16 +19,17 @@ from hacore.admin.machine.credentials import CertificateAuthority
 from hacore.admin.machine.etcd_health import read_version
 from hacore.core.documents.schema import MEMBERS
 from hacore.core.protocol.requests import Committed, Snapshot, Unavailable
+from hacore.linux.clock import now_s
 from hacore.node.config.directory import read_settings, timing_of
 from hacore.node.config.machine import CONFIG_NAME, load_config, open_store
 from hacore.node.config.store_backends import EtcdBackend
-from hacore.node.stores import Store, StoreError
+from hacore.node.stores import Store, StoreError, etcd_connection
 from hacore.node.stores.etcd import EtcdStore
-from hacore.node.stores.etcd_connection import TlsFiles
+from hacore.node.stores.etcd_connection import EtcdEndpoint, TlsFiles, connect_socket
 from tests.support.etcd.cluster import call_member, read_snapshot
 from tests.support.etcd.member import EtcdMember, needs_etcd, one_member, wait_for_answer
 from tests.support.needs import needs
-from tests.support.waiting import wait_for
+from tests.support.waiting import wait_for, wait_until
 
 pytestmark = [
     needs_etcd,
@@ -88,6 +92,23 @@ def engine(member: EtcdMember, **other: str) -> EtcdBackend:
 def store(directory: Path, member: EtcdMember) -> Iterator[Store]:
     with closing(engine(member).open(directory, TIMEOUT_S)) as store:
         yield store
+
+
+def test_certificates_are_loaded_again_only_after_a_change(directory: Path, member: EtcdMember, tmp_path: Path) -> None:
+    ca = Path(shutil.copy(directory / "other.pem", tmp_path))
+    tls = TlsFiles(ca, directory / "node.pem", directory / "node.key")
+
+    def can_connect() -> bool:
+        with suppress(ssl.SSLError), connect_socket(EtcdEndpoint(member.url), tls, now_s() + TIMEOUT_S):
+            return True
+        return False
+
+    with patch.object(etcd_connection, "make_tls_context", wraps=etcd_connection.make_tls_context) as loads:
+        assert not any(can_connect() for _ in range(5))
+        Path(shutil.copy(directory / "ca.pem", tmp_path)).replace(ca)
+        wait_until(can_connect)
+        assert all(can_connect() for _ in range(5))
+    assert loads.call_count == 1
 
 
 def test_authorised_user_reads_and_writes(store: Store) -> None:

@@ -73,6 +73,16 @@ def test_search_shows_no_copy_and_a_stop_is_stuck(workers: Workers) -> None:
     assert workers.cancel() == [], "a kill waits for these threads"
 
 
+def test_many_node_checks_cost_a_round_one_new_thread() -> None:
+    checks = CheckRunner("node1", threading.Event())
+    with patch.object(threading.Thread, "start") as start:
+        for number in range(10):
+            checks.prepare(RunCheck(f"check{number}", is_awaited=False, check={"command": "true"}))
+        checks.start_prepared()
+        checks.start_prepared()
+    assert start.call_count == 1
+
+
 def test_node_check_is_unknown() -> None:
     checks = CheckRunner("node1", threading.Event())
     with no_threads():
