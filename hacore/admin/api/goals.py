@@ -239,12 +239,20 @@ def _list_required(before: ClusterView, sid: str, view: ClusterView) -> Iterator
 
 
 def run_after_moves(before: ClusterView, view: ClusterView) -> Obstacles:
-    """Wait until the services run again that ran ``before``, and have changed their node since."""
+    """Wait until the services run again that ran ``before``, and have changed their node since.
+
+    A service that has left its node because it has failed there does not count, because no command has moved it.
+    """
+
+    def count_failures(seen: ClusterView, sid: str, node: str) -> int:
+        return seen.manager.failures.get(node, {}).get(sid, 0)
+
     moved = [
         sid
         for sid, earlier in sorted(before.manager.services.items())
         if earlier.running and sid in view.manager.services and sid in view.resources
         if view.manager.services[sid].node != earlier.node and view.resources[sid].state == "started"
+        if count_failures(view, sid, earlier.node) <= count_failures(before, sid, earlier.node)
     ]
     return reach_states(before, dict.fromkeys(moved, "started"), view)
 

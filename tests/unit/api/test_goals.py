@@ -4,7 +4,7 @@ from functools import partial
 
 import pytest
 
-from hacore.admin.api.goals import Progress, arrive, check_goal, reach_states, stop_all_services
+from hacore.admin.api.goals import Progress, arrive, check_goal, reach_states, run_after_moves, stop_all_services
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.schema import Resource, ServiceRecord
 from hacore.core.manager.dry_run import with_documents
@@ -30,6 +30,18 @@ def test_move_names_the_health_check_that_it_waits_for() -> None:
     assert check_goal(partial(arrive, WEB, "n2"), ClusterView(snapshot, 0.0)).text.endswith(
         "has not passed its health check yet: refused"
     )
+
+
+@pytest.mark.parametrize(("failures", "done"), [(1, False), (2, True)])
+def test_command_is_not_blamed_for_a_service_that_has_left_after_a_failure(failures: int, done: bool) -> None:
+    cluster = ClusterState()
+    cluster.add_service(WEB, ServiceRecord("started", "n1", "1", running=True))
+    cluster.status.failures = {"n1": {WEB: 1}}
+    goal = partial(run_after_moves, ClusterView(cluster.snapshot(), 0.0))
+    cluster.add_service(WEB, ServiceRecord("started", "n2", "2"))
+    cluster.status.failures = {"n1": {WEB: failures}}
+    cluster.lrms["n2"].problems[WEB] = Problem("exit code 1", 1.0)
+    assert check_goal(goal, ClusterView(cluster.snapshot(), 0.0)).done is done
 
 
 def test_failed_stop_has_a_reason() -> None:
