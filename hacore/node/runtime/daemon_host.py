@@ -9,7 +9,7 @@ import signal
 import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Generic, TypeVar
@@ -34,7 +34,7 @@ from hacore.core.protocol.requests import (
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.file_access import make_private_directory
 from hacore.linux.file_locks import ProcessLock
-from hacore.linux.procfs import die_with_parent
+from hacore.linux.procfs import call_libc, die_with_parent
 from hacore.linux.tasks import Task
 from hacore.node.config.directory import OPERATOR_TIMEOUT_S
 from hacore.node.config.machine import load_config, open_store, read_timing, state_path
@@ -53,6 +53,9 @@ from hacore.services.registry import SERVICE_TYPES
 A = TypeVar("A")
 D = TypeVar("D", bound=Daemon)
 
+M_ARENA_MAX = -8
+"""See man 3 mallopt."""
+
 
 @contextmanager
 def become_daemon(name: str, directory: Path, node: str, init_pid: int) -> Iterator[Timing]:
@@ -62,6 +65,9 @@ def become_daemon(name: str, directory: Path, node: str, init_pid: int) -> Itera
     """
     faulthandler.enable()  # otherwise a crash in a library leaves no line in the journal
     die_with_parent(init_pid)
+    # With an arena per thread, an LRM grew by 1 MiB every 25 minutes: findings/threads-keep-tables-of-interned-names.sh
+    with suppress(AttributeError):  # only glibc has such arenas
+        call_libc("mallopt", M_ARENA_MAX, 1)
     home = state_path(directory, node)
     make_private_directory(home)
     SERVICE_TYPES.load_all()  # a broken type is reported for each service that has it
