@@ -219,15 +219,11 @@ def _find_workload_cgroups(root: Path) -> Iterator[Path]:
             below.clear()
         elif (
             cgroup.suffix in {".service", ".scope"}
-            or _is_too_deep(cgroup, root)
+            or len(cgroup.relative_to(root).parts) >= MAX_DEPTH
             or ControlGroup(cgroup).has_own_processes()
         ):
             below.clear()
             yield cgroup
-
-
-def _is_too_deep(cgroup: Path, root: Path) -> bool:
-    return len(cgroup.relative_to(root).parts) >= MAX_DEPTH
 
 
 def _name_workloads(groups: Collection[str]) -> set[str]:

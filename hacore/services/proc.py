@@ -146,11 +146,9 @@ class ProcessDriver(Inspectable, Killable, Packaged):
 
     def observe(self, sid: str, config: Config) -> Observations:
         """Return the launch or the main process; if there is neither, all that may be left of the service."""
-        _reap()
         if file_locks.is_locked(self._file(sid, ".lock"), LAUNCH_BYTE):
             return [PendingStart()]
-        processes = ServiceProcesses(self.home, sid)
-        processes.restore_mark()
+        processes = self._open_processes(sid)
         main = processes.read_main()
         if main is None:  # if the record was lost with its disk, the oldest process is the main process most likely
             if (remaining := processes.find_remaining()) is None:
@@ -166,10 +164,13 @@ class ProcessDriver(Inspectable, Killable, Packaged):
         return self.observe(sid, config) if self._file(sid, ".mark").exists() else []
 
     def _has_processes(self, sid: str) -> bool:
+        return self._open_processes(sid).find_remaining() is not None
+
+    def _open_processes(self, sid: str) -> ServiceProcesses:
         _reap()
         processes = ServiceProcesses(self.home, sid)
         processes.restore_mark()
-        return processes.is_main_alive() or processes.find_remaining() is not None
+        return processes
 
     def start(self, sid: str, config: Config) -> None:
         """Start the service unless it is running; returns once it has run for MIN_UPTIME_S, and has settled."""
@@ -192,15 +193,11 @@ class ProcessDriver(Inspectable, Killable, Packaged):
     def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
         """Send SIGTERM to all processes of the service, and SIGKILL after the timeout."""
         with as_service_error(sid), self._start_stop_lock(sid, timeout_s + KILL_WAIT_S + START_STOP_WAIT_S):
-            processes = ServiceProcesses(self.home, sid)
-            processes.restore_mark()
-            return self._conclude_stop(sid, processes.terminate(timeout_s))
+            return self._conclude_stop(sid, self._open_processes(sid).terminate(timeout_s))
 
     def kill(self, sid: str, config: Config) -> Observations:
         """See :meth:`Killable.kill`. Does not wait for other starters and stoppers."""
-        processes = ServiceProcesses(self.home, sid)
-        processes.restore_mark()
-        return self._conclude_stop(sid, processes.kill())
+        return self._conclude_stop(sid, self._open_processes(sid).kill())
 
     def _conclude_stop(self, sid: str, survivors: Processes) -> Observations:
         _reap()

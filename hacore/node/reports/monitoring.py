@@ -9,7 +9,6 @@ from __future__ import annotations
 import os
 import select
 import threading
-from collections import deque
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import partial
@@ -22,7 +21,7 @@ from hacore.core.evidence.health import Monitor
 from hacore.core.protocol.requests import CollectCheckResults, RunCheck
 from hacore.linux.clock import now_s
 from hacore.linux.procfs import open_pidfd
-from hacore.linux.tasks import BackgroundTask, Task, TaskRunner, drain, start_all
+from hacore.linux.tasks import BackgroundTask, Task, TaskRunner, start_all
 from hacore.services.check_runner import run_check
 from hacore.services.execution import OperationThread, pause, raise_if_cancelled
 from hacore.services.execution.helper_process import Orphans
@@ -130,7 +129,7 @@ class CheckRunner:
     def __init__(self, node: str, wake: threading.Event) -> None:
         self._node = node
         self._tasks = TaskRunner[_CheckRun](wake, lambda run: run.request.is_awaited)
-        self._prepared: deque[Task] = deque()
+        self._prepared: list[Task] = []
 
     def prepare(self, request: RunCheck) -> None:
         """See :class:`RunCheck`. The run begins with :meth:`start_prepared`."""
@@ -147,7 +146,8 @@ class CheckRunner:
 
     def start_prepared(self) -> None:
         """Begin the runs of a round together, so that their number does not delay the next renewal."""
-        start_all(drain(self._prepared))
+        start_all(self._prepared)
+        self._prepared = []
 
     def collect_results(self, _: CollectCheckResults) -> dict[str, tuple[str, str]]:
         """See :class:`CollectCheckResults`."""

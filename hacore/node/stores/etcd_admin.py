@@ -68,9 +68,7 @@ class EtcdAdmin:
         """Let a learner vote, once it has all data."""
 
         def promote(call: Call) -> None:
-            etcd_member = next(
-                (etcd_member for etcd_member in _list_etcd_members(call) if etcd_member.peer_url == peer_url), None
-            )
+            etcd_member = {it.peer_url: it for it in _list_etcd_members(call)}.get(peer_url)
             if etcd_member is None:
                 raise StoreError(f"etcd has no member at {peer_url}")
             if etcd_member.is_learner:
