@@ -262,10 +262,10 @@ def _printable(path: str) -> str:
 
 
 def settle(list_pids: Callable[[], Collection[int]], at_least_s: float) -> None:
-    """Wait until the service has ended, or has stayed idle after ``at_least_s``: its start is complete then."""
+    """Wait for ``at_least_s``, and then until the service has ended or stays idle: its start is complete then."""
     began_s, was_idle = now_s(), False
-    pause(max(0.0, at_least_s - SETTLE_INTERVAL_S))
-    while (pids := list_pids()) and now_s() < began_s + max(at_least_s, MAX_SETTLE_S):
+    pause(at_least_s)
+    while (pids := list_pids()) and now_s() < began_s + MAX_SETTLE_S:
         is_idle = all(map(procfs.is_idle, pids))
         with suppress(OSError):  # a kernel without unix_diag must still start services
             is_idle = is_idle and all(server.uid != 0 for server in _find_servers(pids))

@@ -255,10 +255,9 @@ class ProcessDriver(Inspectable, Killable, Packaged):
         processes = ServiceProcesses(self.home, sid)
         switch, account = _prepare_user(sid, settings.user)
         environment = self._variables(sid, settings, account) | processes.create_mark()
-        # With the LRM's priority, the interpreters of 32 launchers have made its calls to etcd time out.
+        # With the LRM's priority, the interpreters of 32 launchers would compete with its renewal and with etcd.
         launcher = [*ordinary_priority_prefix(), sys.executable, "-I", "-S", launch.__file__]
-        launcher += [str(launch_fd), str(report)]
-        launcher += [os.fspath(processes.create_cgroup() or ""), settings.directory]
+        launcher += [str(launch_fd), str(report), os.fspath(processes.create_cgroup() or ""), settings.directory]
         return os.posix_spawnp(
             launcher[0],
             [*launcher, *switch, *settings.words],

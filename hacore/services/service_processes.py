@@ -132,8 +132,7 @@ class ServiceProcesses:
 
     def _find(self, marked: Collection[int]) -> list[Process]:
         # Each pid is checked again after its process was read, because another process may have got it since the scan.
-        candidates = [*process_search.find_processes({*marked, *self.cgroup.pids()})]
-        found = self._select_own(candidates) if candidates else []
+        found = self._select_own([*process_search.find_processes({*marked, *self.cgroup.pids()})])
         main = self.read_main()
         known = {process for process in (main, *self._found) if process}
         found += (it for it in process_search.find_processes(process.pid for process in known) if it in known)
