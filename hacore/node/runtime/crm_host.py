@@ -183,8 +183,9 @@ class FencingWorkers:
 
     def power_off(self, request: PowerOff) -> None:
         """See :class:`PowerOff`."""
-        switch_off, fail = partial(self._switch_off, request), partial(self._fail, request)
-        self._tasks.prepare(Task, f"fence {request.target}", switch_off, fail).start()
+        self._tasks.prepare(
+            Task, f"fence {request.target}", partial(self._switch_off, request), partial(self._fail, request)
+        ).start()
 
     def collect_outcomes(self, _: CollectPowerOutcomes) -> tuple[PowerOutcome, ...]:
         """See :class:`CollectPowerOutcomes`."""
