@@ -10,9 +10,10 @@ from typing import NoReturn
 
 import pytest
 
-from hacore.admin.api import doctor, machine_checks, status_reader, store_checks
+from hacore.admin.api import doctor, machine_checks, store_checks
 from hacore.admin.api.node_queries import PeerStatus
 from hacore.admin.explain.codes import Subject, WarningCode
+from hacore.admin.machine import relay
 from hacore.admin.machine.credentials import CertificateAuthority
 from hacore.admin.machine.etcd_health import EtcdMemberSpace, SpaceReport, find_version_risk
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY, RESOURCES, SETTINGS
@@ -262,7 +263,7 @@ def use_old_etcd(host: HealthyHost, health: EtcdHealth | None = None) -> None:
     host.patch.setattr(etcd.EtcdStore, "transact", lambda _, *request: host.cluster.store.transact(*request))
     host.patch.setattr(store_checks, "read_version", lambda _: "3.5.5")
     host.patch.setattr(store_checks, "read_space", raise_on_call(StoreError("no answer")))
-    host.patch.setattr(status_reader, "read_member_health", lambda _: health or make_etcd())
+    host.patch.setattr(relay, "read_member_health", lambda _: health or make_etcd())
     host.patch.setattr(store_checks, "LARGE_DOCUMENT_MIB", 0.0)
 
 
