@@ -4,7 +4,7 @@
 # Its builds of 3.12 to 3.14 (3.14.8 here) have no os.pidfd_open. os.posix_spawn accepts the option setsid, but raises
 # NotImplementedError, so neither a type checker nor hasattr reveals that gap. CPython selects both when it is compiled.
 #
-# What to do: make the system call through ctypes, and call os.setsid in the child.
+# What to do: make the system call through ctypes, and let subprocess start the session.
 #
 # Needs micromamba, or such a build in $PYTHON. Exit code 0: still so; 1: the behaviour has changed.
 set -eu

@@ -3,9 +3,9 @@
 A :class:`ProcessLock` marks a running process, and the kernel knows the holder's pid. Nothing is written to its file,
 so a daemon can start while the disk is full, read-only, or does not answer.
 
-A lock on a single byte belongs to the open file description (man 2 fcntl_locking, F_OFD_*): every process that
-inherited the descriptor holds it, until the last of them has closed it or has died. Unlike with flock(2), a process can
-check whether a byte is locked without locking it for even a moment, so a check never makes another attempt fail.
+The other locks belong to the open file description (man 2 fcntl_locking, F_OFD_*), so threads exclude each other, too.
+Unlike with flock(2), a process can check for such a lock without taking it for even a moment, so a check never makes
+another attempt fail.
 """
 
 from __future__ import annotations
@@ -69,36 +69,36 @@ def is_held(path: Path) -> bool:
 _FLOCK_FORMAT = "hhqqi0q"
 
 
-def _pack_flock(lock_type: int, byte: int) -> bytes:
-    return struct.pack(_FLOCK_FORMAT, lock_type, os.SEEK_SET, byte, 1, 0)
+def _pack_flock(lock_type: int) -> bytes:
+    return struct.pack(_FLOCK_FORMAT, lock_type, os.SEEK_SET, 0, 1, 0)
 
 
-def try_lock(fd: int, byte: int) -> bool:
-    """Lock ``byte`` for the file description of ``fd``. False if another description holds the lock.
+def try_lock(fd: int) -> bool:
+    """Lock the file for the file description of ``fd``. False if another description holds the lock.
 
     If ``fd`` is open for reading only, as on a read-only file system, others that are may hold the lock, too.
     """
     is_writable = fcntl.fcntl(fd, fcntl.F_GETFL) & os.O_ACCMODE != os.O_RDONLY
     try:
-        fcntl.fcntl(fd, fcntl.F_OFD_SETLK, _pack_flock(fcntl.F_WRLCK if is_writable else fcntl.F_RDLCK, byte))
+        fcntl.fcntl(fd, fcntl.F_OFD_SETLK, _pack_flock(fcntl.F_WRLCK if is_writable else fcntl.F_RDLCK))
     except (BlockingIOError, PermissionError):  # EAGAIN or EACCES, man 2 fcntl_locking
         return False
     return True
 
 
-def unlock(fd: int, byte: int) -> None:
-    """Unlock ``byte`` now, even if copies of ``fd`` are still open in this or another process."""
-    fcntl.fcntl(fd, fcntl.F_OFD_SETLK, _pack_flock(fcntl.F_UNLCK, byte))
+def unlock(fd: int) -> None:
+    """Unlock the file now, even if copies of ``fd`` are still open in this or another process."""
+    fcntl.fcntl(fd, fcntl.F_OFD_SETLK, _pack_flock(fcntl.F_UNLCK))
 
 
-def is_locked(path: Path, byte: int) -> bool:
-    """Whether ``byte`` of the file is locked. A file that does not exist is not locked."""
+def is_locked(path: Path) -> bool:
+    """Whether the file is locked. A file that does not exist is not locked."""
     try:
         fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     except (FileNotFoundError, NotADirectoryError):
         return False
     try:
-        lock = fcntl.fcntl(fd, fcntl.F_OFD_GETLK, _pack_flock(fcntl.F_WRLCK, byte))
+        lock = fcntl.fcntl(fd, fcntl.F_OFD_GETLK, _pack_flock(fcntl.F_WRLCK))
     finally:
         os.close(fd)
     return bool(struct.unpack(_FLOCK_FORMAT, lock)[0] != fcntl.F_UNLCK)

@@ -40,6 +40,16 @@ def ordinary_priority_prefix() -> list[str]:
     return ["nice", "-n", str(-nice)] if nice < 0 else []
 
 
+def drop_protection(pid: int) -> None:
+    """Take from a child the priority and the exemption from the OOM killer that it has inherited. Raises OSError."""
+    if os.sched_getscheduler(pid) in {os.SCHED_FIFO, os.SCHED_RR}:
+        os.sched_setscheduler(pid, os.SCHED_OTHER, os.sched_param(0))
+    os.setpriority(os.PRIO_PROCESS, pid, max(0, os.getpriority(os.PRIO_PROCESS, pid)))
+    score = Path(f"/proc/{pid}/oom_score_adj")
+    if int(score.read_text()) < 0:
+        score.write_text("0")
+
+
 def lock_memory() -> None:
     """Keep all memory of this process from being swapped out (man 2 mlockall). Raises OSError if not permitted.
 

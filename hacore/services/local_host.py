@@ -127,7 +127,7 @@ def _read_dpkg() -> tuple[bool, list[dict[str, str]], bool]:
     """Return whether dpkg is locked, the entries of its unfinished packages, and whether it has just worked."""
     database = _locate_dpkg()
     # apt keeps the first lock between its runs of dpkg. Without a lock, nothing will finish an unfinished package.
-    has_lock = is_locked(database / "lock-frontend", 0) or is_locked(database / "lock", 0)
+    has_lock = is_locked(database / "lock-frontend") or is_locked(database / "lock")
     unfinished = _list_unfinished(database) if has_lock else []
     return has_lock, unfinished, abs(time_of_day_s() - (database / "status").stat().st_mtime) < DPKG_PAUSE_S
 

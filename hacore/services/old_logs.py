@@ -14,7 +14,7 @@ from hacore.core.operations.driver import Config, Part, ServiceError
 from hacore.linux.file_access import open_lock_file
 from hacore.linux.file_locks import try_lock
 from hacore.services.local_host import LocalHost
-from hacore.services.service_processes import START_STOP_BYTE, ServiceProcesses
+from hacore.services.service_processes import ServiceProcesses
 
 KEPT_SERVICES = 20
 INTERVAL_S = 30.0
@@ -43,6 +43,6 @@ def _delete_if_ended(host: LocalHost, sid: str) -> None:
     processes = ServiceProcesses(host.home, sid)
     # The service may just have been added again. A starter that has opened the lock file meanwhile fails, and retries.
     with os.fdopen(open_lock_file(processes.file(".lock"))) as lock:
-        if try_lock(lock.fileno(), START_STOP_BYTE) and processes.find_remaining() is None:
+        if try_lock(lock.fileno()) and processes.find_remaining() is None:
             for suffix in _SUFFIXES:
                 processes.file(suffix).unlink(missing_ok=True)

@@ -6,35 +6,30 @@ starting the service and writing the record. Instead, its processes are found as
 
 The service works while its main process lives, and has ended when all its processes have.
 
-A service counts as running from the moment when it can no longer be kept from starting: while the *launch* lock is
-taken. The starter takes it and then spawns the launcher, which inherits the open file description. If the starter is
-killed before the spawn, the kernel drops the lock; if after it, the launcher holds it until it executes the service's
-command, and by then the service can be found. The service does not inherit the lock, because it could pass the
-descriptor on to any process.
+A service begins as a *launcher*: a shell that waits for a line from its starter. Meanwhile the starter puts it into the
+service's control group, and records it as the main process. So the command runs only once it can be found. If the
+starter dies earlier, the launcher reads the end of its input, and exits.
 
-The *start-stop* lock, on another byte of the same file, admits one starter or stopper at a time. It is closed on exec,
-so no launcher inherits it. Therefore, if the holder of the start-stop lock finds the launch lock taken, a launcher
-holds that, not another starter.
+A lock on the service's lock file admits one starter or stopper at a time.
 """
 
 from __future__ import annotations
 
-import fcntl
 import os
 import pwd
-import select
+import re
 import shutil
-import signal
-import sys
+import socket
+import subprocess
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from operator import attrgetter
 from pathlib import Path
 from typing import Annotated, ClassVar
 
 from msgspec import Meta, field
 
-from hacore.core.evidence.observations import MainProcess, Observations, PendingStart, Processes, Software
+from hacore.core.evidence.observations import MainProcess, Observations, Processes, Software
 from hacore.core.operations.driver import (
     Config,
     Containment,
@@ -48,14 +43,13 @@ from hacore.core.operations.driver import (
     as_service_error,
 )
 from hacore.linux import file_locks, procfs
-from hacore.linux.clock import now_s
-from hacore.linux.file_access import make_private_directory, open_lock_file
-from hacore.linux.priority import ordinary_priority_prefix
+from hacore.linux.file_access import make_private_directory, open_lock_file, open_private
+from hacore.linux.priority import drop_protection
 from hacore.linux.tasks import share_calls
 from hacore.services import footprint
-from hacore.services.execution import launch, raise_if_cancelled, wait_until
+from hacore.services.execution import raise_if_cancelled, wait_until
 from hacore.services.execution.helper_process import clean_environment
-from hacore.services.service_processes import KILL_WAIT_S, LAUNCH_BYTE, START_STOP_BYTE, ServiceProcesses, service_file
+from hacore.services.service_processes import KILL_WAIT_S, ServiceProcesses, service_file
 from hacore.services.settings import AbsolutePath, Environment, TypeSettings, read_text
 
 START_STOP_WAIT_S = 5.0 + footprint.MAX_SETTLE_S
@@ -66,11 +60,10 @@ MIN_UPTIME_S = 0.3
 """A service that exits sooner than this after its start counts as failed to start."""
 LOG_EXCERPT_BYTES = 500
 
-# The launcher inherits descriptors from here on; a spawn replaces those below.
-_FIRST_FD = 3
-
-# Ignored and blocked signals stay so across exec: the service must not inherit this daemon's settings.
-_RESET_SIGNALS = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}
+# The shell keeps its input until the exec, to restore it after the braces. So its end shows that the command runs.
+_LAUNCHER = ["/bin/sh", "-c", 'read -r _ && cd "$1" || exit 126; shift; { exec "$@"; } < /dev/null', "sh"]
+_NOT_EXECUTED = {126, 127}
+"""The exit codes with which a shell says that it could not execute a command."""
 
 # Children of this process that may have to be reaped. Global, because resources are created for each request.
 _children: dict[int, Path] = {}
@@ -91,6 +84,9 @@ class ProcSettings(TypeSettings, frozen=True):
         is_empty = not self.command.strip() if isinstance(self.command, str) else not any(self.command[:1])
         if is_empty:
             raise ValueError("'command' is empty")
+        for name in self.environment:
+            if not re.fullmatch(r"[A-Za-z_]\w*", name, re.ASCII):  # dash would silently drop it
+                raise ValueError(f"a shell cannot pass on the variable {name!r}; set it in the command, with env")
 
     @property
     def words(self) -> list[str]:
@@ -145,9 +141,7 @@ class ProcessDriver(Inspectable, Killable, Packaged):
         return Starters(())
 
     def observe(self, sid: str, config: Config) -> Observations:
-        """Return the launch or the main process; if there is neither, all that may be left of the service."""
-        if file_locks.is_locked(self._file(sid, ".lock"), LAUNCH_BYTE):
-            return [PendingStart()]
+        """Return the main process; if it has ended, all that may be left of the service."""
         processes = self._open_processes(sid)
         main = processes.read_main()
         if main is None:  # if the record was lost with its disk, the oldest process is the main process most likely
@@ -180,15 +174,17 @@ class ProcessDriver(Inspectable, Killable, Packaged):
             if self._has_processes(sid):
                 return
             ServiceProcesses(self.home, sid).forget()
-            raise_if_cancelled()
-            with _open_fd(self._file(sid, ".lock"), os.O_RDWR) as launch_fd:
-                if file_locks.try_lock(launch_fd, LAUNCH_BYTE):
-                    self._launch(sid, settings, launch_fd)
             processes = ServiceProcesses(self.home, sid)
+            self._launch(processes, settings)
             footprint.settle(lambda: processes.cgroup.pids() or processes.find_pids(), MIN_UPTIME_S)
-            if not processes.is_main_alive():
-                advice = "its command must stay in the foreground" if self._has_processes(sid) else f"see {log}"
-                raise ServiceError(f"{sid}: exited right after its start{_last_log_line(log, log_start)}; {advice}")
+            if processes.is_main_alive():
+                return
+            advice = f"see {log}"
+            if self._has_processes(sid):
+                advice = "its command must stay in the foreground"
+            elif _exit_codes.get(log) in _NOT_EXECUTED:
+                advice = "fix that on each node, or correct the service with `hacore edit`"
+            raise ServiceError(f"{sid}: exited right after its start{_last_log_line(log, log_start)}; {advice}")
 
     def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
         """Send SIGTERM to all processes of the service, and SIGKILL after the timeout."""
@@ -214,14 +210,14 @@ class ProcessDriver(Inspectable, Killable, Packaged):
         """Keep out all other starters and stoppers of this service, in this process or another."""
         path = self._file(sid, ".lock")
         make_private_directory(path.parent)
-        with _move_fd(open_lock_file(path)) as lock_fd:
-            if not wait_until(lambda: file_locks.try_lock(lock_fd, START_STOP_BYTE), wait_s, 0.01):
+        with os.fdopen(lock_fd := open_lock_file(path)):
+            if not wait_until(lambda: file_locks.try_lock(lock_fd), wait_s, 0.01):
                 raise ServiceError(f"{sid}: another start or stop is still in progress after {wait_s:g} s")
             try:
                 yield
             finally:
                 # Not just closed: another thread's child may have a copy until it has executed its program.
-                file_locks.unlock(lock_fd, START_STOP_BYTE)
+                file_locks.unlock(lock_fd)
 
     # ------------------------------------------------------------------------------------------------- start
 
@@ -229,49 +225,41 @@ class ProcessDriver(Inspectable, Killable, Packaged):
         own = {name: read_text(sid, value) for name, value in settings.environment.items()}
         return {**clean_environment(), **account, **own, "HACORE_SID": sid, "HACORE_NODE_NAME": self.node}
 
-    def _launch(self, sid: str, settings: ProcSettings, launch_fd: int) -> None:
-        log = self._file(sid, ".log")
-        report_read, report_write = os.pipe2(os.O_CLOEXEC)
-        try:
-            with _move_fd(report_write) as report_fd, _open_fd(log, os.O_WRONLY | os.O_APPEND | os.O_CREAT) as output:
-                pid = self._spawn(sid, settings, launch_fd, output, report_fd)
-                _exit_codes.pop(log, None)
-                _children[pid] = log
-            report = _read_report(sid, report_read)
-        finally:
-            os.close(report_read)
-        if report == b".":
-            return
-        with suppress(ChildProcessError):
-            os.waitpid(pid, 0)  # it has closed the pipe by exiting, or is about to exit
-        _children.pop(pid, None)
-        # Only children of other threads that have not reached exec yet can still hold the lock: do not wait for them.
-        file_locks.unlock(launch_fd, LAUNCH_BYTE)
-        ServiceProcesses(self.home, sid).forget()
-        raise ServiceError(f"{sid}: {_failure_reason(settings, report, log)}")
+    def _launch(self, processes: ServiceProcesses, settings: ProcSettings) -> None:
+        """Return when the command has been executed, or the launcher has ended."""
+        gate, launcher_input = socket.socketpair()
+        with gate:
+            with launcher_input:
+                pid = self._spawn(processes, settings, launcher_input)
+            processes.adopt_main(pid)
+            drop_protection(pid)
+            raise_if_cancelled()
+            gate.settimeout(EXEC_WAIT_S)
+            try:
+                gate.send(b"\n")
+                gate.recv(1)
+            except TimeoutError:
+                processes.kill()
+                raise ServiceError(f"{processes.sid}: its command was not executed within {EXEC_WAIT_S:g} s") from None
 
-    def _spawn(self, sid: str, settings: ProcSettings, launch_fd: int, output: int, report: int) -> int:
-        """Spawn the launcher, and return its pid. From here on the service may run, even if this process dies."""
-        processes = ServiceProcesses(self.home, sid)
+    def _spawn(self, processes: ServiceProcesses, settings: ProcSettings, launcher_input: socket.socket) -> int:
+        """Start the launcher, and return its pid."""
+        sid, log = processes.sid, processes.file(".log")
         switch, account = _prepare_user(sid, settings.user)
-        environment = self._variables(sid, settings, account) | processes.create_mark()
-        # With the LRM's priority, the interpreters of 32 launchers would compete with its renewal and with etcd.
-        launcher = [*ordinary_priority_prefix(), sys.executable, "-I", "-S", launch.__file__]
-        launcher += [str(launch_fd), str(report), os.fspath(processes.create_cgroup() or ""), settings.directory]
-        return os.posix_spawnp(
-            launcher[0],
-            [*launcher, *switch, *settings.words],
-            environment,
-            file_actions=[
-                (os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0),
-                (os.POSIX_SPAWN_DUP2, output, 1),
-                (os.POSIX_SPAWN_DUP2, output, 2),
-                (os.POSIX_SPAWN_DUP2, launch_fd, launch_fd),  # onto itself: no longer closed by exec
-                (os.POSIX_SPAWN_DUP2, report, report),
-            ],
-            setsigmask=(),
-            setsigdef=_RESET_SIGNALS,
-        )
+        with os.fdopen(open_private(log, os.O_WRONLY | os.O_APPEND), "ab") as output:
+            launcher = subprocess.Popen(
+                [*_LAUNCHER, settings.directory, *switch, *settings.words],
+                env=self._variables(sid, settings, account) | processes.create_mark(),
+                stdin=launcher_input.fileno(),
+                stdout=output,
+                stderr=output,
+                start_new_session=True,
+                umask=0o022,
+            )
+        launcher.returncode = 0  # reaped in _reap, not by subprocess
+        _exit_codes.pop(log, None)
+        _children[launcher.pid] = log
+        return launcher.pid
 
 
 def _prepare_user(sid: str, name: str) -> tuple[list[str], dict[str, str]]:
@@ -288,19 +276,6 @@ def _prepare_user(sid: str, name: str) -> tuple[list[str], dict[str, str]]:
     return prefix, {"HOME": user.pw_dir, "USER": name, "LOGNAME": name}
 
 
-@contextmanager
-def _move_fd(fd: int) -> Iterator[int]:
-    """Move ``fd`` to a number that a spawn does not replace, closed on exec."""
-    try:
-        moved = fcntl.fcntl(fd, fcntl.F_DUPFD_CLOEXEC, _FIRST_FD)
-    finally:
-        os.close(fd)
-    try:
-        yield moved
-    finally:
-        os.close(moved)
-
-
 def _last_log_line(log: Path, offset: int) -> str:
     """Return the last line that a service has logged since ``offset``, as it usually says why the service exited."""
     with log.open("rb") as file:
@@ -309,31 +284,6 @@ def _last_log_line(log: Path, offset: int) -> str:
         lines = file.read().decode(errors="replace").split("\n")
     last_line = next((line.strip() for line in reversed(lines) if line.strip()), "")
     return f": {last_line!r}" if last_line else ""
-
-
-def _open_fd(path: Path, flags: int) -> AbstractContextManager[int]:
-    return _move_fd(os.open(path, flags | os.O_CLOEXEC, 0o600))
-
-
-def _read_report(sid: str, pipe: int) -> bytes:
-    """Read the launcher's report until the pipe is closed, by the service's exec or the launcher's death."""
-    report, deadline_s = b"", now_s() + EXEC_WAIT_S
-    ready = select.poll()
-    ready.register(pipe, select.POLLIN)
-    while ready.poll(max(0.0, deadline_s - now_s()) * 1000):
-        if not (data := os.read(pipe, 4096)):
-            return report
-        report += data
-    raise ServiceError(f"{sid}: its command was not executed within {EXEC_WAIT_S:g} s; it may still start")
-
-
-def _failure_reason(settings: ProcSettings, report: bytes, log: Path) -> str:
-    step, _, number = report.lstrip(b".").decode().partition(" ")
-    if not number:
-        return f"the launcher died; see {log}"
-    actions = {"directory": f"enter {settings.directory}", "command": f"run {settings.words[0]!r}"}
-    advice = "fix that on each node, or correct the service with `hacore edit`"  # its log is empty
-    return f"cannot {actions.get(step, step)}: {os.strerror(int(number))}; {advice}"
 
 
 @share_calls

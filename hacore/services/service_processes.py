@@ -26,17 +26,13 @@ from secrets import token_hex
 from urllib.parse import quote
 
 from hacore.core.evidence.observations import Processes
-from hacore.linux import file_locks, process_search, procfs
+from hacore.linux import process_search, procfs
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.control_group import create_cgroup, find_linked_cgroup
 from hacore.linux.file_access import make_private_directory, replace_private
 from hacore.linux.procfs import Process
 from hacore.services.execution import pause
 
-LAUNCH_BYTE = 0
-"""The byte of a service's lock file that is locked while a launch is in progress."""
-START_STOP_BYTE = 1
-"""The byte that starters and stoppers lock."""
 KILL_WAIT_S = 10.0
 """How long to wait for processes to exit after SIGKILL: they may be in an uninterruptible sleep."""
 CLEANUP_S = 5.0
@@ -143,9 +139,23 @@ class ServiceProcesses:
         self._found = process_search.with_descendants(found)
         return self._found
 
+    def adopt_main(self, pid: int) -> None:
+        """Put a child into the control group, and record it as the main process. Raises OSError.
+
+        If the kernel refuses the former, the cgroup is removed: without one, the service is found by its mark.
+        """
+        if entrance := self.create_cgroup():
+            try:
+                entrance.write_text(str(pid))
+            except OSError:
+                with suppress(FileNotFoundError):
+                    entrance.parent.rmdir()
+        if main := procfs.read_process(pid):
+            self._lock_file.write_text(f"{pid} {main.start_ticks} {boot_id()}\n")
+
     def read_main(self) -> Process | None:
         """Return the process that hacore has started last in this boot for a ``proc`` service. It may have ended."""
-        with suppress(FileNotFoundError, NotADirectoryError, ValueError):  # launch.write_pid_record has the format
+        with suppress(FileNotFoundError, NotADirectoryError, ValueError):
             pid, start_ticks, boot = procfs.read_bytes(self._lock_file).decode().split()
             if boot == boot_id():
                 return Process(int(pid), int(start_ticks))
@@ -165,8 +175,7 @@ class ServiceProcesses:
         return {process.pid for process in self.find()}
 
     def find_remaining(self) -> list[Process] | None:
-        """Return the service's processes, or None if there are none left: its cgroup is empty, and no launch is in
-        progress.
+        """Return the service's processes, or None if there are none left, and its cgroup is empty.
 
         The list is empty if the remaining processes are not visible to this user, or change too fast.
         """
@@ -174,9 +183,7 @@ class ServiceProcesses:
             marked = self._scan_marked()
             if processes := self._find(marked):
                 return processes
-            # In this order, because a launcher enters the cgroup and records its pid before it drops the lock.
-            is_launching = file_locks.is_locked(self._lock_file, LAUNCH_BYTE)
-            if is_launching or self.cgroup.is_populated() or self.is_main_alive():
+            if self.cgroup.is_populated() or self.is_main_alive():
                 return []
             if not marked:
                 return None

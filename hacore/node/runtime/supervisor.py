@@ -56,10 +56,14 @@ HOLD_POLL_INTERVAL_S = 0.2
 
 
 def _prepare_daemon(*, is_urgent: bool, ignores_requests: bool) -> None:
-    """In the child: unblock all signals, and let a multiplexer start without delay on a busy machine."""
+    """In the child: reset all signals, and let a multiplexer start without delay on a busy machine.
+
+    Services would inherit the signals that are ignored or blocked here, such as SIGQUIT after ``&`` in a script.
+    """
+    # A request must not kill a daemon that has no handler yet. It is repeated.
     ignored = list(SIGNALS) if ignores_requests else [signal.SIGHUP]
-    for number in ignored:
-        signal.signal(number, signal.SIG_IGN)  # a request must not kill a daemon without a handler yet; it is repeated
+    for number in signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}:
+        signal.signal(number, signal.SIG_IGN if number in ignored else signal.SIG_DFL)
     signal.pthread_sigmask(signal.SIG_SETMASK, set())
     if is_urgent:
         with suppress(OSError):  # the multiplexer reports it

@@ -8,7 +8,7 @@ from hacore.core.operations.driver import Config, Part
 from hacore.linux.file_locks import try_lock
 from hacore.services import old_logs
 from hacore.services.local_host import LocalHost
-from hacore.services.service_processes import LAUNCH_BYTE, START_STOP_BYTE, service_file
+from hacore.services.service_processes import service_file
 from hacore_lab.testing import ServiceCalls
 from tests.system.drivers.proc_services import CONFIG, SID
 
@@ -32,7 +32,7 @@ def test_only_the_newest_removed_services_keep_files(host: LocalHost) -> None:
     assert {path.name for path in (host.home / "services").iterdir()} == {"proc%3Anewest.lock", "proc%3Anewest.log"}
 
 
-@pytest.mark.parametrize("reason", ["configured", "member", "record", "member's record", "runs", "launch", "start"])
+@pytest.mark.parametrize("reason", ["configured", "member", "record", "member's record", "runs", "start"])
 def test_files_are_kept_while_the_service_is_configured_or_may_run(
     host: LocalHost, resource: ServiceCalls, reason: str
 ) -> None:
@@ -51,6 +51,6 @@ def test_files_are_kept_while_the_service_is_configured_or_may_run(
                 resource.start(SID, CONFIG)
                 host.started.remove(SID)
             case _:
-                try_lock(lock.fileno(), LAUNCH_BYTE if reason == "launch" else START_STOP_BYTE)
+                try_lock(lock.fileno())
         old_logs.delete_old_logs(host, configs)
     assert all(service_file(host.home, SID, suffix).exists() for suffix in (".lock", ".log"))

@@ -148,7 +148,7 @@ def test_missing_secret_is_named(resource: ServiceCalls, tmp_path: Path) -> None
 def test_service_has_a_clean_environment(
     resource: ServiceCalls, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """It inherits no blocked or ignored signals, descriptors or systemd variables from this process."""
+    """It inherits no descriptors or systemd variables from this process, nor the signals that Python ignores."""
     monkeypatch.setenv("HACORE_NODE", "the-node's-marker")
     monkeypatch.setenv("NOTIFY_SOCKET", "/run/systemd/notify")
     (tmp_path / "password").write_text("s3cret\n")
@@ -156,13 +156,9 @@ def test_service_has_a_clean_environment(
     config = {"command": f"exec sleep {TOKEN}", "directory": "/usr", "environment": variables}
     leaked = os.dup(0)
     os.set_inheritable(leaked, True)
-    ignored = signal.signal(signal.SIGHUP, signal.SIG_IGN)
-    blocked = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
     try:
         resource.start(SID, config)
     finally:
-        signal.pthread_sigmask(signal.SIG_SETMASK, blocked)
-        signal.signal(signal.SIGHUP, ignored)
         os.close(leaked)
     wait_until(lambda: find_pids(f"sleep\0{TOKEN}", "cmdline") & service_pids(resource))
     (pid,) = service_pids(resource)
@@ -170,8 +166,7 @@ def test_service_has_a_clean_environment(
     assert (entry / "cwd").readlink() == Path("/usr")
     assert os.getsid(pid) == pid
     status = dict(line.split(":\t", 1) for line in (entry / "status").read_text().splitlines())
-    assert int(status["SigBlk"], 16) == 0
-    assert int(status["SigIgn"], 16) & 0x7FFFFFFF == 0  # above are 32 and 33, which glibc's posix_spawn ignores
+    assert int(status["SigIgn"], 16) & (1 << signal.SIGPIPE - 1 | 1 << signal.SIGXFSZ - 1) == 0
     assert sorted(fd.name for fd in (entry / "fd").iterdir()) == ["0", "1", "2"]
     assert (entry / "fd" / "0").readlink() == Path("/dev/null")
     environment = dict(item.split("=", 1) for item in (entry / "environ").read_text().rstrip("\0").split("\0"))

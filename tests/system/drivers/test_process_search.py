@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from hacore.linux import file_locks, process_search, procfs
+from hacore.linux import process_search, procfs
 from hacore.services.service_processes import ServiceProcesses
 from hacore_lab.testing import ServiceCalls
 from tests.support.needs import needs
@@ -121,17 +121,6 @@ def test_process_in_a_slow_exec_is_found(
         wait_until(lambda: find_pids(f"sleep\0003{TOKEN}", "cmdline"))
         monkeypatch.setattr(procfs, "read_file", read_during_exec)
         assert processes.find_remaining() == [procfs.read_process(process.pid)]
-
-
-def test_launch_that_ends_just_after_the_scan_is_found(resource: ServiceCalls, monkeypatch: pytest.MonkeyPatch) -> None:
-    def finish_launch(_path: Path, _byte: int) -> bool:
-        patch.undo()
-        resource.start(SID, CONFIG)
-        return False
-
-    with monkeypatch.context() as patch:
-        patch.setattr(file_locks, "is_locked", finish_launch)
-        assert ServiceProcesses(resource.home, SID).find_remaining() is not None
 
 
 REUSES_PID = """

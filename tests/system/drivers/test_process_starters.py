@@ -4,14 +4,16 @@ import os
 import random
 import signal
 import time
-from pathlib import Path
+from typing import Any
 
 import pytest
 
 from hacore.core.operations.driver import ServiceError
 from hacore.linux import process_search
 from hacore.services import proc
+from hacore.services.execution import OperationThread
 from hacore.services.proc import ProcessDriver
+from hacore.services.service_processes import ServiceProcesses
 from hacore_lab.testing import ServiceCalls
 from tests.support.waiting import wait_until
 from tests.system.drivers.proc_services import (
@@ -56,10 +58,8 @@ def test_state_is_clear_after_a_starter_was_killed(resource: ServiceCalls) -> No
     print("seed", seed)
 
     def settled() -> bool:
-        reported = resource.probe(SID, CONFIG)
         there = find_pids(TOKEN, "cmdline")  # the launcher has it among its arguments too
-        assert reported or not there, "reported as down, but it ran"
-        return reported == bool(there) and not there & find_pids("launch.py", "cmdline")
+        return resource.probe(SID, CONFIG) == bool(there) and not there & find_pids("read -r", "cmdline")
 
     before_s = time.monotonic()
     assert wait_for_exit(run_in_child(lambda: resource.start(SID, CONFIG))) == 0
@@ -78,46 +78,57 @@ def test_state_is_clear_after_a_starter_was_killed(resource: ServiceCalls) -> No
             assert not find_pids(TOKEN, "cmdline")
 
 
-def test_starter_killed_between_fork_and_exec(resource: ServiceCalls, tmp_path: Path) -> None:
-    """The child has no marker yet, and hangs while it opens a FIFO in place of /dev/null."""
-    fifo = tmp_path / "fifo"
-    os.mkfifo(fifo)
+def start_frozen(resource: ServiceCalls, config: dict[str, Any], owner: object, step: str) -> int:
+    """Return the pid of a starter that has stopped itself before a step."""
+    original = getattr(owner, step)
+
+    def freeze(*arguments: object) -> None:
+        os.kill(os.getpid(), signal.SIGSTOP)
+        original(*arguments)
+
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(os, "devnull", str(fifo))
-        starter = run_in_child(lambda: resource.start(SID, CONFIG))
-    wait_until(lambda: Path(f"/proc/{starter}/task/{starter}/children").read_text())
+        patch.setattr(owner, step, freeze)
+        starter = run_in_child(lambda: resource.start(SID, config))
+    os.waitpid(starter, os.WUNTRACED)
+    return starter
+
+
+@pytest.mark.parametrize(("owner", "step"), [(ServiceProcesses, "adopt_main"), (proc, "drop_protection")])
+def test_command_never_runs_if_its_starter_dies_first(resource: ServiceCalls, owner: object, step: str) -> None:
+    starter = start_frozen(resource, {"command": "echo up; sleep 300"}, owner, step)
+    assert service_pids(resource)
     os.kill(starter, signal.SIGKILL)
     os.waitpid(starter, 0)
-    reported, there = resource.probe(SID, {}), service_pids(resource)
-    stopper = run_in_child(
-        lambda: resource.stop(SID, {}, 5)
-    )  # waits for the start-stop lock, which the child holds until its exec
-    time.sleep(0.05)
-    os.close(os.open(fifo, os.O_WRONLY))
-    assert (reported, there) == (True, set())
-    assert wait_for_exit(stopper) == 0
-    assert not find_pids(TOKEN, "cmdline")
-    assert not resource.probe(SID, {})
+    wait_until(lambda: not service_pids(resource))
+    assert (resource.probe(SID, {}), read_log(resource)) == (False, "")
 
 
-def test_starter_frozen_before_the_spawn_counts_as_running(resource: ServiceCalls) -> None:
+def test_stop_fails_while_a_starter_is_frozen(resource: ServiceCalls) -> None:
     """It may continue at any time, and must not be killed instead of the service."""
-
-    def freeze(*_: object, **__: object) -> int:
-        os.kill(os.getpid(), signal.SIGSTOP)
-        os._exit(0)
-
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(os, "posix_spawnp", freeze)
-        starter = run_in_child(lambda: resource.start(SID, CONFIG))
-    os.waitpid(starter, os.WUNTRACED)
+    starter = start_frozen(resource, CONFIG, ServiceProcesses, "adopt_main")
     assert resource.probe(SID, {})
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(proc, "START_STOP_WAIT_S", 0.1)
         patch.setattr(proc, "KILL_WAIT_S", 0.0)
         with pytest.raises(ServiceError, match="another start or stop is still in progress"):
             resource.stop(SID, {}, 0)
-    assert process_search.find_process(starter)
     os.kill(starter, signal.SIGCONT)
     assert wait_for_exit(starter) == 0
-    assert not resource.probe(SID, {})
+    assert resource.probe(SID, {})
+
+
+def test_command_never_runs_after_a_cancellation(resource: ServiceCalls, monkeypatch: pytest.MonkeyPatch) -> None:
+    starter = OperationThread(resource.home, SID, lambda: resource.start(SID, {"command": "echo up; sleep 300"}))
+    monkeypatch.setattr(proc, "drop_protection", lambda _: starter.cancelled.set())
+    starter.start()
+    starter.join()
+    wait_until(lambda: not service_pids(resource))
+    assert read_log(resource) == ""
+
+
+def test_launcher_that_hangs_does_not_count_as_started(resource: ServiceCalls, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(proc, "EXEC_WAIT_S", 0.1)
+    monkeypatch.setattr(proc, "drop_protection", lambda pid: os.kill(pid, signal.SIGSTOP))
+    with pytest.raises(ServiceError, match="its command was not executed within"):
+        resource.start(SID, CONFIG)
+    assert not service_pids(resource)

@@ -70,6 +70,17 @@ def test_daemons_have_priority_over_services(cluster: ProcessCluster) -> None:
     assert [os.getpriority(os.PRIO_PROCESS, pid) for pid in pids] == [-20, -20, 0]
 
 
+def test_service_inherits_no_ignored_or_blocked_signal(tmp_path: Path, request: pytest.FixtureRequest) -> None:
+    before = signal.signal(signal.SIGQUIT, signal.SIG_IGN)  # as after `&` in a script
+    request.addfinalizer(lambda: signal.signal(signal.SIGQUIT, before))
+    with closing(ProcessCluster(tmp_path)) as cluster:
+        cluster.settle()
+        cluster.run_ok("add", "proc:plain", "--command", f"echo $$ > {tmp_path}/pid; exec sleep 300")
+        status = Path(f"/proc/{int((tmp_path / 'pid').read_text())}/status").read_text()
+    masks = re.findall(r"Sig(?:Blk|Ign):\s(\w+)", status)
+    assert [int(mask, 16) & 0x7FFFFFFF for mask in masks] == [0, 0]  # above are the signals of the C library
+
+
 def test_service_is_restarted_by_command(cluster: ProcessCluster) -> None:
     before = cluster.running_services()
     cluster.run_ok("restart", WEB, "--timeout", str(MAX_WAIT_S / 2))

@@ -1,9 +1,5 @@
-"""Common to all types of services: ids, configuration, and the locks that show whether they run."""
+"""Common to all types of services: ids and configuration."""
 
-import os
-import signal
-import subprocess
-import time
 from pathlib import Path
 from typing import Any
 
@@ -11,10 +7,8 @@ import pytest
 
 from hacore.admin.api.service_configs import validate
 from hacore.core.operations.driver import ServiceError
-from hacore.linux import file_locks
 from hacore.services.local_host import LocalHost
 from hacore.services.proc import ProcessDriver
-from hacore.services.service_processes import LAUNCH_BYTE, START_STOP_BYTE
 from hacore_lab.testing import ServiceCalls
 
 SID = "proc:web"
@@ -26,33 +20,6 @@ def test_resource_class_is_chosen_by_type(tmp_path: Path) -> None:
         ServiceError, match=r"drdb:1: unknown type 'drdb' \(known: container, .*; did you mean drbd\?\)"
     ):
         LocalHost(tmp_path, "node1").get_driver("drdb:1")
-
-
-# ------------------------------------------------------------------------------------------------- the lock
-
-
-def test_lock_is_held_by_processes_that_inherited_it(tmp_path: Path) -> None:
-    """The lock belongs to the open file description: it survives fork and exec until the last copy is closed."""
-    path = tmp_path / "lock"
-    fd = os.open(path, os.O_RDWR | os.O_CREAT)
-    other = os.open(path, os.O_RDWR)
-    try:
-        assert file_locks.try_lock(fd, LAUNCH_BYTE)
-        assert file_locks.try_lock(other, START_STOP_BYTE)
-        assert not file_locks.try_lock(other, LAUNCH_BYTE)
-        with subprocess.Popen(["sh", "-c", "sleep 300 & echo $!"], pass_fds=[fd], stdout=subprocess.PIPE) as child:
-            assert child.stdout
-            grandchild = int(child.stdout.readline())
-            child.wait()
-            os.close(fd)
-            assert file_locks.is_locked(path, LAUNCH_BYTE)
-            os.kill(grandchild, signal.SIGKILL)
-            while file_locks.is_locked(path, LAUNCH_BYTE):  # a kill takes a moment; limited by the test's timeout
-                time.sleep(0.005)
-        assert file_locks.is_locked(path, START_STOP_BYTE)
-    finally:
-        os.close(other)
-    assert not file_locks.is_locked(path, START_STOP_BYTE)
 
 
 # ------------------------------------------------------------------------------------------------- configuration
@@ -81,6 +48,7 @@ def test_lock_is_held_by_processes_that_inherited_it(tmp_path: Path) -> None:
             {"command": "x", "environment": {"HACORE_NODE": "n"}},
             "the name 'HACORE_NODE' must be without '=', and not begin with the reserved",
         ),
+        ({"command": "x", "environment": {"a.b": "1"}}, "a shell cannot pass on the variable 'a.b'"),
         ({"command": "x", "environment": {"A": {"file": "relative"}}}, "'environment': A must be a string"),
         ({"command": "x", "environment": {"A": {"file": "/a", "b": "/b"}}}, "'environment': A must be a string"),
     ],
@@ -106,17 +74,16 @@ def test_good_configuration_passes() -> None:
 @pytest.mark.parametrize(
     ("config", "message"),
     [
-        ({"command": ["no-such-program"]}, "cannot run 'no-such-program': No such file or directory"),
-        ({"command": ["/etc/passwd"]}, "cannot run '/etc/passwd': Permission denied"),
-        ({"command": "sleep 1", "directory": "/no/such"}, "cannot enter /no/such: No such file or directory"),
+        ({"command": ["no-such-program"]}, "no-such-program: not found.*; fix that on each node"),
+        ({"command": ["/etc/passwd"]}, "/etc/passwd: Permission denied.*; fix that on each node"),
+        ({"command": "sleep 1", "directory": "/no/such"}, "cd.* /no/such.*; fix that on each node"),
         ({"command": ["sleep", "x" * 1_000_000]}, "Argument list too long"),
     ],
 )
 def test_command_that_cannot_be_executed_is_reported(tmp_path: Path, config: dict[str, Any], message: str) -> None:
     resource = ServiceCalls(tmp_path, "node1")
-    with pytest.raises(ServiceError, match=r"^proc:web: ") as error:
+    with pytest.raises(ServiceError, match=f"^proc:web: .*{message}") as error:
         resource.start(SID, config)
-    assert message in str(error.value)
     assert "\n" not in str(error.value)
     assert not resource.probe(SID, config)
     resource.stop(SID, config, 0)
