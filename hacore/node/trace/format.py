@@ -44,7 +44,10 @@ UNNAMED_KINDS = frozenset({"float", "bool", "NoneType", "tuple", "frozenset", "d
 
 
 WATCHDOG_DIGEST = f"{zlib.crc32(repr(WATCHDOG.rows).encode()):08x}"
-"""A real multiplexer's ``tables``. For the digest of all tables, it would have to lock them and OpenSSL in memory."""
+"""A real multiplexer's ``tables``. For the digest of all tables, it would have to lock them and OpenSSL in memory.
+
+Unlike that digest, this one also changes when a row is only reworded.
+"""
 
 
 def process_start(boot: str, timing: Timing, tables_digest: str, instance: str = "") -> dict[str, Any]:
