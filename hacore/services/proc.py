@@ -29,7 +29,7 @@ from typing import Annotated, ClassVar
 
 from msgspec import Meta, field
 
-from hacore.core.evidence.observations import MainProcess, Observations, Processes, Software
+from hacore.core.evidence.observations import MainProcess, Observations, PendingStart, Processes, Software
 from hacore.core.operations.driver import (
     Config,
     Containment,
@@ -42,7 +42,7 @@ from hacore.core.operations.driver import (
     Uses,
     as_service_error,
 )
-from hacore.linux import file_locks, procfs
+from hacore.linux import file_locks, process_search, procfs
 from hacore.linux.file_access import make_private_directory, open_lock_file, open_private
 from hacore.linux.priority import drop_protection
 from hacore.linux.tasks import share_calls
@@ -61,7 +61,7 @@ MIN_UPTIME_S = 0.3
 LOG_EXCERPT_BYTES = 500
 
 # The shell keeps its input until the exec, to restore it after the braces. So its end shows that the command runs.
-_LAUNCHER = ["/bin/sh", "-c", 'read -r _ && cd "$1" || exit 126; shift; { exec "$@"; } < /dev/null', "sh"]
+_LAUNCHER = ["/bin/sh", "-c", 'read -r _ && cd -P "$1" || exit 126; shift; { exec "$@"; } < /dev/null', "sh"]
 _NOT_EXECUTED = {126, 127}
 """The exit codes with which a shell says that it could not execute a command."""
 
@@ -84,8 +84,9 @@ class ProcSettings(TypeSettings, frozen=True):
         is_empty = not self.command.strip() if isinstance(self.command, str) else not any(self.command[:1])
         if is_empty:
             raise ValueError("'command' is empty")
-        for name in self.environment:
-            if not re.fullmatch(r"[A-Za-z_]\w*", name, re.ASCII):  # dash would silently drop it
+        # The launcher would silently drop such a name. A command line has always gone through a shell.
+        for name in self.environment if isinstance(self.command, list) else ():
+            if not re.fullmatch(r"[A-Za-z_]\w*", name, re.ASCII):
                 raise ValueError(f"a shell cannot pass on the variable {name!r}; set it in the command, with env")
 
     @property
@@ -132,7 +133,7 @@ class ProcessDriver(Inspectable, Killable, Packaged):
 
     def observe_software(self, sid: str, config: Config) -> Software:
         """Return the program with which the command begins."""
-        command = ProcSettings.parse(sid, config).command
+        command = ProcSettings.get(sid, config, "command")
         words = command.strip().removeprefix("exec ").split() if isinstance(command, str) else command
         return Software(tuple(words[:1]))
 
@@ -141,7 +142,7 @@ class ProcessDriver(Inspectable, Killable, Packaged):
         return Starters(())
 
     def observe(self, sid: str, config: Config) -> Observations:
-        """Return the main process; if it has ended, all that may be left of the service."""
+        """Return the launch or the main process; if it has ended, all that may be left of the service."""
         processes = self._open_processes(sid)
         main = processes.read_main()
         if main is None:  # if the record was lost with its disk, the oldest process is the main process most likely
@@ -149,7 +150,8 @@ class ProcessDriver(Inspectable, Killable, Packaged):
                 return [Processes("")]
             main = min(remaining, key=attrgetter("start_ticks", "pid"), default=None)
         if main and procfs.is_alive(main):
-            return [MainProcess(is_alive=True, pid=main.pid)]
+            is_launching = process_search.command_line(main)[: len(_LAUNCHER)] == _LAUNCHER  # its disk may hang
+            return [PendingStart() if is_launching else MainProcess(is_alive=True, pid=main.pid)]
         return [_describe_exit(self._file(sid, ".log")), processes.observe()] if main else [processes.observe()]
 
     def glance(self, sid: str, config: Config) -> Observations:
@@ -236,8 +238,9 @@ class ProcessDriver(Inspectable, Killable, Packaged):
             raise_if_cancelled()
             gate.settimeout(EXEC_WAIT_S)
             try:
-                gate.send(b"\n")
-                gate.recv(1)
+                with suppress(ConnectionError):  # the launcher has ended, and its log says why
+                    gate.send(b"\n")
+                    gate.recv(1)
             except TimeoutError:
                 processes.kill()
                 raise ServiceError(f"{processes.sid}: its command was not executed within {EXEC_WAIT_S:g} s") from None

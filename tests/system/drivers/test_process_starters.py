@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from hacore.core.evidence.observations import PendingStart
 from hacore.core.operations.driver import ServiceError
 from hacore.linux import process_search
 from hacore.services import proc
@@ -106,7 +107,7 @@ def test_command_never_runs_if_its_starter_dies_first(resource: ServiceCalls, ow
 def test_stop_fails_while_a_starter_is_frozen(resource: ServiceCalls) -> None:
     """It may continue at any time, and must not be killed instead of the service."""
     starter = start_frozen(resource, CONFIG, ServiceProcesses, "adopt_main")
-    assert resource.probe(SID, {})
+    assert ProcessDriver(resource.home, resource.node).observe(SID, {}) == [PendingStart()]
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(proc, "START_STOP_WAIT_S", 0.1)
         patch.setattr(proc, "KILL_WAIT_S", 0.0)
@@ -124,6 +125,12 @@ def test_command_never_runs_after_a_cancellation(resource: ServiceCalls, monkeyp
     starter.join()
     wait_until(lambda: not service_pids(resource))
     assert read_log(resource) == ""
+
+
+def test_launcher_that_dies_is_a_failed_start(resource: ServiceCalls, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(proc, "drop_protection", lambda pid: os.kill(pid, signal.SIGKILL))
+    with pytest.raises(ServiceError, match="exited right after its start"):
+        resource.start(SID, CONFIG)
 
 
 def test_launcher_that_hangs_does_not_count_as_started(resource: ServiceCalls, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -48,7 +48,7 @@ def test_resource_class_is_chosen_by_type(tmp_path: Path) -> None:
             {"command": "x", "environment": {"HACORE_NODE": "n"}},
             "the name 'HACORE_NODE' must be without '=', and not begin with the reserved",
         ),
-        ({"command": "x", "environment": {"a.b": "1"}}, "a shell cannot pass on the variable 'a.b'"),
+        ({"command": ["x"], "environment": {"a.b": "1"}}, "a shell cannot pass on the variable 'a.b'"),
         ({"command": "x", "environment": {"A": {"file": "relative"}}}, "'environment': A must be a string"),
         ({"command": "x", "environment": {"A": {"file": "/a", "b": "/b"}}}, "'environment': A must be a string"),
     ],
