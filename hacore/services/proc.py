@@ -84,9 +84,9 @@ class ProcSettings(TypeSettings, frozen=True):
         is_empty = not self.command.strip() if isinstance(self.command, str) else not any(self.command[:1])
         if is_empty:
             raise ValueError("'command' is empty")
-        # The launcher would silently drop such a name. A command line has always gone through a shell.
-        for name in self.environment if isinstance(self.command, list) else ():
-            if not re.fullmatch(r"[A-Za-z_]\w*", name, re.ASCII):
+        for name in self.environment:
+            # The launcher would silently drop it. Whoever writes a command line expects the rules of a shell.
+            if isinstance(self.command, list) and not re.fullmatch(r"[A-Za-z_]\w*", name, re.ASCII):
                 raise ValueError(f"a shell cannot pass on the variable {name!r}; set it in the command, with env")
 
     @property
