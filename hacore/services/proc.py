@@ -85,7 +85,7 @@ class ProcSettings(TypeSettings, frozen=True):
         if is_empty:
             raise ValueError("'command' is empty")
         for name in self.environment:
-            # The launcher would silently drop it. Whoever writes a command line expects the rules of a shell.
+            # The launcher would silently drop it. A command line has always been subject to the rules of a shell.
             if isinstance(self.command, list) and not re.fullmatch(r"[A-Za-z_]\w*", name, re.ASCII):
                 raise ValueError(f"a shell cannot pass on the variable {name!r}; set it in the command, with env")
 
