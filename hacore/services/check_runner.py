@@ -28,7 +28,6 @@ LOOKUP_TIMEOUT_S = 10.0
 """The lookup of a host name is no part of the check's timeout: a silent name server once restarted healthy services."""
 
 _DEFAULT_PORTS = {"http": 80, "https": 443}
-_SHELL_CANNOT_RUN_CODES = (126, 127)
 _SHELL_CANNOT_FORK = "Cannot fork"
 """What dash prints if the machine has run out of processes. Its exit code is then 2, as for many failures."""
 _LOCAL_ERRORS = {errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS, errno.EAGAIN}
@@ -79,7 +78,7 @@ def _run_command(check: Check, variables: Mapping[str, str] | None) -> CheckResu
         raise
     if ended.code == 0:
         return _PASSED
-    could_not_run = ended.code in _SHELL_CANNOT_RUN_CODES or _SHELL_CANNOT_FORK in ended.reason
+    could_not_run = ended.code in helper_process.SHELL_CANNOT_RUN_CODES or _SHELL_CANNOT_FORK in ended.reason
     return CheckResult("unknown" if could_not_run else "failed", ended.reason)
 
 

@@ -48,7 +48,7 @@ from hacore.linux.priority import drop_protection
 from hacore.linux.tasks import share_calls
 from hacore.services import footprint
 from hacore.services.execution import raise_if_cancelled, wait_until
-from hacore.services.execution.helper_process import clean_environment
+from hacore.services.execution.helper_process import SHELL_CANNOT_RUN_CODES, clean_environment
 from hacore.services.service_processes import KILL_WAIT_S, ServiceProcesses, service_file
 from hacore.services.settings import AbsolutePath, Environment, TypeSettings, read_text
 
@@ -62,8 +62,6 @@ LOG_EXCERPT_BYTES = 500
 
 # The shell keeps its input until the exec, to restore it after the braces. So its end shows that the command runs.
 _LAUNCHER = ["/bin/sh", "-c", 'read -r _ && cd -P "$1" || exit 126; shift; { exec "$@"; } < /dev/null', "sh"]
-_NOT_EXECUTED = {126, 127}
-"""The exit codes with which a shell says that it could not execute a command."""
 
 # Children of this process that may have to be reaped. Global, because resources are created for each request.
 _children: dict[int, Path] = {}
@@ -184,7 +182,7 @@ class ProcessDriver(Inspectable, Killable, Packaged):
             advice = f"see {log}"
             if self._has_processes(sid):
                 advice = "its command must stay in the foreground"
-            elif _exit_codes.get(log) in _NOT_EXECUTED:
+            elif _exit_codes.get(log) in SHELL_CANNOT_RUN_CODES:
                 advice = "fix that on each node, or correct the service with `hacore edit`"
             raise ServiceError(f"{sid}: exited right after its start{_last_log_line(log, log_start)}; {advice}")
 

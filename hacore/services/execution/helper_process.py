@@ -111,6 +111,8 @@ CANCEL_POLL_INTERVAL_S = 0.02
 WATCH_INTERVAL_S = 1.0
 OUTPUT_CAP_BYTES = 1024 * 1024
 """Of longer output, only the last part is kept."""
+SHELL_CANNOT_RUN_CODES = (126, 127)
+"""The exit codes with which a shell says that it could not execute a command."""
 OOM_SCORE_PATH = Path("/proc/self/oom_score_adj")
 
 _CHOOM_COMMAND = ["choom", "-n", "0", "--"]
