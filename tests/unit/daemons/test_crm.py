@@ -625,6 +625,11 @@ def test_failback_to_a_node_that_was_fenced_for_a_fault_waits_two_hours(crm: Crm
     assert is_allowed == [False, False, True]
 
 
+def test_failback_does_not_wait_that_long_after_a_fault_that_would_show_at_once(crm: CrmBench) -> None:
+    crm.put(STATUS, Status(failures={"n1": {"": 1, "fault watchdog": 1}}))
+    assert [NodeFailure("n1") in crm.observe(at_s).overcome_failures for at_s in (100, 160)] == [False, True]
+
+
 def test_fault_is_remembered_without_a_failback_delay() -> None:
     crm = CrmBench(replace(TIMING, failback_delay_s=0))
     crm.put(STATUS, Status(failures={"n1": {"": 1, "fault hang": 1}}))

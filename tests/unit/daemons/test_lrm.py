@@ -433,6 +433,32 @@ def test_round_is_late_only_after_some_work(lrm: LrmBench, action: Any) -> None:
     assert [lrm.finds(table.ROUND_LATE) for _ in range(2)] == [False, True]
 
 
+def test_batch_ends_when_the_renewal_is_due(lrm: LrmBench) -> None:
+    lrm.assign("stopped", tuple(f"proc:{number}" for number in range(6)))
+    assert lrm.finds(table.JOB_READY, at_s=104)
+    lrm.delay_s = 1
+    lrm.perform(table.CHOOSE_JOB, table.SPAWN_WORKER)
+    assert [spawn.job.sid for spawn in lrm.list_asked(Spawn)] == ["proc:0", "proc:1", "proc:2"]
+
+
+def test_upkeep_waits_for_a_renewal_that_is_due(lrm: LrmBench) -> None:
+    lrm.spawn()
+    lrm.finish()
+    lrm.daemon.round_start_s, lrm.now_s = 105, 107
+    assert lrm.finds(table.UPKEEP_READY)
+    lrm.now_s = 107.5
+    assert not lrm.finds(table.UPKEEP_READY)
+
+
+def test_removed_service_is_forgotten(lrm: LrmBench) -> None:
+    lrm.spawn()
+    lrm.finish()
+    assert WEB in lrm.daemon.jobs.workers.last_started_s
+    lrm.assign("started", ())
+    lrm.read()
+    assert not lrm.daemon.jobs.workers.last_started_s
+
+
 def test_batch_is_spawned_once(lrm: LrmBench) -> None:
     sids = tuple(f"proc:{number}" for number in range(6))
     lrm.assign("stopped", sids)
@@ -884,3 +910,11 @@ def test_renewal_without_a_read_fails_after_the_crm_has_seen_a_mark(lrm: LrmBenc
     lrm.put("heartbeat/n1/mark", True)
     lrm.perform(table.RENEW_LOCK, given=(table.LOCK_OWNED,))
     assert lrm.holds(GRANTED) != is_recovering
+
+
+def test_stop_is_published_also_after_a_service_that_still_runs(lrm: LrmBench) -> None:
+    lrm.assign("started", ("proc:a", "proc:b"))
+    lrm.shut_down()
+    lrm.daemon.jobs.stops.stopped.add("proc:b")
+    lrm.daemon.jobs.report_shutdown_stops(lrm.daemon.duties)
+    assert lrm.daemon.jobs.changes.not_running == {"8"}

@@ -245,6 +245,13 @@ def test_every_row_of_the_worker_table_has_a_case() -> None:
     assert sorted(set(WORKER.by_id) - {case.row for case in CASES}) == []
 
 
+def test_events_have_their_details() -> None:
+    _, failing = run_worker("started", FakeService(starts=False), tries=2, retries_left=0)
+    _, unlocking = run_worker("started", FakeService(runs=True, locked=True, abandoned=True), is_recovered=True)
+    details = {each.event: each.fields for each in (*failing, *unlocking) if isinstance(each, EmitEvent)}
+    assert (details["start_given_up"]["tries"], details["service_unlocked"]["lock"]) == (2, "backup")
+
+
 def test_requests_contain_the_configuration() -> None:
     _, asked = run_worker("request_stop", FakeService(runs=True), timeout_s=3.0)
     assert Stop("proc:web", CONFIG, 3.0) in asked

@@ -203,6 +203,11 @@ def test_file_system_is_exempt_only_with_all_its_mount_points(kernel: ScriptedKe
     assert observe("/mnt/backup") == ["to /mnt/backup/bound, which does not answer"]
 
 
+def test_mount_of_a_user_that_root_cannot_enter_is_not_flushed(kernel: ScriptedKernel) -> None:
+    kernel.hanging, kernel.mounts = ("/srv",), (SHARE._replace(refuses_root=True),)
+    assert observe() == []
+
+
 def test_watch_finds_each_mount_for_which_a_flush_would_wait(kernel: ScriptedKernel, tmp_path: Path) -> None:
     assert pending_writes.find_hanging_mounts(tmp_path, ()) == []
     kernel.hanging = ("/srv", "/mnt/backup", "/etc/pve")

@@ -426,6 +426,16 @@ def test_only_an_answer_that_may_fence_waits_for_the_votes(may_fence: bool, is_c
     assert ServiceStep(begin_round(cluster), WEB).answer == answer
 
 
+@pytest.mark.parametrize("is_registered", [False, True])
+@pytest.mark.parametrize("followed", [False, True])
+def test_only_a_followed_guest_waits_just_for_the_nodes_that_have_released_it(
+    is_registered: bool, followed: bool
+) -> None:
+    step = begin_step(make_cluster("online"), "new", followed=followed, released_by=["n2"])
+    step.round_state.facts = {WEB: replace(step.round_state.facts[WEB], is_registered=is_registered)}
+    assert [*step.reports] == (["n2"] if is_registered and followed else ["n2", "n3"])
+
+
 @pytest.mark.parametrize(("released_by", "is_outdated"), [(["n1"], False), (["n1", "n2"], True)])
 def test_release_ends_only_for_nodes_that_are_online(released_by: list[str], is_outdated: bool) -> None:
     cluster = make_cluster("fenced")

@@ -330,8 +330,10 @@ def test_only_a_kill_after_the_end_of_the_worker_counts(
 ) -> None:
     def wait(until_s: float | None) -> bool:
         node.log.append("wait" if until_s else "end")
+        assert until_s is None or until_s >= begin_s + service_killer.WORKER_WAIT_S
         return not (until_s and is_slow)
 
+    begin_s = now_s()
     node.threads = [SimpleNamespace(sid=sid, wait=wait)]
     assert node.kill_all(JOB)
     assert (node.log, node.ended_parts) == (["cancel", *steps], [])
