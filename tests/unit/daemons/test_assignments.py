@@ -234,12 +234,16 @@ def test_only_a_managed_service_of_another_node_is_a_second_copy() -> None:
     configured = {f"proc:{number}": Resource("n2") for number in range(8)}
     duties = replace(duties, configured=configured | {"proc:1": Resource("n2", "ignored"), "proc:2": Resource("n1")})
     assert duties.foreign_services == ["proc:0"]
-    assert [number for number in range(8) if duties.belongs_here(f"proc:{number}")] == [2, 3, 4]
     assert [job.sid for job in duties.own_services] == ["proc:2", "proc:3", "proc:4"]
     removed = replace(duties, configured={})
     assert (removed.is_managed("proc:0"), removed.belongs_here("proc:0")) == (False, False)
     duties.status.disarm = Disarm("freeze", "disarming")
     assert not duties.is_managed("proc:0")
+
+
+def test_record_without_a_node_does_not_make_a_service_belong_here() -> None:
+    duties = replace(node_duties(record_on("", UNREADABLE)), configured={})
+    assert not duties.belongs_here("proc:0")
 
 
 def test_new_services_and_proposals_of_other_nodes_are_searched_for() -> None:
