@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import subprocess
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from types import SimpleNamespace
@@ -16,7 +16,6 @@ from typing import Any
 
 import pytest
 
-from hacore.core.operations.driver import Details
 from tests.support.clusters.systemd_cluster import TwoNodeCluster
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
@@ -136,8 +135,3 @@ class EngineCluster(TwoNodeCluster[EngineMachine]):
 
     def __init__(self, path: Path, cleanup: ExitStack) -> None:
         super().__init__(path, cleanup, EngineMachine)
-
-
-def read_details(call: Callable[[str], Any]) -> Any:
-    """Return a driver's details from their JSON."""
-    return Details(**call("read_details"))

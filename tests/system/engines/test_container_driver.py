@@ -14,7 +14,7 @@ import pytest
 from hacore.core.operations.driver import Config, ServiceError
 from hacore_lab.testing.driver_contract import DriverCall, DriverContract, ExampleService
 from tests.support.needs import check_needs, needs
-from tests.system.engines.lab import IMAGE, LAB_MARKS, EngineMachine, read_details
+from tests.system.engines.lab import IMAGE, LAB_MARKS, EngineMachine
 
 pytestmark = LAB_MARKS
 
@@ -103,7 +103,7 @@ class TestContract(DriverContract):
 
 def test_restart_policy_cannot_undo_a_kill(machine: EngineMachine, engine: str, start: DriverCall) -> None:
     call = start(command="work app slow")
-    assert read_details(call).control_group == SLICE
+    assert call("read_details").control_group == SLICE
     assert call("list_main_pids") == [int(machine.run_ok(FIND))]
     machine.run_ok(f"{engine} update --restart=always my-app")
     with without_engine(machine, engine):
@@ -231,7 +231,7 @@ def test_grace_period_gives_a_container_more_time(machine: EngineMachine, start:
 @pytest.mark.parametrize("engine", ["docker"])
 def test_pause_is_no_failure_and_prevents_no_kill(machine: EngineMachine, start: DriverCall) -> None:
     call = start(options="--health-cmd true --health-interval 1s")
-    check = f"sh -c {shlex.quote(read_details(call).health_check['command'])}"
+    check = f"sh -c {shlex.quote(call('read_details').health_check['command'])}"
     machine.run_ok(f"for i in $(seq 60); do {check} && break; sleep 1; done; docker pause my-app")
     machine.run_ok("timeout 60 sh -c 'until docker inspect my-app | grep unhealthy; do sleep 0.2; done'")
     assert machine.run(check).returncode == 127
@@ -286,7 +286,7 @@ def test_health_is_known_after_a_job_was_removed(machine: EngineMachine, engine:
     app["depends_on"] = {"job": {"condition": "service_completed_successfully"}}
     call = start({"services": {"app": app, "job": job}})
     machine.run_ok(f"{engine} rm my-app-job-1")
-    check = f"sh -c {shlex.quote(read_details(call).health_check['command'])}"
+    check = f"sh -c {shlex.quote(call('read_details').health_check['command'])}"
     assert machine.run(check).returncode == 1
     with without_engine(machine, engine):
         assert machine.run(check).returncode == 127
@@ -347,7 +347,7 @@ def test_secret_reaches_the_container_and_output_the_journal(machine: EngineMach
     machine.write("/run/password", "it's $ecret")
     call = start(command="sh -c 'echo \"$WORD\"; work app'", environment={"WORD": {"file": "/run/password"}})
     machine.run_ok(
-        f"timeout 60 sh -c 'until journalctl -n 1 {read_details(call).output} | grep -F $0; do sleep 1; done' '$ecret'"
+        f"timeout 60 sh -c 'until journalctl -n 1 {call('read_details').output} | grep -F $0; do sleep 1; done' '$ecret'"
     )
 
 

@@ -10,7 +10,7 @@ from hacore.services.execution import wait_until
 from hacore_lab.testing.driver_contract import DriverCall, DriverContract, ExampleService
 from tests.support.clusters.systemd_cluster import MAX_WAIT_S
 from tests.system.engines.guests import FILE, GUEST_MARKS, PORT, QEMU, Disk, write_guest
-from tests.system.engines.lab import EngineMachine, read_details
+from tests.system.engines.lab import EngineMachine
 
 pytestmark = GUEST_MARKS
 
@@ -75,7 +75,7 @@ def test_guest_is_monitored_and_stopped_without_libvirtd_and_file(machine: Engin
     machine.run_ok(f"rm {FILE}")
     with hang_libvirtd(machine):
         assert guest("probe")
-        assert read_details(guest).size == [1, 32 << 20]
+        assert guest("read_details").size == [1, 32 << 20]
         assert guest("check_containment").is_contained
         guest("stop", 1)
         assert not machine.has_process(QEMU)
@@ -186,7 +186,7 @@ def test_file_is_checked_before_a_start(machine: EngineMachine, guest: DriverCal
     assert guest("check_recovery") == ""
     machine.run_ok(f"sed -i \"s/'none'/'unsafe'/; s/MiB/GB/; s/vcpu>1/vcpu>4/\" {FILE}")
     assert "loses data" in guest("check_recovery")
-    assert read_details(guest).size == [4, 32 * 10**9]
+    assert guest("read_details").size == [4, 32 * 10**9]
     with pytest.raises(ServiceError, match="use --set domain=web"):
         machine.call("start", SID, {"file": FILE})
     assert not machine.has_process(QEMU)
@@ -198,8 +198,8 @@ def test_guest_is_no_side_effect_of_another_service(machine: EngineMachine, gues
     guest("start")
     assert machine.call("check_containment", *other).is_contained
     machine.call("kill", *other)
-    assert str(read_details(guest).control_group).endswith("web.scope")
-    assert machine.has(f"grep 'starting up' {read_details(guest).output}")
+    assert str(guest("read_details").control_group).endswith("web.scope")
+    assert machine.has(f"grep 'starting up' {guest('read_details').output}")
 
 
 @pytest.mark.parametrize(("key", "private"), [("uuid", "no"), ("usage", "yes")])
