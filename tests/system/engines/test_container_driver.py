@@ -346,9 +346,8 @@ def test_missing_image_is_reported_and_not_pulled(machine: EngineMachine, engine
 def test_secret_reaches_the_container_and_output_the_journal(machine: EngineMachine, start: DriverCall) -> None:
     machine.write("/run/password", "it's $ecret")
     call = start(command="sh -c 'echo \"$WORD\"; work app'", environment={"WORD": {"file": "/run/password"}})
-    machine.run_ok(
-        f"timeout 60 sh -c 'until journalctl -n 1 {call('read_details').output} | grep -F $0; do sleep 1; done' '$ecret'"
-    )
+    journal = call("read_details").output
+    machine.run_ok(f"timeout 60 sh -c 'until journalctl -n 1 {journal} | grep -F $0; do sleep 1; done' '$ecret'")
 
 
 @pytest.mark.parametrize("engine", ["docker"])
