@@ -82,8 +82,8 @@ def test_drill(cluster: GuideCluster) -> None:
     cluster.follow("postgresql.md")
     cluster.run_on("node3", "rm /dev/disk/by-id/SHARED")
     output = cluster.run_on("node1", "! hacore drill group:shop --yes")
-    assert "move to node3: failed" in output
-    assert re.findall(r"move to (\w+): (?:started|healthy)", output) == ["node1", "node2"]
+    assert "move to node3: FAILED" in output
+    assert re.findall(r"move to (\w+): running", output) == ["node1", "node2"]
     assert cluster.find_mounts() == cluster.find_address() == {"node2"}
 
 
