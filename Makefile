@@ -105,7 +105,7 @@ long-system: setup ## The part of test-long with real processes; tests with real
 coverage: setup ## Measure which lines and branches the quick and thorough tests run: build/coverage/
 	@$(PYTEST) -n 2 --ignore tests/system -m "not slow and not timed" --timeout 900 --cov --cov-report term --cov-report html
 
-test-deploy: setup ## Follow docs/deploy.md and docs/proxmox.md on machines of namespaces
+test-deploy: setup ## Follow docs/howto/deploy.md and docs/howto/proxmox.md on machines of namespaces
 	@$(BIN)/pytest -m slow --timeout 1800 tests/system/deploy --ignore tests/system/deploy/test_upgrade_etcd_page.py
 
 test-guides: setup ## Follow the guides for virtual addresses, PostgreSQL, NFS and a web server, with faults
@@ -154,7 +154,7 @@ docs: pages ## Measure the coverage of the tables, and build all pages as a sear
 recording: setup ## Record a failover for the README: docs/failover.svg
 	@$(BIN)/python tools/record_failover.py
 
-screenshots: setup ## Take the screenshots of docs/web.md; needs Chromium
+screenshots: setup ## Take the screenshots of docs/howto/status-page.md; needs Chromium
 	@$(BIN)/python -m tools.screenshots
 
 format: setup ## Format the code and apply automatic fixes

@@ -29,7 +29,7 @@ fence-agents    # power fencing: which agents can be used, and how they fail
 system="$basic
 curl            # docs/howto/upgrade-etcd.md
 strace          # a slow disk for etcd
-corosync        # its timeouts, and docs/proxmox.md
+corosync        # its timeouts, and docs/howto/proxmox.md
 python3-venv    # the Debian package
 debhelper       # builds it
 build-essential # dpkg-buildpackage insists

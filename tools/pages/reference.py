@@ -44,7 +44,7 @@ def reference_pages() -> dict[str, str]:
         "settings.md": ("Settings", _settings_page()),
         "states.md": ("States", _states_page()),
         "events.md": ("Events", _events_page()),
-        "../codes.md": ("Codes of warnings", _codes_page()),
+        "codes.md": ("Codes of warnings", _codes_page()),
         "metrics.md": ("Metrics", _metrics_page()),
         "watchdog-drivers.md": ("Watchdog drivers", _watchdog_drivers_page()),
     }

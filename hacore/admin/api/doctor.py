@@ -89,7 +89,7 @@ def check_store(directory: Path, node: str) -> Iterator[Condition]:
             took_s = max(_measure_write_s(store, node) for _ in range(WRITE_PROBES))
             view = StatusReader(directory, store).read_view(with_power=not node)
     except StoreError as problem:
-        fix = "check that a majority of its members runs, and the network; see docs/etcd.md or docs/proxmox.md"
+        fix = "check that a majority of its members runs, and the network; see docs/etcd.md or docs/howto/proxmox.md"
         yield Condition(WarningCode.STORE_UNAVAILABLE, "", str(problem), fix)
         yield from diagnose_outage(directory)
         yield from _check_peers(directory, None)
@@ -189,7 +189,7 @@ def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[
             )
             continue
         if risk:
-            fix = 'use shared storage as in docs/production.md; for Proxmox, see "Disks" in docs/proxmox.md'
+            fix = 'use shared storage as in docs/howto/production.md; for Proxmox, see "Disks" in docs/howto/proxmox.md'
             yield Condition(WarningCode.LOCAL_DATA, sid, risk, fix)
         if search.found:
             yield Condition(
@@ -213,7 +213,7 @@ def _check_volumes(services: Mapping[str, Sequence[Part]]) -> Iterator[Condition
             yield Condition(WarningCode.AUTOSTART_FOUND, sid, text, fix)
     except ServiceError as problem:  # a failure would keep the machine from joining
         text = f"udev may activate shared volumes on this machine; that was not checked ({problem})"
-        yield Condition(WarningCode.AUTOSTART_FOUND, "", text, 'see "RAID and LVM" in docs/production.md')
+        yield Condition(WarningCode.AUTOSTART_FOUND, "", text, 'see "RAID and LVM" in docs/howto/production.md')
 
 
 def _check_fencing(directory: Path, settings: Settings) -> Iterator[Condition]:

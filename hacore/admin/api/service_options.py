@@ -26,7 +26,7 @@ from hacore.core.errors import ArgumentError
 from hacore.core.protocol.requests import JSON
 
 ServiceOptions: TypeAlias = Mapping[str, Any]
-"""The keyword arguments of ``add`` and ``change``: see docs/api.md."""
+"""The keyword arguments of ``add`` and ``change``: see docs/reference/api.md."""
 TYPE_SETTINGS = ("command", "user", "members", "stop_timeout_s")
 """The settings of types that have an option of their own."""
 _OPTION_NAMES = (

@@ -167,7 +167,7 @@ the systemd unit, services and shared volumes that something else would start, t
 nodes answer.
 Nothing is started, stopped or changed, except for a temporary document that measures the store's latency.
 
-Run this as root on every node, before its first start and after every change. docs/codes.md explains the codes.
+Run this as root on every node, before its first start and after every change. docs/reference/codes.md explains the codes.
 
 Exit codes: 0 no check failed (there may be warnings); 1 at least one failed; 2 usage error.
 """
@@ -200,7 +200,7 @@ Examples:
 name all nodes and services. Without ADDRESS, only this machine can connect.
 
 If the store does not answer, hacore_store_up is 0 and the metrics of the cluster are missing. Each metric is explained
-in docs/reference/metrics.md, and hacore ships alert rules for them: see docs/production.md.
+in docs/reference/metrics.md, and hacore ships alert rules for them: see docs/howto/production.md.
 """
 
 
@@ -244,7 +244,7 @@ Examples:
 The page shows nodes and services, what they wait for, and the recent history.
 
 By default only this machine can connect. Any other address needs --cert and --password-file, or --proxy. See
-docs/web.md.
+docs/howto/status-page.md.
 """
 
 

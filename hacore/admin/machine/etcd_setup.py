@@ -28,7 +28,7 @@ PACKAGE_DATA_DIRECTORY = Path("/var/lib/etcd/default")
 """The data of the etcd that the package starts at its installation, on the loopback interface."""
 
 
-USE_EXISTING_ADVICE = 'to use an existing etcd, see "An existing etcd" in docs/deploy.md'
+USE_EXISTING_ADVICE = 'to use an existing etcd, see "An existing etcd" in docs/howto/deploy.md'
 
 
 def has_etcd_authority_of(directory: Path) -> bool:

@@ -61,7 +61,7 @@ def find_autoactivation(services: Mapping[str, Sequence[Part]]) -> Iterator[tupl
             yield sid, use, fix
         devices = [realpath(use), *(volume["devices"] for volume in used)]
         if not assembles_arrays and (array := re.search(r"/dev/md(\d+|/[^(]+)", " ".join(devices))):
-            fix = 'add a member with the agent mdraid, as under "RAID and LVM" in docs/production.md'
+            fix = 'add a member with the agent mdraid, as under "RAID and LVM" in docs/howto/production.md'
             yield sid, f"{ARRAY}{array[0]}", fix
 
 

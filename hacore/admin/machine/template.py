@@ -19,8 +19,8 @@ TEMPLATE = """\
 
 node = {node}   # this machine's name in the cluster
 state = "/var/lib/hacore"   # sockets, locks and traces of its daemons, for root only
-{notify}   # mail and webhooks, or another command for events: docs/deploy.md
-# accepted_risks = ["plain-http", "no-authentication"]   # for a trial without TLS and users: docs/deploy.md
+{notify}   # mail and webhooks, or another command for events: docs/howto/deploy.md
+# accepted_risks = ["plain-http", "no-authentication"]   # for a trial without TLS and users: docs/howto/deploy.md
 
 [store]                     # the same on all nodes
 engine = {engine}

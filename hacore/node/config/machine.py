@@ -2,7 +2,7 @@
 
     node = "alpha"              # this machine's name in the cluster
     state = "/var/lib/hacore"   # sockets, locks and traces of its daemons; without it: DIR/nodes/NODE
-    notify = "hacore -C /etc/hacore cluster notify"   # a command that receives events as JSON lines: docs/deploy.md
+    notify = "hacore -C /etc/hacore cluster notify"   # a command that receives events as JSON lines: docs/howto/deploy.md
     accepted_risks = ["plain-http"]           # what `hacore doctor` must not report as a failure
 
     [store]                     # where the cluster's documents are
@@ -20,7 +20,7 @@ A cluster of several machines has its documents in etcd (docs/etcd.md); file nam
     password_file = "password"
     prefix = "/hacore/"         # all keys of this cluster begin with it (default: "/hacore/")
 
-A cluster of Proxmox hosts may have them in Proxmox's own cluster file system (docs/proxmox.md):
+A cluster of Proxmox hosts may have them in Proxmox's own cluster file system (docs/howto/proxmox.md):
 
     [store]
     engine = "pmxcfs"

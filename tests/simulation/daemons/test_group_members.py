@@ -54,7 +54,7 @@ def cluster() -> GroupCluster:
 def test_sick_exporter_delays_no_restart_of_its_database(
     operation: Operation, symptom: Symptom, where: str, moves: int, resets: int
 ) -> None:
-    """The advice in docs/resources.md, for a minor part."""
+    """The advice in docs/reference/service-types.md, for a minor part."""
     cluster = GroupCluster()
     sim, services, operator = cluster.sim, cluster.sim.services, cluster.operator
     operator.configure(EXPORTER, Resource("n2"))

@@ -30,8 +30,8 @@ DEPLOY_MARKS = [
     *(pytest.mark.slow, pytest.mark.timeout(1800)),
 ]
 
-PAGE = ROOT / "docs" / "deploy.md"
 HOWTO = ROOT / "docs" / "howto"
+PAGE = HOWTO / "deploy.md"
 NAMES = ("alpha", "beta", "gamma", "delta")
 MAX_WAIT_S = 180.0
 

@@ -1,4 +1,4 @@
-"""Types docs/deploy.md on empty machines, and then operates the cluster."""
+"""Types docs/howto/deploy.md on empty machines, and then operates the cluster."""
 
 import json
 import re

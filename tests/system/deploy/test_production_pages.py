@@ -1,4 +1,4 @@
-"""Types the guides for production on a cluster that was set up as in docs/deploy.md."""
+"""Types the guides for production on a cluster that was set up as in docs/howto/deploy.md."""
 
 import re
 import socket
@@ -19,7 +19,7 @@ def test_production_guides(cluster: DeployedCluster) -> None:
     for step in read_steps(PRODUCTION):
         cluster.run_section(*step)
     cluster.settle()
-    cluster.run_ok("alpha", read_blocks(PAGE.with_name("web.md"), "Run it on a node")[0])
+    cluster.run_ok("alpha", read_blocks(PAGE.with_name("status-page.md"), "Run it on a node")[0])
     cluster.run_ok("alpha", read_blocks(PAGE, "Metrics, on each machine")[0])
     fetch = 'curl -s -u "me:$(cat /etc/hacore/web-password)" http://127.0.0.1:9652/api'
     for route in ("status", "history"):

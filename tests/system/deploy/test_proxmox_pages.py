@@ -1,4 +1,4 @@
-"""Runs all commands of docs/proxmox.md and of the guide for moving, on three stand-ins for Proxmox VE hosts."""
+"""Runs all commands of docs/howto/proxmox.md and of the guide for moving, on three stand-ins for Proxmox VE hosts."""
 
 import time
 from collections.abc import Iterator
@@ -84,7 +84,7 @@ def cluster(tmp_path: Path) -> Iterator[ProxmoxCluster]:
 
 
 def test_move_to_hacore_and_back(cluster: ProxmoxCluster) -> None:
-    set_up, move = read_steps("proxmox.md"), read_steps("howto/move-from-proxmox-ha.md")
+    set_up, move = read_steps("howto/proxmox.md"), read_steps("howto/move-from-proxmox-ha.md")
     pve1, pids = cluster.machines["pve1"], cluster.guest_pids()
     assert list(map(len, pids)) == [1, 1, 0]
     cluster.follow(move, "Release the guests")

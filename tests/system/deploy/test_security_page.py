@@ -164,7 +164,7 @@ def test_stolen_node_is_shut_out_while_it_runs(cluster: DeployedCluster) -> None
     cluster.run_ok("gamma", "cp -r /etc/hacore /etc/etcd /var/lib/hacore/peers.json /srv/shared")
     cluster.run_ok("alpha", "hacore start proc:app --timeout 60")
     pid = cluster.run_ok("alpha", FIND_SERVICE)
-    remove = read_blocks(PAGE.with_name("security.md"), "A stolen machine")[0].strip() + " --yes"
+    remove = read_blocks(PAGE.parents[1] / "security.md", "A stolen machine")[0].strip() + " --yes"
     assert "none of the machines" in cluster.run("beta", remove.replace("gamma", "gama")).stderr
     assert "nothing was changed" in cluster.run("beta", remove + " --via 'env A={node} ssh root@gamma'").stderr
     via = 'echo $1 >> /run/reached; case $2 in *restart*) test -e /run/fixed || exit;; esac; exec ssh root@"$@"'

@@ -1,4 +1,4 @@
-"""Runs the commands of docs/howto/upgrade-etcd.md under a cluster that was set up as in docs/deploy.md."""
+"""Runs the commands of docs/howto/upgrade-etcd.md under a cluster that was set up as in docs/howto/deploy.md."""
 
 import json
 from functools import partial

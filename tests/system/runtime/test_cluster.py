@@ -122,7 +122,7 @@ def test_change_waits_for_a_restart_after_a_service_was_left_running(cluster: Pr
 
 @pytest.mark.slow
 def test_companion_of_a_group_is_stopped_and_started_on_its_own(cluster: ProcessCluster, tmp_path: Path) -> None:
-    """The advice in docs/resources.md, for a part that an operator must be able to stop."""
+    """The advice in docs/reference/service-types.md, for a part that an operator must be able to stop."""
 
     def run(*command: str) -> None:
         cluster.run_ok(*command, "--timeout", str(MAX_WAIT_S / 2))

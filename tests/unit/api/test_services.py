@@ -35,7 +35,7 @@ def codes(operation: Operation) -> list[str]:
 
 
 def test_examples_of_the_guide_run(cluster: FakeCluster) -> None:
-    guide = (Path(__file__).parents[3] / "docs/api.md").read_text().partition("\n## Reference")[0]
+    guide = (Path(__file__).parents[3] / "docs/reference/api.md").read_text().partition("\n## Reference")[0]
     opening, *examples = re.findall(r"```python\n(.*?)```", guide, re.DOTALL)
     with cluster.run_master(), Cluster.open(cluster.directory) as api, redirect_stdout(StringIO()) as output:
         exec("".join(examples), {"cluster": api})

@@ -55,7 +55,7 @@ def check_system(directory: Path) -> None:
     if directory.resolve() != SYSTEM_DIRECTORY.resolve():
         raise RefusedError(f"hacore.service uses {SYSTEM_DIRECTORY}, not {directory}; add -C {SYSTEM_DIRECTORY}")
     if not has_unit("hacore"):
-        raise RefusedError("systemd has no hacore.service; install it as docs/deploy.md shows")
+        raise RefusedError("systemd has no hacore.service; install it as docs/howto/deploy.md shows")
 
 
 def load_watchdog_module() -> str:
