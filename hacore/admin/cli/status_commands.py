@@ -167,7 +167,8 @@ the systemd unit, services and shared volumes that something else would start, t
 nodes answer.
 Nothing is started, stopped or changed, except for a temporary document that measures the store's latency.
 
-Run this as root on every node, before its first start and after every change. docs/reference/codes.md explains the codes.
+Run this as root on every node, before its first start and after every change.
+docs/reference/codes.md explains the codes.
 
 Exit codes: 0 no check failed (there may be warnings); 1 at least one failed; 2 usage error.
 """

@@ -47,7 +47,7 @@ class Severity(Enum):
 
 
 class WarningCode(StrEnum):
-    """The stable name of a condition, with its subject, severity and meaning. docs/reference/codes.md is generated from this."""
+    """The stable name of a condition, with its subject, severity and meaning: see docs/reference/codes.md."""
 
     subject: Subject
     severity: Severity

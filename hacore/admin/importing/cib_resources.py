@@ -333,7 +333,7 @@ def _read_drbd(primitive: Primitive) -> None:
     if meta.parse("promoted-max", parse_score, meta.parse("master-max", parse_score, 1)) != 1:
         reason = "two primaries serve cluster file systems, which are out of scope"
         raise UntranslatableError("cluster-storage", reason, "use one primary with ext4 or XFS")
-    advice = "let DRBD 9 promote on mounting, with its own quorum (docs/howto/production.md), and import a CIB without it"
+    advice = "let DRBD 9 promote on mounting, with its quorum (docs/howto/production.md), and import a CIB without it"
     if meta.parse("clone-max", parse_score, DRBD_REPLICAS) != DRBD_REPLICAS:
         raise UntranslatableError("drbd", "the type drbd needs exactly two replicas", advice)
     if MODULE_STATUS.exists() and not MODULE_STATUS.read_text().startswith("version: 8.4."):

@@ -2,7 +2,7 @@
 
     node = "alpha"              # this machine's name in the cluster
     state = "/var/lib/hacore"   # sockets, locks and traces of its daemons; without it: DIR/nodes/NODE
-    notify = "hacore -C /etc/hacore cluster notify"   # a command that receives events as JSON lines: docs/howto/deploy.md
+    notify = "hacore -C /etc/hacore cluster notify"   # receives events as JSON lines: docs/howto/deploy.md
     accepted_risks = ["plain-http"]           # what `hacore doctor` must not report as a failure
 
     [store]                     # where the cluster's documents are
