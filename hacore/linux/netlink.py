@@ -166,6 +166,7 @@ def find_orphaned_connections(former_ports: Collection[tuple[bytes, int]] = ()) 
     A connection to a port that listens, or to one of ``former_ports``, is left out: it has the answer of a server, and
     is no write.
     """
+    # Such a write of a storage client in user space once overwrote the successor's data after an ordinary move.
     sockets = _list_sockets({_LISTEN, *_CLOSING_STATES})
     listening = {
         *former_ports,

@@ -31,6 +31,7 @@ def raise_priority() -> None:
 
     Unlike real-time priority, that cannot starve the machine. Raises OSError if it is not permitted.
     """
+    # A service with hundreds of busy processes once left the LRM too little CPU time to renew its lock.
     os.setpriority(os.PRIO_PROCESS, 0, HIGHEST_NICE)
 
 

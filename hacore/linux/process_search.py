@@ -205,7 +205,8 @@ def _proc_dirs(process: Process) -> list[str]:
 def _read_environments(processes: Iterable[Process]) -> Iterator[tuple[Process, bytes]]:
     """Yield the processes whose environment can be read, each with its variables between zero bytes."""
     unread = list(processes)
-    # During an exec a process shows an empty environment: read those again. On a busy node, 7 ms were not enough.
+    # During an exec a process shows an empty environment, so it is read again. With only 7 ms for that, 1 of 80
+    # searches on a busy node missed a living process.
     for pause_s in (0, 0.001, 0.002, 0.004, *SLOW_EXEC_PAUSES_S):
         if pause_s in SLOW_EXEC_PAUSES_S:
             unread = [process for process in unread if _may_have_environment(process)]

@@ -131,6 +131,8 @@ def find_disks(mounts: Sequence[Mount]) -> list[Storage]:
     system = {disk for mount in mounts if mount.point == "/" for disk in _find_disks_of(mount)}
     if _is_container() and len(disks) == 1:  # it holds the host's system, which a container cannot see
         system.update(disks)
+    # A multipath map that had lost all its paths was once taken for local, so a fenced node stayed up with a queued
+    # write. SATA and NVMe disks count as shared, too, because they can have two ports.
     shared = {*maps, *filter(_has_lost_devices, assembled), *(disk for disk in disks if disk not in system)}
     return [Storage(f"the disk /dev/{disk.name}", f"/dev/{disk.name}") for disk in devices if disk in shared]
 
@@ -243,6 +245,7 @@ def is_any_ring_ending() -> bool:
     ends at once. A worker thread of the kernel then runs ``io_ring_exit_work`` until the last request of the ring has
     completed, in whichever layer that request waits. No other interface shows a request that dm-multipath has queued.
     """
+    # A killed process's write waited in dm-multipath, and overwrote the successor's data after an ordinary move.
     return any(map(_may_end_ring, procfs.children(_KTHREADD)))
 
 

@@ -182,6 +182,7 @@ def drop_false_booleans(metadata: AgentMetadata, values: Mapping[str, str]) -> d
     Many agents only test whether such a parameter was given, so that 0 would switch it on.
     """
 
+    # With port_as_ip=0, fence_ipmilan 4.12.1 addressed another server: findings/fence-agents-take-0-for-yes.sh.
     def is_needed(parameter: AgentParameter, value: str) -> bool:
         is_false = parameter.type == "boolean" and value.lower() in FALSE_VALUES
         return not is_false or parameter.default.lower() in TRUE_VALUES
@@ -317,6 +318,8 @@ def _find_outlets(device: DeviceSettings, until_s: float) -> list[Outlet]:
     plug_name = next((name for name in parameters if metadata.parameters[name].name == "plug"), None)
     if plug_name is None or "plug_separator" not in metadata.parameters:
         return [Outlet(agent, parameters, secrets)]
+    # With plug=1,2, fence_apc_snmp 4.12.1 switched outlet 1 twice, and reported both off:
+    # findings/fence-apc-snmp-switches-only-the-first-plug.sh.
     plugs = parameters[plug_name].split(parameters.get("plug_separator", ","))
     return [Outlet(agent, {**parameters, plug_name: plug}, secrets) for plug in plugs if plug.strip()]
 
@@ -341,6 +344,8 @@ def _read_state(outlets: Sequence[Outlet], until_s: float) -> str:
 
 def _read_outlet_state(outlet: Outlet, until_s: float) -> str:
     state = _run_status(outlet, until_s)
+    # fence_virsh reported a guest off because its host had no virsh in the PATH:
+    # findings/fence-virsh-reports-off-if-virsh-cannot-run.sh.
     if state == "off" and outlet.agent == "fence_virsh":
         _require_ended_guest(outlet, until_s)
     return state

@@ -248,6 +248,7 @@ class StoreDirectory:
         node has rejoined and its files were replaced. model_check/models/pmxcfs.py shows why each step is needed.
         """
         self.pass_barrier()
+        # With pve-cluster 9.1.6, pmxcfs answered a write and lost it, because its node was cut off at that moment.
         return _now_s() - since_s < MIN_REJOIN_S or self.read_head() == head
 
     def read_latest(self, known: str) -> dict[str, Any]:

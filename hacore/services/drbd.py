@@ -146,8 +146,12 @@ class DrbdDriver(Inspectable, Lockable, Replicated):
 
         DRBD gives up if the handler fails, and after 10 minutes.
         """
+        # drbdadm stops waiting for the handler after cmd-timeout-long, and DRBD 8.4 then keeps the I/O suspended
+        # although the handler succeeds: findings/drbdadm-stops-waiting-for-the-fence-peer-handler.sh.
         state, name = _read_state(sid), _name(sid)
         is_waiting = "fencing" in "".join(state["resource suspended"])
+        # A disconnect before DRBD had closed its connection outlasted drbdadm's timeout, and left the resource
+        # standalone.
         is_settled = set(state["connection connection"]) <= {"Connecting", "WFConnection", "StandAlone"}
         if is_waiting and is_settled and not _is_running(rf"drbdadm\S* fence-peer {re.escape(name)}$"):
             with suppress(ServiceError):  # the kernel continues after drbdadm's timeout

@@ -128,7 +128,8 @@ def find_held(names: Collection[str]) -> dict[str, Leftover | Unknown]:
     if kinds & {"guest", "unit"}:
         present |= {*engines.list_guests().values(), *_name_workloads(_list_workloads())}
     if "container" in kinds:
-        # The containers in a guest belong to an engine in that guest.
+        # The containers in a guest belong to an engine in that guest. Docker inside an LXC guest once looked like
+        # containers whose engine is down, which failed the stop of each service that declares a container.
         groups = (group for group in _list_workloads() if _is_of_root(group) and not _LXC_OR_PROXMOX_GUEST.match(group))
         ids = {found[1] for found in map(_CONTAINER.search, groups) if found}
         containers = engines.list_containers()

@@ -50,6 +50,8 @@ class AddressCheck(Struct, frozen=True):
 
     def find_holder(self, sid: str, parameters: Parameters) -> str:
         """Return how the resource is held, for operators; "" if it is not. Raises :class:`ServiceError`."""
+        # IPaddr2 looks at only one interface, and reported an address as stopped that was up on a renamed one:
+        # findings/ipaddr2-reports-stopped-while-the-address-is-up.sh.
         found = [f"{address} is configured on {interface}" for interface, address in self._find(sid, parameters)]
         return " and ".join(found)
 
@@ -88,6 +90,8 @@ class MountCheck:
         source, directory = parameters.get("device", ""), parameters.get("directory", "")
         device = _find_disk(source)
         if device.is_block_device():
+            # The agent Filesystem reported a disk as unmounted while a container still wrote to it:
+            # findings/filesystem-reports-stopped-while-a-container-writes.sh.
             error = _open_exclusively(sid, device)
             if error == errno.EBUSY:
                 return _find_disk_user(device)
@@ -106,6 +110,7 @@ CHECKS: Mapping[str, AddressCheck | MountCheck] = {
     "heartbeat:IPaddr2": AddressCheck("ip"),
     "heartbeat:IPv6addr": AddressCheck("ipv6addr"),
 }
+# IPv6addr made each standby look like a second copy: findings/ipv6addr-monitor-sees-other-machines.sh.
 PINGING_AGENTS = {"heartbeat:IPv6addr"}
 """The agents whose monitor also finds the address on other nodes, so that only the kernel shows whether it is here."""
 

@@ -175,6 +175,7 @@ ERROR_MEANINGS = {
     BAD_PARAMETERS: "bad parameters",
     NOT_IMPLEMENTED: "not implemented",
     4: "not permitted",
+    # The text names no program, because heartbeat:symlink also exits with 5 if its link has become a file.
     NOT_INSTALLED: "something that the agent needs is missing on this node",
     6: "bad configuration",
 }

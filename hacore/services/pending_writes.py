@@ -37,7 +37,8 @@ POLL_INTERVAL_S, TCP_POLL_INTERVAL_S = 0.002, 0.01
 PMXCFS_TYPE = "fuse"
 """pmxcfs has no write cache, and services must be stopped while it hangs. File servers name a subtype."""
 
-# sync misses the direct writes of a killed process. So a request follows that only the server can answer.
+# A killed process's direct write to NFS arrived after sync and umount had succeeded, so a request follows that only the
+# server can answer: findings/nfs-write-arrives-after-its-process-was-killed.sh.
 _FLUSH = ("sh", "-c", 'sync -f "$0"; stat -f "$0"')
 _ANSWERS = tuple(
     map(os.strerror, (errno.ESTALE, errno.EACCES, errno.EPERM, errno.ENOENT, errno.ENOSYS, errno.ENOTCONN))
@@ -159,6 +160,8 @@ def _end_connections(server_ports: ServerPorts, drain_s: float, timeout_s: float
         return not orphans
 
     wait_until(is_drained, drain_s, TCP_POLL_INTERVAL_S)
+    # Waiting is not enough: a connection that DRBD had closed while its peer was down stayed for good, and blocked the
+    # next move: findings/closed-kernel-connection-never-ends.sh.
     for orphan in orphans:
         with suppress(OSError):  # the next search shows the result
             netlink.abort_connection(orphan)

@@ -15,6 +15,7 @@ from hacore.services.ocf import OcfSettings, agent_id, locate_agent, make_agent_
 META_DATA_TIMEOUT_S = 5.0
 PROMOTABLE_AGENTS = {"heartbeat:galera", "heartbeat:mariadb", "heartbeat:rabbitmq-server-ha"}
 """The agents that work only as promotable clones, although their meta-data offers a monitor without a role."""
+# Without Pacemaker's attrd_updater, the start and each monitor of ethmonitor (resource-agents 4.16.0) exit with 127.
 PACEMAKER_AGENTS = {
     f"heartbeat:{name}"
     for name in (

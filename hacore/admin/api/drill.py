@@ -1,5 +1,7 @@
 """A drill: runs a service on each of its standbys in turn, because only a start shows that a node can run it."""
 
+# A comparison of the standbys' files and packages once called 7 of 14 broken standbys ready, and failed 3 of 8 good
+# ones for files that Debian generates on each machine.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence

@@ -107,6 +107,8 @@ class CertificateAuthority(Struct, frozen=True):
         """
         key = ec.generate_private_key(ec.SECP256R1())
         usages = [ExtendedKeyUsageOID.CLIENT_AUTH, *([ExtendedKeyUsageOID.SERVER_AUTH] if names else [])]
+        # The subject has no common name, because the JSON gateway of etcd 3.4.23, with users enabled, refuses a client
+        # certificate that has one.
         builder = _builder(key, _name(), now, self.expiry(now)).issuer_name(self.certificate.subject)
         builder = builder.add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         builder = builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False)

@@ -128,6 +128,7 @@ def _read_alarm(gateway: Gateway) -> bool | None:
     return any(alarm.get("alarm") == "NOSPACE" for alarm in answer.get("alarms", ()))
 
 
+# With a wrong MTU, a working member accepts connections but seems not to answer, and was once reported as down.
 SMALL_PACKETS = ((socket.IPPROTO_TCP, socket.TCP_MAXSEG, 536), (socket.SOL_SOCKET, socket.SO_RCVBUF, 1024))
 """Socket options for segments that every path must carry (RFC 9293, section 3.7.1), in both directions. The small
 window keeps virtual links from merging the segments of the answer."""

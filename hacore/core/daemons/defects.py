@@ -51,6 +51,8 @@ def _was_stopped(snapshot: Snapshot, node: str, daemon: str) -> bool:
     return progress is not None and progress.is_leaving and is_from_this_boot(snapshot, key, node)
 
 
+# On a node that had run out of processes, the LRM failed in each round but kept its lock, so its dead service stayed
+# down.
 class StallWatch:
     """A CRM's reports of stalled daemons. These cannot report each other, because one error may stall both."""
 

@@ -330,6 +330,7 @@ class JobQueue:
         runs = not outcome.busy.is_paused if outcome.busy else outcome.code == "success"
         if runs and job.wants_running:
             interval_s = self.timing.search_s if job.sid in self.workers.self_reporting else self.timing.monitor_s
+            # The evidence expires because a node that could start no thread once showed its dead service as running.
             self._confirmed_until_s[job.sid] = now_s + interval_s + self.timing.overdue_s
 
     def list_unconfirmed(self, duties: NodeDuties, now_s: float) -> list[str]:

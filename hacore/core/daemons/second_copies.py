@@ -163,6 +163,7 @@ class SecondCopies:
             copy.members = copy.outcome.copied_members or copy.members
             row = yield from copy.step()
             if protocol.STOP_COPY in row.do:
+                # A busy node that found 40 copies at once began all their stops in one round, and was reset.
                 is_fresh = (yield from ask(Clock())) < renewal_s
             if copy.state == copy.table.initial:
                 del self._found[sid]

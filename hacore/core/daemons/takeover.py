@@ -62,6 +62,7 @@ class PairSettings(Struct, frozen=True):
         peer, timing = others.pop() if len(others) == 1 else "", Timing.from_settings(settings.timing)
         # A machine whose own hacore is stopped waits as long as its peer does. Otherwise it would always be first.
         is_planned = has_departed(snapshot, peer) or has_departed(snapshot, node)
+        # With a fixed turn of 8 s, and Redfish BMCs that switched after 1 to 11 s, both machines ended up off.
         turn_s = TURN_MARGIN_S + max(find_switch_time_s(dump(settings.fencing.get(it, []))) for it in (node, peer))
         return cls(
             peer,
@@ -159,6 +160,8 @@ class PeerWatch:
 
     def ask_again(self) -> RequestGenerator[None]:
         """Ask the peer once more, after the member was held for an attempt."""
+        # A query of a BMC once hung for 20 s, until the switch was back. The observation from before that query then
+        # had a healthy machine switched off.
         self._attempts += 1
         self.seen = replace(self.seen, peer_failing_s=(yield from ask(AskPeerAgain(self._noted.peer))))
 
@@ -176,6 +179,7 @@ class PeerWatch:
             return False
         if self.seen.peer_failing_s is None:
             return self.silence_s >= self._noted.silent_s
+        # While any answer prevented a takeover, a frozen disk on one machine kept its service down until the thaw.
         return 0 < self._noted.stalled_s <= min(self.seen.peer_failing_s, self.working_s)
 
     def is_overdue(self) -> bool:

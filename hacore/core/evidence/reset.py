@@ -35,6 +35,7 @@ def find_reset_reasons(
 
 
 def _explain(job: Job, survivor: str | Unknown, storage: Sequence[str] | Unknown) -> str:
+    # A node once stayed up whenever it had found no shared storage. That lost data twice.
     if not job.is_safe_to_kill:
         return "is not declared safe to kill"
     if isinstance(survivor, Unknown):
@@ -43,6 +44,8 @@ def _explain(job: Job, survivor: str | Unknown, storage: Sequence[str] | Unknown
         return f"is not contained: {survivor}"
     if not job.shared_storage:
         return ""
+    # A direct write to NFS arrived after its process had been killed and reaped:
+    # findings/nfs-write-arrives-after-its-process-was-killed.sh.
     if isinstance(storage, Unknown):
         return f"may have pending writes to {storage.text}"
     return f"may have pending writes to {_abbreviate(storage)}" if storage else ""
@@ -70,6 +73,7 @@ BMC_AGENTS = frozenset(
 Source: ``get_power_status`` in fence_redfish and fence_ipmilan 4.12.1; the others are copies of fence_ipmilan. Many
 other agents, such as fence_apc_snmp, report off for answers that they do not understand."""
 
+# While only BMCs counted, a pair with fence_virsh never took over from a guest that had crashed.
 EXPLICIT_AGENTS = BMC_AGENTS | {"fence_gce", "fence_openstack", "fence_virsh", "fence_xenapi"}
 """Agents whose "off" is never an error, nor a guest that is unknown, suspended or on another host.
 
@@ -124,6 +128,8 @@ class PowerHistory(Struct, frozen=True, array_like=True):
         """Whether the device reported on when its node was last alive, however long ago that was."""
         if 0 < self.off_s < self.alive_s:  # the node has returned, or the device controls another machine by now
             return False
+        # The age does not count up to now: a pair once did not take over because a BMC that had lost its power with its
+        # machine answered only after 145 s.
         return self.on_s > 0 and self.alive_s - self.on_s <= MAX_ON_AGE_S
 
 
@@ -176,6 +182,8 @@ def _count_outlets(device: DeviceSettings) -> int:
 
 def explain_doubtful_switch(device: Device, *, was_off: bool) -> str:
     """Return why the device's answer to ``off`` shows nothing about its node; "" if it counts."""
+    # fence_virsh answered "Already OFF" without having reached the guest:
+    # findings/fence-virsh-reports-off-if-virsh-cannot-run.sh.
     if was_off and not device.is_off_credible:
         return f"{device.agent} had nothing to switch off; it may control another machine"
     return ""

@@ -66,4 +66,6 @@ def list_appeared(footprint: Footprint, newer: Mapping[str, bool]) -> set[str]:
 
 def list_unexplained(names: Iterable[str], holds: Collection[str], unrelated: Collection[str]) -> list[str]:
     """Return the side effects that an operator has neither declared nor dismissed."""
+    # hacore once guessed the owners instead, and failed their stops: one unrelated mount during a failover then kept 18
+    # of 40 services down at the next drain.
     return [name for name in names if name not in holds and name not in unrelated]

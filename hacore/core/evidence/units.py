@@ -68,6 +68,7 @@ def link_sockets(instances: Mapping[str, str], links: Mapping[str, UnitLinks]) -
 
     ``instances`` has one instance per socket. systemd shows these links only while a connection lasts.
     """
+    # Such a socket once stayed active on the old node after a move, where a connection could start a second copy.
     linked = dict(links)
     for socket, instance in instances.items():
         for name in links.keys() & links.get(instance, UnitLinks()).pulls_in:
@@ -104,6 +105,8 @@ def _list_tied(name: str, links: Mapping[str, UnitLinks]) -> list[str]:
 
 
 def _list_direct_parts(links: UnitLinks) -> list[str]:
+    # Debian's postgresql.service and postfix.service only wrap their instances. A stop that did not wait for these
+    # could leave the server running on two nodes after a move.
     helpers = [name for name in links.required_by if name in links.pulls_in and is_service(name)]
     return [*links.consists_of, *helpers, *filter(is_listener, links.started_by), *links.jobs]
 
@@ -192,6 +195,7 @@ def _guess_main_pids(unit: Unit) -> tuple[int, ...]:
     need not lead that session, because many daemons fork once more. The other processes may be background jobs or
     workers, which are meant to end.
     """
+    # While only the leaders of sessions counted, an init script with two such daemons lost one of them unnoticed.
     oldest = {it.session: it.pid for it in reversed(unit.top_processes) if it.session not in unit.command_pids}
     daemons = sorted(pid for session, pid in oldest.items() if session == pid or session not in unit.pids)
     return tuple(daemons or (it.pid for it in unit.top_processes if len(unit.top_processes) == 1))

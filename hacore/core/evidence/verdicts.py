@@ -216,6 +216,7 @@ def is_being_upgraded(
 
     A lock alone shows neither, because apt also holds it at its prompt. ``find_packages`` returns the owners of files.
     """
+    # hacore once started a daemon that dpkg had stopped for its upgrade, and counted that stop as a failure.
     if activity.may_wait_for_hacore:
         return False
     halted = list_halted(software.units) if was_started else []

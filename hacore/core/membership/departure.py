@@ -106,6 +106,8 @@ class _DepartureSteps(TakeoverSteps):
             answer = yield from CallStore(Transact({}, {CLAIM_KEY: None}), find_host(self._peer.client_url))
             return isinstance(answer, Committed)
 
+        # This write also makes the removal last. Without a later write, etcd 3.4.23 and 3.5.36 did not serve again
+        # after a crash, probably for the reason in findings/etcd-forced-member-drops-a-confirmed-write.sh.
         if not (yield from poll(delete_claim, PEER_WAIT_S)):
             raise StoreError("the other machine's etcd member does not answer; run `hacore status` there")
 

@@ -88,11 +88,13 @@ class TimerKeeper:
                 raise StartRefusedError(f"{timer.part_id}: its last run is unknown, because {problem}") from None
             assert record is not None
             with as_service_error(timer.part_id):
+                # With only its own stamp, a node repeated a daily job that another node had run just before the move.
                 write_stamp(timer.name, record.stamp_s)
             self._await_clock(timer, record.stamp_s)
 
     def _await_clock(self, timer: _Timer, stamp_s: float) -> None:
         """Wait until the stamp is in the past. With any earlier stamp, this node would repeat the last run."""
+        # systemd 252 and 257 ignore a stamp from the future, even if it is only 3 s ahead.
         lag_s = stamp_s - time_of_day_s()
         if lag_s > MAX_CLOCK_WAIT_S:
             problem = f"its last run is {lag_s:.0f} s ahead of the clock of {self._node}, and would be repeated"

@@ -264,6 +264,8 @@ class Workers(LocalHost):
     @contextmanager
     def _take_turn(self) -> Iterator[None]:
         with await_turn(self._queue):
+            # The hanging monitors of four OCF services once held all turns, so a crashed service stayed down for a
+            # minute.
             has_turn = self._turns.acquire(timeout=TURN_WAIT_S)
         try:
             yield

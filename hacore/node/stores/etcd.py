@@ -47,6 +47,8 @@ MAX_BASIS_AGE_S = 5.0
 """Longer than the time between the rounds of a daemon, and shorter than a restore."""
 
 
+# Rule 1 comes from a trial with etcd 3.4.23: in 2 of 6 runs, a leader that had been paused acknowledged a keep-alive
+# with the full time to live, while its successor counted that lease down.
 class EtcdStore:
     """A :class:`hacore.node.stores.Store` in the etcd cluster with the etcd members ``endpoints``.
 
@@ -176,6 +178,8 @@ class EtcdStore:
 
     def _write_barrier(self, term: str) -> None:
         """Add an entry to etcd's log. Raises NoAnswerError, also if the leader has changed since ``term``."""
+        # With --force-new-cluster, etcd 3.7.4 dropped a confirmed write unless another one had followed it:
+        # findings/etcd-forced-member-drops-a-confirmed-write.sh.
         delete_nothing = {"success": [_write_request("", self._prefix, None)]}
         if self.gateway.call(TRANSACTION_PATH, delete_nothing, idempotent=True)["header"]["raft_term"] != term:
             raise NoAnswerError("etcd has elected a leader during the call", sent=True)

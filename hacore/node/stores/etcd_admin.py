@@ -74,7 +74,8 @@ class EtcdAdmin:
             if etcd_member.is_learner:
                 call("cluster/member/promote", {"ID": etcd_member.id})
 
-        # Only the leader can do that: findings/etcd-follower-cannot-promote-with-authentication.sh.
+        # Each voter is tried, because with authentication a follower of etcd 3.5.21 lets this request time out:
+        # findings/etcd-follower-cannot-promote-with-authentication.sh.
         voters = [
             etcd_member.client_url
             for etcd_member in self.list_members()

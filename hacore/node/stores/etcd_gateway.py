@@ -59,6 +59,7 @@ _ADVICE = {
 """How an operator can fix an error, by a part of etcd's message."""
 
 
+# Python's clients for etcd did not fit: aetcd 1.0.0 has no TLS, and etcd3gw 2.7.0 has only one endpoint and no login.
 class Gateway:
     """Sends requests to whichever member of an etcd cluster answers. Its methods may be called from any thread.
 
@@ -107,6 +108,8 @@ class Gateway:
         """
         self.ranking.start_probes()
         began_s, is_answered = now_s(), False
+        # etcd's own timeout is too long: after the loss of its leader, etcd 3.4.23 left writes unanswered for 7 s,
+        # although it had a new leader after 1.5 s.
         timeout_s = self._adaptive.choose_s(began_s) if self._adaptive else self.timeout_s
         try:
             answer = self._ask_in_turn(path, message, began_s + timeout_s, idempotent=idempotent)

@@ -158,6 +158,8 @@ class _TraceWriter:
             self._is_broken, self._room_bytes = True, 0
             lost = self._unsent.count(b"\n") - self._unsent.count(self._segment_mark)
             self._unsent[:] = trace_file.HEADER_MARK + self._repeat_header(lost=0) + self._repeat_header(lost)
+        # When a killed process was not replaced, its trace ended silently, and the check of the traces reported a
+        # double run for lack of the stop on the old node.
         if self._is_broken:
             self._replacement.start()
 

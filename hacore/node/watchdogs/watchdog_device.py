@@ -301,6 +301,7 @@ def choose_default(watchdogs: list[WatchdogInfo]) -> WatchdogInfo | None:
     hardware, then softdog. One that is not trusted is chosen only if there is no other."""
 
     def rank(watchdog: WatchdogInfo) -> tuple[bool, bool, bool]:
+        # After a panic of Linux 6.1, an i6300esb reset the machine in time, but softdog never did.
         return not is_trusted(watchdog), watchdog.reset_test is None, watchdog.is_softdog
 
     return min(watchdogs, key=rank, default=None)

@@ -56,6 +56,8 @@ DEFAULT_DRIVER = WatchdogDriver("", source="Documentation/watchdog/watchdog-api.
 SOFTDOG_IDENTITY = "Software Watchdog"
 
 DRIVERS = {
+    # The chip resets only when its timer expires for the second time, and in QEMU 7.2 by default never, although the
+    # driver counts down: findings/itco-resets-late-or-never.sh.
     "iTCO_wdt": WatchdogDriver(
         "iTCO_wdt",
         timeouts_to_reset=2,

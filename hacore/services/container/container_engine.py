@@ -179,6 +179,8 @@ class Engine:
             if name in awaited or not _is_server(service):
                 labels[_JOB_LABEL] = "true"
             service |= {"cgroup_parent": self.slice, "restart": "no", "profiles": []}
+            # Compose 2.26.1 and 5.5.1 print the dependency on a service of an inactive profile without that service,
+            # and then refuse their own output: findings/compose-cannot-read-its-own-config.sh.
             for optional in service.get("depends_on", {}).keys() - project["services"].keys():  # of another profile
                 del service["depends_on"][optional]
             service.get("deploy", {}).pop("restart_policy", None)

@@ -31,7 +31,9 @@ def require_movable(sid: str, name: str) -> None:
     if timer["Id"] != name:  # the stamp has the real name
         raise NoSuchServiceError(f"{sid}: {name} is an alias; use unit:{timer['Id']}")
     if timer["TimersMonotonic"] or not calendars:
-        # Such a timer counts from an event on one node. Persistent= does not help: it may even silence the timer.
+        # Such a timer counts from an event on one node: with OnBootSec=, a daily job ran again after each move, and
+        # with only OnUnitActiveSec=, a job never ran after one. Persistent= does not help: with a stamp from an earlier
+        # boot, systemd 252 and 257 may never fire such a timer.
         problem = "does not run by OnCalendar= alone"
         lines = ["OnCalendar=", *(calendars or ["OnCalendar=daily"]), "Persistent=true"]
     elif timer["Persistent"] != "yes":

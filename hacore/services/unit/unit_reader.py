@@ -47,6 +47,7 @@ _STOP_COMMANDS = ("ExecStop", "ExecStopPost")
 _START_COMMANDS = ("ExecStartPre", "ExecStart", "ExecStartPost", "ExecReload")
 _FAILED_COMMAND = re.compile(r"path=(\S+) .* ignore_errors=no ;.* code=(exited|killed|dumped) ; status=([1-9]\S*) }")
 _DEPENDENCIES = ("Requires", "Wants", "BindsTo", "Upholds")
+# A trigger that started a unit only through OnFailure= or OnSuccess= once stayed active on the old node after a move.
 _STARTERS = (*STARTER_PROPERTIES, "OnFailureOf", "OnSuccessOf")
 _PROPERTIES = (
     *("Id", "Names", "LoadState", "ActiveState", "SubState", "Job", "Result", "InvocationID"),

@@ -399,6 +399,8 @@ class Placement:
         runs_on = node if record.running or state != "started" else ""
         nodes = (node, target) if node and target else (node or target,)
         has_failed = record.failed_nodes or record.failed_cycles or (record.failed_target and record.target)
+        # A service that crashed 2 s after each start once had the healthy services that avoid it moved 9 times in about
+        # four minutes.
         is_trying = bool(has_failed) or sid in self.crashing
         return Occupancy(nodes, runs_on, state if sid in self.rules.affected_services else "", is_trying)
 
