@@ -181,15 +181,21 @@ Examples:
   hacore protocol diagram           update diagrams/
   hacore protocol diagram --check   list stale files, and exit with 1 if there
                                     are any; needs no Graphviz
+  hacore protocol diagram --tables mine.json
+                                    draw a variant into diagrams-mine/
 
 For each table this writes a diagram (TABLE.svg, from TABLE.dot) and a page (TABLE.md) with the theory, all rows, and
-the meaning of each fact and action. A large table has an overview and one diagram for each state that operators see;
-README.md lists them all. It also shows four stories (story.NAME.svg): the rows of a failover, an update, a move and a
-failed start, in their order. Only missing and stale files are written; files that no table needs are removed.
+the meaning of each named guard, fact and action. A large table has an overview and one diagram for each state that
+operators see; README.md lists them all. It also shows four stories (story.NAME.svg): the rows of a failover, an update,
+a move and a failed start, in their order. Only missing and stale files are written; files that no table needs are
+removed.
 
-How to read a diagram: a box is a state, an edge is a row that may fire. The rows of a state are numbered: they are
-tried in this order, and the first whose guard holds fires. `&` is and, `|` is or, `~` is not; the page explains facts
-and actions. The colour of a row shows where it takes effect; a dashed edge ends the daemon's round.
+--tables takes the same files as `hacore protocol check --tables`. It draws only the tables that differ from hacore's,
+and marks the changed rows in yellow.
+
+How to read a diagram: a box is a state, and lists its rows. They are tried in the order of their numbers, and the first
+whose guard holds fires. `&` is and, `|` is or, `~` is not. `!` precedes a row's actions, and `given` the conditions
+that the store checks in the same write. The colour of a row shows where it takes effect.
 """
 
 DIAGRAMS = Path("diagrams")
@@ -198,16 +204,30 @@ UP_TO_DATE = "all files are up to date"
 
 @protocol.command(help=DIAGRAM_HELP, short_help="Draw the tables.")
 @click.option("--check", is_flag=True, help="Write nothing; exit with 1 if a file is missing, stale or obsolete.")
-def diagram(check: bool) -> None:
+@tables_option("--tables", "path", metavar="FILE", help="Draw the variant in FILE, into a directory named after it.")
+def diagram(check: bool, path: Path | None) -> None:
     with needs_extra("diagrams"):
         from hacore_lab.diagrams.render import generate, stale_files
+    tables, directory, command = list(TABLES.values()), DIAGRAMS, "hacore protocol diagram"
+    if path:
+        tables, directory, command = _load_variant(path), Path(f"{DIAGRAMS}-{path.stem}"), f"{command} --tables {path}"
     if check:
-        stale = stale_files(TABLES.values(), DIAGRAMS)
-        verdict = f"{DIAGRAMS} is out of date; run `hacore protocol diagram`" if stale else UP_TO_DATE
-        print_lines([*stale, verdict])
+        stale = stale_files(tables, directory)
+        print_lines([*stale, f"{directory} is out of date; run `{command}`" if stale else UP_TO_DATE])
         raise SystemExit(1 if stale else 0)
-    changed = [str(path) for path in generate(TABLES.values(), DIAGRAMS)]
-    print_lines(changed or [UP_TO_DATE])
+    print_lines([str(file) for file in generate(tables, directory)] or [UP_TO_DATE])
+
+
+def _load_variant(path: Path) -> list[Table]:
+    """Return the tables in a file that differ from hacore's, and print the rows that differ."""
+    from hacore_lab.diagrams.rows import find_changes
+    from model_check.checks.table_loader import load_tables
+
+    tables = [table for name, table in load_tables(path).items() if export(table) != export(TABLES[name])]
+    if not tables:
+        raise click.ClickException(f"{path} does not differ from hacore's tables; edit a row in it")
+    print_lines([f"{row}: {change}" for table in tables for row, change in find_changes(table).items()])
+    return tables
 
 
 MUTANTS_HELP = """\

@@ -1,9 +1,10 @@
 """Diagrams of the tables and of common sequences of rows (stories), as source text for Graphviz.
 
-A small table is one diagram. A large one is an overview of the states that operators see, and one diagram for each of
-them, with its phases and the rows that leave it; states of other diagrams are grey stubs. Colour shows where a row
-takes effect, a dashed line ends the round, and the number before a row is its place in the order in which the rows of a
-state are tried. The same table always gives the same text.
+All pictures of a table have one layout. A state is a box that lists its rows, and each row names its target. So arrows
+need no labels, which a reader could not match to them where arrows run side by side.
+
+A small table is one picture. A large one has an overview of the states that operators see, and one picture for each of
+them, with its phases. The same table always gives the same text.
 
 On a page that is 880 pixels wide, no text may be smaller than 9 pixels; a test measures that.
 
@@ -22,6 +23,7 @@ from typing import NamedTuple, TypeAlias
 import graphviz
 
 from hacore.core.protocol.table import ALWAYS, Row, Scope, State, Table
+from hacore_lab.diagrams.rows import find_changes, format_guard
 
 
 class Step(NamedTuple):
@@ -115,19 +117,25 @@ MAIN_PATH = (
 )
 """The rows to read first. Their states and targets come from the table."""
 
+SEQUENCES = (
+    ("takeover.switched.continue", "takeover.watching.force"),
+    ("takeover.recovering.decide", "takeover.watching.force"),
+)
+"""A row that records a decision on disk, and the row that then finds it there. Targets alone hide that sequence."""
+
 GENERATED_NOTICE = "Generated from hacore/core/protocol by `hacore protocol diagram`. Change the table, not this file."
 """In every file that is generated here."""
 
-Edges: TypeAlias = dict[tuple[str, str], list[Row]]
+Arrows: TypeAlias = dict[tuple[str, str], list[Row]]
 
 MAX_ROWS_PER_DIAGRAM = 24
 """A table with more rows than this is drawn in several pictures."""
-MAX_LABELLED_EDGES, MAX_OVERVIEW_EDGES = 11, 20
-"""With more edges between its states, a picture of rows or an overview is crowded: too wide in the usual layout."""
-LARGE_PT = "13"
-"""The size of text in a crowded overview, which a page scales down."""
+MAX_ARROWS_TO_STATE = 3
+"""In an overview, more arrows to one state would make a tangle."""
+MAX_STACKED_ROWS = 6
+"""A state with more rows than this shows them in three columns, or else it would be a wall of text."""
 MAX_TARGETS_ABREAST = 2
-"""In a crowded picture, further targets of a state are drawn lower."""
+"""Further targets of a state are drawn lower, because a picture may grow only downwards."""
 
 DECISION = "decision"
 COLOURS = {
@@ -137,7 +145,7 @@ COLOURS = {
     Scope.DEVICE: "#b3261e",
     Scope.SERVICE: "#00714f",
 }
-"""By where a row takes effect; apart also for the colour-blind. The last of several on one edge colours its line."""
+"""By where a row takes effect; apart also for the colour-blind. The last of several on one arrow colours its line."""
 
 LEGEND = {
     DECISION: "decides only",
@@ -146,59 +154,50 @@ LEGEND = {
     Scope.DEVICE: "effect on a device",
     Scope.SERVICE: "effect on a service",
 }
-NOTES = (
-    "Rows are tried in the order of their numbers: the first whose guard holds fires.",
-    "'!': its effect. Dashed, or 'ends': ends the round. Double border: final state.",
-    "Grey: part of another diagram.",
+SIGNS = "Actions follow '!'. The store writes only if the conditions after 'given' hold."
+ROWS_NOTE = f"The first row of a box whose guard holds fires. Grey boxes are in other pictures. {SIGNS}"
+MAIN_PATH_NOTE = f"Start, stop, move and failover. All other rows and states are left out here. {SIGNS}"
+STORY_NOTE = f"A box is a row that fires, with its guard. The arrows between boxes name the states. {SIGNS}"
+OVERVIEW_NOTE = (
+    "A box lists all rows that leave its state, and each state has a picture of its own. "
+    "If many states lead to one state, most of the arrows to it are left out."
 )
-CROWDED_NOTES = ("A box lists the rows of its state, and an edge their numbers. All other rows stay.", *NOTES)
-OVERVIEW_NOTES = (
-    "An edge names its rows.",
-    "Each state has its own diagram. Dashed: all rows end the round. Double border: final.",
-)
-MAIN_PATH_NOTES = ("Start, stop, move and failover. An edge names its row. All other rows and states are left out.",)
-STORY_NOTES = ("A box is a row that fires, with its guard and its effect ('!'). Edges name the states.",)
-GREY, LIGHT, PALE = "#777777", "#cccccc", "#f5f5f2"
+GREY, LIGHT, PALE, MARKED = "#777777", "#cccccc", "#f5f5f2", "#fff09e"
 FONT = "Courier"
 """The layout's font. All fixed-width fonts are about equally wide, so text fits whichever of them displays it."""
-LABEL_WIDTH, NODE_WIDTH, STORY_WIDTH = 30, 30, 28
-"""Characters per line, in the labels of edges, states and steps. Three steps side by side fit into 880 pixels."""
-PLACES_WIDTH = 8
-"""Characters per line, in a label that has only the numbers of rows."""
+BOX_WIDTH, WIDE_BOX_WIDTH, STORY_WIDTH = 32, 84, 28
+"""Characters per line. Three narrow boxes, or three steps of a story, fit into 880 pixels side by side."""
 
 
 def dot_sources(table: Table) -> dict[str, str]:
     """The dot text of each picture of a table by the picture's name."""
     if len(table.rows) <= MAX_ROWS_PER_DIAGRAM:
-        return {table.name: _state_diagram(table, table.name, table.states)}
-    details = {
-        f"{table.name}.{shown}": _state_diagram(table, f"{table.name}.{shown}", states)
-        for shown, states in group_states(table).items()
-        if any(table.by_state[state.name] for state in states)
-    }
-    main = {f"{table.name}.main_path": _main_path_diagram(table)} if has_main_path(table) else {}
-    return {table.name: _overview_diagram(table, set(details)), **main, **details}
-
-
-def has_main_path(table: Table) -> bool:
-    """Whether the table has a picture of its main path."""
-    return any(row in table.by_id for row in MAIN_PATH)
+        return {table.name: _draw_rows(table, table.name, ROWS_NOTE, table.states, table.rows)}
+    sources = {table.name: _draw_overview(table)}
+    if main := [row for row in table.rows if row.id in MAIN_PATH]:
+        on_path = [state for state in table.states if any(row.state == state.name for row in main)]
+        title = f"{table.name}: the main path"
+        sources[f"{table.name}.main_path"] = _draw_rows(table, title, MAIN_PATH_NOTE, on_path, main)
+    for shown, states in group_states(table).items():
+        if rows := [row for state in states for row in table.by_state[state.name]]:
+            sources[f"{table.name}.{shown}"] = _draw_rows(table, f"{table.name}.{shown}", ROWS_NOTE, states, rows)
+    return sources
 
 
 def story_source(story: Story, tables: Mapping[str, Table]) -> str:
     """The dot text of a story. Between two of its steps, an actor's edge has the state that operators see."""
-    graph = _new_graph(story.title, STORY_NOTES, {})
-    graph.attr(rankdir="TB", ranksep="0.1", nodesep="0.2")
+    graph = _new_graph(story.title, STORY_NOTE, [], {})
+    graph.attr(ranksep="0.1")
+    graph.attr("node", style="rounded,filled", fillcolor=PALE, margin="0.1")
     last_steps: dict[str, int] = {}
     for number, (actor, row_id, sentence) in enumerate(story.steps, 1):
         table = tables[row_id.partition(".")[0]]
         row, before = table.by_id[row_id], last_steps.get(actor, 0)
         if not before:
             graph.node(f"{actor} 0", f"<<b>{escape(actor)}</b>>", shape="plaintext", group=actor)
-        text = [escape(line) for line in textwrap.wrap(f"{number}. {sentence}", STORY_WIDTH)]
-        name = f'<font point-size="10" color="{COLOURS[effect_kind(row)]}">{row.id}</font>'
-        label = _format_paragraphs([text, [name, *_describe_row(row, STORY_WIDTH)]])
-        graph.node(f"{actor} {number}", f"<{label}>", fillcolor=PALE, color=GREY, group=actor)
+        text = map(escape, textwrap.wrap(f"{number}. {sentence}", STORY_WIDTH))
+        lines = [*text, _paint(row, row.id), *_describe_row(table, row, STORY_WIDTH)]
+        graph.node(f"{actor} {number}", f"<{_format_lines(lines)}>", group=actor)
         state = f" {table.public_names[row.state]}"
         graph.edge(f"{actor} {before}", f"{actor} {number}", state, minlen=str(number - before), color=GREY)
         last_steps[actor] = number
@@ -222,223 +221,150 @@ def effect_kind(row: Row) -> str:
     return Scope.LOCAL if row.do else DECISION
 
 
-def short_id(table: Table, row: Row) -> str:
-    """A row's id without the table's name."""
-    return row.id.removeprefix(f"{table.name}.")
-
-
 # -------------------------------------------------------------------------------------------------- whole pictures
 
 
-def _state_diagram(table: Table, name: str, states: Sequence[State]) -> str:
-    """States with all rows that leave them."""
-    inside = {state.name for state in states}
-    edges = _group_edges(row for row in table.rows if row.state in inside)
-    if _is_crowded(edges):
-        return _crowded_diagram(table, name, states, edges)
-    graph = _new_graph(name, NOTES, edges)
-    if table.initial in inside:
-        _add_start(graph, table.initial)
-    for shown, phases in group_states(table).items():
-        here = [state for state in phases if state.name in inside]
-        with graph.subgraph(name=f"cluster_{shown}" if len(here) > 1 else None) as part:
-            if len(here) > 1:
-                part.attr(label=shown, style="rounded,filled", fillcolor=PALE, color=LIGHT, fontsize="12", margin="14")
-            for state in here:
-                loop = edges.get((state.name, state.name), [])
-                _add_node(
-                    part, state, _describe_entries(table, state, inside), _format_rows(table, loop) if loop else ""
-                )
-    for (source, target), rows in edges.items():
-        _add_edge(graph, source, _add_end(graph, source, target, inside), rows, _format_rows(table, rows))
-    return str(graph.source)
-
-
-def _crowded_diagram(table: Table, name: str, states: Sequence[State], edges: Edges) -> str:
-    """States with their rows in their boxes, where rows add to the picture's height instead of its width."""
-    inside = {state.name for state in states}
-    graph = _new_graph(name, CROWDED_NOTES, edges)
-    graph.attr(ranksep="0.25", nodesep="0.15")
-    graph.attr("node", fontsize="9", margin="0.04")
-    if table.initial in inside:
-        _add_start(graph, table.initial)
+def _draw_rows(table: Table, title: str, note: str, states: Sequence[State], rows: Sequence[Row]) -> str:
+    """Draw states, each with those of ``rows`` that it has, in full."""
+    graph = _new_graph(title, note, rows, find_changes(table))
     for state in states:
-        rows = table.by_state[state.name]
-        _add_node(graph, state, _describe_entries(table, state, inside), _format_rows(table, rows) if rows else "")
-        for index, ((source, target), shared) in enumerate(_group_edges(rows).items()):
-            places = ", ".join(str(rows.index(row) + 1) for row in shared)
-            label = _format_paragraphs([textwrap.wrap(places, PLACES_WIDTH)])
-            end = _add_end(graph, source, target, inside)
-            _add_edge(graph, source, end, shared, label, minlen=str(1 + index // MAX_TARGETS_ABREAST))
+        own = [row for row in rows if row.state == state.name]
+        is_wide = len(states) == 1 or len(own) > MAX_STACKED_ROWS
+        sentence = _wrap(state.sentence, WIDE_BOX_WIDTH if is_wide else BOX_WIDTH, GREY)
+        _add_box(graph, table, state, sentence, [_format_row(table, row, is_wide) for row in own])
+    _add_arrows(graph, table, _group_rows(rows, {}), [state.name for state in states])
     return str(graph.source)
 
 
-def _main_path_diagram(table: Table) -> str:
-    """Only the rows of ``MAIN_PATH``, and their states."""
-    edges = _group_edges(row for row in table.rows if row.id in MAIN_PATH)
-    graph = _new_graph(f"{table.name}: the main path", MAIN_PATH_NOTES, edges)
-    _add_start(graph, table.initial)
-    for state in table.states:
-        if any(state.name in ends for ends in edges):
-            _add_node(graph, state, "")
-    for (source, target), rows in edges.items():
-        _add_edge(graph, source, target, rows, _format_row_names(rows))
+def _draw_overview(table: Table) -> str:
+    """Draw the states that operators see, each with the names and effects of the rows that lead to another one."""
+    changes, seen = find_changes(table), table.public_names
+    rows = [row for row in table.rows if seen[row.state] != seen[row.target]]
+    arrows = _group_rows(rows, seen)
+    graph = _new_graph(f"{table.name}: what operators see", OVERVIEW_NOTE, rows, changes)
+    for shown in group_states(table):
+        exits = []
+        for (source, target), shared in arrows.items():
+            if source == shown:
+                names = dict.fromkeys(map(_format_exit, shared))
+                is_changed = any(row.id in changes for row in shared)
+                exits.append(_format_cells([names, _wrap(f"→ {target}")], is_changed))
+        _add_box(graph, table, table.states_by_name[shown], [], exits)
+        if table.by_state[shown]:
+            graph.node(shown, URL=f"{table.name}.{shown}.svg")
+    _add_arrows(graph, table, _thin_out(table, arrows), seen.values())
     return str(graph.source)
 
 
-def _overview_diagram(table: Table, details: Container[str]) -> str:
-    """The states that operators see, and the rows that lead from one to another. If crowded, only their names."""
-    seen = {state.name: state.public_name for state in table.states}
-    edges = _group_edges((row for row in table.rows if seen[row.state] != seen[row.target]), seen)
-    title = f"{table.name}: what operators see"
-    crowded = len(edges) > MAX_OVERVIEW_EDGES
-    graph = _new_graph(title, OVERVIEW_NOTES, edges)
-    if crowded:
-        graph.attr(nodesep="0.1", label=_heading(title, OVERVIEW_NOTES, edges, LARGE_PT), fontsize=LARGE_PT)
-        graph.attr("node", fontsize=LARGE_PT)
-        graph.attr("edge", fontsize=LARGE_PT)
-    _add_start(graph, seen[table.initial])
-    for shown, states in group_states(table).items():
-        link = f"{table.name}.{shown}"
-        more = {"URL": f"{link}.svg"} if link in details else {}
-        state = table.states_by_name[shown]
-        if crowded:
-            _add_box(graph, state, f"<b>{shown}</b>", tooltip=state.sentence, **more)
-        else:
-            _add_node(graph, state, f"{len(states)} phases" if len(states) > 1 else "", "", **more)
-    for (source, target), rows in edges.items():
-        _add_edge(graph, source, target, rows, _format_row_names(rows))
-    return str(graph.source)
-
-
-def _group_edges(rows: Iterable[Row], shown_names: Mapping[str, str] | None = None) -> Edges:
-    """The rows by the two states that they connect, each state by the name under which it is ``seen``."""
-    edges: Edges = {}
+def _group_rows(rows: Iterable[Row], seen: Mapping[str, str]) -> Arrows:
+    """Group the rows that leave a box by the boxes that they connect. ``seen`` names the box of a phase."""
+    arrows: Arrows = {}
     for row in rows:
-        ends = (row.state, row.target) if shown_names is None else (shown_names[row.state], shown_names[row.target])
-        edges.setdefault(ends, []).append(row)
-    return edges
+        if row.state != row.target:
+            arrows.setdefault((seen.get(row.state, row.state), seen.get(row.target, row.target)), []).append(row)
+    return arrows
 
 
-def _is_crowded(edges: Edges) -> bool:
-    """Whether a diagram would be too wide with its rows as edge labels."""
-    return not _is_fan(edges) and sum(source != target for source, target in edges) > MAX_LABELLED_EDGES
-
-
-def _is_fan(edges: Edges) -> bool:
-    """Whether all edges leave one state."""
-    return len({source for source, _ in edges}) <= 1
-
-
-def _describe_entries(table: Table, state: State, inside: Container[str]) -> str:
-    """How a state is entered from other pictures."""
-    ids = [short_id(table, row) for row in table.rows if row.target == state.name and row.state not in inside]
-    return f"entered by {', '.join(ids)}" if ids else ""
+def _thin_out(table: Table, arrows: Arrows) -> Arrows:
+    """Of too many arrows to a state, keep the one from the state with the most rows, and those of the main path."""
+    kept = {}
+    for (source, target), rows in arrows.items():
+        sources = [start for start, end in arrows if end == target]
+        is_chief = source == max(sources, key=lambda name: len(table.by_state[name])) and target != table.initial
+        if len(sources) <= MAX_ARROWS_TO_STATE or is_chief or any(row.id in MAIN_PATH for row in rows):
+            kept[source, target] = rows
+    return kept
 
 
 # ------------------------------------------------------------------------------------------------------ the pieces
 
 
-def _new_graph(title: str, notes: Iterable[str], edges: Edges) -> graphviz.Digraph:
-    """An empty picture. It grows downwards: a fan is read from left to right, all others from top to bottom."""
+def _new_graph(title: str, note: str, rows: Iterable[Row], changes: Mapping[str, str]) -> graphviz.Digraph:
+    """Return an empty picture. Its heading explains the colours of ``rows``, and lists the changes of a variant."""
+    kinds = set(map(effect_kind, rows))
+    colours = (f'<font color="{COLOURS[each]}"><b>{text}</b></font>' for each, text in LEGEND.items() if each in kinds)
+    lines = [f'<font point-size="14"><b>{escape(title)}</b></font>', "   ".join(colours)]
+    heading = _format_cells([lines + _wrap(note, colour=GREY)])
+    if changes:
+        heading += _format_cells([[escape(f"{row}: {change}") for row, change in changes.items()]], is_marked=True)
     graph = graphviz.Digraph(title, comment=GENERATED_NOTICE)
-    direction = {"rankdir": "LR", "nodesep": "0.3"} if _is_fan(edges) else {"rankdir": "TB", "nodesep": "0.2"}
-    graph.attr(**direction, ranksep="0.5", bgcolor="white")
-    graph.attr(label=_heading(title, notes, edges), labelloc="t", labeljust="l", fontname=FONT, fontsize="11")
-    graph.attr("node", shape="box", style="rounded,filled", fillcolor="white", fontname=FONT, fontsize="11")
+    graph.attr(nodesep="0.15", ranksep="0.3", fontname=FONT, fontsize="11")
+    graph.attr(label=f'<<table border="0">{heading}</table>>', labelloc="t", labeljust="l")
+    graph.attr("node", shape="box", style="rounded", fontname=FONT, fontsize="11", margin="0.05", height="0.3")
     graph.attr("edge", fontname=FONT, fontsize="10", arrowsize="0.7")
     return graph
 
 
-def _heading(title: str, notes: Iterable[str], edges: Edges, notes_pt: str = "9") -> str:
-    """What the picture shows, and what its colours and signs mean."""
-    kinds = {effect_kind(row) for rows in edges.values() for row in rows}
-    colours = (f'<font color="{COLOURS[each]}"><b>{text}</b></font>' for each, text in LEGEND.items() if each in kinds)
-    grey = (f'<font point-size="{notes_pt}" color="{GREY}">{escape(note)}</font>' for note in notes)
-    lines = (f'<font point-size="14"><b>{escape(title)}</b></font>', "   ".join(colours), *grey)
-    return f"<{_format_lines(filter(None, lines), 'left')}>"
+def _add_box(graph: graphviz.Digraph, table: Table, state: State, note: list[str], rows: list[str]) -> None:
+    heading = f'<tr><td align="left" colspan="3">{_format_lines([f"<b>{state.name}</b>", *note])}</td></tr>'
+    label = f'<<table border="0" color="{LIGHT}" cellspacing="0">{"<hr/>".join([heading, *rows])}</table>>'
+    graph.node(state.name, label, peripheries="2" if state.final else "1")
+    if state.name == table.initial:
+        graph.node("start", shape="point", width="0.12", style="filled")
+        graph.edge("start", state.name)
 
 
-def _add_start(graph: graphviz.Digraph, initial: str) -> None:
-    graph.node("start", shape="point", width="0.12", color="black", fillcolor="black")
-    graph.edge("start", initial)
+def _add_arrows(graph: graphviz.Digraph, table: Table, arrows: Arrows, inside: Container[str]) -> None:
+    for (source, target), rows in arrows.items():
+        end = target
+        if target not in inside:  # each arrow gets a grey box of its own, which keeps the arrow short
+            end = f"{source} to {target}"
+            graph.node(end, target, color=GREY, fontcolor=GREY, fontsize="9")
+        index = [ends for ends in arrows if ends[0] == source].index((source, target))
+        strongest = max(map(effect_kind, rows), key=list(COLOURS).index)
+        graph.edge(source, end, color=COLOURS[strongest], minlen=str(1 + index // MAX_TARGETS_ABREAST))
+    for ids in SEQUENCES:
+        first, then = map(table.by_id.get, ids)
+        if first and then and first.target == then.state and first.state in inside and then.target in inside:
+            graph.edge(first.state, then.target, f" via {then.state}", style="dashed")
 
 
-def _add_node(graph: graphviz.Digraph, state: State, note: str, rows: str = "", **more: str) -> None:
-    """A state's box. ``rows`` has at least the rows that lead back to it: next to a loop, edges would cross them."""
-    notes = [escape(line) for line in textwrap.wrap(state.sentence, NODE_WIDTH)]
-    notes += [f"<i>{escape(line)}</i>" for line in textwrap.wrap(note, NODE_WIDTH)]
-    grey = [f'<font point-size="9" color="{GREY}">{line}</font>' for line in notes]
-    label = _format_lines([f"<b>{state.name}</b>", *grey])
-    if rows:
-        cells = f"<tr><td>{label}</td></tr><hr/><tr><td>{rows}</td></tr>"
-        label = f'<table border="0" cellspacing="0" cellpadding="2">{cells}</table>'
-    _add_box(graph, state, label, **more)
-
-
-def _add_box(graph: graphviz.Digraph, state: State, label: str, **more: str) -> None:
-    peripheries = "2" if state.final else "1"
-    graph.node(state.name, f"<{label}>", peripheries=peripheries, **more)
-
-
-def _add_end(graph: graphviz.Digraph, source: str, target: str, inside: Container[str]) -> str:
-    """Return the node at which an edge ends. Each edge out of the picture gets a stub of its own, to keep it short."""
-    if target in inside:
-        return target
-    stub = f"{source} to {target}"
-    graph.node(stub, target, color=GREY, fontcolor=GREY, style="rounded", fontsize="10")
-    return stub
-
-
-def _add_edge(graph: graphviz.Digraph, source: str, target: str, rows: Sequence[Row], label: str, **more: str) -> None:
-    """One edge for all rows between two states; a loop is light, because most loops only wait."""
-    strongest = max((effect_kind(row) for row in rows), key=list(COLOURS).index)
-    graph.edge(
-        source,
-        target,
-        "" if source == target else f"<{label}>",
-        color=COLOURS[strongest] + ("60" if source == target else ""),
-        style="dashed" if all(row.ends_round for row in rows) else "solid",
-        tooltip="\n".join(f"{row.id}: {row.guard}" for row in rows),
-        **more,
-    )
-
-
-def _format_lines(lines: Iterable[str], align: str = "center") -> str:
-    """Lines one below the other, each in its own cell: Graphviz sets lines within a cell too close."""
-    cells = (f'<tr><td align="{align}">{line}</td></tr>' for line in lines)
-    return f'<table border="0" cellspacing="0" cellpadding="0">{"".join(cells)}</table>'
-
-
-def _format_paragraphs(paragraphs: Iterable[Iterable[str]]) -> str:
-    """Paragraphs of lines, with some space between them."""
-    cells = (f'<tr><td align="left">{_format_lines(lines, "left")}</td></tr>' for lines in paragraphs)
-    return f'<table border="0" cellspacing="4" cellpadding="0">{"".join(cells)}</table>'
-
-
-def _format_row_names(rows: Iterable[Row]) -> str:
-    """The last part of each row's id."""
-    return _format_paragraphs([dict.fromkeys(row.id.rpartition(".")[2] for row in rows)])
-
-
-def _format_rows(table: Table, rows: Sequence[Row]) -> str:
-    """The rows that share an edge or a box: the place and id of each, its guard, its effect."""
-    mixed = any(row.ends_round for row in rows) and not all(row.ends_round for row in rows)
-    return _format_paragraphs(_row_lines(table, row, mixed and row.ends_round) for row in rows)
-
-
-def _row_lines(table: Table, row: Row, ends_round: bool) -> list[str]:
-    colour = COLOURS[effect_kind(row)]
+def _format_row(table: Table, row: Row, is_wide: bool) -> str:
+    """Return a row's name, its description and its target: side by side in a wide box, and otherwise stacked."""
     place = table.by_state[row.state].index(row) + 1
-    sign = f'  <font point-size="9" color="{GREY}">ends</font>' if ends_round else ""
-    lines = [f'<font color="{colour}"><b>{place}  {short_id(table, row)}</b></font>{sign}']
+    name = [_paint(row, f"{place}  {row.id.partition('.')[2]}")]
+    description = _describe_row(table, row, BOX_WIDTH)
     if row.guard is ALWAYS and place > 1:
-        lines.append('<font point-size="9"><i>otherwise</i></font>')
-    return lines + _describe_row(row, LABEL_WIDTH)
+        description[:0] = _wrap("otherwise")
+    target = _wrap("stays" if row.target == row.state else f"→ {row.target}")
+    if row.ends_round:
+        target += _wrap("ends the round", colour=GREY)
+    cells = [name, description, target] if is_wide else [name + description + target]
+    return _format_cells(cells, row.id in find_changes(table))
 
 
-def _describe_row(row: Row, width: int) -> list[str]:
-    """The lines with a row's guard and its effect."""
-    guard = [] if row.guard is ALWAYS else textwrap.wrap(str(row.guard), width, break_long_words=False)
-    effect = [f'<font point-size="9" color="{COLOURS[effect_kind(row)]}">! {row.effect}</font>'] if row.effect else []
-    return [*(f'<font point-size="9">{escape(line)}</font>' for line in guard), *effect]
+def _describe_row(table: Table, row: Row, width: int) -> list[str]:
+    """Return the lines with a row's guard, its actions, and the conditions of its write."""
+    lines = [] if row.guard is ALWAYS else _wrap(f"if {format_guard(table, row.guard)}", width)
+    if row.do:
+        lines += _wrap(f"! {', '.join(map(str, row.do))}", width, COLOURS[effect_kind(row)])
+    if row.given:
+        lines += _wrap(f"given {' & '.join(map(str, row.given))}", width, COLOURS[Scope.STORE])
+    return lines
+
+
+def _format_exit(row: Row) -> str:
+    name = row.id.rpartition(".")[2]
+    return _paint(row, f"{name} ! {row.effect}" if row.effect else name)
+
+
+def _paint(row: Row, text: str) -> str:
+    return f'<font point-size="9" color="{COLOURS[effect_kind(row)]}"><b>{escape(text)}</b></font>'
+
+
+def _wrap(text: str, width: int = WIDE_BOX_WIDTH, colour: str = "black") -> list[str]:
+    lines = textwrap.wrap(text, width, break_long_words=False)
+    return [f'<font point-size="9" color="{colour}">{escape(line)}</font>' for line in lines]
+
+
+def _format_cells(cells: Iterable[Iterable[str]], is_marked: bool = False) -> str:
+    """Return one line of a box: cells side by side, each with its lines of text."""
+    background = f' bgcolor="{MARKED}"' if is_marked else ""
+    tags = (f'<td align="left"{background}>{_format_lines(lines)}</td>' for lines in cells)
+    return f"<tr>{''.join(tags)}</tr>"
+
+
+def _format_lines(lines: Iterable[str]) -> str:
+    """Lines one below the other, each in its own cell: Graphviz sets lines within a cell too close."""
+    cells = "".join(f'<tr><td align="left">{line}</td></tr>' for line in lines) or "<tr><td></td></tr>"
+    return f'<table align="left" border="0" cellspacing="1" cellpadding="0">{cells}</table>'

@@ -19,6 +19,7 @@ from hacore.core.errors import HacoreError
 from hacore.core.protocol.table import Row, State, Table
 from hacore_lab.diagrams import dot
 from hacore_lab.diagrams.dot import GENERATED_NOTICE, MAX_ROWS_PER_DIAGRAM, STORIES, Story, group_states
+from hacore_lab.diagrams.rows import find_changes, find_named_guards, format_guard
 
 HEADER = f"<!-- {GENERATED_NOTICE} -->"
 
@@ -51,38 +52,25 @@ def table_page(table: Table) -> str:
 
 def index_page(tables: Iterable[Table], stories: Iterable[Story]) -> str:
     """The page that lists all tables, and shows the stories."""
-    rows = [
-        (f"[{table.name}]({table.name}.md)", f"[picture]({table.name}.svg)", len(table.states), len(table.rows))
-        for table in tables
-    ]
-    text = "Everything that the daemons decide is in these tables. The files here are generated from them."
-    listing = markdown_table(("table", "", "states", "rows"), rows)
+    rows = [(f"[{table.name}]({table.name}.md)", len(table.states), len(table.rows)) for table in tables]
+    text = "The daemons decide everything by tables. Each page here is generated from one, and has its pictures."
+    listing = markdown_table(("table", "states", "rows"), rows)
     pictures = (f"## {story.title}\n\n![{story.title}](story.{story.name}.svg)\n" for story in stories)
     return "\n".join((HEADER, "# Tables", "", text, "", *listing, *pictures))
 
 
 def _main_path_section(table: Table) -> Iterator[str]:
-    if dot.has_main_path(table):
+    if any(row in table.by_id for row in dot.MAIN_PATH):
         yield from (f"![{table.name}: the main path]({table.name}.main_path.svg)", "")
 
 
 def _states_section(table: Table) -> Iterator[str]:
-    yield from markdown_table(
-        ("state", "", "operators see"),
-        (
-            (
-                f"`{state.name}`",
-                f"{state.sentence}{_state_marks(table, state)}",
-                f"`{state.public_name}`" if state.parent else "",
-            )
-            for state in table.states
-        ),
+    marks = {state.name: " *(final)*" for state in table.states if state.final} | {table.initial: " *(initial)*"}
+    rows = (
+        (f"`{state.name}`", state.sentence + marks.get(state.name, ""), f"`{state.parent}`" if state.parent else "")
+        for state in table.states
     )
-
-
-def _state_marks(table: Table, state: State) -> str:
-    marks = [text for text, holds in (("initial", state.name == table.initial), ("final", state.final)) if holds]
-    return f" *({', '.join(marks)})*" if marks else ""
+    yield from markdown_table(("state", "", "operators see"), rows)
 
 
 def _rows_section(table: Table, shown: str, states: Iterable[State]) -> Iterator[str]:
@@ -99,11 +87,12 @@ def _rows_section(table: Table, shown: str, states: Iterable[State]) -> Iterator
 
 def _row_cells(table: Table, row: Row) -> tuple[object, ...]:
     place = table.by_state[row.state].index(row) + 1
+    change = find_changes(table).get(row.id)
     return (
         f"`{row.state}`" if place == 1 else "",
         place,
-        f"`{row.id}`",
-        f"`{row.guard}`",
+        f"`{row.id}` **{change}**" if change else f"`{row.id}`",
+        f"`{format_guard(table, row.guard)}`",
         "stays" if row.target == row.state else f"`{row.target}`",
         ", ".join(f"`{action}` ({action.scope})" for action in row.do),
         ", ".join(f"`{fact}`" for fact in row.given),
@@ -113,6 +102,10 @@ def _row_cells(table: Table, row: Row) -> tuple[object, ...]:
 
 
 def _names_section(table: Table) -> Iterator[str]:
+    if named := find_named_guards(table.name):
+        yield from ("## Named guards", "")
+        guards = ((f"`{name}`", f"`{format_guard(table, guard, name)}`") for name, guard in named.items())
+        yield from markdown_table(("name", "stands for"), guards)
     yield from ("## Facts", "")
     facts = ((f"`{fact}`", fact.source, fact.sentence) for fact in sorted(table.facts, key=str))
     yield from markdown_table(("fact", "who checks it", ""), facts)
@@ -169,7 +162,9 @@ def expected_files(tables: Iterable[Table]) -> dict[str, str]:
     tables = tuple(tables)
     pages = {f"{table.name}.md": table_page(table) for table in tables}
     sources = {f"{name}.dot": text for table in tables for name, text in dot.dot_sources(table).items()}
-    by_name, rows = {table.name: table for table in tables}, {row.id for table in tables for row in table.rows}
+    by_name = {table.name: table for table in tables}
+    # The sentences of a story need not be true of a variant.
+    rows = {row.id for table in tables if not find_changes(table) for row in table.rows}
     stories = [story for story in STORIES if all(step.row in rows for step in story.steps)]
     sources |= {f"story.{story.name}.dot": dot.story_source(story, by_name) for story in stories}
     return {"README.md": index_page(tables, stories), **pages, **sources}
@@ -213,7 +208,7 @@ def _fix_text_widths(svg: str) -> str:
 
 
 def _stamp(source: str) -> str:
-    return f"{dot.GENERATED_NOTICE} sha256 of the dot source: {sha256(source.encode()).hexdigest()}"
+    return f"{GENERATED_NOTICE} sha256 of the dot source: {sha256(source.encode()).hexdigest()}"
 
 
 def _find_differences(wanted: dict[str, str], directory: Path) -> Iterator[tuple[Path, str]]:
@@ -228,7 +223,7 @@ def _find_differences(wanted: dict[str, str], directory: Path) -> Iterator[tuple
     ours = (
         path
         for path in sorted(directory.glob("*.*"))
-        if path.suffix in GENERATED_SUFFIXES and dot.GENERATED_NOTICE in _read(path)
+        if path.suffix in GENERATED_SUFFIXES and GENERATED_NOTICE in _read(path)
     )
     yield from ((path, "left over") for path in ours if path.name not in wanted | pictures)
 

@@ -21,7 +21,7 @@ from tools import trusted_base
 
 SCOPE = {
     "commands": 60,
-    "options": 279,
+    "options": 280,
     "settings of a service": 12,
     "settings of the cluster, with its timing": 18,
     "codes": 110,

@@ -7,6 +7,7 @@ import subprocess
 import sys
 import sysconfig
 from collections.abc import Iterator
+from html import unescape
 from pathlib import Path
 from xml.etree import ElementTree
 
@@ -18,8 +19,10 @@ from hacore.admin.cli import main
 from hacore.core.errors import HacoreError
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
+from hacore.core.protocol.tables import lrm_table, node_table
 from hacore_lab.diagrams import dot, render
 from hacore_lab.diagrams.dot import STORIES, Story
+from hacore_lab.diagrams.rows import find_changes, find_named_guards, format_guard
 
 ROOT = Path(__file__).parents[2]
 EACH_TABLE = pytest.mark.parametrize("table", TABLES.values(), ids=TABLES)
@@ -59,6 +62,19 @@ def change_row(table: Table, number: int, **fields: object) -> Table:
     rows = list(table.rows)
     rows[number] = replace(rows[number], **fields)
     return replace(table, rows=tuple(rows))
+
+
+def caption_of(table: Table, row: Row) -> str:
+    return f"{table.by_state[row.state].index(row) + 1}  {row.id.removeprefix(f'{table.name}.')}"
+
+
+def words_of(source: str) -> str:
+    """The text in dot source, without its tags and its line breaks."""
+    return " ".join(unescape(re.sub(r"</?[a-z][^<>]*>", " ", source)).split())
+
+
+def arrows_of(source: str) -> set[tuple[str, str]]:
+    return set(re.findall(r"(?m)^\t(\w+) -> (\w+)", source))
 
 
 # ------------------------------------------------------------------------------------------------------- freshness
@@ -137,8 +153,7 @@ def test_files_that_hacore_did_not_generate_are_kept(diagrams_dir: Path) -> None
 def test_every_row_is_in_a_picture_and_on_the_page(table: Table) -> None:
     sources, page = "\n".join(dot.dot_sources(table).values()), render.table_page(table)
     for row in table.rows:
-        assert f"{row.id}: " in sources
-        assert f"<b>{table.by_state[row.state].index(row) + 1}  {dot.short_id(table, row)}</b>" in sources
+        assert f"<b>{caption_of(table, row)}</b>" in sources
         assert f"| `{row.id}` |" in page
         assert row.why in page
     words: list[State | Fact | Action] = [*table.states, *table.facts, *table.actions]
@@ -170,18 +185,79 @@ def test_rows_in_another_order_are_another_picture() -> None:
 def test_signs_of_a_picture() -> None:
     (source,) = dot.dot_sources(ROOM).values()
     lines = [line.strip() for line in source.splitlines()]
-    assert "start -> shut" in lines
-    assert "subgraph cluster_shut {" in lines
+    assert arrows_of(source) == {("start", "shut"), ("shut", "opening"), ("opening", "open"), ("open", "gone")}
     (gone,) = (line for line in lines if line.startswith("gone ["))
     assert "peripheries=2" in gone
-    (merged,) = (line for line in lines if line.startswith("shut -> opening"))
-    assert "1  shut.hot" in merged
-    assert "2  shut.air" in merged
-    (loop,) = (line for line in lines if line.startswith("open -> open"))
-    assert "style=dashed" in loop
     (effect,) = (line for line in lines if line.startswith("opening -> open"))
     assert dot.COLOURS[Scope.DEVICE] in effect
-    assert "! OPEN" in effect
+    assert "2 shut.air if HOT | RAIN → opening 3 shut.stay otherwise stays ends the round" in words_of(source)
+    assert "1 opening.open ! OPEN → open" in words_of(source)
+
+
+@pytest.mark.parametrize(
+    ("picture", "text"),
+    [
+        ("lrm.active", "active.renew_lock ! LIST_PEERS, RENEW_LOCK given LOCK_OWNED → active.lock_answered"),
+        ("story.failover", "! TAKE_AGENT_LOCK given TOKEN_CURRENT"),
+        ("service.recovery", "! ASSIGN_FOUND_NODE"),
+        ("service.main_path", "! ASSIGN_FOUND_NODE"),
+        ("lrm.active", "active.maintain if CAN_DRAIN → maintenance.working"),
+        ("takeover", "continue ! SWITCH_PEER_OFF → switched"),
+    ],
+)
+def test_pictures_show_actions_conditions_and_named_guards(picture: str, text: str) -> None:
+    assert text in words_of(render.expected_files(TABLES.values())[f"{picture}.dot"])
+
+
+def test_named_guard_is_found_anywhere_in_a_chain() -> None:
+    lrm, drain, frozen = TABLES["lrm"], lrm_table.DRAIN_REQUESTED, lrm_table.FROZEN_SERVICES
+    assert format_guard(lrm, HOT & drain & ~frozen & RAIN) == "HOT & CAN_DRAIN & RAIN"
+    assert format_guard(lrm, ~(HOT & lrm_table.CAN_DRAIN) | RAIN) == "~(HOT & CAN_DRAIN) | RAIN"
+    assert format_guard(lrm, drain & frozen) == "DRAIN_REQUESTED & FROZEN_SERVICES"
+    assert "| `CAN_DRAIN` | `DRAIN_REQUESTED & ~FROZEN_SERVICES` |" in render.table_page(lrm)
+
+
+@EACH_TABLE
+def test_guard_with_names_means_what_the_row_says(table: Table) -> None:
+    names = {fact.name: fact for fact in table.facts} | find_named_guards(table.name) | {"always": ALWAYS}
+    for row in table.rows:
+        assert str(eval(format_guard(table, row.guard), names)) == str(row.guard)
+
+
+def test_overview_lists_all_exits_but_draws_few_arrows_to_a_state() -> None:
+    source = dot.dot_sources(TABLES["service"])["service"]
+    assert {start for start, end in arrows_of(source) if end == "fence"} == {"started"}
+    assert {start for start, end in arrows_of(source) if end == "recovery"} == {"new", "freeze", "fence"}
+    assert "error lost → fence disabled → request_stop" in words_of(source)
+
+
+def test_takeover_shows_what_follows_its_decision() -> None:
+    table = TABLES["takeover"]
+    assert ("switched", "forced") in arrows_of(dot.dot_sources(table)["takeover"])
+    without = table.replace_rows({"takeover.watching.force": ()})
+    assert ("switched", "forced") not in arrows_of(dot.dot_sources(without)["takeover"])
+
+
+def test_changes_of_a_variant_are_named_and_marked() -> None:
+    lrm = TABLES["lrm"]
+    first, second, third, *_ = lrm.by_state["active.working"]
+    new = replace(third, id="lrm.active.new")
+    unchecked = lrm.copy_row("lrm.wait.take_lock", given=())
+    variant = lrm.replace_rows({first.id: (new, second), second.id: first, third.id: (), unchecked.id: unchecked})
+    assert find_changes(variant) == {
+        new.id: "added",
+        first.id: "changed order",
+        second.id: "changed order",
+        third.id: "removed",
+        unchecked.id: "changed given",
+    }
+    source = dot.dot_sources(variant)["lrm.wait_for_agent_lock"]
+    assert f"{third.id}: removed" in source
+    assert re.findall(rf'{dot.MARKED}"><table[^\n]*?>(?:\d+  |lrm\.)([\w.]+)', source) == [
+        "active.new",
+        "wait.take_lock",
+    ]
+    assert dot.MARKED not in "".join(dot.dot_sources(lrm).values())
 
 
 @pytest.mark.parametrize(
@@ -197,9 +273,9 @@ def test_large_table_is_an_overview_and_details(tmp_path: Path) -> None:
     large = replace(ROOM, rows=more + ROOM.rows)
     pictures = dot.dot_sources(large)
     assert list(pictures) == ["room", "room.shut", "room.open"]
-    assert "shut.hot7" not in pictures["room"].replace("room.shut.hot7", "")
+    assert "hot7" not in pictures["room"]
     assert '"opening to open" [label=open color="#777777"' in pictures["room.shut"]
-    assert "entered by opening.open" in pictures["room.open"]
+    assert "opening" not in pictures["room.open"]
     render.generate([large], tmp_path)
     assert 'xlink:href="room.shut.svg"' in (tmp_path / "room.svg").read_text()
 
@@ -207,11 +283,11 @@ def test_large_table_is_an_overview_and_details(tmp_path: Path) -> None:
 def test_main_path_has_only_its_rows_and_follows_the_table() -> None:
     table = TABLES["service"]
     source = dot.dot_sources(table)["service.main_path"]
-    assert {row.id for row in table.rows if f"{row.id}: " in source} == set(dot.MAIN_PATH)
+    assert {row.id for row in table.rows if f"<b>{caption_of(table, row)}</b>" in source} == set(dot.MAIN_PATH)
     assert "fence -> recovery" in source
     assert "freeze" not in source
     changed = change_row(table, table.rows.index(table.by_id["service.fence.fenced"]), target="freeze")
-    assert "fence -> freeze" in dot.dot_sources(changed)["service.main_path"]
+    assert 'fence -> "fence to freeze"' in dot.dot_sources(changed)["service.main_path"]
     assert "(service.main_path.svg)" in render.table_page(table)
 
 
@@ -261,8 +337,7 @@ def test_committed_pictures_show_each_row() -> None:
             text for name in dot.dot_sources(table) for text in texts_of((ROOT / f"diagrams/{name}.svg").read_text())
         }
         for row in table.rows:
-            place = table.by_state[row.state].index(row) + 1
-            assert f"{place}  {dot.short_id(table, row)}" in {text.replace("\xa0", " ") for text in shown}, row.id
+            assert caption_of(table, row) in {text.replace("\xa0", " ") for text in shown}, row.id
 
 
 SVG = "{http://www.w3.org/2000/svg}"
@@ -313,7 +388,7 @@ def test_svg_names_its_source_and_not_its_renderer(diagrams_dir: Path) -> None:
     svg = (diagrams_dir / "room.svg").read_text()
     assert svg.startswith("<!-- Generated from hacore/core/protocol")
     assert "raphviz" not in svg
-    assert "HOT | RAIN" in set(texts_of(svg))
+    assert "if HOT | RAIN" in set(texts_of(svg))
 
 
 def install_fake_programs(
@@ -368,6 +443,20 @@ def test_command_draws_and_checks(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     assert (check.exit_code, check.output.splitlines()[0]) == (1, "room.md: missing")
     assert not Path("diagrams/room.md").exists()
     assert run.invoke(diagram_module.diagram).output == "diagrams/room.md\n"
+
+
+def test_command_draws_only_the_changed_tables_of_an_export(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    run = CliRunner()
+    export = run.invoke(main, ["protocol", "tables", "--json"]).output
+    Path("diagrams.json").write_text(export)
+    unchanged = run.invoke(diagram_module.diagram, ["--tables", "diagrams.json"])
+    assert (unchanged.exit_code, "does not differ" in unchanged.output) == (1, True)
+    Path("diagrams.json").write_text(export.replace(str(node_table.DRAINED), "LRM_MAINTENANCE"))
+    assert run.invoke(diagram_module.diagram, ["--tables", "diagrams.json"]).exit_code == 0
+    assert {path.name for path in tmp_path.iterdir()} == {"diagrams.json", "diagrams-diagrams"}
+    assert {path.stem for path in tmp_path.glob("*/*")} == {"README", "node"}
+    assert "**changed guard**" in Path("diagrams-diagrams/node.md").read_text()
 
 
 def test_command_names_what_to_install(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
