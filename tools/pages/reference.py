@@ -20,6 +20,7 @@ from hacore.admin.api.metrics import METRICS
 from hacore.admin.cli import main
 from hacore.admin.cli.output import field_docs
 from hacore.admin.explain.codes import Severity, Subject, WarningCode
+from hacore.admin.explain.vocabulary import NodeState, ServiceState
 from hacore.core.documents.schema import SERVICE_SETTINGS, Setting, SettingField
 from hacore.core.documents.time_units import format_duration
 from hacore.core.protocol.catalog import TABLES
@@ -171,10 +172,14 @@ def _settings_page() -> Iterator[str]:
 
 
 def _states_page() -> Iterator[str]:
-    yield "The states that `hacore status`, events and metrics show. Each is explained in full on its table's page."
-    for name, title in {"service": "Services", "node": "Nodes", "lrm": "LRM", "crm": "CRM"}.items():
+    yield "`hacore status`, the status page and the metrics show these states. `status` writes `failed` as `FAILED`."
+    for title, kind in {"Services": ServiceState, "Nodes": NodeState}.items():
+        yield from ("", f"## {title}", "")
+        yield from markdown_table(("state", "meaning"), ((f"`{it}`", field_docs(kind)[it.name]) for it in kind))
+    yield from ("## States of the protocol", "", "You meet these only in `hacore status --verbose` and in events.")
+    for name in ("service", "node", "lrm", "crm"):
         table = TABLES[name]
-        yield from ("", f"## {title}", "", f"From the [{name} table](../../diagrams/{name}.md).", "")
+        yield from ("", f"### The {name} table", "", f"[Its page](../../diagrams/{name}.md) explains them in full.", "")
         states = ((f"`{shown}`", members[0].sentence) for shown, members in group_states(table).items())
         yield from markdown_table(("state", "meaning"), states)
 
@@ -242,7 +247,7 @@ def _warnings_table(codes: Iterable[WarningCode]) -> Iterable[str]:
     for code in codes:
         subject = "" if code.subject is Subject.CLUSTER else code.subject
         kind = "obstacle" if code.is_waited_for else "failure" if code.severity is Severity.FAILURE else ""
-        rows.append((f"`{code}`", subject, kind, meanings[code.name]))
+        rows.append((f"`{code}`", subject, kind, meanings[code.name].replace("](", "](../")))  # links start from docs/
     return markdown_table(("code", "subject", "kind", "meaning"), rows)
 
 

@@ -128,7 +128,7 @@ class WarningCode(StrEnum):
     NODE_MAINTENANCE = auto(), Subject.NODE, Severity.WARNING
     """The node is draining, is drained, or is being updated."""
     NODE_OVERCOMMITTED = auto(), Subject.NODE, Severity.WARNING
-    """Its services have declared more [memory](operating.md#what-if-not-everything-fits) than it has."""
+    """Its services have declared more [memory](howto/rules.md#what-if-not-everything-fits) than it has."""
     NODE_CHECK_FAILING = auto(), Subject.NODE, Severity.WARNING
     """A node check fails on the node, or cannot be run there."""
     WATCHDOG_FALLBACK = auto(), Subject.NODE, Severity.WARNING
@@ -142,7 +142,7 @@ class WarningCode(StrEnum):
     SECOND_COPY_ENDED = auto(), Subject.SERVICE, Severity.WARNING
     """A second copy has run within the last day. Check the service's data."""
     REPLICA_SPLIT_BRAIN = auto(), Subject.SERVICE, Severity.WARNING
-    """Both [replicas](resources.md#replicated-data) were written independently. Discard the outdated one."""
+    """Both [replicas](reference/service-types.md#replicated-data) were written to. Discard the outdated one."""
     REPLICA_UNSAFE = auto(), Subject.SERVICE, Severity.WARNING
     """The configuration of a replica's device can lose confirmed writes. The warning has the fix."""
     REPLICA_SUSPENDED = auto(), Subject.SERVICE, Severity.WARNING
@@ -170,7 +170,7 @@ class WarningCode(StrEnum):
     MEMBER_STUCK = auto(), Subject.SERVICE, Severity.OBSTACLE
     """A member cannot be monitored; or it cannot be stopped, which would block a move of the group."""
     REPORT_OUTDATED = auto(), Subject.SERVICE, Severity.OBSTACLE
-    """It is [unknown](operating.md#when-a-service-is-shown-as-running) whether the service still runs."""
+    """It is [unknown](howto/troubleshoot.md#when-a-service-is-shown-as-running) whether the service still runs."""
     LAST_FAILURE = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The reason why the last operation has failed."""
     WAITS_FOR_FENCING = auto(), Subject.SERVICE, Severity.OBSTACLE
@@ -196,19 +196,19 @@ class WarningCode(StrEnum):
     SERVICE_LOCKED = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The service has a lock that no running operation holds, so it is left alone."""
     SIDE_EFFECT = auto(), Subject.SERVICE, Severity.OBSTACLE
-    """Something that no service owns [appeared during its start](resources.md#side-effects), so it cannot move."""
+    """Something unowned [appeared during its start](reference/service-types.md#side-effects), so it cannot move."""
     MOVE_FAILED = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The service should leave its node, and the last attempt has failed. After a failed stop, it waits for you."""
     MOVE_INTERRUPTED = auto(), Subject.SERVICE, Severity.WARNING
     """A recent move has failed and is not repeated, but may have interrupted the service."""
     MOVE_CANCELLED = auto(), Subject.SERVICE, Severity.OBSTACLE
-    """A live move is [cancelled](operating.md#a-move-hangs-or-fails), and its node has not aborted it yet."""
+    """A live move is [cancelled](howto/manage-services.md#a-move-hangs-or-fails), but its node has not aborted it."""
     RETURN_DELAYED = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The service returns to its preferred node later, because of a recent failure there."""
     RULE_UNMET = auto(), Subject.SERVICE, Severity.WARNING
     """The service runs without one with which it must stay, or next to one from which it should stay apart."""
     TIMER_FAILING = auto(), Subject.SERVICE, Severity.WARNING
-    """The last run of a [timer](resources.md#timers) has failed or has no result, or the timer has no next run."""
+    """A [timer](reference/service-types.md#timers) has no next run, or its last one has failed or has no result."""
     RESTART_NEEDED = auto(), Subject.SERVICE, Severity.WARNING
     """The service runs with an old configuration."""
     BLOCKS_MAINTENANCE = auto(), Subject.SERVICE, Severity.OBSTACLE
@@ -224,7 +224,7 @@ class WarningCode(StrEnum):
     START_MAY_FAIL = auto(), Subject.SERVICE, Severity.ADVICE
     """`add`, `apply`, `doctor`, moves and maintenance: the node lacks something, such as the image."""
     NEEDED_FOR_QUORUM = auto(), Subject.NODE, Severity.ADVICE
-    """`enable_maintenance`: etcd loses its quorum if the node is switched off."""
+    """`drain`: etcd loses its quorum if the node is switched off."""
     NODES_DIFFER = auto(), Subject.CLUSTER, Severity.ADVICE
     """`apply`: the file names other nodes than the cluster has."""
     DECISIONS_BLOCKED = auto(), Subject.CLUSTER, Severity.DELAY

@@ -29,7 +29,7 @@ NODES = ("node1", "node2", "node3")
 LIMIT_S = 120
 """Truth and Availability must hold within this time after a fault or a command, even on a busy machine."""
 EXPIRY_S = 30
-"""For how long a service that is down may be shown as running: the 19 s of docs/operating.md, and time to report it."""
+"""For how long a service that is down may be shown as running: the 19 s of troubleshoot.md, and time to report it."""
 WAIT = f"--timeout {LIMIT_S}"
 TIMING = {
     **{"outage_s": 5, "pause_s": 3, "heartbeat_s": 1, "call_timeout_s": 0.3, "offline_s": 5},
