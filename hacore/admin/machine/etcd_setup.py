@@ -1,4 +1,4 @@
-"""Checks that etcd is free for a new cluster, and creates its users."""
+"""Prepares etcd for a new cluster, and creates its users."""
 
 from __future__ import annotations
 
@@ -10,7 +10,8 @@ from typing import Literal
 
 from msgspec import Struct
 
-from hacore.admin.machine.processes import has_unit, is_active
+from hacore.admin.machine.processes import is_active
+from hacore.admin.machine.unit_files import has_usable_etcd_unit, install_etcd_unit
 from hacore.core.documents.schema import SECRET_KEY
 from hacore.core.errors import RefusedError, StoreError
 from hacore.core.membership.etcd_member import DATA_DIRECTORY, ETCD_DIRECTORY, HEADING, SETTINGS_FILE
@@ -37,21 +38,21 @@ def has_etcd_authority_of(directory: Path) -> bool:
     return path.exists() and path.read_bytes() == (directory / "ca.pem").read_bytes()
 
 
-def check_etcd_unused(directory: Path) -> None:
-    """Raise RefusedError unless etcd is installed, and has neither settings nor keys."""
-    if not has_unit("etcd"):
-        raise RefusedError("etcd is not installed; run `apt-get install etcd-server etcd-client`")
+def prepare_etcd(directory: Path) -> None:
+    """Give etcd a unit if it needs one. Raises RefusedError unless etcd is installed, and has no settings or keys."""
     settings = run_steps(directory, iter(ReadFile(SETTINGS_FILE)))
     if settings.startswith(HEADING):
         raise RefusedError(
             f"etcd on this machine belongs to an earlier cluster; if you no longer need {DATA_DIRECTORY}, "
-            "run `apt-get purge etcd-server`, and install that package again"
+            'remove that etcd as "Removal" in docs/howto/deploy.md shows, and install it again'
         )
     if any(line.strip() and not line.lstrip().startswith("#") for line in settings.splitlines()):
         raise RefusedError(f"etcd is already configured in {SETTINGS_FILE}, and was not changed; {USE_EXISTING_ADVICE}")
     if Path(DATA_DIRECTORY).exists():
         raise RefusedError(f"{DATA_DIRECTORY} has the data of an earlier cluster; move it away if you do not need it")
-    if (is_active("etcd") or PACKAGE_DATA_DIRECTORY.exists()) and not _has_never_written():
+    if not has_usable_etcd_unit():
+        install_etcd_unit()
+    elif (is_active("etcd") or PACKAGE_DATA_DIRECTORY.exists()) and not _has_never_written():
         raise RefusedError(f"the etcd on this machine is in use, and was not changed; {USE_EXISTING_ADVICE}")
 
 

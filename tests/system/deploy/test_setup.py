@@ -9,6 +9,7 @@ import sys
 import pytest
 
 from hacore import __version__
+from tests.support.etcd.releases import ETCD
 from tests.support.systemd_machine import ROOT
 from tests.support.waiting import wait_for
 from tests.system.deploy.machines import (
@@ -157,30 +158,68 @@ esac
 END"""
 
 
-@pytest.mark.parametrize("release", [12])
-def test_pip_and_an_existing_etcd(cluster: DeployedCluster) -> None:
-    shutil.copytree(ROOT, cluster.checkout, ignore=shutil.ignore_patterns(".*", "build", "dist"), dirs_exist_ok=True)
+def install_wheel(cluster: DeployedCluster) -> None:
+    """Build the wheel and install it as the page shows. The machines reach no index, so they get the libraries, too."""
+    build, install, *_ = read_blocks(PAGE, "Installation with pip")
+    sources = cluster.shared / "sources"
+    shutil.copytree(ROOT, sources, ignore=shutil.ignore_patterns(".*", "__pycache__", "build", "dist"))
     wheels = [sys.executable, "-m", "pip", "wheel", "-qc", "constraints.txt", "-w", f"{cluster.shared}/wheels"]
-    subprocess.run([*wheels, ".[metrics,notify,tls,web]", "hatchling"], cwd=cluster.checkout, check=True)
-    with_pip, update = read_blocks(PAGE, "Installation with pip")
+    subprocess.run([*wheels, ".[metrics,notify,tls,web]"], cwd=sources, check=True)
+    subprocess.run(build.replace("python3", sys.executable), shell=True, cwd=sources, check=True)
+    for file in (*sources.glob("*.whl"), sources / "constraints.txt"):
+        shutil.copy(file, cluster.checkout)
     for name in cluster.machines:
-        cluster.run_ok(name, f"apt-get install -y python3-venv\n{with_pip}")
+        cluster.run_ok(name, f"apt-get install -y python3-venv\n{install}")
+
+
+@pytest.mark.parametrize("release", [12])  # its Python is that of the libraries
+def test_wheel_and_a_plain_etcd(cluster: DeployedCluster) -> None:
+    install_wheel(cluster)
+    _, _, set_up, update = read_blocks(PAGE, "Installation with pip")
+    create = set_up.partition("#")[0]
+    assert "etcd is not installed" in cluster.run("alpha", create).stderr
+    cluster.install_program(shutil.which(ETCD) or ETCD, "/usr/local/bin/etcd")
+    # Other distributions bring a unit that takes its settings from another file.
+    unit = (
+        "[Service]\\nEnvironmentFile=-/etc/etcd/etcd.conf\\nExecStart=etcd\\n[Install]\\nWantedBy=multi-user.target\\n"
+    )
+    cluster.run_ok("alpha", f"printf '{unit}' > /lib/systemd/system/etcd.service; systemctl enable etcd")
+    assert "etcd.service is in use" in cluster.run("alpha", create).stderr
+    cluster.run_ok("alpha", "systemctl disable etcd")
+
+    cluster.run_annotated(set_up)
+    assert cluster.list_voters("alpha") == ["alpha", "beta", "gamma"]
+    assert cluster.run("beta", "dpkg -s etcd-server || dpkg -s hacore").returncode
+    cluster.run_ok("alpha", f"{ADD_SERVICE}\nsystemctl start hacore-metrics")
+    cluster.settle()
+    (lost,) = cluster.find_web_service()
+    cluster.machines[lost].power_off()
+    wait_for("the service elsewhere", cluster.find_web_service, MAX_WAIT_S)
+    cluster.boot_and_settle(lost)
+
+    web, sources = cluster.find_web_service(), cluster.shared / "sources"
+    module = sources / "hacore" / "__init__.py"
+    module.write_text(module.read_text().replace(f'"{__version__}"', '"99.1"'))
+    next(cluster.checkout.glob("*.whl")).unlink()
+    subprocess.run([sys.executable, "-m", "pip", "wheel", "-q", "--no-deps", sources], cwd=cluster.checkout, check=True)
+    cluster.run_ok("alpha", f"{update}\nsystemctl start hacore-metrics")
+    assert (cluster.running_versions()["alpha"], cluster.find_web_service()) == ("99.1", web)
+    fetch = "curl -fsS --retry 60 --retry-delay 1 --retry-connrefused http://127.0.0.1:9650/metrics"
+    assert "hacore_store_up 1.0" in cluster.run_ok("alpha", fetch)
+
+
+@pytest.mark.parametrize("release", [12])
+def test_wheel_and_an_existing_etcd(cluster: DeployedCluster) -> None:
+    install_wheel(cluster)
     url = start_other_etcd(cluster)
     commands, risks = read_blocks(PAGE, "An existing etcd")
-
-    create, join = (line.partition("#")[0] for line in commands.replace("https://10.0.0.9:2379", url).splitlines())
+    lines = commands.replace("https://10.0.0.9:2379", url).splitlines()
+    create, join = (f"/opt/hacore/bin/{line.partition('#')[0]}" for line in lines)
     for name, command in (("alpha", create), ("beta", join), ("gamma", join)):
         assert "accepted_risks" in cluster.run(name, command).stderr
         cluster.run_ok(name, f"sed -i '1i {risks}' /etc/hacore/hacore.toml\n{command}")
-    cluster.run_ok("alpha", join)
-    cluster.run_ok("alpha", f"{ADD_SERVICE}\nsystemctl start hacore-metrics")
+    cluster.run_ok("alpha", f"{join}\n{ADD_SERVICE}")
     cluster.settle()
-    web = cluster.find_web_service()
-    module = cluster.checkout / "hacore" / "__init__.py"
-    module.write_text(module.read_text().replace(f'"{__version__}"', '"99.1"'))
-    cluster.run_ok("alpha", update)
-    assert (cluster.running_versions()["alpha"], cluster.find_web_service()) == ("99.1", web)
-    assert "hacore_store_up 1.0" in cluster.run_ok("alpha", "curl -s http://127.0.0.1:9650/metrics")
 
 
 def start_other_etcd(cluster: DeployedCluster) -> str:

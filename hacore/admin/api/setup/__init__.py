@@ -24,6 +24,7 @@ from hacore.admin.explain.etcd_conditions import FAULT_TOLERANT_ETCD_MEMBERS
 from hacore.admin.machine.first_documents import POLL_INTERVAL_S
 from hacore.admin.machine.processes import has_unit, is_active
 from hacore.admin.machine.template import format_config, write_config
+from hacore.admin.machine.unit_files import install_own_units
 from hacore.admin.machine.watchdog_tools import driver_modules
 from hacore.core.documents.schema import PAIR_SIZE
 from hacore.core.errors import OperationFailedError, RefusedError, StoreError
@@ -48,14 +49,14 @@ ExecStartPre=-modprobe {module}
 """
 
 
-def check_system(directory: Path) -> None:
-    """Raise RefusedError unless this process can set up the units."""
+def prepare_system(directory: Path) -> None:
+    """Install hacore's units if systemd lacks them. Raises RefusedError unless this process can set up the units."""
     if os.geteuid() != 0:
         raise RefusedError("setting up a machine needs root; run this with sudo")
     if directory.resolve() != SYSTEM_DIRECTORY.resolve():
         raise RefusedError(f"hacore.service uses {SYSTEM_DIRECTORY}, not {directory}; add -C {SYSTEM_DIRECTORY}")
     if not has_unit("hacore"):
-        raise RefusedError("systemd has no hacore.service; install it as docs/howto/deploy.md shows")
+        install_own_units()
 
 
 def load_watchdog_module() -> str:

@@ -18,8 +18,8 @@ from hacore.admin.api.setup import (
     CommonSettings,
     Report,
     Setup,
-    check_system,
     finish_patiently,
+    prepare_system,
     read_origin,
     start_node,
     write_origin,
@@ -32,8 +32,8 @@ from hacore.admin.machine.credentials import (
 )
 from hacore.admin.machine.etcd_setup import (
     USE_EXISTING_ADVICE,
-    check_etcd_unused,
     list_users,
+    prepare_etcd,
     set_up_users,
 )
 from hacore.admin.machine.first_documents import check_timing_names
@@ -71,7 +71,7 @@ def create_first_node(
     *,
     pair_file: Path | None = None,
 ) -> Setup:
-    """Set this machine up as the first node of a new cluster. Needs root, systemd, etcd-server and ``hacore[tls]``.
+    """Set this machine up as the first node of a new cluster. Needs root, systemd, etcd and ``hacore[tls]``.
 
     ``nodes`` are names, each with the IP address of its etcd member, or with "". This machine is the node that has one
     of its addresses. ``timing`` has changes to the defaults. ``report`` is called at each step. Two nodes need a
@@ -124,7 +124,7 @@ def start_first_member(
     """
     addresses = {name: address for name, address in machines.items() if address}
     node, endpoints = _find_own_node(addresses), [format_url(address, CLIENT_PORT) for address in addresses.values()]
-    check_system(directory)
+    prepare_system(directory)
     _check_config(directory, node, endpoints, origin)
     _check_etcd(directory, addresses)
 
@@ -174,7 +174,7 @@ def _check_config(directory: Path, node: str, endpoints: list[str], origin: str)
 def _check_etcd(directory: Path, etcd_addresses: Mapping[str, str]) -> None:
     """Raise RefusedError if a new etcd would take the place of another one, here or on the other machines."""
     if not ((directory / CONFIG_NAME).exists() and run_steps(directory, is_etcd_configured())):
-        check_etcd_unused(directory)
+        prepare_etcd(directory)
     if run_steps(directory, has_etcd_data()):
         return
     if run_steps(directory, has_etcd_joined()):

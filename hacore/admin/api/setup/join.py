@@ -11,8 +11,8 @@ from hacore.admin.api.doctor import check_registration
 from hacore.admin.api.setup import (
     Report,
     Setup,
-    check_system,
     finish_patiently,
+    prepare_system,
     start_node,
     summarise,
     write_origin,
@@ -28,7 +28,7 @@ from hacore.admin.machine.credentials import (
     install_authority,
     is_same_cluster,
 )
-from hacore.admin.machine.etcd_setup import check_etcd_unused, has_etcd_authority_of
+from hacore.admin.machine.etcd_setup import has_etcd_authority_of, prepare_etcd
 from hacore.admin.machine.first_documents import POLL_INTERVAL_S
 from hacore.admin.machine.template import format_witness_config
 from hacore.core.documents.node_reports import AUTHORITY_REPORT
@@ -76,7 +76,7 @@ def join_cluster(
 
     Raises InvalidInputError, NotFoundError, RefusedError, StoreError and OperationFailedError; it can then be repeated.
     """
-    check_system(directory)
+    prepare_system(directory)
     if replaces and (directory / CONFIG_NAME).exists() and not load_config(directory).node:
         # A repair must not make a node of a witness.
         raise RefusedError(f"this machine is a witness; to repair it, run `{INVITE_WITNESS} --replace` on a node")
@@ -200,7 +200,7 @@ def _check_etcd_member(directory: Path, name: str, address: str, members: list[E
     """Raise RefusedError if the etcd member would take the place of another etcd, or of other data."""
     is_known = (directory / CONFIG_NAME).exists() or has_etcd_authority_of(directory)
     if not (is_known and run_steps(directory, is_etcd_configured())):
-        check_etcd_unused(directory)
+        prepare_etcd(directory)
     for other in {find_host(member.peer_url) for member in members if member.name == name} - {address}:
         if is_listening(other):
             raise RefusedError(f"another machine is running as {name}, at {other}; switch it off, or use --name")

@@ -9,8 +9,8 @@ from hacore.admin.api.setup import (
     START_TIMEOUT_S,
     Report,
     Setup,
-    check_system,
     finish_patiently,
+    prepare_system,
     start_daemons,
     summarise,
 )
@@ -42,7 +42,7 @@ def recover_store(directory: Path, report: Report = lambda _: None, *, address: 
     again. ``address`` is the one that this machine's member has from now on; even a refused call adds it to the
     member's certificate.
     """
-    check_system(directory)
+    prepare_system(directory)
     if is_keyless_witness(directory):
         raise RefusedError(
             f"a witness lacks the keys for this; run it on a node that has survived, or copy {directory} from a node, "
@@ -93,7 +93,7 @@ def fence_peer(directory: Path, peer: str, report: Report = lambda _: None) -> N
 
     Raises RefusedError before anything is changed, and OperationFailedError.
     """
-    check_system(directory)
+    prepare_system(directory)
     with lock_member():
         run_steps(directory, take_over_from(peer, ManualTakeover()), report, PeerDevices(directory).handlers)
     _wait_for_master(directory, report)

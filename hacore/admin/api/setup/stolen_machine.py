@@ -16,7 +16,7 @@ from pathlib import Path
 
 from hacore.admin.api.cluster import Cluster
 from hacore.admin.api.members import Membership
-from hacore.admin.api.setup import RETRY_INTERVAL_S, START_TIMEOUT_S, Report, check_system
+from hacore.admin.api.setup import RETRY_INTERVAL_S, START_TIMEOUT_S, Report, prepare_system
 from hacore.admin.api.setup.invitation import list_machines, require_authority
 from hacore.admin.api.store_access import connect_store, record_in_history, update
 from hacore.admin.machine.credentials import (
@@ -59,7 +59,7 @@ class StolenMachineRemoval:
     def __init__(self, directory: Path, name: str, via: str, report: Report) -> None:
         if "{node}" not in via:
             raise ArgumentError("--via must contain {node}, which stands for each machine that remains")
-        check_system(directory)
+        prepare_system(directory)
         require_authority(directory)
         self._directory, self._name, self._via, self._report = directory, check_node(name), via, report
         self._own = load_config(directory).node

@@ -12,13 +12,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
-from hacore.admin.api.setup import RETRY_INTERVAL_S, Report, check_system, write_origin
+from hacore.admin.api.setup import RETRY_INTERVAL_S, Report, prepare_system, write_origin
 from hacore.admin.api.setup.invitation import WitnessInvitation, require_authority
 from hacore.admin.api.setup.join import find_predecessor
 from hacore.admin.api.store_access import WITNESS_ORIGIN, connect_store, read, record_in_history
 from hacore.admin.explain.etcd_conditions import FAULT_TOLERANT_ETCD_MEMBERS
 from hacore.admin.machine.credentials import create_credentials, install_archive
-from hacore.admin.machine.etcd_setup import check_etcd_unused
+from hacore.admin.machine.etcd_setup import prepare_etcd
 from hacore.admin.machine.template import format_witness_config
 from hacore.core.documents.schema import check_node, members_of
 from hacore.core.errors import OperationFailedError, RefusedError
@@ -69,7 +69,7 @@ def invite_witness(directory: Path, name: str, addresses: Sequence[str], report:
 
 def join_as_witness(directory: Path, invitation: WitnessInvitation, report: Report, *, replaces: bool = False) -> None:
     """Start this machine's member. ``replaces``: put the data of an earlier one aside. Needs root and systemd."""
-    check_system(directory)
+    prepare_system(directory)
     offer = invitation.offer
     if offer.address not in find_addresses():
         raise RefusedError(f"the invitation is for the machine with {offer.address}; see `hacore node invite -h`")
@@ -79,7 +79,7 @@ def join_as_witness(directory: Path, invitation: WitnessInvitation, report: Repo
             f"run `systemctl disable --now hacore; rm -rf {directory} /var/lib/hacore/*`, and invite it again"
         )
     if not run_steps(directory, is_etcd_configured()):
-        check_etcd_unused(directory)
+        prepare_etcd(directory)
     with lock_member():
         if run_steps(directory, has_other_data(offer)):
             if not replaces:

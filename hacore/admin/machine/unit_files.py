@@ -1,0 +1,84 @@
+"""Installs what Debian's packages would: the units and users of hacore and of etcd.
+
+Each function can be repeated after an interruption. They raise RefusedError and OSError.
+"""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+from hacore.admin.machine.processes import is_active, is_enabled
+from hacore.core.errors import RefusedError
+from hacore.core.membership.etcd_member import SETTINGS_DIRECTORY, SETTINGS_FILE
+from hacore.linux.file_access import replace_file
+from hacore.linux.systemd_units import run_program
+
+LOCAL_PREFIX = Path("/usr/local")
+ETCD_UNIT_FILE = Path("/etc/systemd/system/etcd.service")
+ETCD_UNIT = """\
+# Written by hacore.
+[Unit]
+Description=The etcd member of a hacore cluster
+Wants=network-online.target
+
+[Service]
+Type=notify
+User=etcd
+StateDirectory=etcd
+StateDirectoryMode=0700
+EnvironmentFile={settings}
+ExecStart="{program}"
+LimitNOFILE=65536
+
+[Install]
+WantedBy=multi-user.target
+"""
+
+
+def install_own_units() -> None:
+    """Link the command and the units of the wheel into /usr/local, and create their user and directories.
+
+    They are links, so that an update with pip also updates them.
+    """
+    prefix = Path(sys.prefix)
+    if not (prefix / "lib/systemd/system/hacore.service").exists():
+        raise RefusedError(f"{prefix} has no units; install hacore as docs/howto/deploy.md shows")
+    _link(prefix, "bin/hacore", "lib/sysusers.d/hacore.conf", "lib/tmpfiles.d/hacore.conf")
+    _run("systemd-sysusers", "hacore.conf")
+    _run("systemd-tmpfiles", "--create", "hacore.conf")
+    _link(prefix, "lib/systemd/system/hacore-*", "lib/systemd/system/hacore.service")  # the last one marks the end
+    _run("systemctl", "daemon-reload")
+
+
+def has_usable_etcd_unit() -> bool:
+    """Whether etcd has a unit that takes its settings from the file that hacore writes, as Debian's does."""
+    shown = subprocess.run(["systemctl", "cat", "etcd"], capture_output=True, text=True, check=False)
+    return f"{SETTINGS_DIRECTORY}/" in shown.stdout
+
+
+def install_etcd_unit() -> None:
+    """Give the etcd on the path a user and a unit. That takes the place of a distribution's unit that is not in use."""
+    if not (program := shutil.which("etcd")):
+        raise RefusedError("etcd is not installed; put it on the path, on Debian with `apt-get install etcd-server`")
+    if is_active("etcd") or is_enabled("etcd") or ETCD_UNIT_FILE.exists():
+        raise RefusedError("etcd.service is in use, and was not changed; if you do not need it, disable and remove it")
+    _run("systemd-sysusers", "--inline", "u etcd -")
+    replace_file(ETCD_UNIT_FILE, ETCD_UNIT.format(settings=SETTINGS_FILE, program=program).encode(), 0o644)
+    _run("systemctl", "daemon-reload")
+
+
+def _link(prefix: Path, *patterns: str) -> None:
+    for source in (path for pattern in patterns for path in prefix.glob(pattern)):
+        link = LOCAL_PREFIX / source.relative_to(prefix)
+        link.parent.mkdir(parents=True, exist_ok=True)
+        if not link.exists():
+            link.unlink(missing_ok=True)  # it may lead to an installation that was removed
+            link.symlink_to(source)
+
+
+def _run(*command: str) -> None:
+    if not run_program(*command):
+        raise RefusedError(f"`{' '.join(command)}` has failed; run it to see why, then repeat this command")
