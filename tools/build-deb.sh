@@ -5,7 +5,7 @@ set -eu
 cd "$(dirname "$0")/.."
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin # the system's Python
 command -v dh > /dev/null || { echo "debhelper is missing; run: apt-get install build-essential debhelper python3-venv" >&2; exit 1; }
-version=$(sed -n 's/^__version__ = "\(.*\)"/\1/p' hacore/__init__.py)
+version=$(sed -n 's/^__version__ = "\(.*\)"/\1/p' hacore/__init__.py | sed 's/[.]dev/~dev/') # for dpkg, only ~ comes before the release
 rm -rf build/deb
 mkdir -p build/deb/source dist
 tar -c --exclude __pycache__ *.md *.toml constraints.txt LICENSE diagrams docs hacore hacore_lab model_check packaging spec tools |

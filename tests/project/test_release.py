@@ -10,7 +10,8 @@ ROOT = Path(__file__).parents[2]
 
 
 def test_last_release_has_notes_and_tables() -> None:
-    releases = re.findall(r"^## \[(\d[\d.]*)\]", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
-    assert releases[0] == __version__.partition("+")[0]
+    headings = re.findall(r"^## \[(.*?)\]", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
+    releases = [heading for heading in headings if heading != "Unreleased"]
+    assert headings[0] == ("Unreleased" if ".dev" in __version__ else __version__.partition("+")[0])
     assert {path.stem for path in (ROOT / "spec" / "releases").iterdir()} == {releases[0]}
     assert load_tables(ROOT / "spec" / "releases" / f"{releases[0]}.json")

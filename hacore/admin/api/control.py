@@ -24,7 +24,7 @@ from hacore.core.documents.schema import COMMANDS, Command, Commands, commands_o
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.errors import OperationFailedError, RefusedError, StoreUnavailableError, WaitTimeoutError
 from hacore.core.manager import commands
-from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES
+from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES, explain_old_nodes
 from hacore.core.manager.queries import find_move_rejection, read_state
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key, heartbeat_key
 from hacore.core.protocol.requests import Snapshot, Unavailable
@@ -206,6 +206,8 @@ class Controller(StoreConnection):
     def resume(self) -> Operation:
         """Manage the services again after ``pause``. Unless the cluster is paused, nothing changes."""
         seen = read(self.store)
+        if problem := explain_old_nodes(seen):
+            raise RefusedError(problem)
         if status_of(seen).disarm is None and not _is_queued(seen, "disarm-ha"):
             return Operation(self, partial(goals.reach_all, ()), _describe=lambda _: "The cluster is not paused.")
         operation = queue_command(self, lambda _: "arm-ha", goals.arm_cluster)

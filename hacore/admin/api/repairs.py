@@ -75,7 +75,7 @@ class Documents:
         """Replace a document or a part of it. ``stats/static`` and ``stats/dynamic`` can also be created."""
         if key in NEVER_DELETED and not path and (value is REMOVED or value is None):  # a store deletes what is null
             raise RefusedError(f"{key} cannot be deleted as a whole; replace it: `{format_set_command(key, ())}`")
-        is_of_daemon = key.startswith(("lock/", "heartbeat/", "machine/", PAIR_KEY, ETCD_KEY))
+        is_of_daemon = key.startswith(("lock/", "heartbeat/", "machine/", "upgraded/", PAIR_KEY, ETCD_KEY))
         if type_of(key) is None and (path or value is not REMOVED or is_of_daemon):
             raise RefusedError(f"{key} cannot be changed: it is no document of hacore, or only its daemons write it")
         refuse_masks(value, key, *path)

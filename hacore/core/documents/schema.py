@@ -18,7 +18,7 @@ defects/<node>  that node's daemons: see hacore.core.daemons.defects, also for h
 replica/*       see hacore.core.documents.node_reports
 timer/*         the LRM of the node that has the timer: see hacore.core.documents.timer_records
 lock/*          see hacore.core.protocol.locks
-machine/*       see hacore.core.manager.node_lifecycle, also for refused/*
+machine/*       see hacore.core.manager.node_lifecycle, also for refused/* and upgraded/*
 timing/*        each node's main process: see hacore.core.manager.node_lifecycle
 peers/*         the CRMs: the key for their messages, and where each listens
 expiry/*        each node's CRM, for its own node
@@ -246,8 +246,10 @@ _DEFAULT_LIMITS = tuple(it.default for it in _SERVICE_LIMITS)
 class Resource(ServiceConfig, omit_defaults=True):
     """The entry of one service in the document ``resources``: its configuration, and the progress of changes."""
 
-    reset_if_fenced: None = None
-    """A retired field. It makes the entry invalid, because an unknown field would be ignored, and permit a kill."""
+    stopped_members: None = None
+    """A field of 0.2.0. It makes the entry invalid, because ignoring it would start these members."""
+    reset_if_fenced: bool = False
+    """Version 0.2.0 has stored this beside ``if_isolated = "reset"``, into which it is converted."""
     version: int = 0
     """Increases with each change that takes effect when the service starts, and with each requested restart."""
     restart_version: int = 0
@@ -262,6 +264,8 @@ class Resource(ServiceConfig, omit_defaults=True):
             for limited in _SERVICE_LIMITS:
                 if (value := getattr(self, limited.name)) != limited.default:
                     limited.setting.check(limited.name, value)
+        if self.reset_if_fenced:
+            self.if_isolated, self.reset_if_fenced = "reset", False
         if self.memory:
             parse_memory(self.memory)
         for name in self.holds:

@@ -11,6 +11,7 @@ has the shorter rounds and the longer timeouts. Nodes restart one at a time, and
 Locks, heartbeats and freezes name a node, so only one machine may use that name.
 
     machine/NODE    the registered machine. Each transaction of the node's daemons is conditional on this document
+    upgraded/NODE   the instance of that machine, unless it runs hacore 0.2.0, which does not write this document
     refused/NODE    the last machines that were refused, written by themselves
 
 A registration neither expires nor is released, because frozen services run without any sign of life. It passes to
@@ -30,6 +31,7 @@ from msgspec.structs import asdict, replace
 
 from hacore.core.documents.schema import (
     dump,
+    join_names,
     lrm_of,
     machine_key,
     members_of,
@@ -311,6 +313,25 @@ def refused_key(node: str) -> str:
     return f"refused/{node}"
 
 
+def upgraded_key(node: str) -> str:
+    return f"upgraded/{node}"
+
+
+def explain_old_nodes(snapshot: Snapshot) -> str:
+    """Return which nodes have last run hacore 0.2.0, so that no daemons may start; "" if there are none.
+
+    A node that is off counts, too, because it would start that version when it returns.
+    """
+    machines = {node: machine_of(snapshot, node) for node in members_of(snapshot)}
+    old = [node for node, it in machines.items() if it and snapshot[upgraded_key(node)].value != it.instance]
+    if not old:
+        return ""
+    return (
+        f"this version cannot work beside hacore 0.2.0, so it waits for the upgrade of {join_names(old)}; "
+        "see docs/howto/upgrade-from-0.2.md"
+    )
+
+
 def machine_of(snapshot: Snapshot, node: str) -> MachineBoot | None:
     """Return the registered machine; None if the document is absent or invalid."""
     try:
@@ -354,11 +375,12 @@ class Registration:
     def decide(self, snapshot: Snapshot, now_s: float) -> Transact | None:
         """Return the transaction that registers the machine; None if it must wait. Raises MachineRefusedError.
 
-        The transaction is empty if the machine is registered. ``now_s`` must have been read after the snapshot arrived.
+        The transaction is empty if nothing is missing. ``now_s`` must have been read after the snapshot arrived.
         """
         key, heartbeat, lock = machine_key(self.node), heartbeat_key(self.node), agent_lock_key(self.node)
+        upgraded, instance = upgraded_key(self.node), self.machine.instance
         if self._is_registered(snapshot):
-            return Transact()
+            return Transact() if snapshot[upgraded].value == instance else Transact({}, {upgraded: instance})
         self._tracker.observe(snapshot, (key, heartbeat), now_s)
         self._heartbeats.add(snapshot[heartbeat].revision)
         if reason := self.explain_refusal(snapshot):
@@ -366,9 +388,10 @@ class Registration:
         is_first = machine_of(snapshot, self.node) is None and (self._is_reload or not snapshot[heartbeat].revision)
         if not (is_first or self._is_silent(snapshot, now_s)):
             return None
+        refusals = dump(self._other_refusals(snapshot)) or None
         return Transact(
             {name: snapshot[name].revision for name in (key, heartbeat, lock)},
-            {key: dump(self.machine), refused_key(self.node): dump(self._other_refusals(snapshot)) or None},
+            {key: dump(self.machine), upgraded: instance, refused_key(self.node): refusals},
         )
 
     def record_outage(self) -> None:

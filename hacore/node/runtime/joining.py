@@ -25,6 +25,7 @@ from hacore.core.manager.node_lifecycle import (
     MachineRefusedError,
     Registration,
     TimingChange,
+    explain_old_nodes,
     machine_of,
     timing_key,
 )
@@ -140,14 +141,15 @@ class JoiningSupervisor(NodeSupervisor):
         try:
             if problem := self._explain_wait():
                 registration.record_outage()
-            elif try_to_register(self.directory, registration):
+            elif not try_to_register(self.directory, registration):
+                problem = f"checking that no other machine is running as {self.node}"
+            elif not (problem := explain_old_nodes(read_documents(self.directory, ""))):
                 if not self._is_reload:
                     self._end_cluster_shutdown()
                 self.environment[TIMING_VARIABLE] = json.dumps(choose_timing(self.directory, self.node).settings())
                 self.environment[INSTANCE_VARIABLE] = registration.machine.instance
                 provide_watchdog(load_watchdog(self.directory), self.home)
                 self._execute(lock, "--joined", str(lock.fd), str(self.home))
-            problem = problem or f"checking that no other machine is running as {self.node}"
         except (StoreError, ConfigError, TimingError) as error:
             problem = f"the daemons wait for their timing: {error}; see `hacore doctor`"
         if problem != self._reported_problem:

@@ -1,24 +1,30 @@
 """The command lines with which a node starts its own processes, after ``python -m hacore``.
 
     -C DIR daemon node NAME --joined LOCK HOME
-    -C DIR daemon crm|lrm NAME --init PID
-    -C DIR daemon watchdog NAME [--init PID] [--record FD FD] [--spare]
+    -C DIR daemon crm|lrm NAME --parent PID
+    -C DIR daemon watchdog NAME [--parent PID] [--record FD FD] [--spare]
 
 These processes run as long as the machine, so each loads only its own program, and none loads :mod:`hacore.admin.cli`.
 During an update or a rollback, the main process of one version starts the daemons of another: do not change the lines.
+The main process of 0.2.0 uses other lines, by which it is recognised: see docs/howto/upgrade-from-0.2.md.
 """
 
 from __future__ import annotations
 
+import os
 import sys
+import time
 from importlib import import_module
 from pathlib import Path
 from types import ModuleType
 
 from hacore.core.errors import HacoreError
+from hacore.linux.own_process import own_command
 
 PROGRAMS = ("supervisor", "crm_host", "lrm_host", "multiplexer_host")
 """The modules of this package that the processes run."""
+OLD_PARENT_MESSAGE = "hacore 0.2.0 cannot run the daemons of the installed version; see docs/howto/upgrade-from-0.2.md"
+OLD_PARENT_PAUSE_S = 5.0
 
 
 def load_program(name: str) -> ModuleType:
@@ -32,14 +38,19 @@ def run_program(words: list[str]) -> bool:
         match words:
             case ["-C", directory, "daemon", "node", node, "--joined", lock, home]:
                 load_program("supervisor").NodeSupervisor(Path(directory), node, Path(home)).run(int(lock))
-            case ["-C", directory, "daemon", "crm", node, "--init", init_pid]:
+            case ["-C", directory, "daemon", "crm", node, "--parent", init_pid]:
                 load_program("crm_host").run_crm(Path(directory), node, int(init_pid))
-            case ["-C", directory, "daemon", "lrm", node, "--init", init_pid]:
+            case ["-C", directory, "daemon", "lrm", node, "--parent", init_pid]:
                 load_program("lrm_host").run_lrm(Path(directory), node, int(init_pid))
             case ["-C", directory, "daemon", "watchdog", node, *options]:
-                init, record = _read_numbers(options, "--init", 1), _read_numbers(options, "--record", 2)
+                init, record = _read_numbers(options, "--parent", 1), _read_numbers(options, "--record", 2)
                 run = load_program("multiplexer_host").run_watchdog_mux
                 run(Path(directory), node, *init, descriptors=record, is_spare="--spare" in options)
+            case ["-C", directory, "node", node, "--lock", lock]:  # a reload by 0.2.0, below which services run
+                os.execv(sys.executable, own_command(Path(directory), "daemon", "node", node, "--lock", lock))
+            case ["-C", _, "daemon", _, _, "--init", *_]:
+                print(OLD_PARENT_MESSAGE, file=sys.stderr)
+                time.sleep(OLD_PARENT_PAUSE_S)  # then it exits with 0, because 0.2.0 refuses a reload after a crash
             case _:
                 return False
     except (HacoreError, OSError) as problem:  # any other is a bug, and keeps its traceback

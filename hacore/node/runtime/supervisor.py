@@ -195,7 +195,7 @@ class NodeSupervisor:
         is_urgent = daemon == "watchdog" and spare_input is None
         prepare = partial(_prepare_daemon, is_urgent=is_urgent, ignores_requests=daemon != "watchdog")
         process = subprocess.Popen(
-            own_command(self.directory, "daemon", daemon, self.node, "--init", str(os.getpid()), *options),
+            own_command(self.directory, "daemon", daemon, self.node, "--parent", str(os.getpid()), *options),
             pass_fds=inherited or list_passed_sockets(),
             env={**os.environ, REQUEST_VARIABLE: self.stop_request} if daemon == "lrm" else None,
             stdin=subprocess.DEVNULL if spare_input is None else spare_input,

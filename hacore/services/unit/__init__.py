@@ -191,7 +191,7 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
             reader = self._open(sid, config)
             units = reader.read()
             _require_startable(reader)
-            return _check_systemd_starters(reader, units)
+            return _prepare_systemd_starters(reader, units)
 
     def check_prerequisites(self, sid: str, config: Config) -> None:
         """Check that the unit is installed, and is neither masked nor enabled."""
@@ -338,7 +338,7 @@ def _require_loaded(sid: str, name: str, properties: UnitProperties) -> None:
         raise NoSuchServiceError(f"{subject} cannot be loaded ({state}); see `systemctl status {name}`")
 
 
-def _check_systemd_starters(reader: UnitReader, units: Sequence[Unit]) -> Starters:
+def _prepare_systemd_starters(reader: UnitReader, units: Sequence[Unit]) -> Starters:
     parts = [unit.name for unit in units]
     links = read_start_links(reader.sid, parts)
     advice = find_starters(parts, links)

@@ -42,6 +42,11 @@ def test_cluster_file_declares_only_with_if_isolated(cluster: FakeCluster, tmp_p
 
 def test_retired_field_that_demanded_a_reset_is_not_ignored(cluster: FakeCluster) -> None:
     cluster.put(RESOURCES, {WEB: {**resource("node1"), "reset_if_fenced": True}})
+    assert resources_of(DocumentFilter().apply(cluster.snapshot()))[WEB].if_isolated == "reset"
+
+
+def test_retired_field_that_kept_members_stopped_is_not_ignored(cluster: FakeCluster) -> None:
+    cluster.put(RESOURCES, {WEB: {**resource("node1"), "stopped_members": ["db"]}})
     documents = DocumentFilter()
     assert WEB not in resources_of(documents.apply(cluster.snapshot()))
-    assert "reset_if_fenced" in str(*documents.invalid_parts)
+    assert "stopped_members" in str(*documents.invalid_parts)

@@ -66,7 +66,7 @@ import sys
 from contextlib import suppress
 from hacore.node.runtime.programs import run_program
 with suppress(SystemExit):  # it ends after its imports: there is no cluster
-    run_program(["-C", "absent", *sys.argv[1:], "--init", str(os.getppid())])
+    run_program(["-C", "absent", *sys.argv[1:], "--parent", str(os.getppid())])
 from hacore.services.registry import find_driver
 sys.meta_path.clear()  # as in the middle of `pip install --upgrade`, neither modules nor metadata are found
 """

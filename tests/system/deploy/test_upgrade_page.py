@@ -1,0 +1,114 @@
+"""Types docs/howto/upgrade-from-0.2.md on machines with the package of 0.2.0, and then updates them node by node."""
+
+import json
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from benchmarks.builds import export_build
+from hacore import __version__
+from tests.support.waiting import wait_for
+from tests.system.deploy.machines import (
+    DEPLOY_MARKS,
+    HOWTO,
+    MAX_WAIT_S,
+    PAGE,
+    DeployedCluster,
+    build_package,
+    read_steps,
+)
+
+pytestmark = DEPLOY_MARKS
+
+OLD_RELEASE = "4ae60882"
+REFUSAL = "cannot work beside hacore 0.2.0"
+OLD_SERVICES = """
+hacore add proc:web --node beta --if-isolated reset --comment 'the shop' \\
+    --command 'exec python3 -m http.server 8000 --bind 127.0.0.1'
+hacore add unit:job --node gamma
+hacore add proc:off --node alpha --command 'exec sleep 86400' --state stopped
+hacore rules add spread proc:web unit:job --apart
+hacore start proc:web --wait 60
+hacore start unit:job --wait 60
+/usr/lib/hacore/bin/python -c "
+from pathlib import Path
+from hacore.config.machine import open_store
+open_store(Path('/etc/hacore'), 10).transact({}, {'replica/record/data': {'current': ['gamma']}})"
+"""
+
+
+@pytest.fixture(scope="session")
+def old_package(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    try:
+        sources = export_build(OLD_RELEASE, tmp_path_factory.mktemp("old"))
+    except subprocess.CalledProcessError:
+        pytest.skip("this checkout lacks the history with release 0.2.0")
+    return build_package(sources)
+
+
+def test_way_from_the_last_release(cluster: DeployedCluster, old_package: Path) -> None:
+    set_up_old_cluster(cluster, old_package)
+    processes = find_processes(cluster)
+    assert [name for name, pid in processes.items() if pid] == ["beta", "gamma"]
+    pause, (_, (install,)), (_, (resume,)) = read_steps(HOWTO / "upgrade-from-0.2.md")
+
+    refused = cluster.run("beta", f"exec 2>&1\n{install}")
+    assert (bool(refused.returncode), REFUSAL in refused.stdout) == (True, True)
+    assert cluster.run_ok("beta", "hacore --version") == "hacore 0.2.0\n"
+
+    cluster.run_section(*pause)
+    for name, awaited in (("alpha", "beta and gamma"), ("beta", "gamma")):
+        cluster.run_ok(name, install)
+        check_wait(cluster, name, awaited)
+    cluster.run_ok("gamma", install)
+    cluster.run_ok("alpha", resume)
+    cluster.settle()
+    assert (cluster.running_versions(), find_processes(cluster)) == (dict.fromkeys(processes, __version__), processes)
+    check_documents(cluster)
+
+    cluster.set_version("99.1")
+    cluster.run_section(*next(step for step in read_steps(PAGE) if step[0].startswith("All nodes")))
+    assert (cluster.running_versions(), find_processes(cluster)) == (dict.fromkeys(processes, "99.1"), processes)
+
+    cluster.run_ok("alpha", "hacore move proc:web alpha")
+    assert [*cluster.find_web_service()] == ["alpha"], "the new version can stop what the old one has started"
+    assert not cluster.reset_machines()
+
+
+def set_up_old_cluster(cluster: DeployedCluster, package: Path) -> None:
+    shutil.copy(package, cluster.shared / "old.deb")
+    unit = r"printf '[Service]\nExecStart=sleep 86399\n' > /etc/systemd/system/job.service; systemctl daemon-reload"
+    for name in cluster.machines:
+        cluster.run_ok(name, f"apt-get install -y /srv/shared/old.deb etcd-server etcd-client\n{unit}")
+    cluster.run_ok("alpha", "hacore create --node alpha=10.0.0.1 --node beta=10.0.0.2 --node gamma=10.0.0.3")
+    for name in ("beta", "gamma"):
+        cluster.run_ok(name, "hacore join root@alpha")
+    cluster.run_ok("alpha", OLD_SERVICES)
+
+
+def find_processes(cluster: DeployedCluster) -> dict[str, str]:
+    """Return the pids of the services, by machine."""
+    find = "pgrep -xf 'python3 -m http.server .*|sleep 86399' || true"
+    return {name: machine.run_ok(find) for name, machine in cluster.machines.items()}
+
+
+def check_wait(cluster: DeployedCluster, name: str, awaited: str) -> None:
+    """An upgraded node starts no daemons beside old nodes, and the cluster cannot be resumed."""
+    message = f"{REFUSAL}, so it waits for the upgrade of {awaited};"
+    wait_for("the message", lambda: message in cluster.run_ok(name, "journalctl -u hacore"), MAX_WAIT_S)
+    assert cluster.run(name, "pgrep -f 'hacore .* daemon (crm|lrm) '").stdout == ""
+    assert message in " ".join(cluster.run(name, "hacore cluster resume").stderr.split())
+
+
+def check_documents(cluster: DeployedCluster) -> None:
+    services = json.loads(cluster.run_ok("beta", "hacore status --json"))["services"]
+    assert {sid: (it["state"], it["node"]) for sid, it in services.items()} == {
+        "proc:off": ("stopped", "alpha"),
+        "proc:web": ("running", "beta"),
+        "unit:job": ("running", "gamma"),
+    }
+    exported = cluster.run_ok("beta", "hacore export")
+    assert [text for text in ('if_isolated = "reset"', "the shop", "apart") if text not in exported] == []
+    assert json.loads(cluster.run_ok("beta", "hacore cluster document replica/record/data")) == {"current": ["gamma"]}
