@@ -112,6 +112,8 @@ class DeployedCluster(SystemdCluster[Machine]):
 
     def __init__(self, path: Path, cleanup: ExitStack, package: Path, release: int, size: int) -> None:
         super().__init__(cleanup, NAMES)
+        self.outputs: dict[str, str] = {}
+        """By block of a page: what it has printed last."""
         self.checkout, self.shared = path / "checkout", path / "shared"
         self._path, self._package, self._root = path, package, self.roots[release]
         for directory in (self.checkout, self.shared):
@@ -146,7 +148,7 @@ class DeployedCluster(SystemdCluster[Machine]):
         """Run the first block of a section on the machines that its heading names; return the number of commands."""
         names = [*self.machines] if title.endswith("each machine") else [name for name in NAMES if name in title]
         for name in names:
-            self.run_ok(name, blocks[0])
+            self.outputs[blocks[0]] = self.run_ok(name, blocks[0]).replace(self.net.subnet, "10.0.0")
         return len(names) * len(blocks[0].replace("\\\n", "").splitlines())
 
     def follow(self, steps: Iterator[tuple[str, list[str]]], last: str) -> int:

@@ -4,16 +4,19 @@ import json
 import re
 import socket
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
 from hacore import __version__
 from tests.support.waiting import wait_for
 from tests.system.deploy.machines import DEPLOY_MARKS, MAX_WAIT_S, NAMES, PAGE, DeployedCluster, read_blocks, read_steps
+from tests.unit.cli.transcript import check_golden
 
 pytestmark = DEPLOY_MARKS
 
 MAX_COMMANDS = 12
+SHOWN_COMMANDS = ("hacore cluster create", "hacore node join", "hacore status")
 
 
 @pytest.mark.parametrize("release", [13, 12])
@@ -36,6 +39,7 @@ def test_deployment_guide(cluster: DeployedCluster) -> None:
     check_upgrades(cluster, steps)
     cluster.follow(steps, "Metrics")
     check_metrics(cluster)
+    check_outputs(cluster)
     check_orderly_shutdown(cluster)
     cluster.check_traces()
     cluster.follow(steps, "Removal")
@@ -43,6 +47,13 @@ def test_deployment_guide(cluster: DeployedCluster) -> None:
     assert cluster.run_ok("alpha", "ls /usr/lib | grep hacore || true") == ""
     assert cluster.reset_machines() == expired
     assert not list(steps)
+
+
+def check_outputs(cluster: DeployedCluster) -> None:
+    """Compare the output that the page shows."""
+    shown = (block for block in cluster.outputs if block.startswith(SHOWN_COMMANDS))
+    text = "\n".join(f"$ {block}\n{cluster.outputs[block]}" for block in shown)
+    check_golden(Path(__file__).with_name("golden") / "deploy.txt", text)
 
 
 def check_empty_cluster(cluster: DeployedCluster) -> None:

@@ -180,9 +180,7 @@ def test_wheel_and_a_plain_etcd(cluster: DeployedCluster) -> None:
     assert "etcd is not installed" in cluster.run("alpha", create).stderr
     cluster.install_program(shutil.which(ETCD) or ETCD, "/usr/local/bin/etcd")
     # Other distributions bring a unit that takes its settings from another file.
-    unit = (
-        "[Service]\\nEnvironmentFile=-/etc/etcd/etcd.conf\\nExecStart=etcd\\n[Install]\\nWantedBy=multi-user.target\\n"
-    )
+    unit = r"[Service]\nEnvironmentFile=-/etc/etcd/etcd.conf\nExecStart=etcd\n[Install]\nWantedBy=multi-user.target"
     cluster.run_ok("alpha", f"printf '{unit}' > /lib/systemd/system/etcd.service; systemctl enable etcd")
     assert "etcd.service is in use" in cluster.run("alpha", create).stderr
     cluster.run_ok("alpha", "systemctl disable etcd")

@@ -64,8 +64,12 @@ def compare_with_golden(command: str, directory: Path) -> Iterator[Transcript]:
     """Yield a transcript, which must then equal the golden file of the command, such as ``node drain``."""
     transcript, path = Transcript(directory), GOLDEN / f"{command.replace(' ', '-')}.txt"
     yield transcript
-    text = "\n".join(transcript.lines)
+    check_golden(path, "\n".join(transcript.lines))
+
+
+def check_golden(path: Path, text: str) -> None:
+    """Fail unless the golden file has this text."""
     if os.environ.get("HACORE_TEST_UPDATE"):
         path.write_text(text)
-    changes = "\n".join(unified_diff(path.read_text().split("\n"), transcript.lines, path.name, lineterm=""))
+    changes = "\n".join(unified_diff(path.read_text().split("\n"), text.split("\n"), path.name, lineterm=""))
     assert text == path.read_text(), f"if this is wanted, run the test with HACORE_TEST_UPDATE=1\n{changes}"

@@ -1,0 +1,24 @@
+"""Types docs/tutorial.md on a local cluster, and compares the output with that on the page."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from tests.support.needs import needs
+from tools import tutorial
+
+pytestmark = [needs("bash", "curl"), pytest.mark.slow, pytest.mark.timed, pytest.mark.timeout(600)]
+
+
+def normalise(lines: list[str]) -> str:
+    """Return the words without their numbers, because times and the choice among equal nodes differ between runs."""
+    return "\n".join(re.sub(r"\d[\d.]*", "N", " ".join(lines)).split())
+
+
+def test_output_is_that_on_the_page(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """After a wanted change, run `python -m tools.tutorial`."""
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setattr(tutorial, "DIRECTORY", tmp_path / "hacore-cluster")
+    lines = tutorial.PAGE.read_text().splitlines()
+    assert normalise(tutorial.follow(lines, tmp_path / "log")) == normalise(lines)
