@@ -20,6 +20,8 @@ COMMAND = re.compile(r"(?:`|^    (?:\$ )?)hacore (?:-C \S+ )?([a-z][^`\n]*)", re
 END_OF_COMMAND = re.compile(r" -- | #|[|;&>]")
 QUOTED = re.compile(r"\".*?\"|'.*?'")
 PATH = re.compile(r"`((?:hacore|hacore_lab|model_check|tests|tools|benchmarks|packaging|spec)/[\w./-]*)(?:`|::)")
+OLD_COMMANDS = {"upgrade-from-0.2.md": ["backup", "disarm", "notify", "replica", "metrics", "update"]}
+"""By page: the commands of an earlier release that it names on purpose."""
 
 for_each_page = pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 
@@ -50,7 +52,8 @@ def test_unknown_words_are_found() -> None:
 @for_each_page
 def test_commands_and_options_exist(page: Path) -> None:
     lines = COMMAND.findall(page.read_text().replace("\\\n", " "))
-    assert [(word, line) for line in lines for word in find_unknown_words(line)] == []
+    unknown = [(word, line) for line in lines for word in find_unknown_words(line)]
+    assert [word for word, _ in unknown] == OLD_COMMANDS.get(page.name, []), unknown
 
 
 @for_each_page
