@@ -5,7 +5,9 @@ Each function can be repeated after an interruption. They raise RefusedError and
 
 from __future__ import annotations
 
+import re
 import shutil
+import stat
 import subprocess
 import sys
 from pathlib import Path
@@ -56,13 +58,15 @@ def install_own_units() -> None:
 def has_usable_etcd_unit() -> bool:
     """Whether etcd has a unit that takes its settings from the file that hacore writes, as Debian's does."""
     shown = subprocess.run(["systemctl", "cat", "etcd"], capture_output=True, text=True, check=False)
-    return f"{SETTINGS_DIRECTORY}/" in shown.stdout
+    return bool(re.search(f"^EnvironmentFile=-?{SETTINGS_DIRECTORY}/(etcd|%p)$", shown.stdout, re.MULTILINE))
 
 
 def install_etcd_unit() -> None:
     """Give the etcd on the path a user and a unit. That takes the place of a distribution's unit that is not in use."""
     if not (program := shutil.which("etcd")):
         raise RefusedError("etcd is not installed; put it on the path, on Debian with `apt-get install etcd-server`")
+    if not all(path.stat().st_mode & stat.S_IXOTH for path in (Path(program), *Path(program).resolve().parents)):
+        raise RefusedError(f"the user etcd could not run {program}; move it to /usr/local/bin, with the mode 755")
     if is_active("etcd") or is_enabled("etcd") or ETCD_UNIT_FILE.exists():
         raise RefusedError("etcd.service is in use, and was not changed; if you do not need it, disable and remove it")
     _run("systemd-sysusers", "--inline", "u etcd -")

@@ -248,6 +248,8 @@ class Resource(ServiceConfig, omit_defaults=True):
 
     stopped_members: None = None
     """A field of 0.2.0. It makes the entry invalid, because ignoring it would start these members."""
+    optional_members: None = None
+    """Likewise, because the failure of such a member would then restart its group."""
     reset_if_fenced: bool = False
     """Version 0.2.0 has stored this beside ``if_isolated = "reset"``, into which it is converted."""
     version: int = 0

@@ -317,14 +317,15 @@ def upgraded_key(node: str) -> str:
     return f"upgraded/{node}"
 
 
-def explain_old_nodes(snapshot: Snapshot) -> str:
-    """Return which nodes have last run hacore 0.2.0, so that no daemons may start; "" if there are none.
-
-    A node that is off counts, too, because it would start that version when it returns.
-    """
+def list_old_nodes(snapshot: Snapshot) -> list[str]:
+    """Return the nodes that have last run hacore 0.2.0. One that is off would start that version when it returns."""
     machines = {node: machine_of(snapshot, node) for node in members_of(snapshot)}
-    old = [node for node, it in machines.items() if it and snapshot[upgraded_key(node)].value != it.instance]
-    if not old:
+    return [node for node, it in machines.items() if it and snapshot[upgraded_key(node)].value != it.instance]
+
+
+def explain_old_nodes(snapshot: Snapshot) -> str:
+    """Return why no daemons may start yet; "" if they may."""
+    if not (old := list_old_nodes(snapshot)):
         return ""
     return (
         f"this version cannot work beside hacore 0.2.0, so it waits for the upgrade of {join_names(old)}; "

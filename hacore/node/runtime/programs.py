@@ -46,7 +46,7 @@ def run_program(words: list[str]) -> bool:
                 init, record = _read_numbers(options, "--parent", 1), _read_numbers(options, "--record", 2)
                 run = load_program("multiplexer_host").run_watchdog_mux
                 run(Path(directory), node, *init, descriptors=record, is_spare="--spare" in options)
-            case ["-C", directory, "node", node, "--lock", lock]:  # a reload by 0.2.0, below which services run
+            case ["-C", directory, "node", node, "--lock" | "--joined", lock, *_]:  # from 0.2.0, with services below it
                 os.execv(sys.executable, own_command(Path(directory), "daemon", "node", node, "--lock", lock))
             case ["-C", _, "daemon", _, _, "--init", *_]:
                 print(OLD_PARENT_MESSAGE, file=sys.stderr)

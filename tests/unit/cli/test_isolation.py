@@ -45,8 +45,9 @@ def test_retired_field_that_demanded_a_reset_is_not_ignored(cluster: FakeCluster
     assert resources_of(DocumentFilter().apply(cluster.snapshot()))[WEB].if_isolated == "reset"
 
 
-def test_retired_field_that_kept_members_stopped_is_not_ignored(cluster: FakeCluster) -> None:
-    cluster.put(RESOURCES, {WEB: {**resource("node1"), "stopped_members": ["db"]}})
+@pytest.mark.parametrize("field", ["stopped_members", "optional_members"])
+def test_retired_list_of_members_is_not_ignored(cluster: FakeCluster, field: str) -> None:
+    cluster.put(RESOURCES, {WEB: {**resource("node1"), field: ["db"]}})
     documents = DocumentFilter()
     assert WEB not in resources_of(documents.apply(cluster.snapshot()))
-    assert "stopped_members" in str(*documents.invalid_parts)
+    assert field in str(*documents.invalid_parts)

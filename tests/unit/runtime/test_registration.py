@@ -10,15 +10,17 @@ from msgspec.structs import replace
 
 from hacore.admin.machine.first_documents import create
 from hacore.core.documents.schema import dump
-from hacore.core.manager.node_lifecycle import MachineBoot, MachineRefusedError, Registration
+from hacore.core.manager.node_lifecycle import MachineBoot, MachineRefusedError, Registration, list_old_nodes
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import Committed, Conflict, Read, Snapshot, Transact, Unavailable
 from hacore.linux.hardware import read_firmware_id, read_mac_addresses
+from hacore.node.config.directory import read_documents
 from hacore.node.config.machine import open_store
 from hacore.node.runtime.joining import JoiningSupervisor, NodeStore, identify_machine, try_to_register
 from hacore.node.stores import Store
 from hacore.node.trace.recorder import Trace
 from hacore_lab.trace_check.checker import check
+from tests.unit.cli.transcript import Transcript
 
 ORIGINAL = MachineBoot("first boot", "alpha", "uuid", ["a", "b"], "/etc/hacore")
 REBOOTED = replace(ORIGINAL, instance="second boot")
@@ -135,3 +137,26 @@ def test_only_ids_that_a_disk_cannot_carry_are_read(tmp_path: Path) -> None:
     add("dmi/id", product_uuid="uuid")
     assert read_mac_addresses(tmp_path) == ["first", "second"]
     assert read_firmware_id(tmp_path) not in {"", "uuid"}
+
+
+def test_node_counts_as_old_until_this_version_has_registered_its_boot(store: Store, tmp_path: Path) -> None:
+    def list_old() -> list[str]:
+        return list_old_nodes(read_documents(tmp_path, ""))
+
+    assert list_old() == []
+    store.transact({}, {"machine/alpha": dump(ORIGINAL)})
+    assert list_old() == ["alpha"]
+    assert try_to_register(tmp_path, Registration("alpha", ORIGINAL))
+    assert list_old() == []
+    store.transact({}, {"machine/alpha": dump(REBOOTED)})
+    assert list_old() == ["alpha"]
+
+
+def test_only_the_registration_of_an_old_node_can_be_deleted(store: Store, tmp_path: Path) -> None:
+    store.transact({}, {"machine/alpha": dump(ORIGINAL)})
+    transcript = Transcript(tmp_path)
+    assert transcript.run("cluster resume") == 1
+    assert transcript.run("cluster document machine/alpha --delete") == 0, transcript.lines
+    assert transcript.run("cluster resume") == 0
+    assert try_to_register(tmp_path, Registration("alpha", ORIGINAL))
+    transcript.run_refused("cluster document machine/alpha --delete", "")
