@@ -22,7 +22,7 @@ from typing import NamedTuple
 from hacore.linux.clock import now_s
 
 # Python has the calls for pidfds (man 2 pidfd_open; Linux 5.3) only if it was compiled with recent kernel headers.
-# conda-forge's builds of 3.11 to 3.14 lack them, so the system calls are made by their numbers:
+# conda-forge's builds of 3.12 to 3.14 lack them, so the system calls are made by their numbers:
 # findings/conda-python-lacks-linux-functions.sh.
 _SYS_PIDFD_SEND_SIGNAL = 424  # include/uapi/asm-generic/unistd.h; the same on all architectures but Alpha and MIPS
 _SYS_PIDFD_OPEN = 434

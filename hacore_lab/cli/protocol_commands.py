@@ -87,7 +87,7 @@ Each step of a counterexample shows the version that took it.
 
 Exit codes: 0 all checks passed; 12 a safety property is violated; 13 a liveness property is violated, or an event that
 must be possible never happens; 4 not proved, but no run with a violation is known; 3 a check could not be run; 2 usage
-error.
+error; 1 a file cannot be read, or an extra is missing.
 """
 
 
