@@ -1,6 +1,7 @@
 """Types docs/tutorial.md on a local cluster, and compares the output with that on the page."""
 
 import re
+from difflib import unified_diff
 from pathlib import Path
 
 import pytest
@@ -11,9 +12,9 @@ from tools import tutorial
 pytestmark = [needs("bash", "curl"), pytest.mark.slow, pytest.mark.timed, pytest.mark.timeout(600)]
 
 
-def normalise(lines: list[str]) -> str:
+def normalise(lines: list[str]) -> list[str]:
     """Return the words without their numbers, because times and the choice among equal nodes differ between runs."""
-    return "\n".join(re.sub(r"\d[\d.]*", "N", " ".join(lines)).split())
+    return re.sub(r"\d[\d.]*", "N", " ".join(lines)).split()
 
 
 def test_output_is_that_on_the_page(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -21,4 +22,5 @@ def test_output_is_that_on_the_page(tmp_path: Path, monkeypatch: pytest.MonkeyPa
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.setattr(tutorial, "DIRECTORY", tmp_path / "hacore-cluster")
     lines = tutorial.PAGE.read_text().splitlines()
-    assert normalise(tutorial.follow(lines, tmp_path / "log")) == normalise(lines)
+    seen = tutorial.follow(lines, tmp_path / "log")
+    assert normalise(seen) == normalise(lines), "\n".join(unified_diff(lines, seen, lineterm=""))
