@@ -405,8 +405,11 @@ def check_change(
 def check_stable(snapshot: Snapshot, sid: str, unstable_states: Collection[str] = UNSTABLE_STATES) -> None:
     """Raise RefusedError while it is unknown where the service runs, or whether its node guards it."""
     _check_side_effects(snapshot, sid)  # otherwise it could be added on another node
-    record = status_of(snapshot).services.get(sid)
+    status = status_of(snapshot)
+    record = status.services.get(sid)
     if record and record.state in unstable_states:
+        if status.disarm is not None:
+            raise RefusedError(f"{sid} is left alone while the cluster is paused; run `hacore cluster resume`")
         raise RefusedError(f"{sid} is between two states; wait until `hacore status` shows it as running or stopped")
 
 
