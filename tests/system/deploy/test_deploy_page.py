@@ -50,10 +50,10 @@ def test_deployment_guide(cluster: DeployedCluster) -> None:
 
 
 def check_outputs(cluster: DeployedCluster) -> None:
-    """Compare the output that the page shows."""
+    """Compare the output that the page shows, without the warning that depends on this computer."""
     shown = (block for block in cluster.outputs if block.startswith(SHOWN_COMMANDS))
     text = "\n".join(f"$ {block}\n{cluster.outputs[block]}" for block in shown)
-    check_golden(Path(__file__).with_name("golden") / "deploy.txt", text)
+    check_golden(Path(__file__).with_name("golden") / "deploy.txt", re.sub("warning: this is a virtual.*\n", "", text))
 
 
 def check_empty_cluster(cluster: DeployedCluster) -> None:

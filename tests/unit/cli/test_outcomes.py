@@ -192,6 +192,12 @@ def test_remove(cluster: FakeCluster) -> None:
     assert not cluster.value(RESOURCES)
 
 
+def test_removal_during_a_pause_names_the_pause(cluster: FakeCluster) -> None:
+    frozen = {WEB: {"state": "freeze", "node": "node1", "request_id": "1"}}
+    cluster.put(STATUS, {"disarm": {"mode": "freeze", "state": "disarmed"}, "services": frozen})
+    assert "hacore cluster resume" in " ".join(cluster.run("remove", WEB, "--stop").output.split())
+
+
 def test_node_drain(cluster: FakeCluster) -> None:
     with compare_with_golden("node drain", cluster.directory) as shell, cluster.run_master():
         shell.run("node drain node2 --dry-run")
