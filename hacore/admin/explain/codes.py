@@ -142,7 +142,7 @@ class WarningCode(StrEnum):
     SECOND_COPY_ENDED = auto(), Subject.SERVICE, Severity.WARNING
     """A second copy has run within the last day. Check the service's data."""
     REPLICA_SPLIT_BRAIN = auto(), Subject.SERVICE, Severity.WARNING
-    """Both [replicas](reference/service-types.md#replicated-data) were written to. Discard the outdated one."""
+    """The [replicas](reference/service-types.md#replicated-data) have diverged. Discard the outdated one."""
     REPLICA_UNSAFE = auto(), Subject.SERVICE, Severity.WARNING
     """The configuration of a replica's device can lose confirmed writes. The warning has the fix."""
     REPLICA_SUSPENDED = auto(), Subject.SERVICE, Severity.WARNING
