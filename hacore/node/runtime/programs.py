@@ -42,15 +42,15 @@ def run_program(words: list[str]) -> bool:
                 load_program("crm_host").run_crm(Path(directory), node, int(init_pid))
             case ["-C", directory, "daemon", "lrm", node, "--parent", init_pid]:
                 load_program("lrm_host").run_lrm(Path(directory), node, int(init_pid))
+            case ["-C", _, "daemon", _, _, "--init", *_]:
+                print(OLD_PARENT_MESSAGE, file=sys.stderr)
+                time.sleep(OLD_PARENT_PAUSE_S)  # then it exits with 0, because 0.2.0 refuses a reload after a crash
             case ["-C", directory, "daemon", "watchdog", node, *options]:
                 init, record = _read_numbers(options, "--parent", 1), _read_numbers(options, "--record", 2)
                 run = load_program("multiplexer_host").run_watchdog_mux
                 run(Path(directory), node, *init, descriptors=record, is_spare="--spare" in options)
             case ["-C", directory, "node", node, "--lock" | "--joined", lock, *_]:  # from 0.2.0, with services below it
                 os.execv(sys.executable, own_command(Path(directory), "daemon", "node", node, "--lock", lock))
-            case ["-C", _, "daemon", _, _, "--init", *_]:
-                print(OLD_PARENT_MESSAGE, file=sys.stderr)
-                time.sleep(OLD_PARENT_PAUSE_S)  # then it exits with 0, because 0.2.0 refuses a reload after a crash
             case _:
                 return False
     except (HacoreError, OSError) as problem:  # any other is a bug, and keeps its traceback
