@@ -10,6 +10,9 @@ from pathlib import Path
 
 from tests.support.clusters.process_cluster import ROOT
 
+LAST_RELEASE = "4ae60882"
+"""The commit of version 0.2.0."""
+
 
 def export_build(revision: str, directory: Path) -> Path:
     """Write a git revision into the directory, and compile it as an installation does; return the directory."""

@@ -21,7 +21,7 @@ import tempfile
 from itertools import product
 from pathlib import Path
 
-from benchmarks.builds import export_build
+from benchmarks.builds import LAST_RELEASE, export_build
 from benchmarks.pacemaker import operations
 from benchmarks.pacemaker.clusters import build_pacemaker_root
 from benchmarks.pacemaker.table import OLD, PACEMAKER, SPEED_ROWS, THIS, Cell, Result, format_figures, print_table
@@ -66,7 +66,7 @@ def measure(cell: Cell, revision: str) -> dict[str, float]:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--old", metavar="REVISION", default="4ae60882", help="default: %(default)s")
+    parser.add_argument("--old", metavar="REVISION", default=LAST_RELEASE, help="default: %(default)s")
     parser.add_argument("--systems", nargs="+", choices=(THIS, OLD, PACEMAKER), help="default: all")
     parser.add_argument("--rows", nargs="+", choices=TRIALS, default=TRIALS, help="full: status, drain and start")
     parser.add_argument("--runs", type=int, default=1, help="of each row and system, for a median; default: 1")

@@ -2,13 +2,15 @@
 
 import json
 import shutil
-import subprocess
 from pathlib import Path
 
 import pytest
 
-from benchmarks.builds import export_build
+from benchmarks.builds import LAST_RELEASE, export_build
 from hacore import __version__
+from hacore.linux.systemd_units import run_program
+from tests.support.needs import require
+from tests.support.systemd_machine import ROOT
 from tests.support.waiting import wait_for
 from tests.system.deploy.machines import (
     DEPLOY_MARKS,
@@ -20,9 +22,9 @@ from tests.system.deploy.machines import (
     read_steps,
 )
 
-pytestmark = DEPLOY_MARKS
+HAS_HISTORY = run_program("git", "-C", str(ROOT), "cat-file", "-e", LAST_RELEASE)
+pytestmark = [*DEPLOY_MARKS, require("the git history with release 0.2.0", is_met=HAS_HISTORY)]
 
-OLD_RELEASE = "4ae60882"
 REFUSAL = "cannot work beside hacore 0.2.0"
 OLD_SERVICES = """
 hacore add proc:web --node beta --if-isolated reset --comment 'the shop' \\
@@ -41,11 +43,7 @@ open_store(Path('/etc/hacore'), 10).transact({}, {'replica/record/data': {'curre
 
 @pytest.fixture(scope="session")
 def old_package(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    try:
-        sources = export_build(OLD_RELEASE, tmp_path_factory.mktemp("old"))
-    except subprocess.CalledProcessError:
-        pytest.skip("this checkout lacks the history with release 0.2.0")
-    return build_package(sources)
+    return build_package(export_build(LAST_RELEASE, tmp_path_factory.mktemp("old")))
 
 
 def test_way_from_the_last_release(cluster: DeployedCluster, old_package: Path) -> None:
