@@ -22,8 +22,6 @@ jobs:
       options: --privileged --init # tests make namespaces, mounts and control groups
     steps:
       - uses: actions/checkout@v5
-        with:
-          fetch-depth: 0 # the test of the upgrade builds the last release
         with: { fetch-depth: 0 } # benchmarks build older commits
       - uses: actions/setup-go@v6 # builds the current etcd
         with: { go-version: stable, cache: false }
