@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import re
 from pathlib import Path
+from threading import Event
 
 import pytest
 from click.testing import CliRunner, Result
 
 from hacore.admin.api import setup
-from hacore.admin.api.setup import has_joined
 from hacore.admin.cli import main
+from hacore.core.documents.schema import SECRET_KEY
 from hacore.core.errors import OperationFailedError, StoreUnavailableError
-from hacore.linux.clock import time_of_day_s
 from hacore.node.config.directory import read_members, read_settings
-from hacore.node.config.machine import CONFIG_NAME
+from hacore.node.config.machine import CONFIG_NAME, load_config
+from hacore.node.runtime.joining import NodeStore
+from hacore.node.runtime.lease_messages import LeaseServer
+from hacore.services.execution import wait_until
 from tests.unit.cli.fake_cluster import FakeCluster
 
 
@@ -106,11 +109,14 @@ def test_default_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> N
     assert "hacore-cluster" in runner.invoke(main, ["local", "power", "alpha", "off"]).stderr
 
 
-def test_set_up_waits_for_the_addresses_of_the_node(cluster: FakeCluster) -> None:
-    cluster.put("heartbeat/node1", {"at_s": time_of_day_s() + 1000})
-    assert not has_joined(cluster.directory, "node1")
-    cluster.put("peers/node/node1", {"addresses": ["127.0.0.1"], "port": 9651})
-    assert has_joined(cluster.directory, "node1")
+def test_set_up_waits_until_the_first_crm_has_the_key_for_pings(cluster: FakeCluster) -> None:
+    config, store = load_config(cluster.directory), NodeStore(cluster.store, "node1", "")
+    server = LeaseServer("node1", config, cluster.directory, store, wake=Event(), watchdog_s=1.0, warn=print)
+    server.observe(cluster.snapshot())
+    assert wait_until(lambda: cluster.snapshot()[SECRET_KEY].revision > 0, 30.0, 0.01)
+    assert not setup.has_answered(cluster.directory, "node1")
+    server.observe(cluster.snapshot())
+    assert wait_until(lambda: setup.has_answered(cluster.directory, "node1"), 30.0, 0.01)
 
 
 def test_last_steps_wait_for_a_slow_store_and_do_not_deny_the_changes(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -16,6 +16,7 @@ from msgspec import Struct
 
 from hacore.admin.api.doctor import run_checks
 from hacore.admin.api.machine_checks import list_secret_files
+from hacore.admin.api.node_queries import ask_peers
 from hacore.admin.api.notifications import URLS_FILE
 from hacore.admin.api.store_access import connect_store, read
 from hacore.admin.explain.cluster_view import ClusterView
@@ -35,7 +36,6 @@ from hacore.linux.file_access import make_private_directory, replace_file, repla
 from hacore.linux.systemd_units import run_program
 from hacore.node.config.machine import CONFIG_NAME, SYSTEM_DIRECTORY, load_config
 from hacore.node.config.store_backends import EtcdBackend
-from hacore.node.runtime.lease_messages import listener_key
 from hacore.node.runtime.member_host import run_steps
 from hacore.node.watchdogs import watchdog_info
 from hacore.node.watchdogs.watchdog_device import choose_default, is_trusted
@@ -83,7 +83,7 @@ def _find_trusted_watchdog() -> watchdog_info.WatchdogInfo | None:
 
 Report: TypeAlias = Callable[[str], object]
 
-START_TIMEOUT_S, RETRY_INTERVAL_S = 120.0, 2.0
+START_TIMEOUT_S, ANSWER_TIMEOUT_S, RETRY_INTERVAL_S = 120.0, 20.0, 2.0
 ABOUT_OTHER_MACHINES = {
     WarningCode.ETCD_MEMBER_DOWN,
     WarningCode.ETCD_TOO_FEW_MEMBERS,
@@ -187,8 +187,11 @@ def start_daemons(directory: Path, report: Report) -> None:
     config = load_config(directory)
     report("starting hacore")
     run_steps(directory, start_unit("hacore"))
-    if not wait_until(lambda: has_joined(directory, config.node), START_TIMEOUT_S, POLL_INTERVAL_S):
+    if not wait_until(lambda: _is_online(directory, config.node), START_TIMEOUT_S, POLL_INTERVAL_S):
         raise OperationFailedError(f"{config.node} is not online after {START_TIMEOUT_S:g} s; see journalctl -u hacore")
+    # The first CRM publishes its address before the key for pings, and answers only once it has read that key back.
+    # If it never answers, the doctor reports that.
+    wait_until(lambda: has_answered(directory, config.node), ANSWER_TIMEOUT_S, POLL_INTERVAL_S)
 
 
 def summarise(directory: Path, etcd_members: list[str]) -> Setup:
@@ -200,9 +203,15 @@ def summarise(directory: Path, etcd_members: list[str]) -> Setup:
     return Setup(config.node or None, sorted(etcd_members), warnings, config.is_pair)
 
 
-def has_joined(directory: Path, node: str) -> bool:
-    """Whether the node is online, and its CRM has published the addresses that the doctor checks."""
+def _is_online(directory: Path, node: str) -> bool:
     with suppress(StoreError), connect_store(directory) as store:
-        snapshot = read(store)
-        return ClusterView(snapshot, time_of_day_s()).is_online(node) and snapshot[listener_key(node)].revision > 0
+        return ClusterView(read(store), time_of_day_s()).is_online(node)
+    return False
+
+
+def has_answered(directory: Path, node: str) -> bool:
+    """Ping the node's CRM as the doctor does, and return whether it has answered."""
+    with suppress(StoreError), connect_store(directory) as store:
+        peer = ask_peers(directory, read(store)).get(node)
+        return bool(peer and peer.addresses)
     return False
