@@ -126,7 +126,7 @@ class WarningCode(StrEnum):
     NODE_SHUTTING_DOWN = auto(), Subject.NODE, Severity.OBSTACLE
     """The node stops its services for a shutdown. They start elsewhere when that is done."""
     NODE_MAINTENANCE = auto(), Subject.NODE, Severity.WARNING
-    """The node is draining, is drained, or is being updated."""
+    """The node is draining, is drained, is being updated, or still needs its upgrade from 0.2.0."""
     NODE_OVERCOMMITTED = auto(), Subject.NODE, Severity.WARNING
     """Its services have declared more [memory](howto/rules.md#what-if-not-everything-fits) than it has."""
     NODE_CHECK_FAILING = auto(), Subject.NODE, Severity.WARNING

@@ -38,7 +38,7 @@ from hacore.core.documents.node_reports import (
 from hacore.core.documents.schema import members_of
 from hacore.core.documents.shape import etcd_urls_of
 from hacore.core.manager.commands import is_shutdown_requested
-from hacore.core.manager.node_lifecycle import TimingChange
+from hacore.core.manager.node_lifecycle import TimingChange, list_old_nodes
 
 
 def find_conditions(view: ClusterView) -> Iterator[Condition]:
@@ -112,6 +112,10 @@ def _check_cluster(view: ClusterView) -> Iterator[Condition]:
         problem = "the cluster is paused" if disarm.state == "disarmed" else "the cluster is being paused"
         outlook = "no service is monitored, started, stopped or recovered"
         yield Condition(WarningCode.DISARMED, "", problem, "when done, run `hacore cluster resume`", outlook=outlook)
+    for node in list_old_nodes(view.snapshot):
+        problem, outlook = f"{node} has last run hacore 0.2.0", "no node starts its daemons until that one is upgraded"
+        remedy = f"upgrade {node}; if it is lost, see docs/howto/upgrade-from-0.2.md"
+        yield Condition(WarningCode.NODE_MAINTENANCE, node, problem, remedy, outlook=outlook)
     if is_shutdown_requested(view.snapshot):
         remedy = "to start them now, run `hacore cluster shutdown --cancel`"
         outlook = "services stay stopped until the next boot"

@@ -29,7 +29,7 @@ from hacore.core.manager.node_lifecycle import (
     machine_of,
     timing_key,
 )
-from hacore.core.protocol.durations import Timing, TimingError
+from hacore.core.protocol.durations import TimingError
 from hacore.core.protocol.requests import JSON, Committed, Conflict, Snapshot, Transact, Unavailable
 from hacore.linux.clock import boot_id, now_s, time_of_day_s
 from hacore.linux.file_locks import ProcessLock
@@ -143,13 +143,10 @@ class JoiningSupervisor(NodeSupervisor):
                 registration.record_outage()
             elif not try_to_register(self.directory, registration):
                 problem = f"checking that no other machine is running as {self.node}"
-            elif not (problem := explain_old_nodes(read_documents(self.directory, ""))):
-                if not self._is_reload:
-                    self._end_cluster_shutdown()
-                self.environment[TIMING_VARIABLE] = json.dumps(choose_timing(self.directory, self.node).settings())
-                self.environment[INSTANCE_VARIABLE] = registration.machine.instance
-                provide_watchdog(load_watchdog(self.directory), self.home)
-                self._execute(lock, "--joined", str(lock.fd), str(self.home))
+            else:
+                snapshot = require_readable_timing(read_documents(self.directory, ""))
+                if not (problem := explain_old_nodes(snapshot)):
+                    self._finish_joining(snapshot, lock)
         except (StoreError, ConfigError, TimingError) as error:
             problem = f"the daemons wait for their timing: {error}; see `hacore doctor`"
         if problem != self._reported_problem:
@@ -157,18 +154,19 @@ class JoiningSupervisor(NodeSupervisor):
             print(problem, file=sys.stderr)
         self.start_at_s = dict.fromkeys(DAEMONS, now_s() + RESTART_INTERVAL_S)
 
-    def _end_cluster_shutdown(self) -> None:
-        """End a shutdown of the cluster. Raises StoreError, also if another node ends it at the same moment."""
-        request = end_shutdown(read_documents(self.directory, ""))
+    def _finish_joining(self, snapshot: Snapshot, lock: ProcessLock) -> None:
+        """End a shutdown of the cluster, record the daemons' timing, and execute the supervisor.
+
+        Raises ConfigError, TimingError or StoreError, the last also if another node ends the shutdown at the same time.
+        """
+        request = None if self._is_reload else end_shutdown(snapshot)
         if request and not _commit(self.directory, request):
             raise StoreError("the end of the cluster's shutdown is not recorded yet")
-
-
-def choose_timing(directory: Path, node: str) -> Timing:
-    """Return the timing for the node's daemons, once it is recorded. Raises StoreError, ConfigError or TimingError."""
-    snapshot = require_readable_timing(read_documents(directory, ""))
-    change = TimingChange(snapshot)
-    timing = change.next_timing(node)
-    if timing != change.in_use.get(node):
-        _commit(directory, Transact({}, {timing_key(node): timing.settings()}))
-    return timing
+        change = TimingChange(snapshot)
+        timing = change.next_timing(self.node)
+        if timing != change.in_use.get(self.node):
+            _commit(self.directory, Transact({}, {timing_key(self.node): timing.settings()}))
+        self.environment[TIMING_VARIABLE] = json.dumps(timing.settings())
+        self.environment[INSTANCE_VARIABLE] = self._registration.machine.instance
+        provide_watchdog(load_watchdog(self.directory), self.home)
+        self._execute(lock, "--joined", str(lock.fd), str(self.home))

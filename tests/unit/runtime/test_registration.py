@@ -156,6 +156,8 @@ def test_only_the_registration_of_an_old_node_can_be_deleted(store: Store, tmp_p
     store.transact({}, {"machine/alpha": dump(ORIGINAL)})
     transcript = Transcript(tmp_path)
     assert transcript.run("cluster resume") == 1
+    transcript.run("status")
+    assert "alpha has last run hacore 0.2.0." in transcript.lines
     assert transcript.run("cluster document machine/alpha --delete") == 0, transcript.lines
     assert transcript.run("cluster resume") == 0
     assert try_to_register(tmp_path, Registration("alpha", ORIGINAL))
