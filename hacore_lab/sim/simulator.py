@@ -480,7 +480,7 @@ class Simulator(SimulatorControl):
             if is_cleanup or result.code == "stuck":
                 result = replace(result, problem=Problem("it could not be stopped", self.now, is_cleanup=is_cleanup))
             elif result.code in {"retry", "failed"} and process.machine.job.state == "started":
-                result = replace(result, problem=Problem("its start has failed", self.now))
+                result = replace(result, problem=Problem("timed out", self.now))
             if process.operations:
                 result = process.operations.finish(process.operations.add_holder(result))
             lrm.outcomes.append(result)

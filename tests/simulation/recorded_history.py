@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from hacore.core.documents.schema import dump, machine_key
-from hacore.core.manager.node_lifecycle import MachineBoot
+from hacore.core.manager.node_lifecycle import MachineBoot, upgraded_key
 from hacore.core.protocol.requests import EmitEvent, Request
 from hacore.node.history.cluster_history import MAX_BYTES, Entry
 from hacore.node.history.history_store import append
@@ -28,7 +28,8 @@ class _Recorder:
         node, boot = process.node.name, ""
         if process.kind == "crm":
             boot = process.node.boot_id
-            self.sim.store.transact({}, {machine_key(node): dump(MachineBoot(f"{boot}/1", node, node, [], ""))})
+            machine = MachineBoot(f"{boot}/1", node, node, [], "")
+            self.sim.store.transact({}, {machine_key(node): dump(machine), upgraded_key(node): machine.instance})
         self._observers[node, process.kind] = DaemonObserver(node, boot)
 
     def on_answer(self, process: SimProcess, request: Request[Any], answer: Any) -> None:

@@ -410,7 +410,7 @@ def _move(cluster: StoreConnection, verb: str, sid: str, node: str) -> Operation
         return f"{verb} {sid} {node}"
 
     def complete_move(view: ClusterView) -> goals.Obstacles:
-        return goals.complete_move(before, sid, node, view)
+        return goals.complete_move(before, sid, node, expected.nodes[sid] if returns else node, view)
 
     operation = queue_command(cluster, make_command, complete_move)
     before = ClusterView(attempts[-1], time_of_day_s())
@@ -421,7 +421,7 @@ def _move(cluster: StoreConnection, verb: str, sid: str, node: str) -> Operation
         operation,
         warnings=(*returns, *warn_of_doubtful_starts(expected)),
         _describe=partial(goals.describe_move, sid),
-        _starts_services=before.is_running(sid) and not returns,
+        _starts_services=before.is_running(sid),
     )
 
 

@@ -238,21 +238,22 @@ def _list_required(before: ClusterView, sid: str, view: ClusterView) -> Iterator
         yield from _list_pending(before, required, "started", view)
 
 
+def _has_failed_since(before: ClusterView, sid: str, node: str, view: ClusterView) -> bool:
+    """Whether the master has counted a further failure of the service on the node, or of its move there."""
+    return view.manager.failures.get(node, {}).get(sid, 0) > before.manager.failures.get(node, {}).get(sid, 0)
+
+
 def run_after_moves(before: ClusterView, view: ClusterView) -> Obstacles:
     """Wait until the services run again that ran ``before``, and have changed their node since.
 
     A service that has left its node because it has failed there does not count, because no command has moved it.
     """
-
-    def count_failures(seen: ClusterView, sid: str, node: str) -> int:
-        return seen.manager.failures.get(node, {}).get(sid, 0)
-
     moved = [
         sid
         for sid, earlier in sorted(before.manager.services.items())
         if earlier.running and sid in view.manager.services and sid in view.resources
         if view.manager.services[sid].node != earlier.node and view.resources[sid].state == "started"
-        if count_failures(view, sid, earlier.node) <= count_failures(before, sid, earlier.node)
+        if not _has_failed_since(before, sid, earlier.node, view)
     ]
     return reach_states(before, dict.fromkeys(moved, "started"), view)
 
@@ -332,9 +333,14 @@ def arrive(sid: str, node: str, view: ClusterView) -> Obstacles:
         yield describe_wait(view, sid)
 
 
-def complete_move(before: ClusterView, sid: str, node: str, view: ClusterView) -> Obstacles:
-    """Wait like :func:`arrive`, but fail with the first start that fails."""
-    pending = [*arrive(sid, node, view)]
+def complete_move(before: ClusterView, sid: str, node: str, final_node: str, view: ClusterView) -> Obstacles:
+    """Wait like :func:`arrive`, but fail with the first start that fails.
+
+    ``final_node`` is where the service is expected to stay. It may move on to there before it has started on ``node``.
+    """
+    record = _get_record(view, sid)
+    has_moved_on = node not in {record.node, record.target} and not _has_failed_since(before, sid, node, view)
+    pending = [*arrive(sid, final_node if has_moved_on else node, view)]
     return iter([*run_after_moves(before, view), *pending])
 
 

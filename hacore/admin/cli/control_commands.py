@@ -81,6 +81,9 @@ def resume_node(node: str, wait_s: float | None) -> None:
     \b
     Example:
       hacore node resume node2
+
+    This also cancels a move away from NODE whose stop has failed, even if NODE is not drained. That ends the warning
+    move_failed, and allows automatic moves again.
     """
     report(open_connection(Controller).resume_node(node), wait_s, f"Requested the return of {node}.")
 

@@ -24,6 +24,8 @@ _LOST_REDUNDANCY = {
     WarningCode.NODE_WITHOUT_VOTE,
     WarningCode.PAIR_WITHOUT_FENCE_DEVICE,
 }
+_OF_FORMER_DEFINITION = {WarningCode.CRASH_LOOP, WarningCode.SERVICE_CONFLICT, WarningCode.SERVICE_PROBLEM}
+"""Just after a service is redefined, these describe what the change may have corrected."""
 
 
 def find_request_warnings(
@@ -44,7 +46,7 @@ def find_request_warnings(
             return False
         if code is WarningCode.SERVICE_ERROR:  # the requested state disabled leads out of it
             return view.resources[condition.subject].state != "disabled"
-        if code is WarningCode.SERVICE_CONFLICT:  # the master's record is about the former definition
+        if code in _OF_FORMER_DEFINITION:
             return condition.subject not in redefined
         # No master can have processed a service that was just added.
         return code in advice[condition.subject] or (code.is_warning and code is not WarningCode.SERVICE_UNPROCESSED)

@@ -280,13 +280,22 @@ def describe_move(subject: str, move: Entry, cause: str, when: str = "") -> str:
 def find_chain(history: ClusterHistory, sid: str, move: Entry) -> list[Entry]:
     """Return the decisions about a service from the beginning of a move to its end, as far as they are recorded."""
     chain = [move]
-    for entry in reversed(history.find(sid, "service_state")):
+    for entry in map(_skip_arrival, reversed(history.find(sid, "service_state"))):
         if entry.revision < chain[0].revision:
             is_previous = entry.states[-1:] == chain[0].states[:1] and entry.node == move.node
             if not is_previous or has_beginning(chain):
                 break
             chain.insert(0, entry)
     return chain
+
+
+def _skip_arrival(entry: Entry) -> Entry:
+    """Return the last step of a decision that ends one move and may begin the next, as for a failback."""
+    about = entry.about.copy()
+    if "moved_to" not in about or "via" not in about:
+        return entry
+    node, about["from"] = about.pop("moved_to"), about.pop("via").rpartition(" ")[2]
+    return replace(entry, node=node, about=about, rows=entry.rows[-1:])
 
 
 def has_beginning(chain: list[Entry]) -> bool:

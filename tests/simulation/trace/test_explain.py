@@ -274,7 +274,7 @@ MOVE_CASES: dict[str, tuple[Action, str, str]] = {
     "maintenance": (give_command("enable-node-maintenance n2"), "vm:2", "n2 was drained"),
     "rule": (lambda sim: restrict_nodes(sim, n3=1), "vm:2", "vm:2 runs only on n3 (rule home)."),
     "rule, after a disarm": (restrict_while_disarmed, "vm:2", "UTC: vm:2 runs only on n3 (rule home)."),
-    "failed start": (fail_start, "vm:2", "its start failed on n2"),
+    "failed start": (fail_start, "vm:2", "its start failed on n2: timed out"),
 }
 COLD_MOVES = {"power", "fence", "shutdown"}
 """The moves that end with a start. The others are live, or their start fails."""
@@ -303,6 +303,17 @@ def test_removal_is_not_a_move(tmp_path: Path) -> None:
     answer = explain_move(history, "vm:1", view.time_of_day_s)
     assert answer
     assert answer.text.startswith("It moved from n1 to n3 ")
+
+
+def test_failback_that_begins_with_the_end_of_a_move_is_explained(tmp_path: Path) -> None:
+    def move_away(sim: Simulator) -> None:
+        sim.write(RULES, {"home": {"type": "node-affinity", "resources": ["ct:3"], "nodes": {"n3": 0}}})
+        give_command("relocate ct:3 n1")(sim)
+
+    simulate(tmp_path, move_away, 5.0)
+    answer = ask(tmp_path, "ct:3")
+    assert answer.text.endswith("UTC: ct:3 prefers n3 (rule home).")
+    assert not answer.missing
 
 
 def test_return_after_maintenance_is_explained(tmp_path: Path) -> None:

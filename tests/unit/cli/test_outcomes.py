@@ -181,6 +181,26 @@ def test_move(cluster: FakeCluster) -> None:
         shell.run(f"move {WEB} node2 --no-wait")
 
 
+@pytest.mark.parametrize(("answer", "exit_code"), [("success", 0), ("failed", 1)])
+def test_announced_failback_is_no_failure_of_the_move(cluster: FakeCluster, answer: str, exit_code: int) -> None:
+    cluster.put(RULES, {"home": {**PINNED["home"], "strict": False}})
+    with cluster.run_master({"relocate": answer}):
+        result = cluster.run("move", WEB, "node2", "--timeout", "9")
+    assert result.exit_code == exit_code
+    assert exit_code or result.stdout == f"{WEB} is running on node1.\n"
+
+
+def test_corrected_command_is_not_blamed_for_the_old_failure(cluster: FakeCluster) -> None:
+    for _ in range(5):
+        cluster.run_round({"started": "failed"}, frozenset(NODES), problems=make_problem(WEB, "./ngnix: not found"))
+    assert "not found" in cluster.run("set", WEB, "--comment", "web server").output
+    assert cluster.run("set", WEB, "--command", "./nginx").output == f"changed {WEB}\n"
+
+
+def test_help_of_resume_names_the_failed_move(cluster: FakeCluster) -> None:
+    assert "move_failed" in cluster.run_ok("node", "resume", "--help")
+
+
 def test_remove(cluster: FakeCluster) -> None:
     cluster.put(RULES, PINNED)
     with compare_with_golden("remove", cluster.directory) as shell, cluster.run_master():
