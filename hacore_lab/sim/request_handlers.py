@@ -353,7 +353,7 @@ class RequestHandler:
         call = self._start_store_call(process)
         if (node.store_refuses or node.store_is_full) and sim.can_reach_store(node):
             return self._refuse(call, NO_LEADER if node.store_refuses else NO_SPACE)
-        token = Lock.from_document(process.machine.mastership.lock) if process.kind == "crm" else Lock()
+        token = Lock.from_document(process.machine.lock) if process.kind == "crm" else Lock()
 
         def write(late: bool, *, travels: bool = True) -> None:
             if late and travels and (not sim.can_reach_store(node) or node.boot_number != boot or not node.powered):

@@ -164,7 +164,7 @@ BUGS = {
         scenarios.refuse_moves,
     ),
     "power-off before a move counts": PlantedBug(
-        Crm._write, "self.decisions.chosen.holders", "()", "service.NODE_OFF is True", scenarios.follow_to_lost_node
+        Crm._write, "self.chosen.holders", "()", "service.NODE_OFF is True", scenarios.follow_to_lost_node
     ),
     "kill leaves a service out": PlantedBug(
         NodeDuties.kill_jobs,

@@ -287,7 +287,7 @@ class PveCrm(Crm):
         return super().run_round()
 
     def _decide(self, snapshot: Snapshot, facts: Mapping[str, ServiceFacts]) -> Decision:
-        state = PveRoundState.from_snapshot(self.node, snapshot, self.watch.observations, self.decisions.cache)
+        state = PveRoundState.from_snapshot(self.node, snapshot, self.watch.observations, self.cache)
         return state.decide(facts)
 
     @performs(WRITE_CHANGES)
@@ -299,7 +299,7 @@ class PveCrm(Crm):
     @performs(substitution.EMIT_EVENTS)
     def _emit_events(self) -> RequestGenerator[None]:
         if self.written_round_s < self.round_start_s:
-            yield from self._emit(self.decisions.latest.events)
+            yield from self._emit(self.decision.events)
 
     @performs(substitution.RESTART_OFFLINE_TIMERS)
     def _restart_offline_timers(self) -> None:

@@ -95,7 +95,7 @@ class Daemon(StateMachine):
             self.forget_documents()
             for part in self.documents.invalid_parts:
                 if part not in before:
-                    yield from ask(EmitEvent("document_error", {"problem": str(part)}))
+                    yield EmitEvent("document_error", {"problem": str(part)})
         return valid
 
     def forget_documents(self) -> None:
@@ -116,7 +116,7 @@ class Daemon(StateMachine):
 
     def on_state_change(self, previous_state: str) -> RequestGenerator[None]:
         if not self.is_finished:  # the host reports the exit
-            yield from ask(EmitEvent("daemon_state", {"from": previous_state, "to": self.public_state}))
+            yield EmitEvent("daemon_state", {"from": previous_state, "to": self.public_state})
 
     evaluators: ClassVar[Evaluators[Any]] = {
         QUORATE: lambda daemon: daemon.quorate,

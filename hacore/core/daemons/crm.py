@@ -233,8 +233,8 @@ class PowerOffs:
 
     def request(self, node: str, until_s: float, levels: JSON) -> RequestGenerator[None]:
         self._pending += 1
-        yield from ask(EmitEvent("power_off_asked", {"node": node}))
-        yield from ask(PowerOff(node, self.revisions[node], until_s, levels))
+        yield EmitEvent("power_off_asked", {"node": node})
+        yield PowerOff(node, self.revisions[node], until_s, levels)
 
     def collect_outcomes(self, now_s: float) -> RequestGenerator[None]:
         if not self._pending:
@@ -244,11 +244,11 @@ class PowerOffs:
             self._pending -= 1
             if outcome.off and self.revisions.get(outcome.target) == outcome.revision:
                 self.verified.add(outcome.target)
-                yield from ask(EmitEvent("powered_off", {"node": outcome.target}))
+                yield EmitEvent("powered_off", {"node": outcome.target})
             else:
                 self._retries_s[outcome.target] = now_s + self._retry_pause_s
                 reason = outcome.reason or "the answer came too late"
-                yield from ask(EmitEvent("power_off_failed", {"node": outcome.target, "reason": reason}))
+                yield EmitEvent("power_off_failed", {"node": outcome.target, "reason": reason})
 
     def record_confirmation(self, node: str, revision: int) -> None:
         """Treat a node as powered off, because an operator has confirmed that at this revision of its lock."""
@@ -269,81 +269,6 @@ class PowerOffs:
             self.revisions.pop(node, None)
             self._retries_s.pop(node, None)
             self.verified.discard(node)
-
-
-class Decisions:
-    """A CRM's last decision, which is made again only when its inputs change."""
-
-    def __init__(self, tables: Mapping[str, Table]) -> None:
-        self.tables = tables
-        self.cache = DecisionCache()
-        self.can_be_master = False
-        self.latest = NO_DECISION
-        self.chosen = NO_DECISION
-        """The decision that a row has chosen to write."""
-        self.basis: object = None
-        """The inputs of the latest decision. While they are the same, so is the decision."""
-        self._service_facts: Mapping[str, ServiceFacts] = {}
-        self._facts_basis: object = None
-
-    def describe_services(self, snapshot: Snapshot) -> RequestGenerator[Mapping[str, ServiceFacts]]:
-        """Return the facts of the services, for which the host is asked only after a change."""
-        if (basis := get_facts_basis(snapshot)) != self._facts_basis:
-            self._service_facts = yield from ask(DescribeServices(snapshot))
-            self._facts_basis = basis
-        return self._service_facts
-
-    def forget_documents(self) -> None:
-        self.cache = DecisionCache()
-        self.basis = self._facts_basis = None
-
-    def forget_decisions(self) -> None:
-        self.latest = self.chosen = NO_DECISION
-        self.basis = None
-
-
-class Mastership:
-    """The manager lock as a CRM knows it, and the rounds in which that CRM has acted as master."""
-
-    def __init__(self) -> None:
-        self.lock = Document(None, 0)
-        """As last read or written."""
-        self.has_campaigned = False
-        """Whether this process has tried to take the lock."""
-        self.elected_round_s = -1.0
-        """The beginning of the round in which the CRM last became master."""
-        self._observed_round_s = -1.0
-        """The beginning of the round in which it last observed the nodes as master."""
-
-    def record_observation(self, round_start_s: float) -> bool:
-        """Record that the master observes the nodes, and return whether it has done so before in this round."""
-        is_repeated = self._observed_round_s == round_start_s
-        self._observed_round_s = round_start_s
-        return is_repeated
-
-
-class LeaseRequests:
-    """The requests of LRMs to extend their leases."""
-
-    def __init__(self) -> None:
-        self.unanswered: list[LeaseMessage] = []
-        """Those that this round must still answer."""
-        self._collected_round_s = -1.0
-        """The beginning of the round that has last collected requests."""
-
-    def collect(self, round_start_s: float) -> RequestGenerator[bool]:
-        """Collect the requests that have arrived, and return whether there are new ones."""
-        if self._collected_round_s == round_start_s:  # once per round, so that the round ends however many arrive
-            return False
-        self._collected_round_s = round_start_s
-        requests = yield from ask(CollectLeaseRequests())
-        self.unanswered = list(requests)
-        return bool(requests)
-
-    @property
-    def requester(self) -> str | None:
-        """The node whose request is answered next."""
-        return self.unanswered[0].node if self.unanswered else None
 
 
 class Crm(Daemon):
@@ -369,15 +294,30 @@ class Crm(Daemon):
         super().__init__(node, timing, tables)
         self.complete_snapshot = self.snapshot
         """The last read documents, with their invalid parts."""
-        self.mastership = Mastership()
+        self.lock = Document(None, 0)
+        """The manager lock, as last read or written."""
+        self._has_campaigned = False
+        """Whether this process has tried to take that lock."""
+        self._elected_round_s = self._observed_round_s = self._collected_round_s = -inf
+        """The last rounds in which it became master, observed the nodes as master, and collected lease requests."""
         self.watch = NodeWatch(node, timing)
         self.lrm_watch, self.stall_watch = LrmWatch(node, timing), StallWatch(timing)
         self.uncounted_time = Stopwatch(timing)
         """For how long a decision has needed the votes in vain."""
-        self.decisions = Decisions(tables or TABLES)
+        self._tables = tables or TABLES
+        self.cache = DecisionCache()
+        self._can_be_master = False
+        self.decision = NO_DECISION
+        self.decision_basis: object = None
+        """The inputs of that decision, which is made again only when they change."""
+        self.chosen = NO_DECISION
+        """The decision that a row has chosen to write."""
+        self._service_facts: Mapping[str, ServiceFacts] = {}
+        self._facts_basis: object = None
         self.node_to_fence = ""
         self.power_offs = PowerOffs(timing.reboot_s)
-        self.lease_requests = LeaseRequests()
+        self.lease_requests: list[LeaseMessage] = []
+        """The requests of LRMs to extend their leases, which this round must still answer."""
         self.departure = Departure(node, timing)
         self.deferred_events: list[Event] = []
         """Events to emit at the end of the round."""
@@ -394,7 +334,7 @@ class Crm(Daemon):
     def run_round(self) -> RequestGenerator[Sleep | None]:
         sleep = yield from super().run_round()
         for event in self.deferred_events:
-            yield from ask(EmitEvent(event.kind, event.fields))
+            yield EmitEvent(event.kind, event.fields)
         self.deferred_events.clear()
         self.watch.outage_since_s = None if self.granted else self.round_start_s
         if sleep is None:
@@ -406,16 +346,18 @@ class Crm(Daemon):
 
     def on_state_change(self, previous_state: str) -> RequestGenerator[None]:
         if self._is_master:
-            self.mastership.elected_round_s = self.round_start_s
+            self._elected_round_s = self.round_start_s
         yield from super().on_state_change(previous_state)
 
     # -------------------------------------------------------------------------------------------------- facts
 
     def read_inputs(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         if protocol.LEASE_REQUESTED in facts:
-            has_requests = yield from self.lease_requests.collect(self.round_start_s)
-            if has_requests:
-                self.now_s = yield from ask(Clock())
+            if self._collected_round_s != self.round_start_s:  # once, so that the round ends however many arrive
+                self._collected_round_s = self.round_start_s
+                self.lease_requests = list((yield from ask(CollectLeaseRequests())))
+                if self.lease_requests:
+                    self.now_s = yield from ask(Clock())
             return
         yield from self._read_documents(facts)
         if self.is_shutting_down and protocol.DEPARTURE_PENDING in facts:
@@ -438,7 +380,8 @@ class Crm(Daemon):
             yield from self._process_snapshot(self.snapshot, facts)
 
     def forget_documents(self) -> None:
-        self.decisions.forget_documents()
+        self.cache = DecisionCache()
+        self.decision_basis = self._facts_basis = None
 
     def _process_snapshot(self, snapshot: Snapshot, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         self.power_offs.forget_outdated(snapshot, self.now_s)
@@ -451,43 +394,44 @@ class Crm(Daemon):
             observations = replace(observations, votes=votes, is_counting_votes=is_counting)
         self.watch.observations = observations
         if not self._is_master:
-            self.mastership.lock = snapshot[MANAGER_LOCK_KEY]
+            self.lock = snapshot[MANAGER_LOCK_KEY]
         if not self._is_master or has_pending_work(snapshot):
             self.last_busy_s = self.now_s
         is_candidate = protocol.ELIGIBLE in facts
-        decisions = self.decisions
         basis = (self._is_master, is_candidate, observations, _decisive_revisions(snapshot))
-        if basis == decisions.basis:
+        if basis == self.decision_basis:
             return
-        decisions.can_be_master = is_candidate and can_be_master(self.node, snapshot, observations, decisions.cache)
+        self._can_be_master = is_candidate and can_be_master(self.node, snapshot, observations, self.cache)
         if self._is_master:
-            service_facts = yield from decisions.describe_services(snapshot)
-            decisions.latest = self._decide(snapshot, service_facts)
+            if (facts_basis := get_facts_basis(snapshot)) != self._facts_basis:
+                self._service_facts = yield from ask(DescribeServices(snapshot))
+                self._facts_basis = facts_basis
+            self.decision = self._decide(snapshot, self._service_facts)
         else:
-            decisions.latest = NO_DECISION
-        decisions.basis = basis
+            self.decision = NO_DECISION
+        self.decision_basis = basis
 
     def _may_fence_live_node(self, snapshot: Snapshot) -> bool:
         """Whether a decision may need the votes, which cost requests to all members of the store."""
         keys = (report.key(node) for node in members_of(snapshot) for report in (DEFECTS_REPORT, HANGS_REPORT))
-        cache = self.decisions.cache
-        resources, records = cache.resources(snapshot), cache.status(snapshot).services
+        resources, records = self.cache.resources(snapshot), self.cache.status(snapshot).services
         return any(snapshot[key].value for key in keys) or any(
-            may_fence_for_stop(resource, cache.lrm(snapshot, record.node).results.get(record.request_id, ""))
+            may_fence_for_stop(resource, self.cache.lrm(snapshot, record.node).results.get(record.request_id, ""))
             for sid, resource in resources.items()
             if resource.fence_if_stuck and (record := records.get(sid))
         )
 
     def _decide(self, snapshot: Snapshot, facts: Mapping[str, ServiceFacts]) -> Decision:
-        tables, cache = self.decisions.tables, self.decisions.cache
-        return decide(self.node, snapshot, self.watch.observations, tables, cache, facts=facts)
+        return decide(self.node, snapshot, self.watch.observations, self._tables, self.cache, facts=facts)
 
     def _observe_nodes(self, snapshot: Snapshot) -> NodeObservations:
-        is_repeated = self._is_master and self.mastership.record_observation(self.round_start_s)
-        rules = self.decisions.cache.rules(snapshot, frozenset(members_of(snapshot)))
+        is_repeated = self._is_master and self._observed_round_s == self.round_start_s
+        if self._is_master:
+            self._observed_round_s = self.round_start_s
+        rules = self.cache.rules(snapshot, frozenset(members_of(snapshot)))
         return replace(
             self.watch.observe(snapshot, rules, self.now_s),
-            elected=self.mastership.elected_round_s == self.round_start_s,
+            elected=self._elected_round_s == self.round_start_s,
             repeated=is_repeated,
             power_off_requested=frozenset(self.power_offs.revisions),
             powered_off=frozenset(self.power_offs.verified),
@@ -518,7 +462,7 @@ class Crm(Daemon):
         # While the store refuses the writes of this CRM, the LRM cannot take its lock either.
         if self.is_shutting_down or not self.granted or self.node not in self.watch.observations.expired:
             return False
-        return self.lrm_watch.is_lrm_awaited(self.snapshot, self.decisions.cache.status(self.snapshot))
+        return self.lrm_watch.is_lrm_awaited(self.snapshot, self.cache.status(self.snapshot))
 
     def _report_expiries(self) -> dict[str, JSON]:
         """Report the expired locks that do not list the master."""
@@ -532,23 +476,25 @@ class Crm(Daemon):
 
     evaluators: ClassVar[Evaluators[Crm]] = {
         **Daemon.evaluators,
-        protocol.ELIGIBLE: lambda crm: crm.decisions.can_be_master,
+        protocol.ELIGIBLE: lambda crm: crm._can_be_master,
         protocol.LOCK_EXPIRED: lambda crm: crm._lock_expired(),
-        protocol.CHANGES_NEEDED: lambda crm: bool(crm.decisions.latest.writes),
-        protocol.FENCE_LOCK_DUE: lambda crm: crm.decisions.latest.node_to_fence in crm.watch.observations.expired,
-        protocol.POWERED_OFF: lambda crm: crm.decisions.latest.node_to_fence in crm.watch.observations.powered_off,
-        protocol.POWER_OFF_DUE: lambda crm: bool(crm.decisions.latest.node_to_power_off),
+        protocol.CHANGES_NEEDED: lambda crm: crm.decision.writes,
+        protocol.FENCE_LOCK_DUE: lambda crm: crm.decision.node_to_fence in crm.watch.observations.expired,
+        protocol.POWERED_OFF: lambda crm: crm.decision.node_to_fence in crm.watch.observations.powered_off,
+        protocol.POWER_OFF_DUE: lambda crm: crm.decision.node_to_power_off,
         protocol.DEPARTURE_PENDING: lambda crm: crm.departure.is_pending,
-        protocol.LEASE_REQUESTED: lambda crm: bool(crm.lease_requests.unanswered),
-        protocol.REQUESTER_MARKED: lambda crm: crm._requester_marked(),
+        protocol.LEASE_REQUESTED: lambda crm: crm.lease_requests,
+        protocol.REQUESTER_MARKED: lambda crm: status_summary_of(crm.snapshot).nodes.get(crm._requester) == "fence",
         protocol.REQUESTER_ISOLATED: lambda crm: crm._requester_isolated(),
-        protocol.RETIRE_DUE: lambda crm: crm._retire_due(),
+        protocol.RETIRE_DUE: lambda crm: (
+            crm.now_s - crm.last_busy_s > crm.timing.master_idle_rounds * crm.timing.round_s
+        ),
     }
 
     def _lock_expired(self) -> bool:
-        lock = Lock.from_document(self.mastership.lock)
+        lock = Lock.from_document(self.lock)
         # A CRM that fails in each first round as master would otherwise take its lock again and again, and keep it.
-        has_failed_at_once = lock.renewals == 0 and not self.mastership.has_campaigned
+        has_failed_at_once = lock.renewals == 0 and not self._has_campaigned
         return (
             (lock.owner == self.node and not has_failed_at_once)
             or self.watch.tracker.is_expired(MANAGER_LOCK_KEY, lock, self.timing.lock_ttl_s, self.now_s)
@@ -558,31 +504,28 @@ class Crm(Daemon):
     def _nodes_with_devices(self) -> Iterable[str]:
         return () if self.documents.is_blocked else settings_of(self.snapshot).fencing
 
-    def _requester_marked(self) -> bool:
-        node = self.lease_requests.requester
-        return node is not None and status_summary_of(self.snapshot).nodes.get(node) == "fence"
+    @property
+    def _requester(self) -> str:
+        """The node whose lease request is answered next; "" if there is none."""
+        return self.lease_requests[0].node if self.lease_requests else ""
 
     def _requester_isolated(self) -> bool:
         """Whether the requester's lock has not changed for ``outage_s + isolation_s``, without the outages here."""
-        node = self.lease_requests.requester
         # With invalid documents, no LRM retakes its lock and no master recovers services.
-        if node is None or self.documents.is_blocked:
+        if not self._requester or self.documents.is_blocked:
             return False
-        silent_s = self.watch.tracker.silent_s(agent_lock_key(node), self.now_s)
+        silent_s = self.watch.tracker.silent_s(agent_lock_key(self._requester), self.now_s)
         return silent_s >= self.timing.outage_s + self.timing.isolation_s
-
-    def _retire_due(self) -> bool:
-        return self.now_s - self.last_busy_s > self.timing.master_idle_rounds * self.timing.round_s
 
     # ----------------------------------------------------------------------------------- what the store checks
 
     @store_checks(protocol.MANAGER_LOCK_SEEN, protocol.TOKEN_CURRENT)
     def _lock_revision(self) -> dict[str, int]:
-        return {MANAGER_LOCK_KEY: self.mastership.lock.revision}
+        return {MANAGER_LOCK_KEY: self.lock.revision}
 
     @store_checks(protocol.BASIS_CURRENT)
     def _basis_revisions(self) -> dict[str, int]:
-        return dict(self.decisions.chosen.basis)
+        return dict(self.chosen.basis)
 
     @store_checks(protocol.MARK_WRITTEN)
     def _status_revision(self) -> dict[str, int]:
@@ -601,64 +544,64 @@ class Crm(Daemon):
 
     @performs(protocol.TAKE_MANAGER_LOCK)
     def _take(self) -> RequestGenerator[None]:
-        before, self.mastership.has_campaigned = Lock.from_document(self.mastership.lock), True
+        before, self._has_campaigned = Lock.from_document(self.lock), True
         if before.owner != self.node:  # another master may have followed a service to a node that has booted since
             self.power_offs.forget(self.power_offs.revisions)
         yield from self._write_lock(before.acquire(self.node, self.timing.lock_ttl_s))
         if self.granted:
-            yield from ask(EmitEvent(before.acquisition_event(self.node), {"lock": MANAGER_LOCK_KEY}))
+            yield EmitEvent(before.acquisition_event(self.node), {"lock": MANAGER_LOCK_KEY})
 
     @performs(protocol.RENEW_MANAGER_LOCK)
     def _renew(self) -> RequestGenerator[None]:
-        yield from self._write_lock(Lock.from_document(self.mastership.lock).renew())
+        yield from self._write_lock(Lock.from_document(self.lock).renew())
 
     @performs(protocol.RELEASE_MANAGER_LOCK)
     def _release(self) -> RequestGenerator[None]:
-        yield from self._write_lock(Lock.from_document(self.mastership.lock).release())
+        yield from self._write_lock(Lock.from_document(self.lock).release())
         if self.granted:
             event = "lock_released" if self.signals else "lock_released_idle"
-            yield from ask(EmitEvent(event, {"lock": MANAGER_LOCK_KEY}))
+            yield EmitEvent(event, {"lock": MANAGER_LOCK_KEY})
 
     def _write_lock(self, lock: Lock) -> RequestGenerator[None]:
         answer = yield from self.transact({MANAGER_LOCK_KEY: lock.to_document()})
         if isinstance(answer, Committed):
-            self.mastership.lock = Document(lock.to_document(), answer.revision)
+            self.lock = Document(lock.to_document(), answer.revision)
 
     def decisions_of(self, row: Row) -> tuple[RowDecision, ...]:
-        return self.decisions.latest.row_decisions if protocol.CHOOSE_CHANGES in row.do else ()
+        return self.decision.row_decisions if protocol.CHOOSE_CHANGES in row.do else ()
 
     @performs(protocol.CHOOSE_CHANGES)
     def _choose_changes(self) -> None:
-        self.decisions.chosen = self.decisions.latest
+        self.chosen = self.decision
 
     @performs(protocol.WRITE_CHANGES)
     def _write(self) -> RequestGenerator[None]:
-        self.power_offs.forget(self.decisions.chosen.holders)  # first: the write may succeed without an answer
+        self.power_offs.forget(self.chosen.holders)  # first: the write may succeed without an answer
         yield from self.transact(
             {
                 key: keep_unread_parts(key, self.complete_snapshot[key].value, self.snapshot[key].value, value)
-                for key, value in self.decisions.chosen.writes.items()
+                for key, value in self.chosen.writes.items()
             }
         )
         if self.granted:
-            for node in self.decisions.chosen.confirmed_off:  # as after a power-off, its lock need not expire
-                self.power_offs.record_confirmation(node, self.decisions.chosen.basis[agent_lock_key(node)])
-            yield from self._emit(self.decisions.chosen.events)
+            for node in self.chosen.confirmed_off:  # as after a power-off, its lock need not expire
+                self.power_offs.record_confirmation(node, self.chosen.basis[agent_lock_key(node)])
+            yield from self._emit(self.chosen.events)
 
     def _emit(self, events: Iterable[Event]) -> RequestGenerator[None]:
         for event in events:
             if event.after_round:
                 self.deferred_events.append(event)
             else:
-                yield from ask(EmitEvent(event.kind, event.fields))
+                yield EmitEvent(event.kind, event.fields)
 
     @performs(protocol.CHOOSE_NODE_TO_FENCE, protocol.CHOOSE_NODE_POWERED_OFF)
     def _choose_node(self, _: Action) -> None:
-        self.node_to_fence = self.decisions.latest.node_to_fence
+        self.node_to_fence = self.decision.node_to_fence
 
     @performs(protocol.CHOOSE_NODE_TO_POWER_OFF)
     def _choose_node_to_power_off(self) -> None:
-        node = self.node_to_fence = self.decisions.latest.node_to_power_off
+        node = self.node_to_fence = self.decision.node_to_power_off
         self.power_offs.revisions[node] = self.snapshot[agent_lock_key(node)].revision
 
     @performs(protocol.POWER_OFF)
@@ -675,25 +618,26 @@ class Crm(Daemon):
         taken = Lock.from_document(self.snapshot[key]).acquire(FENCING_OWNER, self.timing.lock_ttl_s)
         yield from self.transact({key: taken.to_document()})
         if self.granted:
-            yield from ask(EmitEvent("lock_acquired", {"lock": key}))
+            yield EmitEvent("lock_acquired", {"lock": key})
 
     @performs(protocol.RESTART_LOCK_COUNT)
     def _restart_lock_count(self) -> None:
-        self.watch.tracker.extend(agent_lock_key(self.lease_requests.unanswered[0].node), self.now_s)
+        self.watch.tracker.extend(agent_lock_key(self._requester), self.now_s)
 
     @performs(protocol.AGREE)
     def _agree(self) -> RequestGenerator[None]:
-        request = self.lease_requests.unanswered.pop(0)
+        request = self.lease_requests.pop(0)
         self.departure.record_lease_request(request.node, self.now_s)
-        yield from ask(SendAgreement(request.node, request.number))
+        yield SendAgreement(request.node, request.number)
 
     @performs(protocol.DROP_LEASE_REQUEST)
     def _drop_lease_request(self) -> None:
-        del self.lease_requests.unanswered[0]
+        del self.lease_requests[0]
 
     @performs(protocol.FORGET_MASTER_STATE)
     def _forget_master_state(self) -> None:
-        self.decisions.forget_decisions()
+        self.decision = self.chosen = NO_DECISION
+        self.decision_basis = None
 
 
 def _decisive_revisions(snapshot: Snapshot) -> dict[str, int]:

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterable, Mapping
 
+from msgspec import Struct
+
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.node_reports import DEFECTS_REPORT, HANG, HANGS_REPORT, describe_hang
 from hacore.core.documents.progress import describe_stall, is_stalled, mark_key, name_stall, progress_key, read_progress
@@ -53,13 +55,12 @@ def _was_stopped(snapshot: Snapshot, node: str, daemon: str) -> bool:
 
 # On a node that had run out of processes, the LRM failed in each round but kept its lock, so its dead service stayed
 # down.
-class StallWatch:
+class StallWatch(Struct):
     """A CRM's reports of stalled daemons. These cannot report each other, because one error may stall both."""
 
-    def __init__(self, timing: Timing) -> None:
-        self._timing = timing
-        self._times: dict[tuple[str, str], Stopwatch] = {}
-        """By node and daemon, while its stall counts."""
+    _timing: Timing
+    _times: dict[tuple[str, str], Stopwatch] = {}
+    """By node and daemon, while its stall counts."""
 
     def make_reports(
         self, snapshot: Snapshot, nodes: Iterable[str], counting: Mapping[str, Container[str]], now_s: float

@@ -33,29 +33,28 @@ def is_retried(state: str, code: str) -> bool:
     return code in {"retry", "busy"} or (code == "unknown" and state in {"migrate", "new"})
 
 
-class RunningJobs:
+class RunningJobs(Struct):
     """The jobs that have a worker, and when each service had its last one. A service has at most one at a time."""
 
-    def __init__(self, monitor_s: float) -> None:
-        self._monitor_s = monitor_s
-        self.running: dict[str, Job] = {}
-        """By service."""
-        self.starting: Job | None = None
-        """The job whose worker is being started."""
-        self.outcomes: tuple[Outcome, ...] = ()
-        """Collected outcomes that are not yet recorded."""
-        self.blocked: set[str] = set()
-        """Services that get no worker, because a second copy is being stopped."""
-        self.kept: set[str] = set()
-        """Services whose last job was a start or a check, so that they are kept running without the master."""
-        self.self_reporting: set[str] = set()
-        """Services that cannot fail without a notice, and have had none since their last job began."""
-        self.last_started_s: dict[str, float] = {}
-        """By service: when the round began that started its last worker; -inf if it may have ended since."""
-        self._began_s: dict[str, float] = {}
-        """The same for the running jobs, whatever notices have come."""
-        self.notices_s: dict[str, list[float]] = {}
-        """By service: when notices of its exit have made a check due."""
+    _monitor_s: float
+    running: dict[str, Job] = {}
+    """By service."""
+    starting: Job | None = None
+    """The job whose worker is being started."""
+    outcomes: tuple[Outcome, ...] = ()
+    """Collected outcomes that are not yet recorded."""
+    blocked: set[str] = set()
+    """Services that get no worker, because a second copy is being stopped."""
+    kept: set[str] = set()
+    """Services whose last job was a start or a check, so that they are kept running without the master."""
+    self_reporting: set[str] = set()
+    """Services that cannot fail without a notice, and have had none since their last job began."""
+    last_started_s: dict[str, float] = {}
+    """By service: when the round began that started its last worker; -inf if it may have ended since."""
+    _began_s: dict[str, float] = {}
+    """The same for the running jobs, whatever notices have come."""
+    notices_s: dict[str, list[float]] = {}
+    """By service: when notices of its exit have made a check due."""
 
     def is_busy(self, sid: str) -> bool:
         return sid in self.running or sid in self.blocked
@@ -109,18 +108,18 @@ class RunningJobs:
         self.kept.clear()
 
 
-class CrashCounter:
+class CrashCounter(Struct):
     """Counts the unexpected exits that one LRM finds, and ends the count after a stable run.
 
     The count is in the documents, because it must follow the service to its next node. Only the times are local.
     """
 
-    def __init__(self, timing: Timing, changes: StatusChanges) -> None:
-        self._timing, self._changes = timing, changes
-        self.watched: set[str] = set()
-        """Services whose exit is a crash: this LRM has handled them, and has not stopped them or found them locked."""
-        self.since_s: dict[str, float] = {}
-        """By service: when it was last started here, or found to have crashed."""
+    _timing: Timing
+    _changes: StatusChanges
+    watched: set[str] = set()
+    """Services whose exit is a crash: this LRM has handled them, and has not stopped them or found them locked."""
+    since_s: dict[str, float] = {}
+    """By service: when it was last started here, or found to have crashed."""
 
     def add_limits(self, job: Job, duties: NodeDuties, now_s: float) -> Job:
         """Return the job with the consequences of one more crash."""
@@ -237,18 +236,17 @@ class Retries:
         return now_s - began_s < start_pause_s(self._timing, failures)
 
 
-class Backlog:
+class Backlog(Struct):
     """The jobs for the master's requests that were due at the last selection, and have no worker yet."""
 
-    def __init__(self) -> None:
-        self.waiting: list[Job] = []
-        """The jobs for which a worker is free, in order: untried services first, then by waiting time and priority."""
-        self.ready_job: Job | None = None
-        """The first of them for which it is not too early."""
-        self.early: set[str] = set()
-        """Services whose start or stop must still pause or wait, or whose live move waits for the target's LRM."""
-        self.since_s: dict[tuple[str, str], float] = {}
-        """By service and request id: since when the job has waited for a worker."""
+    waiting: list[Job] = []
+    """The jobs for which a worker is free, in order: untried services first, then by waiting time and priority."""
+    ready_job: Job | None = None
+    """The first of them for which it is not too early."""
+    early: set[str] = set()
+    """Services whose start or stop must still pause or wait, or whose live move waits for the target's LRM."""
+    since_s: dict[tuple[str, str], float] = {}
+    """By service and request id: since when the job has waited for a worker."""
 
     def admit(self, due: list[Job], workers: RunningJobs, duties: NodeDuties, now_s: float) -> None:
         """Keep those of the due jobs for which a worker is free. A pool whose jobs are all slow has one more."""

@@ -225,7 +225,7 @@ class WatchdogDeadline:
         self.may_have_orphan = not self.was_accepted and answer != NO_DEADLINE
         if isinstance(answer, Accepted):
             self.at_s = answer.deadline_s
-            yield from ask(EmitEvent("lrm_resumed", {}))
+            yield EmitEvent("lrm_resumed", {})
 
     def move(self, sent_s: float) -> RequestGenerator[None]:
         """Move the deadline to ``watchdog_s`` after ``sent_s``, the clock before a renewal or extension was sent."""
@@ -276,7 +276,7 @@ class FinalKill:
         is_orderly = order.is_shutting_down and self.is_nothing_left and not jobs
         if not (self.reset_reasons or is_orderly):
             event = "services_killed" if self.is_nothing_left else "kill_failed"
-            yield from ask(EmitEvent(event, _describe_kill(order, jobs)))
+            yield EmitEvent(event, _describe_kill(order, jobs))
 
     def _find_reset_reasons(self, order: KillOrder, jobs: tuple[Job, ...]) -> RequestGenerator[None]:
         """Find and report the reasons for a reset, unless some are known."""
@@ -287,7 +287,7 @@ class FinalKill:
         self.reset_reasons = yield from ask(FindResetReasons(jobs, order.deadline_s, known, stopped))
         if self.reset_reasons:  # at once, because the kill may last until the reset
             about = _describe_kill(order, jobs) | {"reasons": list(self.reset_reasons)}
-            yield from ask(EmitEvent("reset_needed", about))
+            yield EmitEvent("reset_needed", about)
 
     def end_orphans(self) -> RequestGenerator[None]:
         """End the commands that an earlier LRM has left, and learn whether that LRM has found reasons for a reset."""

@@ -86,42 +86,6 @@ _OUTAGE_FACTS = frozenset({protocol.PEERS_AGREED, protocol.KILL_DUE, protocol.UP
 """States whose rows use one of these facts do not wait for the store."""
 
 
-class DocumentView:
-    """When an LRM has last read valid documents, and what it has parsed of them."""
-
-    def __init__(self, node: str) -> None:
-        self.node = node
-        self.read_s: float | None = None
-        """None until this process has read valid documents."""
-        self.cache = DocumentCache()
-        self._duties: NodeDuties | None = None
-        """The last result of :meth:`make_duties`, which has its cached properties."""
-
-    @property
-    def has_documents(self) -> bool:
-        return self.read_s is not None
-
-    def make_duties(self, snapshot: Snapshot) -> NodeDuties:
-        """Return the node's duties by these documents: the same object as before, unless they differ."""
-        status = self.cache.read(snapshot, STATUS, status_of)
-        targets = {record.target for record in status.services.values() if record.state == "migrate"}
-        start_orders = self.cache.read(snapshot, RULES, start_orders_of)
-        duties = NodeDuties(
-            self.node,
-            status,
-            self.cache.read(snapshot, RESOURCES, resources_of),
-            self.cache.read(snapshot, lrm_key(self.node), lambda documents: lrm_of(documents, self.node)),
-            self.cache.read(snapshot, SETTINGS, settings_of),
-            frozenset(node for node in targets if _is_guarding(snapshot, node)),
-            find_ordered_starts(snapshot, status, start_orders),
-            self.cache.read(snapshot, ADMITTED, admitted_of),
-            start_orders,
-        )
-        if self._duties is None or duties != self._duties:
-            self._duties = duties
-        return self._duties
-
-
 class LrmRound(Struct):
     """What has happened in one round of an LRM, and in the round before."""
 
@@ -168,7 +132,10 @@ class Lrm(Daemon):
     def __init__(self, node: str, timing: Timing, tables: Mapping[str, Table] | None = None) -> None:
         super().__init__(node, timing, tables)
         self._lock_key = agent_lock_key(node)
-        self.view = DocumentView(node)
+        self._read_s = 0.0
+        """When this process has last read valid documents."""
+        self._has_documents = False
+        self._cache = DocumentCache()
         self.duties = self._read_duties(self.snapshot)
         self.publication = Publication(self.duties.lrm_status)
         self.round = LrmRound()
@@ -196,7 +163,7 @@ class Lrm(Daemon):
         return self.quorate and self._holds_lock() and self.shutdown.awaits_arrival(self.duties, self.now_s)
 
     def _plan_shutdown(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
-        if self.view.has_documents:
+        if self._has_documents:
             # Services that are frozen for the shutdown wait for this node anyway, so a slow stop is no reason to move.
             excused = self.jobs.workers.running if self.duties.policy_freezes(self.signals) else {}
             is_delaying = self.jobs.stops.is_delaying(self.duties, excused)
@@ -245,13 +212,14 @@ class Lrm(Daemon):
         return tuple(keys)
 
     def _follow_documents(self, valid: Snapshot) -> None:
-        earlier, self.duties = self.duties, self._read_duties(valid)
-        if self.duties is not earlier:
-            self.jobs.forget_removed(self.duties)
+        earlier, duties = self.duties, self._read_duties(valid)
+        if duties != earlier:  # otherwise the earlier object is kept, for its cached properties
+            self.duties = duties
+            self.jobs.forget_removed(duties)
         if valid[RULES].revision != self.snapshot[RULES].revision:
             self.jobs.node_checks.follow_rules(compile_rules(rules_of(valid), members_of(valid)), self.now_s)
         self.jobs.changes.restore_lost(earlier.lrm_status, self.duties)
-        self.snapshot, self.view.read_s = valid, self.now_s
+        self.snapshot, self._read_s, self._has_documents = valid, self.now_s, True
         self.publication.status = self.duties.lrm_status
         if not self._holds_lock():
             self.lease.lock = valid[self._lock_key]
@@ -267,8 +235,7 @@ class Lrm(Daemon):
 
     def _read_without_store(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
         if protocol.PEERS_AGREED in facts:
-            agreements = yield from ask(CollectAgreements())
-            self.lease.extension.record(agreements)
+            self.lease.extension.record((yield from ask(CollectAgreements())))
         self.now_s = yield from ask(Clock())
         self.round.retry_s = min(self.round_start_s + self.timing.round_s / 2, self.deadline.kill_at_s)
         if protocol.UPKEEP_READY in facts:
@@ -316,15 +283,28 @@ class Lrm(Daemon):
         text = f"{problem!r} in {where.name}, {where.filename}:{where.lineno}"
         if text != self._reported_exception:
             self._reported_exception = text
-            yield from ask(EmitEvent("round_interrupted", {"problem": text}))
+            yield EmitEvent("round_interrupted", {"problem": text})
         now_s = yield from ask(Clock())
         return Sleep(now_s + self.timing.round_s / 2)
 
     def forget_documents(self) -> None:
-        self.view.cache = DocumentCache()
+        self._cache = DocumentCache()
 
     def _read_duties(self, snapshot: Snapshot) -> NodeDuties:
-        return self.view.make_duties(snapshot)
+        read = self._cache.read
+        status, start_orders = read(snapshot, STATUS, status_of), read(snapshot, RULES, start_orders_of)
+        targets = {record.target for record in status.services.values() if record.state == "migrate"}
+        return NodeDuties(
+            self.node,
+            status,
+            read(snapshot, RESOURCES, resources_of),
+            read(snapshot, lrm_key(self.node), lambda documents: lrm_of(documents, self.node)),
+            read(snapshot, SETTINGS, settings_of),
+            frozenset(node for node in targets if _is_guarding(snapshot, node)),
+            find_ordered_starts(snapshot, status, start_orders),
+            read(snapshot, ADMITTED, admitted_of),
+            start_orders,
+        )
 
     def _holds_lock(self) -> bool:
         """Whether the lock in memory is the one that this LRM wrote; otherwise it is the one that was last read."""
@@ -357,29 +337,26 @@ class Lrm(Daemon):
         protocol.MODE_SHUTDOWN: lambda lrm: lrm.duties.lrm_status.mode == "shutdown",
         protocol.MODE_MAINTENANCE: lambda lrm: lrm.duties.lrm_status.mode == "maintenance",
         protocol.MODE_DISARM: lambda lrm: lrm.duties.lrm_status.mode == "disarm",
-        protocol.JOB_READY: lambda lrm: lrm.jobs.backlog.ready_job is not None,
-        protocol.STOP_READY: lambda lrm: lrm.jobs.stops.next_job is not None,
+        protocol.JOB_READY: lambda lrm: lrm.jobs.backlog.ready_job,
+        protocol.STOP_READY: lambda lrm: lrm.jobs.stops.next_job,
         protocol.ALL_STOPPED: lambda lrm: lrm.jobs.stops.has_stopped_all(lrm.duties),
-        protocol.WORKER_RUNNING: lambda lrm: bool(lrm.jobs.workers.running),
+        protocol.WORKER_RUNNING: lambda lrm: lrm.jobs.workers.running,
         protocol.RESULTS_NEW: lambda lrm: lrm.jobs.changes.has_news or lrm._shows_earlier_shutdown(),
         protocol.IDLE_TIMEOUT: lambda lrm: lrm.now_s - lrm.last_busy_s > lrm.timing.idle_rounds * lrm.timing.round_s,
         protocol.ACCEPTED: lambda lrm: lrm.deadline.was_accepted,
         protocol.RESUME_DUE: lambda lrm: lrm.deadline.is_resume_due,
         protocol.NOTHING_LEFT: lambda lrm: lrm.kill.is_nothing_left,
-        protocol.RESET_NEEDED: lambda lrm: bool(lrm.kill.reset_reasons),
-        protocol.PEERS_KNOWN: lambda lrm: bool(lrm.lease.extension.needed),
+        protocol.RESET_NEEDED: lambda lrm: lrm.kill.reset_reasons,
+        protocol.PEERS_KNOWN: lambda lrm: lrm.lease.extension.needed,
         protocol.PEERS_AGREED: lambda lrm: lrm.lease.extension.is_agreed,
         protocol.KILL_DUE: lambda lrm: lrm.now_s >= lrm.deadline.kill_at_s,
         protocol.UPKEEP_READY: lambda lrm: (
-            lrm.jobs.upkeep_job is not None
-            and not (lrm.round.is_recovering or lrm._must_stop() or lrm._is_renewal_due(lrm.now_s))
+            lrm.jobs.upkeep_job and not (lrm.round.is_recovering or lrm._must_stop() or lrm._is_renewal_due(lrm.now_s))
         ),
         protocol.GUARD_ATTEMPTS_LEFT: lambda lrm: lrm.is_shutting_down and lrm.shutdown.has_guard_attempts_left,
         protocol.SERVICES_LEFT: lambda lrm: lrm.is_shutting_down and lrm._has_untried_stops(),
         protocol.STOPS_UNREPORTED: lambda lrm: lrm.is_shutting_down and lrm._can_report_stops(),
-        protocol.STOP_DUE: lambda lrm: (
-            lrm._must_stop() and lrm.jobs.stops.next_job is not None and not lrm.round.is_recovering
-        ),
+        protocol.STOP_DUE: lambda lrm: lrm._must_stop() and lrm.jobs.stops.next_job and not lrm.round.is_recovering,
         protocol.STOPS_DONE: lambda lrm: lrm.is_shutting_down and lrm._has_ended_stops(),
     }
 
@@ -402,7 +379,7 @@ class Lrm(Daemon):
         return self.is_shutting_down and not self._can_move_services()
 
     def _has_ended_stops(self) -> bool:
-        return self.view.has_documents and self.jobs.stops.are_done(self.duties) and not self.jobs.workers.running
+        return self._has_documents and self.jobs.stops.are_done(self.duties) and not self.jobs.workers.running
 
     def _has_untried_stops(self) -> bool:
         return bool(self.jobs.stops.find_untried(self.duties, self.jobs.workers.running))
@@ -440,8 +417,7 @@ class Lrm(Daemon):
 
     @performs(protocol.OPEN_WATCHDOG)
     def _open_watchdog(self) -> RequestGenerator[None]:
-        now_s = yield from ask(Clock())
-        yield from self.deadline.open(now_s)
+        yield from self.deadline.open((yield from ask(Clock())))
 
     @performs(protocol.RESUME_WATCHDOG)
     def _resume_watchdog(self) -> RequestGenerator[None]:
@@ -466,7 +442,7 @@ class Lrm(Daemon):
         before = Lock.from_document(self.snapshot[self._lock_key])
         yield from self._write_lock(self.lease.add_peers(before.acquire(self.node, self.timing.lock_ttl_s)))
         if self.granted:
-            yield from ask(EmitEvent(before.acquisition_event(self.node), {"lock": self._lock_key}))
+            yield EmitEvent(before.acquisition_event(self.node), {"lock": self._lock_key})
 
     @performs(protocol.RENEW_LOCK)
     def _renew_lock(self) -> RequestGenerator[None]:
@@ -481,7 +457,7 @@ class Lrm(Daemon):
 
     @performs(protocol.LIST_PEERS)
     def _list_peers(self) -> None:
-        self.lease.select_peers(self.snapshot, self.view.read_s or 0.0)
+        self.lease.select_peers(self.snapshot, self._read_s)
 
     def _write_lock(self, lock: Lock, more: Mapping[str, JSON] = {}) -> RequestGenerator[None]:
         self.lease.sent_s = yield from ask(Clock())
@@ -493,7 +469,7 @@ class Lrm(Daemon):
 
     @performs(protocol.ASK_PEERS)
     def _ask_peers(self) -> RequestGenerator[None]:
-        yield from ask(self.lease.extension.make_request(self.now_s))
+        yield self.lease.extension.make_request(self.now_s)
 
     @performs(protocol.EXTEND_DEADLINE)
     def _extend_deadline(self) -> RequestGenerator[None]:
@@ -502,7 +478,7 @@ class Lrm(Daemon):
         yield from self.deadline.move(asked_s)
         if self.deadline.was_accepted and not self.lease.is_extended:
             self.lease.is_extended = True
-            yield from ask(EmitEvent("lease_extended", {"peers": sorted(self.lease.extension.needed)}))
+            yield EmitEvent("lease_extended", {"peers": sorted(self.lease.extension.needed)})
 
     @performs(protocol.CHOOSE_UPKEEP)
     def _choose_upkeep(self) -> None:
@@ -516,7 +492,7 @@ class Lrm(Daemon):
             self.jobs.stops.stopped,
             self.deadline.at_s,
             self.lease.extension.missing,
-            has_documents=self.view.has_documents,
+            has_documents=self._has_documents,
             is_shutting_down=self.is_shutting_down,
         )
         yield from self.kill.kill_services(order)
@@ -609,13 +585,10 @@ class Lrm(Daemon):
         self.jobs.chosen_job, self.jobs.further_jobs = None, []
         is_shutdown = self.is_shutting_down or self.duties.status.shutdown
         for job in jobs:
-            yield from ask(Spawn(self.jobs.start(job, self.round_start_s, is_shutdown=is_shutdown)))
+            yield Spawn(self.jobs.start(job, self.round_start_s, is_shutdown=is_shutdown))
             self.jobs.workers.starting = None
-            if job is jobs[-1]:
-                return
             # On a busy node, 32 spawns have taken 3.8 s, which cost it its lock. The next round selects the rest again.
-            now_s = yield from ask(Clock())
-            if self._is_renewal_due(now_s):
+            if job is jobs[-1] or self._is_renewal_due((yield from ask(Clock()))):
                 return
 
 

@@ -83,12 +83,9 @@ class ReplicaRun(StateMachine):
         return self.problem or obstacle or explain_foreign_use(self.seen, self.name, self.node)
 
     def read_inputs(self, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
-        if QUORATE in facts:
-            yield from self._read_record()
-        else:
+        if QUORATE not in facts:
             yield from self.inspect()
-
-    def _read_record(self) -> RequestGenerator[None]:
+            return
         answer = yield from ask(Read((record_key(self.name), STATUS)))
         if isinstance(answer, Snapshot):
             self.seen, self.current = answer, read_current(answer, self.name)
@@ -181,7 +178,7 @@ def _require_done(make_run: Callable[[], ReplicaRun], max_tries: float) -> Reque
             return
         if run.state == "refused" or tries == max_tries:
             raise RefusedError(run.explain())
-        yield from ask(AwaitRetry(RETRY_S, run.explain()))
+        yield AwaitRetry(RETRY_S, run.explain())
 
 
 def check(node: str, name: str, tables: Mapping[str, Table] | None = None) -> RequestGenerator[ReplicaRun]:
@@ -190,5 +187,5 @@ def check(node: str, name: str, tables: Mapping[str, Table] | None = None) -> Re
     yield from run.run()
     yield from run.inspect()
     if run.device and run.device.is_suspended and run.current == [node]:  # its claim was refused, or was killed
-        yield from ask(RepeatClaim())
+        yield RepeatClaim()
     return run

@@ -10,6 +10,8 @@ from collections.abc import Collection, Mapping, Sequence
 from math import inf
 from typing import ClassVar
 
+from msgspec import Struct
+
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.daemons.job_queue import RunningJobs
 from hacore.core.daemons.state_machine import Evaluators, StateMachine, performs
@@ -34,18 +36,17 @@ LIGHT_SEARCHES_PER_WORKER = 4
 """How many presence checks run per light worker. One costs less than the round that publishes its answer."""
 
 
-class PresenceChecks:
+class PresenceChecks(Struct):
     """Which new services of other nodes run on this one: what the LRM must still check, and its answers for the master.
 
     An answer is checked again after ``monitor_s``, so a service that was found running, and stopped since, can start.
     """
 
-    def __init__(self, monitor_s: float) -> None:
-        self.monitor_s = monitor_s
-        self.answers: dict[str, str] = {}
-        """By request id: ``running``, ``absent`` or ``unknown``."""
-        self._answered_s: dict[str, float] = {}
-        self._reasons: dict[str, str] = {}
+    monitor_s: float
+    answers: dict[str, str] = {}
+    """By request id: ``running``, ``absent`` or ``unknown``."""
+    _answered_s: dict[str, float] = {}
+    _reasons: dict[str, str] = {}
 
     def select(self, jobs: Sequence[Job], busy: Collection[str], duties: NodeDuties, now_s: float) -> tuple[Job, ...]:
         """Return the checks that are due, and forget answers that are no longer needed.
@@ -126,23 +127,22 @@ class Copy(StateMachine):
     @performs(protocol.STOP_COPY)
     def _stop(self) -> RequestGenerator[None]:
         self.copies.pending.add(self.sid)
-        yield from ask(StopCopy(self.duties.make_copy_job(self.sid), self.duties.own_services))
+        yield StopCopy(self.duties.make_copy_job(self.sid), self.duties.own_services)
 
 
-class SecondCopies:
+class SecondCopies(Struct):
     """The searches and stops of one LRM, and its reports for operators."""
 
-    def __init__(self, tables: Mapping[str, Table] | None, workers: RunningJobs, search_s: float) -> None:
-        self.tables = tables
-        self.workers: RunningJobs = workers
-        self._search_s = search_s
-        self.reports: dict[str, CopyReport] = {}
-        """By service, including those of earlier process runs."""
-        self.pending: set[str] = set()
-        """Services whose search or stop has no outcome yet."""
-        self._found: dict[str, Copy] = {}
-        """The services that are not in the first state of the table."""
-        self._searched_s: dict[str, float] = {}
+    tables: Mapping[str, Table] | None
+    workers: RunningJobs
+    _search_s: float
+    reports: dict[str, CopyReport] = {}
+    """By service, including those of earlier process runs."""
+    pending: set[str] = set()
+    """Services whose search or stop has no outcome yet."""
+    _found: dict[str, Copy] = {}
+    """The services that are not in the first state of the table."""
+    _searched_s: dict[str, float] = {}
 
     def run_round(
         self, duties: NodeDuties, now_s: float, renewal_s: float, *, is_fresh: bool
@@ -196,4 +196,4 @@ class SecondCopies:
             about = {"sid": outcome.sid, "to": state}
             if reason:
                 about["problem"] = reason
-            yield from ask(EmitEvent("second_copy", about))
+            yield EmitEvent("second_copy", about)

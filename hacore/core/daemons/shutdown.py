@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping
 from math import inf
 
+from msgspec import Struct
+
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.schema import PAIR_KEY, lrm_of, status_summary_of
 from hacore.core.protocol.durations import Timing
@@ -102,18 +104,17 @@ class LrmShutdown:
             self.has_drain_failed = True
 
 
-class ShutdownStops:
+class ShutdownStops(Struct):
     """The stops of a node's services for its shutdown. ``running`` are the services that have a worker."""
 
-    def __init__(self) -> None:
-        self.next_job: Job | None = None
-        """Stops one more service."""
-        self.stopped: set[str] = set()
-        self.attempted: set[str] = set()
-        self.failed: set[str] = set()
-        """Services for which a stop has failed."""
-        self._arriving: set[str] = set()
-        """Services that were seen moving here during the shutdown."""
+    next_job: Job | None = None
+    """Stops one more service."""
+    stopped: set[str] = set()
+    attempted: set[str] = set()
+    failed: set[str] = set()
+    """Services for which a stop has failed."""
+    _arriving: set[str] = set()
+    """Services that were seen moving here during the shutdown."""
 
     def select(self, duties: NodeDuties, running: Collection[str], can_begin: Callable[[Job], bool]) -> None:
         """Select the next stop: in the reverse of the start order, and failed stops last."""

@@ -143,7 +143,7 @@ class NodeChecks:
                     about = {"check": name, "to": new}
                     if reason:
                         about["problem"] = reason
-                    yield from ask(EmitEvent("node_check", about))
+                    yield EmitEvent("node_check", about)
 
     def begin_runs(self, own_node: str, snapshot: Snapshot, starts: list[Job], now_s: float) -> RequestGenerator[None]:
         """Begin the runs that are due. ``starts``: the jobs that wait for checks."""
@@ -159,7 +159,7 @@ class NodeChecks:
             )
             is_awaited = questions.adds_to(local.questions)
             if name not in self._running and (is_awaited or now_s >= local.due_s):
-                yield from ask(RunCheck(name, is_awaited, dump(local.counter.check)))
+                yield RunCheck(name, is_awaited, dump(local.counter.check))
                 self._running.add(name)
                 local.begin(questions, passing, now_s)
 
@@ -173,7 +173,7 @@ class NodeChecks:
         }
 
 
-class StartGate:
+class StartGate(Struct):
     """Delays the starts of this node's services, and clears the starts that wait for them.
 
     A start is also requested for a service that runs already, as after a restart of the LRM or a live move. Such a
@@ -181,14 +181,14 @@ class StartGate:
     a search must not run at the same time as a start.
     """
 
-    def __init__(self, checks: NodeChecks, changes: StatusChanges) -> None:
-        self.checks, self._changes = checks, changes
-        self.checked: list[Job] = []
-        """The requested starts that need node checks."""
-        self.searches: list[Job] = []
-        """The searches that delayed starts wait for."""
-        self._found: dict[str, str] = {}
-        """By request id: the answer of its search."""
+    checks: NodeChecks
+    _changes: StatusChanges
+    checked: list[Job] = []
+    """The requested starts that need node checks."""
+    searches: list[Job] = []
+    """The searches that delayed starts wait for."""
+    _found: dict[str, str] = {}
+    """By request id: the answer of its search."""
 
     def must_wait(self, job: Job, duties: NodeDuties, waited_s: float) -> bool:
         """Whether the job is delayed; adds to ``searches`` if it needs one. Retries wait only for node checks."""

@@ -66,7 +66,7 @@ class WatchdogMux(StateMachine):
         self.now_s = yield from ask(Clock())
 
     def on_state_change(self, previous_state: str) -> RequestGenerator[None]:
-        yield from ask(EmitEvent("watchdog_state", {"from": previous_state, "to": self.public_state}))
+        yield EmitEvent("watchdog_state", {"from": previous_state, "to": self.public_state})
 
     def _has_message(self, verb: str, *, admitted: bool) -> bool:
         return (
@@ -85,12 +85,12 @@ class WatchdogMux(StateMachine):
         protocol.MOVE_REQUESTED: lambda mux: mux._has_message("keepalive", admitted=True),
         protocol.CLOSE_REQUESTED: lambda mux: mux._has_message("close", admitted=True),
         protocol.CLIENT_VANISHED: lambda mux: mux._has_message("gone", admitted=True),
-        protocol.MESSAGE_WAITING: lambda mux: mux.message is not None and mux.message.verb != "gone",
-        protocol.CLIENT_LOST: lambda mux: bool(mux.vanished_clients),
+        protocol.MESSAGE_WAITING: lambda mux: mux.message and mux.message.verb != "gone",
+        protocol.CLIENT_LOST: lambda mux: mux.vanished_clients,
         protocol.LAST_CLIENT: lambda mux: set(mux.deadlines) == {mux._client},
-        protocol.CLIENTS_LEFT: lambda mux: bool(mux.deadlines),
+        protocol.CLIENTS_LEFT: lambda mux: mux.deadlines,
         protocol.HARDWARE_OPEN: lambda mux: mux.hardware_open,
-        protocol.DEADLINE_AHEAD: lambda mux: mux.message is not None and mux.message.deadline_s > mux.now_s,
+        protocol.DEADLINE_AHEAD: lambda mux: mux.message and mux.message.deadline_s > mux.now_s,
         protocol.ALL_DEADLINES_AHEAD: lambda mux: mux._all_deadlines_ahead(),
         protocol.ALL_DEADLINES_FAR: lambda mux: mux._all_deadlines_far(),
         protocol.TIMEOUT_LONG: lambda mux: mux.is_timeout_long,
@@ -118,32 +118,32 @@ class WatchdogMux(StateMachine):
         self.is_timeout_long = action == protocol.FEED_LONG
         timeout_s = self.timing.long_hardware_s if self.is_timeout_long else self.timing.hardware_s
         self.next_feed_s = self.now_s + self.timing.feed_interval_s(timeout_s)
-        yield from ask(FeedHardware(timeout_s))
+        yield FeedHardware(timeout_s)
 
     @performs(protocol.SHORTEN_TIMEOUT)
     def _shorten_timeout(self) -> RequestGenerator[None]:
-        yield from ask(ShortenTimeout())
+        yield ShortenTimeout()
 
     @performs(protocol.CLOSE_HARDWARE)
     def _close_hardware(self) -> RequestGenerator[None]:
         self.hardware_open = False
-        yield from ask(CloseHardware())
+        yield CloseHardware()
 
     @performs(protocol.REPORT_CLIENTS)
     def _report_clients(self) -> RequestGenerator[None]:
-        yield from ask(EmitEvent("watchdog_resumed", {"clients": [*self.deadlines]}))
+        yield EmitEvent("watchdog_resumed", {"clients": [*self.deadlines]})
 
     @performs(protocol.ACCEPT)
     def _accept(self) -> RequestGenerator[None]:
-        yield from ask(SaveDeadlines({**self.deadlines}))
+        yield SaveDeadlines({**self.deadlines})
         has_resumed = self._has_message("resume", admitted=True)
         answer = Accepted(self.deadlines[self._client]) if has_resumed else Accepted()
-        yield from ask(Reply(self._client, answer))
+        yield Reply(self._client, answer)
 
     @performs(protocol.REFUSE)
     def _refuse(self) -> RequestGenerator[None]:
         refusal = Refused("the watchdog is armed, or the deadline has passed") if self.deadlines else NO_DEADLINE
-        yield from ask(Reply(self._client, refusal))
+        yield Reply(self._client, refusal)
 
     @performs(protocol.ADMIT_CLIENT, protocol.MOVE_DEADLINE)
     def _note(self, _: object) -> None:

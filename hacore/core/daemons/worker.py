@@ -148,8 +148,8 @@ class Worker(StateMachine):
         protocol.RUNNING: lambda worker: worker.observation.state != "stopped",
         protocol.BROKEN: lambda worker: worker.observation.state == "broken",
         protocol.REPAIRABLE: lambda worker: worker.observation.is_repairable,
-        protocol.BUSY: lambda worker: worker.observation.busy is not None,
-        protocol.OPERATION_RUNS: lambda worker: bool((busy := worker.observation.busy) and busy.is_in_progress),
+        protocol.BUSY: lambda worker: worker.observation.busy,
+        protocol.OPERATION_RUNS: lambda worker: (busy := worker.observation.busy) and busy.is_in_progress,
         protocol.URGENT: _is_urgent,
         protocol.RECOVERED: lambda worker: worker.job.is_recovered,
         protocol.DATA_TO_SEND: lambda worker: worker.job.target != "" and worker.observation.has_local_data,
@@ -162,7 +162,7 @@ class Worker(StateMachine):
     @performs(protocol.START_SERVICE)
     def _start(self) -> RequestGenerator[None]:
         yield from self._emit("service_starting")
-        yield from ask(Start(self.job.sid, self.job.config))
+        yield Start(self.job.sid, self.job.config)
         self.started = True
 
     @performs(protocol.STOP_SERVICE, protocol.STOP_FOR_RESTART)
@@ -182,7 +182,7 @@ class Worker(StateMachine):
     @performs(protocol.RESTART_MEMBERS)
     def _restart_members(self) -> RequestGenerator[None]:
         yield from self._report_failed_member()
-        yield from ask(RestartMembers(self.job.sid, self.job.config))
+        yield RestartMembers(self.job.sid, self.job.config)
 
     def _report_failed_member(self) -> RequestGenerator[None]:
         if self.observation.failed_member and not self.failed_member:

@@ -91,7 +91,7 @@ class CrmHost(DaemonHost[Crm]):
         self.shape.observe(snapshot)
 
     def follow_round(self) -> None:
-        master = Lock.from_document(self.daemon.mastership.lock).owner
+        master = Lock.from_document(self.daemon.lock).owner
         is_standby = master != self.daemon.node and master in self.daemon.watch.observations.online
         self.sleeper.gather_until_s = now_s() + GATHER_S if is_standby and not self.daemon.signals else 0.0
 
@@ -134,17 +134,14 @@ class DeviceMonitor:
         try:
             state = query_status(self.device, began_s + MONITOR_TIMEOUT_S)
         except (PowerError, OSError) as error:
-            self._record(str(error))
-            return ""
-        with self._lock:
-            history = self.history = self.history.add_report(state, began_s, now_s())
-        is_refuted = 0 < history.off_s < history.alive_s
-        problem = f"{self.device['agent']} has reported off while {self.target} was running" if is_refuted else ""
-        self._record(problem)
-        return state
-
-    def _record(self, problem: str) -> None:
+            state, problem = "", str(error)
+        else:
+            with self._lock:
+                history = self.history = self.history.add_report(state, began_s, now_s())
+            is_refuted = 0 < history.off_s < history.alive_s
+            problem = f"{self.device['agent']} has reported off while {self.target} was running" if is_refuted else ""
         record_answer(self._home, self.target, self.device, problem)
+        return state
 
 
 class FencingWorkers:

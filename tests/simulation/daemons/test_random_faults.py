@@ -36,7 +36,7 @@ class AlwaysDecidingCrm(Crm):
     """Decides again after every read, even if nothing has changed."""
 
     def _process_snapshot(self, snapshot: Snapshot, facts: tuple[Fact, ...]) -> RequestGenerator[None]:
-        self.decisions.basis = None
+        self.decision_basis = None
         yield from super()._process_snapshot(snapshot, facts)
 
 

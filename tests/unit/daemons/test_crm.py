@@ -88,7 +88,7 @@ class CrmBench(DaemonBench[Crm]):
         assert self.finds(table.LEASE_REQUESTED, at_s)
 
     def write(self, decision: Decision) -> None:
-        self.daemon.decisions.latest = decision
+        self.daemon.decision = decision
         self.perform(table.CHOOSE_CHANGES, table.WRITE_CHANGES, given=(table.BASIS_CURRENT,))
 
 
@@ -343,13 +343,13 @@ def test_master_is_needed_only_while_there_is_work(crm: CrmBench) -> None:
 
 
 def test_decision_is_repeated_only_after_a_change_that_matters(fencing: CrmBench) -> None:
-    decision = fencing.daemon.decisions.latest
+    decision = fencing.daemon.decision
     fencing.put(LOCK, Lock("n2", 1, 1))
     fencing.observe(110)
-    assert fencing.daemon.decisions.latest is decision
+    assert fencing.daemon.decision is decision
     fencing.put(COMMANDS, Commands())
     fencing.read()
-    assert fencing.daemon.decisions.latest is not decision
+    assert fencing.daemon.decision is not decision
     assert not fencing.list_asked(requests.DescribeServices)
     fencing.put(LOCK, Lock(FENCING_OWNER))
     assert fencing.finds(table.CHANGES_NEEDED)
@@ -590,7 +590,7 @@ def test_failed_stop_waits_for_the_votes_but_not_for_ever() -> None:
 
     def decide(at_s: float) -> str:
         crm.observe(at_s, *NODES)
-        written = crm.daemon.decisions.latest.writes.get(STATUS, crm.store[STATUS].value)
+        written = crm.daemon.decision.writes.get(STATUS, crm.store[STATUS].value)
         return str(written["services"][WEB]["state"])
 
     crm.answers[requests.CountVotes] = None
