@@ -150,19 +150,21 @@ def start_etcd_member(name: str, address: str, peer_urls: Mapping[str, str]) -> 
     is_new = not (yield from has_etcd_data())
     if is_new:
         settings = format_settings(name, address, peer_urls)
-        yield from _write_settings(_keep_changed_settings((yield from ReadFile(SETTINGS_FILE)), settings))
+        settings = _keep_changed_settings((yield from ReadFile(SETTINGS_FILE)), settings)
+        yield from write_durably(SETTINGS_FILE, settings)  # a power loss must not leave a voter that does not start
         yield from _clear_outdated_mark()  # it was for earlier data, and outlasts a purge of etcd-server
     yield from install_unit_settings()
     yield from start_unit("etcd", restart=is_new)
     # Otherwise the first etcd member would create an empty cluster if it ever lost its data.
     if not (yield from has_etcd_joined()):
         settings = yield from ReadFile(SETTINGS_FILE)
-        yield from _write_settings(settings.replace("_STATE=new", "_STATE=existing"))
+        yield from write_durably(SETTINGS_FILE, settings.replace("_STATE=new", "_STATE=existing"))
 
 
-def _write_settings(text: str) -> RequestGenerator[None]:
-    yield from WriteFile(SETTINGS_FILE, text)
-    yield from SyncDirectory(SETTINGS_DIRECTORY)  # otherwise a power loss could leave a voter that does not start
+def write_durably(path: str, text: str, mode: int = 0o644) -> RequestGenerator[None]:
+    """Replace a file, so that a power loss cannot undo that."""
+    yield from WriteFile(path, text, mode)
+    yield from SyncDirectory(path.rpartition("/")[0])
 
 
 def format_settings(name: str, address: str, peer_urls: Mapping[str, str]) -> str:
@@ -189,8 +191,7 @@ def _keep_changed_settings(old: str, settings: str) -> str:
 def install_unit_settings() -> RequestGenerator[None]:
     """Write the drop-in of etcd's unit. It takes effect when systemd reloads its units."""
     yield from MakeDirectory(UNIT_DIRECTORY)
-    yield from WriteFile(UNIT_FILE, UNIT_SETTINGS)
-    yield from SyncDirectory(UNIT_DIRECTORY)
+    yield from write_durably(UNIT_FILE, UNIT_SETTINGS)
 
 
 def has_etcd_joined() -> RequestGenerator[bool]:
@@ -217,8 +218,7 @@ def move_to_address(address: str) -> RequestGenerator[None]:
         if text := (yield from ReadFile(path)):
             for port in (CLIENT_PORT, PEER_PORT, FORCED_PORT):
                 text = text.replace(format_url(old, port), format_url(address, port))
-            yield from WriteFile(path, text)
-            yield from SyncDirectory(path.rpartition("/")[0])  # otherwise a power loss could bring the old one back
+            yield from write_durably(path, text)
 
 
 def read_generation() -> RequestGenerator[int]:
@@ -366,8 +366,7 @@ def record_decision(
     if generation:
         text += f"{NEW_GENERATION}{generation}\n"
     cause = TakeoverCause((yield from ask(WallClock())), fault, finding)
-    yield from WriteFile(DECISION_FILE, f"{text}{CAUSE}{json.encode(cause).decode()}\n")
-    yield from SyncDirectory(ETCD_DIRECTORY)
+    yield from write_durably(DECISION_FILE, f"{text}{CAUSE}{json.encode(cause).decode()}\n")
 
 
 def may_be_old() -> RequestGenerator[bool]:

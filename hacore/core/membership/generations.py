@@ -21,15 +21,13 @@ from hacore.core.documents.schema import PAIR_KEY, FenceDevice, dump, settings_o
 from hacore.core.documents.shape import permits_takeover
 from hacore.core.evidence.reset import PowerHistory, is_explicit
 from hacore.core.membership import etcd_member
-from hacore.core.membership.etcd_member import GENERATION_FILE, OUTDATED_FILE, read_generation
+from hacore.core.membership.etcd_member import GENERATION_FILE, OUTDATED_FILE, read_generation, write_durably
 from hacore.core.membership.machine_requests import (
     HasPath,
     LoadConfig,
     QueryDevices,
     ReadFile,
     ResetMachine,
-    SyncDirectory,
-    WriteFile,
 )
 from hacore.core.membership.unit_control import reload_units, stop_unit
 from hacore.core.protocol.requests import RequestGenerator, Snapshot
@@ -51,8 +49,7 @@ def _record_higher_generation(number: int) -> RequestGenerator[None]:
     """Remember that this generation exists, and that the member's data does not belong to it."""
     if (yield from etcd_member.has_etcd_data()):  # first, because afterwards the generation is no longer higher
         yield from etcd_member.install_unit_settings()
-        yield from WriteFile(OUTDATED_FILE, "")
-        yield from SyncDirectory(etcd_member.ETCD_DIRECTORY)
+        yield from write_durably(OUTDATED_FILE, "")
     yield from etcd_member.write_generation(number)
 
 
@@ -142,16 +139,14 @@ def save_credible_devices(
         if has_been_on and is_explicit(dump(device)):
             credible.append(device)
     if credible != saved:
-        yield from WriteFile(CREDIBLE_FILE, msgspec.json.encode(credible).decode(), 0o600)
-        yield from SyncDirectory(etcd_member.ETCD_DIRECTORY)
+        yield from write_durably(CREDIBLE_FILE, msgspec.json.encode(credible).decode(), 0o600)
 
 
 def save_devices(snapshot: Snapshot) -> RequestGenerator[None]:
     """Copy the fence devices in valid documents to the disk, if they have changed."""
     text = msgspec.json.encode(settings_of(snapshot).fencing).decode()
     if text != ((yield from ReadFile(DEVICES_FILE)) or "{}"):
-        yield from WriteFile(DEVICES_FILE, text, 0o600)
-        yield from SyncDirectory(STATE_DIRECTORY)
+        yield from write_durably(DEVICES_FILE, text, 0o600)
 
 
 def find_powered_nodes(own_node: str) -> RequestGenerator[list[str]]:

@@ -179,7 +179,9 @@ class TakeoverSteps:
             return PairObservation(has_decision=has_decision, is_held=is_held, noted=noted)
         if (yield from HasPath(etcd_member.OUTDATED_FILE)):
             return (yield from _compare_with_peer(PairObservation(is_outdated=True, noted=noted)))
-        if (yield from self._read_documents()):
+        read = Read((MEMBERS, PAIR_KEY, SETTINGS, STATUS, heartbeat_key("")))
+        if isinstance(answer := (yield from CallStore(read, self._address, timeout_s=CALL_TIMEOUT_S)), Snapshot):
+            self._snapshot = answer
             return (yield from self._observe_working_member(noted))
         return (yield from self._observe_outage(noted))
 
@@ -187,10 +189,10 @@ class TakeoverSteps:
         """Return the observation of a member that confirms no call."""
         member_works = yield from self._check_member()
         pinged_s = yield from ask(Clock())
-        peer_failing_s = (yield from PingNodes()).get(noted.peer) if noted else None
-        peer_answers = peer_failing_s is not None
         if noted is None:
             return (yield from _compare_with_peer(PairObservation()))
+        peer_failing_s = (yield from PingNodes()).get(noted.peer)
+        peer_answers = peer_failing_s is not None
         if peer_answers:
             compared = yield from _compare_with_peer(PairObservation(noted=noted))
             if compared.is_excluded:  # a device has reported this machine off, although it was not
@@ -240,14 +242,6 @@ class TakeoverSteps:
         peers = {*members_of(valid)} - {self._node}
         levels = settings_of(valid).fencing.get(min(peers), []) if len(peers) == 1 else []
         return (yield from generations.is_reported_off(levels))
-
-    def _read_documents(self) -> RequestGenerator[bool]:
-        """Return whether this machine's member has confirmed a read."""
-        read = Read((MEMBERS, PAIR_KEY, SETTINGS, STATUS, heartbeat_key("")))
-        answer = yield from CallStore(read, self._address, timeout_s=CALL_TIMEOUT_S)
-        if isinstance(answer, Snapshot):
-            self._snapshot = answer
-        return isinstance(answer, Snapshot)
 
     def _take_step(self, action: Action) -> RequestGenerator[bool]:
         try:

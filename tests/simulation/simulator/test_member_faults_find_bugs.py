@@ -116,7 +116,7 @@ BUGS = {
         recovery, "write_documents", "key == MEMBERS", "key != MEMBERS", "lost_all"
     ),
     "restore keeps no generation": skip(recovery, "restore_store", "etcd_member.write_generation", "lost_all"),
-    "etcd's settings are not synced": skip(etcd_member, "_write_settings", "SyncDirectory", "lost_data"),
+    "etcd's settings are not synced": Bug(etcd_member, "start_etcd_member", "write_durably", "WriteFile", "lost_data"),
     "an empty member keeps its old id": skip(etcd_member, "add_learner", "RemoveMember", "lost_data", nodes=3),
     "join keeps outdated data": skip(
         shape_changes, "join_member", "etcd_member.discard_failing_member", "lost_majority", nodes=3
