@@ -8,9 +8,8 @@ import os
 import signal
 import threading
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from functools import partial
 from pathlib import Path
 from typing import Generic, TypeVar
 
@@ -27,7 +26,6 @@ from hacore.core.protocol.requests import (
     Sleep,
     Snapshot,
     Transact,
-    Unavailable,
     WallClock,
     run_requests,
 )
@@ -46,11 +44,10 @@ from hacore.node.reports.log import Log, Notifier, StoreHealth
 from hacore.node.runtime.daemon_sleep import Sleeper
 from hacore.node.runtime.joining import NodeStore
 from hacore.node.runtime.supervisor import INSTANCE_VARIABLE
-from hacore.node.stores import Store, StoreError
+from hacore.node.stores import Store, call_store
 from hacore.node.trace.recorder import Trace
 from hacore.services.registry import SERVICE_TYPES
 
-A = TypeVar("A")
 D = TypeVar("D", bound=Daemon)
 
 M_ARENA_MAX = -8
@@ -103,8 +100,8 @@ class DaemonHost(ABC, Generic[D]):
             Clock: lambda _: now_s(),
             WallClock: lambda _: time_of_day_s(),
             PendingSignals: self.signals.deliver,
-            Read: self._read,
-            Transact: self._transact,
+            Read: self._call_store,
+            Transact: self._call_store,
             RowFired: lambda request: self.history.observe(request, None),
             EmitEvent: self.emit,
         }
@@ -170,24 +167,12 @@ class DaemonHost(ABC, Generic[D]):
         """Log a problem of the host that is no event, without waiting."""
         self.log.log(message, WARNING)
 
-    def _transact(self, request: Transact) -> object:
-        answer = self._call_store(partial(self.store.transact, request.checks, request.writes))
-        self.history.observe(request, answer)
-        return answer
-
-    def _read(self, request: Read) -> Snapshot | Unavailable:
-        answer = self._call_store(partial(self.store.read, request.prefixes))
+    def _call_store(self, request: Read | Transact) -> object:
+        began_s = now_s()
+        answer = call_store(self.store, request)
+        self.store_health.observe(answer, began_s, now_s())
         if isinstance(answer, Snapshot):
             self.observe_documents(answer)
+        if isinstance(answer, Snapshot) or isinstance(request, Transact):
             self.history.observe(request, answer)
-        return answer
-
-    def _call_store(self, call: Callable[[], A]) -> A | Unavailable:
-        answer: A | Unavailable
-        began_s = now_s()
-        try:
-            answer = call()
-        except StoreError as problem:
-            answer = Unavailable(str(problem))
-        self.store_health.observe(answer, began_s, now_s())
         return answer

@@ -73,8 +73,8 @@ class LrmHost(DaemonHost[Lrm]):
         node, timing, home = lrm.node, lrm.timing, self.home
         self.watchdog = WatchdogClient(home / "mux.sock", timing.call_timeout_s)
         self.peers = LeaseClient(node, self.config, self.warn)
-        replicas = ReplicaKeeper(home, node, timing.monitor_s, self.connect_as_operator, self.emit)
-        self.replicas, self.timers = replicas, TimerKeeper(node, timing.monitor_s, self.connect_as_operator)
+        self.replicas = ReplicaKeeper(home, node, timing.monitor_s, self.connect_as_operator, self.emit)
+        self.timers = TimerKeeper(node, timing.monitor_s, self.connect_as_operator)
         self.workers = Workers(
             node,
             home,
@@ -95,7 +95,7 @@ class LrmHost(DaemonHost[Lrm]):
             MountCollector(home),
             DeviceCollector(home),
             LoadCollector(home, timing.monitor_s, shares_machine=self.config.is_local),
-            replicas,
+            self.replicas,
             PrerequisiteCollector(home),
             SoftdogCollector(home, self.config.watchdog.device),
             AuthorityCollector(directory, self.config.store),
@@ -162,13 +162,14 @@ class LrmHost(DaemonHost[Lrm]):
     def follow_round(self) -> None:
         self.checks.start_prepared()
         if self.daemon.quorate:
-            self.workers.follow(self.daemon.duties)
-            self.workers.exempt_mounts = self.daemon.duties.settings.list_exempt_mounts()
-            self.killer.record_storage(self.daemon.duties)
-            self.timers.observe(self.daemon.duties)
+            duties = self.daemon.duties
+            self.workers.follow(duties)
+            self.workers.exempt_mounts = duties.settings.list_exempt_mounts()
+            self.killer.record_storage(duties)
+            self.timers.observe(duties)
             self.cleanup.start_if_due(old_logs.INTERVAL_S)
             for publisher in self.publishers:
-                publisher.observe(self.daemon.duties)
+                publisher.observe(duties)
 
     def has_news(self, sleep: Sleep) -> bool:
         return any(map(sleep.is_ended_by, self.workers.peek_outcomes())) or super().has_news(sleep)

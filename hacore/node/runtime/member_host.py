@@ -40,7 +40,7 @@ from hacore.node.config.machine import load_config, state_path
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.history.history_store import record_command, record_takeover
 from hacore.node.runtime.lease_messages import PeerDirectory, ping_peers
-from hacore.node.stores import Store
+from hacore.node.stores import Store, call_store
 
 if TYPE_CHECKING:
     from hacore.node.stores.etcd_admin import EtcdAdmin
@@ -124,27 +124,22 @@ class MemberHost:
             self._stores.popitem()[1].close()
 
     def _connect(self, address: str, port: int, timeout_s: float = OPERATOR_TIMEOUT_S) -> Store:
-        if (address, port, timeout_s) not in self._stores:
+        if (key := (address, port, timeout_s)) not in self._stores:
             backend = load_config(self._directory).store
             if address:
                 backend = replace(backend, endpoints=(format_url(address, port),))
-            self._stores[address, port, timeout_s] = backend.open(self._directory, timeout_s)
-        return self._stores[address, port, timeout_s]
+            self._stores[key] = backend.open(self._directory, timeout_s)
+        return self._stores[key]
 
     def _call_store(self, request: requests.CallStore[Any]) -> object:
-        answer: object = None
-        try:
-            store = self._connect(request.address, request.port, request.timeout_s)
-            match request.call:
-                case Read(prefixes):
-                    answer = store.read(prefixes)
-                case Transact(checks, writes):
-                    answer = store.transact(checks, writes)
-        except StoreError as problem:
-            answer = Unavailable(str(problem))
-        # A connection refuses a lower revision for ever, but the member may join another store before it answers again.
+        assert isinstance(request.call, Read | Transact)
         key = request.address, request.port, request.timeout_s
-        if isinstance(answer, Unavailable) and key in self._stores:
+        try:
+            answer = call_store(self._connect(*key), request.call)
+        except StoreError as problem:
+            return Unavailable(str(problem))
+        # A connection refuses a lower revision for ever, but the member may join another store before it answers again.
+        if isinstance(answer, Unavailable):
             self._stores.pop(key).close()
         return answer
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import TypeVar
 
 from hacore.core.daemons import replica_runs
@@ -13,26 +14,17 @@ from hacore.core.protocol.requests import (
     RequestGenerator,
     RowFired,
     Transact,
-    Unavailable,
     run_requests,
 )
-from hacore.node.stores import Store, StoreError
+from hacore.node.stores import Store, call_store
 
 A = TypeVar("A")
 
 
 def run_on_store(requests: RequestGenerator[A], store: Store, handlers: Handlers) -> A:
     """Run a generator of :mod:`hacore.core.daemons.replica_runs`. ``handlers`` answer all but the store's requests."""
-
-    def call_store(request: Read | Transact) -> object:
-        try:
-            if isinstance(request, Read):
-                return store.read(request.prefixes)
-            return store.transact(request.checks, request.writes)
-        except StoreError as problem:
-            return Unavailable(str(problem))
-
-    return run_requests(requests, {Read: call_store, Transact: call_store, RowFired: lambda _: None, **handlers})
+    call = partial(call_store, store)
+    return run_requests(requests, {Read: call, Transact: call, RowFired: lambda _: None, **handlers})
 
 
 def claim(store: Store, node: str, name: str, on_wait: Callable[[str], object]) -> None:

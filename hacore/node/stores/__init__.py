@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from typing import Protocol
 
 from hacore.core.errors import StoreError as StoreError
-from hacore.core.protocol.requests import HIDDEN, JSON, Committed, Conflict, Snapshot, Unavailable
+from hacore.core.protocol.requests import HIDDEN, JSON, Committed, Conflict, Read, Snapshot, Transact, Unavailable
 
 
 def is_selected(key: str, prefixes: tuple[str, ...]) -> bool:
@@ -76,3 +76,13 @@ class Store(Protocol):
     def close(self) -> None:
         """Close files and connections. Calls in progress finish first; later ones return ``Unavailable``."""
         ...
+
+
+def call_store(store: Store, request: Read | Transact) -> Snapshot | Committed | Conflict | Unavailable:
+    """Answer a request of the core, to which an error of the store is an outage like any other."""
+    try:
+        if isinstance(request, Read):
+            return store.read(request.prefixes)
+        return store.transact(request.checks, request.writes)
+    except StoreError as problem:
+        return Unavailable(str(problem))

@@ -117,7 +117,8 @@ class EtcdAdmin:
         login = ("root", self.root_password) if logs_in else None
         while True:
             try:
-                return self._call_endpoint(next(endpoints), login, work)
+                with closing(Gateway((next(endpoints),), CALL_TIMEOUT_S, tls=self._tls, login=login)) as gateway:
+                    return work(lambda path, message: gateway.call(f"/v3/{path}", message, idempotent=False))
             except (NoAnswerError, StoreError) as problem:
                 if isinstance(problem, StoreError) or "etcdserver" in str(problem):
                     refusal = str(problem)
@@ -125,10 +126,6 @@ class EtcdAdmin:
                     reason = refusal or problem
                     raise StoreError(f"cannot {what}: {reason}") from None
             time.sleep(RETRY_INTERVAL_S)
-
-    def _call_endpoint(self, url: str, login: tuple[str, str] | None, work: Callable[[Call], A]) -> A:
-        with closing(Gateway((url,), CALL_TIMEOUT_S, tls=self._tls, login=login, probe={}, adaptive=None)) as gateway:
-            return work(lambda path, message: gateway.call(f"/v3/{path}", message, idempotent=False))
 
 
 def _list_etcd_members(call: Call) -> list[EtcdMember]:
@@ -151,7 +148,7 @@ def read_applied_revision(peer_url: str, tls: TlsFiles | None, timeout_s: float)
 
 
 def _fetch_as_peer(peer_url: str, tls: TlsFiles | None, timeout_s: float, path: str, body: str | None = None) -> Any:
-    gateway = Gateway((peer_url,), timeout_s, tls=tls, login=None, probe={}, adaptive=None)
+    gateway = Gateway((peer_url,), timeout_s, tls=tls)
     with closing(gateway), suppress(NoAnswerError, StoreError, ValueError):
         return json.loads(gateway.fetch(gateway.endpoints[0], path, body))
     return None

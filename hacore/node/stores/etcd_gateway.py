@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import http.client
 import json
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
 from functools import partial
 from typing import Any
@@ -73,9 +73,9 @@ class Gateway:
         timeout_s: float,
         *,
         tls: TlsFiles | None,
-        login: tuple[str, str] | None,
-        probe: Message,
-        adaptive: CallTimeout | None,
+        login: tuple[str, str] | None = None,
+        probe: Mapping[str, Any] = {},
+        adaptive: CallTimeout | None = None,
     ) -> None:
         """Raises ValueError for an invalid endpoint."""
         self.timeout_s = timeout_s

@@ -6,7 +6,7 @@ import http.client
 import json
 import threading
 from base64 import b64decode, b64encode
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import closing, suppress
 from itertools import pairwise
 from typing import Any
@@ -129,8 +129,10 @@ class _RangeWatch:
             if response.status != http.client.OK:
                 raise refusal_error(endpoint, response.status, response.read())
             self.connection = connection
-            for answer in _read_messages(connection, response):
-                if self.closed.is_set() or not self._apply(answer["result"]):
+            while True:
+                connection.extend_deadline(now_s() + SILENCE_LIMIT_S)
+                line = response.readline()
+                if not line or self.closed.is_set() or not self._apply(json.loads(line)["result"]):
                     return
                 self._on_change()
 
@@ -152,12 +154,3 @@ class _RangeWatch:
             self._last_revision = max(self._last_revision, revision)
         self._first_revision = self._first_revision or self._last_revision
         return True
-
-
-def _read_messages(connection: EtcdConnection, response: http.client.HTTPResponse) -> Iterator[dict[str, Any]]:
-    """Yield the messages of a stream until it ends. Raises TimeoutError after SILENCE_LIMIT_S without one."""
-    while True:
-        connection.extend_deadline(now_s() + SILENCE_LIMIT_S)
-        if not (line := response.readline()):
-            return
-        yield json.loads(line)
