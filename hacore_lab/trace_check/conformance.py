@@ -8,7 +8,7 @@ read to those that it writes.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from fnmatch import fnmatch
 from typing import Any
 
@@ -16,19 +16,19 @@ from hacore.core.documents.progress import mark_key, progress_key
 from hacore.core.documents.schema import ADMITTED, COMMANDS, RESOURCES, STATUS
 from hacore.core.documents.validation import valid_value
 from hacore.core.protocol.catalog import TABLES
-from hacore.core.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, agent_lock_key, expiry_key, heartbeat_key
+from hacore.core.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key, expiry_key, heartbeat_key
 from hacore.core.protocol.properties import (
     CLIENT_CONFORMANCE,
     ONLY_COPIES_STOPPED,
     STOP_EXCLUDES_WORKERS,
     TABLE_CONFORMANCE,
 )
-from hacore.core.protocol.requests import Purpose
+from hacore.core.protocol.requests import JSON, Purpose
 from hacore.core.protocol.table import FactSource, Row, Table
 from hacore.core.protocol.tables import HEARTBEAT
 from hacore.core.protocol.tables.copy_table import COPY, STOP_COPY
-from hacore_lab.trace_check.decoding import ROUNDING_S, decode_answer
-from hacore_lab.trace_check.reader import Line, ProcessRun, TraceProblem
+from hacore_lab.trace_check.decoding import ROUNDING_S, read_valid
+from hacore_lab.trace_check.reader import LOCK_PREFIX, Line, LineChecker, ProcessRun, TraceProblem
 
 REQUEST_FACTS = {
     (False, "open"): "OPEN_REQUESTED",
@@ -41,187 +41,140 @@ REQUEST_FACTS = {
 CLIENT_FACTS = {*REQUEST_FACTS.values(), "MESSAGE_WAITING", "CLIENT_LOST", "LAST_CLIENT"}
 
 
-class ClientTracker:
-    """Tracks the admitted clients and the last message."""
-
-    def __init__(self) -> None:
-        self.admitted: dict[int, float | None] = {}
-        """The deadline of each client; None if an earlier multiplexer has accepted it."""
-        self.vanished: set[int] = set()
-        self.message: dict[str, Any] | None = None
-        self.message_line: Line | None = None
-        self.state = self.reported_state = _public_state(TABLES["watchdog"].initial)
-
-    def facts(self) -> set[str]:
-        """Return the facts of :data:`CLIENT_FACTS` that hold."""
-        facts = {"CLIENT_LOST"} if self.vanished else set[str]()
-        client = self.message["client"] if self.message else 0
-        if self.admitted.keys() == {client}:
-            facts.add("LAST_CLIENT")
-        if self.message:
-            if fact := REQUEST_FACTS.get((client in self.admitted, self.message["verb"])):
-                facts.add(fact)
-            if self.message["verb"] != "gone":
-                facts.add("MESSAGE_WAITING")
-        return facts
-
-    def check_line(self, line: Line) -> Iterator[TraceProblem]:
-        message = line.answer("Message") if line.request == "Receive" else None
-        if message is not None:
-            if self.message and "MESSAGE_WAITING" in self.facts():
-                yield self._make_problem("a new message, but the previous one was not processed", line)
-            if self.reported_state != self.state:
-                yield TraceProblem.at(
-                    CLIENT_CONFORMANCE, f"a new message, but state {self.state} was not reported", line
-                )
-            self.message, self.message_line, self.reported_state = message, line, self.state
-        elif line.fields.get("event") == "watchdog_state":
-            if line.fields["about"] != {"from": self.reported_state, "to": self.state}:
-                yield TraceProblem.at(CLIENT_CONFORMANCE, "a change of state is reported that no row has made", line)
-            self.reported_state = self.state
-        elif line.fields.get("event") == "watchdog_resumed":
-            self.admitted |= dict.fromkeys(line.fields["about"]["clients"])
-        elif line.row in TABLES["watchdog"].by_id:
-            yield from self._check_row(line)
-        elif line.request == "Reply" and self.message_line:
-            yield from self._check_reply(line, self.message_line.answer("Message"))
-
-    def _check_reply(self, line: Line, message: dict[str, Any]) -> Iterator[TraceProblem]:
-        accepted, deadline_s = line.fields["reply"].get("Accepted"), self.admitted.get(message["client"])
-        if message["verb"] == "resume" and accepted and deadline_s not in {None, accepted["deadline_s"]}:
-            text = f"a client resumes with the deadline {accepted['deadline_s']:.3f} instead of {deadline_s:.3f}"
-            yield self._make_problem(text, line)
-        if line.fields["client"] != message["client"]:
-            yield self._make_problem(
-                f"a reply to client {line.fields['client']}, which did not send the last message", line
-            )
-
-    def _make_problem(self, text: str, line: Line) -> TraceProblem:
-        """Return the problem of a line that does not fit the last message."""
-        evidence = [self.message_line] if self.message_line else []
-        return TraceProblem.at(CLIENT_CONFORMANCE, text, line, *evidence)
-
-    def _check_row(self, line: Line) -> Iterator[TraceProblem]:
-        table = TABLES["watchdog"]
-        row, recorded = table.by_id[line.row], set(line.fields["facts"])
-        used = {fact.name for fact in table.facts_of(row.state)}
-        for fact in sorted(used & CLIENT_FACTS & (recorded ^ self.facts())):
-            truth = "did not hold" if fact in recorded else "held"
-            yield self._make_problem(f"{fact} {truth}", line)
-        if "DEADLINE_AHEAD" in used and self.message and self.message_line:
-            deadline, ahead = self.message["deadline_s"], "DEADLINE_AHEAD" in recorded
-            if (deadline > line.t + ROUNDING_S and not ahead) or (
-                deadline < self.message_line.t - ROUNDING_S and ahead
-            ):
-                truth = "had passed" if ahead else "had not passed"
-                yield TraceProblem.at(
-                    CLIENT_CONFORMANCE,
-                    f"the deadline {deadline:.3f} {truth}",
-                    line,
-                )
-        elif "DEADLINE_AHEAD" in recorded:
-            yield TraceProblem.at(CLIENT_CONFORMANCE, "no message has a deadline", line)
-        self._record_actions(row)
-
-    def _record_actions(self, row: Row) -> None:
-        self.state = _public_state(row.target)
-        client = self.message["client"] if self.message else 0
-        for action in row.do:
-            if action.name in {"ADMIT_CLIENT", "MOVE_DEADLINE"} and self.message:
-                self.admitted[client] = self.message["deadline_s"]
-            elif action.name == "REPLACE_CLIENT" and self.vanished:
-                replaced = min(self.vanished)
-                self.vanished.remove(replaced)
-                self.admitted[client] = self.admitted.pop(replaced, None)
-            elif action.name == "REMOVE_CLIENT":
-                self.admitted.pop(client, None)
-            elif action.name == "BLOCK_RENEWAL":
-                self.vanished.add(client)
-        if row.ends_round:
-            self.message = None
+_WATCHDOG = TABLES["watchdog"]
 
 
 def _public_state(state: str) -> str:
-    return TABLES["watchdog"].states_by_name[state].public_name
+    return _WATCHDOG.states_by_name[state].public_name
 
 
-def check_watchdog_mux(process_run: ProcessRun) -> Iterator[TraceProblem]:
-    """Yield what does not follow from the clients' requests in a multiplexer's process run.
+class ClientTracker(LineChecker):
+    """Finds what does not follow from the clients' requests in a multiplexer's process run.
 
     The multiplexer cannot be replayed, because its reads of the clock are not recorded. But the messages and the rows
     determine which clients are admitted, and thus the facts about them. The time that a row used lies between the
     message and the row.
     """
-    clients = ClientTracker()
-    if process_run.daemon == "watchdog" and process_run.has_start:
-        for line in process_run.lines:
-            yield from clients.check_line(line)
+
+    message_line: Line
+    """The line of the last message; before the first one, the process's first line."""
+    message: dict[str, Any] = {}
+    """That message, until its round ends."""
+    admitted: dict[int, float | None] = {}
+    """The deadline of each client; None if an earlier multiplexer has accepted it."""
+    vanished: set[int] = set()
+    state: str = _public_state(_WATCHDOG.initial)
+    reported_state: str = state
+
+    def _find_facts(self) -> set[str | None]:
+        """Return the facts of :data:`CLIENT_FACTS` that hold."""
+        client, verb = self.message.get("client", 0), self.message.get("verb", "")
+        holds = {
+            REQUEST_FACTS.get((client in self.admitted, verb)): True,
+            "CLIENT_LOST": self.vanished,
+            "LAST_CLIENT": self.admitted.keys() == {client},
+            "MESSAGE_WAITING": verb not in {"", "gone"},
+        }
+        return set(filter(holds.get, holds))
+
+    def _fail(self, text: str) -> None:
+        self.report(CLIENT_CONFORMANCE, text, self.message_line)
+
+    def follow(self, line: Line) -> None:
+        if line.request == "Receive" and (message := line.answer("Message")):
+            if "MESSAGE_WAITING" in self._find_facts():
+                self._fail("a new message, but the previous one was not processed")
+            if self.reported_state != self.state:
+                self._fail(f"a new message, but state {self.state} was not reported")
+            self.message, self.message_line, self.reported_state = message, line, self.state
+        elif line.event == "watchdog_state":
+            if line["about"] != {"from": self.reported_state, "to": self.state}:
+                self._fail("a change of state is reported that no row has made")
+            self.reported_state = self.state
+        elif line.event == "watchdog_resumed":
+            self.admitted |= dict.fromkeys(line["about"]["clients"])
+        elif row := _WATCHDOG.by_id.get(line.row):
+            self._check_facts(row, set(line["facts"]))
+            self._record_actions(row)
+        elif line.request == "Reply" and (message := self.message_line.answer("Message")):
+            accepted, deadline_s = line["reply"].get("Accepted"), self.admitted.get(message["client"])
+            if message["verb"] == "resume" and accepted and deadline_s not in {None, accepted["deadline_s"]}:
+                self._fail(f"a client resumes with the deadline {accepted['deadline_s']:.3f}, not {deadline_s:.3f}")
+            if line["client"] != message["client"]:
+                self._fail(f"a reply to client {line['client']}, which did not send the last message")
+
+    def _check_facts(self, row: Row, recorded: set[str]) -> None:
+        used = {fact.name for fact in _WATCHDOG.facts_of(row.state)}
+        for fact in sorted(used & CLIENT_FACTS & (recorded ^ self._find_facts())):
+            self._fail(f"{fact} did not hold" if fact in recorded else f"{fact} held")
+        is_ahead = "DEADLINE_AHEAD" in recorded
+        if "DEADLINE_AHEAD" in used and self.message:
+            deadline_s = self.message["deadline_s"]
+            if is_ahead and deadline_s < self.message_line.t - ROUNDING_S:
+                self._fail(f"the deadline {deadline_s:.3f} had passed")
+            if not is_ahead and deadline_s > self.line.t + ROUNDING_S:
+                self._fail(f"the deadline {deadline_s:.3f} had not passed")
+        elif is_ahead:
+            self._fail("no message has a deadline")
+
+    def _record_actions(self, row: Row) -> None:
+        self.state, client = _public_state(row.target), self.message.get("client", 0)
+        for action in row.do:
+            match action.name:
+                case "ADMIT_CLIENT" | "MOVE_DEADLINE" if self.message:
+                    self.admitted[client] = self.message["deadline_s"]
+                case "REPLACE_CLIENT" if self.vanished:
+                    replaced = min(self.vanished)
+                    self.vanished.remove(replaced)
+                    self.admitted[client] = self.admitted.pop(replaced, None)
+                case "REMOVE_CLIENT":
+                    self.admitted.pop(client, None)
+                case "BLOCK_RENEWAL":
+                    self.vanished.add(client)
+        if row.ends_round:
+            self.message = {}
 
 
 MASTER_DOCUMENTS = frozenset({STATUS, ADMITTED, RESOURCES, COMMANDS})
 """The documents that a master writes, except the locks that it releases."""
-Writes = Mapping[str, Any]
 
 
-def _writes_lock(
-    key_of: Callable[[str], str], owner: str | None = None, **fields: int
-) -> Callable[[str, Writes], bool]:
-    """Return a check that only this lock is written, with ``owner`` as its owner; None stands for the node itself."""
-
-    def holds(node: str, writes: Writes) -> bool:
-        lock = {"owner": node if owner is None else owner, **fields}.items()
-        return writes.keys() == {key_of(node)} and lock <= writes[key_of(node)].items()
-
-    return holds
-
-
-def _list_heartbeat_keys(node: str) -> set[str]:
-    return {heartbeat_key(node), progress_key(node, "crm"), progress_key(node, "lrm")}
-
-
-def _writes_renewal(node: str, writes: Writes) -> bool:
-    return _writes_lock(agent_lock_key)(
-        node, {key: value for key, value in writes.items() if key not in _list_heartbeat_keys(node)}
-    )
-
-
-def _writes_heartbeat(node: str, writes: Writes) -> bool:
-    own = {f"presence/{node}", f"copies/{node}", f"checks/{node}", f"hangs/{node}", expiry_key(node)}
-    others = writes.keys() - own - _list_heartbeat_keys(node)
-    # The master reports the stalls of all nodes.
-    are_stalls = all(fnmatch(key, "defects/*") or fnmatch(key, mark_key("*")) for key in others)
-    return are_stalls and heartbeat_key(node) in writes
-
-
-def _manager_lock_key(_: str) -> str:
-    return MANAGER_LOCK_KEY
+def _may_write(action: str, line: Line) -> bool:
+    """Whether the line's transaction writes only what the action allows."""
+    node, writes = line.node, line.writes
+    heartbeat_keys = {heartbeat_key(node), progress_key(node, "crm"), progress_key(node, "lrm")}
+    if action == "HEARTBEAT":
+        own = {f"presence/{node}", f"copies/{node}", f"checks/{node}", f"hangs/{node}", expiry_key(node)}
+        others = writes.keys() - own - heartbeat_keys
+        # The master reports the stalls of all nodes.
+        are_stalls = all(fnmatch(key, "defects/*") or fnmatch(key, mark_key("*")) for key in others)
+        return are_stalls and heartbeat_key(node) in writes
+    if action == "WRITE_CHANGES":
+        return all(
+            key.startswith(LOCK_PREFIX) and writes[key]["owner"] == "" for key in writes.keys() - MASTER_DOCUMENTS
+        )
+    if action == "TAKE_AGENT_LOCK":
+        return len(writes) == 1 and any(line.find_fenced_nodes())
+    own_lock = agent_lock_key(node)
+    taken: dict[str, JSON] = {"owner": node, "renewals": 0}
+    held, released = {"owner": node}, {"owner": ""}
+    key, fields = {
+        "TAKE_LOCK": (own_lock, taken),
+        "RENEW_LOCK": (own_lock, held),
+        "RELEASE_LOCK": (own_lock, released),
+        "TAKE_MANAGER_LOCK": (MANAGER_LOCK_KEY, taken),
+        "RENEW_MANAGER_LOCK": (MANAGER_LOCK_KEY, held),
+        "RELEASE_MANAGER_LOCK": (MANAGER_LOCK_KEY, released),
+        "PUBLISH": (f"lrm/{node}", {}),
+    }[action]
+    keys = writes.keys() - heartbeat_keys if action == "RENEW_LOCK" else writes.keys()
+    return bool(keys == {key} and writes[key].items() >= fields.items())
 
 
-def _writes_fencing_lock(_: str, writes: Writes) -> bool:
-    agents = all(
-        key.startswith(agent_lock_key("")) and value["owner"] == FENCING_OWNER for key, value in writes.items()
-    )
-    return len(writes) == 1 and agents
-
-
-def _writes_changes(_: str, writes: Writes) -> bool:
-    released = (value["owner"] == "" for key, value in writes.items() if key.startswith(agent_lock_key("")))
-    return all(key in MASTER_DOCUMENTS or key.startswith(agent_lock_key("")) for key in writes) and all(released)
-
-
-ALLOWED_WRITES: dict[str, Callable[[str, Writes], bool]] = {
-    "TAKE_LOCK": _writes_lock(agent_lock_key, renewals=0),
-    "RENEW_LOCK": _writes_renewal,
-    "RELEASE_LOCK": _writes_lock(agent_lock_key, ""),
-    "TAKE_MANAGER_LOCK": _writes_lock(_manager_lock_key, renewals=0),
-    "RENEW_MANAGER_LOCK": _writes_lock(_manager_lock_key),
-    "RELEASE_MANAGER_LOCK": _writes_lock(_manager_lock_key, ""),
-    "TAKE_AGENT_LOCK": _writes_fencing_lock,
-    "WRITE_CHANGES": _writes_changes,
-    "PUBLISH": lambda node, writes: writes.keys() == {f"lrm/{node}"},
-    "HEARTBEAT": _writes_heartbeat,
-}
-"""Checks what each of these actions writes, given the node."""
+WRITING_ACTIONS = (
+    *("TAKE_LOCK", "RENEW_LOCK", "RELEASE_LOCK", "TAKE_MANAGER_LOCK", "RENEW_MANAGER_LOCK", "RELEASE_MANAGER_LOCK"),
+    *("TAKE_AGENT_LOCK", "WRITE_CHANGES", "PUBLISH", "HEARTBEAT"),
+)
 REQUEST_OF_ACTION = {
     "OPEN_WATCHDOG": "OpenWatchdog",
     "KEEP_ALIVE": "KeepAlive",
@@ -247,7 +200,7 @@ REQUEST_OF_ACTION = {
     "CLOSE_HARDWARE": "CloseHardware",
     "ACCEPT": "Reply",
     "REFUSE": "Reply",
-    **dict.fromkeys(ALLOWED_WRITES, "Transact"),
+    **dict.fromkeys(WRITING_ACTIONS, "Transact"),
 }
 """The request by which each action takes effect. Feeding the hardware is not recorded: it happens all the time."""
 EFFECT_REQUESTS = frozenset(REQUEST_OF_ACTION.values())
@@ -262,244 +215,222 @@ SILENT_ROWS = frozenset({"crm.wait.depart", "crm.standby.depart"})
 """Rows whose round may end without a heartbeat."""
 
 
-class TableChecker:
+def check_steps(run: ProcessRun) -> Iterator[TraceProblem]:
+    """Yield the lines of a process run that do not follow the tables."""
+    is_partial = not run.has_start
+
+    def make_checker(name: str, line: Line) -> TableChecker:
+        state = "" if is_partial else TABLES[name].initial
+        return TableChecker(is_partial, TABLES[name], state, line, has_heartbeat=is_partial)
+
+    checkers: list[LineChecker] = [
+        make_checker(run.daemon, run.lines[0]),
+        DecisionChecker(is_partial),
+        CopyChecker(is_partial),
+    ]
+    if run.daemon == "watchdog" and run.has_start:
+        checkers.append(ClientTracker(run.lines[0]))
+    workers: dict[tuple[str, str], TableChecker] = {}
+    for line in run.lines:
+        if line.worker:
+            worker = workers.pop(line.worker, None) or make_checker("worker", line)
+            yield from worker.check(line)
+            if worker.pending_row or not (worker.state and worker.table.states_by_name[worker.state].final):
+                workers[line.worker] = worker
+            continue
+        for checker in checkers:
+            yield from checker.check(line)
+        if line.is_verified_kill:
+            workers.clear()
+        elif line.request == "CollectOutcomes":
+            for outcome in line["answer"]:
+                if outcome["code"] == "unknown":  # its worker ended early; the next one starts from the beginning
+                    workers.pop((outcome["sid"], outcome["request_id"]), None)
+
+
+class _RowChecker(LineChecker):
+    may_lack_lines: bool
+    """Whether what the next line rests on may be among lines that were lost."""
+
+    def _fail(self, text: str, *evidence: Line) -> None:
+        self.report(TABLE_CONFORMANCE, text, *evidence)
+
+    def _check_guard(self, table: Table, state: str, step: Mapping[str, Any]) -> Row:
+        """Check that a recorded step has the first row of the state whose guard holds, and return that row."""
+        facts = step["facts"]
+        first = table.find_row(state, lambda fact: fact.name in facts)
+        if first.id != step["row"]:
+            subject = step.get("subject") or table.name
+            self._fail(f"{subject}: given {_format_facts(facts)}, {first.id} fires, not {step['row']}")
+        return first
+
+
+class TableChecker(_RowChecker):
     """Checks the rows and effects of one state machine: a daemon, or one of its workers."""
 
-    def __init__(self, table: Table, line: Line, from_start: bool) -> None:
-        self.table = table
-        self.state = table.initial if from_start else ""
-        self.pending_row: Row | None = None
-        """The row whose effect must follow."""
-        self.last_row_line: Line = line
-        self.has_read = True
-        """Whether anything was read since the last row."""
-        self.has_heartbeat = not from_start
-        """Whether a renewal in this round may have included the heartbeat."""
-        self.may_lack_row = not from_start
-        """Whether the row of the next effect may be among lines that were lost."""
-        self.may_spawn_more = False
-        """Whether the last line has spawned a job that is no live move. The same row may then spawn further ones."""
+    table: Table
+    state: str
+    last_row_line: Line
+    has_heartbeat: bool
+    """Whether a renewal in this round may have included the heartbeat."""
+    pending_row: Row | None = None
+    """The row whose effect must follow."""
+    has_read: bool = True
+    """Whether anything was read since the last row."""
+    may_spawn_more: bool = False
+    """Whether the last line has spawned a job that is no live move. The same row may then spawn further ones."""
 
-    def check_line(self, line: Line) -> Iterator[TraceProblem]:
-        """Check the next line of this state machine."""
+    def follow(self, line: Line) -> None:
         is_in_batch = self.may_spawn_more
         # Drivers emit events, and files are rotated, at any time. Between two spawns, the LRM reads the clock.
-        if line.fields.keys().isdisjoint({"event", "begin"}) and line.request != "Clock":
-            self.may_spawn_more = line.request == "Spawn" and line.fields["job"]["state"] != "migrate"
+        if line.row or line.request not in {"", "Clock"}:
+            self.may_spawn_more = line.request == "Spawn" and line["job"]["state"] != "migrate"
+        if line.request in EFFECT_REQUESTS:
+            if not (self.may_lack_lines or (is_in_batch and self.may_spawn_more) or self._is_unguarded_stop(line)):
+                self._check_effect(line)
+            self.may_lack_lines = False
+        elif line.row or line.request in READ_REQUESTS or line.event == "watchdog_state":
+            self._check_missing_effect()
+            self.has_read |= line.request in READ_REQUESTS
         if line.row:
-            self.may_lack_row = False
-            yield from self._check_row(line)
-        elif line.request in EFFECT_REQUESTS:
-            if not (self.may_lack_row or (is_in_batch and self.may_spawn_more) or self._is_unguarded_stop(line)):
-                yield from self._check_effect(line)
-            self.may_lack_row = False
-        elif line.request in READ_REQUESTS:
-            yield from self._check_missing_effect(line)
-            self.has_read = True
-        elif line.fields.get("event") == "watchdog_state":
-            yield from self._check_missing_effect(line)
-
-    def _make_problem(self, text: str, line: Line) -> TraceProblem:
-        """Return the problem of a line that does not fit the last row."""
-        return TraceProblem.at(TABLE_CONFORMANCE, text, line, self.last_row_line)
+            self._check_row(line)
 
     def _is_unguarded_stop(self, line: Line) -> bool:
         """Whether the line is one of the effects of STOP_UNGUARDED, which may have none or several."""
-        is_stop = (
-            line.request == "Spawn" and Purpose.from_request_id(line.fields["job"]["request_id"]) is Purpose.SHUTDOWN
-        )
+        is_stop = line.request == "Spawn" and Purpose.from_request_id(line["job"]["request_id"]) is Purpose.SHUTDOWN
         return is_stop and self.last_row_line.row == "lrm.wait.stop" and not self.has_read
 
-    def _check_row(self, line: Line) -> Iterator[TraceProblem]:
-        yield from self._check_missing_effect(line)
+    def _check_row(self, line: Line) -> None:
+        self.may_lack_lines = False
         self.has_heartbeat |= line.row in SILENT_ROWS
-        recorded, row = line.fields, self.table.by_id.get(line.row)
-        if row is None:
-            yield TraceProblem.at(TABLE_CONFORMANCE, f"there is no row {line.row} in the table {self.table.name}", line)
+        if not (row := self.table.by_id.get(line.row)):
+            self._fail(f"there is no row {line.row} in the table {self.table.name}")
             return
         if self.state and row.state != self.state:
-            yield self._make_problem(f"{row.id} leaves {row.state}, but the machine is in {self.state}", line)
-        yield from self._check_guard(row, line)
-        if recorded["from"] != row.state or recorded["to"] != row.target:
-            yield TraceProblem.at(
-                TABLE_CONFORMANCE,
-                f"{row.id} leads from {row.state} to {row.target}, not from {recorded['from']} to {recorded['to']}",
-                line,
-            )
-        if not self.has_read and any(fact.source is FactSource.READ for fact in self.table.facts_of(row.state)):
-            yield self._make_problem(
-                f"{row.id} depends on what was read, but nothing was read since the last row", line
-            )
-        has_visible_effect = any(action.name in REQUEST_OF_ACTION for action in row.do)
-        self.state, self.pending_row, self.last_row_line, self.has_read = (
-            row.target,
-            row if has_visible_effect else None,
-            line,
-            False,
-        )
+            self._fail(f"{row.id} leaves {row.state}, but the machine is in {self.state}", self.last_row_line)
+        facts = self.table.facts_of(row.state)
+        if unused := set(line["facts"]) - {fact.name for fact in facts}:
+            self._fail(f"no guard in {row.state} uses {_format_facts(unused)}")
+        self._check_guard(self.table, row.state, line.fields)
+        if line["from"] != row.state or line["to"] != row.target:
+            self._fail(f"{row.id} leads from {row.state} to {row.target}, not from {line['from']} to {line['to']}")
+        if not self.has_read and any(fact.source is FactSource.READ for fact in facts):
+            text = f"{row.id} depends on what was read, but nothing was read since the last row"
+            self._fail(text, self.last_row_line)
+        self.state, self.last_row_line, self.has_read = row.target, line, False
+        if any(action.name in REQUEST_OF_ACTION for action in row.do):
+            self.pending_row = row
 
-    def _check_missing_effect(self, line: Line) -> Iterator[TraceProblem]:
+    def _check_missing_effect(self) -> None:
         due, self.pending_row = self.pending_row, None
         if due and due.ends_round:
             has_heartbeat, self.has_heartbeat = self.has_heartbeat, False
             if has_heartbeat and due.effect is HEARTBEAT:
                 return
         if due and due.effect and due.effect.name not in SKIPPABLE_ACTIONS and due.id not in SKIPPABLE_ROWS:
-            yield self._make_problem(f"{due.id} has no effect: {due.effect} should follow", line)
+            self._fail(f"{due.id} has no effect: {due.effect} should follow", self.last_row_line)
 
-    def _check_guard(self, row: Row, line: Line) -> Iterator[TraceProblem]:
-        facts = set(line.fields["facts"])
-        unused = facts - {fact.name for fact in self.table.facts_of(row.state)}
-        if unused:
-            yield TraceProblem.at(TABLE_CONFORMANCE, f"no guard in {row.state} uses {_format_facts(unused)}", line)
-        first = self.table.find_row(row.state, lambda fact: fact.name in facts)
-        if first is not row:
-            text = f"given {_format_facts(facts)}, {first.id} fires, not {row.id}"
-            yield TraceProblem.at(TABLE_CONFORMANCE, text, line)
-
-    def _check_effect(self, line: Line) -> Iterator[TraceProblem]:
+    def _check_effect(self, line: Line) -> None:
         due, self.pending_row = self.pending_row, None
-        action = due.effect if due else None
-        if action is None or REQUEST_OF_ACTION.get(action.name) != line.request:
-            yield self._make_problem(f"{line.request} is not the effect of a row", line)
-        elif action.name in ALLOWED_WRITES:
-            if heartbeat_key(line.node) in line.fields["writes"]:
-                self.has_heartbeat = action is not HEARTBEAT and line.commit_revision > 0
-            if not ALLOWED_WRITES[action.name](line.node, line.fields["writes"]):
-                keys = ", ".join(line.fields["writes"]) or "nothing"
-                yield self._make_problem(f"{action} must not write {keys} like this", line)
-        elif action.name in ANSWER_OF_ACTION and ANSWER_OF_ACTION[action.name] not in line.fields["reply"]:
-            yield self._make_problem(f"{action} does not answer {', '.join(line.fields['reply'])}", line)
+        action = due.effect.name if due and due.effect else ""
+        if REQUEST_OF_ACTION.get(action) != line.request:
+            self._fail(f"{line.request} is not the effect of a row", self.last_row_line)
+        elif action in WRITING_ACTIONS:
+            if heartbeat_key(line.node) in line.writes:
+                self.has_heartbeat = action != "HEARTBEAT" and line.commit_revision > 0
+            if not _may_write(action, line):
+                keys = ", ".join(line.writes) or "nothing"
+                self._fail(f"{action} must not write {keys} like this", self.last_row_line)
+        elif action in ANSWER_OF_ACTION and ANSWER_OF_ACTION[action] not in line["reply"]:
+            self._fail(f"{action} does not answer {', '.join(line['reply'])}", self.last_row_line)
 
 
-def check_steps(process_run: ProcessRun) -> Iterator[TraceProblem]:
-    """Yield the lines of a process run that do not follow the tables."""
-    daemon = TableChecker(TABLES[process_run.daemon], process_run.lines[0], process_run.has_start)
-    decisions, copies = DecisionChecker(process_run.has_start), CopyChecker(process_run.has_start)
-    workers: dict[tuple[str, str], TableChecker] = {}
-    for line in process_run.lines:
-        if line.worker is None:
-            yield from daemon.check_line(line)
-            yield from decisions.check_line(line)
-            yield from copies.check_line(line)
-            if line.is_verified_kill:
-                workers.clear()
-            elif line.request == "CollectOutcomes":
-                for outcome in decode_answer(line.request, line.fields["answer"]):
-                    if outcome.code == "unknown":  # its worker ended early; the next one starts from the beginning
-                        workers.pop((outcome.sid, outcome.request_id), None)
-            continue
-        if line.worker not in workers:
-            workers[line.worker] = TableChecker(TABLES["worker"], line, process_run.has_start)
-        worker = workers[line.worker]
-        yield from worker.check_line(line)
-        if worker.state and worker.table.states_by_name[worker.state].final and worker.pending_row is None:
-            del workers[line.worker]
-
-
-class DecisionChecker:
+class DecisionChecker(_RowChecker):
     """Checks that a master's decisions lead, row by row, from what it read to what it writes."""
 
-    def __init__(self, from_start: bool) -> None:
-        self.is_read_lost = not from_start
-        """Whether the read on which a decision rests may be among lines that were lost."""
-        self.states: dict[tuple[str, str], str] = {}
-        """By table and subject: the state after the decisions so far."""
-        self.status_read: Any = None
-        self.decision_line: Line | None = None
+    documents: Mapping[str, Any] = {}
+    """As last read."""
+    states: dict[tuple[str, str], str] = {}
+    """By table and subject: the state after the decisions so far."""
+    decision_line: Line | None = None
 
-    def check_line(self, line: Line) -> Iterator[TraceProblem]:
-        seen = line.answer("Snapshot") if line.request == "Read" and line.daemon == "crm" else None
-        if seen is not None:
-            self.status_read, self.is_read_lost = seen["documents"].get(STATUS, {}).get("value"), False
+    def follow(self, line: Line) -> None:
+        if line.read_revision >= 0 and line.daemon == "crm":
+            self.documents, self.may_lack_lines = line.answer("Snapshot")["documents"], False
         elif line.row and line.fields.get("decided"):
-            self.states, self.decision_line = _machine_states(self.status_read), None if self.is_read_lost else line
-            for decided in line.fields["decided"]:
-                yield from self._check_decision(decided, line)
-        elif line.request == "Transact" and STATUS in line.fields["writes"] and self.decision_line:
-            yield from self._check_written(_machine_states(line.fields["writes"][STATUS]), line)
+            self.states = _machine_states(read_valid(self.documents, STATUS))
+            self.decision_line = None if self.may_lack_lines else line
+            for decision in line["decided"]:
+                self._check_decision(decision)
+        elif STATUS in line.writes and self.decision_line:
+            for (name, subject), state in _machine_states(valid_value(STATUS, line.writes[STATUS])).items():
+                if state != (decided := self.states.get((name, subject), TABLES[name].initial)):
+                    shown = subject or name
+                    self._fail(f"{shown} is written as {state}, but was decided to be {decided}", self.decision_line)
             self.decision_line = None
 
-    def _check_decision(self, decision: Mapping[str, Any], line: Line) -> Iterator[TraceProblem]:
+    def _check_decision(self, decision: Mapping[str, Any]) -> None:
         name, subject = str(decision["row"]).partition(".")[0], str(decision["subject"])
-        row = TABLES[name].by_id.get(decision["row"]) if name in {"service", "node", "disarm"} else None
-        if row is None:
-            yield TraceProblem.at(TABLE_CONFORMANCE, f"{decision['row']} is not a row of a master's decisions", line)
+        if name not in {"service", "node", "disarm"} or not (row := TABLES[name].by_id.get(decision["row"])):
+            self._fail(f"{decision['row']} is not a row of a master's decisions")
             return
-        state = self.states.get((name, subject), row.state if self.is_read_lost else TABLES[name].initial)
+        state = self.states.get((name, subject), row.state if self.may_lack_lines else TABLES[name].initial)
         if row.state != state:
             shown = subject or name
-            text = f"{row.id} leaves {row.state}, but {shown} is {state}"
-            yield TraceProblem.at(TABLE_CONFORMANCE, text, line)
-        facts = set(decision["facts"])
-        first = TABLES[name].find_row(row.state, lambda fact: fact.name in facts)
-        if first is not row:
-            text = f"{subject}: given {_format_facts(facts)}, {first.id} fires, not {row.id}"
-            yield TraceProblem.at(TABLE_CONFORMANCE, text, line)
+            self._fail(f"{row.id} leaves {row.state}, but {shown} is {state}")
+        self._check_guard(TABLES[name], row.state, decision)
         self.states[name, subject] = row.target
 
-    def _check_written(self, written: Mapping[tuple[str, str], str], line: Line) -> Iterator[TraceProblem]:
-        assert self.decision_line is not None
-        for (name, subject), state in written.items():
-            decided = self.states.get((name, subject), TABLES[name].initial)
-            if state != decided:
-                shown = subject or name
-                text = f"{shown} is written as {state}, but was decided to be {decided}"
-                yield TraceProblem.at(TABLE_CONFORMANCE, text, line, self.decision_line)
 
-
-class CopyChecker:
+class CopyChecker(_RowChecker):
     """Checks an LRM's steps through the copy table, and its stops against the manager status that it has read."""
 
-    def __init__(self, from_start: bool) -> None:
-        self.from_start = from_start
-        self.last_rows: dict[str, Row] = {}
-        """By service."""
-        self.statuses: dict[str, Any] = {}
-        """By service: the last manager status, if it was read after the service was found."""
+    last_rows: dict[str, Row] = {}
+    """By service."""
+    reads: dict[str, Any] = {}
+    """By service: the last documents, if they were read after the service was found."""
 
-    def check_line(self, line: Line) -> Iterator[TraceProblem]:
+    def follow(self, line: Line) -> None:
         if line.request == "RowsDecided":
-            for decision in line.fields["decided"]:
-                yield from self._check_decision(decision["subject"], decision["row"], decision["facts"], line)
-        elif line.request == "Read" and (seen := line.answer("Snapshot")):
-            self.statuses = dict.fromkeys(self.statuses, seen["documents"].get(STATUS, {}).get("value"))
+            for decision in line["decided"]:
+                self._check_decision(decision["subject"], decision)
+        elif line.read_revision >= 0:
+            self.reads = dict.fromkeys(self.reads, line.answer("Snapshot")["documents"])
         elif line.request == "StopCopy":
-            yield from self._check_stop(line.fields["job"]["sid"], line)
-        elif line.request == "Spawn" and self._is_stopping(sid := line.fields["job"]["sid"]):
-            yield TraceProblem.at(STOP_EXCLUDES_WORKERS, f"{sid} gets a worker while its copy is being stopped", line)
+            self._check_stop(line["job"]["sid"])
+        elif line.request == "Spawn" and self._is_stopping(sid := line["job"]["sid"]):
+            self.report(STOP_EXCLUDES_WORKERS, f"{sid} gets a worker while its copy is being stopped")
 
     def _is_stopping(self, sid: str) -> bool:
         return sid in self.last_rows and self.last_rows[sid].effect is STOP_COPY
 
-    def _check_decision(self, sid: str, row_id: str, facts: list[str], line: Line) -> Iterator[TraceProblem]:
-        first_state = COPY.initial if self.from_start or row_id not in COPY.by_id else COPY.by_id[row_id].state
-        state = self.last_rows[sid].target if sid in self.last_rows else first_state
-        row = self.last_rows[sid] = COPY.find_row(state, lambda fact: fact.name in facts)
-        if row.id != row_id:
-            text = f"{sid}: given {_format_facts(facts)}, {row.id} fires, not {row_id}"
-            yield TraceProblem.at(TABLE_CONFORMANCE, text, line)
+    def _check_decision(self, sid: str, decision: Mapping[str, Any]) -> None:
+        state = COPY.initial
+        if sid in self.last_rows:
+            state = self.last_rows[sid].target
+        elif self.may_lack_lines and (row := COPY.by_id.get(decision["row"])):
+            state = row.state
+        self.last_rows[sid] = self._check_guard(COPY, state, decision)
         if state == COPY.initial:
-            self.statuses[sid] = None
+            self.reads[sid] = {}
 
-    def _check_stop(self, sid: str, line: Line) -> Iterator[TraceProblem]:
-        if not self.from_start and sid not in self.statuses:
+    def _check_stop(self, sid: str) -> None:
+        if self.may_lack_lines and sid not in self.reads:
             return  # it was found before the trace begins
         if not self._is_stopping(sid):
-            yield TraceProblem.at(TABLE_CONFORMANCE, "StopCopy is not the effect of a row", line)
-        status = valid_value(STATUS, self.statuses.pop(sid, None))
+            self._fail("StopCopy is not the effect of a row")
+        status = read_valid(self.reads.pop(sid, {}), STATUS)
         record = status.get("services", {}).get(sid, {"state": "new"})
-        if status.get("disarm") or record["state"] == "new" or line.node in {record["node"], record.get("target")}:
-            yield TraceProblem.at(ONLY_COPIES_STOPPED, f"{sid} is stopped, but was not read to belong elsewhere", line)
+        if status.get("disarm") or record["state"] == "new" or self.line.node in {record["node"], record.get("target")}:
+            self.report(ONLY_COPIES_STOPPED, f"{sid} is stopped, but was not read to belong elsewhere")
 
 
 def _format_facts(facts: Iterable[str]) -> str:
     return ", ".join(sorted(facts)) or "no fact"
 
 
-def _machine_states(value: Any) -> dict[tuple[str, str], str]:
-    status = valid_value(STATUS, value)
-    states = {("service", sid): str(record["state"]) for sid, record in status.get("services", {}).items()}
-    states |= {("node", node): str(state) for node, state in status.get("nodes", {}).items()}
+def _machine_states(status: Any) -> dict[tuple[str, str], str]:
+    states = {("service", sid): record["state"] for sid, record in status.get("services", {}).items()}
+    states |= {("node", node): state for node, state in status.get("nodes", {}).items()}
     states["disarm", ""] = status["disarm"]["state"] if status.get("disarm") else "armed"
     return states

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import zlib
+from collections.abc import Mapping
 from typing import Any
 
 import msgspec
 
-from hacore.core.protocol.durations import Timing
+from hacore.core.documents.validation import valid_value
 from hacore.core.protocol.requests import (
     Accepted,
     Committed,
@@ -33,9 +34,9 @@ ROUNDING_S = 2e-6
 """By how much rounding may change the difference of two recorded times."""
 
 
-def recorded_timing(begin: dict[str, Any]) -> Timing:
-    """Return the timing that :func:`process_start` has recorded."""
-    return Timing(**begin["timing"])
+def read_valid(documents: Mapping[str, Any], key: str) -> Any:
+    """Return the valid parts of one of the documents that a read has recorded."""
+    return valid_value(key, documents.get(key, {}).get("value"))
 
 
 def as_recorded(value: object) -> Any:

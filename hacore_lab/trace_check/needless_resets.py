@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
+from math import inf
 
 from hacore.core.documents.schema import STATUS
 from hacore.core.documents.validation import valid_value
@@ -17,11 +18,11 @@ from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import agent_lock_key, heartbeat_key
 from hacore.core.protocol.properties import NO_NEEDLESS_RESET
 from hacore_lab.trace_check.reader import (
+    DAEMONS,
     NODE_DOWN_EVENTS,
     Line,
     MergedTrace,
     ProcessRun,
-    TimedLine,
     TraceProblem,
     Traces,
 )
@@ -40,66 +41,54 @@ UNBOUNDED_REQUESTS = frozenset({"FindResetReasons", "KillServices", "EndOrphans"
 
 def find_needless_resets(traces: Traces, order: MergedTrace) -> Iterator[TraceProblem]:
     """Yield the resets of nodes on which nothing had failed, and which no master had marked since their last end."""
-    times = {moment.line.place: moment.at for moment in order.moments}
-    earlier = defaultdict[str, list[TimedLine]](list)
+    earlier = defaultdict[str, list[Line]](list)
     marked, marked_since_down = set[str](), set[str]()
-    for moment in order.moments:
-        line = moment.line
-        if line.commit_revision and STATUS in line.fields["writes"]:
-            status = valid_value(STATUS, line.fields["writes"][STATUS]) or {}
+    for line in order.lines:
+        if line.commit_revision and STATUS in line.writes:
+            status = valid_value(STATUS, line.writes[STATUS]) or {}
             before, marked = marked, {node for node, state in status.get("nodes", {}).items() if state == "fence"}
             marked_since_down |= marked - before
-        elif _is_node_down(line):
-            is_unrequested = line.fields["event"] == "watchdog_reset" and line.node not in marked_since_down
-            if is_unrequested and not _has_failed(traces, times, earlier[line.node], moment):
+        elif line.event in NODE_DOWN_EVENTS:
+            is_unrequested = line.event == "watchdog_reset" and line.node not in marked_since_down
+            if is_unrequested and not _has_failed(traces, earlier[line.node], line):
                 yield TraceProblem.at(
                     NO_NEEDLESS_RESET, f"{line.node} was reset, although nothing on it had failed", line
                 )
             marked_since_down.discard(line.node)
-        earlier[line.node].append(moment)
+        earlier[line.node].append(line)
 
 
-def _is_node_down(line: Line) -> bool:
-    return line.daemon == "hardware" and line.fields["event"] in NODE_DOWN_EVENTS
-
-
-def _has_failed(traces: Traces, times: dict[str, float], earlier: Sequence[TimedLine], reset: TimedLine) -> bool:
+def _has_failed(traces: Traces, earlier: Sequence[Line], reset: Line) -> bool:
     """Return whether something has failed on a node between its last signs of health and its reset.
 
-    ``times`` has the time of each line by its place, and ``earlier`` the node's lines before the reset.
+    ``earlier`` has the node's lines before the reset.
     """
-    node, begin = reset.line.node, reset.at - LOOKBACK_S
-    deadlines = [
-        moment
-        for moment in earlier
-        if moment.line.request in WATCHDOG_REQUESTS and moment.line.answer("Accepted") is not None
-    ]
-    if deadlines:
+    node, begin = reset.node, reset.at - LOOKBACK_S
+    if deadlines := [line for line in earlier if line.request in WATCHDOG_REQUESTS and line.is_accepted]:
         last = deadlines[-1]
-        if reset.at - last.at < last.line.fields["deadline_s"] - last.line.t:
+        if reset.at - last.at < last["deadline_s"] - last.t:
             return True  # the multiplexer has stopped feeding the watchdog before the LRM's deadline
-        written = {key: it.at for it in earlier if it.line.commit_revision for key in it.line.fields["writes"]}
-        healthy_at = min(last.at, *(written.get(key, last.at) for key in (agent_lock_key(node), heartbeat_key(node))))
+        written = {key: line.at for line in earlier if line.commit_revision for key in line.writes}
+        healthy_at = min(last.at, written.get(agent_lock_key(node), inf), written.get(heartbeat_key(node), inf))
         begin = max(begin, healthy_at - JUST_BEFORE_S)
-    if any(_is_node_down(moment.line) and moment.at >= begin for moment in earlier):
+    if any(line.event in NODE_DOWN_EVENTS and line.at >= begin for line in earlier):
         return True  # an emulated watchdog keeps counting without power
-    for daemon in ("lrm", "crm", "watchdog"):
-        runs = [run for run in traces.by_daemon.get((node, daemon), []) if times[run.lines[0].place] < reset.at]
+    for daemon in DAEMONS:
+        runs = [run for run in traces.by_daemon.get((node, daemon), []) if run.lines[0].at < reset.at]
         for run in runs:
-            ended_at = times[run.lines[-1].place]
+            ended_at = run.lines[-1].at
             if begin <= ended_at and _has_died(run, reset.at - ended_at, is_replaced=run is not runs[-1]):
                 return True
-            steps = pairwise(line for line in run.lines if line.worker is None and daemon != "watchdog")
-            recent = (step for step in steps if times[step[1].place] > begin and times[step[0].place] < reset.at)
-            if any(_is_failed_step(run.timing or Timing(), *step) for step in recent):
-                return True
+            for one, other in pairwise(line for line in run.lines if line.worker is None and daemon != "watchdog"):
+                if other.at > begin and one.at < reset.at and _is_failed_step(run.timing or Timing(), one, other):
+                    return True
     return False
 
 
 def _has_died(run: ProcessRun, silent_s: float, *, is_replaced: bool) -> bool:
     """Return whether a process was killed or frozen. It has written no line for ``silent_s``."""
     table, timing = TABLES[run.daemon], run.timing or Timing()
-    states = [line.fields["to"] for line in run.lines if line.row in table.by_id] or [table.initial]
+    states = [line["to"] for line in run.lines if line.row in table.by_id] or [table.initial]
     state = table.states_by_name.get(states[-1])
     if state and state.final:
         return False

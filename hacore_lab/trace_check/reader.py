@@ -17,36 +17,36 @@ With only one limit, as between two boots in the traces of a single node, the ti
 
 from __future__ import annotations
 
-import heapq
 from bisect import insort
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
-from itertools import groupby, pairwise
+from heapq import heappop, heappush
+from itertools import chain, groupby, pairwise, product
 from math import inf
+from operator import itemgetter
 from pathlib import Path
 from typing import Any
 
 import msgspec
-from msgspec.structs import replace
+from msgspec import Struct
 
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.durations import Timing, TimingError
-from hacore.core.protocol.properties import STORE_ORDER, PropertyDeclaration
+from hacore.core.protocol.locks import FENCING_OWNER, agent_lock_key
+from hacore.core.protocol.properties import STORE_ORDER, WELL_FORMED, PropertyDeclaration
 from hacore.node.trace.format import HARDWARE_EVENTS_FILE
-from hacore_lab.trace_check.decoding import SeriesExpander, recorded_timing
+from hacore_lab.trace_check.decoding import SeriesExpander
 
 NODE_DOWN_EVENTS = frozenset({"watchdog_reset", "node_died", "node_off", "power_off", "power_reset"})
 """Hardware events after which nothing runs on the node."""
-
-NumberedLines = Iterator[tuple[int, dict[str, Any] | None]]
+LOCK_PREFIX = agent_lock_key("")
 
 
 class TraceError(InvalidInputError):
     """There are no traces, or they cannot be read."""
 
 
-class Line(msgspec.Struct, frozen=True, gc=False):
+class Line(Struct, eq=False, gc=False):
     """A trace line with its place. Fields that are used often are extracted once."""
 
     place: str
@@ -60,84 +60,90 @@ class Line(msgspec.Struct, frozen=True, gc=False):
     request: str
     """The kind of request; "" if the line records none."""
     row: str
-    worker: tuple[str, str] | None
+    worker: tuple[str, str] | None = None
     """The worker's service and request id; None if the line is not from a worker."""
-    commit_revision: int
+    commit_revision: int = 0
     """The revision of a committed transaction; 0 if the line records none."""
-    read_revision: int
+    read_revision: int = -1
     """The revision that a successful read showed; -1 if the line records none."""
+    at: float = 0.0
+    """The time on a common clock, that of the first boot. :func:`merge_traces` sets it."""
 
     @classmethod
     def of(cls, place: str, daemon: str, fields: Mapping[str, Any], boot: str) -> Line:
-        request = fields.get("request", "")
-        committed = request == "Transact" and _get_answer(fields, "Committed")
-        snapshot = request == "Read" and _get_answer(fields, "Snapshot")
-        return cls(
-            place,
-            fields["t"],
-            fields["node"],
-            daemon,
-            fields,
-            boot,
-            request,
-            fields.get("row", ""),
-            worker=(fields["worker"], fields["request_id"]) if "worker" in fields else None,
-            commit_revision=int(committed["revision"]) if committed else 0,
-            read_revision=int(snapshot["revision"]) if snapshot else -1,
-        )
+        request, row = fields.get("request", ""), fields.get("row", "")
+        line = cls(place, fields["t"], fields["node"], daemon, fields, boot, request, row)
+        if "worker" in fields:
+            line.worker = fields["worker"], fields["request_id"]
+        if request == "Transact" and (committed := line.answer("Committed")):
+            line.commit_revision = int(committed["revision"])
+        elif request == "Read" and (snapshot := line.answer("Snapshot")):
+            line.read_revision = int(snapshot["revision"])
+        return line
+
+    def __getitem__(self, key: str) -> Any:
+        return self.fields[key]
+
+    def answer(self, kind: str) -> Any:
+        """Return the content of the answer if it is of this kind, otherwise None."""
+        answer = self.fields.get("answer")
+        return answer.get(kind) if isinstance(answer, dict) else None
+
+    @property
+    def event(self) -> str:
+        return str(self.fields.get("event"))
+
+    @property
+    def writes(self) -> Any:
+        """The values that a transaction writes, by key, even if it has not committed; none in other lines."""
+        return self.fields.get("writes", {})
+
+    @property
+    def is_accepted(self) -> bool:
+        """Whether the multiplexer has accepted the request."""
+        return self.answer("Accepted") is not None
 
     @property
     def is_verified_kill(self) -> bool:
         """Whether the line shows that all workers of an LRM have ended, and the services that it has killed."""
-        return self.request == "KillServices" and self.fields["answer"] is True
+        return self.request == "KillServices" and self["answer"] is True
 
-    @property
-    def observed_state(self) -> str:
-        """The state that a probe has found; "" in other lines."""
-        return str(self.answer("Observation")["state"]) if self.request == "Probe" else ""
-
-    def answer(self, kind: str) -> Any:
-        """Return the content of the answer if it is of this kind, otherwise None."""
-        return _get_answer(self.fields, kind)
+    def find_fenced_nodes(self) -> Iterator[str]:
+        """Yield the nodes whose locks a transaction takes for fencing."""
+        for key, lock in self.writes.items():
+            if key.startswith(LOCK_PREFIX) and lock["owner"] == FENCING_OWNER:
+                yield key.removeprefix(LOCK_PREFIX)
 
 
-def _get_answer(fields: Mapping[str, Any], kind: str) -> Any:
-    answer = fields.get("answer")
-    return answer.get(kind) if isinstance(answer, dict) else None
-
-
-@dataclass(eq=False, slots=True)
-class ProcessRun:
+class ProcessRun(Struct, eq=False):
     """One process of a daemon from start to exit, including its workers."""
 
     node: str
     daemon: str
-    boot: str
-    timing: Timing | None
+    boot: str = ""
+    timing: Timing | None = None
     """None if the process's first line is missing."""
-    tables: str
+    tables: str = ""
     """The digest of its tables."""
-    lines: list[Line] = field(default_factory=list)
+    lines: list[Line] = []
 
     @property
     def has_start(self) -> bool:
         """Whether the trace contains the process's start."""
-        return "begin" in self.lines[0].fields and not self.lines[0].fields.get("again")
+        first = self.lines[0].fields
+        return "begin" in first and not first.get("again")
 
 
-@dataclass(slots=True)
-class Traces:
+class Traces(Struct):
     """All traces that were read."""
 
-    by_daemon: dict[tuple[str, str], list[ProcessRun]] = field(default_factory=dict)
-    hardware: list[Line] = field(default_factory=list)
-    malformed: list[tuple[str, str]] = field(default_factory=list)
-    """The places of malformed lines, and what is wrong with them."""
+    by_daemon: dict[tuple[str, str], list[ProcessRun]] = {}
+    hardware: list[Line] = []
+    malformed: list[TraceProblem] = []
 
     @property
-    def process_runs(self) -> Iterator[ProcessRun]:
-        for runs in self.by_daemon.values():
-            yield from runs
+    def process_runs(self) -> list[ProcessRun]:
+        return [run for runs in self.by_daemon.values() for run in runs]
 
     @property
     def nodes(self) -> list[str]:
@@ -148,15 +154,22 @@ class Traces:
 
         So does one after lost lines: what follows them cannot be compared with what came before.
         """
-        runs = self.by_daemon.setdefault((fields["node"], fields["daemon"]), [])
+        node, daemon = fields["node"], fields["daemon"]
+        runs = self.by_daemon.setdefault((node, daemon), [])
         if "begin" in fields and (not runs or not fields.get("again") or fields.get("lost")):
-            run, problem = _start_run(fields)
-            runs.append(run)
-            self.malformed += [(place, problem)] if problem else []
+            begin = fields["begin"]
+            runs.append(run := ProcessRun(node, daemon))
+            try:
+                run.boot = begin["boot"]
+                run.timing, run.tables = Timing(**begin["timing"]), begin["tables"]
+            except (TimingError, TypeError, KeyError) as problem:
+                self.add_malformed(place, f"an invalid `begin`: {problem}")
         elif not runs:
-            runs.append(ProcessRun(fields["node"], fields["daemon"], "", None, ""))
-        run = runs[-1]
-        run.lines.append(Line.of(place, run.daemon, fields, run.boot))
+            runs.append(ProcessRun(node, daemon))
+        runs[-1].lines.append(Line.of(place, daemon, fields, runs[-1].boot))
+
+    def add_malformed(self, place: str, text: str) -> None:
+        self.malformed.append(TraceProblem(WELL_FORMED.name, "", 0.0, text, (place,)))
 
 
 def decode_line(text: bytes) -> dict[str, Any] | None:
@@ -168,7 +181,7 @@ def decode_line(text: bytes) -> dict[str, Any] | None:
     return fields if isinstance(fields, dict) else None
 
 
-def decode_lines(content: bytes) -> NumberedLines:
+def decode_lines(content: bytes) -> Iterator[tuple[int, dict[str, Any] | None]]:
     """Yield the number and the fields of each line of a file, with deltas expanded."""
     series = SeriesExpander()
     for number, text in enumerate(content.split(b"\n"), 1):
@@ -185,17 +198,16 @@ def read_traces(paths: Iterable[Path]) -> Traces:
     files = list({file.resolve(): file for path in paths for file in find_files(path)}.values())
     if not files:
         raise TraceError("there are no traces: name files, or a directory with NODE/trace/DAEMON.jsonl below it")
-    hardware = []
     # Decoding takes seconds. If files were read in between, the daemons of the first ones would seem to have stopped.
     contents = {path: path.read_bytes() for path in files}
     for path in files:
-        if path.name == HARDWARE_EVENTS_FILE:
-            hardware += list(_read_events(path, decode_lines(contents.pop(path))))
-        else:
-            _read_file(path, decode_lines(contents.pop(path)), traces)
+        _read_file(path, contents.pop(path), traces)
     if not traces.by_daemon:
         raise TraceError(f"there are no lines of daemons in {', '.join(map(str, files[:3]))}")
-    traces.hardware = [_with_boot(traces, line) for line in hardware]
+    for event in traces.hardware:  # all nodes of a local cluster have the clock of the hardware log
+        boots = [run.boot for run in traces.process_runs if run.node == event.node and run.lines[0].t <= event.t]
+        if boots and not event.boot:
+            event.boot = boots[-1]
     return traces
 
 
@@ -207,46 +219,21 @@ def find_files(path: Path) -> Sequence[Path]:
     return sorted(found, key=lambda file: (str(file).removesuffix(".1"), file.suffix != ".1"))
 
 
-def _read_events(path: Path, lines: NumberedLines) -> Iterator[Line]:
-    for number, fields in lines:
-        if fields and "event" in fields and "node" in fields:
-            yield Line.of(f"{path}:{number}", "hardware", fields, fields.get("boot", ""))
-
-
-def _with_boot(traces: Traces, line: Line) -> Line:
-    """Return a hardware event with the boot of its node: all nodes of a local cluster have the hardware log's clock."""
-    boots = [run.boot for run in traces.process_runs if run.node == line.node and run.lines[0].t <= line.t]
-    return line if line.boot or not boots else replace(line, boot=boots[-1])
-
-
-def _read_file(path: Path, lines: NumberedLines, traces: Traces) -> None:
+def _read_file(path: Path, content: bytes, traces: Traces) -> None:
     truncated = ""
-    for number, fields in lines:
+    for number, fields in decode_lines(content):
         place = f"{path}:{number}"
-        if fields is None:
-            if truncated:
-                traces.malformed.append((truncated, "malformed, although its process continued"))
-            truncated = place
-            continue
-        problem = line_problem(fields)
-        if problem:
-            traces.malformed.append((place, problem))
-            continue
-        begins = "begin" in fields
-        if truncated and not begins:
-            traces.malformed.append((truncated, "malformed, although its process continued"))
-        truncated = ""
-        traces.add_line(place, fields)
-
-
-def _start_run(fields: dict[str, Any]) -> tuple[ProcessRun, str]:
-    """Return the process run that a ``begin`` line starts, and what is wrong with the line; "" if nothing."""
-    begin = fields["begin"]
-    try:
-        return ProcessRun(fields["node"], fields["daemon"], begin["boot"], recorded_timing(begin), begin["tables"]), ""
-    except (TimingError, TypeError, KeyError) as problem:
-        run = ProcessRun(fields["node"], fields["daemon"], begin.get("boot", ""), None, "")
-        return run, f"an invalid `begin`: {problem}"
+        if path.name == HARDWARE_EVENTS_FILE:
+            if fields and "event" in fields and "node" in fields:
+                traces.hardware.append(Line.of(place, "hardware", fields, fields.get("boot", "")))
+        elif fields is not None and (problem := line_problem(fields)):
+            traces.add_malformed(place, problem)
+        else:
+            if truncated and not (fields and "begin" in fields):
+                traces.add_malformed(truncated, "malformed, although its process continued")
+            truncated = "" if fields else place
+            if fields:
+                traces.add_line(place, fields)
 
 
 COMMON_KEYS: dict[str, tuple[type, ...]] = {"t": (float, int), "node": (str,), "daemon": (str,)}
@@ -283,13 +270,10 @@ def line_problem(fields: dict[str, Any]) -> str:
     if fields["daemon"] not in DAEMONS:
         return f"{fields['daemon']} is not a daemon"
     kinds = fields.keys() & {"begin", "row", "event", "request"}
-    return (
-        "" if len(kinds) == 1 else f"a line must have one of begin, row, event, request; this one has {sorted(kinds)}"
-    )
+    return "" if len(kinds) == 1 else f"a line must have one of begin, row, event, request; it has {sorted(kinds)}"
 
 
-@dataclass(frozen=True, slots=True)
-class TraceProblem:
+class TraceProblem(Struct, frozen=True):
     """A violated property: its name, the node, the time on its clock, a description, and the lines that show it."""
 
     name: str
@@ -306,60 +290,55 @@ class TraceProblem:
         return f"{self.name}: {self.node} at {self.t:.3f}: {self.text} ({', '.join(self.lines)})"
 
 
+class LineChecker(Struct, dict=True):
+    """Follows lines one by one. A subclass has its state as fields, and reports the problems of the current line."""
+
+    def check(self, line: Line) -> list[TraceProblem]:
+        """Return the problems of the next line."""
+        self.line = line
+        self._problems: list[TraceProblem] = []
+        self.follow(line)
+        return self._problems
+
+    def follow(self, line: Line) -> None:
+        """Check the line, and update the state."""
+
+    def report(self, broken: PropertyDeclaration, text: str, *evidence: Line) -> None:
+        self._problems.append(TraceProblem.at(broken, text, self.line, *evidence))
+
+
 RevisionKey = tuple[int, int]
+"""The position of a line by revision: a transaction comes before the reads that show it."""
+Streams = list[list[Line]]
+"""The lines of each daemon."""
+Bounds = dict[tuple[str, str], float]
+"""For each pair of boots: by how much the first one's offset to the common clock may exceed the second one's."""
 
 
-class TimedLine(msgspec.Struct, frozen=True, gc=False):
-    """A line with its time on a common clock, that of the first boot."""
-
-    at: float
-    line: Line
-
-
-@dataclass(frozen=True, slots=True)
-class MergedTrace:
+class MergedTrace(Struct):
     """All lines in one order, and the problems found while merging."""
 
-    moments: tuple[TimedLine, ...]
+    lines: list[Line]
     clock_error_s: dict[str, float]
     """By boot: the maximum error of its lines' time on the common clock, in seconds."""
-    problems: tuple[TraceProblem, ...]
-
-    def uncertainty_s(self, one: str, other: str) -> float:
-        """Return the maximum error when times of two boots are compared, in seconds."""
-        return 0.0 if one == other else self.clock_error_s.get(one, 0.0) + self.clock_error_s.get(other, 0.0)
+    problems: list[TraceProblem]
 
 
 def merge_traces(traces: Traces) -> MergedTrace:
     """Merge traces. Lines that contradict every order are reported, and keep their place among their daemon's lines."""
     streams = [[line for run in runs for line in run.lines] for runs in traces.by_daemon.values()]
-    problems = list(_order_problems(streams))
-    wrong = {place for problem in problems for place in problem.lines[:1]}
-    keys = {
-        line.place: key
-        for lines in streams
-        for line in lines
-        if (key := revision_key(line)) and line.place not in wrong
-    }
-    offsets, slack = _align_clocks(streams, keys, {line.boot: line.t for line in traces.hardware})
-    moments = tuple(_ordered_lines(list(_insert_hardware_events(streams, traces)), keys, offsets))
-    return MergedTrace(moments, slack, tuple(problems))
-
-
-def _insert_hardware_events(streams: list[list[Line]], traces: Traces) -> Iterator[list[Line]]:
-    """Insert the events of each node's emulated hardware into the lines of its LRM."""
-    ends = {node: deque(line for line in traces.hardware if line.node == node) for node in traces.nodes}
+    keys, problems = _find_revision_keys(streams)
+    bounds = _find_bounds(streams, keys, {line.boot: line.t for line in traces.hardware})
+    offsets, errors_s = _align_clocks(streams, keys, bounds)
+    events = {node: deque(line for line in traces.hardware if line.node == node) for node in traces.nodes}
     for lines in streams:
-        node, daemon = lines[0].node, lines[0].daemon
-        if daemon == "lrm":
-            yield list(_interleave(lines, ends.pop(node)))
-        else:
-            yield lines
-    yield from map(list, ends.values())
+        if lines[0].daemon == "lrm":
+            lines[:] = _interleave(lines, events.pop(lines[0].node))
+    return MergedTrace(list(_order_lines([*map(deque, streams), *events.values()], keys, offsets)), errors_s, problems)
 
 
 def _interleave(lines: list[Line], events: deque[Line]) -> Iterator[Line]:
-    """Insert events into the lines of the same boot by time, or else between the lines of two boots."""
+    """Insert hardware events into the lines of the same boot by time, or else between the lines of two boots."""
     boots = {boot: number for number, boot in enumerate(dict.fromkeys(line.boot for line in lines))}
     for line in lines:
         while events and (boots.get(events[0].boot, -1), events[0].t) < (boots[line.boot], line.t):
@@ -368,69 +347,82 @@ def _interleave(lines: list[Line], events: deque[Line]) -> Iterator[Line]:
     yield from events
 
 
-def revision_key(line: Line) -> RevisionKey | None:
-    """Return the line's position by revision, a transaction before the reads that show it; None if it has none."""
-    if line.commit_revision:
-        return line.commit_revision, 0
-    return (line.read_revision, 1) if line.read_revision >= 0 else None
-
-
-def _order_problems(streams: Iterable[list[Line]]) -> Iterator[TraceProblem]:
-    """Yield the lines whose revision contradicts the order of their daemon's lines, or another transaction."""
-    taken: dict[int, Line] = {}
+def _find_revision_keys(streams: Streams) -> tuple[dict[Line, RevisionKey], list[TraceProblem]]:
+    """Return the keys of the store's operations, and a problem instead for each that contradicts an earlier one."""
+    keys, problems, commits = dict[Line, RevisionKey](), [], dict[int, Line]()
     for lines in streams:
-        last: tuple[RevisionKey, Line] | None = None
+        last_key, last = (0, 0), lines[0]
         for line in lines:
-            key = revision_key(line)
-            if key is None:
+            key = (line.commit_revision, 0) if line.commit_revision else (line.read_revision, 1)
+            if key[0] < 0:
                 continue
-            if last and key < last[0]:
-                yield TraceProblem.at(
-                    STORE_ORDER, f"revision {key[0]} after {last[0][0]}: revisions never decrease", line, last[1]
-                )
+            if key < last_key:
+                text = f"revision {key[0]} after {last_key[0]}: revisions never decrease"
+                problems.append(TraceProblem.at(STORE_ORDER, text, line, last))
                 continue
-            if line.commit_revision and taken.setdefault(line.commit_revision, line) is not line:
-                yield TraceProblem.at(
-                    STORE_ORDER, f"two transactions have revision {key[0]}", line, taken[line.commit_revision]
-                )
-            last = key, line
+            if line.commit_revision and (first := commits.setdefault(key[0], line)) is not line:
+                problems.append(TraceProblem.at(STORE_ORDER, f"two transactions have revision {key[0]}", line, first))
+            else:
+                keys[line] = key
+            last_key, last = key, line
+    return dict(sorted(keys.items(), key=itemgetter(1))), problems
 
 
 # -------------------------------------------------------------------------------------------------------- clocks
 
 
-def _align_clocks(
-    streams: Iterable[list[Line]], keys: dict[str, RevisionKey], boot_ends: dict[str, float]
-) -> tuple[dict[str, float], dict[str, float]]:
-    """Return for each boot the offset of its clock to the common one, and the maximum error of this offset.
+def _find_bounds(streams: Streams, keys: dict[Line, RevisionKey], boot_ends: dict[str, float]) -> Bounds:
+    """Return the bounds that the order of boots and of the store's operations sets.
 
     ``boot_ends``: when boots ended, on their own clocks.
     """
-    spans = sorted(_commit_spans(streams, keys), key=lambda span: span[0])
-    bounds = _offset_bounds(spans)
-    for one, other in (pair for lines in streams for pair in pairwise(lines)):
+    bounds: Bounds = {}
+    requested_s, latest_s = dict[Line, float](), dict[str, float]()
+
+    def limit(one: str, other: str, bound_s: float) -> None:
+        if one != other:
+            bounds[one, other] = min(bounds.get((one, other), inf), bound_s)
+
+    for lines in streams:
+        before = lines[0]
+        for line in lines:
+            if line in keys:
+                requested_s[line] = before.t if before.boot == line.boot else line.t
+            if line.worker is None:
+                before = line
+    for _, group in groupby(keys, keys.get):  # the order of two reads that show the same revision is not known
+        alike = list(group)
+        for line, (boot, at) in product(alike, latest_s.items()):
+            limit(boot, line.boot, line.t - at)
+        for line in alike:
+            latest_s[line.boot] = max(latest_s.get(line.boot, -inf), requested_s[line])
+    for one, other in chain(*map(pairwise, streams)):
         if one.boot != other.boot:  # one boot of a node ends before the next one begins
-            ended_s = max(one.t, boot_ends.get(one.boot, one.t))
-            bounds[one.boot, other.boot] = min(bounds.get((one.boot, other.boot), inf), other.t - ended_s)
+            limit(one.boot, other.boot, other.t - max(one.t, boot_ends.get(one.boot, one.t)))
     _tighten_bounds(bounds)
-    readings = (line for lines in streams for line in lines if line.request == "WallClock")
-    boot_dates_s = {line.boot: line.fields["answer"] - line.t for line in readings}
-    offsets, slack = dict[str, float](), dict[str, float]()
-    for boot in dict.fromkeys(
-        [*(boot for _, boot, _, _ in spans), *(line.boot for lines in streams for line in lines)]
-    ):
-        least, most = _offset_range(bounds, offsets, boot)
+    return bounds
+
+
+def _align_clocks(
+    streams: Streams, operations: Iterable[Line], bounds: Bounds
+) -> tuple[dict[str, float], dict[str, float]]:
+    """Return for each boot the offset of its clock to the common one, and the maximum error of this offset."""
+    dates_s = {line.boot: line["answer"] - line.t for line in chain(*streams) if line.request == "WallClock"}
+    offsets, errors_s = dict[str, float](), {}
+    for boot in dict.fromkeys(line.boot for line in chain(operations, *streams)):
+        # Drifting clocks may cross these two limits.
+        least = max((offset - bounds.get((one, boot), inf) for one, offset in offsets.items()), default=-inf)
+        most = min((offset + bounds.get((boot, one), inf) for one, offset in offsets.items()), default=inf)
         known = [at for at in (least, most) if abs(at) < inf] or [0.0]
+        dated = [other for other in offsets if other in dates_s and boot in dates_s]
         offsets[boot] = sum(known) / len(known)
-        dated = [other for other in offsets if other != boot and {other, boot} <= boot_dates_s.keys()]
         if dated and most - least == inf:
-            by_date = offsets[dated[0]] + boot_dates_s[boot] - boot_dates_s[dated[0]]
-            offsets[boot] = min(max(by_date, least), most)
-        slack[boot] = abs(most - least) / 2 if most - least < inf else 0.0
-    return offsets, slack
+            offsets[boot] = min(max(offsets[dated[0]] + dates_s[boot] - dates_s[dated[0]], least), most)
+        errors_s[boot] = abs(known[-1] - known[0]) / 2
+    return offsets, errors_s
 
 
-def _tighten_bounds(bounds: dict[tuple[str, str], float]) -> None:
+def _tighten_bounds(bounds: Bounds) -> None:
     """Derive bounds for a pair of boots from those of two other pairs.
 
     The bounds of drifting clocks may contradict each other slightly; no bound is derived from a contradiction.
@@ -439,59 +431,17 @@ def _tighten_bounds(bounds: dict[tuple[str, str], float]) -> None:
     for middle in boots:
         before = [(one, bounds[one, middle]) for one in boots if (one, middle) in bounds]
         after = [(other, bounds[middle, other]) for other in boots if (middle, other) in bounds]
-        for one, first in before:
-            for other, second in after:
-                more = max(first + second, -bounds.get((other, one), inf))
-                if one != other and more < bounds.get((one, other), inf):
-                    bounds[one, other] = more
-
-
-def _offset_range(bounds: dict[tuple[str, str], float], offsets: dict[str, float], boot: str) -> tuple[float, float]:
-    """Return the least and the greatest offset of a boot, given those of others. Drifting clocks may cross the two."""
-    least = max((offset - bounds.get((one, boot), inf) for one, offset in offsets.items()), default=-inf)
-    most = min((offset + bounds.get((boot, one), inf) for one, offset in offsets.items()), default=inf)
-    return least, most
-
-
-def _commit_spans(
-    streams: Iterable[list[Line]], keys: dict[str, RevisionKey]
-) -> Iterator[tuple[RevisionKey, str, float, float]]:
-    """Yield each operation of the store: its key, the boot, and the times on the boot's clock that enclose it."""
-    for lines in streams:
-        before = lines[0] if lines else None
-        for line in lines:
-            if before and line.place in keys:
-                yield keys[line.place], line.boot, before.t if before.boot == line.boot else line.t, line.t
-            if line.worker is None:
-                before = line
-
-
-def _offset_bounds(spans: Iterable[tuple[RevisionKey, str, float, float]]) -> dict[tuple[str, str], float]:
-    """Return for each pair of boots by how much the first one's offset may exceed the second one's.
-
-    The order of two reads that show the same revision is not known.
-    """
-    latest: dict[str, float] = {}
-    bounds: dict[tuple[str, str], float] = {}
-    for _, alike in groupby(spans, key=lambda span: span[0]):
-        same = list(alike)
-        for _, boot, _, end in same:
-            for other, at in latest.items():
-                if other != boot:
-                    bounds[other, boot] = min(bounds.get((other, boot), inf), end - at)
-        for _, boot, begin, _ in same:
-            latest[boot] = max(latest.get(boot, -inf), begin)
-    return bounds
+        for (one, first), (other, second) in product(before, after):
+            more = max(first + second, -bounds.get((other, one), inf))
+            if one != other and more < bounds.get((one, other), inf):
+                bounds[one, other] = more
 
 
 # --------------------------------------------------------------------------------------------------------- order
 
 
-def _ordered_lines(
-    streams: list[list[Line]], keys: dict[str, RevisionKey], offsets: dict[str, float]
-) -> Iterator[TimedLine]:
-    queues = [deque(lines) for lines in streams if lines]
-    outstanding = deque(sorted(keys.values()))
+def _order_lines(queues: list[deque[Line]], keys: dict[Line, RevisionKey], offsets: dict[str, float]) -> Iterator[Line]:
+    outstanding = deque(keys.values())
     ready: list[tuple[float, int]] = []
     waiting: list[tuple[RevisionKey, float, int]] = []
 
@@ -499,19 +449,19 @@ def _ordered_lines(
         """Mark the queue's first line as ready, or as waiting for its revision's turn."""
         if queues[number]:
             line = queues[number][0]
-            at = line.t + offsets.get(line.boot, 0.0)
-            if line.place in keys:
-                insort(waiting, (keys[line.place], at, number))
+            line.at = line.t + offsets.get(line.boot, 0.0)
+            if line in keys:
+                insort(waiting, (keys[line], line.at, number))
             else:
-                heapq.heappush(ready, (at, number))
+                heappush(ready, (line.at, number))
 
     for number in range(len(queues)):
         enqueue(number)
     while ready or waiting:
         if waiting and waiting[0][0] == outstanding[0] and (not ready or waiting[0][1:] <= ready[0]):
             outstanding.popleft()
-            _, at, number = waiting.pop(0)
+            number = waiting.pop(0)[-1]
         else:
-            at, number = heapq.heappop(ready)
-        yield TimedLine(at, queues[number].popleft())
+            _, number = heappop(ready)
+        yield queues[number].popleft()
         enqueue(number)

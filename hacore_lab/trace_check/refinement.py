@@ -9,16 +9,16 @@ Agreements are placed just before the extension that rests on them, and the end 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from dataclasses import dataclass, field
 from typing import Any
+
+from msgspec import Struct
 
 from hacore.core.documents.schema import STATUS
 from hacore.core.protocol.catalog import TABLES
-from hacore.core.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, agent_lock_key
+from hacore.core.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key
 from hacore.core.protocol.requests import Purpose
 from hacore.core.protocol.tables.lrm_table import CLOSE_WATCHDOG, LRM
-from hacore_lab.trace_check.reader import NODE_DOWN_EVENTS, Line, MergedTrace, Traces
+from hacore_lab.trace_check.reader import NODE_DOWN_EVENTS, Line, LineChecker, MergedTrace, Traces
 
 SPEC_STATES = {"new", "started", "request_stop", "stopped", "freeze", "fence", "recovery"}
 """The states of a service record that are mapped to the specification; request_start is mapped to stopped."""
@@ -56,20 +56,19 @@ LOCK_REQUEST_ROWS = {"lrm.wait.take_lock", "lrm.active.renew_lock", "lrm.lost.ta
 CLOSING_ROWS = {row.id for row in LRM.rows if CLOSE_WATCHDOG in row.do}
 ROWS_OUTSIDE_SPEC = (
     *("lrm.maintenance.", "lrm.empty.", "lrm.active.maintain", "lrm.active.stop", "lrm.active.idle"),
-    *("lrm.active.exit_stopped", "lrm.active.exit_stopped_and_frozen", "lrm.active.disarm", "lrm.active.set_mode_idle"),
-    *(
-        "lrm.active.set_mode_shutdown",
-        "lrm.active.set_mode_maintenance",
-        "lrm.active.set_mode_disarm",
-        "lrm.wait.set_mode_disarm",
-    ),
+    *("lrm.active.exit_stopped", "lrm.active.disarm", "lrm.active.set_mode_idle", "lrm.active.set_mode_shutdown"),
+    *("lrm.active.set_mode_maintenance", "lrm.active.set_mode_disarm", "lrm.wait.set_mode_disarm"),
     *("lrm.wait.set_mode_maintenance", "lrm.wait.lock_left_behind", "lrm.wait.report_stops"),
 )
 """Prefixes of the rows that the specification does not cover."""
+WORKER_ROWS_OUTSIDE_SPEC = {
+    *("worker.begin.move", "worker.begin.found_down", "worker.begin.restart", "worker.begin.repair"),
+    *("worker.begin.clean_up", "worker.begin.clean_up_to_move", "worker.begin.flush", "worker.begin.flush_to_move"),
+    *("worker.starting.retry", "worker.starting.failed", "worker.starting.undo"),
+}
 
 
-@dataclass(frozen=True, slots=True)
-class SpecStep:
+class SpecStep(Struct, frozen=True):
     """One step of the specification: its action, the node, the trace line, and the action's parameters."""
 
     action: str
@@ -96,312 +95,279 @@ class OutsideSpecError(Exception):
     """The trace contains something that the specification does not cover."""
 
 
-@dataclass(slots=True)
-class SpecTrace:
+class SpecTrace(Struct):
     """The steps up to the first thing that the specification does not cover."""
 
     sid: str
     nodes: list[str]
     home: str
-    steps: list[SpecStep] = field(default_factory=list)
-    end: str = ""
+    steps: list[SpecStep]
+    end: str
     """What comes next and is not covered; "" if the whole trace was mapped."""
 
 
 def find_services(merged: MergedTrace) -> list[str]:
     """Return the services for which a master has written a record."""
-    found: dict[str, None] = {}
-    for moment in merged.moments:
-        if moment.line.commit_revision and STATUS in moment.line.fields["writes"]:
-            found |= dict.fromkeys(moment.line.fields["writes"][STATUS].get("services", {}))
-    return sorted(found)
+    return sorted({sid for line in merged.lines for sid in _find_written_records(line)})
+
+
+def _find_written_records(line: Line) -> Any:
+    return line.writes.get(STATUS, {}).get("services", {}) if line.commit_revision else {}
 
 
 def to_spec_trace(traces: Traces, merged: MergedTrace, sid: str) -> SpecTrace:
     """Map a trace to the steps that concern a service."""
-    builder = _SpecTraceBuilder(traces, merged, sid)
-    spec_trace = SpecTrace(sid, traces.nodes, builder.first_home)
-    try:
-        for step in builder.steps():
-            spec_trace.steps.append(step)
-    except OutsideSpecError as end:
-        spec_trace.end = str(end)
-    return spec_trace
+    lines, end = merged.lines, ""
+    mapper = _StepMapper(
+        sid,
+        hardware_logged={line.node for line in traces.hardware},
+        confirmed_revisions={line.commit_revision for line in lines},
+        spawns=_find_spawns(lines, sid),
+    )
+    for line in lines:
+        try:
+            mapper.check(line)
+        except OutsideSpecError as cause:
+            end = f"{cause} ({line.place})"
+            break
+    home = next((records[sid]["node"] for records in map(_find_written_records, lines) if sid in records), "")
+    return SpecTrace(sid, traces.nodes, home, mapper.steps, end)
 
 
-class _SpecTraceBuilder:
-    def __init__(self, traces: Traces, merged: MergedTrace, sid: str) -> None:
-        self.lines = [moment.line for moment in merged.moments]
-        self.sid = sid
-        self.hardware_logged = {line.node for line in traces.hardware}
-        self.record: dict[str, Any] = {}
-        self.modes: dict[str, str] = dict.fromkeys(traces.nodes, "idle")
-        self.phase: dict[str, str] = {}
-        """By node: the state of its LRM, or "off"."""
-        self.armed: set[str] = set()
-        """The nodes whose watchdog is open after the steps so far."""
-        self.agreements: dict[str, tuple[int, set[str]]] = {}
-        """By node: the number of its LRM's last request for an extension, and the peers that have agreed to it."""
-        self.lock_requested: dict[str, bool] = {}
-        """By node: whether the lock was requested since the last row that requests it."""
-        self.master = ""
-        self.restarts: dict[str, int] = {}
-        self.confirmed_revisions = {line.commit_revision for line in self.lines}
-        """The revisions of the transactions that are recorded as confirmed."""
-        self.decisions: dict[str, list[dict[str, Any]]] = {}
-        """By node: the last decisions of its master."""
-        self.first_home = next((record["node"] for line in self.lines if (record := self._written_record(line))), "")
-        self.spawns = self._find_spawns()
+def _find_spawns(lines: list[Line], sid: str) -> set[Line]:
+    """Return the reads because of which a worker has begun to start or stop the service.
 
-    def _written_record(self, line: Line) -> dict[str, Any]:
-        """Return the service's record if the line writes the manager status; {} if there is none."""
-        status = line.fields["writes"].get(STATUS, {}) if line.commit_revision else {}
-        record: dict[str, Any] = status.get("services", {}).get(self.sid, {})
-        return record
+    The worker's first line may come before the line that records its start.
+    """
+    last_reads, spawned = dict[str, Line](), dict[tuple[str, str], Line]()
+    found, early = set(), set[tuple[str, str]]()
+    for line in lines:
+        if line.daemon != "lrm" or _is_upkeep(line):
+            continue
+        if line.request == "Read":
+            last_reads[line.node] = line
+            continue
+        if line.request == "Spawn" and line["job"]["sid"] == sid and line.node in last_reads:
+            worker = line.node, line["job"]["request_id"]
+            spawned[worker] = last_reads[line.node]
+        elif line.row in {"worker.begin.start", "worker.begin.stop"} and line.fields.get("worker") == sid:
+            worker = line.node, line["request_id"]
+            early.add(worker)
+        else:
+            continue
+        if worker in early and worker in spawned:
+            early.remove(worker)
+            found.add(spawned.pop(worker))
+    return found
 
-    def _find_spawns(self) -> dict[str, Line]:
-        """Return by the place of a read the first line of the worker that was started because of it.
 
-        The worker's first line may come before the line that records its start.
-        """
-        reads, placed = dict[str, Line](), dict[str, Line]()
-        spawned, early = dict[tuple[str, str], str](), dict[tuple[str, str], Line]()
-        for line in self.lines:
-            if line.daemon != "lrm" or _is_upkeep(line):
-                continue
-            if line.request == "Read":
-                reads[line.node] = line
-            elif line.request == "Spawn" and line.fields["job"]["sid"] == self.sid and line.node in reads:
-                worker = line.node, line.fields["job"]["request_id"]
-                if worker in early:
-                    placed[reads[line.node].place] = early.pop(worker)
-                else:
-                    spawned[worker] = reads[line.node].place
-            elif line.row in {"worker.begin.start", "worker.begin.stop"} and line.worker and line.worker[0] == self.sid:
-                worker = line.node, line.worker[1]
-                if worker in spawned:
-                    placed[spawned.pop(worker)] = line
-                else:
-                    early[worker] = line
-        return placed
+class _StepMapper(LineChecker):
+    """Collects the steps. Raises OutsideSpecError at the first thing that the specification does not cover."""
 
-    def steps(self) -> Iterator[SpecStep]:
-        """Yield the steps. Raises OutsideSpecError at the first thing that the specification does not cover."""
-        for line in self.lines:
-            if line.read_revision >= 0 and self.record:
-                self._reject_unconfirmed_write(line)
-            if line.daemon == "hardware" and line.fields.get("event") in NODE_DOWN_EVENTS:
-                yield from self._crash_steps(line.node, line)
-            elif line.daemon == "lrm" and line.worker:
-                yield from self._worker_steps(line)
-            elif line.daemon == "lrm":
-                yield from self._lrm_steps(line)
-            elif line.daemon == "crm":
-                yield from self._master_steps(line)
+    sid: str
+    hardware_logged: set[str]
+    confirmed_revisions: set[int]
+    """The revisions of the transactions that are recorded as confirmed."""
+    spawns: set[Line]
+    steps: list[SpecStep] = []
+    record: dict[str, Any] = {}
+    is_reported: bool = False
+    """Whether the record's LRM has published the outcome of its request."""
+    modes: dict[str, str] = {}
+    phase: dict[str, str] = {}
+    """By node: the state of its LRM, or "off"."""
+    armed: set[str] = set()
+    """The nodes whose watchdog is open after the steps so far."""
+    agreements: dict[str, tuple[int, set[str]]] = {}
+    """By node: the number of its LRM's last request for an extension, and the peers that have agreed to it."""
+    lock_requested: set[str] = set()
+    """The nodes that have requested their lock since the last row that requests it."""
+    master: str = ""
+    restarts: dict[str, int] = {}
+    decisions: dict[str, list[dict[str, Any]]] = {}
+    """By node: the last decisions of its master."""
 
-    # ------------------------------------------------------------------------------------------------- hardware
+    def _add(self, action: str, node: str = "", **parameters: Any) -> None:
+        self.steps.append(SpecStep(action, node or self.line.node, self.line, **parameters))
 
-    def _crash_steps(self, node: str, line: Line) -> Iterator[SpecStep]:
+    def follow(self, line: Line) -> None:
+        node = line.node
+        if line.read_revision >= 0 and self.record:
+            self._reject_unconfirmed_write(line)
+        if line.daemon == "hardware" and line.event in NODE_DOWN_EVENTS:
+            self._crash(node)
+        elif line.daemon == "crm":
+            self._follow_master(line)
+        elif line.daemon != "lrm":
+            return
+        elif "begin" in line.fields:
+            if node not in self.phase or not line.fields.get("again"):
+                self._start_lrm(node)
+        elif self.phase[node] == "off":
+            return
+        elif line.row and not line.worker:
+            self._follow_row(node, line.row)
+        elif not line.worker:
+            self._follow_lrm(node, line)
+        elif line.worker[0] == self.sid:
+            self._follow_worker(line)
+
+    def _crash(self, node: str) -> None:
         if self.phase.get(node) != "off":
             self.phase[node] = "off"
             self.armed.discard(node)
-            yield SpecStep("crash", node, line)
+            self._add("crash", node)
 
     # ------------------------------------------------------------------------------------------------------ LRMs
 
-    def _lrm_steps(self, line: Line) -> Iterator[SpecStep]:
-        node = line.node
-        if "begin" in line.fields:
-            if node not in self.phase or not line.fields.get("again"):
-                yield from self._start_steps(node, line)
-            return
-        if self.phase[node] == "off":
-            return
-        if line.row.startswith(ROWS_OUTSIDE_SPEC) or (
-            line.request == "PendingSignals" and set(line.fields["answer"]) - {"restart"}
-        ):
-            cause = line.row or "a shutdown"
-            raise OutsideSpecError(f"{cause} ({line.place})")
-        if line.place in self.spawns:
-            yield SpecStep("spawn", node, line)
-        if line.row:
-            yield from self._lrm_row_steps(line)
-        elif line.request == "OpenWatchdog" and line.answer("Accepted") is not None:
-            if node in self.armed:
-                raise OutsideSpecError(f"a watchdog that was closed without a record ({line.place})")
-            self.armed.add(node)
-            yield SpecStep("arm", node, line)
-        elif line.request == "Transact":
-            yield from self._lrm_write_steps(line)
-        else:
-            yield from self._outage_steps(line)
-
-    def _outage_steps(self, line: Line) -> Iterator[SpecStep]:
-        node, is_accepted = line.node, line.answer("Accepted") is not None
-        number, agreed = self.agreements.get(node, (0, set()))
-        if line.request == "AskPeers" and line.fields["number"] != number:
-            self.agreements[node] = line.fields["number"], set()
-            yield SpecStep("ask", node, line)
-        elif line.request == "CollectAgreements":
-            agreed.update(message["node"] for message in line.fields["answer"] if message["number"] == number)
-        elif is_accepted and self.phase[node] == "lost.deadline_answered":
-            yield from (SpecStep("agree", peer, line, home=node) for peer in sorted(agreed))
-            yield SpecStep("extend", node, line)
-        elif line.is_verified_kill:
-            yield SpecStep("kill", node, line)
-        elif is_accepted and line.request == "ResumeWatchdog":
-            if node not in self.armed:
-                raise OutsideSpecError(f"a deadline left by an unanswered call to the multiplexer ({line.place})")
-            yield SpecStep("end_orphans", node, line)
-            yield SpecStep("resume", node, line)
-
-    def _start_steps(self, node: str, line: Line) -> Iterator[SpecStep]:
-        before = self.phase.get(node)
-        if before == "off":
-            yield SpecStep("on", node, line)
-        elif before == "exited":
-            yield SpecStep("return", node, line)
-        elif before:
-            yield SpecStep("die", node, line)
+    def _start_lrm(self, node: str) -> None:
+        if before := self.phase.get(node):
+            self._add({"off": "on", "exited": "return"}.get(before, "die"))
         self.agreements.pop(node, None)
         self.phase[node] = "wait_for_agent_lock"
 
-    def _lrm_row_steps(self, line: Line) -> Iterator[SpecStep]:
-        node, row = line.node, line.row
-        if STEP_OF_ROW.get(row) == "refused" and not self.lock_requested.get(node):
-            yield SpecStep("take", node, line)  # the LRM skipped a request that would have been refused
-        if STEP_OF_ROW.get(row) == "leave" and not self.record:
-            raise OutsideSpecError(f"an LRM that leaves before the service has a record ({line.place})")
-        if row in STEP_OF_ROW:
-            yield SpecStep(STEP_OF_ROW[row], node, line)
+    def _follow_lrm(self, node: str, line: Line) -> None:
+        number, agreed = self.agreements.get(node, (0, set()))
+        match line.request:
+            case "Read" if line in self.spawns:
+                self._add("spawn")
+            case "PendingSignals" if set(line["answer"]) - {"restart"}:
+                raise OutsideSpecError("a shutdown")
+            case "OpenWatchdog" if line.is_accepted:
+                if node in self.armed:
+                    raise OutsideSpecError("a watchdog that was closed without a record")
+                self.armed.add(node)
+                self._add("arm")
+            case "Transact":
+                self._follow_write(node, line)
+            case "AskPeers" if line["number"] != number:
+                self.agreements[node] = line["number"], set()
+                self._add("ask")
+            case "CollectAgreements":
+                agreed.update(message["node"] for message in line["answer"] if message["number"] == number)
+            case _ if line.is_accepted and self.phase[node] == "lost.deadline_answered":
+                for peer in sorted(agreed):
+                    self._add("agree", peer, home=node)
+                self._add("extend")
+            case _ if line.is_verified_kill:
+                self._add("kill")
+            case "ResumeWatchdog" if line.is_accepted:
+                if node not in self.armed:
+                    raise OutsideSpecError("a deadline left by an unanswered call to the multiplexer")
+                self._add("end_orphans")
+                self._add("resume")
+
+    def _follow_row(self, node: str, row: str) -> None:
+        if row.startswith(ROWS_OUTSIDE_SPEC):
+            raise OutsideSpecError(row)
+        action = STEP_OF_ROW.get(row)
+        if action == "refused" and node not in self.lock_requested:
+            self._add("take")  # the LRM skipped a request that would have been refused
+        if action == "leave" and not self.record:
+            raise OutsideSpecError("an LRM that leaves before the service has a record")
+        if action:
+            self._add(action)
         if row in CLOSING_ROWS:
             self.armed.discard(node)
         if row in LOCK_REQUEST_ROWS:
-            self.lock_requested[node] = False
-        self.phase[node] = line.fields["to"]
+            self.lock_requested.discard(node)
+        self.phase[node] = self.line["to"]
 
-    def _lrm_write_steps(self, line: Line) -> Iterator[SpecStep]:
-        node, writes = line.node, line.fields["writes"]
-        if agent_lock_key(node) in writes:
-            if writes[agent_lock_key(node)]["owner"]:
-                if "grace_s" in writes[agent_lock_key(node)]:
-                    raise OutsideSpecError(f"a lock with a grace period ({line.place})")
-                self.lock_requested[node] = True
-                peers = tuple(writes[agent_lock_key(node)].get("peers", ()))
-                yield SpecStep("take", node, line, granted=line.commit_revision > 0, peers=peers)
-            elif line.commit_revision and self.phase[node] in {"exited", "wait.round_done"}:
-                yield SpecStep("released", node, line)
-        elif line.commit_revision and f"lrm/{node}" in writes:
-            status = writes[f"lrm/{node}"]
-            yield from self._report_steps(node, status["results"], line)
-            if status["mode"] == "restart" and status["generation"] != self.restarts.get(node):
+    def _follow_write(self, node: str, line: Line) -> None:
+        is_committed = line.commit_revision > 0
+        if lock := line.writes.get(agent_lock_key(node)):
+            if lock["owner"]:
+                if "grace_s" in lock:
+                    raise OutsideSpecError("a lock with a grace period")
+                self.lock_requested.add(node)
+                self._add("take", granted=is_committed, peers=tuple(lock.get("peers", ())))
+            elif is_committed and self.phase[node] in {"exited", "wait.round_done"}:
+                self._add("released")
+        elif is_committed and (status := line.writes.get(f"lrm/{node}")):
+            mode, code = status["mode"], status["results"].get(self.record.get("request_id"))
+            if self.record.get("node") == node and code and not self.is_reported:
+                if code != "success":
+                    raise OutsideSpecError("an answer other than success")
+                self.is_reported = True
+                if self.record["state"] in {"new", "request_stop"}:
+                    self._add("report")
+            if mode == "restart" and status["generation"] != self.restarts.get(node):
                 self.restarts[node] = status["generation"]
-                yield SpecStep("restart", node, line)
-            elif status["mode"] != self.modes[node]:
-                yield SpecStep(status["mode"], node, line)
-            self.modes[node] = status["mode"]
+                self._add("restart")
+            elif mode != self.modes.get(node, "idle"):
+                self._add(mode)
+            self.modes[node] = mode
 
-    def _report_steps(self, node: str, results: dict[str, str], line: Line) -> Iterator[SpecStep]:
-        code = results.get(self.record.get("request_id", ""))
-        if self.record.get("node") != node or code is None or self.record.get("is_reported"):
-            return
-        if code != "success":
-            raise OutsideSpecError(f"an answer other than success ({line.place})")
-        self.record["is_reported"] = True
-        if self.record["state"] in {"new", "request_stop"}:
-            yield SpecStep("report", node, line)
-
-    def _worker_steps(self, line: Line) -> Iterator[SpecStep]:
-        assert line.worker is not None
-        if line.worker[0] != self.sid or self.phase.get(line.node) == "off":
-            return
+    def _follow_worker(self, line: Line) -> None:
         if line.row == "worker.begin.start" and _is_upkeep(line):
-            raise OutsideSpecError(f"a service that crashed during an outage ({line.place})")
-        if line.request == "Stop" and not line.fields["answer"]:
-            raise OutsideSpecError(f"a stop that failed ({line.place})")
+            raise OutsideSpecError("a service that crashed during an outage")
+        if line.request == "Stop" and not line["answer"]:
+            raise OutsideSpecError("a stop that failed")
+        if line.row in WORKER_ROWS_OUTSIDE_SPEC:
+            raise OutsideSpecError(line.row)
         if line.request in {"Start", "Stop"}:
-            yield SpecStep("work", line.node, line)
-        elif line.row in {
-            "worker.begin.move",
-            "worker.starting.retry",
-            "worker.starting.failed",
-            "worker.begin.found_down",
-            "worker.begin.restart",
-            "worker.begin.repair",
-            "worker.begin.clean_up",
-            "worker.begin.clean_up_to_move",
-            "worker.begin.flush",
-            "worker.begin.flush_to_move",
-            "worker.starting.undo",
-        }:
-            raise OutsideSpecError(f"{line.row} ({line.place})")
+            self._add("work")
 
     # ----------------------------------------------------------------------------------------------------- masters
 
-    def _master_steps(self, line: Line) -> Iterator[SpecStep]:
+    def _follow_master(self, line: Line) -> None:
         if line.row == "crm.master.choose_changes":  # also without decisions, so that no earlier ones count again
             self.decisions[line.node] = line.fields.get("decided", [])
         if not line.commit_revision:
             return
-        writes = line.fields["writes"]
-        if MANAGER_LOCK_KEY in writes and writes[MANAGER_LOCK_KEY]["owner"] not in {"", self.master}:
+        if (lock := line.writes.get(MANAGER_LOCK_KEY)) and lock["owner"] not in {"", self.master}:
             self.master = line.node
-            yield SpecStep("master", line.node, line)
-        for key, lock in writes.items():
-            if key.startswith(agent_lock_key("")) and lock["owner"] == FENCING_OWNER:
-                node = key.removeprefix(agent_lock_key(""))
-                if node not in self.hardware_logged:
-                    yield from self._crash_steps(node, line)
-                if (self.record.get("state"), self.record.get("node")) == ("fence", node):
-                    yield SpecStep("fence", line.node, line, home=node)
-        if STATUS in writes:
-            yield from self._status_steps(line, self._written_record(line))
+            self._add("master")
+        for node in line.find_fenced_nodes():
+            if node not in self.hardware_logged:
+                self._crash(node)
+            if self.record.get("state") == "fence" and self.record["node"] == node:
+                self._add("fence", home=node)
+        if STATUS in line.writes:
+            self._follow_record(_find_written_records(line).get(self.sid, {}))
 
     def _reject_unconfirmed_write(self, line: Line) -> None:
         """Raise OutsideSpecError if a read shows a write whose answer was lost, or whose daemon was killed first."""
         documents, request_id = line.answer("Snapshot")["documents"].items(), self.record["request_id"]
         unconfirmed = {key: it["value"] for key, it in documents if it["revision"] not in self.confirmed_revisions}
         results = unconfirmed.get(f"lrm/{self.record['node']}", {}).get("results", ())
-        if line.daemon == "crm" and request_id in results and not self.record.get("is_reported"):
-            raise OutsideSpecError(f"an outcome that its LRM did not record ({line.place})")
+        if line.daemon == "crm" and request_id in results and not self.is_reported:
+            raise OutsideSpecError("an outcome that its LRM did not record")
         record = unconfirmed.get(STATUS, {}).get("services", {}).get(self.sid, self.record)
-        if (record["request_id"], record["state"]) != (request_id, self.record["state"]):
-            raise OutsideSpecError(f"a decision that its master did not record ({line.place})")
+        if record["request_id"] != request_id or record["state"] != self.record["state"]:
+            raise OutsideSpecError("a decision that its master did not record")
 
-    def _status_steps(self, line: Line, record: dict[str, Any]) -> Iterator[SpecStep]:
-        """Yield the steps from the previous record to the written one, row by row."""
-        before, self.record = self.record, dict(record)
+    def _follow_record(self, record: dict[str, Any]) -> None:
+        """Add the steps from the previous record to the written one, row by row."""
+        before, self.record = self.record, record
         if not before:
-            if record and record["state"] not in {"new"}:
-                raise OutsideSpecError(f"a record from before the trace ({line.place})")
+            if record and record["state"] != "new":
+                raise OutsideSpecError("a record from before the trace")
             return
         if not record:
-            raise OutsideSpecError(f"{self.sid} is no longer managed ({line.place})")
-        if record["request_id"] == before["request_id"]:
-            self.record["is_reported"] = before.get("is_reported", False)
-        state, home = _spec_state(before["state"], line), before["node"]
-        for target in self._states_passed(line):
-            after = _spec_state(target, line)
+            raise OutsideSpecError(f"{self.sid} is no longer managed")
+        is_new_request = record["request_id"] != before["request_id"]
+        self.is_reported &= not is_new_request
+        state, home = _spec_state(before["state"]), before["node"]
+        decisions = [it for it in self.decisions.get(self.line.node, ()) if it["subject"] == self.sid]
+        for decision in decisions:
+            if UNSPECIFIED_FACTS.intersection(decision["facts"]):
+                raise OutsideSpecError(decision["row"])
+        for decision in decisions:
+            target = TABLES["service"].by_id[decision["row"]].target
+            after = _spec_state(target)
             to = record["node"] if target == record["state"] or state == "recovery" else home
-            if (after, to) != (state, home) or (after == "freeze" and record["request_id"] != before["request_id"]):
-                yield SpecStep("write", line.node, line, after, to)
+            if after != state or to != home or (after == "freeze" and is_new_request):
+                self._add("write", state=after, home=to)
             state, home = after, to
-
-    def _states_passed(self, line: Line) -> list[str]:
-        """Return the states through which the master's decisions led the record."""
-        rows = [decision for decision in self.decisions.get(line.node, ()) if decision["subject"] == self.sid]
-        for decision in rows:
-            if UNSPECIFIED_FACTS & set(decision["facts"]):
-                raise OutsideSpecError(f"{decision['row']} ({line.place})")
-        return [TABLES["service"].by_id[decision["row"]].target for decision in rows]
 
 
 def _is_upkeep(line: Line) -> bool:
     return line.worker is not None and Purpose.from_request_id(line.worker[1]) is Purpose.UPKEEP
 
 
-def _spec_state(state: str, line: Line) -> str:
+def _spec_state(state: str) -> str:
     named = "stopped" if state == "request_start" else state
     if named not in SPEC_STATES:
-        raise OutsideSpecError(f"a record in {named} ({line.place})")
+        raise OutsideSpecError(f"a record in {named}")
     return named

@@ -18,26 +18,43 @@ published meanwhile count instead.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from functools import partial
+from itertools import chain
 from math import inf
+from operator import attrgetter, itemgetter
 from typing import Any
+
+from msgspec import Struct, field
 
 from hacore.core.daemons.job_queue import is_retried
 from hacore.core.documents.schema import COMMANDS, PROPOSAL_PREFIX, RESOURCES, STATUS, lrm_key, machine_key
 from hacore.core.documents.validation import valid_value
-from hacore.core.protocol import properties
-from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock, agent_lock_key, expiry_key
-from hacore.core.protocol.properties import RESET_BEFORE_TAKEOVER, UNTOUCHED_STATES
+from hacore.core.protocol.properties import (
+    ACK_ONCE,
+    ACTIVE_ONLY_ARMED,
+    FENCE_BEFORE_RECOVER,
+    ONE_LOCK_OWNER,
+    ONE_MASTER,
+    RESET_BEFORE_TAKEOVER,
+    RESET_IN_TIME,
+    SAFE_WATCHDOG_CLOSE,
+    SINGLE_OWNER,
+    STORE_CONSISTENCY,
+    UNTOUCHED_STATES,
+    PropertyDeclaration,
+)
 from hacore.core.protocol.requests import NO_ANSWER, Document, Purpose
-from hacore_lab.trace_check.decoding import ROUNDING_S
+from hacore_lab.trace_check.decoding import ROUNDING_S, read_valid
 from hacore_lab.trace_check.reader import (
+    LOCK_PREFIX,
     NODE_DOWN_EVENTS,
     Line,
+    LineChecker,
     MergedTrace,
     ProcessRun,
-    TimedLine,
     TraceProblem,
     Traces,
 )
@@ -49,412 +66,375 @@ STOPPING_STATES = frozenset({"request_stop", "migrate", "relocate"})
 """States in which an LRM's success means that the service has left its node."""
 
 
-def _find_power_offs(line: Line) -> Iterator[tuple[str, int]]:
-    """Yield the lock and its revision for each node that the outcomes in this line have verified to be off."""
-    for outcome in line.fields["answer"]:
-        if outcome["off"]:
-            yield agent_lock_key(outcome["target"]), outcome["revision"]
+def _find_nodes_off(line: Line, documents: Mapping[str, Any]) -> Iterator[tuple[str, int]]:
+    """Yield the lock and its revision for each node that the line shows to be verified or confirmed to be off.
+
+    ``documents``: as the line's process read them last.
+    """
+    if line.request == "CollectPowerOutcomes":
+        for outcome in line["answer"]:
+            if outcome["off"]:
+                yield agent_lock_key(outcome["target"]), outcome["revision"]
+    elif COMMANDS in line.writes:
+        for command in read_valid(documents, COMMANDS).get("queue", ()):
+            match command["text"].split():
+                case ["confirm-off", node, revision] if revision.isdecimal():
+                    yield agent_lock_key(node), int(revision)
 
 
-def _find_confirmations(commands: Mapping[str, Any]) -> Iterator[tuple[str, int]]:
-    """Yield the same for each confirmation in the queue of commands."""
-    for command in commands.get("queue", ()):
-        match command["text"].split():
-            case ["confirm-off", node, revision] if revision.isdecimal():
-                yield agent_lock_key(node), int(revision)
-
-
-@dataclass(slots=True)
-class _Process:
+class _Process(Struct):
     """The state of one process at the current line."""
 
-    process_run: ProcessRun
-    documents: Mapping[str, Any] = field(default_factory=dict)
+    run: ProcessRun
+    documents: Mapping[str, Any] = {}
     """The documents that the process read last."""
-    workers: dict[tuple[str, str], Line] = field(default_factory=dict)
+    workers: dict[tuple[str, str], Line] = {}
     """The running workers, and the lines that started them."""
-    outcomes: dict[str, str] = field(default_factory=dict)
+    outcomes: dict[str, str] = {}
     deadline: tuple[float, Line] | None = None
     failed_kill: Line | None = None
     """The last attempt to kill the services, unless it was verified."""
     has_ended_orphans: bool = False
 
-    def is_same(self, other: _Process | None) -> bool:
-        """Whether both are parts of one process run: after lost lines, its first line is repeated with its time."""
-        if other is None:
-            return False
-        own, others = self.process_run.lines[0], other.process_run.lines[0]
-        return (own.node, own.daemon, own.boot, own.t) == (others.node, others.daemon, others.boot, others.t)
+    def is_run_of(self, first: Line | None) -> bool:
+        """Whether this is the first line of the process. After lost lines, that is repeated with its time."""
+        identify = attrgetter("node", "daemon", "boot", "t")
+        return first is not None and identify(first) == identify(self.run.lines[0])
 
-    def get_value(self, key: str) -> Any:
-        """Return the valid parts of a document as the process read it last."""
-        return valid_value(key, self.documents.get(key, {}).get("value"))
+    def is_unarmed(self) -> bool:
+        """Whether the process is known to have no armed watchdog."""
+        return self.deadline is None and self.run.has_start
+
+    def find_state(self, sid: str) -> str:
+        """Return the state of the service's record as the process read it last; ``new`` without one."""
+        return str(read_valid(self.documents, STATUS).get("services", {}).get(sid, {}).get("state", "new"))
 
 
-class TraceSafetyChecker:
+def check_safety(traces: Traces, merged: MergedTrace) -> Iterator[TraceProblem]:
+    """Yield the violations in a merged trace."""
+    checker = TraceSafetyChecker(
+        merged,
+        process_starts={run.lines[0]: run for run in traces.process_runs},
+        hardware_logged={line.node for line in traces.hardware},
+        ends=[line for line in merged.lines if line.event in NODE_DOWN_EVENTS],
+        held_elsewhere={
+            (line.node, (outcome["sid"], outcome["request_id"]))
+            for line in merged.lines
+            if line.request == "CollectOutcomes"
+            for outcome in line["answer"]
+            if outcome["code"] == "failed" and outcome.get("holder")
+        },
+    )
+    return chain.from_iterable(map(checker.check, merged.lines))
+
+
+class TraceSafetyChecker(LineChecker):
     """Checks a merged trace line by line."""
 
-    def __init__(self, traces: Traces, merged: MergedTrace) -> None:
-        self.merged = merged
-        self.documents: dict[str, tuple[int, Any, Line]] = {}
-        """The last known revision and value of each document, and the line that shows them."""
-        self.token_owners: dict[tuple[str, int], _Process] = {}
-        self.powered_off: set[tuple[str, int]] = set()
-        """Locks and revisions at which their nodes were verified or confirmed to be off."""
-        self.running_on: dict[str, dict[str, TimedLine]] = {}
-        """By service: the nodes where it runs, and the line that first showed it."""
-        self.hardware_logged = {line.node for line in traces.hardware}
-        """Nodes whose resets and power losses are logged."""
-        self.ends = [moment for moment in merged.moments if moment.line.fields.get("event") in NODE_DOWN_EVENTS]
-        self.held_elsewhere = {
-            (moment.line.node, outcome["sid"], outcome["request_id"])
-            for moment in merged.moments
-            if moment.line.request == "CollectOutcomes"
-            for outcome in moment.line.fields["answer"]
-            if outcome["code"] == "failed" and outcome.get("holder")
-        }
-        """The starts that a driver has refused, because another node has the service's registration."""
-        self.process_starts = {line.place: _Process(run) for run in traces.process_runs for line in run.lines[:1]}
-        self.current: dict[tuple[str, str], _Process] = {}
+    merged: MergedTrace
+    process_starts: Mapping[Line, ProcessRun]
+    hardware_logged: set[str]
+    """Nodes whose resets and power losses are logged."""
+    ends: list[Line]
+    held_elsewhere: set[object]
+    """Nodes, each with a worker whose start a driver has refused, because another node has the registration."""
+    documents: dict[str, tuple[int, Any, Line]] = {}
+    """The last known revision and value of each document, and the line that shows them."""
+    token_owners: dict[tuple[str, int], Line] = {}
+    """By lock and token: the first line of its process."""
+    powered_off: set[tuple[str, int]] = set()
+    """Locks and revisions at which their nodes were verified or confirmed to be off."""
+    running_on: defaultdict[str, dict[str, Line]] = field(default_factory=lambda: defaultdict(dict))
+    """By service: the nodes where it runs, and the line that last showed it."""
+    current: dict[tuple[str, str], _Process] = {}
 
-    def find_violations(self) -> Iterator[TraceProblem]:
-        for moment in self.merged.moments:
-            line = moment.line
-            if line.daemon == "hardware":
-                self._record_node_event(line)
-                continue
-            if line.place in self.process_starts:
-                self.current[line.node, line.daemon] = self.process_starts[line.place]
-                if line.daemon == "watchdog" and line.node not in self.hardware_logged:
-                    self._clear_node(line.node)
-            process = self.current[line.node, line.daemon]
-            yield from self._check_deadline(process, line)
-            if line.worker is not None:
-                yield from self._check_worker(moment, line.worker[0])
-            else:
-                yield from self._check_request(process, moment)
-
-    def _check_request(self, process: _Process, moment: TimedLine) -> Iterator[TraceProblem]:
-        line = moment.line
+    def follow(self, line: Line) -> None:
+        if line.daemon == "hardware":
+            if line.event in {*NODE_DOWN_EVENTS, "node_up"}:  # the end of a node that boots may not have been logged
+                self._clear_node(line.node)
+            return
+        if run := self.process_starts.get(line):
+            self.current[line.node, line.daemon] = _Process(run)
+            if line.daemon == "watchdog":
+                self._assume_off(line.node)
+        process = self.current[line.node, line.daemon]
+        self._check_deadline(process, line)
+        if line.worker:
+            self._check_worker(line, self.running_on[line.worker[0]])
+            return
         match line.request:
-            case "Read":
-                yield from self._check_read(process, line)
-            case "Transact":
-                yield from self._check_transaction(process, line)
+            case "Read" if line.read_revision >= 0:
+                self._check_read(process, line)
+            case "Transact" if line.commit_revision:
+                self._check_transaction(process, line)
             case "Spawn":
-                yield from self._check_spawn(process, line)
-            case "ResumeWatchdog":
-                yield from self._check_resume(process, line)
+                self._check_spawn(process, line)
+            case "ResumeWatchdog" if line.is_accepted:
+                self._check_resume(process, line)
             case "CloseWatchdog":
-                yield from self._check_close(process, line)
-            case "OpenWatchdog" | "KeepAlive" if line.answer("Accepted") is not None:
-                process.deadline = line.fields["deadline_s"], line
-            case "EndOrphans":
-                process.has_ended_orphans = line.fields["answer"] is True
-            case "KillServices":
-                self._record_kill(process, line)
-            case "CollectOutcomes":
-                self._record_outcomes(process, line)
-            case "FindServices":
-                self._record_presence(moment)
-            case "CollectPowerOutcomes":
-                self.powered_off.update(_find_power_offs(line))
+                self._check_close(process, line)
+            case "OpenWatchdog" | "KeepAlive" if line.is_accepted:
+                process.deadline = line["deadline_s"], line
+            case _:
+                self._follow_services(process, line)
 
     # ------------------------------------------------------------------------------------------------- the store
 
-    def _check_read(self, process: _Process, line: Line) -> Iterator[TraceProblem]:
-        seen = line.answer("Snapshot")
-        if seen is None:
-            return
-        process.documents = seen["documents"]
+    def _get_document(self, key: str) -> tuple[int, Any, Line]:
+        return self.documents.get(key, (0, None, self.line))
+
+    def _get_valid(self, key: str) -> Any:
+        """Return the valid parts of the last known value of a document."""
+        return valid_value(key, self._get_document(key)[1])
+
+    def _check_read(self, process: _Process, line: Line) -> None:
+        process.documents = line.answer("Snapshot")["documents"]
         for key, document in process.documents.items():
             revision, value = document["revision"], document["value"]
-            before = self.documents.get(key, (0, None, line))
-            if revision > before[0]:
+            known_revision, known_value, shown = self._get_document(key)
+            if revision > known_revision:
                 self.documents[key] = revision, value, line
                 self._record_untraced_stops(key)
-            elif revision < before[0] <= seen["revision"]:
-                text = f"'{key}' is shown as of revision {revision}, though {before[0]} had been written"
-                yield TraceProblem.at(properties.STORE_CONSISTENCY, text, line, before[2])
-            elif revision == before[0] and value != before[1]:
-                yield TraceProblem.at(
-                    properties.STORE_CONSISTENCY,
-                    f"'{key}' has two values at revision {revision}",
-                    line,
-                    before[2],
-                )
+            elif revision < known_revision <= line.read_revision:
+                text = f"'{key}' is shown as of revision {revision}, though {known_revision} had been written"
+                self.report(STORE_CONSISTENCY, text, shown)
+            elif revision == known_revision and value != known_value:
+                self.report(STORE_CONSISTENCY, f"'{key}' has two values at revision {revision}", shown)
 
-    def _check_transaction(self, process: _Process, line: Line) -> Iterator[TraceProblem]:
-        if not line.commit_revision:
-            return
-        writes, checks = line.fields["writes"], line.fields["checks"]
-        for key, revision in checks.items():
-            known = self.documents.get(key)
-            if known and known[0] > revision:
-                text = f"committed on condition that '{key}' has revision {revision}, but it had {known[0]}"
-                yield TraceProblem.at(properties.STORE_CONSISTENCY, text, line, known[2])
-        yield from self._check_machine(process, line)
+    def _check_transaction(self, process: _Process, line: Line) -> None:
+        writes = line.writes
+        for key, revision in line["checks"].items():
+            known_revision, _, shown = self._get_document(key)
+            if known_revision > revision:
+                text = f"committed on condition that '{key}' has revision {revision}, but it had {known_revision}"
+                self.report(STORE_CONSISTENCY, text, shown)
+        own = process.run.lines[0].fields.get("begin", {}).get("instance")
+        _, registered, shown = self._get_document(machine_key(line.node))
+        if own and isinstance(registered, dict) and registered.get("instance", own) != own:
+            text = f"the machine {own} writes as {line.node}, which belongs to {registered['instance']}"
+            self.report(ONE_LOCK_OWNER, text, shown)
         if MANAGER_LOCK_KEY in writes:
-            yield from self._check_token(process, MANAGER_LOCK_KEY, line)
-        lrm_status = writes.get(f"lrm/{line.node}", {})
-        if lrm_status.get("mode") == "active" and process.deadline is None and process.process_run.has_start:
-            yield TraceProblem.at(
-                properties.ACTIVE_ONLY_ARMED, "mode active is published, but no watchdog is armed", line
-            )
-        own = agent_lock_key(line.node)
-        if line.daemon == "lrm" and own in writes:
-            yield from self._check_token(process, own, line)
+            self._check_token(process, MANAGER_LOCK_KEY, ONE_MASTER)
+        if writes.get(lrm_key(line.node), {}).get("mode") == "active" and process.is_unarmed():
+            self.report(ACTIVE_ONLY_ARMED, "mode active is published, but no watchdog is armed")
+        if line.daemon == "lrm" and (key := agent_lock_key(line.node)) in writes:
+            self._check_token(process, key, ONE_LOCK_OWNER)
         if line.daemon == "crm":
-            yield from self._check_fencing(line)
-        if COMMANDS in writes:
-            self.powered_off.update(_find_confirmations(process.get_value(COMMANDS)))
+            self._check_fencing(line)
+        self.powered_off.update(_find_nodes_off(line, process.documents))
         if STATUS in writes:
-            yield from self._check_master(process, line)
-            yield from self._check_recovery(line)
+            self._check_master(process, line)
+            self._check_recovery(line)
             self._record_manual_moves(process)
         for key, value in writes.items():
             self.documents[key] = line.commit_revision, value, line
 
-    def _check_machine(self, process: _Process, line: Line) -> Iterator[TraceProblem]:
-        own = process.process_run.lines[0].fields.get("begin", {}).get("instance")
-        _, registered, shown = self.documents.get(machine_key(line.node)) or (0, None, line)
-        if own and isinstance(registered, dict) and registered.get("instance", own) != own:
-            text = f"the machine {own} writes as {line.node}, which belongs to {registered['instance']}"
-            yield TraceProblem.at(properties.ONE_LOCK_OWNER, text, line, shown)
+    def _get_lock(self, key: str) -> Any:
+        return self._get_document(key)[1] or {"owner": "", "token": 0}
 
-    def _check_token(self, process: _Process, key: str, line: Line) -> Iterator[TraceProblem]:
+    def _check_token(self, process: _Process, key: str, broken: PropertyDeclaration) -> None:
         """Check that a lock gets a new token when it is taken, and keeps it when it is renewed or released."""
-        lock, broken = (
-            line.fields["writes"][key],
-            properties.ONE_MASTER if key == MANAGER_LOCK_KEY else properties.ONE_LOCK_OWNER,
-        )
-        before = self._get_value(key) or {"owner": "", "token": 0, "renewals": 0}
-        owner = self.token_owners.setdefault((key, lock["token"]), process)
-        if not process.is_same(owner) and (lock["owner"] or before["token"] != lock["token"]):
-            text = f"the token {lock['token']} of '{key}' belongs to another process"
-            yield TraceProblem.at(broken, text, line, owner.process_run.lines[0])
-        if lock["token"] < before["token"]:
-            yield TraceProblem.at(broken, f"the token of '{key}' decreases from {before['token']}", line)
-        elif lock["token"] == before["token"] and before["owner"] not in {lock["owner"], line.node}:
+        lock, before = self.line.writes[key], self._get_lock(key)
+        token = lock["token"]
+        first = self.token_owners.setdefault((key, token), process.run.lines[0])
+        if not process.is_run_of(first) and (lock["owner"] or before["token"] != token):
+            self.report(broken, f"the token {token} of '{key}' belongs to another process", first)
+        if token < before["token"]:
+            self.report(broken, f"the token of '{key}' decreases from {before['token']}")
+        elif token == before["token"] and before["owner"] not in {lock["owner"], self.line.node}:
             holder = before["owner"] or "a released lock"
-            yield TraceProblem.at(broken, f"'{key}' is written with the token of {holder}", line)
+            self.report(broken, f"'{key}' is written with the token of {holder}")
 
-    def _check_master(self, process: _Process, line: Line) -> Iterator[TraceProblem]:
-        revision, lock, shown = self.documents.get(MANAGER_LOCK_KEY) or (0, None, line)
-        lock = lock or {"owner": "", "token": 0}
-        token = MANAGER_LOCK_KEY, lock["token"]
-        if lock["owner"] == line.node and not process.process_run.has_start:
-            self.token_owners.setdefault(token, process)  # the line that took the lock may have been rotated away
-        if line.daemon != "crm" or MANAGER_LOCK_KEY not in line.fields["checks"]:
-            yield TraceProblem.at(properties.ONE_MASTER, "the manager status is written without the manager lock", line)
-        elif lock["owner"] != line.node or not process.is_same(self.token_owners.get(token)):
+    def _check_master(self, process: _Process, line: Line) -> None:
+        revision, _, shown = self._get_document(MANAGER_LOCK_KEY)
+        lock = self._get_lock(MANAGER_LOCK_KEY)
+        token, is_owner = (MANAGER_LOCK_KEY, lock["token"]), lock["owner"] == line.node
+        if is_owner and not process.run.has_start:  # the line that took the lock may have been rotated away
+            self.token_owners.setdefault(token, process.run.lines[0])
+        if line.daemon != "crm" or MANAGER_LOCK_KEY not in line["checks"]:
+            self.report(ONE_MASTER, "the manager status is written without the manager lock")
+        elif not (is_owner and process.is_run_of(self.token_owners.get(token))):
             owner = f"owned by {lock['owner']}" if lock["owner"] else "free"
             text = f"{line.node} writes as master, but the manager lock is {owner} (revision {revision})"
-            yield TraceProblem.at(properties.ONE_MASTER, text, line, shown)
+            self.report(ONE_MASTER, text, shown)
 
     # ------------------------------------------------------------------------------------------- fencing, recovery
 
-    def _get_value(self, key: str) -> Any:
-        """Return the last known value of a document; None if no line has shown it."""
-        return self.documents[key][1] if key in self.documents else None
+    def _get_records(self) -> Any:
+        return self._get_valid(STATUS).get("services", {})
 
-    def _status(self) -> Any:
-        return valid_value(STATUS, self._get_value(STATUS))
+    def _check_fencing(self, line: Line) -> None:
+        for node in line.find_fenced_nodes():
+            if self._get_valid(STATUS).get("nodes", {}).get(node) != "fence" or STATUS not in line["checks"]:
+                self.report(FENCE_BEFORE_RECOVER, f"the lock of {node} is taken for fencing, but {node} is not marked")
+            self._assume_off(node)
 
-    def _check_fencing(self, line: Line) -> Iterator[TraceProblem]:
-        for key, lock in line.fields["writes"].items():
-            if key.startswith(agent_lock_key("")) and lock["owner"] == FENCING_OWNER:
-                node = key.removeprefix(agent_lock_key(""))
-                if self._status().get("nodes", {}).get(node) != "fence" or STATUS not in line.fields["checks"]:
-                    text = f"the lock of {node} is taken for fencing, but {node} is not marked"
-                    yield TraceProblem.at(properties.FENCE_BEFORE_RECOVER, text, line)
-                if node not in self.hardware_logged:
-                    self._clear_node(node)
+    def _has_succeeded(self, record: Mapping[str, Any]) -> bool:
+        """Whether the record's LRM has published the success of its request."""
+        results = self._get_valid(lrm_key(record["node"])).get("results", {})
+        return bool(results.get(record["request_id"]) == "success")
 
-    def _was_stopped_for_reboot(self, record: Mapping[str, Any]) -> bool:
-        """Whether the LRM has reported the stop of a frozen service: see the row service.freeze.not_returned."""
-        key = f"lrm/{record['node']}"
-        results = valid_value(key, self._get_value(key)).get("results", {})
-        return bool(record["state"] == "freeze" and results.get(record["request_id"]) == "success")
-
-    def _check_recovery(self, line: Line) -> Iterator[TraceProblem]:
-        off_nodes = {key.removeprefix(LOCK_PREFIX) for key, _ in self.powered_off & line.fields["checks"].items()}
-        for node in off_nodes - self.hardware_logged:
-            self._clear_node(node)
-        before = self._status().get("services", {})
-        for sid, record in valid_value(STATUS, line.fields["writes"][STATUS]).get("services", {}).items():
+    def _check_recovery(self, line: Line) -> None:
+        off_nodes = {key.removeprefix(LOCK_PREFIX) for key, _ in self.powered_off & line["checks"].items()}
+        for node in off_nodes:
+            self._assume_off(node)
+        before = self._get_records()
+        for sid, record in valid_value(STATUS, line.writes[STATUS]).get("services", {}).items():
             was = before.get(sid)
             if record["state"] != "recovery" or not was or was["state"] == "recovery":
                 continue
             node = record["node"] if record["node"] == was.get("target") else was["node"]  # a move may have just ended
             key = agent_lock_key(node)
-            lock = self._get_value(key) or {"owner": ""}
-            is_fenced = lock["owner"] == FENCING_OWNER and key in line.fields["checks"]
+            is_fenced = self._get_lock(key)["owner"] == FENCING_OWNER and key in line["checks"]
             is_off = was["state"] in UNGUARDED_STATES and node in off_nodes
-            if not (is_fenced or is_off or self._was_stopped_for_reboot(was)):
-                yield TraceProblem.at(
-                    properties.FENCE_BEFORE_RECOVER, f"{sid} is recovered from {node}, which is not fenced", line
-                )
-            still = self.running_on.get(sid, {}).get(was["node"])
-            if still and not self._may_have_ended(still, line):
-                text = f"{sid} is recovered from {was['node']}, but runs there still"
-                yield TraceProblem.at(properties.FENCE_BEFORE_RECOVER, text, line, still.line)
+            is_stopped = was["state"] == "freeze" and self._has_succeeded(was)  # see service.freeze.not_returned
+            if not (is_fenced or is_off or is_stopped):
+                self.report(FENCE_BEFORE_RECOVER, f"{sid} is recovered from {node}, which is not fenced")
+            still = self.running_on[sid].get(was["node"])
+            if still and not self._may_have_ended(still):
+                self.report(FENCE_BEFORE_RECOVER, f"{sid} is recovered from {still.node}, but runs there still", still)
 
     # --------------------------------------------------------------------------------------------------- services
 
-    def _record_node_event(self, line: Line) -> None:
-        """Clear a node that went down, or that boots: its end may not have been logged."""
-        if line.fields["event"] in {*NODE_DOWN_EVENTS, "node_up"}:
-            self._clear_node(line.node)
+    def _forget(self, sid: str, node: str) -> None:
+        """Record that the service does not run on the node."""
+        self.running_on[sid].pop(node, None)
+
+    def _clear_node(self, node: str) -> None:
+        for sid in self.running_on:
+            self._forget(sid, node)
+
+    def _assume_off(self, node: str) -> None:
+        """Record that nothing runs on the node any more, unless its hardware log would show that."""
+        if node not in self.hardware_logged:
+            self._clear_node(node)
 
     def _record_manual_moves(self, master: _Process) -> None:
         """Forget services on the nodes from which an operator has moved them during a disarm in mode ignore."""
-        status = self._status()
-        if (status.get("disarm") or {}).get("mode") != "ignore":
-            return
-        for sid, resource in master.get_value(RESOURCES).items():
-            record = status.get("services", {}).get(sid)
-            if record and record["node"] != resource["node"]:
-                self.running_on.get(sid, {}).pop(record["node"], None)
+        if (self._get_valid(STATUS).get("disarm") or {}).get("mode") == "ignore":
+            resources = read_valid(master.documents, RESOURCES)
+            for sid, record in self._get_records().items():
+                if record["node"] != resources.get(sid, record)["node"]:
+                    self._forget(sid, record["node"])
 
     def _record_untraced_stops(self, key: str) -> None:
         """Record the stops that an LRM has published in a write that no trace shows, because its lines were lost."""
-        if not key.startswith(lrm_key("")):
-            return
-        results = valid_value(key, self.documents[key][1]).get("results", {})
-        for sid, record in self._status().get("services", {}).items():
-            is_stopping = record["state"] in STOPPING_STATES and key == lrm_key(record["node"])
-            if is_stopping and results.get(record["request_id"]) == "success":
-                self.running_on.get(sid, {}).pop(record["node"], None)
+        if key.startswith(lrm_key("")):
+            for sid, record in self._get_records().items():
+                if (
+                    record["state"] in STOPPING_STATES
+                    and key == lrm_key(record["node"])
+                    and self._has_succeeded(record)
+                ):
+                    self._forget(sid, record["node"])
 
-    def _clear_node(self, node: str) -> None:
-        """Record that nothing runs on the node any more."""
-        for nodes in self.running_on.values():
-            nodes.pop(node, None)
+    def _may_have_ended(self, seen: Line) -> bool:
+        """Return whether the service in that line may have ended with its node, given the error of the clocks."""
+        error_s = self.merged.clock_error_s[seen.boot] + self.merged.clock_error_s[self.line.boot]
+        if seen.boot == self.line.boot or not error_s:
+            return False
+        return any(end.node == seen.node and seen.at <= end.at <= self.line.at + error_s for end in self.ends)
 
-    def _may_have_ended(self, moment: TimedLine, line: Line) -> bool:
-        """Return whether the service seen at ``moment`` may have ended with its node, given the error of the clocks."""
-        unsure = self.merged.uncertainty_s(moment.line.boot, line.boot)
-        now = (
-            next((timed.at for timed in self.merged.moments if timed.line is line), moment.at) if unsure else moment.at
-        )
-        return unsure > 0 and any(
-            end.line.node == moment.line.node and moment.at <= end.at <= now + unsure for end in self.ends
-        )
-
-    def _record_presence(self, moment: TimedLine) -> None:
-        """Record which new services of other nodes an LRM has found on its own."""
-        for outcome in moment.line.fields["answer"]:
-            if outcome["request_id"].startswith(PROPOSAL_PREFIX):
-                continue  # the report is about a configuration that the service does not have
-            nodes = self.running_on.setdefault(outcome["sid"], {})
-            if outcome["code"] == "running":
-                nodes[moment.line.node] = moment
-            elif outcome["code"] == "absent":
-                nodes.pop(moment.line.node, None)
-
-    def _check_worker(self, moment: TimedLine, sid: str) -> Iterator[TraceProblem]:
-        line, nodes = moment.line, self.running_on.setdefault(sid, {})
+    def _check_worker(self, line: Line, nodes: dict[str, Line]) -> None:
+        """Follow a line of a worker. ``nodes``: where its service runs."""
         is_start = line.request in {"Start", "RestartMembers"} or line.row in START_ROWS
+        observation = line.answer("Observation") or {}
+        state = observation.get("state")
         if line.row == "worker.begin.move":
             nodes.pop(line.node, None)  # it may run here or on the target until the next probe
         elif (
-            (is_start and (line.node, sid, line.fields["request_id"]) not in self.held_elsewhere)
-            or line.observed_state == "running"
-            or (line.answer("Observation") or {}).get("failed_member")
+            (is_start and (line.node, line.worker) not in self.held_elsewhere)
+            or state == "running"
+            or observation.get("failed_member")
         ):
-            for node, since in nodes.items():
-                if node != line.node and not self._may_have_ended(since, line):
-                    text = f"{sid} runs on {line.node} and on {node}"
-                    yield TraceProblem.at(properties.SINGLE_OWNER, text, line, since.line)
-            nodes[line.node] = moment
-        elif line.observed_state == "broken" and not nodes:  # otherwise a live move may have left only its record
-            nodes[line.node] = moment
-        elif line.observed_state == "stopped" or (line.request in {"Stop", "Migrate"} and line.fields["answer"]):
+            for node, seen in nodes.items():
+                if node != line.node and not self._may_have_ended(seen):
+                    self.report(SINGLE_OWNER, f"{line['worker']} runs on {line.node} and on {node}", seen)
+            nodes[line.node] = line
+        elif state == "broken" and not nodes:  # otherwise a live move may have left only its record
+            nodes[line.node] = line
+        elif state == "stopped" or (line.request in {"Stop", "Migrate"} and line["answer"]):
             nodes.pop(line.node, None)
 
-    def _check_spawn(self, process: _Process, line: Line) -> Iterator[TraceProblem]:
-        job = line.fields["job"]
-        record, stopping = (
-            process.get_value(STATUS).get("services", {}).get(job["sid"], {}),
-            Purpose.from_request_id(job["request_id"]) is Purpose.SHUTDOWN,
-        )
-        broken = UNTOUCHED_STATES.get(record.get("state", ""))
-        if broken and not stopping and job["state"] != "error":
-            yield TraceProblem.at(
-                broken, f"a worker for {job['state']} is started for {job['sid']}, which is in {record['state']}", line
+    def _check_spawn(self, process: _Process, line: Line) -> None:
+        sid, wanted, request_id = itemgetter("sid", "state", "request_id")(line["job"])
+        process.workers[sid, request_id] = line
+        if Purpose.from_request_id(request_id) is Purpose.SHUTDOWN:
+            return
+        if (state := process.find_state(sid)) in UNTOUCHED_STATES and wanted != "error":
+            self.report(UNTOUCHED_STATES[state], f"a worker for {wanted} is started for {sid}, which is in {state}")
+        if process.is_unarmed():
+            self.report(ACTIVE_ONLY_ARMED, f"a worker is started for {sid}, but no watchdog is armed")
+        results = read_valid(process.documents, lrm_key(line.node)).get("results", {})
+        outcome = process.outcomes.get(request_id) or results.get(request_id, "retry")
+        if not is_retried(wanted, outcome) and wanted not in {"watch", "stopped"}:
+            self.report(
+                ACK_ONCE, f"request {request_id} of {sid} is executed again, although its outcome was {outcome}"
             )
-        if process.deadline is None and process.process_run.has_start and not stopping:
-            yield TraceProblem.at(
-                properties.ACTIVE_ONLY_ARMED, f"a worker is started for {job['sid']}, but no watchdog is armed", line
-            )
-        results = process.get_value(lrm_key(line.node)).get("results", {})
-        outcome = process.outcomes.get(job["request_id"]) or results.get(job["request_id"], "retry")
-        if not is_retried(job["state"], outcome) and not stopping and job["state"] not in {"watch", "stopped"}:
-            text = f"request {job['request_id']} of {job['sid']} is executed again, although its outcome was {outcome}"
-            yield TraceProblem.at(properties.ACK_ONCE, text, line)
-        process.workers[job["sid"], job["request_id"]] = line
 
-    def _record_outcomes(self, process: _Process, line: Line) -> None:
-        for outcome in line.fields["answer"]:
-            process.workers.pop((outcome["sid"], outcome["request_id"]), None)
-            if Purpose.from_request_id(outcome["request_id"]) is not Purpose.UPKEEP:
-                process.outcomes[outcome["request_id"]] = outcome["code"]
+    def _follow_services(self, process: _Process, line: Line) -> None:
+        """Record what a daemon has learned about nodes, workers and services."""
+        match line.request:
+            case "CollectPowerOutcomes":
+                self.powered_off.update(_find_nodes_off(line, process.documents))
+            case "EndOrphans":
+                process.has_ended_orphans = line["answer"] is True
+            case "CollectOutcomes":
+                for outcome in line["answer"]:
+                    request_id = outcome["request_id"]
+                    process.workers.pop((outcome["sid"], request_id), None)
+                    if Purpose.from_request_id(request_id) is not Purpose.UPKEEP:
+                        process.outcomes[request_id] = outcome["code"]
+            case "FindServices":  # the new services of other nodes
+                for outcome in line["answer"]:
+                    if outcome["request_id"].startswith(PROPOSAL_PREFIX):
+                        continue  # the report is about a configuration that the service does not have
+                    if outcome["code"] == "running":
+                        self.running_on[outcome["sid"]][line.node] = line
+                    elif outcome["code"] == "absent":
+                        self._forget(outcome["sid"], line.node)
+            case "KillServices":
+                self._record_kill(process, line)
 
     def _record_kill(self, process: _Process, line: Line) -> None:
-        """Record a kill of the node's services."""
         # Outcomes that were not published are discarded, so their requests may be executed again.
         process.outcomes.clear()
-        process.failed_kill = None if line.is_verified_kill else line
+        process.failed_kill = line
         if line.is_verified_kill:
-            process.workers.clear()
-            for job in line.fields["jobs"]:
-                self.running_on.get(job["sid"], {}).pop(line.node, None)
+            process.failed_kill, process.workers = None, {}
+            for job in line["jobs"]:
+                self._forget(job["sid"], line.node)
 
     # ------------------------------------------------------------------------------------------------ the watchdog
 
-    def _check_resume(self, process: _Process, line: Line) -> Iterator[TraceProblem]:
-        if (accepted := line.answer("Accepted")) is not None:
-            process.deadline = accepted["deadline_s"], line
-            if not process.get_value(STATUS):
-                process.documents = {**process.documents, STATUS: {"value": self._status()}}
-            if not process.has_ended_orphans and process.process_run.has_start:
-                text = "the watchdog is taken over while commands of a killed LRM may still run"
-                yield TraceProblem.at(properties.SAFE_WATCHDOG_CLOSE, text, line)
+    def _check_resume(self, process: _Process, line: Line) -> None:
+        process.deadline = line.answer("Accepted")["deadline_s"], line
+        if not read_valid(process.documents, STATUS):
+            process.documents = {**process.documents, STATUS: {"value": self._get_valid(STATUS)}}
+        if not process.has_ended_orphans and process.run.has_start:
+            self.report(SAFE_WATCHDOG_CLOSE, "the watchdog is taken over while commands of a killed LRM may still run")
 
-    def _check_close(self, process: _Process, line: Line) -> Iterator[TraceProblem]:
+    def _check_close(self, process: _Process, line: Line) -> None:
+        report = partial(self.report, SAFE_WATCHDOG_CLOSE)
         if process.failed_kill:
-            text = "the watchdog is closed after a kill that was not verified"
-            yield TraceProblem.at(properties.SAFE_WATCHDOG_CLOSE, text, line, process.failed_kill)
-        if line.answer("Accepted") is not None or line.answer("Refused") == {"reason": NO_ANSWER.reason}:
+            report("the watchdog is closed after a kill that was not verified", process.failed_kill)
+        if line.is_accepted or line.answer("Refused") == {"reason": NO_ANSWER.reason}:
             process.deadline = None
-        for (sid, _), since in process.workers.items():
-            yield TraceProblem.at(
-                properties.SAFE_WATCHDOG_CLOSE,
-                f"the watchdog is closed while a worker is busy with {sid}",
-                line,
-                since,
-            )
-        records = process.get_value(STATUS).get("services", {})
+        for (sid, _), spawn in process.workers.items():
+            report(f"the watchdog is closed while a worker is busy with {sid}", spawn)
         for sid, nodes in self.running_on.items():
-            state = records.get(sid, {"state": "new"})["state"]
-            if line.node in nodes and state not in UNGUARDED_STATES:
-                text = f"the watchdog is closed while {sid} runs, which is in {state}"
-                yield TraceProblem.at(properties.SAFE_WATCHDOG_CLOSE, text, line, nodes[line.node].line)
+            if line.node in nodes and (state := process.find_state(sid)) not in UNGUARDED_STATES:
+                report(f"the watchdog is closed while {sid} runs, which is in {state}", nodes[line.node])
 
-    def _check_deadline(self, process: _Process, line: Line) -> Iterator[TraceProblem]:
-        if process.deadline is None or process.process_run.timing is None:
-            return
-        deadline, deadline_line = process.deadline
-        if line.request == "KeepAlive" and line.answer("Accepted") is not None:
-            deadline = line.fields["deadline_s"]  # a pause may have delayed only the answer, whose time the line has
-        if line.t > deadline + process.process_run.timing.reset_s:
-            process.deadline = None
-            text = f"still runs {line.t - deadline:.2f} s after its watchdog's deadline"
-            yield TraceProblem.at(properties.RESET_IN_TIME, text, line, deadline_line)
-
-
-LOCK_PREFIX = agent_lock_key("")
+    def _check_deadline(self, process: _Process, line: Line) -> None:
+        if process.deadline and process.run.timing:
+            deadline_s, shown = process.deadline
+            if line.request == "KeepAlive" and line.is_accepted:
+                deadline_s = line["deadline_s"]  # a pause may have delayed only the answer, whose time the line has
+            if line.t > deadline_s + process.run.timing.reset_s:
+                process.deadline = None
+                text = f"still runs {line.t - deadline_s:.2f} s after its watchdog's deadline"
+                self.report(RESET_IN_TIME, text, shown)
 
 
 def check_leases(run: ProcessRun) -> Iterator[TraceProblem]:
@@ -466,46 +446,47 @@ def check_leases(run: ProcessRun) -> Iterator[TraceProblem]:
 
     Unlike a replay, these checks use neither the tables nor the daemons, so they also find bugs in both.
     """
-    if run.timing and run.daemon in {"lrm", "crm"}:
-        checker = (_DeadlineChecker if run.daemon == "lrm" else _ExpiryChecker)(run.timing, run.has_start)
-        for line in run.lines:
-            if line.request and line.worker is None and (text := checker.find_violation(line)):
-                yield TraceProblem.at(RESET_BEFORE_TAKEOVER, text, line)
+    if run.timing and run.daemon == "lrm":
+        checker: LineChecker = _DeadlineChecker(run.timing.watchdog_s, -inf if run.has_start else inf)
+    elif run.timing and run.daemon == "crm":
+        checker = _ExpiryChecker(run.timing.lock_ttl_s, run.has_start)
+    else:
+        return
+    for line in run.lines:
+        if line.request and line.worker is None:
+            yield from checker.check(line)
 
 
-class _DeadlineChecker:
+class _DeadlineChecker(LineChecker):
     """Follows the lease of one LRM."""
 
-    def __init__(self, timing: Timing, from_start: bool) -> None:
-        self.watchdog_s = timing.watchdog_s
-        self.clock_s = inf
-        self.renewed_s = -inf if from_start else inf
-        """When the last confirmed lock request was sent; infinite if that part of the trace is missing."""
-        self.listed: set[str] = set()
-        """The peers that the lock may list; empty if the lease cannot be extended."""
-        self.grace_s = inf
-        """The shortest grace period that the lock may have."""
-        self.asked_s: dict[int, float] = {}
-        """By number: when a request for an extension was first sent."""
-        self.agreed_s: dict[str, float] = {}
-        """By peer: when the last request to which it has agreed was first sent."""
+    watchdog_s: float
+    renewed_s: float
+    """When the last confirmed lock request was sent; infinite if that part of the trace is missing."""
+    clock_s: float = inf
+    listed: set[str] = set()
+    """The peers that the lock may list; empty if the lease cannot be extended."""
+    grace_s: float = inf
+    """The shortest grace period that the lock may have."""
+    asked_s: dict[int, float] = {}
+    """By number: when a request for an extension was first sent."""
+    agreed_s: dict[str, float] = {}
+    """By peer: when the last request to which it has agreed was first sent."""
 
-    def find_violation(self, line: Line) -> str:
-        fields = line.fields
+    def follow(self, line: Line) -> None:
         match line.request:
             case "Clock":
                 self.clock_s = line.t
-            case "Transact" if agent_lock_key(line.node) in fields["writes"]:
-                self._record_lock(line, fields["writes"][agent_lock_key(line.node)])
+            case "Transact" if lock := line.writes.get(agent_lock_key(line.node)):
+                self._record_lock(line, lock)
             case "AskPeers":
-                self.asked_s.setdefault(fields["number"], self.clock_s)
+                self.asked_s.setdefault(line["number"], self.clock_s)
             case "CollectAgreements":
-                for message in fields["answer"]:
+                for message in line["answer"]:
                     asked_s = self.asked_s.get(message["number"], -inf)
                     self.agreed_s[message["node"]] = max(asked_s, self.agreed_s.get(message["node"], -inf))
-            case "KeepAlive":
-                return self._check_lease(fields["deadline_s"] - self.watchdog_s - ROUNDING_S)
-        return ""
+            case "KeepAlive" if (begin_s := line["deadline_s"] - self.watchdog_s - ROUNDING_S) > self.renewed_s:
+                self._check_extension(begin_s)
 
     def _record_lock(self, line: Line, lock: Mapping[str, Any]) -> None:
         peers = set(lock.get("peers", ()))
@@ -517,62 +498,56 @@ class _DeadlineChecker:
         else:
             self.listed = self.listed | peers if self.listed and peers else set()
 
-    def _check_lease(self, begin_s: float) -> str:
+    def _check_extension(self, begin_s: float) -> None:
+        text = "the deadline is moved without a renewal"
+        missing = ", ".join(sorted(peer for peer in self.listed if self.agreed_s.get(peer, -inf) < begin_s))
         if self.listed and begin_s > self.renewed_s + self.grace_s:
-            return "the deadline is moved without a renewal, after the lock's grace period"
-        missing = sorted(peer for peer in self.listed if self.agreed_s.get(peer, -inf) < begin_s)
-        if begin_s <= self.renewed_s or (self.listed and not missing):
-            return ""
-        peers = ", ".join(missing) or "peers"
-        return f"the deadline is moved without a renewal, and without the agreement of {peers}"
+            self.report(RESET_BEFORE_TAKEOVER, f"{text}, after the lock's grace period")
+        elif missing or not self.listed:
+            peers = missing or "peers"
+            self.report(RESET_BEFORE_TAKEOVER, f"{text}, and without the agreement of {peers}")
 
 
-class _ExpiryChecker:
+class _ExpiryChecker(LineChecker):
     """Follows the counts of one CRM for the locks of all nodes."""
 
-    def __init__(self, timing: Timing, from_start: bool) -> None:
-        self.lifetime_s = timing.lock_ttl_s
-        self.has_all_counts = from_start
-        self.documents: Mapping[str, Any] = {}
-        """As last read."""
-        self.clock_s = self.collected_s = -inf
-        self.count_start_s: dict[str, float] = {}
-        """By the key of a lock."""
-        self.expired: set[tuple[str, int]] = set()
-        """Locks and revisions that had expired before an agreement. A report of such an expiry remains true."""
-        self.powered_off: set[tuple[str, int]] = set()
-        """Locks and revisions at which their nodes were verified or confirmed to be off."""
+    lifetime_s: float
+    has_all_counts: bool
+    documents: Mapping[str, Any] = {}
+    """As last read."""
+    clock_s: float = -inf
+    collected_s: float = -inf
+    count_start_s: dict[str, float] = {}
+    """By the key of a lock."""
+    expired: set[tuple[str, int]] = set()
+    """Locks and revisions that had expired before an agreement. A report of such an expiry remains true."""
+    powered_off: set[tuple[str, int]] = set()
+    """Locks and revisions at which their nodes were verified or confirmed to be off."""
 
-    def find_violation(self, line: Line) -> str:
+    def follow(self, line: Line) -> None:
+        self.powered_off.update(_find_nodes_off(line, self.documents))
         match line.request:
             case "Clock":
                 self.clock_s = line.t
             case "Read" if line.read_revision >= 0:
-                self._record_read(line)
+                documents = line.answer("Snapshot")["documents"]
+                for key, document in documents.items():
+                    if self.has_all_counts and key.startswith(LOCK_PREFIX) and document != self.documents.get(key):
+                        self.count_start_s[key] = line.t
+                self.documents, self.has_all_counts = documents, True
             case "CollectLeaseRequests":
                 self.collected_s = line.t
             case "SendAgreement":
-                key = agent_lock_key(line.fields["peer"])
+                key = agent_lock_key(line["peer"])
                 if self._remaining_s(key) <= 0:
                     self.expired.add((key, self._document(key).revision))
                 self.count_start_s[key] = self.collected_s
-            case "CollectPowerOutcomes":
-                self.powered_off.update(_find_power_offs(line))
             case "Transact" if self.documents:
-                if COMMANDS in line.fields["writes"]:
-                    self.powered_off.update(_find_confirmations(valid_value(COMMANDS, self._document(COMMANDS).value)))
-                return "; ".join([*self._check_takeovers(line), *self._check_reports(line)])
-        return ""
+                for text in chain(self._check_takeovers(line), self._check_reports(line)):
+                    self.report(RESET_BEFORE_TAKEOVER, text)
 
     def _document(self, key: str) -> Document:
         return Document(**self.documents.get(key, {"value": None, "revision": 0}))
-
-    def _record_read(self, line: Line) -> None:
-        documents = line.answer("Snapshot")["documents"]
-        for key, document in documents.items():
-            if self.has_all_counts and key.startswith(LOCK_PREFIX) and document != self.documents.get(key):
-                self.count_start_s[key] = line.t
-        self.documents, self.has_all_counts = documents, True
 
     def _remaining_s(self, key: str) -> float:
         if key not in self.count_start_s:
@@ -581,10 +556,9 @@ class _ExpiryChecker:
         return self.count_start_s[key] + lifetime_s - self.clock_s - ROUNDING_S
 
     def _check_takeovers(self, line: Line) -> Iterator[str]:
-        for key, written in line.fields["writes"].items():
-            if not key.startswith(LOCK_PREFIX) or written["owner"] != FENCING_OWNER:
-                continue
-            node, document = key.removeprefix(LOCK_PREFIX), self._document(key)
+        for node in line.find_fenced_nodes():
+            key = agent_lock_key(node)
+            document = self._document(key)
             lock = Lock.from_document(document)
             if not lock.owner or (key, document.revision) in self.powered_off:
                 continue
@@ -597,7 +571,7 @@ class _ExpiryChecker:
                 yield f"the lock of {node} is taken, but does not list {line.node}, and no peer has reported its expiry"
 
     def _check_reports(self, line: Line) -> Iterator[str]:
-        for node, revision in line.fields["writes"].get(expiry_key(line.node), {}).items():
+        for node, revision in line.writes.get(expiry_key(line.node), {}).items():
             key = agent_lock_key(node)
             has_expired = revision == self._document(key).revision and self._remaining_s(key) <= 0
             if not has_expired and (key, revision) not in self.expired:

@@ -13,8 +13,8 @@ from hacore.core.protocol.properties import PropertyDeclaration
 from hacore_lab.sim.simulator import Simulator
 from hacore_lab.sim.simulator_core import SimulatorCore
 from hacore_lab.sim.state_checker import SafetyChecker
-from hacore_lab.trace_check.checker import check_merged
-from hacore_lab.trace_check.reader import Traces, merge_traces
+from hacore_lab.trace_check.checker import find_problems
+from hacore_lab.trace_check.reader import Traces
 from tests.simulation.memory_traces import record_in_memory
 
 HACORE_TABLES = dict(TABLES)
@@ -56,9 +56,7 @@ def traces_of_simulated_runs(
     monkeypatch.undo()
     for sim, traces in runs:
         if sim not in broken and traces.by_daemon:
-            assert [str(problem) for problem in check_merged(traces, merge_traces(traces)).problems] == [], (
-                f"seed {sim.seed}"
-            )
+            assert [*map(str, find_problems(traces))] == [], f"seed {sim.seed}"
 
 
 @pytest.hookimpl(tryfirst=True)

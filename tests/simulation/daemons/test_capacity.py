@@ -11,8 +11,7 @@ from hacore.core.manager.queries import find_shortages
 from hacore.core.protocol.requests import Snapshot
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore_lab.sim.scenario_runner import ScenarioRun
-from hacore_lab.trace_check.checker import check_merged
-from hacore_lab.trace_check.reader import merge_traces
+from hacore_lab.trace_check.checker import find_problems
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.memory_traces import record_in_memory
 from tests.simulation.simulator.make_scenario import make_scenario
@@ -73,14 +72,13 @@ def test_failover_waits_until_the_node_returns_and_the_wait_is_explained() -> No
     cluster.wait_until(60, lambda: cluster.operator.service_state("vm:1") == "recovery")
     cluster.assert_never(3, lambda: bool(cluster.operator.find_nodes("vm:1")))
     assert cluster.traces
-    merged = merge_traces(cluster.traces)
     assert (
         SHORTAGE
         in explain(
             ClusterView(Snapshot(cluster.sim.store.documents, cluster.sim.store.revision), 0), ClusterHistory(), "vm:1"
         ).text
     )
-    assert check_merged(cluster.traces, merged).problems == ()
+    assert [*find_problems(cluster.traces)] == []
     cluster.sim.boot("n1")
     cluster.wait_until(60, lambda: cluster.operator.find_nodes("vm:1") == ["n1"])
 

@@ -16,8 +16,7 @@ from hacore.node.history.cluster_history import ClusterHistory
 from hacore_lab.sim.cluster_state import GROUP_PARTS
 from hacore_lab.sim.faults.fault_actions import QUICK_CHECK
 from hacore_lab.sim.faults.fault_injection import FaultRun
-from hacore_lab.trace_check.checker import check_merged
-from hacore_lab.trace_check.reader import merge_traces
+from hacore_lab.trace_check.checker import find_problems
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.memory_traces import record_in_memory
 from tests.simulation.tracing import traced_in_long_tests
@@ -164,7 +163,7 @@ def test_later_members_wait_for_the_health_of_a_restarted_member_also_across_a_k
     cluster.sim.services.never_healthy.clear()
     cluster.wait_until(10, lambda: cluster.operator.is_running(GROUP))
     assert cluster.list_events("member_failed", "service_exited", "service_crash_looping") == ["member_failed"]
-    assert check_merged(cluster.traces, merge_traces(cluster.traces)).problems == ()
+    assert [*find_problems(cluster.traces)] == []
 
 
 def test_start_of_a_group_continues_although_one_more_exit_would_move_it() -> None:

@@ -12,9 +12,8 @@ from hacore.core.protocol.tables.copy_table import COPY, REPORT_COPY, STOP_COPY
 from hacore_lab.sim.faults.fault_injection import FaultRun
 from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.state_checker import ViolationError
-from hacore_lab.trace_check.checker import check_merged
+from hacore_lab.trace_check.checker import find_problems
 from hacore_lab.trace_check.conformance import check_steps
-from hacore_lab.trace_check.reader import merge_traces
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.memory_traces import record_in_memory
 from tests.simulation.tracing import traced_in_long_tests
@@ -67,7 +66,7 @@ def test_copy_is_stopped_when_its_node_joins(cluster: Cluster) -> None:
         cluster.sim.boot("n3")
         cluster.sim.run(6)
         assert cluster.report() == ("stopped", count)
-    assert check_merged(cluster.traces, merge_traces(cluster.traces)).problems == ()
+    assert [*find_problems(cluster.traces)] == []
 
 
 @pytest.mark.thorough

@@ -11,8 +11,7 @@ from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.durations import Timing
 from hacore_lab.sim.scenario_format import NodeAtStart, Scenario, ServiceAtStart
 from hacore_lab.sim.scenario_runner import ScenarioRun
-from hacore_lab.trace_check.checker import check_merged
-from hacore_lab.trace_check.reader import merge_traces
+from hacore_lab.trace_check.checker import find_problems
 from tests.simulation.memory_traces import record_in_memory
 
 DIRECTORY = Path(__file__).parents[2] / "scenarios"
@@ -36,7 +35,7 @@ def run_with_hacore(scenario: Scenario) -> ScenarioRun:
     run = ScenarioRun(scenario, tables=TABLES, timing=LONG_ROUNDS)  # with ``tables``, no fixture checks the trace again
     traces = record_in_memory(run.sim)
     run.run()
-    assert [str(problem) for problem in check_merged(traces, merge_traces(traces)).problems] == []
+    assert [*map(str, find_problems(traces))] == []
     return run
 
 

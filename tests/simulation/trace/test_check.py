@@ -19,10 +19,10 @@ from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
 from hacore_lab.sim.scenario_runner import ScenarioRun
 from hacore_lab.sim.simulator import Simulator
 from hacore_lab.sim.trace_writer import write_traces
-from hacore_lab.trace_check.checker import check, check_merged
+from hacore_lab.trace_check.checker import check, find_problems
 from hacore_lab.trace_check.conformance import check_steps
 from hacore_lab.trace_check.reader import Traces, merge_traces, read_traces
-from hacore_lab.trace_check.trace_safety import TraceSafetyChecker
+from hacore_lab.trace_check.trace_safety import check_safety
 from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES
 from tests.simulation.daemons.weakened_variants import VARIANTS, BlindFencingCrm, WeakenedVariant, order_seeds
 from tests.simulation.memory_traces import record_in_memory
@@ -31,7 +31,7 @@ from tests.simulation.trace.forgeries import FORGERIES, TraceFiles, TraceLine, f
 from tests.simulation.tracing import untraced
 
 
-def find_problems(*paths: Path) -> list[str]:
+def list_problems(*paths: Path) -> list[str]:
     return [str(problem) for problem in check(paths).problems]
 
 
@@ -55,7 +55,7 @@ def test_one_row_may_spawn_many_jobs_but_no_live_moves() -> None:
     traces = record_in_memory(sim)
     sim.start_cluster({f"proc:{number}": "n1" for number in range(100)})
     sim.run(20)
-    assert check_merged(traces, merge_traces(traces)).problems == ()
+    assert [*find_problems(traces)] == []
     (lrm,) = traces.by_daemon["n1", "lrm"]
     lines = [line for line in lrm.lines if line.request != "Clock"]
     pairs = [pair for pair in pairwise(lines) if {line.request for line in pair} == {"Spawn"}]
@@ -77,7 +77,7 @@ def test_scenario_has_no_problems(tmp_path: Path, commands: tuple[tuple[str, ...
     run = ScenarioRun(make_scenario(tmp_path, *commands))
     with write_traces(run.sim, tmp_path / "t"):
         run.run()
-    assert find_problems(tmp_path / "t") == []
+    assert list_problems(tmp_path / "t") == []
 
 
 @untraced
@@ -94,15 +94,12 @@ def test_clocks_are_aligned_by_the_store(tmp_path: Path) -> None:
     run = FaultRun(0, duration_s=0.0)
     with write_traces(run.sim, tmp_path):
         run.run()
-    moments = merge_traces(read_traces([tmp_path])).moments
+    lines = merge_traces(read_traces([tmp_path])).lines
     nodes, drift_s = run.sim.nodes, run.sim.timing.drift * run.sim.now
-    apart = [
-        moment.at - (moment.line.t - (at := nodes[moment.line.node]).clock_offset_s) / at.clock_rate
-        for moment in moments
-    ]
+    apart = [line.at - (line.t - (at := nodes[line.node]).clock_offset_s) / at.clock_rate for line in lines]
     assert max(apart) - min(apart) < 0.1 + 2 * drift_s
-    assert [moment.line.commit_revision for moment in moments if moment.line.commit_revision] == sorted(
-        moment.line.commit_revision for moment in moments if moment.line.commit_revision
+    assert [line.commit_revision for line in lines if line.commit_revision] == sorted(
+        line.commit_revision for line in lines if line.commit_revision
     )
 
 
@@ -113,15 +110,14 @@ def test_boots_of_a_node_do_not_overlap(seed: int, traces_of_simulated_runs: lis
     sim = FaultRun(seed, assign_round_robin(4, 3), duration_s=60.0).run()
     (traces,) = (traces for recorded, traces in traces_of_simulated_runs if recorded is sim)
     ended, now = set(), dict.fromkeys(sim.nodes, 0.0)
-    for moment in merge_traces(traces).moments:
-        line = moment.line
+    for line in merge_traces(traces).lines:
         if line.daemon == "hardware":
             ended.add(line.boot)
         elif line.daemon == "lrm":
             assert line.boot not in ended
             assert {f"{line.node}.{boot}" for boot in range(1, int(line.boot.partition(".")[2]))} <= ended
-            assert moment.at > now[line.node] - 0.01
-            now[line.node] = moment.at
+            assert line.at > now[line.node] - 0.01
+            now[line.node] = line.at
     assert len(ended) > 3
 
 
@@ -133,7 +129,7 @@ def valid_traces(tmp_path_factory: pytest.TempPathFactory) -> TraceFiles:
     run, directory = FaultRun(3, duration_s=2.0), tmp_path_factory.mktemp("valid")
     with write_traces(run.sim, directory):
         run.run(converge=False)
-    assert find_problems(directory) == []
+    assert list_problems(directory) == []
     return load(directory)
 
 
@@ -202,8 +198,8 @@ def test_weakened_protocol_violates_a_safety_property(variant: WeakenedVariant, 
         traces = record_in_memory(run.sim)
         run.run(converge=False)
         merged = merge_traces(traces)
-        if violated in {problem.name for problem in TraceSafetyChecker(traces, merged).find_violations()}:
-            assert check_merged(traces, merged).problems
+        if violated in {problem.name for problem in check_safety(traces, merged)}:
+            assert any(find_problems(traces))
             return
     pytest.fail(f"no seed violates {violated}")
 
@@ -285,7 +281,7 @@ def test_step_whose_beginning_was_lost_is_accepted(valid_traces: TraceFiles, tmp
             lines[places[-1] - 3 : places[-1]] = [{**lines[0], "again": True, "lost": 3}]
     assert changed != valid_traces
     save(changed, tmp_path)
-    assert find_problems(tmp_path) == []
+    assert list_problems(tmp_path) == []
 
 
 def test_process_keeps_its_tokens_after_lost_lines(valid_traces: TraceFiles, tmp_path: Path) -> None:
@@ -295,7 +291,7 @@ def test_process_keeps_its_tokens_after_lost_lines(valid_traces: TraceFiles, tmp
         if rounds:
             lines.insert(rounds[-2], {**lines[0], "again": True, "lost": 1})
     save(changed, tmp_path)
-    assert find_problems(tmp_path) == []
+    assert list_problems(tmp_path) == []
 
 
 # ------------------------------------------------------------------------------------------------ files and commands

@@ -28,7 +28,7 @@ def test_rows_of_a_story_fire_in_its_order(story: Story, tmp_path: Path) -> None
     run.run()
     fired = (
         row
-        for moment in merge_traces(traces).moments
-        for row in (moment.line.row, *(decision["row"] for decision in moment.line.fields.get("decided", ())))
+        for line in merge_traces(traces).lines
+        for row in (line.row, *(decision["row"] for decision in line.fields.get("decided", ())))
     )
     assert [step.row for step in story.steps if step.row not in fired] == []  # each search continues after the last

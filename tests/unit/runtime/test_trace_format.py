@@ -56,7 +56,7 @@ def test_deltas_without_their_base_are_reported(tmp_path: Path, fault: str, posi
     traces = read_traces([path])
     (run,) = traces.process_runs
     dependent = {f"{path}:{number}" for number in range(position + 2, 5)}
-    assert {place for place, problem in traces.malformed if "base is missing" in problem} == dependent
+    assert {it.lines[0] for it in traces.malformed if "base is missing" in it.text} == dependent
     assert dependent.isdisjoint(line.place for line in run.lines)
     assert [line.fields["answer"] for line in run.lines[-2:]] == [{"b": 1}, {"b": 2}]
 
