@@ -10,7 +10,7 @@ from hacore.core.protocol.locks import Lock
 from hacore.core.protocol.requests import Accepted, Request, RequestGenerator
 from hacore.core.protocol.table import Action, Fact
 from hacore_lab.sim.cluster_state import MemoryStore
-from tests.unit.daemons.drive import drive
+from tests.unit.daemons.drive import drive, select
 
 A = TypeVar("A")
 D = TypeVar("D", bound=Daemon)
@@ -69,11 +69,15 @@ class ScriptedHost:
         self.store.transact({}, {key: value.to_document() if isinstance(value, Lock) else dump(value)})
         return self.store.revision
 
+    @property
+    def snapshot(self) -> requests.Snapshot:
+        return self.store.read(("",))
+
     def get_lock(self, key: str) -> Lock:
         return Lock.from_document(self.store[key])
 
     def list_asked(self, kind: type[A]) -> list[A]:
-        return [request for request in self.asked if isinstance(request, kind)]
+        return select(self.asked, kind)
 
     def list_events(self) -> list[str]:
         return [request.event for request in self.list_asked(requests.EmitEvent)]

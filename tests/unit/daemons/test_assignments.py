@@ -27,21 +27,22 @@ STATES = [state.name for state in SERVICE.states]
 STATES_WITHOUT_JOB = {"recovery", "fence", "freeze", "request_start"}
 
 
-def node_duties(
-    *records: ServiceRecord,
-    lrm_status: LrmStatus | None = None,
-    node_state: str = "online",
-    policy: str = "conditional",
-) -> NodeDuties:
-    """The duties of n1 for these services, called proc:0, proc:1 and so on."""
+def node_duties(*records: ServiceRecord, node_state: str = "online", **fields: Any) -> NodeDuties:
+    """The duties of n1 for these services, called proc:0, proc:1 and so on. ``fields`` replace the defaults."""
     services = {f"proc:{number}": record for number, record in enumerate(records)}
     resources = {sid: Resource(record.node, max_restart=2, config={"sid": sid}) for sid, record in services.items()}
     status = Status(nodes={"n1": node_state}, services=services)
-    return NodeDuties("n1", status, resources, lrm_status or LrmStatus("active"), Settings(policy), frozenset({"n2"}))
+    return replace(NodeDuties("n1", status, resources, LrmStatus("active"), Settings(), frozenset({"n2"})), **fields)
 
 
-def record_on(node: str, state: str, **more: Any) -> ServiceRecord:
+def record_in(state: str, node: str = "n1", **more: Any) -> ServiceRecord:
     return ServiceRecord(state, node, "7", **more)
+
+
+def make_job(duties: NodeDuties, tries: int = 0, *, executed: bool = False, restart: bool = False) -> Job:
+    job = duties.make_job("proc:0", duties.status.services["proc:0"], executed=executed, tries=tries, restart=restart)
+    assert job
+    return job
 
 
 # ------------------------------------------------------------------------------------------------------- conditions
@@ -50,39 +51,39 @@ def record_on(node: str, state: str, **more: Any) -> ServiceRecord:
 @pytest.mark.parametrize("state", STATES)
 def test_services_that_may_run_here_are_active(state: str) -> None:
     active = state not in {"stopped", "freeze", "request_start", "recovery"}
-    assert node_duties(record_on("n1", state)).has_active_services() is active
-    assert node_duties(record_on("n2", state, target="n1")).has_active_services() is active
-    assert node_duties(record_on("n2", state, target="n3")).has_active_services() is False
+    assert node_duties(record_in(state)).has_active_services() is active
+    assert node_duties(record_in(state, "n2", target="n1")).has_active_services() is active
+    assert node_duties(record_in(state, "n2", target="n3")).has_active_services() is False
 
 
 @pytest.mark.parametrize("state", STATES)
 def test_node_is_idle_when_no_service_needs_guarding(state: str) -> None:
     own = LrmStatus("restart", 4)
-    assert node_duties(record_on("n1", state, generation=4), lrm_status=own).is_idle() is (state in INACTIVE_STATES)
-    assert node_duties(record_on("n2", state, generation=4), lrm_status=own).is_idle() is True
+    assert node_duties(record_in(state, generation=4), lrm_status=own).is_idle() is (state in INACTIVE_STATES)
+    assert node_duties(record_in(state, "n2", generation=4), lrm_status=own).is_idle() is True
 
 
 @pytest.mark.parametrize(("generation", "is_idle"), [(4, True), (3, False), (5, False), (0, False)])
 def test_only_a_freeze_of_the_same_generation_counts(generation: int, is_idle: bool) -> None:
-    records = record_on("n1", "stopped"), record_on("n1", "freeze", generation=generation)
+    records = record_in("stopped"), record_in("freeze", generation=generation)
     assert node_duties(*records, lrm_status=LrmStatus("restart", 4)).is_idle() is is_idle
 
 
 @pytest.mark.parametrize("state", STATES)
 def test_idle_and_unclaimed_services_need_no_guarding(state: str) -> None:
     own = LrmStatus("disarm", 4)
-    record = record_on("n1", state, generation=4)
+    record = record_in(state, generation=4)
     assert node_duties(record, lrm_status=own).has_nothing_guarded() is (state in INACTIVE_STATES or state == "new")
     answered = LrmStatus("disarm", 4, results={record.request_id: "success"})
     assert node_duties(record, lrm_status=answered).has_nothing_guarded() is (state in INACTIVE_STATES)
-    assert node_duties(record_on("n2", state), lrm_status=own).has_nothing_guarded() is True
+    assert node_duties(record_in(state, "n2"), lrm_status=own).has_nothing_guarded() is True
 
 
 @given(st.lists(st.tuples(st.sampled_from(["n1", "n2"]), st.sampled_from(STATES), st.integers(0, 2)), max_size=4))
 def test_idle_node_has_no_active_services(records: list[tuple[str, str, int]]) -> None:
     """The LRM's table assumes it."""
     duties = node_duties(
-        *(record_on(node, state, generation=number) for node, state, number in records),
+        *(record_in(state, node, generation=number) for node, state, number in records),
         lrm_status=LrmStatus("disarm", 1),
     )
     assert not (duties.is_idle() and duties.has_active_services())
@@ -91,9 +92,9 @@ def test_idle_node_has_no_active_services(records: list[tuple[str, str, int]]) -
 
 @pytest.mark.parametrize("state", STATES)
 def test_service_in_fence_or_marked_node_requests_fencing(state: str) -> None:
-    assert node_duties(record_on("n1", state)).is_fence_requested() is (state == "fence")
-    assert node_duties(record_on("n2", state, target="n1")).is_fence_requested() is False
-    assert node_duties(record_on("n1", state), node_state="fence").is_fence_requested() is True
+    assert node_duties(record_in(state)).is_fence_requested() is (state == "fence")
+    assert node_duties(record_in(state, "n2", target="n1")).is_fence_requested() is False
+    assert node_duties(record_in(state), node_state="fence").is_fence_requested() is True
 
 
 @pytest.mark.parametrize(
@@ -110,21 +111,21 @@ def test_service_in_fence_or_marked_node_requests_fencing(state: str) -> None:
     ],
 )
 def test_shutdown_policy_decides_whether_to_freeze(policy: str, asked: str, freezes: bool) -> None:
-    assert node_duties(policy=policy).policy_freezes({asked}) is freezes
+    assert node_duties(settings=Settings(policy)).policy_freezes({asked}) is freezes
 
 
 # ---------------------------------------------------------------------------------------------------- its work
 
 
 def test_local_records_are_sorted() -> None:
-    duties = node_duties(record_on("n1", "started"), record_on("n2", "started", target="n1"), record_on("n1", "error"))
+    duties = node_duties(record_in("started"), record_in("started", "n2", target="n1"), record_in("error"))
     assert [sid for sid, _ in duties.local_records] == ["proc:0", "proc:2"]
     assert {sid for sid, _ in duties.records} == {"proc:0", "proc:1", "proc:2"}
 
 
 @pytest.mark.parametrize("state", STATES)
 def test_record_determines_its_job(state: str) -> None:
-    record = record_on("n1", state, target="n2", timeout_s=5.0)
+    record = record_in(state, target="n2", timeout_s=5.0)
     job = node_duties(record).make_job("proc:0", record, executed=False, tries=0)
     config = {"sid": "proc:0"}
     expected = Job("7", "proc:0", state, config, target="n2", timeout_s=5.0, here=True, retries_left=2)
@@ -133,32 +134,24 @@ def test_record_determines_its_job(state: str) -> None:
 
 def test_live_move_waits_until_the_target_is_guarded() -> None:
     for state, target, early in (("migrate", "n3", True), ("relocate", "n3", False), ("migrate", "n2", False)):
-        record = record_on("n1", state, target=target)
+        record = record_in(state, target=target)
         assert node_duties(record).is_too_early(record) is early
 
 
 def test_job_contains_placement_and_remaining_retries() -> None:
-    duties = node_duties(record_on("n1", "started"))
-    duties = NodeDuties(
-        duties.node, duties.status, {"proc:0": Resource("n2", max_restart=2)}, duties.lrm_status, duties.settings
-    )
-    job = duties.make_job("proc:0", record_on("n1", "started"), executed=False, tries=3)
-    assert job is not None
+    job = make_job(node_duties(record_in("started"), configured={"proc:0": Resource("n2", max_restart=2)}), tries=3)
     assert (job.here, job.retries_left) == (False, -1)
 
 
 @pytest.mark.parametrize("state", sorted(set(STATES) - STATES_WITHOUT_JOB))
 def test_executed_start_becomes_a_check(state: str) -> None:
-    record = record_on("n1", state, target="n2")
-    job = node_duties(record).make_job("proc:0", record, executed=True, tries=0)
-    assert job is not None
+    job = make_job(node_duties(record_in(state, target="n2")), executed=True)
     assert job.state == ("watch" if state == "started" else state)
 
 
 def test_unconfigured_service_has_no_job() -> None:
-    assert node_duties().make_job("proc:9", record_on("n1", "started"), executed=False, tries=0) is None
-    duties = node_duties(record_on("n1", "started"))
-    assert [*NodeDuties("n1", duties.status, {}, duties.lrm_status, duties.settings).shutdown_jobs] == []
+    assert node_duties().make_job("proc:9", record_in("started"), executed=False, tries=0) is None
+    assert not node_duties(record_in("started"), configured={}).shutdown_jobs
 
 
 @pytest.mark.parametrize(
@@ -179,7 +172,7 @@ def test_started_and_stopped_services_are_monitored(state: str, outcome: str, ag
 
 
 def test_everything_here_is_stopped_for_a_shutdown() -> None:
-    duties = node_duties(record_on("n1", "started"), record_on("n2", "started"), record_on("n1", "freeze"))
+    duties = node_duties(record_in("started"), record_in("started", "n2"), record_in("freeze"))
     assert [(job.request_id, job.sid, job.state) for job in duties.shutdown_jobs] == [
         ("shutdown proc:0", "proc:0", "request_stop"),
         ("shutdown proc:2", "proc:2", "request_stop"),
@@ -191,7 +184,7 @@ def test_everything_here_is_stopped_for_a_shutdown() -> None:
 
 @pytest.mark.parametrize("state", [*STATES, UNREADABLE])
 def test_all_that_may_run_here_is_killed(state: str) -> None:
-    duties = node_duties(record_on("n1", state), record_on("n2", state, target="n1"), record_on("n1", state))
+    duties = node_duties(record_in(state), record_in(state, "n2", target="n1"), record_in(state))
     killed = [job.sid for job in duties.kill_jobs(stopped=["proc:2"])]
     assert ("proc:0" in killed) == (state not in {"stopped", "request_start", "recovery"})
     assert [job.sid for job in duties.list_stopped_jobs()] == ([] if "proc:0" in killed else ["proc:0", "proc:2"])
@@ -200,36 +193,37 @@ def test_all_that_may_run_here_is_killed(state: str) -> None:
 
 
 def test_unreadable_record_without_a_node_may_be_of_this_one() -> None:
-    duties = node_duties(record_on("", UNREADABLE))
+    duties = node_duties(record_in(UNREADABLE, ""))
     assert (duties.is_idle(), len(duties.list_reset_reasons()), duties.list_reset_reasons(["proc:0"])) == (False, 1, ())
 
 
 def test_one_service_decides_for_the_whole_node() -> None:
-    duties = node_duties(*(record_on("n1", state) for state in ("freeze", "started", "fence")))
+    duties = node_duties(*(record_in(state) for state in ("freeze", "started", "fence")))
     assert all((duties.is_fence_requested(), duties.has_active_services(), duties.has_frozen_services()))
     assert not any((duties.is_idle(), duties.has_nothing_guarded(), duties.is_settled()))
 
 
 def test_only_a_configured_service_can_be_declared_safe_to_kill() -> None:
     configured = {"proc:0": Resource("n1", shared_storage=False), "proc:1": Resource("n1", if_isolated="reset")}
-    duties = node_duties(*[record_on("n1", "started")] * 3)
-    jobs = replace(duties, configured=configured, settings=Settings(if_isolated="kill")).kill_jobs()
+    jobs = node_duties(
+        *[record_in("started")] * 3, configured=configured, settings=Settings(if_isolated="kill")
+    ).kill_jobs()
     assert [(job.is_safe_to_kill, job.shared_storage) for job in jobs] == [(True, False), (False, True), (False, True)]
 
 
 @pytest.mark.parametrize("disarm", [None, Disarm("ignore", "disarmed")])
 def test_shutdown_stops_invalid_services_and_those_moved_here_by_hand(disarm: Disarm | None) -> None:
-    duties = node_duties(record_on("n1", UNREADABLE), record_on("n2", "freeze"), record_on("n1", "freeze"))
+    duties = node_duties(record_in(UNREADABLE), record_in("freeze", "n2"), record_in("freeze"))
     duties.status.disarm = disarm
     jobs = replace(duties, configured={"proc:1": Resource("n1")}).shutdown_jobs
     assert [job.sid for job in jobs] == (["proc:0", "proc:1"] if disarm else ["proc:0"])
 
 
 def test_only_a_managed_service_of_another_node_is_a_second_copy() -> None:
-    started = record_on("n2", "started")
+    started = record_in("started", "n2")
     duties = node_duties(
-        *(started, started, started, record_on("n1", "started"), record_on("n2", "migrate", target="n1")),
-        *(record_on("n2", "new"), record_on("n2", UNREADABLE)),
+        *(started, started, started, record_in("started"), record_in("migrate", "n2", target="n1")),
+        *(record_in("new", "n2"), record_in(UNREADABLE, "n2")),
     )
     configured = {f"proc:{number}": Resource("n2") for number in range(8)}
     duties = replace(duties, configured=configured | {"proc:1": Resource("n2", "ignored"), "proc:2": Resource("n1")})
@@ -242,15 +236,13 @@ def test_only_a_managed_service_of_another_node_is_a_second_copy() -> None:
 
 
 def test_record_without_a_node_does_not_make_a_service_belong_here() -> None:
-    duties = replace(node_duties(record_on("", UNREADABLE)), configured={})
+    duties = node_duties(record_in(UNREADABLE, ""), configured={})
     assert not duties.belongs_here("proc:0")
 
 
 def test_new_services_and_proposals_of_other_nodes_are_searched_for() -> None:
-    new = record_on("n2", "new")
-    duties = node_duties(
-        new, record_on("n1", "new"), record_on("n2", "new", arrived=True), record_on("n2", "error"), new
-    )
+    new = record_in("new", "n2")
+    duties = node_duties(new, record_in("new"), record_in("new", "n2", arrived=True), record_in("error", "n2"), new)
     configured = {**duties.configured}
     del configured["proc:4"]
     admitted = {f"proc:{number}": Admitted({}, 1, proposal_id=id_) for number, id_ in enumerate(("c", "d", ""))}
@@ -259,30 +251,26 @@ def test_new_services_and_proposals_of_other_nodes_are_searched_for() -> None:
 
 
 def test_job_has_the_releases_and_declarations_of_its_service() -> None:
-    record = record_on("n1", "started", released_by=["n2"], recovered=True)
+    record = record_in("started", released_by=["n2"], recovered=True)
     resource = Resource("n1", shared_storage=False, version=3, health={"tcp": "80"})
-    duties = replace(node_duties(record), configured={"proc:0": resource})
-    start, watch = (duties.make_job("proc:0", record, executed=it, tries=0, restart=it) for it in (False, True))
-    assert start
+    duties = node_duties(record, configured={"proc:0": resource})
+    start, watch = (make_job(duties, executed=it, restart=it) for it in (False, True))
     assert (start.released_by, start.is_recovered, start.shared_storage) == (("n2",), True, False)
     assert (start.version, start.checks) == (3, {"": {"tcp": "80"}})
     assert watch == replace(start, state="watch", released_by=(), restart=True)
-    move = duties.make_job("proc:removed", record_on("n1", "migrate", target="n2"), executed=False, tries=0)
+    move = duties.make_job("proc:removed", record_in("migrate", target="n2"), executed=False, tries=0)
     assert move == Job("7", "proc:removed", "migrate", {}, "n2", here=False)
 
 
 @pytest.mark.parametrize(("state", "is_here"), [("migrate", True), ("relocate", False)])
 def test_only_a_live_move_ignores_the_configured_node(state: str, is_here: bool) -> None:
-    record = record_on("n1", state, target="n2")
-    duties = replace(node_duties(record), configured={"proc:0": Resource("n3")})
-    job = duties.make_job("proc:0", record, executed=False, tries=0)
-    assert job
-    assert job.here == is_here
+    duties = node_duties(record_in(state, target="n2"), configured={"proc:0": Resource("n3")})
+    assert make_job(duties).here == is_here
 
 
 def test_host_monitors_started_services_and_aborts_only_cancelled_moves() -> None:
     cancelled = ServiceRecord("migrate", "n1", "8", cancellation="late")
-    duties = node_duties(record_on("n1", "started", cancellation="late"), record_on("n1", "migrate"), cancelled)
+    duties = node_duties(record_in("started", cancellation="late"), record_in("migrate"), cancelled)
     assert duties.monitored_services == {"proc:0"}
     assert duties.cancelled_moves == {"8"}
 
@@ -290,9 +278,8 @@ def test_host_monitors_started_services_and_aborts_only_cancelled_moves() -> Non
 @pytest.mark.parametrize("operation", [PACKAGE_UPGRADE, "backup"])
 @pytest.mark.parametrize("is_paused", [False, True])
 def test_job_follows_an_upgrade_that_has_paused_its_service(operation: str, is_paused: bool) -> None:
-    record, status = record_on("n1", "started"), LrmStatus(busy={"proc:0": Busy(operation, is_paused=is_paused)})
-    job = node_duties(record, lrm_status=status).make_job("proc:0", record, executed=False, tries=2)
-    assert job
+    status = LrmStatus(busy={"proc:0": Busy(operation, is_paused=is_paused)})
+    job = make_job(node_duties(record_in("started"), lrm_status=status), tries=2)
     assert (job.tries, job.follows_upgrade) == (2, is_paused and operation == PACKAGE_UPGRADE)
 
 
@@ -301,7 +288,7 @@ def test_job_follows_an_upgrade_that_has_paused_its_service(operation: str, is_p
 
 def make_duties_with_dependents(lrm_status: LrmStatus) -> NodeDuties:
     """Return duties in which a stop of proc:0 waits up to 10 s for proc:1, and up to 20 s for proc:2."""
-    duties = node_duties(*[record_on("n1", "started")] * 3, lrm_status=lrm_status)
+    duties = node_duties(*[record_in("started")] * 3, lrm_status=lrm_status)
     waits_s = {"proc:1": 10, "proc:2": 20}
     duties.status.dependent_stops = dict.fromkeys(waits_s, "proc:0")
     rules = [StartOrder([sid], ["proc:0"], wait_s, restart=True) for sid, wait_s in waits_s.items()]
@@ -329,27 +316,25 @@ def test_stop_of_a_locked_service_awaits_no_dependents() -> None:
 
 
 def test_each_job_has_what_its_service_holds_and_what_is_unrelated_to_it() -> None:
-    record = record_on("n1", "started")
     appeared = LrmStatus(side_effects={"proc:0": ["mount:/of-another", "mount:/unknown"]})
     configured = {
         "proc:0": Resource("n1", holds=["container:own"], dismissed=["mount:/dismissed"]),
         "proc:1": Resource("n1", holds=["mount:/of-another"]),
     }
-    duties = replace(node_duties(record, lrm_status=appeared), configured=configured)
-    for job in (duties.make_job("proc:0", record, executed=False, tries=0), *duties.shutdown_jobs):
-        assert job
+    duties = node_duties(record_in("started"), lrm_status=appeared, configured=configured)
+    for job in (make_job(duties), *duties.shutdown_jobs):
         assert (job.holds, job.unrelated) == (("container:own",), ("mount:/dismissed", "mount:/of-another"))
 
 
 def test_search_for_a_new_service_includes_what_it_holds() -> None:
     configured = {"proc:0": Resource("n2", holds=["container:own"])}
-    (job,) = replace(node_duties(record_on("n2", "new")), configured=configured).services_to_find
+    (job,) = node_duties(record_in("new", "n2"), configured=configured).services_to_find
     assert job.holds == ("container:own",)
 
 
 @pytest.mark.parametrize("state", ["started", "stopped"])
 def test_side_effect_without_an_owner_requires_a_reset(state: str) -> None:
-    duties = node_duties(record_on("n1", state), lrm_status=LrmStatus(side_effects={"proc:0": ["mount:/srv"]}))
+    duties = node_duties(record_in(state), lrm_status=LrmStatus(side_effects={"proc:0": ["mount:/srv"]}))
     (reason,) = duties.list_reset_reasons()
     assert "mount:/srv" in reason
     assert replace(duties, configured={"proc:0": Resource("n1", dismissed=["mount:/srv"])}).list_reset_reasons() == ()

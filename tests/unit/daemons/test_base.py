@@ -29,7 +29,7 @@ from hacore.core.protocol.requests import (
 )
 from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
 from hacore.core.protocol.tables import GRANTED, HEARTBEAT, RESTART_REQUESTED, SHUTDOWN_REQUESTED
-from tests.unit.daemons.drive import drive, fired_rows
+from tests.unit.daemons.drive import drive, fired_rows, select
 
 DARK = Fact("DARK", FactSource.READ, "It is dark.")
 LOCKED = Fact("LOCKED", FactSource.LOCAL, "The door is locked.")
@@ -160,19 +160,15 @@ def test_state_changes_before_actions_and_effects() -> None:
     ]
 
 
-def test_round_ends_with_the_row_that_ends_it() -> None:
+def test_round_ends_with_its_last_row_and_reports_only_public_states() -> None:
     lamp = Lamp()
     sleep, asked = drive(lamp.run_round(), make_answers())
     assert [type(each) for each in asked[:2]] == [PendingSignals, Clock]
     assert fired_rows(asked) == ["lamp.off.write", "lamp.asked.on", "lamp.on.stay"]
     assert sleep == Sleep(50.0 + lamp.timing.round_s, 0, ("lamps/",))
     assert lamp.state == "on"
-
-
-def test_inputs_are_read_only_for_facts_outside_the_process() -> None:
-    lamp = Lamp()
-    drive(lamp.run_round(), make_answers())
-    assert lamp.facts_read == [("DARK",)]
+    assert lamp.facts_read == [("DARK",)], "inputs are read only for facts outside the process"
+    assert select(asked, EmitEvent) == [EmitEvent("daemon_state", {"from": "off", "to": "on"})]
 
 
 def test_facts_that_held_are_in_the_trace() -> None:
@@ -184,8 +180,7 @@ def test_facts_that_held_are_in_the_trace() -> None:
 
 @pytest.mark.parametrize("answer", [Conflict("lamp"), Unavailable("no quorum")])
 def test_unconfirmed_transaction_is_not_granted(answer: Conflict | Unavailable) -> None:
-    lamp = Lamp()
-    _, asked = drive(lamp.run_round(), make_answers(answer))
+    _, asked = drive(Lamp().run_round(), make_answers(answer))
     assert fired_rows(asked) == ["lamp.off.write", "lamp.asked.off"]
 
 
@@ -194,16 +189,7 @@ def test_no_transaction_is_sent_if_a_condition_is_known_to_fail() -> None:
     lamp.revisions = None
     _, asked = drive(lamp.run_round(), make_answers())
     assert fired_rows(asked) == ["lamp.off.write", "lamp.asked.off"]
-    assert [each for each in asked if isinstance(each, Transact)] == [
-        Transact({}, {heartbeat_key("n1"): {"by": "lamp", "at_s": 9e8}})
-    ]
-
-
-def test_only_changes_of_the_public_state_are_reported() -> None:
-    _, asked = drive(Lamp().run_round(), make_answers())
-    assert [each for each in asked if isinstance(each, EmitEvent)] == [
-        EmitEvent("daemon_state", {"from": "off", "to": "on"})
-    ]
+    assert select(asked, Transact) == [Transact({}, {heartbeat_key("n1"): {"by": "lamp", "at_s": 9e8}})]
 
 
 @pytest.mark.parametrize("signal", ["restart", "shutdown", "reboot"])
@@ -213,9 +199,5 @@ def test_daemon_exits_on_request(signal: str) -> None:
     assert sleep is None
     assert lamp.is_finished
     assert fired_rows(asked) == ["lamp.off.leave"]
-    (fired,) = (each for each in asked if isinstance(each, RowFired))
+    (fired,) = select(asked, RowFired)
     assert fired.facts == (("RESTART_REQUESTED",) if signal == "restart" else ("SHUTDOWN_REQUESTED",))
-
-
-def test_initial_state_is_the_first_of_the_table() -> None:
-    assert WatchdogMux(Timing()).state == "closed"

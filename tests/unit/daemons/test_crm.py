@@ -87,6 +87,9 @@ class CrmBench(DaemonBench[Crm]):
         self.answers[requests.CollectLeaseRequests] = [LeaseMessage(node, 5) for node in nodes]
         assert self.finds(table.LEASE_REQUESTED, at_s)
 
+    def report(self) -> dict[str, JSON]:
+        return self.serve(self.daemon.make_reports())
+
     def write(self, decision: Decision) -> None:
         self.daemon.decision = decision
         self.perform(table.CHOOSE_CHANGES, table.WRITE_CHANGES, given=(table.BASIS_CURRENT,))
@@ -208,7 +211,7 @@ def test_expiry_is_not_reported_for_a_revision_that_was_not_timed(crm: CrmBench)
     crm.put(LOCK, Lock("n2", peers=("n1", "n2")))
     crm.put(STATUS, "damaged")
     crm.observe(131)
-    assert crm.serve(crm.daemon.make_reports()) == {}
+    assert crm.report() == {}
 
 
 def test_agreement_restarts_the_count_after_the_request_has_arrived(crm: CrmBench) -> None:
@@ -371,7 +374,7 @@ def test_deferred_event_is_reported_once_after_the_round(crm: CrmBench) -> None:
 
 
 def test_crm_wakes_up_when_a_failover_can_continue(crm: CrmBench) -> None:
-    crm.daemon.watch.tracker.observe(crm.store.read(("",)), ["heartbeat/n4"], 50)  # a node that is lost already
+    crm.daemon.watch.tracker.observe(crm.snapshot, ["heartbeat/n4"], 50)  # a node that is lost already
     crm.put(MEMBERS, [*NODES, "n4"])
     crm.put(SETTINGS, WITH_DEVICE)
     crm.put(MANAGER_LOCK_KEY, Lock("n3", lifetime_s=99))
@@ -394,7 +397,7 @@ def test_missing_lrm_is_reported_unless_it_has_an_excuse(crm: CrmBench, excuse: 
     crm.put("lock/agent/n1", Lock("n1" if excuse == "lock" else "", lifetime_s=99))
     for at_s in range(100, 165, 5):
         crm.read(at_s=at_s)
-        reports = crm.serve(crm.daemon.make_reports())
+        reports = crm.report()
     assert ("defects/n1" in reports) == (not excuse)
 
 
@@ -405,7 +408,7 @@ def test_stalled_lrm_is_reported_until_it_completes_a_round(crm: CrmBench, excus
         crm.put(heartbeat_key("n1"), {"at_s": at_s})
         crm.put("heartbeat/n1/crm", {"at_s": at_s})
         crm.read(at_s=at_s)
-        return crm.serve(crm.daemon.make_reports())
+        return crm.report()
 
     crm.put(STATUS, Status(nodes={"n1": "fence"}, services={WEB: ServiceRecord("fence", "n1", "7")}))
     crm.daemon.granted = excuse != "outage"
@@ -426,7 +429,7 @@ def test_master_reports_the_stalled_crm_of_another_online_node(crm: CrmBench, ex
         if excuse != "offline":
             crm.put(heartbeat_key("n3"), {"at_s": at_s})
         crm.observe(at_s)
-        reports = crm.serve(crm.daemon.make_reports())
+        reports = crm.report()
     assert reports.get("defects/n3") == (None if excuse else {"stalled crm": describe_stall("crm")})
 
 
@@ -585,9 +588,7 @@ def test_one_stuck_service_is_enough_to_count_votes(crm: CrmBench) -> None:
     assert crm.observe(101, *NODES).votes == votes
 
 
-def test_failed_stop_waits_for_the_votes_but_not_for_ever() -> None:
-    crm = CrmBench()
-
+def test_failed_stop_waits_for_the_votes_but_not_for_ever(crm: CrmBench) -> None:
     def decide(at_s: float) -> str:
         crm.observe(at_s, *NODES)
         written = crm.daemon.decision.writes.get(STATUS, crm.store[STATUS].value)
@@ -619,15 +620,13 @@ def test_failure_is_not_forgotten_while_its_cause_lasts_elsewhere(subject: str, 
     assert bool(crm.observe(102 + TIMING.failure_memory_s, *NODES).forgotten_failures) != lasts
 
 
-def test_failback_to_a_node_that_was_fenced_for_a_fault_waits_two_hours(crm: CrmBench) -> None:
-    crm.put(STATUS, Status(failures={"n1": {"": 1, "fault hang": 1}}))
-    is_allowed = [NodeFailure("n1") in crm.observe(at_s).overcome_failures for at_s in (100, 7299, 7300)]
+@pytest.mark.parametrize(("fault", "due_s"), [("fault hang", 7300), ("fault watchdog", 160)])
+def test_failback_waits_two_hours_after_a_fault_that_would_not_show_at_once(
+    crm: CrmBench, fault: str, due_s: int
+) -> None:
+    crm.put(STATUS, Status(failures={"n1": {"": 1, fault: 1}}))
+    is_allowed = [NodeFailure("n1") in crm.observe(at_s).overcome_failures for at_s in (100, due_s - 1, due_s)]
     assert is_allowed == [False, False, True]
-
-
-def test_failback_does_not_wait_that_long_after_a_fault_that_would_show_at_once(crm: CrmBench) -> None:
-    crm.put(STATUS, Status(failures={"n1": {"": 1, "fault watchdog": 1}}))
-    assert [NodeFailure("n1") in crm.observe(at_s).overcome_failures for at_s in (100, 160)] == [False, True]
 
 
 def test_fault_is_remembered_without_a_failback_delay() -> None:

@@ -31,7 +31,6 @@ class QueueHarness:
         self.exits: dict[str, int] = {}
         self.problems: dict[str, Problem] = {}
         self.crash_loops: dict[str, CrashLoop] = {}
-        self.max_restart = 1
         self.version = self.restart_version = 0
         self.now_s = 100.0
         self.settings = Settings(light_types="")
@@ -39,12 +38,7 @@ class QueueHarness:
 
     @property
     def duties(self) -> NodeDuties:
-        options: dict[str, Any] = {
-            "max_restart": self.max_restart,
-            "version": self.version,
-            "restart_version": self.restart_version,
-            **self.options,
-        }
+        options = {"version": self.version, "restart_version": self.restart_version, **self.options}
         resources = {sid: Resource(record.node, **options) for sid, record in self.records.items()}
         status = Status(services=self.records, crash_loops=self.crash_loops)
         lrm_status = LrmStatus("active", 0, self.published, self.versions, self.exits, self.problems)
@@ -67,9 +61,22 @@ class QueueHarness:
         while not self.next_sid():
             self.now_s += 1.0
 
-    def end(self, sid: str, code: str, **fields: Any) -> None:
-        outcome = Outcome(self.queue.workers.running[sid].request_id, sid, code, **fields)
-        self.queue.record_outcomes((outcome,), self.duties, self.now_s)
+    @property
+    def job(self) -> Job:
+        """The running job of proc:a."""
+        return self.queue.workers.running["proc:a"]
+
+    def request(self, state: str, request_id: str = "8", **fields: Any) -> None:
+        self.records["proc:a"] = make_record(state, request_id, **fields)
+
+    def receive(self, *outcomes: Outcome) -> None:
+        self.queue.record_outcomes(outcomes, self.duties, self.now_s)
+
+    def end(self, code: str, sid: str = "proc:a", **fields: Any) -> None:
+        self.receive(Outcome(self.queue.workers.running[sid].request_id, sid, code, **fields))
+
+    def has_stopped_all(self) -> bool:
+        return self.queue.stops.has_stopped_all(self.duties)
 
     def make_status(self) -> LrmStatus:
         return self.queue.changes.make_status("active", 0, self.duties)
@@ -81,16 +88,26 @@ class QueueHarness:
         self.published, self.versions, self.exits, self.problems = new.results, new.versions, new.exits, new.problems
         return new.results
 
-    def run(self, sid: str, code: str) -> None:
-        """The service's job is done with this outcome, and that is published."""
-        assert self.next_sid() == sid
+    def run(self, code: str = "success", **fields: Any) -> dict[str, str]:
+        """Let the next job, which is that of proc:a, end with this outcome. Returns the results that are published."""
+        assert self.next_sid() == "proc:a"
         self.spawn()
-        self.end(sid, code)
-        self.publish()
+        self.end(code, **fields)
+        return self.publish()
 
 
-def make_record(node: str, state: str, request_id: str = "7", **fields: Any) -> ServiceRecord:
+def make_record(state: str, request_id: str = "7", node: str = "n1", **fields: Any) -> ServiceRecord:
     return ServiceRecord(state, node, request_id, **fields)
+
+
+def make_many(count: int, state: str = "started", **fields: Any) -> QueueHarness:
+    return QueueHarness(**{f"s{number}": make_record(state, str(number), **fields) for number in range(count)})
+
+
+@pytest.fixture
+def node() -> QueueHarness:
+    """A node that must start proc:a."""
+    return QueueHarness(a=make_record("started"))
 
 
 # ---------------------------------------------------------------------------------------------------- selection
@@ -99,50 +116,46 @@ def make_record(node: str, state: str, request_id: str = "7", **fields: Any) -> 
 def test_no_job_without_a_request() -> None:
     assert (
         QueueHarness(
-            a=make_record("n2", "started"), b=make_record("n2", "migrate", target="n1"), c=make_record("n1", "freeze")
+            a=make_record("started", node="n2"),
+            b=make_record("migrate", target="n1", node="n2"),
+            c=make_record("freeze"),
         ).next_sid()
         == ""
     )
 
 
 def test_request_is_executed_once() -> None:
-    node = QueueHarness(a=make_record("n1", "request_stop"))
-    node.run("proc:a", "success")
+    node = QueueHarness(a=make_record("request_stop"))
+    node.spawn()
+    node.end("success")
+    assert node.next_sid() == "", "although the outcome is not yet published"
+    node.publish()
     node.now_s += 1000.0
     assert node.next_sid() == ""
-    node.records["proc:a"] = make_record("n1", "request_stop", "8")
+    node.request("request_stop")
     assert node.next_sid() == "proc:a"
 
 
-def test_request_with_unpublished_outcome_is_not_repeated() -> None:
-    node = QueueHarness(a=make_record("n1", "request_stop"))
-    node.spawn()
-    node.end("proc:a", "success")
-    assert node.next_sid() == ""
-
-
 def test_request_executed_by_an_earlier_process_run_is_not_repeated() -> None:
-    node = QueueHarness(a=make_record("n1", "migrate", target="n2"))
+    node = QueueHarness(a=make_record("migrate", target="n2"))
     node.published = {"7": "success"}
     assert node.next_sid() == ""
 
 
-def test_service_has_one_worker_at_a_time() -> None:
-    node = QueueHarness(a=make_record("n1", "started"))
+def test_service_has_one_worker_at_a_time(node: QueueHarness) -> None:
     node.spawn()
-    node.records["proc:a"] = make_record("n1", "request_stop", "8")
+    node.request("request_stop")
     assert node.next_sid() == ""
-    node.end("proc:a", "success")
+    node.end("success")
     assert node.next_sid() == "proc:a"
 
 
 def test_checks_of_many_services_need_one_round() -> None:
-    records = {f"s{number}": make_record("n1", "started", str(number)) for number in range(5 * MAX_WORKERS)}
-    node = QueueHarness(**records)
-    node.published = {record.request_id: "success" for record in records.values()}
-    assert all(node.spawn() for _ in records)
+    node = make_many(5 * MAX_WORKERS)
+    node.published = {record.request_id: "success" for record in node.records.values()}
+    assert all(node.spawn() for _ in node.records)
     assert node.queue.find_routine_checks(node.duties) == node.records.keys()
-    node.records["proc:s0"] = make_record("n1", "request_stop", "stop")
+    node.records["proc:s0"] = make_record("request_stop", "stop")
     node.published["1"] = "unknown"
     node.problems["proc:s2"] = Problem("timed out", 0.0)
     assert node.records.keys() - node.queue.find_routine_checks(node.duties) == {"proc:s0", "proc:s1", "proc:s2"}
@@ -165,15 +178,15 @@ def test_checks_of_many_services_need_one_round() -> None:
     ],
 )
 def test_light_and_heavy_jobs_have_their_own_limits(state: str, settings: Settings, memory: str, count: int) -> None:
-    node = QueueHarness(**{f"s{number}": make_record("n1", state, str(number), target="n1") for number in range(40)})
+    node = make_many(40, state, target="n1")
     node.settings, node.options = settings, {"memory": memory}
     assert len(list(iter(node.spawn, ""))) == count
 
 
 @pytest.mark.parametrize("stop", [False, True])
 def test_light_jobs_and_guests_do_not_starve_each_other(stop: bool) -> None:
-    node = QueueHarness(**{f"s{number}": make_record("n1", "started", str(number)) for number in range(40)})
-    node.records |= {f"vm:{number}": make_record("n1", "started", str(number)) for number in range(100, 110)}
+    node = make_many(40)
+    node.records |= {f"vm:{number}": make_record("started", str(number)) for number in range(100, 110)}
     node.settings = Settings()
     while node.spawn(stop=stop):
         pass
@@ -181,7 +194,7 @@ def test_light_jobs_and_guests_do_not_starve_each_other(stop: bool) -> None:
 
 
 def test_heavy_jobs_are_spawned_one_per_read() -> None:
-    node = QueueHarness(**{f"s{number}": make_record("n1", "started", str(number)) for number in range(10)})
+    node = make_many(10)
     node.next_sid()
     node.queue.choose_ready_job(node.duties)
     assert node.queue.further_jobs == []
@@ -203,21 +216,21 @@ NOTICE = Outcome("", "proc:a", EXIT_NOTICE)
     ],
 )
 def test_service_is_probed_rarely_only_while_its_exit_would_be_noticed(
-    outcomes: tuple[Outcome, ...], options: dict[str, Any], interval_s: float
+    node: QueueHarness, outcomes: tuple[Outcome, ...], options: dict[str, Any], interval_s: float
 ) -> None:
-    node = QueueHarness(a=make_record("n1", "started"))
-    node.run("proc:a", "success")
-    node.queue.record_outcomes((NOTICE, NOTICE), node.duties, node.now_s)  # further ones cause no early check
+    node.run()
+    node.receive(NOTICE, NOTICE)  # further ones cause no early check
     node.spawn()
-    node.queue.record_outcomes(outcomes, node.duties, node.now_s)
+    node.receive(*outcomes)
     began_s, node.options = node.now_s, options
     node.wait_for_job()
     assert node.now_s - began_s == interval_s
 
 
 @pytest.mark.parametrize("forget", [JobQueue.forget_chosen, JobQueue.record_kill])
-def test_service_whose_worker_is_forgotten_is_not_self_reporting(forget: Callable[[JobQueue], None]) -> None:
-    node = QueueHarness(a=make_record("n1", "started"))
+def test_service_whose_worker_is_forgotten_is_not_self_reporting(
+    node: QueueHarness, forget: Callable[[JobQueue], None]
+) -> None:
     node.spawn()
     forget(node.queue)
     assert not node.queue.workers.self_reporting
@@ -230,8 +243,8 @@ def test_light_services_get_more_presence_checks_at_a_time() -> None:
 
 
 def test_batch_of_starts_keeps_the_limit_and_the_pauses() -> None:
-    node = QueueHarness(**{f"s{number}": make_record("n1", "started", str(number)) for number in range(100, 260)})
-    node.records["proc:s102"] = make_record("n1", "started", "102", failed_cycles=3)
+    node = QueueHarness(**{f"s{number}": make_record("started", str(number)) for number in range(100, 260)})
+    node.records["proc:s102"] = make_record("started", "102", failed_cycles=3)
     node.settings = Settings(max_light_workers=10)
     node.spawn()
     node.next_sid()
@@ -249,86 +262,79 @@ def test_repeated_presence_checks_do_not_starve_first_ones() -> None:
 
 
 def test_number_of_workers_is_limited() -> None:
-    node = QueueHarness(
-        **{f"s{number}": make_record("n1", "started", str(number)) for number in range(MAX_WORKERS + 2)}
-    )
+    node = make_many(MAX_WORKERS + 2)
     assert [node.spawn() for _ in range(MAX_WORKERS + 1)] == [*map(str, range(MAX_WORKERS)), ""]
     assert node.spawn(stop=True) == ""
-    node.end("proc:s2", "success")
+    node.end("success", "proc:s2")
     assert node.next_sid() == f"proc:s{MAX_WORKERS}"
 
 
 def test_longest_waiting_job_is_first() -> None:
-    node = QueueHarness(b=make_record("n1", "started", "1"))
+    node = QueueHarness(b=make_record("started", "1"))
     node.next_sid()
     node.now_s += 1.0
-    node.records["proc:a"] = make_record("n1", "started", "2")
+    node.request("started", "2")
     assert node.next_sid() == "proc:b"
-    node.records["proc:b"] = make_record("n1", "started", "3")
+    node.records["proc:b"] = make_record("started", "3")
     node.now_s += 1.0
     assert node.next_sid() == "proc:a"
 
 
 def test_equal_waiting_times_are_ordered_by_name() -> None:
-    assert QueueHarness(b=make_record("n1", "started", "1"), a=make_record("n1", "started", "2")).next_sid() == "proc:a"
+    assert QueueHarness(b=make_record("started", "1"), a=make_record("started", "2")).next_sid() == "proc:a"
 
 
 @pytest.mark.parametrize(("state", "job"), [("started", "watch"), ("stopped", "stopped")])
 def test_executed_requests_are_checked_periodically(state: str, job: str) -> None:
-    node = QueueHarness(a=make_record("n1", state))
-    node.run("proc:a", "success")
+    node = QueueHarness(a=make_record(state))
+    node.run()
     node.now_s += MONITOR_S - 0.1
     assert node.next_sid() == ""
     node.now_s += 0.1
     assert node.next_sid() == "proc:a"
-    assert node.queue.backlog.ready_job is not None
-    assert node.queue.backlog.ready_job.state == job
+    node.spawn()
+    assert node.job.state == job
 
 
-def test_only_failed_checks_are_published() -> None:
-    node = QueueHarness(a=make_record("n1", "started"))
-    node.run("proc:a", "success")
+def test_only_failed_checks_are_published(node: QueueHarness) -> None:
+    node.run()
     node.now_s += MONITOR_S
     node.spawn()
-    node.end("proc:a", "success")
+    node.end("success")
     assert node.queue.changes.results == {}
     node.now_s += MONITOR_S
-    node.spawn()
-    node.end("proc:a", "down")
-    assert node.publish() == {"7": "down"}
+    assert node.run("down") == {"7": "down"}
     node.now_s += MONITOR_S
     assert node.next_sid() == ""
 
 
-def test_failed_start_is_retried_before_it_is_published() -> None:
-    node = QueueHarness(a=make_record("n1", "started"))
-    node.max_restart = 2
+def test_failed_start_is_retried_before_it_is_published(node: QueueHarness) -> None:
+    node.options = {"max_restart": 2}
     left = []
     for _ in range(2):
         node.spawn()
-        left.append(node.queue.workers.running["proc:a"].retries_left)
-        node.end("proc:a", "retry")
+        left.append(node.job.retries_left)
+        node.end("retry")
         assert node.queue.changes.results == {}
         assert node.spawn() == "", "not in the round in which it has failed"
         node.wait_for_job()
     node.spawn()
-    left.append(node.queue.workers.running["proc:a"].retries_left)
-    node.end("proc:a", "failed")
+    left.append(node.job.retries_left)
+    node.end("failed")
     assert left == [2, 1, 0]
     assert node.publish() == {"7": "failed"}
-    node.records["proc:a"] = make_record("n1", "started", "8")
+    node.request("started")
     node.spawn()
-    assert node.queue.workers.running["proc:a"].retries_left == 2
+    assert node.job.retries_left == 2
 
 
-def test_pause_grows_with_each_failed_start() -> None:
-    node = QueueHarness(a=make_record("n1", "started"))
-    node.max_restart = 9
+def test_pause_grows_with_each_failed_start(node: QueueHarness) -> None:
+    node.options = {"max_restart": 9}
     pauses = []
     for _ in range(9):
         node.wait_for_job()
         node.spawn()
-        node.end("proc:a", "retry")
+        node.end("retry")
         failed_s = node.now_s
         node.wait_for_job()
         pauses.append(node.now_s - failed_s)
@@ -336,19 +342,17 @@ def test_pause_grows_with_each_failed_start() -> None:
 
 
 def test_start_pauses_after_cycles_in_which_every_node_has_failed() -> None:
-    node = QueueHarness(a=make_record("n1", "started", failed_cycles=3))
+    node = QueueHarness(a=make_record("started", failed_cycles=3))
     began_s = node.now_s
     node.wait_for_job()
     assert node.now_s - began_s == 4
-    node.spawn()
-    node.end("proc:a", "success", started=True)
-    node.publish()
+    node.run(started=True)
     node.now_s += MONITOR_S
     assert node.next_sid() == "proc:a", "checks do not pause"
 
 
 def test_stop_does_not_pause() -> None:
-    assert QueueHarness(a=make_record("n1", "request_stop", failed_cycles=9)).next_sid() == "proc:a"
+    assert QueueHarness(a=make_record("request_stop", failed_cycles=9)).next_sid() == "proc:a"
 
 
 # --------------------------------------------------------------------------------------- crashes and failed checks
@@ -356,27 +360,25 @@ def test_stop_does_not_pause() -> None:
 
 def crash(node: QueueHarness, request_id: str, run_s: float = MONITOR_S) -> str:
     """Start the service, and let it exit. Returns the outcome that a worker would have."""
-    node.records["proc:a"] = make_record("n1", "started", request_id)
+    node.request("started", request_id)
     node.wait_for_job()
-    node.run("proc:a", "success")
+    node.run()
     node.now_s += run_s
-    node.run("proc:a", "success")
+    node.run()
     node.now_s += MONITOR_S
     node.spawn()
-    code = "failed" if node.queue.workers.running["proc:a"].crash_looping else "down"
-    node.end("proc:a", code)
+    code = "failed" if node.job.crash_looping else "down"
+    node.end(code)
     node.publish()
     return code
 
 
-def test_repeated_exits_count_as_a_failure() -> None:
-    node = QueueHarness(a=make_record("n1", "started"))
+def test_repeated_exits_count_as_a_failure(node: QueueHarness) -> None:
     assert [crash(node, str(number)) for number in range(10, 17)] == [*("down", "down", "failed") * 2, "down"]
     assert node.exits == {"proc:a": 7}
 
 
-def test_exits_before_a_stable_run_do_not_count() -> None:
-    node = QueueHarness(a=make_record("n1", "started"))
+def test_exits_before_a_stable_run_do_not_count(node: QueueHarness) -> None:
     for number in range(10, 15):
         assert crash(node, str(number), Timing().crash_window_s) == "down"
 
@@ -384,66 +386,49 @@ def test_exits_before_a_stable_run_do_not_count() -> None:
 def test_requested_restart_is_no_exit() -> None:
     node = start_version(1)
     node.version = node.restart_version = 2
-    node.run("proc:a", "down")
+    node.run("down")
     assert node.exits == {}
 
 
-def test_service_with_an_unknown_state_is_monitored_until_its_state_is_known() -> None:
-    node = QueueHarness(a=make_record("n1", "started"))
+def test_service_with_an_unknown_state_is_monitored_until_its_state_is_known(node: QueueHarness) -> None:
     for before, code in (("success", "unknown"), ("unknown", "unknown"), ("unknown", "success"), ("success", "down")):
         node.published = {"7": before}
         node.now_s += MONITOR_S
-        node.run("proc:a", code)
-        assert node.published == {"7": code}
+        assert node.run(code) == {"7": code}
 
 
-def test_problem_is_published_until_it_is_over() -> None:
-    node = QueueHarness(a=make_record("n1", "started"))
+def test_problem_is_published_until_it_is_over(node: QueueHarness) -> None:
     node.spawn()
-    node.end("proc:a", "retry", problem=Problem("no space left", 5.0))
+    node.end("retry", problem=Problem("no space left", 5.0))
     assert node.queue.changes.has_news
     node.publish()
     assert node.problems == {"proc:a": Problem("no space left", 5.0, tries=1)}
     node.wait_for_job()
-    node.spawn()
-    node.end("proc:a", "success", started=True)
-    node.publish()
+    node.run(started=True)
     assert node.problems == {}
 
 
-def test_failed_starts_of_an_old_request_do_not_count_for_a_new_one() -> None:
-    node = QueueHarness(a=make_record("n1", "started"))
+def test_failed_starts_of_an_old_request_do_not_count_for_a_new_one(node: QueueHarness) -> None:
     node.spawn()
-    node.end("proc:a", "retry")
-    node.records["proc:a"] = make_record("n1", "started", "8")
+    node.end("retry")
+    node.request("started")
     node.spawn()
-    assert node.queue.workers.running["proc:a"].retries_left == 1
+    assert node.job.retries_left == 1
 
 
 # ------------------------------------------------------------------------------------------------------- outcomes
 
 
 def test_only_outcomes_of_current_requests_are_published() -> None:
-    node = QueueHarness(a=make_record("n1", "started", "7"), b=make_record("n2", "started", "3"))
+    node = QueueHarness(a=make_record("started", "7"), b=make_record("started", "3", node="n2"))
     node.published = {"3": "success", "2": "failed"}
-    node.spawn()
-    node.end("proc:a", "failed")
-    assert node.publish() == {"3": "success", "7": "failed"}
+    assert node.run("failed") == {"3": "success", "7": "failed"}
 
 
-def test_outcome_is_kept_until_it_is_published() -> None:
-    node = QueueHarness(a=make_record("n1", "started"))
+def test_outcome_is_kept_until_it_is_published(node: QueueHarness) -> None:
     node.spawn()
-    node.end("proc:a", "failed")
+    node.end("failed")
     assert node.make_status().results == node.make_status().results == {"7": "failed"}
-
-
-def test_later_outcome_of_a_request_replaces_the_earlier() -> None:
-    node = QueueHarness(a=make_record("n1", "started"))
-    node.published = {"7": "success"}
-    node.spawn()
-    node.end("proc:a", "down")
-    assert node.publish() == {"7": "down"}
 
 
 # ------------------------------------------------------------------------------------------------------- restarts
@@ -451,11 +436,9 @@ def test_later_outcome_of_a_request_replaces_the_earlier() -> None:
 
 def start_version(version: int) -> QueueHarness:
     """Return a node whose service was started with this version of its configuration."""
-    node = QueueHarness(a=make_record("n1", "started"))
+    node = QueueHarness(a=make_record("started"))
     node.version = version
-    node.spawn()
-    node.end("proc:a", "success", started=True)
-    node.publish()
+    node.run(started=True)
     return node
 
 
@@ -464,11 +447,10 @@ def test_version_of_a_start_is_published() -> None:
     assert start_version(0).versions == {}
 
 
-def test_version_is_that_of_the_job_not_of_a_later_change() -> None:
-    node = QueueHarness(a=make_record("n1", "started"))
+def test_version_is_that_of_the_job_not_of_a_later_change(node: QueueHarness) -> None:
     node.spawn()
     node.version = 1
-    node.end("proc:a", "success", started=True)
+    node.end("success", started=True)
     node.publish()
     assert node.versions == {}
 
@@ -476,21 +458,21 @@ def test_version_is_that_of_the_job_not_of_a_later_change() -> None:
 def test_service_that_was_found_running_keeps_its_version() -> None:
     node = start_version(3)
     node.version = 4
-    node.records["proc:a"] = make_record("n1", "started", "8")
-    node.run("proc:a", "success")
+    node.request("started")
+    node.run()
     assert node.versions == {"proc:a": 3}
 
 
 def test_new_service_is_taken_on_with_the_current_version() -> None:
-    node = QueueHarness(a=make_record("n1", "new"))
+    node = QueueHarness(a=make_record("new"))
     node.version = node.restart_version = 2
-    node.run("proc:a", "success")
+    node.run()
     assert node.versions == {"proc:a": 2}
 
 
 def test_version_of_a_service_that_has_left_is_dropped() -> None:
     node = start_version(3)
-    node.records["proc:a"] = make_record("n2", "started", "8")
+    node.request("started", node="n2")
     node.publish()
     assert node.versions == {}
 
@@ -501,13 +483,14 @@ def test_requested_restart_is_carried_out_at_once_and_once() -> None:
     assert node.next_sid() == "", "a change alone waits"
     node.restart_version = 2
     assert node.next_sid() == "proc:a"
-    assert node.queue.backlog.ready_job is not None
-    assert (node.queue.backlog.ready_job.state, node.queue.backlog.ready_job.restart) == ("watch", True)
-    node.run("proc:a", "down")
-    assert node.next_sid() == "", "the master must request the start"
-    node.records["proc:a"] = make_record("n1", "started", "8")
     node.spawn()
-    node.end("proc:a", "success", started=True)
+    assert (node.job.state, node.job.restart) == ("watch", True)
+    node.end("down")
+    node.publish()
+    assert node.next_sid() == "", "the master must request the start"
+    node.request("started")
+    node.spawn()
+    node.end("success", started=True)
     assert node.next_sid() == "", "although the new version is not yet published"
     node.publish()
     assert node.next_sid() == ""
@@ -517,11 +500,10 @@ def test_requested_restart_is_carried_out_at_once_and_once() -> None:
 def test_only_started_services_are_restarted(state: str) -> None:
     node = start_version(1)
     node.version = node.restart_version = 2
-    node.records["proc:a"] = make_record("n1", state, target="n2")
+    node.request(state, "7", target="n2")
     assert node.next_sid() == ""
     node.now_s += MONITOR_S
-    node.next_sid()
-    assert node.queue.backlog.ready_job is None or not node.queue.backlog.ready_job.restart
+    assert not (node.spawn() and node.job.restart)
 
 
 # ---------------------------------------------------------------------------------------------- before a shutdown
@@ -529,51 +511,45 @@ def test_only_started_services_are_restarted(state: str) -> None:
 
 def test_everything_here_is_stopped_once_before_a_shutdown() -> None:
     node = QueueHarness(
-        a=make_record("n1", "started", "1"), b=make_record("n1", "freeze", "2"), c=make_record("n2", "started", "3")
+        a=make_record("started", "1"), b=make_record("freeze", "2"), c=make_record("started", "3", node="n2")
     )
-    assert not node.queue.stops.has_stopped_all(node.duties)
-    assert [node.spawn(stop=True), node.spawn(stop=True), node.spawn(stop=True)] == [
-        "shutdown proc:a",
-        "shutdown proc:b",
-        "",
-    ]
-    node.end("proc:a", "success")
-    assert not node.queue.stops.has_stopped_all(node.duties)
-    node.end("proc:b", "success")
-    assert node.queue.stops.has_stopped_all(node.duties)
+    assert not node.has_stopped_all()
+    assert [node.spawn(stop=True) for _ in range(3)] == ["shutdown proc:a", "shutdown proc:b", ""]
+    node.end("success")
+    assert not node.has_stopped_all()
+    node.end("success", "proc:b")
+    assert node.has_stopped_all()
     assert node.queue.changes.results == {}
     assert node.spawn(stop=True) == ""
 
 
-def test_failed_stop_is_retried() -> None:
-    node = QueueHarness(a=make_record("n1", "started"))
+def test_failed_stop_is_retried(node: QueueHarness) -> None:
     node.spawn(stop=True)
-    node.end("proc:a", "stuck")
-    assert not node.queue.stops.has_stopped_all(node.duties)
+    node.end("stuck")
+    assert not node.has_stopped_all()
     assert node.spawn(stop=True) == ""
     node.now_s += 1
     assert node.spawn(stop=True) == "shutdown proc:a"
 
 
-def test_service_is_not_started_after_its_stop_for_a_shutdown() -> None:
-    node = QueueHarness(a=make_record("n1", "started"))
+def test_service_is_not_started_after_its_stop_for_a_shutdown(node: QueueHarness) -> None:
     node.spawn(stop=True)
-    node.end("proc:a", "success")
+    node.end("success")
     assert node.spawn() == ""
 
 
 def test_service_must_be_stopped_again_after_another_job() -> None:
-    node = QueueHarness(a=make_record("n1", "new"))
+    node = QueueHarness(a=make_record("new"))
     node.spawn(stop=True)
-    node.end("proc:a", "success")
+    node.end("success")
     node.spawn()
-    node.end("proc:a", "success")
-    assert not node.queue.stops.has_stopped_all(node.duties)
+    node.end("success")
+    assert not node.has_stopped_all()
 
 
 def test_node_without_services_is_stopped() -> None:
-    node = QueueHarness(c=make_record("n2", "started"))
-    assert node.queue.stops.has_stopped_all(node.duties)
+    node = QueueHarness(c=make_record("started", node="n2"))
+    assert node.has_stopped_all()
 
 
 # --------------------------------------------------------------------------------------------- any sequence of events
@@ -588,7 +564,7 @@ changes = st.tuples(
 
 @given(st.lists(changes, max_size=40))
 def test_request_is_executed_until_it_has_an_outcome(steps: list[tuple[str, str, str, str]]) -> None:
-    node = QueueHarness(a=make_record("n1", "started", "1"), b=make_record("n1", "request_stop", "2"))
+    node = QueueHarness(a=make_record("started", "1"), b=make_record("request_stop", "2"))
     request_id, done = 2, dict[str, str]()
     for what, name, code, state in steps:
         sid = f"proc:{name}"
@@ -603,7 +579,7 @@ def test_request_is_executed_until_it_has_an_outcome(steps: list[tuple[str, str,
                 assert job.state != "freeze"
         elif what == "end" and sid in node.queue.workers.running:
             job = node.queue.workers.running[sid]
-            node.end(sid, code)
+            node.end(code, sid)
             if job.purpose is not Purpose.SHUTDOWN and code != "retry":
                 done[job.request_id] = code
         elif what == "publish":
@@ -611,7 +587,7 @@ def test_request_is_executed_until_it_has_an_outcome(steps: list[tuple[str, str,
             assert {each: done[each] for each in published} == published
         elif what == "ask":
             request_id += 1
-            node.records[sid] = make_record("n1", state, str(request_id))
+            node.records[sid] = make_record(state, str(request_id))
         else:
             node.now_s += MONITOR_S
         assert sum(job.state not in {"watch", "stopped"} for job in node.queue.workers.running.values()) <= MAX_WORKERS
@@ -625,24 +601,20 @@ def test_request_is_executed_until_it_has_an_outcome(steps: list[tuple[str, str,
     [("started", "failed", "relocate"), ("request_stop", "stuck", "error"), ("relocate", "stuck", "started")],
 )
 def test_problem_outlasts_the_request_that_follows_from_it(state: str, code: str, next_state: str) -> None:
-    harness, problem = QueueHarness(a=ServiceRecord(state, "n1", "1")), Problem("disk is locked", 1.0)
-    harness.spawn()
-    harness.end("proc:a", code, problem=problem)
-    harness.publish()
-    harness.records["proc:a"] = ServiceRecord(next_state, "n1", "2")
-    harness.spawn()
-    harness.end("proc:a", "success")
-    harness.publish()
-    assert harness.problems == {"proc:a": problem}
+    node, problem = QueueHarness(a=make_record(state)), Problem("disk is locked", 1.0)
+    node.run(code, problem=problem)
+    node.request(next_state)
+    node.run()
+    assert node.problems == {"proc:a": problem}
 
 
 def test_problem_does_not_return_with_a_service_that_has_run_elsewhere() -> None:
-    harness = QueueHarness(a=ServiceRecord("started", "n2", "2", running=True))
-    harness.problems["proc:a"] = Problem("disk is locked", 1.0)
-    harness.queue.record_outcomes((), harness.duties, harness.now_s)
-    assert not harness.queue.changes.has_news
-    harness.records["proc:a"] = ServiceRecord("started", "n1", "3")
-    assert harness.make_status().problems == {}
+    node = QueueHarness(a=ServiceRecord("started", "n2", "2", running=True))
+    node.problems["proc:a"] = Problem("disk is locked", 1.0)
+    node.receive()
+    assert not node.queue.changes.has_news
+    node.request("started")
+    assert node.make_status().problems == {}
 
 
 @pytest.mark.parametrize(
@@ -650,35 +622,31 @@ def test_problem_does_not_return_with_a_service_that_has_run_elsewhere() -> None
     [(False, (), MONITOR_S), (True, (), Timing().search_s), (True, (NOTICE,), 0.0)],
 )
 def test_evidence_expires_when_the_next_check_is_overdue(
-    is_self_reporting: bool, notices: tuple[Outcome, ...], interval_s: float
+    node: QueueHarness, is_self_reporting: bool, notices: tuple[Outcome, ...], interval_s: float
 ) -> None:
-    lrm = QueueHarness(a=ServiceRecord("started", "n1", "1"))
-    lrm.spawn()
-    assert lrm.queue.list_unconfirmed(lrm.duties, lrm.now_s) == []
-    lrm.end("proc:a", "success", is_self_reporting=is_self_reporting)
-    lrm.publish()
-    lrm.queue.record_outcomes(notices, lrm.duties, lrm.now_s)
-    expiry_s = lrm.now_s + interval_s + Timing().overdue_s
-    assert [lrm.queue.list_unconfirmed(lrm.duties, expiry_s + late_s) for late_s in (-0.1, 0.1)] == [[], ["1"]]
+    node.spawn()
+    assert node.queue.list_unconfirmed(node.duties, node.now_s) == []
+    node.end("success", is_self_reporting=is_self_reporting)
+    node.publish()
+    node.receive(*notices)
+    expiry_s = node.now_s + interval_s + Timing().overdue_s
+    assert [node.queue.list_unconfirmed(node.duties, expiry_s + late_s) for late_s in (-0.1, 0.1)] == [[], ["7"]]
 
 
-def test_result_of_an_earlier_lrm_is_no_evidence() -> None:
-    lrm = QueueHarness(a=ServiceRecord("started", "n1", "1"))
-    lrm.published = {"1": "success"}
-    assert lrm.queue.list_unconfirmed(lrm.duties, lrm.now_s) == ["1"]
+def test_result_of_an_earlier_lrm_is_no_evidence(node: QueueHarness) -> None:
+    node.published = {"7": "success"}
+    assert node.queue.list_unconfirmed(node.duties, node.now_s) == ["7"]
 
 
-def test_check_without_a_worker_is_due_again_at_once() -> None:
-    lrm = QueueHarness(a=ServiceRecord("started", "n1", "1"))
-    lrm.published = {"1": "success"}
-    lrm.spawn()
-    lrm.queue.forget_chosen()
-    assert lrm.next_sid() == "proc:a"
+def test_check_without_a_worker_is_due_again_at_once(node: QueueHarness) -> None:
+    node.published = {"7": "success"}
+    node.spawn()
+    node.queue.forget_chosen()
+    assert node.next_sid() == "proc:a"
 
 
-def test_upkeep_pauses_in_a_crash_loop() -> None:
-    node = QueueHarness(a=make_record("n1", "started"))
-    node.run("proc:a", "success")
+def test_upkeep_pauses_in_a_crash_loop(node: QueueHarness) -> None:
+    node.run()
     node.crash_loops["proc:a"] = CrashLoop(9)
     for waited_s, is_due in ((MONITOR_S, False), (Timing().max_start_pause_s, True)):
         node.queue.select_upkeep(node.duties, node.now_s + waited_s)

@@ -43,7 +43,7 @@ class Peers(ScriptedHost):
     def select(self, now_s: float, online: str = "") -> str:
         for node in online:
             self.put(heartbeat_key(node), {})
-        return "".join(self.selection.select(self.store.read(("",)), now_s))
+        return "".join(self.selection.select(self.snapshot, now_s))
 
 
 @pytest.mark.parametrize(
@@ -145,14 +145,14 @@ def test_lease_relies_on_what_its_lock_says() -> None:
     lease = Lease("a", TIMING)
     assert (lease.lock, lease.sent_s, lease.is_extended) == (ABSENT, 0, False)
     assert lease.add_peers(Lock("a")) == Lock("a")
-    lease.select_peers(Peers("abc", departed="bc").store.read(("",)), 100)
+    lease.select_peers(Peers("abc", departed="bc").snapshot, 100)
     assert lease.add_peers(Lock("a")) == Lock("a", peers=("a",), grace_s=180)
     lease.sent_s = 100
     lease.record_renewal()
     assert is_extended(lease.extension, "a", 279)
     lease.extension.close_request()
     assert not is_extended(lease.extension, "a", 280)
-    lease.select_peers(Peers("abc").store.read(("",)), 101)
+    lease.select_peers(Peers("abc").snapshot, 101)
     lease.add_peers(Lock("a"))
     assert lease.extension.needed == {*"abc"}
 

@@ -1,5 +1,6 @@
 """The facts and actions of the LRM, one at a time."""
 
+from collections.abc import Sequence
 from math import inf
 from typing import Any
 
@@ -49,6 +50,11 @@ from tests.unit.daemons.scripted_host import TIMEOUT, TIMING, DaemonBench
 LOCK, OWN_STATUS, WEB = "lock/agent/n1", "lrm/n1", "proc:web"
 NODES = {"n1": "online", "n2": "online"}
 MODES = ("active", "idle", "restart", "shutdown", "maintenance", "disarm")
+GATEWAY_RULES = {"gateway": NodeCheck([WEB], CheckOfNode("ping"))}
+
+
+def list_sids(count: int) -> list[str]:
+    return [f"proc:{number}" for number in range(count)]
 
 
 class LrmBench(DaemonBench[Lrm]):
@@ -59,7 +65,7 @@ class LrmBench(DaemonBench[Lrm]):
         self.put(MEMBERS, [*NODES])
         self.assign("started")
 
-    def assign(self, state: str, sids: tuple[str, ...] = (WEB,), node: str = "n1", **fields: Any) -> None:
+    def assign(self, state: str, sids: Sequence[str] = (WEB,), node: str = "n1", **fields: Any) -> None:
         records = {sid: ServiceRecord(state, node, str(number), **fields) for number, sid in enumerate(sids, 7)}
         self.put(RESOURCES, {sid: Resource(node) for sid in sids})
         self.put(STATUS, Status(nodes=NODES, services=records))
@@ -80,6 +86,18 @@ class LrmBench(DaemonBench[Lrm]):
         self.answers[requests.CollectOutcomes] = tuple(Outcome(job.request_id, job.sid, code) for job in jobs)
         self.read()
         del self.answers[requests.CollectOutcomes]
+
+    def run_jobs(self, code: str = "success") -> None:
+        self.spawn()
+        self.finish(code)
+
+    def list_spawned(self) -> list[str]:
+        return [spawn.job.sid for spawn in self.list_asked(Spawn)]
+
+    def beat(self) -> None:
+        """Read, and write the reports that follow from that."""
+        self.read()
+        self.perform(HEARTBEAT)
 
     def shut_down(self, policy: str = "failover") -> None:
         self.put(SETTINGS, Settings(policy))
@@ -292,8 +310,7 @@ def test_late_lrm_tries_the_store_once_before_it_kills(lrm: LrmBench, state: str
 
 @pytest.mark.parametrize("end", ["close", "kill", "shutdown", "exception"])
 def test_upkeep_ends(lrm: LrmBench, end: str) -> None:
-    lrm.spawn()
-    lrm.finish()
+    lrm.run_jobs()
     assert lrm.finds(table.UPKEEP_READY, at_s=105)
     lrm.perform(table.CHOOSE_UPKEEP, table.SPAWN_WORKER)
     assert lrm.list_asked(Spawn)[0].job.purpose is requests.Purpose.UPKEEP
@@ -314,8 +331,7 @@ def test_closed_watchdog_ends_the_lease(lrm: LrmBench) -> None:
 
 
 def test_kill_discards_the_success_of_a_start(lrm: LrmBench) -> None:
-    lrm.spawn()
-    lrm.finish()
+    lrm.run_jobs()
     lrm.answers[requests.FindResetReasons] = ("storage",)
     lrm.perform(table.KILL_SERVICES)
     assert (lrm.holds(table.RESULTS_NEW), lrm.holds(table.RESET_NEEDED)) == (False, True)
@@ -397,8 +413,7 @@ def test_worker_and_its_unpublished_result_need_guarding(lrm: LrmBench) -> None:
 
 
 def test_outcome_does_not_count_for_the_next_worker(lrm: LrmBench) -> None:
-    lrm.spawn()
-    lrm.finish()
+    lrm.run_jobs()
     lrm.perform(table.SET_MODE_ACTIVE, table.PUBLISH)
     sleep = lrm.run_round(105)
     assert sleep == Sleep(108, lrm.store.revision, Lrm.wake_on, frozenset({WEB}))
@@ -434,16 +449,15 @@ def test_round_is_late_only_after_some_work(lrm: LrmBench, action: Any) -> None:
 
 
 def test_batch_ends_when_the_renewal_is_due(lrm: LrmBench) -> None:
-    lrm.assign("stopped", tuple(f"proc:{number}" for number in range(6)))
+    lrm.assign("stopped", list_sids(6))
     assert lrm.finds(table.JOB_READY, at_s=104)
     lrm.delay_s = 1
     lrm.perform(table.CHOOSE_JOB, table.SPAWN_WORKER)
-    assert [spawn.job.sid for spawn in lrm.list_asked(Spawn)] == ["proc:0", "proc:1", "proc:2"]
+    assert lrm.list_spawned() == list_sids(3)
 
 
 def test_upkeep_waits_for_a_renewal_that_is_due(lrm: LrmBench) -> None:
-    lrm.spawn()
-    lrm.finish()
+    lrm.run_jobs()
     lrm.daemon.round_start_s, lrm.now_s = 105, 107
     assert lrm.finds(table.UPKEEP_READY)
     lrm.now_s = 107.5
@@ -451,8 +465,7 @@ def test_upkeep_waits_for_a_renewal_that_is_due(lrm: LrmBench) -> None:
 
 
 def test_removed_service_is_forgotten(lrm: LrmBench) -> None:
-    lrm.spawn()
-    lrm.finish()
+    lrm.run_jobs()
     assert WEB in lrm.daemon.jobs.workers.last_started_s
     lrm.assign("started", ())
     lrm.read()
@@ -460,10 +473,10 @@ def test_removed_service_is_forgotten(lrm: LrmBench) -> None:
 
 
 def test_batch_is_spawned_once(lrm: LrmBench) -> None:
-    sids = tuple(f"proc:{number}" for number in range(6))
+    sids = list_sids(6)
     lrm.assign("stopped", sids)
     lrm.spawn()
-    assert tuple(spawn.job.sid for spawn in lrm.list_asked(Spawn)) == sids
+    assert lrm.list_spawned() == sids
     lrm.finish()
     lrm.shut_down()
     lrm.perform(table.CHOOSE_STOP, table.SPAWN_WORKER)
@@ -473,7 +486,7 @@ def test_batch_is_spawned_once(lrm: LrmBench) -> None:
 @pytest.mark.parametrize(("count", "waking"), [(4, range(4)), (6, [5])])
 def test_batch_needs_a_round_only_for_its_newest_job_or_a_failure(lrm: LrmBench, count: int, waking: Any) -> None:
     lrm.put(OWN_STATUS, LrmStatus("active"))
-    lrm.assign("started", tuple(f"proc:{number}" for number in range(count)))
+    lrm.assign("started", list_sids(count))
     sleep = lrm.run_round(101)
     assert [it for it in range(count) if sleep.is_ended_by(Outcome("", f"proc:{it}", "success"))] == [*waking]
     assert sleep.is_ended_by(Outcome("", "proc:0", "failed"))
@@ -548,7 +561,7 @@ def test_lrm_without_documents_stops_what_was_started_after_three_rounds() -> No
     lrm.shut_down()
     for now_s, sids in ((100, []), (102, []), (104, []), (106, ["proc:old"])):
         lrm.run_round(now_s)
-        assert [spawn.job.sid for spawn in lrm.list_asked(Spawn)] == sids
+        assert lrm.list_spawned() == sids
     lrm.finish()
     assert not lrm.list_asked(requests.ListStarted)
     assert not lrm.holds(table.STOPS_DONE)
@@ -632,7 +645,7 @@ def test_service_starts_with_its_admitted_configuration(lrm: LrmBench) -> None:
 
 
 def test_start_follows_at_once_when_its_node_check_has_passed(lrm: LrmBench) -> None:
-    lrm.put(RULES, {"gateway": NodeCheck([WEB], CheckOfNode("ping"))})
+    lrm.put(RULES, GATEWAY_RULES)
     lrm.answers[requests.CollectCheckResults] = {"gateway": ("passed", "")}
     lrm.answers[requests.FindServices] = (Outcome("7", WEB, "absent"),)
     for now_s, until_s, starts in ((101, 104, 0), (102, 102, 0), (103, 106, 1)):
@@ -657,19 +670,17 @@ def test_search_for_a_new_service_waits_for_its_worker_and_is_repeated(lrm: LrmB
         lrm.answers[requests.FindServices] = (Outcome("7", WEB, code),)
         lrm.read(at_s=now_s)
         lrm.perform(HEARTBEAT)
-        assert PRESENCE_REPORT.read(lrm.store.read(("",)), "n1").get("7") == reported
+        assert PRESENCE_REPORT.read(lrm.snapshot, "n1").get("7") == reported
         lrm.finish()
     lrm.assign("started")
-    lrm.read()
-    lrm.perform(HEARTBEAT)
+    lrm.beat()
     assert not lrm.store[PRESENCE_REPORT.key("n1")].value
 
 
 def find_copy(lrm: LrmBench) -> None:
     lrm.assign("started", node="n2")
     lrm.answers[requests.FindCopies] = (Outcome("", WEB, "running"),)
-    lrm.read()
-    lrm.perform(HEARTBEAT)
+    lrm.beat()
     assert not lrm.list_asked(requests.StopCopy)
     del lrm.answers[requests.FindCopies]
 
@@ -685,8 +696,7 @@ def test_copy_is_left_alone_unless_newer_documents_confirm_it(lrm: LrmBench, cha
         lrm.daemon.jobs.workers.record_start(requests.Job("6", WEB, "started", {}), 100)
     else:
         lrm.assign("started", (WEB,) if change == "moved here" else ())
-    lrm.read()
-    lrm.perform(HEARTBEAT)
+    lrm.beat()
     assert not lrm.list_asked(requests.StopCopy)
 
 
@@ -740,14 +750,13 @@ def test_search_that_finds_no_copy_stops_nothing_and_keeps_the_report(lrm: LrmBe
 
 
 def test_start_does_not_overtake_a_new_node_check(lrm: LrmBench) -> None:
-    lrm.put(RULES, {"gateway": NodeCheck([WEB], CheckOfNode("ping"))})
+    lrm.put(RULES, GATEWAY_RULES)
     assert not lrm.finds(table.JOB_READY)
 
 
 def test_upkeep_waits_for_a_new_node_check(lrm: LrmBench) -> None:
-    lrm.spawn()
-    lrm.finish()
-    lrm.put(RULES, {"gateway": NodeCheck([WEB], CheckOfNode("ping"))})
+    lrm.run_jobs()
+    lrm.put(RULES, GATEWAY_RULES)
     lrm.read()
     assert not lrm.finds(table.UPKEEP_READY, at_s=110)
 
@@ -796,8 +805,7 @@ def test_stop_before_the_arrival_of_a_service_does_not_count(lrm: LrmBench) -> N
 
 def test_live_move_with_an_unknown_outcome_gets_no_answer(lrm: LrmBench) -> None:
     lrm.assign("migrate", target="n1")
-    lrm.spawn()
-    lrm.finish("unknown")
+    lrm.run_jobs("unknown")
     assert not lrm.holds(table.RESULTS_NEW)
 
 
@@ -849,7 +857,7 @@ def test_upkeep_starts_only_what_should_run(lrm: LrmBench, obstacle: str) -> Non
 
 
 def test_upkeep_starts_a_few_configured_services_at_a_time_and_answers_no_request(lrm: LrmBench) -> None:
-    sids = tuple(f"proc:{number}" for number in range(MAX_PROBES + 2))
+    sids = list_sids(MAX_PROBES + 2)
     lrm.assign("started", sids)
     lrm.put(OWN_STATUS, LrmStatus(results={str(number): "success" for number, _ in enumerate(sids, 7)}))
     lrm.spawn()
@@ -882,8 +890,7 @@ def test_stop_for_a_shutdown_does_not_answer_a_request_to_start(lrm: LrmBench) -
 def test_answer_ends_the_retries(lrm: LrmBench) -> None:
     for now_s, code in ((100, "retry"), (102, "success")):
         lrm.read(at_s=now_s)
-        lrm.spawn()
-        lrm.finish(code)
+        lrm.run_jobs(code)
         assert bool(lrm.daemon.jobs.retries.failed_starts_s) == (code == "retry")
 
 

@@ -4,7 +4,6 @@ from itertools import product
 from typing import Any
 
 import pytest
-from msgspec import structs
 from msgspec.structs import replace
 
 from hacore.core.daemons.takeover import (
@@ -89,13 +88,13 @@ class Bench(ScriptedHost):
     ],
 )
 def test_takeover_begins_when_the_peer_is_off_or_overdue(power: str, turn: int, has_link: bool, due_s: float) -> None:
-    assert Bench(*power.split()).find_attempt_s(has_link=has_link, noted=structs.replace(NOTED, turn=turn)) == due_s
+    assert Bench(*power.split()).find_attempt_s(has_link=has_link, noted=replace(NOTED, turn=turn)) == due_s
 
 
 @pytest.mark.parametrize("turn", [0, 1])
 def test_carrier_that_returns_before_the_traffic_keeps_the_turns_apart(turn: int) -> None:
     """The switch between the machines reboots, and the devices have a network of their own."""
-    bench, noted = Bench("on"), structs.replace(NOTED, turn=turn)
+    bench, noted = Bench("on"), replace(NOTED, turn=turn)
     assert not bench.find_attempt_s(160, has_link=False, noted=noted)
     assert bench.find_attempt_s(noted=noted) == 114 + (turn + TURNS_WITHOUT_LINK) * 35
     bench.run_round(99, member_confirms=True)
@@ -135,7 +134,7 @@ def test_peer_is_asked_again_before_its_power_off(first: int | None, second: int
         ({"is_outdated": True, "is_excluded": True, "newer_generation": 7}, [table.RESET_MACHINE]),
         ({"noted": None, "is_outdated": True, "is_excluded": True}, [table.REJOIN_STORE]),
         ({"noted": None, "is_outdated": True, "member_confirms": True}, []),
-        ({"noted": structs.replace(NOTED, is_armed=False)}, []),
+        ({"noted": replace(NOTED, is_armed=False)}, []),
         ({"member_works": False}, []),
         ({"noted": None, "is_excluded": True}, [table.REJOIN_STORE]),
         ({"noted": None, "member_confirms": True}, [table.NOTE_CURRENT]),
@@ -163,8 +162,8 @@ def test_count_of_the_silence_begins_again(seen: dict[str, Any], power: str, due
     ("seen", "due_s"),
     [
         ({}, 160),
-        ({"noted": structs.replace(NOTED, turn=2), "has_link": False}, 160),
-        ({"noted": structs.replace(NOTED, stalled_s=0)}, None),
+        ({"noted": replace(NOTED, turn=2), "has_link": False}, 160),
+        ({"noted": replace(NOTED, stalled_s=0)}, None),
         ({"peer_failing_s": 59}, None),
         ({"member_works": False}, None),
     ],
@@ -195,16 +194,16 @@ def test_settings_follow_the_agents_and_wait_for_a_reboot() -> None:
     host, slow = ScriptedHost(), [[FenceDevice("fence_ipmilan", {"power_timeout": "100"})]]
     host.put(MEMBERS, [*"ab"])
     host.put(SETTINGS, Settings(fencing={"b": DEVICES}, timing=TIMING.settings()))
-    assert PairSettings.of(host.store.read(("",)), "a") == PairSettings("b", DEVICES, True, 5, 5, 60, 35, 0)
-    assert PairSettings.of(host.store.read(("",)), "b") == PairSettings("a", [], True, 5, 5, 60, 35, 1)
+    assert PairSettings.of(host.snapshot, "a") == PairSettings("b", DEVICES, True, 5, 5, 60, 35, 0)
+    assert PairSettings.of(host.snapshot, "b") == PairSettings("a", [], True, 5, 5, 60, 35, 1)
     host.put(SETTINGS, Settings(fencing={"a": slow, "b": DEVICES}, timing=TIMING.settings()))
     host.put(heartbeat_key("b"), {DEPARTED: True})
     for node in "ab":
-        noted = PairSettings.of(host.store.read(("",)), node)
+        noted = PairSettings.of(host.snapshot, node)
         assert (noted.overdue_s, noted.stalled_s, noted.turn_s) == (TIMING.reboot_s, 115, 115)
     host.put(MEMBERS, [*"abc"])
     host.put(SETTINGS, Settings(fencing={"b": DEVICES}, hang_limit_s=0))
-    noted = PairSettings.of(host.store.read(("",)), "a")
+    noted = PairSettings.of(host.snapshot, "a")
     assert (noted.devices, noted.stalled_s) == ([], 0)
 
 
@@ -213,7 +212,7 @@ def find_turn_with(node: str, peer: str, placement: str) -> int:
     host, states = ScriptedHost(), {True: "started", False: "stopped"}
     records = [ServiceRecord(states[name.islower()], name.lower(), "") for name in placement]
     host.put(STATUS, Status(services={f"ct:{number}": record for number, record in enumerate(records)}))
-    return find_turn(host.store.read(("",)), node, peer)
+    return find_turn(host.snapshot, node, peer)
 
 
 FIRST_BY_PLACEMENT = {"": "a", "ab": "a", "aab": "a", "abb": "b", "aBB": "a", "Ab": "b"}
@@ -257,7 +256,7 @@ def test_vote_is_spare_if_services_have_verifiably_stopped(documents: dict[str, 
     host = ScriptedHost()
     for key, value in {MEMBERS: [*"ab"], PAIR_KEY: True, heartbeat_key("b"): {DEPARTED: True}, **documents}.items():
         host.put(key, value)
-    assert can_leave(host.store.read(("",)), "b") == is_spare
+    assert can_leave(host.snapshot, "b") == is_spare
 
 
 @pytest.mark.parametrize("has_returned", [False, True])
@@ -268,7 +267,7 @@ def test_claim_of_the_peer_lasts_until_it_returns(claimant: Any, has_returned: b
     host.put(CLAIM_KEY, claimant)
     for node in "ab":
         host.put(heartbeat_key(node), {DEPARTED: not has_returned})
-    assert is_peer_leaving(host.store.read(("",)), "b") == (claimant == "a" and not has_returned)
+    assert is_peer_leaving(host.snapshot, "b") == (claimant == "a" and not has_returned)
 
 
 DEPARTURE = [table.FORGET_CURRENT, table.COPY_DATA, table.MOVE_LEADER, table.REMOVE_MEMBER]
@@ -287,11 +286,14 @@ def test_confirmation_names_the_revision_of_each_other_lock() -> None:
     host.put(MEMBERS, [*"abc"])
     host.put(COMMANDS, Commands(7, [Command(7, "arm-ha")]))
     revision = host.put(agent_lock_key("b"), Lock("b", 1))
-    host.store.transact({}, confirm_others_off(host.store.read(("",)), "a"))
-    snapshot = host.store.read(("",))
-    assert [it.text for it in commands_of(snapshot).queue] == ["arm-ha", f"confirm-off b {revision}", "confirm-off c 0"]
-    assert [is_switched_off(snapshot, node) for node in "abc"] == [False, True, True]
-    assert snapshot[expiry_key("b")].value == {"b": revision}
+    host.store.transact({}, confirm_others_off(host.snapshot, "a"))
+    assert [it.text for it in commands_of(host.snapshot).queue] == [
+        "arm-ha",
+        f"confirm-off b {revision}",
+        "confirm-off c 0",
+    ]
+    assert [is_switched_off(host.snapshot, node) for node in "abc"] == [False, True, True]
+    assert host.snapshot[expiry_key("b")].value == {"b": revision}
 
 
 def test_replicas_are_distrusted_with_and_without_a_record() -> None:
@@ -299,4 +301,4 @@ def test_replicas_are_distrusted_with_and_without_a_record() -> None:
     host.put(STATUS, Status(replicas={"drbd:db": ["drbd:r0"]}))
     host.put(record_key("drbd:r1"), {"current": ["a"]})
     keys = [record_key("drbd:r0"), record_key("drbd:r1")]
-    assert distrust_replicas(host.store.read(("",))) == {key: {"current": []} for key in keys}
+    assert distrust_replicas(host.snapshot) == {key: {"current": []} for key in keys}

@@ -27,7 +27,7 @@ from hacore.core.protocol.requests import (
     ShortenTimeout,
 )
 from hacore.core.protocol.tables.watchdog_table import ALL_DEADLINES_AHEAD, WATCHDOG
-from tests.unit.daemons.drive import drive, fired_rows
+from tests.unit.daemons.drive import drive, fired_rows, select
 
 TIMING = Timing()
 FED_S = TIMING.feed_s
@@ -88,6 +88,10 @@ def make_resumed(ahead_s: float = 10.0) -> MuxHarness:
     return MuxHarness({1: 100.0 + ahead_s})
 
 
+def make_tolerant() -> MuxHarness:
+    return MuxHarness({1: 110.0}, TOLERANT)
+
+
 def make_slow(*clients: int) -> MuxHarness:
     """A multiplexer that will be paused, beyond all deadlines, whenever it is about to use the hardware."""
     harness = make_armed(*clients) if clients else MuxHarness()
@@ -119,9 +123,9 @@ def run_rows() -> Iterator[tuple[str, MuxHarness, list[Request[Any]], list[Reque
     yield "watchdog.armed.fed_late", harness, harness.round(), [FEED, ShortenTimeout()]
     harness = make_armed()
     yield "watchdog.armed.feed", harness, harness.advance(FED_S).round(), [FEED]
-    harness = MuxHarness({1: 110.0}, TOLERANT)
+    harness = make_tolerant()
     yield "watchdog.armed.feed_long", harness, harness.round(), [FeedHardware(4.0)]
-    harness = MuxHarness({1: 110.0}, TOLERANT)
+    harness = make_tolerant()
     harness.round()
     yield "watchdog.armed.end_long_timeout", harness, harness.send("open", 2, 6.0), [FEED, accept_reply(2)]
     harness = make_armed()
@@ -146,15 +150,10 @@ def run_rows() -> Iterator[tuple[str, MuxHarness, list[Request[Any]], list[Reque
 REFUSALS = {"watchdog.closed.refuse", "watchdog.opening.late", "watchdog.opening.fail", "watchdog.armed.refuse"}
 
 
-@pytest.mark.parametrize("number", range(17), ids=[row for row, *_ in run_rows()])
-def test_row_fires_with_the_expected_requests(number: int) -> None:
-    row, harness, asked, expected = list(run_rows())[number]
-    assert row in harness.rows
-    assert asked == expected
-
-
-def test_every_row_of_the_watchdog_table_has_a_case() -> None:
-    assert sorted(set(WATCHDOG.by_id) - {row for row, *_ in run_rows()} - REFUSALS) == []
+def test_every_row_fires_with_the_expected_requests() -> None:
+    for row, harness, asked, expected in run_rows():
+        assert (row in harness.rows, asked) == (True, expected), row
+    assert set(WATCHDOG.by_id) - {row for row, *_ in run_rows()} == REFUSALS
 
 
 @pytest.mark.parametrize(("verb", "ahead_s"), [("open", 0.0), ("open", -1.0), ("keepalive", 9.0), ("close", 0.0)])
@@ -205,19 +204,12 @@ def test_invalid_request_changes_nothing(verb: str, client: int, ahead_s: float)
 # ---------------------------------------------------------------------------------------------------- deadlines
 
 
-def test_passed_deadline_is_final() -> None:
-    harness = make_armed()
-    assert harness.advance(10.0).send("keepalive", 1, 20.0) == []
-    assert harness.mux.is_finished
-    assert harness.mux.public_state == "expired"
-
-
-@pytest.mark.parametrize("verb", ["keepalive", "close", "open"])
+@pytest.mark.parametrize("verb", ["keepalive", "close", "open", ""])
 def test_no_request_is_accepted_after_a_passed_deadline(verb: str) -> None:
     harness = make_armed(1, 2)
     harness.send("keepalive", 2, 99.0)
-    assert harness.advance(10.0).send(verb, 3 if verb == "open" else 1) == []
-    assert harness.mux.is_finished
+    assert harness.advance(10.0).round(Message(3 if verb == "open" else 1, verb, 130.0) if verb else None) == []
+    assert (harness.mux.is_finished, harness.mux.public_state) == (True, "expired")
 
 
 def test_deadline_that_passed_between_two_multiplexers_is_final() -> None:
@@ -231,13 +223,6 @@ def test_deadlines_are_saved_before_they_are_confirmed() -> None:
     _, asked = drive(WatchdogMux(TIMING).run_round(), lambda request: answers.get(type(request)))
     saved, confirmed = (asked.index(request) for request in (SaveDeadlines({1: 9.0}), accept_reply()))
     assert saved < confirmed
-
-
-def test_one_passed_deadline_of_several_is_final() -> None:
-    harness = make_armed(1, 2)
-    harness.send("keepalive", 1, 99.0)
-    assert harness.advance(10.0).round() == []
-    assert harness.mux.is_finished
 
 
 def test_deadline_may_be_moved_nearer() -> None:
@@ -392,7 +377,7 @@ def test_hardware_is_never_fed_after_a_passed_deadline(script: list[ClientEvent]
 
 
 def test_long_timeout_is_ended_at_once_if_its_feeding_was_late() -> None:
-    harness = MuxHarness({1: 110.0}, TOLERANT)
+    harness = make_tolerant()
     harness.pause_s = 3.6
     assert harness.round()[:2] == [FeedHardware(TOLERANT.long_hardware_s), FEED]
 
@@ -404,9 +389,9 @@ class IgnoresExpiryMux(WatchdogMux):
 
 
 def test_feeding_after_a_passed_deadline_is_detected() -> None:
-    checker = DeadlineChecker([ClientEvent("open", 1, 0.3, (0.0,)), ClientEvent("nothing", 1, 0.0, (3.0,))])
-    checker.run()
-    checker = DeadlineChecker(checker.script)
+    script = [ClientEvent("open", 1, 0.3, (0.0,)), ClientEvent("nothing", 1, 0.0, (3.0,))]
+    DeadlineChecker(script).run()
+    checker = DeadlineChecker(script)
     checker.mux = IgnoresExpiryMux(TIMING)
     with pytest.raises(AssertionError):
         checker.run()
@@ -424,7 +409,7 @@ def test_new_multiplexer_assumes_nothing_and_does_not_spin() -> None:
     ("verb", "ahead_s", "is_short"), [("keepalive", 6.5, True), ("keepalive", 7, False), ("gone", 0, False)]
 )
 def test_long_timeout_ends_before_a_near_deadline_is_accepted(verb: str, ahead_s: float, is_short: bool) -> None:
-    harness = MuxHarness({1: 110.0}, TOLERANT)
+    harness = make_tolerant()
     harness.round()
     assert (FEED in harness.send(verb, 1, ahead_s)) == is_short
 
@@ -435,7 +420,7 @@ def test_only_a_multiplexer_without_clients_answers_that_no_deadline_is_left() -
 
 def test_resumed_multiplexer_reports_its_clients() -> None:
     _, asked = drive(make_resumed().mux.run_round(), lambda request: 100.0 if isinstance(request, Clock) else None)
-    assert [it.fields for it in asked if isinstance(it, EmitEvent)] == [
+    assert [it.fields for it in select(asked, EmitEvent)] == [
         {"clients": [1]},
         {"from": "closed", "to": "armed"},
     ]
@@ -449,7 +434,7 @@ def test_deadline_of_a_vanished_client_is_taken_over_once() -> None:
 
 
 def test_hardware_is_opened_again_with_the_short_timeout() -> None:
-    harness = MuxHarness({1: 110.0}, TOLERANT)
+    harness = make_tolerant()
     harness.send("close")
     harness.send("open", 2, 5.0)
     assert harness.round() == []

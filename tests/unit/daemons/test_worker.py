@@ -29,7 +29,7 @@ from hacore.core.protocol.requests import (
     Stop,
 )
 from hacore.core.protocol.tables.worker_table import WORKER
-from tests.unit.daemons.drive import drive, fired_rows
+from tests.unit.daemons.drive import drive, fired_rows, select
 
 CONFIG = {"command": ["sleep", "9"]}
 
@@ -110,113 +110,99 @@ BROKEN, MEMBER_FAILED = {"broken": True}, {"broken": True, "repairable": True}
 PARTLY, FAILED_START = {"starts_partly": True}, ("service_starting", "start_failed")
 LOCKED, ABANDONED, LOCAL = {"locked": True}, {"locked": True, "abandoned": True}, {"has_local_data": True}
 UPGRADE_BEGINS = {"gets_locked": True, "upgrading": True}
+STUCK, FAILED_STOP = {"stops": False}, ("service_stopping", "stop_failed")
+TO_N2, FAILED_MOVE = {"target": "n2"}, ("move_started", "move_failed")
+URGENT, RESTART = {"is_urgent": True}, {"restart": True}
+STOP, MIGRATE = (Stop,), (Migrate,)
 CASES = [
-    WorkerCase("worker.begin.busy", "request_stop", "busy", LOCKED | {"upgrading": True}, {"is_urgent": True}),
-    WorkerCase("worker.stopping.busy", "request_stop", "busy", RUNS | UPGRADE_BEGINS,
-               {"is_urgent": True}, (Stop,), STOPPED[:1]),
-    WorkerCase("worker.repairing.busy", "watch", "busy", MEMBER_FAILED | UPGRADE_BEGINS,
-               {}, (RestartMembers,), ("member_failed",)),
-    WorkerCase("worker.cleaning.down", "watch", "down", BROKEN, {"follows_upgrade": True}, (Stop,)),
-    WorkerCase("worker.begin.error", "error", "success", RUNS, {"here": False}),
-    WorkerCase("worker.begin.wrong_node", "started", "wrong_node", job={"here": False}, events=("wrong_node",)),
-    WorkerCase("worker.begin.wrong_node", "watch", "wrong_node", RUNS, {"here": False}, events=("wrong_node",)),
-    WorkerCase("worker.begin.guard", "new", "success", RUNS),
-    WorkerCase("worker.begin.guard", "new", "success"),
-    WorkerCase("worker.begin.found_down", "watch", "down", events=("service_exited",)),
-    WorkerCase("worker.begin.crash_looping", "watch", "failed", job={"crash_looping": True},
+    WorkerCase("begin.busy", "request_stop", "busy", LOCKED | {"upgrading": True}, URGENT),
+    WorkerCase("stopping.busy", "request_stop", "busy", RUNS | UPGRADE_BEGINS, URGENT, STOP, STOPPED[:1]),
+    WorkerCase("repairing.busy", "watch", "busy", MEMBER_FAILED | UPGRADE_BEGINS, {}, (RestartMembers,),
+               ("member_failed",)),
+    WorkerCase("cleaning.down", "watch", "down", BROKEN, {"follows_upgrade": True}, STOP),
+    WorkerCase("begin.error", "error", "success", RUNS, {"here": False}),
+    WorkerCase("begin.wrong_node", "started", "wrong_node", job={"here": False}, events=("wrong_node",)),
+    WorkerCase("begin.wrong_node", "watch", "wrong_node", RUNS, {"here": False}, events=("wrong_node",)),
+    WorkerCase("begin.guard", "new", "success", RUNS),
+    WorkerCase("begin.guard", "new", "success"),
+    WorkerCase("begin.found_down", "watch", "down", events=("service_exited",)),
+    WorkerCase("begin.crash_looping", "watch", "failed", job={"crash_looping": True},
          events=("service_crash_looping",)),
-    WorkerCase("worker.begin.running", "watch", "success", RUNS),
-    WorkerCase("worker.begin.restart", "watch", "down", RUNS, {"restart": True}, (Stop,), STOPPED),
-    WorkerCase("worker.begin.found_down", "watch", "down", job={"restart": True}, events=("service_exited",)),
-    WorkerCase("worker.begin.running", "started", "success", RUNS),
-    WorkerCase("worker.begin.start", "started", "success", requests=(Start,), events=STARTED),
-    WorkerCase("worker.begin.stop", "request_stop", "success", RUNS, requests=(Stop,), events=STOPPED),
-    WorkerCase("worker.begin.stop", "stopped", "success", RUNS, requests=(Stop,), events=STOPPED),
-    WorkerCase("worker.begin.arrived", "migrate", "success", RUNS, {"target": "n1"}),
-    WorkerCase("worker.begin.arrived", "relocate", "success", RUNS, {"target": "n1"}),
-    WorkerCase("worker.begin.ignore", "request_start_balance", "ignored", RUNS, {"target": "n2"}),
-    WorkerCase("worker.begin.no_target", "migrate", "stuck", RUNS, {"target": "n2", "is_target_overdue": True}, (),
-         ("move_failed",)),
-    WorkerCase("worker.begin.move", "migrate", "success", RUNS, {"target": "n2"}, (Migrate,), MOVED),
-    WorkerCase("worker.begin.hand_over", "relocate", "success", RUNS, {"target": "n2"}, (Stop,), STOPPED),
-    WorkerCase("worker.begin.clean_up_to_move", "migrate", "success", BROKEN, {"target": "n2"}, (Stop,), STOPPED[1:]),
-    *(WorkerCase("worker.begin.flush", state, "success", UNFLUSHED, {}, (Flush,), STOPPED[1:])
+    WorkerCase("begin.running", "watch", "success", RUNS),
+    WorkerCase("begin.restart", "watch", "down", RUNS, RESTART, STOP, STOPPED),
+    WorkerCase("begin.found_down", "watch", "down", job=RESTART, events=("service_exited",)),
+    WorkerCase("begin.running", "started", "success", RUNS),
+    WorkerCase("begin.start", "started", "success", requests=(Start,), events=STARTED),
+    WorkerCase("begin.stop", "request_stop", "success", RUNS, {}, STOP, STOPPED),
+    WorkerCase("begin.stop", "stopped", "success", RUNS, {}, STOP, STOPPED),
+    WorkerCase("begin.arrived", "migrate", "success", RUNS, {"target": "n1"}),
+    WorkerCase("begin.arrived", "relocate", "success", RUNS, {"target": "n1"}),
+    WorkerCase("begin.ignore", "request_start_balance", "ignored", RUNS, TO_N2),
+    WorkerCase("begin.no_target", "migrate", "stuck", RUNS, {"target": "n2", "is_target_overdue": True}, (),
+               ("move_failed",)),
+    WorkerCase("begin.move", "migrate", "success", RUNS, TO_N2, MIGRATE, MOVED),
+    WorkerCase("begin.hand_over", "relocate", "success", RUNS, TO_N2, STOP, STOPPED),
+    WorkerCase("begin.clean_up_to_move", "migrate", "success", BROKEN, TO_N2, STOP, STOPPED[1:]),
+    *(WorkerCase("begin.flush", state, "success", UNFLUSHED, {}, (Flush,), STOPPED[1:])
       for state in ("request_stop", "stopped", "relocate", "request_start_balance")),
-    WorkerCase("worker.begin.flush_to_move", "migrate", "success", UNFLUSHED, {}, (Flush,), STOPPED[1:]),
-    WorkerCase("worker.cleaning.stuck", "migrate", "unknown", UNFLUSHED | {"stops": False}, {}, (Flush,)),
-    WorkerCase("worker.stopping.stuck", "relocate", "stuck", UNFLUSHED | {"stops": False}, {}, (Flush,),
-         ("stop_failed",)),
-    WorkerCase("worker.begin.start", "started", "success", UNFLUSHED, {}, (Start,), STARTED),
-    WorkerCase("worker.begin.idle", "request_stop", "success"),
-    WorkerCase("worker.begin.idle", "stopped", "success"),
-    WorkerCase("worker.begin.idle", "migrate", "success", job={"target": "n2"}),
-    WorkerCase("worker.begin.idle", "relocate", "success", job={"target": "n2"}),
-    WorkerCase("worker.begin.idle", "request_start_balance", "success", job={"target": "n2"}),
-    WorkerCase("worker.starting.up", "started", "success", requests=(Start,), events=STARTED),
-    WorkerCase("worker.starting.retry", "started", "retry", {"starts": False}, {"retries_left": 1}, (Start,),
-         ("service_starting", "start_failed", "start_retried")),
-    WorkerCase("worker.starting.failed", "started", "failed", {"starts": False}, {"retries_left": 0}, (Start,),
-         ("service_starting", "start_failed", "start_given_up")),
-    WorkerCase("worker.stopping.stuck", "request_stop", "stuck", {"runs": True, "stops": False}, {}, (Stop,),
-         ("service_stopping", "stop_failed")),
-    WorkerCase("worker.stopping.stuck", "relocate", "stuck", {"runs": True, "stops": False}, {"target": "n2"}, (Stop,),
-         ("service_stopping", "stop_failed")),
-    WorkerCase("worker.stopping.restart", "watch", "down", RUNS, {"restart": True}, (Stop,), STOPPED),
-    WorkerCase("worker.stopping.stuck", "watch", "stuck", {"runs": True, "stops": False}, {"restart": True}, (Stop,),
-         ("service_stopping", "stop_failed")),
-    WorkerCase("worker.stopping.done", "request_stop", "success", RUNS, requests=(Stop,), events=STOPPED),
-    WorkerCase("worker.moving.done", "migrate", "success", RUNS, {"target": "n2"}, (Migrate,), MOVED),
-    WorkerCase("worker.moving.stuck", "migrate", "stuck", {"runs": True, "moves": False}, {"target": "n2"}, (Migrate,),
-         ("move_started", "move_failed")),
-    WorkerCase("worker.moving.stuck", "migrate", "stuck", {"runs": True, "moves": False, "reports_false_success": True},
-         {"target": "n2"}, (Migrate,), ("move_started", "move_failed")),
-    WorkerCase("worker.stopping.stuck", "relocate", "stuck", {"runs": True, "stops": False, "vanishes": True},
-         {"target": "n2"}, (Stop,), ("service_stopping", "stop_failed")),
-    WorkerCase("worker.begin.hand_over", "relocate", "success", BROKEN, {"target": "n2"}, (Stop,), STOPPED),
-    WorkerCase("worker.begin.repair", "started", "success", MEMBER_FAILED, {}, (RestartMembers,), ("member_failed",)),
-    WorkerCase("worker.repairing.up", "watch", "success", MEMBER_FAILED, {}, (RestartMembers,), ("member_failed",)),
-    WorkerCase("worker.repairing.clean_up", "watch", "down", MEMBER_FAILED | PARTLY, {}, (RestartMembers, Stop),
-         ("member_failed", "service_exited")),
-    WorkerCase("worker.begin.clean_up", "watch", "down", MEMBER_FAILED, {"restart": True}, (Stop,),
-         ("member_failed", "service_exited")),
-    WorkerCase("worker.cleaning.stuck", "watch", "unknown", BROKEN | {"stops": False}, {}, (Stop,)),
-    WorkerCase("worker.cleaning.stuck", "migrate", "unknown", BROKEN | {"stops": False}, {"target": "n2"}, (Stop,)),
-    WorkerCase("worker.cleaning.start", "started", "success", BROKEN, {}, (Stop, Start), STARTED),
-    WorkerCase("worker.cleaning.hand_over", "migrate", "success", BROKEN, {"target": "n2"}, (Stop,),
-         ("service_stopped",)),
-    WorkerCase("worker.cleaning.crash_looping", "watch", "failed", MEMBER_FAILED, {"crash_looping": True}, (Stop,),
-         ("member_failed", "service_crash_looping")),
-    WorkerCase("worker.cleaning.down", "watch", "down", BROKEN, {}, (Stop,), ("service_exited",)),
-    WorkerCase("worker.starting.undo", "started", "failed", PARTLY | {"starts": False}, {}, (Start, Stop),
-         (*FAILED_START, "start_given_up")),
-    WorkerCase("worker.undoing.stuck", "started", "unknown", PARTLY | {"stops": False}, {}, (Start, Stop),
-         FAILED_START),
-    WorkerCase("worker.undoing.retry", "started", "retry", PARTLY, {"retries_left": 1}, (Start, Stop),
-         (*FAILED_START, "start_retried")),
-    WorkerCase("worker.undoing.failed", "started", "failed", PARTLY, {}, (Start, Stop),
-         (*FAILED_START, "start_given_up")),
-    *(WorkerCase("worker.begin.busy", state, "busy", LOCKED | service, {"is_recovered": True, "restart": True})
+    WorkerCase("begin.flush_to_move", "migrate", "success", UNFLUSHED, {}, (Flush,), STOPPED[1:]),
+    WorkerCase("cleaning.stuck", "migrate", "unknown", UNFLUSHED | STUCK, {}, (Flush,)),
+    WorkerCase("stopping.stuck", "relocate", "stuck", UNFLUSHED | STUCK, {}, (Flush,), ("stop_failed",)),
+    WorkerCase("begin.start", "started", "success", UNFLUSHED, {}, (Start,), STARTED),
+    WorkerCase("begin.idle", "request_stop", "success"),
+    WorkerCase("begin.idle", "stopped", "success"),
+    WorkerCase("begin.idle", "migrate", "success", job=TO_N2),
+    WorkerCase("begin.idle", "relocate", "success", job=TO_N2),
+    WorkerCase("begin.idle", "request_start_balance", "success", job=TO_N2),
+    WorkerCase("starting.retry", "started", "retry", {"starts": False}, {"retries_left": 1}, (Start,),
+               ("service_starting", "start_failed", "start_retried")),
+    WorkerCase("starting.failed", "started", "failed", {"starts": False}, {"retries_left": 0}, (Start,),
+               ("service_starting", "start_failed", "start_given_up")),
+    WorkerCase("stopping.stuck", "request_stop", "stuck", RUNS | STUCK, {}, STOP, FAILED_STOP),
+    WorkerCase("stopping.stuck", "relocate", "stuck", RUNS | STUCK, TO_N2, STOP, FAILED_STOP),
+    WorkerCase("stopping.stuck", "watch", "stuck", RUNS | STUCK, RESTART, STOP, FAILED_STOP),
+    WorkerCase("moving.stuck", "migrate", "stuck", RUNS | {"moves": False}, TO_N2, MIGRATE, FAILED_MOVE),
+    WorkerCase("moving.stuck", "migrate", "stuck", {"runs": True, "moves": False, "reports_false_success": True},
+               TO_N2, MIGRATE, FAILED_MOVE),
+    WorkerCase("stopping.stuck", "relocate", "stuck", {"runs": True, "stops": False, "vanishes": True}, TO_N2, STOP,
+               FAILED_STOP),
+    WorkerCase("begin.hand_over", "relocate", "success", BROKEN, TO_N2, STOP, STOPPED),
+    WorkerCase("begin.repair", "started", "success", MEMBER_FAILED, {}, (RestartMembers,), ("member_failed",)),
+    WorkerCase("repairing.up", "watch", "success", MEMBER_FAILED, {}, (RestartMembers,), ("member_failed",)),
+    WorkerCase("repairing.clean_up", "watch", "down", MEMBER_FAILED | PARTLY, {}, (RestartMembers, Stop),
+               ("member_failed", "service_exited")),
+    WorkerCase("begin.clean_up", "watch", "down", MEMBER_FAILED, RESTART, STOP, ("member_failed", "service_exited")),
+    WorkerCase("cleaning.stuck", "watch", "unknown", BROKEN | STUCK, {}, STOP),
+    WorkerCase("cleaning.stuck", "migrate", "unknown", BROKEN | STUCK, TO_N2, STOP),
+    WorkerCase("cleaning.start", "started", "success", BROKEN, {}, (Stop, Start), STARTED),
+    WorkerCase("cleaning.crash_looping", "watch", "failed", MEMBER_FAILED, {"crash_looping": True}, STOP,
+               ("member_failed", "service_crash_looping")),
+    WorkerCase("cleaning.down", "watch", "down", BROKEN, {}, STOP, ("service_exited",)),
+    WorkerCase("starting.undo", "started", "failed", PARTLY | {"starts": False}, {}, (Start, Stop),
+               (*FAILED_START, "start_given_up")),
+    WorkerCase("undoing.stuck", "started", "unknown", PARTLY | STUCK, {}, (Start, Stop), FAILED_START),
+    WorkerCase("undoing.retry", "started", "retry", PARTLY, {"retries_left": 1}, (Start, Stop),
+               (*FAILED_START, "start_retried")),
+    WorkerCase("undoing.failed", "started", "failed", PARTLY, {}, (Start, Stop), (*FAILED_START, "start_given_up")),
+    *(WorkerCase("begin.busy", state, "busy", LOCKED | service, {"is_recovered": True, "restart": True})
         for state in ("started", "watch", "request_stop", "stopped", "migrate", "relocate")
         for service in ({}, RUNS, BROKEN)),
-    WorkerCase("worker.begin.busy", "started", "busy", ABANDONED),
-    WorkerCase("worker.begin.running", "started", "success", RUNS | LOCKED),
-    WorkerCase("worker.begin.unlock", "started", "busy", RUNS | ABANDONED, {"is_recovered": True}, (RemoveLock,),
-         ("service_unlocked",)),
-    WorkerCase("worker.begin.abort", "request_stop", "busy", LOCKED, {"is_urgent": True}, (AbortOperation,),
-         ("operation_aborted",)),
-    WorkerCase("worker.begin.stop", "request_stop", "success", RUNS | ABANDONED, {"is_urgent": True}, (Stop,), STOPPED),
-    WorkerCase("worker.starting.busy", "started", "busy", {"gets_locked": True}, {}, (Start,), ("service_starting",)),
-    WorkerCase("worker.stopping.busy", "request_stop", "busy", RUNS | {"gets_locked": True}, {}, (Stop,),
-         ("service_stopping",)),
-    WorkerCase("worker.begin.idle", "stopped", "success", LOCAL),
-    WorkerCase("worker.begin.pinned", "relocate", "ignored", RUNS | {"is_pinned": True}, {"target": "n2"}),
-    WorkerCase("worker.begin.send", "migrate", "success", LOCAL, {"target": "n2"}, (Migrate,), MOVED),
-    WorkerCase("worker.stopping.send", "relocate", "success", RUNS | LOCAL, {"target": "n2"}, (Stop, Migrate),
-         ("service_stopping", *MOVED)),
-    WorkerCase("worker.cleaning.send", "migrate", "success", BROKEN | LOCAL, {"target": "n2"}, (Stop, Migrate), MOVED),
-    WorkerCase("worker.sending.done", "relocate", "success", LOCAL, {"target": "n2"}, (Migrate,), MOVED),
-    WorkerCase("worker.sending.failed", "relocate", "failed", LOCAL | {"moves": False}, {"target": "n2"}, (Migrate,),
-         ("move_started", "move_failed")),
+    WorkerCase("begin.busy", "started", "busy", ABANDONED),
+    WorkerCase("begin.running", "started", "success", RUNS | LOCKED),
+    WorkerCase("begin.unlock", "started", "busy", RUNS | ABANDONED, {"is_recovered": True}, (RemoveLock,),
+               ("service_unlocked",)),
+    WorkerCase("begin.abort", "request_stop", "busy", LOCKED, URGENT, (AbortOperation,), ("operation_aborted",)),
+    WorkerCase("begin.stop", "request_stop", "success", RUNS | ABANDONED, URGENT, STOP, STOPPED),
+    WorkerCase("starting.busy", "started", "busy", {"gets_locked": True}, {}, (Start,), ("service_starting",)),
+    WorkerCase("stopping.busy", "request_stop", "busy", RUNS | {"gets_locked": True}, {}, STOP, ("service_stopping",)),
+    WorkerCase("begin.idle", "stopped", "success", LOCAL),
+    WorkerCase("begin.pinned", "relocate", "ignored", RUNS | {"is_pinned": True}, TO_N2),
+    WorkerCase("begin.send", "migrate", "success", LOCAL, TO_N2, MIGRATE, MOVED),
+    WorkerCase("stopping.send", "relocate", "success", RUNS | LOCAL, TO_N2, (Stop, Migrate),
+               ("service_stopping", *MOVED)),
+    WorkerCase("cleaning.send", "migrate", "success", BROKEN | LOCAL, TO_N2, (Stop, Migrate), MOVED),
+    WorkerCase("sending.done", "relocate", "success", LOCAL, TO_N2, MIGRATE, MOVED),
+    WorkerCase("sending.failed", "relocate", "failed", LOCAL | {"moves": False}, TO_N2, MIGRATE, FAILED_MOVE),
 ]  # fmt: skip
 
 
@@ -225,10 +211,18 @@ def run_worker(state: str, service: FakeService, **job: Any) -> tuple[Outcome, l
     return drive(worker.work(), service.answer)
 
 
+def run_probed(
+    state: str, *found: Observation, succeeds: bool = False, **job: Any
+) -> tuple[Outcome, list[Request[Any]]]:
+    """Run a job whose probes give these observations. All other requests get the answer ``succeeds``."""
+    worker, probes = Worker("n1", Job("7", "proc:web", state, CONFIG, **job)), iter(found)
+    return drive(worker.work(), lambda request: next(probes) if isinstance(request, Probe) else succeeds)
+
+
 @pytest.mark.parametrize("case", CASES, ids=[case.row for case in CASES])
 def test_row_fires_with_the_expected_effects(case: WorkerCase) -> None:
     outcome, asked = run_worker(case.state, FakeService(**case.service), **case.job)
-    assert case.row in fired_rows(asked)
+    assert f"worker.{case.row}" in fired_rows(asked)
     assert (
         tuple(type(each) for each in asked if not isinstance(each, CanMigrate | RowFired | EmitEvent | Probe))
         == case.requests
@@ -236,19 +230,20 @@ def test_row_fires_with_the_expected_effects(case: WorkerCase) -> None:
     member = "proc:db" if "member_failed" in case.events else ""
     expected = Outcome("7", "proc:web", case.code, started=Start in case.requests, failed_member=member)
     assert replace(outcome, busy=None) == replace(expected, is_absent=case.state == "new" and not case.service)
-    assert tuple(each.event for each in asked if isinstance(each, EmitEvent)) == case.events
-    for stop in (each for each in asked if isinstance(each, Stop)):
+    assert tuple(each.event for each in select(asked, EmitEvent)) == case.events
+    for stop in select(asked, Stop):
         assert stop.is_for_restart == (case.state in {"started", "watch"})
 
 
 def test_every_row_of_the_worker_table_has_a_case() -> None:
-    assert sorted(set(WORKER.by_id) - {case.row for case in CASES}) == []
+    runs = (run_worker(case.state, FakeService(**case.service), **case.job) for case in CASES)
+    assert {row for _, asked in runs for row in fired_rows(asked)} == set(WORKER.by_id)
 
 
 def test_events_have_their_details() -> None:
     _, failing = run_worker("started", FakeService(starts=False), tries=2, retries_left=0)
     _, unlocking = run_worker("started", FakeService(runs=True, locked=True, abandoned=True), is_recovered=True)
-    details = {each.event: each.fields for each in (*failing, *unlocking) if isinstance(each, EmitEvent)}
+    details = {each.event: each.fields for each in select(failing + unlocking, EmitEvent)}
     assert (details["start_given_up"]["tries"], details["service_unlocked"]["lock"]) == (2, "backup")
 
 
@@ -285,7 +280,7 @@ def test_worker_reports_the_observed_state(
         assert not service.runs
     if outcome.code == "success" and state in {"migrate", "relocate", "request_start_balance"} and target != "n1":
         assert not service.runs
-    assert not any(isinstance(each, Start) for each in effects) or state == "started"
+    assert not select(asked, Start) or state == "started"
 
 
 @given(
@@ -300,19 +295,15 @@ def test_broken_service_stays_until_a_stop_succeeds(state: str, service: FakeSer
 
 @pytest.mark.parametrize("state", ["stopped", "broken"])
 def test_failed_move_is_no_success_even_if_the_service_has_ended(state: Any) -> None:
-    probes = iter([Observation("running"), Observation(state)])
-    worker = Worker("n1", Job("7", "proc:web", "migrate", CONFIG, "n2"))
-    outcome, asked = drive(worker.work(), lambda request: isinstance(request, Probe) and next(probes))
+    outcome, asked = run_probed("migrate", Observation("running"), Observation(state), target="n2")
     assert (outcome.code, outcome.is_absent) == ("stuck", True)
     assert Migrate("proc:web", CONFIG, "n2", live=False) in asked
 
 
 @pytest.mark.parametrize("is_aborted", [False, True])
 def test_lock_is_reported_unless_the_worker_has_ended_it(is_aborted: bool) -> None:
-    worker = Worker("n1", Job("7", "proc:web", "request_stop", CONFIG, is_urgent=True))
-    found = FakeService(locked=True).observe()
-    outcome, asked = drive(worker.work(), lambda request: found if isinstance(request, Probe) else is_aborted)
-    assert (outcome.busy is None) == any(isinstance(request, EmitEvent) for request in asked) == is_aborted
+    outcome, asked = run_probed("request_stop", FakeService(locked=True).observe(), succeeds=is_aborted, is_urgent=True)
+    assert (outcome.busy is None) == bool(select(asked, EmitEvent)) == is_aborted
     assert run_worker("started", FakeService(locked=True))[0].busy
 
 
@@ -330,9 +321,7 @@ def test_pinned_service_can_be_stopped() -> None:
 @pytest.mark.parametrize("is_waiting", [False, True])
 def test_group_is_repaired_from_its_failed_or_waiting_member(is_waiting: bool) -> None:
     found = Observation("broken", "" if is_waiting else "proc:db", True)
-    probes = iter([found, Observation("running")])
-    worker = Worker("n1", Job("7", "proc:web", "watch", CONFIG, crash_looping=is_waiting))
-    _, asked = drive(worker.work(), lambda request: isinstance(request, Probe) and next(probes))
+    _, asked = run_probed("watch", found, Observation("running"), crash_looping=is_waiting)
     assert RestartMembers("proc:web", CONFIG) in asked
 
 
@@ -343,16 +332,16 @@ MOVE = {"target": "n2", "how": "migrate"}
     ("state", "service", "job", "fields"),
     [
         ("started", {"starts": False}, {"retries_left": 1, "tries": 2}, {"tries": 3}),
-        ("migrate", RUNS, {"target": "n2"}, MOVE),
+        ("migrate", RUNS, TO_N2, MOVE),
         ("migrate", RUNS, {"target": "n2", "is_target_overdue": True}, MOVE),
-        ("relocate", LOCAL, {"target": "n2"}, MOVE | {"how": "relocate"}),
+        ("relocate", LOCAL, TO_N2, MOVE | {"how": "relocate"}),
         ("watch", BROKEN, {"crash_looping": True, "follows_upgrade": True}, {}),
         ("started", PARTLY | {"repairable": True, "stops": False}, {}, {}),
     ],
 )
 def test_last_event_has_the_details(state: str, service: dict[str, bool], job: Any, fields: dict[str, object]) -> None:
     _, asked = run_worker(state, FakeService(**service), **job)
-    assert [it.fields for it in asked if isinstance(it, EmitEvent)][-1] == {"sid": "proc:web", **fields}
+    assert select(asked, EmitEvent)[-1].fields == {"sid": "proc:web", **fields}
 
 
 @pytest.mark.parametrize("is_start", [False, True])
@@ -362,45 +351,33 @@ def test_member_that_an_upgrade_has_stopped_has_not_failed(is_start: bool) -> No
     assert (EmitEvent("member_failed", {"sid": "proc:web", "member": "proc:db"}) in asked) == is_start
 
 
-def watch_group(*observations: Observation, **job: Any) -> tuple[Outcome, list[Request[Any]]]:
-    """Run a check whose probes give these observations. All other requests succeed."""
-    probes = iter(observations)
-    worker = Worker("n1", Job("7", "group:g", "watch", CONFIG, **job))
-    return drive(worker.work(), lambda request: next(probes) if isinstance(request, Probe) else True)
-
-
 def test_outcome_has_the_side_effects_of_the_last_probe() -> None:
-    outcome, _ = watch_group(Observation("running", side_effects=("mount:/srv",)))
+    outcome, _ = run_probed("watch", Observation("running", side_effects=("mount:/srv",)))
     assert outcome.side_effects == ("mount:/srv",)
 
 
 def test_failed_repair_completes_a_crash_loop() -> None:
     waiting = Observation("broken", is_repairable=True)
-    outcome, _ = watch_group(waiting, waiting, crash_looping=True)
+    outcome, _ = run_probed("watch", waiting, waiting, succeeds=True, crash_looping=True)
     assert outcome.code == "failed"
 
 
 def test_failed_stop_of_a_waiting_group_is_not_reported_as_a_stop() -> None:
-    waiting = Observation("broken")
-    worker = Worker("n1", Job("7", "group:g", "watch", CONFIG))
-    outcome, asked = drive(worker.work(), lambda request: isinstance(request, Probe) and waiting)
-    assert (outcome.code, [it for it in asked if isinstance(it, EmitEvent)]) == ("unknown", [])
+    outcome, asked = run_probed("watch", Observation("broken"))
+    assert (outcome.code, select(asked, EmitEvent)) == ("unknown", [])
 
 
 @pytest.mark.parametrize("failed_member", ["proc:db", ""])
 def test_only_the_repair_of_a_failed_member_is_paused(failed_member: str) -> None:
     found = Observation("broken", failed_member, is_repairable=True)
-    worker = Worker("n1", Job("7", "group:g", "watch", CONFIG, is_repair_paused=True))
-    probes = iter([found, Observation("running")])
-    outcome, asked = drive(worker.work(), lambda request: isinstance(request, Probe) and next(probes))
+    outcome, asked = run_probed("watch", found, Observation("running"), is_repair_paused=True)
     assert (outcome.code, outcome.failed_member) == ("success", "")
-    assert any(isinstance(it, RestartMembers) for it in asked) == (not failed_member)
+    assert bool(select(asked, RestartMembers)) == (not failed_member)
 
 
 @pytest.mark.parametrize("is_repair_tried", [False, True])
 def test_pause_hides_no_failure_that_a_repair_cannot_end(is_repair_tried: bool) -> None:
     waiting = [Observation("broken", is_repairable=True)] if is_repair_tried else []
-    probes = iter([*waiting, Observation("broken", "proc:db", is_repairable=is_repair_tried)])
-    worker = Worker("n1", Job("7", "group:g", "watch", CONFIG, is_repair_paused=True))
-    outcome, _ = drive(worker.work(), lambda request: next(probes) if isinstance(request, Probe) else True)
+    failed = Observation("broken", "proc:db", is_repairable=is_repair_tried)
+    outcome, _ = run_probed("watch", *waiting, failed, succeeds=True, is_repair_paused=True)
     assert outcome.code == "down"
