@@ -32,7 +32,7 @@ class ComparedCluster(SimulatedCluster):
         super().start()
 
     def await_state(self, state: str) -> None:
-        self.wait_until(90, lambda: self.operator.service_state(SID) == state)
+        self.wait_until(90, lambda: self.service_state(SID) == state)
 
     def await_event(self, kind: str) -> None:
         events = self.sim.events.entries
@@ -45,10 +45,10 @@ class ComparedCluster(SimulatedCluster):
 
     def migrate_new_guest(self) -> None:
         """Start a guest on n1, and request a slow live move to n2."""
-        self.operator.configure("vm:2", Resource("n1"))
+        self.configure("vm:2", Resource("n1"))
         self.sim.run(3)
         self.sim.services.hanging.add("vm:2")
-        self.operator.give_command("migrate vm:2 n2")
+        self.give_command("migrate vm:2 n2")
 
     def restart_lrm(self) -> None:
         self.sim.send_signal(self.sim.nodes["n1"], "lrm", "restart")
@@ -83,7 +83,7 @@ def update_lrm(cluster: ComparedCluster) -> None:
 
 
 def relocate_service(cluster: ComparedCluster) -> None:
-    cluster.operator.give_command(f"relocate {SID} n2")
+    cluster.give_command(f"relocate {SID} n2")
     cluster.await_event("service_started")
 
 
@@ -96,7 +96,7 @@ def move_after_failed_restart(cluster: ComparedCluster) -> None:
 def balance_start(cluster: ComparedCluster) -> None:
     cluster.sim.write(SETTINGS, {"rebalance_on_start": True})
     cluster.sim.run(3)
-    cluster.operator.configure("ct:2", Resource("n1"))
+    cluster.configure("ct:2", Resource("n1"))
     cluster.await_event("service_started")
 
 
@@ -109,7 +109,7 @@ def migrate_to_unguarded_node(cluster: ComparedCluster) -> None:
 def shut_down_target(cluster: ComparedCluster) -> None:
     cluster.migrate_new_guest()
     cluster.await_event("move_started")
-    cluster.sim.pause(cluster.get_daemon(cluster.operator.find_master(), "crm"), 30)
+    cluster.sim.pause(cluster.get_daemon(cluster.find_master(), "crm"), 30)
     cluster.sim.shut_down("n2", "shutdown")
     cluster.await_event("daemon_exit")
 
@@ -117,7 +117,7 @@ def shut_down_target(cluster: ComparedCluster) -> None:
 def stop_without_multiplexer(cluster: ComparedCluster) -> None:
     """A disarmed node shuts down. In each round, its new LRM looks for orphans, which its own stop is not."""
     sim = cluster.sim
-    cluster.operator.give_command("disarm-ha ignore")
+    cluster.give_command("disarm-ha ignore")
     cluster.await_event("disarmed")
     sim.pause(cluster.get_daemon("n1", "mux"), 60)
     sim.kill(cluster.get_daemon("n1", "lrm"))
@@ -129,31 +129,31 @@ def stop_without_multiplexer(cluster: ComparedCluster) -> None:
 
 
 def move_by_hand(cluster: ComparedCluster) -> None:
-    cluster.operator.give_command("disarm-ha ignore")
+    cluster.give_command("disarm-ha ignore")
     cluster.await_event("disarmed")
-    cluster.operator.change_service(SID, "manual-migrate", "n2")
-    cluster.operator.give_command("arm-ha")
+    cluster.change_service(SID, "manual-migrate", "n2")
+    cluster.give_command("arm-ha")
     cluster.await_event("service_started")
 
 
 def refuse_moves(cluster: ComparedCluster) -> None:
     """The service cannot leave its node. During a second attempt, an operator edits its node."""
     cluster.sim.services.pinned.add(SID)
-    cluster.operator.give_command(f"relocate {SID} n2")
+    cluster.give_command(f"relocate {SID} n2")
     cluster.await_state("relocate")
     cluster.await_state("started")
-    cluster.operator.give_command(f"relocate {SID} n2")
+    cluster.give_command(f"relocate {SID} n2")
     cluster.await_state("relocate")
-    cluster.operator.configure(SID, Resource("n3"))
+    cluster.configure(SID, Resource("n3"))
     cluster.await_state("error")
-    cluster.operator.request(SID, "disabled")
+    cluster.request(SID, "disabled")
     cluster.await_state("stopped")
 
 
 def lose_node_in_maintenance(cluster: ComparedCluster) -> None:
-    cluster.operator.request(SID, "stopped")
+    cluster.request(SID, "stopped")
     cluster.await_state("stopped")
-    cluster.operator.give_command("enable-node-maintenance n1")
+    cluster.give_command("enable-node-maintenance n1")
     cluster.sim.power_off("n1", "power")
     cluster.sim.run(30)
 
@@ -170,20 +170,20 @@ def give_up_drain(cluster: ComparedCluster) -> None:
 
 def fail_to_disable(cluster: ComparedCluster) -> None:
     cluster.sim.services.stuck.add(SID)
-    cluster.operator.request(SID, "disabled")
+    cluster.request(SID, "disabled")
     cluster.await_state("error")
-    cluster.operator.request(SID, "started")
+    cluster.request(SID, "started")
     cluster.sim.run(2)
 
 
 def add_service_that_runs_elsewhere(cluster: ComparedCluster) -> None:
     cluster.sim.nodes["n2"].running.add("ct:2")
-    cluster.operator.configure("ct:2", Resource("n1"))
+    cluster.configure("ct:2", Resource("n1"))
     cluster.await_event("already_running")
 
 
 def recover_locked_service(cluster: ComparedCluster) -> None:
-    cluster.operator.change_service(SID, "lock")
+    cluster.change_service(SID, "lock")
     cluster.sim.services.abandoned.add(SID)
     cluster.sim.power_off("n1", "power")
     cluster.await_event("service_unlocked")
@@ -192,14 +192,14 @@ def recover_locked_service(cluster: ComparedCluster) -> None:
 def start_many_services(cluster: ComparedCluster) -> None:
     """Their checks are spawned in batches, and so are their starts, because the type is light."""
     for number in range(6):
-        cluster.operator.configure(f"proc:{number}", Resource("n1"))
+        cluster.configure(f"proc:{number}", Resource("n1"))
     cluster.sim.run(3 * TIMING.monitor_s)
 
 
 def remove_last_service(cluster: ComparedCluster) -> None:
-    cluster.operator.request(SID, "stopped")
+    cluster.request(SID, "stopped")
     cluster.await_state("stopped")
-    cluster.operator.configure(SID, None)
+    cluster.configure(SID, None)
     cluster.await_event("lock_released_idle")
 
 
@@ -230,7 +230,7 @@ def answer_earlier_power_off(cluster: ComparedCluster) -> None:
     cluster.add_devices("hangs")
     cluster.sim.cut("n1")
     cluster.await_event("power_off_asked")
-    master = cluster.get_daemon(cluster.operator.find_master(), "crm")
+    master = cluster.get_daemon(cluster.find_master(), "crm")
     master.power_outcomes.append(PowerOutcome("n1", cluster.sim.store[LOCK].revision - 1, True, ""))
     cluster.sim.wake(master)
     cluster.await_event("service_recovered")
@@ -269,7 +269,7 @@ def report_expiry_at_takeover(cluster: ComparedCluster) -> None:
     sim.power_off("n1", "power")
     cluster.await_state("fence")
     sim.write(report, confirm_others_off(sim.store.read(("",)), "n2")[report])
-    master = cluster.monitors.by_process[cluster.get_daemon(cluster.operator.find_master(), "crm")]
+    master = cluster.monitors.by_process[cluster.get_daemon(cluster.find_master(), "crm")]
     verified = place(("n2", "n1"), power_off="verified", lock_untouched=True)
     real = place(("n1",), expiry_reported=sim.store[report].value == {"n1": sim.store[LOCK].revision})
     action = master.formulas.actions["world.takeover_reports_expiry"]
@@ -287,14 +287,14 @@ def pause_multiplexer(cluster: ComparedCluster) -> None:
         sim.pause(mux, pause_s)
         sim.run(2 * pause_s)
 
-    cluster.operator.configure("ct:2", Resource("n2"))
+    cluster.configure("ct:2", Resource("n2"))
     delay_next("n2", "open")
     delay_next("n1", "keepalive")
     sim.nodes["n1"].store_fails = True
     cluster.await_event("lease_extended")
     delay_next("n1", "keepalive")
     sim.nodes["n1"].store_fails = False
-    cluster.operator.give_command("disarm-ha freeze")
+    cluster.give_command("disarm-ha freeze")
     delay_next("n2", "close")
 
 
@@ -325,41 +325,41 @@ def follow_to_lost_node(cluster: ComparedCluster) -> None:
     sim = cluster.sim
     sim.power_off("n3", "power")
     sim.run(20)
-    cluster.operator.confirm_off("n3")
+    cluster.confirm_off("n3")
     sim.run(3)
     sim.nodes["n1"].running.discard(SID)
     sim.services.owners[SID] = "n3"
     cluster.await_state("new")
     sim.run(3)
-    cluster.operator.confirm_off("n3")
+    cluster.confirm_off("n3")
     cluster.await_event("service_recovered")
 
 
 def recover_stopped_guest(cluster: ComparedCluster) -> None:
     """The first node that is chosen fails before it guards the guest. Then the fenced node returns."""
     sim = cluster.sim
-    cluster.operator.request(SID, "stopped")
+    cluster.request(SID, "stopped")
     cluster.await_state("stopped")
     sim.power_off("n1", "power")
     cluster.await_state("new")
-    sim.power_off(cluster.operator.status["services"][SID]["node"], "power")
+    sim.power_off(cluster.status["services"][SID]["node"], "power")
     cluster.await_state("stopped")
     sim.boot("n1")
-    cluster.wait_until(30, lambda: "released_by" not in cluster.operator.status["services"][SID])
+    cluster.wait_until(30, lambda: "released_by" not in cluster.status["services"][SID])
     assert {"service.new.lost", "service.stopped.end_releases"} <= cluster.comparison.rows
 
 
 def retry_stop_of_dependent(cluster: ComparedCluster) -> None:
     """The service that it requires is stopped, and its own stop fails at first."""
-    cluster.operator.configure("ct:2", Resource("n2"))
-    cluster.wait_until(30, lambda: cluster.operator.is_running("ct:2"))
+    cluster.configure("ct:2", Resource("n2"))
+    cluster.wait_until(30, lambda: cluster.is_running("ct:2"))
     cluster.sim.write(RULES, {"order": dump(StartOrder([SID], ["ct:2"], restart=True))})
     cluster.sim.run(3)
     cluster.sim.services.stuck.add(SID)
-    cluster.operator.request("ct:2", "stopped")
+    cluster.request("ct:2", "stopped")
     cluster.wait_until(30, lambda: "service.request_stop.retry" in cluster.comparison.rows)
     cluster.sim.services.stuck.clear()
-    cluster.wait_until(30, lambda: not cluster.operator.find_nodes(SID))
+    cluster.wait_until(30, lambda: not cluster.find_nodes(SID))
 
 
 SCENARIOS = (

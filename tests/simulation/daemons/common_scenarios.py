@@ -20,48 +20,47 @@ from tests.simulation.daemons.rare_interleavings import CheckedCluster
 def _request_release(cluster: CheckedCluster, reason: str) -> None:
     """Let the LRM of n1 give up its watchdog for an update, a shutdown, a disarm or maintenance."""
     if reason == "update":
-        cluster.sim.send_signal(cluster.sim.nodes["n1"], "lrm", "restart")
+        cluster.update_lrm("n1")
     elif reason == "shutdown":
-        cluster.sim.write(SETTINGS, {"shutdown_policy": "failover"})
+        cluster.set_settings(shutdown_policy="failover")
         cluster.sim.shut_down("n1", "shutdown")
     else:
-        cluster.operator.give_command("disarm-ha freeze" if reason == "disarm" else "enable-node-maintenance n1")
+        cluster.give_command("disarm-ha freeze" if reason == "disarm" else "enable-node-maintenance n1")
 
 
 def release_and_guard_again(reason: str, **options: Any) -> None:
     """The master answers late, and the second request must not be taken for the first."""
     cluster = CheckedCluster("ct:1", **options)
     for _ in range(2):
-        cluster.sim.pause(cluster.get_daemon(cluster.operator.find_master(), "crm"), 1.5)
+        cluster.pause(cluster.find_master(), "crm", 1.5)
         _request_release(cluster, reason)
-        cluster.sim.run(10, lambda: not cluster.sim.nodes["n1"].armed)
-        cluster.sim.run(2)
-        cluster.operator.give_command("arm-ha")
-        cluster.sim.run(5)
+        cluster.sim.run(10, lambda: not cluster.nodes["n1"].armed)
+        cluster.run(2)
+        cluster.give("arm-ha", 5)
 
 
 def release_with_a_busy_worker(reason: str, *, loses_lease: bool = False, **options: Any) -> None:
     """The worker starts a service that is no longer managed."""
     cluster = CheckedCluster("ct:1", **options)
-    cluster.sim.services.hanging.add("ct:4")
-    cluster.operator.configure("ct:4", Resource("n1"))
-    cluster.wait_until(10, lambda: bool(cluster.sim.nodes["n1"].operations))
-    cluster.operator.request("ct:4", "ignored")
+    cluster.services.hanging.add("ct:4")
+    cluster.configure("ct:4", Resource("n1"))
+    cluster.wait_until(10, lambda: cluster.nodes["n1"].operations)
+    cluster.request("ct:4", "ignored")
     _request_release(cluster, reason)
     if loses_lease:
         cluster.wait_for_state("ct:1", "freeze")
-        cluster.sim.nodes["n1"].store_is_full = True
-    cluster.sim.run(14)
+        cluster.nodes["n1"].store_is_full = True
+    cluster.run(14)
 
 
 def release_with_a_stuck_service(reason: str, **options: Any) -> None:
     """Then the node is cut off."""
     cluster = CheckedCluster("ct:1", **options)
-    cluster.sim.services.stuck.add("ct:1")
+    cluster.services.stuck.add("ct:1")
     _request_release(cluster, reason)
-    cluster.sim.run(3)
-    cluster.sim.cut("n1")
-    cluster.sim.run(12)
+    cluster.run(3)
+    cluster.cut("n1")
+    cluster.run(12)
 
 
 def release_too_late(reason: str, **options: Any) -> None:
@@ -69,8 +68,8 @@ def release_too_late(reason: str, **options: Any) -> None:
     cluster = CheckedCluster("ct:1", **options)
     released = cluster.hold_write(agent_lock_key("n1"), lambda lock: not lock["owner"])
     _request_release(cluster, reason)
-    cluster.wait_until(10, lambda: bool(released))
-    cluster.operator.give_command("arm-ha")
+    cluster.wait_until(10, lambda: released)
+    cluster.give_command("arm-ha")
     cluster.wait_for_state("ct:1", "started")
     released.pop()()
 
@@ -78,78 +77,77 @@ def release_too_late(reason: str, **options: Any) -> None:
 def refuse_writes(event: str, **options: Any) -> None:
     """The node can read but not write, and reaches no peer. Then it boots, or is updated."""
     cluster = CheckedCluster("ct:1", **options)
-    n1 = cluster.sim.nodes["n1"]
+    n1 = cluster.nodes["n1"]
     n1.store_is_full = True
-    n1.unreachable_peers.update(cluster.sim.nodes)
-    cluster.sim.run(2)
+    n1.unreachable_peers.update(cluster.nodes)
+    cluster.run(2)
     if event == "boot":
-        cluster.sim.power_off("n1", "power")
-        cluster.sim.boot("n1")
+        cluster.reset("n1")
     else:
         _request_release(cluster, event)
-    cluster.sim.run(12)
+    cluster.run(12)
 
 
 def move_a_guest(command: str, state: str, *, is_stuck: bool, **options: Any) -> None:
     """The target is idle, and ``state`` is requested during the move."""
     cluster = CheckedCluster("vm:1", **options)
-    cluster.sim.services.stuck.update(["vm:1"] if is_stuck else [])
-    cluster.operator.give_command(f"{command} vm:1 n2")
+    cluster.services.stuck.update(["vm:1"] if is_stuck else [])
+    cluster.give_command(f"{command} vm:1 n2")
     cluster.wait_for_state("vm:1", command)
-    cluster.operator.request("vm:1", state)
-    cluster.sim.run(8)
-    assert is_stuck or cluster.operator.service_state("vm:1") == state
+    cluster.request("vm:1", state)
+    cluster.run(8)
+    assert is_stuck or cluster.service_state("vm:1") == state
 
 
 def balance_a_running_guest(**options: Any) -> None:
     """Rebalancing on start must leave it where it runs."""
     cluster = CheckedCluster("vm:1", **options)
-    cluster.sim.write(SETTINGS, {"rebalance_on_start": True})
-    cluster.sim.nodes["n1"].running.add("vm:2")
-    cluster.operator.configure("vm:2", Resource("n1"))
-    cluster.sim.run(8)
+    cluster.set_settings(rebalance_on_start=True)
+    cluster.nodes["n1"].running.add("vm:2")
+    cluster.configure("vm:2", Resource("n1"))
+    cluster.run(8)
 
 
 def shut_down_with_a_removed_service(**options: Any) -> None:
     """The LRM cannot stop a service without its configuration, so it must wait until the master removes the record."""
     cluster = CheckedCluster("ct:1", **options)
-    cluster.sim.pause(cluster.get_daemon(cluster.operator.find_master(), "crm"), 2)
-    cluster.operator.configure("ct:1", None)
+    cluster.pause(cluster.find_master(), "crm", 2)
+    cluster.configure("ct:1", None)
     _request_release(cluster, "shutdown")
-    cluster.sim.run(5)
+    cluster.run(5)
 
 
 def disable_a_stuck_service(**options: Any) -> None:
     cluster = CheckedCluster("ct:1", **options)
-    cluster.sim.services.stuck.add("ct:1")
-    cluster.operator.request("ct:1", "disabled")
-    cluster.sim.run(5)
+    cluster.services.stuck.add("ct:1")
+    cluster.request("ct:1", "disabled")
+    cluster.run(5)
 
 
 def cut_off_during_a_stop(**options: Any) -> None:
     """The service cannot be killed. The stop is requested when the node no longer reads it."""
     cluster = OutageCluster(**options)
-    cluster.sim.services.stuck.add("ct:2")
+    cluster.services.stuck.add("ct:2")
     cluster.lose_store("n2")
-    cluster.operator.request("ct:2", "disabled")
-    cluster.sim.run(2)
-    cluster.sim.cut("n2")
-    cluster.sim.run(12)
+    cluster.request("ct:2", "disabled")
+    cluster.run(2)
+    cluster.cut("n2")
+    cluster.run(12)
 
 
 def cut_off_after_a_spawn(**options: Any) -> None:
     """The LRM continues its round without new documents."""
     cluster = CheckedCluster("ct:1", **options)
-    cluster.on_row("n1/lrm", "lrm.active.spawn", lambda _: cluster.sim.cut("n1"))
-    cluster.sim.run(12)
+    cluster.on_row("n1/lrm", "lrm.active.spawn", lambda _: cluster.cut("n1"))
+    cluster.run(12)
 
 
 def refuse_reads_after_a_spawn(**options: Any) -> None:
     """The read fails at once, so the round has time left. The LRM must not spawn the same job again."""
     cluster = CheckedCluster("ct:1", **options)
-    n1 = cluster.sim.nodes["n1"]
-    cluster.sim.services.hanging.add("ct:1")
-    cluster.operator.request("ct:1", "stopped")
+    n1 = cluster.nodes["n1"]
+    cluster.services.hanging.add("ct:1")
+    cluster.request("ct:1", "stopped")
     cluster.on_row("n1/lrm", "lrm.active.spawn", lambda _: setattr(n1, "store_refuses", True))
     cluster.sim.run(12, lambda: len(n1.workers) > 1)
     assert len(n1.workers) <= 1, "two workers handle one service"
@@ -158,44 +156,44 @@ def refuse_reads_after_a_spawn(**options: Any) -> None:
 def empty_a_node(**options: Any) -> None:
     cluster = CheckedCluster("ct:1", **options)
     _request_release(cluster, "maintenance")
-    cluster.wait_until(20, lambda: not cluster.sim.nodes["n1"].armed)
+    cluster.wait_until(20, lambda: not cluster.nodes["n1"].armed)
 
 
 def move_a_crashed_guest(**options: Any) -> None:
     cluster = CheckedCluster("vm:1", **options)
-    cluster.operator.give_command("migrate vm:1 n2")
+    cluster.give_command("migrate vm:1 n2")
     cluster.wait_for_state("vm:1", "migrate")
-    cluster.sim.services.crash("n1", "vm:1", "vm:1")
-    del cluster.sim.services.started["n1"]["vm:1"]
-    cluster.wait_until(20, lambda: cluster.operator.is_running("vm:1"))
+    cluster.crash("vm:1")
+    del cluster.services.started["n1"]["vm:1"]
+    cluster.wait_for_running("vm:1", within_s=20)
 
 
 def move_a_broken_guest(**options: Any) -> None:
     """The guest has crashed, and no check has found that yet."""
     cluster = CheckedCluster("vm:1", **options)
-    cluster.operator.give_command("migrate vm:1 n2")
+    cluster.give_command("migrate vm:1 n2")
     cluster.wait_for_state("vm:1", "migrate")
-    cluster.sim.services.crash("n1", "vm:1", "vm:1")
-    cluster.wait_until(20, lambda: cluster.operator.is_running("vm:1"))
+    cluster.crash("vm:1")
+    cluster.wait_for_running("vm:1", within_s=20)
 
 
 def move_a_guest_that_probes_miss(**options: Any) -> None:
     """Probes find the guest again just after its cleanup has failed."""
     cluster = CheckedCluster("vm:1", **options)
-    cluster.operator.give_command("migrate vm:1 n2")
+    cluster.give_command("migrate vm:1 n2")
     cluster.wait_for_state("vm:1", "migrate")
-    cluster.sim.services.hidden.add("vm:1")
-    cluster.on_row("n1/worker", "worker.cleaning.stuck", lambda _: cluster.sim.services.hidden.clear())
-    cluster.wait_until(20, lambda: cluster.operator.is_running("vm:1"))
+    cluster.services.hidden.add("vm:1")
+    cluster.on_row("n1/worker", "worker.cleaning.stuck", lambda _: cluster.services.hidden.clear())
+    cluster.wait_for_running("vm:1", within_s=20)
 
 
 def add_a_running_service(state: str, **options: Any) -> None:
     """Its node is not guarded yet."""
     cluster = CheckedCluster("ct:1", **options)
-    cluster.sim.nodes["n2"].running.add("ct:2")
-    cluster.sim.pause(cluster.get_daemon("n2", "lrm"), 2)
-    cluster.operator.configure("ct:2", Resource("n2", state))
-    cluster.sim.run(6)
+    cluster.nodes["n2"].running.add("ct:2")
+    cluster.pause("n2", "lrm", 2)
+    cluster.configure("ct:2", Resource("n2", state))
+    cluster.run(6)
 
 
 def depose_a_master(row: str, **options: Any) -> None:
@@ -207,8 +205,8 @@ def depose_a_master(row: str, **options: Any) -> None:
     cluster.on_row("n1/crm", row, lambda crm: sim.pause(crm, 60))
     sim.power_off("n2", "power")
     cluster.wait_until(20, lambda: master.paused)
-    cluster.wait_until(20, lambda: cluster.operator.find_master() == "n3")
-    sim.pause(cluster.get_daemon("n3", "crm"), 1)
+    cluster.wait_until(20, lambda: cluster.find_master() == "n3")
+    cluster.pause("n3", "crm", 1)
     sim.resume(master)
     sim.run(2)
 

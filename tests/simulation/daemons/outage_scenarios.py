@@ -20,52 +20,42 @@ class OutageCluster(CheckedCluster):
 
     def __init__(self, *sids: str, **options: Any) -> None:
         super().__init__(*sids, **options)
-        self.timing = self.sim.timing
-        self.sim.run(2 * self.timing.round_s)
-        assert self.operator.find_master() == "n1"
+        self.run(2 * self.timing.round_s)
+        assert self.find_master() == "n1"
 
     def start(self) -> None:
         super().start()
         for name in ("n2", "n3"):
-            self.sim.pause(self.get_daemon(name, "crm"), 0.5)
+            self.pause(name, "crm", 0.5)
 
     def elect(self, name: str) -> None:
         """Restart the CRMs of all other nodes, so that this node becomes master."""
-        others = [other for other in self.sim.nodes if other != name]
+        others = [other for other in self.nodes if other != name]
         for other in others:
             self.sim.disable_daemon(other, "crm")
-        self.sim.run(6)
+        self.run(6)
         for other in others:
             self.sim.enable_daemon(other, "crm")
-        assert self.operator.find_master() == name
+        assert self.find_master() == name
 
     def join(self, name: str) -> None:
-        self.sim.nodes[name] = node = Node(name)
-        self.sim.services.running[name] = node.running
-        self.sim.timings[name] = self.sim.timing
-        self.sim.write(MEMBERS, list(self.sim.nodes))
-        self.sim.boot(name)
-
-    def lose_store(self, *names: str) -> None:
-        """Let the calls of these nodes time out; by default those of all nodes."""
-        for name in names or self.sim.nodes:
-            self.sim.nodes[name].store_fails = True
-
-    def regain_store(self, *names: str) -> None:
-        for name in names or self.sim.nodes:
-            self.sim.nodes[name].store_fails = False
+        self.nodes[name] = node = Node(name)
+        self.services.running[name] = node.running
+        self.sim.timings[name] = self.timing
+        self.sim.write(MEMBERS, list(self.nodes))
+        self.boot(name)
 
     def listed_peers(self, name: str) -> list[str]:
         return list(self.sim.store[agent_lock_key(name)].value.get("peers", ()))
 
     def assert_uninterrupted(self, duration_s: float) -> None:
-        nodes = self.sim.nodes.values()
+        nodes = self.nodes.values()
         running = [node.running.copy() for node in nodes]
         self.assert_never(duration_s, lambda: [node.running for node in nodes] != running)
 
     def wait_for_failover(self, sid: str, name: str) -> float:
         """Run until the service runs on another node than this one. Returns the time it took."""
-        return self.wait_until(90, lambda: self.operator.find_nodes(sid) not in ([], [name]))
+        return self.wait_for_move(sid, name, 90)
 
 
 def isolate_from_the_store(**options: Any) -> None:
@@ -81,9 +71,9 @@ def replace_the_master_during_an_extension(**options: Any) -> None:
     cluster = OutageCluster(**options)
     cluster.lose_store("n2")
     cluster.assert_uninterrupted(cluster.timing.lock_ttl_s + 2)
-    cluster.sim.services.stuck.add("ct:2")
-    cluster.sim.cut("n2")
-    cluster.sim.run(cluster.timing.round_s / 2)
+    cluster.services.stuck.add("ct:2")
+    cluster.cut("n2")
+    cluster.run(cluster.timing.round_s / 2)
     cluster.sim.disable_daemon("n1", "crm")
     cluster.wait_for_failover("ct:2", "n2")
 
@@ -92,12 +82,12 @@ def end_an_outage_except_for_one_node(**options: Any) -> None:
     """Just before the store returns, a node with a stuck service is cut off. Its lock is old, its lease is not."""
     cluster = OutageCluster(**options)
     cluster.lose_store("n2")
-    cluster.sim.run(cluster.timing.round_s)  # every CRM reads the last renewal
+    cluster.run(cluster.timing.round_s)  # every CRM reads the last renewal
     cluster.lose_store()
     cluster.assert_uninterrupted(cluster.timing.lock_ttl_s)
-    cluster.sim.services.stuck.add("ct:2")
-    cluster.sim.cut("n2")
-    cluster.sim.run(cluster.timing.round_s)
+    cluster.services.stuck.add("ct:2")
+    cluster.cut("n2")
+    cluster.run(cluster.timing.round_s)
     cluster.regain_store()
     cluster.wait_for_failover("ct:2", "n2")
 
@@ -106,7 +96,7 @@ def isolate_from_the_store_and_the_master(**options: Any) -> None:
     """Two of three nodes lose the store, and the requests of one of them do not reach the master."""
     cluster = OutageCluster(**options)
     cluster.lose_store("n2", "n3")
-    cluster.sim.nodes["n2"].unreachable_peers.add("n1")
+    cluster.nodes["n2"].unreachable_peers.add("n1")
     cluster.wait_for_failover("ct:2", "n2")
     assert cluster.boot_numbers() == [1, 2, 1]
 
@@ -115,31 +105,31 @@ def join_during_an_outage(**options: Any) -> None:
     """Only the new node reaches the store. It becomes master and marks the others, but no lock lists it."""
     cluster = OutageCluster(**options)
     cluster.lose_store()
-    cluster.sim.run(1)
+    cluster.run(1)
     cluster.join("n4")
     cluster.assert_uninterrupted(3 * cluster.timing.lock_ttl_s)
-    assert cluster.operator.find_master() == "n4"
+    assert cluster.find_master() == "n4"
     cluster.regain_store()
     cluster.wait_until(60, lambda: cluster.boot_numbers() == [2, 2, 2, 1])  # they read their marks
-    cluster.wait_until(60, lambda: cluster.operator.is_running(*SIDS))
+    cluster.wait_for_running(*SIDS, within_s=60)
 
 
 def fence_through_a_report(**options: Any) -> None:
     """The master has joined after a node failed, so only the other nodes can measure that its lock has expired."""
     cluster = OutageCluster(**options)
-    cluster.sim.power_off("n2", "power")
+    cluster.power_off("n2")
     cluster.join("n4")
     cluster.elect("n4")
     assert "n4" not in cluster.listed_peers("n2")
     cluster.wait_until(30, lambda: any(cluster.sim.store[expiry_key(name)].value for name in ("n1", "n3")))
-    assert cluster.operator.service_state("ct:2") == "fence"
+    assert cluster.service_state("ct:2") == "fence"
     cluster.wait_for_failover("ct:2", "n2")
 
 
 def list_a_peer_without_an_answer(**options: Any) -> None:
     """The first renewal that lists a new node is written, but not answered. Then only that node reaches the store."""
     cluster = OutageCluster(**options)
-    n2 = cluster.sim.nodes["n2"]
+    n2 = cluster.nodes["n2"]
 
     def lose_answer(_: SimProcess, request: Request[Any]) -> None:
         if isinstance(request, Transact) and "n4" in request.writes.get(agent_lock_key("n2"), {}).get("peers", ()):
@@ -173,52 +163,50 @@ def repeat_an_old_agreement(**options: Any) -> None:
 
 def _isolate_until_reset(cluster: OutageCluster, affected: set[str]) -> None:
     affected.add("ct:2")
-    cluster.sim.cut("n2")
+    cluster.cut("n2")
     cluster.wait_for_failover("ct:2", "n2")
     assert cluster.boot_numbers() == [1, 2, 1]
 
 
 def isolate_with_an_unkillable_service(**options: Any) -> None:
     cluster = OutageCluster(if_isolated="kill", **options)
-    _isolate_until_reset(cluster, cluster.sim.services.stuck)
+    _isolate_until_reset(cluster, cluster.services.stuck)
 
 
 def isolate_with_a_pending_write(**options: Any) -> None:
     cluster = OutageCluster(if_isolated="kill", **options)
-    _isolate_until_reset(cluster, cluster.sim.services.on_shared_storage)
+    _isolate_until_reset(cluster, cluster.services.on_shared_storage)
 
 
 def isolate_with_an_uncontained_service(**options: Any) -> None:
     cluster = OutageCluster(if_isolated="kill", **options)
-    _isolate_until_reset(cluster, cluster.sim.services.uncontained)
+    _isolate_until_reset(cluster, cluster.services.uncontained)
 
 
 def replace_an_lrm_that_awaits_a_reset(**options: Any) -> None:
     """The network returns in time for the next LRM to regain the lock, and an operator moves the service."""
     cluster = OutageCluster(if_isolated="kill", **options)
-    sim, n2 = cluster.sim, cluster.sim.nodes["n2"]
-    sim.services.on_shared_storage.add("ct:2")
-    for name in sim.nodes:  # so that no master marks n2
-        sim.cut(name)
-    cluster.wait_until(sim.timing.watchdog_s, lambda: not n2.running)
+    n2 = cluster.nodes["n2"]
+    cluster.services.on_shared_storage.add("ct:2")
+    for name in cluster.nodes:  # so that no master marks n2
+        cluster.cut(name)
+    cluster.wait_until(cluster.timing.watchdog_s, lambda: not n2.running)
     n2.disabled_daemons.add("lrm")
-    sim.kill(cluster.get_daemon("n2", "lrm"))
-    sim.start(n2, "lrm")
-    for name in sim.nodes:
-        sim.heal(name)
-    cluster.operator.give_command("relocate ct:2 n3")
-    sim.run(sim.timing.failover_with_master_s)
+    cluster.kill("n2", "lrm")
+    cluster.sim.start(n2, "lrm")
+    cluster.heal(*cluster.nodes)
+    cluster.give("relocate ct:2 n3", cluster.timing.failover_with_master_s)
     assert cluster.boot_numbers() == [1, 2, 1]
 
 
 def kill_an_lrm_whose_start_hangs(**options: Any) -> None:
     """The command cannot be killed, and would start the service after an operator has requested to stop it."""
     cluster = OutageCluster(**options)
-    n2 = cluster.sim.nodes["n2"]
-    cluster.sim.services.hanging.add("ct:2")
+    n2 = cluster.nodes["n2"]
+    cluster.services.hanging.add("ct:2")
     n2.running.clear()
-    cluster.wait_until(20, lambda: bool(n2.operations))
-    cluster.sim.kill(cluster.get_daemon("n2", "lrm"))
-    cluster.operator.request("ct:2", "stopped")
-    cluster.sim.run(20)
+    cluster.wait_until(20, lambda: n2.operations)
+    cluster.kill("n2", "lrm")
+    cluster.request("ct:2", "stopped")
+    cluster.run(20)
     assert cluster.boot_numbers() == [1, 2, 1]

@@ -5,10 +5,17 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from hacore.core.documents.schema import Resource
+import pytest
+from msgspec.structs import replace
+
+from hacore.admin.api.status_reader import ClusterStatus, build_status
+from hacore.admin.explain.cluster_view import ClusterView
+from hacore.core.documents.rules import Rule
+from hacore.core.documents.schema import RULES, SETTINGS, Resource, dump
 from hacore.core.protocol import properties
 from hacore.core.protocol.properties import PropertyDeclaration
-from hacore.core.protocol.requests import Request, RowFired
+from hacore.core.protocol.requests import JSON, Request, RowFired, Snapshot
+from hacore.linux.clock import time_of_day_s
 from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.simulator import Simulator
@@ -18,8 +25,13 @@ SIDS = ("ct:1", "ct:2", "ct:3")
 ALL_PROPERTIES = frozenset(value for value in vars(properties).values() if isinstance(value, PropertyDeclaration))
 
 
-class SimulatedCluster:
-    """Three nodes with running services: the first on n1, the second on n2, the third on n3.
+def list_seeds(count: int, quick: int = 1) -> list[object]:
+    """Return the first seeds as parameters of a test. All but the first ``quick`` ones are marked as slow."""
+    return [*range(quick), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(quick, count))]
+
+
+class SimulatedCluster(Operator):
+    """Three nodes with running services, and their operator: the first on n1, the second on n2, the third on n3.
 
     A test of the kill declares them safe to kill, with ``if_isolated="kill"``.
     """
@@ -27,26 +39,109 @@ class SimulatedCluster:
     checker_type: type[SafetyChecker] = SafetyChecker
 
     def __init__(self, *sids: str, seed: int = 1, if_isolated: str = "default", **options: Any) -> None:
-        self.sim = Simulator(seed, **options)
+        self.attach(Simulator(seed, **options))
         self.sim.checker = self.checker_type(self.sim)
-        self.operator = Operator(self.sim)
         self.start()
         for number, sid in enumerate(sids or SIDS, 1):
-            self.operator.configure(sid, Resource(f"n{number}", if_isolated=if_isolated))
-        self.wait_until(30, lambda: self.operator.is_running(*(sids or SIDS)))
-        self.wait_until(60, lambda: bool(self.operator.find_master()))
+            self.configure(sid, Resource(f"n{number}", if_isolated=if_isolated))
+        self.wait_for_running(*(sids or SIDS))
+        self.wait_until(60, self.find_master)
+
+    def attach(self, sim: Simulator) -> None:
+        super().__init__(sim)
+        self.sim, self.nodes, self.services, self.timing = sim, sim.nodes, sim.services, sim.timing
 
     def start(self) -> None:
         self.sim.start_cluster({})
 
-    def wait_until(self, duration_s: float, condition: Callable[[], bool]) -> float:
-        """Run until the condition holds, which must happen within ``duration_s``. Returns the time it took."""
+    # ------------------------------------------------------------------------------------------------------- queries
+
+    @property
+    def snapshot(self) -> Snapshot:
+        return self.sim.store.read(("",))
+
+    def read_status(self) -> ClusterStatus:
+        """Return what `hacore status` shows."""
+        return build_status(ClusterView(self.snapshot, time_of_day_s()))
+
+    def read_record(self, sid: str) -> Any:
+        return self.status["services"][sid]
+
+    def read_refusals(self) -> list[str]:
+        return [refusal["reason"] for refusal in self.status.get("refusals", [])]
+
+    def list_events(self, *kinds: str) -> list[str]:
+        return [entry["event"] for entry in self.sim.events.entries if entry["event"] in kinds]
+
+    def get_daemon(self, name: str, kind: str) -> SimProcess:
+        return self.nodes[name].daemons[kind]
+
+    def boot_numbers(self) -> list[int]:
+        return [node.boot_number for node in self.nodes.values()]
+
+    def count_resets(self) -> int:
+        return sum(self.boot_numbers()) - len(self.nodes)
+
+    def find_service_off_master(self) -> tuple[str, str]:
+        """Return a service that does not run on the master's node, and the service's node."""
+        return next((sid, node) for sid in SIDS for node in self.find_nodes(sid) if node != self.find_master())
+
+    def has_left(self, sid: str, node: str) -> bool:
+        """Whether the service has processes on another node than this one."""
+        return self.find_nodes(sid) not in ([], [node])
+
+    def is_running_elsewhere(self, sid: str, node: str) -> bool:
+        return self.is_running(sid) and self.has_left(sid, node)
+
+    # ---------------------------------------------------------------------------------------------------------- time
+
+    def run(self, duration_s: float) -> None:
+        self.sim.run(duration_s)
+
+    def wait_until(self, within_s: float, condition: Callable[[], Any]) -> float:
+        """Run until the condition holds, which must happen in time. Returns the time it took."""
         begin_s = self.sim.now
-        assert self.sim.run(duration_s, condition), self.sim.format_log()
+        assert self.sim.run(within_s, condition), self.sim.format_log()
         return self.sim.now - begin_s
 
-    def assert_never(self, duration_s: float, condition: Callable[[], bool]) -> None:
+    def wait_for_running(self, *sids: str, within_s: float = 30) -> float:
+        return self.wait_until(within_s, lambda: self.is_running(*sids))
+
+    def wait_for_state(self, sid: str, state: str, within_s: float = 30) -> None:
+        self.wait_until(within_s, lambda: self.service_state(sid) == state)
+
+    def wait_for_node(self, sid: str, node: str, within_s: float = 30) -> None:
+        """Wait until the service has processes on this node, and on no other."""
+        self.wait_until(within_s, lambda: self.find_nodes(sid) == [node])
+
+    def wait_for_start(self, sid: str, node: str, within_s: float = 30) -> None:
+        """The same, until it also runs as a whole, and its record has followed."""
+        self.wait_until(within_s, lambda: self.is_running(sid) and self.find_nodes(sid) == [node])
+
+    def wait_for_move(self, sid: str, source: str, within_s: float = 30) -> float:
+        return self.wait_until(within_s, lambda: self.has_left(sid, source))
+
+    def wait_for_end(self, sid: str, within_s: float = 30) -> None:
+        self.wait_until(within_s, lambda: not self.find_nodes(sid))
+
+    def wait_for_power_off(self, name: str, within_s: float = 30) -> float:
+        return self.wait_until(within_s, lambda: not self.nodes[name].powered)
+
+    def wait_for_reboot(self, name: str, within_s: float = 30) -> None:
+        self.wait_until(within_s, lambda: self.nodes[name].boot_number == 2)
+
+    def assert_never(self, duration_s: float, condition: Callable[[], Any]) -> None:
         assert not self.sim.run(duration_s, condition), self.sim.format_log()
+
+    def assert_running(self, duration_s: float, *sids: str) -> None:
+        self.assert_never(duration_s, lambda: not self.is_running(*sids))
+
+    def assert_runs_on(self, duration_s: float, sid: str, *nodes: str) -> None:
+        """For this time, the service has processes on exactly these nodes; without any, it stays down."""
+        self.assert_never(duration_s, lambda: self.find_nodes(sid) != [*nodes])
+
+    def assert_state(self, duration_s: float, sid: str, state: str) -> None:
+        self.assert_never(duration_s, lambda: self.service_state(sid) != state)
 
     def on_row(self, actor: str, row: str, action: Callable[[SimProcess], None]) -> None:
         """Call ``action`` once, when the daemon takes this row, before the row's effects."""
@@ -58,33 +153,102 @@ class SimulatedCluster:
 
         self.sim.before_request = interfere
 
-    def get_daemon(self, name: str, kind: str) -> SimProcess:
-        return self.sim.nodes[name].daemons[kind]
+    # ------------------------------------------------------------------------------------------ actions of operators
 
-    def boot_numbers(self) -> list[int]:
-        return [node.boot_number for node in self.sim.nodes.values()]
+    def give(self, command: str, duration_s: float = 8) -> None:
+        """Give a command, and let the cluster react for this time."""
+        self.give_command(command)
+        self.run(duration_s)
 
-    def find_service_not_on(self, name: str) -> tuple[str, str]:
-        """Return a service that does not run on this node, and the service's node."""
-        return next((sid, where) for sid in SIDS for where in self.operator.find_nodes(sid) if where != name)
+    def add(self, *sids: str, within_s: float = 30) -> None:
+        """Add services on n1, and wait until they run."""
+        for sid in sids:
+            self.configure(sid, Resource("n1"))
+        self.wait_for_running(*sids, within_s=within_s)
+
+    def change(self, sid: str, **fields: Any) -> None:
+        self.configure(sid, replace(self.resources[sid], **fields))
+
+    def stop(self, sid: str, within_s: float = 30) -> None:
+        self.request(sid, "stopped")
+        self.wait_for_state(sid, "stopped", within_s)
+
+    def disarm(self, mode: str = "freeze", within_s: float = 30) -> None:
+        self.give_command(f"disarm-ha {mode}")
+        self.wait_until(within_s, lambda: self.status.get("disarm", {}).get("state") == "disarmed")
+
+    def set_rules(self, **rules: Rule) -> None:
+        self.sim.write(RULES, dump(rules))
+
+    def set_settings(self, **settings: JSON) -> None:
+        self.sim.write(SETTINGS, settings)
+
+    def update_lrm(self, name: str) -> None:
+        """Ask the node's LRM to have its services frozen and to exit, as an update does."""
+        self.sim.send_signal(self.nodes[name], "lrm", "restart")
+
+    def interrupt_update(self, name: str) -> None:
+        """Wait until the node's LRM has exited for an update. No other LRM follows it."""
+        self.nodes[name].disabled_daemons.add("lrm")
+        self.update_lrm(name)
+        self.wait_until(30, lambda: "lrm" not in self.nodes[name].daemons)
+
+    # -------------------------------------------------------------------------------------------------------- faults
+
+    def crash(self, sid: str, part: str = "") -> None:
+        """End the service, or one member of a group, where it runs."""
+        self.services.crash(self.find_nodes(sid)[0], sid, part or sid)
+
+    def kill(self, name: str, kind: str) -> None:
+        self.sim.kill(self.get_daemon(name, kind))
+
+    def pause(self, name: str, kind: str, duration_s: float) -> None:
+        self.sim.pause(self.get_daemon(name, kind), duration_s)
+
+    def power_off(self, *names: str) -> None:
+        for name in names:
+            self.sim.power_off(name, "power")
+
+    def boot(self, *names: str) -> None:
+        for name in names:
+            self.sim.boot(name)
+
+    def reset(self, name: str) -> None:
+        self.power_off(name)
+        self.sim.boot(name)
+
+    def cut(self, *names: str) -> None:
+        for name in names:
+            self.sim.cut(name)
+
+    def heal(self, *names: str) -> None:
+        for name in names:
+            self.sim.heal(name)
+
+    def lose_store(self, *names: str) -> None:
+        """Let the calls of these nodes time out; by default those of all nodes."""
+        for name in names or self.nodes:
+            self.nodes[name].store_fails = True
+
+    def regain_store(self, *names: str) -> None:
+        for name in names or self.nodes:
+            self.nodes[name].store_fails = False
 
 
 def pause_former_master(row: str, **options: Any) -> None:
     """A master is paused before a write, during a fencing. Another CRM becomes master, then the first continues."""
     cluster = SimulatedCluster(**options)
-    master = cluster.get_daemon(cluster.operator.find_master(), "crm")
-    sid, name = cluster.find_service_not_on(master.node.name)
-    cluster.sim.power_off(name, "power")
+    master = cluster.get_daemon(cluster.find_master(), "crm")
+    sid, name = cluster.find_service_off_master()
+    cluster.power_off(name)
     cluster.on_row(f"{master.node.name}/crm", row, lambda crm: cluster.sim.pause(crm, 30))
-    cluster.sim.schedule(20, lambda: cluster.sim.boot(name))
-    cluster.sim.schedule(25, lambda: cluster.operator.give_command(f"relocate {sid} {name}"))
+    cluster.sim.schedule(20, lambda: cluster.boot(name))
+    cluster.sim.schedule(25, lambda: cluster.give_command(f"relocate {sid} {name}"))
     cluster.wait_until(20, lambda: master.paused)
-    cluster.wait_until(
-        29, lambda: cluster.operator.find_master() != master.node.name and cluster.operator.is_running(*SIDS)
-    )
+    cluster.wait_until(29, lambda: cluster.find_master() != master.node.name and cluster.is_running(*SIDS))
     cluster.wait_until(60, lambda: not master.paused)
-    cluster.sim.run(20)
-    assert cluster.operator.is_running(*SIDS)
+    cluster.run(20)
+    assert cluster.is_running(*SIDS)
 
 
 def delay_renewal_answer(seed: int, **options: Any) -> None:
@@ -93,14 +257,14 @@ def delay_renewal_answer(seed: int, **options: Any) -> None:
     Its service cannot be killed.
     """
     cluster = SimulatedCluster(seed=seed, **options)
-    timing = cluster.sim.timing
-    sid, name = cluster.find_service_not_on(cluster.operator.find_master())
-    cluster.sim.services.stuck.add(sid)
-    cluster.sim.run(5 + seed / 7)
+    timing = cluster.timing
+    sid, name = cluster.find_service_off_master()
+    cluster.services.stuck.add(sid)
+    cluster.run(5 + seed / 7)
 
     def pause_and_cut(lrm: SimProcess) -> None:
         cluster.sim.pause(lrm, timing.watchdog_s - timing.round_s - 0.3)
-        cluster.sim.cut(name)
+        cluster.cut(name)
 
     cluster.on_row(f"{name}/lrm", "lrm.active.confirmed", pause_and_cut)
-    cluster.sim.run(30)
+    cluster.run(30)

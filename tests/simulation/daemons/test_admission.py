@@ -4,12 +4,11 @@ from functools import partial
 from random import Random
 
 import pytest
-from msgspec.structs import replace
 
 from hacore.core.documents.schema import ADMITTED, RESOURCES, STATIC_STATS, Resource
 from hacore.core.manager import admission
 from hacore_lab.sim.state_checker import ViolationError
-from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster, list_seeds
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = traced_in_long_tests
@@ -26,19 +25,19 @@ class DiskCluster(SimulatedCluster):
         self.wait_for({OWNER: "sda"})
 
     def write(self, sid: str, device: str, node: str = "n2", state: str = "started", *, restart: bool = False) -> None:
-        old = self.operator.resources.get(sid, Resource(node))
+        old = self.resources.get(sid, Resource(node))
         version = old.version + restart
         resource = Resource(old.node, state, config={"device": device}, version=version, restart_version=version)
-        self.operator.configure(sid, resource)
+        self.configure(sid, resource)
 
     def find_devices(self) -> dict[str, str]:
-        nodes = self.sim.nodes.values()
+        nodes = self.nodes.values()
         return {sid: node.instances[sid] for node in nodes for sid in node.running if sid.startswith("disk:")}
 
     def wait_for(self, devices: dict[str, str]) -> None:
         self.wait_until(60, lambda: self.find_devices() == devices)
 
-    def assert_stays(self, devices: dict[str, str]) -> None:
+    def assert_devices_stay(self, devices: dict[str, str]) -> None:
         self.assert_never(15, lambda: self.find_devices() != devices)
 
 
@@ -46,31 +45,30 @@ class DiskCluster(SimulatedCluster):
 def test_added_service_waits_while_the_incumbent_is_recovered(node: str) -> None:
     cluster = DiskCluster()
     cluster.write(OTHER, "sda", node)
-    cluster.assert_stays({OWNER: "sda"})
-    cluster.sim.kill(cluster.get_daemon(cluster.operator.find_master(), "crm"))
-    cluster.sim.power_off("n1", "power")
+    cluster.assert_devices_stay({OWNER: "sda"})
+    cluster.kill(cluster.find_master(), "crm")
+    cluster.power_off("n1")
     cluster.wait_for({OWNER: "sda"})
-    cluster.operator.request(OWNER, "stopped")
+    cluster.request(OWNER, "stopped")
     cluster.wait_for({})
-    cluster.assert_stays({})
-    cluster.sim.boot("n1")
-    cluster.operator.configure(OWNER, None)
+    cluster.assert_devices_stay({})
+    cluster.boot("n1")
+    cluster.configure(OWNER, None)
     cluster.wait_for({OTHER: "sda"})
-    assert "held_back" not in cluster.operator.status
+    assert "held_back" not in cluster.status
 
 
 def test_no_room_is_kept_for_a_stopped_service_that_is_held_back() -> None:
     cluster = DiskCluster()
     cluster.write(OTHER, "sdb")
-    cluster.operator.request(OTHER, "stopped")
-    cluster.wait_until(30, lambda: cluster.operator.service_state(OTHER) == "stopped")
+    cluster.stop(OTHER)
     sizes = {"n1": 1, "n2": 2**30, "n3": 1}
     cluster.sim.write(STATIC_STATS, {"nodes": {node: {"maxcpu": 1, "maxmem": sizes[node]} for node in sizes}})
     cluster.write(OTHER, "sda")
-    cluster.operator.configure(OTHER, replace(cluster.operator.resources[OTHER], memory="800M", priority=5))
-    cluster.operator.request(OTHER, "started")
-    cluster.operator.configure("ct:low", Resource("n2", memory="800M"))
-    cluster.wait_until(30, lambda: cluster.operator.is_running("ct:low"))
+    cluster.change(OTHER, memory="800M", priority=5)
+    cluster.request(OTHER, "started")
+    cluster.configure("ct:low", Resource("n2", memory="800M"))
+    cluster.wait_for_running("ct:low")
 
 
 def test_changed_service_is_recovered_with_its_admitted_configuration() -> None:
@@ -78,17 +76,17 @@ def test_changed_service_is_recovered_with_its_admitted_configuration() -> None:
     cluster.write(OTHER, "sdb")
     cluster.wait_for(both)
     cluster.write(OTHER, "sda", restart=True)
-    cluster.assert_stays(both)
-    cluster.sim.power_off("n2", "power")
+    cluster.assert_devices_stay(both)
+    cluster.power_off("n2")
     cluster.wait_for(both)
 
 
 def test_stopped_service_starts_only_with_its_change() -> None:
     cluster = DiskCluster()
     cluster.write(OTHER, "sdb", state="stopped")
-    cluster.wait_until(20, lambda: cluster.operator.service_state(OTHER) == "stopped")
+    cluster.wait_for_state(OTHER, "stopped", 20)
     cluster.write(OTHER, "sda")
-    cluster.assert_stays({OWNER: "sda"})
+    cluster.assert_devices_stay({OWNER: "sda"})
     cluster.write(OTHER, "sdc")
     cluster.wait_for({OWNER: "sda", OTHER: "sdc"})
 
@@ -98,11 +96,11 @@ def test_service_holds_its_old_device_until_it_has_stopped(stop: str) -> None:
     cluster = DiskCluster()
     cluster.write(OWNER, "sdb")
     cluster.write(OTHER, "sda", "n1")  # its own node does not search for a new service
-    cluster.assert_stays({OWNER: "sda"})
+    cluster.assert_devices_stay({OWNER: "sda"})
     if stop == "restart":
         cluster.write(OWNER, "sdb", restart=True)
     else:
-        cluster.operator.give_command(stop)
+        cluster.give_command(stop)
     cluster.wait_for({OWNER: "sdb", OTHER: "sda"})
 
 
@@ -110,11 +108,11 @@ def test_change_waits_while_it_runs_unmanaged_on_another_node() -> None:
     cluster, both = DiskCluster(), {OWNER: "sda", OTHER: "sdb"}
     cluster.write(OTHER, "sdb")
     cluster.wait_for(both)
-    cluster.operator.configure(OWNER, None)
+    cluster.configure(OWNER, None)
     cluster.write(OTHER, "sda", restart=True)
-    cluster.assert_stays(both)
-    assert cluster.operator.status["held_back"] == {OTHER: "its new configuration already runs on n1"}
-    cluster.sim.services.crash("n1", OWNER, OWNER)
+    cluster.assert_devices_stay(both)
+    assert cluster.status["held_back"] == {OTHER: "its new configuration already runs on n1"}
+    cluster.crash(OWNER)
     cluster.wait_for({OTHER: "sda"})
 
 
@@ -122,16 +120,16 @@ def test_service_with_an_invalid_configuration_holds_its_device() -> None:
     cluster = DiskCluster()
     cluster.write(OTHER, "sda", "n1")
     cluster.sim.write(RESOURCES, {**cluster.sim.store[RESOURCES].value, OWNER: "invalid"})
-    cluster.assert_stays({OWNER: "sda"})
+    cluster.assert_devices_stay({OWNER: "sda"})
 
 
 def test_running_service_wins_a_conflict_after_the_admissions_are_lost() -> None:
     cluster = DiskCluster()
     cluster.write(OTHER, "sdb", state="stopped")
-    cluster.wait_until(20, lambda: cluster.operator.service_state(OTHER) == "stopped")
+    cluster.wait_for_state(OTHER, "stopped", 20)
     cluster.sim.write(ADMITTED, {})
     cluster.write(OTHER, "sda")
-    cluster.assert_stays({OWNER: "sda"})
+    cluster.assert_devices_stay({OWNER: "sda"})
 
 
 def write_at_random(seed: int) -> None:
@@ -142,17 +140,17 @@ def write_at_random(seed: int) -> None:
         cluster.write(sid, f"sd{random.choice('abcde')}", node, state, restart=random.random() < 0.5)
         match random.randrange(8):
             case 0:
-                cluster.sim.cut(node)
+                cluster.cut(node)
                 cluster.sim.schedule(random.uniform(1, 15), partial(cluster.sim.heal, node))
-            case 1 | 2 if daemon := cluster.sim.nodes[node].daemons.get(random.choice(["crm", "lrm"])):
+            case 1 | 2 if daemon := cluster.nodes[node].daemons.get(random.choice(["crm", "lrm"])):
                 cluster.sim.pause(daemon, random.uniform(0, 10))
             case 3:
-                cluster.operator.give_command(f"relocate {sid} {node}")
-        cluster.sim.run(random.expovariate(0.5))
+                cluster.give_command(f"relocate {sid} {node}")
+        cluster.run(random.expovariate(0.5))
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 60))])
+@pytest.mark.parametrize("seed", list_seeds(60, quick=2))
 def test_random_writes_during_faults(seed: int) -> None:
     write_at_random(seed)
 

@@ -6,12 +6,8 @@ from typing import Any, cast
 
 import pytest
 
-from hacore.admin.api.status_reader import ClusterStatus, build_status
-from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import WarningCode
-from hacore.core.documents.schema import SETTINGS
 from hacore.core.protocol.requests import AbortOperation, Migrate, Probe, RemoveLock, Request, Start, Stop
-from hacore.linux.clock import time_of_day_s
 from hacore_lab.sim.cluster_state import list_parts
 from hacore_lab.sim.faults.fault_injection import FaultRun
 from hacore_lab.sim.node_state import SimProcess
@@ -29,7 +25,7 @@ class GuestCluster(SimulatedCluster):
         super().__init__(sid, if_isolated=if_isolated)
         self.sid, self.probes = sid, 0
         self.effects: list[type] = []
-        self.sim.run(5)
+        self.run(5)
         self.sim.before_request = self._record
 
     def _record(self, _: SimProcess, request: Request[Any]) -> None:
@@ -37,30 +33,27 @@ class GuestCluster(SimulatedCluster):
         if isinstance(request, Start | Stop | Migrate | AbortOperation | RemoveLock):
             self.effects.append(type(request))
 
-    def run(self, *commands: str) -> None:
+    def run_script(self, *commands: str) -> None:
         for command in commands:
-            self.operator.run_command(command.format(self.sid), cast(ClusterControls, None))  # none needs hardware
-
-    def read_status(self) -> ClusterStatus:
-        return build_status(ClusterView(self.sim.store.read(("",)), time_of_day_s()))
+            self.run_command(command.format(self.sid), cast(ClusterControls, None))  # none needs hardware
 
     def list_codes(self) -> list[WarningCode]:
         return [warning.code for warning in self.read_status().warnings]
 
     def wait_for_nodes(self, *allowed: list[str]) -> None:
-        self.wait_until(120, lambda: self.operator.find_nodes(self.sid) in allowed)
+        self.wait_until(120, lambda: self.find_nodes(self.sid) in allowed)
 
 
 def test_guest_that_its_backup_stops_has_not_crashed() -> None:
     """The backup removes its lock before it starts the guest again."""
     cluster = GuestCluster("ct:1")
-    cluster.run("service {} lock")
-    cluster.sim.services.crash("n1", "ct:1", "ct:1")
-    cluster.assert_never(60, lambda: bool(cluster.effects))
+    cluster.run_script("service {} lock")
+    cluster.crash("ct:1")
+    cluster.assert_never(60, lambda: cluster.effects)
     assert cluster.read_status().services["ct:1"].busy
-    cluster.run("service {} unlock")
+    cluster.run_script("service {} unlock")
     cluster.wait_for_nodes(["n1"])
-    cluster.sim.run(5)
+    cluster.run(5)
     service = cluster.read_status().services["ct:1"]
     assert (service.exits, service.busy, cluster.list_codes()) == (0, None, [])
 
@@ -72,107 +65,107 @@ def test_guest_that_its_backup_stops_has_not_crashed() -> None:
 )
 def test_request_waits_for_the_end_of_the_lock(command: str, nodes: list[str]) -> None:
     cluster = GuestCluster()
-    cluster.run("service {} lock", command)
-    cluster.assert_never(60, lambda: bool(cluster.effects))
-    assert cluster.probes <= 60 / cluster.sim.timing.monitor_s + 2
+    cluster.run_script("service {} lock", command)
+    cluster.assert_never(60, lambda: cluster.effects)
+    assert cluster.probes <= 60 / cluster.timing.monitor_s + 2
     assert WarningCode.WAITS_FOR_OPERATION in cluster.list_codes()
-    assert cluster.sim.nodes["n1"].armed
-    cluster.run("service {} unlock")
+    assert cluster.nodes["n1"].armed
+    cluster.run_script("service {} unlock")
     cluster.wait_for_nodes(nodes)
 
 
 def test_lock_without_an_operation_stays_on_a_live_node() -> None:
     cluster = GuestCluster()
-    cluster.run("service {} lock")
-    cluster.sim.services.abandoned.add("vm:1")
-    cluster.run("service {} relocate n2")
-    cluster.assert_never(60, lambda: bool(cluster.effects))
+    cluster.run_script("service {} lock")
+    cluster.services.abandoned.add("vm:1")
+    cluster.run_script("service {} relocate n2")
+    cluster.assert_never(60, lambda: cluster.effects)
     assert cluster.list_codes() == [WarningCode.SERVICE_LOCKED]
 
 
 @pytest.mark.parametrize("state", ["started", "stopped"])
 def test_stale_lock_is_removed_after_fencing_but_no_later_one(state: str) -> None:
     cluster = GuestCluster()
-    cluster.run("service {} lock", f"service {{}} {state}")
-    cluster.sim.power_off("n1", "power")
-    cluster.wait_until(120, lambda: cluster.operator.service_state("vm:1") == state and bool(cluster.effects))
-    cluster.sim.run(10)
+    cluster.run_script("service {} lock", f"service {{}} {state}")
+    cluster.power_off("n1")
+    cluster.wait_until(120, lambda: cluster.service_state("vm:1") == state and bool(cluster.effects))
+    cluster.run(10)
     assert cluster.effects == [RemoveLock, Start][: 2 if state == "started" else 1]
-    cluster.run("service {} lock")
-    cluster.sim.services.abandoned.add("vm:1")
+    cluster.run_script("service {} lock")
+    cluster.services.abandoned.add("vm:1")
     cluster.assert_never(30, lambda: cluster.effects.count(RemoveLock) > 1)
 
 
 @pytest.mark.thorough
 def test_lock_after_a_failed_first_start_is_not_stale() -> None:
     cluster = GuestCluster()
-    cluster.sim.services.failing.add("vm:1")
-    cluster.sim.power_off("n1", "power")
-    cluster.wait_until(120, lambda: bool(cluster.read_status().services["vm:1"].failed_nodes))
-    cluster.run("service {} lock mounted")
-    cluster.sim.services.abandoned.add("vm:1")
+    cluster.services.failing.add("vm:1")
+    cluster.power_off("n1")
+    cluster.wait_until(120, lambda: cluster.read_status().services["vm:1"].failed_nodes)
+    cluster.run_script("service {} lock mounted")
+    cluster.services.abandoned.add("vm:1")
     cluster.assert_never(60, lambda: RemoveLock in cluster.effects)
 
 
 def test_stale_lock_is_removed_on_the_same_node_after_its_reset() -> None:
     cluster = GuestCluster()
-    cluster.run("crm n2 enable-node-maintenance", "crm n3 enable-node-maintenance", "service {} lock")
-    cluster.sim.power_off("n1", "power")
-    cluster.wait_until(120, lambda: cluster.operator.service_state("vm:1") == "recovery")
-    cluster.sim.boot("n1")
+    cluster.run_script("crm n2 enable-node-maintenance", "crm n3 enable-node-maintenance", "service {} lock")
+    cluster.power_off("n1")
+    cluster.wait_for_state("vm:1", "recovery", 120)
+    cluster.boot("n1")
     cluster.wait_for_nodes(["n1"])
 
 
 @pytest.mark.parametrize("policy", ["failover", "freeze", "migrate"])
 def test_shutdown_aborts_a_backup(policy: str) -> None:
     cluster = GuestCluster()
-    cluster.sim.write(SETTINGS, {"shutdown_policy": policy})
-    cluster.run("service {} lock")
+    cluster.set_settings(shutdown_policy=policy)
+    cluster.run_script("service {} lock")
     cluster.sim.shut_down("n1", "shutdown")
-    cluster.wait_until(60, lambda: not cluster.sim.nodes["n1"].powered)
+    cluster.wait_for_power_off("n1", 60)
     assert cluster.effects[:2] == [AbortOperation, Migrate if policy == "migrate" else Stop]
 
 
 def test_shutdown_of_a_disarmed_node_stops_the_service_after_the_abort() -> None:
     cluster = GuestCluster()
-    cluster.run("crm n1 disarm-ha freeze", "service {} lock")
-    cluster.wait_until(60, lambda: not cluster.sim.nodes["n1"].armed)
+    cluster.run_script("crm n1 disarm-ha freeze", "service {} lock")
+    cluster.wait_until(60, lambda: not cluster.nodes["n1"].armed)
     cluster.sim.shut_down("n1", "shutdown")
-    cluster.wait_until(300, lambda: not cluster.sim.nodes["n1"].powered)
+    cluster.wait_for_power_off("n1", 300)
     assert cluster.effects == [AbortOperation, Stop]
 
 
 def test_shutdown_of_the_cluster_aborts_a_backup() -> None:
     cluster = GuestCluster()
-    cluster.run("service {} lock", "crm n1 shutdown-cluster")
+    cluster.run_script("service {} lock", "crm n1 shutdown-cluster")
     cluster.wait_for_nodes([])
     assert cluster.effects == [AbortOperation, Stop]
 
 
 def test_shutdown_of_the_cluster_aborts_nothing_after_the_stop() -> None:
     cluster = GuestCluster()
-    cluster.run("crm n1 shutdown-cluster")
-    cluster.wait_until(30, lambda: cluster.operator.service_state("vm:1") == "stopped")
-    cluster.run("service {} lock rollback")
+    cluster.run_script("crm n1 shutdown-cluster")
+    cluster.wait_for_state("vm:1", "stopped")
+    cluster.run_script("service {} lock rollback")
     cluster.assert_never(15, lambda: AbortOperation in cluster.effects)
 
 
 def test_lock_without_an_operation_does_not_block_a_shutdown() -> None:
     cluster = GuestCluster()
-    cluster.sim.write(SETTINGS, {"shutdown_policy": "migrate"})
-    cluster.run("service {} lock")
-    cluster.sim.services.abandoned.add("vm:1")
+    cluster.set_settings(shutdown_policy="migrate")
+    cluster.run_script("service {} lock")
+    cluster.services.abandoned.add("vm:1")
     cluster.sim.shut_down("n1", "shutdown")
-    cluster.wait_until(300, lambda: not cluster.sim.nodes["n1"].powered)
+    cluster.wait_for_power_off("n1", 300)
     assert cluster.effects[-1] == Stop
 
 
 @pytest.mark.parametrize(("moves", "node"), [(True, "n2"), (False, "n1")])
 def test_service_runs_where_its_data_is(node: str, *, moves: bool) -> None:
     cluster = GuestCluster("ct:1" if moves else "fa:109")
-    cluster.run("service {} local-data", "service {} relocate n2")
-    cluster.wait_until(60, lambda: Start in cluster.effects and cluster.operator.is_running(cluster.sid))
-    assert (cluster.effects, cluster.operator.find_nodes(cluster.sid)) == ([Stop, Migrate, Start], [node])
+    cluster.run_script("service {} local-data", "service {} relocate n2")
+    cluster.wait_until(60, lambda: Start in cluster.effects and cluster.is_running(cluster.sid))
+    assert (cluster.effects, cluster.find_nodes(cluster.sid)) == ([Stop, Migrate, Start], [node])
 
 
 @pytest.mark.slow
@@ -191,8 +184,8 @@ def test_package_upgrades_among_other_faults(seed: int) -> None:
 
 def begin_upgrade(sid: str) -> GuestCluster:
     cluster = GuestCluster(sid)
-    cluster.sim.services.upgrades.add(("n1", sid))
-    cluster.sim.services.stop("n1", sid, list_parts(sid)[-1])
+    cluster.services.upgrades.add(("n1", sid))
+    cluster.services.stop("n1", sid, list_parts(sid)[-1])
     return cluster
 
 
@@ -200,43 +193,43 @@ def begin_upgrade(sid: str) -> GuestCluster:
 @pytest.mark.parametrize("sid", ["ct:1", "group:1"])
 def test_service_is_shown_as_down_during_its_upgrade_and_then_started_without_a_failure(sid: str) -> None:
     cluster = begin_upgrade(sid)
-    cluster.assert_never(30, lambda: bool(cluster.effects))
+    cluster.assert_never(30, lambda: cluster.effects)
     service = cluster.read_status().services[sid]
     assert (service.running, cluster.list_codes()) == (False, [WarningCode.WAITS_FOR_OPERATION])
     assert "running" not in [member.state for member in service.members[-1:]]
-    cluster.sim.services.upgrades.clear()
+    cluster.services.upgrades.clear()
     cluster.wait_until(60, lambda: cluster.read_status().services[sid].running)
-    assert len(cluster.sim.services.running_parts("n1", sid)) == len(list_parts(sid))
+    assert len(cluster.services.running_parts("n1", sid)) == len(list_parts(sid))
     assert (cluster.read_status().services[sid].exits, cluster.list_codes()) == (0, [])
 
 
 @pytest.mark.parametrize("commands", [(), ("service {} relocate n3",), ("crm n1 enable-node-maintenance",)])
 def test_warning_names_the_command_that_ends_the_wait_for_an_endless_upgrade(commands: tuple[str, ...]) -> None:
     cluster = begin_upgrade("ct:1")
-    cluster.run(*commands)
-    cluster.sim.run(2 * cluster.sim.timing.monitor_s)
+    cluster.run_script(*commands)
+    cluster.run(2 * cluster.timing.monitor_s)
     assert any("`hacore node fence n1`" in warning.text for warning in cluster.read_status().warnings)
-    cluster.operator.give_command("fence n1")
+    cluster.give_command("fence n1")
     cluster.wait_until(120, lambda: Start in cluster.effects)
-    assert not cluster.sim.services.upgrades  # the reset has ended dpkg
+    assert not cluster.services.upgrades  # the reset has ended dpkg
     cluster.wait_for_nodes(["n2"], ["n3"])
 
 
 def test_shutdown_waits_for_an_upgrade_without_aborting_it() -> None:
     cluster = begin_upgrade("ct:1")
     cluster.sim.shut_down("n1", "shutdown")
-    cluster.assert_never(30, lambda: bool(cluster.effects))
-    assert cluster.probes <= 30 / cluster.sim.timing.monitor_s + 3
-    cluster.sim.services.upgrades.clear()
+    cluster.assert_never(30, lambda: cluster.effects)
+    assert cluster.probes <= 30 / cluster.timing.monitor_s + 3
+    cluster.services.upgrades.clear()
     cluster.wait_for_nodes(["n2"], ["n3"])
 
 
 @pytest.mark.parametrize(("package", "is_reset"), [("ct:1", True), ("unrelated", False)])
 def test_isolated_node_is_reset_if_an_upgrade_could_start_its_service_again(package: str, is_reset: bool) -> None:
     cluster = GuestCluster("ct:1", if_isolated="kill")
-    node = cluster.sim.nodes["n1"]
+    node = cluster.nodes["n1"]
     boot = node.boot_number
-    cluster.sim.services.upgrades.add(("n1", package))
-    cluster.sim.cut("n1")
+    cluster.services.upgrades.add(("n1", package))
+    cluster.cut("n1")
     cluster.wait_for_nodes(["n2"], ["n3"])
     assert (not node.powered or node.boot_number != boot) == is_reset

@@ -8,7 +8,6 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.why import explain
 from hacore.core.documents.schema import STATIC_STATS, Capacity, Resource, StaticStats, dump
 from hacore.core.manager.queries import find_shortages
-from hacore.core.protocol.requests import Snapshot
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore_lab.sim.scenario_runner import ScenarioRun
 from hacore_lab.trace_check.checker import find_problems
@@ -32,78 +31,72 @@ class FullCluster(SimulatedCluster):
         self.traces = record_in_memory(self.sim) if self.is_traced else None
         self.sim.start_cluster({})
         guests = {f"vm:{number}": Capacity(4, 48 * GIB) for number in (1, 2, 3)}
-        self.sim.write(STATIC_STATS, dump(StaticStats(dict.fromkeys(self.sim.nodes, Capacity(16, 64 * GIB)), guests)))
+        self.sim.write(STATIC_STATS, dump(StaticStats(dict.fromkeys(self.nodes, Capacity(16, 64 * GIB)), guests)))
 
     def shortages(self) -> dict[str, str]:
-        return find_shortages(Snapshot(self.sim.store.documents, self.sim.store.revision))
+        return find_shortages(self.snapshot)
 
 
 def test_drain_leaves_the_guest_running_until_room_appears() -> None:
     cluster = FullCluster()
-    cluster.operator.give_command("enable-node-maintenance n1")
-    cluster.assert_never(30, lambda: cluster.operator.find_nodes("vm:1") != ["n1"])
+    cluster.give_command("enable-node-maintenance n1")
+    cluster.assert_runs_on(30, "vm:1", "n1")
     assert cluster.shortages() == {"vm:1": SHORTAGE}
-    cluster.operator.request("vm:3", "stopped")
-    cluster.wait_until(30, lambda: cluster.operator.find_nodes("vm:1") == ["n3"])
-    assert cluster.operator.find_nodes("vm:3") == []
+    cluster.request("vm:3", "stopped")
+    cluster.wait_for_node("vm:1", "n3")
+    assert cluster.find_nodes("vm:3") == []
 
 
 def test_shutdown_with_the_policy_migrate_ends_although_the_guest_does_not_fit() -> None:
     cluster = FullCluster()
-    cluster.sim.write("settings", {"shutdown_policy": "migrate"})
+    cluster.set_settings(shutdown_policy="migrate")
     cluster.sim.shut_down("n1", "shutdown")
-    cluster.wait_until(120, lambda: cluster.operator.service_state("vm:1") == "recovery")
-    cluster.wait_until(120, lambda: not cluster.sim.nodes["n1"].powered)
+    cluster.wait_for_state("vm:1", "recovery", 120)
+    cluster.wait_for_power_off("n1", 120)
     assert cluster.shortages() == {"vm:1": SHORTAGE}
 
 
 def test_cluster_shutdown_does_not_wait_for_a_guest_that_fits_nowhere() -> None:
     cluster = FullCluster()
-    cluster.operator.configure("vm:4", Resource("n1", memory="128G"))
-    cluster.wait_until(30, lambda: cluster.operator.service_state("vm:4") == "request_start")
-    cluster.operator.give_command("shutdown-cluster")
-    cluster.wait_until(30, lambda: {*map(cluster.operator.service_state, cluster.operator.resources)} == {"stopped"})
+    cluster.configure("vm:4", Resource("n1", memory="128G"))
+    cluster.wait_for_state("vm:4", "request_start")
+    cluster.give_command("shutdown-cluster")
+    cluster.wait_until(30, lambda: {*map(cluster.service_state, cluster.resources)} == {"stopped"})
 
 
 @untraced
 def test_failover_waits_until_the_node_returns_and_the_wait_is_explained() -> None:
     cluster = FullCluster(is_traced=True)
-    cluster.sim.power_off("n1", "power")
-    cluster.wait_until(60, lambda: cluster.operator.service_state("vm:1") == "recovery")
-    cluster.assert_never(3, lambda: bool(cluster.operator.find_nodes("vm:1")))
+    cluster.power_off("n1")
+    cluster.wait_for_state("vm:1", "recovery", 60)
+    cluster.assert_runs_on(3, "vm:1")
     assert cluster.traces
-    assert (
-        SHORTAGE
-        in explain(
-            ClusterView(Snapshot(cluster.sim.store.documents, cluster.sim.store.revision), 0), ClusterHistory(), "vm:1"
-        ).text
-    )
+    assert SHORTAGE in explain(ClusterView(cluster.snapshot, 0), ClusterHistory(), "vm:1").text
     assert [*find_problems(cluster.traces)] == []
-    cluster.sim.boot("n1")
-    cluster.wait_until(60, lambda: cluster.operator.find_nodes("vm:1") == ["n1"])
+    cluster.boot("n1")
+    cluster.wait_for_node("vm:1", "n1", 60)
 
 
 def test_new_service_waits_for_room_unless_it_runs_already() -> None:
     cluster = FullCluster()
-    cluster.sim.nodes["n2"].running.add("ct:5")
-    cluster.operator.configure("ct:4", Resource("n1", memory="32G"))
-    cluster.operator.configure("ct:5", Resource("n2", memory="32G"))
-    cluster.assert_never(20, lambda: [cluster.operator.find_nodes(sid) for sid in ("ct:4", "ct:5")] != [[], ["n2"]])
-    assert (cluster.operator.is_running("ct:5"), list(cluster.shortages())) == (True, ["ct:4"])
-    cluster.operator.request("vm:3", "stopped")
-    cluster.wait_until(30, lambda: cluster.operator.find_nodes("ct:4") == ["n3"])
+    cluster.nodes["n2"].running.add("ct:5")
+    cluster.configure("ct:4", Resource("n1", memory="32G"))
+    cluster.configure("ct:5", Resource("n2", memory="32G"))
+    cluster.assert_never(20, lambda: [cluster.find_nodes(sid) for sid in ("ct:4", "ct:5")] != [[], ["n2"]])
+    assert (cluster.is_running("ct:5"), list(cluster.shortages())) == (True, ["ct:4"])
+    cluster.request("vm:3", "stopped")
+    cluster.wait_for_node("ct:4", "n3")
 
 
 def test_node_starts_services_of_higher_priority_first() -> None:
     cluster = SimulatedCluster()
     for number in range(10, 20):
-        cluster.operator.configure(f"ct:{number}", Resource("n1", priority=int(number == 19)))
-    cluster.wait_until(30, lambda: cluster.operator.is_running(*(f"ct:{number}" for number in range(10, 20))))
-    cluster.operator.give_command("enable-node-maintenance n3")
-    cluster.sim.run(10)
+        cluster.configure(f"ct:{number}", Resource("n1", priority=int(number == 19)))
+    cluster.wait_for_running(*(f"ct:{number}" for number in range(10, 20)))
+    cluster.give("enable-node-maintenance n3", 10)
     known = len(cluster.sim.events.entries)
-    cluster.sim.power_off("n1", "power")
-    cluster.wait_until(60, lambda: cluster.operator.find_nodes("ct:19") == ["n2"])
+    cluster.power_off("n1")
+    cluster.wait_for_node("ct:19", "n2", 60)
     starts = [event["sid"] for event in cluster.sim.events.entries[known:] if event["event"] == "service_starting"]
     assert "ct:19" in starts[:4]
 

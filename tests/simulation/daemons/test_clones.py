@@ -14,35 +14,34 @@ pytestmark = traced_in_long_tests
 
 
 def disarm(cluster: SimulatedCluster) -> None:
-    cluster.operator.give_command("disarm-ha freeze")
-    cluster.wait_until(30, lambda: not any(node.armed for node in cluster.sim.nodes.values()))
+    cluster.give_command("disarm-ha freeze")
+    cluster.wait_until(30, lambda: not any(node.armed for node in cluster.nodes.values()))
 
 
 def cut_off_while_frozen(cluster: SimulatedCluster) -> None:
     disarm(cluster)
-    cluster.sim.cut("n1")
+    cluster.cut("n1")
 
 
 def lose_power(cluster: SimulatedCluster) -> None:
-    for name in cluster.sim.nodes:
-        cluster.sim.power_off(name, "power")
-        cluster.sim.boot(name)
+    for name in cluster.nodes:
+        cluster.reset(name)
 
 
 def lose_power_while_frozen(cluster: SimulatedCluster) -> None:
     disarm(cluster)
     lose_power(cluster)
-    cluster.operator.give_command("arm-ha")
+    cluster.give_command("arm-ha")
 
 
 SILENCES: dict[str, Callable[[SimulatedCluster], None]] = {
     "frozen": cut_off_while_frozen,
-    "lease extended": lambda cluster: setattr(cluster.sim.nodes["n1"], "store_fails", True),
-    "off": lambda cluster: cluster.sim.power_off("n1", "power"),
+    "lease extended": lambda cluster: setattr(cluster.nodes["n1"], "store_fails", True),
+    "off": lambda cluster: cluster.power_off("n1"),
 }
 REBOOTS: dict[str, Callable[[SimulatedCluster], None]] = {
     "orderly": lambda cluster: cluster.sim.shut_down("n1", "reboot"),
-    "watchdog": lambda cluster: cluster.sim.pause(cluster.get_daemon("n1", "lrm"), 60),
+    "watchdog": lambda cluster: cluster.pause("n1", "lrm", 60),
     "total power loss": lose_power,
     "frozen": lose_power_while_frozen,
 }
@@ -52,12 +51,11 @@ REBOOTS: dict[str, Callable[[SimulatedCluster], None]] = {
 @pytest.mark.parametrize("silence", SILENCES)
 def test_clone_of_a_silent_node_is_refused(silence: str) -> None:
     cluster = SimulatedCluster()
-    sim = cluster.sim
     SILENCES[silence](cluster)
-    sim.clones.boot_clone(sim.nodes["n1"], 40)
-    sim.run(40)
-    assert len(find_refused_machines(sim.store.read(("",)), "n1", sim.now)) == 1
-    assert find_refused_machines(sim.store.read(("",)), "n1", sim.now + 3600) == []
+    cluster.sim.clones.boot_clone(cluster.nodes["n1"], 40)
+    cluster.run(40)
+    assert len(find_refused_machines(cluster.snapshot, "n1", cluster.sim.now)) == 1
+    assert find_refused_machines(cluster.snapshot, "n1", cluster.sim.now + 3600) == []
 
 
 @pytest.mark.thorough
@@ -65,14 +63,13 @@ def test_clone_of_a_silent_node_is_refused(silence: str) -> None:
 def test_rebooted_machine_rejoins_and_its_clone_does_not(reboot: str) -> None:
     """The clones have the hardware ids of their originals, but have seen these run."""
     cluster = SimulatedCluster()
-    sim = cluster.sim
-    for node in sim.nodes.values():
-        sim.clones.boot_clone(node, 600, shares_hardware_ids=True)
-    sim.run(6)
+    for node in cluster.nodes.values():
+        cluster.sim.clones.boot_clone(node, 600, shares_hardware_ids=True)
+    cluster.run(6)
     REBOOTS[reboot](cluster)
-    cluster.wait_until(60, lambda: sim.nodes["n1"].boot_number == 2 and bool(sim.nodes["n1"].daemons))
-    cluster.wait_until(60, lambda: cluster.operator.is_running(*SIDS))
-    machine = machine_of(sim.store.read(("",)), "n1")
+    cluster.wait_until(60, lambda: cluster.nodes["n1"].boot_number == 2 and bool(cluster.nodes["n1"].daemons))
+    cluster.wait_for_running(*SIDS, within_s=60)
+    machine = machine_of(cluster.snapshot, "n1")
     assert machine
     assert machine.instance == "n1.2/1"
 
@@ -80,12 +77,11 @@ def test_rebooted_machine_rejoins_and_its_clone_does_not(reboot: str) -> None:
 def test_clone_with_the_same_hardware_ids_replaces_a_silent_node() -> None:
     """The assumption is violated. The clone must still wait for the lifetime of the lock."""
     cluster = SimulatedCluster()
-    sim = cluster.sim
     cut_off_while_frozen(cluster)
-    sim.clones.boot_clone(sim.nodes["n1"], 60, shares_hardware_ids=True)
-    sim.run(sim.timing.lock_ttl_s)
+    cluster.sim.clones.boot_clone(cluster.nodes["n1"], 60, shares_hardware_ids=True)
+    cluster.run(cluster.timing.lock_ttl_s)
     with pytest.raises(ViolationError, match="a clone runs as n1"):
-        sim.run(30)
+        cluster.run(30)
 
 
 @pytest.mark.slow

@@ -39,7 +39,7 @@ def is_outage_survived(timing: Timing, duration_s: float, offset_s: float) -> bo
     is_interrupted = sim.run(
         duration_s + timing.failover_s, lambda: [node.running for node in sim.nodes.values()] != before
     )
-    return not is_interrupted and not cluster.operator.status.get("failures")
+    return not is_interrupted and not cluster.status.get("failures")
 
 
 @pytest.mark.thorough
@@ -54,12 +54,12 @@ def test_switch_outage_is_survived(nodes: int, offset_s: float) -> None:
 @pytest.mark.parametrize(("sid", "lost"), [("ct:1", "n1"), ("ct:2", "n2")])
 def test_loss_of_a_node_of_a_large_cluster_affects_no_other(sid: str, lost: str) -> None:
     cluster = OutageCluster(timing=derive_timing(32))
-    cluster.sim.power_off(lost, "power")
+    cluster.power_off(lost)
     cluster.lose_store()
     cluster.assert_uninterrupted(default_timeouts(32).pause_s)
     cluster.regain_store()
-    cluster.wait_until(cluster.timing.failover_with_master_s, lambda: bool(cluster.operator.find_nodes(sid)))
-    assert list(cluster.operator.status["failures"]) == [lost]
+    cluster.wait_until(cluster.timing.failover_with_master_s, lambda: cluster.find_nodes(sid))
+    assert list(cluster.status["failures"]) == [lost]
 
 
 @pytest.mark.parametrize("nodes", [3, 8, 16, 32])

@@ -34,7 +34,7 @@ class RebootingPair(Pair):
         self.wait_undisturbed("n1", lambda: not sim.find_store_problem())
 
     def expect_vote_to_stay(self) -> None:
-        self.wait_undisturbed("n1", lambda: not self.sim.nodes["n2"].powered)
+        self.wait_undisturbed("n1", lambda: not self.nodes["n2"].powered)
         assert not self.sim.machines["n1"].is_alone
 
 
@@ -42,11 +42,11 @@ class RebootingPair(Pair):
 def test_services_follow_the_shutdown_policy_during_a_slow_reboot(policy: str) -> None:
     pair = RebootingPair()
     pair.sim.write(SETTINGS, {**pair.sim.store[SETTINGS].value, "shutdown_policy": policy})
-    pair.sim.run(3)
+    pair.run(3)
     pair.reboot_slowly()
     seen: list[list[str]] = []
     for delay_s in (TIMING.reboot_s / 2, FIRMWARE_S - 1):
-        pair.sim.schedule(delay_s, lambda: seen.append(pair.operator.find_nodes("ct:2")))
+        pair.sim.schedule(delay_s, lambda: seen.append(pair.find_nodes("ct:2")))
     pair.expect_departure()
     assert seen == [["n1"] if policy in {"failover", "migrate"} else [], ["n1"]]
 
@@ -66,8 +66,7 @@ def test_machine_departs_although_hacore_is_stopped_on_both() -> None:
 
 def test_machine_of_a_disarmed_cluster_departs() -> None:
     pair = RebootingPair()
-    pair.operator.give_command("disarm-ha freeze")
-    pair.sim.run(30)
+    pair.give("disarm-ha freeze", 30)
     assert pair.sim.store[STATUS].value["disarm"]
     pair.reboot_slowly()
     pair.expect_departure()
@@ -86,48 +85,47 @@ def test_second_machine_reboots_while_the_first_rejoins(delay_s: float) -> None:
     pair = RebootingPair()
     pair.sim.shut_down("n2", "reboot")
     pair.wait_until(60, lambda: pair.boot_numbers() == [1, 2])
-    pair.sim.run(delay_s)
+    pair.run(delay_s)
     pair.reboot_slowly("n1")
     pair.assert_never(FIRMWARE_S, lambda: not pair.sim.machines["n1"].is_on)
-    pair.wait_until(120, lambda: pair.operator.is_running(*SERVICES) and not pair.sim.find_store_problem())
+    pair.wait_until(120, lambda: pair.is_running(*SERVICES) and not pair.sim.find_store_problem())
 
 
 @pytest.mark.parametrize("row", DEPARTURE_ROWS)
 def test_both_return_after_the_machine_that_stays_has_crashed_during_the_departure(row: str) -> None:
     pair = RebootingPair()
     pair.sim.ends_slow_shutdowns = False
-    pair.on_row("n2/departure", f"takeover.{row}", lambda _: pair.sim.power_off("n1", "power"))
+    pair.on_row("n2/departure", f"takeover.{row}", lambda _: pair.power_off("n1"))
     pair.sim.shut_down("n2", "reboot")
     pair.wait_until(120, lambda: pair.boot_numbers() == [1, 2])
     pair.assert_nothing_moves()
-    pair.sim.boot("n1")
-    pair.wait_until(120, lambda: pair.operator.is_running(*SERVICES) and not pair.sim.find_store_problem())
+    pair.boot("n1")
+    pair.wait_until(120, lambda: pair.is_running(*SERVICES) and not pair.sim.find_store_problem())
 
 
 def test_machine_keeps_its_vote_while_a_stop_fails_and_is_fenced_if_it_then_hangs() -> None:
     pair = RebootingPair()
     pair.sim.ends_slow_shutdowns = False
-    pair.sim.services.stuck.add("ct:2")
+    pair.services.stuck.add("ct:2")
     pair.reboot_slowly()
     pair.assert_never(FIRMWARE_S, lambda: pair.sim.machines["n1"].is_alone)
-    assert pair.operator.find_nodes("ct:2") == ["n2"]
-    pair.sim.cut("n2")
+    assert pair.find_nodes("ct:2") == ["n2"]
+    pair.cut("n2")
     pair.wait_for_failover("n1")
     assert not pair.sim.machines["n2"].is_on
 
 
 def test_machine_departs_once_a_failing_stop_has_succeeded() -> None:
     pair = RebootingPair()
-    pair.sim.services.stuck.add("ct:2")
-    pair.sim.schedule(20, pair.sim.services.stuck.clear)
+    pair.services.stuck.add("ct:2")
+    pair.sim.schedule(20, pair.services.stuck.clear)
     pair.reboot_slowly()
     pair.expect_departure()
 
 
 def test_machine_keeps_its_vote_if_its_services_are_unmanaged() -> None:
     pair = RebootingPair()
-    pair.operator.give_command("disarm-ha ignore")
-    pair.sim.run(30)
+    pair.give("disarm-ha ignore", 30)
     pair.reboot_slowly()
     pair.expect_vote_to_stay()
 

@@ -6,7 +6,6 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from hacore.admin.explain.codes import WarningCode
 from hacore.core.daemons.assignments import StatusChanges
@@ -32,35 +31,29 @@ class Chain(CheckedCluster):
         super().__init__(*SIDS)
         app = StartOrder([APP], [DB], timeout_s, restart=True)
         self.set_rules(app=app, web=StartOrder([WEB], [APP], restart=True), **rules)
-        self.sim.run(8)
+        self.run(8)
         self.actions: list[str] = []
         self.has_stopped_early = False
         """Whether the stop of another service has begun while WEB was running."""
         self.sim.before_request = self._record_action
 
     def _record_action(self, _: SimProcess, request: Request[Any]) -> None:
-        if isinstance(request, Stop) and request.sid != WEB and self.operator.find_nodes(WEB):
+        if isinstance(request, Stop) and request.sid != WEB and self.find_nodes(WEB):
             self.has_stopped_early = True
         if isinstance(request, Start | Stop):
             self.actions.append(f"{type(request).__name__.lower()} {request.sid.partition(':')[2]}")
 
-    def change(self, sid: str, **changes: Any) -> None:
-        self.operator.configure(sid, replace(self.operator.resources[sid], **changes))
-
-    def crash(self, sid: str = DB) -> None:
-        self.sim.services.crash(self.operator.find_nodes(sid)[0], sid, sid)
-
     def await_restart(self) -> None:
-        self.wait_until(120, lambda: "start web" in self.actions and self.operator.is_running(*SIDS))
-        self.sim.run(8)
+        self.wait_until(120, lambda: "start web" in self.actions and self.is_running(*SIDS))
+        self.run(8)
 
 
 def stop_and_start(chain: Chain) -> None:
     chain.give(f"stop {DB} 10")
     chain.wait_until(60, lambda: chain.actions == STOPS)
-    chain.sim.run(5)
+    chain.run(5)
     assert chain.list_warnings(APP) == [WarningCode.WAITS_FOR_SERVICE]
-    chain.operator.request(DB, "started")
+    chain.request(DB, "started")
 
 
 def shut_down_and_resume(chain: Chain) -> None:
@@ -79,9 +72,9 @@ def restart(chain: Chain) -> None:
 
 def restart_and_replace_master(chain: Chain) -> None:
     restart(chain)
-    chain.wait_until(30, lambda: bool(chain.actions))
-    chain.sim.pause(chain.get_daemon(master := chain.operator.find_master(), "crm"), 60)
-    chain.wait_until(60, lambda: chain.operator.find_master() != master)
+    chain.wait_until(30, lambda: chain.actions)
+    chain.pause(master := chain.find_master(), "crm", 60)
+    chain.wait_until(60, lambda: chain.find_master() != master)
 
 
 @pytest.mark.thorough
@@ -90,32 +83,36 @@ def restart_and_replace_master(chain: Chain) -> None:
 )
 def test_planned_stop_comes_after_those_of_dependents(change: Callable[[Chain], None]) -> None:
     chain = Chain()
-    chain.sim.services.hanging.add(WEB)  # otherwise the order could be right by chance
+    chain.services.hanging.add(WEB)  # otherwise the order could be right by chance
     change(chain)
     chain.await_restart()
     assert chain.actions == STOPS + STARTS
     assert not chain.has_stopped_early
 
 
+def crash(chain: Chain) -> None:
+    chain.crash(DB)
+
+
 def crash_without_store(chain: Chain) -> None:
-    for node in chain.sim.nodes.values():
+    for node in chain.nodes.values():
         node.store_refuses = True
-    chain.sim.run(3)
-    chain.crash()
+    chain.run(3)
+    chain.crash(DB)
     chain.wait_until(30, lambda: "start db" in chain.actions)
-    chain.sim.run(3)
-    for node in chain.sim.nodes.values():
+    chain.run(3)
+    for node in chain.nodes.values():
         node.store_refuses = False
 
 
 def crash_while_disarmed(chain: Chain) -> None:
     chain.give("disarm-ha freeze")
-    chain.crash()
+    chain.crash(DB)
     chain.give("arm-ha")
 
 
 def lose_node(chain: Chain) -> None:
-    chain.sim.power_off("n2", "power")
+    chain.power_off("n2")
 
 
 def reboot_node(chain: Chain) -> None:
@@ -123,7 +120,7 @@ def reboot_node(chain: Chain) -> None:
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("fault", [Chain.crash, crash_without_store, crash_while_disarmed, lose_node, reboot_node])
+@pytest.mark.parametrize("fault", [crash, crash_without_store, crash_while_disarmed, lose_node, reboot_node])
 def test_dependents_restart_once_after_a_failure(fault: Callable[[Chain], None]) -> None:
     chain = Chain()
     fault(chain)
@@ -134,66 +131,66 @@ def test_dependents_restart_once_after_a_failure(fault: Callable[[Chain], None])
 @pytest.mark.thorough
 def test_failed_stop_of_a_dependent_is_retried_after_growing_pauses() -> None:
     chain = Chain()
-    chain.sim.services.stuck.add(WEB)
-    chain.crash()
-    chain.sim.run(80)
+    chain.services.stuck.add(WEB)
+    chain.crash(DB)
+    chain.run(80)
     assert 3 <= chain.actions.count("stop web") <= 7
     assert chain.list_warnings(WEB) == [WarningCode.WAITS_FOR_SERVICE, WarningCode.SERVICE_PROBLEM]
-    chain.sim.services.stuck.clear()
+    chain.services.stuck.clear()
     chain.await_restart()
     assert chain.list_warnings(WEB) == []
 
 
 def test_live_move_freeze_and_failed_probes_restart_nothing() -> None:
     chain = Chain()
-    chain.sim.services.unresponsive.add(DB)
+    chain.services.unresponsive.add(DB)
     chain.wait_until(120, lambda: "unknown" in chain.sim.store["lrm/n2"].value["results"].values())
-    chain.sim.services.unresponsive.clear()
-    chain.sim.run(8)
+    chain.services.unresponsive.clear()
+    chain.run(8)
     for command in (f"migrate {DB} n3", "disarm-ha freeze", "arm-ha"):
         chain.give(command)
-    assert chain.operator.find_nodes(DB) == ["n3"]
-    chain.operator.request(DB, "ignored")
-    chain.sim.run(8)
+    assert chain.find_nodes(DB) == ["n3"]
+    chain.request(DB, "ignored")
+    chain.run(8)
     assert chain.actions == []
 
 
 def test_crashed_dependent_waits_for_evidence_that_the_required_service_runs() -> None:
     chain = Chain()
-    chain.sim.services.unresponsive.add(DB)
+    chain.services.unresponsive.add(DB)
     chain.wait_until(120, lambda: "unknown" in chain.sim.store["lrm/n2"].value["results"].values())
     chain.crash(APP)
-    chain.sim.run(20)
+    chain.run(20)
     assert "start app" not in chain.actions
-    chain.sim.services.unresponsive.clear()
+    chain.services.unresponsive.clear()
     chain.await_restart()
     assert "stop db" not in chain.actions
 
 
 def test_companions_leave_for_a_maintenance_and_return() -> None:
     chain = Chain(near=ResourceAffinity([APP, WEB], "positive"), far=ResourceAffinity([APP, DB], "negative"))
-    [home] = chain.operator.find_nodes(APP)
+    [home] = chain.find_nodes(APP)
     for verb in ("enable", "disable"):
         chain.actions.clear()
         chain.give(f"{verb}-node-maintenance {home}")
         chain.await_restart()
         assert chain.actions == STOPS[:2] + STARTS[1:]
-    assert chain.sim.services.running[home] == {APP, WEB}
+    assert chain.services.running[home] == {APP, WEB}
 
 
 def test_stop_waits_only_until_the_timeout() -> None:
     chain = Chain(timeout_s=20)
     chain.change(APP, lock="backup")
     chain.give(f"stop {DB} 10")
-    assert chain.operator.find_nodes(DB)
+    assert chain.find_nodes(DB)
     assert chain.list_warnings(DB) == [WarningCode.WAITS_FOR_DEPENDENTS]
-    chain.wait_until(60, lambda: not chain.operator.find_nodes(DB))
+    chain.wait_for_end(DB, 60)
 
 
 def test_dependents_run_on_while_a_backup_delays_the_move() -> None:
     chain = Chain()
     chain.change(DB, lock="backup")
-    chain.sim.run(10)
+    chain.run(10)
     relocate(chain)
     assert chain.actions == []
     chain.change(DB, lock="")
@@ -202,38 +199,37 @@ def test_dependents_run_on_while_a_backup_delays_the_move() -> None:
 
 def test_dependent_keeps_its_memory_even_on_an_overcommitted_node() -> None:
     chain = Chain()
-    chain.sim.write(STATIC_STATS, {"nodes": {name: {"maxcpu": 1, "maxmem": GIB} for name in chain.sim.nodes}})
+    chain.sim.write(STATIC_STATS, {"nodes": {name: {"maxcpu": 1, "maxmem": GIB} for name in chain.nodes}})
     chain.change(APP, memory="2G")
-    chain.crash()
+    chain.crash(DB)
     chain.await_restart()
 
 
 def test_crash_of_a_member_restarts_dependents() -> None:
     cluster = CheckedCluster(APP, group := "group:db")
-    cluster.operator.configure(group, Resource("n2"))
+    cluster.configure(group, Resource("n2"))
     cluster.set_rules(app=StartOrder([APP], [group], restart=True))
-    cluster.sim.run(8)
-    cluster.sim.services.crash("n2", group, "unit:server")
-    cluster.wait_until(15, lambda: not cluster.operator.find_nodes(APP))
-    cluster.wait_until(30, lambda: cluster.operator.is_running(APP, group))
+    cluster.run(8)
+    cluster.crash(group, "unit:server")
+    cluster.wait_for_end(APP, 15)
+    cluster.wait_for_running(APP, group)
 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("restart", [False, True])
 def test_stopped_companion_of_a_group_stays_stopped_after_a_failover(restart: bool) -> None:
     cluster = CheckedCluster(group := "group:db")
-    cluster.operator.configure(APP, Resource("n1"))
+    cluster.configure(APP, Resource("n1"))
     cluster.set_rules(pair=ResourceAffinity([APP, group], "positive"), app=StartOrder([APP], [group], restart=restart))
-    cluster.wait_until(30, lambda: cluster.operator.is_running(APP, group))
-    cluster.operator.request(APP, "stopped")
-    cluster.wait_until(30, lambda: cluster.operator.service_state(APP) == "stopped")
-    cluster.sim.power_off("n1", "power")
+    cluster.wait_for_running(APP, group)
+    cluster.stop(APP)
+    cluster.power_off("n1")
     cluster.wait_until(120, lambda: cluster.is_running_elsewhere(group, "n1"))
-    nodes = cluster.operator.find_nodes(group)
-    assert not cluster.operator.find_nodes(APP)
-    cluster.operator.request(APP, "started")
-    cluster.wait_until(60, lambda: cluster.operator.is_running(APP, group))
-    assert cluster.operator.find_nodes(APP) == cluster.operator.find_nodes(group) == nodes
+    nodes = cluster.find_nodes(group)
+    assert not cluster.find_nodes(APP)
+    cluster.request(APP, "started")
+    cluster.wait_for_running(APP, group, within_s=60)
+    assert cluster.find_nodes(APP) == cluster.find_nodes(group) == nodes
 
 
 def test_checker_finds_a_missed_restart(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -254,12 +250,12 @@ def test_checker_finds_a_needless_restart(monkeypatch: pytest.MonkeyPatch) -> No
 @pytest.mark.parametrize(("crash_limit", "crashes"), [(1, 1), (0, 3), (4, 4)])
 def test_service_leaves_its_node_at_its_own_crash_limit(crash_limit: int, crashes: int) -> None:
     cluster = CheckedCluster(APP)
-    cluster.operator.configure(APP, Resource("n1", crash_limit=crash_limit))
+    cluster.configure(APP, Resource("n1", crash_limit=crash_limit))
     for _ in range(crashes):
-        cluster.sim.run(2)
-        assert cluster.operator.find_nodes(APP) == ["n1"]
-        cluster.sim.services.crash("n1", APP, APP)
-        cluster.wait_until(30, lambda: cluster.operator.is_running(APP))
+        cluster.run(2)
+        assert cluster.find_nodes(APP) == ["n1"]
+        cluster.crash(APP)
+        cluster.wait_for_running(APP)
     assert cluster.is_running_elsewhere(APP, "n1")
 
 

@@ -12,69 +12,68 @@ SID = "vm:1"
 
 
 def add_again(cluster: SimulatedCluster, node: str) -> None:
-    cluster.operator.configure(SID, None)
-    cluster.sim.run(3, lambda: not cluster.operator.service_state(SID))
-    cluster.operator.configure(SID, Resource(node))
+    cluster.configure(SID, None)
+    cluster.sim.run(3, lambda: not cluster.service_state(SID))
+    cluster.configure(SID, Resource(node))
 
 
 def make_cluster() -> SimulatedCluster:
     """Return a cluster whose master is not on n1."""
     cluster = SimulatedCluster(SID, "ct:2", "ct:3")
-    if cluster.operator.find_master() == "n1":
-        cluster.sim.pause(cluster.get_daemon("n1", "crm"), 30)
-        cluster.sim.run(40)
+    if cluster.find_master() == "n1":
+        cluster.pause("n1", "crm", 30)
+        cluster.run(40)
     return cluster
 
 
 def test_service_removed_during_fencing_starts_only_after_its_end() -> None:
     cluster = make_cluster()
-    cluster.sim.services.stuck.add(SID)
-    cluster.sim.cut("n1")
+    cluster.services.stuck.add(SID)
+    cluster.cut("n1")
     add_again(cluster, "n2")
-    cluster.wait_until(60, lambda: cluster.operator.find_nodes(SID) == ["n2"])
+    cluster.wait_for_node(SID, "n2", 60)
 
 
 def test_service_removed_while_frozen_is_not_forgotten() -> None:
     cluster = make_cluster()
-    cluster.sim.nodes["n1"].disabled_daemons.add("lrm")
+    cluster.nodes["n1"].disabled_daemons.add("lrm")
     cluster.get_daemon("n1", "lrm").signals.add("restart")
-    cluster.sim.run(10)
-    assert cluster.operator.service_state(SID) == "freeze"
-    cluster.sim.cut("n1")
+    cluster.run(10)
+    assert cluster.service_state(SID) == "freeze"
+    cluster.cut("n1")
     add_again(cluster, "n2")
-    cluster.assert_never(60, lambda: cluster.operator.find_nodes(SID) != ["n1"])
-    cluster.operator.configure(SID, None)
-    cluster.sim.power_off("n1", "power")
-    cluster.operator.confirm_off("n1")
-    cluster.wait_until(20, lambda: not cluster.operator.service_state(SID))
+    cluster.assert_runs_on(60, SID, "n1")
+    cluster.configure(SID, None)
+    cluster.power_off("n1")
+    cluster.confirm_off("n1")
+    cluster.wait_until(20, lambda: not cluster.service_state(SID))
 
 
 @pytest.mark.parametrize("node", ["n1", "n3"])
 def test_service_removed_during_a_live_move_runs_once(node: str) -> None:
     cluster = make_cluster()
-    cluster.sim.services.hanging.add(SID)
-    cluster.operator.give_command(f"migrate {SID} n2")
-    cluster.sim.run(4)
-    cluster.sim.services.hanging.clear()
+    cluster.services.hanging.add(SID)
+    cluster.give(f"migrate {SID} n2", 4)
+    cluster.services.hanging.clear()
     add_again(cluster, node)
-    cluster.sim.run(40)
-    assert cluster.operator.find_nodes(SID) == ["n2"]
+    cluster.run(40)
+    assert cluster.find_nodes(SID) == ["n2"]
 
 
 def test_service_removed_before_its_live_move_loses_its_record() -> None:
     cluster = make_cluster()
-    cluster.operator.give_command(f"migrate {SID} n2")
-    cluster.wait_until(10, lambda: cluster.operator.service_state(SID) == "migrate")
-    cluster.operator.configure(SID, None)
-    cluster.wait_until(20, lambda: not cluster.operator.service_state(SID))
+    cluster.give_command(f"migrate {SID} n2")
+    cluster.wait_for_state(SID, "migrate", 10)
+    cluster.configure(SID, None)
+    cluster.wait_until(20, lambda: not cluster.service_state(SID))
 
 
 def test_running_service_whose_node_is_edited_stays_guarded() -> None:
     cluster = make_cluster()
-    cluster.operator.configure(SID, Resource("n2"))
-    cluster.assert_never(30, lambda: cluster.operator.find_nodes(SID) != ["n1"])
-    cluster.sim.cut("n1")
-    cluster.wait_until(60, lambda: cluster.operator.is_running(SID))
+    cluster.configure(SID, Resource("n2"))
+    cluster.assert_runs_on(30, SID, "n1")
+    cluster.cut("n1")
+    cluster.wait_for_running(SID, within_s=60)
 
 
 @pytest.mark.thorough
@@ -83,6 +82,6 @@ def test_running_service_whose_node_is_edited_stays_guarded() -> None:
 def test_node_removed_with_its_services_is_still_fenced(members: list[str], delay_s: int) -> None:
     cluster = make_cluster()
     cluster.sim.write(MEMBERS, members)
-    cluster.assert_never(delay_s, lambda: cluster.operator.find_nodes(SID) != ["n1"])
-    cluster.sim.cut("n1")
-    cluster.wait_until(60, lambda: cluster.operator.find_nodes(SID) in (["n2"], ["n3"]))
+    cluster.assert_runs_on(delay_s, SID, "n1")
+    cluster.cut("n1")
+    cluster.wait_until(60, lambda: cluster.find_nodes(SID) in (["n2"], ["n3"]))

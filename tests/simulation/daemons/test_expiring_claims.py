@@ -14,14 +14,13 @@ from hacore.admin.explain.why import explain
 from hacore.core.daemons.defects import LRM_START_S
 from hacore.core.documents.node_reports import describe_defects
 from hacore.core.documents.rules import StartOrder
-from hacore.core.documents.schema import SETTINGS
 from hacore.core.protocol.requests import STATE_DISK, CollectOutcomes, DescribeServices, Read, Spawn, Transact
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore_lab.sim.cluster_state import GROUP_PARTS
 from hacore_lab.sim.faults.fault_injection import TIMING
 from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.part_faults import ANY
-from tests.simulation.daemons.test_lasting_faults import APP, DB, OTHER, CheckedCluster, count_resets
+from tests.simulation.daemons.test_lasting_faults import APP, DB, OTHER, CheckedCluster
 from tests.simulation.tracing import untraced
 
 pytestmark = [untraced, pytest.mark.thorough]
@@ -44,21 +43,21 @@ def assert_shown_as_unknown(cluster: CheckedCluster, sid: str) -> None:
 
 
 def fail_requests(kind: type) -> Callable[[CheckedCluster], None]:
-    return lambda cluster: cluster.sim.nodes["n1"].failing_requests.add(("lrm", kind))
+    return lambda cluster: cluster.nodes["n1"].failing_requests.add(("lrm", kind))
 
 
 def slow_down_monitor(cluster: CheckedCluster) -> None:
-    cluster.sim.services.unresponsive.add(APP)
+    cluster.services.unresponsive.add(APP)
 
 
 def lose_publications(cluster: CheckedCluster) -> None:
     """The LRM renews its lock, but cannot publish that the service is down."""
     cluster.sim.defer_write = lambda _, request: (lambda _: None) if "lrm/n1" in request.writes else None
-    cluster.sim.services.crash("n1", APP, APP)
+    cluster.crash(APP)
 
 
 def freeze_disk(cluster: CheckedCluster) -> None:
-    cluster.sim.nodes["n1"].hanging.add(STATE_DISK)
+    cluster.nodes["n1"].hanging.add(STATE_DISK)
 
 
 @pytest.mark.parametrize(
@@ -75,12 +74,12 @@ def freeze_disk(cluster: CheckedCluster) -> None:
 def test_running_expires_and_harms_no_service(fault: Callable[[CheckedCluster], None]) -> None:
     cluster = CheckedCluster()
     cluster.set_rules(order=StartOrder([DB], [APP], restart=True))
-    cluster.sim.run(10)
+    cluster.run(10)
     assert observe(cluster, APP) == "running"
     fault(cluster)
-    cluster.assert_never(EXPIRY_S, lambda: not cluster.operator.is_running(DB, OTHER))
+    cluster.assert_running(EXPIRY_S, DB, OTHER)
     assert_shown_as_unknown(cluster, APP)
-    assert (observe(cluster, DB), cluster.list_warnings(DB), count_resets(cluster)) == ("running", [], 0)
+    assert (observe(cluster, DB), cluster.list_warnings(DB), cluster.count_resets()) == ("running", [], 0)
 
 
 @pytest.mark.parametrize("fault", [fail_requests(Spawn), slow_down_monitor])
@@ -88,27 +87,27 @@ def test_service_is_shown_as_running_again_without_a_restart(fault: Callable[[Ch
     cluster = CheckedCluster()
     fault(cluster)
     cluster.wait_until(EXPIRY_S, lambda: observe(cluster, APP) == "unknown")
-    cluster.sim.nodes["n1"].failing_requests.clear()
-    cluster.sim.services.unresponsive.clear()
-    cluster.assert_never(60, lambda: cluster.operator.find_nodes(APP) != ["n1"])
+    cluster.nodes["n1"].failing_requests.clear()
+    cluster.services.unresponsive.clear()
+    cluster.assert_runs_on(60, APP, "n1")
     assert (observe(cluster, APP), cluster.list_warnings(APP), cluster.list_warnings("n1")) == ("running", [], [])
 
 
 def test_monitor_that_hangs_is_named_also_after_the_expiry() -> None:
     cluster = CheckedCluster()
-    cluster.sim.run(5)
-    cluster.sim.services.faults.operations["n1", APP, ANY, "monitor"] = "times_out"
-    cluster.sim.run(TIMING.monitor_s + 35)  # the second of three tries
+    cluster.run(5)
+    cluster.services.faults.operations["n1", APP, ANY, "monitor"] = "times_out"
+    cluster.run(TIMING.monitor_s + 35)  # the second of three tries
     assert_shown_as_unknown(cluster, APP)
     assert ": its monitor has no result" in explain(cluster.checker.read_view(), ClusterHistory(), APP).text
 
 
 def test_exit_is_shown_while_the_stop_waits_for_a_mount() -> None:
     cluster = CheckedCluster()
-    cluster.sim.run(5)
-    cluster.sim.services.faults.operations["n1", APP, ANY, "stop"] = "times_out"
-    cluster.sim.services.crash("n1", APP, APP)
-    cluster.sim.notify_exit(cluster.sim.nodes["n1"], APP)
+    cluster.run(5)
+    cluster.services.faults.operations["n1", APP, ANY, "stop"] = "times_out"
+    cluster.crash(APP)
+    cluster.sim.notify_exit(cluster.nodes["n1"], APP)
     cluster.wait_until(2, lambda: observe(cluster, APP) == "down")
     cluster.assert_never(15, lambda: observe(cluster, APP) != "down")
     assert cluster.list_warnings(APP) == [WarningCode.SERVICE_PROBLEM]
@@ -116,9 +115,9 @@ def test_exit_is_shown_while_the_stop_waits_for_a_mount() -> None:
 
 def test_group_is_not_shown_as_running_while_a_start_hangs() -> None:
     cluster = CheckedCluster("group:1")
-    cluster.sim.run(5)
-    cluster.sim.services.faults.operations["n1", "group:1", ANY, "start"] = "times_out"
-    cluster.sim.services.crash("n1", "group:1", GROUP_PARTS[-1])
+    cluster.run(5)
+    cluster.services.faults.operations["n1", "group:1", ANY, "start"] = "times_out"
+    cluster.crash("group:1", GROUP_PARTS[-1])
     cluster.wait_until(TIMING.monitor_s + 2, lambda: observe(cluster, "group:1") == "down")
     assert cluster.list_warnings("group:1") == [WarningCode.SERVICE_PROBLEM]
 
@@ -127,17 +126,17 @@ def test_group_is_not_shown_as_running_while_a_start_hangs() -> None:
 def test_clock_of_the_reader_does_not_matter(offset_s: float) -> None:
     cluster = CheckedCluster()
     fail_requests(Spawn)(cluster)
-    cluster.sim.run(EXPIRY_S)
+    cluster.run(EXPIRY_S)
     view = replace(cluster.checker.read_view(), time_of_day_s=cluster.sim.now + offset_s)
     assert [service.observed for service in view.services.values()] == ["unknown", "running", "running"]
 
 
 def test_standby_with_a_paused_lrm_cannot_take_over() -> None:
     cluster = CheckedCluster(APP, DB)
-    cluster.sim.run(5)
+    cluster.run(5)
     assert Planner(cluster.checker.read_view().snapshot).node_down("n1").is_possible
-    cluster.sim.pause(cluster.get_daemon("n3", "lrm"), EXPIRY_S + 1)
-    cluster.sim.run(EXPIRY_S)
+    cluster.pause("n3", "lrm", EXPIRY_S + 1)
+    cluster.run(EXPIRY_S)
     assert cluster.list_warnings("n3") == [WarningCode.NODE_DEFECTIVE]
     plan = Planner(cluster.checker.read_view().snapshot).node_down("n1")
     assert plan.stranded == {APP: "cannot start on n3: the part of hacore that runs services is stuck there"}
@@ -146,14 +145,14 @@ def test_standby_with_a_paused_lrm_cannot_take_over() -> None:
 
 def test_evidence_costs_no_transactions() -> None:
     cluster, keys = CheckedCluster(), list[set[str]]()
-    cluster.sim.run(20)
+    cluster.run(20)
 
     def record(process: SimProcess, request: object) -> None:
         if isinstance(request, Transact) and (process.node.name, process.kind) == ("n1", "lrm"):
             keys.append({*request.writes})
 
     cluster.sim.before_request = record
-    cluster.assert_never(30, lambda: not cluster.operator.is_running(APP))
+    cluster.assert_running(30, APP)
     assert all("lock/agent/n1" in written for written in keys)
     assert 0 < sum("heartbeat/n1/lrm" in written for written in keys) < len(keys) / 2
 
@@ -167,29 +166,29 @@ REACTION_S = EXPIRY_S + HANG_LIMIT_S + 2 * TIMING.failover_with_master_s
 def make_cluster(*sids: str) -> CheckedCluster:
     cluster = CheckedCluster(*sids)
     cluster.sim.needs_majority = True
-    cluster.sim.write(SETTINGS, {"hang_limit_s": HANG_LIMIT_S})
-    cluster.sim.run(5)
+    cluster.set_settings(hang_limit_s=HANG_LIMIT_S)
+    cluster.run(5)
     return cluster
 
 
-@pytest.mark.parametrize("failing", [("lrm", Spawn), ("lrm", CollectOutcomes), ("lrm", Read), ("crm", Read)], ids=str)
-def test_node_whose_rounds_keep_failing_loses_its_service(failing: tuple[str, type]) -> None:
+@pytest.mark.parametrize(
+    "failing",
+    [
+        {"lrm": Spawn},
+        {"lrm": CollectOutcomes},
+        {"lrm": Read},
+        {"crm": Read},
+        {"lrm": Spawn, "crm": Read},
+        {"lrm": Read, "crm": Read},
+    ],
+    ids=str,
+)
+def test_node_whose_rounds_keep_failing_loses_its_service(failing: dict[str, type]) -> None:
     cluster = make_cluster()
-    cluster.sim.nodes["n1"].failing_requests.add(failing)
-    cluster.sim.services.crash("n1", APP, APP)
+    cluster.nodes["n1"].failing_requests.update(failing.items())
+    cluster.crash(APP)
     cluster.wait_until(REACTION_S + TIMING.isolation_s, lambda: cluster.is_running_elsewhere(APP, "n1"))
-    cluster.sim.nodes["n1"].failing_requests.clear()
-    cluster.wait_until(REACTION_S, lambda: not cluster.list_warnings("n1"))
-    assert cluster.boot_numbers() == [2, 1, 1]
-
-
-@pytest.mark.parametrize("kind", [Spawn, Read])
-def test_node_whose_two_daemons_fail_loses_its_service(kind: type) -> None:
-    cluster = make_cluster()
-    cluster.sim.nodes["n1"].failing_requests.update({("lrm", kind), ("crm", Read)})
-    cluster.sim.services.crash("n1", APP, APP)
-    cluster.wait_until(REACTION_S + TIMING.isolation_s, lambda: cluster.is_running_elsewhere(APP, "n1"))
-    cluster.sim.nodes["n1"].failing_requests.clear()
+    cluster.nodes["n1"].failing_requests.clear()
     cluster.wait_until(REACTION_S, lambda: not cluster.list_warnings("n1"))
     assert cluster.boot_numbers() == [2, 1, 1]
 
@@ -197,50 +196,47 @@ def test_node_whose_two_daemons_fail_loses_its_service(kind: type) -> None:
 @pytest.mark.parametrize("kind", [Spawn, Read])
 def test_rounds_that_fail_on_all_nodes_reset_none(kind: type) -> None:
     cluster = make_cluster()
-    for node in cluster.sim.nodes.values():
+    for node in cluster.nodes.values():
         node.failing_requests.add(("lrm", kind))
-        cluster.sim.run(6)
-    cluster.assert_never(REACTION_S, lambda: count_resets(cluster) > 0)
-    assert all(WarningCode.NODE_DEFECTIVE in cluster.list_warnings(name) for name in cluster.sim.nodes)
-    for node in cluster.sim.nodes.values():
+        cluster.run(6)
+    cluster.assert_never(REACTION_S, cluster.count_resets)
+    assert all(WarningCode.NODE_DEFECTIVE in cluster.list_warnings(name) for name in cluster.nodes)
+    for node in cluster.nodes.values():
         node.failing_requests.clear()
-        cluster.assert_never(6, lambda: count_resets(cluster) > 0)
+        cluster.assert_never(6, cluster.count_resets)
     assert [observe(cluster, sid) for sid in (APP, DB, OTHER)] == ["running"] * 3
 
 
 def test_failing_rounds_cost_no_quorum() -> None:
     cluster = make_cluster(APP, DB)
-    cluster.sim.power_off("n3", "power")
+    cluster.power_off("n3")
     fail_requests(Spawn)(cluster)
-    cluster.assert_never(REACTION_S, lambda: count_resets(cluster) > 0)
+    cluster.assert_never(REACTION_S, cluster.count_resets)
     assert WarningCode.NODE_DEFECTIVE in cluster.list_warnings("n1")
 
 
 def test_standby_without_an_lrm_gets_no_service() -> None:
     cluster = make_cluster(APP, DB)
-    cluster.sim.pause(cluster.get_daemon("n3", "lrm"), 1000)
-    cluster.wait_until(
-        EXPIRY_S + LRM_START_S + REACTION_S, lambda: bool(describe_defects(cluster.sim.store.read(("",)), "n3"))
-    )
+    cluster.pause("n3", "lrm", 1000)
+    cluster.wait_until(EXPIRY_S + LRM_START_S + REACTION_S, lambda: describe_defects(cluster.snapshot, "n3"))
     assert WarningCode.NODE_DEFECTIVE in cluster.list_warnings("n3")
     assert Planner(cluster.checker.read_view().snapshot).node_down("n1").nodes[APP] == "n2"
 
 
 def test_master_that_fails_in_each_first_round_is_replaced() -> None:
     cluster = make_cluster()
-    master = cluster.operator.find_master()
-    cluster.sim.nodes[master].failing_requests.add(("crm", DescribeServices))
-    cluster.sim.kill(cluster.get_daemon(master, "crm"))
-    cluster.wait_until(REACTION_S, lambda: cluster.operator.find_master() not in {master, ""})
-    cluster.assert_never(REACTION_S, lambda: count_resets(cluster) > 0)
+    master = cluster.find_master()
+    cluster.nodes[master].failing_requests.add(("crm", DescribeServices))
+    cluster.kill(master, "crm")
+    cluster.wait_until(REACTION_S, lambda: cluster.find_master() not in {master, ""})
+    cluster.assert_never(REACTION_S, cluster.count_resets)
 
 
 def test_metrics_show_no_start_that_is_not_confirmed() -> None:
     cluster = CheckedCluster()
-    sim = cluster.sim
-    sim.services.faults.operations["*", APP, APP, "start"] = "hangs"
-    sim.services.crash("n1", APP, APP)
-    sim.run(3 * sim.timing.monitor_s)
+    cluster.services.faults.operations["*", APP, APP, "start"] = "hangs"
+    cluster.crash(APP)
+    cluster.run(3 * cluster.timing.monitor_s)
     view = cluster.checker.read_view()
     assert ("hacore_service_state", [APP, "n1", "starting"], 1) in list_state_samples(view)
 
@@ -248,9 +244,8 @@ def test_metrics_show_no_start_that_is_not_confirmed() -> None:
 def test_start_that_waits_for_its_monitor_has_a_warning() -> None:
     """The service was down for three timeouts without one (seed 858)."""
     cluster = CheckedCluster()
-    cluster.operator.request(APP, "stopped")
-    cluster.wait_until(30, lambda: cluster.operator.service_state(APP) == "stopped")
-    cluster.sim.services.faults.operations["n1", APP, ANY, "monitor"] = "times_out"
-    cluster.operator.request(APP, "started")
-    cluster.sim.run(30)
+    cluster.stop(APP)
+    cluster.services.faults.operations["n1", APP, ANY, "monitor"] = "times_out"
+    cluster.request(APP, "started")
+    cluster.run(30)
     assert cluster.list_warnings(APP) == [WarningCode.REPORT_OUTDATED]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hacore.core.documents.schema import SETTINGS, Resource
+from hacore.core.documents.schema import Resource
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 
@@ -14,8 +14,8 @@ pytestmark = traced_in_long_tests
 def block_stops(*, fence_if_stuck: bool) -> SimulatedCluster:
     """Return a cluster in which ct:1 on n1 cannot be stopped."""
     cluster = SimulatedCluster()
-    cluster.operator.configure("ct:1", Resource("n1", fence_if_stuck=fence_if_stuck))
-    cluster.sim.services.stuck.add("ct:1")
+    cluster.configure("ct:1", Resource("n1", fence_if_stuck=fence_if_stuck))
+    cluster.services.stuck.add("ct:1")
     return cluster
 
 
@@ -23,29 +23,29 @@ def block_stops(*, fence_if_stuck: bool) -> SimulatedCluster:
 @pytest.mark.parametrize("fence_if_stuck", [False, True])
 def test_stop(fence_if_stuck: bool) -> None:
     cluster = block_stops(fence_if_stuck=fence_if_stuck)
-    cluster.operator.request("ct:1", "stopped")
-    cluster.sim.run(60)
-    assert cluster.operator.service_state("ct:1") == ("stopped" if fence_if_stuck else "error")
-    assert cluster.operator.find_nodes("ct:1") == ([] if fence_if_stuck else ["n1"])
-    assert cluster.sim.nodes["n1"].boot_number == (2 if fence_if_stuck else 1)
+    cluster.request("ct:1", "stopped")
+    cluster.run(60)
+    assert cluster.service_state("ct:1") == ("stopped" if fence_if_stuck else "error")
+    assert cluster.find_nodes("ct:1") == ([] if fence_if_stuck else ["n1"])
+    assert cluster.nodes["n1"].boot_number == (2 if fence_if_stuck else 1)
 
 
 def test_move() -> None:
     cluster = block_stops(fence_if_stuck=True)
-    cluster.operator.give_command("relocate ct:1 n2")
-    cluster.wait_until(60, lambda: cluster.sim.nodes["n1"].boot_number == 2)
-    cluster.wait_until(30, lambda: cluster.operator.is_running(*SIDS))
-    assert cluster.operator.find_nodes("ct:1") != ["n1"]
+    cluster.give_command("relocate ct:1 n2")
+    cluster.wait_for_reboot("n1", 60)
+    cluster.wait_for_running(*SIDS)
+    assert cluster.find_nodes("ct:1") != ["n1"]
 
 
 @pytest.mark.parametrize("if_isolated", ["default", "reset"])
 def test_service_can_require_a_reset(if_isolated: str) -> None:
     cluster = SimulatedCluster()
-    cluster.sim.write(SETTINGS, {"if_isolated": "kill"})
-    cluster.operator.configure("ct:1", Resource("n1", if_isolated=if_isolated))
-    cluster.sim.run(2)
-    cluster.sim.disturb(cluster.sim.nodes["n1"])
-    cluster.sim.cut("n1")
-    cluster.sim.run(20)
-    assert cluster.operator.find_nodes("ct:1") in (["n2"], ["n3"])
-    assert cluster.sim.nodes["n1"].boot_number == (2 if if_isolated == "reset" else 1)
+    cluster.set_settings(if_isolated="kill")
+    cluster.configure("ct:1", Resource("n1", if_isolated=if_isolated))
+    cluster.run(2)
+    cluster.sim.disturb(cluster.nodes["n1"])
+    cluster.cut("n1")
+    cluster.run(20)
+    assert cluster.find_nodes("ct:1") in (["n2"], ["n3"])
+    assert cluster.nodes["n1"].boot_number == (2 if if_isolated == "reset" else 1)

@@ -10,8 +10,8 @@ pytestmark = traced_in_long_tests
 def test_each_outage_counts_once_even_if_the_node_has_no_services_left() -> None:
     cluster = SimulatedCluster()
     for outages in (1, 2, 3):
-        cluster.sim.power_off("n1", "power")
-        cluster.sim.run(30)
-        cluster.sim.boot("n1")
-        cluster.sim.run(15)
+        cluster.power_off("n1")
+        cluster.run(30)
+        cluster.boot("n1")
+        cluster.run(15)
         assert cluster.sim.store[STATUS].value["failures"] == {"n1": {"": outages}}

@@ -11,7 +11,6 @@ from hacore.core.evidence.observations import EtcdMember
 from hacore.core.membership.etcd_member import DATA_DIRECTORY, DECISION_FILE, OUTDATED_FILE
 from hacore.core.membership.generation_guards import RECORD_TIMEOUT_S
 from hacore.core.membership.machine_requests import AskMembers
-from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.properties import ONE_STORE
 from hacore.core.protocol.requests import STATE_DISK, RequestGenerator
 from hacore.core.protocol.tables.takeover_table import TAKEOVER
@@ -19,9 +18,9 @@ from hacore_lab.sim.faults.local_faults import DEFAULT_TIMING
 from hacore_lab.sim.members.fake_systemd import SimMachine
 from hacore_lab.sim.members.machine_handlers import MachineHandlers
 from hacore_lab.sim.members.machine_simulator import MachineSimulator, OperatorCommand
-from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.state_checker import ViolationError
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.daemons.weakened_variants import with_table
 from tests.simulation.tracing import untraced
 
 pytestmark = [untraced, pytest.mark.thorough]
@@ -34,20 +33,12 @@ class Room(SimulatedCluster):
     sim: MachineSimulator
 
     def __init__(self, **options: Any) -> None:
-        self.sim = MachineSimulator(1, timing=DEFAULT_TIMING, **options)
-        self.operator, self.sim.max_off_time_s = Operator(self.sim), 0.0
+        self.attach(MachineSimulator(1, timing=DEFAULT_TIMING, **options))
+        self.sim.max_off_time_s = 0.0
         self.sim.handler.fence_devices.behaviours = ["works"]
         self.sim.start_cluster(SERVICES, timing=DEFAULT_TIMING.settings())
-        self.wait_until(60, lambda: self.operator.is_running(*SERVICES))
-        self.sim.run(3)
-
-    def switch_off(self, *names: str) -> None:
-        for name in names:
-            self.sim.power_off(name, "power")
-
-    def boot(self, *names: str) -> None:
-        for name in names:
-            self.sim.boot(name)
+        self.wait_for_running(*SERVICES, within_s=60)
+        self.run(3)
 
     def finish(self, command: OperatorCommand) -> str:
         """Wait for the end of the command, and return its error."""
@@ -59,10 +50,10 @@ class Room(SimulatedCluster):
         self.wait_for_services(name)
 
     def wait_for_services(self, name: str) -> None:
-        self.wait_until(200, lambda: self.sim.nodes[name].running >= SERVICES.keys())
+        self.wait_until(200, lambda: self.nodes[name].running >= SERVICES.keys())
 
     def wait_for_rejoin(self) -> None:
-        self.wait_until(200, lambda: not self.sim.find_store_problem() and self.operator.is_running(*SERVICES))
+        self.wait_until(200, lambda: not self.sim.find_store_problem() and self.is_running(*SERVICES))
 
     def is_outdated(self, name: str) -> bool:
         """Whether the machine has recorded a higher generation, and has stopped its member."""
@@ -70,13 +61,13 @@ class Room(SimulatedCluster):
         return OUTDATED_FILE in machine.disk.files and not machine.etcd_job
 
     def assert_no_daemons(self, *names: str) -> None:
-        self.assert_never(60, lambda: any(self.sim.nodes[name].daemons for name in names))
+        self.assert_never(60, lambda: any(self.nodes[name].daemons for name in names))
 
     def take_over(self) -> None:
         """Let n1 continue alone, and then lose its power, too."""
-        self.switch_off("n2")
+        self.power_off("n2")
         self.wait_for_services("n1")
-        self.switch_off("n1")
+        self.power_off("n1")
 
     def make_two_stores(self) -> None:
         """Leave n1 off with a store of its own, and n2 serving a newer one."""
@@ -86,29 +77,29 @@ class Room(SimulatedCluster):
 
 
 def boot_cut_off(room: Room) -> None:
-    room.sim.cut("n1")
+    room.cut("n1")
     room.boot("n1")
     room.assert_no_daemons("n1")
-    room.sim.heal("n1")
+    room.heal("n1")
 
 
 def boot_then_lose_link(room: Room) -> None:
     room.boot("n1")
     room.wait_until(60, lambda: room.is_outdated("n1"))
-    room.sim.cut("n1")
-    room.switch_off("n1", "n2")
+    room.cut("n1")
+    room.power_off("n1", "n2")
     room.boot("n1")
     room.assert_no_daemons("n1")  # although the device reports n2 off
-    room.sim.heal("n1")
+    room.heal("n1")
     room.boot("n2")
 
 
 def boot_both_cut_off(room: Room) -> None:
-    room.switch_off("n2")
-    room.sim.cut("n1")
+    room.power_off("n2")
+    room.cut("n1")
     room.boot("n1", "n2")
     room.assert_no_daemons("n1", "n2")
-    room.sim.heal("n1")
+    room.heal("n1")
 
 
 @pytest.mark.parametrize("bring_back", [boot_cut_off, boot_then_lose_link, boot_both_cut_off])
@@ -121,7 +112,7 @@ def test_former_survivor_serves_nothing_until_it_has_rejoined(bring_back: Callab
 
 
 def test_only_voter_that_needs_no_evidence_is_noticed() -> None:
-    room = Room(tables={**TABLES, "takeover": TAKEOVER.replace_rows({"takeover.watching.alone": ()})})
+    room = Room(tables=with_table(TAKEOVER.replace_rows({"takeover.watching.alone": ()})))
     room.make_two_stores()
     with pytest.raises(ViolationError, match=ONE_STORE.name):
         boot_cut_off(room)
@@ -140,16 +131,16 @@ def test_only_voter_serves_after_a_boot_once_it_has_evidence(evidence: str) -> N
         room.boot("n2")
     else:
         room.recover("n1")
-    room.wait_until(200, lambda: room.operator.is_running(*SERVICES))
+    room.wait_for_running(*SERVICES, within_s=200)
 
 
 def test_only_voter_does_not_trust_the_device_of_a_spare_machine(monkeypatch: pytest.MonkeyPatch) -> None:
     room = Room()
     is_on = vars(SimMachine)["is_on"].fget
     monkeypatch.setattr(SimMachine, "is_on", property(lambda it: it.node.name != "n2" and is_on(it)))
-    room.sim.run(70)  # the device reports off while n2 runs
+    room.run(70)  # the device reports off while n2 runs
     for name, other in (("n1", "n2"), ("n2", "n1")):
-        room.switch_off(other)
+        room.power_off(other)
         room.boot(name)
         room.recover(name)
     boot_cut_off(room)
@@ -162,14 +153,14 @@ def test_only_voter_trusts_a_device_after_each_boot() -> None:
     for _ in range(2):
         room.boot("n1")
         room.wait_for_services("n1")
-        room.switch_off("n1")
+        room.power_off("n1")
 
 
 def test_recovery_is_refused_while_a_device_reports_on() -> None:
     room = Room()
-    room.switch_off("n2")
+    room.power_off("n2")
     room.wait_for_services("n1")
-    room.sim.cut("n2")
+    room.cut("n2")
     room.boot("n2")
     assert "the fence device of n1 reports on" in room.finish(room.sim.recover("n2"))
     assert DECISION_FILE not in room.sim.machines["n2"].disk.files
@@ -180,7 +171,7 @@ def test_older_store_that_has_resumed_gives_way() -> None:
     room.make_two_stores()
     room.sim.accepts_old_stores = True
     newer = room.sim.store
-    room.switch_off("n2")
+    room.power_off("n2")
     room.boot("n1")
     room.wait_for_services("n1")
     room.boot("n2")
@@ -190,15 +181,15 @@ def test_older_store_that_has_resumed_gives_way() -> None:
 
 def test_older_store_with_a_stalled_disk_is_reset_before_the_newer_one_serves() -> None:
     room = Room(nodes=3)
-    room.switch_off("n1", "n2", "n3")
+    room.power_off("n1", "n2", "n3")
     for name in ("n1", "n2"):
         room.boot(name)
         room.recover(name)
-        room.switch_off(name)
+        room.power_off(name)
     room.sim.accepts_old_stores = True
     room.boot("n1")
     room.wait_for_services("n1")
-    old = room.sim.nodes["n1"]
+    old = room.nodes["n1"]
     old.hanging.add(STATE_DISK)
     room.boot("n2")
     room.wait_until(2 * RECORD_TIMEOUT_S, lambda: not old.powered)
@@ -211,14 +202,14 @@ def boot_only_the_old_member() -> Room:
     room.make_two_stores()
     room.sim.machines["n1"].enabled_units = {"etcd"}
     room.boot("n1")
-    room.sim.run(5)
+    room.run(5)
     return room
 
 
 def test_daemons_do_not_turn_to_the_store_of_a_lost_peer() -> None:
     room = boot_only_the_old_member()
     room.sim.machines["n2"].server.is_paused = True
-    room.sim.run(10)
+    room.run(10)
 
 
 def test_reloaded_node_waits_for_the_store_of_its_generation() -> None:
@@ -227,7 +218,7 @@ def test_reloaded_node_waits_for_the_store_of_its_generation() -> None:
     room.sim.reload(machine.node)
     room.wait_until(60, lambda: "node" in machine.processes)
     machine.server.is_paused = True
-    room.sim.run(10)
+    room.run(10)
     machine.server.is_paused = False
     room.wait_until(60, lambda: "lrm" in machine.node.daemons)
 
@@ -240,7 +231,7 @@ def test_data_of_an_older_store_outlasts_a_reboot() -> None:
     room.wait_for_rejoin()
     (aside,) = (path for path in disk.files if path.startswith(f"{DATA_DIRECTORY}."))
     data = disk.files[aside]
-    room.sim.run(10)
+    room.run(10)
     room.sim.shut_down("n1", "reboot")
     room.wait_until(120, lambda: room.sim.machines["n2"].is_alone)
     room.wait_for_rejoin()
@@ -250,11 +241,11 @@ def test_data_of_an_older_store_outlasts_a_reboot() -> None:
 
 def test_later_of_two_recoveries_counts() -> None:
     room = Room()
-    room.switch_off("n1", "n2")
+    room.power_off("n1", "n2")
     for name in ("n2", "n1"):
         room.boot(name)
         room.recover(name)
-        room.switch_off(name)
+        room.power_off(name)
     later = room.sim.store
     room.boot("n1", "n2")
     room.wait_for_rejoin()
@@ -263,24 +254,24 @@ def test_later_of_two_recoveries_counts() -> None:
 
 def test_old_machine_remembers_a_higher_generation() -> None:
     room, old = Room(nodes=3), ("n2", "n3")
-    room.switch_off(*old)
+    room.power_off(*old)
     room.recover("n1")
     room.boot(*old)
     room.assert_no_daemons(*old)
-    room.sim.cut("n1")
-    room.switch_off(*old)
+    room.cut("n1")
+    room.power_off(*old)
     room.boot(*old)
     room.assert_no_daemons(*old)
-    room.sim.heal("n1")
+    room.heal("n1")
     for name in old:
         assert not room.finish(room.sim.join(name, "n1"))
-    room.wait_until(60, lambda: all(room.sim.nodes[name].daemons for name in old))
+    room.wait_until(60, lambda: all(room.nodes[name].daemons for name in old))
 
 
 def test_daemons_call_no_lost_member_until_it_has_joined_again() -> None:
     room = Room(nodes=3)
     urls = etcd_urls_of(room.sim.store.read((ETCD_KEY,)))
-    room.switch_off("n2", "n3")
+    room.power_off("n2", "n3")
     room.recover("n1")
     assert room.sim.store[ETCD_KEY].value == {"n1": urls["n1"], "n2": "", "n3": ""}
     room.boot("n2")
@@ -290,11 +281,11 @@ def test_daemons_call_no_lost_member_until_it_has_joined_again() -> None:
 
 def test_outdated_machine_is_recovered_when_the_newer_store_is_lost() -> None:
     room = Room(nodes=3)
-    room.switch_off("n2", "n3")
+    room.power_off("n2", "n3")
     room.recover("n1")
     room.boot("n2")
     room.wait_until(60, lambda: room.is_outdated("n2"))
-    room.switch_off("n1")
+    room.power_off("n1")
     room.recover("n2")
     room.boot("n1")
     room.assert_no_daemons("n1")
@@ -303,14 +294,14 @@ def test_outdated_machine_is_recovered_when_the_newer_store_is_lost() -> None:
 
 def test_join_replaces_a_member_whose_old_store_has_a_quorum() -> None:
     room = Room(nodes=3)
-    room.switch_off("n1", "n3")
+    room.power_off("n1", "n3")
     room.recover("n2")
-    room.switch_off("n2")
+    room.power_off("n2")
     room.boot("n1")
     room.recover("n1")
     room.sim.machines["n2"].enabled_units.remove("hacore")  # like a witness, it never learns the new generation
     room.boot("n2")
-    room.sim.run(5)
+    room.run(5)
     assert not room.finish(room.sim.join("n2", "n1"))
     assert room.sim.is_current(room.sim.machines["n2"])
 
@@ -331,13 +322,13 @@ def test_pair_without_a_list_of_its_voters_gets_no_third_one() -> None:
 def test_removed_node_returns_as_a_witness() -> None:
     room = Room(nodes=3)
     room.sim.shut_down("n3", "shutdown")
-    room.wait_until(200, lambda: not room.sim.nodes["n3"].powered)
-    room.sim.run(30)
+    room.wait_for_power_off("n3", 200)
+    room.run(30)
     assert not room.finish(room.sim.remove_member("n1", "n3"))
     room.boot("n3")
     assert not room.finish(room.sim.join("n3", "n1", is_witness=True))
-    room.sim.run(10)  # until its next renewal, a lock is still that of a pair, which only a power-off ends
-    room.switch_off("n1")
+    room.run(10)  # until its next renewal, a lock is still that of a pair, which only a power-off ends
+    room.power_off("n1")
     room.wait_for_services("n2")
     assert not room.sim.store.read((PAIR_KEY,))[PAIR_KEY].value
 
@@ -349,7 +340,7 @@ def test_recovery_waits_for_a_member_that_still_replays_its_log(monkeypatch: pyt
         members = yield from ask_members(host, request)
         return members[: lengths.pop(0)] if lengths else members
 
-    room.switch_off("n1", "n2")
+    room.power_off("n1", "n2")
     monkeypatch.setattr(MachineHandlers, "_ask_members", list_first_members)
     room.recover("n3")
     assert not lengths

@@ -3,10 +3,11 @@
 import pytest
 
 from hacore.core.documents.rules import ResourceAffinity
-from hacore.core.documents.schema import RULES, Resource, dump
+from hacore.core.documents.schema import Resource
 from hacore_lab.sim.cluster_state import GROUP_PARTS
 from hacore_lab.sim.faults.fault_injection import FaultRun
 from hacore_lab.sim.part_faults import ANY, Operation, Symptom
+from tests.simulation.daemons.simulated_cluster import list_seeds
 from tests.simulation.daemons.test_health import GROUP, SID, TracedCluster
 
 ADDRESS, DISK, SERVER = GROUP_PARTS
@@ -16,18 +17,18 @@ EXPORTER = "ct:exporter"
 class GroupCluster(TracedCluster):
     def __init__(self) -> None:
         super().__init__(SID)
-        self.operator.configure(GROUP, Resource("n2", config={"members": [*GROUP_PARTS]}))
+        self.configure(GROUP, Resource("n2", config={"members": [*GROUP_PARTS]}))
         self.wait_for_states("running running running")
-        self.sim.services.driver_calls.clear()
+        self.services.driver_calls.clear()
 
     def count(self, verb: str) -> list[int]:
         """Return how often each member was started or stopped since the group's first start."""
-        calls = self.sim.services.driver_calls
-        return [sum(calls[verb, node, GROUP, part] for node in self.sim.nodes) for part in GROUP_PARTS]
+        calls = self.services.driver_calls
+        return [sum(calls[verb, node, GROUP, part] for node in self.nodes) for part in GROUP_PARTS]
 
     def wait_for_states(self, states: str, *, away_from: str = "") -> None:
         for _ in range(100):
-            self.sim.run(1)
+            self.run(1)
             group = self.show(GROUP)
             if group.running and group.node != away_from and [it.state for it in group.members] == states.split():
                 return
@@ -56,18 +57,17 @@ def test_sick_exporter_delays_no_restart_of_its_database(
 ) -> None:
     """The advice in docs/reference/service-types.md, for a minor part."""
     cluster = GroupCluster()
-    sim, services, operator = cluster.sim, cluster.sim.services, cluster.operator
-    operator.configure(EXPORTER, Resource("n2"))
-    sim.write(RULES, dump({"with-database": ResourceAffinity([EXPORTER, GROUP], "positive")}))
-    cluster.wait_until(30, lambda: operator.is_running(EXPORTER, GROUP))
-    sim.run(3)  # until the start is confirmed
-    services.faults.operations[where, EXPORTER, ANY, operation] = symptom
-    services.crash("n2", EXPORTER, EXPORTER)
-    sim.run(12)
-    [node] = operator.find_nodes(GROUP)
-    services.crash(node, GROUP, SERVER)
-    cluster.wait_until(2 * sim.timing.monitor_s, lambda: SERVER in services.running_parts(node, GROUP))
-    sim.run(100)
+    cluster.configure(EXPORTER, Resource("n2"))
+    cluster.set_rules(with_database=ResourceAffinity([EXPORTER, GROUP], "positive"))
+    cluster.wait_for_running(EXPORTER, GROUP)
+    cluster.run(3)  # until the start is confirmed
+    cluster.services.faults.operations[where, EXPORTER, ANY, operation] = symptom
+    cluster.crash(EXPORTER)
+    cluster.run(12)
+    [node] = cluster.find_nodes(GROUP)
+    cluster.crash(GROUP, SERVER)
+    cluster.wait_until(2 * cluster.timing.monitor_s, lambda: SERVER in cluster.services.running_parts(node, GROUP))
+    cluster.run(100)
     assert cluster.count("start") == [moves, moves, moves + 1]
     assert cluster.boot_numbers() == [1, 1 + resets, 1]
 
@@ -80,12 +80,12 @@ def test_new_member_waits_while_its_group_runs(cluster: GroupCluster) -> None:
 
 def test_members_are_not_shown_as_running_after_the_stop_for_a_shutdown(cluster: GroupCluster) -> None:
     cluster.sim.shut_down("n2", "shutdown")
-    cluster.wait_until(30, lambda: not cluster.operator.find_nodes(GROUP))
+    cluster.wait_for_end(GROUP)
     assert "running" not in [member.state for member in cluster.show(GROUP).members]
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 20))])
+@pytest.mark.parametrize("seed", list_seeds(20))
 def test_members_among_other_faults(seed: int) -> None:
     others = ("hung", "health", "crash", "power", "relocate", "failing", "stuck", "kill", "update", "outage", "upgrade")
     FaultRun(seed, {"ct:1": "n1"}, fault_kinds=("group", "group", *others)).run()

@@ -28,23 +28,21 @@ def add_and_remove(cluster: SimulatedCluster, batch: int) -> list[str]:
 
     Returns their ids, and those of their last requests.
     """
-    sim, operator = cluster.sim, cluster.operator
     sids = crashing, moving, failing, stuck, locked, stopped = [f"ct:{batch}00{number}" for number in range(6)]
-    sim.services.failing.add(failing)
+    cluster.services.failing.add(failing)
     for sid in sids:
-        operator.configure(sid, Resource("n1", max_restart=100))
-    cluster.wait_until(60, lambda: operator.is_running(*{*sids} - {failing}))
-    sim.services.crash("n1", crashing, crashing)
-    sim.services.stuck.add(stuck)
-    operator.change_service(locked, "lock")
+        cluster.configure(sid, Resource("n1", max_restart=100))
+    cluster.wait_for_running(*{*sids} - {failing}, within_s=60)
+    cluster.crash(crashing)
+    cluster.services.stuck.add(stuck)
+    cluster.change_service(locked, "lock")
     for sid in (stuck, locked, stopped):
-        operator.request(sid, "stopped")
-    operator.give_command(f"relocate {moving} n2")
-    sim.run(10)
-    request_ids = [operator.status["services"][sid]["request_id"] for sid in sids]
+        cluster.request(sid, "stopped")
+    cluster.give(f"relocate {moving} n2", 10)
+    request_ids = [cluster.read_record(sid)["request_id"] for sid in sids]
     for sid in sids:
-        operator.configure(sid, None)
-    sim.run(10)
+        cluster.configure(sid, None)
+    cluster.run(10)
     return sids + request_ids
 
 
@@ -53,7 +51,7 @@ def test_removed_services_are_forgotten() -> None:
     names = add_and_remove(cluster, 1)
     for batch in (2, 3):  # a report keeps an entry until it has other news
         add_and_remove(cluster, batch)
-    daemons = [node.daemons[kind].machine for node in cluster.sim.nodes.values() for kind in ("crm", "lrm")]
-    strings = list_strings([daemons, cluster.sim.store.read(("",))])
+    daemons = [node.daemons[kind].machine for node in cluster.nodes.values() for kind in ("crm", "lrm")]
+    strings = list_strings([daemons, cluster.snapshot])
     assert "ct:1" in strings
     assert not [text for text in strings if any(name in text for name in names)]

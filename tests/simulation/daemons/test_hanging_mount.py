@@ -9,14 +9,13 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from hacore.core.documents.rules import StartOrder
-from hacore.core.documents.schema import RULES, STATUS, Resource, dump
-from hacore.core.protocol.catalog import TABLES
+from hacore.core.documents.schema import STATUS, Resource
 from hacore.core.protocol.tables.worker_table import UNFLUSHED, WANT_STOPPED, WORKER
 from hacore_lab.sim.state_checker import ViolationError
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.daemons.weakened_variants import change_row, with_table
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = traced_in_long_tests
@@ -26,36 +25,36 @@ SID = "vm:1"
 def make_cluster(sid: str = SID, **options: Any) -> SimulatedCluster:
     """Return a cluster whose service runs on n1, where a mount hangs."""
     cluster = SimulatedCluster(sid, **options)
-    cluster.sim.run(3)
-    cluster.sim.nodes["n1"].has_hanging_mount = True
+    cluster.run(3)
+    cluster.nodes["n1"].has_hanging_mount = True
     return cluster
 
 
 def crash(cluster: SimulatedCluster, sid: str = SID) -> None:
-    cluster.sim.services.crash("n1", sid, sid)
-    cluster.sim.notify_exit(cluster.sim.nodes["n1"], sid)
+    cluster.crash(sid)
+    cluster.sim.notify_exit(cluster.nodes["n1"], sid)
 
 
 def request_restart(cluster: SimulatedCluster) -> None:
-    cluster.operator.configure(SID, replace(cluster.operator.resources[SID], version=1, restart_version=1))
+    cluster.change(SID, version=1, restart_version=1)
 
 
 def fail_first_start(cluster: SimulatedCluster) -> None:
-    cluster.sim.services.failing.add(SID)
-    cluster.on_row("n1/worker", "worker.undoing.retry", lambda _: cluster.sim.services.failing.clear())
+    cluster.services.failing.add(SID)
+    cluster.on_row("n1/worker", "worker.undoing.retry", lambda _: cluster.services.failing.clear())
     crash(cluster)
 
 
 def await_restart(cluster: SimulatedCluster, sid: str = SID) -> None:
-    cluster.wait_until(30, lambda: not cluster.operator.find_nodes(sid))
-    cluster.wait_until(30, lambda: cluster.operator.is_running(sid))
+    cluster.wait_for_end(sid)
+    cluster.wait_for_running(sid)
 
 
 def crash_without_restart(cluster: SimulatedCluster, sid: str = SID) -> None:
     """Let the service crash, and wait until its cleanup has left out the flush. It cannot start on n1 any more."""
-    cluster.sim.services.missing_images.add(("n1", sid))
+    cluster.services.missing_images.add(("n1", sid))
     crash(cluster, sid)
-    cluster.wait_until(30, lambda: sid in cluster.sim.services.cached_writes["n1"])
+    cluster.wait_until(30, lambda: sid in cluster.services.cached_writes["n1"])
 
 
 def has_left(cluster: SimulatedCluster) -> bool:
@@ -69,14 +68,14 @@ def test_restart_does_not_wait_for_the_mount(cause: Callable[[SimulatedCluster],
     cluster = make_cluster()
     cause(cluster)
     await_restart(cluster)
-    assert cluster.operator.find_nodes(SID) == ["n1"]
+    assert cluster.find_nodes(SID) == ["n1"]
 
 
 def test_search_before_an_ordered_start_does_not_wait_for_the_mount() -> None:
     cluster = make_cluster()
-    cluster.operator.configure("ct:2", Resource("n2"))
-    cluster.sim.write(RULES, dump({"boot": StartOrder([SID], ["ct:2"])}))
-    cluster.sim.run(5)
+    cluster.configure("ct:2", Resource("n2"))
+    cluster.set_rules(boot=StartOrder([SID], ["ct:2"]))
+    cluster.run(5)
     crash(cluster)
     await_restart(cluster)
 
@@ -84,14 +83,14 @@ def test_search_before_an_ordered_start_does_not_wait_for_the_mount() -> None:
 @pytest.mark.thorough
 def test_dependent_that_is_stopped_during_a_stall_returns_by_itself() -> None:
     cluster = make_cluster()
-    cluster.operator.configure("ct:2", Resource("n2"))
-    cluster.sim.write(RULES, dump({"needs": StartOrder([SID], ["ct:2"], restart=True)}))
-    cluster.sim.run(10)
-    cluster.sim.services.crash("n2", "ct:2", "ct:2")
-    cluster.wait_until(30, lambda: not cluster.operator.find_nodes(SID))
+    cluster.configure("ct:2", Resource("n2"))
+    cluster.set_rules(needs=StartOrder([SID], ["ct:2"], restart=True))
+    cluster.run(10)
+    cluster.crash("ct:2")
+    cluster.wait_for_end(SID)
     cluster.assert_never(80, lambda: has_left(cluster))
-    cluster.sim.nodes["n1"].has_hanging_mount = False
-    cluster.wait_until(90, lambda: cluster.operator.is_running(SID))
+    cluster.nodes["n1"].has_hanging_mount = False
+    cluster.wait_for_running(SID, within_s=90)
 
 
 @pytest.mark.parametrize("command", ["", f"stop {SID} 5", f"relocate {SID} n2", f"migrate {SID} n2"])
@@ -101,38 +100,38 @@ def test_service_that_is_down_stays_until_the_flush(command: str, is_lrm_killed:
     cluster = make_cluster()
     crash_without_restart(cluster)
     if is_lrm_killed:
-        cluster.sim.kill(cluster.get_daemon("n1", "lrm"))
+        cluster.kill("n1", "lrm")
     if command:
-        cluster.operator.give_command(command)
+        cluster.give_command(command)
     cluster.assert_never(20, lambda: has_left(cluster))
-    cluster.sim.nodes["n1"].has_hanging_mount = False
+    cluster.nodes["n1"].has_hanging_mount = False
     if command.startswith("stop"):
-        cluster.operator.request(SID, "disabled")
+        cluster.request(SID, "disabled")
     cluster.wait_until(120, lambda: has_left(cluster))
-    assert not cluster.sim.services.cached_writes["n1"]
+    assert not cluster.services.cached_writes["n1"]
 
 
 def test_live_move_waits_for_the_writes_of_the_previous_instance() -> None:
     cluster = make_cluster()
     crash(cluster)
     await_restart(cluster)
-    cluster.operator.give_command(f"migrate {SID} n2")
-    cluster.assert_never(15, lambda: cluster.operator.find_nodes(SID) != ["n1"])
-    cluster.sim.nodes["n1"].has_hanging_mount = False
-    cluster.operator.give_command(f"migrate {SID} n2")
-    cluster.wait_until(30, lambda: cluster.operator.find_nodes(SID) == ["n2"])
+    cluster.give_command(f"migrate {SID} n2")
+    cluster.assert_runs_on(15, SID, "n1")
+    cluster.nodes["n1"].has_hanging_mount = False
+    cluster.give_command(f"migrate {SID} n2")
+    cluster.wait_for_node(SID, "n2")
 
 
 @pytest.mark.parametrize("new_sid", ["disk:1", "disk:renamed"])
 def test_service_that_is_added_again_elsewhere_waits_for_the_flush(new_sid: str) -> None:
     cluster = make_cluster("disk:1")
     crash_without_restart(cluster, "disk:1")
-    cluster.operator.configure("disk:1", None)
-    cluster.sim.run(5)
-    cluster.operator.configure(new_sid, Resource("n2", config={"device": "disk:1"}))
-    cluster.assert_never(15, lambda: bool(cluster.operator.find_nodes(new_sid)))
-    cluster.sim.nodes["n1"].has_hanging_mount = False
-    cluster.wait_until(60, lambda: cluster.operator.find_nodes(new_sid) == ["n2"])
+    cluster.configure("disk:1", None)
+    cluster.run(5)
+    cluster.configure(new_sid, Resource("n2", config={"device": "disk:1"}))
+    cluster.assert_runs_on(15, new_sid)
+    cluster.nodes["n1"].has_hanging_mount = False
+    cluster.wait_for_node(new_sid, "n2", 60)
 
 
 @pytest.mark.parametrize("fault", ["shutdown", "reboot", "isolation"])
@@ -140,27 +139,27 @@ def test_node_that_gives_up_the_service_is_reset_or_flushes(fault: str) -> None:
     cluster = make_cluster(if_isolated="kill")
     crash_without_restart(cluster)
     if fault == "isolation":
-        cluster.sim.cut("n1")
+        cluster.cut("n1")
     else:
         cluster.sim.shut_down("n1", fault)
-    cluster.sim.run(40)
-    assert not (has_left(cluster) and cluster.sim.services.cached_writes["n1"])
+    cluster.run(40)
+    assert not (has_left(cluster) and cluster.services.cached_writes["n1"])
     if fault == "isolation":
-        assert cluster.operator.is_running(SID)
+        assert cluster.is_running(SID)
 
 
 def test_guest_that_was_moved_by_hand_is_followed_after_the_flush() -> None:
     cluster = make_cluster("guest:1")
     crash(cluster, "guest:1")
-    cluster.sim.services.owners["guest:1"] = "n2"
-    cluster.assert_never(15, lambda: bool(cluster.operator.find_nodes("guest:1")))
-    cluster.sim.nodes["n1"].has_hanging_mount = False
-    cluster.wait_until(120, lambda: cluster.operator.find_nodes("guest:1") == ["n2"])
+    cluster.services.owners["guest:1"] = "n2"
+    cluster.assert_runs_on(15, "guest:1")
+    cluster.nodes["n1"].has_hanging_mount = False
+    cluster.wait_for_node("guest:1", "n2", 120)
 
 
 def test_checker_finds_a_table_that_moves_without_the_flush() -> None:
-    row = WORKER.copy_row("worker.begin.flush", guard=UNFLUSHED & WANT_STOPPED)
-    cluster = make_cluster(tables={**TABLES, "worker": WORKER.replace_rows({row.id: row})})
+    worker = change_row(WORKER, "worker.begin.flush", guard=UNFLUSHED & WANT_STOPPED)
+    cluster = make_cluster(tables=with_table(worker))
     crash_without_restart(cluster)
     with pytest.raises(ViolationError, match="a write is pending on n1"):
-        cluster.sim.run(60)
+        cluster.run(60)

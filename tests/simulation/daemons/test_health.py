@@ -1,23 +1,17 @@
 """Services with health checks, in the simulator."""
 
-from typing import Any
-
 import pytest
-from msgspec.structs import replace
 
-from hacore.admin.api.status_reader import build_status
 from hacore.admin.explain.cluster_view import ClusterView, ServiceStatus
 from hacore.admin.explain.why import explain
 from hacore.core.documents.schema import RULES, Resource, lrm_key
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import Snapshot
-from hacore.linux.clock import time_of_day_s
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore_lab.sim.cluster_state import GROUP_PARTS
 from hacore_lab.sim.faults.fault_actions import QUICK_CHECK
 from hacore_lab.sim.faults.fault_injection import FaultRun
 from hacore_lab.trace_check.checker import find_problems
-from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster, list_seeds
 from tests.simulation.memory_traces import record_in_memory
 from tests.simulation.tracing import traced_in_long_tests
 
@@ -27,25 +21,15 @@ PATIENT_CHECK = {**QUICK_CHECK, "start_period_s": 1000}
 
 
 class Cluster(SimulatedCluster):
-    def change(self, sid: str, **fields: Any) -> None:
-        self.operator.configure(sid, replace(self.operator.resources[sid], **fields))
-
-    @property
-    def snapshot(self) -> Snapshot:
-        return Snapshot(dict(self.sim.store.documents), self.sim.store.revision)
-
     def show(self, sid: str) -> ServiceStatus:
-        return build_status(ClusterView(self.snapshot, time_of_day_s())).services[sid]
+        return self.read_status().services[sid]
 
     def wait_for_health(self, sid: str, health: str | None, within_s: float = 20) -> None:
         for _ in range(int(within_s * 5)):
-            self.sim.run(0.2)
+            self.run(0.2)
             if self.show(sid).health == health:
                 return
         pytest.fail(f"{sid} is not {health}\n{self.sim.format_log()}")
-
-    def list_events(self, *kinds: str) -> list[str]:
-        return [entry["event"] for entry in self.sim.events.entries if entry["event"] in kinds]
 
 
 @pytest.fixture
@@ -57,15 +41,15 @@ def cluster() -> Cluster:
 
 
 def test_hung_service_is_restarted_on_its_node(cluster: Cluster) -> None:
-    cluster.sim.services.hung.add(("n1", SID))
-    cluster.wait_until(20, lambda: cluster.operator.is_running(SID))
+    cluster.services.hung.add(("n1", SID))
+    cluster.wait_for_running(SID, within_s=20)
     cluster.wait_for_health(SID, "healthy")
     assert (cluster.show(SID).node, cluster.show(SID).exits) == ("n1", 1)
 
 
 def test_service_moves_although_its_check_needs_longer_than_the_crash_window(cluster: Cluster) -> None:
-    cluster.sim.services.never_healthy.add(("n1", SID))
-    cluster.wait_until(40, lambda: cluster.operator.is_running(SID))
+    cluster.services.never_healthy.add(("n1", SID))
+    cluster.wait_for_running(SID, within_s=40)
     assert cluster.list_events("service_exited", "service_crash_looping") == [
         *("service_exited", "service_exited", "service_crash_looping")
     ]
@@ -73,43 +57,42 @@ def test_service_moves_although_its_check_needs_longer_than_the_crash_window(clu
 
 @pytest.mark.slow
 def test_service_that_is_healthy_nowhere_tries_all_nodes_and_backs_off(cluster: Cluster) -> None:
-    cluster.sim.services.never_healthy |= {(node, SID) for node in cluster.sim.nodes}
+    cluster.services.never_healthy |= {(node, SID) for node in cluster.nodes}
     # These are 18 crashes, and a crash loop slows down to one start per minute.
-    cluster.wait_until(18 * 60, lambda: cluster.operator.status["services"][SID].get("failed_cycles") == 2)
+    cluster.wait_until(18 * 60, lambda: cluster.read_record(SID).get("failed_cycles") == 2)
     assert len(cluster.list_events("service_crash_looping")) == 6
-    cluster.sim.services.never_healthy.clear()
-    cluster.wait_until(70, lambda: cluster.operator.is_running(SID))
+    cluster.services.never_healthy.clear()
+    cluster.wait_for_running(SID, within_s=70)
     cluster.wait_for_health(SID, "healthy")
-    cluster.wait_until(5, lambda: "failed_cycles" not in cluster.operator.status["services"][SID])
+    cluster.wait_until(5, lambda: "failed_cycles" not in cluster.read_record(SID))
 
 
 def test_hung_service_is_restarted_without_the_store(cluster: Cluster) -> None:
-    for node in cluster.sim.nodes.values():
-        node.store_fails = True
-    cluster.sim.services.hung.add(("n1", SID))
-    cluster.wait_until(20, lambda: cluster.operator.is_running(SID))
+    cluster.lose_store()
+    cluster.services.hung.add(("n1", SID))
+    cluster.wait_for_running(SID, within_s=20)
     assert cluster.list_events("services_killed") == []
 
 
 def test_failures_while_disarmed_do_not_count(cluster: Cluster) -> None:
-    cluster.operator.give_command("disarm-ha freeze")
-    cluster.wait_until(20, lambda: cluster.operator.service_state(SID) == "freeze")
-    cluster.sim.services.hung.add(("n1", SID))
-    cluster.sim.run(8)
+    cluster.give_command("disarm-ha freeze")
+    cluster.wait_for_state(SID, "freeze", 20)
+    cluster.services.hung.add(("n1", SID))
+    cluster.run(8)
     assert (cluster.show(SID).health, cluster.show(SID).unmonitored) == (None, "disarmed")
-    cluster.operator.give_command("arm-ha")
+    cluster.give_command("arm-ha")
     cluster.wait_for_health(SID, "starting")
-    cluster.sim.services.hung.clear()
+    cluster.services.hung.clear()
     cluster.wait_for_health(SID, "healthy")
     assert cluster.list_events("service_starting") == ["service_starting"]
 
 
 def test_failures_during_a_backup_do_not_count(cluster: Cluster) -> None:
     cluster.change(SID, lock="backup")
-    cluster.sim.services.hung.add(("n1", SID))
-    cluster.sim.run(15)
+    cluster.services.hung.add(("n1", SID))
+    cluster.run(15)
     assert cluster.show(SID).health is None
-    cluster.sim.services.hung.clear()
+    cluster.services.hung.clear()
     cluster.change(SID, lock="")
     cluster.wait_for_health(SID, "healthy")
     assert cluster.list_events("service_starting") == ["service_starting"]
@@ -120,8 +103,8 @@ def test_healthy_service_causes_no_writes_and_a_removed_check_has_no_effect(clus
     cluster.assert_never(8, lambda: cluster.sim.store[lrm_key("n1")].revision != revision)
     cluster.change(SID, health={})
     cluster.wait_for_health(SID, None)
-    cluster.sim.services.hung.add(("n1", SID))
-    cluster.assert_never(10, lambda: cluster.operator.is_running(SID))
+    cluster.services.hung.add(("n1", SID))
+    cluster.assert_never(10, lambda: cluster.is_running(SID))
 
 
 def test_start_order_waits_for_health_and_a_stop_does_not() -> None:
@@ -129,18 +112,17 @@ def test_start_order_waits_for_health_and_a_stop_does_not() -> None:
     cluster.sim.write(
         RULES, {"order": {"type": "start-order", "resources": ["ct:3"], "after": ["ct:2"], "strict": True}}
     )
-    cluster.sim.services.never_healthy.add(("n2", "ct:2"))
-    cluster.operator.configure("ct:2", Resource("n2", health=PATIENT_CHECK))
-    cluster.operator.configure("ct:3", Resource("n3"))
-    cluster.assert_never(15, lambda: bool(cluster.operator.find_nodes("ct:3")))
+    cluster.services.never_healthy.add(("n2", "ct:2"))
+    cluster.configure("ct:2", Resource("n2", health=PATIENT_CHECK))
+    cluster.configure("ct:3", Resource("n3"))
+    cluster.assert_runs_on(15, "ct:3")
     assert (cluster.show("ct:2").health, cluster.show("ct:2").running) == ("starting", False)
     answer = explain(ClusterView(cluster.snapshot, 0), ClusterHistory(), "ct:2")
     assert "has not passed its health check yet: timed out" in answer.text
-    cluster.operator.request("ct:2", "stopped")
-    cluster.wait_until(5, lambda: cluster.operator.service_state("ct:2") == "stopped")
-    cluster.sim.services.never_healthy.clear()
-    cluster.operator.request("ct:2", "started")
-    cluster.wait_until(10, lambda: cluster.operator.is_running("ct:2", "ct:3"))
+    cluster.stop("ct:2", 5)
+    cluster.services.never_healthy.clear()
+    cluster.request("ct:2", "started")
+    cluster.wait_for_running("ct:2", "ct:3", within_s=10)
 
 
 class TracedCluster(Cluster):
@@ -153,15 +135,15 @@ def test_later_members_wait_for_the_health_of_a_restarted_member_also_across_a_k
     cluster = TracedCluster(GROUP, timing=Timing(crash_limit=2))
     cluster.change(GROUP, config={"members": [*GROUP_PARTS]}, member_health={"disk": PATIENT_CHECK})
     cluster.wait_for_health(GROUP, "healthy")
-    cluster.sim.services.started["n1"][GROUP] = {"members": [*GROUP_PARTS]}  # a changed group restarts as a whole
-    cluster.sim.services.never_healthy.add(("n1", f"{GROUP}/ocf:disk"))
+    cluster.services.started["n1"][GROUP] = {"members": [*GROUP_PARTS]}  # a changed group restarts as a whole
+    cluster.services.never_healthy.add(("n1", f"{GROUP}/ocf:disk"))
     cluster.wait_for_health(GROUP, "starting")
     states = [(member.state, member.health) for member in cluster.show(GROUP).members]
     assert states == [("running", None), ("running", "starting"), ("waiting", None)]
-    cluster.sim.kill(cluster.get_daemon("n1", "lrm"))
-    cluster.assert_never(6, lambda: "unit:server" in cluster.sim.services.running_parts("n1", GROUP))
-    cluster.sim.services.never_healthy.clear()
-    cluster.wait_until(10, lambda: cluster.operator.is_running(GROUP))
+    cluster.kill("n1", "lrm")
+    cluster.assert_never(6, lambda: "unit:server" in cluster.services.running_parts("n1", GROUP))
+    cluster.services.never_healthy.clear()
+    cluster.wait_for_running(GROUP, within_s=10)
     assert cluster.list_events("member_failed", "service_exited", "service_crash_looping") == ["member_failed"]
     assert [*find_problems(cluster.traces)] == []
 
@@ -170,23 +152,23 @@ def test_start_of_a_group_continues_although_one_more_exit_would_move_it() -> No
     cluster = Cluster(GROUP, timing=Timing(crash_limit=2))
     cluster.change(GROUP, member_health={"disk": QUICK_CHECK})
     cluster.wait_for_health(GROUP, "healthy")
-    cluster.sim.services.hung.add(("n1", f"{GROUP}/ocf:disk"))
-    cluster.wait_until(20, lambda: cluster.operator.is_running(GROUP))
+    cluster.services.hung.add(("n1", f"{GROUP}/ocf:disk"))
+    cluster.wait_for_running(GROUP, within_s=20)
     assert cluster.list_events("member_failed", "service_exited", "service_crash_looping") == ["member_failed"]
 
 
 def test_start_of_a_group_continues_when_a_wrong_check_is_removed() -> None:
     cluster = Cluster(SID)
-    cluster.sim.services.never_healthy.add(("n2", f"{GROUP}/ocf:disk"))
-    cluster.operator.configure(GROUP, Resource("n2", member_health={"disk": PATIENT_CHECK}))
+    cluster.services.never_healthy.add(("n2", f"{GROUP}/ocf:disk"))
+    cluster.configure(GROUP, Resource("n2", member_health={"disk": PATIENT_CHECK}))
     cluster.wait_for_health(GROUP, "starting")
     cluster.change(GROUP, member_health={})
-    cluster.wait_until(10, lambda: "unit:server" in cluster.sim.services.running_parts("n2", GROUP))
+    cluster.wait_until(10, lambda: "unit:server" in cluster.services.running_parts("n2", GROUP))
     assert cluster.list_events("member_failed") == []
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 20))])
+@pytest.mark.parametrize("seed", list_seeds(20))
 def test_hung_services_recover_among_other_faults(seed: int) -> None:
     kinds = ("hung", "hung", "hung", "crash", "power", "relocate", "failing", "stuck", "kill", "update", "disarm")
     FaultRun(seed, fault_kinds=(*kinds, "outage", "request", "pause_node")).run()

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from hacore.core.documents.rules import NodeAffinity, StartOrder
-from hacore.core.documents.schema import RULES, SETTINGS, Resource, dump
+from hacore.core.documents.schema import Resource
 from hacore.core.evidence import verdicts
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.properties import SINGLE_OWNER
@@ -13,7 +13,7 @@ from hacore_lab.sim.faults.real_state import RealState
 from hacore_lab.sim.faults.truth_checker import TruthChecker, list_warnings
 from hacore_lab.sim.node_links import fencing_setting
 from hacore_lab.sim.state_checker import ViolationError
-from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES, SimulatedCluster
+from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES, SimulatedCluster, list_seeds
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = traced_in_long_tests
@@ -21,24 +21,24 @@ SID = "guest:1"
 
 
 def move_by_hand(cluster: SimulatedCluster, target: str) -> None:
-    cluster.sim.run(5)
-    cluster.sim.nodes["n1"].running.discard(SID)
-    cluster.sim.services.owners[SID] = target
+    cluster.run(5)
+    cluster.nodes["n1"].running.discard(SID)
+    cluster.services.owners[SID] = target
 
 
 def move_to_n3(cluster: SimulatedCluster) -> None:
     move_by_hand(cluster, "n3")
-    cluster.wait_until(30, lambda: cluster.operator.service_state(SID) == "new")
+    cluster.wait_for_state(SID, "new")
 
 
 def test_guest_is_followed_and_not_taken_back(monkeypatch: pytest.MonkeyPatch) -> None:
     def migrate_to_n2() -> None:
         cluster = SimulatedCluster(SID, "ct:2")
         move_by_hand(cluster, "n2")
-        cluster.sim.nodes["n2"].running.add(SID)
-        cluster.sim.run(30)
-        assert cluster.operator.is_running(SID)
-        assert cluster.operator.find_nodes(SID) == ["n2"]
+        cluster.nodes["n2"].running.add(SID)
+        cluster.run(30)
+        assert cluster.is_running(SID)
+        assert cluster.find_nodes(SID) == ["n2"]
 
     migrate_to_n2()
     monkeypatch.setattr(verdicts, "find_holder", lambda *_: "")
@@ -47,73 +47,68 @@ def test_guest_is_followed_and_not_taken_back(monkeypatch: pytest.MonkeyPatch) -
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 50))])
+@pytest.mark.parametrize("seed", list_seeds(50))
 def test_guests_are_released_whenever_hacore_moves_them(seed: int) -> None:
     FaultRun(seed, {SID: "n1", "guest:2": "n2"}).run()
 
 
 def test_only_a_confirmation_after_the_move_counts() -> None:
     cluster = SimulatedCluster(SID)
-    cluster.sim.power_off("n3", "power")
-    cluster.sim.run(20)
-    cluster.operator.confirm_off("n3")
+    cluster.power_off("n3")
+    cluster.run(20)
+    cluster.confirm_off("n3")
     move_to_n3(cluster)
-    cluster.assert_never(40, lambda: cluster.operator.service_state(SID) != "new")
-    cluster.operator.confirm_off("n3")
-    cluster.wait_until(10, lambda: cluster.operator.is_running(SID))
+    cluster.assert_state(40, SID, "new")
+    cluster.confirm_off("n3")
+    cluster.wait_for_running(SID, within_s=10)
 
 
 def test_fencing_device_replaces_the_confirmation() -> None:
     cluster = SimulatedCluster(SID, timing=Timing(reboot_s=30))
-    cluster.sim.write(SETTINGS, {"fencing": fencing_setting(cluster.sim.nodes)})
-    cluster.sim.cut("n3")
+    cluster.set_settings(fencing=fencing_setting(cluster.nodes))
+    cluster.cut("n3")
     move_to_n3(cluster)
-    cluster.wait_until(600, lambda: cluster.operator.is_running(SID))
-    assert not cluster.sim.nodes["n3"].powered
+    cluster.wait_for_running(SID, within_s=600)
+    assert not cluster.nodes["n3"].powered
 
 
 def hand_mastership_to(cluster: SimulatedCluster, name: str) -> None:
     """Pause the other CRMs until this one is master. They keep their memory."""
-    pause_s = 2 * cluster.sim.timing.lock_ttl_s
-    for other, node in cluster.sim.nodes.items():
+    pause_s = 2 * cluster.timing.lock_ttl_s
+    for other, node in cluster.nodes.items():
         if other != name and node.powered:
-            cluster.sim.pause(cluster.get_daemon(other, "crm"), pause_s)
-    cluster.sim.run(pause_s + 5)
-    assert cluster.operator.find_master() == name
+            cluster.pause(other, "crm", pause_s)
+    cluster.run(pause_s + 5)
+    assert cluster.find_master() == name
 
 
 def test_confirmation_does_not_count_after_another_master_has_followed() -> None:
     cluster = SimulatedCluster(SID)
     cluster.sim.checker.disabled_properties = ALL_PROPERTIES - {SINGLE_OWNER}
-    cluster.sim.power_off("n3", "power")
+    cluster.power_off("n3")
     hand_mastership_to(cluster, "n1")
-    cluster.operator.confirm_off("n3")
-    cluster.sim.run(5)
+    cluster.confirm_off("n3")
+    cluster.run(5)
     hand_mastership_to(cluster, "n2")
-    cluster.sim.boot("n3")  # without services, its LRM does not write its lock
-    cluster.sim.run(20)
-    cluster.sim.cut("n3")
+    cluster.boot("n3")  # without services, its LRM does not write its lock
+    cluster.run(20)
+    cluster.cut("n3")
     move_to_n3(cluster)
-    cluster.sim.nodes["n3"].running.add(SID)
+    cluster.nodes["n3"].running.add(SID)
     hand_mastership_to(cluster, "n1")
-    cluster.assert_never(40, lambda: cluster.operator.service_state(SID) != "new")
+    cluster.assert_state(40, SID, "new")
 
 
 def start_where_registered(cluster: SimulatedCluster, sid: str = SID) -> str:
     """Start the guest without hacore, where Proxmox VE would show it. Returns that node."""
-    node = cluster.sim.nodes[cluster.sim.services.owners[sid]]
+    node = cluster.nodes[cluster.services.owners[sid]]
     node.running.add(sid)
     cluster.sim.checker.on_service_running(node, sid)
     return node.name
 
 
-def stop(cluster: SimulatedCluster, sid: str = SID) -> None:
-    cluster.operator.request(sid, "stopped")
-    cluster.wait_until(30, lambda: cluster.operator.service_state(sid) == "stopped")
-
-
-def get_record(cluster: SimulatedCluster, sid: str = SID) -> tuple[str, str]:
-    record = cluster.operator.status["services"][sid]
+def read_place(cluster: SimulatedCluster, sid: str = SID) -> tuple[str, str]:
+    record = cluster.read_record(sid)
     return record["state"], record["node"]
 
 
@@ -121,20 +116,20 @@ def cut_when_chosen(cluster: SimulatedCluster, name: str) -> None:
     """Cut the node off before its LRM guards the guest that it has just read of. n1 returns as a further node."""
 
     def cut(_: object) -> None:
-        cluster.sim.boot("n1")
-        cluster.sim.cut(name)
+        cluster.boot("n1")
+        cluster.cut(name)
 
     cluster.on_row(f"{name}/lrm", "lrm.wait.needed", cut)
-    cluster.wait_until(60, lambda: cluster.sim.nodes[name].cut_off)
+    cluster.wait_until(60, lambda: cluster.nodes[name].cut_off)
 
 
 def assert_waits_for_holder(cluster: SimulatedCluster, name: str) -> None:
     """The guest keeps running on the node that is cut off, and is recovered when that node is confirmed to be off."""
-    cluster.sim.run(60)
-    assert (get_record(cluster), cluster.operator.find_nodes(SID)) == (("new", name), [name])
-    cluster.sim.power_off(name, "power")
-    cluster.operator.confirm_off(name)
-    cluster.wait_until(20, lambda: cluster.operator.is_running(SID))
+    cluster.run(60)
+    assert (read_place(cluster), cluster.find_nodes(SID)) == (("new", name), [name])
+    cluster.power_off(name)
+    cluster.confirm_off(name)
+    cluster.wait_for_running(SID, within_s=20)
 
 
 @pytest.mark.parametrize("requested", ["started", "stopped"])
@@ -144,21 +139,21 @@ def test_guest_recovered_to_its_unknown_holder_runs_once(requested: str) -> None
     cluster = SimulatedCluster(SID, "ct:2")
     move_by_hand(cluster, "n3")
     start_where_registered(cluster)
-    cluster.sim.power_off("n1", "power")
-    cluster.operator.request(SID, requested)
+    cluster.power_off("n1")
+    cluster.request(SID, requested)
     cut_when_chosen(cluster, "n3")
-    cluster.operator.request(SID, "started")
+    cluster.request(SID, "started")
     assert_waits_for_holder(cluster, "n3")
 
 
 @pytest.mark.thorough
 def test_guest_configured_on_its_unknown_holder_runs_once() -> None:
     cluster = SimulatedCluster(SID, "ct:2")
-    stop(cluster)
-    cluster.sim.cut("n3")
-    cluster.sim.services.owners[SID] = "n3"
+    cluster.stop(SID)
+    cluster.cut("n3")
+    cluster.services.owners[SID] = "n3"
     start_where_registered(cluster)
-    cluster.operator.configure(SID, Resource("n3"))
+    cluster.configure(SID, Resource("n3"))
     assert_waits_for_holder(cluster, "n3")
 
 
@@ -166,14 +161,14 @@ def test_guest_configured_on_its_unknown_holder_runs_once() -> None:
 @pytest.mark.thorough
 def test_second_failure_during_a_failover_needs_no_operator(row: str) -> None:
     cluster = SimulatedCluster(SID, "ct:2")
-    cluster.sim.power_off("n1", "power")
+    cluster.power_off("n1")
 
     def fail(_: object) -> None:
-        cluster.sim.schedule(0.0, lambda: cluster.sim.power_off("n3", "power"))
+        cluster.sim.schedule(0.0, lambda: cluster.power_off("n3"))
 
     cluster.on_row("n3/" + row.partition(".")[0], row, fail)
-    cluster.wait_until(120, lambda: cluster.operator.is_running(SID) and cluster.operator.find_nodes(SID) == ["n2"])
-    assert not cluster.sim.nodes["n3"].powered
+    cluster.wait_for_start(SID, "n2", 120)
+    assert not cluster.nodes["n3"].powered
 
 
 @pytest.mark.parametrize("if_isolated", ["default", "kill"])
@@ -182,35 +177,35 @@ def test_second_failure_during_a_failover_needs_no_operator(row: str) -> None:
 def test_stopped_guest_that_was_moved_and_is_started_by_hand_runs_once(sid: str, verb: str, if_isolated: str) -> None:
     """Its registration once stayed on the old node, which no watchdog guarded any more."""
     cluster = SimulatedCluster(sid, "ct:2", if_isolated=if_isolated)
-    stop(cluster, sid)
-    cluster.operator.give_command(f"{verb} {sid} n3")
-    cluster.wait_until(30, lambda: get_record(cluster, sid) == ("stopped", "n3"))
-    cluster.sim.run(5)
-    cluster.sim.cut(start_where_registered(cluster, sid))
-    cluster.sim.run(60)
-    cluster.operator.request(sid, "started")
-    cluster.wait_until(30, lambda: cluster.operator.is_running(sid))
+    cluster.stop(sid)
+    cluster.give_command(f"{verb} {sid} n3")
+    cluster.wait_until(30, lambda: read_place(cluster, sid) == ("stopped", "n3"))
+    cluster.run(5)
+    cluster.cut(start_where_registered(cluster, sid))
+    cluster.run(60)
+    cluster.request(sid, "started")
+    cluster.wait_for_running(sid)
     assert cluster.boot_numbers() == [1, 1, 2]
 
 
 def test_node_whose_guest_is_stopped_is_not_reset() -> None:
     cluster = SimulatedCluster(SID, "ct:2")
-    stop(cluster)
-    cluster.sim.run(5)
-    cluster.sim.cut("n1")
-    cluster.sim.run(60)
+    cluster.stop(SID)
+    cluster.run(5)
+    cluster.cut("n1")
+    cluster.run(60)
     assert cluster.boot_numbers() == [1, 1, 1]
 
 
 @pytest.mark.thorough
 def test_guest_that_is_moved_back_to_its_old_node_runs_once() -> None:
     cluster = SimulatedCluster(SID, "ct:2")
-    stop(cluster)
-    cluster.operator.give_command(f"relocate {SID} n2")
-    cluster.sim.run(400, lambda: not cluster.sim.nodes["n1"].armed)
-    cluster.sim.services.owners[SID] = "n1"
-    cluster.sim.cut(start_where_registered(cluster))
-    cluster.operator.request(SID, "started")
+    cluster.stop(SID)
+    cluster.give_command(f"relocate {SID} n2")
+    cluster.sim.run(400, lambda: not cluster.nodes["n1"].armed)
+    cluster.services.owners[SID] = "n1"
+    cluster.cut(start_where_registered(cluster))
+    cluster.request(SID, "started")
     assert_waits_for_holder(cluster, "n1")
 
 
@@ -219,26 +214,26 @@ def test_guest_that_is_moved_back_to_its_old_node_runs_once() -> None:
 def test_stopped_guest_runs_once_if_it_is_started_on_its_fenced_node(has_local_data: bool) -> None:
     """The new node takes the registration at once, unless data would be lost. The release ends with the return."""
     cluster = SimulatedCluster(SID, "ct:2")
-    cluster.sim.services.with_local_data.update([SID] if has_local_data else [])
-    stop(cluster)
-    cluster.sim.power_off("n1", "power")
-    cluster.wait_until(60, lambda: get_record(cluster) == ("stopped", "n3"))
-    assert cluster.sim.services.owners[SID] == ("n1" if has_local_data else "n3")
-    cluster.sim.boot("n1")
-    cluster.wait_until(30, lambda: "released_by" not in cluster.operator.status["services"][SID])
-    cluster.sim.services.owners[SID] = "n1"
-    cluster.sim.cut(start_where_registered(cluster))
-    cluster.operator.request(SID, "started")
+    cluster.services.with_local_data.update([SID] if has_local_data else [])
+    cluster.stop(SID)
+    cluster.power_off("n1")
+    cluster.wait_until(60, lambda: read_place(cluster) == ("stopped", "n3"))
+    assert cluster.services.owners[SID] == ("n1" if has_local_data else "n3")
+    cluster.boot("n1")
+    cluster.wait_until(30, lambda: "released_by" not in cluster.read_record(SID))
+    cluster.services.owners[SID] = "n1"
+    cluster.cut(start_where_registered(cluster))
+    cluster.request(SID, "started")
     assert_waits_for_holder(cluster, "n1")
 
 
 @pytest.mark.thorough
 def test_guest_that_is_added_again_while_its_node_is_cut_off_runs_once() -> None:
     cluster = SimulatedCluster(SID, "ct:2")
-    cluster.operator.configure(SID, None)
-    cluster.sim.run(400, lambda: not cluster.sim.nodes["n1"].armed)
-    cluster.sim.cut("n1")
-    cluster.operator.configure(SID, Resource("n2"))
+    cluster.configure(SID, None)
+    cluster.sim.run(400, lambda: not cluster.nodes["n1"].armed)
+    cluster.cut("n1")
+    cluster.configure(SID, Resource("n2"))
     assert_waits_for_holder(cluster, "n1")
 
 
@@ -246,17 +241,17 @@ def test_guest_that_is_added_again_while_its_node_is_cut_off_runs_once() -> None
 def test_service_removed_during_a_repeated_live_move_ends_on_its_target(node: str) -> None:
     """The refusal once led to the state error, whose way out started the service on its source again."""
     cluster = SimulatedCluster("vm:1", "ct:2")
-    cluster.operator.give_command("migrate vm:1 n2")
-    cluster.wait_until(20, lambda: cluster.operator.find_nodes("vm:1") == ["n2"])
-    cluster.sim.kill(cluster.get_daemon("n1", "lrm"))
-    cluster.operator.configure("vm:1", None)
-    cluster.on_row("n1/worker", "worker.begin.wrong_node", lambda _: cluster.operator.configure("vm:1", Resource(node)))
-    cluster.wait_until(30, lambda: cluster.operator.is_running("vm:1"))
-    assert cluster.operator.find_nodes("vm:1") == ["n2"]
+    cluster.give_command("migrate vm:1 n2")
+    cluster.wait_for_node("vm:1", "n2", 20)
+    cluster.kill("n1", "lrm")
+    cluster.configure("vm:1", None)
+    cluster.on_row("n1/worker", "worker.begin.wrong_node", lambda _: cluster.configure("vm:1", Resource(node)))
+    cluster.wait_for_running("vm:1")
+    assert cluster.find_nodes("vm:1") == ["n2"]
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 50))])
+@pytest.mark.parametrize("seed", list_seeds(50, quick=2))
 def test_guests_run_once_among_outside_moves_and_removals(seed: int) -> None:
     kinds = ("outside_move", "unknown_holder", "removed_move", "relocate", "request", "power", "cut", "pair")
     FaultRun(seed, {SID: "n1", "guest:vm2": "n2", "vm:3": "n3"}, fault_kinds=kinds).run()
@@ -265,48 +260,46 @@ def test_guests_run_once_among_outside_moves_and_removals(seed: int) -> None:
 def test_repeated_live_move_is_completed_although_the_node_was_edited() -> None:
     """A refusal would lead to the state error, whose way out forgets that the guest may run on the target."""
     cluster = SimulatedCluster("vm:1", "ct:2")
-    cluster.operator.give_command("migrate vm:1 n2")
-    cluster.wait_until(20, lambda: cluster.operator.find_nodes("vm:1") == ["n2"])
-    cluster.sim.kill(cluster.get_daemon("n1", "lrm"))
-    cluster.operator.configure("vm:1", Resource("n3"))
-    cluster.wait_until(30, lambda: cluster.operator.is_running("vm:1"))
-    assert cluster.operator.find_nodes("vm:1") == ["n2"]
+    cluster.give_command("migrate vm:1 n2")
+    cluster.wait_for_node("vm:1", "n2", 20)
+    cluster.kill("n1", "lrm")
+    cluster.configure("vm:1", Resource("n3"))
+    cluster.wait_for_running("vm:1")
+    assert cluster.find_nodes("vm:1") == ["n2"]
 
 
 @pytest.mark.thorough
 def test_guest_that_was_migrated_while_ignored_is_followed() -> None:
     """It stayed new on its former node, without protection (seed 164)."""
     cluster = SimulatedCluster(SID, "ct:2")
-    cluster.operator.give_command("disarm-ha ignore")
-    cluster.sim.run(20)
+    cluster.give("disarm-ha ignore", 20)
     move_by_hand(cluster, "n2")
-    cluster.sim.nodes["n2"].running.add(SID)
-    cluster.operator.give_command("arm-ha")
-    cluster.sim.run(30)
-    assert (cluster.operator.service_state(SID), cluster.operator.find_nodes(SID)) == ("started", ["n2"])
+    cluster.nodes["n2"].running.add(SID)
+    cluster.give("arm-ha", 30)
+    assert (cluster.service_state(SID), cluster.find_nodes(SID)) == ("started", ["n2"])
 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize(("is_live", "starts"), [(True, 1), (False, 2)])
 def test_dependent_of_a_migrated_guest_restarts_only_if_the_guest_does(is_live: bool, starts: int) -> None:
     cluster = SimulatedCluster(SID, "ct:2")
-    cluster.sim.write(RULES, {"needs": dump(StartOrder(["ct:2"], [SID], strict=True, restart=True))})
+    cluster.set_rules(needs=StartOrder(["ct:2"], [SID], strict=True, restart=True))
     move_by_hand(cluster, "n3")
     if is_live:
-        cluster.sim.nodes["n3"].running.add(SID)
-    cluster.sim.run(30)
-    assert cluster.operator.is_running(SID, "ct:2")
+        cluster.nodes["n3"].running.add(SID)
+    cluster.run(30)
+    assert cluster.is_running(SID, "ct:2")
     assert RealState(cluster.sim).count_calls("start", "ct:2") == starts
 
 
 @pytest.mark.thorough
 def test_status_admits_that_a_guest_without_a_node_may_run() -> None:
     cluster = SimulatedCluster(SID)
-    cluster.sim.write(RULES, {"home": dump(NodeAffinity([SID], {"n1": 1}, strict=True))})
+    cluster.set_rules(home=NodeAffinity([SID], {"n1": 1}, strict=True))
     move_by_hand(cluster, "n3")
-    cluster.sim.nodes["n3"].running.add(SID)
-    cluster.sim.power_off("n1", "power")
-    cluster.wait_until(60, lambda: cluster.operator.service_state(SID) == "recovery")
+    cluster.nodes["n3"].running.add(SID)
+    cluster.power_off("n1")
+    cluster.wait_for_state(SID, "recovery", 60)
     checker = TruthChecker(cluster.sim)
     view = checker.read_view()
     assert view.services[SID].observed == "unknown"

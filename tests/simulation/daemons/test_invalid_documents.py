@@ -30,7 +30,7 @@ from hacore.core.protocol.requests import JSON, Clock, Document, EmitEvent, Requ
 from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.simulator import Simulator
 from hacore_lab.sim.state_checker import SafetyChecker
-from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES, SIDS, SimulatedCluster
+from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES, SIDS, SimulatedCluster, list_seeds
 from tests.simulation.tracing import traced_in_long_tests
 
 Path = tuple[Any, ...]
@@ -79,22 +79,19 @@ class InvalidDocumentCluster(SimulatedCluster):
         self.sim.checker = _Checker(self.sim)
         for key, value in OTHER_DOCUMENTS.items():
             self.sim.write(key, value)
-        self.sim.run(5)
+        self.run(5)
         self.processes = self._daemons()
 
     def _daemons(self) -> list[SimProcess]:
-        return [process for node in self.sim.nodes.values() for process in node.daemons.values()]
+        return [process for node in self.nodes.values() for process in node.daemons.values()]
 
     def damage(self, key: str, path: Path, value: JSON) -> None:
         self.sim.write(key, _replace(self.sim.store[key].value, path, value))
 
-    def snapshot(self) -> Snapshot:
-        return self.sim.store.read(("",))
-
     def assert_unharmed(self) -> None:
         assert self.boot_numbers() == [1, 1, 1], self.sim.format_log()
         assert self._daemons() == self.processes, self.sim.format_log()
-        assert [self.operator.find_nodes(sid) for sid in SIDS] == [["n1"], ["n2"], ["n3"]], self.sim.format_log()
+        assert [self.find_nodes(sid) for sid in SIDS] == [["n1"], ["n2"], ["n3"]], self.sim.format_log()
 
 
 def _paths(value: JSON, path: Path = ()) -> Iterator[Path]:
@@ -146,7 +143,7 @@ def test_invalid_value_in_any_position_harms_nothing(data: st.DataObject) -> Non
     if not is_harmless:
         cluster.sim.checker.disabled_properties = ALL_PROPERTIES
     cluster.damage(key, path, value)
-    cluster.sim.run(20)
+    cluster.run(20)
     if is_harmless:
         cluster.assert_unharmed()
 
@@ -156,7 +153,7 @@ def test_invalid_document_is_reported_once_per_daemon_and_does_not_speed_up_roun
     cluster = InvalidDocumentCluster()
     cluster.damage(key, (), "x")
     lock = cluster.sim.store[agent_lock_key("n1")].value
-    cluster.sim.run(20)
+    cluster.run(20)
     reports = [entry["actor"] for entry in cluster.sim.events.entries if entry["event"] == "document_error"]
     assert sorted(reports) == [f"n{node}/{daemon}" for node in (1, 2, 3) for daemon in ("crm", "lrm")]
     assert cluster.sim.store[agent_lock_key("n1")].value["renewals"] - lock["renewals"] <= 25
@@ -169,7 +166,7 @@ def test_unknown_outcome_leaves_the_service_as_it_is() -> None:
     (request_id,) = cluster.sim.store["lrm/n1"].value["results"]
     for _ in range(5):
         cluster.damage("lrm/n1", ("results", request_id), "of-a-newer-version")
-        cluster.sim.run(1)
+        cluster.run(1)
     assert cluster.sim.store[STATUS].value["services"]["ct:1"]["state"] == "started"
     cluster.assert_unharmed()
 
@@ -203,14 +200,14 @@ def test_lrm_that_fails_on_all_documents_keeps_its_lock(monkeypatch: pytest.Monk
 
     with monkeypatch.context() as patched:
         patched.setattr(Lrm, "_read_duties", fail)
-        cluster.sim.run(60)
+        cluster.run(60)
         cluster.assert_unharmed()
-    cluster.operator.give_command("relocate ct:1 n3")
-    cluster.wait_until(30, lambda: cluster.operator.find_nodes("ct:1") == ["n3"])
+    cluster.give_command("relocate ct:1 n3")
+    cluster.wait_for_node("ct:1", "n3")
 
 
 @pytest.mark.usefixtures("tolerant_simulator")
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 5))])
+@pytest.mark.parametrize("seed", list_seeds(5))
 def test_exceptions_at_random_requests_of_an_lrm_are_survived(seed: int) -> None:
     cluster, rng = InvalidDocumentCluster(), Random(seed)
 
@@ -219,11 +216,11 @@ def test_exceptions_at_random_requests_of_an_lrm_are_survived(seed: int) -> None
             raise _UnexpectedError
 
     cluster.sim.before_request = fail_sometimes
-    cluster.operator.give_command("relocate ct:1 n3")
-    cluster.wait_until(120, lambda: cluster.operator.find_nodes("ct:1") == ["n3"])
-    cluster.sim.run(60)
+    cluster.give_command("relocate ct:1 n3")
+    cluster.wait_for_node("ct:1", "n3", 120)
+    cluster.run(60)
     cluster.sim.before_request = lambda _, __: None
-    cluster.wait_until(30, lambda: cluster.operator.is_running(*SIDS))
+    cluster.wait_for_running(*SIDS)
     assert cluster.boot_numbers() == [1, 1, 1], cluster.sim.format_log()
 
 
@@ -248,17 +245,17 @@ def test_the_rest_of_the_cluster_is_managed(key: str, path: Path, value: JSON) -
     cluster = InvalidDocumentCluster()
     before = _get_part(cluster, key, path) or 1
     cluster.damage(key, path, value)
-    cluster.sim.run(5)
-    cluster.sim.power_off("n2", "power")
-    cluster.wait_until(60, lambda: cluster.operator.is_running("ct:2", "ct:3"))
-    assert cluster.operator.find_nodes("ct:1") == ["n1"]
+    cluster.run(5)
+    cluster.power_off("n2")
+    cluster.wait_for_running("ct:2", "ct:3", within_s=60)
+    assert cluster.find_nodes("ct:1") == ["n1"]
     if key != "lrm/n1" and "nodes" not in path:  # these are corrected by the daemon that writes them
         assert _get_part(cluster, key, path) == value
         cluster.damage(key, path, before)
-    cluster.sim.boot("n2")
-    cluster.sim.run(20)
-    cluster.sim.power_off("n1", "power")
-    cluster.wait_until(60, lambda: cluster.operator.is_running(*SIDS))
+    cluster.boot("n2")
+    cluster.run(20)
+    cluster.power_off("n1")
+    cluster.wait_for_running(*SIDS, within_s=60)
 
 
 def _get_part(cluster: InvalidDocumentCluster, key: str, path: Path) -> JSON:
@@ -271,10 +268,10 @@ def _get_part(cluster: InvalidDocumentCluster, key: str, path: Path) -> JSON:
 def test_master_does_not_keep_rewriting_a_status_with_a_field_of_a_newer_version() -> None:
     """Writes come before fencing, so such a master would recover no service."""
     cluster = InvalidDocumentCluster()
-    cluster.sim.write(SETTINGS, {})  # rebalancing counts rounds in the status
+    cluster.set_settings()  # rebalancing counts rounds in the status
     cluster.sim.write(STATUS, {**cluster.sim.store[STATUS].value, NEW_FIELD: 1})
     revision = cluster.sim.store[STATUS].revision
-    cluster.sim.run(3)
+    cluster.run(3)
     assert cluster.sim.store[STATUS].revision == revision
 
 
@@ -282,7 +279,7 @@ def test_master_does_not_keep_rewriting_a_status_with_a_field_of_a_newer_version
 @pytest.mark.parametrize("key", [STATUS, RESOURCES])
 def test_node_that_loses_its_lease_with_an_unreadable_service_is_reset(key: str) -> None:
     cluster = InvalidDocumentCluster()
-    sim, (name,) = cluster.sim, cluster.operator.find_nodes("ct:3")
+    sim, (name,) = cluster.sim, cluster.find_nodes("ct:3")
     damaged = deepcopy(sim.store[key].value)
     damaged.get("services", damaged)["ct:3"]["node"] = 1
     sim.write(key, damaged)
@@ -291,7 +288,7 @@ def test_node_that_loses_its_lease_with_an_unreadable_service_is_reset(key: str)
     sim.cut(name)
     sim.run(20)
     assert sim.nodes[name].boot_number == 2
-    assert name not in cluster.operator.find_nodes("ct:3")
+    assert name not in cluster.find_nodes("ct:3")
 
 
 @pytest.mark.thorough
@@ -306,4 +303,4 @@ def test_missed_renewal_kills_nothing_while_a_required_document_is_invalid() -> 
     sim.write(RESOURCES, resources)
     sim.run(10)
     assert not [entry for entry in sim.events.entries if entry["event"] in {"services_killed", "kill_failed"}]
-    assert cluster.operator.is_running(*SIDS)
+    assert cluster.is_running(*SIDS)

@@ -6,7 +6,6 @@ from collections.abc import Callable
 from typing import Any, ClassVar
 
 import pytest
-from msgspec.structs import replace
 
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.conditions import find_conditions
@@ -15,9 +14,8 @@ from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.defects import PROBATION_S
 from hacore.core.daemons.lrm import Lrm
 from hacore.core.daemons.state_machine import Evaluators
-from hacore.core.documents.rules import CheckOfNode, NodeAffinity, NodeCheck, ResourceAffinity, Rule, StartOrder
-from hacore.core.documents.schema import RULES, SETTINGS, STATIC_STATS, Resource, admitted_of, dump, lrm_of
-from hacore.core.protocol.catalog import TABLES
+from hacore.core.documents.rules import CheckOfNode, NodeAffinity, NodeCheck, ResourceAffinity, StartOrder
+from hacore.core.documents.schema import STATIC_STATS, Resource, admitted_of, lrm_of
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import STATE_DISK
 from hacore.core.protocol.tables.lrm_table import POLICY_MIGRATE
@@ -28,6 +26,7 @@ from hacore_lab.sim.faults.operation_checker import OperationChecker
 from hacore_lab.sim.skip_idle import advance
 from hacore_lab.sim.state_checker import ViolationError
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
+from tests.simulation.daemons.weakened_variants import change_row, with_table
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = traced_in_long_tests
@@ -50,37 +49,25 @@ class CheckedCluster(SimulatedCluster):
         advance(self.sim, LIMIT_S)
         self.checker.check_truth()
 
-    def give(self, command: str) -> None:
-        self.operator.give_command(command)
-        self.sim.run(8)
-
-    def set_rules(self, **rules: Rule) -> None:
-        self.sim.write(RULES, dump(rules))
-
     def list_warnings(self, subject: str) -> list[WarningCode]:
         conditions = find_conditions(self.checker.read_view())
         return [it.code for it in conditions if it.subject == subject and it.code.is_warning]
 
-    def is_running_elsewhere(self, sid: str, node: str) -> bool:
-        return self.operator.is_running(sid) and self.operator.find_nodes(sid) != [node]
-
 
 def boot_without_watchdog(cluster: CheckedCluster) -> None:
-    cluster.sim.power_off("n1", "power")
-    cluster.sim.nodes["n1"].has_watchdog = False
-    cluster.sim.boot("n1")
+    cluster.power_off("n1")
+    cluster.nodes["n1"].has_watchdog = False
+    cluster.boot("n1")
 
 
 def cut_all_power_and_lose_watchdog(cluster: CheckedCluster) -> None:
-    for name in cluster.sim.nodes:
-        cluster.sim.power_off(name, "power")
-    cluster.sim.nodes["n1"].has_watchdog = False
-    for name in cluster.sim.nodes:
-        cluster.sim.boot(name)
+    cluster.power_off(*cluster.nodes)
+    cluster.nodes["n1"].has_watchdog = False
+    cluster.boot(*cluster.nodes)
 
 
 def reboot_without_watchdog(cluster: CheckedCluster) -> None:
-    cluster.sim.nodes["n1"].has_watchdog = False
+    cluster.nodes["n1"].has_watchdog = False
     cluster.sim.shut_down("n1", "reboot")
 
 
@@ -100,10 +87,10 @@ def test_node_without_a_watchdog_gets_no_services_until_it_is_repaired() -> None
     boot_without_watchdog(cluster)
     cluster.wait_until(LIMIT_S, lambda: cluster.is_running_elsewhere(APP, "n1"))
     boot_without_watchdog(cluster)
-    cluster.operator.give_command(f"relocate {DB} n1")
-    cluster.assert_never(20, lambda: not cluster.operator.is_running(APP, DB))
-    cluster.sim.nodes["n1"].has_watchdog = True
-    cluster.wait_until(LIMIT_S, lambda: cluster.operator.find_nodes(APP) == ["n1"])
+    cluster.give_command(f"relocate {DB} n1")
+    cluster.assert_running(20, APP, DB)
+    cluster.nodes["n1"].has_watchdog = True
+    cluster.wait_for_node(APP, "n1", LIMIT_S)
     assert cluster.list_warnings("n1") == []
 
 
@@ -112,30 +99,26 @@ def test_node_without_a_watchdog_gets_no_services_until_it_is_repaired() -> None
 def test_node_whose_lrm_does_not_start_loses_its_services_until_it_is_repaired(how: str) -> None:
     cluster = CheckedCluster()
     cluster.set_rules(home=NodeAffinity([APP], {"n1": 1}))
-    cluster.sim.nodes["n1"].can_start_lrm = False
+    cluster.nodes["n1"].can_start_lrm = False
     if how == "reboot":
         cluster.sim.shut_down("n1", how)
     else:
         cluster.sim.power_off("n1", how)
-        cluster.sim.boot("n1")
+        cluster.boot("n1")
     cluster.settle()
     assert cluster.is_running_elsewhere(APP, "n1")
     assert cluster.list_warnings("n1") == [WarningCode.NODE_DEFECTIVE]
-    cluster.sim.nodes["n1"].can_start_lrm = True
-    cluster.wait_until(LIMIT_S, lambda: cluster.operator.find_nodes(APP) == ["n1"])
+    cluster.nodes["n1"].can_start_lrm = True
+    cluster.wait_for_node(APP, "n1", LIMIT_S)
 
 
 def hang(subject: str, *nodes: str, limit_s: float = 10.0) -> CheckedCluster:
     cluster = CheckedCluster()
-    cluster.sim.write(SETTINGS, {"hang_limit_s": limit_s})
+    cluster.set_settings(hang_limit_s=limit_s)
     for name in nodes:
-        cluster.sim.nodes[name].hanging.add(subject)
+        cluster.nodes[name].hanging.add(subject)
     cluster.wait_until(10, lambda: cluster.list_warnings("n1") == [WarningCode.NODE_HANGING])
     return cluster
-
-
-def count_resets(cluster: CheckedCluster) -> int:
-    return sum(node.boot_number - 1 for node in cluster.sim.nodes.values())
 
 
 @pytest.mark.thorough
@@ -145,46 +128,46 @@ def test_hanging_node_is_fenced_once_and_is_defective_while_it_hangs(subject: st
     assert cluster.checker.read_view().services[APP].observed == "unknown"
     cluster.settle()
     assert cluster.is_running_elsewhere(APP, "n1")
-    assert (count_resets(cluster), cluster.list_warnings("n1")) == (1, warnings)
+    assert (cluster.count_resets(), cluster.list_warnings("n1")) == (1, warnings)
 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize(("nodes", "limit_s"), [(["n1", "n2", "n3"], 10.0), (["n1"], 0.0)])
 def test_hang_is_only_a_warning_without_a_better_node_or_without_a_limit(nodes: list[str], limit_s: float) -> None:
     cluster = hang(STATE_DISK, *nodes, limit_s=limit_s)
-    cluster.assert_never(30, lambda: not cluster.operator.is_running(*SIDS))
+    cluster.assert_running(30, *SIDS)
     for name in reversed(nodes):
-        cluster.sim.nodes[name].hanging.clear()
-        cluster.assert_never(3, lambda: not cluster.operator.is_running(*SIDS))
-    cluster.assert_never(PROBATION_S, lambda: not cluster.operator.is_running(*SIDS))
+        cluster.nodes[name].hanging.clear()
+        cluster.assert_running(3, *SIDS)
+    cluster.assert_running(PROBATION_S, *SIDS)
     assert cluster.list_warnings("n1") == []
 
 
 @pytest.mark.thorough
 def test_hanging_job_of_a_service_with_fence_if_stuck_is_fenced_too() -> None:
     cluster = hang(APP, "n1")
-    cluster.operator.configure(APP, Resource("n1", fence_if_stuck=True))
+    cluster.configure(APP, Resource("n1", fence_if_stuck=True))
     cluster.settle()
-    assert (cluster.is_running_elsewhere(APP, "n1"), count_resets(cluster)) == (True, 1)
+    assert (cluster.is_running_elsewhere(APP, "n1"), cluster.count_resets()) == (True, 1)
 
 
 @pytest.mark.thorough
 def test_hang_does_not_count_while_the_store_hangs_too() -> None:
     cluster = hang(STATE_DISK, "n1")
     for is_failing, duration_s in ((True, 30), (False, 3)):
-        for node in cluster.sim.nodes.values():
+        for node in cluster.nodes.values():
             node.store_fails = is_failing
-        cluster.sim.run(duration_s)
-    cluster.sim.nodes["n1"].hanging.clear()
-    cluster.assert_never(20, lambda: not cluster.operator.is_running(*SIDS))
+        cluster.run(duration_s)
+    cluster.nodes["n1"].hanging.clear()
+    cluster.assert_running(20, *SIDS)
 
 
 @pytest.mark.thorough
 def test_service_that_hangs_everywhere_has_only_one_node_reset() -> None:
     cluster = hang(APP, "n1", "n2", "n3")
     cluster.settle()
-    assert count_resets(cluster) == 1
-    assert cluster.list_warnings(cluster.operator.resources[APP].node) == [WarningCode.NODE_HANGING]
+    assert cluster.count_resets() == 1
+    assert cluster.list_warnings(cluster.resources[APP].node) == [WarningCode.NODE_HANGING]
 
 
 @pytest.mark.thorough
@@ -193,11 +176,11 @@ def test_service_that_a_disarmed_node_has_stopped_needs_no_confirmation(mode: st
     cluster = CheckedCluster()
     cluster.give(f"disarm-ha {mode}")
     if is_stuck:
-        cluster.sim.services.stuck.add(OTHER)
+        cluster.services.stuck.add(OTHER)
     cluster.sim.shut_down("n3", "shutdown")
-    cluster.assert_never(20, lambda: cluster.sim.nodes["n3"].armed)
+    cluster.assert_never(20, lambda: cluster.nodes["n3"].armed)
     cluster.give("arm-ha")
-    cluster.sim.run(TIMING.reboot_s)
+    cluster.run(TIMING.reboot_s)
     assert cluster.is_running_elsewhere(OTHER, "n3") == (mode == "freeze" and not is_stuck)
 
 
@@ -205,70 +188,68 @@ def test_service_that_a_disarmed_node_has_stopped_needs_no_confirmation(mode: st
 def test_service_that_was_moved_by_hand_is_not_thawed_on_an_old_mode() -> None:
     """The LRM of n2 was active before its node crashed. After the boot only its CRM runs, until it is cut off."""
     cluster = CheckedCluster()
-    sim = cluster.sim
-    cluster.on_row("n2/lrm", "lrm.active.set_mode_disarm", lambda _: sim.power_off("n2", "power"))
+    cluster.on_row("n2/lrm", "lrm.active.set_mode_disarm", lambda _: cluster.power_off("n2"))
     cluster.give("disarm-ha ignore")
-    cluster.wait_until(30, lambda: cluster.operator.status["disarm"]["state"] == "disarmed")
-    sim.boot("n2")
-    cluster.wait_until(30, lambda: "lrm" in sim.nodes["n2"].daemons)
-    sim.pause(cluster.get_daemon("n2", "lrm"), 300)
-    cluster.operator.change_service(OTHER, "manual-migrate", "n2")
-    sim.nodes["n2"].running.add(OTHER)
-    sim.run(2)
+    cluster.wait_until(30, lambda: cluster.status["disarm"]["state"] == "disarmed")
+    cluster.boot("n2")
+    cluster.wait_until(30, lambda: "lrm" in cluster.nodes["n2"].daemons)
+    cluster.pause("n2", "lrm", 300)
+    cluster.change_service(OTHER, "manual-migrate", "n2")
+    cluster.nodes["n2"].running.add(OTHER)
+    cluster.run(2)
     cluster.give("arm-ha")
-    sim.cut("n2")
-    sim.run(40)
-    assert cluster.operator.find_nodes(OTHER) == ["n2"]
+    cluster.cut("n2")
+    cluster.run(40)
+    assert cluster.find_nodes(OTHER) == ["n2"]
 
 
 @pytest.mark.thorough
 def test_service_whose_node_was_changed_without_a_stop_is_not_started_there() -> None:
     cluster = CheckedCluster()
     cluster.give("disarm-ha ignore")
-    cluster.operator.configure(OTHER, replace(cluster.operator.resources[OTHER], node="n2"))
+    cluster.change(OTHER, node="n2")
     cluster.give("arm-ha")
-    assert (cluster.operator.service_state(OTHER), cluster.operator.find_nodes(OTHER)) == ("new", ["n3"])
+    assert (cluster.service_state(OTHER), cluster.find_nodes(OTHER)) == ("new", ["n3"])
 
 
 def test_service_that_was_moved_by_hand_in_a_freeze_is_not_recovered() -> None:
     cluster = CheckedCluster()
     cluster.give("disarm-ha freeze")
-    cluster.operator.change_service(OTHER, "manual-migrate", "n2")
+    cluster.change_service(OTHER, "manual-migrate", "n2")
     cluster.sim.shut_down("n3", "shutdown")
-    cluster.sim.run(20)
+    cluster.run(20)
     cluster.give("arm-ha")
-    assert (cluster.operator.find_nodes(OTHER), cluster.list_warnings(OTHER)) == ([], [WarningCode.SERVICE_FROZEN])
+    assert (cluster.find_nodes(OTHER), cluster.list_warnings(OTHER)) == ([], [WarningCode.SERVICE_FROZEN])
 
 
 @pytest.mark.thorough
 def test_jobs_that_hang_on_several_nodes_reset_none() -> None:
     cluster = hang(APP, "n1")
-    cluster.sim.nodes["n2"].hanging.add(DB)
-    cluster.assert_never(30, lambda: count_resets(cluster) > 0)
+    cluster.nodes["n2"].hanging.add(DB)
+    cluster.assert_never(30, cluster.count_resets)
 
 
 @pytest.mark.thorough
 def test_hang_of_a_service_that_should_not_run_resets_no_node() -> None:
     cluster = hang(APP, "n1")
-    cluster.operator.request(APP, "disabled")
-    cluster.assert_never(30, lambda: count_resets(cluster) > 0)
+    cluster.request(APP, "disabled")
+    cluster.assert_never(30, cluster.count_resets)
 
 
 @pytest.mark.thorough
 def test_unchanged_result_is_reported_again_after_a_registration() -> None:
     cluster = CheckedCluster()
-    cluster.sim.run(3)
-    cluster.sim.clones.boot_clone(cluster.sim.nodes["n1"], 1)
+    cluster.run(3)
+    cluster.sim.clones.boot_clone(cluster.nodes["n1"], 1)
     assert not cluster.checker.read_view().services[APP].running
     cluster.wait_until(10, lambda: cluster.checker.read_view().services[APP].running)
 
 
 def shut_down_with_stuck_service(cluster: CheckedCluster, how: str = "shutdown", sid: str = APP) -> None:
-    cluster.operator.configure("ct:stuck", Resource("n1"))
-    cluster.wait_until(30, lambda: cluster.operator.is_running("ct:stuck"))
-    cluster.sim.services.stuck.add("ct:stuck")
+    cluster.add("ct:stuck")
+    cluster.services.stuck.add("ct:stuck")
     cluster.sim.shut_down("n1", how)
-    cluster.wait_until(10, lambda: not cluster.operator.find_nodes(sid))
+    cluster.wait_for_end(sid, 10)
 
 
 @pytest.mark.thorough
@@ -276,11 +257,11 @@ def shut_down_with_stuck_service(cluster: CheckedCluster, how: str = "shutdown",
 def test_failing_stop_in_a_shutdown_keeps_no_other_service_down(how: str, sid: str) -> None:
     cluster = CheckedCluster(sid)
     shut_down_with_stuck_service(cluster, how, sid)
-    cluster.assert_never(60, lambda: cluster.operator.find_nodes(sid) == ["n1"])
+    cluster.assert_never(60, lambda: cluster.find_nodes(sid) == ["n1"])
     cluster.checker.check_truth()
     assert cluster.is_running_elsewhere(sid, "n1")
-    cluster.sim.services.stuck.clear()
-    cluster.wait_until(LIMIT_S, lambda: not cluster.sim.nodes["n1"].powered)
+    cluster.services.stuck.clear()
+    cluster.wait_for_power_off("n1", LIMIT_S)
 
 
 @pytest.mark.thorough
@@ -288,48 +269,47 @@ def test_failing_stop_in_a_shutdown_keeps_no_other_service_down(how: str, sid: s
 def test_slow_stop_delays_no_failover_and_causes_none(how: str, has_moved: bool) -> None:
     cluster = CheckedCluster()
     cluster.give(f"relocate {DB} n1")
-    cluster.sim.nodes["n1"].hanging.add(DB)
+    cluster.nodes["n1"].hanging.add(DB)
     cluster.sim.shut_down("n1", how)
-    cluster.sim.run(30)
-    assert (cluster.is_running_elsewhere(APP, "n1"), cluster.operator.find_nodes(DB)) == (has_moved, ["n1"])
-    cluster.sim.nodes["n1"].hanging.clear()
-    cluster.wait_until(30, lambda: not cluster.sim.nodes["n1"].powered)
-    cluster.wait_until(30, lambda: cluster.operator.is_running(*SIDS))
+    cluster.run(30)
+    assert (cluster.is_running_elsewhere(APP, "n1"), cluster.find_nodes(DB)) == (has_moved, ["n1"])
+    cluster.nodes["n1"].hanging.clear()
+    cluster.wait_for_power_off("n1")
+    cluster.wait_for_running(*SIDS)
 
 
 def test_services_leave_a_stuck_shutdown_when_another_node_returns() -> None:
     cluster = CheckedCluster()
-    for name in ("n2", "n3"):
-        cluster.sim.power_off(name, "power")
-    cluster.wait_until(LIMIT_S, lambda: cluster.operator.find_nodes(OTHER) == ["n1"])
+    cluster.power_off("n2", "n3")
+    cluster.wait_for_node(OTHER, "n1", LIMIT_S)
     shut_down_with_stuck_service(cluster)
-    cluster.sim.run(30)
-    cluster.sim.boot("n2")
-    cluster.wait_until(LIMIT_S, lambda: cluster.operator.find_nodes(APP) == ["n2"])
+    cluster.run(30)
+    cluster.boot("n2")
+    cluster.wait_for_node(APP, "n2", LIMIT_S)
 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("how", ["shutdown", "reboot"])
 def test_service_that_cannot_leave_is_shown_as_down_and_recalls_no_other(how: str) -> None:
     cluster = CheckedCluster()
-    cluster.operator.configure("ct:pinned", Resource("n1"))
+    cluster.configure("ct:pinned", Resource("n1"))
     cluster.set_rules(pin=NodeAffinity(["ct:pinned"], {"n1": 1}, strict=True))
     shut_down_with_stuck_service(cluster, how)
     cluster.wait_until(30, lambda: cluster.is_running_elsewhere(APP, "n1"))
     assert not cluster.checker.read_view().services["ct:pinned"].running
-    cluster.assert_never(60, lambda: not cluster.operator.is_running(APP))
+    cluster.assert_running(60, APP)
 
 
 @pytest.mark.thorough
 def test_frozen_service_follows_the_others_out_of_a_stuck_reboot_once_it_can() -> None:
     cluster = CheckedCluster()
-    cluster.operator.configure("ct:pinned", Resource("n1"))
+    cluster.configure("ct:pinned", Resource("n1"))
     cluster.set_rules(pin=NodeAffinity(["ct:pinned"], {"n1": 1}, strict=True))
     shut_down_with_stuck_service(cluster, "reboot")
     cluster.wait_until(30, lambda: cluster.is_running_elsewhere(APP, "n1"))
-    cluster.wait_until(60, lambda: cluster.operator.status["services"]["ct:pinned"]["state"] == "freeze")
+    cluster.wait_until(60, lambda: cluster.read_record("ct:pinned")["state"] == "freeze")
     cluster.set_rules()
-    cluster.assert_never(LIMIT_S, lambda: not cluster.operator.is_running(APP))
+    cluster.assert_running(LIMIT_S, APP)
     assert cluster.is_running_elsewhere("ct:pinned", "n1")
 
 
@@ -338,23 +318,21 @@ def test_node_gets_services_again_after_a_reset_in_a_stuck_reboot() -> None:
     cluster = CheckedCluster()
     shut_down_with_stuck_service(cluster, "reboot")
     cluster.wait_until(30, lambda: lrm_of(cluster.checker.read_view().snapshot, "n1").is_stop_overdue)
-    cluster.sim.power_off("n1", "power")
-    cluster.sim.boot("n1")
-    cluster.wait_until(LIMIT_S, lambda: cluster.operator.is_running(*SIDS))
+    cluster.reset("n1")
+    cluster.wait_for_running(*SIDS, within_s=LIMIT_S)
     cluster.give(f"relocate {OTHER} n1")
-    cluster.wait_until(30, lambda: cluster.operator.find_nodes(OTHER) == ["n1"])
+    cluster.wait_for_node(OTHER, "n1")
 
 
 @pytest.mark.parametrize("marked", [["n1"], ["n1", "n2"]])
 def test_last_nodes_complete_their_own_fencing(marked: list[str]) -> None:
     cluster = CheckedCluster()
-    for name in cluster.sim.nodes.keys() - marked:
-        cluster.sim.power_off(name, "power")
-    cluster.wait_until(LIMIT_S, lambda: cluster.operator.is_running(*SIDS))
+    cluster.power_off(*cluster.nodes.keys() - marked)
+    cluster.wait_for_running(*SIDS, within_s=LIMIT_S)
     for name in marked:
-        cluster.operator.give_command(f"fence {name}")
-    cluster.wait_until(LIMIT_S, lambda: cluster.sim.nodes["n1"].boot_number == 2)
-    cluster.wait_until(LIMIT_S, lambda: cluster.operator.is_running(*SIDS))
+        cluster.give_command(f"fence {name}")
+    cluster.wait_for_reboot("n1", LIMIT_S)
+    cluster.wait_for_running(*SIDS, within_s=LIMIT_S)
 
 
 def test_service_that_was_stopped_for_a_shutdown_is_not_shown_as_running() -> None:
@@ -369,37 +347,37 @@ def test_node_that_is_off_in_maintenance_is_offline_and_keeps_its_stopped_servic
     cluster = CheckedCluster()
     cluster.give(f"stop {OTHER} 5")
     cluster.give("enable-node-maintenance n3")
-    cluster.sim.power_off("n3", "power")
+    cluster.power_off("n3")
     cluster.settle()
     assert cluster.list_warnings("n3") == [WarningCode.NODE_OFFLINE, WarningCode.NODE_MAINTENANCE]
-    assert cluster.operator.status["services"][OTHER]["node"] == "n3"
+    assert cluster.read_record(OTHER)["node"] == "n3"
     cluster.give("enable-node-maintenance n3")
     cluster.give("disable-node-maintenance n3")
     assert cluster.list_warnings("n3") == [WarningCode.NODE_OFFLINE]
-    assert "refusals" not in cluster.operator.status
+    assert "refusals" not in cluster.status
 
 
 def test_node_that_is_off_in_maintenance_delays_no_change_of_a_service_or_of_the_timing() -> None:
     cluster = CheckedCluster("disk:1")
     cluster.give("enable-node-maintenance n3")
-    cluster.sim.power_off("n3", "power")
+    cluster.power_off("n3")
     config = {"device": "other"}
-    cluster.operator.configure("disk:1", Resource("n1", config=config, version=1))
+    cluster.configure("disk:1", Resource("n1", config=config, version=1))
     cluster.sim.change_timing(Timing(round_s=2.5))
     cluster.wait_until(2 * LIMIT_S, lambda: cluster.sim.list_outdated_timings() == ["n3"])
     assert admitted_of(cluster.checker.read_view().snapshot)["disk:1"].config == config
 
 
 def reboot_in_maintenance(cluster: CheckedCluster) -> None:
-    cluster.operator.configure("ct:pinned", Resource("n3"))
+    cluster.configure("ct:pinned", Resource("n3"))
     cluster.set_rules(pin=NodeAffinity(["ct:pinned"], {"n3": 1}, strict=True))
     cluster.give("enable-node-maintenance n3")
-    cluster.sim.power_off("n3", "power")
-    cluster.sim.run(30)
-    before = cluster.operator.status["services"][OTHER]
-    cluster.sim.boot("n3")
-    cluster.sim.run(15)
-    assert cluster.operator.status["services"][OTHER] == before
+    cluster.power_off("n3")
+    cluster.run(30)
+    before = cluster.read_record(OTHER)
+    cluster.boot("n3")
+    cluster.run(15)
+    assert cluster.read_record(OTHER) == before
 
 
 def test_boot_ends_no_maintenance() -> None:
@@ -410,33 +388,33 @@ def test_boot_ends_no_maintenance() -> None:
 @pytest.mark.parametrize(("mode", "state"), [("freeze", "started"), ("ignore", "new")])
 def test_stopped_service_of_a_lost_node_is_frozen_only_if_it_may_be_started_by_hand(mode: str, state: str) -> None:
     cluster = CheckedCluster()
-    cluster.operator.request(OTHER, "disabled")
-    cluster.sim.run(5)
-    cluster.sim.power_off("n3", "power")
-    cluster.sim.run(25)
+    cluster.request(OTHER, "disabled")
+    cluster.run(5)
+    cluster.power_off("n3")
+    cluster.run(25)
     cluster.give(f"disarm-ha {mode}")
-    cluster.operator.request(OTHER, "started")
+    cluster.request(OTHER, "started")
     cluster.give("arm-ha")
-    assert (cluster.operator.service_state(OTHER), cluster.operator.is_running(OTHER)) == (state, state == "started")
+    assert (cluster.service_state(OTHER), cluster.is_running(OTHER)) == (state, state == "started")
 
 
 def test_stop_during_a_disarm_takes_effect_afterwards() -> None:
     cluster = CheckedCluster()
     cluster.give("disarm-ha freeze")
     cluster.give(f"stop {APP} 5")
-    assert (cluster.operator.resources[APP].state, cluster.operator.find_nodes(APP)) == ("stopped", ["n1"])
+    assert (cluster.resources[APP].state, cluster.find_nodes(APP)) == ("stopped", ["n1"])
     cluster.give("arm-ha")
-    assert (cluster.operator.service_state(APP), cluster.operator.find_nodes(APP)) == ("stopped", [])
+    assert (cluster.service_state(APP), cluster.find_nodes(APP)) == ("stopped", [])
 
 
 def test_start_does_not_wait_for_a_node_that_was_powered_off_alone() -> None:
     cluster = CheckedCluster()
-    cluster.operator.request(OTHER, "disabled")
-    cluster.sim.run(5)
+    cluster.request(OTHER, "disabled")
+    cluster.run(5)
     cluster.sim.shut_down("n3", "shutdown")
-    cluster.wait_until(30, lambda: not cluster.sim.nodes["n3"].powered)
-    cluster.operator.request(OTHER, "started")
-    cluster.wait_until(1, lambda: cluster.operator.service_state(OTHER) != "stopped")
+    cluster.wait_for_power_off("n3")
+    cluster.request(OTHER, "started")
+    cluster.wait_until(1, lambda: cluster.service_state(OTHER) != "stopped")
 
 
 def test_service_returns_only_when_it_could_start_again() -> None:
@@ -444,9 +422,9 @@ def test_service_returns_only_when_it_could_start_again() -> None:
     order = StartOrder([APP], [DB], strict=True)
     cluster.give(f"stop {DB} 5")
     cluster.set_rules(home=NodeAffinity([APP], {"n3": 1}), order=order)
-    cluster.assert_never(20, lambda: not cluster.operator.is_running(APP))
-    cluster.operator.request(DB, "started")
-    cluster.wait_until(30, lambda: cluster.operator.find_nodes(APP) == ["n3"])
+    cluster.assert_running(20, APP)
+    cluster.request(DB, "started")
+    cluster.wait_for_node(APP, "n3")
 
 
 @pytest.mark.parametrize("priority", [0, 5])
@@ -455,21 +433,21 @@ def test_last_room_goes_to_the_service_that_must_start_first(priority: int) -> N
     cluster.give(f"relocate {DB} n1")
     sizes = {"n1": 24, "n2": 14, "n3": 1}
     cluster.sim.write(STATIC_STATS, {"nodes": {node: {"maxcpu": 1, "maxmem": sizes[node] * GIB} for node in sizes}})
-    cluster.operator.configure(APP, Resource("n1", memory="12G", priority=priority))
-    cluster.operator.configure(DB, Resource("n1", memory="8G"))
+    cluster.configure(APP, Resource("n1", memory="12G", priority=priority))
+    cluster.configure(DB, Resource("n1", memory="8G"))
     cluster.set_rules(order=StartOrder([APP], [DB], strict=True))
-    cluster.sim.power_off("n1", "power")
-    cluster.wait_until(LIMIT_S, lambda: cluster.operator.find_nodes(DB) == ["n2"])
+    cluster.power_off("n1")
+    cluster.wait_for_node(DB, "n2", LIMIT_S)
 
 
 @pytest.mark.thorough
 def test_move_that_has_interrupted_a_group_is_not_repeated_soon() -> None:
     cluster = SimulatedCluster("group:1")
-    cluster.sim.services.stuck.add("group:1")
-    cluster.operator.give_command("enable-node-maintenance n1")
-    cluster.wait_until(20, lambda: not cluster.operator.is_running("group:1"))
-    cluster.wait_until(20, lambda: cluster.operator.is_running("group:1"))
-    cluster.assert_never(0.9 * cluster.sim.timing.failback_delay_s, lambda: not cluster.operator.is_running("group:1"))
+    cluster.services.stuck.add("group:1")
+    cluster.give_command("enable-node-maintenance n1")
+    cluster.wait_until(20, lambda: not cluster.is_running("group:1"))
+    cluster.wait_for_running("group:1", within_s=20)
+    cluster.assert_running(0.9 * cluster.timing.failback_delay_s, "group:1")
     view = OperationChecker(cluster.sim, LIMIT_S).read_view()
     assert WarningCode.MOVE_FAILED in {condition.code for condition in find_conditions(view)}
 
@@ -479,22 +457,22 @@ def test_services_that_are_kept_apart_do_not_block_each_others_recovery() -> Non
     for name in ("n2", "n3"):
         cluster.give(f"enable-node-maintenance {name}")
     cluster.set_rules(apart=ResourceAffinity([APP, DB], "negative"))
-    cluster.sim.power_off("n1", "power")
-    cluster.wait_until(LIMIT_S, lambda: cluster.operator.service_state(APP) == "recovery")
-    cluster.sim.boot("n1")
+    cluster.power_off("n1")
+    cluster.wait_for_state(APP, "recovery", LIMIT_S)
+    cluster.boot("n1")
     cluster.checker.check_availability()
-    assert (cluster.operator.is_running(APP), cluster.operator.service_state(DB)) == (True, "recovery")
+    assert (cluster.is_running(APP), cluster.service_state(DB)) == (True, "recovery")
 
 
 def test_no_service_goes_to_a_node_whose_maintenance_was_just_requested() -> None:
     cluster = CheckedCluster()
     cluster.set_rules(pin=NodeAffinity([APP], {"n1": 1}, strict=True))
-    cluster.sim.power_off("n1", "power")
-    cluster.wait_until(LIMIT_S, lambda: cluster.operator.service_state(APP) == "recovery")
+    cluster.power_off("n1")
+    cluster.wait_for_state(APP, "recovery", LIMIT_S)
     cluster.set_rules(home=NodeAffinity([APP], {"n2": 1}))
-    cluster.operator.give_command("enable-node-maintenance n2")
-    cluster.wait_until(LIMIT_S, lambda: cluster.operator.service_state(APP) != "recovery")
-    assert cluster.operator.resources[APP].node == "n3"
+    cluster.give_command("enable-node-maintenance n2")
+    cluster.wait_until(LIMIT_S, lambda: cluster.service_state(APP) != "recovery")
+    assert cluster.resources[APP].node == "n3"
 
 
 def test_history_names_the_rule_of_a_companion() -> None:
@@ -503,25 +481,25 @@ def test_history_names_the_rule_of_a_companion() -> None:
     cluster.set_rules(pair=ResourceAffinity([APP, DB], "positive"), home=NodeAffinity([DB], {"n1": 1}))
     cluster.give(f"stop {DB} 5")
     cluster.set_rules(pair=ResourceAffinity([APP, DB], "positive"), home=NodeAffinity([DB], {"n3": 1}))
-    cluster.wait_until(LIMIT_S, lambda: cluster.operator.find_nodes(APP) == ["n3"])
+    cluster.wait_for_node(APP, "n3", LIMIT_S)
 
 
 def test_history_blames_no_refused_command_for_a_rebalancing() -> None:
     cluster = CheckedCluster()
     cluster.give(f"relocate {DB} n1")
-    cluster.sim.write(STATIC_STATS, {"nodes": {node: {"maxcpu": 1, "maxmem": GIB} for node in cluster.sim.nodes}})
-    cluster.sim.write(SETTINGS, {"scheduler": "static", "rebalance": True, "rebalance_hold_rounds": 0})
+    cluster.sim.write(STATIC_STATS, {"nodes": {node: {"maxcpu": 1, "maxmem": GIB} for node in cluster.nodes}})
+    cluster.set_settings(scheduler="static", rebalance=True, rebalance_hold_rounds=0)
     cluster.give("relocate ct:none n2")
-    assert cluster.sim.nodes["n2"].running
+    assert cluster.nodes["n2"].running
 
 
 @pytest.mark.parametrize("how", ["shutdown", "reboot"])
 def test_guest_is_recovered_from_a_target_that_shuts_down_as_it_arrives(how: str) -> None:
     cluster = CheckedCluster("vm:1")
-    cluster.sim.run(2)
-    cluster.operator.give_command("migrate vm:1 n2")
-    cluster.wait_until(10, lambda: cluster.operator.find_nodes("vm:1") == ["n2"])
-    cluster.sim.nodes["n2"].is_defective = True
+    cluster.run(2)
+    cluster.give_command("migrate vm:1 n2")
+    cluster.wait_for_node("vm:1", "n2", 10)
+    cluster.nodes["n2"].is_defective = True
     cluster.sim.shut_down("n2", how)
     cluster.wait_until(LIMIT_S, lambda: cluster.is_running_elsewhere("vm:1", "n2"))
 
@@ -529,10 +507,10 @@ def test_guest_is_recovered_from_a_target_that_shuts_down_as_it_arrives(how: str
 def test_guest_whose_target_loses_its_power_as_it_arrives_has_a_way_out() -> None:
     """The target has not confirmed that it guards the guest, so the expiry of its lock proves nothing."""
     cluster = CheckedCluster("vm:1")
-    cluster.sim.run(2)
-    cluster.operator.give_command("migrate vm:1 n2")
-    cluster.wait_until(10, lambda: cluster.operator.find_nodes("vm:1") == ["n2"])
-    cluster.sim.power_off("n2", "power")
+    cluster.run(2)
+    cluster.give_command("migrate vm:1 n2")
+    cluster.wait_for_node("vm:1", "n2", 10)
+    cluster.power_off("n2")
     cluster.settle()
     assert cluster.list_warnings("vm:1") == [WarningCode.WAITS_FOR_NODE]
     cluster.checker.check_availability()
@@ -545,31 +523,30 @@ def test_service_that_waits_for_a_node_keeps_no_lrm_from_restarting() -> None:
     cluster.set_rules(pin=NodeAffinity([DB], {"n3": 1}, strict=True), home=NodeAffinity([APP], {"n2": 1}))
     cluster.give("fence n2")
     cluster.settle()
-    cluster.sim.reload(cluster.sim.nodes["n2"])
-    cluster.wait_until(10, lambda: cluster.operator.service_state(APP) == "freeze")
-    cluster.sim.services.crash("n2", APP, APP)
-    cluster.wait_until(30, lambda: cluster.operator.is_running(APP))
-    assert cluster.operator.service_state(DB) == "recovery"
+    cluster.sim.reload(cluster.nodes["n2"])
+    cluster.wait_for_state(APP, "freeze", 10)
+    cluster.crash(APP)
+    cluster.wait_for_running(APP)
+    assert cluster.service_state(DB) == "recovery"
 
 
 def test_new_service_does_not_delay_a_reboot() -> None:
     cluster = CheckedCluster()
     cluster.sim.shut_down("n1", "reboot")
-    cluster.operator.configure("ct:new", Resource("n1"))
-    cluster.wait_until(30, lambda: cluster.sim.nodes["n1"].boot_number == 2)
-    cluster.wait_until(30, lambda: cluster.operator.is_running(APP, "ct:new"))
+    cluster.configure("ct:new", Resource("n1"))
+    cluster.wait_for_reboot("n1")
+    cluster.wait_for_running(APP, "ct:new")
 
 
 @pytest.mark.thorough
 def test_missing_lrm_is_noticed_while_a_disarm_is_deferred() -> None:
     cluster = CheckedCluster()
     cluster.set_rules(pin=NodeAffinity([OTHER], {"n3": 1}, strict=True))
-    cluster.sim.power_off("n3", "power")
-    cluster.wait_until(LIMIT_S, lambda: cluster.operator.service_state(OTHER) == "recovery")
+    cluster.power_off("n3")
+    cluster.wait_for_state(OTHER, "recovery", LIMIT_S)
     cluster.give("disarm-ha freeze")
-    cluster.sim.nodes["n1"].can_start_lrm = False
-    cluster.sim.power_off("n1", "power")
-    cluster.sim.boot("n1")
+    cluster.nodes["n1"].can_start_lrm = False
+    cluster.reset("n1")
     cluster.settle()
     assert cluster.is_running_elsewhere(APP, "n1")
 
@@ -577,8 +554,8 @@ def test_missing_lrm_is_noticed_while_a_disarm_is_deferred() -> None:
 def test_no_service_goes_to_a_node_whose_fencing_was_just_requested() -> None:
     cluster = CheckedCluster()
     cluster.set_rules(home=NodeAffinity([APP], {"n2": 1}))
-    cluster.operator.give_command("fence n2")
-    cluster.assert_never(5, lambda: not cluster.operator.is_running(APP))
+    cluster.give_command("fence n2")
+    cluster.assert_running(5, APP)
 
 
 @pytest.mark.thorough
@@ -586,33 +563,32 @@ def test_no_service_goes_to_a_node_whose_fencing_was_just_requested() -> None:
 @pytest.mark.parametrize("fence_if_stuck", [True, False])
 def test_failing_stop_in_a_shutdown_has_the_node_fenced_if_requested(how: str, fence_if_stuck: bool) -> None:
     cluster = CheckedCluster()
-    cluster.operator.configure(APP, Resource("n1", fence_if_stuck=fence_if_stuck))
-    cluster.sim.services.stuck.add(APP)
+    cluster.configure(APP, Resource("n1", fence_if_stuck=fence_if_stuck))
+    cluster.services.stuck.add(APP)
     cluster.sim.shut_down("n1", how)
-    cluster.sim.run(30)
-    assert count_resets(cluster) == int(fence_if_stuck)
+    cluster.run(30)
+    assert cluster.count_resets() == int(fence_if_stuck)
 
 
 def test_warning_names_the_error_that_keeps_a_restarting_lrm_from_thawing() -> None:
     cluster = CheckedCluster()
     cluster.give(f"relocate {DB} n1")
-    cluster.sim.services.stuck.add(DB)
+    cluster.services.stuck.add(DB)
     cluster.give(f"stop {DB} 5")
-    cluster.sim.reload(cluster.sim.nodes["n1"])
-    cluster.wait_until(10, lambda: cluster.operator.service_state(APP) == "freeze")
-    cluster.sim.services.crash("n1", APP, APP)
+    cluster.sim.reload(cluster.nodes["n1"])
+    cluster.wait_for_state(APP, "freeze", 10)
+    cluster.crash(APP)
     cluster.checker.check_availability()
-    assert cluster.operator.is_running(APP)
+    assert cluster.is_running(APP)
 
 
 def test_old_checks_of_a_node_without_an_lrm_are_not_shown() -> None:
     cluster = CheckedCluster()
     cluster.set_rules(gateway=NodeCheck([APP], CheckOfNode("true")), pin=NodeAffinity([APP], {"n1": 1}))
-    cluster.sim.run(5)
-    cluster.sim.nodes["n1"].can_start_lrm = False
-    cluster.sim.power_off("n1", "power")
-    cluster.sim.boot("n1")
-    cluster.sim.services.check_outcomes["n1", "gateway"] = "failed"
+    cluster.run(5)
+    cluster.nodes["n1"].can_start_lrm = False
+    cluster.reset("n1")
+    cluster.services.check_outcomes["n1", "gateway"] = "failed"
     cluster.settle()
     assert cluster.list_warnings("n1") == [WarningCode.NODE_DEFECTIVE]
 
@@ -620,7 +596,7 @@ def test_old_checks_of_a_node_without_an_lrm_are_not_shown() -> None:
 def test_operator_follows_the_warning_about_a_frozen_service() -> None:
     cluster = CheckedCluster()
     cluster.give("disarm-ha freeze")
-    cluster.sim.power_off("n3", "power")
+    cluster.power_off("n3")
     cluster.checker.check_availability()
     assert cluster.is_running_elsewhere(OTHER, "n3")
 
@@ -661,30 +637,30 @@ def test_unreported_defect_violates_truth() -> None:
 
 def test_endless_reboot_violates_availability() -> None:
     cluster = CheckedCluster(lrm=WaitingLrm)
-    cluster.sim.write(SETTINGS, {"shutdown_policy": "freeze"})
+    cluster.set_settings(shutdown_policy="freeze")
     shut_down_with_stuck_service(cluster)
     with pytest.raises(ViolationError, match=f"Availability: {APP} could run"):
         cluster.checker.check_availability()
 
 
 def test_stop_instead_of_a_drain_violates_calm() -> None:
-    row = SERVICE.copy_row("service.started.stop", guard=~WANT_STARTED | IN_MAINTENANCE)
-    cluster = CheckedCluster(tables={**TABLES, "service": SERVICE.replace_rows({row.id: (row,)})})
-    cluster.sim.run(2)
+    table = change_row(SERVICE, "service.started.stop", guard=~WANT_STARTED | IN_MAINTENANCE)
+    cluster = CheckedCluster(tables=with_table(table))
+    cluster.run(2)
     with pytest.raises(ViolationError, match=f"Calm: {OTHER} ran on n3, .* without a reason"):
         cluster.give("enable-node-maintenance n3")
 
 
 def test_stop_of_a_member_that_works_violates_calm() -> None:
-    row = PART.copy_row("part.running.failed", guard=HAS_FAILED | SEEN_RUNNING)
+    table = change_row(PART, "part.running.failed", guard=HAS_FAILED | SEEN_RUNNING)
     with pytest.raises(ViolationError, match=r"Calm: n1 has no reason to stop .* of group:shop"):
-        CheckedCluster("group:shop", tables={**TABLES, "part": PART.replace_rows({row.id: row})}).settle()
+        CheckedCluster("group:shop", tables=with_table(table)).settle()
 
 
 def test_wrong_reason_in_the_history_violates_calm(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("hacore.node.history.observer._explain_move", lambda *_: "an operator requested it")
     cluster = CheckedCluster()
-    cluster.sim.run(2)
+    cluster.run(2)
     with pytest.raises(ViolationError, match=r"Calm: .*n3 was drained.* but the history has"):
         cluster.give("enable-node-maintenance n3")
 
@@ -710,11 +686,11 @@ def test_outdated_metrics_violate_truth(monkeypatch: pytest.MonkeyPatch) -> None
 def test_overlooked_room_violates_availability(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("hacore.core.manager.placement.capacity.Room._free", lambda *_: 0)
     cluster = CheckedCluster()
-    cluster.sim.write(STATIC_STATS, {"nodes": {node: {"maxcpu": 1, "maxmem": GIB} for node in cluster.sim.nodes}})
-    cluster.operator.configure(APP, Resource("n1", memory="2G"))
-    cluster.sim.power_off("n1", "power")
+    cluster.sim.write(STATIC_STATS, {"nodes": {node: {"maxcpu": 1, "maxmem": GIB} for node in cluster.nodes}})
+    cluster.configure(APP, Resource("n1", memory="2G"))
+    cluster.power_off("n1")
     cluster.checker.check_availability()
-    cluster.operator.configure(APP, Resource("n1", memory="1G"))
+    cluster.configure(APP, Resource("n1", memory="1G"))
     with pytest.raises(ViolationError, match=f"Availability: {APP} could run"):
         cluster.checker.check_availability()
 
@@ -728,6 +704,6 @@ def test_run_with_all_kinds_of_faults_passes(seed: int) -> None:
 
 def test_service_whose_restart_waits_for_the_disk_is_not_shown_as_running() -> None:
     cluster = hang(STATE_DISK, "n1", limit_s=0)
-    cluster.sim.services.crash("n1", APP, APP)
+    cluster.crash(APP)
     cluster.settle()
     assert not cluster.checker.read_view().services[APP].running

@@ -13,7 +13,7 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.conditions import find_conditions
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, Lack
 from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, StartOrder
-from hacore.core.documents.schema import RULES, SETTINGS, STATIC_STATS, Resource, Settings, dump
+from hacore.core.documents.schema import RULES, STATIC_STATS, Resource, Settings, dump
 from hacore.core.manager.dry_run import plan
 from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
 from hacore_lab.sim.request_handlers import STALL_S
@@ -31,36 +31,30 @@ NO_IMAGE = Lack("no image", is_per_node=True)
 class MovingCluster(SimulatedCluster):
     """The first service runs on n1."""
 
-    def give(self, command: str) -> None:
-        self.operator.give_command(command)
-        self.sim.run(6)
-
     def stall(self, command: str = f"migrate {VM} n2", *others: str) -> None:
-        self.sim.services.stalling.update((VM, *others))
-        self.operator.give_command(command)
-        self.wait_until(10, lambda: not self.sim.services.stalling)
+        self.services.stalling.update((VM, *others))
+        self.give_command(command)
+        self.wait_until(10, lambda: not self.services.stalling)
 
-    def add(self, *sids: str) -> None:
-        for sid in sids:
-            self.operator.configure(sid, Resource("n1"))
-        self.wait_until(20, lambda: self.operator.is_running(*sids))
+    def start_on_n1(self, *sids: str) -> None:
+        self.add(*sids, within_s=20)
 
     def report(self, sid: str, lack: Lack | str, *nodes: str) -> None:
         for node in nodes:
             self.sim.write(PREREQUISITES_REPORT.key(node), dump({sid: lack}))
 
     def begin_upgrade(self, sid: str, node: str) -> None:
-        self.sim.services.upgrades.add((node, sid))
+        self.services.upgrades.add((node, sid))
         self.wait_until(30, lambda: self.read_view().services[sid].busy is not None)
 
     def wait_for(self, sid: str, node: str, within_s: float = SOON_S) -> None:
-        self.wait_until(within_s, lambda: self.operator.is_running(sid) and self.operator.find_nodes(sid) == [node])
+        self.wait_for_start(sid, node, within_s)
 
     def assert_left_alone(self, sid: str, duration_s: float = 15) -> None:
-        self.assert_never(duration_s, lambda: not self.operator.is_running(sid))
+        self.assert_running(duration_s, sid)
 
     def read_view(self) -> ClusterView:
-        return ClusterView(self.sim.store.read(("",)), self.sim.now, has_master=True)
+        return ClusterView(self.snapshot, self.sim.now, has_master=True)
 
     def describe_waits(self) -> str:
         return "; ".join(it.reason for it in find_conditions(self.read_view()) if it.code.is_waited_for)
@@ -72,67 +66,67 @@ class MovingCluster(SimulatedCluster):
 def test_cancelled_drain_continues_only_after_a_long_pause() -> None:
     cluster = MovingCluster(VM)
     cluster.stall(DRAIN)
-    cluster.operator.give_command(f"cancel-move {VM}")
+    cluster.give_command(f"cancel-move {VM}")
     cluster.wait_for(VM, "n1")
-    cluster.operator.give_command(f"cancel-move {VM}")
+    cluster.give_command(f"cancel-move {VM}")
     cluster.assert_left_alone(VM, 50)
     assert "cancelled, because an operator" in cluster.describe_waits()
-    assert "refusals" not in cluster.operator.status
+    assert "refusals" not in cluster.status
     cluster.wait_for(VM, "n2", 30)
 
 
 @pytest.mark.parametrize(
     "stop",
     [
-        lambda cluster: cluster.operator.give_command(f"stop {VM} 5"),
-        lambda cluster: cluster.operator.give_command("shutdown-cluster"),
-        lambda cluster: cluster.operator.request(VM, "disabled"),
+        lambda cluster: cluster.give_command(f"stop {VM} 5"),
+        lambda cluster: cluster.give_command("shutdown-cluster"),
+        lambda cluster: cluster.request(VM, "disabled"),
     ],
 )
 def test_stop_does_not_wait_for_a_move(stop: Callable[[MovingCluster], None]) -> None:
     cluster = MovingCluster(VM)
     cluster.stall()
     stop(cluster)
-    cluster.wait_until(SOON_S, lambda: cluster.operator.service_state(VM) == "stopped")
+    cluster.wait_for_state(VM, "stopped", SOON_S)
 
 
 def test_stop_does_not_wait_for_the_moves_of_other_services() -> None:
     cluster, others = MovingCluster(VM), [f"vm:{number}" for number in range(1, Settings().max_workers)]
-    cluster.add(*others, "vm:last")
+    cluster.start_on_n1(*others, "vm:last")
     cluster.stall(DRAIN, *others)
-    cluster.operator.give_command("stop vm:last 5")
-    cluster.wait_until(SOON_S, lambda: cluster.operator.service_state("vm:last") == "stopped")
+    cluster.give_command("stop vm:last 5")
+    cluster.wait_for_state("vm:last", "stopped", SOON_S)
 
 
 def test_drain_tries_another_node_when_its_target_fails() -> None:
     cluster = MovingCluster(VM)
     cluster.stall(DRAIN)
-    cluster.sim.power_off("n2", "power")
+    cluster.power_off("n2")
     cluster.wait_for(VM, "n3", STALL_S - 1)
 
 
 def test_move_that_waits_for_its_target_is_cancelled_with_its_companion() -> None:
     cluster = MovingCluster(VM)
-    cluster.add("vm:2")
-    cluster.sim.write(RULES, dump({"pair": ResourceAffinity([VM, "vm:2"], "positive")}))
-    cluster.sim.pause(cluster.get_daemon("n2", "lrm"), 60)
-    cluster.operator.give_command(f"migrate {VM} n2")
-    cluster.wait_until(5, lambda: cluster.operator.service_state("vm:2") == "migrate")
-    cluster.operator.give_command(f"cancel-move {VM}")
-    cluster.wait_until(3, lambda: cluster.operator.is_running(VM, "vm:2"))
+    cluster.start_on_n1("vm:2")
+    cluster.set_rules(pair=ResourceAffinity([VM, "vm:2"], "positive"))
+    cluster.pause("n2", "lrm", 60)
+    cluster.give_command(f"migrate {VM} n2")
+    cluster.wait_for_state("vm:2", "migrate", 5)
+    cluster.give_command(f"cancel-move {VM}")
+    cluster.wait_for_running(VM, "vm:2", within_s=3)
 
 
 def test_refusal_of_another_move_names_the_cancellation() -> None:
     cluster = MovingCluster(VM)
     cluster.stall()
-    cluster.give(f"relocate {VM} n3")
-    assert f"`hacore move {VM} --cancel`" in cluster.operator.status["refusals"][0]["reason"]
+    cluster.give(f"relocate {VM} n3", 6)
+    assert f"`hacore move {VM} --cancel`" in cluster.read_refusals()[0]
 
 
 def test_queued_move_is_cancelled() -> None:
     cluster = MovingCluster(VM)
-    cluster.operator.give_command(f"migrate {VM} n2")
-    cluster.operator.give_command(f"cancel-move {VM}")
+    cluster.give_command(f"migrate {VM} n2")
+    cluster.give_command(f"cancel-move {VM}")
     cluster.assert_left_alone(VM)
 
 
@@ -142,8 +136,8 @@ def test_queued_move_is_cancelled() -> None:
 @pytest.mark.parametrize("sid", [APP, GROUP])
 def test_failed_stop_is_not_repeated_soon_and_is_no_exit(sid: str) -> None:
     cluster = MovingCluster(sid)
-    cluster.sim.services.stuck.add(sid)
-    cluster.give(DRAIN)
+    cluster.services.stuck.add(sid)
+    cluster.give(DRAIN, 6)
     cluster.wait_for(sid, "n1")
     cluster.assert_left_alone(sid, 45)
     assert cluster.read_view().services[sid].exits == 0
@@ -152,26 +146,25 @@ def test_failed_stop_is_not_repeated_soon_and_is_no_exit(sid: str) -> None:
 def fail_stop(cause: Callable[[MovingCluster], None], *companions: str) -> MovingCluster:
     """Return a cluster in which the stop for a move of APP has failed once. The next stop would succeed."""
     cluster = MovingCluster(APP)
-    cluster.add(*companions)
-    cluster.sim.services.stuck.add(APP)
+    cluster.start_on_n1(*companions)
+    cluster.services.stuck.add(APP)
     cause(cluster)
-    cluster.wait_until(60, lambda: "failed_target" in cluster.operator.status["services"][APP])
-    cluster.sim.services.stuck.clear()
+    cluster.wait_until(60, lambda: "failed_target" in cluster.read_record(APP))
+    cluster.services.stuck.clear()
     cluster.wait_for(APP, "n1")
     return cluster
 
 
 def drain(cluster: MovingCluster) -> None:
-    cluster.operator.give_command(DRAIN)
+    cluster.give_command(DRAIN)
 
 
 def prefer_n2(cluster: MovingCluster) -> None:
-    cluster.sim.write(RULES, dump({"home": NodeAffinity([APP], {"n2": 1})}))
+    cluster.set_rules(home=NodeAffinity([APP], {"n2": 1}))
 
 
 def prefer_n2_together(cluster: MovingCluster) -> None:
-    rules = {"home": NodeAffinity([APP], {"n2": 1}), "pair": ResourceAffinity([APP, DB], "positive")}
-    cluster.sim.write(RULES, dump(rules))
+    cluster.set_rules(home=NodeAffinity([APP], {"n2": 1}), pair=ResourceAffinity([APP, DB], "positive"))
 
 
 @pytest.mark.thorough
@@ -182,39 +175,39 @@ def test_move_whose_stop_has_failed_waits_for_the_operator(
     cause: Callable[[MovingCluster], None], command: str
 ) -> None:
     cluster = fail_stop(cause)
-    cluster.assert_left_alone(APP, 2 * cluster.sim.timing.failback_delay_s)
+    cluster.assert_left_alone(APP, 2 * cluster.timing.failback_delay_s)
     assert f"{APP} could not be stopped for its move to n2" in cluster.describe_waits()
-    cluster.operator.give_command(command)
-    cluster.wait_until(SOON_S, lambda: cluster.operator.find_nodes(APP) == ["n2"] and not cluster.describe_waits())
+    cluster.give_command(command)
+    cluster.wait_until(SOON_S, lambda: cluster.find_nodes(APP) == ["n2"] and not cluster.describe_waits())
 
 
 @pytest.mark.thorough
 def test_freeze_does_not_repeat_a_drain_whose_stop_has_failed() -> None:
     cluster = fail_stop(prefer_n2)
-    cluster.give("disarm-ha freeze")
-    cluster.give("arm-ha")
+    cluster.give("disarm-ha freeze", 6)
+    cluster.give("arm-ha", 6)
     cluster.wait_for(APP, "n1")
-    cluster.assert_left_alone(APP, 2 * cluster.sim.timing.failback_delay_s)
+    cluster.assert_left_alone(APP, 2 * cluster.timing.failback_delay_s)
 
 
 @pytest.mark.thorough
 def test_companion_stays_with_a_service_whose_stop_has_failed() -> None:
     cluster = fail_stop(prefer_n2_together, DB)
     cluster.wait_for(DB, "n1")
-    cluster.assert_left_alone(DB, 2 * cluster.sim.timing.failback_delay_s)
+    cluster.assert_left_alone(DB, 2 * cluster.timing.failback_delay_s)
 
 
 def test_end_of_the_maintenance_ends_the_wait_for_the_operator() -> None:
     cluster = fail_stop(drain)
     assert check_goal(partial(drain_node, "n1"), cluster.read_view()).done is False
-    cluster.give("disable-node-maintenance n1")
+    cluster.give("disable-node-maintenance n1", 6)
     assert not cluster.describe_waits()
 
 
 def test_live_move_that_the_service_has_not_survived_is_not_repeated_soon() -> None:
     cluster = MovingCluster(VM)
     cluster.stall(DRAIN)
-    cluster.sim.services.crash("n1", VM, VM)
+    cluster.crash(VM)
     cluster.wait_for(VM, "n1", 2 * STALL_S)
     cluster.assert_left_alone(VM, 45)
 
@@ -223,10 +216,10 @@ def test_live_move_that_the_service_has_not_survived_is_not_repeated_soon() -> N
 
 
 def rebalance(cluster: MovingCluster) -> None:
-    cluster.operator.configure(DB, Resource("n1", rebalance=False))
-    nodes = {node: {"maxcpu": 4, "maxmem": 4} for node in cluster.sim.nodes}
+    cluster.configure(DB, Resource("n1", rebalance=False))
+    nodes = {node: {"maxcpu": 4, "maxmem": 4} for node in cluster.nodes}
     cluster.sim.write(STATIC_STATS, {"nodes": nodes, "services": {it: {"maxcpu": 1, "maxmem": 1} for it in (APP, DB)}})
-    cluster.sim.write(SETTINGS, {"scheduler": "static", "rebalance": True})
+    cluster.set_settings(scheduler="static", rebalance=True)
 
 
 @pytest.mark.thorough
@@ -246,11 +239,11 @@ def test_optional_move_waits_for_the_image(cause: Callable[[MovingCluster], None
 
 def test_companions_do_not_return_from_maintenance_if_one_lacks_its_image() -> None:
     cluster = MovingCluster(APP)
-    cluster.add(DB)
-    cluster.sim.write(RULES, dump({"pair": ResourceAffinity([APP, DB], "positive")}))
-    cluster.give(DRAIN)
+    cluster.start_on_n1(DB)
+    cluster.set_rules(pair=ResourceAffinity([APP, DB], "positive"))
+    cluster.give(DRAIN, 6)
     cluster.report(DB, NO_IMAGE, "n1")
-    cluster.operator.give_command("disable-node-maintenance n1")
+    cluster.give_command("disable-node-maintenance n1")
     cluster.assert_left_alone(APP)
 
 
@@ -268,10 +261,10 @@ def test_effect_of_a_lack_depends_on_its_certainty(lack: Lack | str, is_drained:
     cluster = MovingCluster(APP)
     cluster.report(APP, lack, "n2", "n3")
     assert plan_command(cluster.read_view().snapshot, DRAIN).is_possible == is_drained
-    cluster.give(DRAIN)
-    assert (cluster.operator.find_nodes(APP) != ["n1"]) == (str(lack) not in cluster.describe_waits()) == is_drained
-    cluster.give(f"relocate {APP} n3")
-    assert (cluster.operator.find_nodes(APP) == ["n3"]) == is_obeyed
+    cluster.give(DRAIN, 6)
+    assert (cluster.find_nodes(APP) != ["n1"]) == (str(lack) not in cluster.describe_waits()) == is_drained
+    cluster.give(f"relocate {APP} n3", 6)
+    assert (cluster.find_nodes(APP) == ["n3"]) == is_obeyed
 
 
 @pytest.mark.parametrize(("lacking", "node"), [(["n2"], "n3"), (["n2", "n3"], "n2")])
@@ -279,15 +272,15 @@ def test_recovery_prefers_a_node_with_the_image_but_waits_for_none(lacking: list
     cluster = MovingCluster(APP)
     cluster.report(APP, NO_IMAGE, *lacking)
     prefer_n2(cluster)
-    cluster.sim.power_off("n1", "power")
+    cluster.power_off("n1")
     cluster.wait_for(APP, node, 60)
 
 
 def test_report_does_not_hold_a_service_that_a_stuck_shutdown_has_stopped() -> None:
     cluster = MovingCluster(APP)
-    cluster.add(DB)
+    cluster.start_on_n1(DB)
     cluster.report(APP, NO_IMAGE, "n2", "n3")
-    cluster.sim.services.stuck.add(DB)
+    cluster.services.stuck.add(DB)
     cluster.sim.ends_slow_shutdowns = False
     cluster.sim.shut_down("n1", "shutdown")
     cluster.wait_for(APP, "n2", 60)
@@ -295,47 +288,47 @@ def test_report_does_not_hold_a_service_that_a_stuck_shutdown_has_stopped() -> N
 
 def test_only_live_moves_are_made_while_an_earlier_service_is_stopped() -> None:
     cluster, reason = MovingCluster(APP, DB), f"{APP} starts only after {DB}, which does not run"
-    cluster.add(VM)
-    cluster.give(f"stop {DB} 5")
-    cluster.sim.write(RULES, dump({"order": StartOrder([APP, VM], [DB], strict=True)}))
+    cluster.start_on_n1(VM)
+    cluster.give(f"stop {DB} 5", 6)
+    cluster.set_rules(order=StartOrder([APP, VM], [DB], strict=True))
     snapshot = cluster.read_view().snapshot
     assert plan_command(snapshot, DRAIN).stranded == {APP: f"cannot leave n1: {reason}"}
     assert reason in plan(snapshot, lambda it: it, ["n1"], describe=describe_service).stranded[APP]
-    cluster.operator.give_command(f"migrate {APP} n3")
-    cluster.operator.give_command(DRAIN)
+    cluster.give_command(f"migrate {APP} n3")
+    cluster.give_command(DRAIN)
     cluster.assert_left_alone(APP)
-    assert cluster.operator.status["refusals"][0]["reason"] == reason
+    assert cluster.read_refusals()[0] == reason
     assert reason in cluster.describe_waits()
-    assert cluster.sim.nodes["n1"].running == {APP}
-    cluster.operator.request(DB, "started")
+    assert cluster.nodes["n1"].running == {APP}
+    cluster.request(DB, "started")
     cluster.wait_for(APP, "n3")
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("cause", [prefer_n2, lambda cluster: cluster.operator.give_command(DRAIN)])
+@pytest.mark.parametrize("cause", [prefer_n2, lambda cluster: cluster.give_command(DRAIN)])
 def test_move_waits_while_an_upgrade_keeps_an_earlier_service_down(cause: Callable[[MovingCluster], None]) -> None:
     cluster = MovingCluster(APP, DB)
-    cluster.sim.run(5)
-    cluster.sim.services.stop("n2", DB, DB)
+    cluster.run(5)
+    cluster.services.stop("n2", DB, DB)
     cluster.begin_upgrade(DB, "n2")
     cause(cluster)
     order = dump({"order": StartOrder([APP], [DB], strict=True)})
     cluster.sim.write(RULES, order | (cluster.sim.store[RULES].value or {}))
     cluster.assert_left_alone(APP)
-    cluster.sim.services.upgrades.clear()
-    cluster.wait_until(60, lambda: cluster.operator.find_nodes(APP) in (["n2"], ["n3"]))
+    cluster.services.upgrades.clear()
+    cluster.wait_until(60, lambda: cluster.find_nodes(APP) in (["n2"], ["n3"]))
 
 
 def test_drain_does_not_separate_companions_during_an_upgrade() -> None:
     cluster = MovingCluster(APP)
-    cluster.add(DB)
-    cluster.sim.write(RULES, dump({"pair": ResourceAffinity([APP, DB], "positive")}))
+    cluster.start_on_n1(DB)
+    cluster.set_rules(pair=ResourceAffinity([APP, DB], "positive"))
     cluster.begin_upgrade(DB, "n1")
-    cluster.operator.give_command(DRAIN)
+    cluster.give_command(DRAIN)
     cluster.assert_left_alone(APP)
     assert f"{DB} and its companions wait for the end of its package upgrade" in cluster.describe_waits()
-    cluster.sim.services.upgrades.clear()
-    cluster.wait_until(60, lambda: cluster.sim.nodes["n2"].running == {APP, DB})
+    cluster.services.upgrades.clear()
+    cluster.wait_until(60, lambda: cluster.nodes["n2"].running == {APP, DB})
 
 
 @pytest.mark.parametrize(
@@ -359,9 +352,9 @@ def test_run_with_faults_of_moves_passes(seed: int) -> None:
 
 def test_cancelled_move_does_not_keep_a_guest_from_leaving_for_a_shutdown() -> None:
     cluster = MovingCluster(VM)
-    cluster.sim.write(SETTINGS, {"shutdown_policy": "migrate"})
+    cluster.set_settings(shutdown_policy="migrate")
     cluster.stall()
-    cluster.give(f"cancel-move {VM}")
+    cluster.give(f"cancel-move {VM}", 6)
     cluster.sim.shut_down("n1", "shutdown")
-    cluster.assert_never(50, lambda: not cluster.operator.find_nodes(VM))
-    assert not cluster.sim.nodes["n1"].powered
+    cluster.assert_never(50, lambda: not cluster.find_nodes(VM))
+    assert not cluster.nodes["n1"].powered

@@ -9,13 +9,10 @@ import pytest
 
 from hacore.admin.api.cluster import Planner
 from hacore.admin.api.configuration import Configuration, Revision
-from hacore.admin.api.status_reader import ClusterStatus, build_status
-from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.node_reports import CHECKS_REPORT
 from hacore.core.documents.rules import CheckOfNode, NodeAffinity, NodeCheck, ResourceAffinity, Rule
 from hacore.core.documents.schema import RULES, Resource, dump, machine_key
 from hacore.core.protocol.requests import Request, Start, Stop
-from hacore.linux.clock import time_of_day_s
 from hacore_lab.sim.faults.fault_injection import FaultRun
 from hacore_lab.sim.node_state import SimProcess
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
@@ -33,7 +30,7 @@ class CheckedCluster(SimulatedCluster):
         super().__init__(seed=seed)
         self.check = NodeCheck([APP], CheckOfNode("ping", interval_s=interval_s, retries=retries))
         self.sim.write(RULES, dump({"gateway": self.check, **rules}))
-        self.sim.run(8)
+        self.run(8)
         self.actions: list[str] = []
         """The starts and stops of the service since then."""
         self.sim.before_request = self._record_action
@@ -43,22 +40,17 @@ class CheckedCluster(SimulatedCluster):
             self.actions.append(f"{type(request).__name__.lower()} {process.node.name}")
 
     def fail(self, *nodes: str, fault: str = "failed") -> None:
-        self.sim.services.check_outcomes.update({(node, "gateway"): fault for node in nodes})
+        self.services.check_outcomes.update({(node, "gateway"): fault for node in nodes})
 
     def repair(self, *nodes: str) -> None:
         self.fail(*nodes, fault="passed")
 
-    def wait_for_node(self, node: str, within_s: float = 60) -> float:
-        return self.wait_until(
-            within_s, lambda: self.operator.is_running(APP) and self.operator.find_nodes(APP) == [node]
-        )
+    def wait_for_app(self, node: str, within_s: float = 60) -> None:
+        self.wait_for_start(APP, node, within_s)
 
     def assert_left_alone(self, duration_s: float) -> None:
         self.actions.clear()
-        self.assert_never(duration_s, lambda: bool(self.actions))
-
-    def read_status(self) -> ClusterStatus:
-        return build_status(ClusterView(self.sim.store.read(("",)), time_of_day_s()))
+        self.assert_never(duration_s, lambda: self.actions)
 
     def list_warnings(self, code: str) -> list[str]:
         return [warning.text for warning in self.read_status().warnings if warning.code == code]
@@ -68,7 +60,7 @@ class CheckedCluster(SimulatedCluster):
 def test_service_leaves_for_the_best_node_that_passes(fault: str) -> None:
     cluster = CheckedCluster(home=HOME)
     cluster.fail("n1", fault=fault)
-    cluster.wait_for_node("n3")
+    cluster.wait_for_app("n3")
     assert cluster.actions == ["stop n1", "start n3"]
     assert cluster.list_warnings("node_check_failing") == [
         "the check gateway fails on n1: injected fault; fix what the check tests; `hacore export` shows it"
@@ -80,9 +72,9 @@ def test_service_leaves_for_the_best_node_that_passes(fault: str) -> None:
 def test_service_skips_a_node_that_notices_the_same_fault_later(seed: int) -> None:
     cluster = CheckedCluster(seed, interval_s=10, home=HOME)
     cluster.fail("n1")
-    cluster.sim.run(8)
+    cluster.run(8)
     cluster.fail("n3", fault="hangs")
-    cluster.wait_for_node("n2", 90)
+    cluster.wait_for_app("n2", 90)
     assert cluster.actions == ["stop n1", "start n2"]
 
 
@@ -93,7 +85,7 @@ def test_service_skips_a_node_that_notices_the_same_fault_later(seed: int) -> No
 def test_nothing_is_stopped_if_the_check_fails_everywhere(seed: int, retries: int) -> None:
     """The other nodes notice the fault late, because their runs hang, and its end early."""
     cluster = CheckedCluster(seed, interval_s=2 + seed % 4 * 3, retries=retries, home=HOME)
-    cluster.sim.run(seed * 0.7)
+    cluster.run(seed * 0.7)
     cluster.fail("n1", fault="hangs" if seed % 2 else "failed")
     cluster.fail("n2", "n3", fault="failed" if seed % 2 else "hangs")
     cluster.assert_left_alone(50 + seed)
@@ -117,60 +109,60 @@ def test_fault_may_reach_and_leave_the_nodes_at_different_times(order: tuple[str
 @slow
 def test_report_of_a_node_whose_lrm_has_stalled_is_no_evidence() -> None:
     cluster = CheckedCluster(home=HOME)
-    cluster.operator.give_command("enable-node-maintenance n2")
-    cluster.operator.configure(SIDS[2], None)
-    cluster.operator.configure(OTHER, None)
-    cluster.wait_until(700, lambda: not cluster.sim.nodes["n3"].armed)
-    cluster.sim.run(5)
-    cluster.sim.pause(cluster.get_daemon("n3", "lrm"), 60)
+    cluster.give_command("enable-node-maintenance n2")
+    cluster.configure(SIDS[2], None)
+    cluster.configure(OTHER, None)
+    cluster.wait_until(700, lambda: not cluster.nodes["n3"].armed)
+    cluster.run(5)
+    cluster.pause("n3", "lrm", 60)
     cluster.fail("n1")
     cluster.assert_left_alone(59)
-    cluster.wait_for_node("n3")
+    cluster.wait_for_app("n3")
 
 
 @slow
 def test_failback_waits_longer_after_each_failure_and_not_for_a_flapping_check() -> None:
     cluster = CheckedCluster(home=HOME)
-    delay_s = cluster.sim.timing.failback_delay_s
+    delay_s = cluster.timing.failback_delay_s
     cluster.fail("n1")
-    cluster.wait_for_node("n3")
+    cluster.wait_for_app("n3")
     for _ in range(4):
         cluster.repair("n1")
         cluster.assert_left_alone(delay_s / 2)
         cluster.fail("n1")
         cluster.assert_left_alone(delay_s / 2)
     cluster.repair("n1")
-    cluster.wait_for_node("n1", 1.5 * delay_s)
+    cluster.wait_for_app("n1", 1.5 * delay_s)
     cluster.fail("n1")
-    cluster.wait_for_node("n3")
+    cluster.wait_for_app("n3")
     cluster.repair("n1")
     cluster.assert_left_alone(1.5 * delay_s)
-    cluster.wait_for_node("n1", delay_s)
+    cluster.wait_for_app("n1", delay_s)
 
 
 @slow
 def test_no_failback_to_a_node_that_has_booted_and_has_no_result() -> None:
     cluster = CheckedCluster(home=HOME)
-    cluster.operator.give_command("enable-node-maintenance n1")
-    cluster.wait_for_node("n3")
-    cluster.sim.power_off("n1", "power")
+    cluster.give_command("enable-node-maintenance n1")
+    cluster.wait_for_app("n3")
+    cluster.power_off("n1")
     cluster.sim.write(machine_key("n1"), {"instance": "next boot"})
     cluster.fail("n1", fault="hangs")
-    cluster.operator.give_command("disable-node-maintenance n1")
+    cluster.give_command("disable-node-maintenance n1")
     assert cluster.sim.store[CHECKS_REPORT.key("n1")].value["gateway"]["state"] == "passing"
     assert cluster.read_status().nodes["n1"].checks["gateway"].state == "pending"
-    cluster.sim.boot("n1")
+    cluster.boot("n1")
     cluster.assert_left_alone(150)
     cluster.repair("n1")
-    cluster.wait_for_node("n1", 300)
+    cluster.wait_for_app("n1", 300)
 
 
 @pytest.mark.parametrize("fault", ["failed", pytest.param("unknown", marks=slow)])
 def test_crashed_service_is_not_restarted_on_an_old_result(fault: str) -> None:
     cluster = CheckedCluster(interval_s=20, home=HOME)
     cluster.fail("n1", fault=fault)
-    cluster.sim.services.crash("n1", APP, APP)
-    cluster.wait_for_node("n3", 90)
+    cluster.crash(APP)
+    cluster.wait_for_app("n3", 90)
     assert "start n1" not in cluster.actions
 
 
@@ -179,17 +171,16 @@ def test_crashed_service_is_not_restarted_on_an_old_result(fault: str) -> None:
 def test_cold_start_waits_for_the_first_node_that_passes(first: str) -> None:
     cluster = CheckedCluster()
     for node in NODES:
-        cluster.sim.power_off(node, "power")
-        cluster.sim.boot(node)
+        cluster.reset(node)
     cluster.fail(*NODES)
-    cluster.sim.run(60)
+    cluster.run(60)
     assert cluster.list_warnings("no_suitable_node") == [
         "ct:1 waits for a suitable node: "
         "ct:1 starts when a node passes its checks: the check gateway fails on n1: injected fault; see `hacore export`"
     ]
-    assert cluster.operator.is_running(*SIDS[1:])
+    assert cluster.is_running(*SIDS[1:])
     cluster.repair(first)
-    cluster.wait_for_node(first)
+    cluster.wait_for_app(first)
     assert [action for action in cluster.actions if "start" in action] == [f"start {first}"]
 
 
@@ -197,26 +188,25 @@ def test_cold_start_waits_for_the_first_node_that_passes(first: str) -> None:
 def test_recovery_waits_for_a_node_that_passes() -> None:
     cluster = CheckedCluster()
     cluster.fail("n2", "n3")
-    cluster.sim.run(15)
-    assert Planner(cluster.sim.store.read(("",))).node_down("n1").unplaced == {APP: "n1"}
-    cluster.sim.power_off("n1", "power")
+    cluster.run(15)
+    assert Planner(cluster.snapshot).node_down("n1").unplaced == {APP: "n1"}
+    cluster.power_off("n1")
     cluster.assert_left_alone(60)
     assert "fails on n2" in cluster.list_warnings("no_suitable_node")[0]
     cluster.repair("n3")
-    cluster.wait_for_node("n3")
+    cluster.wait_for_app("n3")
 
 
 @slow
 def test_no_restart_without_the_store_while_the_check_fails() -> None:
     cluster = CheckedCluster()
     cluster.fail("n1")
-    for node in cluster.sim.nodes.values():
-        node.store_fails = True
-    cluster.sim.run(15)
-    cluster.sim.services.crash("n1", APP, APP)
+    cluster.lose_store()
+    cluster.run(15)
+    cluster.crash(APP)
     cluster.assert_left_alone(30)
     cluster.repair("n1")
-    cluster.wait_for_node("n1")
+    cluster.wait_for_app("n1")
 
 
 @slow
@@ -225,18 +215,18 @@ def test_running_service_is_monitored_after_a_restart_of_its_lrm(failing: tuple[
     """A check that cannot be run on its node is no reason to stop it."""
     cluster = CheckedCluster()
     cluster.fail(*failing, fault="failed" if failing == NODES else "unknown")
-    cluster.sim.send_signal(cluster.sim.nodes["n1"], "lrm", "restart")
+    cluster.update_lrm("n1")
     cluster.assert_left_alone(60)
     assert cluster.read_status().services[APP].running
-    cluster.sim.services.crash("n1", APP, APP)
+    cluster.crash(APP)
     cluster.wait_until(30, lambda: cluster.read_status().services[APP].exits == 1)
 
 
 def test_requested_restart_waits_while_no_start_could_follow() -> None:
     cluster = CheckedCluster()
     cluster.fail(*NODES, fault="unknown")
-    cluster.sim.run(5)
-    cluster.operator.configure(APP, Resource("n1", version=1, restart_version=1))
+    cluster.run(5)
+    cluster.configure(APP, Resource("n1", version=1, restart_version=1))
     cluster.assert_left_alone(10)
     assert "ct:1 is restarted when n1 passes its checks" in cluster.list_warnings("no_suitable_node")[0]
     cluster.repair(*NODES)
@@ -246,32 +236,32 @@ def test_requested_restart_waits_while_no_start_could_follow() -> None:
 def test_move_to_a_failing_node_is_refused_and_drain_avoids_it() -> None:
     cluster = CheckedCluster(home=HOME)
     cluster.fail("n3")
-    cluster.sim.run(10)
-    cluster.operator.give_command(f"relocate {APP} n3")
+    cluster.run(10)
+    cluster.give_command(f"relocate {APP} n3")
     cluster.assert_left_alone(3)
     assert cluster.read_status().refusals[0].reason == "the check gateway fails on n3: injected fault"
-    cluster.operator.give_command("enable-node-maintenance n1")
-    cluster.wait_for_node("n2")
+    cluster.give_command("enable-node-maintenance n1")
+    cluster.wait_for_app("n2")
 
 
 @slow
 def test_companions_need_the_checks_of_each_other() -> None:
     cluster = CheckedCluster(near=ResourceAffinity([APP, OTHER], "positive"))
-    cluster.wait_until(30, lambda: cluster.operator.find_nodes(OTHER) == cluster.operator.find_nodes(APP) != [])
-    cluster.sim.run(5)
+    cluster.wait_until(30, lambda: cluster.find_nodes(OTHER) == cluster.find_nodes(APP) != [])
+    cluster.run(5)
     cluster.fail("n1", "n2")
-    cluster.wait_for_node("n3")
-    cluster.wait_until(30, lambda: cluster.operator.find_nodes(OTHER) == ["n3"])
-    cluster.operator.give_command(f"relocate {OTHER} n1")
+    cluster.wait_for_app("n3")
+    cluster.wait_for_node(OTHER, "n3")
+    cluster.give_command(f"relocate {OTHER} n1")
     cluster.assert_left_alone(10)
-    assert cluster.operator.find_nodes(OTHER) == ["n3"]
+    assert cluster.find_nodes(OTHER) == ["n3"]
 
 
 @slow
 def test_reports_are_written_on_change_only_and_removed_with_the_rule() -> None:
     cluster = CheckedCluster()
     cluster.fail("n2")
-    cluster.sim.run(30)
+    cluster.run(30)
     written = [cluster.sim.store[CHECKS_REPORT.key(node)] for node in NODES]
     cluster.assert_never(100, lambda: [cluster.sim.store[CHECKS_REPORT.key(node)] for node in NODES] != written)
     cluster.sim.write(RULES, {})
@@ -280,7 +270,7 @@ def test_reports_are_written_on_change_only_and_removed_with_the_rule() -> None:
 
 def test_plan_assumes_that_a_new_check_passes() -> None:
     cluster = SimulatedCluster()
-    snapshot = cluster.sim.store.read(("",))
+    snapshot = cluster.snapshot
     rules: dict[str, Rule] = {"gateway": NodeCheck([APP], CheckOfNode("ping")), "home": NodeAffinity([APP], {"n2": 1})}
     old = Configuration.from_snapshot(snapshot)
     assert Revision(snapshot, old, old.with_rules(rules)).plan.nodes[APP] == "n2"
@@ -296,9 +286,8 @@ def test_random_faults(seed: int) -> None:
 @pytest.mark.thorough
 def test_start_that_waits_after_a_failed_search_is_a_warning() -> None:
     cluster = CheckedCluster()
-    cluster.operator.request(APP, "stopped")
-    cluster.wait_until(30, lambda: cluster.operator.service_state(APP) == "stopped")
+    cluster.stop(APP)
     cluster.fail(*NODES)
-    cluster.sim.services.faults.operations["*", APP, APP, "monitor"] = "fails"
-    cluster.operator.request(APP, "started")
-    cluster.wait_until(60, lambda: bool(cluster.list_warnings("no_suitable_node")))
+    cluster.services.faults.operations["*", APP, APP, "monitor"] = "fails"
+    cluster.request(APP, "started")
+    cluster.wait_until(60, lambda: cluster.list_warnings("no_suitable_node"))

@@ -7,16 +7,15 @@ import pytest
 from msgspec.structs import replace
 
 from hacore.core.documents.schema import COMMANDS, Resource
-from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.properties import TRUE_CONFIRMATION
 from hacore.core.protocol.tables.takeover_table import TAKEOVER
 from hacore.node.config.store_backends import EtcdBackend
 from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
 from hacore_lab.sim.members.machine_simulator import MachineSimulator
-from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.state_checker import ViolationError
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.daemons.weakened_variants import change_row, with_table
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = [traced_in_long_tests, pytest.mark.thorough]
@@ -41,32 +40,32 @@ class Pair(SimulatedCluster):
     sim: MachineSimulator
 
     def __init__(self, services: dict[str, str] = SERVICES, seed: int = 1, **options: Any) -> None:
-        self.sim = MachineSimulator(seed, timing=TIMING, **options)
-        self.operator, self.devices = Operator(self.sim), self.sim.handler.fence_devices
+        self.attach(MachineSimulator(seed, timing=TIMING, **options))
+        self.devices = self.sim.handler.fence_devices
         self.devices.behaviours = ["works"]
         self.sim.start_cluster(services, timing=dict(EtcdBackend.timing))
-        self.wait_until(30, lambda: self.operator.is_running(*services))
-        self.sim.run(3)
+        self.wait_for_running(*services)
+        self.run(3)
 
     def wait_undisturbed(self, name: str, condition: Callable[[], bool], limit_s: float = 180) -> float:
         """Return the time until the condition holds. Meanwhile no service must stop on this node."""
-        node = self.sim.nodes[name]
+        node = self.nodes[name]
         running = set(node.running)
         duration_s = self.wait_until(limit_s, lambda: condition() or not running <= node.running)
         assert running <= node.running, self.sim.format_log()
         return duration_s
 
     def wait_for_failover(self, survivor: str) -> float:
-        return self.wait_undisturbed(survivor, lambda: self.sim.nodes[survivor].running >= SERVICES.keys())
+        return self.wait_undisturbed(survivor, lambda: self.nodes[survivor].running >= SERVICES.keys())
 
     def assert_nothing_moves(self) -> None:
-        before = {node: set(node.running) for node in self.sim.nodes.values()}
+        before = {node: set(node.running) for node in self.nodes.values()}
         self.assert_never(60, lambda: any(node.running != running for node, running in before.items()))
 
     def bring_back(self, name: str) -> None:
-        self.sim.boot(name)
+        self.boot(name)
         self.wait_undisturbed(PEERS[name], lambda: not self.sim.find_store_problem())
-        self.wait_undisturbed(PEERS[name], lambda: self.operator.status["nodes"][name] == "online")
+        self.wait_undisturbed(PEERS[name], lambda: self.status["nodes"][name] == "online")
 
     def use_outlets(self) -> None:
         """Use devices whose answer "already off" does not count."""
@@ -77,39 +76,39 @@ class Pair(SimulatedCluster):
 @pytest.mark.parametrize("is_master", [False, True])
 def test_services_are_recovered_right_after_the_takeover(is_master: bool, is_frozen: bool) -> None:
     pair = Pair()
-    master = pair.operator.find_master()
+    master = pair.find_master()
     lost = master if is_master else PEERS[master]
-    node, survivor = pair.sim.nodes[lost], pair.sim.nodes[PEERS[lost]]
+    node, survivor = pair.nodes[lost], pair.nodes[PEERS[lost]]
     if is_frozen:
         pair.sim.send_signal(node, "lrm", "restart")
         pair.wait_until(30, lambda: "lrm" not in node.daemons)
-        assert [*map(pair.operator.service_state, node.running)] == ["freeze"]
-    pair.sim.power_off(lost, "power")
+        assert [*map(pair.service_state, node.running)] == ["freeze"]
+    pair.power_off(lost)
     takeover_s = pair.wait_undisturbed(survivor.name, lambda: pair.sim.can_reach_store(survivor))
     recovery_s = pair.wait_for_failover(survivor.name)
     assert recovery_s < TIMING.offline_delay_s
     assert takeover_s + recovery_s < TIMING.failover_s
     assert "power_off_asked" not in [event["event"] for event in pair.sim.events.entries]
-    assert pair.operator.status["failures"][lost] == {"": 1}, "a failback must wait, as in other clusters"
+    assert pair.status["failures"][lost] == {"": 1}, "a failback must wait, as in other clusters"
 
 
 @pytest.mark.parametrize(("without_link", "survivor"), [("", "n1"), ("n1", "n2"), ("n2", "n1")])
 def test_one_machine_survives_a_cut_link(without_link: str, survivor: str) -> None:
     pair = Pair()
     pair.use_outlets()
-    pair.sim.nodes["n1"].unreachable_peers.add("n2")
+    pair.nodes["n1"].unreachable_peers.add("n2")
     if without_link:
-        pair.sim.cut(without_link)
+        pair.cut(without_link)
     pair.wait_for_failover(survivor)
-    assert not pair.sim.nodes[PEERS[survivor]].powered
-    pair.sim.boot(PEERS[survivor])
+    assert not pair.nodes[PEERS[survivor]].powered
+    pair.boot(PEERS[survivor])
     pair.assert_nothing_moves()
 
 
 def test_short_outage_switches_nothing_off() -> None:
     pair = Pair()
-    pair.sim.cut("n2")
-    pair.sim.schedule(TIMING.outage_s - 0.1, lambda: pair.sim.heal("n2"))
+    pair.cut("n2")
+    pair.sim.schedule(TIMING.outage_s - 0.1, lambda: pair.heal("n2"))
     pair.assert_nothing_moves()
 
 
@@ -117,11 +116,11 @@ def test_short_outage_switches_nothing_off() -> None:
 def test_services_stay_while_the_devices_are_dead(has_power: bool) -> None:
     pair = Pair()
     pair.devices.behaviours = ["fails", "hangs"]
-    pair.sim.cut("n2")
+    pair.cut("n2")
     if not has_power:
-        pair.sim.power_off("n2", "power")
+        pair.power_off("n2")
     pair.assert_nothing_moves()
-    pair.sim.power_off("n2", "power")
+    pair.power_off("n2")
     pair.devices.behaviours = ["works"]
     pair.wait_for_failover("n1")
 
@@ -129,20 +128,20 @@ def test_services_stay_while_the_devices_are_dead(has_power: bool) -> None:
 @pytest.mark.parametrize("has_taken_over", [False, True])
 def test_machine_that_boots_alone_waits_for_its_peer(has_taken_over: bool) -> None:
     pair = Pair()
-    pair.sim.power_off("n1", "power")
+    pair.power_off("n1")
     if has_taken_over:
         pair.wait_for_failover("n2")
-    pair.sim.power_off("n2", "power")
-    pair.sim.boot("n1")
+    pair.power_off("n2")
+    pair.boot("n1")
     pair.assert_nothing_moves()
     pair.bring_back("n2")
-    pair.wait_until(60, lambda: pair.operator.is_running(*SERVICES))
+    pair.wait_for_running(*SERVICES, within_s=60)
 
 
 def test_loser_returns_and_takes_over_later() -> None:
     pair = Pair()
     for lost in ("n1", "n2", "n1"):
-        pair.sim.power_off(lost, "power")
+        pair.power_off(lost)
         pair.wait_for_failover(PEERS[lost])
         pair.bring_back(lost)
 
@@ -151,27 +150,27 @@ def test_loser_returns_and_takes_over_later() -> None:
 def test_takeover_continues_after_a_crash_of_the_daemon(row: str) -> None:
     pair = Pair()
     pair.on_row("n1/takeover", f"takeover.{row}", pair.sim.kill)
-    pair.sim.power_off("n2", "power")
+    pair.power_off("n2")
     pair.wait_for_failover("n1")
 
 
 @pytest.mark.parametrize("row", TAKEOVER_ROWS[3:])
 def test_takeover_continues_after_a_boot_once_it_is_decided(row: str) -> None:
     pair = Pair()
-    pair.on_row("n1/takeover", f"takeover.{row}", lambda _: pair.sim.power_off("n1", "power"))
-    pair.sim.power_off("n2", "power")
-    pair.wait_until(30, lambda: not pair.sim.nodes["n1"].powered)
-    pair.sim.boot("n1")
+    pair.on_row("n1/takeover", f"takeover.{row}", lambda _: pair.power_off("n1"))
+    pair.power_off("n2")
+    pair.wait_for_power_off("n1")
+    pair.boot("n1")
     pair.wait_for_failover("n1")
 
 
 def test_services_are_recovered_although_the_master_forgets_the_confirmation() -> None:
     pair = Pair()
     pair.use_outlets()
-    pair.sim.cut("n2")
-    pair.wait_until(30, lambda: bool(pair.sim.store[COMMANDS].value))
+    pair.cut("n2")
+    pair.wait_until(30, lambda: pair.sim.store[COMMANDS].value)
     pair.wait_until(30, lambda: not pair.sim.store[COMMANDS].value.get("queue"))
-    pair.sim.kill(pair.get_daemon("n1", "crm"))
+    pair.kill("n1", "crm")
     pair.wait_for_failover("n1")
 
 
@@ -180,9 +179,9 @@ def test_takeover_follows_a_power_off_by_the_master_only_if_already_off_counts(i
     pair = Pair()
     if not is_bmc:
         pair.use_outlets()
-    master = pair.operator.find_master()
-    pair.operator.give_command(f"fence {PEERS[master]}")
-    pair.wait_until(30, lambda: not pair.sim.nodes[PEERS[master]].powered)
+    master = pair.find_master()
+    pair.give_command(f"fence {PEERS[master]}")
+    pair.wait_for_power_off(PEERS[master])
     if is_bmc:
         pair.wait_for_failover(master)
     else:
@@ -193,22 +192,21 @@ def test_takeover_follows_a_power_off_by_the_master_only_if_already_off_counts(i
 def test_survivor_promotes_only_a_current_replica(is_outdated: bool) -> None:
     pair, sid, name = Pair(), "disk:db", "mirror:r0"
     pair.sim.replicas.add_mirror(name, "n1", "n2")
-    pair.operator.configure(sid, Resource("n1", config={"device": name}))
-    pair.wait_until(60, lambda: pair.operator.is_running(sid) and not pair.sim.replicas.find_problem())
+    pair.configure(sid, Resource("n1", config={"device": name}))
+    pair.wait_until(60, lambda: pair.is_running(sid) and not pair.sim.replicas.find_problem())
     pair.sim.replicas.mirrors[name].is_cut = is_outdated
-    pair.sim.run(10)
-    pair.sim.power_off("n1", "power")
+    pair.run(10)
+    pair.power_off("n1")
     pair.wait_for_failover("n2")
-    pair.sim.run(20)
-    assert pair.operator.find_nodes(sid) == ([] if is_outdated else ["n2"])
+    pair.run(20)
+    assert pair.find_nodes(sid) == ([] if is_outdated else ["n2"])
 
 
 def test_takeover_without_a_verified_power_off_is_noticed() -> None:
-    row = TAKEOVER.copy_row("takeover.held.continue", do=())
-    pair = Pair(tables={**TABLES, "takeover": TAKEOVER.replace_rows({row.id: row})})
-    pair.sim.cut("n2")
+    pair = Pair(tables=with_table(change_row(TAKEOVER, "takeover.held.continue", do=())))
+    pair.cut("n2")
     with pytest.raises(ViolationError, match=TRUE_CONFIRMATION.name):
-        pair.sim.run(60)
+        pair.run(60)
 
 
 @pytest.mark.parametrize("kinds", [(), ("power", "cut", "partition", "shutdown", "replica_link")])

@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 
 from hacore.core.daemons.crm import Crm, PowerOffs
-from hacore.core.documents.schema import SETTINGS
 from hacore.core.protocol.requests import PowerOff, Request, RowFired
 from hacore.core.protocol.tables import crm_table
 from hacore_lab.sim.node_links import MAX_STATUS_S, MAX_SWITCH_S, fencing_setting
@@ -30,13 +29,7 @@ class UnforgottenPowerOffs(PowerOffs):
 class StaleAnswerCrm(Crm):
     """Trusts an old answer about a node, even if the node's lock was written since."""
 
-    table = crm_table.CRM.replace_rows(
-        {
-            "crm.master.take_powered_off_lock": without_given(
-                crm_table.CRM, "crm.master.take_powered_off_lock", crm_table.LOCK_UNTOUCHED
-            )
-        }
-    )
+    table = without_given(crm_table.CRM, "crm.master.take_powered_off_lock", crm_table.LOCK_UNTOUCHED)
 
     def __init__(self, *args: Any) -> None:
         super().__init__(*args)
@@ -48,13 +41,9 @@ def start_with_devices(
 ) -> tuple[SimulatedCluster, str, str]:
     """A cluster whose nodes have fencing devices; a service that does not run on the master's node, and its node."""
     cluster = SimulatedCluster(seed=seed, **(options or {}))
-    cluster.sim.write(SETTINGS, {"fencing": fencing_setting(cluster.sim.nodes)})
+    cluster.set_settings(fencing=fencing_setting(cluster.nodes))
     cluster.sim.handler.fence_devices.behaviours = behaviours
-    return cluster, *cluster.find_service_not_on(cluster.operator.find_master())
-
-
-def has_moved(cluster: SimulatedCluster, sid: str, name: str) -> bool:
-    return cluster.operator.find_nodes(sid) not in ([], [name])
+    return cluster, *cluster.find_service_off_master()
 
 
 def nodes_in_events(cluster: SimulatedCluster, event: str) -> list[str]:
@@ -65,12 +54,12 @@ def nodes_in_events(cluster: SimulatedCluster, event: str) -> list[str]:
 @pytest.mark.parametrize("seed", range(3))
 def test_working_device_shortens_the_failover(seed: int) -> None:
     cluster, sid, name = start_with_devices("works", seed=seed)
-    timing = cluster.sim.timing
+    timing = cluster.timing
     bound_s = timing.failover_with_power_fencing_s(MAX_SWITCH_S + 2 * MAX_STATUS_S)
     assert bound_s < timing.failover_s
-    cluster.sim.cut(name)
-    assert cluster.wait_until(60, lambda: has_moved(cluster, sid, name)) <= bound_s + OWN_START_S
-    assert cluster.sim.nodes[name].boot_number == 1, "the watchdog had not fired yet"
+    cluster.cut(name)
+    assert cluster.wait_for_move(sid, name, 60) <= bound_s + OWN_START_S
+    assert cluster.nodes[name].boot_number == 1, "the watchdog had not fired yet"
     assert nodes_in_events(cluster, "powered_off") == [name]
 
 
@@ -79,10 +68,10 @@ def test_working_device_shortens_the_failover(seed: int) -> None:
 @pytest.mark.parametrize(("seed", "is_stuck"), [(0, False), (1, True)])
 def test_failing_device_leaves_fencing_to_the_node(behaviour: str, seed: int, is_stuck: bool) -> None:
     cluster, sid, name = start_with_devices(behaviour, seed=seed)
-    cluster.sim.services.stuck.update([sid] if is_stuck else [])
-    cluster.sim.cut(name)
-    assert cluster.wait_until(60, lambda: has_moved(cluster, sid, name)) <= cluster.sim.timing.failover_s + OWN_START_S
-    assert cluster.sim.nodes[name].boot_number == 2
+    cluster.services.stuck.update([sid] if is_stuck else [])
+    cluster.cut(name)
+    assert cluster.wait_for_move(sid, name, 60) <= cluster.timing.failover_s + OWN_START_S
+    assert cluster.nodes[name].boot_number == 2
     assert len(nodes_in_events(cluster, "power_off_asked")) == 1, "once is enough, its lock standing still"
 
 
@@ -93,20 +82,20 @@ def test_healthy_node_is_fenced_by_command(behaviours: tuple[str, ...]) -> None:
     cluster = SimulatedCluster()
     if behaviours:
         cluster, *_ = start_with_devices(*behaviours)
-    sid, name = cluster.find_service_not_on(cluster.operator.find_master())
-    cluster.operator.give_command(f"fence {name}")
-    cluster.wait_until(30, lambda: has_moved(cluster, sid, name) and cluster.operator.is_running(*SIDS))
+    sid, name = cluster.find_service_off_master()
+    cluster.give_command(f"fence {name}")
+    cluster.wait_until(30, lambda: cluster.has_left(sid, name) and cluster.is_running(*SIDS))
     assert nodes_in_events(cluster, "fencing_requested") == [name]
     assert nodes_in_events(cluster, "fence_done") == [name]
-    cluster.sim.run(60)
-    assert cluster.sim.nodes[name].powered == (not behaviours)
+    cluster.run(60)
+    assert cluster.nodes[name].powered == (not behaviours)
     assert nodes_in_events(cluster, "fence_done") == [name], "it is fenced once"
 
 
 def test_node_without_power_is_confirmed_by_its_device() -> None:
     cluster, sid, name = start_with_devices("works")
-    cluster.sim.power_off(name, "power")
-    cluster.wait_until(cluster.sim.timing.lock_ttl_s, lambda: has_moved(cluster, sid, name))
+    cluster.power_off(name)
+    cluster.wait_for_move(sid, name, cluster.timing.lock_ttl_s)
 
 
 def test_node_is_powered_off_only_after_its_mark_is_written() -> None:
@@ -115,29 +104,29 @@ def test_node_is_powered_off_only_after_its_mark_is_written() -> None:
 
     def record_mark(_: SimProcess, request: Request[Any]) -> None:
         if isinstance(request, PowerOff):
-            marked.append(cluster.operator.status["nodes"][request.target])
+            marked.append(cluster.status["nodes"][request.target])
 
     cluster.sim.before_request = record_mark
-    cluster.sim.cut(name)
-    cluster.wait_until(60, lambda: has_moved(cluster, sid, name))
+    cluster.cut(name)
+    cluster.wait_for_move(sid, name, 60)
     assert marked == ["fence"]
 
 
 @pytest.mark.parametrize("pause_s", [1.0, 4.0, 30.0])
 def test_node_powered_on_before_its_lock_is_taken_starts_nothing(pause_s: float) -> None:
     cluster, sid, name = start_with_devices("works")
-    cluster.sim.cut(name)
+    cluster.cut(name)
 
     def interfere(process: SimProcess, request: Request[Any]) -> None:
         if isinstance(request, RowFired) and request.row == "crm.master.fence_powered_off":
             cluster.sim.before_request = lambda _, __: None
-            cluster.sim.heal(name)
-            cluster.sim.boot(name)
+            cluster.heal(name)
+            cluster.boot(name)
             cluster.sim.pause(process, pause_s)
 
     cluster.sim.before_request = interfere
-    cluster.wait_until(60, lambda: cluster.sim.nodes[name].boot_number == 2)
-    cluster.wait_until(60, lambda: cluster.operator.is_running(sid))
+    cluster.wait_for_reboot(name, 60)
+    cluster.wait_for_running(sid, within_s=60)
 
 
 @pytest.mark.thorough
@@ -147,27 +136,25 @@ def test_late_power_off_answer_is_ignored(trusts_stale_answers: bool) -> None:
     options = {"crm": StaleAnswerCrm} if trusts_stale_answers else {}
     cluster, sid, name = start_with_devices("late", seed=2, options=options)
     cluster.sim.max_off_time_s = 5.0
-    cluster.sim.cut(name)
-    cluster.wait_until(60, lambda: has_moved(cluster, sid, name))
-    cluster.sim.heal(name)
+    cluster.cut(name)
+    cluster.wait_for_move(sid, name, 60)
+    cluster.heal(name)
     cluster.wait_until(
-        120, lambda: bool(nodes_in_events(cluster, "powered_off") or nodes_in_events(cluster, "power_off_failed"))
+        120, lambda: nodes_in_events(cluster, "powered_off") or nodes_in_events(cluster, "power_off_failed")
     )
-    cluster.sim.run(30)  # the node that was just switched off still counts as online
-    cluster.wait_until(
-        60, lambda: cluster.operator.is_running(*SIDS) and set(cluster.operator.status["nodes"].values()) == {"online"}
-    )
-    cluster.operator.give_command(f"migrate {sid} {name}")
-    cluster.wait_until(60, lambda: cluster.operator.find_nodes(sid) == [name])
+    cluster.run(30)  # the node that was just switched off still counts as online
+    cluster.wait_until(60, lambda: cluster.is_running(*SIDS) and set(cluster.status["nodes"].values()) == {"online"})
+    cluster.give_command(f"migrate {sid} {name}")
+    cluster.wait_for_node(sid, name, 60)
     cluster.sim.handler.fence_devices.behaviours = ("fails",)
-    cluster.sim.services.stuck.add(sid)
-    cluster.sim.cut(name)
+    cluster.services.stuck.add(sid)
+    cluster.cut(name)
     if trusts_stale_answers:
         with pytest.raises(ViolationError, match="FenceBeforeRecover"):
-            cluster.sim.run(60)
+            cluster.run(60)
     else:
         assert nodes_in_events(cluster, "powered_off") == []
-        cluster.wait_until(60, lambda: has_moved(cluster, sid, name))
+        cluster.wait_for_move(sid, name, 60)
 
 
 def test_false_power_off_answer_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -182,14 +169,14 @@ def test_false_power_off_answer_is_detected(monkeypatch: pytest.MonkeyPatch) -> 
 
     monkeypatch.setattr(power, "_switch_off", keep_on)
     monkeypatch.setattr(power, "_verify", report_off)
-    cluster.sim.cut(name)
+    cluster.cut(name)
     with pytest.raises(ViolationError, match="FenceBeforeRecover"):
-        cluster.sim.run(60)
+        cluster.run(60)
 
 
 def test_lost_master_is_switched_off_before_its_locks_expire() -> None:
     cluster, *_ = start_with_devices("works")
-    master, timing = cluster.operator.find_master(), cluster.sim.timing
-    cluster.sim.run(2)
-    cluster.sim.cut(master)
+    master, timing = cluster.find_master(), cluster.timing
+    cluster.run(2)
+    cluster.cut(master)
     cluster.wait_until(timing.lock_ttl_s - timing.round_s, lambda: nodes_in_events(cluster, "powered_off") == [master])

@@ -12,7 +12,7 @@ from hacore.core.protocol.table import Fact
 from hacore_lab.sim.faults.campaign import describe_faults, find_failure, shrink
 from hacore_lab.sim.faults.fault_injection import FaultInjector, FaultRun
 from hacore_lab.sim.simulator import Simulator
-from tests.simulation.daemons.simulated_cluster import SIDS
+from tests.simulation.daemons.simulated_cluster import SIDS, list_seeds
 from tests.simulation.daemons.weakened_variants import MAX_SEEDS, VARIANTS, WeakenedVariant
 from tests.simulation.tracing import untraced
 
@@ -20,7 +20,7 @@ PAGE = (Path(__file__).parents[3] / "docs" / "simulation.md").read_text()
 SLOW = pytest.mark.slow
 
 
-@pytest.mark.parametrize("seed", [*range(2), *(pytest.param(seed, marks=SLOW) for seed in range(2, 500))])
+@pytest.mark.parametrize("seed", list_seeds(500, quick=2))
 def test_seed_passes(seed: int) -> None:
     FaultRun(seed).run()
 

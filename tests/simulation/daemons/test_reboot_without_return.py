@@ -16,44 +16,44 @@ TIMING = Timing(reboot_s=45)
 def reboot_node(returns_after_s: float | None) -> tuple[SimulatedCluster, str, str]:
     """Reboot a node that is not master. Returns the cluster, one of the node's services, and the node."""
     cluster = SimulatedCluster(timing=TIMING)
-    sid, name = cluster.find_service_not_on(cluster.operator.find_master())
-    cluster.sim.nodes[name].is_defective = True
+    sid, name = cluster.find_service_off_master()
+    cluster.nodes[name].is_defective = True
     cluster.sim.shut_down(name, "reboot")
-    cluster.wait_until(60, lambda: not cluster.sim.nodes[name].powered)
-    assert cluster.operator.service_state(sid) == "freeze"
+    cluster.wait_for_power_off(name, 60)
+    assert cluster.service_state(sid) == "freeze"
     if returns_after_s is not None:
-        cluster.sim.nodes[name].is_defective = False
-        cluster.sim.schedule(returns_after_s, lambda: cluster.sim.boot(name))
+        cluster.nodes[name].is_defective = False
+        cluster.sim.schedule(returns_after_s, lambda: cluster.boot(name))
     return cluster, sid, name
 
 
 def test_services_start_elsewhere_when_the_node_is_overdue() -> None:
     cluster, sid, name = reboot_node(returns_after_s=None)
-    reboot_s = cluster.sim.timing.reboot_s
-    waited_s = cluster.wait_until(reboot_s + 30, lambda: cluster.operator.is_running(*SIDS))
+    reboot_s = cluster.timing.reboot_s
+    waited_s = cluster.wait_for_running(*SIDS, within_s=reboot_s + 30)
     assert waited_s > reboot_s - 5
-    assert cluster.operator.find_nodes(sid) != [name]
+    assert cluster.find_nodes(sid) != [name]
 
 
 def test_services_wait_for_a_node_that_returns_in_time() -> None:
     cluster, sid, name = reboot_node(returns_after_s=TIMING.reboot_s - 10)
-    cluster.wait_until(TIMING.reboot_s + 20, lambda: cluster.operator.is_running(*SIDS))
-    assert cluster.operator.find_nodes(sid) == [name]
+    cluster.wait_for_running(*SIDS, within_s=TIMING.reboot_s + 20)
+    assert cluster.find_nodes(sid) == [name]
 
 
 @pytest.mark.thorough
 def test_node_that_returns_late_does_not_start_its_services_again() -> None:
     """The simulator checks that no service runs on two nodes."""
     cluster, *_ = reboot_node(returns_after_s=TIMING.reboot_s)
-    cluster.sim.run(2 * TIMING.reboot_s)
-    assert cluster.operator.is_running(*SIDS)
+    cluster.run(2 * TIMING.reboot_s)
+    assert cluster.is_running(*SIDS)
 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("state", ["stopped", "disabled"])
 def test_services_that_must_not_run_stay_stopped(state: str) -> None:
     cluster, sid, _ = reboot_node(returns_after_s=None)
-    cluster.operator.request(sid, state)
-    cluster.sim.run(cluster.sim.timing.reboot_s + 30)
-    assert cluster.operator.service_state(sid) == "stopped"
-    assert cluster.operator.find_nodes(sid) == []
+    cluster.request(sid, state)
+    cluster.run(cluster.timing.reboot_s + 30)
+    assert cluster.service_state(sid) == "stopped"
+    assert cluster.find_nodes(sid) == []

@@ -10,7 +10,7 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.conditions import find_conditions
 from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, Rule
-from hacore.core.documents.schema import RULES, SETTINGS, STATIC_STATS, Resource, dump
+from hacore.core.documents.schema import STATIC_STATS, Resource
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import STATE_DISK, RestartMembers, Start, Stop
 from hacore_lab.sim.cluster_state import GROUP_PARTS
@@ -29,8 +29,8 @@ class QuorateCluster(SimulatedCluster):
     def __init__(self, *sids: str, **rules: Rule) -> None:
         super().__init__(*sids, timing=Timing(max_start_pause_s=16, failback_delay_s=20))
         self.sim.needs_majority = True
-        self.sim.write(SETTINGS, {"hang_limit_s": 10})
-        self.sim.write(RULES, dump(rules))
+        self.set_settings(hang_limit_s=10)
+        self.set_rules(**rules)
         self.starts: list[tuple[float, str, str]] = []
         """When which service, or a member of it, was started on which node."""
 
@@ -48,14 +48,14 @@ class QuorateCluster(SimulatedCluster):
         return [later - earlier for earlier, later in pairwise(at_s for at_s, it, _ in self.starts if it == sid)]
 
     def find_warning(self, code: WarningCode, subject: str) -> str:
-        view = ClusterView(self.sim.store.read(("",)), self.sim.now)
+        view = ClusterView(self.snapshot, self.sim.now)
         return "\n".join(it.text for it in find_conditions(view) if (it.code, it.subject) == (code, subject))
 
     def begin_crash_loop(self, sid: str, node: str = ANY, part: str = "", uptime_s: float = 2.0) -> None:
-        self.sim.run(3)  # until the start is confirmed
+        self.run(3)  # until the start is confirmed
         self.record_starts()
-        self.sim.services.faults.crash_loops[node, sid, part or ANY] = uptime_s
-        self.sim.services.crash(self.operator.find_nodes(sid)[0], sid, part or sid)
+        self.services.faults.crash_loops[node, sid, part or ANY] = uptime_s
+        self.crash(sid, part)
 
 
 # ------------------------------------------------------------------------------------------------------------ fencing
@@ -64,13 +64,13 @@ class QuorateCluster(SimulatedCluster):
 @pytest.mark.parametrize("changes_master", [False, True])
 def test_stall_of_a_shared_file_server_resets_only_the_first_node(changes_master: bool) -> None:
     cluster = QuorateCluster()
-    cluster.sim.nodes["n1"].hanging.add(APP)
-    cluster.wait_until(60, lambda: cluster.boot_numbers() == [2, 1, 1] and cluster.operator.is_running(*SIDS))
-    cluster.sim.run(30)
+    cluster.nodes["n1"].hanging.add(APP)
+    cluster.wait_until(60, lambda: cluster.boot_numbers() == [2, 1, 1] and cluster.is_running(*SIDS))
+    cluster.run(30)
     if changes_master:
-        cluster.sim.kill(cluster.get_daemon(cluster.operator.find_master(), "crm"))
-    cluster.sim.nodes["n3"].hanging.add(OTHER)
-    cluster.sim.run(45)
+        cluster.kill(cluster.find_master(), "crm")
+    cluster.nodes["n3"].hanging.add(OTHER)
+    cluster.run(45)
     assert cluster.boot_numbers() == [2, 1, 1]
     warning = cluster.find_warning(WarningCode.NODE_HANGING, "n3")
     assert "n3 is not fenced, because n1 has had the same fault" in warning
@@ -82,90 +82,90 @@ def test_stall_of_a_shared_file_server_resets_only_the_first_node(changes_master
 def test_hanging_node_is_fenced_only_when_the_store_can_spare_it(subject: str, absence: str) -> None:
     cluster = QuorateCluster()
     if absence == "repair":
-        cluster.sim.power_off("n1", "power")
+        cluster.power_off("n1")
     else:
-        cluster.operator.give_command("enable-node-maintenance n1")
-    cluster.wait_until(60, lambda: cluster.operator.find_nodes(APP) == ["n2"])
-    cluster.sim.nodes["n3"].hanging.add(subject)
-    cluster.assert_never(40, lambda: cluster.boot_numbers()[1:] != [1, 1] or not cluster.operator.is_running(DB))
+        cluster.give_command("enable-node-maintenance n1")
+    cluster.wait_for_node(APP, "n2", 60)
+    cluster.nodes["n3"].hanging.add(subject)
+    cluster.assert_never(40, lambda: cluster.boot_numbers()[1:] != [1, 1] or not cluster.is_running(DB))
     warning = cluster.find_warning(WarningCode.NODE_HANGING if subject == OTHER else WarningCode.NODE_DEFECTIVE, "n3")
     assert "n3 is not fenced, because the store would lose its quorum" in warning
     assert "node fence" not in warning
     if absence == "repair":
-        cluster.sim.boot("n1")
+        cluster.boot("n1")
     else:
-        cluster.operator.give_command("disable-node-maintenance n1")
-    cluster.wait_until(60, lambda: cluster.operator.find_nodes(OTHER) not in ([], ["n3"]))
+        cluster.give_command("disable-node-maintenance n1")
+    cluster.wait_for_move(OTHER, "n3", 60)
     assert cluster.boot_numbers()[1] == 1
 
 
 def test_stall_that_ends_at_different_times_resets_no_node() -> None:
     cluster = QuorateCluster()
-    for node in cluster.sim.nodes.values():
+    for node in cluster.nodes.values():
         node.hanging.add(STATE_DISK)
-    for node in cluster.sim.nodes.values():
-        cluster.sim.run(25)
+    for node in cluster.nodes.values():
+        cluster.run(25)
         node.hanging.clear()
-    cluster.sim.run(20)
+    cluster.run(20)
     assert cluster.boot_numbers() == [1, 1, 1]
 
 
 def test_nodes_with_hanging_jobs_take_the_services_of_a_lost_node() -> None:
     cluster = QuorateCluster()
-    cluster.sim.nodes["n2"].hanging.add(DB)
-    cluster.sim.nodes["n3"].hanging.add(OTHER)
-    cluster.sim.run(20)
-    cluster.sim.power_off("n1", "power")
-    cluster.wait_until(60, lambda: cluster.operator.is_running(APP))
+    cluster.nodes["n2"].hanging.add(DB)
+    cluster.nodes["n3"].hanging.add(OTHER)
+    cluster.run(20)
+    cluster.power_off("n1")
+    cluster.wait_for_running(APP, within_s=60)
 
 
 def test_services_that_are_stuck_at_once_have_only_one_node_fenced() -> None:
     cluster = QuorateCluster()
     for sid, node in ((APP, "n1"), (DB, "n2")):
-        cluster.operator.configure(sid, Resource(node, fence_if_stuck=True))
-    cluster.sim.run(3)
-    cluster.sim.services.stuck.update((APP, DB))
+        cluster.configure(sid, Resource(node, fence_if_stuck=True))
+    cluster.run(3)
+    cluster.services.stuck.update((APP, DB))
     for sid in (APP, DB):
-        cluster.operator.request(sid, "stopped")
-    cluster.sim.run(40)
+        cluster.request(sid, "stopped")
+    cluster.run(40)
     assert sorted(cluster.boot_numbers()) == [1, 1, 2]
 
 
 def test_service_that_is_stuck_wherever_it_runs_has_only_one_node_fenced() -> None:
     cluster = QuorateCluster()
-    cluster.operator.configure(APP, Resource("n1", fence_if_stuck=True))
-    cluster.sim.services.faults.operations[ANY, APP, ANY, "stop"] = "fails"
+    cluster.configure(APP, Resource("n1", fence_if_stuck=True))
+    cluster.services.faults.operations[ANY, APP, ANY, "stop"] = "fails"
     cluster.begin_crash_loop(APP)
-    cluster.sim.run(120)
+    cluster.run(120)
     assert cluster.boot_numbers() == [2, 1, 1]
-    assert cluster.operator.is_running(DB, OTHER)
+    assert cluster.is_running(DB, OTHER)
     warning = cluster.find_warning(WarningCode.SERVICE_PROBLEM, APP)
     assert "has --fence-if-stuck, but n2 is not fenced: n1 has had the same fault" in warning
 
 
 def test_fencing_for_a_stop_waits_longer_each_time() -> None:
     cluster = QuorateCluster(APP, DB, home=NodeAffinity([APP], {"n1": 1}, strict=True))
-    cluster.operator.configure(APP, Resource("n1", fence_if_stuck=True))
-    cluster.sim.services.faults.operations[ANY, APP, ANY, "stop"] = "fails"
+    cluster.configure(APP, Resource("n1", fence_if_stuck=True))
+    cluster.services.faults.operations[ANY, APP, ANY, "stop"] = "fails"
     cluster.begin_crash_loop(APP)
     cluster.wait_until(400, lambda: len(cluster.starts) == 3)
-    cluster.sim.run(30)
+    cluster.run(30)
     warning = cluster.find_warning(WarningCode.SERVICE_PROBLEM, APP)
     assert "has --fence-if-stuck, but n1 is not fenced: it has had the same fault recently" in warning
     cluster.wait_until(200, lambda: len(cluster.starts) == 4)
     first_s, _, third_s = cluster.list_pauses_s(APP)
-    assert third_s > first_s + 2 * cluster.sim.timing.failback_delay_s
+    assert third_s > first_s + 2 * cluster.timing.failback_delay_s
 
 
 def test_services_that_are_stuck_on_one_node_share_its_fencing() -> None:
     cluster = QuorateCluster(APP, DB, pair=ResourceAffinity([APP, DB], "positive"))
-    cluster.sim.run(10)
+    cluster.run(10)
     for sid in (APP, DB):
-        cluster.operator.configure(sid, Resource(cluster.operator.find_nodes(sid)[0], fence_if_stuck=True))
-    cluster.sim.services.stuck.update((APP, DB))
+        cluster.configure(sid, Resource(cluster.find_nodes(sid)[0], fence_if_stuck=True))
+    cluster.services.stuck.update((APP, DB))
     for sid in (APP, DB):
-        cluster.operator.request(sid, "stopped")
-    cluster.wait_until(60, lambda: all(cluster.operator.service_state(sid) == "stopped" for sid in (APP, DB)))
+        cluster.request(sid, "stopped")
+    cluster.wait_until(60, lambda: all(cluster.service_state(sid) == "stopped" for sid in (APP, DB)))
 
 
 # -------------------------------------------------------------------------------------------------------- crash loops
@@ -174,80 +174,77 @@ def test_services_that_are_stuck_on_one_node_share_its_fencing() -> None:
 @pytest.mark.parametrize(("sid", "part", "crash_limit"), [(APP, "", 0), (APP, "", 1), (GROUP, "unit:server", 100)])
 def test_crash_loop_slows_down_and_stays_visible(sid: str, part: str, crash_limit: int) -> None:
     cluster = QuorateCluster(sid)
-    cluster.operator.configure(sid, Resource("n1", crash_limit=crash_limit))
+    cluster.configure(sid, Resource("n1", crash_limit=crash_limit))
     cluster.begin_crash_loop(sid, part=part)
     cluster.wait_until(30, lambda: len(cluster.starts) == 2)
     for _ in range(20):
-        cluster.sim.run(5)
+        cluster.run(5)
         assert "times in a row: " in cluster.find_warning(WarningCode.CRASH_LOOP, sid), "its cause follows"
-    assert min(cluster.list_pauses_s(sid)[-2:]) > cluster.sim.timing.max_start_pause_s
+    assert min(cluster.list_pauses_s(sid)[-2:]) > cluster.timing.max_start_pause_s
 
 
 def test_earlier_members_keep_running_during_the_pauses_of_a_crash_loop() -> None:
     cluster = QuorateCluster(GROUP)
-    cluster.operator.configure(GROUP, Resource("n1", crash_limit=100))
+    cluster.configure(GROUP, Resource("n1", crash_limit=100))
     cluster.begin_crash_loop(GROUP, part=GROUP_PARTS[-1])
     requests: list[type] = []
     cluster.sim.before_request = lambda _, request: requests.append(type(request))
-    cluster.sim.run(100)
+    cluster.run(100)
     assert (RestartMembers in requests, Stop in requests) == (True, False)
     cluster.wait_until(30, lambda: "it is started again" in cluster.find_warning(WarningCode.SERVICE_PROBLEM, GROUP))
-    cluster.sim.services.crash("n1", GROUP, GROUP_PARTS[0])
-    cluster.wait_until(cluster.sim.timing.monitor_s + 2, lambda: Stop in requests)
+    cluster.crash(GROUP, GROUP_PARTS[0])
+    cluster.wait_until(cluster.timing.monitor_s + 2, lambda: Stop in requests)
 
 
 def test_crash_limit_moves_a_group_whose_repairs_pause() -> None:
     cluster = QuorateCluster(GROUP)
-    cluster.operator.configure(GROUP, Resource("n1", crash_limit=6))
+    cluster.configure(GROUP, Resource("n1", crash_limit=6))
     cluster.begin_crash_loop(GROUP, "n1", GROUP_PARTS[-1])
-    cluster.wait_until(100, lambda: cluster.operator.find_nodes(GROUP) not in ([], ["n1"]))
+    cluster.wait_for_move(GROUP, "n1", 100)
 
 
 def test_crash_after_a_stable_run_is_restarted_at_once() -> None:
     cluster = QuorateCluster(APP)
     cluster.begin_crash_loop(APP)
     cluster.wait_until(90, lambda: len(cluster.starts) == 5)
-    cluster.sim.services.faults.crash_loops.clear()
-    cluster.wait_until(180, lambda: "crash_loops" not in cluster.operator.status)
-    cluster.sim.services.crash(cluster.operator.find_nodes(APP)[0], APP, APP)
+    cluster.services.faults.crash_loops.clear()
+    cluster.wait_until(180, lambda: "crash_loops" not in cluster.status)
+    cluster.crash(APP)
     cluster.starts.clear()
-    cluster.wait_until(cluster.sim.timing.max_start_pause_s / 2, lambda: bool(cluster.starts))
+    cluster.wait_until(cluster.timing.max_start_pause_s / 2, lambda: cluster.starts)
     assert not cluster.find_warning(WarningCode.CRASH_LOOP, APP)
 
 
 def test_crash_loop_tries_all_nodes_before_a_preferred_one_again() -> None:
     cluster = QuorateCluster(APP, home=NodeAffinity([APP], {"n1": 2, "n2": 1}))
     cluster.begin_crash_loop(APP, "n1")
-    cluster.sim.services.faults.crash_loops["n2", APP, ANY] = 2.0
-    cluster.wait_until(90, lambda: cluster.operator.find_nodes(APP) == ["n3"])
+    cluster.services.faults.crash_loops["n2", APP, ANY] = 2.0
+    cluster.wait_for_node(APP, "n3", 90)
 
 
 def test_crash_loop_slows_down_without_the_store() -> None:
     cluster = QuorateCluster()
     cluster.begin_crash_loop(APP)
-    for node in cluster.sim.nodes.values():
-        node.store_fails = True
-    cluster.sim.run(100)
-    assert min(cluster.list_pauses_s(APP)[-2:]) >= cluster.sim.timing.max_start_pause_s
-    for node in cluster.sim.nodes.values():
-        node.store_fails = False
-    cluster.wait_until(10, lambda: bool(cluster.find_warning(WarningCode.CRASH_LOOP, APP)))
+    cluster.lose_store()
+    cluster.run(100)
+    assert min(cluster.list_pauses_s(APP)[-2:]) >= cluster.timing.max_start_pause_s
+    cluster.regain_store()
+    cluster.wait_until(10, lambda: cluster.find_warning(WarningCode.CRASH_LOOP, APP))
 
 
 def test_stop_by_an_operator_ends_a_crash_loop() -> None:
     cluster = QuorateCluster()
     cluster.begin_crash_loop(APP)
-    cluster.wait_until(30, lambda: bool(cluster.find_warning(WarningCode.CRASH_LOOP, APP)))
-    cluster.operator.request(APP, "stopped")
-    cluster.wait_until(10, lambda: cluster.operator.service_state(APP) == "stopped")
-    assert "crash_loops" not in cluster.operator.status
+    cluster.wait_until(30, lambda: cluster.find_warning(WarningCode.CRASH_LOOP, APP))
+    cluster.stop(APP, 10)
+    assert "crash_loops" not in cluster.status
 
 
 @pytest.mark.parametrize("uptime_s", [2.0, 70.0])
 def test_crash_loop_drives_no_unwanted_neighbor_away(uptime_s: float) -> None:
     cluster = QuorateCluster(spread=ResourceAffinity(list(SIDS), "negative", strict=False))
     cluster.begin_crash_loop(APP, uptime_s=uptime_s)
-    cluster.sim.run(120 + 4 * uptime_s)
+    cluster.run(120 + 4 * uptime_s)
     assert len(set(cluster.list_start_nodes(APP))) > 1
     assert cluster.list_start_nodes(DB, OTHER) == []
 
@@ -255,14 +252,14 @@ def test_crash_loop_drives_no_unwanted_neighbor_away(uptime_s: float) -> None:
 def make_companions(**rules: Rule) -> QuorateCluster:
     home = NodeAffinity([APP], {"n1": 1})
     cluster = QuorateCluster(APP, DB, pair=ResourceAffinity([APP, DB], "positive"), home=home, **rules)
-    cluster.wait_until(30, lambda: cluster.operator.find_nodes(DB) == ["n1"] and cluster.operator.is_running(APP, DB))
+    cluster.wait_until(30, lambda: cluster.find_nodes(DB) == ["n1"] and cluster.is_running(APP, DB))
     return cluster
 
 
 def test_crash_loop_on_all_nodes_moves_no_companion() -> None:
     cluster = make_companions()
     cluster.begin_crash_loop(APP)
-    cluster.sim.run(300)
+    cluster.run(300)
     assert set(cluster.list_start_nodes(APP)) == {"n1", "n2", "n3"}
     assert cluster.list_start_nodes(APP)[-4:] == ["n1"] * 4
     assert cluster.list_start_nodes(DB) == []
@@ -271,20 +268,20 @@ def test_crash_loop_on_all_nodes_moves_no_companion() -> None:
 def test_companion_follows_after_a_stable_run() -> None:
     cluster = make_companions()
     cluster.begin_crash_loop(APP, "n1")
-    cluster.wait_until(120, lambda: bool(cluster.list_start_nodes(DB)))
-    assert cluster.operator.find_nodes(APP) == cluster.list_start_nodes(DB) != ["n1"]
+    cluster.wait_until(120, lambda: cluster.list_start_nodes(DB))
+    assert cluster.find_nodes(APP) == cluster.list_start_nodes(DB) != ["n1"]
 
 
 def test_companion_takes_no_part_in_failbacks_that_fail() -> None:
     cluster = make_companions()
     cluster.record_starts()
-    cluster.sim.services.faults.operations["n1", APP, ANY, "start"] = "fails"
-    cluster.sim.services.crash("n1", APP, APP)
-    cluster.sim.run(120)
+    cluster.services.faults.operations["n1", APP, ANY, "start"] = "fails"
+    cluster.crash(APP)
+    cluster.run(120)
     assert cluster.list_start_nodes(APP).count("n1") >= 6
     assert cluster.list_start_nodes(DB) == ["n2"]
-    cluster.sim.services.faults.operations.clear()
-    cluster.wait_until(200, lambda: cluster.operator.find_nodes(DB) == cluster.operator.find_nodes(APP) == ["n1"])
+    cluster.services.faults.operations.clear()
+    cluster.wait_until(200, lambda: cluster.find_nodes(DB) == cluster.find_nodes(APP) == ["n1"])
 
 
 # -------------------------------------------------------------------------------------------------------- rebalancing
@@ -296,46 +293,46 @@ def begin_rebalancing(*nodes: str) -> QuorateCluster:
     """Return a cluster with the FURTHER services on these nodes. All services have the same size."""
     cluster = QuorateCluster()
     for sid, node in zip(FURTHER, nodes, strict=True):
-        cluster.operator.configure(sid, Resource(node))
-    cluster.wait_until(30, lambda: cluster.operator.is_running(*FURTHER))
-    capacities = {node: {"maxcpu": 4, "maxmem": 4} for node in cluster.sim.nodes}
+        cluster.configure(sid, Resource(node))
+    cluster.wait_for_running(*FURTHER)
+    capacities = {node: {"maxcpu": 4, "maxmem": 4} for node in cluster.nodes}
     sizes = {sid: {"maxcpu": 1, "maxmem": 1} for sid in (*SIDS, *FURTHER)}
     cluster.sim.write(STATIC_STATS, {"nodes": capacities, "services": sizes})
-    cluster.sim.write(SETTINGS, {"scheduler": "static", "rebalance": True})
+    cluster.set_settings(scheduler="static", rebalance=True)
     cluster.record_starts()
     return cluster
 
 
 def test_service_that_cannot_start_has_no_healthy_one_rebalanced() -> None:
     cluster = begin_rebalancing("n1", "n2", "n3")
-    cluster.sim.services.faults.operations[ANY, APP, ANY, "start"] = "fails"
-    cluster.sim.services.crash("n1", APP, APP)
-    cluster.sim.run(60)
+    cluster.services.faults.operations[ANY, APP, ANY, "start"] = "fails"
+    cluster.crash(APP)
+    cluster.run(60)
     assert set(cluster.list_start_nodes(APP)) == {"n1", "n2", "n3"}
     assert cluster.list_start_nodes(DB, OTHER, *FURTHER) == []
 
 
 def test_rebalancing_stops_no_further_service_of_a_node_after_a_failed_stop() -> None:
     cluster = begin_rebalancing("n1", "n1", "n1")
-    cluster.sim.nodes["n1"].has_hanging_mount = True
-    cluster.sim.run(150)
+    cluster.nodes["n1"].has_hanging_mount = True
+    cluster.run(150)
     assert cluster.list_start_nodes(APP, *FURTHER) == ["n1"]
 
 
 def test_short_failback_delay_does_not_let_a_shared_hang_reset_each_node() -> None:
     cluster = SimulatedCluster(timing=Timing(failback_delay_s=0))
-    cluster.sim.write(SETTINGS, {"hang_limit_s": 10})
-    cluster.sim.nodes["n1"].hanging.add(APP)
-    cluster.wait_until(60, lambda: cluster.boot_numbers() == [2, 1, 1] and cluster.operator.is_running(*SIDS))
-    cluster.sim.nodes["n3"].hanging.add(OTHER)
-    cluster.sim.run(45)
+    cluster.set_settings(hang_limit_s=10)
+    cluster.nodes["n1"].hanging.add(APP)
+    cluster.wait_until(60, lambda: cluster.boot_numbers() == [2, 1, 1] and cluster.is_running(*SIDS))
+    cluster.nodes["n3"].hanging.add(OTHER)
+    cluster.run(45)
     assert cluster.boot_numbers() == [2, 1, 1]
 
 
 def test_no_failback_has_a_node_reset_again_for_the_same_hang() -> None:
     cluster = QuorateCluster(home=NodeAffinity([APP], {"n1": 1}))
-    cluster.sim.services.faults.operations["n1", APP, ANY, "start"] = "hangs"
-    cluster.sim.services.crash("n1", APP, APP)
-    cluster.sim.run(150)
-    assert (cluster.boot_numbers(), cluster.operator.is_running(APP)) == ([2, 1, 1], True)
+    cluster.services.faults.operations["n1", APP, ANY, "start"] = "hangs"
+    cluster.crash(APP)
+    cluster.run(150)
+    assert (cluster.boot_numbers(), cluster.is_running(APP)) == ([2, 1, 1], True)
     assert cluster.find_warning(WarningCode.RETURN_DELAYED, APP)

@@ -14,7 +14,7 @@ from hacore_lab.sim.faults.fault_actions import MIRROR_NAME, MIRRORED_SID
 from hacore_lab.sim.faults.fault_injection import FaultRun
 from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.state_checker import ViolationError
-from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster, list_seeds
 from tests.simulation.daemons.weakened_variants import VARIANTS
 from tests.simulation.tracing import traced_in_long_tests
 
@@ -31,7 +31,7 @@ class Cluster(SimulatedCluster):
         self.rows = Counter[str]()
         self.sim.before_request = self._count_row
         self.mirror = self.sim.replicas.add_mirror(MIRROR_NAME, "n1", "n3")
-        self.operator.configure(MIRRORED_SID, Resource("n1", config={"device": MIRROR_NAME}))
+        self.configure(MIRRORED_SID, Resource("n1", config={"device": MIRROR_NAME}))
         self.wait_for_writes("n1")
         self.wait_for_record("n1", "n3")
 
@@ -44,9 +44,7 @@ class Cluster(SimulatedCluster):
 
     def wait_for_writes(self, node: str) -> None:
         before = self.mirror.confirmed
-        self.wait_until(
-            FAILOVER_S, lambda: self.mirror.confirmed > before and self.operator.find_nodes(MIRRORED_SID) == [node]
-        )
+        self.wait_until(FAILOVER_S, lambda: self.mirror.confirmed > before and self.find_nodes(MIRRORED_SID) == [node])
 
     def assert_no_writes(self, duration_s: float) -> None:
         before = self.mirror.confirmed
@@ -55,10 +53,10 @@ class Cluster(SimulatedCluster):
 
 def test_writes_wait_for_the_claim_and_the_peer_is_recorded_after_its_resynchronisation() -> None:
     cluster = Cluster()
-    cluster.mirror.is_cut = cluster.sim.nodes["n1"].store_is_full = True
+    cluster.mirror.is_cut = cluster.nodes["n1"].store_is_full = True
     cluster.assert_no_writes(4)
     assert cluster.rows["replica.answered.unconfirmed"] > 1
-    cluster.sim.nodes["n1"].store_is_full = False
+    cluster.nodes["n1"].store_is_full = False
     cluster.wait_for_writes("n1")
     assert cluster.sim.store[record_key(MIRROR_NAME)].value == {"current": ["n1"]}
     cluster.mirror.is_cut = False
@@ -68,7 +66,7 @@ def test_writes_wait_for_the_claim_and_the_peer_is_recorded_after_its_resynchron
 
 def test_successor_claims_before_its_promotion() -> None:
     cluster = Cluster()
-    cluster.sim.power_off("n1", "power")
+    cluster.power_off("n1")
     cluster.wait_for_writes("n3")
     assert cluster.sim.store[record_key(MIRROR_NAME)].value == {"current": ["n3"]}
 
@@ -105,22 +103,22 @@ def test_start_tolerates_some_failed_reads(failed_reads: int, failed_starts: int
         process.node.store_refuses = is_start and next(failures, None) is not None
 
     cluster.sim.before_request = refuse_reads_of_starts
-    cluster.sim.services.crash(node, MIRRORED_SID, MIRRORED_SID)
+    cluster.crash(MIRRORED_SID)
     cluster.wait_for_writes(node)
     assert next(failures, None) is None
     assert [event["event"] for event in cluster.sim.events.entries].count("start_failed") == failed_starts
 
 
 def test_promotion_of_an_outdated_replica_loses_writes() -> None:
-    cluster = Cluster(**VARIANTS["grant a claim without the store"].options())
+    cluster = Cluster(**VARIANTS["grant a claim without the store"].options)
     cluster.sim.checker.disabled_properties = frozenset({NO_OUTDATED_PROMOTION})
-    cluster.sim.cut("n1")
+    cluster.cut("n1")
     with pytest.raises(ViolationError, match=NO_SPLIT_BRAIN.name):
-        cluster.sim.run(FAILOVER_S)
+        cluster.run(FAILOVER_S)
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 100))])
+@pytest.mark.parametrize("seed", list_seeds(100))
 def test_random_faults_lose_no_write(seed: int) -> None:
     others = ("cut", "quota", "lost_answers", "power", "kill", "pause", "relocate", "maintenance")
     sim = FaultRun(seed, {"ct:1": "n1"}, 60.0, fault_kinds=(*REPLICA_FAULTS, *others[seed % 2 :: 2])).run()

@@ -8,13 +8,10 @@ from typing import Any
 
 import pytest
 
-from hacore.admin.api.status_reader import build_status
-from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import WarningCode
 from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, Rule, StartOrder
-from hacore.core.documents.schema import RULES, Resource, dump
+from hacore.core.documents.schema import Resource
 from hacore.core.protocol.requests import Migrate, Request, Start, Stop
-from hacore.linux.clock import time_of_day_s
 from hacore_lab.sim.node_state import SimProcess
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
@@ -29,9 +26,9 @@ class ObservedCluster(SimulatedCluster):
     def __init__(self, first: str, *others: str, **rules: Rule) -> None:
         super().__init__(first)
         for sid in others:
-            self.operator.configure(sid, Resource("n1"))
-        self.sim.write(RULES, dump(rules))
-        self.wait_until(30, lambda: self.operator.is_running(first, *others))
+            self.configure(sid, Resource("n1"))
+        self.set_rules(**rules)
+        self.wait_for_running(first, *others)
         self.attempts: dict[tuple[type, str], list[tuple[float, str]]] = defaultdict(list)
         self.sim.before_request = self._record
 
@@ -46,35 +43,33 @@ class ObservedCluster(SimulatedCluster):
     def assert_backed_off(self, kind: type, sid: str) -> None:
         pauses_s = [later - earlier for (earlier, _), (later, _) in pairwise(self.attempts[kind, sid])]
         assert 2 <= len(pauses_s) <= 12
-        assert pauses_s[-1] >= self.sim.timing.max_start_pause_s
+        assert pauses_s[-1] >= self.timing.max_start_pause_s
 
     def find_warning(self, code: WarningCode) -> str:
-        status = build_status(ClusterView(self.sim.store.read(("",)), time_of_day_s()))
-        return next((warning.text for warning in status.warnings if warning.code == code), "")
+        return next((warning.text for warning in self.read_status().warnings if warning.code == code), "")
 
 
 @pytest.mark.thorough
 def test_live_drain_backs_off_and_succeeds_later() -> None:
     sid = "vm:1"
     cluster = ObservedCluster(sid)
-    cluster.sim.services.stuck.add(sid)
-    cluster.operator.give_command("enable-node-maintenance n1")
-    cluster.sim.run(200)
+    cluster.services.stuck.add(sid)
+    cluster.give("enable-node-maintenance n1", 200)
     cluster.assert_backed_off(Migrate, sid)
     assert cluster.list_nodes(Migrate, sid)[:2] == ["n2", "n3"]
     cluster.wait_until(10, lambda: f"{sid} could not be moved to n" in cluster.find_warning(WarningCode.MOVE_FAILED))
-    cluster.sim.services.stuck.clear()
-    cluster.wait_until(70, lambda: cluster.operator.is_running(sid) and cluster.operator.find_nodes(sid) != ["n1"])
+    cluster.services.stuck.clear()
+    cluster.wait_until(70, lambda: cluster.is_running(sid) and cluster.find_nodes(sid) != ["n1"])
     assert not cluster.find_warning(WarningCode.MOVE_FAILED)
 
 
 def test_service_that_can_neither_start_nor_move_its_data_backs_off() -> None:
     cluster = ObservedCluster(APP)
-    services = cluster.sim.services
+    services = cluster.services
     for faults in (services.with_local_data, services.failing, services.stuck):
         faults.add(APP)
-    services.crash("n1", APP, APP)
-    cluster.wait_until(30, lambda: cluster.operator.status["services"][APP].get("failed_cycles"))
+    cluster.crash(APP)
+    cluster.wait_until(30, lambda: cluster.read_record(APP).get("failed_cycles"))
     assert cluster.list_nodes(Migrate, APP) == ["n2", "n3"]
 
 
@@ -82,62 +77,62 @@ def test_service_that_can_neither_start_nor_move_its_data_backs_off() -> None:
 def test_service_whose_data_cannot_move_is_rarely_stopped_for_a_drain() -> None:
     sid = "fa:109"  # nine moves fail
     cluster = ObservedCluster(sid)
-    cluster.sim.services.with_local_data.add(sid)
-    cluster.operator.give_command("enable-node-maintenance n1")
+    cluster.services.with_local_data.add(sid)
+    cluster.give_command("enable-node-maintenance n1")
     cluster.wait_until(90, lambda: len(cluster.attempts[Migrate, sid]) == 3)
     (first_s, _), _, (third_s, _) = cluster.attempts[Stop, sid]
-    assert third_s - first_s >= cluster.sim.timing.failback_delay_s
+    assert third_s - first_s >= cluster.timing.failback_delay_s
     assert cluster.list_nodes(Migrate, sid) == ["n2", "n3", "n2"]
 
 
 @pytest.mark.thorough
 def test_failback_backs_off() -> None:
     cluster = ObservedCluster("vm:1")
-    cluster.sim.services.stuck.add("vm:1")
-    cluster.sim.write(RULES, dump({"home": NodeAffinity(["vm:1"], {"n2": 1})}))
-    cluster.sim.run(100)
+    cluster.services.stuck.add("vm:1")
+    cluster.set_rules(home=NodeAffinity(["vm:1"], {"n2": 1}))
+    cluster.run(100)
     assert cluster.list_nodes(Migrate, "vm:1") == ["n2", "n2"]
     assert "to n2" in cluster.find_warning(WarningCode.MOVE_FAILED)
-    cluster.sim.services.stuck.clear()
-    cluster.wait_until(130, lambda: cluster.operator.find_nodes("vm:1") == ["n2"])
+    cluster.services.stuck.clear()
+    cluster.wait_for_node("vm:1", "n2", 130)
 
 
 def test_commands_do_not_wait_for_the_pause() -> None:
     cluster = ObservedCluster("vm:1")
-    cluster.sim.services.stuck.add("vm:1")
-    cluster.operator.give_command("enable-node-maintenance n1")
+    cluster.services.stuck.add("vm:1")
+    cluster.give_command("enable-node-maintenance n1")
     cluster.wait_until(100, lambda: len(cluster.attempts[Migrate, "vm:1"]) == 7)
-    cluster.sim.run(3)
-    cluster.sim.services.stuck.clear()
-    cluster.operator.give_command("migrate vm:1 n3")
-    cluster.wait_until(10, lambda: cluster.operator.find_nodes("vm:1") == ["n3"])
+    cluster.run(3)
+    cluster.services.stuck.clear()
+    cluster.give_command("migrate vm:1 n3")
+    cluster.wait_for_node("vm:1", "n3", 10)
 
 
 def test_live_move_ends_if_its_target_fails_before_it_guards() -> None:
     cluster = ObservedCluster("vm:1")
-    cluster.sim.pause(cluster.get_daemon("n2", "lrm"), 100)
-    cluster.operator.give_command("enable-node-maintenance n1")
-    cluster.wait_until(10, lambda: cluster.operator.service_state("vm:1") == "migrate")
-    cluster.sim.power_off("n2", "power")
-    cluster.wait_until(60, lambda: cluster.operator.find_nodes("vm:1") == ["n3"])
+    cluster.pause("n2", "lrm", 100)
+    cluster.give_command("enable-node-maintenance n1")
+    cluster.wait_for_state("vm:1", "migrate", 10)
+    cluster.power_off("n2")
+    cluster.wait_for_node("vm:1", "n3", 60)
     assert cluster.list_nodes(Migrate, "vm:1") == ["n3"]
 
 
 @pytest.mark.thorough
 def test_cleanup_backs_off() -> None:
     cluster = ObservedCluster(APP)
-    cluster.sim.services.hidden.add(APP)
-    cluster.sim.run(200)
+    cluster.services.hidden.add(APP)
+    cluster.run(200)
     cluster.assert_backed_off(Stop, APP)
-    cluster.sim.services.hidden.clear()
-    cluster.wait_until(70, lambda: cluster.operator.is_running(APP))
+    cluster.services.hidden.clear()
+    cluster.wait_for_running(APP, within_s=70)
 
 
 def test_stop_for_a_shutdown_backs_off() -> None:
     cluster = ObservedCluster(APP)
-    cluster.sim.services.stuck.add(APP)
-    cluster.sim.send_signal(cluster.sim.nodes["n1"], "lrm", "shutdown")
-    cluster.sim.run(150)
+    cluster.services.stuck.add(APP)
+    cluster.sim.send_signal(cluster.nodes["n1"], "lrm", "shutdown")
+    cluster.run(150)
     cluster.assert_backed_off(Stop, APP)
 
 
@@ -146,30 +141,30 @@ def make_pair(**rules: Rule) -> ObservedCluster:
 
 
 def break_application(cluster: ObservedCluster) -> None:
-    cluster.sim.services.failing.add(APP)
-    cluster.sim.services.running["n1"].discard(APP)
+    cluster.services.failing.add(APP)
+    cluster.services.running["n1"].discard(APP)
 
 
 @pytest.mark.thorough
 def test_companion_stays_while_a_service_fails_everywhere() -> None:
     cluster = make_pair()
     break_application(cluster)
-    cluster.sim.run(150)
+    cluster.run(150)
     assert set(cluster.list_nodes(Start, APP)) == {"n1", "n2", "n3"}
-    cluster.wait_until(100, lambda: cluster.operator.status["services"][APP]["node"] == "n1")
-    cluster.sim.services.failing.clear()
-    cluster.wait_until(70, lambda: cluster.operator.is_running(APP))
-    cluster.sim.run(15)
-    assert cluster.operator.find_nodes(APP) == ["n1"]
+    cluster.wait_until(100, lambda: cluster.read_record(APP)["node"] == "n1")
+    cluster.services.failing.clear()
+    cluster.wait_for_running(APP, within_s=70)
+    cluster.run(15)
+    assert cluster.find_nodes(APP) == ["n1"]
     assert not cluster.attempts[Stop, DB]
 
 
 def test_companion_follows_when_the_service_runs_elsewhere() -> None:
     cluster = make_pair()
     break_application(cluster)
-    cluster.wait_until(60, lambda: cluster.operator.status["services"][APP]["node"] == "n3")
-    cluster.sim.services.failing.clear()
-    cluster.wait_until(30, lambda: cluster.operator.is_running(APP, DB) and cluster.operator.find_nodes(DB) == ["n3"])
+    cluster.wait_until(60, lambda: cluster.read_record(APP)["node"] == "n3")
+    cluster.services.failing.clear()
+    cluster.wait_until(30, lambda: cluster.is_running(APP, DB) and cluster.find_nodes(DB) == ["n3"])
     assert cluster.list_nodes(Start, DB) == ["n3"]
 
 
@@ -177,7 +172,7 @@ def test_companion_follows_when_the_service_runs_elsewhere() -> None:
 def test_needed_companion_comes_along_once_per_node() -> None:
     cluster = make_pair(order=StartOrder([APP], [DB]))
     break_application(cluster)
-    cluster.sim.run(400)
+    cluster.run(400)
     assert cluster.list_nodes(Start, DB) == ["n2", "n3"]
     assert cluster.list_nodes(Start, APP) == sorted(cluster.list_nodes(Start, APP))
     for at_s, node in cluster.attempts[Start, DB]:
@@ -188,16 +183,15 @@ def test_needed_companion_comes_along_once_per_node() -> None:
 def test_needed_companion_of_a_crash_loop_comes_along_once_per_node() -> None:
     cluster = make_pair(order=StartOrder([APP], [DB]))
     for _ in range(50):
-        for node in cluster.operator.find_nodes(APP):
-            cluster.sim.services.running[node].discard(APP)
-        cluster.sim.run(8)
+        for node in cluster.find_nodes(APP):
+            cluster.services.running[node].discard(APP)
+        cluster.run(8)
     assert cluster.list_nodes(Start, DB) == ["n2", "n3"]
 
 
 @pytest.mark.thorough
 def test_companion_does_not_follow_each_failed_move() -> None:
     cluster = make_pair()
-    cluster.sim.services.stuck.add(APP)
-    cluster.operator.give_command("enable-node-maintenance n1")
-    cluster.sim.run(100)
+    cluster.services.stuck.add(APP)
+    cluster.give("enable-node-maintenance n1", 100)
     assert cluster.list_nodes(Start, DB) == ["n2"]

@@ -6,7 +6,6 @@ from typing import Any
 import pytest
 
 from hacore.core.documents.node_reports import COPIES_REPORT
-from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.requests import FindCopies, Request, RowsDecided
 from hacore.core.protocol.tables.copy_table import COPY, REPORT_COPY, STOP_COPY
 from hacore_lab.sim.faults.fault_injection import FaultRun
@@ -14,7 +13,8 @@ from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.state_checker import ViolationError
 from hacore_lab.trace_check.checker import find_problems
 from hacore_lab.trace_check.conformance import check_steps
-from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.daemons.simulated_cluster import SimulatedCluster, list_seeds
+from tests.simulation.daemons.weakened_variants import change_row, with_table
 from tests.simulation.memory_traces import record_in_memory
 from tests.simulation.tracing import traced_in_long_tests
 
@@ -33,7 +33,7 @@ class Cluster(SimulatedCluster):
 
     @property
     def copies(self) -> set[str]:
-        return self.sim.nodes["n3"].copies
+        return self.nodes["n3"].copies
 
     def report(self) -> tuple[str, int] | None:
         report = (self.sim.store[COPIES_REPORT.key("n3")].value or {}).get(SID)
@@ -52,19 +52,17 @@ def cluster() -> Iterator[Cluster]:
 
 @pytest.mark.parametrize("command", ["disable-node-maintenance n3", "enable-node-maintenance n3"])
 def test_node_without_a_lock_stops_a_copy(cluster: Cluster, command: str) -> None:
-    cluster.operator.give_command(command)
-    cluster.sim.run(5)
+    cluster.give(command, 5)
     cluster.copies.add(SID)
     cluster.wait_until(SEARCH_S, lambda: cluster.report() == ("stopped", 1))
-    assert (cluster.copies, cluster.operator.find_nodes(SID), cluster.sim.nodes["n3"].armed) == (set(), ["n1"], False)
+    assert (cluster.copies, cluster.find_nodes(SID), cluster.nodes["n3"].armed) == (set(), ["n1"], False)
 
 
 def test_copy_is_stopped_when_its_node_joins(cluster: Cluster) -> None:
     for count in (1, 2):
-        cluster.sim.nodes["n3"].autostart.add(SID)
-        cluster.sim.power_off("n3", "power")
-        cluster.sim.boot("n3")
-        cluster.sim.run(6)
+        cluster.nodes["n3"].autostart.add(SID)
+        cluster.reset("n3")
+        cluster.run(6)
         assert cluster.report() == ("stopped", count)
     assert [*find_problems(cluster.traces)] == []
 
@@ -72,7 +70,7 @@ def test_copy_is_stopped_when_its_node_joins(cluster: Cluster) -> None:
 @pytest.mark.thorough
 def test_stuck_copy_is_reported_once_until_it_is_gone(cluster: Cluster) -> None:
     cluster.copies.add(SID)
-    cluster.sim.services.stuck.add(SID)
+    cluster.services.stuck.add(SID)
     cluster.wait_until(SEARCH_S, lambda: cluster.report() == ("stuck", 1))
     written = cluster.sim.store[COPIES_REPORT.key("n3")]
     cluster.assert_never(SEARCH_S, lambda: cluster.sim.store[COPIES_REPORT.key("n3")] != written)
@@ -81,7 +79,7 @@ def test_stuck_copy_is_reported_once_until_it_is_gone(cluster: Cluster) -> None:
 
 
 def test_ignored_service_may_run_anywhere(cluster: Cluster) -> None:
-    cluster.operator.request(SID, "ignored")
+    cluster.request(SID, "ignored")
     cluster.copies.add(SID)
     cluster.assert_never(SEARCH_S, lambda: not cluster.copies)
     assert cluster.sim.store[COPIES_REPORT.key("n3")].revision == 0
@@ -95,7 +93,7 @@ def pause_before_search(cluster: Cluster, command: str) -> None:
         if process is lrm and isinstance(request, FindCopies):
             cluster.sim.before_request = lambda *_: None
             cluster.sim.pause(lrm, 3)
-            cluster.operator.give_command(command)
+            cluster.give_command(command)
 
     cluster.sim.before_request = pause
     cluster.wait_until(SEARCH_S, lambda: lrm.paused)
@@ -104,18 +102,18 @@ def pause_before_search(cluster: Cluster, command: str) -> None:
 def start_by_hand_after_a_disarm(cluster: Cluster) -> None:
     pause_before_search(cluster, "disarm-ha ignore")
     cluster.copies.add(SID)
-    cluster.sim.run(10)
+    cluster.run(10)
 
 
 def test_copy_is_left_alone_until_the_cluster_is_armed(cluster: Cluster) -> None:
     start_by_hand_after_a_disarm(cluster)
     assert cluster.copies
-    cluster.operator.give_command("arm-ha")
+    cluster.give_command("arm-ha")
     cluster.wait_until(10, lambda: not cluster.copies)
 
 
 def test_trace_shows_a_stop_in_a_disarmed_cluster() -> None:
-    cluster = Cluster(SID, tables={**TABLES, "copy": COPY.replace_rows({"copy.found.unmanaged": ()})})
+    cluster = Cluster(SID, tables=with_table(COPY.replace_rows({"copy.found.unmanaged": ()})))
     start_by_hand_after_a_disarm(cluster)
     assert "was not read to belong elsewhere" in cluster.find_trace_problems()
 
@@ -123,36 +121,34 @@ def test_trace_shows_a_stop_in_a_disarmed_cluster() -> None:
 def test_service_that_arrives_during_a_search_is_no_copy() -> None:
     cluster = Cluster("vm:1", "ct:2", "ct:3")
     pause_before_search(cluster, "migrate vm:1 n3")
-    cluster.sim.run(10)
+    cluster.run(10)
     lines = [line for run in cluster.traces.process_runs for line in run.lines if line.request == RowsDecided.__name__]
     assert [line.fields["decided"][0]["row"] for line in lines] == ["copy.searching.found", "copy.found.unmanaged"]
-    assert cluster.operator.find_nodes("vm:1") == ["n3"]
+    assert cluster.find_nodes("vm:1") == ["n3"]
 
 
 def assign_during_the_stop(cluster: Cluster) -> None:
     cluster.copies.add(SID)
-    cluster.sim.services.hanging.add(SID)
+    cluster.services.hanging.add(SID)
     cluster.wait_until(SEARCH_S, lambda: cluster.report() == ("found", 1))
-    cluster.sim.services.hanging.clear()
-    cluster.operator.give_command(f"relocate {SID} n3")
-    cluster.sim.run(20)
+    cluster.services.hanging.clear()
+    cluster.give(f"relocate {SID} n3", 20)
 
 
 def test_start_waits_for_the_stop(cluster: Cluster) -> None:
     assign_during_the_stop(cluster)
-    assert (cluster.report(), cluster.operator.find_nodes(SID)) == (("stopped", 1), ["n3"])
+    assert (cluster.report(), cluster.find_nodes(SID)) == (("stopped", 1), ["n3"])
 
 
 def test_stop_hits_the_service_unless_workers_are_blocked() -> None:
-    row = COPY.by_id["copy.found.stop"]
-    table = COPY.replace_rows({row.id: COPY.copy_row(row.id, do=(REPORT_COPY, STOP_COPY))})
-    cluster = Cluster(SID, tables={**TABLES, "copy": table})
+    table = change_row(COPY, "copy.found.stop", do=(REPORT_COPY, STOP_COPY))
+    cluster = Cluster(SID, tables=with_table(table))
     with pytest.raises(ViolationError, match="OnlyCopiesStopped"):
         assign_during_the_stop(cluster)
     assert "gets a worker while its copy is being stopped" in cluster.find_trace_problems()
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 40))])
+@pytest.mark.parametrize("seed", list_seeds(40))
 def test_copies_end_among_other_faults(seed: int) -> None:
     kinds = ("copy", "copy", "copy", "power", "relocate", "hanging", "stuck", "cut", "kill", "update", "disarm")
     FaultRun(seed, fault_kinds=kinds).run()

@@ -7,11 +7,11 @@ import pytest
 from msgspec.structs import replace
 
 from hacore.core.documents.schema import Resource
-from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import ALWAYS, And, Guard, Table
 from hacore.core.protocol.tables.service_table import RUNS_NOWHERE_ELSE, SERVICE
 from hacore_lab.sim.state_checker import ViolationError
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
+from tests.simulation.daemons.weakened_variants import with_table
 from tests.simulation.tracing import traced_in_long_tests
 
 pytestmark = traced_in_long_tests
@@ -22,18 +22,18 @@ SID = "ct:9"
 def add_service(**options: Any) -> SimulatedCluster:
     """Return a cluster whose n3 has no other service, so its LRM is idle."""
     cluster = SimulatedCluster("ct:1", "ct:2", **options)
-    cluster.sim.nodes["n3"].running.add(SID)
-    cluster.operator.configure(SID, Resource("n1"))
+    cluster.nodes["n3"].running.add(SID)
+    cluster.configure(SID, Resource("n1"))
     return cluster
 
 
 def put_into_maintenance(cluster: SimulatedCluster) -> None:
-    cluster.operator.give_command("enable-node-maintenance n3")
-    cluster.wait_until(30, lambda: cluster.operator.status["nodes"]["n3"] == "maintenance")
+    cluster.give_command("enable-node-maintenance n3")
+    cluster.wait_until(30, lambda: cluster.status["nodes"]["n3"] == "maintenance")
 
 
 def restart_lrm(cluster: SimulatedCluster) -> None:
-    cluster.sim.kill(cluster.get_daemon("n3", "lrm"))
+    cluster.kill("n3", "lrm")
 
 
 def do_nothing(_: SimulatedCluster) -> None:
@@ -45,26 +45,25 @@ def do_nothing(_: SimulatedCluster) -> None:
 def test_new_service_waits_until_it_has_stopped_elsewhere(disturb: Callable[[SimulatedCluster], None]) -> None:
     cluster = add_service()
     disturb(cluster)
-    cluster.assert_never(60, lambda: cluster.operator.find_nodes(SID) != ["n3"])
-    assert cluster.operator.service_state(SID) == "new"
-    cluster.sim.nodes["n3"].running.discard(SID)
-    cluster.wait_until(20, lambda: cluster.operator.is_running(SID))
-    assert cluster.operator.find_nodes(SID) == ["n1"]
+    cluster.assert_runs_on(60, SID, "n3")
+    assert cluster.service_state(SID) == "new"
+    cluster.nodes["n3"].running.discard(SID)
+    cluster.wait_for_running(SID, within_s=20)
+    assert cluster.find_nodes(SID) == ["n1"]
 
 
 def test_node_that_is_off_does_not_prevent_the_start() -> None:
     cluster = SimulatedCluster("ct:1", "ct:2")
-    cluster.sim.power_off("n3", "power")
-    cluster.operator.configure(SID, Resource("n1"))
-    cluster.wait_until(20, lambda: cluster.operator.is_running(SID))
+    cluster.power_off("n3")
+    cluster.add(SID, within_s=20)
 
 
 def test_live_move_does_not_wait_for_a_third_node() -> None:
     cluster = SimulatedCluster("vm:1", "ct:2")
-    cluster.sim.pause(cluster.get_daemon("n3", "lrm"), 60)
-    cluster.operator.give_command("migrate vm:1 n2")
-    cluster.wait_until(20, lambda: cluster.operator.find_nodes("vm:1") == ["n2"])
-    cluster.wait_until(5, lambda: cluster.operator.is_running("vm:1"))
+    cluster.pause("n3", "lrm", 60)
+    cluster.give_command("migrate vm:1 n2")
+    cluster.wait_for_node("vm:1", "n2", 20)
+    cluster.wait_for_running("vm:1", within_s=5)
 
 
 def without_guard(table: Table) -> Table:
@@ -80,6 +79,6 @@ def without_guard(table: Table) -> Table:
 
 def test_service_runs_twice_without_the_guard() -> None:
     """The guard is what prevents it: without it, the simulation finds two instances."""
-    cluster = add_service(tables={**TABLES, "service": without_guard(SERVICE)})
+    cluster = add_service(tables=with_table(without_guard(SERVICE)))
     with pytest.raises(ViolationError, match=r"ServicesGuarded|SingleOwner"):
-        cluster.sim.run(60)
+        cluster.run(60)

@@ -29,145 +29,120 @@ START_S = 0.5
 @pytest.mark.parametrize("seed", range(3))
 def test_failover(seed: int) -> None:
     cluster = SimulatedCluster(seed=seed)
-    sid, name = cluster.find_service_not_on(cluster.operator.find_master())
-    cluster.sim.power_off(name, "power")
-    assert cluster.wait_until(60, lambda: cluster.operator.is_running(sid)) <= cluster.sim.timing.failover_s + START_S
+    sid, name = cluster.find_service_off_master()
+    cluster.power_off(name)
+    assert cluster.wait_for_running(sid, within_s=60) <= cluster.timing.failover_s + START_S
 
 
 @pytest.mark.parametrize("seed", range(3))
 def test_failover_of_the_masters_node(seed: int) -> None:
     cluster = SimulatedCluster(seed=seed)
-    name = cluster.operator.find_master()
-    (sid,) = (sid for sid in SIDS if cluster.operator.find_nodes(sid) == [name])
-    cluster.sim.power_off(name, "power")
-    assert (
-        cluster.wait_until(60, lambda: cluster.operator.is_running(sid))
-        <= cluster.sim.timing.failover_with_master_s + START_S
-    )
-
-
-@pytest.mark.parametrize("is_stuck", [False, True])
-def test_disconnected_node_is_reset_only_if_its_service_is_stuck(is_stuck: bool) -> None:
-    cluster = SimulatedCluster(if_isolated="kill")
-    sid, name = cluster.find_service_not_on(cluster.operator.find_master())
-    cluster.sim.services.stuck.update([sid] if is_stuck else [])
-    cluster.sim.cut(name)
-    cluster.wait_until(60, lambda: cluster.operator.find_nodes(sid) not in ([], [name]))
-    assert cluster.sim.nodes[name].boot_number == (2 if is_stuck else 1)
+    name = cluster.find_master()
+    (sid,) = (sid for sid in SIDS if cluster.find_nodes(sid) == [name])
+    cluster.power_off(name)
+    assert cluster.wait_for_running(sid, within_s=60) <= cluster.timing.failover_with_master_s + START_S
 
 
 def test_paused_lrm_causes_a_reset_and_a_failover() -> None:
     cluster = SimulatedCluster()
-    cluster.sim.pause(cluster.get_daemon("n2", "lrm"), 60)
-    timing = cluster.sim.timing
-    assert cluster.wait_until(30, lambda: not cluster.sim.nodes["n2"].powered) <= timing.watchdog_s + timing.reset_s
-    cluster.wait_until(60, lambda: cluster.operator.is_running(*SIDS))
-
-
-def test_killed_multiplexer_is_replaced_without_a_reset() -> None:
-    cluster = SimulatedCluster()
-    cluster.sim.kill(cluster.get_daemon("n2", "mux"))
-    cluster.assert_never(30, lambda: not cluster.operator.is_running(*SIDS))
-    assert cluster.boot_numbers() == [1, 1, 1]
+    cluster.pause("n2", "lrm", 60)
+    timing = cluster.timing
+    assert cluster.wait_for_power_off("n2") <= timing.watchdog_s + timing.reset_s
+    cluster.wait_for_running(*SIDS, within_s=60)
 
 
 def test_multiplexer_that_is_not_replaced_causes_a_reset() -> None:
     cluster = SimulatedCluster()
-    cluster.sim.nodes["n2"].disabled_daemons.add("mux")
-    cluster.sim.kill(cluster.get_daemon("n2", "mux"))
-    assert cluster.wait_until(30, lambda: not cluster.sim.nodes["n2"].powered) <= cluster.sim.timing.hardware_s
-    cluster.wait_until(60, lambda: cluster.operator.is_running(*SIDS))
+    cluster.nodes["n2"].disabled_daemons.add("mux")
+    cluster.kill("n2", "mux")
+    assert cluster.wait_for_power_off("n2") <= cluster.timing.hardware_s
+    cluster.wait_for_running(*SIDS, within_s=60)
 
 
 def test_update_leaves_services_running() -> None:
     cluster = SimulatedCluster()
-    for name in cluster.sim.nodes:
+    for name in cluster.nodes:
         lrm = cluster.get_daemon(name, "lrm")
-        cluster.sim.send_signal(cluster.sim.nodes[name], "lrm", "restart")
-        running = [node.running.copy() for node in cluster.sim.nodes.values()]
+        cluster.update_lrm(name)
+        running = [node.running.copy() for node in cluster.nodes.values()]
 
         def has_changed(running: list[set[str]] = running) -> bool:
-            return [node.running for node in cluster.sim.nodes.values()] != running
+            return [node.running for node in cluster.nodes.values()] != running
 
         cluster.assert_never(20, has_changed)
         assert not lrm.alive
-        cluster.wait_until(20, lambda: cluster.operator.is_running(*SIDS))
-        assert cluster.sim.nodes[name].armed
+        cluster.wait_for_running(*SIDS, within_s=20)
+        assert cluster.nodes[name].armed
     assert cluster.boot_numbers() == [1, 1, 1]
 
 
 def test_update_without_a_master_waits_with_an_armed_watchdog() -> None:
     cluster = SimulatedCluster()
-    for name in cluster.sim.nodes:
-        cluster.sim.pause(cluster.get_daemon(name, "crm"), 30)
+    for name in cluster.nodes:
+        cluster.pause(name, "crm", 30)
     lrm = cluster.get_daemon("n2", "lrm")
-    cluster.sim.send_signal(cluster.sim.nodes["n2"], "lrm", "restart")
-    cluster.assert_never(29, lambda: not lrm.alive or not cluster.sim.nodes["n2"].armed)
+    cluster.update_lrm("n2")
+    cluster.assert_never(29, lambda: not lrm.alive or not cluster.nodes["n2"].armed)
     cluster.wait_until(20, lambda: not lrm.alive)
-    cluster.wait_until(20, lambda: cluster.operator.is_running(*SIDS))
+    cluster.wait_for_running(*SIDS, within_s=20)
     assert cluster.boot_numbers() == [1, 1, 1]
 
 
 @pytest.mark.parametrize("restarts", [False, True])
 def test_lrm_killed_while_waiting_for_a_master_causes_a_reset_unless_it_restarts(restarts: bool) -> None:
     cluster = SimulatedCluster()
-    for name in cluster.sim.nodes:
-        cluster.sim.pause(cluster.get_daemon(name, "crm"), 30)
-    cluster.sim.send_signal(cluster.sim.nodes["n2"], "lrm", "restart")
-    cluster.sim.run(5)
-    cluster.sim.kill(cluster.get_daemon("n2", "lrm"))
-    cluster.sim.nodes["n2"].disabled_daemons.update([] if restarts else ["lrm"])
-    assert cluster.sim.run(10, lambda: not cluster.sim.nodes["n2"].powered) != restarts
-    cluster.wait_until(90, lambda: cluster.operator.is_running(*SIDS))
+    for name in cluster.nodes:
+        cluster.pause(name, "crm", 30)
+    cluster.update_lrm("n2")
+    cluster.run(5)
+    cluster.kill("n2", "lrm")
+    cluster.nodes["n2"].disabled_daemons.update([] if restarts else ["lrm"])
+    assert cluster.sim.run(10, lambda: not cluster.nodes["n2"].powered) != restarts
+    cluster.wait_for_running(*SIDS, within_s=90)
 
 
 @pytest.mark.parametrize("mode", ["freeze", "ignore"])
 def test_disarm_and_arm(mode: str) -> None:
     cluster = SimulatedCluster()
-    cluster.operator.give_command(f"disarm-ha {mode}")
-    cluster.wait_until(20, lambda: (cluster.operator.status.get("disarm") or {}).get("state") == "disarmed")
-    assert not any(node.armed for node in cluster.sim.nodes.values())
-    for name in cluster.sim.nodes:
-        cluster.sim.cut(name)
-    cluster.sim.run(30)
-    for name in cluster.sim.nodes:
-        cluster.sim.heal(name)
-    cluster.sim.run(10)
-    cluster.operator.give_command("arm-ha")
-    cluster.wait_until(20, lambda: cluster.operator.is_running(*SIDS))
+    cluster.disarm(mode, 20)
+    assert not any(node.armed for node in cluster.nodes.values())
+    cluster.cut(*cluster.nodes)
+    cluster.run(30)
+    cluster.heal(*cluster.nodes)
+    cluster.run(10)
+    cluster.give_command("arm-ha")
+    cluster.wait_for_running(*SIDS, within_s=20)
     assert cluster.boot_numbers() == [1, 1, 1]
-    assert all(node.armed for node in cluster.sim.nodes.values())
+    assert all(node.armed for node in cluster.nodes.values())
 
 
 def test_maintenance_and_return() -> None:
     cluster = SimulatedCluster()
-    cluster.operator.give_command("enable-node-maintenance n2")
-    cluster.wait_until(30, lambda: not cluster.sim.nodes["n2"].armed and cluster.operator.is_running(*SIDS))
-    assert cluster.operator.find_nodes("ct:2") != ["n2"]
-    cluster.operator.give_command("disable-node-maintenance n2")
-    cluster.wait_until(40, lambda: cluster.operator.find_nodes("ct:2") == ["n2"] and cluster.operator.is_running(*SIDS))
+    cluster.give_command("enable-node-maintenance n2")
+    cluster.wait_until(30, lambda: not cluster.nodes["n2"].armed and cluster.is_running(*SIDS))
+    assert cluster.find_nodes("ct:2") != ["n2"]
+    cluster.give_command("disable-node-maintenance n2")
+    cluster.wait_until(40, lambda: cluster.find_nodes("ct:2") == ["n2"] and cluster.is_running(*SIDS))
     assert cluster.boot_numbers() == [1, 1, 1]
 
 
 def test_only_a_relocation_stops_the_service() -> None:
     cluster = SimulatedCluster("vm:1", "ct:2")
-    cluster.operator.give_command("migrate vm:1 n3")
-    cluster.assert_never(10, lambda: not cluster.operator.find_nodes("vm:1"))
-    assert cluster.operator.find_nodes("vm:1") == ["n3"]
-    cluster.operator.give_command("migrate ct:2 n3")
-    cluster.wait_until(20, lambda: not cluster.operator.find_nodes("ct:2"))
-    cluster.wait_until(20, lambda: cluster.operator.find_nodes("ct:2") == ["n3"])
-    cluster.wait_until(20, lambda: cluster.operator.is_running("vm:1", "ct:2"))
+    cluster.give_command("migrate vm:1 n3")
+    cluster.assert_never(10, lambda: not cluster.find_nodes("vm:1"))
+    assert cluster.find_nodes("vm:1") == ["n3"]
+    cluster.give_command("migrate ct:2 n3")
+    cluster.wait_for_end("ct:2", 20)
+    cluster.wait_for_node("ct:2", "n3", 20)
+    cluster.wait_for_running("vm:1", "ct:2", within_s=20)
 
 
 def test_stop_and_start() -> None:
     cluster = SimulatedCluster()
-    cluster.operator.give_command("stop ct:2 5")
-    cluster.wait_until(
-        20, lambda: cluster.operator.service_state("ct:2") == "stopped" and not cluster.operator.find_nodes("ct:2")
-    )
-    cluster.operator.request("ct:2", "started")
-    cluster.wait_until(20, lambda: cluster.operator.is_running(*SIDS))
+    cluster.give_command("stop ct:2 5")
+    cluster.wait_until(20, lambda: cluster.service_state("ct:2") == "stopped" and not cluster.find_nodes("ct:2"))
+    cluster.request("ct:2", "started")
+    cluster.wait_for_running(*SIDS, within_s=20)
 
 
 def test_requested_restart_is_carried_out_once() -> None:
@@ -179,12 +154,12 @@ def test_requested_restart_is_carried_out_once() -> None:
             started.append((process.node.name, request.sid))
 
     cluster.sim.before_request = note_start
-    resource = cluster.operator.resources["ct:1"]
-    cluster.operator.configure("ct:1", replace(resource, version=1))
-    cluster.assert_never(20, lambda: bool(started))
-    cluster.operator.configure("ct:1", replace(resource, version=2, restart_version=2))
-    cluster.wait_until(10, lambda: bool(started) and cluster.operator.is_running(*SIDS))
-    cluster.sim.run(30)
+    resource = cluster.resources["ct:1"]
+    cluster.configure("ct:1", replace(resource, version=1))
+    cluster.assert_never(20, lambda: started)
+    cluster.configure("ct:1", replace(resource, version=2, restart_version=2))
+    cluster.wait_until(10, lambda: bool(started) and cluster.is_running(*SIDS))
+    cluster.run(30)
     assert started == [("n1", "ct:1")]
 
 
@@ -233,10 +208,10 @@ def test_failing_service_is_tried_on_all_nodes_with_growing_pauses() -> None:
             starts_s.append(cluster.sim.now)
 
     cluster.sim.before_request = count
-    cluster.wait_until(5, lambda: cluster.operator.status["services"]["ct:2"].get("running", False))
-    cluster.sim.services.failing.add("ct:2")
-    cluster.sim.nodes["n2"].running.discard("ct:2")
-    longest_s = cluster.sim.timing.max_start_pause_s
+    cluster.wait_until(5, lambda: cluster.read_record("ct:2").get("running", False))
+    cluster.services.failing.add("ct:2")
+    cluster.nodes["n2"].running.discard("ct:2")
+    longest_s = cluster.timing.max_start_pause_s
     cluster.wait_until(
         900,
         lambda: len(starts_s) > 6 and all(later - earlier > longest_s for earlier, later in pairwise(starts_s[-6:])),
@@ -244,23 +219,24 @@ def test_failing_service_is_tried_on_all_nodes_with_growing_pauses() -> None:
     assert Counter(starts[:6]) == {"n1": 2, "n2": 2, "n3": 2}, "max_restart 1: two starts on each node"
     pauses_s = [later - earlier for earlier, later in pairwise(starts_s)]
     assert sum(pauses_s[:5]) < longest_s < min(pauses_s[-5:]) < longest_s + 10
-    cluster.sim.services.failing.clear()
-    cluster.wait_until(longest_s + 10, lambda: cluster.operator.is_running(*SIDS))
-    cluster.wait_until(5, lambda: "failed_cycles" not in cluster.operator.status["services"]["ct:2"])
+    cluster.services.failing.clear()
+    cluster.wait_for_running(*SIDS, within_s=longest_s + 10)
+    cluster.wait_until(5, lambda: "failed_cycles" not in cluster.read_record("ct:2"))
 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("name", ["n3", *(pytest.param(name, marks=pytest.mark.slow) for name in ("n1", "n2"))])
 def test_service_that_only_one_node_can_run_finds_it(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = SimulatedCluster()
-    services = cluster.sim.services
-    start = services.start
+    start = cluster.services.start
     monkeypatch.setattr(
-        services, "start", lambda node, sid, member: start(node, sid, member) if name == node or sid != "ct:2" else None
+        cluster.services,
+        "start",
+        lambda node, sid, member: start(node, sid, member) if name == node or sid != "ct:2" else None,
     )
-    cluster.sim.nodes["n2"].running.discard("ct:2")
-    cluster.wait_until(30, lambda: cluster.operator.find_nodes("ct:2") == [name])
-    cluster.assert_never(300, lambda: cluster.operator.find_nodes("ct:2") != [name])
+    cluster.nodes["n2"].running.discard("ct:2")
+    cluster.wait_for_node("ct:2", name)
+    cluster.assert_runs_on(300, "ct:2", name)
 
 
 @pytest.mark.thorough
@@ -268,40 +244,40 @@ def test_service_that_keeps_crashing_on_its_node_runs_elsewhere() -> None:
     cluster = SimulatedCluster()
 
     def crash() -> None:
-        cluster.sim.nodes["n2"].running.discard("ct:2")
+        cluster.nodes["n2"].running.discard("ct:2")
         cluster.sim.schedule(3.0, crash)
 
     crash()
-    cluster.wait_until(60, lambda: cluster.operator.find_nodes("ct:2") in (["n1"], ["n3"]))
-    cluster.assert_never(300, lambda: cluster.operator.find_nodes("ct:2") in ([], ["n2"]))
+    cluster.wait_until(60, lambda: cluster.find_nodes("ct:2") in (["n1"], ["n3"]))
+    cluster.assert_never(300, lambda: cluster.find_nodes("ct:2") in ([], ["n2"]))
 
 
 def test_service_in_error_is_recovered_once_its_node_is_fenced() -> None:
     cluster = SimulatedCluster()
-    cluster.sim.services.stuck.add("ct:2")
-    cluster.operator.give_command("stop ct:2 5")
-    cluster.wait_until(60, lambda: cluster.operator.service_state("ct:2") == "error")
-    cluster.operator.request("ct:2", "started")
-    cluster.assert_never(60, lambda: cluster.operator.service_state("ct:2") != "error")
-    cluster.sim.power_off("n2", "power")
-    cluster.wait_until(60, lambda: cluster.operator.is_running(*SIDS))
+    cluster.services.stuck.add("ct:2")
+    cluster.give_command("stop ct:2 5")
+    cluster.wait_for_state("ct:2", "error", 60)
+    cluster.request("ct:2", "started")
+    cluster.assert_state(60, "ct:2", "error")
+    cluster.power_off("n2")
+    cluster.wait_for_running(*SIDS, within_s=60)
 
 
 @pytest.mark.thorough
 def test_service_that_cannot_be_monitored_keeps_its_state_and_is_recovered() -> None:
     cluster = SimulatedCluster()
-    cluster.sim.services.unresponsive.add("ct:2")
-    cluster.assert_never(300, lambda: cluster.operator.service_state("ct:2") != "started")
-    assert cluster.operator.find_nodes("ct:2") == ["n2"]
-    cluster.sim.services.unresponsive.clear()
-    cluster.sim.run(90)
-    cluster.sim.nodes["n2"].running.discard("ct:2")
-    cluster.wait_until(30, lambda: cluster.operator.is_running(*SIDS))
-    cluster.sim.services.unresponsive.add("ct:2")
-    cluster.sim.run(90)
-    cluster.sim.power_off("n2", "power")
-    cluster.sim.services.unresponsive.clear()
-    cluster.wait_until(60, lambda: cluster.operator.is_running(*SIDS))
+    cluster.services.unresponsive.add("ct:2")
+    cluster.assert_state(300, "ct:2", "started")
+    assert cluster.find_nodes("ct:2") == ["n2"]
+    cluster.services.unresponsive.clear()
+    cluster.run(90)
+    cluster.nodes["n2"].running.discard("ct:2")
+    cluster.wait_for_running(*SIDS)
+    cluster.services.unresponsive.add("ct:2")
+    cluster.run(90)
+    cluster.power_off("n2")
+    cluster.services.unresponsive.clear()
+    cluster.wait_for_running(*SIDS, within_s=60)
 
 
 @pytest.mark.parametrize("fault", ["pause", "cut", "kill"])

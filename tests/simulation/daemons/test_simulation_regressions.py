@@ -7,12 +7,11 @@ from functools import partial
 import pytest
 
 from hacore.core.documents.rules import CheckOfNode, NodeCheck
-from hacore.core.documents.schema import RULES, STATUS, CrashLoop, Resource, dump
+from hacore.core.documents.schema import STATUS, CrashLoop, Resource, dump
 from hacore.core.protocol.requests import Transact
 from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
 from hacore_lab.sim.faults.truth_checker import TruthChecker, list_warnings
 from hacore_lab.sim.node_state import Deferral, SimProcess
-from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.simulator import Simulator
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
@@ -20,36 +19,36 @@ from tests.simulation.tracing import traced_in_long_tests
 pytestmark = traced_in_long_tests
 
 
-def start_cluster(seed: int, *sids: str) -> tuple[Simulator, Operator]:
-    """Start three nodes with running services, the first on n1, the second on n2, and so on."""
-    sim = Simulator(seed)
-    operator = Operator(sim)
-    sim.start_cluster({sid: f"n{i % 3 + 1}" for i, sid in enumerate(sids)})
-    assert sim.run(30, lambda: operator.is_running(*sids))
-    sim.run(5)
-    return sim, operator
+class StartedCluster(SimulatedCluster):
+    """A cluster whose services are configured before its nodes boot, and have run for a while."""
+
+    def __init__(self, *sids: str) -> None:
+        self.attach(Simulator(1))
+        self.sim.start_cluster(dict(zip(sids, self.nodes, strict=False)))
+        self.wait_for_running(*sids)
+        self.run(5)
 
 
 def test_late_write_of_the_mode_active_thaws_no_unguarded_service() -> None:
     """The write of an LRM's mode active is delayed until the LRM has released its lock and watchdog."""
-    sim, _ = start_cluster(1, "ct:1", "ct:2")
-    n1 = sim.nodes["n1"]
-    sim.send_signal(n1, "lrm", "restart")
-    assert sim.run(30, lambda: "lrm" not in n1.daemons)
-    assert sim.run(30, lambda: "lrm" in n1.daemons)
+    cluster = StartedCluster("ct:1", "ct:2")
+    n1 = cluster.nodes["n1"]
+    cluster.update_lrm("n1")
+    cluster.wait_until(30, lambda: "lrm" not in n1.daemons)
+    cluster.wait_until(30, lambda: "lrm" in n1.daemons)
 
     def defer_write(_: SimProcess, request: Transact) -> Deferral | None:
         status = request.writes.get("lrm/n1")
         if status is None or status["mode"] != "active":
             return None
-        sim.defer_write = lambda _, __: None
-        sim.schedule(0.6, lambda: sim.send_signal(n1, "lrm", "restart"))
-        return partial(sim.schedule, 4.0)
+        cluster.sim.defer_write = lambda _, __: None
+        cluster.sim.schedule(0.6, lambda: cluster.update_lrm("n1"))
+        return partial(cluster.sim.schedule, 4.0)
 
-    sim.defer_write = defer_write
-    assert sim.run(30, lambda: "lrm" not in n1.daemons and not n1.armed)
-    sim.cut("n1")
-    sim.run(60)
+    cluster.sim.defer_write = defer_write
+    cluster.wait_until(30, lambda: "lrm" not in n1.daemons and not n1.armed)
+    cluster.cut("n1")
+    cluster.run(60)
 
 
 @pytest.mark.thorough
@@ -66,152 +65,149 @@ def test_slow_store_causes_no_reset(services: int, slowness: float) -> None:
 
 
 def test_moving_service_does_not_delay_a_reboot() -> None:
-    sim, operator = start_cluster(1, "ct:1", "ct:2")
-    operator.give_command("relocate ct:1 n3")
-    assert sim.run(10, lambda: operator.service_state("ct:1") == "relocate")
-    sim.shut_down("n1", "reboot")
-    assert sim.run(50, lambda: sim.nodes["n1"].boot_number == 2)
+    cluster = StartedCluster("ct:1", "ct:2")
+    cluster.give_command("relocate ct:1 n3")
+    cluster.wait_for_state("ct:1", "relocate", 10)
+    cluster.sim.shut_down("n1", "reboot")
+    cluster.wait_for_reboot("n1", 50)
 
 
 def test_service_in_error_does_not_delay_a_reboot() -> None:
-    sim, operator = start_cluster(1, "ct:1", "ct:2")
-    sim.services.stuck.add("ct:1")
-    operator.give_command("stop ct:1 5")
-    assert sim.run(60, lambda: operator.service_state("ct:1") == "error")
-    sim.services.stuck.clear()
-    sim.shut_down("n1", "reboot")
-    assert sim.run(50, lambda: sim.nodes["n1"].boot_number == 2)
-
-
-def count_events(sim: Simulator, kind: str) -> int:
-    return sum(event["event"] == kind for event in sim.events.entries)
+    cluster = StartedCluster("ct:1", "ct:2")
+    cluster.services.stuck.add("ct:1")
+    cluster.give_command("stop ct:1 5")
+    cluster.wait_for_state("ct:1", "error", 60)
+    cluster.services.stuck.clear()
+    cluster.sim.shut_down("n1", "reboot")
+    cluster.wait_for_reboot("n1", 50)
 
 
 def test_failed_stop_is_retried_only_after_another_request() -> None:
-    sim, operator = start_cluster(1, "ct:1", "ct:2")
-    sim.services.stuck.add("ct:1")
-    operator.request("ct:1", "disabled")
-    sim.run(60)
-    assert (operator.service_state("ct:1"), count_events(sim, "stop_failed")) == ("error", 1)
-    sim.services.stuck.clear()
-    sim.run(20)
-    assert operator.service_state("ct:1") == "error"
-    operator.request("ct:1", "stopped")
-    sim.run(10)
-    operator.request("ct:1", "disabled")
-    assert sim.run(20, lambda: operator.service_state("ct:1") == "stopped")
+    cluster = StartedCluster("ct:1", "ct:2")
+    cluster.services.stuck.add("ct:1")
+    cluster.request("ct:1", "disabled")
+    cluster.run(60)
+    assert (cluster.service_state("ct:1"), len(cluster.list_events("stop_failed"))) == ("error", 1)
+    cluster.services.stuck.clear()
+    cluster.run(20)
+    assert cluster.service_state("ct:1") == "error"
+    cluster.request("ct:1", "stopped")
+    cluster.run(10)
+    cluster.request("ct:1", "disabled")
+    cluster.wait_for_state("ct:1", "stopped", 20)
 
 
 def test_blocked_recovery_is_reported_once() -> None:
-    sim, operator = start_cluster(1, "ct:1", "ct:2", "ct:3")
+    cluster = StartedCluster("ct:1", "ct:2", "ct:3")
     rule = {"type": "node-affinity", "resources": ["ct:3"], "nodes": {"n3": 1}, "strict": True}
-    sim.write("rules", {"here": rule})
+    cluster.sim.write("rules", {"here": rule})
     for _ in range(2):
-        count_before = count_events(sim, "recovery_blocked")
-        sim.power_off("n3", "power")
-        assert sim.run(60, lambda: operator.service_state("ct:3") == "recovery")
-        sim.run(30)
-        assert count_events(sim, "recovery_blocked") == count_before + 1
-        sim.boot("n3")
-        assert sim.run(60, lambda: operator.is_running("ct:3"))
+        count_before = len(cluster.list_events("recovery_blocked"))
+        cluster.power_off("n3")
+        cluster.wait_for_state("ct:3", "recovery", 60)
+        cluster.run(30)
+        assert len(cluster.list_events("recovery_blocked")) == count_before + 1
+        cluster.boot("n3")
+        cluster.wait_for_running("ct:3", within_s=60)
 
 
 def test_service_that_was_ignored_for_a_while_runs_once() -> None:
     """Meanwhile its node's LRM becomes idle. Then the node is disconnected, and the service is managed again."""
-    sim, operator = start_cluster(1, "ct:1", "ct:2")
-    operator.request("ct:1", "ignored")
-    assert sim.run(90, lambda: not sim.nodes["n1"].armed)
-    sim.cut("n1")
-    sim.run(5)
-    operator.request("ct:1", "started")
-    sim.run(60)
+    cluster = StartedCluster("ct:1", "ct:2")
+    cluster.request("ct:1", "ignored")
+    cluster.wait_until(90, lambda: not cluster.nodes["n1"].armed)
+    cluster.cut("n1")
+    cluster.run(5)
+    cluster.request("ct:1", "started")
+    cluster.run(60)
 
 
 def test_disarm_completes_if_the_release_of_a_lock_is_lost() -> None:
-    sim, operator = start_cluster(1, "ct:1", "ct:2")
+    cluster = StartedCluster("ct:1", "ct:2")
 
     def defer_write(_: SimProcess, request: Transact) -> Deferral | None:
         lock = request.writes.get("lock/agent/n1")
         if lock is None or lock["owner"]:
             return None
-        sim.defer_write = lambda _, __: None
-        return partial(sim.schedule, 1000.0)
+        cluster.sim.defer_write = lambda _, __: None
+        return partial(cluster.sim.schedule, 1000.0)
 
-    sim.defer_write = defer_write
-    operator.give_command("disarm-ha freeze")
-    assert sim.run(10, lambda: not any(node.armed for node in sim.nodes.values()))
-    assert sim.run(60, lambda: (operator.status.get("disarm") or {}).get("state") == "disarmed")
+    cluster.sim.defer_write = defer_write
+    cluster.give_command("disarm-ha freeze")
+    cluster.wait_until(10, lambda: not any(node.armed for node in cluster.nodes.values()))
+    cluster.wait_until(60, lambda: (cluster.status.get("disarm") or {}).get("state") == "disarmed")
 
 
 def test_service_that_arrives_on_an_unguarded_node_is_not_recovered_elsewhere() -> None:
     """The target has rebooted, but its lock and status are still those of a guarded node. Then it is disconnected."""
-    sim, operator = start_cluster(1, "vm:1", "ct:2")
-    operator.give_command("migrate vm:1 n2")
-    assert sim.run(20, lambda: operator.service_state("vm:1") == "migrate")
-    sim.power_off("n2", "power")
-    sim.boot("n2")
-    lrm = sim.nodes["n2"].daemons["lrm"]
-    sim.pause(lrm, 600.0)
-    assert sim.run(30, lambda: operator.find_nodes("vm:1") == ["n2"])
-    assert not sim.nodes["n2"].armed
-    sim.cut("n2")
-    assert not sim.run(120, lambda: operator.find_nodes("vm:1") != ["n2"])
-    assert operator.service_state("vm:1") == "new"
-    sim.heal("n2")
-    sim.resume(lrm)
-    assert sim.run(30, lambda: operator.service_state("vm:1") == "started" and operator.is_running("vm:1"))
+    cluster = StartedCluster("vm:1", "ct:2")
+    cluster.give_command("migrate vm:1 n2")
+    cluster.wait_for_state("vm:1", "migrate", 20)
+    cluster.reset("n2")
+    lrm = cluster.nodes["n2"].daemons["lrm"]
+    cluster.sim.pause(lrm, 600.0)
+    cluster.wait_for_node("vm:1", "n2")
+    assert not cluster.nodes["n2"].armed
+    cluster.cut("n2")
+    cluster.assert_runs_on(120, "vm:1", "n2")
+    assert cluster.service_state("vm:1") == "new"
+    cluster.heal("n2")
+    cluster.sim.resume(lrm)
+    cluster.wait_for_running("vm:1")
 
 
 def test_update_of_the_target_and_live_move_do_not_deadlock() -> None:
     """The target restarts only when no service is arriving; the source waits for an active target (seed 47)."""
-    sim, operator = start_cluster(1, "vm:1", "ct:2")
-    n2 = sim.nodes["n2"]
-    crms = [node.daemons["crm"] for node in sim.nodes.values()]
+    cluster = StartedCluster("vm:1", "ct:2")
+    n2 = cluster.nodes["n2"]
+    crms = [node.daemons["crm"] for node in cluster.nodes.values()]
     for crm in crms:
-        sim.pause(crm, 2.0)
-    operator.give_command("migrate vm:1 n2")
-    sim.send_signal(n2, "lrm", "restart")
-    assert sim.run(60, lambda: "lrm" not in n2.daemons or operator.find_nodes("vm:1") == ["n2"])
+        cluster.sim.pause(crm, 2.0)
+    cluster.give_command("migrate vm:1 n2")
+    cluster.sim.send_signal(n2, "lrm", "restart")
+    cluster.wait_until(60, lambda: "lrm" not in n2.daemons or cluster.find_nodes("vm:1") == ["n2"])
 
 
 def test_returning_node_is_not_fenced_before_its_first_heartbeat() -> None:
     """Its LRM is active, so the master thaws its services, but also considers the node lost (seed 5023)."""
-    sim, operator = start_cluster(1, "ct:1", "ct:2")
-    sim.write("settings", {"shutdown_policy": "freeze"})
-    sim.shut_down("n2", "shutdown")
-    assert sim.run(30, lambda: not sim.nodes["n2"].powered)
-    sim.run(6)
-    sim.boot("n2")
-    sim.defer_write = lambda _, request: partial(sim.schedule, 0.5) if "heartbeat/n2" in request.writes else None
-    sim.schedule(3.0, lambda: setattr(sim, "defer_write", lambda _, __: None))
-    assert not sim.run(30, lambda: operator.status["nodes"]["n2"] == "fence")
-    assert sim.nodes["n2"].boot_number == 2
+    cluster = StartedCluster("ct:1", "ct:2")
+    cluster.set_settings(shutdown_policy="freeze")
+    cluster.sim.shut_down("n2", "shutdown")
+    cluster.wait_for_power_off("n2")
+    cluster.run(6)
+    cluster.boot("n2")
+    cluster.sim.defer_write = lambda _, request: (
+        partial(cluster.sim.schedule, 0.5) if "heartbeat/n2" in request.writes else None
+    )
+    cluster.sim.schedule(3.0, lambda: setattr(cluster.sim, "defer_write", lambda _, __: None))
+    cluster.assert_never(30, lambda: cluster.status["nodes"]["n2"] == "fence")
+    assert cluster.nodes["n2"].boot_number == 2
 
 
 def test_shutdown_stops_a_service_that_has_just_arrived() -> None:
     """The source loses its power before it reports that the service has moved, so the record still names the source."""
-    sim, operator = start_cluster(1, "vm:1", "ct:2")
-    sim.write("settings", {"shutdown_policy": "failover"})
-    operator.give_command("migrate vm:1 n2")
-    assert sim.run(20, lambda: "vm:1" in sim.nodes["n2"].running)
-    sim.power_off("n1", "power")
-    sim.schedule(2, lambda: sim.boot("n1"))
-    sim.shut_down("n2", "reboot")
-    assert sim.run(60, lambda: sim.nodes["n2"].boot_number == 2)
-    assert sim.run(60, lambda: operator.is_running("vm:1", "ct:2"))
+    cluster = StartedCluster("vm:1", "ct:2")
+    cluster.set_settings(shutdown_policy="failover")
+    cluster.give_command("migrate vm:1 n2")
+    cluster.wait_until(20, lambda: "vm:1" in cluster.nodes["n2"].running)
+    cluster.power_off("n1")
+    cluster.sim.schedule(2, lambda: cluster.boot("n1"))
+    cluster.sim.shut_down("n2", "reboot")
+    cluster.wait_for_reboot("n2", 60)
+    cluster.wait_for_running("vm:1", "ct:2", within_s=60)
 
 
 def test_service_in_error_can_be_configured_on_another_node() -> None:
     """The old node's LRM must report it stopped, although it is now configured for another node (seed 158)."""
     cluster = SimulatedCluster()
-    cluster.sim.services.stuck.add("ct:1")
-    cluster.operator.give_command("stop ct:1 5")
-    cluster.wait_until(30, lambda: cluster.operator.service_state("ct:1") == "error")
-    cluster.sim.services.stuck.clear()
-    cluster.operator.configure("ct:1", Resource("n2", "disabled"))
-    assert cluster.sim.run(30, lambda: cluster.operator.service_state("ct:1") == "stopped")
-    cluster.operator.request("ct:1", "started")
-    assert cluster.sim.run(30, lambda: cluster.operator.find_nodes("ct:1") == ["n2"])
+    cluster.services.stuck.add("ct:1")
+    cluster.give_command("stop ct:1 5")
+    cluster.wait_for_state("ct:1", "error")
+    cluster.services.stuck.clear()
+    cluster.configure("ct:1", Resource("n2", "disabled"))
+    cluster.wait_for_state("ct:1", "stopped")
+    cluster.request("ct:1", "started")
+    cluster.wait_for_node("ct:1", "n2")
 
 
 @pytest.mark.parametrize(
@@ -231,45 +227,47 @@ def test_trace_explains_each_reset(seed: int, duration_s: float, extra_kinds: tu
 def test_new_service_starts_although_its_first_probe_has_failed() -> None:
     """Nothing repeated that probe, and there was no warning (seed 435)."""
     cluster = SimulatedCluster()
-    faults = cluster.sim.services.faults.operations
+    faults = cluster.services.faults.operations
     faults["n1", "ct:new", "ct:new", "monitor"] = "fails"
-    cluster.operator.configure("ct:new", Resource("n1"))
-    cluster.sim.run(20)
+    cluster.configure("ct:new", Resource("n1"))
+    cluster.run(20)
     warnings = list_warnings(TruthChecker(cluster.sim).read_view(), "ct:new")
     assert any("the check of ct:new fails on n1" in it.text for it in warnings)
     faults.clear()
-    cluster.wait_until(60, lambda: cluster.operator.is_running("ct:new"))
+    cluster.wait_for_running("ct:new", within_s=60)
 
 
 @pytest.mark.thorough
 def test_crash_loop_does_not_pause_the_move_of_a_service_that_a_check_keeps_down() -> None:
     """Only a stable run ends a crash loop, and only the move could lead to one (seed 1029)."""
     cluster = SimulatedCluster("ct:1", nodes=3)
-    sim, check = cluster.sim, NodeCheck(["ct:1"], CheckOfNode("true", interval_s=2, timeout_s=1))
-    sim.write(RULES, {"uplink": dump(check)})
-    sim.run(20)
-    sim.services.stuck.add("ct:1")
-    cluster.operator.give_command("relocate ct:1 n2")
-    cluster.wait_until(30, lambda: cluster.operator.status["services"]["ct:1"].get("failed_target") == "n2")
-    sim.services.stuck.clear()
-    sim.services.check_outcomes["n1", "uplink"] = "failed"
-    status = cluster.operator.status
-    sim.write(STATUS, status | {"crash_loops": {"ct:1": dump(CrashLoop(3, "exit", is_looping=True))}})
-    sim.services.crash("n1", "ct:1", "ct:1")
-    cluster.wait_until(120, lambda: cluster.operator.find_nodes("ct:1") in (["n2"], ["n3"]))
+    check = NodeCheck(["ct:1"], CheckOfNode("true", interval_s=2, timeout_s=1))
+    cluster.set_rules(uplink=check)
+    cluster.run(20)
+    cluster.services.stuck.add("ct:1")
+    cluster.give_command("relocate ct:1 n2")
+    cluster.wait_until(30, lambda: cluster.read_record("ct:1").get("failed_target") == "n2")
+    cluster.services.stuck.clear()
+    cluster.services.check_outcomes["n1", "uplink"] = "failed"
+    status = cluster.status
+    cluster.sim.write(STATUS, status | {"crash_loops": {"ct:1": dump(CrashLoop(3, "exit", is_looping=True))}})
+    cluster.crash("ct:1")
+    cluster.wait_until(120, lambda: cluster.find_nodes("ct:1") in (["n2"], ["n3"]))
 
 
 @pytest.mark.thorough
 def test_group_that_is_repaired_before_it_has_ever_been_ready_has_a_warning() -> None:
     cluster = SimulatedCluster("group:1")
-    sim, sid = cluster.sim, "group:1"
-    sim.services.faults.operations["*", sid, "ocf:disk", "monitor"] = "times_out"
-    sim.power_off("n1", "power")
+    sid = "group:1"
+    cluster.services.faults.operations["*", sid, "ocf:disk", "monitor"] = "times_out"
+    cluster.power_off("n1")
 
     def is_warned() -> bool:
-        return any("crashed during its start" in it.text for it in list_warnings(TruthChecker(sim).read_view(), sid))
+        return any(
+            "crashed during its start" in it.text for it in list_warnings(TruthChecker(cluster.sim).read_view(), sid)
+        )
 
-    assert any(sim.run(10) or is_warned() for _ in range(40))
+    assert any(cluster.sim.run(10) or is_warned() for _ in range(40))
 
 
 @pytest.mark.thorough
@@ -277,13 +275,10 @@ def test_spare_worker_goes_to_the_service_that_has_crashed_after_the_slow_ones()
     """It waited 10 s for each sick service that was queued before it (seed 1589)."""
     sick = [f"ct:sick{number}" for number in range(9)]
     cluster = SimulatedCluster("ct:1")
-    sim = cluster.sim
+    cluster.add(*sick, within_s=60)
     for sid in sick:
-        cluster.operator.configure(sid, Resource("n1"))
-    cluster.wait_until(60, lambda: cluster.operator.is_running(*sick))
-    for sid in sick:
-        sim.services.faults.operations["*", sid, sid, "start"] = "hangs"
-        sim.services.crash("n1", sid, sid)
-    sim.run(2 * sim.timing.monitor_s)
-    sim.services.crash("n1", "ct:1", "ct:1")
-    assert sim.run(25, lambda: cluster.operator.is_running("ct:1"))
+        cluster.services.faults.operations["*", sid, sid, "start"] = "hangs"
+        cluster.crash(sid)
+    cluster.run(2 * cluster.timing.monitor_s)
+    cluster.crash("ct:1")
+    cluster.wait_for_running("ct:1", within_s=25)

@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 
 from hacore.core.documents.rules import StartOrder
-from hacore.core.documents.schema import RULES, dump
 from hacore.core.protocol.requests import Request, Start
 from hacore_lab.sim.node_state import SimProcess
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
@@ -20,33 +19,29 @@ APP, DB, _ = SIDS
 class OrderedCluster(SimulatedCluster):
     def __init__(self, seed: int = 1, **rule: Any) -> None:
         super().__init__(seed=seed)
-        self.sim.write(RULES, dump({"boot": StartOrder([APP], [DB], **rule)}))
+        self.set_rules(boot=StartOrder([APP], [DB], **rule))
         self.starts: list[bool] = []
         """For each start of the application: whether the database was running."""
-        self.sim.run(5)
+        self.run(5)
         self.sim.before_request = self._record_start
 
     def _record_start(self, _: SimProcess, request: Request[Any]) -> None:
         if isinstance(request, Start) and request.sid == APP:
-            self.starts.append(bool(self.operator.find_nodes(DB)))
+            self.starts.append(bool(self.find_nodes(DB)))
 
     def wait_for_all(self) -> None:
-        self.wait_until(200, lambda: self.operator.is_running(*SIDS))
-
-    def stop_database(self) -> None:
-        self.operator.request(DB, "stopped")
-        self.wait_until(30, lambda: self.operator.service_state(DB) == "stopped")
+        self.wait_for_running(*SIDS, within_s=200)
 
     def make_application_wait(self) -> None:
-        self.stop_database()
-        self.sim.services.running["n1"].discard(APP)
-        self.assert_never(30, lambda: bool(self.starts))
+        self.stop(DB)
+        self.services.running["n1"].discard(APP)
+        self.assert_never(30, lambda: self.starts)
 
     def restart_lrm(self) -> None:
         old = self.get_daemon("n1", "lrm")
         self.sim.send_signal(old.node, "lrm", "restart")
         self.wait_until(30, lambda: old.node.daemons.get("lrm", old) is not old)
-        self.sim.run(15)
+        self.run(15)
 
 
 @pytest.mark.thorough
@@ -54,12 +49,10 @@ class OrderedCluster(SimulatedCluster):
 @pytest.mark.parametrize("disable", [False, True])
 def test_cold_start_does_not_trust_the_old_status(late_s: int, disable: bool) -> None:
     cluster = OrderedCluster(disable=disable)
-    cluster.sim.services.hanging.add(DB)
-    for name in cluster.sim.nodes:
-        cluster.sim.power_off(name, "power")
-    cluster.sim.boot("n1")
-    cluster.sim.boot("n3")
-    cluster.sim.schedule(late_s, lambda: cluster.sim.boot("n2"))
+    cluster.services.hanging.add(DB)
+    cluster.power_off(*cluster.nodes)
+    cluster.boot("n1", "n3")
+    cluster.sim.schedule(late_s, lambda: cluster.boot("n2"))
     cluster.wait_for_all()
     assert cluster.starts == [not disable]
 
@@ -68,15 +61,15 @@ def test_cold_start_does_not_trust_the_old_status(late_s: int, disable: bool) ->
 @pytest.mark.parametrize("seed", range(3))
 def test_maintenance_and_recovery(seed: int) -> None:
     cluster = OrderedCluster(seed)
-    cluster.operator.give_command(f"relocate {DB} n1")
-    cluster.wait_until(30, lambda: cluster.operator.find_nodes(DB) == ["n1"])
-    cluster.sim.services.hanging.add(DB)
-    cluster.operator.give_command("enable-node-maintenance n1")
+    cluster.give_command(f"relocate {DB} n1")
+    cluster.wait_for_node(DB, "n1")
+    cluster.services.hanging.add(DB)
+    cluster.give_command("enable-node-maintenance n1")
     cluster.wait_until(200, lambda: len(cluster.starts) == 1)
-    cluster.sim.run(5)
-    cluster.operator.give_command("disable-node-maintenance n1")
-    cluster.wait_until(200, lambda: cluster.sim.services.running["n1"] == {APP, DB})
-    cluster.sim.power_off("n1", "power")
+    cluster.run(5)
+    cluster.give_command("disable-node-maintenance n1")
+    cluster.wait_until(200, lambda: cluster.services.running["n1"] == {APP, DB})
+    cluster.power_off("n1")
     cluster.wait_for_all()
     assert cluster.starts == [True] * 3
 
@@ -86,8 +79,8 @@ def test_maintenance_and_recovery(seed: int) -> None:
 def test_timeout(strict: bool) -> None:
     cluster = OrderedCluster(timeout_s=40, strict=strict)
     cluster.make_application_wait()
-    cluster.sim.run(30)
-    cluster.operator.request(DB, "started")
+    cluster.run(30)
+    cluster.request(DB, "started")
     cluster.wait_for_all()
     assert cluster.starts == [strict]
 
@@ -96,10 +89,10 @@ def test_waiting_start_blocks_neither_restart_nor_maintenance_nor_shutdown() -> 
     cluster = OrderedCluster(strict=True)
     cluster.make_application_wait()
     cluster.restart_lrm()
-    cluster.operator.give_command("enable-node-maintenance n1")
-    cluster.wait_until(30, lambda: cluster.operator.status["services"][APP]["node"] != "n1")
-    node = cluster.sim.nodes[cluster.operator.status["services"][APP]["node"]]
-    cluster.sim.run(5)
+    cluster.give_command("enable-node-maintenance n1")
+    cluster.wait_until(30, lambda: cluster.read_record(APP)["node"] != "n1")
+    node = cluster.nodes[cluster.read_record(APP)["node"]]
+    cluster.run(5)
     cluster.sim.shut_down(node.name, "shutdown")
     cluster.wait_until(10, lambda: not node.powered)
     assert cluster.starts == []
@@ -107,7 +100,7 @@ def test_waiting_start_blocks_neither_restart_nor_maintenance_nor_shutdown() -> 
 
 def test_running_service_does_not_wait_after_a_restart_of_its_lrm() -> None:
     cluster = OrderedCluster(strict=True)
-    cluster.stop_database()
+    cluster.stop(DB)
     cluster.restart_lrm()
-    assert cluster.operator.status["services"][APP]["running"]
+    assert cluster.read_record(APP)["running"]
     assert cluster.starts == []

@@ -22,15 +22,15 @@ PAGE = (Path(__file__).parents[3] / "docs" / "simulation.md").read_text()
 @pytest.mark.parametrize("duration_s", [30, pytest.param(600, marks=pytest.mark.slow)])
 def test_outage_changes_nothing(timing: Timing, fault: str, duration_s: float) -> None:
     cluster = OutageCluster(timing=timing)
-    services = cluster.operator.status["services"]
-    for node in cluster.sim.nodes.values():
+    services = cluster.status["services"]
+    for node in cluster.nodes.values():
         setattr(node, fault, True)
     cluster.assert_uninterrupted(duration_s)
-    for node in cluster.sim.nodes.values():
+    for node in cluster.nodes.values():
         setattr(node, fault, False)
     cluster.assert_uninterrupted(timing.failover_s)
-    assert cluster.operator.status["services"] == services
-    assert not cluster.operator.status.get("failures")
+    assert cluster.status["services"] == services
+    assert not cluster.status.get("failures")
 
 
 @pytest.mark.thorough
@@ -43,7 +43,7 @@ def test_outage_that_ends_node_by_node_counts_no_failure(timing: Timing, order: 
         cluster.regain_store(name)
         cluster.assert_uninterrupted(interval_s)
     cluster.assert_uninterrupted(timing.lock_ttl_s)
-    assert not cluster.operator.status.get("failures")
+    assert not cluster.status.get("failures")
 
 
 def test_node_that_never_reaches_the_store_again_counts_as_failed(timing: Timing) -> None:
@@ -52,7 +52,7 @@ def test_node_that_never_reaches_the_store_again_counts_as_failed(timing: Timing
     cluster.assert_uninterrupted(10)
     cluster.regain_store("n1", "n3")
     cluster.wait_for_failover("ct:2", "n2")
-    assert cluster.operator.status["failures"] == {"n2": {"": 1}}
+    assert cluster.status["failures"] == {"n2": {"": 1}}
 
 
 def test_node_that_loses_the_store_alone_is_not_online(timing: Timing) -> None:
@@ -60,7 +60,7 @@ def test_node_that_loses_the_store_alone_is_not_online(timing: Timing) -> None:
     cluster = OutageCluster(timing=timing)
     cluster.lose_store("n2")
     cluster.assert_uninterrupted(2 * timing.offline_s)
-    assert cluster.operator.status["nodes"]["n2"] == "unknown"
+    assert cluster.status["nodes"]["n2"] == "unknown"
 
 
 def test_crashed_service_is_restarted_in_place(timing: Timing) -> None:
@@ -68,8 +68,8 @@ def test_crashed_service_is_restarted_in_place(timing: Timing) -> None:
     cluster.lose_store()
     for _ in range(2):
         cluster.assert_uninterrupted(timing.watchdog_s)
-        cluster.sim.nodes["n2"].running.clear()
-        cluster.wait_until(2 * timing.monitor_s, lambda: cluster.operator.find_nodes("ct:2") == ["n2"])
+        cluster.nodes["n2"].running.clear()
+        cluster.wait_for_node("ct:2", "n2", 2 * timing.monitor_s)
     cluster.regain_store()
     cluster.assert_uninterrupted(timing.lock_ttl_s)
     assert cluster.sim.store["lrm/n2"].value["exits"] == {"ct:2": 2}
@@ -81,11 +81,11 @@ def test_node_that_was_off_before_prevents_no_extension(timing: Timing, in_maint
     """The store returns briefly in between, for one node first."""
     cluster = OutageCluster(timing=timing)
     if in_maintenance:
-        cluster.operator.give_command("enable-node-maintenance n3")
+        cluster.give_command("enable-node-maintenance n3")
         cluster.wait_for_failover("ct:3", "n3")
-    cluster.sim.power_off("n3", "power")
-    cluster.sim.run(timing.failover_s)
-    assert cluster.operator.is_running(*SIDS)
+    cluster.power_off("n3")
+    cluster.run(timing.failover_s)
+    assert cluster.is_running(*SIDS)
     cluster.lose_store()
     cluster.assert_uninterrupted(timing.lock_ttl_s)
     cluster.regain_store("n1")
@@ -96,9 +96,9 @@ def test_node_that_was_off_before_prevents_no_extension(timing: Timing, in_maint
 
 def test_last_node_lists_all_others_so_that_any_of_them_can_fence_it(timing: Timing) -> None:
     cluster = OutageCluster(timing=timing)
-    cluster.sim.power_off("n3", "power")
+    cluster.power_off("n3")
     cluster.wait_until(2 * timing.offline_s, lambda: cluster.listed_peers("n1") == ["n1", "n2"])
-    cluster.sim.power_off("n2", "power")
+    cluster.power_off("n2")
     cluster.wait_until(2 * timing.isolation_s, lambda: cluster.listed_peers("n1") == ["n1", "n2", "n3"])
 
 
@@ -107,11 +107,11 @@ def test_node_that_fails_during_an_outage_ends_all_leases(timing: Timing) -> Non
     cluster = OutageCluster(timing=timing)
     cluster.lose_store()
     cluster.assert_uninterrupted(timing.watchdog_s)
-    cluster.sim.power_off("n3", "power")
-    cluster.sim.run(timing.lock_ttl_s)
-    assert not any(node.running for node in cluster.sim.nodes.values())
+    cluster.power_off("n3")
+    cluster.run(timing.lock_ttl_s)
+    assert not any(node.running for node in cluster.nodes.values())
     cluster.regain_store()
-    cluster.wait_until(30, lambda: cluster.operator.is_running(*SIDS))
+    cluster.wait_for_running(*SIDS)
     assert cluster.boot_numbers() == [2, 2, 1]
 
 
@@ -120,14 +120,14 @@ def test_daemon_killed_during_an_outage_interrupts_nothing(timing: Timing, kind:
     cluster = OutageCluster(timing=timing)
     cluster.lose_store()
     cluster.assert_uninterrupted(timing.watchdog_s)
-    cluster.sim.kill(cluster.get_daemon("n2", kind))
+    cluster.kill("n2", kind)
     cluster.assert_uninterrupted(timing.lock_ttl_s)
 
 
 def test_peers_need_not_reach_each_other_while_the_store_works(timing: Timing) -> None:
     cluster = OutageCluster(timing=timing)
-    for node in cluster.sim.nodes.values():
-        node.unreachable_peers.update(cluster.sim.nodes)
+    for node in cluster.nodes.values():
+        node.unreachable_peers.update(cluster.nodes)
     cluster.assert_uninterrupted(timing.failover_s)
 
 

@@ -11,8 +11,9 @@ from hacore.node.config.store_backends import EtcdBackend
 from hacore_lab.sim.faults.fault_injection import assign_round_robin
 from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.simulator import Simulator
+from tests.simulation.daemons.simulated_cluster import list_seeds
 
-SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 4))]
+SEEDS = list_seeds(4)
 SERVICES = assign_round_robin(6, 3)
 
 

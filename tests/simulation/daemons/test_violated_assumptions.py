@@ -21,7 +21,7 @@ def check_runs_twice(cluster: SimulatedCluster, sid: str) -> None:
     """Run until the service runs on two nodes; earlier signs of the violation are ignored."""
     cluster.sim.checker.disabled_properties = frozenset({FENCE_BEFORE_RECOVER, SERVICES_GUARDED})
     with pytest.raises(ViolationError, match=f"SingleOwner: {sid} runs on"):
-        cluster.sim.run(120)
+        cluster.run(120)
 
 
 def stop_watchdog(node: Node) -> None:
@@ -32,7 +32,7 @@ def stop_watchdog(node: Node) -> None:
 def test_paused_virtual_machine_runs_its_service_twice() -> None:
     """The clock, the watchdog and all processes of the node stop, and continue later where they were."""
     cluster, pause_s = SimulatedCluster(), 60.0
-    node = cluster.sim.nodes["n2"]
+    node = cluster.nodes["n2"]
     for daemon in node.daemons.values():
         cluster.sim.pause(daemon, pause_s)
     stop_watchdog(node)
@@ -43,45 +43,43 @@ def test_paused_virtual_machine_runs_its_service_twice() -> None:
 def test_slow_clock_runs_a_service_twice() -> None:
     """The node's deadline passes when its lock has long expired for the others."""
     cluster = SimulatedCluster()
-    node = cluster.sim.nodes["n2"]
+    node = cluster.nodes["n2"]
     node.clock_offset_s += (node.clock_rate - 0.4) * cluster.sim.now
     node.clock_rate = 0.4
-    cluster.sim.cut("n2")
+    cluster.cut("n2")
     check_runs_twice(cluster, "ct:2")
 
 
 def test_watchdog_that_never_resets_runs_a_service_twice(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = SimulatedCluster()
     monkeypatch.setattr(cluster.sim.handler, "reset", lambda _: None)
-    cluster.sim.services.stuck.add("ct:2")
-    cluster.sim.cut("n2")
+    cluster.services.stuck.add("ct:2")
+    cluster.cut("n2")
     check_runs_twice(cluster, "ct:2")
 
 
 def test_false_confirmation_runs_a_service_twice() -> None:
     """The node is cut off while its services are frozen, and an operator confirms that it is off."""
     cluster = SimulatedCluster()
-    cluster.sim.nodes["n1"].disabled_daemons.add("lrm")
-    cluster.sim.send_signal(cluster.sim.nodes["n1"], "lrm", "restart")
-    cluster.wait_until(30, lambda: "lrm" not in cluster.sim.nodes["n1"].daemons)
-    cluster.sim.cut("n1")
-    cluster.sim.run(30)
-    cluster.operator.confirm_off("n1")
+    cluster.interrupt_update("n1")
+    cluster.cut("n1")
+    cluster.run(30)
+    cluster.confirm_off("n1")
     check_runs_twice(cluster, "ct:1")
 
 
 def test_unmanaged_service_of_a_node_that_is_cut_off_runs_twice() -> None:
     """The service was left running on n3, which cannot report it, and which no watchdog resets."""
     cluster = SimulatedCluster("ct:1", "ct:2")
-    cluster.sim.nodes["n3"].running.add("ct:3")
-    cluster.sim.cut("n3")
-    cluster.sim.run(30)
-    cluster.operator.configure("ct:3", Resource("n1"))
+    cluster.nodes["n3"].running.add("ct:3")
+    cluster.cut("n3")
+    cluster.run(30)
+    cluster.configure("ct:3", Resource("n1"))
     check_runs_twice(cluster, "ct:3")
 
 
 def test_service_started_by_hand_runs_twice() -> None:
     cluster = SimulatedCluster()
-    cluster.sim.nodes["n3"].running.add("ct:2")
-    cluster.operator.give_command("relocate ct:2 n1")
+    cluster.nodes["n3"].running.add("ct:2")
+    cluster.give_command("relocate ct:2 n1")
     check_runs_twice(cluster, "ct:2")

@@ -22,21 +22,21 @@ pytestmark = traced_in_long_tests
 @pytest.mark.parametrize(("name", "sid"), [("n1", "ct:1"), ("n2", "ct:2")])
 def test_isolated_node_kills_its_services_and_rejoins(timing: Timing, name: str, sid: str) -> None:
     cluster = OutageCluster(timing=timing, if_isolated="kill")
-    cluster.sim.cut(name)
+    cluster.cut(name)
     assert cluster.wait_for_failover(sid, name) <= timing.failover_with_master_s
-    cluster.sim.heal(name)
-    cluster.wait_until(5, lambda: cluster.operator.status["nodes"][name] == "online")
-    cluster.operator.give_command(f"relocate {sid} {name}")
-    cluster.wait_until(20, lambda: cluster.operator.find_nodes(sid) == [name])
+    cluster.heal(name)
+    cluster.wait_until(5, lambda: cluster.status["nodes"][name] == "online")
+    cluster.give_command(f"relocate {sid} {name}")
+    cluster.wait_for_node(sid, name, 20)
     assert cluster.boot_numbers() == [1, 1, 1]
 
 
 def test_marked_node_is_reset_although_its_services_are_declared_safe_to_kill(timing: Timing) -> None:
     cluster = OutageCluster(timing=timing, if_isolated="kill")
-    cluster.operator.give_command("fence n2")
-    cluster.wait_until(timing.watchdog_s, lambda: not cluster.operator.find_nodes("ct:2"))
-    cluster.wait_until(timing.watchdog_s + timing.reset_s, lambda: not cluster.sim.nodes["n2"].powered)
-    cluster.wait_until(timing.failover_s, lambda: cluster.operator.is_running(*SIDS))
+    cluster.give_command("fence n2")
+    cluster.wait_for_end("ct:2", timing.watchdog_s)
+    cluster.wait_for_power_off("n2", timing.watchdog_s + timing.reset_s)
+    cluster.wait_for_running(*SIDS, within_s=timing.failover_s)
 
 
 @pytest.mark.thorough
@@ -44,11 +44,11 @@ def test_marked_node_is_reset_although_its_services_are_declared_safe_to_kill(ti
 def test_isolated_node_is_reset_unless_the_end_of_its_services_is_verified(timing: Timing, fault: str) -> None:
     cluster = OutageCluster(timing=timing, if_isolated="kill")
     if fault == "monitor hangs":
-        cluster.sim.services.unresponsive.add("ct:2")
+        cluster.services.unresponsive.add("ct:2")
     else:
         cluster.on_row("n2/lrm", "lrm.lost.kill", lambda lrm: cluster.sim.pause(lrm, 60))
-    cluster.sim.cut("n2")
-    cluster.wait_until(timing.watchdog_s + timing.reset_s, lambda: not cluster.sim.nodes["n2"].powered)
+    cluster.cut("n2")
+    cluster.wait_for_power_off("n2", timing.watchdog_s + timing.reset_s)
 
 
 @pytest.mark.parametrize(("fault", "kind"), [("hidden", Unknown), ("stuck", MainProcess)])
@@ -57,9 +57,9 @@ def test_service_runs_twice_if_the_verdict_takes_its_remains_for_an_end(
 ) -> None:
     def isolate() -> None:
         cluster = OutageCluster(if_isolated="kill")
-        getattr(cluster.sim.services, fault).add("ct:2")
-        cluster.sim.cut("n2")
-        cluster.sim.run(cluster.sim.timing.failover_with_master_s + 10)
+        getattr(cluster.services, fault).add("ct:2")
+        cluster.cut("n2")
+        cluster.run(cluster.timing.failover_with_master_s + 10)
 
     isolate()
     weigh = verdicts.weigh
@@ -71,12 +71,12 @@ def test_service_runs_twice_if_the_verdict_takes_its_remains_for_an_end(
 def isolate_a_writer(resource: Resource, *, is_detectable: bool) -> OutageCluster:
     """Cut n2 off, where ct:2 with this configuration uses shared storage, and wait for the failover."""
     cluster = OutageCluster()
-    cluster.operator.configure("ct:2", resource)
-    cluster.sim.services.on_shared_storage.add("ct:2")
+    cluster.configure("ct:2", resource)
+    cluster.services.on_shared_storage.add("ct:2")
     if not is_detectable:
-        cluster.sim.services.undetectable.add("ct:2")
-    cluster.sim.run(2)
-    cluster.sim.cut("n2")
+        cluster.services.undetectable.add("ct:2")
+    cluster.run(2)
+    cluster.cut("n2")
     cluster.wait_for_failover("ct:2", "n2")
     return cluster
 
@@ -84,7 +84,7 @@ def isolate_a_writer(resource: Resource, *, is_detectable: bool) -> OutageCluste
 @pytest.mark.parametrize("shared_storage", [True, False])
 def test_undeclared_service_causes_a_reset_although_nothing_is_found(shared_storage: bool) -> None:
     cluster = isolate_a_writer(Resource("n2", shared_storage=shared_storage), is_detectable=False)
-    assert cluster.sim.nodes["n2"].boot_number == 2 or not cluster.sim.nodes["n2"].powered
+    assert cluster.nodes["n2"].boot_number == 2 or not cluster.nodes["n2"].powered
 
 
 @pytest.mark.parametrize(("shared_storage", "is_detectable"), [(False, True), (True, False)])
@@ -113,10 +113,10 @@ def test_storage_that_is_mounted_just_before_the_kill_causes_a_reset() -> None:
 
     def mount(_: object, request: object) -> None:
         if isinstance(request, KillServices):
-            cluster.sim.services.on_shared_storage.add("ct:2")
+            cluster.services.on_shared_storage.add("ct:2")
 
     cluster.sim.before_request = mount
-    cluster.sim.cut("n2")
+    cluster.cut("n2")
     cluster.wait_for_failover("ct:2", "n2")
     assert cluster.boot_numbers() == [1, 2, 1]
 
@@ -124,34 +124,34 @@ def test_storage_that_is_mounted_just_before_the_kill_causes_a_reset() -> None:
 @pytest.mark.parametrize("signal", ["restart", "shutdown"])
 def test_signal_does_not_prevent_a_needed_reset(signal: str) -> None:
     cluster = OutageCluster()
-    sim, n2 = cluster.sim, cluster.sim.nodes["n2"]
-    sim.services.on_shared_storage.add("ct:2")
-    cluster.operator.give_command("fence n2")
-    cluster.wait_until(sim.timing.watchdog_s, lambda: bool(n2.pending_writes))
-    sim.send_signal(n2, "lrm", signal)
-    cluster.wait_until(sim.timing.watchdog_s + sim.timing.reset_s, lambda: not n2.powered)
+    n2 = cluster.nodes["n2"]
+    cluster.services.on_shared_storage.add("ct:2")
+    cluster.give_command("fence n2")
+    cluster.wait_until(cluster.timing.watchdog_s, lambda: n2.pending_writes)
+    cluster.sim.send_signal(n2, "lrm", signal)
+    cluster.wait_until(cluster.timing.watchdog_s + cluster.timing.reset_s, lambda: not n2.powered)
 
 
 @pytest.mark.parametrize("kind", ["lrm", "crm", "mux"])
 def test_killed_daemon_interrupts_nothing(timing: Timing, kind: str) -> None:
     cluster = OutageCluster(timing=timing)
-    cluster.sim.kill(cluster.get_daemon("n1", kind))
+    cluster.kill("n1", kind)
     cluster.assert_uninterrupted(timing.failover_s)
-    assert not cluster.operator.status.get("failures")
+    assert not cluster.status.get("failures")
 
 
 @pytest.mark.parametrize("operation", ["start", "migrate", "relocate"])
 def test_lrm_killed_during_an_operation_repeats_it(timing: Timing, operation: str) -> None:
     cluster = OutageCluster("vm:1", "vm:2", "vm:3", timing=timing)
     if operation == "start":
-        cluster.sim.nodes["n2"].running.clear()
+        cluster.nodes["n2"].running.clear()
     else:
-        cluster.operator.give_command(f"{operation} vm:2 n3")
-    cluster.wait_until(20, lambda: bool(cluster.sim.nodes["n2"].operations))
-    cluster.sim.kill(cluster.get_daemon("n2", "lrm"))
-    cluster.sim.run(timing.failover_s)
-    assert cluster.operator.is_running("vm:2")
-    assert cluster.operator.find_nodes("vm:2") == ["n2" if operation == "start" else "n3"]
+        cluster.give_command(f"{operation} vm:2 n3")
+    cluster.wait_until(20, lambda: cluster.nodes["n2"].operations)
+    cluster.kill("n2", "lrm")
+    cluster.run(timing.failover_s)
+    assert cluster.is_running("vm:2")
+    assert cluster.find_nodes("vm:2") == ["n2" if operation == "start" else "n3"]
 
 
 @pytest.mark.thorough
@@ -159,18 +159,18 @@ def test_lrm_killed_during_an_operation_repeats_it(timing: Timing, operation: st
 def test_lrm_killed_during_an_update_interrupts_nothing(timing: Timing, row: str) -> None:
     cluster = OutageCluster(timing=timing)
     cluster.on_row("n2/lrm", f"lrm.active.{row}", cluster.sim.kill)
-    cluster.sim.send_signal(cluster.sim.nodes["n2"], "lrm", "restart")
+    cluster.update_lrm("n2")
     cluster.assert_uninterrupted(timing.failover_s)
-    assert cluster.sim.nodes["n2"].kills_s
-    assert cluster.operator.is_running(*SIDS)
+    assert cluster.nodes["n2"].kills_s
+    assert cluster.is_running(*SIDS)
 
 
 def test_multiplexer_killed_while_it_closes_leaves_no_deadline(timing: Timing) -> None:
     """The request to close is lost with that process, and an LRM in maintenance does not resume deadlines."""
     cluster = OutageCluster(timing=timing)
-    n2 = cluster.sim.nodes["n2"]
+    n2 = cluster.nodes["n2"]
     cluster.on_row("n2/mux", "watchdog.armed.close", cluster.sim.kill)
-    cluster.operator.give_command("enable-node-maintenance n2")
+    cluster.give_command("enable-node-maintenance n2")
     cluster.wait_until(30, lambda: not n2.armed)
     assert n2.kills_s
     assert n2.powered
@@ -179,8 +179,8 @@ def test_multiplexer_killed_while_it_closes_leaves_no_deadline(timing: Timing) -
 def test_multiplexer_killed_before_it_has_saved_its_first_client_causes_a_reset() -> None:
     cluster = OutageCluster("ct:1")
     cluster.on_row("n2/mux", "watchdog.opening.admit", cluster.sim.kill)
-    cluster.operator.give_command("relocate ct:1 n2")
-    cluster.wait_until(10, lambda: not cluster.sim.nodes["n2"].powered)
+    cluster.give_command("relocate ct:1 n2")
+    cluster.wait_for_power_off("n2", 10)
 
 
 @pytest.mark.parametrize("second_fault", ["no restart", "no store"])
@@ -188,22 +188,22 @@ def test_killed_lrm_causes_a_reset_with_a_second_fault(timing: Timing, second_fa
     """Without the store, the next LRM cannot read which services it must kill."""
     cluster = OutageCluster(timing=timing)
     if second_fault == "no restart":
-        cluster.sim.nodes["n2"].disabled_daemons.add("lrm")
+        cluster.nodes["n2"].disabled_daemons.add("lrm")
     else:
         cluster.lose_store("n2")
-    cluster.sim.kill(cluster.get_daemon("n2", "lrm"))
-    cluster.wait_until(timing.watchdog_s + timing.reset_s, lambda: not cluster.sim.nodes["n2"].powered)
+    cluster.kill("n2", "lrm")
+    cluster.wait_for_power_off("n2", timing.watchdog_s + timing.reset_s)
 
 
 def test_reset_after_a_cut_is_needless() -> None:
     cluster = OutageCluster(if_isolated="kill", tables=mutate_tables("lrm.lost.give_up: left out"))
-    cluster.sim.cut("n2")
+    cluster.cut("n2")
     with pytest.raises(ViolationError, match="NoNeedlessReset"):
-        cluster.sim.run(20)
+        cluster.run(20)
 
 
 def test_reset_after_one_kill_is_needless() -> None:
     cluster = OutageCluster(tables=mutate_tables("lrm.wait.end_orphans: left out"))
-    cluster.sim.kill(cluster.get_daemon("n2", "lrm"))
+    cluster.kill("n2", "lrm")
     with pytest.raises(ViolationError, match="NoNeedlessReset"):
-        cluster.sim.run(20)
+        cluster.run(20)

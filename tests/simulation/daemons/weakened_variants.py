@@ -25,10 +25,13 @@ from hacore.core.protocol.tables import (
     RESTART_REQUESTED,
     crm_table,
     lrm_table,
-    replica_table,
     service_table,
     watchdog_table,
 )
+from hacore.core.protocol.tables.crm_table import CRM
+from hacore.core.protocol.tables.lrm_table import LRM
+from hacore.core.protocol.tables.replica_table import REPLICA
+from hacore.core.protocol.tables.service_table import SERVICE
 from hacore_lab.sim.faults.fault_injection import FaultRun
 from hacore_lab.sim.state_checker import ConvergenceError, ViolationError
 from model_check.mutants.operators import builtin_mutants
@@ -38,16 +41,22 @@ MAX_SEEDS = 60
 """The number of seeds within which random faults must reveal a weakened variant."""
 
 
-def without_given(table: Table, row_id: str, *facts: Fact) -> Row:
-    """Return a row without these facts in the conditions that the store checks."""
-    row = table.by_id[row_id]
-    return replace(row, given=tuple(fact for fact in row.given if fact not in facts))
+def change_row(table: Table, row_id: str, **changes: Any) -> Table:
+    return table.replace_rows({row_id: table.copy_row(row_id, **changes)})
+
+
+def with_table(table: Table) -> dict[str, Table]:
+    """Return hacore's tables, with this variant of one of them."""
+    return {**TABLES, table.name: table}
+
+
+def without_given(table: Table, row_id: str, *facts: Fact) -> Table:
+    """Return the table with a row that lacks these facts in the conditions that the store checks."""
+    return change_row(table, row_id, given=tuple(fact for fact in table.by_id[row_id].given if fact not in facts))
 
 
 class DeadlineFromKeepaliveLrm(Lrm):
     """Computes the watchdog deadline from the time of the renewal's answer, not from when the renewal was sent."""
-
-    table = lrm_table.LRM
 
     @performs(lrm_table.KEEP_ALIVE)
     def _keep_alive(self) -> RequestGenerator[None]:
@@ -58,11 +67,11 @@ class DeadlineFromKeepaliveLrm(Lrm):
 class UnarmedLrm(Lrm):
     """Takes the lock without checking that the watchdog is armed."""
 
-    table = lrm_table.LRM.replace_rows(
+    table = LRM.replace_rows(
         {
-            "lrm.wait.take_lock": replace(lrm_table.LRM.by_id["lrm.wait.take_lock"], guard=ALWAYS),
+            "lrm.wait.take_lock": LRM.copy_row("lrm.wait.take_lock", guard=ALWAYS),
             "lrm.wait.unarmed": (),
-            "lrm.active.guarded": replace(lrm_table.LRM.by_id["lrm.active.guarded"], guard=ALWAYS),
+            "lrm.active.guarded": LRM.copy_row("lrm.active.guarded", guard=ALWAYS),
             "lrm.active.deadline_passed": (),
         },
     )
@@ -71,19 +80,13 @@ class UnarmedLrm(Lrm):
 class LeavesUnfrozenLrm(Lrm):
     """Exits for a restart without waiting until its services are frozen."""
 
-    table = lrm_table.LRM.replace_rows(
-        {
-            "lrm.active.exit_frozen": replace(
-                lrm_table.LRM.by_id["lrm.active.exit_frozen"], guard=RESTART_REQUESTED & ~lrm_table.WORKER_RUNNING
-            )
-        },
-    )
+    table = change_row(LRM, "lrm.active.exit_frozen", guard=RESTART_REQUESTED & ~lrm_table.WORKER_RUNNING)
 
 
 class EarlyActiveLrm(Lrm):
     """Publishes the mode active before it has lock and watchdog, so the master thaws unguarded services."""
 
-    table = lrm_table.LRM.replace_rows(
+    table = LRM.replace_rows(
         {
             "lrm.wait.needed": (
                 Row(
@@ -93,7 +96,7 @@ class EarlyActiveLrm(Lrm):
                     "wait.publishing",
                     do=(lrm_table.SET_MODE_ACTIVE,),
                 ),
-                lrm_table.LRM.by_id["lrm.wait.needed"],
+                LRM.by_id["lrm.wait.needed"],
             )
         },
     )
@@ -102,33 +105,19 @@ class EarlyActiveLrm(Lrm):
 class EarlyCloseLrm(Lrm):
     """Closes the watchdog if the store does not confirm the renewal, and leaves its services running."""
 
-    table = lrm_table.LRM.replace_rows(
-        {
-            "lrm.active.unconfirmed": replace(
-                lrm_table.LRM.by_id["lrm.active.unconfirmed"], target="wait.round_done", do=(lrm_table.CLOSE_WATCHDOG,)
-            )
-        },
-    )
+    table = change_row(LRM, "lrm.active.unconfirmed", target="wait.round_done", do=(lrm_table.CLOSE_WATCHDOG,))
 
 
 class TokenlessCrm(Crm):
     """Writes without checking that it is still master."""
 
-    table = crm_table.CRM.replace_rows(
-        {
-            "crm.master.write": without_given(
-                crm_table.CRM, "crm.master.write", crm_table.TOKEN_CURRENT, crm_table.BASIS_CURRENT
-            )
-        },
-    )
+    table = without_given(CRM, "crm.master.write", crm_table.TOKEN_CURRENT, crm_table.BASIS_CURRENT)
 
 
 class BlindFencingCrm(Crm):
     """Takes a node's lock without checking the node's mark, the token or later renewals."""
 
-    table = crm_table.CRM.replace_rows(
-        {"crm.master.take_agent_lock": replace(crm_table.CRM.by_id["crm.master.take_agent_lock"], given=())}
-    )
+    table = change_row(CRM, "crm.master.take_agent_lock", given=())
 
 
 class LateFeedMux(WatchdogMux):
@@ -143,21 +132,11 @@ class LateFeedMux(WatchdogMux):
 class UnconfirmedKeepaliveLrm(Lrm):
     """Moves the deadline even if the renewal is not confirmed."""
 
-    table = lrm_table.LRM.replace_rows(
-        {
-            "lrm.active.unconfirmed": replace(
-                lrm_table.LRM.by_id["lrm.active.unconfirmed"],
-                target="active.deadline_answered",
-                do=(lrm_table.KEEP_ALIVE,),
-            )
-        }
-    )
+    table = change_row(LRM, "lrm.active.unconfirmed", target="active.deadline_answered", do=(lrm_table.KEEP_ALIVE,))
 
 
 class RepeatingLrm(Lrm):
     """Ignores its published outcomes, so it executes requests again."""
-
-    table = lrm_table.LRM
 
     def _read_duties(self, snapshot: Snapshot) -> NodeDuties:
         duties = super()._read_duties(snapshot)
@@ -167,27 +146,17 @@ class RepeatingLrm(Lrm):
 class StaleCrm(Crm):
     """Considers a node's lock expired for ever once it has expired."""
 
-    table = crm_table.CRM
-
     def _observe_nodes(self, snapshot: Snapshot) -> NodeObservations:
         current = super()._observe_nodes(snapshot)
         return replace(current, expired=current.expired | self.watch.observations.expired)
 
 
-RECOVER_WITHOUT_FENCE = service_table.SERVICE.replace_rows(
+RECOVER_WITHOUT_FENCE = change_row(SERVICE, "service.fence.fenced", guard=service_table.NODE_LOST)
+RETRY_WITH_SAME_REQUEST_ID = SERVICE.replace_rows(
     {
-        "service.fence.fenced": replace(
-            service_table.SERVICE.by_id["service.fence.fenced"], guard=service_table.NODE_LOST
-        )
-    },
-)
-RETRY_WITH_SAME_REQUEST_ID = service_table.SERVICE.replace_rows(
-    {
-        row: service_table.SERVICE.copy_row(
+        row: SERVICE.copy_row(
             row,
-            do=tuple(
-                action for action in service_table.SERVICE.by_id[row].do if action != service_table.NEW_REQUEST_ID
-            ),
+            do=tuple(action for action in SERVICE.by_id[row].do if action != service_table.NEW_REQUEST_ID),
         )
         for row in ("service.started.retry", "service.started.found_down")
     }
@@ -203,8 +172,7 @@ def make_short_lock_timing() -> Timing:
 
 def mutate_tables(name: str) -> dict[str, Table]:
     """Return hacore's tables with this mutation of `hacore protocol mutants`."""
-    table = builtin_mutants()[name].table
-    return {**TABLES, table.name: table}
+    return with_table(builtin_mutants()[name].table)
 
 
 def order_seeds(hint: int) -> list[int]:
@@ -221,11 +189,11 @@ class WeakenedVariant:
     fault_kinds: tuple[str, ...]
     """The kinds of faults that are injected; empty: any."""
     hint: int
-    options: Callable[[], dict[str, Any]]
-    """Returns the options of the simulator."""
+    options: dict[str, Any]
+    """The options of the simulator."""
 
     def make_run(self, seed: int, keep: Sequence[str] | None = None) -> FaultRun:
-        return FaultRun(seed, fault_kinds=self.fault_kinds, keep=keep, **self.options())
+        return FaultRun(seed, fault_kinds=self.fault_kinds, keep=keep, **self.options)
 
     def find_seed(self) -> int | None:
         """Return a seed that violates the property."""
@@ -238,22 +206,9 @@ class WeakenedVariant:
         return None
 
 
-def with_service_table(table: Table) -> Callable[[], dict[str, Any]]:
-    return lambda: {"tables": {**TABLES, "service": table}}
-
-
-def with_replica_row_that_grants(row_id: str) -> Callable[[], dict[str, Any]]:
-    table = replica_table.REPLICA.replace_rows({row_id: replica_table.REPLICA.copy_row(row_id, target="done")})
-    return lambda: {"tables": {**TABLES, "replica": table}}
-
-
-def with_mutant(name: str) -> Callable[[], dict[str, Any]]:
-    return lambda: {"tables": mutate_tables(name)}
-
-
 def make_mutant(name: str, violated: str, hint: int, *fault_kinds: str) -> WeakenedVariant:
     """Return hacore's tables with a mutation of `hacore protocol mutants`, which the explorer detects, too."""
-    return WeakenedVariant(f"mutant {name}", violated, fault_kinds, hint, with_mutant(name))
+    return WeakenedVariant(f"mutant {name}", violated, fault_kinds, hint, {"tables": mutate_tables(name)})
 
 
 VARIANTS = {
@@ -264,69 +219,69 @@ VARIANTS = {
             "FenceBeforeRecover",
             ("cut", "stuck"),
             1,
-            lambda: {"timing": make_short_lock_timing()},
+            {"timing": make_short_lock_timing()},
         ),
-        WeakenedVariant("start without a watchdog", "ActionsGuarded", (), 11, lambda: {"lrm": UnarmedLrm}),
-        WeakenedVariant(
-            "leave without a freeze", "ServicesGuarded", ("update", "cut"), 1, lambda: {"lrm": LeavesUnfrozenLrm}
-        ),
+        WeakenedVariant("start without a watchdog", "ActionsGuarded", (), 11, {"lrm": UnarmedLrm}),
+        WeakenedVariant("leave without a freeze", "ServicesGuarded", ("update", "cut"), 1, {"lrm": LeavesUnfrozenLrm}),
         WeakenedVariant(
             "close the watchdog when unconfirmed",
             "ServicesGuarded",
             ("cut", "pause_node"),
             0,
-            lambda: {"lrm": EarlyCloseLrm},
+            {"lrm": EarlyCloseLrm},
         ),
-        WeakenedVariant(
-            "feed after the deadline", "FenceBeforeRecover", ("cut", "stuck"), 4, lambda: {"mux": LateFeedMux}
-        ),
+        WeakenedVariant("feed after the deadline", "FenceBeforeRecover", ("cut", "stuck"), 4, {"mux": LateFeedMux}),
         WeakenedVariant(
             "publish active before guarding",
             "ServicesGuarded",
             ("update", "cut", "power"),
             2,
-            lambda: {"lrm": EarlyActiveLrm},
+            {"lrm": EarlyActiveLrm},
         ),
         WeakenedVariant(
-            "recover without fence", "SingleOwner", ("cut", "pause_node"), 1, with_service_table(RECOVER_WITHOUT_FENCE)
+            "recover without fence",
+            "SingleOwner",
+            ("cut", "pause_node"),
+            1,
+            {"tables": with_table(RECOVER_WITHOUT_FENCE)},
         ),
+        WeakenedVariant("keep alive unconfirmed", "FenceBeforeRecover", ("cut",), 0, {"lrm": UnconfirmedKeepaliveLrm}),
+        WeakenedVariant("execute a request again", "AckOnce", (), 0, {"lrm": RepeatingLrm}),
         WeakenedVariant(
-            "keep alive unconfirmed", "FenceBeforeRecover", ("cut",), 0, lambda: {"lrm": UnconfirmedKeepaliveLrm}
-        ),
-        WeakenedVariant("execute a request again", "AckOnce", (), 0, lambda: {"lrm": RepeatingLrm}),
-        WeakenedVariant(
-            "retry with the same request id", "Converges", ("crash",), 0, with_service_table(RETRY_WITH_SAME_REQUEST_ID)
+            "retry with the same request id",
+            "Converges",
+            ("crash",),
+            0,
+            {"tables": with_table(RETRY_WITH_SAME_REQUEST_ID)},
         ),
         WeakenedVariant(
             "keep a stale state of a node",
             "FenceBeforeRecover",
             ("power", "cut", "stuck"),
             11,
-            lambda: {"crm": StaleCrm},
+            {"crm": StaleCrm},
         ),
         WeakenedVariant(
             "trust the kill of any service",
             "SingleOwner",
             ("cut", "uncontained"),
             1,
-            with_mutant("lrm.lost.reset_needed: left out"),
+            {"tables": mutate_tables("lrm.lost.reset_needed: left out")},
         ),
-        WeakenedVariant(
-            "write without token", "OneMaster", ("pause_writer", "relocate"), 4, lambda: {"crm": TokenlessCrm}
-        ),
+        WeakenedVariant("write without token", "OneMaster", ("pause_writer", "relocate"), 4, {"crm": TokenlessCrm}),
         WeakenedVariant(
             "grant a claim without the store",
             "NoOutdatedPromotion",
             ("replica_primary",),
             3,
-            with_replica_row_that_grants("replica.begin.unread"),
+            {"tables": with_table(change_row(REPLICA, "replica.begin.unread", target="done"))},
         ),
         WeakenedVariant(
             "grant an unconfirmed claim",
             "NoOutdatedPromotion",
             ("replica_primary",),
             1,
-            with_replica_row_that_grants("replica.answered.unconfirmed"),
+            {"tables": with_table(change_row(REPLICA, "replica.answered.unconfirmed", target="done"))},
         ),
         make_mutant("lrm.active.exit_frozen: without RELEASABLE", "ServicesGuarded", 0, "update"),
         make_mutant("lrm.active.disarm: without DISARM_REQUESTED", "ServicesGuarded", 0, "disarm", "update"),

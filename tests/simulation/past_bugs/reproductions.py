@@ -38,10 +38,10 @@ def wait_for(name: str, cluster: SimulatedCluster, timeout_s: float, condition: 
 def cut_off_node(*, seed: int = 1, **options: Any) -> None:
     """A node with a service that cannot be killed is cut off from the store."""
     cluster = SimulatedCluster(seed=seed, **options)
-    sid, name = cluster.find_service_not_on(cluster.operator.find_master())
+    sid, name = cluster.find_service_off_master()
     cluster.sim.services.stuck.add(sid)
     cluster.sim.cut(name)
-    wait_for("FailedIsRecovered", cluster, 60, lambda: cluster.operator.find_nodes(sid) not in ([], [name]))
+    wait_for("FailedIsRecovered", cluster, 60, lambda: cluster.find_nodes(sid) not in ([], [name]))
 
 
 def reconfigure_crms(*, crm: type[Crm] = ReconfiguredCrm, **options: Any) -> None:
@@ -55,7 +55,7 @@ def shut_down_with_a_stuck_service(**options: Any) -> None:
     cluster.sim.write(SETTINGS, {"shutdown_policy": "failover"})
     cluster.sim.services.stuck.add("ct:2")
     cluster.sim.shut_down("n2", "shutdown")
-    wait_for("FailedIsRecovered", cluster, 120, lambda: cluster.operator.find_nodes("ct:2") not in ([], ["n2"]))
+    wait_for("FailedIsRecovered", cluster, 120, lambda: cluster.find_nodes("ct:2") not in ([], ["n2"]))
 
 
 def update_without_master(**options: Any) -> None:
@@ -76,7 +76,7 @@ def update_without_master(**options: Any) -> None:
         "UpdateCompletes",
         cluster,
         60,
-        lambda: node.daemons.get("lrm") not in {old, None} and cluster.operator.is_running(*SIDS),
+        lambda: node.daemons.get("lrm") not in {old, None} and cluster.is_running(*SIDS),
     )
 
 
@@ -86,7 +86,7 @@ def update_during_move(**options: Any) -> None:
     node, old = cluster.sim.nodes["n2"], cluster.get_daemon("n2", "lrm")
     for name in cluster.sim.nodes:
         cluster.sim.pause(cluster.get_daemon(name, "crm"), 2.0)
-    cluster.operator.give_command("migrate vm:1 n2")
+    cluster.give_command("migrate vm:1 n2")
     cluster.sim.send_signal(node, "lrm", "restart")
     wait_for("UpdateCompletes", cluster, 60, lambda: node.daemons.get("lrm") is not old)
 
@@ -95,11 +95,11 @@ def pause_before_lock_request(**options: Any) -> None:
     """A node returns, and its LRM reads that it must start a service. Then both daemons of the node are paused, and the
     service starts elsewhere."""
     cluster = SimulatedCluster(**options)
-    sid, name = cluster.find_service_not_on(cluster.operator.find_master())
-    cluster.operator.request(sid, "stopped")
-    wait_for("Converges", cluster, 20, lambda: cluster.operator.service_state(sid) == "stopped")
-    cluster.operator.request(sid, "started")  # the node fails before its LRM executes this
-    wait_for("Converges", cluster, 20, lambda: cluster.operator.service_state(sid) == "started")
+    sid, name = cluster.find_service_off_master()
+    cluster.request(sid, "stopped")
+    wait_for("Converges", cluster, 20, lambda: cluster.service_state(sid) == "stopped")
+    cluster.request(sid, "started")  # the node fails before its LRM executes this
+    wait_for("Converges", cluster, 20, lambda: cluster.service_state(sid) == "started")
     cluster.sim.power_off(name, "power")
 
     def interfere(process: SimProcess, request: Request[Any]) -> None:
@@ -110,21 +110,21 @@ def pause_before_lock_request(**options: Any) -> None:
 
     cluster.sim.before_request = interfere
     cluster.sim.boot(name)
-    wait_for("FailedIsRecovered", cluster, 29, lambda: cluster.operator.find_nodes(sid) not in ([], [name]))
+    wait_for("FailedIsRecovered", cluster, 29, lambda: cluster.find_nodes(sid) not in ([], [name]))
     cluster.sim.run(60)
 
 
 def readd_service_while_fenced(**options: Any) -> None:
     """A node is marked for fencing. An operator deletes its service and adds it again, and the node returns."""
     cluster = SimulatedCluster(**options)
-    sid, name = cluster.find_service_not_on(cluster.operator.find_master())
+    sid, name = cluster.find_service_off_master()
     cluster.sim.power_off(name, "power")
-    wait_for("FailedIsRecovered", cluster, 30, lambda: cluster.operator.status["nodes"][name] == "fence")
-    cluster.operator.configure(sid, None)
-    cluster.wait_until(5, lambda: not cluster.operator.service_state(sid))
-    cluster.operator.configure(sid, Resource(name))
+    wait_for("FailedIsRecovered", cluster, 30, lambda: cluster.status["nodes"][name] == "fence")
+    cluster.configure(sid, None)
+    cluster.wait_until(5, lambda: not cluster.service_state(sid))
+    cluster.configure(sid, Resource(name))
     cluster.sim.boot(name)
-    wait_for("FailedIsRecovered", cluster, 60, lambda: cluster.operator.status["nodes"][name] == "online")
+    wait_for("FailedIsRecovered", cluster, 60, lambda: cluster.status["nodes"][name] == "online")
 
 
 def boot_without_watchdog(**options: Any) -> None:
@@ -141,7 +141,7 @@ def fail_start_everywhere(**options: Any) -> None:
     cluster = SimulatedCluster(**options)
     cluster.sim.services.failing.add("ct:2")
     cluster.sim.nodes["n2"].running.discard("ct:2")
-    wait_for("MovesPause", cluster, 60, lambda: "failed_cycles" in cluster.operator.status["services"]["ct:2"])
+    wait_for("MovesPause", cluster, 60, lambda: "failed_cycles" in cluster.status["services"]["ct:2"])
 
 
 pause_before_keepalive = partial(delay_renewal_answer, 1)

@@ -37,7 +37,7 @@ def test_worker_gives_up_on_a_monitor_that_hangs_for_long(hangs_s: float, gives_
     sim.run(PROBE_GIVE_UP_S)
     [first, *_] = [outcome for outcome in recorder.outcomes if outcome.sid == "ct:1"]
     assert (first.code == "unknown") == gives_up
-    assert cluster.operator.find_nodes("ct:1") == ["n1"]
+    assert cluster.find_nodes("ct:1") == ["n1"]
 
 
 @pytest.mark.thorough
@@ -48,10 +48,10 @@ def test_start_with_a_fault_starts_nothing(symptom: Symptom, tries: int) -> None
     services.driver_calls.clear()
     services.faults.operations[ANY, "ct:1", ANY, "start"] = symptom
     services.crash("n1", "ct:1", "ct:1")
-    cluster.assert_never(AGENT_TIMEOUT_S + 10, lambda: bool(cluster.operator.find_nodes("ct:1")))
+    cluster.assert_never(AGENT_TIMEOUT_S + 10, lambda: bool(cluster.find_nodes("ct:1")))
     assert min(services.driver_calls["start", "n1", "ct:1", "ct:1"], 1) == tries
     services.faults.operations.clear()
-    cluster.wait_until(90, lambda: cluster.operator.is_running("ct:1"))
+    cluster.wait_until(90, lambda: cluster.is_running("ct:1"))
 
 
 @pytest.mark.thorough
@@ -59,8 +59,8 @@ def test_crash_loop_on_one_node_ends_on_another() -> None:
     cluster = SimulatedCluster()
     cluster.sim.services.faults.crash_loops["n1", "ct:1", ANY] = 2.0
     cluster.sim.services.crash("n1", "ct:1", "ct:1")
-    cluster.wait_until(120, lambda: cluster.operator.find_nodes("ct:1") in (["n2"], ["n3"]))
-    cluster.assert_never(10, lambda: not cluster.operator.find_nodes("ct:1"))
+    cluster.wait_until(120, lambda: cluster.find_nodes("ct:1") in (["n2"], ["n3"]))
+    cluster.assert_never(10, lambda: not cluster.find_nodes("ct:1"))
 
 
 @pytest.mark.thorough
@@ -70,9 +70,9 @@ def test_lrm_survives_an_exception_that_recurs_for_a_moment() -> None:
     lrm = cluster.get_daemon("n1", "lrm")
     lrm.node.failing_requests.add(("lrm", Spawn))
     cluster.sim.services.crash("n1", "ct:1", "ct:1")
-    cluster.assert_never(10, lambda: bool(cluster.operator.find_nodes("ct:1")))
+    cluster.assert_never(10, lambda: bool(cluster.find_nodes("ct:1")))
     lrm.node.failing_requests.clear()
-    cluster.wait_until(10, lambda: cluster.operator.find_nodes("ct:1") == ["n1"])
+    cluster.wait_until(10, lambda: cluster.find_nodes("ct:1") == ["n1"])
     assert lrm.alive
 
 

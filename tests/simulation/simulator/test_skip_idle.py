@@ -38,20 +38,18 @@ def test_failover_after_idle_time_takes_as_long_as_ever() -> None:
     skip_idle.advance(cluster.sim, 1e6)
     assert cluster.sim.skipped_s > 1e6 - 30
     assert cluster.boot_numbers() == [1, 1, 1]
-    sid, name = cluster.find_service_not_on(cluster.operator.find_master())
+    sid, name = cluster.find_service_off_master()
     cluster.sim.power_off(name, "power")
     timing = cluster.sim.timing
-    assert (
-        timing.lock_ttl_s < cluster.wait_until(60, lambda: cluster.operator.is_running(sid)) <= timing.failover_s + 0.5
-    )
-    assert cluster.operator.is_running(*SIDS)
+    assert timing.lock_ttl_s < cluster.wait_until(60, lambda: cluster.is_running(sid)) <= timing.failover_s + 0.5
+    assert cluster.is_running(*SIDS)
 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("event", ["cut", "failover", "hang"])
 def test_time_with_pending_events_is_not_skipped(event: str) -> None:
     cluster = SimulatedCluster(timing=TIMING)
-    sid, name = cluster.find_service_not_on(cluster.operator.find_master())
+    sid, name = cluster.find_service_off_master()
     if event == "cut":
         cluster.sim.cut(name)
         cluster.sim.schedule(300, lambda: cluster.sim.heal(name))
@@ -59,7 +57,7 @@ def test_time_with_pending_events_is_not_skipped(event: str) -> None:
         cluster.sim.power_off(name, "power")
     else:
         cluster.sim.services.hanging.add(sid)
-        cluster.operator.give_command(f"relocate {sid} {cluster.operator.find_master()}")
+        cluster.give_command(f"relocate {sid} {cluster.find_master()}")
     skip_idle.advance(cluster.sim, 24.0)
     assert cluster.sim.skipped_s == 0
     skip_idle.advance(cluster.sim, 1000.0)
@@ -69,10 +67,10 @@ def test_time_with_pending_events_is_not_skipped(event: str) -> None:
 @pytest.mark.thorough
 def test_isolation_is_not_skipped_while_peers_extend_the_lease() -> None:
     cluster = SimulatedCluster(timing=replace(TIMING, isolation_s=30.0))
-    sid, name = cluster.find_service_not_on(cluster.operator.find_master())
+    sid, name = cluster.find_service_off_master()
     cluster.sim.nodes[name].store_refuses = True
     skip_idle.advance(cluster.sim, 50.0)
-    assert cluster.operator.find_nodes(sid) not in ([], [name])
+    assert cluster.find_nodes(sid) not in ([], [name])
 
 
 def test_outage_of_the_store_is_skipped() -> None:
@@ -81,4 +79,4 @@ def test_outage_of_the_store_is_skipped() -> None:
         node.store_refuses = True
     skip_idle.advance(cluster.sim, 1000.0)
     assert cluster.sim.skipped_s > 900
-    cluster.assert_never(10, lambda: not cluster.operator.is_running(*SIDS))
+    cluster.assert_never(10, lambda: not cluster.is_running(*SIDS))

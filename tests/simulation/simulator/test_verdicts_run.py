@@ -57,7 +57,7 @@ def list_functions(prefixes: tuple[str, ...], *classes: type) -> Iterator[tuple[
 
 def run_each_operation() -> None:
     cluster = SimulatedCluster("group:1", "vm:2", "guest:3")
-    sim, operator, services = cluster.sim, cluster.operator, cluster.sim.services
+    sim, operator, services = cluster.sim, cluster, cluster.sim.services
 
     def settle() -> None:
         sim.run(sim.timing.search_s + sim.timing.monitor_s)

@@ -177,7 +177,7 @@ WEAKENED_RUNS = [
     (VARIANTS["recover without fence"], 3, "SingleOwner"),
     (VARIANTS["write without token"], 0, "OneMaster"),
     (
-        WeakenedVariant("fence blindly", "", ("pause_writer", "cut"), 1, lambda: {"crm": BlindFencingCrm}),
+        WeakenedVariant("fence blindly", "", ("pause_writer", "cut"), 1, {"crm": BlindFencingCrm}),
         1,
         "FenceBeforeRecover",
     ),
