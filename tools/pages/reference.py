@@ -257,7 +257,12 @@ def _metrics_page() -> Iterable[str]:
     yield from markdown_table(
         ("metric", "type", "labels", "meaning"),
         (
-            (f"`{name}`", metric.kind, ", ".join(f"`{label}`" for label in metric.labels.split()), metric.meaning)
+            (
+                f"`{name}`",
+                "counter" if name.endswith("_total") else "gauge",
+                ", ".join(f"`{label}`" for label in metric.labels.split()),
+                metric.meaning,
+            )
             for name, metric in METRICS.items()
         ),
     )

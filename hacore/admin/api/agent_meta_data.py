@@ -44,13 +44,19 @@ def check_parameters(sid: str, config: Config) -> None:
     """
     if not sid.startswith("ocf:"):
         return
-    if needs_pacemaker(agent_id(sid, config)):
-        raise ServiceError(f"{sid}: {config['agent']} needs Pacemaker's tools; {PACEMAKER_ADVICE}")
-    if not locate_agent(sid, config).exists():
+    agent_name, agent = agent_id(sid, config), locate_agent(sid, config)
+    subject = f"{sid}: {config['agent']}"
+    if needs_pacemaker(agent_name):
+        raise ServiceError(f"{subject} needs Pacemaker's tools; {PACEMAKER_ADVICE}")
+    if not agent.exists():
         return
-    subject, meta_data = f"{sid}: {config['agent']}", _read_meta_data(sid, config)
+    result = run(sid, (str(agent), "meta-data"), META_DATA_TIMEOUT_S, make_agent_environment(sid, agent, {}, ""))
+    try:
+        meta_data = ElementTree.fromstring(result.output)  # noqa: S314 - printed by a program that root runs
+    except ElementTree.ParseError as error:
+        raise ServiceError(f"{sid}: cannot parse the meta-data of {config['agent']}: {error}") from error
     roles = [action.get("role", "Started") for action in meta_data.iterfind("actions/action[@name='monitor']")]
-    if (roles and "Started" not in roles) or agent_id(sid, config) in PROMOTABLE_AGENTS:
+    if (roles and "Started" not in roles) or agent_name in PROMOTABLE_AGENTS:
         raise ServiceError(
             f"{subject} works only as a promotable clone, but hacore runs one instance and never promotes it; use an "
             "agent for a single instance, on shared storage or after a member drbd:RESOURCE"
@@ -63,12 +69,3 @@ def check_parameters(sid: str, config: Config) -> None:
     for name, is_required in known.items():
         if is_required and name not in given:
             raise ServiceError(f"{subject} requires the parameter {name!r}")
-
-
-def _read_meta_data(sid: str, config: Config) -> ElementTree.Element:
-    agent = locate_agent(sid, config)
-    result = run(sid, (str(agent), "meta-data"), META_DATA_TIMEOUT_S, make_agent_environment(sid, agent, {}, ""))
-    try:
-        return ElementTree.fromstring(result.output)  # noqa: S314 - printed by a program that root runs
-    except ElementTree.ParseError as error:
-        raise ServiceError(f"{sid}: cannot parse the meta-data of {config['agent']}: {error}") from error

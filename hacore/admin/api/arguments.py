@@ -1,14 +1,11 @@
-"""Checks the nodes and services that a request names, and the values that are stored as they are given."""
+"""Checks the nodes and services that a request names."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from typing import Any
-
-import msgspec
 
 from hacore.core.documents.schema import InvalidNameError, Resource, check_node, check_sid, members_of, resources_of
-from hacore.core.errors import ArgumentError, InvalidInputError, NotFoundError, RefusedError
+from hacore.core.errors import InvalidInputError, NotFoundError, RefusedError
 from hacore.core.protocol.requests import Snapshot
 
 MAX_LISTED_NAMES = 8
@@ -47,23 +44,17 @@ def check_new_sid(sid: str) -> None:
     check_sid(sid)
 
 
-def refuse_group_member(configured: dict[str, Resource], sid: str) -> None:
-    """Raise NotFoundError if ``sid`` is no service, but the member of a group."""
-    for group, resource in configured.items():
-        if sid not in configured and sid in resource.part_ids():
-            name = sid.partition(":")[2]
-            raise NotFoundError(
-                f"{sid} is a member of {group}; name the group instead. To change the member, run "
-                f"`hacore set {group} --set {name}.KEY=VALUE`"
-            )
-
-
 def get_configured(configured: dict[str, Resource], sid: str) -> Resource:
     """Return the configuration of a service. Raises NotFoundError."""
-    if sid not in configured:
-        refuse_group_member(configured, sid)
-        raise NotFoundError(f"there is no service {sid}; {suggest_name(sid, configured)}")
-    return configured[sid]
+    if sid in configured:
+        return configured[sid]
+    for group, resource in configured.items():
+        if sid in resource.part_ids():
+            raise NotFoundError(
+                f"{sid} is a member of {group}; name the group instead. To change the member, run "
+                f"`hacore set {group} --set {sid.partition(':')[2]}.KEY=VALUE`"
+            )
+    raise NotFoundError(f"there is no service {sid}; {suggest_name(sid, configured)}")
 
 
 def get_managed(snapshot: Snapshot, sid: str) -> Resource:
@@ -72,11 +63,3 @@ def get_managed(snapshot: Snapshot, sid: str) -> Resource:
     if resource.state == "ignored":
         raise RefusedError(f"{sid} is unmanaged, so hacore leaves it alone; to manage it, run `hacore start {sid}`")
     return resource
-
-
-def convert_argument(name: str, value: object, annotation: Any) -> Any:
-    """Return the value as the annotated type. Raises ArgumentError."""
-    try:
-        return msgspec.convert(value, annotation)
-    except (msgspec.ValidationError, UnicodeEncodeError) as problem:
-        raise ArgumentError(f"invalid {name}: {problem}") from None

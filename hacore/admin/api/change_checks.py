@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import unicodedata
+import re
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
@@ -15,7 +15,7 @@ from hacore.admin.api.arguments import (
     get_configured,
     require_member,
 )
-from hacore.admin.api.configuration import Revision, list_newly_managed
+from hacore.admin.api.configuration import Revision
 from hacore.admin.api.file_text import NO_FILE, Mistakes
 from hacore.admin.api.file_words import NODE_RULES, show_rule
 from hacore.admin.api.holds import check_holds, refuse_second_holder
@@ -63,48 +63,30 @@ def _check_documents(revision: Revision, mistakes: Mistakes) -> None:
     """Make the checks that need no machine."""
     from hacore.admin.api.service_configs import validate
 
-    for sid, new in revision.new.services.items():
-        old = revision.old.services.get(sid)
+    old, new = revision.old, revision.new
+    managed = list_managed(new.services)
+    for sid, resource in new.services.items():
+        before = old.services.get(sid)
         with mistakes.at("services", sid):
-            if old is None or old.config != new.config:
-                try:
-                    validate(sid, new.config)
-                except ServiceError as problem:
-                    raise InvalidInputError(str(problem)) from None
-            if old is None or (old.health, old.member_health) != (new.health, new.member_health):
-                validate_checks(sid, new)
-    _check_holders(revision, mistakes)
-    _check_nodes(revision)
-    _check_rule_ids(revision, mistakes)
-    check_consistency(revision, mistakes)
-    check_rules_are_followed(revision, mistakes)
-
-
-def _check_holders(revision: Revision, mistakes: Mistakes) -> None:
-    """Raise RefusedError if a new declaration is already that of another service."""
-    before, managed = list_managed(revision.old.services), list_managed(revision.new.services)
+            if before is None or before.config != resource.config:
+                validate(sid, resource.config)
+            if before is None or (before.health, before.member_health) != (resource.health, resource.member_health):
+                validate_checks(sid, resource)
     for sid, resource in managed.items():
-        if resource.holds and (sid not in before or before[sid].holds != resource.holds):
+        if resource.holds and (sid in revision.newly_managed or old.services[sid].holds != resource.holds):
             with mistakes.at("services", sid, "holds"):
                 refuse_second_holder(sid, managed)
-
-
-def _check_nodes(revision: Revision) -> None:
-    """Raise an error if the changed list of nodes has a wrong name, or adds a node to a pair."""
-    if revision.new.nodes != revision.old.nodes:
-        check_node_names(revision.new.nodes)
-        added = sorted({*revision.new.nodes} - {*revision.old.nodes})
-        # A takeover confirms that all other nodes are off. Without old nodes, a lost list is restored.
-        if added and revision.old.nodes and revision.snapshot[PAIR_KEY].value:
-            raise RefusedError(f"a third node of a pair needs a vote; run `hacore node join root@NODE` on {added[0]}")
-
-
-def _check_rule_ids(revision: Revision, mistakes: Mistakes) -> None:
-    """Raise InvalidInputError if the id of an added rule could not be read in a message."""
-    for id_ in sorted(revision.new.rules.keys() - revision.old.rules.keys()):
-        if not id_.strip() or any(unicodedata.category(character) == "Cc" for character in id_):
+    if new.nodes != old.nodes:
+        check_node_names(new.nodes)
+    # A takeover confirms that all other nodes are off. Without old nodes, a lost list is restored.
+    if (added := {*new.nodes} - {*old.nodes}) and old.nodes and revision.snapshot[PAIR_KEY].value:
+        raise RefusedError(f"a third node of a pair needs a vote; run `hacore node join root@NODE` on {min(added)}")
+    for id_ in sorted(new.rules.keys() - old.rules.keys()):
+        if not id_.strip() or re.search(r"[\x00-\x1f\x7f-\x9f]", id_):
             with mistakes.at("rules", id_):
                 raise InvalidInputError(f"the rule id {id_!r} is empty or has a control character; choose another")
+    check_consistency(revision, mistakes)
+    check_rules_are_followed(revision, mistakes)
 
 
 def check_consistency(revision: Revision, mistakes: Mistakes) -> None:
@@ -183,10 +165,10 @@ class ChangeChecks:
     def __init__(self, cluster: StoreConnection, mistakes: Mistakes = NO_FILE) -> None:
         self._cluster, self._directory, self._mistakes = cluster, cluster.directory, mistakes
         self._find_home = cache(partial(state_path, cluster.directory))
-        self._reserved_addresses: dict[str, str] | None = None
         self._warnings: dict[str, tuple[Condition, ...]] = {}
         self._metadata: dict[str, AgentMetadata] = {}
-        self._couplings: _Couplings | None = None
+        self._reserved_addresses: dict[str, str] | None = None
+        self._couplings: Mapping[str, dict[str, str]] | None = None
 
     @cached_property
     def _node(self) -> str:
@@ -195,24 +177,32 @@ class ChangeChecks:
 
     def run(self, revision: Revision) -> tuple[Condition, ...]:
         """Return the warnings. Raises InvalidInputError, NotFoundError, RefusedError and PowerError."""
-        _check_documents(revision, self._mistakes)
-        warnings = tuple(self._check_on_machine(revision))
+        try:
+            _check_documents(revision, self._mistakes)
+            warnings = tuple(self._check_on_machine(revision))
+        except ServiceError as problem:
+            raise InvalidInputError(str(problem)) from None
         self._mistakes.raise_any()
         refuse_lasting_stops(self._directory, revision)
         return warnings
 
     def _check_on_machine(self, revision: Revision) -> Iterator[Condition]:
+        from hacore.admin.api.store_checks import check_corosync
+
         old, new = revision.old, revision.new
-        with self._mistakes.at():
-            check_disks(old.services, new.services)
-        newly_managed = set(list_newly_managed(revision))
+        redefined = {
+            sid for sid, it in new.services.items() if sid not in old.services or old.services[sid].config != it.config
+        }
+        # The master cannot check this, because the disks are named in files on the nodes.
+        if conflict := next(find_disk_conflicts(new.services, redefined | revision.newly_managed), ""):
+            with self._mistakes.at():
+                raise RefusedError(f"{conflict}; {DISK_ADVICE}")
         self._couplings = None  # after a conflict, there may be other services
         for sid, resource in new.services.items():
-            before, definition = old.services.get(sid), (resource.config, resource.holds)
-            if sid in newly_managed or before is None or (before.config, before.holds) != definition:
-                key = repr((sid, definition))
+            if sid in redefined or sid in revision.newly_managed or old.services[sid].holds != resource.holds:
+                key = repr((sid, resource.config, resource.holds))
                 if key not in self._warnings:
-                    self._warnings[key] = tuple(self._check_service(revision, sid, is_new=sid in newly_managed))
+                    self._warnings[key] = tuple(self._check_service(revision, sid))
                 yield from self._warnings[key]
         for node, device in _list_new_devices(revision):
             with self._mistakes.at("fence_devices", node):
@@ -222,31 +212,32 @@ class ChangeChecks:
         # corosync's timeouts grow with each node.
         if new.settings.timing != old.settings.timing or len(new.nodes) > len(old.nodes):
             with self._mistakes.at("settings", "timing"):
-                yield from _check_timing(self._directory, new.settings)
+                timing_of(new.settings)
+                yield from refuse_failures(check_corosync(self._directory, new.settings))
 
-    def _check_service(self, revision: Revision, sid: str, *, is_new: bool) -> Iterator[Condition]:
-        old, services = revision.old.services.get(sid), revision.new.services
-        with self._mistakes.at("services", sid):
-            check_definitions(sid, services[sid], old)
-            check_holds(sid, services[sid])
-            self._check_addresses(revision, sid)
-        if is_new and self._node in {"", services[sid].node}:
-            yield from _warn_of_old_instance(self._find_home(services[sid].node), sid, services[sid])
-        if self._node and (is_new or (old and _manages_more(sid, old, services[sid]))):
-            home = self._find_home(self._node)
-            self._couplings = self._couplings or _Couplings(services, home, self._node)
-            with self._mistakes.at("services", sid):
-                self._couplings.refuse(sid)
-                yield from check_new_service(home, self._node, sid, services[sid], members_of(revision.snapshot))
-
-    def _check_addresses(self, revision: Revision, sid: str) -> None:
+    def _check_service(self, revision: Revision, sid: str) -> Iterator[Condition]:
         from hacore.admin.api.reserved_addresses import ADVICE, list_cluster_addresses, list_new_addresses
 
-        for address in list_new_addresses(sid, revision.old.services.get(sid), revision.new.services[sid]):
-            if self._reserved_addresses is None:
-                self._reserved_addresses = list_cluster_addresses(self._cluster, revision.snapshot)
-            if role := self._reserved_addresses.get(address):
-                raise RefusedError(f"{sid} is refused, because {address} is {role}; {ADVICE}")
+        old, new, is_new = revision.old.services.get(sid), revision.new.services[sid], sid in revision.newly_managed
+        with self._mistakes.at("services", sid):
+            check_definitions(sid, new, old)
+            check_holds(sid, new)
+            for address in list_new_addresses(sid, old, new):
+                if self._reserved_addresses is None:
+                    self._reserved_addresses = list_cluster_addresses(self._cluster, revision.snapshot)
+                if role := self._reserved_addresses.get(address):
+                    raise RefusedError(f"{sid} is refused, because {address} is {role}; {ADVICE}")
+        if is_new and self._node in {"", new.node}:
+            yield from _warn_of_old_instance(self._find_home(new.node), sid, new)
+        if self._node and (is_new or (old and _manages_more(sid, old, new))):
+            home = self._find_home(self._node)
+            if self._couplings is None:
+                self._couplings = _find_couplings(revision.new.services, home, self._node)
+            with self._mistakes.at("services", sid):
+                for other, reason in sorted(self._couplings[sid].items()):
+                    advice = f"manage only one of them, or run `hacore remove {other}` and add both as one group"
+                    raise RefusedError(f"{sid} could run twice, because {reason}; {advice}")
+                yield from check_new_service(home, self._node, sid, new, members_of(revision.snapshot))
 
     def _check_device(self, node: str, device: FenceDevice, settings: Settings) -> None:
         from hacore.admin.machine.fence_devices import validate_device
@@ -256,7 +247,15 @@ class ChangeChecks:
             self._metadata[key] = validate_device(dump(device), now_s() + VALIDATION_TIMEOUT_S)
         others = _list_devices(settings)
         others.remove((node, device))
-        _require_new_target(device, self._metadata[key], others)
+        # With the device of another node, fencing would switch off the wrong one, and recover services that still run.
+        identify = partial(identify_target, self._metadata[key])
+        target = identify(device.parameters)
+        for owner, other in others:
+            if target and other.agent == device.agent and identify(other.parameters) == target:
+                raise RefusedError(
+                    f"{owner} already has this device: {device.agent} {format_parameters(target)}; if it belongs to "
+                    f"another node, run `hacore node device {owner} --remove` first"
+                )
 
 
 def _manages_more(sid: str, old: Resource, new: Resource) -> bool:
@@ -266,7 +265,7 @@ def _manages_more(sid: str, old: Resource, new: Resource) -> bool:
 
 
 def check_definitions(sid: str, new: Resource, old: Resource | None = None) -> None:
-    """Raise InvalidInputError if a new or changed part of the service contradicts what this machine has installed."""
+    """Raise ServiceError if a new or changed part of the service contradicts what this machine has installed."""
     from hacore.admin.api.agent_meta_data import check_parameters
     from hacore.services import drbd
     from hacore.services.registry import list_parts
@@ -275,14 +274,11 @@ def check_definitions(sid: str, new: Resource, old: Resource | None = None) -> N
     if old:
         with suppress(ServiceError):  # the change may repair it
             before = {part.sid: part.config for part in list_parts(sid, old.config)}
-    try:
-        for part in list_parts(sid, new.config):
-            if part.sid not in before or changed_start_settings(before[part.sid], part.config):
-                check_parameters(part.sid, part.config)
-                if part.sid.startswith("drbd:"):
-                    drbd.check_files(part.sid)
-    except ServiceError as problem:
-        raise InvalidInputError(str(problem)) from None
+    for part in list_parts(sid, new.config):
+        if part.sid not in before or changed_start_settings(before[part.sid], part.config):
+            check_parameters(part.sid, part.config)
+            if part.sid.startswith("drbd:"):
+                drbd.check_files(part.sid)
 
 
 def check_new_service(
@@ -317,34 +313,26 @@ def check_recovery(service: Service) -> str:
     )
 
 
-class _Couplings:
-    """Finds the managed services that this node's configuration ties to each other, without comparing all pairs."""
+def _find_couplings(configured: Mapping[str, Resource], home: Path, node: str) -> Mapping[str, dict[str, str]]:
+    """Return by service the others whose parts its start would start, or the reverse, each with the reason.
 
-    def __init__(self, configured: Mapping[str, Resource], home: Path, node: str) -> None:
-        from hacore.services.registry import list_exclusive_uses
+    Only this node's configuration shows that. Not all pairs are compared, because there may be a thousand services.
+    """
+    from hacore.services.registry import list_exclusive_uses
 
-        self._reasons: defaultdict[str, dict[str, str]] = defaultdict(dict)
-        """By service, and by the other service."""
-        users: defaultdict[str, set[str]] = defaultdict(set)
-        coupled = {}
-        for sid, resource in list_managed(configured).items():
-            with suppress(ServiceError):
-                uses = list_exclusive_uses(sid, resource.config)
-                for use in uses:
-                    users[use].add(sid)
-                coupled[sid] = open_service(sid, resource.config, home, node).list_coupled_uses().difference(uses)
-        for sid, ties in coupled.items():
-            for use in sorted(ties, reverse=True):
-                for other in users[use]:
-                    reason = f"{other} manages {use}, which this node's configuration ties to {sid}"
-                    self._reasons[sid][other] = self._reasons[other][sid] = reason
-
-    def refuse(self, sid: str) -> None:
-        """Raise RefusedError if the start of the new service would start a part of another one, or the reverse."""
-        if reasons := self._reasons[sid]:
-            other = min(reasons)
-            advice = f"manage only one of them, or run `hacore remove {other}` and add both as one group"
-            raise RefusedError(f"{sid} could run twice, because {reasons[other]}; {advice}")
+    reasons, users, coupled = defaultdict[str, dict[str, str]](dict), defaultdict[str, set[str]](set), {}
+    for sid, resource in list_managed(configured).items():
+        with suppress(ServiceError):
+            uses = list_exclusive_uses(sid, resource.config)
+            for use in uses:
+                users[use].add(sid)
+            coupled[sid] = open_service(sid, resource.config, home, node).list_coupled_uses().difference(uses)
+    for sid, ties in coupled.items():
+        for use in sorted(ties, reverse=True):
+            for other in users[use]:
+                reason = f"{other} manages {use}, which this node's configuration ties to {sid}"
+                reasons[sid][other] = reasons[other][sid] = reason
+    return reasons
 
 
 def _warn_of_old_instance(home: Path, sid: str, resource: Resource) -> Iterator[Condition]:
@@ -358,22 +346,12 @@ def _warn_of_old_instance(home: Path, sid: str, resource: Resource) -> Iterator[
             yield Condition(WarningCode.RESTART_NEEDED, sid, f"{sid} was left running on {resource.node}; {advice}")
 
 
-def check_disks(old: Mapping[str, Resource], new: Mapping[str, Resource]) -> None:
-    """Raise RefusedError if an added or changed service has a guest that writes to the disk of another guest."""
-    # The master cannot check this, because the disks are named in files on the nodes.
-    before = list_managed(old)
-    changed = {sid for sid, it in list_managed(new).items() if sid not in before or before[sid].config != it.config}
-    if conflict := next(find_disk_conflicts(new, changed), ""):
-        raise RefusedError(f"{conflict}; {DISK_ADVICE}")
-
-
 def find_disk_conflicts(resources: Mapping[str, Resource], sids: Collection[str]) -> Iterator[str]:
     """Yield the conflicts in which one of ``sids`` takes part, by the files that this machine has."""
-    managed = list_managed(resources)
-    own = _read_disks({sid: it for sid, it in managed.items() if sid in sids})
+    own = _read_disks(resources, sids)
     if not any(own.values()):
         return
-    others = _read_disks({sid: it for sid, it in managed.items() if sid not in sids})
+    others = _read_disks(resources, resources.keys() - sids)
     for (first, disks), (second, other_disks) in combinations((own | others).items(), 2):
         if first in own:
             for disk in sorted(disks.keys() & other_disks.keys()):
@@ -381,38 +359,16 @@ def find_disk_conflicts(resources: Mapping[str, Resource], sids: Collection[str]
                     yield f"{first} and {second} both write to {disk}, which would destroy its data"
 
 
-def _read_disks(resources: Mapping[str, Resource]) -> dict[str, dict[str, bool]]:
-    """Return the disks of each guest whose file can be read, by the id of the service or of the group's part."""
+def _read_disks(resources: Mapping[str, Resource], sids: Collection[str]) -> dict[str, dict[str, bool]]:
+    """Return the disks of each managed guest whose file can be read, by the id of the service or the group's part."""
     from hacore.services.libvirt.guest_advice import read_disks
     from hacore.services.registry import list_parts
 
     disks = {}
-    for sid, resource in resources.items():
-        parts = []
+    for sid in sorted(list_managed(resources).keys() & sids):
         with suppress(ServiceError):
-            parts = list_parts(sid, resource.config)
-        for part in parts:
-            if part.sid.startswith("libvirt:"):
-                with suppress(ServiceError):
-                    disks[part.sid] = read_disks(part.sid, part.config)
+            for part in list_parts(sid, resources[sid].config):
+                if part.sid.startswith("libvirt:"):
+                    with suppress(ServiceError):  # a file that cannot be read must not hide those of other members
+                        disks[part.sid] = read_disks(part.sid, part.config)
     return disks
-
-
-def _require_new_target(device: FenceDevice, metadata: AgentMetadata, others: list[tuple[str, FenceDevice]]) -> None:
-    """Raise RefusedError if the device switches what another one does already."""
-    # If that is another node's, fencing would switch off the wrong node, and recover services that still run.
-    target = identify_target(metadata, device.parameters)
-    for node, other in others:
-        if target and other.agent == device.agent and identify_target(metadata, other.parameters) == target:
-            raise RefusedError(
-                f"{node} already has this device: {device.agent} {format_parameters(target)}; if it belongs to "
-                f"another node, run `hacore node device {node} --remove` first"
-            )
-
-
-def _check_timing(directory: Path, new: Settings) -> list[Condition]:
-    """Return the warnings about a new timing. Raises InvalidInputError and RefusedError."""
-    from hacore.admin.api.store_checks import check_corosync
-
-    timing_of(new)
-    return refuse_failures(check_corosync(directory, new))

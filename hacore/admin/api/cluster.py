@@ -5,7 +5,6 @@ Most methods are defined by its base classes, each in the module of its subject.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
@@ -23,7 +22,7 @@ from hacore.admin.api.repairs import Repairer
 from hacore.admin.api.service_edits import ServiceEditor
 from hacore.admin.api.setting_edits import SettingsEditor
 from hacore.admin.api.status_reader import ClusterStatus, StatusReader, view_with_members
-from hacore.admin.api.store_access import describe_service, open_as_operator, read
+from hacore.admin.api.store_access import Report, describe_service, open_as_operator, read, report_nothing
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.request_conditions import explain_no_power_off, warn_of_lost_redundancy, warn_of_quorum
 from hacore.core.documents.schema import resources_of
@@ -91,7 +90,7 @@ class Cluster(ServiceEditor, FileEditor, SettingsEditor, MemberEditor, DrillCont
     """
 
     @classmethod
-    def open(cls, directory: str | Path, *, on_progress: Callable[[str], object] = lambda _: None) -> Self:
+    def open(cls, directory: str | Path, *, on_progress: Report = report_nothing) -> Self:
         """Connect to the cluster whose directory is given, as in ``hacore -C DIR``. Raises StoreError.
 
         While a method waits, ``on_progress`` is called with one line of text per step.

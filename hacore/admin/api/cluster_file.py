@@ -7,8 +7,7 @@ from __future__ import annotations
 
 import tomllib
 from collections import defaultdict
-from collections.abc import Callable, Collection, Mapping
-from functools import partial
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -27,7 +26,6 @@ from hacore.core.documents.schema import FenceDevice, Resource, check_sid, parse
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.requests import JSON
 from hacore.node.stores.encoding import encode_value
-from hacore.spelling import suggest_closest
 
 _QUOTES_ADVICE = '; texts and the names of services need quotes, as in "30s" and [services."proc:web"]'
 _INDEPENDENT_KEYS = {*COMMON_KEYS} - {"state", "holds"}
@@ -84,11 +82,10 @@ def parse_tables(raw: Mapping[str, JSON], mistakes: Mistakes) -> ClusterFile:
             with mistakes.at(key):
                 check_node_names(tables[key])
                 setattr(file, key, tables[key])
-    sids = tables.get("services", {})
     readers: dict[str, Callable[..., None]] = {
         "settings": _read_setting,
-        "services": partial(_read_service, sids),
-        "rules": partial(_read_rule, sids),
+        "services": _read_service,
+        "rules": _read_rule,
         "fence_devices": _read_devices,
         "node_memory": _read_memory,
     }
@@ -123,10 +120,9 @@ def _read_setting(file: ClusterFile, name: str, value: JSON, mistakes: Mistakes)
             file.settings[".".join(keys)] = item
 
 
-def _read_service(sids: Collection[str], file: ClusterFile, sid: str, table: JSON, mistakes: Mistakes) -> None:
+def _read_service(file: ClusterFile, sid: str, table: JSON, mistakes: Mistakes) -> None:
     place = ("services", check_sid(sid))
     valid = read_service(sid, table, mistakes)
-    _check_types(valid, sids, mistakes, *place)
     wrong = mistakes.list_wrong_keys(*place)
     valid = {key: value for key, value in valid.items() if key not in wrong}
     if wrong <= _INDEPENDENT_KEYS and place not in mistakes.unread:
@@ -143,11 +139,10 @@ def _read_service(sids: Collection[str], file: ClusterFile, sid: str, table: JSO
                 file.rules[name_own_rule(sid, key)] = store_own_rule(sid, key, valid[key])
 
 
-def _read_rule(sids: Collection[str], file: ClusterFile, id_: str, table: JSON, mistakes: Mistakes) -> None:
+def _read_rule(file: ClusterFile, id_: str, table: JSON, mistakes: Mistakes) -> None:
     if id_ in file.rules:
         raise InvalidInputError("the table of that service has this rule already; remove one of them")
     valid = read_table(table, RULE_KEYS, mistakes, "rules", id_)
-    _check_types(valid, sids, mistakes, "rules", id_)
     valid.setdefault("services", [])
     if mistakes.list_wrong_keys("rules", id_):
         mistakes.unread.add(("rules", id_))
@@ -155,15 +150,6 @@ def _read_rule(sids: Collection[str], file: ClusterFile, id_: str, table: JSON, 
         # If its kind is wrong, this keeps at least the names of its services for the later checks.
         file.rules[id_] = ResourceAffinity(valid["services"], "positive", disable=True)
     file.rules[id_] = store_rule(valid)
-
-
-def _check_types(table: Mapping[str, JSON], sids: Collection[str], mistakes: Mistakes, *place: str) -> None:
-    """Record the services that are named without their type. No rule can have these, so no later check finds them."""
-    for key in ("services", "requires", "after", "together", "apart"):
-        if isinstance(names := table.get(key), list):
-            for name in (it for it in names if isinstance(it, str) and ":" not in it):
-                advice = suggest_closest(name, {*sids} - {name}, "write TYPE:NAME, such as proc:web")
-                mistakes.add(f"there is no service {name}; {advice}", *place, key)
 
 
 def _read_devices(file: ClusterFile, node: str, tables: JSON, mistakes: Mistakes) -> None:

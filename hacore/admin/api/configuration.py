@@ -18,7 +18,6 @@ from hacore.admin.explain.codes import Condition
 from hacore.core.documents.redaction import MASK
 from hacore.core.documents.rules import (
     Rule,
-    Rules,
     rules_of,
 )
 from hacore.core.documents.schema import (
@@ -99,10 +98,6 @@ class Configuration(Struct, frozen=True):
         """Return the configuration with this service added or replaced."""
         return replace(self, services={**self.services, sid: resource})
 
-    def with_rules(self, rules: Rules) -> Self:
-        """Return the configuration with these rules added or replaced."""
-        return replace(self, rules={**self.rules, **rules})
-
     def with_fence_devices(self, levels: Mapping[str, list[list[FenceDevice]]]) -> Self:
         """Return the configuration in which these nodes have these levels of devices."""
         fencing = {node: kept for node, kept in {**self.settings.fencing, **levels}.items() if kept}
@@ -123,7 +118,7 @@ class Difference(Struct, frozen=True):
     """By key within the entry: the old and the new value. None is the default; the key of a plain setting is ""."""
 
 
-def _find_differences(old: Mapping[str, JSON], new: Mapping[str, JSON]) -> Iterator[Difference]:
+def find_differences(old: Mapping[str, JSON], new: Mapping[str, JSON]) -> Iterator[Difference]:
     """Compare two results of ``to_tables``."""
     for section in new:
         for name in sorted({*old[section], *new[section]}):
@@ -180,14 +175,15 @@ class Revision(Struct, frozen=True, dict=True):
     def after(self) -> ClusterView:
         return ClusterView(self.result, time_of_day_s())
 
+    @cached_property
+    def newly_managed(self) -> set[str]:
+        """The services that are added, or no longer ignored."""
+        return list_managed(self.new.services).keys() - list_managed(self.old.services).keys()
+
     def list_restart_requests(self) -> list[str]:
         """Return the services whose restart the change requests."""
         old, new = self.old.services, self.new.services
         return [sid for sid in new if sid in old and new[sid].restart_version > old[sid].restart_version]
-
-    @cached_property
-    def differences(self) -> tuple[Difference, ...]:
-        return tuple(_find_differences(self.old.to_tables(), self.new.to_tables()))
 
     @cached_property
     def plan(self) -> Plan:
@@ -230,8 +226,3 @@ def read_valid(cluster: StoreConnection) -> Snapshot:
         if part.key in READ_KEYS:
             raise RefusedError(f"{part}; `hacore status` shows how to repair that")
     return leave_out_invalid(seen)
-
-
-def list_newly_managed(revision: Revision) -> list[str]:
-    """Return the services that are added, or no longer ignored."""
-    return sorted(list_managed(revision.new.services).keys() - list_managed(revision.old.services).keys())

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from math import inf
 from time import thread_time
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING, Literal, TypeAlias
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from hacore.admin.api import goals
 from hacore.admin.api.arguments import get_managed, require_member
 from hacore.admin.api.goals import STILL_REQUESTED, Blockage, Goal, Progress, Work, check_goal
-from hacore.admin.api.store_access import StoreConnection, describe_service, read, read_unchecked, update
+from hacore.admin.api.store_access import StoreConnection, describe_service, read, read_unchecked, update_all
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, format_age
 from hacore.admin.explain.node_conditions import check_mounts
@@ -46,6 +46,9 @@ PATIENCE_S = 10.0
 SETTLE_S = 2.0
 """How long a service must have run before its start is reported, because many mistakes end it within a moment."""
 
+Outcome: TypeAlias = str | Callable[[ClusterView], str]
+"""The sentence for a goal that is reached, or a function that returns it."""
+
 
 class WaitStep(str):
     """A line of progress that only shows for what a wait is waiting."""
@@ -61,15 +64,14 @@ class Operation(Struct, frozen=True):
     warnings: tuple[Condition, ...] = ()
     command: Command | None = None
     """The entry in the master's queue; None if the request has changed the configuration directly."""
-    _describe: Callable[[ClusterView], str] = lambda _: ""
-    """Returns the sentence for the goal, once that is reached."""
+    _outcome: Outcome = ""
     _starts_services: bool = False
 
     __repr__ = object.__repr__  # the fields include the configuration, with its secrets
 
     def progress(self) -> Progress:
         """Return the current progress, without waiting."""
-        return check_goal(self._goal, _build_view(read_unchecked(self._cluster.store)))
+        return check_goal(self._goal, read_view(self._cluster))
 
     def wait(self, timeout_s: float | None = None) -> str:
         """Return one sentence when the request has had its effect, even if the store has failed to answer meanwhile.
@@ -83,7 +85,7 @@ class Operation(Struct, frozen=True):
         if self._starts_services:
             time.sleep(SETTLE_S)
             view = watch.await_goal()
-        return self._describe(view)
+        return self._outcome(view) if callable(self._outcome) else self._outcome
 
 
 class _Watch:
@@ -143,46 +145,46 @@ class Controller(StoreConnection):
         A stopped service is assigned to ``node``, and stays stopped. Raises RefusedError if the service is unmanaged or
         already there, could not start on the node, or if a hanging mount would keep its stop from completing.
         """
-        return _move(self, "relocate" if restart else "migrate", sid, node)
+        before, verb = read_view(self), "relocate" if restart else "migrate"
+        _check_move(before, verb, sid, node)
+
+        def complete_move(view: ClusterView) -> goals.Obstacles:
+            return goals.complete_move(before, sid, node, expected.nodes[sid] if returns else node, view)
+
+        text = f"{verb} {sid} {node}"
+        operation = self._queue(text, complete_move, outcome=partial(goals.describe_move, sid))
+        expected = plan_command(before.snapshot, text)  # it only adds warnings, so the move need not wait for it
+        returns = tuple(warn_of_return(expected, sid, node))
+        warnings = (*returns, *warn_of_doubtful_starts(expected))
+        return replace(operation, warnings=warnings, _starts_services=before.is_running(sid))
 
     def cancel_move(self, sid: str) -> Operation:
         """Abort the live move of a service, if it has one; failed if the service has left its node all the same."""
-        source = get_managed(read(self.store), sid).node
-        operation = queue_command(self, lambda _: f"cancel-move {sid}", partial(goals.abort_move, sid, source))
-        return replace(operation, _describe=partial(goals.describe_move, sid))
+        goal = partial(goals.abort_move, sid, get_managed(read(self.store), sid).node)
+        return self._queue(f"cancel-move {sid}", goal, outcome=partial(goals.describe_move, sid))
 
     def drain(self, node: str) -> Operation:
         """Move all services away from a node; done when they run elsewhere, and it can be powered off.
 
         Raises RefusedError while paused, and if a hanging mount would keep a stop from completing.
         """
-
-        def make_command(snapshot: Snapshot) -> str:
-            require_member(snapshot, node)
-            _refuse_if_paused(snapshot, "no service can move")
-            _refuse_stuck_stops(find_stuck_drain(snapshot, node))
-            return f"enable-node-maintenance {node}"
-
-        before = read_view(self)
-        operation = _queue_moves(self, before, make_command, partial(goals.drain_node, node))
+        before, text = read_view(self), f"enable-node-maintenance {node}"
+        require_member(before.snapshot, node)
+        _refuse_moves(before.snapshot, find_stuck_drain(before.snapshot, node))
+        outcome = f"{node} is drained, and runs no services until `hacore node resume {node}`."
+        operation = self._queue_moves(before, text, partial(goals.drain_node, node), outcome)
         # The rest only adds warnings, so the drain need not wait for it, or for its imports.
         from hacore.admin.api.status_reader import find_quorum_warnings
 
-        quorum = find_quorum_warnings(self.store, before.snapshot, node)
-        expected = plan_command(before.snapshot, f"enable-node-maintenance {node}")
-        warnings = (*quorum, *warn_of_stranded(expected), *warn_of_doubtful_starts(expected))
-        sentence = f"{node} is drained, and runs no services until `hacore node resume {node}`."
-        return replace(operation, warnings=warnings, _describe=lambda _: sentence)
+        quorum, expected = find_quorum_warnings(self.store, before.snapshot, node), plan_command(before.snapshot, text)
+        return replace(operation, warnings=(*quorum, *warn_of_stranded(expected), *warn_of_doubtful_starts(expected)))
 
     def resume_node(self, node: str) -> Operation:
         """Return a node to service; done when it is online, and its services have moved back."""
-
-        def make_command(snapshot: Snapshot) -> str:
-            require_member(snapshot, node)
-            return f"disable-node-maintenance {node}"
-
-        operation = _queue_moves(self, read_view(self), make_command, partial(goals.return_node, node))
-        return replace(operation, _describe=partial(goals.describe_node, node))
+        before = read_view(self)
+        require_member(before.snapshot, node)
+        goal, outcome = partial(goals.return_node, node), partial(goals.describe_node, node)
+        return self._queue_moves(before, f"disable-node-maintenance {node}", goal, outcome)
 
     def pause(self, mode: Literal["freeze", "ignore"] = "freeze") -> Operation:
         """Release all watchdogs; done when work on the network can reset no node.
@@ -192,16 +194,12 @@ class Controller(StoreConnection):
         """
         seen = read(self.store)
         current = status_of(seen).disarm
+        outcome = "The cluster is paused: no node is reset, and no service is recovered, until `hacore cluster resume`."
         if current is None or _is_queued(seen, "arm-ha"):
-            operation = queue_command(self, lambda _: f"disarm-ha {mode}", goals.release_watchdogs)
-        elif current.mode != mode:
+            return self._queue(f"disarm-ha {mode}", goals.release_watchdogs, outcome=outcome)
+        if current.mode != mode:
             raise RefusedError(f"the cluster is already paused, with --mode {current.mode}")
-        else:
-            operation = Operation(self, goals.release_watchdogs)
-        sentence = (
-            "The cluster is paused: no node is reset, and no service is recovered, until `hacore cluster resume`."
-        )
-        return replace(operation, _describe=lambda _: sentence)
+        return Operation(self, goals.release_watchdogs, _outcome=outcome)
 
     def resume(self) -> Operation:
         """Manage the services again after ``pause``. Unless the cluster is paused, nothing changes."""
@@ -209,9 +207,8 @@ class Controller(StoreConnection):
         if problem := explain_old_nodes(seen):
             raise RefusedError(problem)
         if status_of(seen).disarm is None and not _is_queued(seen, "disarm-ha"):
-            return Operation(self, partial(goals.reach_all, ()), _describe=lambda _: "The cluster is not paused.")
-        operation = queue_command(self, lambda _: "arm-ha", goals.arm_cluster)
-        return replace(operation, _describe=lambda _: "The cluster manages its services again.")
+            return Operation(self, partial(goals.reach_all, ()), _outcome="The cluster is not paused.")
+        return self._queue("arm-ha", goals.arm_cluster, outcome="The cluster manages its services again.")
 
     def shutdown(self, *, timeout_s: float = 0.0) -> Operation:
         """Stop all services in the reverse of their start order; done when none runs. Arms a disarmed cluster.
@@ -221,99 +218,86 @@ class Controller(StoreConnection):
         While the store does not answer, the request is retried for up to ``timeout_s``. Then this raises
         StoreUnavailableError if nothing was requested, and WaitTimeoutError if the request may have been written.
         """
-        return _queue_with_retries(self, "shutdown-cluster", timeout_s, goals.stop_all_services)
+        return self._queue_with_retries("shutdown-cluster", timeout_s, goals.stop_all_services)
 
     def cancel_shutdown(self, *, timeout_s: float = 0.0) -> Operation:
         """End a ``shutdown``, if there is one; done when the master has requested the starts.
 
         Retries as ``shutdown``.
         """
-        return _queue_with_retries(self, "resume-cluster", timeout_s)
+        return self._queue_with_retries("resume-cluster", timeout_s)
 
     def check_fencing(self, node: str) -> list[str]:
         """Return the services that ``fence`` would stop by force. Raises the same errors, but changes nothing."""
-        seen = read(self.store)
-        _require_fenceable(seen, node)
-        return sorted(sid for sid, record in status_of(seen).services.items() if record.node == node)
+        records = self._check_fenceable(node).manager.services
+        return sorted(sid for sid, record in records.items() if record.node == node)
 
     def fence(self, node: str) -> Operation:
         """Fence a node that seems to run; done when its services are recovered. Raises RefusedError if paused."""
-
-        def make_command(snapshot: Snapshot) -> str:
-            _require_fenceable(snapshot, node)
-            return f"fence {node}"
-
-        operation = _queue_moves(self, read_view(self), make_command, partial(goals.fence_node, node))
-        return replace(operation, _describe=lambda _: f"{node} is fenced, and its services have left it.")
+        outcome = f"{node} is fenced, and its services have left it."
+        return self._queue_moves(self._check_fenceable(node), f"fence {node}", partial(goals.fence_node, node), outcome)
 
     def confirm_off(self, node: str) -> Operation:
         """Confirm that a node is powered off, so that its services are recovered. Raises RefusedError if disarmed.
 
         If the node is still running, its services will run twice and may corrupt data.
         """
+        revision = self._check_fenceable(node).snapshot[agent_lock_key(node)].revision
+        outcome = f"{node} counts as off, so its services can run elsewhere."
+        return self._queue(f"confirm-off {node} {revision}", partial(goals.release_services, node), outcome=outcome)
 
-        def make_command(snapshot: Snapshot) -> str:
-            _require_fenceable(snapshot, node)
-            return f"confirm-off {node} {snapshot[agent_lock_key(node)].revision}"
+    def _check_fenceable(self, node: str) -> ClusterView:
+        """Return the present view. Raises NotFoundError and RefusedError unless the node can be fenced."""
+        view = read_view(self)
+        require_member(view.snapshot, node)
+        if view.manager.disarm:
+            raise RefusedError("the cluster is paused, so no services are recovered; run `hacore cluster resume`")
+        return view
 
-        operation = queue_command(self, make_command, partial(goals.release_services, node))
-        return replace(operation, _describe=lambda _: f"{node} counts as off, so its services can run elsewhere.")
+    def _queue(self, text: str, *awaited: Goal, outcome: Outcome = "") -> Operation:
+        """Queue a command, unless it is the last one already, as after an attempt whose answer was lost.
 
+        The callers' checks only give early answers: the master checks each command again when it takes it.
+        """
 
-def queue_command(cluster: StoreConnection, make_command: Callable[[Snapshot], str], *awaited: Goal) -> Operation:
-    """Queue the command that ``make_command`` builds from the documents."""
+        def append(seen: Snapshot) -> dict[str, Commands]:
+            current = commands_of(seen)
+            if current.queue and current.queue[-1].text == text:
+                return {COMMANDS: current}
+            return {COMMANDS: commands.append(current, text, time_of_day_s())}
 
-    def change(snapshot: Snapshot) -> Commands:
-        return commands.append(commands_of(snapshot), make_command(snapshot), time_of_day_s())
+        queued = update_all(self.store, append, prefix=COMMANDS)[COMMANDS].queue[-1]
+        goal = partial(goals.reach_all, [partial(goals.process_command, queued.id), *awaited])
+        return Operation(self, goal, command=queued, _outcome=outcome)
 
-    return _write_queue(cluster, change, *awaited)
+    def _queue_moves(self, before: ClusterView, text: str, goal: Goal, outcome: Outcome) -> Operation:
+        """Queue a command that is done when the goal is reached, and the services that it has moved run again."""
+        operation = self._queue(text, goal, partial(goals.run_after_moves, before), outcome=outcome)
+        return replace(operation, _starts_services=any(record.running for record in before.manager.services.values()))
 
-
-def _queue_moves(
-    cluster: StoreConnection, before: ClusterView, make_command: Callable[[Snapshot], str], goal: Goal
-) -> Operation:
-    """Queue a command that is done when the goal is reached, and the services that it has moved run again."""
-    operation = queue_command(cluster, make_command, goal, partial(goals.run_after_moves, before))
-    return replace(operation, _starts_services=any(record.running for record in before.manager.services.values()))
+    def _queue_with_retries(self, text: str, timeout_s: float, *awaited: Goal) -> Operation:
+        """Queue a command that has no effect if it is repeated. Retries for up to ``timeout_s`` if the store fails."""
+        deadline_s, may_be_queued, is_first_attempt = now_s() + timeout_s, False, True
+        while True:
+            try:
+                read(self.store)  # if this fails, nothing was written
+                may_be_queued = True
+                return self._queue(text, *awaited)
+            except StoreUnavailableError as problem:
+                if now_s() >= deadline_s:
+                    if not may_be_queued:
+                        raise
+                    advice = "the command may have been queued; see `hacore status`"
+                    raise WaitTimeoutError(f"the store did not answer within {timeout_s:g} s; {advice}") from problem
+            if is_first_attempt:
+                self.on_progress("waiting for the store")
+            is_first_attempt = False
+            time.sleep(RETRY_INTERVAL_S)
 
 
 def read_view(cluster: StoreConnection) -> ClusterView:
     """Read all documents. Raises StoreError and DocumentError."""
     return _build_view(read_unchecked(cluster.store))
-
-
-def _queue_with_retries(cluster: StoreConnection, text: str, timeout_s: float, *awaited: Goal) -> Operation:
-    """Queue a command that has no effect if it is repeated. Retries for up to ``timeout_s`` if the store fails."""
-    deadline_s, may_be_queued, is_first_attempt = now_s() + timeout_s, False, True
-
-    def change(snapshot: Snapshot) -> Commands:
-        nonlocal may_be_queued
-        current = commands_of(snapshot)
-        may_be_queued = True
-        if current.queue and current.queue[-1].text == text:  # as after an attempt whose answer was lost
-            return current
-        return commands.append(current, text, time_of_day_s())
-
-    while True:
-        try:
-            return _write_queue(cluster, change, *awaited)
-        except StoreUnavailableError as problem:
-            if now_s() >= deadline_s:
-                if not may_be_queued:
-                    raise
-                advice = "the command may have been queued; see `hacore status`"
-                raise WaitTimeoutError(f"the store did not answer within {timeout_s:g} s; {advice}") from problem
-        if is_first_attempt:
-            cluster.on_progress("waiting for the store")
-        is_first_attempt = False
-        time.sleep(RETRY_INTERVAL_S)
-
-
-def _write_queue(cluster: StoreConnection, change: Callable[[Snapshot], Commands], *awaited: Goal) -> Operation:
-    """Change the queue, and return the operation for its last command."""
-    queued = update(cluster.store, COMMANDS, change).queue[-1]
-    goal = partial(goals.reach_all, [partial(goals.process_command, queued.id), *awaited])
-    return Operation(cluster, goal, command=queued)
 
 
 def _build_view(seen: Snapshot) -> ClusterView:
@@ -381,60 +365,31 @@ def find_stuck_drain(snapshot: Snapshot, node: str) -> dict[str, str]:
     return find_stuck_stops(snapshot, "migrate", local)
 
 
-def _refuse_stuck_stops(stuck: dict[str, str]) -> None:
+def _check_move(view: ClusterView, verb: str, sid: str, node: str) -> None:
+    """Raise NotFoundError or RefusedError for a move that could not succeed."""
+    snapshot, placement = view.snapshot, view.state.placement
+    resource = get_managed(snapshot, sid)
+    require_member(snapshot, node)
+    if node == view.manager.services.get(sid, resource).node:
+        raise RefusedError(f"{sid} is already on {node}; to restart it there, run `hacore restart {sid}`")
+    if node in view.manager.maintenance and not _is_queued(snapshot, "disable-node-maintenance"):
+        raise RefusedError(f"{node} gets no services until `hacore node resume {node}`")
+    rejection = find_move_rejection(placement, sid, node)
+    # A live move has fewer obstacles. Only now is the driver asked, because its import would delay every move.
+    if rejection and verb == "migrate" and describe_service(sid, resource.config).can_migrate:
+        rejection = find_move_rejection(placement, sid, node, is_live=True)
+    if rejection:
+        raise RefusedError(f"{sid} cannot move to {node}: {rejection.reason}; {rejection.filter.advice}")
+    _refuse_moves(snapshot, find_stuck_stops(snapshot, verb, [sid]))
+
+
+def _refuse_moves(snapshot: Snapshot, stuck: dict[str, str]) -> None:
+    """Raise RefusedError if the cluster is paused, or for the result of :func:`find_stuck_stops`."""
+    if status_of(snapshot).disarm and not _is_queued(snapshot, "arm-ha"):
+        raise RefusedError("the cluster is paused, so no service can move; run `hacore cluster resume`")
     for sid, reason in stuck.items():
         raise RefusedError(f"nothing is moved, because {sid} {reason}")
 
 
-def _move(cluster: StoreConnection, verb: str, sid: str, node: str) -> Operation:
-    attempts: list[Snapshot] = []
-
-    def make_command(snapshot: Snapshot) -> str:
-        attempts.append(snapshot)
-        resource = get_managed(snapshot, sid)
-        require_member(snapshot, node)
-        state = read_state(snapshot)
-        record = state.status.services.get(sid)
-        if node == (record.node if record else resource.node):
-            raise RefusedError(f"{sid} is already on {node}; to restart it there, run `hacore restart {sid}`")
-        if node in state.status.maintenance and not _is_queued(snapshot, "disable-node-maintenance"):
-            raise RefusedError(f"{node} gets no services until `hacore node resume {node}`")
-        rejection = find_move_rejection(state.placement, sid, node)
-        # A live move has fewer obstacles. Only now is the driver asked, because its import would delay every move.
-        if rejection and verb == "migrate" and describe_service(sid, resource.config).can_migrate:
-            rejection = find_move_rejection(state.placement, sid, node, is_live=True)
-        if rejection:
-            raise RefusedError(f"{sid} cannot move to {node}: {rejection.reason}; {rejection.filter.advice}")
-        _refuse_if_paused(snapshot, "no service can move")
-        _refuse_stuck_stops(find_stuck_stops(snapshot, verb, [sid]))
-        return f"{verb} {sid} {node}"
-
-    def complete_move(view: ClusterView) -> goals.Obstacles:
-        return goals.complete_move(before, sid, node, expected.nodes[sid] if returns else node, view)
-
-    operation = queue_command(cluster, make_command, complete_move)
-    before = ClusterView(attempts[-1], time_of_day_s())
-    # The plan only adds warnings, so the move need not wait for it.
-    expected = plan_command(attempts[-1], f"{verb} {sid} {node}")
-    returns = tuple(warn_of_return(expected, sid, node))
-    return replace(
-        operation,
-        warnings=(*returns, *warn_of_doubtful_starts(expected)),
-        _describe=partial(goals.describe_move, sid),
-        _starts_services=before.is_running(sid),
-    )
-
-
-def _refuse_if_paused(snapshot: Snapshot, consequence: str) -> None:
-    if status_of(snapshot).disarm and not _is_queued(snapshot, "arm-ha"):
-        raise RefusedError(f"the cluster is paused, so {consequence}; run `hacore cluster resume`")
-
-
 def _is_queued(snapshot: Snapshot, verb: str) -> bool:
     return any(command.text.split()[:1] == [verb] for command in commands_of(snapshot).queue)
-
-
-def _require_fenceable(snapshot: Snapshot, node: str) -> None:
-    require_member(snapshot, node)
-    if status_of(snapshot).disarm:
-        raise RefusedError("the cluster is paused, so no services are recovered; run `hacore cluster resume`")

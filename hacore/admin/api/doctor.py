@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -24,7 +24,7 @@ from hacore.core.documents.node_reports import DEVICES_REPORT, PREREQUISITES_REP
 from hacore.core.documents.schema import Settings, dump, members_of, resources_of, settings_of
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.node_lifecycle import Registration, advise_refused_machine
-from hacore.core.operations.driver import Part, ServiceError
+from hacore.core.operations.driver import ServiceError
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import Snapshot, Unavailable
 from hacore.linux.clock import now_s
@@ -65,11 +65,12 @@ def _run_checks(directory: Path) -> Iterator[Condition]:
     if is_keyless_witness(directory):
         yield from store_checks.check_own_member(directory)
         return
-    if store_checks.is_witness(directory) and has_authority(directory):
+    is_witness = store_checks.is_witness(directory)
+    if is_witness and has_authority(directory):
         fix = 'once nodes have joined, remove them as "On a witness" in docs/howto/lost-majority.md shows'
         yield Condition(WarningCode.FILE_EXPOSED, str(directory), "this witness has the keys of a node", fix)
     is_local_cluster = (directory / HARDWARE_EVENTS_FILE).exists()
-    if not (node or is_local_cluster or store_checks.is_witness(directory)):
+    if not (node or is_local_cluster or is_witness):
         text = f"{directory / CONFIG_NAME} does not exist, or names no node"
         fix = "run `hacore cluster create` or `hacore node join`; if it is elsewhere, run `hacore -C DIR doctor`"
         yield Condition(WarningCode.CONFIG_INVALID, "", text, fix)
@@ -177,8 +178,8 @@ def _check_peers(directory: Path, snapshot: Snapshot | None) -> Iterator[Conditi
 
 def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[Condition]:
     """Search for anything else that would start a service here, so that it could run twice, and for local data."""
-    parts = {}
-    for sid, resource in resources_of(snapshot).items():
+    resources, parts = resources_of(snapshot), {}
+    for sid, resource in resources.items():
         try:
             service = open_service(sid, resource.config, state_path(directory, node), node, resource.holds)
             search, risk = service.check_starters(), change_checks.check_recovery(service)
@@ -198,17 +199,13 @@ def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[
                 search.explain(sid, members_of(snapshot)),
                 "do that on every node",
             )
-    for conflict in change_checks.find_disk_conflicts(resources_of(snapshot), resources_of(snapshot)):
+    for conflict in change_checks.find_disk_conflicts(resources, resources):
         yield Condition(WarningCode.SERVICE_DISK_CONFLICT, "", conflict, change_checks.DISK_ADVICE)
     for starter in check_starters().found:
         fix = "do that if it belongs to a service of hacore, which could run twice"
         yield Condition(WarningCode.AUTOSTART_FOUND, "", starter, fix)
-    yield from _check_volumes(parts)
-
-
-def _check_volumes(services: Mapping[str, Sequence[Part]]) -> Iterator[Condition]:
     try:
-        for sid, volume, fix in find_autoactivation(services):
+        for sid, volume, fix in find_autoactivation(parts):
             text = f"udev activates {volume} of {sid} on this machine, even while another node uses it"
             yield Condition(WarningCode.AUTOSTART_FOUND, sid, text, fix)
     except ServiceError as problem:  # a failure would keep the machine from joining

@@ -18,7 +18,7 @@ from hacore.admin.api.control import Controller, read_view
 from hacore.admin.api.goals import Obstacles
 from hacore.admin.api.status_reader import find_quorum_warnings
 from hacore.admin.api.store_access import StoreConnection, describe_service, read
-from hacore.admin.api.write_path import restore_configuration, write_configuration
+from hacore.admin.api.write_path import write_configuration
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.checks import HEALTHY, STARTING, UNKNOWN, UNMONITORED, is_ready
 from hacore.core.documents.progress import describe_stall
@@ -33,7 +33,7 @@ from hacore.core.errors import (
 from hacore.core.manager.dry_run import plan
 from hacore.core.manager.placement.filters import APART, ROOM, STRICT_RULE
 from hacore.core.manager.queries import find_move_rejection
-from hacore.core.protocol.requests import Health, Snapshot
+from hacore.core.protocol.requests import Snapshot
 from hacore.linux.clock import now_s
 
 MOVE_TIMEOUT_S = 600.0
@@ -77,12 +77,8 @@ class DrillController(Controller):
         Each move may take ``timeout_s``. After a failure or a KeyboardInterrupt, the service returns at once. If it
         cannot return, no further service is drilled. Problems are in the result. Raises NotFoundError and StoreError.
         """
-        snapshot = read(self.store)
-        if sid is None:
-            due = sorted(name for name, resource in resources_of(snapshot).items() if resource.state == "started")
-        else:
-            get_managed(snapshot, sid)
-            due = [sid]
+        started = (name for name, resource in resources_of(read(self.store)).items() if resource.state == "started")
+        due = sorted(started) if sid is None else [sid]
         reports = []
         while due:
             report = _drill_service(self, due[0], timeout_s)
@@ -219,11 +215,11 @@ class _Tour:
 
     def _await_dependents(self, move: DrillMove, before: ClusterView | None, timeout_s: float) -> DrillMove:
         """Return the move when the dependents work again, or else with their problem."""
-        checks = [partial(self._check_dependent, before, sid) for sid in self._dependents]
-        try:
-            self._await(partial(goals.reach_all, checks), timeout_s)
-        except HacoreError as problem:
-            return replace(move, problem=str(problem))
+        for sid in self._dependents:
+            try:
+                self._await(partial(_check_dependent, before, sid), timeout_s)
+            except HacoreError as problem:
+                return replace(move, problem=f"the dependent {sid} is not ready ({problem})")
         return move
 
     def _move(self, node: str, timeout_s: float) -> None:
@@ -266,38 +262,38 @@ class _Tour:
             _require_started(view, sid)
             # The usual retries would prolong the outage, unless the service has nowhere better to go.
             if node != self._home:
-                pending += self._check_visit(before, view, sid, node)
+                pending += _check_visit(before, view, sid, node)
             if not _is_serving(view, sid, node):
                 pending += [*goals.arrive(sid, node, view), f"{sid} does not work on {node} yet"]
         return iter(pending)
 
-    def _check_dependent(self, before: ClusterView | None, sid: str, view: ClusterView) -> Obstacles:
-        """Wait until the dependent works after its restart. With ``before``, its first failure since then is final."""
-        _require_started(view, sid)
-        record = view.manager.services[sid]
-        # While its stop is due, the reports are about the run before the move.
-        is_current = record.state == "started" and sid not in view.manager.dependent_stops
-        try:
-            if record.state == "error":
-                raise OperationFailedError(goals.describe_wait(view, sid))
-            pending = [*self._check_visit(before, view, sid, record.node)] if before and is_current else []
-        except OperationFailedError as problem:
-            raise OperationFailedError(f"the dependent {sid} is not ready ({problem})") from None
-        if pending or not (is_current and _is_serving(view, sid, record.node)):
-            reason = pending[0] if pending else goals.describe_wait(view, sid)
-            yield f"the dependent {sid} is not ready ({reason})"
 
-    def _check_visit(self, before: ClusterView, view: ClusterView, sid: str, node: str) -> Obstacles:
-        """Yield the parts that do not work yet. Fails for a failure there since ``before``."""
-        problem = view.lrms[node].problems.get(sid)
-        if problem and problem != before.lrms[node].problems.get(sid):
-            raise OperationFailedError(problem.reason)
-        for part, health in _find_unready_parts(view, sid, node).items():
-            subject = part or sid
-            text = f"{subject} on {node}: {health.state}: {health.reason}".removesuffix(": ")
-            if health.state not in {STARTING, "waiting"}:
-                raise OperationFailedError(text)
-            yield text
+def _check_dependent(before: ClusterView | None, sid: str, view: ClusterView) -> Obstacles:
+    """Wait until the dependent works after its restart. With ``before``, its first failure since then is final."""
+    _require_started(view, sid)
+    record = view.manager.services[sid]
+    if record.state == "error":
+        raise OperationFailedError(goals.describe_wait(view, sid))
+    # While its stop is due, the reports are about the run before the move.
+    is_current = record.state == "started" and sid not in view.manager.dependent_stops
+    if before and is_current:
+        yield from _check_visit(before, view, sid, record.node)
+    if not (is_current and _is_serving(view, sid, record.node)):
+        yield goals.describe_wait(view, sid)
+
+
+def _check_visit(before: ClusterView, view: ClusterView, sid: str, node: str) -> list[str]:
+    """Return the parts that do not work on the node yet. Fails for a failure there since ``before``."""
+    lrm, pending = view.lrms[node], []
+    if (problem := lrm.problems.get(sid)) and problem != before.lrms[node].problems.get(sid):
+        raise OperationFailedError(problem.reason)
+    for part, health in lrm.health.get(view.manager.services[sid].request_id, {}).items():
+        text = f"{part or sid} on {node}: {health.state}: {health.reason}".removesuffix(": ")
+        if health.state in {STARTING, "waiting"}:
+            pending.append(text)
+        elif health.state not in {HEALTHY, UNMONITORED}:
+            raise OperationFailedError(text)
+    return pending
 
 
 def _require_started(view: ClusterView, sid: str) -> None:
@@ -311,13 +307,6 @@ def _list_working_dependents(view: ClusterView, sids: Sequence[str]) -> list[str
     dependents = view.resources.keys() & {it for sid in sids for it in required_by.get(sid, ()) if it not in sids}
     working = (sid for sid in dependents if _is_serving(view, sid, view.services[sid].node))
     return sorted(working, key=lambda sid: (-len(required_by.get(sid, ())), sid))
-
-
-def _find_unready_parts(view: ClusterView, sid: str, node: str) -> dict[str, Health]:
-    """Return the parts that do not run on the node, or have not passed their check there."""
-    record = view.manager.services.get(sid)
-    parts = view.lrms[node].health.get(record.request_id, {}) if record else {}
-    return {part: health for part, health in parts.items() if health.state not in {HEALTHY, UNMONITORED}}
 
 
 def _list_moving_settings(view: ClusterView, sids: Sequence[str]) -> dict[str, list[str]]:
@@ -354,6 +343,6 @@ def _suspend_settings(cluster: StoreConnection, settings: Mapping[str, list[str]
         yield
     finally:
         try:
-            restore_configuration(cluster, partial(switch, is_on=True))
+            write_configuration(cluster, partial(switch, is_on=True), is_undo=True)
         except StoreError as problem:
             raise StoreUnavailableError(f"{problem}; automatic moves may still be off, so run `{repair}`") from None

@@ -14,7 +14,7 @@ from typing import TypeAlias
 from msgspec import Struct
 
 from hacore.admin.explain.cluster_view import ClusterView, describe_failure, shorten_reason
-from hacore.admin.explain.codes import WarningCode
+from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.explain.conditions import find_obstacles
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, find_node_state
 from hacore.core.documents.checks import STARTING, UNHEALTHY
@@ -100,7 +100,7 @@ def describe_wait(view: ClusterView, sid: str) -> str:
     # Of the conditions with one cause, only the one with a remedy is stated.
     advised = {it.cause: it for it in obstacles if it.cause and it.remedy}
     if blocking := dict.fromkeys(advised.get(it.cause, it) for it in obstacles if it.code in BLOCKING_CODES):
-        return Blockage("; ".join(text for it in blocking for text in (it.reason, it.remedy) if text))
+        return Blockage(explain_conditions(blocking))
     if "unknown" in service.found.values():
         return Blockage(_explain_obstacles(view, sid))
     return Work(text) if is_working else text
@@ -109,7 +109,12 @@ def describe_wait(view: ClusterView, sid: str) -> str:
 def _explain_obstacles(view: ClusterView, sid: str) -> str:
     obstacles = find_obstacles(view, sid)
     causes = [it for it in obstacles if it.code is not WarningCode.IN_TRANSITION] or obstacles
-    return "; ".join(text for it in causes for text in (it.reason, it.remedy) if text)
+    return explain_conditions(causes)
+
+
+def explain_conditions(conditions: Iterable[Condition]) -> str:
+    """Return the reasons and remedies in one line, without the countdowns."""
+    return "; ".join(text for it in conditions for text in (it.reason, it.remedy) if text)
 
 
 def _make_failure(view: ClusterView, sid: str) -> OperationFailedError:
@@ -263,18 +268,15 @@ def describe_services(sids: Iterable[str], view: ClusterView) -> str:
     states = {sid: REQUEST_WORDS[view.resources[sid].state].replace("started", "running") for sid in sids}
     if len(states) == 1:
         ((sid, state),) = states.items()
-        if state == "stopped" and (dependents := _list_dependents(view, sid)):
+        required_by = view.resources.keys() & view.dependents.get(sid, ())
+        if state == "stopped" and (
+            dependents := sorted(it for it in required_by if view.resources[it].state == "started")
+        ):
             return f"{sid} is stopped. That also stops {join_names(dependents)}, until `hacore start {sid}`."
         return f"{sid} is running on {view.services[sid].node}." if state == "running" else f"{sid} is {state}."
     counts = sorted(Counter(states.values()).items())
     clauses = [f"1 service is {state}" if count == 1 else f"{count} services are {state}" for state, count in counts]
     return f"{', and '.join(clauses)}." if clauses else ""
-
-
-def _list_dependents(view: ClusterView, sid: str) -> list[str]:
-    """Return the services that should run and require this one, also indirectly."""
-    dependents = view.resources.keys() & view.dependents.get(sid, ())
-    return sorted(it for it in dependents if view.resources[it].state == "started")
 
 
 def clear_failed_stop(sid: str, view: ClusterView) -> Obstacles:

@@ -12,7 +12,6 @@ from os.path import normpath
 from socket import if_indextoname
 from typing import Any
 
-from hacore.admin.api.arguments import convert_argument
 from hacore.admin.api.service_options import TYPE_SETTINGS, ServiceOptions
 from hacore.admin.api.store_access import describe_service
 from hacore.core.errors import ArgumentError, InvalidInputError
@@ -42,15 +41,14 @@ def add_group_members(
             unit = sid.partition(":")[2] if sid.endswith(".timer") else f"{name}.service"
             example += f" --set unit={unit}"
         raise ArgumentError(f"with --ip or --disk, the name of {sid} cannot contain a dot; add it as `{example}`")
-    given = convert_argument("settings", options.get("settings", {}), dict[str, JSON])
     added: dict[str, JSON] = {}
     # Addresses come first and so are removed last: clients then learn of a shutdown instead of waiting for a timeout.
     for role, texts, define in (("ip", ips, _define_address), ("disk", disks, _define_disk)):
         for number, text in enumerate(texts, 1):
             member = f"{name}-{role}" if number == 1 else f"{name}-{role}{number}"
-            added[member] = define(member, text, given)
+            added[member] = define(member, text, options.get("settings", {}))
     group = dict(options) if kind == "group" else _wrap(sid, options, [*added])
-    members = convert_argument("members", group.get("members", []), list[str])
+    members = group.get("members", [])
     position = max((number for number, member in enumerate(members, 1) if member.startswith("drbd:")), default=0)
     group["members"] = [*members[:position], *(f"ocf:{member}" for member in added), *members[position:]]
     group["settings"] = {**added, **group.get("settings", {})}
@@ -65,12 +63,10 @@ def _wrap(sid: str, options: ServiceOptions, others: Sequence[str]) -> dict[str,
         return key if key.partition(".")[0] in others else f"{name}.{key}"
 
     for option in ("settings", "secrets"):
-        values = convert_argument(option, group.get(option, {}), dict[str, JSON])
-        group[option] = {qualify(key): value for key, value in values.items()}
+        group[option] = {qualify(key): value for key, value in group.get(option, {}).items()}
     group["settings"] |= {qualify(key): group.pop(key) for key in TYPE_SETTINGS if key in group}
     if "health" in group:  # a failed check of the whole group would also unmount its disk
-        checks = convert_argument("member_health", group.get("member_health", {}), dict[str, JSON])
-        group["member_health"] = {name: group.pop("health"), **checks}
+        group["member_health"] = {name: group.pop("health"), **group.get("member_health", {})}
     return {**group, "members": [sid]}
 
 

@@ -68,11 +68,13 @@ def report_history(
     begin_s = shown[0].at_s if len(shown) < len(found) else since_s
     missing = describe_gaps(history, begin_s, *history.dropped_until_s)
     describe = describe_step if verbose else describe_entry
-    return HistoryReport(
-        [_publish(entry, describe(history, entry) + describe_values(entry)) for entry in shown],
-        len(found) - len(shown),
-        missing,
-    )
+    entries = []
+    for it in shown:
+        time, text = format_time(it.at_s), describe(history, it) + describe_values(it)
+        entries.append(
+            HistoryEntry(time, it.at_s, it.host, it.user or None, it.event, it.services, _list_nodes(it), text)
+        )
+    return HistoryReport(entries, len(found) - len(shown), missing)
 
 
 def _join_problems(entries: Iterable[Entry]) -> list[Entry]:
@@ -109,13 +111,6 @@ def _drop_retries(history: ClusterHistory, entries: Sequence[Entry]) -> list[Ent
 def _is_move_to_next_attempt(history: ClusterHistory, entry: Entry) -> bool:
     chain = find_chain(history, entry.services[0], entry) if entry.services and "moved_to" in entry.about else []
     return any("START_FAILED" in facts for first in chain[:1] for _, facts in first.rows)
-
-
-def _publish(entry: Entry, text: str) -> HistoryEntry:
-    nodes = _list_nodes(entry)
-    return HistoryEntry(
-        format_time(entry.at_s), entry.at_s, entry.host, entry.user or None, entry.event, entry.services, nodes, text
-    )
 
 
 def _list_nodes(entry: Entry) -> list[str]:

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
 from pathlib import Path
 
 from hacore.admin.api.arguments import get_configured
-from hacore.admin.api.store_access import connect_store, has_cluster, read
+from hacore.admin.api.store_access import Report, connect_store, has_cluster, read
 from hacore.core.documents.schema import Resource, check_sid, resources_of
 from hacore.core.errors import HacoreError, NotFoundError
 from hacore.core.operations.driver import Config, Inspectable
@@ -16,9 +15,7 @@ from hacore.node.stores import StoreError
 from hacore.services.registry import find_driver, list_parts
 
 
-def find_log_commands(
-    directory: Path, sid: str, *, lines: int, follow: bool, warn: Callable[[str], None]
-) -> list[list[str]]:
+def find_log_commands(directory: Path, sid: str, *, lines: int, follow: bool, warn: Report) -> list[list[str]]:
     """Return the command lines that print the last ``lines`` of each log, and with ``follow`` also later lines.
 
     ``warn`` gets the reasons why the output may be incomplete. Raises HacoreError if this machine has no output.
@@ -51,16 +48,13 @@ def find_log_commands(
     commands += [[*journal, *filters] for filters in (units, fields) if filters]  # together, both would have to match
     if files := [str(path) for places in outputs.values() for path in _find_log_files(places, follow=follow)]:
         commands.append([*tail, "--", *files])
-    if not (commands or resource):
-        raise HacoreError(f"this machine has no output of {sid}")
     if not commands:
-        raise HacoreError(
-            f"{sid} has not been started on this machine, so it has no output; `hacore why {sid}` shows why"
-        )
+        never_started = f"{sid} has not been started on this machine, so it has no output; `hacore why {sid}` shows why"
+        raise HacoreError(never_started if resource else f"this machine has no output of {sid}")
     return commands
 
 
-def _read_resource(directory: Path, sid: str, warn: Callable[[str], None]) -> Resource | None:
+def _read_resource(directory: Path, sid: str, warn: Report) -> Resource | None:
     """Return the service's configuration; None if it has been removed or the store is down: its logs remain."""
     try:
         with connect_store(directory) as store:

@@ -87,8 +87,7 @@ class MemberEditor(StoreConnection):
         or if the removal would switch off a rule. Raises OperationFailedError if its etcd member is left.
         """
 
-        def drop(snapshot: Snapshot, old: Configuration) -> Configuration:
-            require_member(snapshot, node)
+        def drop(_: Snapshot, old: Configuration) -> Configuration:
             return replace(old, nodes=[member for member in old.nodes if member != node])
 
         voters = etcd_urls_of(read(self.store))

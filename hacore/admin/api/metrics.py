@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
@@ -13,87 +12,81 @@ from prometheus_client.registry import Collector
 
 from hacore.admin.api.node_queries import ask_peers, find_failing_devices
 from hacore.admin.api.status_reader import ClusterMonitor, ClusterStatus, build_status
+from hacore.admin.api.store_access import Report
 from hacore.admin.explain.codes import Condition
 from hacore.admin.explain.state_metrics import Samples, list_state_samples
 from hacore.admin.machine.etcd_health import SpaceReport
 from hacore.admin.machine.relay import read_etcd_space
-from hacore.core.evidence.observations import EtcdHealth
 from hacore.node.config.machine import load_config
 from hacore.node.stores import StoreError
 from hacore.node.watchdogs.watchdog_info import describe
 
 
 class Metric(Struct, frozen=True):
-    """A metric's type, meaning and labels."""
+    """A metric's meaning and labels. It is a counter if its name ends in ``_total``, and otherwise a gauge."""
 
-    kind: str
     meaning: str
     labels: str = ""
 
 
 METRICS = {
-    "hacore_store_up": Metric("gauge", "Whether the store answers this machine's reads."),
-    "hacore_node_up": Metric("gauge", "Whether hacore runs on this machine, and its CRM answers."),
-    "hacore_watchdog_armed": Metric("gauge", "Whether this machine's watchdog is armed."),
-    "hacore_peer_paths": Metric("gauge", "At how many addresses a node's CRM answers this machine.", "node"),
-    "hacore_lease_extenders": Metric("gauge", "How many nodes extend a node's lease instead of the store.", "node"),
-    "hacore_warning": Metric("gauge", "A current warning of `hacore status`.", "code subject"),
-    "hacore_master": Metric("gauge", "Whether this node is master, and renews the manager lock.", "node"),
-    "hacore_node_state": Metric("gauge", "The state of a node, as in `hacore status`.", "node state"),
-    "hacore_node_memory_limit_bytes": Metric("gauge", "How much memory a node's services may declare.", "node"),
-    "hacore_node_memory_declared_bytes": Metric("gauge", "How much its started services have declared.", "node"),
-    "hacore_node_check_passing": Metric("gauge", "Whether a node check passes on an online node.", "node check"),
-    "hacore_lrm_mode": Metric("gauge", "The mode that a node's LRM reports.", "node mode"),
-    "hacore_services": Metric("gauge", "Number of services by state.", "state"),
+    "hacore_store_up": Metric("Whether the store answers this machine's reads."),
+    "hacore_node_up": Metric("Whether hacore runs on this machine, and its CRM answers."),
+    "hacore_watchdog_armed": Metric("Whether this machine's watchdog is armed."),
+    "hacore_peer_paths": Metric("At how many addresses a node's CRM answers this machine.", "node"),
+    "hacore_lease_extenders": Metric("How many nodes extend a node's lease instead of the store.", "node"),
+    "hacore_warning": Metric("A current warning of `hacore status`.", "code subject"),
+    "hacore_master": Metric("Whether this node is master, and renews the manager lock.", "node"),
+    "hacore_node_state": Metric("The state of a node, as in `hacore status`.", "node state"),
+    "hacore_node_memory_limit_bytes": Metric("How much memory a node's services may declare.", "node"),
+    "hacore_node_memory_declared_bytes": Metric("How much its started services have declared.", "node"),
+    "hacore_node_check_passing": Metric("Whether a node check passes on an online node.", "node check"),
+    "hacore_lrm_mode": Metric("The mode that a node's LRM reports.", "node mode"),
+    "hacore_services": Metric("Number of services by state.", "state"),
     "hacore_service_state": Metric(
-        "gauge",
         "A service's node, and its state as in `hacore status --json`.",
         "service node state",
     ),
-    "hacore_service_running": Metric("gauge", "Whether a service that must run now is running.", "service"),
-    "hacore_service_health": Metric("gauge", "The health of a service whose checks run.", "service health"),
+    "hacore_service_running": Metric("Whether a service that must run now is running.", "service"),
+    "hacore_service_health": Metric("The health of a service whose checks run.", "service health"),
     "hacore_service_monitored": Metric(
-        "gauge", "Whether the monitor and the health checks of a service in state started can be run.", "service"
+        "Whether the monitor and the health checks of a service in state started can be run.", "service"
     ),
-    "hacore_unexpected_exits_total": Metric("counter", "Unexpected exits of a service on all nodes.", "service"),
-    "hacore_member_running": Metric("gauge", "Whether a member of a group in state started runs.", "service member"),
-    "hacore_member_exits_total": Metric("counter", "Failures of a group's member while others ran.", "service member"),
-    "hacore_second_copies_total": Metric(
-        "counter", "Second copies of a service that other nodes have found.", "service"
-    ),
-    "hacore_second_copy_running": Metric(
-        "gauge", "Whether a second copy that was found may still run.", "service node"
-    ),
-    "hacore_replica_current": Metric("gauge", "Whether a node's replica is recorded as current.", "replica node"),
-    "hacore_lock_token": Metric("gauge", "Grows when a lock is taken.", "lock"),
-    "hacore_manager_lock_renewals": Metric("gauge", "Grows while a master is alive."),
-    "hacore_heartbeat_revision": Metric("gauge", "Changes while a node is alive.", "node"),
-    "hacore_refused_machines": Metric("gauge", "How many other machines have lately tried to run as a node.", "node"),
-    "hacore_commands_queued": Metric("gauge", "Number of commands that the master has not taken yet."),
-    "hacore_paused": Metric("gauge", "Whether the cluster is paused, or about to be."),
+    "hacore_unexpected_exits_total": Metric("Unexpected exits of a service on all nodes.", "service"),
+    "hacore_member_running": Metric("Whether a member of a group in state started runs.", "service member"),
+    "hacore_member_exits_total": Metric("Failures of a group's member while others ran.", "service member"),
+    "hacore_second_copies_total": Metric("Second copies of a service that other nodes have found.", "service"),
+    "hacore_second_copy_running": Metric("Whether a second copy that was found may still run.", "service node"),
+    "hacore_replica_current": Metric("Whether a node's replica is recorded as current.", "replica node"),
+    "hacore_lock_token": Metric("Grows when a lock is taken.", "lock"),
+    "hacore_manager_lock_renewals": Metric("Grows while a master is alive."),
+    "hacore_heartbeat_revision": Metric("Changes while a node is alive.", "node"),
+    "hacore_refused_machines": Metric("How many other machines have lately tried to run as a node.", "node"),
+    "hacore_commands_queued": Metric("Number of commands that the master has not taken yet."),
+    "hacore_paused": Metric("Whether the cluster is paused, or about to be."),
     "hacore_certificate_expiry_timestamp_seconds": Metric(
-        "gauge", "When the certificate of an etcd member, or this machine's file, expires.", "certificate"
+        "When the certificate of an etcd member, or this machine's file, expires.", "certificate"
     ),
-    "hacore_etcd_member_up": Metric("gauge", "Whether an etcd member answers, and reaches the leader.", "member"),
-    "hacore_etcd_size_bytes": Metric("gauge", "The size of an etcd member's database.", "endpoint"),
-    "hacore_etcd_quota_bytes": Metric("gauge", "The size at which etcd rejects writes, if there is one.", "endpoint"),
-    "hacore_etcd_near_quota": Metric("gauge", "Whether an etcd member uses at least 80 % of its quota.", "endpoint"),
-    "hacore_etcd_compaction_overdue": Metric("gauge", "Whether etcd's compaction seems to be off.", "endpoint"),
-    "hacore_etcd_space_alarm": Metric("gauge", "Whether etcd rejects writes because of the alarm NOSPACE."),
+    "hacore_etcd_member_up": Metric("Whether an etcd member answers, and reaches the leader.", "member"),
+    "hacore_etcd_size_bytes": Metric("The size of an etcd member's database.", "endpoint"),
+    "hacore_etcd_quota_bytes": Metric("The size at which etcd rejects writes, if there is one.", "endpoint"),
+    "hacore_etcd_near_quota": Metric("Whether an etcd member uses at least 80 % of its quota.", "endpoint"),
+    "hacore_etcd_compaction_overdue": Metric("Whether etcd's compaction seems to be off.", "endpoint"),
+    "hacore_etcd_space_alarm": Metric("Whether etcd rejects writes because of the alarm NOSPACE."),
 }
 
 
 class ClusterCollector(Collector):
     """A collector for prometheus_client. ``report`` gets the reasons why metrics are missing."""
 
-    def __init__(self, monitor: ClusterMonitor, report: Callable[[str], None]) -> None:
+    def __init__(self, monitor: ClusterMonitor, report: Report) -> None:
         self._monitor, self._report = monitor, report
 
     def collect(self) -> list[CounterMetricFamily | GaugeMetricFamily]:
         """Read the metrics that have a value now. Raises ConfigError if hacore.toml is invalid."""
         families: dict[str, CounterMetricFamily | GaugeMetricFamily] = {}
         for name, metric in METRICS.items():
-            family_type = CounterMetricFamily if metric.kind == "counter" else GaugeMetricFamily
+            family_type = CounterMetricFamily if name.endswith("_total") else GaugeMetricFamily
             families[name] = family_type(name, metric.meaning, labels=metric.labels.split())
         for name, label_values, value in self._read_samples():
             families[name].add_metric(label_values, value)
@@ -116,11 +109,24 @@ class ClusterCollector(Collector):
         if not status.outdated:
             yield from list_state_samples(view)
         if health:
-            yield from _health_samples(health)
+            for member in health.members:
+                yield "hacore_etcd_member_up", [member.name], not member.problem
+            for subject, expiry_s in health.expiry_s.items():
+                yield "hacore_certificate_expiry_timestamp_seconds", [subject], expiry_s
         if space:
-            yield from _etcd_samples(space)
-            for reason in space.problems.values():
-                self._report(reason)
+            yield from self._space_samples(space)
+
+    def _space_samples(self, space: SpaceReport) -> Samples:
+        for url, member in space.members.items():
+            yield "hacore_etcd_size_bytes", [url], member.size_bytes
+            yield "hacore_etcd_near_quota", [url], member.is_near_quota()
+            yield "hacore_etcd_compaction_overdue", [url], member.is_compaction_overdue()
+            if member.quota_bytes:
+                yield "hacore_etcd_quota_bytes", [url], member.quota_bytes
+        if space.has_alarm is not None:
+            yield "hacore_etcd_space_alarm", [], space.has_alarm
+        for reason in space.problems.values():
+            self._report(reason)
 
 
 def _machine_samples(directory: Path) -> Samples:
@@ -133,24 +139,6 @@ def _machine_samples(directory: Path) -> Samples:
     for node, peer in peers.items():
         yield "hacore_peer_paths", [node], len(peer.addresses)
         yield "hacore_lease_extenders", [node], len(peer.extended_by)
-
-
-def _health_samples(health: EtcdHealth) -> Samples:
-    for member in health.members:
-        yield "hacore_etcd_member_up", [member.name], not member.problem
-    for subject, expiry_s in health.expiry_s.items():
-        yield "hacore_certificate_expiry_timestamp_seconds", [subject], expiry_s
-
-
-def _etcd_samples(space: SpaceReport) -> Samples:
-    for url, member in space.members.items():
-        yield "hacore_etcd_size_bytes", [url], member.size_bytes
-        yield "hacore_etcd_near_quota", [url], member.is_near_quota()
-        yield "hacore_etcd_compaction_overdue", [url], member.is_compaction_overdue()
-        if member.quota_bytes:
-            yield "hacore_etcd_quota_bytes", [url], member.quota_bytes
-    if space.has_alarm is not None:
-        yield "hacore_etcd_space_alarm", [], space.has_alarm
 
 
 def _warning_samples(warnings: list[Condition]) -> Samples:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from itertools import combinations
 from pathlib import Path
 
@@ -13,7 +13,7 @@ from hacore.admin.api.change_checks import check_consistency, check_definitions
 from hacore.admin.api.cluster_file import ClusterFile, parse_tables, read_tables
 from hacore.admin.api.configuration import Configuration, Revision, place
 from hacore.admin.api.file_text import Mistakes
-from hacore.admin.api.store_access import describe_service
+from hacore.admin.api.store_access import Report, describe_service, report_nothing
 from hacore.core.documents.rules import Rules, StartOrder, compile_rules, rules_of
 from hacore.core.documents.schema import (
     MEMBERS,
@@ -80,9 +80,7 @@ class Redundancy(Struct, frozen=True):
         return bool(self.services) and not (self.losses or self.infeasible)
 
 
-def check_redundancy(
-    path: Path, node_count: int = 1, on_progress: Callable[[str], object] = lambda _: None
-) -> Redundancy:
+def check_redundancy(path: Path, node_count: int = 1, on_progress: Report = report_nothing) -> Redundancy:
     """Simulate the master for each set of up to ``node_count`` nodes or members of the store that fail at once.
 
     Each simulation begins with the services where ``hacore apply`` would put them in an empty cluster. Raises
@@ -102,7 +100,7 @@ def check_redundancy(
 
 
 def simulate_failures(
-    file: ClusterFile, mistakes: Mistakes, node_count: int = 1, on_progress: Callable[[str], object] = lambda _: None
+    file: ClusterFile, mistakes: Mistakes, node_count: int = 1, on_progress: Report = report_nothing
 ) -> Redundancy:
     """Do the same as :func:`check_redundancy` for a file that has been read, and has nodes."""
     sizes = StaticStats({node: Capacity(ASSUMED_CPUS, parse_memory(text)) for node, text in file.node_memory.items()})

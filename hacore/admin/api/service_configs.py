@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hacore.core.operations.driver import Config, ServiceError
-from hacore.services.group import is_group, list_members, name_member
+from hacore.services.group import is_group, name_member
 from hacore.services.registry import find_driver, list_parts
 
 
@@ -13,18 +13,7 @@ def validate(sid: str, config: Config) -> None:
         find_driver(sid).validate(sid, config)
         return
     parts = list_parts(sid, config)
-    _check_members(sid, config)
-    for part in parts:
-        try:
-            validate(part.sid, part.config)
-        except ServiceError as problem:
-            advice = f"a group defines its own members, with --set {name_member(part.sid)}.KEY=VALUE"
-            raise ServiceError(f"{problem}; {advice}") from problem
-
-
-def _check_members(sid: str, config: Config) -> None:
-    """Raise :class:`ServiceError` if two parts have the same name, or a setting belongs to no part."""
-    names = [name_member(part.sid) for part in list_members(sid, config)]
+    names = [name_member(part.sid) for part in parts]
     if len(set(names)) < len(names):
         raise ServiceError(f"{sid}: its members need different names after the colon")
     if unknown := sorted(config.keys() - {"members", *names}):
@@ -32,3 +21,9 @@ def _check_members(sid: str, config: Config) -> None:
             f"{sid}: {unknown[0]!r} is not a member ({', '.join(names)}); write --set MEMBER.KEY=VALUE, or "
             f"remove the settings of a former member with --set {unknown[0]}="
         )
+    for part in parts:
+        try:
+            validate(part.sid, part.config)
+        except ServiceError as problem:
+            advice = f"a group defines its own members, with --set {name_member(part.sid)}.KEY=VALUE"
+            raise ServiceError(f"{problem}; {advice}") from problem

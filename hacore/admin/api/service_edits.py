@@ -20,7 +20,13 @@ from hacore.admin.api.configuration import Configuration, Revision
 from hacore.admin.api.control import follow, read_view
 from hacore.admin.api.file_words import change_own_rules, drop_own_rules
 from hacore.admin.api.group_options import add_group_members
-from hacore.admin.api.service_options import ServiceOptions, apply_options, count_change, update_version
+from hacore.admin.api.service_options import (
+    ServiceOptions,
+    apply_options,
+    check_option_types,
+    count_change,
+    update_version,
+)
 from hacore.admin.api.store_access import StoreConnection, read
 from hacore.admin.api.write_path import (
     RESTARTABLE_STATES,
@@ -29,12 +35,11 @@ from hacore.admin.api.write_path import (
     conclude_services,
     get_admitted,
     is_search_needed,
-    restore_configuration,
     warn_of_services,
     write_configuration,
 )
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import Condition, WarningCode
+from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.request_conditions import find_request_warnings
 from hacore.admin.explain.vocabulary import STORED_SERVICE_WORDS
@@ -111,16 +116,26 @@ class ServiceEditor(StoreConnection):
         ``ips`` (``ADDRESS/PREFIX``) and ``disks`` (``DEVICE:/DIRECTORY``) put the service into a group with these.
         """
         check_new_sid(sid)
+        check_option_types(options)
         if ips or disks:
-            sid, options = add_group_members(check_sid(sid), options, ips, disks)
+            sid, options = add_group_members(sid, options, ips, disks)
         wanted = apply_options(check_sid(sid), Resource("" if node is None else check_node(node)), options)
-        revision = write_configuration(self, partial(insert_service, sid, wanted, options), dry_run=dry_run)
+
+        def insert(_: Snapshot, old: Configuration) -> Configuration:
+            if sid in old.services:
+                raise RefusedError(f"{sid} already exists; change it with `hacore set {sid}`")
+            return replace(old.with_service(sid, wanted), rules=change_own_rules(old.rules, sid, options))
+
+        revision = write_configuration(self, insert, dry_run=dry_run)
         added, warnings = revision.new.services[sid], revision.warnings
         if dry_run:
             warnings += warn_of_services(revision, [sid])
         else:
             _await_adoption(self, sid, revision, check_timeout_s)
-            warnings += _warn_of_new_service(read_view(self), sid)
+            view, advice = read_view(self), [WarningCode.NOT_MONITORED]
+            if sid in view.manager.services:
+                advice.append(WarningCode.NODES_UNCHECKED)
+            warnings += find_request_warnings(view, {sid: advice})
         return Addition(
             **asdict(conclude_services(self, revision, [sid])) | {"warnings": warnings},
             sid=sid,
@@ -144,7 +159,14 @@ class ServiceEditor(StoreConnection):
         service uses the new unit, address or disk, or, unless the other nodes report that it is absent there. With
         ``skip_search``, and in a dry run, they are not asked.
         """
-        edit = partial(_change_service, sid, options, restart=restart, skip_search=skip_search)
+        check_option_types(options)
+
+        def edit(snapshot: Snapshot, old: Configuration) -> Configuration:
+            current = get_configured(old.services, sid)
+            new = update_version(current, apply_options(sid, current, options), restart=restart)
+            if skip_search and _needs_admission(snapshot, sid, options):
+                new = replace(new, searched_version=new.version)
+            return replace(old.with_service(sid, new), rules=change_own_rules(old.rules, sid, options))
 
         def is_awaited(snapshot: Snapshot) -> bool:
             return not (skip_search or dry_run) and _needs_admission(snapshot, sid, options)
@@ -170,7 +192,7 @@ class ServiceEditor(StoreConnection):
         """Request the state started; done when the service runs. Raises RefusedError if nothing would start it."""
         for condition in find_conditions(read_view(self)):
             if condition.code in START_REFUSALS and condition.subject in {"", sid}:
-                raise RefusedError("; ".join(filter(None, (condition.reason, condition.remedy))))
+                raise RefusedError(goals.explain_conditions([condition]))
         return self.change(sid, state="started", dry_run=dry_run)
 
     def restart(self, sid: str, *, dry_run: bool = False) -> Applied:
@@ -259,15 +281,6 @@ def _conclude_service(cluster: StoreConnection, revision: Revision, sid: str) ->
     return conclude_services(cluster, revision, [sid], warnings=warn_of_services(revision, [sid]))
 
 
-def insert_service(
-    sid: str, resource: Resource, options: ServiceOptions, _: Snapshot, old: Configuration
-) -> Configuration:
-    """Return the configuration with a new service, and the rules in its options. Raises RefusedError if it exists."""
-    if sid in old.services:
-        raise RefusedError(f"{sid} already exists; change it with `hacore set {sid}`")
-    return replace(old.with_service(sid, resource), rules=change_own_rules(old.rules, sid, options))
-
-
 def _await_adoption(cluster: StoreConnection, sid: str, revision: Revision, timeout_s: float) -> None:
     """Wait until the nodes have searched for a new service, and a new unit has been started."""
 
@@ -297,28 +310,11 @@ def _withdraw_if_running(cluster: StoreConnection, sid: str) -> None:
     def withdraw(snapshot: Snapshot, old: Configuration) -> Configuration:
         return _drop_service(sid, old) if list_running(snapshot) else old
 
-    if running := list_running(restore_configuration(cluster, withdraw)):
+    if running := list_running(write_configuration(cluster, withdraw, is_undo=True).snapshot):
         raise RefusedError(
             f"{sid} already runs on {', '.join(running)}, so it was not added; stop it there, with all its "
             f"processes, or add it with --node {running[0]} if no other service manages it"
         )
-
-
-def _warn_of_new_service(view: ClusterView, sid: str) -> tuple[Condition, ...]:
-    advice = [WarningCode.NOT_MONITORED]
-    if sid in view.manager.services:
-        advice.append(WarningCode.NODES_UNCHECKED)
-    return find_request_warnings(view, {sid: advice})
-
-
-def _change_service(
-    sid: str, options: ServiceOptions, snapshot: Snapshot, old: Configuration, *, restart: bool, skip_search: bool
-) -> Configuration:
-    current = get_configured(old.services, sid)
-    new = update_version(current, apply_options(sid, current, options), restart=restart)
-    if skip_search and _needs_admission(snapshot, sid, options):
-        new = replace(new, searched_version=new.version)
-    return replace(old.with_service(sid, new), rules=change_own_rules(old.rules, sid, options))
 
 
 def _needs_admission(snapshot: Snapshot, sid: str, options: ServiceOptions) -> bool:
@@ -361,7 +357,7 @@ def _await_admission(cluster: StoreConnection, sid: str, revision: Revision) -> 
     try:
         follow(_silence(cluster), goal, ADMISSION_TIMEOUT_S)
     finally:  # also after Ctrl-C
-        outcome = check_progress(restore_configuration(cluster, undo))
+        outcome = check_progress(write_configuration(cluster, undo, is_undo=True).snapshot)
     if not outcome.done:
         raise RefusedError(f"{sid} was not changed: {outcome.text}; {OVERRIDE_ADVICE}")
 

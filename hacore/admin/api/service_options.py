@@ -10,9 +10,6 @@ from typing import Any, TypeAlias
 import msgspec
 from msgspec.structs import replace
 
-from hacore.admin.api.arguments import (
-    convert_argument,
-)
 from hacore.admin.api.file_words import OWN_RULES, list_type_fields
 from hacore.core.documents.checks import KINDS
 from hacore.core.documents.redaction import refuse_masks
@@ -29,36 +26,44 @@ ServiceOptions: TypeAlias = Mapping[str, Any]
 """The keyword arguments of ``add`` and ``change``: see docs/reference/api.md."""
 TYPE_SETTINGS = ("command", "user", "members", "stop_timeout_s")
 """The settings of types that have an option of their own."""
-_OPTION_NAMES = (
-    *SERVICE_SETTINGS,
-    *TYPE_SETTINGS,
-    *OWN_RULES,
-    "settings",
-    "secrets",
-    "health",
-    "member_health",
-    "holds",
-)
+_OPTION_TYPES: dict[str, Any] = {
+    **dict.fromkeys((*SERVICE_SETTINGS, *TYPE_SETTINGS, *OWN_RULES, "holds"), Any),
+    "members": list[str],
+    "settings": dict[str, JSON],
+    "secrets": dict[str, str],
+    "health": dict[str, JSON],
+    "member_health": dict[str, dict[str, JSON]],
+}
+"""All options. Those of any type are checked as fields of the resulting service."""
+
+
+def check_option_types(options: ServiceOptions) -> None:
+    """Raise ArgumentError for an option that is unknown, or has a wrong type."""
+    for name, value in options.items():
+        # Other fields of a resource, such as its node and its versions, must change only after their own checks.
+        if name not in _OPTION_TYPES:
+            raise ArgumentError(f"unknown option '{name}'; known: {', '.join(_OPTION_TYPES)}")
+        try:
+            msgspec.convert(value, _OPTION_TYPES[name])
+        except (msgspec.ValidationError, UnicodeEncodeError) as problem:
+            raise ArgumentError(f"invalid {name}: {problem}") from None
 
 
 def apply_options(sid: str, resource: Resource, options: ServiceOptions) -> Resource:
-    """Return the resource, changed by the options other than rules. Raises ArgumentError."""
-    # Other fields of a resource, such as its node and its versions, must change only after their own checks.
-    if unknown := sorted(options.keys() - set(_OPTION_NAMES)):
-        raise ArgumentError(f"unknown option '{unknown[0]}'; known: {', '.join(_OPTION_NAMES)}")
+    """Return the resource, changed by the checked options other than rules. Raises ArgumentError."""
     refuse_masks(options.get("settings"))
     refuse_masks(options.get("command"), "command")
     config = dict(resource.config)
-    members = [*resource.part_ids(), *convert_argument("members", options.get("members") or [], list[str])]
+    members = [*resource.part_ids(), *options.get("members", ())]
     sections = {member.partition(":")[2]: member for member in members}
-    for key, value in convert_argument("settings", options.get("settings", {}), dict[str, JSON]).items():
+    for key, value in options.get("settings", {}).items():
         *tables, name = _split_key(key, sections)
         part = sections.get(".".join(tables)) if tables else sid
         if part and f"{name}_s" in list_type_fields(part):
             _set_path(config, [*tables, f"{name}_s"], None if value is None else parse_duration(value))
         else:
             _set_path(config, [*tables, name], value)
-    for key, path in convert_argument("secrets", options.get("secrets", {}), dict[str, str]).items():
+    for key, path in options.get("secrets", {}).items():
         if not re.fullmatch(r"([^.]+\.)?(environment|parameters)\.[^.]+", key) or not path.startswith("/"):
             raise ArgumentError(f"'{key}={path}' is not KEY=/FILE with the key environment.NAME or parameters.NAME")
         _set_path(config, key.split("."), {"file": path})
@@ -82,11 +87,11 @@ def _change_checks(resource: Resource, options: ServiceOptions) -> dict[str, JSO
 
     health, members = resource.health, resource.member_health
     if "health" in options:
-        health = change(health, convert_argument("health", options["health"], dict[str, JSON]))
+        health = change(health, options["health"])
     if "members" in options:
-        names = {str(member).partition(":")[2] for member in options["members"]}
+        names = {member.partition(":")[2] for member in options["members"]}
         members = {name: check for name, check in members.items() if name in names}
-    changes = convert_argument("member_health", options.get("member_health", {}), dict[str, dict[str, JSON]])
+    changes = options.get("member_health", {})
     members = members | {name: change(members.get(name), new) for name, new in changes.items()}
     return {"health": health, "member_health": {name: check for name, check in members.items() if check}}
 

@@ -60,7 +60,7 @@ class SettingsEditor(StoreConnection):
         def insert(_: Snapshot, old: Configuration) -> Configuration:
             if id_ in old.rules:
                 raise RefusedError(f"rule {id_} already exists; remove it with `hacore cluster rule {id_} --remove`")
-            return old.with_rules({id_: rule})
+            return replace(old, rules=old.rules | {id_: rule})
 
         return conclude(self, write_configuration(self, insert, dry_run=dry_run))
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from contextlib import closing
 from pathlib import Path
-from typing import TypeVar
+from typing import TypeAlias, TypeVar
 
 from hacore.core.documents.schema import dump
 from hacore.core.documents.validation import keep_unread_parts, leave_out_invalid
@@ -23,12 +23,18 @@ MAX_ATTEMPTS = 100
 WITNESS_ORIGIN = "witness"
 
 A = TypeVar("A")
+Report: TypeAlias = Callable[[str], object]
+"""Gets one line of text per step of a long operation."""
+
+
+def report_nothing(_: str) -> None:
+    """Drop a line of progress."""
 
 
 class StoreConnection:
     """An open store, and the cluster's directory. Each subclass adds the methods of ``Cluster`` for one subject."""
 
-    def __init__(self, directory: Path, store: Store, on_progress: Callable[[str], object] = lambda _: None) -> None:
+    def __init__(self, directory: Path, store: Store, on_progress: Report = report_nothing) -> None:
         self.directory, self.store, self.on_progress = directory, store, on_progress
 
 
@@ -78,9 +84,9 @@ def read(store: Store) -> Snapshot:
     return leave_out_invalid(read_unchecked(store))
 
 
-def read_unchecked(store: Store) -> Snapshot:
-    """Read all documents as they are. Raises StoreError if the store does not answer."""
-    answer = store.read(("",))
+def read_unchecked(store: Store, prefix: str = "") -> Snapshot:
+    """Read the documents as they are, by default all. Raises StoreError if the store does not answer."""
+    answer = store.read((prefix,))
     if isinstance(answer, Unavailable):
         raise StoreUnavailableError(f"the store did not answer: {answer.reason}; nothing was changed; {OUTAGE_ADVICE}")
     return answer
@@ -100,18 +106,18 @@ def update(store: Store, key: str, change: Callable[[Snapshot], A], depends_on: 
 
 
 def update_all(
-    store: Store, change: Callable[[Snapshot], Mapping[str, A]], depends_on: tuple[str, ...], *, dry_run: bool = False
+    store: Store, change: Callable[[Snapshot], Mapping[str, A]], depends_on: tuple[str, ...] = (), *, prefix: str = ""
 ) -> Mapping[str, A]:
     """Do the same as :func:`update` for several documents, in one transaction. ``change`` returns them by key.
 
-    With ``dry_run``, nothing is written.
+    It gets only the documents whose keys begin with ``prefix``.
     """
     for _ in range(MAX_ATTEMPTS):
-        seen = read_unchecked(store)
+        seen = read_unchecked(store, prefix)
         valid = leave_out_invalid(seen)
         new = change(valid)
         values = {key: keep_unread_parts(key, seen[key].value, valid[key].value, dump(new[key])) for key in new}
-        if dry_run or all(value == seen[key].value for key, value in values.items()):
+        if all(value == seen[key].value for key, value in values.items()):
             return new
         answer = commit_change(store, seen, values, depends_on)
         if isinstance(answer, Committed):

@@ -18,12 +18,13 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 from hacore.admin.api.status_reader import find_quorum_warnings
-from hacore.admin.api.store_access import read
+from hacore.admin.api.store_access import Report, connect_store, read
 from hacore.admin.machine.processes import lock_holder_pid
 from hacore.core.documents.schema import STATUS, UPDATE, Update, dump
 from hacore.core.errors import OUTAGE_ADVICE, NotFoundError, RefusedError, StoreError, UpdateIncompleteError
@@ -35,8 +36,8 @@ from hacore.linux import procfs
 from hacore.linux.clock import now_s
 from hacore.linux.file_locks import ProcessLock
 from hacore.linux.own_process import own_command
-from hacore.node.config.directory import OPERATOR_TIMEOUT_S, read_members, read_settings, timing_of
-from hacore.node.config.machine import ConfigError, load_config, open_store, state_path
+from hacore.node.config.directory import read_members, read_settings, timing_of
+from hacore.node.config.machine import ConfigError, load_config, state_path
 from hacore.node.history.history_store import commit_change
 from hacore.node.runtime.supervisor import DAEMONS
 from hacore.node.stores import Store
@@ -50,23 +51,25 @@ REFUSAL_TIMEOUT_S = 45.0
 RETRY_INTERVAL_S = 1.0
 
 
-def update_node(directory: Path, node: str, command: Sequence[str], report: Callable[[str], None]) -> None:
+def update_node(directory: Path, node: str, command: Sequence[str], report: Report) -> None:
     """Run ``command`` on this machine while the LRM of ``node`` is down. ``report`` is called at each step.
 
     Raises RefusedError, UpdateIncompleteError or StoreError.
     """
     timing = timing_of(read_settings(directory))
-    with closing(open_store(directory, OPERATOR_TIMEOUT_S)) as store:
+    with connect_store(directory) as store:
         if command:  # it may restart etcd
             for warning in find_quorum_warnings(store, read(store), node):
                 report(f"warning: {warning.text}")
+        if (own := load_config(directory).node) not in {"", node}:
+            raise ConfigError(f"this machine is {own}, not {node}; run this on {node}, or use --rolling --via")
         try:
             _NodeUpdate(directory, node, store, timing, report).run(command)
         except UpdateIncompleteError as problem:
             raise UpdateIncompleteError(f"{node}: {problem}") from None
 
 
-def switch_to_installed(directory: Path, report: Callable[[str], None]) -> None:
+def switch_to_installed(directory: Path, report: Report) -> None:
     """Restart this machine's daemons with the version that is installed, as at the end of an update.
 
     Does nothing if no node runs here, or if an update is holding the LRM, because that update will restart them. Waits
@@ -77,7 +80,8 @@ def switch_to_installed(directory: Path, report: Callable[[str], None]) -> None:
     if not node or lock_holder_pid(home / "lrm.hold") is not None:
         return None
     if not lock_holder_pid(home / "node.lock"):
-        return report(f"hacore is not running on {node}; to start it, run `systemctl start hacore`")
+        report(f"hacore is not running on {node}; to start it, run `systemctl start hacore`")
+        return None
     give_up_s, reported = now_s() + REFUSAL_TIMEOUT_S, ""
     while True:
         try:
@@ -116,7 +120,7 @@ def update_all_nodes(directory: Path, command: Sequence[str], via: str | None = 
 
 def clear_update_marker(directory: Path, node: str) -> None:
     """Clear the marker that an interrupted update of ``node`` left behind. Raises NotFoundError and StoreError."""
-    with closing(open_store(directory, OPERATOR_TIMEOUT_S)) as store:
+    with connect_store(directory) as store:
         seen = read(store)
         answer = commit_change(store, seen, {UPDATE: None}) if seen[UPDATE].value == dump(Update(node)) else None
     if isinstance(answer, Unavailable):
@@ -126,12 +130,8 @@ def clear_update_marker(directory: Path, node: str) -> None:
 
 
 class _NodeUpdate:
-    def __init__(self, directory: Path, node: str, store: Store, timing: Timing, report: Callable[[str], None]) -> None:
+    def __init__(self, directory: Path, node: str, store: Store, timing: Timing, report: Report) -> None:
         self.directory, self.node, self.store, self.report, self.timing = directory, node, store, report, timing
-        if load_config(directory).node not in {"", node}:
-            raise ConfigError(
-                f"this machine is {load_config(directory).node}, not {node}; run this on {node}, or use --rolling --via"
-            )
         self.home = state_path(directory, node)
         self.timeout_s = RESTART_TIMEOUT_S + timing.failover_with_master_s
 
@@ -146,7 +146,8 @@ class _NodeUpdate:
                 self.report(f"preparing {self.node} for the update")
                 os.kill(node_pid, signal.SIGHUP)
                 self._wait_until_down()
-                exit_code = self._run_while_frozen(command)
+                self.report("its services keep running, but are not monitored or recovered for now")
+                exit_code = self._run_command(command)
                 broken_types = self._restart_daemons(node_pid)
             # Without a command, the caller may be a package's script, for which dpkg waits.
             self._wait_until_restored(before, daemons, awaits_dpkg=bool(command))
@@ -155,13 +156,15 @@ class _NodeUpdate:
             if broken_types:  # a rolling update must not break them on the other nodes, too
                 raise UpdateIncompleteError(f"the daemons have restarted, but {broken_types[0]}")
 
-    def _run_while_frozen(self, command: Sequence[str]) -> int:
-        self.report("its services keep running, but are not monitored or recovered for now")
+    def _run_command(self, command: Sequence[str]) -> int:
+        """Run the command, and return its exit code as a shell would. It does not inherit the lock ``lrm.hold``."""
         if not command:
             self.report("restarting hacore")
             return 0
         self.report(f"running {' '.join(command)}")
-        exit_code = _run_command(command)
+        # The shell also names a program that is missing, or not executable.
+        code = subprocess.run(["sh", "-c", 'exec "$@"', "sh", *command], check=False).returncode
+        exit_code = 128 - code if code < 0 else code
         self.report(f"the command exited with {exit_code}; restarting hacore")
         return exit_code
 
@@ -170,11 +173,14 @@ class _NodeUpdate:
 
         Returns the errors of the service types that the installed version cannot load.
         """
-        directory = self.directory.absolute()
-        check, variables = command_of_process(init, directory, "daemon", "node", self.node, "--check")
+        # The node may run another installation than this command, so its interpreter and its variables are used.
+        python, *_ = (procfs.read_file(f"/proc/{init}/cmdline") or os.fsencode(sys.executable)).split(b"\0")
+        entries = (procfs.read_file(f"/proc/{init}/environ") or b"").split(b"\0")
+        variables = dict(entry.split(b"=", 1) for entry in entries if b"=" in entry)
+        _, *arguments = own_command(self.directory.absolute(), "daemon", "node", self.node, "--check")
         try:
             checked = subprocess.run(
-                check,
+                [python, *arguments],
                 capture_output=True,
                 text=True,
                 check=True,
@@ -213,11 +219,12 @@ class _NodeUpdate:
     def _hold_update_marker(self) -> Iterator[Snapshot]:
         """Write the document ``update``, if the cluster's state permits an update, and remove it at the end. Yields
         that state."""
+        marker = dump(Update(self.node))
         while True:
             snapshot = read(self.store)
             if reason := refusal_reason(snapshot, self.node):
                 raise RefusedError(reason)
-            answer = commit_change(self.store, snapshot, {UPDATE: dump(Update(self.node))}, (STATUS,))
+            answer = commit_change(self.store, snapshot, {UPDATE: marker}, (STATUS,))
             if isinstance(answer, Unavailable):
                 raise StoreError(
                     f"the store did not answer: {answer.reason}; run `hacore node update {self.node} --clear`"
@@ -227,16 +234,10 @@ class _NodeUpdate:
         try:
             yield snapshot
         finally:
-            self._clear_marker(answer.revision)
-
-    def _clear_marker(self, revision: int) -> None:
-        give_up_s = now_s() + self.timing.lock_ttl_s
-        marked = Snapshot({UPDATE: Document(dump(Update(self.node)), revision)}, revision)
-        while isinstance(commit_change(self.store, marked, {UPDATE: None}), Unavailable):
-            if now_s() >= give_up_s:
+            marked = Snapshot({UPDATE: Document(marker, answer.revision)}, answer.revision)
+            clear = partial(commit_change, self.store, marked, {UPDATE: None})
+            if not wait_until(lambda: not isinstance(clear(), Unavailable), self.timing.lock_ttl_s, POLL_INTERVAL_S):
                 self.report(f"the store does not answer; once it does, run `hacore node update {self.node} --clear`")
-                return
-            time.sleep(POLL_INTERVAL_S)
 
     def _wait_until_down(self) -> None:
         if not wait_until(lambda: lock_holder_pid(self.home / "lrm.lock") is None, self.timeout_s, POLL_INTERVAL_S):
@@ -274,23 +275,3 @@ class _NodeUpdate:
         if awaits_dpkg and (wait := explain_upgrade_wait(snapshot, self.node)):
             return wait
         return first_difference(before, snapshot, self.node)
-
-
-def _run_command(command: Sequence[str]) -> int:
-    """Run the command, and return its exit code as a shell would. It does not inherit the lock ``lrm.hold``."""
-    try:
-        code = subprocess.run(command, check=False).returncode
-    except FileNotFoundError:
-        return 127
-    except PermissionError:
-        return 126
-    return 128 - code if code < 0 else code
-
-
-def command_of_process(pid: int, directory: Path, *words: str) -> tuple[list[str], Mapping[bytes, bytes]]:
-    """Return the command that runs the hacore of another process, which may be another installation than this one, and
-    the environment variables for it."""
-    python, *_ = (procfs.read_file(f"/proc/{pid}/cmdline") or os.fsencode(sys.executable)).split(b"\0")
-    variables = (procfs.read_file(f"/proc/{pid}/environ") or b"").split(b"\0")
-    environment = {name: value for name, equals, value in (entry.partition(b"=") for entry in variables) if equals}
-    return [os.fsdecode(python), *own_command(directory, *words)[1:]], environment

@@ -4,23 +4,19 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from pathlib import Path
-from typing import NoReturn
 
 from msgspec import Struct
 
 from hacore.admin.api.store_access import has_cluster
 from hacore.admin.machine.processes import is_daemon
 from hacore.admin.machine.watchdog_tools import (
-    create_log,
     driver_modules,
     holder_pids,
-    log_reset_test,
     read_boot_status,
 )
-from hacore.core.errors import HacoreError, NotFoundError
+from hacore.core.errors import NotFoundError
 from hacore.linux import procfs
 from hacore.node.config.directory import read_settings, timing_of
 from hacore.node.config.machine import CONFIG_NAME, load_config
@@ -41,9 +37,6 @@ NEVER_TESTED = "never seen to reset this machine"
 TEST_FEEDS = 3
 FEED_INTERVAL_S = 1.2
 """Long enough for a driver that counts whole seconds to show that time has passed."""
-GIVE_UP_AFTER_TIMEOUTS = 3
-"""A watchdog that has not reset the machine by then never will. Some need two timeouts, which the test shows."""
-LOG_INTERVAL_S = 0.1
 
 
 class WatchdogStatus(Struct, frozen=True):
@@ -82,16 +75,21 @@ def read_watchdog_status(directory: Path) -> WatchdogStatus:
     """Describe the watchdogs without opening any. Raises ConfigError if hacore.toml is invalid."""
     configured, place = load_config(directory).watchdog.device, directory / CONFIG_NAME
     found = watchdog_info.find_watchdogs(watchdog_info.SYSTEM_ROOT)
+    is_emulated = not configured and has_cluster(directory)
     chosen: WatchdogInfo | None = None
     if configured.startswith("/"):
         chosen, why = describe(Path(configured)), f"{place} names it"
         found += [] if chosen in found else [chosen]
-    elif not configured and has_cluster(directory):
+    elif is_emulated:
         why = f"{place} names no watchdog: the nodes of this cluster have emulated ones"
-    elif chosen := choose_default(found):
-        why = _explain_choice(chosen, found)
-    else:
+    elif not (chosen := choose_default(found)):
         why = "there is none"
+    elif chosen.reset_test:
+        why = "the first that was seen to reset this machine"
+    elif chosen.is_softdog:
+        why = "softdog, because there is no other" + (" that can be trusted" if found[1:] else "")
+    else:
+        why = "the first that is not softdog"
     held = {device.path: holder_pids(device.path) for device in found}
     return WatchdogStatus(
         devices=found,
@@ -101,24 +99,12 @@ def read_watchdog_status(directory: Path) -> WatchdogStatus:
         tested=str(chosen.reset_test) if chosen and chosen.reset_test else None,
         why=why,
         warning=SOFTDOG_WARNING if chosen and chosen.is_softdog else None,
-        problem=_find_problem(directory, configured, chosen, held),
+        problem="" if is_emulated else _find_problem(directory, chosen, held),
     )
 
 
-def _explain_choice(chosen: WatchdogInfo, found: list[WatchdogInfo]) -> str:
-    """Return why "auto" selects this watchdog."""
-    if chosen.reset_test:
-        return "the first that was seen to reset this machine"
-    if not chosen.is_softdog:
-        return "the first that is not softdog"
-    others = [device for device in found if device is not chosen]
-    return "softdog, because there is no other" + (" that can be trusted" if others else "")
-
-
-def _find_problem(directory: Path, configured: str, watchdog: WatchdogInfo | None, held: dict[Path, list[int]]) -> str:
+def _find_problem(directory: Path, watchdog: WatchdogInfo | None, held: dict[Path, list[int]]) -> str:
     """Return why hacore cannot use the selected watchdog; "" if it can, or already does."""
-    if watchdog is None and not configured and has_cluster(directory):
-        return ""
     if watchdog is None or not watchdog.path.exists():
         missing = f"{watchdog.path}: there is no such device" if watchdog else "there is no watchdog"
         return f"{missing}: modprobe {' or '.join(driver_modules(watchdog_info.SYSTEM_ROOT))}"
@@ -165,40 +151,11 @@ def run_feed_test(device: Path, timeout_s: float) -> FeedTest:
     """
     with closing(LinuxWatchdog.open(device, timeout_s)) as watchdog:
         about = watchdog.timeout_s, watchdog.query(GETPRETIMEOUT), read_boot_status(watchdog)
-        left_s = list(_feed_repeatedly(watchdog))
+        left_s = []
+        for _ in range(TEST_FEEDS):
+            time.sleep(min(FEED_INTERVAL_S, watchdog.timeout_s / 2))
+            before = watchdog.query(GETTIMELEFT)
+            watchdog.feed()
+            left_s.append([before, watchdog.query(GETTIMELEFT)])
     active = describe(device).active
     return FeedTest(str(device), watchdog.identity, timeout_s, *about, left_s, None if active is None else not active)
-
-
-def _feed_repeatedly(watchdog: LinuxWatchdog) -> Iterator[list[int | None]]:
-    """Yield the time left that the driver reports, before and after each feeding."""
-    for _ in range(TEST_FEEDS):
-        time.sleep(min(FEED_INTERVAL_S, watchdog.timeout_s / 2))
-        before = watchdog.query(GETTIMELEFT)
-        watchdog.feed()
-        yield [before, watchdog.query(GETTIMELEFT)]
-
-
-def run_reset_test(device: Path, timeout_s: float, report: Callable[[str], None]) -> NoReturn:
-    """Let a watchdog RESET THIS MACHINE, and log on disk how long that takes. ``report`` gets a countdown.
-
-    An exception cancels the reset. Raises OSError if the watchdog cannot be used, HacoreError if no reset happens.
-    """
-    root = describe(device).root
-    create_log(root)
-    with (
-        closing(LinuxWatchdog.open(device, timeout_s)) as watchdog,
-        log_reset_test(root, watchdog.identity, watchdog.timeout_s, watchdog.driver_timeout_s) as log,
-    ):
-        watchdog.feed()
-        next_message_s = 0
-        while log.waited_s < GIVE_UP_AFTER_TIMEOUTS * watchdog.timeout_s:
-            if log.waited_s >= next_message_s:
-                left_s = watchdog.timeout_s - next_message_s
-                ahead = f"resets this machine in {left_s} s, unless you press Ctrl-C"
-                outlook = ahead if left_s > 0 else "is late"
-                report(f"{watchdog.description}: {outlook}")
-                next_message_s += 1
-            time.sleep(LOG_INTERVAL_S)
-            log.write_waited()
-    raise HacoreError(f"{watchdog.description}: it has not reset this machine; hacore will not use it")

@@ -15,8 +15,8 @@ The daemons do not depend on these checks: see :mod:`hacore.core.manager.admissi
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from functools import partial
+from collections.abc import Callable, Collection, Iterable
+from functools import cached_property, partial
 from typing import TypeAlias
 
 from msgspec.structs import replace
@@ -28,8 +28,8 @@ from hacore.admin.api.configuration import (
     Configuration,
     Difference,
     Revision,
+    find_differences,
     find_writes,
-    list_newly_managed,
     place,
 )
 from hacore.admin.api.control import Operation
@@ -62,11 +62,15 @@ def write_configuration(
     dry_run: bool = False,
     mistakes: Mistakes = NO_FILE,
     depends_on: tuple[str, ...] = (),
+    is_undo: bool = False,
 ) -> Revision:
     """Edit the configuration, check the result, and write it in one transaction. With ``dry_run``, nothing is written.
 
     ``depends_on`` names the documents besides READ_KEYS that must not change between the checks and the write.
     ``mistakes`` gets the errors of a cluster file; nothing is written if it has any.
+    An edit that ``is_undo`` only takes back the caller's own. It is not checked, because a problem of the earlier
+    configuration must not keep a refused change in place.
+
     Raises the errors of ``edit``, InvalidInputError, NotFoundError, RefusedError and StoreError.
     """
     checks = ChangeChecks(cluster, mistakes)
@@ -79,38 +83,23 @@ def write_configuration(
         for key, value in writes.items():
             if invalid := check_document(key, value):  # a struct, such as a rule, does not check its types
                 raise ArgumentError(f"nothing was changed, because the result is invalid: {invalid[0]}")
-        attempts.append(Revision(snapshot, old, new, checks.run(Revision(snapshot, old, new))))
-        return writes
+        warnings = () if is_undo else checks.run(Revision(snapshot, old, new))
+        attempts.append(Revision(snapshot, old, new, warnings))
+        return {} if dry_run else writes
 
-    update_all(cluster.store, attempt, READ_KEYS + depends_on, dry_run=dry_run)
+    update_all(cluster.store, attempt, READ_KEYS + depends_on)
     return attempts[-1]
 
 
-def restore_configuration(cluster: StoreConnection, undo: Edit) -> Snapshot:
-    """Write an edit that only undoes the caller's own, and return the documents before that. Raises StoreError.
-
-    Nothing is checked, because a problem of the earlier configuration must not keep a refused change in place.
-    """
-    attempts: list[Snapshot] = []
-
-    def attempt(snapshot: Snapshot) -> dict[str, JSON]:
-        attempts.append(snapshot)
-        old = Configuration.from_snapshot(snapshot)
-        return find_writes(old, undo(snapshot, old))
-
-    update_all(cluster.store, attempt, READ_KEYS)
-    return attempts[-1]
-
-
-class Applied(Operation, frozen=True, kw_only=True):
+class Applied(Operation, frozen=True, kw_only=True, dict=True):
     """A change of the configuration that was written, or would be after a dry run."""
 
     _revision: Revision
 
-    @property
+    @cached_property
     def differences(self) -> tuple[Difference, ...]:
         """The added, changed and removed entries, as in a cluster file."""
-        return self._revision.differences
+        return tuple(find_differences(self._revision.old.to_tables(), self._revision.new.to_tables()))
 
     @property
     def plan(self) -> Plan:
@@ -153,7 +142,7 @@ def conclude_services(
     applied = conclude(cluster, revision, *awaited, goal, warnings=warnings)
     starts = any(state == "started" and not before.is_running(sid) for sid, state in states.items())
     return replace(
-        applied, _describe=partial(goals.describe_services, states), _starts_services=starts or bool(applied.restarts)
+        applied, _outcome=partial(goals.describe_services, states), _starts_services=starts or bool(applied.restarts)
     )
 
 
@@ -165,15 +154,13 @@ def is_outdated(view: ClusterView, sid: str, resource: Resource) -> bool:
     return view.lrms[record.node].versions.get(sid, 0) < resource.version
 
 
-def warn_of_services(revision: Revision, sids: Iterable[str]) -> tuple[Condition, ...]:
+def warn_of_services(revision: Revision, sids: Collection[str]) -> tuple[Condition, ...]:
     """Return the conditions of these services that matter after the change."""
     old, new = revision.old.services, revision.new.services
-    advice: dict[str, list[WarningCode]] = {sid: [] for sid in sids}
-    newly_managed = set(list_newly_managed(revision))
-    redefined = {sid for sid in advice if sid in old and new[sid].config != old[sid].config}
-    for sid, codes in advice.items():
-        if sid in newly_managed or (sid in redefined and is_search_needed(revision.before, sid, new[sid])):
-            codes.append(WarningCode.NODES_UNCHECKED)
+    redefined = {sid for sid in sids if sid in old and new[sid].config != old[sid].config}
+    searched = {sid for sid in redefined if is_search_needed(revision.before, sid, new[sid])}
+    searched |= revision.newly_managed
+    advice = {sid: [WarningCode.NODES_UNCHECKED] if sid in searched else [] for sid in sids}
     return find_request_warnings(revision.after, advice, redefined)
 
 
@@ -188,5 +175,5 @@ def is_search_needed(view: ClusterView, sid: str, new: Resource) -> bool:
 
 
 def get_admitted(view: ClusterView, sid: str) -> Resource:
-    entry = view.state.admitted.get(sid)
-    return apply_admitted({sid: view.resources[sid]}, {sid: entry} if entry else {})[sid]
+    """Return the service with the definition that the master has admitted."""
+    return apply_admitted({sid: view.resources[sid]}, view.state.admitted)[sid]

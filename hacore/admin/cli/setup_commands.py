@@ -26,7 +26,6 @@ from hacore.admin.api.watchdog_checks import (
     plan_test,
     read_watchdog_status,
     run_feed_test,
-    run_reset_test,
 )
 from hacore.admin.cli.api_calls import open_cluster
 from hacore.admin.cli.options import (
@@ -50,6 +49,7 @@ from hacore.admin.cli.output import (
 )
 from hacore.admin.cli.timing_commands import format_timing_summary
 from hacore.admin.machine.processes import handle_signals
+from hacore.admin.machine.watchdog_tools import run_reset_test
 from hacore.core.documents.schema import PAIR_SIZE, check_node
 from hacore.node.watchdogs.watchdog_info import WatchdogInfo
 

@@ -20,7 +20,7 @@ import os
 import pwd
 import secrets
 import tarfile
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Literal, TypeAlias
@@ -35,6 +35,7 @@ from msgspec.structs import replace
 
 from hacore.core.errors import InvalidInputError, NotFoundError, RefusedError
 from hacore.core.membership.etcd_member import ETCD_DIRECTORY, ETCD_MEMBER_NAME
+from hacore.linux.clock import time_of_day_s
 from hacore.linux.file_access import make_private_directory, open_lock_file, replace_file, replace_private
 from hacore.node.config.machine import has_authority
 
@@ -42,6 +43,21 @@ AUTHORITY_LIFETIME = timedelta(days=3650)
 LIFETIME = timedelta(days=730)
 CLOCK_TOLERANCE = timedelta(days=1)
 """How far a node's clock may be behind when it gets a new certificate."""
+
+_ORGANIZATION = x509.NameAttribute(NameOID.ORGANIZATION_NAME, "hacore")
+_OTHER_USAGES = (
+    "digital_signature",
+    "content_commitment",
+    "key_encipherment",
+    "data_encipherment",
+    "key_agreement",
+    "encipher_only",
+    "decipher_only",
+)
+_AUTHORITY_EXTENSIONS = (
+    x509.BasicConstraints(ca=True, path_length=None),
+    x509.KeyUsage(key_cert_sign=True, crl_sign=True, **dict.fromkeys(_OTHER_USAGES, False)),
+)
 
 
 class KeyPair(Struct, frozen=True):
@@ -64,9 +80,9 @@ class CertificateAuthority(Struct, frozen=True):
     def create(cls, now: datetime) -> CertificateAuthority:
         """Create an authority with a new key."""
         key = ec.generate_private_key(ec.SECP256R1())
-        name = _name(f"hacore authority {now:%Y-%m-%d %H:%M:%S}")
-        certificate = _authority_certificate(key, name, now, now + AUTHORITY_LIFETIME).issuer_name(name)
-        return cls(key, _sign(certificate, key))
+        common_name = x509.NameAttribute(NameOID.COMMON_NAME, f"hacore authority {now:%Y-%m-%d %H:%M:%S}")
+        name = x509.Name([_ORGANIZATION, common_name])
+        return cls(key, _certify(key, name, (key, name), now, now + AUTHORITY_LIFETIME, *_AUTHORITY_EXTENSIONS))
 
     @classmethod
     def from_pem(cls, text: bytes) -> CertificateAuthority:
@@ -84,13 +100,10 @@ class CertificateAuthority(Struct, frozen=True):
         """Return a new authority that nodes accept even if they trust only this one."""
         new = self.create(now)
         until = min(new.certificate.not_valid_after_utc, self.certificate.not_valid_after_utc)
-        bridge = _authority_certificate(new.key, new.certificate.subject, now, until)
-        signed = _sign(bridge.issuer_name(self.certificate.subject), self.key)
-        return replace(new, old=self.certificate, signed_by_old=signed)
-
-    def without_old(self) -> CertificateAuthority:
-        """Return this authority without the one that it replaces."""
-        return replace(self, old=None, signed_by_old=None)
+        bridge = _certify(
+            new.key, new.certificate.subject, (self.key, self.certificate.subject), now, until, *_AUTHORITY_EXTENSIONS
+        )
+        return replace(new, old=self.certificate, signed_by_old=bridge)
 
     def trusted(self) -> bytes:
         """Return the certificates that nodes must trust, in PEM."""
@@ -106,31 +119,17 @@ class CertificateAuthority(Struct, frozen=True):
         A server's is also valid for a client: etcd's members are clients of each other and of themselves.
         """
         key = ec.generate_private_key(ec.SECP256R1())
-        usages = [ExtendedKeyUsageOID.CLIENT_AUTH, *([ExtendedKeyUsageOID.SERVER_AUTH] if names else [])]
+        usages = [ExtendedKeyUsageOID.CLIENT_AUTH]
+        extensions: list[x509.ExtensionType] = [x509.BasicConstraints(ca=False, path_length=None)]
+        if names:
+            usages.append(ExtendedKeyUsageOID.SERVER_AUTH)
+            extensions.append(x509.SubjectAlternativeName(map(_alternative_name, names)))
+        extensions.append(x509.ExtendedKeyUsage(usages))
         # The subject has no common name, because the JSON gateway of etcd 3.4.23, with users enabled, refuses a client
         # certificate that has one.
-        builder = _builder(key, _name(), now, self.expiry(now)).issuer_name(self.certificate.subject)
-        builder = builder.add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-        builder = builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False)
-        if names:
-            builder = builder.add_extension(
-                x509.SubjectAlternativeName([_alternative_name(name) for name in names]), critical=False
-            )
-        signed = _sign(builder, self.key)
+        subject, issuer = x509.Name([_ORGANIZATION]), (self.key, self.certificate.subject)
+        signed = _certify(key, subject, issuer, now, self.expiry(now), *extensions)
         return KeyPair(_to_pem([signed, self.signed_by_old]), _key_to_pem(key))
-
-
-def read_names(certificate: bytes) -> list[str]:
-    """Return the names and IP addresses for which a certificate was issued."""
-    extension = x509.load_pem_x509_certificate(certificate).extensions.get_extension_for_class(
-        x509.SubjectAlternativeName
-    )
-    return [str(name.value) for name in extension.value]
-
-
-def _name(common_name: str = "") -> x509.Name:
-    parts = [x509.NameAttribute(NameOID.ORGANIZATION_NAME, "hacore")]
-    return x509.Name([*parts, *([x509.NameAttribute(NameOID.COMMON_NAME, common_name)] if common_name else [])])
 
 
 def _alternative_name(name: str) -> x509.GeneralName:
@@ -140,36 +139,34 @@ def _alternative_name(name: str) -> x509.GeneralName:
         return x509.DNSName(name)
 
 
-def _builder(
-    key: ec.EllipticCurvePrivateKey, subject: x509.Name, now: datetime, until: datetime
-) -> x509.CertificateBuilder:
-    return (
+def _certify(
+    key: ec.EllipticCurvePrivateKey,
+    subject: x509.Name,
+    issuer: tuple[ec.EllipticCurvePrivateKey, x509.Name],
+    now: datetime,
+    until: datetime,
+    *extensions: x509.ExtensionType,
+) -> x509.Certificate:
+    """Return the certificate of a key, signed with the key and the name of ``issuer``."""
+    issuer_key, issuer_name = issuer
+    builder = (
         x509.CertificateBuilder()
         .subject_name(subject)
+        .issuer_name(issuer_name)
         .public_key(key.public_key())
         .serial_number(x509.random_serial_number())
         .not_valid_before(now - CLOCK_TOLERANCE)
         .not_valid_after(until)
-        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
     )
-
-
-def _authority_certificate(
-    key: ec.EllipticCurvePrivateKey, subject: x509.Name, now: datetime, until: datetime
-) -> x509.CertificateBuilder:
-    usage = dict.fromkeys(
-        ("digital_signature", "content_commitment", "key_encipherment", "data_encipherment", "key_agreement"), False
-    ) | {"key_cert_sign": True, "crl_sign": True, "encipher_only": False, "decipher_only": False}
-    return (
-        _builder(key, subject, now, until)
-        .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
-        .add_extension(x509.KeyUsage(**usage), critical=True)
-    )
-
-
-def _sign(builder: x509.CertificateBuilder, key: ec.EllipticCurvePrivateKey) -> x509.Certificate:
-    identifier = x509.AuthorityKeyIdentifier.from_issuer_public_key(key.public_key())
-    return builder.add_extension(identifier, critical=False).sign(key, hashes.SHA256())
+    for extension in (
+        x509.SubjectKeyIdentifier.from_public_key(key.public_key()),
+        x509.AuthorityKeyIdentifier.from_issuer_public_key(issuer_key.public_key()),
+        *extensions,
+    ):
+        builder = builder.add_extension(
+            extension, critical=isinstance(extension, x509.BasicConstraints | x509.KeyUsage)
+        )
+    return builder.sign(issuer_key, hashes.SHA256())
 
 
 def _to_pem(certificates: Iterable[x509.Certificate | None]) -> bytes:
@@ -182,6 +179,8 @@ def _key_to_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
 
 Rotation: TypeAlias = Literal["certificates", "new-authority", "drop-old-authority"]
 
+ETCD_HOME = Path(ETCD_DIRECTORY)
+"""The files in this directory belong to the user etcd, and all others to root."""
 PASSWORDS = ("password", "metrics-password")
 """The files with the passwords of etcd's users hacore and hacore-metrics; each node has them."""
 AUTHORITY_FILES = ("root-password", "authority.pem")
@@ -190,14 +189,6 @@ ALL_PASSWORDS = (*PASSWORDS, "authority/root-password")
 NODE_FILES = (*ALL_PASSWORDS, "ca.pem", "client.pem", "client.key", "authority/authority.pem")
 MEMBER_FILES = ("ca.pem", "member.pem", "member.key")
 """The files of an etcd member. A witness gets no others."""
-
-
-class ArchivedFile(Struct, frozen=True):
-    """A file of an archive, with the user that owns it on the node."""
-
-    path: Path
-    content: bytes
-    owner: str = "root"
 
 
 class Credentials(Struct, frozen=True):
@@ -251,31 +242,33 @@ def rotate_credentials(
 def is_authority_shared(directory: Path) -> bool:
     """Whether machines get the authority with their archives, as in a cluster whose etcd hacore has set up."""
     archives = (path.read_bytes() for path in directory.glob("authority/*.tar"))
-    return any(entry.name.endswith("/authority.pem") for archive in archives for entry, _ in _unpack(archive))
+    return any(("root", "authority.pem") in _unpack(archive) for archive in archives)
 
 
 def extract_root_password(archive: bytes) -> str:
     """Return the password of etcd's user root from an archive that has the authority."""
-    (password,) = (content for entry, content in _unpack(archive) if entry.name.endswith("/root-password"))
-    return password.decode().rstrip("\n")
+    return _unpack(archive)["root", "root-password"].decode().rstrip("\n")
 
 
 def read_addresses(directory: Path, node: str) -> list[str]:
     """Return the addresses for which the authority has last issued the certificate of a node."""
     path = directory / "authority" / f"{node}.tar"
-    return _names_in_archive(path)[1:] if path.exists() else []
+    if not path.exists():
+        return []
+    certificate = x509.load_pem_x509_certificate(_unpack(path.read_bytes())["etcd", "member.pem"])
+    _, *names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    return [str(name.value) for name in names if name.value != ETCD_MEMBER_NAME]
 
 
 def install_archive(directory: Path, archive: bytes, *, with_etcd: bool) -> None:
     """Install a node's archive on this machine, ``with_etcd`` also the files of its etcd member. Raises OSError."""
-    for entry, content in _unpack(archive):
-        is_for_etcd = entry.uname == "etcd"
-        if Path(entry.name).name not in AUTHORITY_FILES and (with_etcd or not is_for_etcd):
-            place, user = Path(ETCD_DIRECTORY) if is_for_etcd else directory, pwd.getpwnam(entry.uname)
+    for (owner, name), content in _unpack(archive).items():
+        if name not in AUTHORITY_FILES and (with_etcd or owner != "etcd"):
+            place, user = ETCD_HOME if owner == "etcd" else directory, pwd.getpwnam(owner)
             if not place.exists():
                 place.mkdir()
                 place.chmod(0o755)  # whatever the umask is
-            replace_file(place / Path(entry.name).name, content, 0o600, (user.pw_uid, user.pw_gid))
+            replace_file(place / name, content, 0o600, (user.pw_uid, user.pw_gid))
 
 
 def install_authority(directory: Path, node: str, archive: bytes) -> None:
@@ -283,42 +276,38 @@ def install_authority(directory: Path, node: str, archive: bytes) -> None:
     home = directory / "authority"
     make_private_directory(home)
     replace_private(home / f"{node}.tar", archive)
-    for entry, content in _unpack(archive):
-        if (name := Path(entry.name).name) in AUTHORITY_FILES:
-            replace_private(home / name, content)
+    for name in AUTHORITY_FILES:
+        replace_private(home / name, _unpack(archive)["root", name])
 
 
 def pack_installed(directory: Path) -> bytes:
     """Return an archive of the files that this machine and its etcd member use. Raises OSError."""
-    owners = {directory.absolute() / name: "root" for name in NODE_FILES}
-    owners |= {Path(ETCD_DIRECTORY, name): "etcd" for name in MEMBER_FILES}
-    return _pack([ArchivedFile(path, path.read_bytes(), owner) for path, owner in owners.items()], datetime.now(UTC))
+    paths = [*(directory.absolute() / name for name in NODE_FILES), *(ETCD_HOME / name for name in MEMBER_FILES)]
+    return _pack({path: path.read_bytes() for path in paths})
 
 
 def pack_passwords(directory: Path, *, are_new: bool) -> bytes:
     """Return an archive with the passwords of all three users of etcd: new ones, or those of this machine."""
     paths = (directory.absolute() / name for name in ALL_PASSWORDS)
-    files = [ArchivedFile(path, _make_password() if are_new else path.read_bytes()) for path in paths]
-    return _pack(files, datetime.now(UTC))
+    return _pack({path: _make_password() if are_new else path.read_bytes() for path in paths})
 
 
 def is_complete_archive(archive: bytes, *, for_witness: bool) -> bool:
     """Whether the archive has the files of a node with the authority, or those of a witness, and no others."""
-    wanted = [("etcd", name) for name in MEMBER_FILES]
+    wanted = {("etcd", name) for name in MEMBER_FILES}
     if not for_witness:
-        wanted += [("root", Path(name).name) for name in NODE_FILES]
+        wanted |= {("root", Path(name).name) for name in NODE_FILES}
     try:
-        found = [(entry.uname, Path(entry.name).name) for entry, content in _unpack(archive) if content.isascii()]
+        files = _unpack(archive)
     except (tarfile.TarError, ValueError, KeyError):
         return False
-    return sorted(found) == sorted(wanted)
+    return files.keys() == wanted and all(map(bytes.isascii, files.values()))
 
 
 def is_same_cluster(directory: Path, archive: bytes) -> bool:
-    """Whether the archive has this machine's password or authority. A witness has only the latter."""
-    contents = {Path(entry.name).name: content for entry, content in _unpack(archive)}
-    installed = directory / "password", Path(ETCD_DIRECTORY, "ca.pem")
-    return any(path.exists() and path.read_bytes() == contents[path.name] for path in installed)
+    """Whether a node's archive has this machine's password or authority. A witness has only the latter."""
+    files, installed = _unpack(archive), (directory / "password", ETCD_HOME / "ca.pem")
+    return any(path.exists() and path.read_bytes() == files["root", path.name] for path in installed)
 
 
 def _write_archives(
@@ -330,92 +319,77 @@ def _write_archives(
     with_authority: bool,
 ) -> Credentials:
     make_private_directory(home)
-    now, path = datetime.now(UTC), home / "authority.pem"
+    now, directory = datetime.now(UTC), home.parent
     with os.fdopen(open_lock_file(home / "lock")) as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)  # several machines may join at once
-        authority = _rotate(_load_authority(path, now), rotation, now)
-        if rotation or not path.exists():
-            replace_private(path, authority.to_pem())
-        common = [] if rotation else list(_make_passwords(home.parent, home))
+        authority = _prepare_authority(home / "authority.pem", rotation, now)
+        common: list[Path] = []
+        if not rotation:
+            common += (directory / name for name in PASSWORDS)
+            for path in (*common, home / "root-password"):
+                if not path.exists():
+                    replace_private(path, _make_password())
         if with_authority:
-            common += [ArchivedFile(home / name, (home / name).read_bytes()) for name in AUTHORITY_FILES]
+            common += (home / name for name in AUTHORITY_FILES)
         for node in names:
-            files = [*_certificate_files(home.parent, authority, names[node], now), *common]
-            if node in witnesses:
-                files = [file for file in files if file.owner == "etcd"]
-            replace_private(home / f"{node}.tar", _pack(files, now))
+            files = _issue_files(authority, ETCD_HOME / "member", [*names[node], ETCD_MEMBER_NAME], now)
+            if node not in witnesses:
+                files |= _issue_files(authority, directory / "client", [], now)
+                files |= {path: path.read_bytes() for path in common}
+            replace_private(home / f"{node}.tar", _pack(files))
     return Credentials(home, names, authority.certificate.not_valid_after_utc, authority.expiry(now))
 
 
-def _load_authority(path: Path, now: datetime) -> CertificateAuthority:
-    if not path.exists():
-        return CertificateAuthority.create(now)
+def _prepare_authority(path: Path, rotation: Rotation | None, now: datetime) -> CertificateAuthority:
+    """Load or create the authority in this file, rotate it, and store it if it has changed."""
     try:
-        return CertificateAuthority.from_pem(path.read_bytes())
+        authority = (
+            CertificateAuthority.from_pem(path.read_bytes()) if path.exists() else CertificateAuthority.create(now)
+        )
     except (ValueError, TypeError) as problem:
         advice = "copy it from another node, or restore it from a backup"
         raise InvalidInputError(f"{path} has no certificate authority ({problem}); {advice}") from None
-
-
-def _rotate(authority: CertificateAuthority, rotation: Rotation | None, now: datetime) -> CertificateAuthority:
     if rotation == "drop-old-authority":
-        return authority.without_old()
-    if rotation != "new-authority":
-        return authority
-    if authority.old:
-        raise RefusedError(
-            "the authority is already being replaced; "
-            "first run `hacore cluster certificates --rotate drop-old-authority`"
-        )
-    return authority.replace(now)
+        authority = replace(authority, old=None, signed_by_old=None)
+    elif rotation == "new-authority":
+        if authority.old:
+            raise RefusedError(
+                "the authority is already being replaced; "
+                "first run `hacore cluster certificates --rotate drop-old-authority`"
+            )
+        authority = authority.replace(now)
+    if rotation or not path.exists():
+        replace_private(path, authority.to_pem())
+    return authority
 
 
 def _make_password() -> bytes:
     return f"{secrets.token_urlsafe(24)}\n".encode()
 
 
-def _make_passwords(directory: Path, home: Path) -> Iterator[ArchivedFile]:
-    """Create the passwords that do not exist yet, and yield those that each node needs."""
-    for path in (home / "root-password", *(directory / name for name in PASSWORDS)):
-        if not path.exists():
-            replace_private(path, _make_password())
-        if path.parent == directory:
-            yield ArchivedFile(path, path.read_bytes())
+def _issue_files(authority: CertificateAuthority, stem: Path, names: Sequence[str], now: datetime) -> dict[Path, bytes]:
+    """Return a new certificate as STEM.pem, its key as STEM.key, and the trusted authorities beside them."""
+    pair = authority.issue(names, now)
+    return {
+        stem.with_name("ca.pem"): authority.trusted(),
+        stem.with_suffix(".pem"): pair.certificate,
+        stem.with_suffix(".key"): pair.key,
+    }
 
 
-def _certificate_files(
-    directory: Path, authority: CertificateAuthority, names: Sequence[str], now: datetime
-) -> Iterator[ArchivedFile]:
-    """Yield a node's certificates: that of its etcd member, and that of hacore there."""
-    for place, name, pair, owner in (
-        (Path(ETCD_DIRECTORY), "member", authority.issue([*names, ETCD_MEMBER_NAME], now), "etcd"),
-        (directory, "client", authority.issue([], now), "root"),
-    ):
-        yield ArchivedFile(place / "ca.pem", authority.trusted(), owner)
-        yield ArchivedFile(place / f"{name}.pem", pair.certificate, owner)
-        yield ArchivedFile(place / f"{name}.key", pair.key, owner)
-
-
-def _pack(files: Sequence[ArchivedFile], now: datetime) -> bytes:
+def _pack(files: Mapping[Path, bytes]) -> bytes:
     """Return a tar archive to be unpacked in the root directory."""
     output = io.BytesIO()
     with tarfile.open(fileobj=output, mode="w") as archive:
-        for file in files:
-            entry = tarfile.TarInfo(str(file.path.relative_to("/")))
-            entry.size, entry.mode, entry.mtime = len(file.content), 0o600, int(now.timestamp())
-            entry.uname = entry.gname = file.owner
-            archive.addfile(entry, io.BytesIO(file.content))
+        for path, content in files.items():
+            entry = tarfile.TarInfo(str(path.relative_to("/")))
+            entry.size, entry.mode, entry.mtime = len(content), 0o600, int(time_of_day_s())
+            entry.uname = entry.gname = "etcd" if path.parent == ETCD_HOME else "root"
+            archive.addfile(entry, io.BytesIO(content))
     return output.getvalue()
 
 
-def _unpack(archive: bytes) -> Iterator[tuple[tarfile.TarInfo, bytes]]:
+def _unpack(archive: bytes) -> dict[tuple[str, str], bytes]:
+    """Return the content of each file, by its owner and its name. Paths are dropped, because they may be forged."""
     with tarfile.open(fileobj=io.BytesIO(archive), mode="r:") as files:
-        for entry in files:
-            if file := files.extractfile(entry):
-                yield entry, file.read()
-
-
-def _names_in_archive(path: Path) -> list[str]:
-    """Return the name and the addresses of the node for which the certificate in its archive was issued."""
-    (certificate,) = (content for entry, content in _unpack(path.read_bytes()) if entry.name.endswith("/member.pem"))
-    return [name for name in read_names(certificate) if name != ETCD_MEMBER_NAME]
+        return {(it.uname, Path(it.name).name): file.read() for it in files if (file := files.extractfile(it))}

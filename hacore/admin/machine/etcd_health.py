@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import http.client
 import json
+import operator
 import socket
 import ssl
 from collections.abc import Callable, Mapping, Sequence
@@ -59,11 +60,6 @@ class EtcdMemberSpace(Struct, frozen=True):
     compacted_revision: int
     """0 if there was no compaction yet."""
 
-    @property
-    def kept_revisions(self) -> int:
-        """The number of revisions that the etcd member keeps."""
-        return self.revision - self.compacted_revision
-
     def is_near_quota(self) -> bool:
         """Whether the operator should make room now."""
         return 0 < QUOTA_WARNING_RATIO * self.quota_bytes <= self.size_bytes
@@ -71,7 +67,7 @@ class EtcdMemberSpace(Struct, frozen=True):
     def is_compaction_overdue(self) -> bool:
         """Whether compaction seems to be off, judged by the revisions, because etcd does not report the setting."""
         limit = MAX_KEPT_REVISIONS if self.compacted_revision else FIRST_COMPACTION_REVISIONS
-        return self.kept_revisions > limit
+        return self.revision - self.compacted_revision > limit
 
 
 class SpaceReport(Struct, frozen=True):
@@ -97,7 +93,7 @@ def read_space(gateway: Gateway) -> SpaceReport:
             return str(problem)
 
     calls: list[Callable[[], Any]] = [partial(_read_alarm, gateway), *(partial(ask, it) for it in gateway.endpoints)]
-    has_alarm, *answers = map_in_parallel(lambda call: call(), calls)
+    has_alarm, *answers = map_in_parallel(operator.call, calls)
     by_url = {endpoint.url: answer for endpoint, answer in zip(gateway.endpoints, answers, strict=True)}
     members = {url: it for url, it in by_url.items() if isinstance(it, EtcdMemberSpace)}
     return SpaceReport(members, {url: it for url, it in by_url.items() if isinstance(it, str)}, has_alarm)
@@ -168,22 +164,19 @@ def probe_endpoints(gateway: Gateway) -> EtcdHealth:
 
 def _probe_all(gateway: Gateway, targets: Sequence[tuple[str, str]]) -> EtcdHealth:
     """Probe the etcd members with these names and URLs at once, so that their timeouts do not add up."""
-    try:
-        expiry_s, is_valid = _read_own_expiry_s(gateway.tls), True
-    except StoreError:
-        expiry_s, is_valid = {}, False
+    expiry_s, is_valid = {}, True
+    ca, cert, key = gateway.tls.paths if gateway.tls else (None, None, None)
+    if ca and cert and key:
+        try:
+            expiry_s[str(cert.absolute())] = read_expiry_s(ca, cert, key)
+        except StoreError:
+            is_valid = False
     probes = [_MemberProbe(name, url, gateway.tls) for name, url in targets]
     members = map_in_parallel(lambda probe: probe.observe(gateway.timeout_s), probes)
     expiry_s.update({probe.name: probe.expiry_s for probe in probes if probe.expiry_s})
     health = EtcdHealth(members, expiry_s, endpoint_count=len(gateway.endpoints), is_own_certificate_valid=is_valid)
     # Without a leader, the question would only cost another timeout.
     return replace(health, has_space_alarm=has_leader(health) and bool(_read_alarm(gateway)))
-
-
-def _read_own_expiry_s(tls: TlsFiles | None) -> dict[str, float]:
-    """Return when this machine's certificate expires, by its path; nothing without one. Raises StoreError."""
-    ca, cert, key = tls.paths if tls else (None, None, None)
-    return {str(cert.absolute()): read_expiry_s(ca, cert, key)} if ca and cert and key else {}
 
 
 class _MemberProbe(Struct):

@@ -35,10 +35,6 @@ def handle_signals(numbers: Iterable[int], handler: Callable[[int], object]) -> 
             signal.signal(number, old)
 
 
-def has_unit(name: str) -> bool:
-    return run_program("systemctl", "cat", name)
-
-
 def is_active(unit: str) -> bool:
     return run_program("systemctl", "is-active", unit)
 

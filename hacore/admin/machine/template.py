@@ -67,7 +67,7 @@ def format_config(
     ``node`` defaults to the host name. ``endpoints`` apply to the engine etcd only.
     """
     node = check_node(node or find_host_name())
-    store = _store_settings(engine, sorted(endpoints, key=_is_remote) or [f"https://{node}:2379"])
+    store = _store_settings(engine, endpoints or [f"https://{node}:2379"])
     example = f'# notify = "hacore -C {directory.absolute()} cluster notify"'
     text = TEMPLATE.format(
         notify=f"notify = {json.dumps(notify, ensure_ascii=False)}" if notify else example,
@@ -81,7 +81,7 @@ def format_config(
 
 def format_witness_config(endpoints: Sequence[str]) -> str:
     """Return the text of the file for a machine that runs only a member of etcd."""
-    return WITNESS_TEMPLATE.format(store=_store_settings("etcd", sorted(endpoints, key=_is_remote)))
+    return WITNESS_TEMPLATE.format(store=_store_settings("etcd", endpoints))
 
 
 def find_host_name() -> str:
@@ -124,12 +124,12 @@ def _is_remote(url: str) -> bool:
         return True
 
 
-def _store_settings(engine: str, endpoints: list[str]) -> str:
+def _store_settings(engine: str, endpoints: Sequence[str]) -> str:
     if engine == "etcd":
         secure = SECURE_SETTINGS
         if not any(url.startswith("https://") for url in endpoints):
             secure = "\n".join(f"# {line}" for line in secure.splitlines())
-        return ETCD_TEMPLATE.format(endpoints=json.dumps(endpoints), secure=secure)
+        return ETCD_TEMPLATE.format(endpoints=json.dumps(sorted(endpoints, key=_is_remote)), secure=secure)
     if engine == "pmxcfs":
         return '# path = "/etc/pve/priv/hacore"    # in Proxmox\'s cluster file system\n'
     return ""

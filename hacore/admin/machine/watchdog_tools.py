@@ -1,17 +1,19 @@
-"""Finds the modules and the holders of watchdogs, reads their last reset, and logs a test of the reset."""
+"""Finds the modules and the holders of watchdogs, reads their last reset, and tests the reset."""
 
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
-from contextlib import contextmanager
+import time
+from collections.abc import Callable
+from contextlib import closing
 from datetime import date
 from fnmatch import fnmatchcase
 from pathlib import Path
-from typing import Any
+from typing import Any, BinaryIO, NoReturn
 
 import msgspec
 
+from hacore.core.errors import HacoreError
 from hacore.linux import procfs
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.file_access import read_attribute
@@ -21,9 +23,13 @@ from hacore.node.watchdogs.watchdog_info import (
     INTERRUPTED,
     LOG_PATH,
     NOT_RESET,
+    describe,
     find_device,
 )
 
+GIVE_UP_AFTER_TIMEOUTS = 3
+"""A watchdog that has not reset the machine by then never will. Some need two timeouts, which the test shows."""
+LOG_INTERVAL_S = 0.1
 DEVICE_CREATORS = {
     "lpc_ich": "iTCO_wdt",
     "i2c_i801": "iTCO_wdt",
@@ -64,8 +70,10 @@ def holder_pids(path: Path) -> list[int]:
     return [pid for pid in procfs.pids() if names & list_open_files(pid)]
 
 
-class ResetTestLog:
-    """The log during `hacore node watchdog --reset`, which began with the last feeding.
+def run_reset_test(device: Path, timeout_s: float, report: Callable[[str], object]) -> NoReturn:
+    """Let a watchdog RESET THIS MACHINE, and log on disk how long that takes. ``report`` gets a countdown.
+
+    An exception cancels the reset. Raises OSError if the watchdog cannot be used, HacoreError if no reset happens.
 
     Only a reset proves a watchdog, and a reset ends the program that waits for it. So the program appends how long it
     has waited, several times per second, each time durably. If the log ends with such a line of an earlier boot, the
@@ -77,56 +85,49 @@ class ResetTestLog:
 
     An ``end`` follows only if the machine was not reset. A line that the reset has cut off is skipped.
     """
-
-    def __init__(self, file: int) -> None:
-        self._file, self._fed_s = file, now_s()
-        self.waited_s = 0.0
-
-    def write_waited(self) -> None:
-        """Record that the machine still runs."""
-        self.waited_s = now_s() - self._fed_s
-        _append(self._file, waited_s=round(self.waited_s, 2))
-
-
-def create_log(root: Path) -> None:
-    """Make sure that the log exists, and write everything else to disk, before a test arms the watchdog.
-
-    Raises OSError if the log cannot be written.
-    """
-    path = root / LOG_PATH
+    path = describe(device).root / LOG_PATH
     path.parent.mkdir(parents=True, exist_ok=True)
-    os.close(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o644))
-    os.sync()
+    with os.fdopen(os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o644), "ab") as log:
+        log.write(b"\n")  # the last line of an earlier test may be incomplete
+        os.sync()  # the reset must lose no data of others
+        with closing(LinuxWatchdog.open(device, timeout_s)) as watchdog:
+            end = INTERRUPTED
+            try:
+                _await_reset(watchdog, log, report)
+                end = NOT_RESET
+            finally:
+                _append(log, end=end)
+    raise HacoreError(f"{watchdog.description}: it has not reset this machine; hacore will not use it")
 
 
-@contextmanager
-def log_reset_test(root: Path, identity: str, timeout_s: float, driver_timeout_s: float) -> Iterator[ResetTestLog]:
-    """Log a test that begins now. If the machine outlives it, the log says whether the test was interrupted."""
-    file = os.open(root / LOG_PATH, os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC)
-    try:
-        os.write(file, b"\n")  # the last line of an earlier test may be incomplete
-        _append(
-            file,
-            identity=identity,
-            boot_id=boot_id(),
-            date=date.today().isoformat(),
-            timeout_s=timeout_s,
-            driver_timeout_s=driver_timeout_s,
-        )
-        yield ResetTestLog(file)
-    except BaseException:
-        _append(file, end=INTERRUPTED)
-        raise
-    else:
-        _append(file, end=NOT_RESET)
-    finally:
-        os.close(file)
+def _await_reset(watchdog: LinuxWatchdog, log: BinaryIO, report: Callable[[str], object]) -> None:
+    """Feed the watchdog for the last time, and log the wait. Returns only if the machine is not reset."""
+    _append(
+        log,
+        identity=watchdog.identity,
+        boot_id=boot_id(),
+        date=date.today().isoformat(),
+        timeout_s=watchdog.timeout_s,
+        driver_timeout_s=watchdog.driver_timeout_s,
+    )
+    watchdog.feed()
+    fed_s, waited_s, next_message_s = now_s(), 0.0, 0
+    while waited_s < GIVE_UP_AFTER_TIMEOUTS * watchdog.timeout_s:
+        if waited_s >= next_message_s:
+            left_s = watchdog.timeout_s - next_message_s
+            outlook = f"resets this machine in {left_s} s, unless you press Ctrl-C" if left_s > 0 else "is late"
+            report(f"{watchdog.description}: {outlook}")
+            next_message_s += 1
+        time.sleep(LOG_INTERVAL_S)
+        waited_s = now_s() - fed_s
+        _append(log, waited_s=round(waited_s, 2))
 
 
-def _append(file: int, **entry: Any) -> None:
+def _append(log: BinaryIO, **entry: Any) -> None:
     """Append an entry durably."""
-    os.write(file, msgspec.json.encode(entry) + b"\n")
-    os.fdatasync(file)
+    log.write(msgspec.json.encode(entry) + b"\n")
+    log.flush()
+    os.fdatasync(log)
 
 
 BOOT_STATUS = {

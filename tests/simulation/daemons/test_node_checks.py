@@ -6,6 +6,7 @@ from itertools import permutations
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from hacore.admin.api.cluster import Planner
 from hacore.admin.api.configuration import Configuration, Revision
@@ -273,7 +274,7 @@ def test_plan_assumes_that_a_new_check_passes() -> None:
     snapshot = cluster.snapshot
     rules: dict[str, Rule] = {"gateway": NodeCheck([APP], CheckOfNode("ping")), "home": NodeAffinity([APP], {"n2": 1})}
     old = Configuration.from_snapshot(snapshot)
-    assert Revision(snapshot, old, old.with_rules(rules)).plan.nodes[APP] == "n2"
+    assert Revision(snapshot, old, replace(old, rules=old.rules | rules)).plan.nodes[APP] == "n2"
 
 
 @slow

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 import threading
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
@@ -76,11 +77,20 @@ class FakeCluster:
         return [command["text"] for command in (self.value("commands") or {"queue": []})["queue"]]
 
     def run(self, *words: str) -> Result:
-        """Run a command. It waits for its outcome only with --timeout, because most tests have no master."""
+        """Run a command. It waits for its outcome only with --timeout, because most tests have no master.
+
+        The first argument is split as by a shell, so it can be the whole command line. The others are single words.
+        """
+        words = (*shlex.split(words[0]), *words[1:])
         defaults: dict[str, Any] = {"no_wait": True}
         for word in reversed(words[:2]):
             defaults = {"no_wait": True, word: defaults}
         return CliRunner().invoke(main, ["-C", str(self.directory), *words], default_map=defaults)
+
+    def write_file(self, text: str) -> str:
+        """Write a cluster file, and return its path."""
+        (path := self.directory / "cluster.toml").write_text(text)
+        return str(path)
 
     def run_ok(self, *words: str) -> str:
         """Run a command that must succeed, and return what it prints."""

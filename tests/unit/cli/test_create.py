@@ -114,9 +114,9 @@ def test_set_up_waits_until_the_first_crm_has_the_key_for_pings(cluster: FakeClu
     server = LeaseServer("node1", config, cluster.directory, store, wake=Event(), watchdog_s=1.0, warn=print)
     server.observe(cluster.snapshot())
     assert wait_until(lambda: cluster.snapshot()[SECRET_KEY].revision > 0, 30.0, 0.01)
-    assert not setup.has_answered(cluster.directory, "node1")
+    assert not setup.has_answered(cluster.directory, "node1", cluster.snapshot())
     server.observe(cluster.snapshot())
-    assert wait_until(lambda: setup.has_answered(cluster.directory, "node1"), 30.0, 0.01)
+    assert wait_until(lambda: setup.has_answered(cluster.directory, "node1", cluster.snapshot()), 30.0, 0.01)
 
 
 def test_last_steps_wait_for_a_slow_store_and_do_not_deny_the_changes(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -43,7 +43,9 @@ def test_option_is_exported_and_applied(cluster: FakeCluster, tmp_path: Path, na
 def test_schema_and_scenarios_have_the_setting(name: str) -> None:
     declared = SERVICE_SETTINGS[name]
     assert (
-        make_schema()["properties"]["services"]["patternProperties"]["^proc:"]["properties"][name]["description"]
+        make_schema()["properties"]["services"]["patternProperties"]["^proc:"]["anyOf"][0]["properties"][name][
+            "description"
+        ]
         == declared.setting.help
     )
     value = choose_other_value(declared)

@@ -101,6 +101,6 @@ def test_drill_ends_when_the_dependents_run_again(cluster: FakeCluster) -> None:
 @pytest.mark.parametrize(("health", "problem"), [("unhealthy", ""), ("starting", "not done after 5 s: ")])
 def test_dependent_that_does_not_recover_fails_the_drill(cluster: FakeCluster, health: str, problem: str) -> None:
     report = drill_with_dependents(cluster, health)
-    problem += f"the dependent proc:proxy is not ready (proc:proxy on node3: {health})"
+    problem = f"the dependent proc:proxy is not ready ({problem}proc:proxy on node3: {health})"
     assert [(move["node"], move["problem"]) for move in report["moves"]] == [("node2", problem), ("node1", "")]
     assert not report["passed"]

@@ -9,8 +9,8 @@ import os
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
-from typing import TypeAlias
 
 from msgspec import Struct
 
@@ -18,12 +18,12 @@ from hacore.admin.api.doctor import run_checks
 from hacore.admin.api.machine_checks import list_secret_files
 from hacore.admin.api.node_queries import ask_peers
 from hacore.admin.api.notifications import URLS_FILE
-from hacore.admin.api.store_access import connect_store, read
+from hacore.admin.api.store_access import Report, connect_store, read
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, WarningCode, refuse_failures
 from hacore.admin.explain.etcd_conditions import FAULT_TOLERANT_ETCD_MEMBERS
 from hacore.admin.machine.first_documents import POLL_INTERVAL_S
-from hacore.admin.machine.processes import has_unit, is_active
+from hacore.admin.machine.processes import is_active
 from hacore.admin.machine.template import format_config, write_config
 from hacore.admin.machine.unit_files import install_own_units
 from hacore.admin.machine.watchdog_tools import driver_modules
@@ -55,7 +55,7 @@ def prepare_system(directory: Path) -> None:
         raise RefusedError("setting up a machine needs root; run this with sudo")
     if directory.resolve() != SYSTEM_DIRECTORY.resolve():
         raise RefusedError(f"hacore.service uses {SYSTEM_DIRECTORY}, not {directory}; add -C {SYSTEM_DIRECTORY}")
-    if not has_unit("hacore"):
+    if not run_program("systemctl", "cat", "hacore"):
         install_own_units()
 
 
@@ -80,8 +80,6 @@ def _find_trusted_watchdog() -> watchdog_info.WatchdogInfo | None:
     watchdog = choose_default(watchdog_info.find_watchdogs(watchdog_info.SYSTEM_ROOT))
     return watchdog if watchdog and is_trusted(watchdog) else None
 
-
-Report: TypeAlias = Callable[[str], object]
 
 START_TIMEOUT_S, ANSWER_TIMEOUT_S, RETRY_INTERVAL_S = 120.0, 20.0, 2.0
 ABOUT_OTHER_MACHINES = {
@@ -187,11 +185,11 @@ def start_daemons(directory: Path, report: Report) -> None:
     config = load_config(directory)
     report("starting hacore")
     run_steps(directory, start_unit("hacore"))
-    if not wait_until(lambda: _is_online(directory, config.node), START_TIMEOUT_S, POLL_INTERVAL_S):
+    if not await_documents(directory, lambda seen: ClusterView(seen, time_of_day_s()).is_online(config.node)):
         raise OperationFailedError(f"{config.node} is not online after {START_TIMEOUT_S:g} s; see journalctl -u hacore")
     # The first CRM publishes its address before the key for pings, and answers only once it has read that key back.
     # If it never answers, the doctor reports that.
-    wait_until(lambda: has_answered(directory, config.node), ANSWER_TIMEOUT_S, POLL_INTERVAL_S)
+    await_documents(directory, partial(has_answered, directory, config.node), ANSWER_TIMEOUT_S)
 
 
 def summarise(directory: Path, etcd_members: list[str]) -> Setup:
@@ -203,15 +201,20 @@ def summarise(directory: Path, etcd_members: list[str]) -> Setup:
     return Setup(config.node or None, sorted(etcd_members), warnings, config.is_pair)
 
 
-def _is_online(directory: Path, node: str) -> bool:
-    with suppress(StoreError), connect_store(directory) as store:
-        return ClusterView(read(store), time_of_day_s()).is_online(node)
-    return False
-
-
-def has_answered(directory: Path, node: str) -> bool:
+def has_answered(directory: Path, node: str, snapshot: Snapshot) -> bool:
     """Ping the node's CRM as the doctor does, and return whether it has answered."""
-    with suppress(StoreError), connect_store(directory) as store:
-        peer = ask_peers(directory, read(store)).get(node)
-        return bool(peer and peer.addresses)
-    return False
+    peer = ask_peers(directory, snapshot).get(node)
+    return bool(peer and peer.addresses)
+
+
+def await_documents(
+    directory: Path, is_reached: Callable[[Snapshot], object], timeout_s: float = START_TIMEOUT_S
+) -> bool:
+    """Wait until the documents meet a condition, also while the store does not answer; False after ``timeout_s``."""
+
+    def check() -> bool:
+        with suppress(StoreError), connect_store(directory) as store:
+            return bool(is_reached(read(store)))
+        return False
+
+    return wait_until(check, timeout_s, POLL_INTERVAL_S)

@@ -22,14 +22,13 @@ from hacore.admin.api.arguments import check_node_names
 from hacore.admin.api.machine_checks import list_secret_files
 from hacore.admin.api.setup import (
     CommonSettings,
-    Report,
     Setup,
     finish_patiently,
     read_origin,
     start_node,
 )
 from hacore.admin.api.setup.create import start_first_member
-from hacore.admin.api.store_access import connect_store, read_unchecked, record_in_history
+from hacore.admin.api.store_access import Report, connect_store, read_unchecked, record_in_history, report_nothing
 from hacore.admin.machine.relay import read_health
 from hacore.core.documents.generation import GENERATION_KEY, Generation, choose_generation, generation_of
 from hacore.core.documents.node_reports import record_key
@@ -42,7 +41,7 @@ from hacore.core.documents.schema import (
     settings_of,
 )
 from hacore.core.documents.shape import etcd_urls_of
-from hacore.core.documents.validation import DocumentFilter
+from hacore.core.documents.validation import DocumentFilter, find_invalid_parts
 from hacore.core.errors import HacoreError, InvalidInputError, NotFoundError, RefusedError
 from hacore.core.membership.etcd_member import find_host
 from hacore.core.membership.machine_requests import PingNodes
@@ -81,11 +80,8 @@ class Backup(Struct, frozen=True):
         # Other documents can name programs, too, which `hacore cluster restore --check` would not show.
         if any(key not in SAVED_KEYS and not key.startswith(record_key("")) for key in self.documents):
             raise ValueError("it has a document that belongs in no backup")
-        documents = DocumentFilter()
-        documents.apply(self._to_snapshot())
-        for part in documents.invalid_parts:
-            if part.key in {MEMBERS, *SAVED_KEYS}:
-                raise ValueError(str(part))
+        if problem := _find_invalid(self._to_snapshot()):
+            raise ValueError(problem)
 
     def _to_snapshot(self) -> Snapshot:
         return Snapshot({key: Document(value, 1) for key, value in {**self.documents, MEMBERS: self.nodes}.items()}, 1)
@@ -120,7 +116,10 @@ def save_backup(directory: Path, path: Path) -> SavedBackup:
         raise RefusedError(f"{path} is no backup, and was not replaced; choose another name")
     with connect_store(directory) as store:
         snapshot, health = read_unchecked(store), read_health(store)
-    valid = _require_valid(snapshot)
+    if problem := _find_invalid(snapshot):  # such a backup must not replace a good one
+        raise RefusedError(f"no backup was written: {problem}; see `hacore status`")
+    if not members_of(valid := DocumentFilter().apply(snapshot)):
+        raise RefusedError("no backup was written, because the store has no cluster; see `hacore doctor`")
     peers, common = PeerDirectory.of(snapshot), CommonSettings.read(directory, valid)
     addresses = {name: find_host(url) for name, url in etcd_urls_of(snapshot).items()}
     if health:
@@ -138,16 +137,9 @@ def save_backup(directory: Path, path: Path) -> SavedBackup:
     return SavedBackup(backup.nodes, sorted(resources_of(valid)), missing)
 
 
-def _require_valid(snapshot: Snapshot) -> Snapshot:
-    """Return the valid documents. Raises RefusedError if a backup of them must not replace a good one."""
-    documents = DocumentFilter()
-    valid = documents.apply(snapshot)
-    for part in documents.invalid_parts:
-        if part.key in {MEMBERS, *SAVED_KEYS}:
-            raise RefusedError(f"no backup was written: {part}; see `hacore status`")
-    if not members_of(valid):
-        raise RefusedError("no backup was written, because the store has no cluster; see `hacore doctor`")
-    return valid
+def _find_invalid(snapshot: Snapshot) -> str:
+    """Return the first invalid part of the documents that belong in a backup; "" if there is none."""
+    return next((str(part) for part in find_invalid_parts(snapshot) if part.key in {MEMBERS, *SAVED_KEYS}), "")
 
 
 def _format_heading(content: bytes) -> bytes:
@@ -184,7 +176,7 @@ def make_documents(backup: Backup) -> dict[str, Any]:
 
 
 def restore_backup(
-    directory: Path, backup: Backup, addresses: Mapping[str, str] = {}, report: Report = lambda _: None
+    directory: Path, backup: Backup, addresses: Mapping[str, str] = {}, report: Report = report_nothing
 ) -> Setup:
     """Set this empty machine up as the first node of a new cluster, with the configuration of the backup. Needs root.
 

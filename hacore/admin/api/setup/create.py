@@ -16,7 +16,6 @@ from hacore.admin.api.cluster_file import read_cluster_file
 from hacore.admin.api.members import create_cluster
 from hacore.admin.api.setup import (
     CommonSettings,
-    Report,
     Setup,
     finish_patiently,
     prepare_system,
@@ -24,7 +23,7 @@ from hacore.admin.api.setup import (
     start_node,
     write_origin,
 )
-from hacore.admin.api.store_access import connect_store, update
+from hacore.admin.api.store_access import Report, connect_store, report_nothing, update
 from hacore.admin.machine.credentials import (
     create_credentials,
     install_archive,
@@ -67,7 +66,7 @@ def create_first_node(
     directory: Path,
     nodes: Sequence[tuple[str, str]],
     timing: Mapping[str, float],
-    report: Report = lambda _: None,
+    report: Report = report_nothing,
     *,
     pair_file: Path | None = None,
 ) -> Setup:

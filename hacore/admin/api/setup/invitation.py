@@ -12,8 +12,8 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
-from hacore.admin.api.setup import CommonSettings, Report
-from hacore.admin.api.store_access import record_in_history
+from hacore.admin.api.setup import CommonSettings
+from hacore.admin.api.store_access import Report, record_in_history
 from hacore.admin.machine.credentials import (
     Credentials,
     Rotation,

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import socket
-from contextlib import closing, suppress
+from contextlib import closing
 from pathlib import Path
 
 from hacore.admin.api.cluster import Cluster
 from hacore.admin.api.doctor import check_registration
 from hacore.admin.api.setup import (
-    Report,
     Setup,
+    await_documents,
     finish_patiently,
     prepare_system,
     start_node,
@@ -18,7 +18,7 @@ from hacore.admin.api.setup import (
     write_origin,
 )
 from hacore.admin.api.setup.invitation import Invitation
-from hacore.admin.api.store_access import connect_store, read, record_in_history
+from hacore.admin.api.store_access import Report, read, record_in_history, report_nothing
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import WarningCode, refuse_failures
 from hacore.admin.explain.etcd_conditions import FAULT_TOLERANT_ETCD_MEMBERS, INVITE_WITNESS
@@ -29,12 +29,11 @@ from hacore.admin.machine.credentials import (
     is_same_cluster,
 )
 from hacore.admin.machine.etcd_setup import has_etcd_authority_of, prepare_etcd
-from hacore.admin.machine.first_documents import POLL_INTERVAL_S
 from hacore.admin.machine.template import format_witness_config
 from hacore.core.documents.node_reports import AUTHORITY_REPORT
 from hacore.core.documents.schema import members_of
 from hacore.core.documents.shape import endpoints_of, etcd_urls_of
-from hacore.core.errors import InvalidInputError, NotFoundError, RefusedError, StoreError
+from hacore.core.errors import InvalidInputError, NotFoundError, RefusedError
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.membership.etcd_member import (
     DATA_DIRECTORY,
@@ -52,7 +51,6 @@ from hacore.linux.peer_socket import find_addresses
 from hacore.node.config.machine import CONFIG_NAME, load_config, parse_config
 from hacore.node.runtime.member_host import is_listening, load_backend, lock_member, open_admin, run_steps
 from hacore.node.runtime.shape_keeper import follow_shape, settle_shape
-from hacore.services.execution import wait_until
 
 REPORT_TIMEOUT_S = 25.0
 REPLACE_ADVICE = "if this machine replaces one that is off, add --replace"
@@ -63,7 +61,7 @@ def join_cluster(
     invitation: Invitation | None,
     *,
     replaces: bool = False,
-    report: Report = lambda _: None,
+    report: Report = report_nothing,
 ) -> Setup:
     """Set this machine up as a node. Needs root and systemd.
 
@@ -130,7 +128,7 @@ def _finish(directory: Path, name: str, report: Report) -> Setup:
     record_in_history(directory, f"joined as the node {name}", name)
     setup = start_node(directory, voters, report)
     # Until then, `hacore status` would advise the join that has just succeeded.
-    wait_until(lambda: _has_reported_authority(directory, name), REPORT_TIMEOUT_S, POLL_INTERVAL_S)
+    await_documents(directory, lambda seen: seen[AUTHORITY_REPORT.key(name)].value, REPORT_TIMEOUT_S)
     if any(warning.code is WarningCode.AUTHORITY_SINGLE_COPY for warning in setup.warnings):
         return summarise(directory, voters)  # the warning may be older than this node's report
     return setup
@@ -141,12 +139,6 @@ def _read_before_joining(directory: Path, endpoints: list[str]) -> Snapshot:
     backend = parse_config(format_witness_config(endpoints), directory / CONFIG_NAME).store
     with closing(backend.open(directory, REPORT_TIMEOUT_S)) as store:
         return read(store)
-
-
-def _has_reported_authority(directory: Path, node: str) -> bool:
-    with suppress(StoreError), connect_store(directory) as store:
-        return bool(read(store)[AUTHORITY_REPORT.key(node)].value)
-    return False
 
 
 def _check_invitation(directory: Path, invitation: Invitation) -> None:

@@ -2,39 +2,36 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from pathlib import Path
 
 from hacore.admin.api.setup import (
-    START_TIMEOUT_S,
-    Report,
     Setup,
+    await_documents,
     finish_patiently,
     prepare_system,
     start_daemons,
     summarise,
 )
-from hacore.admin.api.store_access import connect_store, is_keyless_witness, read
+from hacore.admin.api.store_access import Report, is_keyless_witness, report_nothing
 from hacore.admin.machine.credentials import create_credentials, install_archive, read_addresses
-from hacore.admin.machine.first_documents import POLL_INTERVAL_S
 from hacore.core.daemons.takeover import Takeover
 from hacore.core.documents.schema import commands_of, status_of
-from hacore.core.errors import OperationFailedError, RefusedError, StoreError
+from hacore.core.errors import OperationFailedError, RefusedError
 from hacore.core.membership.etcd_member import format_url, read_own_address, read_setting
 from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
 from hacore.core.membership.manual_takeover import ManualTakeover, take_over_from
 from hacore.core.membership.recovery import change_address, recover_member
 from hacore.core.membership.shape_changes import enter_voter
 from hacore.core.membership.unit_control import control_unit
+from hacore.core.protocol.requests import Snapshot
 from hacore.linux.peer_socket import find_addresses
 from hacore.node.config.machine import load_config
 from hacore.node.runtime.member_host import load_backend, lock_member, open_admin, run_steps
 from hacore.node.runtime.shape_keeper import follow_shape, settle_shape
 from hacore.node.runtime.takeover_host import PeerDevices
-from hacore.services.execution import wait_until
 
 
-def recover_store(directory: Path, report: Report = lambda _: None, *, address: str = "") -> Setup:
+def recover_store(directory: Path, report: Report = report_nothing, *, address: str = "") -> Setup:
     """Make this machine's etcd member the only one, and have the services of all other nodes recovered. Needs root.
 
     The call confirms that all other machines are off; otherwise services run twice. Raises RefusedError before anything
@@ -51,8 +48,12 @@ def recover_store(directory: Path, report: Report = lambda _: None, *, address: 
     if load_config(directory).is_pair:  # systemd makes the directory for the note that the member is current
         run_steps(directory, control_unit("start", "hacore-takeover"))
     name, old = run_steps(directory, read_setting("ETCD_NAME")), run_steps(directory, read_own_address())
-    if old:
-        address = _check_address(address, old)
+    address = address or old
+    if old and address not in (own := find_addresses()):
+        raise RefusedError(
+            f"this machine lacks the address {address} for its etcd member, and has {', '.join(own)}; "
+            "to continue with one of these, run `hacore cluster recover --address ADDRESS`"
+        )
     with lock_member():
         if old and address != old:
             report(f"moving this machine's etcd member from {old} to {address}")
@@ -69,17 +70,6 @@ def recover_store(directory: Path, report: Report = lambda _: None, *, address: 
     return finish_patiently(lambda: summarise(directory, [name]))
 
 
-def _check_address(new: str, old: str) -> str:
-    """Return the address of the member. Raises RefusedError unless this machine has it."""
-    address = new or old
-    if address not in (own := find_addresses()):
-        raise RefusedError(
-            f"this machine lacks the address {address} for its etcd member, and has {', '.join(own)}; "
-            "to continue with one of these, run `hacore cluster recover --address ADDRESS`"
-        )
-    return address
-
-
 def _announce_address(directory: Path, name: str, address: str) -> None:
     """Enter the member's address in hacore.toml, in etcd's list and in the documents, if it is new."""
     url, config = format_url(address, CLIENT_PORT), load_config(directory)
@@ -88,7 +78,7 @@ def _announce_address(directory: Path, name: str, address: str) -> None:
     run_steps(directory, enter_voter(name, address))
 
 
-def fence_peer(directory: Path, peer: str, report: Report = lambda _: None) -> None:
+def fence_peer(directory: Path, peer: str, report: Report = report_nothing) -> None:
     """In a pair whose store is down, switch the other machine off, and have its services recovered. Needs root.
 
     Raises RefusedError before anything is changed, and OperationFailedError.
@@ -101,15 +91,12 @@ def fence_peer(directory: Path, peer: str, report: Report = lambda _: None) -> N
 
 def _wait_for_master(directory: Path, report: Report) -> None:
     report("waiting for a node to take charge")
-    if not wait_until(lambda: _has_master_followed(directory), START_TIMEOUT_S, POLL_INTERVAL_S):
+    if not await_documents(directory, _has_master_followed):
         raise OperationFailedError(
             "the store was taken over, but the other nodes are not fenced yet; see `hacore status`"
         )
 
 
-def _has_master_followed(directory: Path) -> bool:
+def _has_master_followed(snapshot: Snapshot) -> bool:
     """Whether a master has processed the confirmations. Until then, the states are those before the loss."""
-    with suppress(StoreError), connect_store(directory) as store:
-        snapshot = read(store)
-        return not commands_of(snapshot).queue and "fence" not in status_of(snapshot).nodes.values()
-    return False
+    return not commands_of(snapshot).queue and "fence" not in status_of(snapshot).nodes.values()

@@ -16,9 +16,9 @@ from pathlib import Path
 
 from hacore.admin.api.cluster import Cluster
 from hacore.admin.api.members import Membership
-from hacore.admin.api.setup import RETRY_INTERVAL_S, START_TIMEOUT_S, Report, prepare_system
+from hacore.admin.api.setup import RETRY_INTERVAL_S, START_TIMEOUT_S, prepare_system
 from hacore.admin.api.setup.invitation import list_machines, require_authority
-from hacore.admin.api.store_access import connect_store, record_in_history, update
+from hacore.admin.api.store_access import Report, connect_store, record_in_history, update
 from hacore.admin.machine.credentials import (
     CertificateAuthority,
     Rotation,

@@ -12,10 +12,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
-from hacore.admin.api.setup import RETRY_INTERVAL_S, Report, prepare_system, write_origin
+from hacore.admin.api.setup import RETRY_INTERVAL_S, prepare_system, write_origin
 from hacore.admin.api.setup.invitation import WitnessInvitation, require_authority
 from hacore.admin.api.setup.join import find_predecessor
-from hacore.admin.api.store_access import WITNESS_ORIGIN, connect_store, read, record_in_history
+from hacore.admin.api.store_access import WITNESS_ORIGIN, Report, connect_store, read, record_in_history
 from hacore.admin.explain.etcd_conditions import FAULT_TOLERANT_ETCD_MEMBERS
 from hacore.admin.machine.credentials import create_credentials, install_archive
 from hacore.admin.machine.etcd_setup import prepare_etcd
