@@ -41,6 +41,11 @@ def make_report(node: str, *request_ids: str, **fields: Any) -> dict[str, JSON]:
     return {lrm_key(node): status, agent_lock_key(node): Lock(node, 1).to_document()}
 
 
+def run_hacore(directory: Path, line: str, *words: str, **options: Any) -> Result:
+    """Run ``hacore -C DIRECTORY LINE WORDS...`` in this process. ``options`` are those of ``CliRunner.invoke``."""
+    return CliRunner().invoke(main, ["-C", str(directory), *shlex.split(line), *words], **options)
+
+
 @cache
 def _make_empty_store() -> bytes:
     """Return the file of a new store. Tests copy it, because creating one waits for the disk several times."""
@@ -98,6 +103,10 @@ class FakeCluster:
         assert result.exit_code == 0, result.output
         return result.stdout
 
+    def run_flat(self, *words: str) -> str:
+        """Run a command, and return all that it prints as one line, without the alignment of tables."""
+        return " ".join(self.run(*words).output.split())
+
     def run_json(self, *words: str) -> Any:
         return json.loads(self.run_ok(*words, "--json"))
 
@@ -120,7 +129,9 @@ class FakeCluster:
         assert self.snapshot() == before
         return result.stderr
 
-    def run_round(self, answers: Mapping[str, str], online: frozenset[str], **fields: Any) -> None:
+    def run_round(
+        self, answers: Mapping[str, str] = {}, online: frozenset[str] = frozenset(NODES), **fields: Any
+    ) -> None:
         """Run one round of a master on node1, and of every online LRM.
 
         ``answers`` maps the state of a service to the LRM's result for it; other requests succeed.
@@ -153,6 +164,11 @@ class FakeCluster:
         if writes:
             self.store.transact(decision.basis, writes)
 
+    def settle(self, online: frozenset[str] = frozenset(NODES)) -> None:
+        """Run enough rounds for the services to reach their requested states."""
+        for _ in range(5):
+            self.run_round({}, online)
+
     @contextmanager
     def renew_manager_lock(self) -> Iterator[None]:
         """Renew the manager lock again and again until the context ends, as an active master does."""
@@ -176,8 +192,7 @@ class FakeCluster:
     ) -> Iterator[None]:
         """Settle the services; until the context ends, run a round whenever a command or the API waits."""
         self.put(MANAGER_LOCK_KEY, Lock("node1", 1, 0, 1.0).to_document())
-        for _ in range(5):
-            self.run_round({}, online)
+        self.settle(online)
         rounds = count(1)
 
         def work() -> None:
