@@ -18,6 +18,7 @@ from collections.abc import Iterator
 import pytest
 from hypothesis import settings
 
+from hacore.services import local_host
 from tests.support.needs import can_make_namespaces, check_needs
 
 settings.register_profile("new", deadline=None)
@@ -60,7 +61,8 @@ def no_earlier_results(tmp_path_factory: pytest.TempPathFactory) -> None:
 @pytest.fixture(autouse=True, scope="session")
 def no_package_upgrades(tmp_path_factory: pytest.TempPathFactory) -> None:
     """Hide this machine's dpkg, because an upgrade of their programs would make the services of tests wait."""
-    os.environ["DPKG_ADMINDIR"] = str(tmp_path_factory.mktemp("dpkg"))
+    local_host.DPKG_DIR = tmp_path_factory.mktemp("dpkg")
+    os.environ["DPKG_ADMINDIR"] = str(local_host.DPKG_DIR)
 
 
 @pytest.fixture(autouse=True, scope="session")

@@ -19,7 +19,7 @@ from benchmarks.pacemaker.operations import SERVICE_COUNT, Sleepers
 from benchmarks.pacemaker.usage import count_memory, count_work
 from hacore.core.protocol.durations import PRESETS
 from hacore.linux.clock import now_s
-from hacore.linux.procfs import is_idle, thread_dirs
+from hacore.linux.procfs import is_idle, list_entries
 
 Figures: TypeAlias = dict[str, float]
 
@@ -103,7 +103,7 @@ def _share_one_core(cluster: Cluster, node: str) -> Iterator[None]:
             (group / "cpu.rt_runtime_us").write_text(str(runtime_us))
 
     def move(to_cores: set[int], to_group: Path) -> None:
-        for thread in (Path(path).name for pid in cluster.list_pids(node) for path in thread_dirs(pid)):
+        for thread in (Path(path).name for pid in cluster.list_pids(node) for path in list_entries(pid, "task")):
             with suppress(ProcessLookupError):
                 os.sched_setaffinity(int(thread), to_cores)
                 if group.exists():

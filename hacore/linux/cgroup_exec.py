@@ -21,10 +21,10 @@ import signal
 import subprocess
 import sys
 from contextlib import suppress
-from os import fsdecode, getpid
+from os import getpid
 from pathlib import Path
 
-from hacore.linux.procfs import become_subreaper, descendants, read_file
+from hacore.linux.procfs import become_subreaper, descendants, read_text
 
 
 def main(cgroup: Path, command: list[str]) -> int:
@@ -49,7 +49,7 @@ def _is_stray(pid: int) -> bool:
 
 
 def _read_cgroup(pid: int) -> Path:
-    return Path(fsdecode(read_file(f"/proc/{pid}/cgroup") or b"").rpartition("0::")[2].strip())
+    return Path(read_text(f"/proc/{pid}/cgroup").rpartition("0::")[2].strip())
 
 
 if __name__ == "__main__":

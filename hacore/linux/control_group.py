@@ -60,8 +60,7 @@ class ControlGroup:
         """Send SIGKILL to all processes of the cgroup, including those that are just being forked."""
         if not _write(self.path / "cgroup.kill", "1"):  # before Linux 5.14, or the cgroup does not exist
             _write(self.path / "cgroup.freeze", "1")  # frozen processes cannot fork, but can be killed
-            for process in filter(None, map(procfs.read_process, self.pids())):
-                procfs.send_signal(process, signal.SIGKILL)
+            procfs.signal_all(procfs.read_processes(self.pids()), signal.SIGKILL)
 
     def seal(self) -> None:
         """Let the kernel refuse new cgroups below this one, so that no engine can start a container in it."""
@@ -117,12 +116,12 @@ def create_cgroup(link: Path, name: str) -> Path | None:
 def find_cgroup(pid: int | str) -> Path | None:
     """Return the directory of the process's control group; None if cgroups v2 are not mounted or do not show it."""
     mounts = tuple(mount for mount in procfs.read_mounts("self") if mount.filesystem == "cgroup2")
-    return _locate(procfs.read_file(f"/proc/{pid}/cgroup") or b"", mounts)
+    return _locate(procfs.read_text(f"/proc/{pid}/cgroup"), mounts)
 
 
 @lru_cache(4)  # each operation on a service needs that of this process
-def _locate(memberships: bytes, mounts: tuple[procfs.Mount, ...]) -> Path | None:
-    cgroup = next((Path(os.fsdecode(line[3:])) for line in memberships.splitlines() if line.startswith(b"0::")), None)
+def _locate(memberships: str, mounts: tuple[procfs.Mount, ...]) -> Path | None:
+    cgroup = next((Path(line[3:]) for line in memberships.split("\n") if line.startswith("0::")), None)
     if cgroup is None or ".." in cgroup.parts:
         return None
     return next(

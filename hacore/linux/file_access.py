@@ -40,9 +40,9 @@ def open_private(path: Path | str, flags: int) -> int:
     try:
         if flags & os.O_EXCL:
             raise FileNotFoundError
-        fd = os.open(path, flags | os.O_CLOEXEC)
+        fd = os.open(path, flags)
     except FileNotFoundError:
-        fd = os.open(path, flags | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        fd = os.open(path, flags | os.O_CREAT, 0o600)
     if os.fstat(fd).st_mode & 0o077:
         os.fchmod(fd, 0o600)
     return fd

@@ -13,6 +13,7 @@ from __future__ import annotations
 import fcntl
 import os
 import struct
+from contextlib import suppress
 from pathlib import Path
 
 from hacore.core.errors import RefusedError
@@ -93,12 +94,7 @@ def unlock(fd: int) -> None:
 
 def is_locked(path: Path) -> bool:
     """Whether the file is locked. A file that does not exist is not locked."""
-    try:
-        fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-    except (FileNotFoundError, NotADirectoryError):
-        return False
-    try:
-        lock = fcntl.fcntl(fd, fcntl.F_OFD_GETLK, _pack_flock(fcntl.F_WRLCK))
-    finally:
-        os.close(fd)
-    return bool(struct.unpack(_FLOCK_FORMAT, lock)[0] != fcntl.F_UNLCK)
+    with suppress(FileNotFoundError, NotADirectoryError), path.open("rb") as file:
+        lock = fcntl.fcntl(file, fcntl.F_OFD_GETLK, _pack_flock(fcntl.F_WRLCK))
+        return bool(struct.unpack(_FLOCK_FORMAT, lock)[0] != fcntl.F_UNLCK)
+    return False

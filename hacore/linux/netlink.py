@@ -64,11 +64,6 @@ class TcpSocket(Struct, frozen=True):
     inode: int
 
 
-def list_addresses() -> dict[str, int]:
-    """Return the static addresses that other networks can reach, each with the index of its interface."""
-    return {it.ip: it.interface for it in list_all_addresses() if it.is_static}
-
-
 def list_all_addresses() -> list[InterfaceAddress]:
     """Return the addresses of all interfaces, in the order of these."""
     addresses = []
@@ -199,7 +194,7 @@ def _list_sockets(states: set[int]) -> list[TcpSocket]:
 
 def _read_tables() -> Iterator[TcpSocket]:
     for table in ("tcp", "tcp6"):
-        for line in (procfs.read_file(f"/proc/net/{table}") or b"").decode().splitlines()[1:]:
+        for line in procfs.read_text(f"/proc/net/{table}").splitlines()[1:]:
             _, local, remote, state, queues, _, _, _, _, inode, *_ = line.split()
             connection = TcpConnection(*_parse_endpoint(local), *_parse_endpoint(remote))
             yield TcpSocket(connection, int(state, 16), int(queues.partition(":")[0], 16), int(inode))

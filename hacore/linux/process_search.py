@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import ctypes
 import os
-
-# ruff: noqa: PTH208 -- one scan reads thousands of files, and pathlib would take most of the time
 import re
 import stat
 import struct
@@ -16,15 +14,13 @@ from contextlib import suppress
 from msgspec import Struct
 
 from hacore.linux import procfs
-from hacore.linux.procfs import GONE_ERRORS, Process
+from hacore.linux.procfs import Process
 from hacore.linux.tasks import share_calls
 
 _AT_FDCWD, _AT_STATX_DONT_SYNC = -100, 0x4000
 _STATX_MODE = 0x2
 _STATX_FORMAT = "28x H 98x 4I 112x"
 """struct statx: stx_mode, and major and minor numbers of stx_rdev and stx_dev."""
-
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 class CachedStatus(Struct, frozen=True):
@@ -41,7 +37,9 @@ def read_cached_status(path: str) -> CachedStatus | None:
     """Return the file's cached attributes (man 2 statx); None if there is no such file, or this user may not see it."""
     # os.stat asks the file system, and never returns if its server is down. Any user's processes may have files there.
     buffer = ctypes.create_string_buffer(struct.calcsize(_STATX_FORMAT))
-    if _libc.statx(_AT_FDCWD, os.fsencode(path), _AT_STATX_DONT_SYNC, _STATX_MODE, buffer) != 0:
+    try:
+        procfs.call_libc("statx", _AT_FDCWD, os.fsencode(path), _AT_STATX_DONT_SYNC, _STATX_MODE, buffer)
+    except OSError:
         return None
     mode, device_major, device_minor, major, minor = struct.unpack(_STATX_FORMAT, buffer.raw)
     return CachedStatus(mode, os.makedev(device_major, device_minor), os.makedev(major, minor))
@@ -71,6 +69,11 @@ def find_processes(pids: Iterable[int]) -> Iterator[Process]:
 def processes_newest_first() -> Iterator[Process]:
     """Return :func:`find_processes` for all pids."""
     return find_processes(procfs.pids())
+
+
+def list_session_leaders() -> Iterator[Process]:
+    """Yield the first process of each session. Each helper program has a session of its own."""
+    return (process for process in processes_newest_first() if process.session == process.pid)
 
 
 def with_environment(processes: Iterable[Process], variable: str) -> list[Process]:
@@ -128,8 +131,7 @@ def is_from_trusted_user(process: Process) -> bool:
     A set-user-ID program runs as root for any user: sudo waits for a password with arguments that its caller has
     chosen.
     """
-    status = procfs.read_file(f"/proc/{process.pid}/status") or b""
-    users = status.partition(b"\nUid:")[2].partition(b"\n")[0].split()
+    users = procfs.read_text(f"/proc/{process.pid}/status").partition("\nUid:")[2].split()[:4]
     if not users or not set(map(int, users)) <= {0, os.geteuid()}:
         return False
     program = read_cached_status(f"/proc/{process.pid}/exe")
@@ -142,7 +144,7 @@ def with_open_files(processes: Iterable[Process], device: int) -> set[int]:
     for process in processes:
         if process.pid == 1:
             continue  # init uses no disk of a service
-        for path in (f"/proc/{process.pid}/cwd", *_descriptors(f"/proc/{process.pid}")):
+        for path in (f"/proc/{process.pid}/cwd", *procfs.list_entries(process.pid, "fd")):
             file = read_cached_status(path)
             if file and device in {file.file_system, file.device}:
                 found.add(process.pid)
@@ -156,7 +158,7 @@ def describe_mount_users(point: str) -> str:
 
     def is_user(pid: int) -> bool:
         paths = (*list_open_files(pid), procfs.read_link(f"/proc/{pid}/cwd"), procfs.read_link(f"/proc/{pid}/root"))
-        is_mapped = os.fsencode(f" {below}") in (procfs.read_file(f"/proc/{pid}/maps") or b"")
+        is_mapped = f" {below}" in procfs.read_text(f"/proc/{pid}/maps")
         return is_mapped or any(f"{path}/".startswith(below) for path in paths)
 
     users = sorted(filter(is_user, {*procfs.pids()} - {os.getpid()}))[:MAX_NAMED_USERS]
@@ -165,7 +167,7 @@ def describe_mount_users(point: str) -> str:
 
 def list_open_files(pid: int) -> set[str]:
     """Return the paths of the files that the process has open, and the names of its pipes and sockets."""
-    return set(map(procfs.read_link, _descriptors(f"/proc/{pid}")))
+    return set(map(procfs.read_link, procfs.list_entries(pid, "fd")))
 
 
 def list_sockets(pids: Iterable[int]) -> set[int]:
@@ -176,13 +178,12 @@ def list_sockets(pids: Iterable[int]) -> set[int]:
 
 def command_line(process: Process) -> list[str]:
     """Return the process's command line; a single word if the process has replaced it by a title."""
-    return os.fsdecode((procfs.read_file(f"/proc/{process.pid}/cmdline") or b"").rstrip(b"\0")).split("\0")
+    return procfs.read_text(f"/proc/{process.pid}/cmdline").rstrip("\0").split("\0")
 
 
 def describe(pid: int) -> str:
     """Return the process's pid and the name of its program, such as ``812 (postgres)``."""
-    name = os.fsdecode((procfs.read_file(f"/proc/{pid}/comm") or b"").rstrip(b"\n"))
-    name = "".join(filter(str.isprintable, name))
+    name = "".join(filter(str.isprintable, procfs.read_text(f"/proc/{pid}/comm")))
     return f"{pid} ({name})" if name else str(pid)
 
 
@@ -194,12 +195,6 @@ def in_cgroup(processes: Iterable[Process], path: str) -> set[int]:
         raise PermissionError("cannot read the control groups of processes (/proc/1/cgroup); run hacore as root")
     wanted = tuple(f"{top}{path}/" for top in roots)
     return {process.pid for process in processes if any(f"{it}/".startswith(wanted) for it in _cgroups(process.pid))}
-
-
-def _proc_dirs(process: Process) -> list[str]:
-    """Return the directories below /proc that describe the process: its own, or its threads' once the first has
-    ended."""
-    return procfs.thread_dirs(process.pid) if process.main_thread_ended else [f"/proc/{process.pid}"]
 
 
 def _read_environments(processes: Iterable[Process]) -> Iterator[tuple[Process, bytes]]:
@@ -219,7 +214,7 @@ def _read_environments(processes: Iterable[Process]) -> Iterator[tuple[Process, 
 
 def _may_have_environment(process: Process) -> bool:
     """Whether the process is in an exec, or has an environment by now (man 5 proc_pid_stat)."""
-    fields = (procfs.read_file(f"/proc/{process.pid}/stat") or b"").rpartition(b") ")[2].split()
+    fields = procfs.read_text(f"/proc/{process.pid}/stat").rpartition(") ")[2].split()
     if not fields:
         return False
     memory_bytes, code_start, environment_start, environment_end = (int(fields[index]) for index in (20, 23, 47, 48))
@@ -229,19 +224,12 @@ def _may_have_environment(process: Process) -> bool:
 def _read_environment(process: Process) -> bytes | None:
     """Return the process's initial environment, as NAME=value with a zero byte after each; None if it is not
     readable."""
-    parts = [text for proc_dir in _proc_dirs(process) if (text := procfs.read_file(f"{proc_dir}/environ")) is not None]
+    threads = procfs.list_entries(process.pid, "task") if process.main_thread_ended else [f"/proc/{process.pid}"]
+    parts = [text for proc_dir in threads if (text := procfs.read_file(f"{proc_dir}/environ")) is not None]
     return b"".join(parts) if parts else None
 
 
 def _cgroups(pid: int) -> set[str]:
     """Return the process's control groups, one per hierarchy (man 7 cgroups): ``0::/system.slice/ssh.service``."""
-    lines = os.fsdecode(procfs.read_file(f"/proc/{pid}/cgroup") or b"").split("\n")  # users name their own groups
+    lines = procfs.read_text(f"/proc/{pid}/cgroup").split("\n")  # users name their own groups
     return {line.split(":", 2)[2] for line in lines if line}
-
-
-def _descriptors(proc_dir: str) -> list[str]:
-    """Return the paths of a process's open descriptors, as far as this user may see them."""
-    try:
-        return [f"{proc_dir}/fd/{fd}" for fd in os.listdir(f"{proc_dir}/fd")]
-    except (*GONE_ERRORS, PermissionError):
-        return []

@@ -14,8 +14,9 @@ import errno
 import os
 import re
 import signal
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from functools import lru_cache
+from operator import attrgetter
 from pathlib import Path
 from typing import NamedTuple
 
@@ -130,7 +131,7 @@ class Mount(NamedTuple):
 
 def read_mounts(pid: int | str) -> list[Mount]:
     """Return the mount table of the process's namespace; empty if the process is gone or may not be examined."""
-    return [*_parse_mounts(read_file(f"/proc/{pid}/mountinfo") or b"")]
+    return [*_parse_mounts(read_text(f"/proc/{pid}/mountinfo"))]
 
 
 def read_own_mounts() -> list[Mount]:
@@ -142,24 +143,23 @@ def read_own_mounts() -> list[Mount]:
 
 
 @lru_cache(1)  # this process's own table is read for each service, and rarely changes
-def _parse_mounts(table: bytes) -> list[Mount]:
+def _parse_mounts(table: str) -> list[Mount]:
     mounts = []
-    for line in filter(None, os.fsdecode(table).split("\n")):
+    for line in filter(None, table.split("\n")):
         fields, _, options = line.partition(" - ")
         _, _, device, root, point, *_ = fields.split(" ")
-        filesystem, source, flags, *_ = options.split(" ")
-        is_read_only = flags.partition(",")[0] == "ro"
+        filesystem, source, flag_list, *_ = options.split(" ")
+        flags = flag_list.split(",")
         root, point, source = map(_unescape, (root, point, source))
-        is_of_user = filesystem.startswith("fuse") and "user_id=0" not in flags.split(",")
-        refuses_root = is_of_user and "allow_other" not in flags.split(",")
-        mounts.append(Mount(device, root, point, filesystem, source, is_read_only, is_of_user, refuses_root))
+        is_of_user = filesystem.startswith("fuse") and "user_id=0" not in flags
+        refuses_root = is_of_user and "allow_other" not in flags
+        mounts.append(Mount(device, root, point, filesystem, source, flags[0] == "ro", is_of_user, refuses_root))
     return mounts
 
 
 def find_mount(path: str, mounts: list[Mount]) -> Mount | None:
     """Return the mount that has the absolute path. Symbolic links are not followed, because a file server may hang."""
-    points = {str(directory) for directory in (Path(path), *Path(path).parents)}
-    above = [mount for mount in mounts if mount.point in points]
+    above = [mount for mount in mounts if Path(path).is_relative_to(mount.point)]
     return max(reversed(above), key=lambda mount: len(mount.point), default=None)  # on one point, the last is visible
 
 
@@ -219,8 +219,8 @@ def is_alive(process: Process) -> bool:
 
 def is_idle(pid: int) -> bool:
     """Whether all threads of the process wait for an event, and none for a processor or a disk."""
-    states = {(read_file(f"{thread}/stat") or b"").rpartition(b") ")[2][:1] for thread in thread_dirs(pid)}
-    return bool(states) and not states & {b"R", b"D"}
+    states = {read_text(f"{thread}/stat").rpartition(") ")[2][:1] for thread in list_entries(pid, "task")}
+    return bool(states) and not states & {"R", "D"}
 
 
 def send_signal(process: Process, number: int) -> None:
@@ -242,24 +242,39 @@ def send_signal(process: Process, number: int) -> None:
         os.close(pidfd)
 
 
+def signal_all(processes: Iterable[Process], number: int) -> None:
+    for process in processes:
+        send_signal(process, number)
+
+
+def read_processes(pids: Iterable[int]) -> list[Process]:
+    """Return those of the processes that exist, zombies included."""
+    return [*filter(None, map(read_process, pids))]
+
+
+def sort_by_age(processes: Iterable[Process]) -> list[Process]:
+    """Return the processes, the oldest first."""
+    return sorted(processes, key=attrgetter("start_ticks", "pid"))
+
+
 def pids() -> list[int]:
     """Return the pids of all processes."""
     return [int(name) for name in os.listdir("/proc") if name.isdecimal()]
 
 
-def thread_dirs(pid: int) -> list[str]:
-    """Return the /proc directories of a process's threads; none if the process is gone."""
+def list_entries(pid: int, name: str) -> list[str]:
+    """Return the paths in a process's directory ``task`` or ``fd``; none if it is gone or may not be examined."""
     try:
-        return [f"/proc/{pid}/task/{thread}" for thread in os.listdir(f"/proc/{pid}/task")]
-    except GONE_ERRORS:
+        return [f"/proc/{pid}/{name}/{entry}" for entry in os.listdir(f"/proc/{pid}/{name}")]
+    except (*GONE_ERRORS, PermissionError):
         return []
 
 
 def children(pid: int) -> Iterator[int]:
     """Return the pids of a process's children."""
-    listings = [read_file(f"{thread}/children") for thread in thread_dirs(pid)]
+    listings = [read_file(f"{thread}/children") for thread in list_entries(pid, "task")]
     if {*listings} == {None}:  # a kernel without CONFIG_PROC_CHILDREN
-        return (process.pid for process in map(read_process, pids()) if process and process.parent == pid)
+        return (process.pid for process in read_processes(pids()) if process.parent == pid)
     return map(int, b" ".join(filter(None, listings)).split())
 
 
@@ -284,6 +299,11 @@ def read_file(path: str) -> bytes | None:
         if error.errno not in _HIDDEN_ERRORS:
             raise
         return None
+
+
+def read_text(path: Path | str) -> str:
+    """Like :func:`read_file`, for text; "" in place of None."""
+    return os.fsdecode(read_file(str(path)) or b"")
 
 
 def read_link(path: str) -> str:
@@ -376,8 +396,7 @@ class TreeKill:
         if not found_all and self._steps < STEPS_BEFORE_FORCED_KILL:
             return False
         living = self.survivors()
-        for process in living:
-            send_signal(process, signal.SIGKILL)
+        signal_all(living, signal.SIGKILL)
         if living or not found_all:
             return False
         if self._root is None:
@@ -387,7 +406,7 @@ class TreeKill:
 
     def survivors(self) -> list[Process]:
         """Return the processes found so far, without the root, that are still alive."""
-        return [process for process in sorted(self.seen) if is_alive(process)]
+        return sorted(filter(is_alive, self.seen))
 
     def _stop_all(self) -> bool:
         """Stop all processes; True if the last pass found no new one."""
@@ -395,8 +414,7 @@ class TreeKill:
         if self._root is not None:
             send_signal(self._root, signal.SIGSTOP)
         while new := self._find() - self.seen:
-            for process in new:
-                send_signal(process, signal.SIGSTOP)
+            signal_all(new, signal.SIGSTOP)
             self.seen |= new
             if now_s() > until_s:
                 return False

@@ -42,26 +42,17 @@ ASSEMBLED_DISK = re.compile(r"(bcache|dm-|md)\d+")
 """Block devices that write to other devices, which sysfs lists as slaves."""
 
 
-class Storage(Struct, frozen=True):
-    """Storage that is not known to be local."""
-
-    description: str
-    path: str
-    """Its mount point or device file; "" if this process has none."""
-
-
-def find_shared_storage() -> list[Storage]:
-    """Return what is not known to be local: the file systems of all mount namespaces, then disks. Raises OSError."""
+def find_shared_storage() -> list[str]:
+    """Describe what is not known to be local: the file systems of all mount namespaces, then disks. Raises OSError."""
     own = procfs.read_own_mounts()
     mounts = [mount for _, table in procfs.read_mount_tables() for mount in table]
-    found: dict[str, Storage] = {}
+    found: dict[str, str] = {}
     for mount in filter(is_shared, mounts):
-        path = mount.point if mount in own else ""
-        found.setdefault(mount.device, Storage(f"{mount.point} ({mount.filesystem})", path))
-    return [*found.values(), *_find_detached(mounts), *find_disks(own)]
+        found.setdefault(mount.device, f"{mount.point} ({mount.filesystem})")
+    return [*found.values(), *_find_detached(mounts), *(f"the disk /dev/{disk.name}" for disk in _find_disks(own))]
 
 
-def _find_detached(mounts: Sequence[Mount]) -> Iterator[Storage]:
+def _find_detached(mounts: Sequence[Mount]) -> Iterator[str]:
     """Yield file systems that are unmounted, but that an open file or a pending write keeps alive.
 
     The kernel lists each target of its writeback as MAJOR:MINOR, with major 0 for NFS and FUSE, or as TYPE-NUMBER.
@@ -73,7 +64,7 @@ def _find_detached(mounts: Sequence[Mount]) -> Iterator[Storage]:
     targets = Counter(target.name.partition("-")[0] for target in (SYSFS / "class/bdi").iterdir())
     for name in targets - Counter([*types, *types.values()]):
         if name not in LOCAL_FILESYSTEMS and not re.match("mtd$|[1-9][0-9]*:", name):
-            yield Storage(f"an unmounted file system ({name})", "")
+            yield f"an unmounted file system ({name})"
 
 
 class SeenStorage:
@@ -87,7 +78,7 @@ class SeenStorage:
     def update(self) -> list[str]:
         """Search again, and return the descriptions of all storage seen, the present one first. Raises OSError."""
         with self._lock:
-            present = dict.fromkeys(storage.description for storage in find_shared_storage())
+            present = dict.fromkeys(find_shared_storage())
             self._seen |= present
             saved = self._read()
             self._seen |= saved
@@ -120,8 +111,8 @@ def _is_container() -> bool:
     return procfs.read_link("/proc/self/ns/pid") not in {"", HOST_PID_NAMESPACE}
 
 
-def find_disks(mounts: Sequence[Mount]) -> list[Storage]:
-    """Return disks whether or not they are mounted, because a service may write to the device itself."""
+def _find_disks(mounts: Sequence[Mount]) -> list[Path]:
+    """Return disks in sysfs, whether or not they are mounted, because a service may write to the device itself."""
     devices = [disk.resolve() for disk in sorted((SYSFS / "block").iterdir()) if not DERIVED_DISK.fullmatch(disk.name)]
     devices = list(filter(_is_writable, devices))
     maps = list(filter(_is_multipath, devices))
@@ -134,18 +125,18 @@ def find_disks(mounts: Sequence[Mount]) -> list[Storage]:
     # A multipath map that had lost all its paths was once taken for local, so a fenced node stayed up with a queued
     # write. SATA and NVMe disks count as shared, too, because they can have two ports.
     shared = {*maps, *filter(_has_lost_devices, assembled), *(disk for disk in disks if disk not in system)}
-    return [Storage(f"the disk /dev/{disk.name}", f"/dev/{disk.name}") for disk in devices if disk in shared]
+    return [disk for disk in devices if disk in shared]
 
 
 def _is_writable(disk: Path) -> bool:
     """False for read-only disks, drives without a medium, optical drives, and the single paths to an NVMe disk."""
     exclusions = {"ro": "1", "size": "0", "device/type": "5", "hidden": "1"}
-    return all(_read(disk / attribute) != value for attribute, value in exclusions.items())
+    return all(procfs.read_text(disk / attribute).strip() != value for attribute, value in exclusions.items())
 
 
 def _is_multipath(disk: Path) -> bool:
     """Whether the disk is a multipath map. It stands for its paths, and queues writes while it has none."""
-    return _read(disk / "dm/uuid").startswith("mpath-")
+    return procfs.read_text(disk / "dm/uuid").startswith("mpath-")
 
 
 def _has_lost_devices(disk: Path) -> bool:
@@ -164,10 +155,6 @@ def _find_disks_of(mount: Mount) -> Iterator[Path]:
         disk = device.parent if (device / "partition").exists() else device
         yield disk
         pending += disk.glob("slaves/*")
-
-
-def _read(path: Path) -> str:
-    return (procfs.read_file(str(path)) or b"").decode(errors="replace").strip()
 
 
 class RawDisk(Struct, frozen=True):
@@ -195,8 +182,7 @@ class RawDisk(Struct, frozen=True):
 
 def list_raw_disks(mounts: Sequence[Mount]) -> list[RawDisk]:
     """Return the devices that this user can write to, and that are neither mounted nor redundant. Raises OSError."""
-    blocks = SYSFS / "block"
-    pending = [*(blocks / Path(disk.path).name for disk in find_disks(mounts)), *_find_loops(blocks)]
+    pending = [*_find_disks(mounts), *_find_loops()]
     devices = set()
     while pending:
         device = pending.pop().resolve()
@@ -212,9 +198,9 @@ def list_raw_disks(mounts: Sequence[Mount]) -> list[RawDisk]:
     return [disk for disk in map(RawDisk, raw) if os.access(disk.path, os.W_OK)]
 
 
-def _find_loops(blocks: Path) -> Iterator[Path]:
+def _find_loops() -> Iterator[Path]:
     """Yield the loop devices that write to a file server or to another device."""
-    for attribute in blocks.glob("loop*/loop/backing_file"):
+    for attribute in SYSFS.glob("block/loop*/loop/backing_file"):
         file = read_attribute(attribute)
         if file.startswith("/dev/") or not is_local(file):
             yield attribute.parents[1]
@@ -252,12 +238,12 @@ def is_any_ring_ending() -> bool:
 def _may_end_ring(pid: int) -> bool:
     """Whether the kernel thread may be ending a ring."""
     # A worker's name ends in +QUEUE while it runs a job of that work queue.
-    name, _, fields = (procfs.read_file(f"/proc/{pid}/stat") or b"").partition(b"(")[2].rpartition(b") ")
-    if not name.startswith(b"kworker/u"):
+    name, _, fields = procfs.read_text(f"/proc/{pid}/stat").partition("(")[2].rpartition(") ")
+    if not name.startswith("kworker/u"):
         return False
-    queue, is_runnable = name.partition(b"+")[2], fields.startswith(b"R")
-    if queue == b"events_unbound":  # older kernels have no queue for rings alone
-        return is_runnable or procfs.read_file(f"/proc/{pid}/wchan") == b"io_ring_exit_work"
+    queue, is_runnable = name.partition("+")[2], fields.startswith("R")
+    if queue == "events_unbound":  # older kernels have no queue for rings alone
+        return is_runnable or procfs.read_text(f"/proc/{pid}/wchan") == "io_ring_exit_work"
     if not queue:  # it may have been woken for a ring
         return is_runnable
-    return queue == b"iou_exit"
+    return queue == "iou_exit"

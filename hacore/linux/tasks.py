@@ -64,7 +64,7 @@ class Task(threading.Thread):
     def wait(self, until_s: float | None) -> bool:
         """Wait for the end of the task, at most until ``until_s`` unless that is None; False if it still runs."""
         if self.is_alive():
-            self.join(None if until_s is None else max(0.0, until_s - now_s()))
+            self.join(None if until_s is None else until_s - now_s())  # a negative timeout counts as 0
         return not self.is_alive()
 
 

@@ -71,7 +71,7 @@ class _LineDecoder:
 @contextmanager
 def _short_path(path: Path) -> Iterator[str]:
     """Yield a short name that reaches ``path`` through a descriptor of its directory."""
-    directory = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    directory = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
     try:
         yield f"/proc/self/fd/{directory}/{path.name}"
     finally:
@@ -81,15 +81,10 @@ def _short_path(path: Path) -> Iterator[str]:
 def connect(path: Path, timeout_s: float) -> socket.socket:
     """Connect to the socket at ``path``, with ``timeout_s`` as its timeout. Raises OSError if no process listens
     there."""
-    sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-    try:
+    with socket.socket(socket.AF_UNIX) as sock, _short_path(path) as name:
         sock.settimeout(max(timeout_s, 0.001))
-        with _short_path(path) as name:
-            sock.connect(name)
-    except BaseException:
-        sock.close()
-        raise
-    return sock
+        sock.connect(name)
+        return sock.dup()
 
 
 def listen(path: Path) -> socket.socket:
@@ -97,17 +92,13 @@ def listen(path: Path) -> socket.socket:
 
     An old socket file is replaced, so the caller must hold a lock that excludes a second server.
     """
-    listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
-    try:
+    with socket.socket(socket.AF_UNIX) as listener, _short_path(path) as name:
+        listener.setblocking(False)
         os.fchmod(listener.fileno(), 0o600)  # bind gives this mode to the socket file
         path.unlink(missing_ok=True)
-        with _short_path(path) as name:
-            listener.bind(name)
-            listener.listen(MAX_CLIENTS)
-    except BaseException:
-        listener.close()
-        raise
-    return listener
+        listener.bind(name)
+        listener.listen(MAX_CLIENTS)
+        return listener.dup()
 
 
 class SocketClient:

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import errno
-import http.client
 import signal
 import socket
 import ssl
 from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress
+from http.client import BAD_REQUEST, OK, HTTPConnection, HTTPException
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -18,8 +18,10 @@ from hacore.core.documents.checks import Check, CheckResult
 from hacore.core.operations.driver import ServiceError
 from hacore.linux import procfs
 from hacore.linux.clock import now_s
+from hacore.linux.process_search import in_session
 from hacore.linux.tasks import BackgroundTask
 from hacore.services.execution import helper_process
+from hacore.services.execution.helper_process import HelperTimeoutError
 
 MAX_REASON_LENGTH = 200
 MAX_OVERRUN_S = helper_process.GRACE_S + helper_process.KILL_WAIT_S + 1.0
@@ -46,16 +48,14 @@ def run_check(check: Check, variables: Mapping[str, str] | None = None) -> Check
             addresses = _look_up(check)
             started_s = now_s()
             result = _run_request(check, addresses)
-    except (TimeoutError, helper_process.HelperTimeoutError):
+    except (TimeoutError, HelperTimeoutError):
         if now_s() - started_s > check.timeout_s + MAX_OVERRUN_S:
             return CheckResult("unknown", "the node was paused during the check")
         result = CheckResult("failed", f"timed out after {check.timeout_s:g} s")
     except OSError as problem:
         is_local = bool(check.command) or problem.errno in _LOCAL_ERRORS
         result = CheckResult("unknown" if is_local else "failed", problem.strerror or str(problem))
-    except _StatusError as problem:
-        result = CheckResult("failed", str(problem))
-    except http.client.HTTPException:
+    except HTTPException:
         result = CheckResult("failed", "the answer is not HTTP")
     except Exception as problem:  # whatever it is: the end of a check's thread would have its node fenced
         result = CheckResult("unknown", str(problem.__cause__ or problem))
@@ -73,21 +73,14 @@ def _run_command(check: Check, variables: Mapping[str, str] | None) -> CheckResu
         return CheckResult("failed", "an earlier run still hangs")
     try:
         ended = helper_process.run("check", command, check.timeout_s, variables, kills_rest=True)
-    except helper_process.HelperTimeoutError as timeout:
-        _survivors[key] = _kill_session(timeout.session)
+    except HelperTimeoutError as timeout:
+        _survivors[key] = in_session(timeout.session)  # programs such as timeout(1) leave the helper's process group
+        procfs.signal_all(_survivors[key], signal.SIGKILL)
         raise
     if ended.code == 0:
         return _PASSED
     could_not_run = ended.code in helper_process.SHELL_CANNOT_RUN_CODES or _SHELL_CANNOT_FORK in ended.reason
     return CheckResult("unknown" if could_not_run else "failed", ended.reason)
-
-
-def _kill_session(session: int) -> list[procfs.Process]:
-    """Kill and return the processes of a session. Programs such as timeout(1) leave the helper's process group."""
-    left = [process for process in map(procfs.read_process, procfs.pids()) if process and process.session == session]
-    for process in left:
-        procfs.send_signal(process, signal.SIGKILL)
-    return left
 
 
 def _look_up(check: Check) -> list[tuple[str, int]]:
@@ -115,10 +108,6 @@ def _run_request(check: Check, addresses: Sequence[tuple[str, int]]) -> CheckRes
     return _PASSED
 
 
-class _StatusError(Exception):
-    """The server has answered with the status of an error."""
-
-
 def _connect(addresses: Sequence[tuple[str, int]], timeout_s: float) -> socket.socket:
     """Connect to the first address that accepts. Raises the OSError of the last one."""
     *preferred, last = addresses
@@ -129,9 +118,9 @@ def _connect(addresses: Sequence[tuple[str, int]], timeout_s: float) -> socket.s
 
 
 def _get(text: str, connected: socket.socket) -> None:
-    """Request the URL, without a proxy, and follow no redirect. Raises _StatusError for an error's status."""
+    """Request the URL, without a proxy, and follow no redirect. Raises OSError for an error's status, too."""
     url = urlsplit(text)
-    connection = http.client.HTTPConnection(url.netloc)
+    connection = HTTPConnection(url.netloc)
     connection.sock = connected
     if url.scheme == "https":
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -144,5 +133,5 @@ def _get(text: str, connected: socket.socket) -> None:
     with closing(connection):
         connection.request("GET", target, headers={"Host": url.netloc})
         with connection.getresponse() as answer:
-            if not http.client.OK <= answer.status < http.client.BAD_REQUEST:
-                raise _StatusError(f"HTTP status {answer.status}")
+            if not OK <= answer.status < BAD_REQUEST:
+                raise OSError(f"HTTP status {answer.status}")

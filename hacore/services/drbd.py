@@ -97,7 +97,7 @@ class DrbdDriver(Inspectable, Lockable, Replicated):
         if self.node not in nodes or len({*nodes} - {self.node}) != 1:
             sections = f"`on {self.node}`, `on PEER`; the host names must be the names of the nodes"
             raise StartRefusedError(f"{sid}: define {_name(sid)} in /etc/drbd.d, with two sections: {sections}")
-        _require_safe(sid, files, _read_state(sid))
+        _require_safe(sid, files)
 
     def check_recovery(self, sid: str, config: Config) -> str:
         """Raise like :func:`check_files`."""
@@ -106,12 +106,13 @@ class DrbdDriver(Inspectable, Lockable, Replicated):
 
     def observe(self, sid: str, config: Config) -> Observations:
         """Return the role of the resource, and a promotion that is in progress."""
-        if "Primary" in (state := _read_state(sid))["resource role"]:
+        state = _read_state(sid)
+        if "Primary" in state["resource role"]:
             return [_report_role(sid, state)]
         # A command cannot be killed while it waits in the kernel for the handler.
         if any(_is_running(rf"drbdsetup\S* primary {minor}\b") for minor in state["device minor"]):
             return [PendingStart()]
-        return [_report_role(sid, _read_state(sid))]  # a promotion may just have ended
+        return self.glance(sid, config)  # a promotion may just have ended
 
     def glance(self, sid: str, config: Config) -> Observations:
         return [_report_role(sid, _read_state(sid))]
@@ -187,7 +188,7 @@ class DrbdDriver(Inspectable, Lockable, Replicated):
 
     def _list_nodes(self, files: str) -> tuple[str, ...]:
         """Return the hosts of the resource, without their domain unless this node's name has one."""
-        hosts = " ".join(re.findall(r"^ *on (.*) \{$", files, re.MULTILINE)).split()
+        hosts = " ".join(re.findall(r"(?m)^ *on (.*) \{$", files)).split()
         return tuple(sorted(host if "." in self.node else host.partition(".")[0] for host in hosts))
 
 
@@ -222,7 +223,7 @@ def _retry(attempt: Callable[[], object], within_s: float) -> None:
 def check_files(sid: str) -> None:
     """Raise :class:`ServiceError` if this machine's files do not parse, or the resource's options can lose data."""
     if files := _read_files(sid):
-        _require_safe(sid, files, _read_state(sid))
+        _require_safe(sid, files)
 
 
 def _read_files(sid: str) -> str:
@@ -236,7 +237,7 @@ def _read_files(sid: str) -> str:
 
 
 def _find_values(text: str, option: str) -> set[str]:
-    return {value.strip('"') for value in re.findall(rf"^\s*{option}\s+(.*);", text, re.MULTILINE)}
+    return {value.strip('"') for value in re.findall(rf"(?m)^\s*{option}\s+(.*);", text)}
 
 
 def _list_missing_lines(text: str) -> list[str]:
@@ -247,8 +248,8 @@ def _list_missing_lines(text: str) -> list[str]:
     return lines if is_fenced else [*lines, "disk { fencing resource-and-stonith; }"]
 
 
-def _require_safe(sid: str, files: str, state: State) -> None:
-    if risk := _explain_risk(sid, files, state):
+def _require_safe(sid: str, files: str) -> None:
+    if risk := _explain_risk(sid, files, _read_state(sid)):
         raise StartRefusedError(f"{sid}: {risk}")
 
 
@@ -278,7 +279,7 @@ def _read_state(sid: str) -> State:
     """Return one snapshot; it is empty if the resource is down, as all are without the module."""
     state: State = defaultdict(list)
     events = _run(sid, "drbdsetup", "events2", "--now", "--statistics", _name(sid)) if MODULE_STATUS.exists() else ""
-    for kind, fields in re.findall(r"^exists (\S+) (.*)", events, re.MULTILINE):
+    for kind, fields in re.findall(r"(?m)^exists (\S+) (.*)", events):
         for key, value in re.findall(r"(\S+?):(\S+)", fields):
             state[f"{kind} {key}"].append(value)
     return state

@@ -112,5 +112,5 @@ def is_available(engine: str) -> bool:
 def _read_output(command: Sequence[str], variables: Mapping[str, str] | None = None) -> str:
     """Return what the command prints, even if it fails, as ``inspect`` does if one of the containers is missing."""
     with suppress(ServiceError):
-        return run(command[0], command, CALL_TIMEOUT_S, variables or {}).output
+        return run(command[0], command, CALL_TIMEOUT_S, variables).output
     return ""

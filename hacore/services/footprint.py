@@ -17,17 +17,16 @@ import msgspec
 
 from hacore.core.evidence.observations import Leftover, Unknown
 from hacore.core.evidence.side_effects import Baseline, Footprint
-from hacore.core.operations.driver import Containment, Part, ServiceError, Starters, as_service_error
+from hacore.core.operations.driver import Containment, Part, Starters, as_service_error
 from hacore.core.operations.footprints import SideEffectHost
 from hacore.linux import netlink, process_search, procfs
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.control_group import ControlGroup, find_cgroup, find_root
-from hacore.linux.file_access import make_private_directory, replace_private
 from hacore.linux.shared_storage import is_shared
 from hacore.linux.tasks import share_calls
 from hacore.services import engines, systemctl
 from hacore.services.execution import pause
-from hacore.services.service_processes import service_file
+from hacore.services.service_processes import read_record, service_file, write_service_file
 
 MAX_SETTLE_S = 3.0
 """For how long a start lasts while the service computes, or is connected to a daemon of root."""
@@ -61,7 +60,8 @@ class LocalSideEffects(SideEffectHost):
         self._home = home
 
     def read(self, part: Part) -> Footprint:
-        return _read(service_file(self._home, part.sid, ".footprint"))
+        with as_service_error(part.sid):
+            return _read(service_file(self._home, part.sid, ".footprint"))
 
     def read_all(self) -> list[Footprint]:
         return _read_all(self._home / "services")
@@ -71,9 +71,8 @@ class LocalSideEffects(SideEffectHost):
         with as_service_error(part.sid):
             if footprint == Footprint():
                 path.unlink(missing_ok=True)
-                return
-            make_private_directory(path.parent)
-            replace_private(path, msgspec.json.encode((boot_id(), footprint)))
+            else:
+                write_service_file(path, msgspec.json.encode((boot_id(), footprint)))
 
     def take_baseline(self, pids: Collection[int] = ()) -> Baseline:
         with as_service_error(_SUBJECT):
@@ -102,19 +101,14 @@ class LocalSideEffects(SideEffectHost):
 def _read_all(directory: Path) -> list[Footprint]:
     footprints = []
     for path in directory.glob("*.footprint"):
-        with suppress(ServiceError):  # a damaged footprint explains no side effect
+        with suppress(OSError):  # a damaged footprint explains no side effect
             footprints.append(_read(path))
     return footprints
 
 
 def _read(path: Path) -> Footprint:
-    try:
-        boot, footprint = msgspec.json.decode(procfs.read_bytes(path), type=tuple[str, Footprint])
-    except (FileNotFoundError, NotADirectoryError):
-        return Footprint()
-    except (OSError, ValueError, msgspec.DecodeError) as problem:
-        raise ServiceError(f"cannot read {path}: {problem}; the next start of its service replaces it") from problem
-    return footprint if boot == boot_id() else Footprint()
+    record = read_record(path, tuple[str, Footprint], "; the next start of its service replaces it")
+    return record[1] if record and record[0] == boot_id() else Footprint()
 
 
 def find_held(names: Collection[str]) -> dict[str, Leftover | Unknown]:
@@ -182,7 +176,8 @@ def _list_mounts() -> set[str]:
 
 
 def _list_addresses() -> dict[str, int]:
-    return {f"address:{address}": interface for address, interface in netlink.list_addresses().items()}
+    """Return the static addresses that other networks can reach, each with the index of its interface."""
+    return {f"address:{it.ip}": it.interface for it in netlink.list_all_addresses() if it.is_static}
 
 
 # ----------------------------------------------------------------------------------------------------- workloads
@@ -191,9 +186,10 @@ def _list_addresses() -> dict[str, int]:
 @share_calls
 def _list_workloads() -> dict[str, float]:
     """Return the workloads that have processes, by their paths below the root, each with its start time."""
-    workloads, root = {}, find_root()
-    cgroups = _find_workload_cgroups(root) if root else ()
-    for cgroup in cgroups:
+    if not (root := find_root()):
+        return {}
+    workloads = {}
+    for cgroup in _find_workload_cgroups(root):
         group = str(cgroup).removeprefix(f"{root}/")
         try:
             pids = ControlGroup(cgroup).pids()
@@ -252,7 +248,7 @@ def _is_of_root(group: str) -> bool:
 
 def _find_start_s(pids: Collection[int]) -> float | None:
     """Return when the oldest of these processes started, rounded up; None if none exists."""
-    return min(((found.start_ticks + 1) * TICK_S for found in map(procfs.read_process, pids) if found), default=None)
+    return min(((found.start_ticks + 1) * TICK_S for found in procfs.read_processes(pids)), default=None)
 
 
 def _printable(path: str) -> str:

@@ -52,8 +52,7 @@ class AddressCheck(Struct, frozen=True):
         """Return how the resource is held, for operators; "" if it is not. Raises :class:`ServiceError`."""
         # IPaddr2 looks at only one interface, and reported an address as stopped that was up on a renamed one:
         # findings/ipaddr2-reports-stopped-while-the-address-is-up.sh.
-        found = [f"{address} is configured on {interface}" for interface, address in self._find(sid, parameters)]
-        return " and ".join(found)
+        return " and ".join(f"{address} is configured on {link}" for link, address in self._find(sid, parameters))
 
     def release(self, sid: str, parameters: Parameters) -> None:
         """Remove the address from all interfaces."""
@@ -62,10 +61,8 @@ class AddressCheck(Struct, frozen=True):
 
     def _find(self, sid: str, parameters: Parameters) -> list[tuple[str, str]]:
         """Return the interfaces that have the address, and the address with its prefix length on each."""
-        namespace = parameters.get("network_namespace")
-        if namespace and not Path("/run/netns", namespace).exists():
-            return []
-        if not (wanted := self.name_hold(parameters)):
+        namespace, wanted = parameters.get("network_namespace"), self.name_hold(parameters)
+        if not wanted or (namespace and not Path("/run/netns", namespace).exists()):
             return []
         # With lvs_support a stopped address remains on the loopback interface, where it is not announced.
         may_be_on_loopback = parameters.get("lvs_support", "").lower() in TRUE_WORDS
@@ -99,9 +96,6 @@ class MountCheck:
         if source.startswith("/dev/") or _BY_ID.fullmatch(source):
             return _find_mounted_disk(directory)
         return _find_mount(source, directory)
-
-    def release(self, sid: str, parameters: Parameters) -> None:
-        """Do nothing: the agent has already killed and unmounted what can be, and the rest belongs to others."""
 
 
 CHECKS: Mapping[str, AddressCheck | MountCheck] = {
@@ -146,7 +140,7 @@ def _find_disk(device: str) -> Path:
     if by_id := _BY_ID.fullmatch(device):
         return Path("/dev/disk", "by-label" if by_id[1] else "by-uuid", by_id[2])
     for file in Path("/sys/block").glob("loop*/loop/backing_file"):  # an image that is mounted with the option loop
-        if (procfs.read_file(str(file)) or b"").rstrip(b"\n") == os.fsencode(device):
+        if procfs.read_text(file).rstrip("\n") == device:
             return Path("/dev", file.parts[3])
     # Only paths below /dev are examined: a directory on a file server that is down may never answer.
     return Path(device if device.startswith("/dev/") else os.devnull)
@@ -163,10 +157,9 @@ def _find_disk_user(disk: Path) -> str:
     """Return where the disk is mounted, or which processes use it though it is no longer mounted."""
     number = disk.stat().st_rdev
     names = {f"{os.major(number)}:{os.minor(number)}", str(disk), str(disk.resolve())}
-    for owner, mounts in _mount_tables():
-        for mount in mounts:
-            if names & {mount.device, mount.source}:
-                return f"{disk} is mounted on {mount.point}{owner}"
+    for mount, place in _list_all_mounts():
+        if names & {mount.device, mount.source}:
+            return f"{disk} is mounted on {place}"
     pids = sorted(process_search.with_open_files(process_search.processes_newest_first(), number))
     users = ", ".join(map(process_search.describe, pids)) or "the kernel (see lsblk)"
     return f"{disk} is not mounted, but in use by {users}"
@@ -178,32 +171,30 @@ def _find_mounted_disk(directory: str) -> str:
     own = procfs.read_own_mounts()
     # Any user can bind one of these to the directory, in a user namespace.
     unrelated = {mount.device for mount in own} - {mount.device for mount in own if mount.point == directory}
-    for owner, mounts in _mount_tables(unrelated):
-        for mount in mounts:
-            if mount.point == directory and mount.source.startswith("/dev/"):
-                return f"{mount.source} is mounted on {directory}{owner}"
+    for mount, place in _list_all_mounts(unrelated):
+        if mount.point == directory and mount.source.startswith("/dev/"):
+            return f"{mount.source} is mounted on {place}"
     return ""
 
 
 def _find_mount(source: str, directory: str) -> str:
     """Return where a network file system or bind mount is still mounted; "" if nowhere."""
-    own = procfs.read_own_mounts()
+    own, listed_source = procfs.read_own_mounts(), source.rstrip("/")
     is_bind = source.startswith("/") and not source.startswith("//")
-    if not is_bind and ":" not in source and "/" not in source:
+    if ":" not in source and "/" not in source:
         return ""  # tmpfs and the like exist on this machine only
-    origin = _locate(source, own) if is_bind else ("", "")
-    own_points = {it.point for it in own if it.source == source.rstrip("/") or it.filesystem == "autofs"} - {directory}
+    origin = _locate(source, own) if is_bind else None
+    own_points = {it.point for it in own if it.source == listed_source or it.filesystem == "autofs"} - {directory}
     # Only a user who may write to the directory can mount there, such as that of the service.
-    if any(it.is_of_user and (it.source, it.point) == (source.rstrip("/"), directory) for it in own):
+    if any(it.is_of_user and (it.source, it.point) == (listed_source, directory) for it in own):
         return f"{source} is mounted on {directory}"
-    for owner, mounts in _mount_tables():
-        for mount in mounts:
-            if is_bind:
-                is_same = mount.point == directory and (mount.device, mount.root) == origin
-            else:  # the same file system may be mounted elsewhere for other purposes, which all namespaces copy
-                is_same = mount.source == source.rstrip("/") and mount.point not in own_points
-            if is_same:
-                return f"{source} is mounted on {mount.point}{owner}"
+    for mount, place in _list_all_mounts():
+        if is_bind:
+            is_same = mount.point == directory and (mount.device, mount.root) == origin
+        else:  # the same file system may be mounted elsewhere for other purposes, which all namespaces copy
+            is_same = mount.source == listed_source and mount.point not in own_points
+        if is_same:
+            return f"{source} is mounted on {place}"
     return ""
 
 
@@ -214,8 +205,8 @@ def _locate(path: str, mounts: list[Mount]) -> tuple[str, str]:
     return mount.device, str(Path(mount.root) / Path(path).relative_to(mount.point))
 
 
-def _mount_tables(bindable: Collection[str] = ()) -> Iterator[tuple[str, list[Mount]]]:
-    """Yield the mount table of each namespace, this process's first, with a text that names the namespace."""
+def _list_all_mounts(bindable: Collection[str] = ()) -> Iterator[tuple[Mount, str]]:
+    """Yield root's mounts in all namespaces, this process's first, each with a text that names point and namespace."""
     for pid, mounts in procfs.read_genuine_mount_tables(bindable):
         owner = "" if pid == os.getpid() else f" in the mount namespace of process {process_search.describe(pid)}"
-        yield owner, [mount for mount in mounts if not mount.is_of_user]
+        yield from ((mount, mount.point + owner) for mount in mounts if not mount.is_of_user)

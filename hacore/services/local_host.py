@@ -20,16 +20,14 @@ from hacore.core.operations.host import ServerPorts, ServiceHost, StartRecords
 from hacore.core.operations.service import Service
 from hacore.core.protocol.requests import EmitEvent
 from hacore.linux.clock import boot_id, now_s, time_of_day_s
-from hacore.linux.file_access import make_private_directory, replace_private
 from hacore.linux.file_locks import is_locked
 from hacore.linux.netlink import list_server_ports
-from hacore.linux.procfs import read_bytes
 from hacore.linux.tasks import share_calls
 from hacore.services import registry, systemctl
 from hacore.services.execution import pause
 from hacore.services.footprint import LocalSideEffects
 from hacore.services.pending_writes import observe_storage
-from hacore.services.service_processes import service_file
+from hacore.services.service_processes import read_record, service_file, write_service_file
 
 
 class _Record(Struct):
@@ -65,19 +63,14 @@ class StartedConfigs(StartRecords):
     def read(self, sid: str) -> Config | None:
         with suppress(KeyError):
             return self._unsaved[sid]
-        try:
-            record = msgspec.json.decode(read_bytes(self.path(sid)), type=_Record)
-        except (FileNotFoundError, NotADirectoryError):
-            return None
-        except (OSError, ValueError, msgspec.DecodeError) as problem:
-            raise ServiceError(f"{sid}: cannot read {self.path(sid)}: {problem}") from problem
-        return record.config if record.boot == boot_id() else None
+        with as_service_error(sid):
+            record = read_record(self.path(sid), _Record)
+        return record.config if record and record.boot == boot_id() else None
 
     def write(self, sid: str, config: Config) -> None:
         path = self.path(sid)
         try:
-            make_private_directory(path.parent)
-            replace_private(path, msgspec.json.encode(_Record(boot_id(), dict(config))))
+            write_service_file(path, msgspec.json.encode(_Record(boot_id(), dict(config))))
         except OSError as problem:
             self._unsaved[sid] = config
             raise ServiceError(f"{sid}: cannot write {path}: {problem}") from problem
@@ -100,8 +93,7 @@ class StartedConfigs(StartRecords):
 
     def write_part(self, part: Part) -> None:
         with as_service_error(part.sid):
-            make_private_directory(self._get_part_path(part).parent)
-            replace_private(self._get_part_path(part), boot_id().encode())
+            write_service_file(self._get_part_path(part), boot_id().encode())
 
     def remove_part(self, part: Part) -> None:
         with suppress(OSError):
@@ -117,19 +109,17 @@ _FINISHED_STATES = (" installed", " not-installed", " config-files")
 _REMOVAL_STATES = ("deinstall ok half-configured", "purge ok half-configured")
 
 
-def _locate_dpkg() -> Path:
-    """Return the directory of dpkg's database, as dpkg itself chooses it."""
-    return Path(os.environ.get("DPKG_ADMINDIR", "/var/lib/dpkg"))
+DPKG_DIR = Path(os.environ.get("DPKG_ADMINDIR", "/var/lib/dpkg"))
+"""The directory of dpkg's database, as dpkg itself chooses it."""
 
 
 @share_calls
 def _read_dpkg() -> tuple[bool, list[dict[str, str]], bool]:
     """Return whether dpkg is locked, the entries of its unfinished packages, and whether it has just worked."""
-    database = _locate_dpkg()
     # apt keeps the first lock between its runs of dpkg. Without a lock, nothing will finish an unfinished package.
-    has_lock = is_locked(database / "lock-frontend") or is_locked(database / "lock")
-    unfinished = _list_unfinished(database) if has_lock else []
-    return has_lock, unfinished, abs(time_of_day_s() - (database / "status").stat().st_mtime) < DPKG_PAUSE_S
+    has_lock = is_locked(DPKG_DIR / "lock-frontend") or is_locked(DPKG_DIR / "lock")
+    unfinished = _list_unfinished() if has_lock else []
+    return has_lock, unfinished, abs(time_of_day_s() - (DPKG_DIR / "status").stat().st_mtime) < DPKG_PAUSE_S
 
 
 def _observe_dpkg(sid: str) -> PackageActivity | None:
@@ -147,41 +137,41 @@ def _observe_dpkg(sid: str) -> PackageActivity | None:
     )
 
 
-def _list_unfinished(database: Path) -> list[dict[str, str]]:
+def _list_unfinished() -> list[dict[str, str]]:
     """Return the entries in the journal of the current run, and those that earlier runs have left unfinished."""
     entries = []
-    for path in database.glob("updates/[0-9]*"):
+    for path in DPKG_DIR.glob("updates/[0-9]*"):
         with suppress(FileNotFoundError):  # dpkg has merged it into the status, which is therefore read last
             entries += _read_entries(path)
-    return [*entries, *_read_unfinished(database, _identify_status(database))]
+    return [*entries, *_read_unfinished(_identify_status())]
 
 
-def _identify_status(database: Path) -> tuple[int, int]:
+def _identify_status() -> tuple[int, int]:
     """Return a key for caches, which changes whenever dpkg replaces its status file."""
-    about = (database / "status").stat()
+    about = (DPKG_DIR / "status").stat()
     return about.st_ino, about.st_mtime_ns
 
 
 @lru_cache(maxsize=1)
-def _read_unfinished(database: Path, _version: tuple[int, int]) -> list[dict[str, str]]:
-    return [entry for entry in _read_entries(database / "status") if not entry["Status"].endswith(_FINISHED_STATES)]
+def _read_unfinished(_version: tuple[int, int]) -> list[dict[str, str]]:
+    return [entry for entry in _read_entries(DPKG_DIR / "status") if not entry["Status"].endswith(_FINISHED_STATES)]
 
 
 def _read_entries(path: Path) -> list[dict[str, str]]:
     stanzas = path.read_text(errors="replace").split("\n\n")
-    entries = (dict(re.findall(r"^([\w-]+): (.*)", stanza, re.MULTILINE)) for stanza in stanzas)
+    entries = (dict(re.findall(r"(?m)^([\w-]+): (.*)", stanza)) for stanza in stanzas)
     return [entry for entry in entries if entry.keys() >= {"Package", "Status"}]
 
 
 @lru_cache(maxsize=1024)
-def _find_owners(database: Path, _version: tuple[int, int], files: tuple[str, ...]) -> frozenset[str]:
+def _find_owners(_version: tuple[int, int], files: tuple[str, ...]) -> frozenset[str]:
     """Return the packages that list any of the files, with or without /usr, or the target of its link."""
     paths = {shutil.which(file) or file for file in files}
     paths = {path for path in paths if path.startswith("/") and not Path(path).is_dir()}  # packages share directories
     paths |= {os.path.realpath(path) for path in paths}
     lines = [os.fsencode(f"\n{prefix}{path.removeprefix('/usr')}\n") for path in paths for prefix in ("", "/usr")]
     owners = set()
-    for listing in database.glob("info/*.list"):
+    for listing in DPKG_DIR.glob("info/*.list"):
         with suppress(FileNotFoundError):
             content = listing.read_bytes()
             if any(line in content for line in lines):
@@ -207,11 +197,10 @@ class LocalHost(ServiceHost):
         self.started, self.side_effects = StartedConfigs(self.home), LocalSideEffects(self.home)
         self.unflushed = StartedConfigs(self.home, ".flush")
 
-    def list_parts(self, sid: str, config: Config) -> list[Part]:
-        return registry.list_parts(sid, config)
-
-    def list_exclusive_uses(self, sid: str, config: Config) -> list[str]:
-        return registry.list_exclusive_uses(sid, config)
+    list_parts = staticmethod(registry.list_parts)
+    list_exclusive_uses = staticmethod(registry.list_exclusive_uses)
+    read_clock_s = staticmethod(now_s)
+    pause = staticmethod(pause)
 
     def get_driver(self, sid: str) -> ServiceDriver:
         return registry.find_driver(sid)(self.home, self.node, self.emit)
@@ -233,17 +222,10 @@ class LocalHost(ServiceHost):
         return None
 
     def find_packages(self, files: tuple[str, ...]) -> frozenset[str]:
-        database = _locate_dpkg()
-        return _find_owners(database, _identify_status(database), files)
+        return _find_owners(_identify_status(), files)
 
     def require_current(self, parts: Iterable[Part]) -> None:
         """Check nothing, because only the store shows which replica is current."""
-
-    def read_clock_s(self) -> float:
-        return now_s()
-
-    def pause(self, duration_s: float) -> None:
-        pause(duration_s)
 
     def emit(self, event: EmitEvent) -> None:
         """Discard the event."""

@@ -15,20 +15,19 @@ counts as stopped once nothing is left. That includes the container or guest tha
 
 from __future__ import annotations
 
-import errno
 import os
 import re
 from collections.abc import Callable, Mapping
+from functools import partial
 from hashlib import sha256
 from ipaddress import ip_address
 from pathlib import Path
 from posixpath import normpath
-from typing import Annotated, ClassVar, Literal, TypeAlias
+from typing import Annotated, Literal, TypeAlias
 
 from msgspec import Meta, field
 
 from hacore.core.evidence.observations import (
-    Evidence,
     HeldResource,
     Observations,
     PendingStart,
@@ -54,11 +53,20 @@ from hacore.core.operations.driver import (
     find_stop_timeout_s,
 )
 from hacore.linux import process_search
-from hacore.services import engines, footprint, held_resources
+from hacore.linux.process_search import command_line
+from hacore.services import engines, footprint
 from hacore.services.agent_log import log_action
 from hacore.services.execution import wait_until
 from hacore.services.execution.helper_process import HelperTimeoutError, ProcessResult, run
-from hacore.services.service_processes import ServiceProcesses, service_file
+from hacore.services.held_resources import (
+    CHECKS,
+    PINGING_AGENTS,
+    AddressCheck,
+    MountCheck,
+    explain_failed_unmount,
+    has_link,
+)
+from hacore.services.service_processes import ServiceProcesses
 from hacore.services.settings import Flag, Seconds, SecretFile, TypeSettings, read_text
 
 _DISK_TAG = re.compile(r"(?:--)?(-L|-U|(?:part)?(?:label|uuid)(?=[= ]))[= ]*[\"']?(.+?)[\"']?", re.IGNORECASE)
@@ -155,7 +163,6 @@ def _can_mount_twice(parameters: Mapping[str, str]) -> bool:
 
 DEFAULT_OCF_ROOT = "/usr/lib/ocf"
 """Where the agents are, unless OCF_ROOT is set in the environment."""
-MONITOR_TIMEOUT_S = 20.0
 MIN_STOP_TIMEOUT_S = 20.0
 """The least time that a request leaves an agent to stop a service: if it is killed meanwhile, it cannot stop the
 service by force."""
@@ -165,15 +172,15 @@ POLL_INTERVAL_S = 0.2
 TERMINATE_S = 10.0
 """Time from SIGTERM to SIGKILL for processes that the agent has left behind."""
 
-SUCCESS, BAD_PARAMETERS, NOT_IMPLEMENTED, NOT_INSTALLED, NOT_RUNNING, PROMOTED = 0, 2, 3, 5, 7, 8
-RUNNING_CODES = {SUCCESS, PROMOTED, 190, 191}
+NOT_INSTALLED, NOT_RUNNING = 5, 7
+RUNNING_CODES = {0, 8, 190, 191}
 BROKEN_CODES = {1, 9}
 INVALID_CODES = {4, NOT_INSTALLED, 6}
 """The answers to ``validate-all`` that prevent a start. Agents without that action answer 1, 2 or 3, and nginx answers
 2 for valid configurations."""
 ERROR_MEANINGS = {
-    BAD_PARAMETERS: "bad parameters",
-    NOT_IMPLEMENTED: "not implemented",
+    2: "bad parameters",
+    3: "not implemented",
     4: "not permitted",
     # The text names no program, because heartbeat:symlink also exits with 5 if its link has become a file.
     NOT_INSTALLED: "something that the agent needs is missing on this node",
@@ -191,7 +198,6 @@ ENGINE_AGENTS = {f"heartbeat:{name}" for name in ("docker", "docker-compose", "p
 
 _ParameterName: TypeAlias = Annotated[str, Meta(pattern=r"\A\w[\w-]*\Z", description="of letters, digits, _ and -")]
 _ParameterValue: TypeAlias = Annotated[str | bool | int | float | SecretFile, Meta(description="a string or a number")]
-_Parameters: TypeAlias = Annotated[dict[_ParameterName, _ParameterValue], Meta(description="a map of names to values")]
 
 
 class OcfSettings(TypeSettings, frozen=True):
@@ -201,9 +207,11 @@ class OcfSettings(TypeSettings, frozen=True):
         str,
         Meta(pattern=r"\A(ocf:)?\w[\w.-]*:\w[\w.-]*\Z", description="PROVIDER:AGENT, such as heartbeat:IPaddr2"),
     ]
-    parameters: _Parameters = field(default_factory=dict)
+    parameters: Annotated[dict[_ParameterName, _ParameterValue], Meta(description="a map of names to values")] = field(
+        default_factory=dict
+    )
     start_timeout_s: Seconds = 60.0
-    monitor_timeout_s: Seconds = MONITOR_TIMEOUT_S
+    monitor_timeout_s: Seconds = 20.0
     check_level: Annotated[Literal[0, 10, 20, "0", "10", "20"], Meta(description="0, 10 or 20")] = 0
     """The agent gets it only if it is configured."""
     require_link: Annotated[str, Meta(description="the name of a network interface, such as eth0")] = ""
@@ -221,7 +229,7 @@ class OcfDriver(Inspectable, Killable, Packaged):
     )
     settings = (OcfSettings,)
     is_identified_by_config = True
-    stop_timeout_s: ClassVar[float] = 60.0
+    stop_timeout_s = 60.0
     can_continue_elsewhere = False  # no agent that may pass its start on to a daemon counts as contained
     runs_commands = True
 
@@ -233,22 +241,21 @@ class OcfDriver(Inspectable, Killable, Packaged):
     @staticmethod
     def describe_uses(sid: str, config: Config) -> Uses:
         """Return the address, disk or directory that the agent's parameters name."""
-        parameters = {name: _spell(value) for name, value in _check_parameters(sid, config).items()}
+        parameters = {name: _spell(value) for name, value in OcfSettings.get(sid, config, "parameters").items()}
         agent = agent_id(sid, config)
         exclusive = list_agent_uses(agent, _instance_name(sid), parameters)
         # Two services may mount one share on the same directory, and the agent cannot tell which of them has.
-        check = held_resources.CHECKS.get(agent)
+        check = CHECKS.get(agent)
         return Uses(exclusive, [sid, *exclusive, check.name_hold(parameters)] if check else ())
 
     def check_containment(self, sid: str, config: Config) -> Containment:
         """See :meth:`Killable.check_containment`."""
         agent = agent_id(sid, config)
-        if agent in held_resources.CHECKS:
+        if agent in CHECKS:
             return Containment(True, f"the kernel shows whether the resource of {agent} is released")
         if agent not in PROCESS_AGENTS:
             return Containment(False, f"hacore has no kernel check for what {agent} starts")
-        with as_service_error(sid):
-            return footprint.check_clients(ServiceProcesses(self.home, sid).find_pids())
+        return footprint.check_clients(ServiceProcesses(self.home, sid).find_pids())
 
     def check_prerequisites(self, sid: str, config: Config) -> None:
         """Check that the agent is installed. ``validate-all`` is not run, because it may need the service's disk."""
@@ -256,115 +263,92 @@ class OcfDriver(Inspectable, Killable, Packaged):
             raise NotProvisionedError(f"{sid}: {agent} does not exist; install the agent")
 
     def read_details(self, sid: str, config: Config) -> Details:
-        return Details(service_file(self.home, sid, ".log"), ServiceProcesses(self.home, sid).cgroup.path)
+        return ServiceProcesses(self.home, sid).details
 
     def observe_software(self, sid: str, config: Config) -> Software:
         """Return the agent, the program with the agent's name, and the files that its parameters name."""
         agent = locate_agent(sid, config)
-        values = map(str, _check_parameters(sid, config).values())
+        values = map(str, OcfSettings.get(sid, config, "parameters").values())
         return Software((str(agent), agent.name, *(value for value in values if value.startswith("/"))))
 
     def check_starters(self, sid: str, config: Config) -> Starters:
         """Search the container, Compose file or guest that the parameters name."""
-        agent, parameters = agent_id(sid, config), _list_plain_parameters(sid, config)
-        with as_service_error(sid):
-            workloads = _list_workloads(sid, config)
-            searches = [engines.check_starters(workloads)] if workloads else []
-        if agent.endswith(":docker-compose"):
+        resource = _Resource(self, sid, config)
+        workloads, parameters = resource.list_workloads(), resource.list_plain_parameters()
+        searches = [engines.check_starters(workloads)] if workloads else []
+        if resource.program.name == "docker-compose":
             file = parameters.get("ymlfile", "docker-compose.yml")
             searches.append(engines.check_compose_file(parameters.get("dirpath", "/"), file))
-        if check := held_resources.CHECKS.get(agent):
+        if check := CHECKS.get(resource.agent):
             workloads.append(check.name_hold(parameters))
         return Starters.join([*searches, Starters((), managed=tuple(workloads))])
 
     def observe(self, sid: str, config: Config) -> Observations:
         """Return the answer of the action ``monitor``, and unless the service runs, all that the kernel shows."""
-        if self._is_being_started(sid, config):
+        resource = _Resource(self, sid, config)
+        if resource.is_being_started():
             return [PendingStart()]
-        processes = ServiceProcesses(self.home, sid)
-        if not (agent := locate_agent(sid, config)).exists():
-            return [Report("missing", f"cannot run {agent}: {os.strerror(errno.ENOENT)}"), processes.observe()]
-        report = self._monitor(sid, config)
+        if lack := resource.explain_missing_agent():
+            return [Report("missing", lack), resource.processes.observe()]
+        report = resource.monitor()
         if report.state == "running":
-            observations: Observations = [report, *_observe_pinged_address(sid, config), *_observe_link(sid, config)]
+            observations: Observations = [report, *resource.observe_pinged_address(), *resource.observe_link()]
             if judge_end(observations).answer is NO:
                 return observations
-        within_s = LEFTOVER_S if report.state == "stopped" else 0.0
         try:
-            return [report, *self._observe_remains(sid, config, within_s)]
+            return [report, *resource.observe_remains(LEFTOVER_S if report.state == "stopped" else 0.0)]
         except (ServiceError, OSError) as problem:  # a failure that the agent has reported still counts
             return [report, Unknown(str(problem).removeprefix(f"{sid}: "))]
 
     def glance(self, sid: str, config: Config) -> Observations:
         """Return the answer of ``monitor``, without the searches for remains, which scan all processes."""
-        report = self._monitor(sid, config)
-        return [report, *_observe_pinged_address(sid, config)] if report.state == "running" else [report]
-
-    def _monitor(self, sid: str, config: Config) -> Report:
-        agent, timeout_s = _agent_name(config), OcfSettings.get_timeout_s(config, "monitor_timeout_s")
-        try:
-            result = self._run_agent(sid, config, "monitor", timeout_s)
-        except HelperTimeoutError as problem:
-            if agent_id(sid, config) in ENGINE_AGENTS:
-                raise
-            return Report("silent", str(problem).removeprefix(f"{sid}: "))
-        if result.code in RUNNING_CODES:
-            return Report("running", f"{agent} reports that it runs")
-        if result.code == NOT_RUNNING:
-            return Report("stopped", f"{agent} reports that it is not running")
-        if result.code in BROKEN_CODES:
-            return Report("failed", f"the service has failed: {result.reason}")
-        text = f"{agent} cannot determine whether it runs: {_failure_reason(result)}"
-        return Report("missing" if result.code == NOT_INSTALLED else "error", text)
+        resource = _Resource(self, sid, config)
+        report = resource.monitor()
+        return [report, *resource.observe_pinged_address()] if report.state == "running" else [report]
 
     def start(self, sid: str, config: Config) -> None:
         """Run the agent's actions ``validate-all`` and ``start``, which returns when the service is up."""
-        if self._is_being_started(sid, config):
+        resource = _Resource(self, sid, config)
+        if resource.is_being_started():
             return
-        for report in _observe_link(sid, config):
+        for report in resource.observe_link():
             raise ServiceError(f"{sid}: {report.text}")
         timeout_s = OcfSettings.get_timeout_s(config, "start_timeout_s")
         if OcfSettings.get(sid, config, "validate"):
-            self._validate(sid, config)
-        processes = ServiceProcesses(self.home, sid)
-        with as_service_error(sid):
-            processes.create_mark()
-            processes.file(".starting").touch()
-            try:
-                self._run_action(sid, config, "start", timeout_s)
-            finally:
-                processes.file(".starting").unlink(missing_ok=True)
-            if agent_id(sid, config) not in held_resources.CHECKS:
-                footprint.settle(processes.cgroup.pids, 0)
-
-    def _validate(self, sid: str, config: Config) -> None:
-        """Run ``validate-all``. Raises :class:`ServiceError` if its answer prevents a start."""
-        result = self._run_agent(sid, config, "validate-all", OcfSettings.get_timeout_s(config, "start_timeout_s"))
-        if result.code in INVALID_CODES:
-            error = NotInstalledError if result.code == NOT_INSTALLED else StartRefusedError
-            raise error(f"{sid}: validate-all of {_agent_name(config)} failed: {_failure_reason(result)}")
+            result = resource.run_action("validate-all", timeout_s)
+            if result.code in INVALID_CODES:
+                raise resource.make_error(f"validate-all of {resource.name} failed", result, StartRefusedError)
+        resource.processes.create_mark()
+        resource.start_marker.touch()
+        try:
+            failure = resource.try_action("start", timeout_s)
+        finally:
+            resource.start_marker.unlink(missing_ok=True)
+        if failure:
+            raise failure
+        if resource.agent not in CHECKS:
+            footprint.settle(resource.processes.cgroup.pids, 0)
 
     def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
         """Run the agent's action ``stop``, and end by force what it leaves behind. Without the agent the service cannot
         be stopped."""
+        resource = _Resource(self, sid, config)
         stop_s = max(timeout_s, min(MIN_STOP_TIMEOUT_S, find_stop_timeout_s(self, config)))
-        processes = ServiceProcesses(self.home, sid)
-        with as_service_error(sid):
-            failure = self._try_to_stop(sid, config, stop_s)
-            if processes.wait_for_end(LEFTOVER_S) is not None:
-                if (survivors := processes.terminate(TERMINATE_S)).found:
-                    return [survivors]
-                failure = self._try_to_stop(sid, config, stop_s)  # removes what the processes needed, such as mounts
-            check = held_resources.CHECKS.get(agent_id(sid, config))
-            if failure:
-                is_mount = isinstance(check, held_resources.MountCheck)  # its agent's error names no process
-                cause = is_mount and held_resources.explain_failed_unmount(_parameters(sid, config))
-                raise ServiceError(f"{sid}: {cause}") if cause else failure
-            if check:
-                check.release(sid, _parameters(sid, config))
-            report = Report("stopped", f"{_agent_name(config)} reports that it is stopped")
-            wait_until(lambda: not footprint.find_held(_list_workloads(sid, config)), LEFTOVER_S, POLL_INTERVAL_S)
-            return [report, *self._observe_remains(sid, config, LEFTOVER_S)]
+        failure = resource.try_action("stop", stop_s)
+        if resource.processes.wait_for_end(LEFTOVER_S) is not None:
+            if (survivors := resource.processes.terminate(TERMINATE_S)).found:
+                return [survivors]
+            failure = resource.try_action("stop", stop_s)  # removes what the processes needed, such as mounts
+        check = CHECKS.get(resource.agent)
+        if failure:
+            # The error of the agent Filesystem names no process.
+            cause = isinstance(check, MountCheck) and explain_failed_unmount(resource.read_parameters())
+            raise ServiceError(f"{sid}: {cause}") if cause else failure
+        # A mount needs no such help: its agent has killed and unmounted what can be, and the rest belongs to others.
+        if isinstance(check, AddressCheck):
+            check.release(sid, resource.read_parameters())
+        wait_until(lambda: not footprint.find_held(resource.list_workloads()), LEFTOVER_S, POLL_INTERVAL_S)
+        return [Report("stopped", f"{resource.name} reports that it is stopped"), *resource.observe_remains(LEFTOVER_S)]
 
     def kill(self, sid: str, config: Config) -> Observations:
         """Kill the service's processes, then run the agent's ``stop`` for addresses, mounts and the like."""
@@ -372,105 +356,149 @@ class OcfDriver(Inspectable, Killable, Packaged):
             return [survivors]
         return [*self.stop(sid, config, find_stop_timeout_s(self, config)), *self.observe(sid, config)]
 
-    def _is_being_started(self, sid: str, config: Config) -> bool:
-        with as_service_error(sid):
-            # An agent that forks leaves a daemon with the command line of its start.
-            if not ServiceProcesses(self.home, sid).file(".starting").exists():
-                return False
-            command = [str(locate_agent(sid, config)), "start"]
-            starters = [
-                process
-                for process in process_search.processes_newest_first()
-                # What a finished start has left in the background has the same command line, but not its own session.
-                if process.session == process.pid
-                and process_search.is_from_trusted_user(process)
-                and process_search.command_line(process)[-2:] == command
-            ]
-            return bool(ServiceProcesses(self.home, sid).select_marked(starters))
 
-    def _observe_remains(self, sid: str, config: Config, within_s: float) -> list[Evidence]:
-        """Return what the kernel has of the service. Its processes get up to ``within_s`` to end."""
-        processes = ServiceProcesses(self.home, sid)
-        if (remaining := processes.observe(within_s)).found:
-            return [remaining]
-        processes.forget()
-        # The agents of containers report "not running" while their engine is down.
-        return [remaining, *_observe_resource(sid, config), *footprint.find_held(_list_workloads(sid, config)).values()]
+class _Resource:
+    """A service and its agent. Settings are read only when needed, so that a mistake in one prevents no stop by force.
 
-    def _try_to_stop(self, sid: str, config: Config, timeout_s: float) -> ServiceError | None:
-        """Run the agent's action ``stop``; return why it failed, or None."""
+    Properties and methods raise OSError and :class:`ServiceError`.
+    """
+
+    def __init__(self, driver: OcfDriver, sid: str, config: Config) -> None:
+        self.sid, self.config, self._node = sid, config, driver.node
+        self.name = config.get("agent")
+        """The agent as the operator has written it."""
+        self.processes = ServiceProcesses(driver.home, sid)
+        self.start_marker = self.processes.file(".starting")
+
+    @property
+    def program(self) -> Path:
+        return locate_agent(self.sid, self.config)
+
+    @property
+    def agent(self) -> str:
+        return agent_id(self.sid, self.config)
+
+    def list_plain_parameters(self) -> dict[str, str]:
+        """Return the parameters that are not in secret files."""
+        parameters = OcfSettings.get(self.sid, self.config, "parameters")
+        return {name: str(value) for name, value in parameters.items() if not isinstance(value, dict)}
+
+    def read_parameters(self) -> dict[str, str]:
+        """Return the parameters as the agent gets them, with the secrets that are in files on this node."""
+        return {
+            name: read_text(self.sid, value) if isinstance(value, dict) else _spell(value)
+            for name, value in OcfSettings.get(self.sid, self.config, "parameters").items()
+        }
+
+    def list_workloads(self) -> list[str]:
+        """Return the container, Compose project or guest that the parameters name, of an agent of any provider."""
+        name, parameters = self.program.name, self.list_plain_parameters()
+        if name in engines.ENGINES:
+            container = parameters.get("container") or parameters.get("name") or _instance_name(self.sid)
+            return [f"container:{container}"]
+        if name == "docker-compose":
+            return [f"container:{Path(parameters.get('dirpath', '')).name.lower()}"]
+        guest = engines.read_guest_name(Path(parameters.get("config", ""))) if name == "VirtualDomain" else ""
+        return [f"guest:{guest}"] if guest else []
+
+    # ------------------------------------------------------------------------------------------------------ observing
+
+    def explain_missing_agent(self) -> str:
+        return "" if self.program.exists() else f"cannot run {self.program}: No such file or directory"
+
+    def is_being_started(self) -> bool:
+        # An agent that forks leaves a daemon with the command line of its start.
+        if not self.start_marker.exists():
+            return False
+        command = [str(self.program), "start"]
+        # What a finished start has left in the background has the same command line, but not its own session.
+        starters = (it for it in process_search.list_session_leaders() if command_line(it)[-2:] == command)
+        return bool(self.processes.select_marked(filter(process_search.is_from_trusted_user, starters)))
+
+    def monitor(self) -> Report:
         try:
-            self._run_action(sid, config, "stop", timeout_s)
+            result = self.run_action("monitor", OcfSettings.get_timeout_s(self.config, "monitor_timeout_s"))
+        except HelperTimeoutError as problem:
+            if self.agent in ENGINE_AGENTS:
+                raise
+            return Report("silent", str(problem).removeprefix(f"{self.sid}: "))
+        if result.code in RUNNING_CODES:
+            return Report("running", f"{self.name} reports that it runs")
+        if result.code == NOT_RUNNING:
+            return Report("stopped", f"{self.name} reports that it is not running")
+        if result.code in BROKEN_CODES:
+            return Report("failed", f"the service has failed: {result.reason}")
+        text = f"{self.name} cannot determine whether it runs: {_failure_reason(result)}"
+        return Report("missing" if result.code == NOT_INSTALLED else "error", text)
+
+    def observe_remains(self, within_s: float) -> Observations:
+        """Return what the kernel has of the service. Its processes get up to ``within_s`` to end."""
+        if (remaining := self.processes.observe(within_s)).found:
+            return [remaining]
+        self.processes.forget()
+        # The agents of containers report "not running" while their engine is down.
+        return [remaining, *self._observe_held(), *footprint.find_held(self.list_workloads()).values()]
+
+    def observe_pinged_address(self) -> Observations:
+        return self._observe_held() if self.agent in PINGING_AGENTS else []
+
+    def _observe_held(self) -> Observations:
+        """Return the address or the mount, if hacore has a kernel check for the agent."""
+        if not (check := CHECKS.get(self.agent)):
+            return []
+        parameters = self.read_parameters()
+        is_exact = self.agent in PINGING_AGENTS and bool(check.name_hold(parameters))
+        return [HeldResource(check.find_holder(self.sid, parameters), is_exact)]
+
+    def observe_link(self) -> list[Report]:
+        """Return a failure if the service needs a network link that is down. IPaddr2 does not notice."""
+        interface = self.config.get("require_link")
+        if interface and not has_link(self.sid, self.read_parameters(), interface):
+            return [Report("failed", f"{interface} has no link; see `ip link show {interface}`")]
+        return []
+
+    # -------------------------------------------------------------------------------------------------------- actions
+
+    def try_action(self, action: str, timeout_s: float) -> ServiceError | None:
+        """Run ``start`` or ``stop``; return why it has failed, or None."""
+        try:
+            with as_service_error(self.sid):
+                result = self.run_action(action, timeout_s)
         except ServiceError as problem:
             return problem
-        return None
+        return self.make_error(f"{self.name} failed to {action} it", result, ServiceError) if result.code else None
 
-    def _run_action(self, sid: str, config: Config, action: str, timeout_s: float) -> None:
-        result = self._run_agent(sid, config, action, timeout_s)
-        if result.code != SUCCESS:
-            error = NotInstalledError if result.code == NOT_INSTALLED else ServiceError
-            raise error(f"{sid}: {_agent_name(config)} failed to {action} it: {_failure_reason(result)}")
+    def make_error(self, text: str, result: ProcessResult, kind: type[ServiceError]) -> ServiceError:
+        """Return an error of this kind, unless the agent has reported that it lacks something."""
+        error = NotInstalledError if result.code == NOT_INSTALLED else kind
+        return error(f"{self.sid}: {text}: {_failure_reason(result)}")
 
-    def _run_agent(self, sid: str, config: Config, action: str, timeout_s: float) -> ProcessResult:
-        agent, processes = locate_agent(sid, config), ServiceProcesses(self.home, sid)
-        if not agent.exists():
-            raise NotInstalledError(f"{sid}: cannot run {agent}: {os.strerror(errno.ENOENT)}")
-        variables = make_agent_environment(sid, agent, _parameters(sid, config), self.node)
+    def run_action(self, action: str, timeout_s: float) -> ProcessResult:
+        sid, processes, is_start = self.sid, self.processes, action == "start"
+        if lack := self.explain_missing_agent():
+            raise NotInstalledError(f"{sid}: {lack}")
+        variables = make_agent_environment(sid, self.program, self.read_parameters(), self._node)
+        variables |= processes.read_mark()
         variables["OCF_RESKEY_CRM_meta_timeout"] = f"{timeout_s * 1000:.0f}"
         if action == "monitor":
             variables["OCF_RESKEY_CRM_meta_interval"] = "10000"
-            if "check_level" in config:
-                variables["OCF_CHECK_LEVEL"] = str(config["check_level"])
-        with as_service_error(sid):
-            variables |= processes.create_mark() if action == "start" else processes.read_mark()
-            cgroup = processes.create_cgroup() if action == "start" else processes.cgroup.entrance
-        log = service_file(self.home, sid, ".log")
+            if "check_level" in self.config:
+                variables["OCF_CHECK_LEVEL"] = str(self.config["check_level"])
+        cgroup = processes.create_cgroup() if is_start else processes.cgroup.entrance
+        log = partial(log_action, processes.log, str(self.name), action)
         try:
-            result = run(sid, (str(agent), action), timeout_s, variables, cgroup, leaves_daemons=action == "start")
+            result = run(sid, (str(self.program), action), timeout_s, variables, cgroup, leaves_daemons=is_start)
         except HelperTimeoutError as problem:
-            log_action(log, _agent_name(config), action, f"timed out after {timeout_s:g} s", problem)
+            log(f"timed out after {timeout_s:g} s", problem)
             raise
         if action != "monitor" or not _is_routine_monitor(result):
-            log_action(log, _agent_name(config), action, f"exit code {result.code}", result)
+            log(f"exit code {result.code}", result)
         return result
 
 
 def _is_routine_monitor(result: ProcessResult) -> bool:
     """Whether a monitor reports that the service runs, or reports without any output that it does not."""
     return result.code in RUNNING_CODES or (result.code == NOT_RUNNING and not (result.output or result.errors))
-
-
-def _observe_resource(sid: str, config: Config) -> list[HeldResource]:
-    """Return the address or the mount, if hacore has a kernel check for the agent."""
-    if not (check := held_resources.CHECKS.get(agent_id(sid, config))):
-        return []
-    parameters = _parameters(sid, config)
-    is_exact = agent_id(sid, config) in held_resources.PINGING_AGENTS and bool(check.name_hold(parameters))
-    return [HeldResource(check.find_holder(sid, parameters), is_exact)]
-
-
-def _observe_pinged_address(sid: str, config: Config) -> list[HeldResource]:
-    return _observe_resource(sid, config) if agent_id(sid, config) in held_resources.PINGING_AGENTS else []
-
-
-def _list_workloads(sid: str, config: Config) -> list[str]:
-    """Return the container, Compose project or guest that the parameters name, of an agent of any provider."""
-    name, parameters = agent_id(sid, config).partition(":")[2], _list_plain_parameters(sid, config)
-    if name in engines.ENGINES:
-        container = parameters.get("container") or parameters.get("name") or _instance_name(sid)
-        return [f"container:{container}"]
-    if name == "docker-compose":
-        return [f"container:{Path(parameters.get('dirpath', '')).name.lower()}"]
-    guest = engines.read_guest_name(Path(parameters.get("config", ""))) if name == "VirtualDomain" else ""
-    return [f"guest:{guest}"] if guest else []
-
-
-def _observe_link(sid: str, config: Config) -> list[Report]:
-    """Return a failure if the service needs a network link that is down. IPaddr2 does not notice."""
-    interface = config.get("require_link")
-    if interface and not held_resources.has_link(sid, _parameters(sid, config), interface):
-        return [Report("failed", f"{interface} has no link; see `ip link show {interface}`")]
-    return []
 
 
 def _root() -> str:
@@ -480,10 +508,6 @@ def _root() -> str:
 def _instance_name(sid: str) -> str:
     """Return the service's name for agents. They would take anything after a colon for the number of a clone."""
     return sid.partition(":")[2]
-
-
-def _agent_name(config: Config) -> str:
-    return str(config.get("agent"))
 
 
 def agent_id(sid: str, config: Config) -> str:
@@ -500,25 +524,6 @@ def locate_agent(sid: str, config: Config) -> Path:
     """Return the path of the agent's program, which may not exist."""
     *_, provider, name = OcfSettings.get(sid, config, "agent").split(":")
     return Path(_root(), "resource.d", provider, name)
-
-
-def _check_parameters(sid: str, config: Config) -> _Parameters:
-    """Return the parameters as they are configured. Raises :class:`ServiceError` if they are malformed."""
-    parameters: _Parameters = OcfSettings.get(sid, config, "parameters")
-    return parameters
-
-
-def _list_plain_parameters(sid: str, config: Config) -> dict[str, str]:
-    """Return the parameters that are not in secret files."""
-    return {name: str(value) for name, value in _check_parameters(sid, config).items() if not isinstance(value, dict)}
-
-
-def _parameters(sid: str, config: Config) -> dict[str, str]:
-    """Return the parameters as the agent gets them, with the secrets that are in files on this node."""
-    return {
-        name: read_text(sid, value) if isinstance(value, dict) else _spell(value)
-        for name, value in _check_parameters(sid, config).items()
-    }
 
 
 def _spell(value: object) -> str:

@@ -23,9 +23,8 @@ import socket
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from operator import attrgetter
 from pathlib import Path
-from typing import Annotated, ClassVar
+from typing import Annotated
 
 from msgspec import Meta, field
 
@@ -40,7 +39,6 @@ from hacore.core.operations.driver import (
     ServiceError,
     Starters,
     Uses,
-    as_service_error,
 )
 from hacore.linux import file_locks, process_search, procfs
 from hacore.linux.file_access import make_private_directory, open_lock_file, open_private
@@ -107,7 +105,7 @@ class ProcessDriver(Inspectable, Killable, Packaged):
     )
     settings = (ProcSettings,)
     is_identified_by_config = False
-    stop_timeout_s: ClassVar[float] = 10.0
+    stop_timeout_s = 10.0
     works_while_alive = runs_commands = True
     can_continue_elsewhere = False  # the launcher is one of the service's processes
 
@@ -123,11 +121,10 @@ class ProcessDriver(Inspectable, Killable, Packaged):
 
     def check_containment(self, sid: str, config: Config) -> Containment:
         """See :meth:`Killable.check_containment`."""
-        with as_service_error(sid):
-            return footprint.check_clients(ServiceProcesses(self.home, sid).find_pids())
+        return footprint.check_clients(ServiceProcesses(self.home, sid).find_pids())
 
     def read_details(self, sid: str, config: Config) -> Details:
-        return Details(self._file(sid, ".log"), ServiceProcesses(self.home, sid).cgroup.path)
+        return ServiceProcesses(self.home, sid).details
 
     def observe_software(self, sid: str, config: Config) -> Software:
         """Return the program with which the command begins."""
@@ -146,41 +143,35 @@ class ProcessDriver(Inspectable, Killable, Packaged):
         if main is None:  # if the record was lost with its disk, the oldest process is the main process most likely
             if (remaining := processes.find_remaining()) is None:
                 return [Processes("")]
-            main = min(remaining, key=attrgetter("start_ticks", "pid"), default=None)
-        if main and procfs.is_alive(main):
-            is_launching = process_search.command_line(main)[: len(_LAUNCHER)] == _LAUNCHER  # its disk may hang
-            return [PendingStart() if is_launching else MainProcess(is_alive=True, pid=main.pid)]
-        return [_describe_exit(self._file(sid, ".log")), processes.observe()] if main else [processes.observe()]
+            if not remaining:
+                return [processes.observe()]
+            main = procfs.sort_by_age(remaining)[0]
+        if not procfs.is_alive(main):
+            return [_describe_exit(processes.log), processes.observe()]
+        is_launching = process_search.command_line(main)[: len(_LAUNCHER)] == _LAUNCHER  # its disk may hang
+        return [PendingStart() if is_launching else MainProcess(is_alive=True, pid=main.pid)]
 
     def glance(self, sid: str, config: Config) -> Observations:
         """Return what hacore has left running here."""
         # Without a mark, the scan of all processes is saved.
-        return self.observe(sid, config) if self._file(sid, ".mark").exists() else []
-
-    def _has_processes(self, sid: str) -> bool:
-        return self._open_processes(sid).find_remaining() is not None
-
-    def _open_processes(self, sid: str) -> ServiceProcesses:
-        _reap()
-        processes = ServiceProcesses(self.home, sid)
-        processes.restore_mark()
-        return processes
+        return self.observe(sid, config) if service_file(self.home, sid, ".mark").exists() else []
 
     def start(self, sid: str, config: Config) -> None:
         """Start the service unless it is running; returns once it has run for MIN_UPTIME_S, and has settled."""
-        settings, log = ProcSettings.parse(sid, config), self._file(sid, ".log")
-        log_start = log.stat().st_size if log.exists() else 0
-        with as_service_error(sid), self._start_stop_lock(sid, START_STOP_WAIT_S):
-            if self._has_processes(sid):
+        settings = ProcSettings.parse(sid, config)
+        with self._start_stop_lock(sid, START_STOP_WAIT_S):
+            former = self._open_processes(sid)
+            if former.find_remaining() is not None:
                 return
-            ServiceProcesses(self.home, sid).forget()
-            processes = ServiceProcesses(self.home, sid)
+            former.forget()
+            processes, log = ServiceProcesses(self.home, sid), former.log
+            log_start = log.stat().st_size if log.exists() else 0
             self._launch(processes, settings)
             footprint.settle(lambda: processes.cgroup.pids() or processes.find_pids(), MIN_UPTIME_S)
             if processes.is_main_alive():
                 return
             advice = f"see {log}"
-            if self._has_processes(sid):
+            if self._open_processes(sid).find_remaining() is not None:
                 advice = "its command must stay in the foreground"
             elif _exit_codes.get(log) in SHELL_CANNOT_RUN_CODES:
                 advice = "fix that on each node, or correct the service with `hacore edit`"
@@ -188,7 +179,7 @@ class ProcessDriver(Inspectable, Killable, Packaged):
 
     def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
         """Send SIGTERM to all processes of the service, and SIGKILL after the timeout."""
-        with as_service_error(sid), self._start_stop_lock(sid, timeout_s + KILL_WAIT_S + START_STOP_WAIT_S):
+        with self._start_stop_lock(sid, timeout_s + KILL_WAIT_S + START_STOP_WAIT_S):
             return self._conclude_stop(sid, self._open_processes(sid).terminate(timeout_s))
 
     def kill(self, sid: str, config: Config) -> Observations:
@@ -197,18 +188,19 @@ class ProcessDriver(Inspectable, Killable, Packaged):
 
     def _conclude_stop(self, sid: str, survivors: Processes) -> Observations:
         _reap()
-        _exit_codes.pop(self._file(sid, ".log"), None)
+        _exit_codes.pop(service_file(self.home, sid, ".log"), None)
         return [survivors]
 
-    # ------------------------------------------------------------------------------------------------- names and locks
-
-    def _file(self, sid: str, suffix: str) -> Path:
-        return service_file(self.home, sid, suffix)
+    def _open_processes(self, sid: str) -> ServiceProcesses:
+        _reap()
+        processes = ServiceProcesses(self.home, sid)
+        processes.restore_mark()
+        return processes
 
     @contextmanager
     def _start_stop_lock(self, sid: str, wait_s: float) -> Iterator[None]:
         """Keep out all other starters and stoppers of this service, in this process or another."""
-        path = self._file(sid, ".lock")
+        path = service_file(self.home, sid, ".lock")
         make_private_directory(path.parent)
         with os.fdopen(lock_fd := open_lock_file(path)):
             if not wait_until(lambda: file_locks.try_lock(lock_fd), wait_s, 0.01):
@@ -218,12 +210,6 @@ class ProcessDriver(Inspectable, Killable, Packaged):
             finally:
                 # Not just closed: another thread's child may have a copy until it has executed its program.
                 file_locks.unlock(lock_fd)
-
-    # ------------------------------------------------------------------------------------------------- start
-
-    def _variables(self, sid: str, settings: ProcSettings, account: dict[str, str]) -> dict[str, str]:
-        own = {name: read_text(sid, value) for name, value in settings.environment.items()}
-        return {**clean_environment(), **account, **own, "HACORE_SID": sid, "HACORE_NODE_NAME": self.node}
 
     def _launch(self, processes: ServiceProcesses, settings: ProcSettings) -> None:
         """Return when the command has been executed, or the launcher has ended."""
@@ -245,12 +231,14 @@ class ProcessDriver(Inspectable, Killable, Packaged):
 
     def _spawn(self, processes: ServiceProcesses, settings: ProcSettings, launcher_input: socket.socket) -> int:
         """Start the launcher, and return its pid."""
-        sid, log = processes.sid, processes.file(".log")
-        switch, account = _prepare_user(sid, settings.user)
+        sid, log = processes.sid, processes.log
+        switch, variables = _prepare_user(sid, settings.user)
+        variables |= {name: read_text(sid, value) for name, value in settings.environment.items()}
+        variables |= {"HACORE_SID": sid, "HACORE_NODE_NAME": self.node, **processes.create_mark()}
         with os.fdopen(open_private(log, os.O_WRONLY | os.O_APPEND), "ab") as output:
             launcher = subprocess.Popen(
                 [*_LAUNCHER, settings.directory, *switch, *settings.words],
-                env=self._variables(sid, settings, account) | processes.create_mark(),
+                env=clean_environment() | variables,
                 stdin=launcher_input.fileno(),
                 stdout=output,
                 stderr=output,
@@ -282,8 +270,7 @@ def _last_log_line(log: Path, offset: int) -> str:
     with log.open("rb") as file:
         size = file.seek(0, os.SEEK_END)
         file.seek(max(offset if offset <= size else 0, size - LOG_EXCERPT_BYTES))  # a start rotates long logs
-        lines = file.read().decode(errors="replace").split("\n")
-    last_line = next((line.strip() for line in reversed(lines) if line.strip()), "")
+        last_line = file.read().decode(errors="replace").strip().rpartition("\n")[2].strip()
     return f": {last_line!r}" if last_line else ""
 
 

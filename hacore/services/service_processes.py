@@ -23,15 +23,21 @@ from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 from secrets import token_hex
+from typing import TypeVar
 from urllib.parse import quote
 
+import msgspec
+
 from hacore.core.evidence.observations import Processes
+from hacore.core.operations.driver import Details
 from hacore.linux import process_search, procfs
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.control_group import create_cgroup, find_linked_cgroup
 from hacore.linux.file_access import make_private_directory, replace_private
 from hacore.linux.procfs import Process
 from hacore.services.execution import pause
+
+T = TypeVar("T")
 
 KILL_WAIT_S = 10.0
 """How long to wait for processes to exit after SIGKILL: they may be in an uninterruptible sleep."""
@@ -48,12 +54,29 @@ def service_file(home: Path, sid: str, suffix: str) -> Path:
     return home / f"services/{quote(sid, safe='')}{suffix}"
 
 
+def write_service_file(path: Path, content: bytes) -> None:
+    """Replace a file that only this user may access, and create its directory if necessary. Raises OSError."""
+    make_private_directory(path.parent)
+    replace_private(path, content)
+
+
+def read_record(path: Path, kind: type[T], advice: str = "") -> T | None:
+    """Return the content of a JSON file; None if there is none. Raises an OSError that ends with ``advice``."""
+    try:
+        return msgspec.json.decode(procfs.read_bytes(path), type=kind)
+    except (FileNotFoundError, NotADirectoryError):
+        return None
+    except (OSError, ValueError, msgspec.DecodeError) as problem:
+        raise OSError(f"cannot read {path}: {problem}{advice}") from problem
+
+
 class ServiceProcesses:
     """The processes of the service ``sid`` of the node whose files are below ``home``, a resolved path."""
 
     def __init__(self, home: Path, sid: str) -> None:
         self.home, self.sid = home, sid
         self._mark_file, self._lock_file = self.file(".mark"), self.file(".lock")
+        self.log = self.file(".log")
         self.cgroup = find_linked_cgroup(self.file(".group"), f"hacore-{sid}")
         self._found: list[Process] = []
         """The result of the last search. Some of it cannot be found again once its parents have ended."""
@@ -61,6 +84,10 @@ class ServiceProcesses:
     def file(self, suffix: str) -> Path:
         """Return the path of one of the service's files: ``.lock``, ``.log``, ``.group`` or ``.mark``."""
         return service_file(self.home, self.sid, suffix)
+
+    @property
+    def details(self) -> Details:
+        return Details(self.log, self.cgroup.path)
 
     def read_mark(self) -> dict[str, str]:
         """Return the environment variable that marks the service's processes; empty if there can be none."""
@@ -73,8 +100,7 @@ class ServiceProcesses:
     def create_mark(self) -> dict[str, str]:
         """Return the environment variable for processes that are about to be started."""
         if not self._mark_file.exists():
-            make_private_directory(self.home / "services")
-            replace_private(self._mark_file, token_hex().encode())
+            write_service_file(self._mark_file, token_hex().encode())
         return self.read_mark()
 
     def restore_mark(self) -> None:
@@ -89,8 +115,7 @@ class ServiceProcesses:
         for value, pids in process_search.scan_environments(MARK_VARIABLE).items():
             is_own = value.startswith(beginning) and value != beginning
             if is_own and any(map(process_search.is_from_trusted_user, process_search.find_processes(pids))):
-                make_private_directory(self.home / "services")
-                replace_private(self._mark_file, value.removeprefix(beginning))
+                write_service_file(self._mark_file, value.removeprefix(beginning))
                 return
 
     def create_cgroup(self) -> Path | None:
@@ -205,7 +230,7 @@ class ServiceProcesses:
         """Send SIGTERM to all processes, and :meth:`kill` them after the timeout. Return those that have survived."""
         remaining = self.find_remaining()
         # Parents first: a script whose child has ended may exit before its own signal, and skip its cleanup.
-        for process in sorted(remaining or (), key=lambda it: (it.start_ticks, it.pid)):
+        for process in procfs.sort_by_age(remaining or ()):
             procfs.send_signal(process, signal.SIGTERM)
             procfs.send_signal(process, signal.SIGCONT)
         if self._await_end(remaining, timeout_s) is not None:
@@ -231,8 +256,7 @@ class ServiceProcesses:
         outside = {procfs.read_link("/proc/self/ns/pid"), ""}
         inside = [process for process in self.find() if procfs.read_link(f"/proc/{process.pid}/ns/pid") not in outside]
         if inside:
-            for process in inside:
-                procfs.send_signal(process, signal.SIGKILL)
+            procfs.signal_all(inside, signal.SIGKILL)
             self.wait_for_end(CLEANUP_S)
 
     def _kill(self) -> list[Process] | None:
@@ -240,8 +264,7 @@ class ServiceProcesses:
         while (remaining := self.find_remaining()) is not None and now_s() < give_up_s:
             self.cgroup.kill()
             frozen = self._freeze(remaining)
-            for process in frozen:
-                procfs.send_signal(process, signal.SIGKILL)
+            procfs.signal_all(frozen, signal.SIGKILL)
             _wait_for_exit(frozen, min(give_up_s, now_s() + 0.5))
         return remaining
 
@@ -253,8 +276,7 @@ class ServiceProcesses:
             unstopped = set(processes) - stopped
             if not unstopped:
                 break
-            for process in unstopped:
-                procfs.send_signal(process, signal.SIGSTOP)
+            procfs.signal_all(unstopped, signal.SIGSTOP)
             stopped |= unstopped
             processes = self.find()
         return list(stopped)
@@ -282,6 +304,6 @@ def _wait_for_exit(processes: list[Process], until_s: float) -> None:
     pause_s = 0.002 if processes else 0.05
     while True:
         pause(min(pause_s, max(0.0, until_s - now_s())))
-        if now_s() >= until_s or not any(procfs.is_alive(process) for process in processes):
+        if now_s() >= until_s or not any(map(procfs.is_alive, processes)):
             return
         pause_s = min(pause_s * 2, 0.05)

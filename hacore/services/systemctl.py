@@ -25,6 +25,12 @@ def call(sid: str, *arguments: str) -> str:
     return result.require_success(f"{sid}: systemctl {arguments[0]}")
 
 
+def queue_stops(sid: str, units: Collection[str], *options: str) -> None:
+    """Queue the stops of the units, if there are any. Raises :class:`ServiceError`."""
+    if units:
+        call(sid, "stop", "--no-block", *options, "--", *units)
+
+
 def start_slice(sid: str, name: str) -> None:
     """Start a slice that systemd does not stop at a shutdown, which would stop its units before hacore does."""
     if not (file := Path("/run/systemd/system", name)).exists():

@@ -33,7 +33,7 @@ from hacore.core.evidence.observations import (
     Unknown,
 )
 from hacore.core.evidence.storage import Barriers, find_pending_writes
-from hacore.core.evidence.units import StartLinks, find_starters, is_timer, list_linked, list_own_parts, list_relevant
+from hacore.core.evidence.units import is_timer, list_linked, list_own_parts
 from hacore.core.evidence.units import list_parts as list_unit_parts
 from hacore.core.operations.driver import (
     Claiming,
@@ -53,6 +53,7 @@ from hacore.core.operations.driver import (
     Uses,
 )
 from hacore.core.operations.host import ServerPorts, ServiceHost, StartRecords
+from hacore.core.operations.unit_starters import StartLinks, find_starters, list_relevant
 from hacore.core.protocol.durations import CallTimeout
 from hacore.core.protocol.requests import (
     JSON,

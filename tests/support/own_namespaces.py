@@ -41,6 +41,6 @@ if __name__ == "__main__":
     run_shell("ip link set lo up")
     for mount in filter(is_shared, reversed(read_mounts("self"))):
         subprocess.run(["umount", "--lazy", "--no-canonicalize", mount.point], check=False)
-    if any(storage.path.startswith("/dev/") for storage in find_shared_storage()):
+    if any(storage.startswith("the disk ") for storage in find_shared_storage()):
         sys.exit(SKIPPED)
     getattr(import_module(sys.argv[1]), sys.argv[2]).__wrapped__(**pickle.load(sys.stdin.buffer))

@@ -2,7 +2,8 @@
 
 A driver observes and acts. It returns :mod:`hacore.core.evidence.observations`, from which
 :mod:`hacore.core.evidence.verdicts` decides whether the service works, and whether it has ended. A driver may use the
-same verdicts to choose its next step. Each method may raise :class:`ServiceError`; that never counts as an end.
+same verdicts to choose its next step. Each method may raise :class:`ServiceError`; that never counts as an end. Those
+that observe, start, stop and kill, and the checks of starters and containment, may also raise OSError.
 
 A type implements the six abstract methods of :class:`ServiceDriver`. Each capability below it is optional, and its lack
 is safe: hacore then resets the node instead of killing the service, stops and starts the service instead of migrating
@@ -194,10 +195,10 @@ class ServiceDriver(ABC):
     def __init_subclass__(cls) -> None:
         """Refuse a method of a capability that the class lacks. hacore would skip it, such as the check of replicas."""
         cls.works_while_alive = vars(cls).get("works_while_alive", False)
-        capabilities = [it for it in ServiceDriver.__subclasses__() if it.__module__ == __name__ and it is not cls]
-        for capability in capabilities:
-            methods = {*vars(capability)} & {*vars(cls)} & capability.__abstractmethods__
-            if methods and capability not in cls.__mro__:
+        for capability in ServiceDriver.__subclasses__():
+            if capability.__module__ != __name__ or capability in cls.__mro__:
+                continue
+            if methods := {*vars(capability)} & {*vars(cls)} & capability.__abstractmethods__:
                 raise TypeError(f"{cls.__name__} defines {min(methods)}, so it must derive from {capability.__name__}")
 
     def __init__(self, home: Path, node: str, emit: Callable[[EmitEvent], None] = lambda _: None) -> None:

@@ -153,7 +153,7 @@ class Service:
             self.host.started.write_part(part)
         if isinstance(driver, Claiming):
             driver.claim(part.sid, part.config, ())
-        with suppress(ServiceError):  # at worst, its side effects cause a warning about other services
+        with suppress(ServiceError, OSError):  # at worst, its side effects cause a warning about other services
             self.footprints.record_adoption(part, driver.check_starters(part.sid, part.config).managed)
 
     # ---------------------------------------------------------------------------------------------------- starting
@@ -213,7 +213,8 @@ class Service:
     def check_starters_of(self, part: Part) -> Starters:
         """Search for what else would start the part, or the containers and guests that the service has declared."""
         driver = self._drivers[part.sid]
-        starters = driver.check_starters(part.sid, part.config)
+        with as_service_error(part.sid):
+            starters = driver.check_starters(part.sid, part.config)
         if driver.runs_commands and self.footprints.holds:
             return Starters.join([starters, self.host.side_effects.check_starters(self.footprints.declared)])
         return starters
@@ -398,7 +399,7 @@ def find_survivor(host: ServiceHost, job: Job) -> str | Unknown:
                 return containment.reason or "its driver gives no reason"
     except Exception as problem:
         if recorded is not None or not isinstance(problem, NotInstalledError):  # otherwise it cannot run here
-            text = str(problem) if isinstance(problem, ServiceError) else repr(problem)
+            text = str(problem) if isinstance(problem, ServiceError | OSError) else repr(problem)
             return Unknown(f"its check failed: {text}")
     return ""
 
@@ -422,10 +423,9 @@ def _can_continue_elsewhere(host: ServiceHost, sid: str, config: Config) -> bool
         driver = host.get_driver(part.sid)
         if not isinstance(driver, Killable) or driver.can_continue_elsewhere:
             return True
-        if not driver.check_containment(
-            part.sid, part.config
-        ).is_contained:  # its type has answered only for contained services
-            return True
+        with as_service_error(part.sid):  # its type has answered only for contained services
+            if not driver.check_containment(part.sid, part.config).is_contained:
+                return True
     return False
 
 

@@ -16,17 +16,16 @@ from __future__ import annotations
 import json
 import os
 import re
-import shlex
 import shutil
 import threading
 from collections.abc import Collection
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Any, ClassVar, Literal, TypeAlias
+from typing import Any
 
 import msgspec
-from msgspec import Meta, Struct, field
+from msgspec import Struct
 
 from hacore.core.evidence.observations import Leftover, MainProcess, Observations, Processes, Report, Software
 from hacore.core.evidence.verdicts import judge
@@ -48,18 +47,20 @@ from hacore.core.protocol.requests import JSON, Busy
 from hacore.linux import procfs
 from hacore.linux.clock import now_s
 from hacore.linux.control_group import ControlGroup
-from hacore.linux.file_access import make_private_directory, replace_private
 from hacore.linux.tasks import BackgroundTask
 from hacore.services import systemctl
 from hacore.services.container.container_engine import (
+    ComposeSettings,
     Container,
+    ContainerSettings,
     Engine,
+    ImageSettings,
     Stranger,
 )
 from hacore.services.container.container_health import describe_health_check
 from hacore.services.container.container_layout import Layout, describe_local_data, require_images, require_mounts
 from hacore.services.execution import await_turn, pause, wait_until
-from hacore.services.settings import Environment, Flag, Seconds, TypeSettings, read_text
+from hacore.services.service_processes import read_record, write_service_file
 
 RUN_DIR, CGROUP_DIR = Path("/run/hacore-containers"), Path("/sys/fs/cgroup")
 PODMAN_SOCKET = Path("/run/podman/podman.sock")
@@ -70,36 +71,6 @@ _SLICE_LOCK = threading.Lock()
 _RESERVED_OPTION = re.compile(
     r"--(cgroup-parent|cgroups|pod(-id-file)?|restart|health-on-failure|rm|replace|name|detach|pull|env)(=.*)?|-[it]*[de].*"
 )
-
-
-_Words: TypeAlias = Annotated[str | list[str], Meta(description="a list of strings, or words")]
-
-
-class ContainerSettings(TypeSettings, frozen=True, kw_only=True):
-    """The settings that a single container and a Compose project have in common."""
-
-    engine: Annotated[Literal["docker", "podman"], Meta(description="docker or podman")] = "docker"
-    environment: Environment = field(default_factory=dict)
-    pull: Flag = False
-    start_timeout_s: Seconds = 300.0
-
-    def __post_init__(self) -> None:
-        if any("\n" in f"{name}{text}" for name, text in self.environment.items()):
-            raise ValueError("'environment' may not contain line breaks; mount a file instead")
-
-
-class ComposeSettings(ContainerSettings, frozen=True):
-    """The settings of a Compose project."""
-
-    compose: Annotated[str, Meta(pattern=r"\A/[^,]+\Z", description="an absolute path without commas")]
-
-
-class ImageSettings(ContainerSettings, frozen=True):
-    """The settings of a single container."""
-
-    image: Annotated[str, Meta(pattern=r"\A\w[!-~]*\Z", description="the name of an image, unless 'compose' is set")]
-    command: _Words = ""
-    options: _Words = ""
 
 
 class _Record(Struct):
@@ -119,7 +90,7 @@ class ContainerDriver(Inspectable, Killable, Lockable, Packaged):
     )
     settings = (ImageSettings, ComposeSettings)
     is_identified_by_config = True
-    stop_timeout_s: ClassVar[float] = 30.0
+    stop_timeout_s = 30.0
     can_continue_elsewhere = False  # the engine cannot complete a start in a sealed slice
     brings_health_check = True
 
@@ -128,10 +99,11 @@ class ContainerDriver(Inspectable, Killable, Lockable, Packaged):
         """Raise :class:`ServiceError` for an invalid name, an unknown key or an invalid value."""
         form = ComposeSettings if "compose" in config else ImageSettings
         form.parse(sid, config)
-        if not re.fullmatch(r"[a-z0-9][a-z0-9_-]+", sid.partition(":")[2]):
+        engine = Engine(sid, config)
+        if not re.fullmatch(r"[a-z0-9][a-z0-9_-]+", engine.name):
             raise ServiceError(f"{sid}: the engines need a name of two or more lowercase letters, digits, - and _")
-        _split(sid, config, "command")
-        if option := next(filter(_RESERVED_OPTION.fullmatch, _split(sid, config, "options")), ""):
+        engine.split("command")
+        if option := next(filter(_RESERVED_OPTION.fullmatch, engine.split("options")), ""):
             name = option.partition("=")[0] if option.startswith("--") else option[:2]
             advice = "set environment.NAME" if name in {"-e", "--env"} else "hacore names, places and restarts it"
             raise ServiceError(f"{sid}: remove {name} from 'options'; {advice}")
@@ -148,8 +120,7 @@ class ContainerDriver(Inspectable, Killable, Lockable, Packaged):
         record = service.read()
         if record and not record.containers:
             return Containment(False, "its start is not complete")
-        containers = record.containers if record else []
-        if names := [container.name for container in containers if container.controls_node]:
+        if record and (names := [container.name for container in record.containers if container.controls_node]):
             return Containment(False, f"the container {names[0]} is privileged, or can reach the node's daemons")
         if service.strangers_file.exists():
             return Containment(False, "it has a container that hacore has not created")
@@ -168,13 +139,13 @@ class ContainerDriver(Inspectable, Killable, Lockable, Packaged):
 
     def check_prerequisites(self, sid: str, config: Config) -> None:
         """Check the engine, the Compose file, the images and the mounts."""
-        _prepare(Engine(sid, config), config)
+        _prepare(Engine(sid, config))
 
     def check_recovery(self, sid: str, config: Config) -> str:
         """Name the first data that a restart or a move would leave behind."""
         engine = Engine(sid, config)
         with suppress(ServiceError):  # the file may be on a disk of the group
-            for layout in _list_layouts(engine, config, _read_project(engine, config)):
+            for layout in _list_layouts(engine, engine.read_project()):
                 for risk in describe_local_data(engine, layout):
                     return f"{sid}: {risk}"
         return ""
@@ -207,12 +178,10 @@ class ContainerDriver(Inspectable, Killable, Lockable, Packaged):
         return next((Busy(f"container {stranger.name}") for stranger in strangers if stranger.is_one_off), None)
 
     def unlock(self, sid: str, config: Config, is_abort: bool) -> None:
+        engine = Engine(sid, config)
         if not is_abort:
             super().unlock(sid, config, is_abort)
-            return
-        engine = Engine(sid, config)
-        running = [stranger for stranger in engine.list_strangers() if stranger.is_running]
-        if names := [stranger.name for stranger in running if stranger.is_one_off]:
+        elif names := [it.name for it in engine.list_strangers() if it.is_running and it.is_one_off]:
             engine.call("stop", *names)
 
     def glance(self, sid: str, config: Config) -> Observations:
@@ -235,42 +204,39 @@ class ContainerDriver(Inspectable, Killable, Lockable, Packaged):
         if judge(sid, self.observe(sid, config)).state == "running":
             return
         service = _Service(sid, config)
-        with as_service_error(sid):
-            service.end()
-            try:
-                self.validate(sid, config)
-                project = _prepare(service.engine, config)
-                service.engine.remove_all()
-                refusal = _find_starters(service.engine).explain(sid)
-            except ServiceError as problem:
-                refusal = str(problem)
-            if refusal:
-                raise StartRefusedError(refusal)
-            service.create(config, project)
+        service.end()
+        try:
+            self.validate(sid, config)
+            project = _prepare(service.engine)
+            service.engine.remove_all()
+            refusal = _find_starters(service.engine).explain(sid)
+        except ServiceError as problem:
+            refusal = str(problem)
+        if refusal:
+            raise StartRefusedError(refusal)
+        service.create(project)
         if (found := judge(sid, self.observe(sid, config))).state != "running":
             raise ServiceError(found.explain())
 
     def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
         """Send each container its stop signal, the newest first. They share the time by their grace periods."""
         service, until_s = _Service(sid, config), now_s() + timeout_s
-        with as_service_error(sid):
-            running = [container for container in (service.read() or _Record()).containers if container.is_alive()]
-            running.sort(key=lambda container: container.main.start_ticks if container.main else 0)
-            while running:
-                share = running[-1].grace_s / sum(container.grace_s for container in running)
-                running.pop().stop(share * (until_s - now_s()))
-            with suppress(ServiceError):  # otherwise the next start removes them
-                service.engine.remove_all()
-            service.end()
-            return [service.observe_slice(), *service.observe_strangers()]
+        running = [container for container in (service.read() or _Record()).containers if container.is_alive()]
+        running.sort(key=lambda container: container.main.start_ticks if container.main else 0)
+        while running:
+            share = running[-1].grace_s / sum(container.grace_s for container in running)
+            running.pop().stop(share * (until_s - now_s()))
+        with suppress(ServiceError):  # otherwise the next start removes them
+            service.engine.remove_all()
+        service.end()
+        return [service.observe_slice(), *service.observe_strangers()]
 
     def kill(self, sid: str, config: Config) -> Observations:
         """Kill the slice. The engine removes the containers and the rules for their ports in the background."""
         service = _Service(sid, config)
-        with as_service_error(sid):
-            if ids := [container.id for container in service.end()]:
-                BackgroundTask(partial(service.engine.remove, ids)).start()
-            return [service.observe_slice()]
+        if ids := [container.id for container in service.end()]:
+            BackgroundTask(partial(service.engine.remove, ids)).start()
+        return [service.observe_slice()]
 
 
 class _Service:
@@ -283,17 +249,15 @@ class _Service:
 
     def read(self) -> _Record | None:
         """Return the record, which exists from before a start until the end is verified."""
-        with as_service_error(self.sid), suppress(FileNotFoundError):
-            return msgspec.json.decode((self.directory / "record").read_bytes(), type=_Record)
-        return None
+        with as_service_error(self.sid):
+            return read_record(self.directory / "record", _Record)
 
     def _write(self, name: str, content: bytes) -> str:
-        make_private_directory(self.directory)
-        replace_private(self.directory / name, content)
+        write_service_file(self.directory / name, content)
         return str(self.directory / name)
 
-    def create(self, config: Config, project: dict[str, Any]) -> None:
-        engine, variables = self.engine, _read_variables(self.sid, config)
+    def create(self, project: dict[str, Any]) -> None:
+        engine, config, variables = self.engine, self.engine.config, self.engine.read_variables()
         pull = "--pull=missing" if ContainerSettings.get(self.sid, config, "pull") else "--pull=never"
         timeout_s = ContainerSettings.get_timeout_s(config, "start_timeout_s")
         if project:
@@ -304,8 +268,8 @@ class _Service:
         else:
             lines = "".join(f"{name}={text}\n" for name, text in variables.items())
             command = ["run", "--detach", pull, "--env-file", self._write("environment", lines.encode())]
-            command += [*engine.list_options(), *_split(self.sid, config, "options")]
-            command += [config["image"], *_split(self.sid, config, "command")]
+            command += [*engine.list_options(), *engine.split("options")]
+            command += [config["image"], *engine.split("command")]
         with await_turn(_SLICE_LOCK):
             systemctl.start_slice(self.sid, "hacore.slice")
         systemctl.start_slice(self.sid, engine.slice)
@@ -342,11 +306,10 @@ class _Service:
         """Return what runs here outside hacore; while the engine does not answer, its last answer."""
         with suppress(ServiceError):
             if running := [stranger for stranger in self.engine.list_strangers() if stranger.is_running]:
-                make_private_directory(RUN_DIR)
-                replace_private(self.strangers_file, msgspec.json.encode(running))
+                write_service_file(self.strangers_file, msgspec.json.encode(running))
             else:
                 self.strangers_file.unlink(missing_ok=True)
-        return msgspec.json.decode(procfs.read_file(str(self.strangers_file)) or b"[]", type=list[Stranger])
+        return read_record(self.strangers_file, list[Stranger]) or []
 
     def observe_slice(self) -> Processes:
         return Processes(f"those in {self.engine.slice}" if self.cgroup.is_populated() else "")
@@ -383,7 +346,7 @@ class _Service:
         return containers
 
 
-def _prepare(engine: Engine, config: Config) -> dict[str, Any]:
+def _prepare(engine: Engine) -> dict[str, Any]:
     """Check that this node can start the service, and return its Compose project; {} for an image."""
     sid, program = engine.sid, engine.program
     if os.geteuid() != 0 or not (CGROUP_DIR / "cgroup.controllers").exists():
@@ -393,39 +356,21 @@ def _prepare(engine: Engine, config: Config) -> dict[str, Any]:
         raise ServiceError(f"{sid}: set native.cgroupdriver=systemd in the exec-opts of /etc/docker/daemon.json")
     if program == "podman" and engine.compose_file and not PODMAN_SOCKET.exists():
         raise ServiceError(f"{sid}: Compose needs Podman's socket; run `systemctl enable --now podman.socket`")
-    project = _read_project(engine, config)
-    layouts = _list_layouts(engine, config, project)
-    if not config.get("pull"):
+    project = engine.read_project()
+    layouts = _list_layouts(engine, project)
+    if not engine.config.get("pull"):
         require_images(engine, layouts)
     require_mounts(engine, layouts)
     return project
 
 
-def _read_project(engine: Engine, config: Config) -> dict[str, Any]:
-    return engine.read_project(_read_variables(engine.sid, config)) if engine.compose_file else {}
-
-
-def _list_layouts(engine: Engine, config: Config, project: dict[str, Any]) -> list[Layout]:
+def _list_layouts(engine: Engine, project: dict[str, Any]) -> list[Layout]:
     if not project:
-        return [Layout.of_options(str(config["image"]), _split(engine.sid, config, "options"))]
+        return [Layout.of_options(str(engine.config["image"]), engine.split("options"))]
     services = project["services"].items()
     return [
         Layout.of_compose(service.get("image", f"{engine.name}-{name}"), service, project) for name, service in services
     ]
-
-
-def _split(sid: str, config: Config, key: str) -> list[str]:
-    """Return the words of a setting, which is a list or is split as by a shell."""
-    words: str | list[str] = ImageSettings.get(sid, config, key)
-    try:
-        return shlex.split(words) if isinstance(words, str) else words
-    except ValueError:
-        raise ServiceError(f"{sid}: {key!r} must be a list of strings, or words with balanced quotes") from None
-
-
-def _read_variables(sid: str, config: Config) -> dict[str, str]:
-    environment = ContainerSettings.get(sid, config, "environment")
-    return {name: read_text(sid, text) for name, text in environment.items()}
 
 
 def _find_mounted(containers: list[Container]) -> str:

@@ -1,9 +1,10 @@
-"""The requests of a ``container`` service to Docker or Podman, and what hacore keeps of their answers."""
+"""The settings of a ``container`` service, its requests to Docker or Podman, and what hacore keeps of their answers."""
 
 from __future__ import annotations
 
 import json
 import re
+import shlex
 import shutil
 import signal
 from collections.abc import Mapping, Sequence
@@ -11,15 +12,16 @@ from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 from posixpath import normpath
-from typing import Any
+from typing import Annotated, Any, Literal, TypeAlias
 
-from msgspec import Struct
+from msgspec import Meta, Struct, field
 
 from hacore.core.operations.driver import Config, ServiceError
 from hacore.linux import procfs
 from hacore.services.engines import is_available
 from hacore.services.execution import wait_until
 from hacore.services.execution.helper_process import HelperTimeoutError, run
+from hacore.services.settings import Environment, Flag, Seconds, TypeSettings, read_text
 
 CALL_TIMEOUT_S, QUERY_TIMEOUT_S = 20.0, 5.0
 """The second is for questions that a probe can do without."""
@@ -36,6 +38,36 @@ _ANNOUNCE_SCRIPT = """echo 1 > /proc/sys/net/ipv4/conf/all/arp_notify
 ip -brief link show | while read -r name _ mac _; do
     [ "$name" = lo ] || ip link set "${name%@*}" address "$mac"
 done"""
+
+
+_Words: TypeAlias = Annotated[str | list[str], Meta(description="a list of strings, or words")]
+
+
+class ContainerSettings(TypeSettings, frozen=True, kw_only=True):
+    """The settings that a single container and a Compose project have in common."""
+
+    engine: Annotated[Literal["docker", "podman"], Meta(description="docker or podman")] = "docker"
+    environment: Environment = field(default_factory=dict)
+    pull: Flag = False
+    start_timeout_s: Seconds = 300.0
+
+    def __post_init__(self) -> None:
+        if any("\n" in f"{name}{text}" for name, text in self.environment.items()):
+            raise ValueError("'environment' may not contain line breaks; mount a file instead")
+
+
+class ComposeSettings(ContainerSettings, frozen=True):
+    """The settings of a Compose project."""
+
+    compose: Annotated[str, Meta(pattern=r"\A/[^,]+\Z", description="an absolute path without commas")]
+
+
+class ImageSettings(ContainerSettings, frozen=True):
+    """The settings of a single container."""
+
+    image: Annotated[str, Meta(pattern=r"\A\w[!-~]*\Z", description="the name of an image, unless 'compose' is set")]
+    command: _Words = ""
+    options: _Words = ""
 
 
 class _StoredProcess(Struct, frozen=True):
@@ -128,9 +160,24 @@ class Engine:
     """The engine of the service ``sid``. Methods raise :class:`ServiceError` if it fails, or is down."""
 
     def __init__(self, sid: str, config: Config) -> None:
-        self.sid, self.name, self.compose_file = sid, sid.partition(":")[2], config.get("compose", "")
+        self.sid, self.config = sid, config
+        self.name, self.compose_file = sid.partition(":")[2], config.get("compose", "")
         self.program = "podman" if config.get("engine") == "podman" else "docker"
         self.slice = "hacore-{}.slice".format(self.name.replace("-", r"\x2d"))  # a dash would nest it in another
+
+    def split(self, key: str) -> list[str]:
+        """Return the words of a setting, which is a list or is split as by a shell."""
+        words: str | list[str] = ImageSettings.get(self.sid, self.config, key)
+        try:
+            return shlex.split(words) if isinstance(words, str) else words
+        except ValueError:
+            raise ServiceError(
+                f"{self.sid}: {key!r} must be a list of strings, or words with balanced quotes"
+            ) from None
+
+    def read_variables(self) -> dict[str, str]:
+        environment = ContainerSettings.get(self.sid, self.config, "environment")
+        return {name: read_text(self.sid, text) for name, text in environment.items()}
 
     def call(self, *words: str, timeout_s: float = CALL_TIMEOUT_S, variables: Mapping[str, str] | None = None) -> str:
         """Return the output of the engine's client. Errors do not quote the arguments, which may be secret."""
@@ -154,8 +201,11 @@ class Engine:
         logging = "--log-driver=journald", f"--log-opt=tag={self.sid}"
         return [f"--name={self.name}", f"--label={_LABEL}={self.sid}", f"--cgroup-parent={self.slice}", *logging]
 
-    def read_project(self, variables: Mapping[str, str]) -> dict[str, Any]:
-        """Return the Compose project with includes, profiles and variables resolved, and with hacore's settings."""
+    def read_project(self) -> dict[str, Any]:
+        """Return the Compose project, resolved and with hacore's settings; {} for an image."""
+        if not self.compose_file:
+            return {}
+        variables = self.read_variables()
         files = [word for file in self.list_files() for word in ("--file", file)]
         try:
             text = self.call(

@@ -6,7 +6,6 @@ The answers refuse a start, or warn operators. None of them shows whether a cont
 from __future__ import annotations
 
 import json
-import os
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -142,7 +141,7 @@ def _is_shared_volume(engine: Engine, name: str) -> bool:
 
 def find_unmounted(path: str) -> str:
     """Return a mount point of /etc/fstab that contains the path, but is not mounted; else "". Raises OSError."""
-    lines = (line.split() for line in os.fsdecode(procfs.read_file(FSTAB) or b"").splitlines())
+    lines = (line.split() for line in procfs.read_text(FSTAB).splitlines())
     points = {Path(words[1]) for words in lines if words[1:] and not words[0].startswith("#")}
     mounted = {Path(mount.point) for mount in procfs.read_mounts("self")}
     needed = (point for point in points - mounted if point.is_absolute() and Path(path).is_relative_to(point))

@@ -8,15 +8,15 @@ end of its pipes.
 from __future__ import annotations
 
 import os
-import selectors
+import select
 import signal
 import subprocess
 import sys
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
-from typing import IO
+from subprocess import DEVNULL, PIPE
 
 from msgspec import Struct
 
@@ -47,9 +47,8 @@ def find_commands(home: Path) -> list[Process]:
     """Return the first process of each command that runs for the node whose files are below ``home``."""
     return [
         process
-        for process in process_search.processes_newest_first()
-        if process.session == process.pid
-        and any(
+        for process in process_search.list_session_leaders()
+        if any(
             process_search.with_environment([process], f"HACORE_COMMAND={home}{identity}")
             for identity in ("", f" {process.pid} {process.start_ticks}")
         )
@@ -84,8 +83,7 @@ class Orphans:
         self._left = _list_process_groups(sessions) if sessions else []
         for number in (signal.SIGTERM, signal.SIGKILL):
             for session in {process.session for process in self._left}:
-                with suppress(ProcessLookupError):
-                    os.killpg(session, number)
+                _signal_group(session, number)
             until_s = now_s() + SIGNAL_WAIT_S
             while self._left and now_s() < until_s:
                 time.sleep(POLL_INTERVAL_S)
@@ -107,7 +105,7 @@ GRACE_S = 2.0
 """Time from SIGTERM to SIGKILL, in which a helper can clean up."""
 KILL_WAIT_S = 1.0
 """How long to wait for a helper's exit after SIGKILL: it may be in an uninterruptible sleep."""
-CANCEL_POLL_INTERVAL_S = 0.02
+CANCEL_POLL_INTERVAL_MS = 20
 WATCH_INTERVAL_S = 1.0
 OUTPUT_CAP_BYTES = 1024 * 1024
 """Of longer output, only the last part is kept."""
@@ -128,8 +126,12 @@ _OWN_VARIABLES = {
     "LISTEN_FDS",
     "LISTEN_FDNAMES",
     "MAINPID",
+    "INVOCATION_ID",
+    "JOURNAL_STREAM",
+    "SYSTEMD_EXEC_PID",
+    "CREDENTIALS_DIRECTORY",
+    "RUNTIME_DIRECTORY",
 }
-_OWN_VARIABLES |= {"INVOCATION_ID", "JOURNAL_STREAM", "SYSTEMD_EXEC_PID", "CREDENTIALS_DIRECTORY", "RUNTIME_DIRECTORY"}
 
 
 class HelperTimeoutError(ServiceError):
@@ -181,43 +183,37 @@ def run(
     """
     raise_if_cancelled()
     operation = current_operation()
-    mark_prefix, mark = mark_command(operation.home) if operation else ([], {})
+    prefix, mark = mark_command(operation.home) if operation else ([], {})
     try:
-        reset_prefix = [*_oom_prefix(), *ordinary_priority_prefix()]
+        if int(OOM_SCORE_PATH.read_text()) < 0:  # this daemon is exempt from the OOM killer, but a helper must not be
+            prefix += _CHOOM_COMMAND
+        prefix += ordinary_priority_prefix()
+        if cgroup:
+            prefix += [*_ENTER_CGROUP_COMMAND, str(cgroup)]
+        if cgroup and leaves_daemons:
+            prefix += [sys.executable, "-P", "-m", cgroup_exec.__name__, str(cgroup)]
         child = subprocess.Popen(
-            [*mark_prefix, *reset_prefix, *_cgroup_prefix(cgroup, leaves_daemons=leaves_daemons), *command],
-            env=clean_environment() | dict(variables or {}) | mark,
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
+            [*prefix, *command],
+            env={**clean_environment(), **(variables or {}), **mark},
+            stdin=DEVNULL,
+            stdout=PIPE,
+            stderr=PIPE,
             start_new_session=True,
         )
     except OSError as error:
         raise ServiceError(f"{sid}: cannot run {command[0]}: {error.strerror}") from error
-    assert child.stdout
-    assert child.stderr
-    received = {child.stdout: b"", child.stderr: b""}
-    pidfd = open_pidfd(child.pid)
-    try:
-        if not _watch_until_exit(child.pid, pidfd, received, timeout_s, watch):
-            _terminate(child.pid, pidfd, received)
-            text = f"{sid}: '{' '.join(command)}' timed out after {timeout_s:g} s"
-            output, errors = (data.decode(errors="replace") for data in received.values())
-            raise HelperTimeoutError(text, child.pid, output, errors)
+    with closing(_Helper(child)) as helper:
+        try:
+            if not helper.watch_until_exit(timeout_s, watch):
+                helper.terminate()
+                text = f"{sid}: '{' '.join(command)}' timed out after {timeout_s:g} s"
+                raise HelperTimeoutError(text, child.pid, *helper.decode_output())
+        except CancelledError:
+            kill_command(child.pid)
+            raise
         if kills_rest:
-            with suppress(ProcessLookupError):
-                os.killpg(child.pid, signal.SIGKILL)
-        child.wait()
-    except CancelledError:
-        kill_command(child.pid)
-        raise
-    finally:
-        child.poll()
-        for file in received:
-            file.close()
-        os.close(pidfd)
-    output, errors = (data.decode(errors="replace") for data in received.values())
-    return ProcessResult(child.returncode, output, errors)
+            _signal_group(child.pid, signal.SIGKILL)
+        return ProcessResult(child.wait(), *helper.decode_output())
 
 
 def clean_environment() -> dict[str, str]:
@@ -225,70 +221,62 @@ def clean_environment() -> dict[str, str]:
     return {name: value for name, value in os.environ.items() if name not in _OWN_VARIABLES}
 
 
-def _oom_prefix() -> list[str]:
-    """Return the command prefix that makes a helper killable by the OOM killer, from which this daemon may be
-    exempt."""
-    return _CHOOM_COMMAND if int(OOM_SCORE_PATH.read_text()) < 0 else []
+def _signal_group(group: int, number: int) -> None:
+    with suppress(ProcessLookupError):
+        os.killpg(group, number)
 
 
-def _cgroup_prefix(cgroup: Path | None, *, leaves_daemons: bool) -> list[str]:
-    """Return the command prefix that puts a helper into a control group."""
-    if cgroup is None:
-        return []
-    keep_daemons = [sys.executable, "-P", "-m", cgroup_exec.__name__, str(cgroup)] if leaves_daemons else []
-    return [*_ENTER_CGROUP_COMMAND, str(cgroup), *keep_daemons]
+class _Helper:
+    """A helper that was started. It is not reaped while it is awaited, so its number cannot be reused."""
 
+    def __init__(self, child: subprocess.Popen[bytes]) -> None:
+        self._child, self._pidfd = child, open_pidfd(child.pid)
+        self._received = {pipe: b"" for pipe in (child.stdout, child.stderr) if pipe}
+        self._events = select.poll()
+        self._events.register(self._pidfd, select.POLLIN)
+        for pipe in self._received:
+            self._events.register(pipe, select.POLLIN)
+            os.set_blocking(pipe.fileno(), False)
 
-def _watch_until_exit(
-    pid: int, pidfd: int, output: dict[IO[bytes], bytes], within_s: float, watch: Callable[[], None]
-) -> bool:
-    """Like :func:`_read_until_exit`, with regular calls of ``watch``."""
-    until_s = now_s() + within_s
-    while not _read_until_exit(pidfd, output, min(WATCH_INTERVAL_S, until_s - now_s())):
-        if now_s() >= until_s:
-            return False
-        try:
-            watch()
-        except ServiceError:
-            _terminate(pid, pidfd, output)
-            raise
-    return True
+    def decode_output(self) -> list[str]:
+        """Return its output and its errors."""
+        return [data.decode(errors="replace") for data in self._received.values()]
 
-
-def _read_until_exit(pidfd: int, output: dict[IO[bytes], bytes], within_s: float) -> bool:
-    """Collect the helper's output until it exits; False if it has not exited within ``within_s``."""
-    until_s = now_s() + within_s
-    with selectors.DefaultSelector() as events:
-        events.register(pidfd, selectors.EVENT_READ)
-        for file in output:
-            os.set_blocking(file.fileno(), False)
-            events.register(file, selectors.EVENT_READ)
-        while True:
-            ready = events.select(min(CANCEL_POLL_INTERVAL_S, max(0.0, until_s - now_s())))
-            raise_if_cancelled()
-            # The exit is checked before the pipes are read, so they hold all that was written before it.
-            has_exited = any(key.fileobj == pidfd for key, _ in ready)
-            for file in output:
-                if not _read_available(file, output) and file in events.get_map():
-                    events.unregister(file)
-            if has_exited:
-                return True
+    def watch_until_exit(self, within_s: float, watch: Callable[[], None]) -> bool:
+        """Like :meth:`_read_until_exit`, with regular calls of ``watch``."""
+        until_s = now_s() + within_s
+        while not self._read_until_exit(min(until_s, now_s() + WATCH_INTERVAL_S)):
             if now_s() >= until_s:
                 return False
+            try:
+                watch()
+            except ServiceError:
+                self.terminate()
+                raise
+        return True
 
+    def terminate(self) -> None:
+        """End its process group."""
+        for number, wait_s in ((signal.SIGTERM, GRACE_S), (signal.SIGKILL, KILL_WAIT_S)):
+            _signal_group(self._child.pid, number)
+            self._read_until_exit(now_s() + wait_s)
 
-def _read_available(file: IO[bytes], output: dict[IO[bytes], bytes]) -> bool:
-    """Read what is in the pipe, OUTPUT_CAP_BYTES at most; False at its end."""
-    with suppress(BlockingIOError):
-        data = os.read(file.fileno(), OUTPUT_CAP_BYTES)
-        output[file] = (output[file] + data)[-OUTPUT_CAP_BYTES:]
-        return data != b""
-    return True
+    def close(self) -> None:
+        self._child.poll()
+        for pipe in self._received:
+            pipe.close()
+        os.close(self._pidfd)
 
-
-def _terminate(pid: int, pidfd: int, output: dict[IO[bytes], bytes]) -> None:
-    """End the helper's process group. It is reaped only afterwards, so its number cannot have been reused."""
-    for number, wait_s in ((signal.SIGTERM, GRACE_S), (signal.SIGKILL, KILL_WAIT_S)):
-        with suppress(ProcessLookupError):
-            os.killpg(pid, number)
-        _read_until_exit(pidfd, output, wait_s)
+    def _read_until_exit(self, until_s: float) -> bool:
+        """Collect its output until it exits; False if it has not exited by ``until_s``."""
+        while True:
+            ready = dict(self._events.poll(CANCEL_POLL_INTERVAL_MS))
+            raise_if_cancelled()
+            # The exit is checked before the pipes are read, so they hold all that was written before it.
+            for pipe, data in self._received.items():
+                with suppress(BlockingIOError, KeyError):  # the pipe is empty, or has ended earlier
+                    if not (more := os.read(pipe.fileno(), OUTPUT_CAP_BYTES)):
+                        self._events.unregister(pipe)
+                    self._received[pipe] = (data + more)[-OUTPUT_CAP_BYTES:]
+            if self._pidfd in ready or now_s() >= until_s:
+                return self._pidfd in ready

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Annotated
-from xml.etree import ElementTree
+from xml.etree.ElementTree import Element, ParseError, fromstring
 
 from msgspec import Meta, Struct
 
@@ -16,8 +17,8 @@ from hacore.core.operations.driver import (
     ServiceError,
     as_service_error,
 )
-from hacore.linux import process_search
 from hacore.linux.control_group import ControlGroup, find_root
+from hacore.linux.process_search import command_line, find_process
 from hacore.linux.procfs import Process
 from hacore.services.engines import QEMU_PID_DIR
 from hacore.services.execution.helper_process import run
@@ -61,48 +62,90 @@ class GuestStatus(Struct, frozen=True):
     reason: str = ""
     job: str = ""
     """The operation in progress, such as ``migration out`` or ``backup``."""
-    domain: ElementTree.Element | None = None
+    domain: Element | None = None
 
 
-def get_name(sid: str, config: Config) -> str:
-    """Return the guest's name. Raises :class:`ServiceError` if it is invalid."""
-    name: str = LibvirtSettings.get(sid, {"domain": sid.partition(":")[2], **config}, "domain")
-    return name
+class LibvirtGuest:
+    """The guest of the service ``sid``. The constructor and all methods may raise :class:`ServiceError`."""
+
+    def __init__(self, sid: str, config: Config) -> None:
+        self.sid, self.config, self.file = sid, config, str(config.get("file"))
+        self.name: str = LibvirtSettings.get(sid, {"domain": sid.partition(":")[2], **config}, "domain")
+        self.log = LOG_DIR / f"{self.name}.log"
+
+    def get_timeout_s(self, key: str) -> float:
+        return LibvirtSettings.get_timeout_s(self.config, key)
+
+    def read_definition(self) -> Element:
+        """Parse the XML file, which a helper reads, because its file server may hang."""
+        result = run(self.sid, ("cat", "--", self.file), CALL_TIMEOUT_S)
+        try:
+            domain = fromstring(result.output)  # noqa: S314 - trusted, as it can give the guest any disk
+        except ParseError as problem:
+            reason = result.reason if result.code else problem
+            raise ServiceError(f"{self.sid}: cannot read {self.file}: {reason}") from None
+        if (name := domain.findtext("name")) != self.name:
+            raise NoSuchServiceError(f"{self.sid}: {self.file} describes the guest {name}; use --set domain={name}")
+        return domain
+
+    def call_virsh(
+        self,
+        *arguments: str,
+        uri: str = LOCAL_URI,
+        timeout_s: float = CALL_TIMEOUT_S,
+        watch: Callable[[], None] = lambda: None,
+    ) -> str:
+        result = run(self.sid, ("virsh", "--connect", uri, *arguments), timeout_s, {"LC_ALL": "C.UTF-8"}, watch=watch)
+        if result.code != 0:
+            errors = " ".join(result.errors.replace("error: ", "").split())  # the cause may be on any line
+            reason = errors or result.reason
+            raise ServiceError(f"{self.sid}: virsh {arguments[0]}: {reason}")
+        return result.output.strip()
+
+    def try_virsh(self, *arguments: str, uri: str = LOCAL_URI, timeout_s: float = CALL_TIMEOUT_S) -> bool:
+        with suppress(ServiceError):
+            self.call_virsh(*arguments, uri=uri, timeout_s=timeout_s)
+            return True
+        return False
+
+    def find_processes(self) -> list[Process]:
+        """Return the guest's QEMU. Any user can imitate its command line, so that alone is not enough."""
+        pids = {*map(int, re.findall(r"\d+", self._read(QEMU_PID_DIR / f"{self.name}.pid")))}
+        with as_service_error(self.sid):
+            if root := find_root():  # libvirt removes the file even if the process has not ended
+                scopes = root.glob("machine.slice/machine-qemu*.scope")
+                pids.update(*(ControlGroup(scope).pids() for scope in scopes if _is_named_after(scope.stem, self.name)))
+            return [it for it in filter(None, map(find_process, sorted(pids))) if _is_qemu(self.name, it)]
+
+    def read_status(self) -> GuestStatus:
+        """Read the file from which libvirt's daemon resumes after a restart."""
+        try:
+            status = fromstring(self._read(QEMU_PID_DIR / f"{self.name}.xml"))  # noqa: S314 - a file of root
+        except ParseError:
+            return GuestStatus()
+        job = next((job.get("async", "") for job in status.findall("job")), "")
+        if job == "none":
+            job = ""
+        return GuestStatus(status.get("state", ""), status.get("reason", ""), job, status.find("domain"))
+
+    def is_migrating(self) -> bool:
+        return self.read_status().job == "migration out"
+
+    def has_migrated(self) -> bool:
+        """Whether libvirt has ended the guest's last run here because a migration had succeeded."""
+        events = re.findall(r"(?m)^\S+ \S+ (starting up|shutting down.*)", self._read(self.log))
+        return events[-1:] == ["shutting down, reason=migrated"]
+
+    def _read(self, path: Path) -> str:
+        with as_service_error(self.sid), suppress(FileNotFoundError):
+            return path.read_text(errors="replace")
+        return ""
 
 
-def read_definition(sid: str, config: Config) -> ElementTree.Element:
-    """Parse the XML file, which a helper reads, because its file server may hang."""
-    path = str(config.get("file"))
-    result = run(sid, ("cat", "--", path), CALL_TIMEOUT_S)
-    try:
-        domain = ElementTree.fromstring(result.output)  # noqa: S314 - trusted, as it can give the guest any disk
-    except ElementTree.ParseError as problem:
-        reason = result.reason if result.code else problem
-        raise ServiceError(f"{sid}: cannot read {path}: {reason}") from None
-    if (name := domain.findtext("name")) != get_name(sid, config):
-        raise NoSuchServiceError(f"{sid}: {path} describes the guest {name}; use --set domain={name}")
-    return domain
-
-
-def explain_tpm_loss(sid: str, domain: ElementTree.Element) -> str:
+def explain_tpm_loss(sid: str, domain: Element) -> str:
     if any(tpm.get("persistent_state") != "yes" for tpm in domain.findall(EMULATED_TPM)):
         return f"{sid} loses its TPM at each stop, unless it has booted with persistent_state='yes' in its <backend>"
     return ""
-
-
-def call_virsh(
-    sid: str,
-    *arguments: str,
-    uri: str = LOCAL_URI,
-    timeout_s: float = CALL_TIMEOUT_S,
-    watch: Callable[[], None] = lambda: None,
-) -> str:
-    result = run(sid, ("virsh", "--connect", uri, *arguments), timeout_s, {"LC_ALL": "C.UTF-8"}, watch=watch)
-    if result.code != 0:
-        errors = " ".join(result.errors.replace("error: ", "").split())  # the cause may be on any line
-        reason = errors or result.reason
-        raise ServiceError(f"{sid}: virsh {arguments[0]}: {reason}")
-    return result.output.strip()
 
 
 def _is_named_after(scope: str, name: str) -> bool:
@@ -116,44 +159,5 @@ def _is_named_after(scope: str, name: str) -> bool:
 def _is_qemu(name: str, process: Process) -> bool:
     """Whether the process may be the guest's QEMU."""
     # A process that is exiting has no command line any more, but may still write.
-    words = process_search.command_line(process)
+    words = command_line(process)
     return words == [""] or any(word.startswith(f"guest={name},") for word in words)
-
-
-def has_migrated(name: str) -> bool:
-    """Whether libvirt has ended the guest's last run here because a migration had succeeded. Raises OSError."""
-    events = re.findall(r"^\S+ \S+ (starting up|shutting down.*)", _read(LOG_DIR / f"{name}.log"), re.MULTILINE)
-    return events[-1:] == ["shutting down, reason=migrated"]
-
-
-def _read(path: Path) -> str:
-    try:
-        return path.read_text(errors="replace")
-    except FileNotFoundError:
-        return ""
-
-
-def find_processes(sid: str, config: Config) -> list[Process]:
-    """Return the guest's QEMU. Any user can imitate its command line, so that alone is not enough."""
-    name = get_name(sid, config)
-    with as_service_error(sid):
-        pids = {int(pid) for pid in re.findall(r"\d+", _read(QEMU_PID_DIR / f"{name}.pid"))}
-        if root := find_root():  # libvirt removes the file even if the process has not ended
-            scopes = root.glob("machine.slice/machine-qemu*.scope")
-            pids.update(*(ControlGroup(scope).pids() for scope in scopes if _is_named_after(scope.stem, name)))
-        processes = filter(None, map(process_search.find_process, sorted(pids)))
-        return [process for process in processes if _is_qemu(name, process)]
-
-
-def read_status(sid: str, config: Config) -> GuestStatus:
-    """Read the file from which libvirt's daemon resumes after a restart."""
-    with as_service_error(sid):
-        text = _read(QEMU_PID_DIR / f"{get_name(sid, config)}.xml")
-    try:
-        status = ElementTree.fromstring(text)  # noqa: S314 - a file of root
-    except ElementTree.ParseError:
-        return GuestStatus()
-    job = next((job.get("async", "none") for job in status.findall("job")), "none")
-    if job == "none":
-        job = ""
-    return GuestStatus(status.get("state", ""), status.get("reason", ""), job, status.find("domain"))

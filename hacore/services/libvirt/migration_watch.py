@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from contextlib import suppress
 
-from hacore.core.operations.driver import Config, ServiceError
+from hacore.core.operations.driver import ServiceError
 from hacore.linux.clock import now_s
 from hacore.services.execution import is_move_cancelled
-from hacore.services.libvirt.guest import LibvirtSettings, call_virsh, get_name, read_status
+from hacore.services.libvirt.guest import LibvirtGuest
 
 QUERIES_PER_STALL = 8
 
@@ -16,12 +16,12 @@ QUERIES_PER_STALL = 8
 class MigrationWatch:
     """Ends the wait for a migration that is cancelled, or that copies no data for ``stall_timeout_s``."""
 
-    def __init__(self, sid: str, config: Config) -> None:
-        self._sid, self._config = sid, config
-        self._limit_s = LibvirtSettings.get_timeout_s(config, "stall_timeout_s")
+    def __init__(self, guest: LibvirtGuest) -> None:
+        self._guest = guest
+        self._limit_s = guest.get_timeout_s("stall_timeout_s")
         self._progress_s = self._queried_s = now_s()
         self._copied_bytes = 0
-        self._prepared_s = now_s() + LibvirtSettings.get_timeout_s(config, "start_timeout_s")
+        self._prepared_s = now_s() + guest.get_timeout_s("start_timeout_s")
         """Until when the copy need not have begun, because the target starts its QEMU."""
         self.has_interrupted = False
         """Whether the guest was seen paused, or may hang."""
@@ -37,20 +37,21 @@ class MigrationWatch:
         elif now_s() - self._progress_s >= self._limit_s and (self._copied_bytes or now_s() >= self._prepared_s):
             self.has_interrupted = True
             remedy = "check the guest's storage, and the network between the nodes"
-            raise ServiceError(f"{self._sid}: its migration has made no progress for {self._limit_s:g} s; {remedy}")
+            problem = f"its migration has made no progress for {self._limit_s:g} s"
+            raise ServiceError(f"{self._guest.sid}: {problem}; {remedy}")
 
     def _check_status(self) -> None:
-        status = read_status(self._sid, self._config)
+        status = self._guest.read_status()
         self.has_interrupted |= status.state == "paused"
         if status.job:  # libvirt cannot abort a job that it has not begun yet
-            refuse_if_cancelled(self._sid)
+            refuse_if_cancelled(self._guest.sid)
 
     def _read_copied_bytes(self) -> int:
         """Return how much libvirt has sent; 0 if that is unknown, as while QEMU waits for its disk."""
-        name = get_name(self._sid, self._config)
+        guest = self._guest
         with suppress(ServiceError):
-            statistics = call_virsh(self._sid, "domjobinfo", name, "--rawstats", watch=self._check_status)
-            return sum(map(int, re.findall(r"^data_processed\W+(\d+)", statistics, re.MULTILINE)))
+            statistics = guest.call_virsh("domjobinfo", guest.name, "--rawstats", watch=self._check_status)
+            return sum(map(int, re.findall(r"(?m)^data_processed\W+(\d+)", statistics)))
         return 0
 
 

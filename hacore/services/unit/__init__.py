@@ -11,7 +11,7 @@ decides which units these are, whether they work, and whether they have ended. A
 which pulls in the others. A stop ends all of them.
 
 Only hacore may start these units. Otherwise they would come up when their node boots, even if the service runs on
-another node by then. :mod:`hacore.core.evidence.units` decides what else would start them.
+another node by then. :mod:`hacore.core.operations.unit_starters` decides what else would start them.
 """
 
 from __future__ import annotations
@@ -19,8 +19,7 @@ from __future__ import annotations
 import re
 import signal
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from pathlib import Path
-from typing import Annotated, ClassVar
+from typing import Annotated
 
 from msgspec import Meta
 from msgspec.structs import replace
@@ -29,11 +28,8 @@ from hacore.core.evidence.observations import Observations, Software, Unit, Unit
 from hacore.core.evidence.units import (
     MACHINE_TARGET,
     STOPPED_STATES,
-    StarterAdvice,
-    StartLinks,
     explain_failed_start,
     explain_failed_stop,
-    find_starters,
     follow,
     has_ended_stop_command,
     is_abandoned,
@@ -64,21 +60,21 @@ from hacore.core.operations.driver import (
     ServiceError,
     Starters,
     Uses,
-    as_service_error,
 )
+from hacore.core.operations.unit_starters import StartLinks, find_starters
 from hacore.core.protocol.requests import EmitEvent
 from hacore.linux import procfs
 from hacore.linux.clock import now_s
-from hacore.linux.control_group import ControlGroup, find_root
+from hacore.linux.control_group import find_root
 from hacore.services import footprint, systemctl
-from hacore.services.execution import pause
+from hacore.services.execution import pause, wait_until
 from hacore.services.settings import Seconds, TypeSettings
 from hacore.services.systemctl import UnitProperties
 from hacore.services.unit import timer_unit, unit_hold
 from hacore.services.unit.unit_reader import (
     ENABLED_LINKS,
     UnitReader,
-    list_cgroup_paths,
+    list_cgroups,
     list_pids,
     read_start_links,
     split_names,
@@ -122,7 +118,7 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
     )
     settings = (UnitSettings,)
     is_identified_by_config = True
-    stop_timeout_s: ClassVar[float] = 90.0
+    stop_timeout_s = 90.0
     can_continue_elsewhere = False  # a kill cancels the job that systemd has queued
     runs_commands = True
 
@@ -155,19 +151,18 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
 
     def check_containment(self, sid: str, config: Config) -> Containment:
         """See :meth:`Killable.check_containment`."""
-        with as_service_error(sid):
-            reader = self._open(sid, config)
-            units = reader.read()
-            relevant = _select_relevant(units)
-            if reader.job:  # a oneshot job is meant to end with its processes
-                relevant = [unit for unit in relevant if unit.remains_after_exit]
-            if any(map(outlives_processes, relevant)):
-                return Containment(False, "its unit is oneshot or has RemainAfterExit=yes: it outlives its processes")
-            if failure := next(filter(None, map(explain_failed_stop, units)), ""):
-                return Containment(False, failure)
-            if pulled_in := _find_pulled_in(sid, units):
-                return Containment(False, f"its unit pulls in {', '.join(pulled_in)}, which a kill would not end")
-            return footprint.check_clients({pid for unit in units for pid in unit.pids})
+        reader = self._open(sid, config)
+        units = reader.read()
+        relevant = _select_relevant(units)
+        if reader.job:  # a oneshot job is meant to end with its processes
+            relevant = [unit for unit in relevant if unit.remains_after_exit]
+        if any(map(outlives_processes, relevant)):
+            return Containment(False, "its unit is oneshot or has RemainAfterExit=yes: it outlives its processes")
+        if failure := next(filter(None, map(explain_failed_stop, units)), ""):
+            return Containment(False, failure)
+        if pulled_in := _find_pulled_in(sid, units):
+            return Containment(False, f"its unit pulls in {', '.join(pulled_in)}, which a kill would not end")
+        return footprint.check_clients({pid for unit in units for pid in unit.pids})
 
     def observe_software(self, sid: str, config: Config) -> Software:
         """Return the units, their files or init scripts, and the programs of their start commands.
@@ -187,27 +182,32 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
 
         Raises :class:`NoSuchServiceError` if the unit does not exist, is masked, or is an unsuitable timer.
         """
-        with as_service_error(sid):
-            reader = self._open(sid, config)
-            units = reader.read()
-            _require_startable(reader)
-            return _prepare_systemd_starters(reader, units)
+        reader = self._open(sid, config)
+        parts, links = _read_startable(reader)
+        starters = find_starters(parts, links)
+        found = starters.found
+        if found and (ENABLED_LINKS / reader.name).is_symlink() and reader.name != parts[0]:
+            real_id = f"unit:{parts[0].removesuffix('.service')}"
+            found += (f"`systemctl disable` removes the alias {reader.name}, so use {real_id}",)
+        managed = tuple(f"unit:{name}" for name in reader.properties)
+        # systemd extends a stop to the units that require the stopped one, or are part of it.
+        bound = {name: (*it.required_by, *it.consists_of) for name, it in links.items()}
+        stopped = follow(reader.properties, lambda name: bound.get(name, ()))
+        outlasts_stop = bool(_find_remaining_starters(parts, links, stopped).found)
+        return Starters(found, commands=starters.commands, managed=managed, outlasts_stop=outlasts_stop)
 
     def check_prerequisites(self, sid: str, config: Config) -> None:
         """Check that the unit is installed, and is neither masked nor enabled."""
         reader = self._open(sid, config)
         try:
-            parts = [unit.name for unit in reader.read()]
-            _require_startable(reader)
-            links = read_start_links(sid, parts)
+            parts, links = _read_startable(reader)
         except NoSuchServiceError as problem:
             raise NotProvisionedError(str(problem)) from None
         except (ServiceError, OSError):  # a failure of systemctl shows no lack
             return
         # A unit that is merely active does not count, because hacore may just be starting it as another service.
-        advice = _find_remaining_starters(parts, links, stopped=links)
-        if advice.found:
-            raise NotProvisionedError(Starters(advice.found, commands=advice.commands).explain(sid, [self.node]))
+        if refusal := _find_remaining_starters(parts, links, stopped=links).explain(sid, [self.node]):
+            raise NotProvisionedError(refusal)
 
     def read_details(self, sid: str, config: Config) -> Details:
         """Return the names of the unit and its parts, and the first cgroup: for a wrapper, its instance's."""
@@ -216,9 +216,10 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
             units = reader.read()
         except (ServiceError, OSError):  # the journal has its output all the same
             return Details(reader.name)
-        paths = [path for unit in units if unit.pids for path in list_cgroup_paths(reader.properties[unit.name])]
-        cgroup = root and next(filter(Path.exists, (root / path.removeprefix("/") for path in paths)), None)
-        return Details(" ".join(unit.name for unit in units), cgroup)
+        cgroups = (
+            it for unit in units if unit.pids and root for it in list_cgroups(reader.properties[unit.name], root)
+        )
+        return Details(" ".join(unit.name for unit in units), next((it.path for it in cgroups if it.exists()), None))
 
     def start(self, sid: str, config: Config) -> None:
         """Start the unit; returns once it has been up for MIN_UPTIME_S, or after START_WAIT_S."""
@@ -226,28 +227,22 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
         units = reader.read()
         if not is_down(units[0]):
             return
-        failed = [unit.name for unit in units if is_down(unit) and _has_failures(reader.properties[unit.name])]
-        if failed:
+        restarted = {name for name, properties in reader.properties.items() if properties["NRestarts"] not in {"", "0"}}
+        if failed := [it.name for it in units if is_down(it) and (it.state == "failed" or it.name in restarted)]:
             systemctl.call(sid, "reset-failed", "--", *failed)  # hacore counts failures, not systemd
-        self._start_unit(reader, units[0].name)
+        systemctl.call(sid, "start", "--no-block", "--", units[0].name)
+        wait_until(lambda: not any(map(is_starting, list_needed(reader.read()))), START_WAIT_S, POLL_INTERVAL_S)
+        root, shown = find_root(), reader.properties.values()
+        footprint.settle(lambda: [pid for properties in shown for pid in list_pids(properties, root)], MIN_UPTIME_S)
         units = reader.remember(reader.read(), update_memory)
         if failure := explain_failed_start(units):
             raise ServiceError(f"{sid}: {failure}")
         self.claim(sid, config, ())  # only now, because systemd forgets the order of a unit that is down
 
-    def _start_unit(self, reader: UnitReader, name: str) -> None:
-        until_s = now_s() + START_WAIT_S
-        systemctl.call(reader.sid, "start", "--no-block", "--", name)
-        while any(map(is_starting, list_needed(reader.read()))) and now_s() < until_s:
-            pause(POLL_INTERVAL_S)
-        root, shown = find_root(), reader.properties.values()
-        footprint.settle(lambda: [pid for properties in shown for pid in list_pids(properties, root)], MIN_UPTIME_S)
-
     def claim(self, sid: str, config: Config, released_by: Collection[str]) -> None:
         """Leave the stop of the running units at a shutdown to hacore."""
         try:
-            units = self._open(sid, config).read()
-            unit_hold.hold(sid, _list_holdable(units))
+            unit_hold.hold(sid, _list_holdable(self._open(sid, config).read()))
         except (ServiceError, OSError) as problem:  # the unit runs as well without it
             self.emit(EmitEvent("operation_failed", {"sid": sid, "problem": str(problem)}))
 
@@ -260,8 +255,7 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
         kill_s, force_s = now_s() + timeout_s, now_s() + timeout_s / 2
         while not all(map(is_down, units := reader.read_with_shared())) and now_s() < kill_s + KILL_WAIT_S:
             reader.remember(units, record_stop_progress)
-            if unstopped := [unit.name for unit in units if lacks_stop_request(unit)]:
-                systemctl.call(sid, "stop", "--no-block", "--", *unstopped)
+            systemctl.queue_stops(sid, [unit.name for unit in units if lacks_stop_request(unit)])
             if now_s() >= force_s:  # a job may wait for hacore's own stop
                 unit_hold.stop_at_once(sid, [unit.name for unit in units if unit.state == "active"])
             for unit in units:
@@ -284,8 +278,8 @@ class SystemdDriver(Claiming, Inspectable, Killable, Packaged):
             unstopped = [unit.name for unit in units if unit.state == "active" or lacks_stop_request(unit)]
             unit_hold.stop_at_once(sid, unstopped)
             for unit in filter(has_ended_stop_command, units):
-                for process in earlier.get(unit.name, ()):  # found before that state, so none is a later stop command
-                    procfs.send_signal(process, signal.SIGKILL)
+                # These were found before that state, so none is a later stop command.
+                procfs.signal_all(earlier.get(unit.name, ()), signal.SIGKILL)
             earlier = _read_processes(units)
             pause(POLL_INTERVAL_S / 10)
         return [Units(reader.remember(units, record_stop_failure))]
@@ -322,7 +316,7 @@ def _require_startable(reader: UnitReader) -> None:
         raise NoSuchServiceError(f"{subject} activates {job}, not {reader.job}; give it the setting job={job}")
     if reader.named["RemainAfterElapse"] == "no":
         raise NoSuchServiceError(f"{subject} would be restarted after its last run; remove RemainAfterElapse=no")
-    _require_loaded(reader.sid, job, reader.executing)
+    _require_loaded(reader.sid, job, reader.properties.get(job, reader.named))
     timer_unit.require_movable(reader.sid, reader.name)
 
 
@@ -338,25 +332,16 @@ def _require_loaded(sid: str, name: str, properties: UnitProperties) -> None:
         raise NoSuchServiceError(f"{subject} cannot be loaded ({state}); see `systemctl status {name}`")
 
 
-def _prepare_systemd_starters(reader: UnitReader, units: Sequence[Unit]) -> Starters:
-    parts = [unit.name for unit in units]
-    links = read_start_links(reader.sid, parts)
-    advice = find_starters(parts, links)
-    found = advice.found
-    if found and (ENABLED_LINKS / reader.name).is_symlink() and reader.name != parts[0]:
-        real_id = f"unit:{parts[0].removesuffix('.service')}"
-        found += (f"`systemctl disable` removes the alias {reader.name}, so use {real_id}",)
-    managed = tuple(f"unit:{name}" for name in reader.properties)
-    # systemd extends a stop to the units that require the stopped one, or are part of it.
-    bound = {name: (*it.required_by, *it.consists_of) for name, it in links.items()}
-    stopped = follow([*reader.properties], lambda name: bound.get(name, ()))
-    outlasts_stop = bool(_find_remaining_starters(parts, links, stopped).found)
-    return Starters(found, commands=advice.commands, managed=managed, outlasts_stop=outlasts_stop)
+def _read_startable(reader: UnitReader) -> tuple[list[str], dict[str, StartLinks]]:
+    """Return the names of the parts, and the links of all that may start them. Raises :class:`NoSuchServiceError`."""
+    parts = [unit.name for unit in reader.read()]
+    _require_startable(reader)
+    return parts, read_start_links(reader.sid, parts)
 
 
 def _find_remaining_starters(
     parts: Sequence[str], links: Mapping[str, StartLinks], stopped: Collection[str]
-) -> StarterAdvice:
+) -> Starters:
     """Return the starters that a search would find once the ``stopped`` units are inactive."""
     # The links end at an active target of the machine. Its own starters were not read, so it stays a starter.
     complete = {name: it for name, it in links.items() if links.keys() >= {*it.started_by}}
@@ -373,10 +358,6 @@ def _list_holdable(units: Sequence[Unit]) -> list[str]:
     """Return the units that get a hold. That of a running job would keep a restart of hacore waiting."""
     active = [unit for unit in units if unit.state == "active" and is_service(unit.name)]
     return [unit.name for unit in (*list_needed(units), *active) if not is_down(unit)]
-
-
-def _has_failures(properties: UnitProperties) -> bool:
-    return properties["ActiveState"] == "failed" or properties["NRestarts"] not in {"", "0"}
 
 
 def _find_pulled_in(sid: str, units: Sequence[Unit]) -> list[str]:
@@ -401,26 +382,24 @@ def _request_stop(reader: UnitReader, units: Sequence[Unit]) -> None:
     just be reaching systemd.
     """
     if triggers := [unit.name for unit in units if is_trigger(unit.name) and not is_down(unit)]:
-        systemctl.call(reader.sid, "stop", "--no-block", "--", *triggers)
+        systemctl.queue_stops(reader.sid, triggers)
         units = reader.read_with_shared()  # a trigger may have started its job since the last reading
     names = list_unbound(units)
     for name in (units[0].name, *units[0].links.jobs):
         properties = reader.properties[name]
         if properties["LoadState"] == "loaded" or properties["ActiveState"] not in STOPPED_STATES:
             names.append(name)
-    if names:
-        systemctl.call(reader.sid, "stop", "--no-block", "--", *names)
+    systemctl.queue_stops(reader.sid, names)
 
 
 def _read_processes(units: Iterable[Unit]) -> dict[str, list[procfs.Process]]:
-    return {unit.name: [*filter(None, map(procfs.read_process, unit.pids))] for unit in units}
+    return {unit.name: procfs.read_processes(unit.pids) for unit in units}
 
 
 def _kill_cgroup(properties: UnitProperties, unit: Unit) -> None:
     """Kill the unit's control group; without cgroups v2, its processes one by one."""
     if root := find_root():
-        for path in list_cgroup_paths(properties):
-            ControlGroup(root / path.removeprefix("/")).kill()
+        for cgroup in list_cgroups(properties, root):
+            cgroup.kill()
     else:
-        for process in _read_processes([unit])[unit.name]:
-            procfs.send_signal(process, signal.SIGKILL)
+        procfs.signal_all(procfs.read_processes(unit.pids), signal.SIGKILL)

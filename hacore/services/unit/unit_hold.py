@@ -18,16 +18,15 @@ HACORE_UNIT = "hacore.service"
 
 def hold(sid: str, units: Collection[str]) -> None:
     """Hold each unit, unless that would make a cycle, which systemd breaks at any unit. Raises ServiceError."""
-    held = _list_held(sid, units)
-    if free := [unit for unit in units if unit not in held]:
-        for unit in sorted({*free} - _find_later_units(sid)):
+    if free := {*units}.difference(_list_held(sid, units)):
+        for unit in sorted(free - _find_later_units(sid)):
             _create_hold(sid, unit)
 
 
 def _create_hold(sid: str, unit: str) -> None:
     options = (f"--unit={name_hold(unit)}", f"--description=Leaves the stop of {unit} to hacore", "--collect")
     order = (f"--property=After={unit}", f"--property=Before={HACORE_UNIT}", "--remain-after-exit")
-    result = run(sid, ("systemd-run", "--no-block", *options, *order, "true"), systemctl.CALL_TIMEOUT_S, {})
+    result = run(sid, ("systemd-run", "--no-block", *options, *order, "true"), systemctl.CALL_TIMEOUT_S)
     result.require_success(f"{sid}: {unit} may be stopped out of order at a shutdown; systemd-run")
 
 
@@ -38,8 +37,7 @@ def release(sid: str, units: Collection[str]) -> None:
 
 def stop_at_once(sid: str, units: Collection[str]) -> None:
     """Begin the stops of the units, even if they are queued behind other jobs. Raises ServiceError."""
-    if units:
-        systemctl.call(sid, "stop", "--no-block", "--job-mode=ignore-dependencies", "--", *units)
+    systemctl.queue_stops(sid, units, "--job-mode=ignore-dependencies")
 
 
 def name_hold(unit: str) -> str:

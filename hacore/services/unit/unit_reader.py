@@ -19,21 +19,20 @@ from msgspec.structs import replace
 from hacore.core.evidence.observations import FailedCommand, TopProcess, Unit, UnitLinks, UnitMemory
 from hacore.core.evidence.units import (
     STOPPED_STATES,
-    StartLinks,
     link_sockets,
     list_activated_sockets,
     list_linked,
     list_own_parts,
     list_parts,
-    list_relevant,
 )
 from hacore.core.operations.driver import ServiceError
+from hacore.core.operations.unit_starters import StartLinks, list_relevant
 from hacore.linux import process_search, procfs
 from hacore.linux.clock import boot_id, now_s
 from hacore.linux.control_group import ControlGroup, find_root
-from hacore.linux.file_access import make_private_directory, read_head, replace_private
+from hacore.linux.file_access import read_head
 from hacore.services import systemctl
-from hacore.services.service_processes import service_file
+from hacore.services.service_processes import read_record, service_file, write_service_file
 from hacore.services.systemctl import STARTER_PROPERTIES, UnitProperties
 from hacore.services.unit import unit_hold
 
@@ -84,18 +83,14 @@ class UnitReader:
         self.sid, self.name, self.job, self._path = sid, name, job, service_file(home, sid, ".units")
         self.properties: dict[str, UnitProperties] = {}
         """By unit, as of the last reading. The named unit is the first."""
-        self._memories = _read_memories(self._path)
+        record = read_record(self._path, _Record, "; delete it")
+        self._memories = record.memories if record and record.boot == boot_id() else {}
         self._links: dict[str, UnitLinks] = {}
 
     @property
     def named(self) -> UnitProperties:
         """The properties of the named unit."""
         return next(iter(self.properties.values()))
-
-    @property
-    def executing(self) -> UnitProperties:
-        """The properties of the unit with the commands: the job of a timer, or else the named unit."""
-        return self.properties.get(self.job, self.named)
 
     def read(self) -> list[Unit]:
         """Return the unit and its own parts."""
@@ -138,8 +133,7 @@ class UnitReader:
         if changed:
             self._memories |= changed
             with suppress(OSError):  # a full disk must not prevent a probe or a stop
-                make_private_directory(self._path.parent)
-                replace_private(self._path, msgspec.json.encode(_Record(boot_id(), self._memories)))
+                write_service_file(self._path, msgspec.json.encode(_Record(boot_id(), self._memories)))
         return units
 
     def _show(self, names: Collection[str]) -> dict[str, UnitProperties]:
@@ -171,7 +165,7 @@ def _complete(
     return list_wanted()
 
 
-def list_cgroup_paths(properties: UnitProperties) -> tuple[str, str]:
+def _list_cgroup_paths(properties: UnitProperties) -> tuple[str, str]:
     """Return the possible paths of the unit's control group, which systemd forgets when the unit is inactive.
 
     systemd prefixes names that the kernel uses (memory.service) with _.
@@ -182,13 +176,17 @@ def list_cgroup_paths(properties: UnitProperties) -> tuple[str, str]:
     return f"{slices}/{properties['Id']}", f"{slices}/_{properties['Id']}"
 
 
+def list_cgroups(properties: UnitProperties, root: Path) -> list[ControlGroup]:
+    """Return the possible control groups of the unit."""
+    return [ControlGroup(root / path.removeprefix("/")) for path in _list_cgroup_paths(properties)]
+
+
 def list_pids(properties: UnitProperties, root: Path | None) -> set[int]:
     """Return the processes in the unit's control group. ``root`` is None without cgroups v2."""
-    paths = list_cgroup_paths(properties)
     if root:
-        return {pid for path in paths for pid in ControlGroup(root / path.removeprefix("/")).pids()}
+        return {pid for cgroup in list_cgroups(properties, root) for pid in cgroup.pids()}
     processes = [*process_search.processes_newest_first()]
-    return {pid for path in paths for pid in process_search.in_cgroup(processes, path)}
+    return {pid for path in _list_cgroup_paths(properties) for pid in process_search.in_cgroup(processes, path)}
 
 
 def _read_age_s(properties: UnitProperties, event: str) -> float:
@@ -216,6 +214,7 @@ def _parse_unit(properties: UnitProperties, links: UnitLinks, root: Path | None,
     pids, has_main = list_pids(properties, root), properties["ExitType"] != "cgroup"
     main_pid = int(properties["MainPID"] or 0) if has_main else 0
     has_unmet_condition = properties["ConditionResult"] == "no" and properties["ConditionTimestampMonotonic"] != "0"
+    has_restarted = properties["NRestarts"] not in {"", "0"}  # probes miss the state auto-restart, which lasts 0.1 s
     return Unit(
         name=properties["Id"],
         state=properties["ActiveState"],
@@ -226,7 +225,7 @@ def _parse_unit(properties: UnitProperties, links: UnitLinks, root: Path | None,
         type=properties["Type"],
         remains_after_exit=properties["RemainAfterExit"] == "yes",
         was_skipped=has_unmet_condition or properties["LoadState"] in {"masked", "not-found"},
-        has_just_restarted=_has_just_restarted(properties),
+        has_just_restarted=has_restarted and _read_age_s(properties, "ExecMainStart") < RECENT_RESTART_S,
         invocation=properties["InvocationID"],
         reload_pid=max(_find_command_pids(properties, "ExecReload"), default=0),
         pids=frozenset(pids),
@@ -251,13 +250,8 @@ def _find_command_pids(properties: UnitProperties, *keys: str) -> frozenset[int]
 
 
 def _list_top_processes(pids: Collection[int]) -> tuple[TopProcess, ...]:
-    processes = sorted(filter(None, map(procfs.read_process, pids)), key=lambda it: (it.start_ticks, it.pid))
+    processes = procfs.sort_by_age(procfs.read_processes(pids))
     return tuple(TopProcess(process.pid, process.session) for process in processes if process.parent not in pids)
-
-
-def _has_just_restarted(properties: UnitProperties) -> bool:
-    """Whether ``Restart=`` has recently started the unit. Probes miss ``auto-restart``: it usually lasts 0.1 s."""
-    return properties["NRestarts"] not in {"", "0"} and _read_age_s(properties, "ExecMainStart") < RECENT_RESTART_S
 
 
 def _parse_start_links(properties: UnitProperties) -> StartLinks:
@@ -278,14 +272,3 @@ def _parse_start_links(properties: UnitProperties) -> StartLinks:
         is_managed=unit_hold.name_hold(name) in split_names(properties, "Before"),
         install_source=source if "[Install]" in read_head(Path(source)).splitlines() else "",
     )
-
-
-def _read_memories(path: Path) -> dict[str, UnitMemory]:
-    """Return the memories of this boot."""
-    try:
-        record = msgspec.json.decode(path.read_bytes(), type=_Record)
-    except (FileNotFoundError, NotADirectoryError):
-        return {}
-    except msgspec.DecodeError as problem:
-        raise OSError(f"cannot read {path}: {problem}; delete it") from problem
-    return record.memories if record.boot == boot_id() else {}

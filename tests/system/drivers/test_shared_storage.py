@@ -3,14 +3,10 @@
 import subprocess
 from pathlib import Path
 
-from hacore.linux.shared_storage import SeenStorage, Storage, find_shared_storage
+from hacore.linux.shared_storage import SeenStorage, find_shared_storage
 from tests.support.file_server import mount_file_server
 from tests.support.needs import needs_fuse
 from tests.support.own_namespaces import in_own_namespaces, run_shell
-
-
-def describe() -> list[str]:
-    return [storage.description for storage in find_shared_storage()]
 
 
 @needs_fuse
@@ -18,10 +14,10 @@ def describe() -> list[str]:
 def test_unknown_file_system_counts_wherever_it_is_still_in_use(tmp_path: Path) -> None:
     share = tmp_path / "share"
     run_shell(f"mount -t tmpfs tmpfs {tmp_path}")
-    assert describe() == []
+    assert find_shared_storage() == []
     mount_file_server(share)
     run_shell(f"mount -i -o remount,bind,ro {share}")  # other mounts of it may be writable
-    assert find_shared_storage() == [Storage(f"{share} (fuse.server)", str(share))]
+    assert find_shared_storage() == [f"{share} (fuse.server)"]
 
     pipe = subprocess.PIPE
     seen = SeenStorage(tmp_path / "history")
@@ -29,6 +25,6 @@ def test_unknown_file_system_counts_wherever_it_is_still_in_use(tmp_path: Path) 
         assert container.stdout
         container.stdout.readline()
         run_shell(f"umount --lazy {share}")
-        assert find_shared_storage() == [Storage(f"{share} (fuse.server)", "")]
+        assert find_shared_storage() == [f"{share} (fuse.server)"]
         assert seen.update() == [f"{share} (fuse.server)"]
     assert seen.update() == [f"{share} (fuse.server), seen since the boot"]

@@ -2,14 +2,15 @@
 
 import pytest
 
-from hacore.core.evidence.units import StarterAdvice, StartLinks, find_starters, list_relevant
+from hacore.core.operations.driver import Starters
+from hacore.core.operations.unit_starters import StartLinks, find_starters, list_relevant
 
 BOOT = ("multi-user.target",)
 ENABLED = StartLinks(started_by=BOOT, enabled_for=BOOT)
 WANTED = StartLinks(started_by=("other.service",))
 
 
-def advise(parts: dict[str, StartLinks], others: dict[str, StartLinks]) -> StarterAdvice:
+def advise(parts: dict[str, StartLinks], others: dict[str, StartLinks]) -> Starters:
     machine = {"multi-user.target": StartLinks(started_by=("graphical.target",), is_active=True), **parts, **others}
     return find_starters([*parts], {name: machine[name] for name in list_relevant([*parts], machine)})
 
@@ -19,7 +20,7 @@ def advise(parts: dict[str, StartLinks], others: dict[str, StartLinks]) -> Start
     [StartLinks(), StartLinks(is_active=True, is_managed=True), StartLinks(started_by=("it.service", "other.service"))],
 )
 def test_unit_that_nothing_starts_is_no_starter(other: StartLinks) -> None:
-    assert advise({"it.service": WANTED}, {"other.service": other}) == StarterAdvice((), ())
+    assert advise({"it.service": WANTED}, {"other.service": other}) == Starters(())
 
 
 def test_parts_do_not_start_each_other() -> None:
@@ -28,10 +29,10 @@ def test_parts_do_not_start_each_other() -> None:
         "it.socket": StartLinks(started_by=("it.service",), is_active=True),
         "helper.service": StartLinks(started_by=("it.service",), enabled_for=("it.service",), is_active=True),
     }
-    assert advise(parts, {}) == StarterAdvice((), ())
-    assert advise(parts | {"it.socket": ENABLED}, {}) == StarterAdvice(
+    assert advise(parts, {}) == Starters(())
+    assert advise(parts | {"it.socket": ENABLED}, {}) == Starters(
         ("systemd starts it.socket with multi-user.target",),
-        ("systemctl stop it.service it.socket helper.service", "systemctl disable it.socket"),
+        commands=("systemctl stop it.service it.socket helper.service", "systemctl disable it.socket"),
     )
 
 

@@ -8,11 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from hacore.linux import procfs, shared_storage
-from hacore.linux.shared_storage import SeenStorage, Storage, find_shared_storage
-
-
-def describe() -> list[str]:
-    return [storage.description for storage in find_shared_storage()]
+from hacore.linux.shared_storage import SeenStorage, find_shared_storage
 
 
 @pytest.fixture
@@ -75,25 +71,25 @@ def test_disk_counts_unless_it_is_known_to_be_local(
     sysfs: Path, path: str, attributes: dict[str, str], is_shared: bool
 ) -> None:
     disk = add_disk(sysfs, path, attributes)
-    assert describe() == [f"the disk /dev/{disk.name}"] * is_shared
+    assert find_shared_storage() == [f"the disk /dev/{disk.name}"] * is_shared
 
 
 @pytest.mark.parametrize("paths", [0, 2])
 def test_multipath_map_counts_in_place_of_its_paths(sysfs: Path, paths: int) -> None:
     disks = [add_disk(sysfs, f"platform/host{number}/block/sd{'bc'[number]}", {}) for number in range(paths)]
     assemble(sysfs, "dm-2", {"dm/uuid": "LVM-x"}, assemble(sysfs, "dm-1", {"dm/uuid": "mpath-36001"}, *disks))
-    assert find_shared_storage() == [Storage("the disk /dev/dm-1", "/dev/dm-1")]
+    assert find_shared_storage() == ["the disk /dev/dm-1"]
 
 
 @pytest.mark.parametrize("name", ["dm-1", "md127", "bcache0"])
 def test_assembled_disk_counts_once_it_has_lost_a_member(sysfs: Path, name: str) -> None:
     member = add_disk(sysfs, "platform/host2/block/sdb", {})
     disk = assemble(sysfs, name, {}, member)
-    assert describe() == ["the disk /dev/sdb"]
+    assert find_shared_storage() == ["the disk /dev/sdb"]
     remove_disk(sysfs, member)
-    assert describe() == [f"the disk /dev/{name}"]
+    assert find_shared_storage() == [f"the disk /dev/{name}"]
     (disk / "slaves/sdb").unlink()
-    assert describe() == [f"the disk /dev/{name}"]
+    assert find_shared_storage() == [f"the disk /dev/{name}"]
 
 
 def test_disk_is_remembered_by_later_processes_until_the_next_boot(
@@ -117,7 +113,7 @@ def test_disk_is_remembered_although_the_history_cannot_be_saved(sysfs: Path) ->
 @pytest.mark.parametrize("target", ["0:57", "cifs-1", "9p-2"])
 def test_file_system_that_was_never_seen_mounted_counts(sysfs: Path, target: str) -> None:
     (sysfs / "class/bdi" / target).mkdir()
-    assert describe() == [f"an unmounted file system ({target.partition('-')[0]})"]
+    assert find_shared_storage() == [f"an unmounted file system ({target.partition('-')[0]})"]
 
 
 def mount(monkeypatch: pytest.MonkeyPatch, *mounts: procfs.Mount) -> None:
@@ -141,9 +137,9 @@ def test_read_only_share_hides_no_unmounted_one_of_its_type(sysfs: Path, monkeyp
     read_only = SHARE._replace(filesystem="cifs", is_read_only=True)
     mount(monkeypatch, read_only, read_only._replace(point="/bound"))
     (sysfs / "class/bdi/cifs-1").mkdir()
-    assert describe() == []
+    assert find_shared_storage() == []
     (sysfs / "class/bdi/cifs-2").mkdir()
-    assert describe() == ["an unmounted file system (cifs)"]
+    assert find_shared_storage() == ["an unmounted file system (cifs)"]
 
 
 def test_mounts_of_all_namespaces_count_once(sysfs: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -152,7 +148,7 @@ def test_mounts_of_all_namespaces_count_once(sysfs: Path, monkeypatch: pytest.Mo
     mount(monkeypatch, SHARE)
     foreign = [SHARE._replace(point="/bound"), SHARE._replace(device="0:58", filesystem="cifs")]
     monkeypatch.setattr(procfs, "read_mount_tables", lambda: [(1, [SHARE]), (2, foreign)])
-    assert find_shared_storage() == [Storage("/srv (nfs4)", "/srv"), Storage("/srv (cifs)", "")]
+    assert find_shared_storage() == ["/srv (nfs4)", "/srv (cifs)"]
     assert list(filter(shared_storage.is_local, ["/etc/a", "/srv/a", "relative"])) == ["/etc/a"]
 
 
@@ -174,13 +170,13 @@ def test_only_a_container_may_ignore_a_single_disk(
     (sysfs / "class/bdi/0:57").mkdir()
     assert len(find_shared_storage()) == count
     add_disk(sysfs, "platform/block/sdb", {})
-    assert "the disk /dev/sdb" in describe()
+    assert "the disk /dev/sdb" in find_shared_storage()
 
 
 def test_array_counts_if_any_of_its_disks_is_unknown(sysfs: Path) -> None:
     assemble(sysfs, "md0", {}, sysfs / "block/sda", sysfs / "block/gone")
     add_disk(sysfs, "virtual/block/md1", {})
-    assert describe() == ["the disk /dev/md0", "the disk /dev/md1"]
+    assert find_shared_storage() == ["the disk /dev/md0", "the disk /dev/md1"]
 
 
 def test_history_is_written_only_after_a_change(sysfs: Path) -> None:
