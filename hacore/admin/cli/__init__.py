@@ -5,6 +5,7 @@ The module of a subcommand is imported only when the subcommand is used, so that
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, NamedTuple, TypeAlias
@@ -127,39 +128,14 @@ Exit codes: 0 done; 1 failed; 2 usage error.
 """
 
 
-class CliError(click.ClickException):
-    """An error, shown in one paragraph."""
-
-    def show(self, file: Any = None) -> None:
-        from hacore.admin.cli.output import wrap
-
-        click.echo(wrap(self.message, "hacore: ", "  "), file=file, err=file is None)
-
-
 class CliUsageError(click.UsageError):
     """A usage error whose message fits the terminal. Examples and other indented lines are left as they are."""
 
     def format_message(self) -> str:
-        from hacore.admin.cli.output import wrap
+        from hacore.admin.cli.output import format_paragraph
 
         lines = f"Error: {self.message}".splitlines()  # click prints that word before the message
-        return "\n".join(it if it.startswith(" ") else wrap(it, "", "  ") for it in lines).removeprefix("Error: ")
-
-
-class MistakesCliError(click.ClickException):
-    """The mistakes in a file, shown as a compiler does: each begins a line with FILE:LINE."""
-
-    def show(self, file: Any = None) -> None:
-        from hacore.admin.cli.output import wrap
-
-        for line in self.message.split("\n"):
-            click.echo(wrap(line, "", "  "), file=file, err=file is None)
-
-
-class UpdateCliError(CliError):
-    """An update has started, but did not finish cleanly."""
-
-    exit_code = 3
+        return "\n".join(it if it.startswith(" ") else format_paragraph(it) for it in lines).removeprefix("Error: ")
 
 
 class LazyGroup(click.Group):
@@ -174,9 +150,8 @@ class LazyGroup(click.Group):
         return list(self._known)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        if cmd_name not in self._known:
+        if not (known := self._known.get(cmd_name)):
             return None
-        known = self._known[cmd_name]
         module, _, name = known.location.partition(":")
         command = getattr(import_without_gc(module if "." in module else f"{__name__}.{module}"), name)
         assert isinstance(command, click.Command)
@@ -219,21 +194,18 @@ class MainGroup(LazyGroup):
                 raise problem from None
             advice = suggest_usage(problem, failed, ctx.meta["words"])
             raise CliUsageError(f"{problem.format_message()}\n\n{advice}".strip(), failed) from None
-        except UpdateIncompleteError as error:
-            raise UpdateCliError(str(error)) from None
         except (click.ClickException, HacoreError, OSError) as error:  # any other is a bug, and keeps its traceback
-            from hacore.admin.api.file_text import ClusterFileError
+            from hacore.admin.cli.output import print_error
             from hacore.admin.cli.suggestions import find_equivalent
 
-            if isinstance(error, ClusterFileError):
-                raise MistakesCliError(str(error)) from None
-            text = error.format_message() if isinstance(error, click.ClickException) else str(error)
+            text = str(error)
             if isinstance(error, OSError):
-                if error.filename is None or isinstance(error, BrokenPipeError):
+                if error.filename is None:
                     raise
                 text = f"{error.filename}: {error.strerror}"
             advice = find_equivalent(ctx.meta["words"])
-            raise CliError(f"{text}. Hint: {advice}" if advice else text) from error
+            print_error(error, f"{text}. Hint: {advice}" if advice else text)
+            sys.exit(3 if isinstance(error, UpdateIncompleteError) else 1)
 
 
 def _find_default_directory() -> Path:
@@ -251,8 +223,11 @@ def _print_completion(ctx: click.Context, _: click.Parameter, shell: str | None)
         ctx.exit()
 
 
-NODE_HELP = "Change one machine. `hacore status` lists the nodes; systemd runs `hacore daemon node` on each."
-node = LazyGroup("node", NODE_SECTIONS, help=NODE_HELP)
+node = LazyGroup(
+    "node",
+    NODE_SECTIONS,
+    help="Change one machine. `hacore status` lists the nodes; systemd runs `hacore daemon node` on each.",
+)
 cluster = LazyGroup("cluster", CLUSTER_SECTIONS, help="Act on the whole cluster. `hacore export` shows its settings.")
 
 

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import json
-import textwrap
+import sys
+from collections import defaultdict
 from contextlib import suppress
 from itertools import chain
 from pathlib import Path
+from textwrap import TextWrapper
 from typing import Any
 
 import click
@@ -15,12 +17,7 @@ from hacore.admin.api.cluster_settings import SETTINGS, TIMING, format_default, 
 from hacore.admin.api.node_queries import QUERY_TIMEOUT_S, VALIDATION_TIMEOUT_S, format_parameters
 from hacore.admin.cli.api_calls import open_cluster, report, wait_option
 from hacore.admin.cli.completion import complete_node, node_argument
-from hacore.admin.cli.options import (
-    dry_run_option,
-    json_option,
-    seconds_option,
-    yes_option,
-)
+from hacore.admin.cli.options import dry_run_option, json_option, seconds_option, yes_option
 from hacore.admin.cli.output import confirm, format_value, print_answer, print_paragraph, print_step, wrap
 from hacore.admin.cli.plan_commands import report_change
 from hacore.admin.cli.timing_commands import format_timing_summary
@@ -33,13 +30,13 @@ from hacore.node.config.machine import load_config
 
 def _list_settings() -> str:
     """Return the lines of the help that explain the cluster's settings and their values."""
-    lines, indent = [], " " * 6
+    lines = []
     for name, declared in SETTINGS.items():
         default = format_default(name)
         lines.append(f"  {name}" if default in {None, ""} else f"  {name} (default: {format_value(default)})")
-        lines += textwrap.wrap(declared.setting.help, 76, initial_indent=indent, subsequent_indent=indent)
+        lines += TextWrapper(76, " " * 6, " " * 6).wrap(declared.setting.help)
         for value, meaning in declared.setting.choices.items():
-            lines += textwrap.wrap(meaning, 76, initial_indent=f"{indent}{value:15}", subsequent_indent=" " * 21)
+            lines += TextWrapper(76, f"      {value:15}", " " * 21).wrap(meaning)
     return "\n".join(lines)
 
 
@@ -65,10 +62,9 @@ NAME= (without a value) restores the default. `hacore export` shows the settings
 @dry_run_option
 @click.pass_obj
 def set_settings(directory: Path, changes: tuple[str, ...], wait_s: float | None, dry_run: bool) -> None:
-    wanted = dict(_parse_setting(text) for text in changes)
+    wanted = dict(map(_parse_setting, changes))
     operation = open_cluster().change_settings(wanted, dry_run=dry_run)
-    shown = {name: "default" if value is None else format_value(value) for name, value in wanted.items()}
-    lines = [f"{name}: {text}" for name, text in shown.items()]
+    lines = [f"{name}: default" if it is None else f"{name}: {format_value(it)}" for name, it in wanted.items()]
     if not dry_run and any(name.startswith(TIMING) for name in wanted):
         lines += format_timing_summary(directory)
     report_change(operation, "\n".join(lines), wait_s, dry_run=dry_run)
@@ -104,8 +100,7 @@ EXIT_INCOMPLETE = 3
     help="Wait this long, also for the store. The stops continue afterwards.",
 )
 @click.option("--cancel", is_flag=True, help="End the shutdown, so that the services start again.")
-@click.pass_context
-def shutdown(ctx: click.Context, timeout_s: float, cancel: bool) -> None:
+def shutdown(timeout_s: float, cancel: bool) -> None:
     """Stop all services of the cluster in the reverse of their start order, and wait for that.
 
     \b
@@ -126,69 +121,18 @@ def shutdown(ctx: click.Context, timeout_s: float, cancel: bool) -> None:
         operation.wait(max(0.0, timeout_s - round(now_s() - began_s)))
     except (OperationFailedError, WaitTimeoutError) as problem:
         print_step(f"hacore: {problem}")
-        ctx.exit(EXIT_INCOMPLETE)
+        sys.exit(EXIT_INCOMPLETE)
     if cancel:
         print_paragraph("The cluster is not shut down; `hacore status` shows which services run again.")
     else:
         print_paragraph("All managed services are stopped, until the next boot or `hacore cluster shutdown --cancel`.")
 
 
-DEVICE_HELP = """Add, test or remove the fence devices that can switch NODE off.
-
-\b
-Examples:
-  hacore node device node1 fence_ipmilan --set ip=10.0.0.11 --set lanplus=1 \\
-      --set username=admin --secret password=/etc/hacore/ipmi-password
-  hacore node device node1            test its devices; this switches nothing
-  hacore node device node1 --remove
-  hacore node device                  list all devices, and the usable agents
-
-Fence devices are optional, except in a pair. Without one, the services of a lost node are recovered once its watchdog
-must have reset it. With one, they are recovered as soon as the device reports that it has switched the node off. The
-node then stays off until you power it on.
-
-AGENT is from the package fence-agents, which every node needs. It must be able to cut a node's power and to report
-that. Its manual page lists its parameters, which are checked before anything is stored. Pass passwords with --secret:
-FILE contains only the password, and must exist on every node. --set refuses them, because other users can read command
-lines, and because it stores parameters in plain text.
-
-Each new device becomes a new level, and the levels are tried in order until one succeeds. With --level, a device joins
-an existing level, whose devices are used together, such as those of two power supplies.
-
-Run the test on every node, because each must reach the devices of the others. A device that reports off although NODE
-is running controls another machine.
-
-Exit codes: 0 done; 1 refused, or a tested device does not work; 2 usage error.
-"""
-
-FENCE_HELP = """Switch NODE off or reset it, and recover its services on other nodes.
-
-\b
-Examples:
-  hacore node fence node3
-  hacore node fence node3 --already-off    you have checked that it is off
-
-Use it if NODE is faulty in a way that hacore cannot detect: a service cannot be stopped, or a disk or a network card
-fails now and then. If NODE still works, move its services away instead: `hacore node drain NODE`.
-
-The fence devices of NODE switch it off, and it stays off until you power it on. Without devices, or if they fail, its
-watchdog resets it, and it rejoins. That holds even if its services are declared safe to kill, unless NODE cannot read
-the store: it then acts as any isolated node. A node whose services are all stopped is not reset, because its
-watchdog is closed.
-
-In a pair, this also works while the store is down. Run it on the other machine, as root; it then takes the store over.
-
---already-off switches nothing: you confirm that NODE is powered off. If it is still running, its services will run
-twice and may corrupt data. `hacore status` asks for this when hacore cannot determine whether they still run: if NODE
-has failed during an update, or together with the nodes that could have kept its services running.
-"""
-
-
 def _parse_pairs(_: click.Context, __: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
     return dict(_split_assignment(text, "ip=10.0.0.11") for text in values)
 
 
-@click.command(help=DEVICE_HELP)
+@click.command()
 @click.argument("node", required=False, shell_complete=complete_node)
 @click.argument("agent", required=False)
 @click.option(
@@ -218,6 +162,33 @@ def device(
     timeout_s: float,
     as_json: bool,
 ) -> None:
+    """Add, test or remove the fence devices that can switch NODE off.
+
+    \b
+    Examples:
+      hacore node device node1 fence_ipmilan --set ip=10.0.0.11 --set lanplus=1 \\
+          --set username=admin --secret password=/etc/hacore/ipmi-password
+      hacore node device node1            test its devices; this switches nothing
+      hacore node device node1 --remove
+      hacore node device                  list all devices, and the usable agents
+
+    Fence devices are optional, except in a pair. Without one, the services of a lost node are recovered once its
+    watchdog must have reset it. With one, they are recovered as soon as the device reports that it has switched the
+    node off. The node then stays off until you power it on.
+
+    AGENT is from the package fence-agents, which every node needs. It must be able to cut a node's power and to report
+    that. Its manual page lists its parameters, which are checked before anything is stored. Pass passwords with
+    --secret: FILE contains only the password, and must exist on every node. --set refuses them, because other users can
+    read command lines, and because it stores parameters in plain text.
+
+    Each new device becomes a new level, and the levels are tried in order until one succeeds. With --level, a device
+    joins an existing level, whose devices are used together, such as those of two power supplies.
+
+    Run the test on every node, because each must reach the devices of the others. A device that reports off although
+    NODE is running controls another machine.
+
+    Exit codes: 0 done; 1 refused, or a tested device does not work; 2 usage error.
+    """
     if remove and (agent or not node):
         raise click.UsageError("--remove requires NODE, and takes no AGENT; --level chooses among its devices")
     if not agent and (plain or secret or (level and not remove)):
@@ -255,13 +226,14 @@ def _list_devices(as_json: bool) -> None:
 def _list_agents() -> None:
     from hacore.admin.machine.fence_devices import find_agents
 
-    reasons = find_agents(VALIDATION_TIMEOUT_S)
-    usable = ", ".join(agent for agent in reasons if not reasons[agent])
+    by_reason = defaultdict(list)
+    for agent, reason in find_agents(VALIDATION_TIMEOUT_S).items():
+        by_reason[reason].append(agent)
+    usable = ", ".join(by_reason.pop("", ()))
     click.echo()
     print_paragraph(f"usable agents: {usable}" if usable else "no usable agents here; install the package fence-agents")
-    for reason in sorted(set(reasons.values()) - {""}):
-        agents = ", ".join(agent for agent in reasons if reasons[agent] == reason)
-        print_paragraph(f"not usable: {agents}: {reason}")
+    for reason, agents in sorted(by_reason.items()):
+        print_paragraph(f"not usable: {', '.join(agents)}: {reason}")
 
 
 def _test_devices(node: str, timeout_s: float, as_json: bool) -> None:
@@ -272,36 +244,56 @@ def _test_devices(node: str, timeout_s: float, as_json: bool) -> None:
         lines.append(f"level {answer.level}  {answer.agent}  {answer.state}  {answer.duration_s:.1f} s")
         lines += (wrap(text, "  ") for text in (format_parameters(stored["parameters"]), answer.problem) if text)
     print_answer(dump(answers), lines, as_json)
-    click.get_current_context().exit(1 if any(answer.problem for answer in answers) else 0)
+    sys.exit(1 if any(answer.problem for answer in answers) else 0)
 
 
-@click.command(help=FENCE_HELP)
+@click.command()
 @node_argument
 @click.option("--already-off", is_flag=True, help="Only confirm that NODE is powered off.")
 @yes_option
 @wait_option
 @click.pass_obj
 def fence(directory: Path, *, node: str, already_off: bool, yes: bool, wait_s: float | None) -> None:
+    """Switch NODE off or reset it, and recover its services on other nodes.
+
+    \b
+    Examples:
+      hacore node fence node3
+      hacore node fence node3 --already-off    you have checked that it is off
+
+    Use it if NODE is faulty in a way that hacore cannot detect: a service cannot be stopped, or a disk or a network
+    card fails now and then. If NODE still works, move its services away instead: `hacore node drain NODE`.
+
+    The fence devices of NODE switch it off, and it stays off until you power it on. Without devices, or if they fail,
+    its watchdog resets it, and it rejoins. That holds even if its services are declared safe to kill, unless NODE
+    cannot read the store: it then acts as any isolated node. A node whose services are all stopped is not reset,
+    because its watchdog is closed.
+
+    In a pair, this also works while the store is down. Run it on the other machine, as root; it then takes the store
+    over.
+
+    --already-off switches nothing: you confirm that NODE is powered off. If it is still running, its services will run
+    twice and may corrupt data. `hacore status` asks for this when hacore cannot determine whether they still run: if
+    NODE has failed during an update, or together with the nodes that could have kept its services running.
+    """
     try:
         cluster = open_cluster()
         here = ", ".join(cluster.check_fencing(node)) or "no services"
     except StoreUnavailableError:
         if already_off or not load_config(directory).is_pair:
             raise
-        _fence_without_store(directory, node, yes=yes)
+        from hacore.admin.api.setup.recover import fence_peer
+
+        confirm(f"The store is down. Switch {node} off, and continue on this machine alone?", yes)
+        fence_peer(directory, node, print_step)
+        print_paragraph(f"{node} is off, and this machine has taken over; {node} rejoins when you switch it on")
         return
-    if already_off and not yes:
-        confirm(f"If {node} is still running, its services will run twice and may corrupt data. Is {node} powered off?")
-    elif not yes:
-        confirm(f"Everything on {node} will end by force ({here}). Continue?")
-    summary = f"Requested the fencing of {node}."
-    report(cluster.confirm_off(node) if already_off else cluster.fence(node), wait_s, summary)
-
-
-def _fence_without_store(directory: Path, node: str, *, yes: bool) -> None:
-    from hacore.admin.api.setup.recover import fence_peer
-
-    if not yes:
-        confirm(f"The store is down. Switch {node} off, and continue on this machine alone?")
-    fence_peer(directory, node, print_step)
-    print_paragraph(f"{node} is off, and this machine has taken over; {node} rejoins when you switch it on")
+    if already_off:
+        confirm(
+            f"If {node} is still running, its services will run twice and may corrupt data. Is {node} powered off?", yes
+        )
+        operation = cluster.confirm_off(node)
+    else:
+        confirm(f"Everything on {node} will end by force ({here}). Continue?", yes)
+        operation = cluster.fence(node)
+    report(operation, wait_s, f"Requested the fencing of {node}.")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+import sys
 import tempfile
 import tomllib
 from collections.abc import Callable
@@ -20,7 +21,6 @@ from hacore.admin.api.file_text import ClusterFileError, Mistakes
 from hacore.admin.api.file_words import OWN_RULES, store_rule
 from hacore.admin.api.redundancy import simulate_failures
 from hacore.admin.api.write_path import Applied
-from hacore.admin.cli import CliError, MistakesCliError
 from hacore.admin.cli.api_calls import open_cluster, report, wait_option
 from hacore.admin.cli.completion import complete_service
 from hacore.admin.cli.options import (
@@ -31,7 +31,16 @@ from hacore.admin.cli.options import (
     restart_option,
     seconds_option,
 )
-from hacore.admin.cli.output import print_answer, print_json, print_lines, print_paragraph, wrap
+from hacore.admin.cli.output import (
+    format_paragraph,
+    print_answer,
+    print_error,
+    print_json,
+    print_lines,
+    print_paragraph,
+    print_warning,
+    wrap,
+)
 from hacore.admin.cli.plan_commands import (
     dump_plan,
     dump_redundancy,
@@ -42,63 +51,43 @@ from hacore.admin.cli.plan_commands import (
 )
 from hacore.admin.cli.service_commands import rule_option, split_names
 from hacore.core.documents.redaction import MASK
-from hacore.core.documents.rules import (
-    CheckOfNode,
-    describe_rule,
-)
+from hacore.core.documents.rules import CheckOfNode, describe_rule
 from hacore.core.documents.schema import dump
 from hacore.core.errors import HacoreError, InvalidInputError, RefusedError
 from hacore.core.protocol.requests import JSON
 from hacore.node.stores.encoding import parse_json
 
-EXPORT_HELP = """Print the services, rules, fence devices and settings as a TOML file for `hacore apply`.
 
-\b
-Examples:
-  hacore export > cluster.toml
-  hacore export proc:web
-  hacore export --schema > cluster.schema.json
-
-With SERVICE, prints only that service and its rules. Keys that have their defaults are left out.
-
-The file does not state where services run, so it stays the same after a failover. Passwords and environment variables
-are masked, and `hacore apply` refuses a masked value. Secrets that are kept in files on the nodes need no mask.
-"""
-
-APPLY_HELP = """Make the services, rules, fence devices and settings agree with FILE, in one transaction.
-
-\b
-Examples:
-  hacore apply cluster.toml --dry-run
-  hacore apply cluster.toml --prune --restart now
-
-Lists the differences, and the services that are moved, started, stopped or restarted. If FILE has a mistake, or a
-change is refused, nothing is written. `hacore export` prints a file to begin with.
-
-An entry in FILE replaces that entry as a whole. The node of a service counts only when the service is added. --prune
-removes no service that may be running: set its state to stopped first.
-
-Exit codes: 0 applied, or nothing to change (--json has the key changed); 1 nothing was written, unless the message
-states otherwise; 2 usage error.
-"""
-
-
-@click.command(help=EXPORT_HELP)
+@click.command()
 @click.argument("sid", metavar="[SERVICE]", required=False, shell_complete=complete_service)
 @click.option("--secrets", is_flag=True, help="Show environment variables and passwords, too.")
 @click.option("--schema", is_flag=True, help="Print the JSON Schema of the file instead; needs no cluster.")
 @json_option
 def export(sid: str | None, *, secrets: bool, schema: bool, as_json: bool) -> None:
+    """Print the services, rules, fence devices and settings as a TOML file for `hacore apply`.
+
+    \b
+    Examples:
+      hacore export > cluster.toml
+      hacore export proc:web
+      hacore export --schema > cluster.schema.json
+
+    With SERVICE, prints only that service and its rules. Keys that have their defaults are left out.
+
+    The file does not state where services run, so it stays the same after a failover. Passwords and environment
+    variables are masked, and `hacore apply` refuses a masked value. Secrets that are kept in files on the nodes need no
+    mask.
+    """
     if schema:
         print_json(make_schema())
         return
     exported = open_cluster().export(sid, secrets=secrets)
     print_answer(exported.tables, [exported.text.removesuffix("\n")], as_json)
     for warning in exported.warnings:
-        click.echo(wrap(warning, "warning: ", "  "), err=True)
+        print_warning(warning)
 
 
-@click.command(help=APPLY_HELP)
+@click.command()
 @cluster_file_argument
 @dry_run_option
 @click.option("--prune", is_flag=True, help="Remove what FILE does not name; such settings get their defaults.")
@@ -106,6 +95,22 @@ def export(sid: str | None, *, secrets: bool, schema: bool, as_json: bool) -> No
 @wait_option
 @json_option
 def apply(*, path: Path, dry_run: bool, prune: bool, restart: str, wait_s: float | None, as_json: bool) -> None:
+    """Make the services, rules, fence devices and settings agree with FILE, in one transaction.
+
+    \b
+    Examples:
+      hacore apply cluster.toml --dry-run
+      hacore apply cluster.toml --prune --restart now
+
+    Lists the differences, and the services that are moved, started, stopped or restarted. If FILE has a mistake, or a
+    change is refused, nothing is written. `hacore export` prints a file to begin with.
+
+    An entry in FILE replaces that entry as a whole. The node of a service counts only when the service is added.
+    --prune removes no service that may be running: set its state to stopped first.
+
+    Exit codes: 0 applied, or nothing to change (--json has the key changed); 1 nothing was written, unless the message
+    states otherwise; 2 usage error.
+    """
     applied = open_cluster().apply(path, prune=prune, restart=restart == "now", dry_run=dry_run)
     answer = {
         "changed": applied.is_changed,
@@ -116,54 +121,60 @@ def apply(*, path: Path, dry_run: bool, prune: bool, restart: str, wait_s: float
     report(applied, None if dry_run else wait_s, as_json=as_json)
 
 
-IMPORT_HELP = """Translate the configuration of Pacemaker or Proxmox VE HA, and print a file for `hacore apply`.
-
-\b
-Examples:
-  cibadmin --query | hacore import - > cluster.toml
-  hacore import /etc/pve > cluster.toml
-
-Needs no cluster, and changes nothing. FILE is a CIB in XML; or Proxmox's resources.cfg, rules.cfg, groups.cfg and
-datacenter.cfg, or their directory; `-` is stdin. The printed file begins with the things to do, such as creating files
-for passwords, and comments state each difference. The last line on stderr counts the services that will be protected.
-
-A CIB's status shows what runs where. The first `hacore apply` changes none of that: a service that Pacemaker does not
-run is imported as stopped, and one that would be moved or stopped as unmanaged. So is one that needs something which is
-not imported: cluster file systems, most clones, promotion other than DRBD's, bundles, remote nodes, rule expressions.
-
-Exit codes: 0 the file is ready; 3 it lists things to do; 4 something that may run will not be protected, or nothing
-will; 1 a FILE cannot be read, and no file is printed; 2 usage error.
-"""
-
-
-@click.command("import", help=IMPORT_HELP)
+@click.command()
 @click.argument("paths", metavar="FILE...", nargs=-1, required=True, type=click.Path(path_type=Path, allow_dash=True))
 @json_option
 def import_files(paths: tuple[Path, ...], as_json: bool) -> None:
+    """Translate the configuration of Pacemaker or Proxmox VE HA, and print a file for `hacore apply`.
+
+    \b
+    Examples:
+      cibadmin --query | hacore import - > cluster.toml
+      hacore import /etc/pve > cluster.toml
+
+    Needs no cluster, and changes nothing. FILE is a CIB in XML; or Proxmox's resources.cfg, rules.cfg, groups.cfg and
+    datacenter.cfg, or their directory; `-` is stdin. The printed file begins with the things to do, such as creating
+    files for passwords, and comments state each difference. The last line on stderr counts the services that will be
+    protected.
+
+    A CIB's status shows what runs where. The first `hacore apply` changes none of that: a service that Pacemaker does
+    not run is imported as stopped, and one that would be moved or stopped as unmanaged. So is one that needs something
+    which is not imported: cluster file systems, most clones, promotion other than DRBD's, bundles, remote nodes, rule
+    expressions.
+
+    Exit codes: 0 the file is ready; 3 it lists things to do; 4 something that may run will not be protected, or nothing
+    will; 1 a FILE cannot be read, and no file is printed; 2 usage error.
+    """
     from hacore.admin.importing import translate_files
 
     result = translate_files(paths)
     tasks, text = result.list_tasks(), result.render()
     lines = [wrap(f"Things to do: {len(tasks)}; see the top of the file.")] if tasks else []
     if result.left_out:
-        lines.append(wrap(", ".join(result.left_out), "Not imported: ", "  "))
+        lines.append(format_paragraph(", ".join(result.left_out), "Not imported: "))
     try:
         with Mistakes() as mistakes:
             redundancy = simulate_failures(parse_tables(tomllib.loads(text), mistakes), mistakes)
         lines += format_redundancy(redundancy)
     except HacoreError as problem:
         redundancy = None
-        lines.append(wrap(f"No service will be protected until you correct the file: {problem}", indent="  "))
+        lines.append(format_paragraph(f"No service will be protected until you correct the file: {problem}"))
     if as_json:
-        remarks = {"remarks": dump(result.list_remarks()), "general_differences": result.general_differences}
-        protection = {"left_out": result.left_out, "protection": redundancy and dump_redundancy(redundancy)}
-        print_json({"file": result.to_tables(), "tasks": dump(tasks), **protection, **remarks})
+        answer = {
+            "file": result.to_tables(),
+            "tasks": dump(tasks),
+            "left_out": result.left_out,
+            "protection": redundancy and dump_redundancy(redundancy),
+            "remarks": dump(result.list_remarks()),
+            "general_differences": result.general_differences,
+        }
+        print_json(answer)
     else:
         click.echo(text, nl=False)
         click.echo("\n".join(lines), err=True)
     if not (redundancy and redundancy.is_met) or redundancy.unmanaged or result.left_out:
-        click.get_current_context().exit(4)
-    click.get_current_context().exit(3 if tasks else 0)
+        sys.exit(4)
+    sys.exit(3 if tasks else 0)
 
 
 EDIT_HELP = f"""Open the services, rules, fence devices and settings in $VISUAL or $EDITOR, as a cluster file.
@@ -241,35 +252,10 @@ def _edit_until_applied(path: Path, apply_edits: Callable[..., Applied]) -> Appl
                 click.echo("applied")
                 return applied
         except ClusterFileError as problem:
-            MistakesCliError(str(problem).replace(f"{path}:", "line ")).show()
+            print_error(problem, str(problem).replace(f"{path}:", "line "))
         except HacoreError as problem:
-            CliError(str(problem)).show()
+            print_error(problem, str(problem))
         click.confirm("Edit again?", default=True, abort=True)
-
-
-RULE_HELP = """Add the rule ID for one or more services, or remove it.
-
-\b
-Examples:
-  hacore cluster rule near proc:web proc:db --together
-  hacore cluster rule spread proc:web1 proc:web2 --apart --dry-run
-  hacore cluster rule big proc:a proc:b --prefer node1,node2 --strict
-  hacore cluster rule boot vm:101 --after vm:100 --timeout 2min
-  hacore cluster rule gateway ocf:vip --check-command 'ping -c 1 192.0.2.1'
-  hacore cluster rule spread --remove
-
-A plain rule for one service needs no ID: see --prefer and --requires in `hacore set --help`. `hacore export` shows all
-rules.
-
-Running services are moved at once if the rule requires it; the command lists them. A rule is refused if it cannot be
-followed, or if it would switch off another rule.
-
-With --after, running services are not restarted, and stops are not ordered. With --requires, the services also stop
-when the required one stops, crashes or moves, and start when it runs again; its planned stop waits for theirs.
-
-With a check, the services run only on nodes where it passes. Every node runs it, as root. If it fails everywhere,
-nothing is stopped.
-"""
 
 
 def _parse_preferences(ctx: click.Context, option: click.Parameter, texts: tuple[str, ...]) -> JSON:
@@ -283,7 +269,7 @@ def _parse_preferences(ctx: click.Context, option: click.Parameter, texts: tuple
     return priorities if "=" in "".join(names) else names
 
 
-@click.command(help=RULE_HELP)
+@click.command()
 @click.argument("id_", metavar="ID")
 @click.argument("sids", metavar="SERVICE...", nargs=-1, shell_complete=complete_service)
 @rule_option(
@@ -304,6 +290,29 @@ def _parse_preferences(ctx: click.Context, option: click.Parameter, texts: tuple
 @click.option("--remove", is_flag=True, help="Remove the rule ID.")
 @dry_run_option
 def rule(id_: str, sids: tuple[str, ...], remove: bool, dry_run: bool, **options: Any) -> None:
+    """Add the rule ID for one or more services, or remove it.
+
+    \b
+    Examples:
+      hacore cluster rule near proc:web proc:db --together
+      hacore cluster rule spread proc:web1 proc:web2 --apart --dry-run
+      hacore cluster rule big proc:a proc:b --prefer node1,node2 --strict
+      hacore cluster rule boot vm:101 --after vm:100 --timeout 2min
+      hacore cluster rule gateway ocf:vip --check-command 'ping -c 1 192.0.2.1'
+      hacore cluster rule spread --remove
+
+    A plain rule for one service needs no ID: see --prefer and --requires in `hacore set --help`. `hacore export` shows
+    all rules.
+
+    Running services are moved at once if the rule requires it; the command lists them. A rule is refused if it cannot
+    be followed, or if it would switch off another rule.
+
+    With --after, running services are not restarted, and stops are not ordered. With --requires, the services also stop
+    when the required one stops, crashes or moves, and start when it runs again; its planned stop waits for theirs.
+
+    With a check, the services run only on nodes where it passes. Every node runs it, as root. If it fails everywhere,
+    nothing is stopped.
+    """
     if remove:
         if sids or any(options.values()):
             raise click.UsageError(f"--remove takes only the rule's ID: `hacore cluster rule {id_} --remove`")
@@ -322,34 +331,32 @@ def rule(id_: str, sids: tuple[str, ...], remove: bool, dry_run: bool, **options
     report_change(added, "\n".join([f"added {id_}: {describe_rule(rule)}", *effects]), dry_run=dry_run)
 
 
-DOCUMENT_HELP = """Show what the store contains, as JSON, or repair an invalid part of it.
-
-\b
-Examples:
-  hacore cluster document                       list all documents
-  hacore cluster document resources proc:web
-  hacore cluster document resources proc:web max_restart --set 3
-  hacore cluster document settings scheduler --delete
-
-KEY is the document. Each PATH is a name or an index in it, from the outside to the inside.
-
-hacore leaves out what it cannot use in a document: an unreadable setting has its default, and a service with an
-unreadable configuration is left alone. `hacore status` lists such parts, with the command that repairs each. A change
-is refused if it makes another part invalid, or if the other commands would refuse it.
-
-The documents resources, members and manager/status can only be replaced as a whole, not deleted. If the record of a
-service is deleted from manager/status, the service is managed like a new one, on its configured node. Make sure that it
-runs on no other node.
-"""
-
-
-@click.command(help=DOCUMENT_HELP)
+@click.command()
 @click.argument("key", required=False)
 @click.argument("path", nargs=-1)
 @click.option("--set", "value", metavar="VALUE", help="Replace the part by this JSON or text.")
 @click.option("--delete", is_flag=True, help="Delete the part. A deleted setting has its default.")
 @click.option("--secrets", is_flag=True, help="Show environment variables and passwords, too.")
 def document(*, key: str | None, path: tuple[str, ...], value: str | None, delete: bool, secrets: bool) -> None:
+    """Show what the store contains, as JSON, or repair an invalid part of it.
+
+    \b
+    Examples:
+      hacore cluster document                       list all documents
+      hacore cluster document resources proc:web
+      hacore cluster document resources proc:web max_restart --set 3
+      hacore cluster document settings scheduler --delete
+
+    KEY is the document. Each PATH is a name or an index in it, from the outside to the inside.
+
+    hacore leaves out what it cannot use in a document: an unreadable setting has its default, and a service with an
+    unreadable configuration is left alone. `hacore status` lists such parts, with the command that repairs each. A
+    change is refused if it makes another part invalid, or if the other commands would refuse it.
+
+    The documents resources, members and manager/status can only be replaced as a whole, not deleted. If the record of a
+    service is deleted from manager/status, the service is managed like a new one, on its configured node. Make sure
+    that it runs on no other node.
+    """
     if delete and value is not None:
         raise click.UsageError("give either --set or --delete")
     if key is None and (delete or value is not None):
@@ -363,11 +370,9 @@ def document(*, key: str | None, path: tuple[str, ...], value: str | None, delet
     elif value is None:
         print_json(documents.read(key, path, secrets=secrets))
     else:
-        try:
-            parsed = parse_json(value)
-        except (ValueError, RecursionError):
-            parsed = value
-        documents.replace(key, path, parsed)
+        with suppress(ValueError, RecursionError):  # then it is a text
+            value = parse_json(value)
+        documents.replace(key, path, value)
         click.echo(f"{' '.join((key, *path))}: replaced")
 
 

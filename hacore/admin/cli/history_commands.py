@@ -2,24 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from contextlib import suppress
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING
 
 import click
-from msgspec import to_builtins
 
 from hacore.admin.cli.api_calls import read_cluster
 from hacore.admin.cli.completion import complete_node, complete_service
 from hacore.admin.cli.options import json_option
 from hacore.admin.cli.output import print_answer, print_warnings, wrap
+from hacore.admin.explain.wording import format_time
 from hacore.core.documents.time_units import parse_duration
 from hacore.core.errors import InvalidInputError, StoreError
 from hacore.linux.clock import time_of_day_s
-
-if TYPE_CHECKING:
-    from hacore.admin.explain.why import Answer
 
 
 def _complete_subject(ctx: click.Context, parameter: click.Parameter, typed: str) -> list[str]:
@@ -28,27 +23,26 @@ def _complete_subject(ctx: click.Context, parameter: click.Parameter, typed: str
 
 subject_argument = click.argument("subject", metavar="[SERVICE|NODE]", default="", shell_complete=_complete_subject)
 
-WHY_HELP = """Explain the state of a service, a node or the whole cluster, in one paragraph.
 
-\b
-Examples:
-  hacore why proc:web    why it is down, or why it has moved
-  hacore why node2       why it was fenced or reset
-  hacore why             what the cluster is waiting for
-
-For a service that is down, the answer has the cause, what happens next, and what to do. For one that runs, it has the
-reason for its last move or restart. For a node, it has the last fencing, reset or outage. The answer is the same on
-every node, and names the evidence that it lacks.
-
-Exit codes: 0 explained; 1 the name is unknown, or the store cannot be read.
-"""
-
-
-@click.command(help=WHY_HELP)
+@click.command()
 @subject_argument
 @click.option("-v", "--verbose", is_flag=True, help="Add the timeline, with the protocol's rows.")
 @json_option
 def why(subject: str, verbose: bool, as_json: bool) -> None:
+    """Explain the state of a service, a node or the whole cluster, in one paragraph.
+
+    \b
+    Examples:
+      hacore why proc:web    why it is down, or why it has moved
+      hacore why node2       why it was fenced or reset
+      hacore why             what the cluster is waiting for
+
+    For a service that is down, the answer has the cause, what happens next, and what to do. For one that runs, it has
+    the reason for its last move or restart. For a node, it has the last fencing, reset or outage. The answer is the
+    same on every node, and names the evidence that it lacks.
+
+    Exit codes: 0 explained; 1 the name is unknown, or the store cannot be read.
+    """
     from hacore.admin.api.status_reader import diagnose_outage
 
     try:
@@ -56,30 +50,11 @@ def why(subject: str, verbose: bool, as_json: bool) -> None:
     except StoreError:
         print_warnings(diagnose_outage(click.get_current_context().obj))
         raise
-    print_answer(to_builtins(answer), _format_answer(answer, verbose=verbose), as_json)
-
-
-def _format_answer(answer: Answer, *, verbose: bool) -> Iterator[str]:
-    from hacore.admin.explain.wording import format_time
-
-    yield wrap(" ".join([answer.text, *(f"Missing evidence: {text}." for text in answer.missing)]))
+    lines = [wrap(" ".join([answer.text, *(f"Missing evidence: {text}." for text in answer.missing)]))]
     if verbose and answer.timeline:
-        yield f"\nTimeline, in seconds from {format_time(answer.at_s)}:"
-        yield from (wrap(step.text, f"{step.at_s - answer.at_s:+z9.2f}  ") for step in answer.timeline)
-
-
-HISTORY_HELP = """List what has happened to services and nodes, and who changed what.
-
-\b
-Examples:
-  hacore history                     the latest entries
-  hacore history proc:web            those about a service
-  hacore history node2 --since 30d   those about a node, in the last 30 days
-  hacore history --since "2026-12-24 18:00" --limit 1000 --json
-
-The history is in the store, so it is the same on every node. Times are in UTC. Passwords and environment variables
-appear as `***`.
-"""
+        lines.append(f"\nTimeline, in seconds from {format_time(answer.at_s)}:")
+        lines += (wrap(step.text, f"{step.at_s - answer.at_s:+z9.2f}  ") for step in answer.timeline)
+    print_answer(answer, lines, as_json)
 
 
 def _parse_since(_: click.Context, __: click.Parameter, text: str | None) -> float:
@@ -94,7 +69,7 @@ def _parse_since(_: click.Context, __: click.Parameter, text: str | None) -> flo
         raise click.BadParameter("write an age (2h) or a date (2026-12-24)") from None
 
 
-@click.command(help=HISTORY_HELP)
+@click.command()
 @subject_argument
 @click.option(
     "--since",
@@ -109,6 +84,18 @@ def _parse_since(_: click.Context, __: click.Parameter, text: str | None) -> flo
 @click.option("-v", "--verbose", is_flag=True, help="Add the protocol's steps and rows.")
 @json_option
 def history(subject: str, since_s: float, limit: int, verbose: bool, as_json: bool) -> None:
+    """List what has happened to services and nodes, and who changed what.
+
+    \b
+    Examples:
+      hacore history                     the latest entries
+      hacore history proc:web            those about a service
+      hacore history node2 --since 30d   those about a node, in the last 30 days
+      hacore history --since "2026-12-24 18:00" --limit 1000 --json
+
+    The history is in the store, so it is the same on every node. Times are in UTC. Passwords and environment variables
+    appear as `***`.
+    """
     report = read_cluster().history(subject, since_s=since_s, limit=limit, verbose=verbose)
     lines = [wrap(f"Missing: {text}.") for text in report.missing]
     if report.omitted:
@@ -117,5 +104,7 @@ def history(subject: str, since_s: float, limit: int, verbose: bool, as_json: bo
         lines.append(f"{'TIME (UTC)':19}  EVENT")
         lines += [wrap(entry.text, f"{entry.time.removesuffix(' UTC')}  ") for entry in report.entries]
     else:
-        lines.append(wrap("The history has no such entries" + (f" about {subject}." if subject else ".")))
-    print_answer(to_builtins(report), lines, as_json)
+        lines.append(
+            wrap(f"The history has no such entries about {subject}." if subject else "The history has no such entries.")
+        )
+    print_answer(report, lines, as_json)

@@ -15,26 +15,8 @@ import click
 from hacore.admin.cli.options import needs_extra, yes_option
 from hacore.linux.own_process import list_passed_sockets
 
-DAEMON_HELP = """Run one of hacore's own processes. The systemd units do this.
 
-\b
-Example:
-  hacore daemon node --check
-
-\b
-  node      the watchdog multiplexer, CRM and LRM of the node NAME, which
-            defaults to the node in DIR/hacore.toml
-  relay     reads the store for the group hacore and the servers, so that
-            these need neither root nor credentials
-  takeover  continues the store alone when the other machine of a pair is
-            verified to be off, and rejoins after its takeover
-
-SIGTERM shuts a node down according to the shutdown policy, SIGUSR1 does so for a reboot. SIGHUP restarts the LRM,
-SIGUSR2 restarts all daemons with the installed version; services keep running.
-"""
-
-
-@click.command(help=DAEMON_HELP)
+@click.command()
 @click.argument("role", type=click.Choice(("node", "relay", "takeover")))
 @click.argument("name", required=False)
 @click.option("--check", is_flag=True, help="node: only check whether this version accepts the configuration.")
@@ -42,6 +24,23 @@ SIGUSR2 restarts all daemons with the installed version; services keep running.
 @click.option("--lock", type=int, hidden=True, help="The revision of the node's lock, after a restart in place.")
 @click.pass_obj
 def daemon(directory: Path, *, role: str, name: str | None, check: bool, leave: bool, lock: int | None) -> None:
+    """Run one of hacore's own processes. The systemd units do this.
+
+    \b
+    Example:
+      hacore daemon node --check
+
+    \b
+      node      the watchdog multiplexer, CRM and LRM of the node NAME, which
+                defaults to the node in DIR/hacore.toml
+      relay     reads the store for the group hacore and the servers, so that
+                these need neither root nor credentials
+      takeover  continues the store alone when the other machine of a pair is
+                verified to be off, and rejoins after its takeover
+
+    SIGTERM shuts a node down according to the shutdown policy, SIGUSR1 does so for a reboot. SIGHUP restarts the LRM,
+    SIGUSR2 restarts all daemons with the installed version; services keep running.
+    """
     if (check and role != "node") or (leave and role != "takeover"):
         raise click.UsageError("--check requires node, and --leave requires takeover")
     if role == "node":
@@ -96,35 +95,33 @@ def _run_relay(directory: Path) -> None:
     run_relay(directory, socket.socket(fileno=passed[0]))
 
 
-NOTIFY_HELP = """Send notifications about the cluster's events, by mail, chat or webhook.
-
-\b
-Examples:
-  hacore cluster notify --test      send a test message
-  hacore cluster notify < events    send events given as JSON lines
-
-To have hacore send them, add this line to DIR/hacore.toml:
-
-\b
-  notify = "hacore -C /etc/hacore cluster notify"
-
-List recipients in DIR/notify.urls, one Apprise URL per line (https://appriseit.com). The file may contain passwords:
-chmod 600.
-
-\b
-  mailtos://ha:secret@example.org?smtp=mail.example.org&to=ops@example.org
-  jsons://example.org/hook
-
-By default, only events that may need action are sent, and a follow-up when they are resolved; --all sends every event.
-Needs the extra `notify`.
-"""
-
-
-@click.command(help=NOTIFY_HELP)
+@click.command()
 @click.option("--all", "everything", is_flag=True, help="Send every event.")
 @click.option("--test", is_flag=True, help="Send a test message instead of events.")
 @click.pass_obj
 def notify(directory: Path, *, everything: bool, test: bool) -> None:
+    """Send notifications about the cluster's events, by mail, chat or webhook.
+
+    \b
+    Examples:
+      hacore cluster notify --test      send a test message
+      hacore cluster notify < events    send events given as JSON lines
+
+    To have hacore send them, add this line to DIR/hacore.toml:
+
+    \b
+      notify = "hacore -C /etc/hacore cluster notify"
+
+    List recipients in DIR/notify.urls, one Apprise URL per line (https://appriseit.com). The file may contain
+    passwords: chmod 600.
+
+    \b
+      mailtos://ha:secret@example.org?smtp=mail.example.org&to=ops@example.org
+      jsons://example.org/hook
+
+    By default, only events that may need action are sent, and a follow-up when they are resolved; --all sends every
+    event. Needs the extra `notify`.
+    """
     from hacore.admin.api.notifications import URLS_FILE, select_events, send_notification
 
     lines = ["this is a test"] if test else list(select_events(sys.stdin, everything=everything))
@@ -135,53 +132,48 @@ def notify(directory: Path, *, everything: bool, test: bool) -> None:
         click.echo(f"sent to all recipients in {directory / URLS_FILE}")
 
 
-ACCEPT_HELP = """Make the outdated replica of NAME on NODE the only current one. The writes it has missed are lost.
-
-\b
-Example:
-  hacore node accept-loss drbd:r0 node2
-
-A replica that may have missed a confirmed write is outdated, and its node does not start the service. The replica
-becomes current again by itself, once it is resynchronised.
-
-Use this only if the current replica is lost for good, or the record is damaged. The service then starts on NODE, unless
-the device refuses its disk: see docs/howto/postgresql-drbd.md. If the other node returns after all, its replica stays
-outdated until you discard its data, and it is resynchronised.
-"""
-
-
-CLAIM_HELP = """Record this node's replica of NAME as the only current one. The device runs this when it loses its peer.
-
-\b
-Example:
-  hacore node claim drbd:r0
-
-While the store does not answer, or the record is damaged, this command waits. It needs no running daemons.
-
-Exit codes: 0 this node may write alone; 1 its replica is outdated, or another node needs the data; 2 usage error.
-"""
-
-
-@click.command(help=ACCEPT_HELP)
+@click.command()
 @click.argument("name")
 @click.argument("node")
 @yes_option
 def accept_loss(name: str, node: str, yes: bool) -> None:
+    """Make the outdated replica of NAME on NODE the only current one. The writes it has missed are lost.
+
+    \b
+    Example:
+      hacore node accept-loss drbd:r0 node2
+
+    A replica that may have missed a confirmed write is outdated, and its node does not start the service. The replica
+    becomes current again by itself, once it is resynchronised.
+
+    Use this only if the current replica is lost for good, or the record is damaged. The service then starts on NODE,
+    unless the device refuses its disk: see docs/howto/postgresql-drbd.md. If the other node returns after all, its
+    replica stays outdated until you discard its data, and it is resynchronised.
+    """
     from hacore.admin.cli.api_calls import open_cluster
     from hacore.admin.cli.output import confirm, print_paragraph
 
     cluster = open_cluster()
-    if not yes:
-        confirm(f"All writes to {name} that {node} has missed will be lost. Continue?")
+    confirm(f"All writes to {name} that {node} has missed will be lost. Continue?", yes)
     cluster.accept_loss(name, node)
     print_paragraph(f"{node} now has the only current replica of {name}.")
 
 
-@click.command(help=CLAIM_HELP)
+@click.command()
 @click.argument("name")
 @click.option("--node", default="", metavar="NODE", help="This node, if hacore.toml does not name it.")
 @click.pass_obj
 def claim(directory: Path, name: str, node: str) -> None:
+    """Record this node's replica of NAME as the only current one. The device runs this when it loses its peer.
+
+    \b
+    Example:
+      hacore node claim drbd:r0
+
+    While the store does not answer, or the record is damaged, this command waits. It needs no running daemons.
+
+    Exit codes: 0 this node may write alone; 1 its replica is outdated, or another node needs the data; 2 usage error.
+    """
     from hacore.node.config.directory import OPERATOR_TIMEOUT_S
     from hacore.node.config.machine import load_config
     from hacore.node.runtime import replica_claims

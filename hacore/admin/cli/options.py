@@ -104,7 +104,7 @@ def _parse_timing(ctx: click.Context, _: click.Parameter, texts: tuple[str, ...]
     """Return the values of --preset and --set as they are stored."""
     from hacore.admin.api.cluster_settings import INTERNAL_TIMING, TIMING, parse_timing
 
-    given, internal = {**ctx.meta.get("timing preset", {})}, {}
+    given, internal = ctx.meta.get("timing preset", {}), {}
     for name, _equals, value in (text.partition("=") for text in texts):
         if name not in INTERNAL_TIMING:
             given[name] = value

@@ -9,13 +9,15 @@ import json
 import re
 import sys
 import textwrap
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
-from itertools import pairwise, repeat
+from itertools import pairwise, repeat, zip_longest
 from typing import TYPE_CHECKING, Any
 
 import click
+from msgspec import to_builtins
 
 if TYPE_CHECKING:
     from hacore.admin.explain.codes import Condition
@@ -26,11 +28,8 @@ ERASE_LINE = "\r\033[K"
 def format_columns(rows: Iterable[Sequence[object]]) -> list[str]:
     """Format rows as lines, each column as wide as its widest cell, except the last cell of a row."""
     cells = [[" ".join(str(cell).split()) for cell in row] for row in rows]
-    widths: dict[int, int] = {}
-    for row in cells:
-        for column, cell in enumerate(row[:-1]):
-            widths[column] = max(widths.get(column, 0), len(cell))
-    return ["  ".join(cell.ljust(widths.get(column, 0)) for column, cell in enumerate(row)).rstrip() for row in cells]
+    widths = [max(map(len, column)) for column in zip_longest(*(row[:-1] for row in cells), fillvalue="")]
+    return ["  ".join(map(str.ljust, row, [*widths, 0])).rstrip() for row in cells]
 
 
 def get_width() -> int:
@@ -52,8 +51,13 @@ def wrap(text: str, first: str = "", indent: str | None = None) -> str:
         return command[0].replace(" ", "\0") if len(indent + command[0]) < width else command[0]
 
     protected = re.sub(r"`[^`]*`", protect, " ".join(text.split()))
-    options: dict[str, Any] = {"break_long_words": False, "break_on_hyphens": False}
-    return textwrap.fill(protected, width, initial_indent=first, subsequent_indent=indent, **options).replace("\0", " ")
+    wrapper = textwrap.TextWrapper(width, first, indent, break_long_words=False, break_on_hyphens=False)
+    return wrapper.fill(protected).replace("\0", " ")
+
+
+def format_paragraph(text: str, label: str = "") -> str:
+    """Wrap a text after its label, and indent all lines but the first a little."""
+    return wrap(text, label, "  ")
 
 
 def format_table(header: Sequence[str], rows: Sequence[Sequence[str]]) -> list[str]:
@@ -110,23 +114,23 @@ def format_problem(condition: Condition, *related: Condition, label: str = "") -
         *(("Next", it.outlook) for it in everything),
         *(("Do", it.remedy) for it in everything),
     ]
-    headline = wrap(f"{headline.removesuffix('.')}.", label, "  ")
+    headline = format_paragraph(f"{headline.removesuffix('.')}.", label)
     return [click.style(headline, bold=True), *format_fields(dict.fromkeys(fields), min_width=len("Cause:"))]
 
 
 def format_problems(conditions: Iterable[Condition]) -> list[str]:
     """Format conditions as paragraphs: one per service, and only one for services that have the same problems."""
-    by_subject: dict[object, list[Condition]] = {}
+    by_subject, alike = defaultdict(list), defaultdict(list)
     for it in conditions:
-        by_subject.setdefault(it.subject if it.code.subject == "service" else it, []).append(it)
-    alike: dict[object, list[list[Condition]]] = {}
+        by_subject[it.subject if it.code.subject == "service" else it].append(it)
     for key, group in by_subject.items():
         pattern = tuple(it.text.replace(key, "") for it in group) if isinstance(key, str) else key
-        alike.setdefault(pattern, []).append(group)
+        alike[pattern].append(group)
     lines: list[str] = []
     for first, *others in alike.values():
-        same = ", ".join(group[0].subject for group in others)
-        lines += "", *format_problem(*first), *([wrap(f"The same holds for {same}.", "  ")] if same else [])
+        lines += "", *format_problem(*first)
+        if same := ", ".join(group[0].subject for group in others):
+            lines.append(wrap(f"The same holds for {same}.", "  "))
     return lines[1:]
 
 
@@ -140,20 +144,34 @@ def print_lines(lines: Iterable[str]) -> None:
 
 
 def print_paragraph(text: str, *, err: bool = False) -> None:
-    click.echo(wrap(text, "", "  "), err=err)
+    click.echo(format_paragraph(text), err=err)
 
 
 def print_step(text: str) -> None:
     print_paragraph(text, err=True)
 
 
-def confirm(question: str) -> None:
-    """Ask a question, and abort the command unless the answer is yes."""
-    click.confirm(wrap(f"{question} [y/N]:"), abort=True, show_default=False, prompt_suffix=" ")
+def print_warning(text: str) -> None:
+    print_step(f"warning: {text}")
+
+
+def print_error(error: Exception, text: str) -> None:
+    """Print the text of an error in one paragraph; the mistakes in a file as a compiler does, each with its line."""
+    from hacore.admin.api.file_text import ClusterFileError
+
+    lines = text.split("\n") if isinstance(error, ClusterFileError) else [f"hacore: {text}"]
+    for line in lines:
+        print_step(line)
+
+
+def confirm(question: str, yes: bool = False) -> None:
+    """Ask a question, and abort the command unless the answer is yes. ``yes`` is the answer that --yes has given."""
+    if not yes:
+        click.confirm(wrap(f"{question} [y/N]:"), abort=True, show_default=False, prompt_suffix=" ")
 
 
 def print_json(answer: Any) -> None:
-    click.echo(json.dumps(answer, indent=2))
+    click.echo(json.dumps(answer, indent=2, default=to_builtins))
 
 
 def print_answer(answer: Any, lines: Iterable[str], as_json: bool) -> None:
@@ -166,7 +184,7 @@ def print_answer(answer: Any, lines: Iterable[str], as_json: bool) -> None:
 
 def print_warnings(conditions: Iterable[Condition]) -> None:
     for condition in conditions:
-        click.echo(wrap(condition.text, "warning: ", "  "), err=True)
+        print_warning(condition.text)
 
 
 @contextmanager

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import signal
+import sys
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
@@ -23,7 +24,7 @@ from hacore.admin.api.write_path import Applied
 from hacore.admin.cli.api_calls import open_cluster, report
 from hacore.admin.cli.completion import complete_service, node_argument
 from hacore.admin.cli.options import cluster_file_argument, json_option, seconds_option, yes_option
-from hacore.admin.cli.output import print_answer, progress_bar, wrap
+from hacore.admin.cli.output import format_paragraph, print_answer, progress_bar, wrap
 from hacore.core.documents.schema import dump
 from hacore.core.manager.dry_run import Plan
 from hacore.core.protocol.requests import JSON
@@ -41,25 +42,28 @@ The preview assumes that every start and stop succeeds; `hacore drill` tries tha
 Exit codes: 0 all services survive; 1 one does not; 2 usage error.
 """
 
-STATE_PHRASES = {
-    "migrate": "would move live from {node} to {target}",
-    "relocate": "would move from {node} to {target}",
-    "request_stop": "would stop on {node}",
-    "freeze": "would be left alone on {node}",
-    "error": "would be FAILED on {node}",
+EFFECTS = {
+    "started": "{sid} would run on {node}",
+    "migrate": "{sid} would move live from {node} to {target}",
+    "relocate": "{sid} would move from {node} to {target}",
+    "request_stop": "{sid} would stop on {node}",
+    "freeze": "{sid} would be left alone on {node}",
+    "error": "{sid} would be FAILED on {node}",
+    "service_recovered": "{sid} would fail over from {node} to {target}",
+    "fence_done": "{node} would be fenced",
+    "command_refused": "The request would be refused: {reason}",
 }
+"""By the new state of a service, or else by the event."""
 STARTED_FROM = {"new", "request_start", "request_start_balance", "stopped"}
 
 
-@click.group("plan", help=HELP)
-def plan() -> None:
-    pass
+plan = click.Group("plan", help=HELP)
 
 
 def report_plan(expected: Plan, *, as_json: bool = False) -> None:
     """Print a plan, and end the command; with exit code 1 unless the plan is possible."""
     print_answer(dump_plan(expected), format_plan(expected) or ["No service would be affected."], as_json)
-    click.get_current_context().exit(0 if expected.is_possible else 1)
+    sys.exit(0 if expected.is_possible else 1)
 
 
 @plan.command(short_help="Preview the failure of a node.")
@@ -98,7 +102,7 @@ def failures(path: Path, count: int, as_json: bool) -> None:
     with progress_bar() as advance:
         result = check_redundancy(path, count, advance)
     print_answer(dump_redundancy(result), format_redundancy(result, count), as_json)
-    click.get_current_context().exit(0 if result.is_met else 1)
+    sys.exit(0 if result.is_met else 1)
 
 
 def dump_redundancy(result: Redundancy) -> JSON:
@@ -109,26 +113,27 @@ def dump_redundancy(result: Redundancy) -> JSON:
 def format_redundancy(result: Redundancy, count: int = 1) -> Iterator[str]:
     """Yield what was assumed, the services that are not protected and why, and last the number of the others."""
     if agents := ", ".join(result.unchecked_agents):
-        yield wrap(f"the parameters of {agents}; to check them, install each agent here.", "Not checked: ", "  ")
+        yield format_paragraph(f"the parameters of {agents}; to check them, install each agent here.", "Not checked: ")
     advice = "Otherwise, set store_members in the file."
     if result.is_pair_assumed:
-        yield wrap(f"the nodes are a pair, of which either takes over. {advice}", "Assumed: ", "  ")
+        yield format_paragraph(f"the nodes are a pair, of which either takes over. {advice}", "Assumed: ")
     elif result.is_store_assumed:
-        yield wrap(f"etcd runs on {', '.join(result.store_members)}. {advice}", "Assumed: ", "  ")
+        yield format_paragraph(f"etcd runs on {', '.join(result.store_members)}. {advice}", "Assumed: ")
     for id_, reasons in sorted(result.infeasible.items()):
-        yield from (wrap(f"Rule {id_} cannot be followed: {reason}.", indent="  ") for reason in reasons)
-    reasons_by_services: dict[tuple[str, ...], list[str]] = defaultdict(list)
+        yield from (format_paragraph(f"Rule {id_} cannot be followed: {reason}.") for reason in reasons)
+    reasons_by_services = defaultdict(list)
     for loss in result.losses:
         when = f"Without {' and '.join(loss.nodes)}" if loss.nodes else "Even without a failure"
         reasons_by_services[loss.services].append(f"{when}, {loss.reason}.")
     for sids, reasons in reasons_by_services.items():
-        yield wrap(", ".join(sids), "Not protected: ", "  ")
+        yield format_paragraph(", ".join(sids), "Not protected: ")
         yield from (wrap(reason, "  ") for reason in reasons)
-    for state, sids in (("unmanaged", result.unmanaged), ("stopped", result.stopped)):
-        if sids:
-            yield wrap(", ".join(sids), f"Not protected, because {state}: ", "  ")
-    if result.protected:
-        yield wrap(", ".join(result.protected), "Protected: ", "  ")
+    others = {
+        "Not protected, because unmanaged: ": result.unmanaged,
+        "Not protected, because stopped: ": result.stopped,
+        "Protected: ": result.protected,
+    }
+    yield from (format_paragraph(", ".join(sids), label) for label, sids in others.items() if sids)
     total = len(result.services) + len(result.stopped) + len(result.unmanaged)
     services = "service" if total == 1 else "services"
     failed = f"any {count} nodes" if count > 1 else "any node"
@@ -155,7 +160,7 @@ def format_change(applied: Applied, *, dry_run: bool, is_asking: bool = False) -
     if effects := format_plan(applied.plan, applied.restarts, is_preview=dry_run):
         yield from ("", *effects, "") if applied.differences else effects
     if dry_run and any(event.kind == "service_added" for event in applied.plan.events):
-        yield wrap("not checked: whether each node has what the new services need", "", "  ")
+        yield format_paragraph("not checked: whether each node has what the new services need")
     count = len(applied.differences) or len(applied.restarts)
     changes = "1 change" if count == 1 else f"{count} changes"
     if not count:
@@ -190,23 +195,19 @@ def format_plan(result: Plan, restarts: Iterable[str] = (), *, is_preview: bool 
         *(f"{sid} {text}" for sid, text in result.not_apart.items()),
         *(f"rule {id_} is not followed: {it}" for id_, reasons in sorted(result.infeasible.items()) for it in reasons),
     ]
-    return [*(wrap(f"{text}.", "", "  ") for text in effects), *(wrap(text, "warning: ", "  ") for text in warnings)]
+    return [
+        *(format_paragraph(f"{text}.") for text in effects),
+        *(format_paragraph(text, "warning: ") for text in warnings),
+    ]
 
 
 def _describe_event(kind: str, fields: Mapping[str, Any]) -> str:
     """Return what an event of a plan means; "" if it is only a step towards another one."""
-    phrase = ""
-    if kind == "service_state" and fields["to"] in STATE_PHRASES:
-        phrase = f"{{sid}} {STATE_PHRASES[fields['to']]}"
-    elif kind == "service_state" and fields["to"] == "started" and fields["from"] in STARTED_FROM:
-        phrase = "{sid} would run on {node}"
-    elif kind == "service_recovered":
-        phrase = "{sid} would fail over from {node} to {target}"
-    elif kind == "fence_done":
-        phrase = "{node} would be fenced"
-    elif kind == "command_refused":
-        phrase = "The request would be refused: {reason}"
-    return phrase.format(**fields)
+    if kind == "service_state":
+        kind = fields["to"]
+    if kind == "started" and fields["from"] not in STARTED_FROM:
+        return ""
+    return EFFECTS.get(kind, "").format(**fields)
 
 
 @click.command()
@@ -255,7 +256,7 @@ def drill(ctx: click.Context, sid: str | None, *, timeout_s: float, yes: bool, a
         lines.append(wrap("If a node fails, add the failover time that `hacore cluster timing` shows."))
     verdict = "The drill has passed." if has_passed else "The drill has not passed."
     print_answer(dump(reports), [*lines, verdict if reports else "No service is started."], as_json)
-    ctx.exit(0 if has_passed else 1)
+    sys.exit(0 if has_passed else 1)
 
 
 def _interrupt_once(*_: object) -> None:
@@ -266,7 +267,7 @@ def _interrupt_once(*_: object) -> None:
 
 
 def _describe_drill(report: DrillReport) -> Iterator[str]:
-    yield wrap(f"{', '.join(report.services)} on {report.node}", "", "  ")
+    yield format_paragraph(f"{', '.join(report.services)} on {report.node}")
     details = [
         *(f"{node} is no standby: {reason}" for node, reason in report.excluded.items()),
         *(f"{node} cannot be tried: {reason}" for node, reason in report.unavailable.items()),

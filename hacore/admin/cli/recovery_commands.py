@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from hacore.admin.cli.options import EXISTING_FILE, FILE, needs_extra, yes_option
-from hacore.admin.cli.output import confirm, print_paragraph, print_step
+from hacore.admin.cli.output import confirm, print_lines, print_paragraph, print_step
 from hacore.admin.cli.setup_commands import parse_nodes, print_setup
 
 RETURN_WARNING = (
@@ -19,37 +19,37 @@ PAIR_RETURN_WARNING = (
     "The other machine rejoins when it reaches this one. Keep this one on until then: otherwise the other may continue "
     "with its old data."
 )
-RECOVER_HELP = """Continue with this machine alone, after the majority of etcd's members is lost for good.
-
-\b
-Examples:
-  hacore cluster recover
-  hacore cluster recover --address 10.1.0.1    if all machines have new
-                                               addresses, and this is its own
-
-You confirm that all other machines are off. If one of them is running but cut off, services run twice and may corrupt
-data. The command is refused while one answers, or its fence device reports on. It can be repeated after an
-interruption.
-
-The other machines keep their old data. One that boots and reaches this machine remembers that it is outdated, and runs
-no services until it has rejoined. But a majority of them that boots while cut off runs all services a second time. So
-does a machine of a larger cluster that was itself recovered earlier. Keep them off, or connected. If the document
-peers/key was replaced while this machine was away, the others ignore this machine: keep them off.
-
-This machine may lack the newest changes. So its services are restarted, and replicated data waits for `hacore node
-accept-loss`. Neither applies to a machine of a pair that has been running since its peer failed.
-
-If several machines have survived, the refusal names the one with the newest data.
-
-Afterwards, run `hacore node join LOGIN --replace` on new machines. See docs/howto/lost-majority.md.
-"""
 
 
-@click.command(help=RECOVER_HELP)
+@click.command()
 @click.option("--address", default="", help="The new address of this machine's etcd member.")
 @yes_option
 @click.pass_obj
 def recover(directory: Path, address: str, yes: bool) -> None:
+    """Continue with this machine alone, after the majority of etcd's members is lost for good.
+
+    \b
+    Examples:
+      hacore cluster recover
+      hacore cluster recover --address 10.1.0.1    if all machines have new
+                                                   addresses, and this is its own
+
+    You confirm that all other machines are off. If one of them is running but cut off, services run twice and may
+    corrupt data. The command is refused while one answers, or its fence device reports on. It can be repeated after an
+    interruption.
+
+    The other machines keep their old data. One that boots and reaches this machine remembers that it is outdated, and
+    runs no services until it has rejoined. But a majority of them that boots while cut off runs all services a second
+    time. So does a machine of a larger cluster that was itself recovered earlier. Keep them off, or connected. If the
+    document peers/key was replaced while this machine was away, the others ignore this machine: keep them off.
+
+    This machine may lack the newest changes. So its services are restarted, and replicated data waits for `hacore node
+    accept-loss`. Neither applies to a machine of a pair that has been running since its peer failed.
+
+    If several machines have survived, the refusal names the one with the newest data.
+
+    Afterwards, run `hacore node join LOGIN --replace` on new machines. See docs/howto/lost-majority.md.
+    """
     with needs_extra("tls"):
         from hacore.admin.api.setup.recover import recover_store
     if not yes:
@@ -60,21 +60,19 @@ def recover(directory: Path, address: str, yes: bool) -> None:
     print_paragraph(PAIR_RETURN_WARNING if setup.is_pair else RETURN_WARNING)
 
 
-BACKUP_HELP = """Save nodes, services, rules, settings and fence devices in FILE, while services keep running.
-
-\b
-Example:
-  hacore cluster backup /var/backups/cluster.hacore
-
-FILE also has the secrets that are in use and below DIR, so keep it secret. It has neither the software nor the data of
-your services. An existing file is replaced only if it is a backup.
-"""
-
-
-@click.command(help=BACKUP_HELP)
+@click.command()
 @click.argument("file", type=FILE)
 @click.pass_obj
 def backup(directory: Path, file: Path) -> None:
+    """Save nodes, services, rules, settings and fence devices in FILE, while services keep running.
+
+    \b
+    Example:
+      hacore cluster backup /var/backups/cluster.hacore
+
+    FILE also has the secrets that are in use and below DIR, so keep it secret. It has neither the software nor the data
+    of your services. An existing file is replaced only if it is a backup.
+    """
     with needs_extra("tls"):
         from hacore.admin.api.setup.backup import save_backup
     saved = save_backup(directory, file)
@@ -84,29 +82,7 @@ def backup(directory: Path, file: Path) -> None:
     print_paragraph(text)
 
 
-RESTORE_HELP = """Create a new cluster from the backup FILE, with this empty machine as its first node.
-
-\b
-Examples:
-  hacore cluster restore cluster.hacore --check
-  hacore cluster restore cluster.hacore
-  hacore cluster restore cluster.hacore --node alpha=10.1.0.1 \\
-      --node beta=10.1.0.2 --node gamma=10.1.0.3
-
-Then run `hacore node join` on the other machines. Each service starts when its node has joined.
-
-You confirm that all old machines are off. If they are running but cut off, services run twice. The command is refused
-while one answers. The new cluster has new certificates and passwords, so an old machine must be emptied before it
-joins. The command can be repeated after an interruption. See docs/howto/backup.md.
-
-The new nodes keep contacting the nodes in the backup. One that they reach runs no services any more, and is reset if it
-is running. So keep a trial away from the real cluster. A majority of old machines that boots while cut off from the new
-nodes runs all services a second time. So does a cluster that was restored from this file earlier. Machines
-that have joined or have replaced the document peers/key since the backup count as cut off: keep them off.
-"""
-
-
-@click.command(help=RESTORE_HELP)
+@click.command()
 @click.argument("file", type=EXISTING_FILE)
 @click.option(
     "--node", "nodes", multiple=True, callback=parse_nodes, metavar="NAME=ADDRESS", help="A new address; repeatable."
@@ -115,6 +91,26 @@ that have joined or have replaced the document peers/key since the backup count 
 @yes_option
 @click.pass_obj
 def restore(directory: Path, *, file: Path, nodes: list[tuple[str, str]], check: bool, yes: bool) -> None:
+    """Create a new cluster from the backup FILE, with this empty machine as its first node.
+
+    \b
+    Examples:
+      hacore cluster restore cluster.hacore --check
+      hacore cluster restore cluster.hacore
+      hacore cluster restore cluster.hacore --node alpha=10.1.0.1 \\
+          --node beta=10.1.0.2 --node gamma=10.1.0.3
+
+    Then run `hacore node join` on the other machines. Each service starts when its node has joined.
+
+    You confirm that all old machines are off. If they are running but cut off, services run twice. The command is
+    refused while one answers. The new cluster has new certificates and passwords, so an old machine must be emptied
+    before it joins. The command can be repeated after an interruption. See docs/howto/backup.md.
+
+    The new nodes keep contacting the nodes in the backup. One that they reach runs no services any more, and is reset
+    if it is running. So keep a trial away from the real cluster. A majority of old machines that boots while cut off
+    from the new nodes runs all services a second time. So does a cluster that was restored from this file earlier.
+    Machines that have joined or have replaced the document peers/key since the backup count as cut off: keep them off.
+    """
     with needs_extra("tls"):
         from hacore.admin.api.setup.backup import read_backup, restore_backup
     if not all(address for _, address in nodes):
@@ -124,8 +120,7 @@ def restore(directory: Path, *, file: Path, nodes: list[tuple[str, str]], check:
     if check:
         print_paragraph(text)
         click.echo("after a restore, root runs or installs these:")
-        for line in saved.list_commands() or ["nothing"]:
-            click.echo(f"  {line}")
+        print_lines(f"  {line}" for line in saved.list_commands() or ["nothing"])
         return
     print_step(text)
     if not yes:

@@ -7,6 +7,7 @@ import re
 import signal
 import subprocess
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Literal
 
@@ -17,7 +18,7 @@ from hacore.admin.api.file_words import NODE_RULES, OWN_RULES, STATE_MEANINGS, S
 from hacore.admin.cli.api_calls import open_cluster, wait_option
 from hacore.admin.cli.completion import complete_node, complete_service, service_argument
 from hacore.admin.cli.options import Decorator, check_options, dry_run_option, restart_option, seconds_option
-from hacore.admin.cli.output import print_paragraph, wrap
+from hacore.admin.cli.output import print_paragraph, print_warning, wrap
 from hacore.admin.cli.plan_commands import report_change
 from hacore.core.documents.schema import SERVICE_SETTINGS, SettingField
 
@@ -32,15 +33,10 @@ def _parse_settings(_: click.Context, __: click.Parameter, texts: tuple[str, ...
         if re.fullmatch(r"(?!environment\.|parameters\.)([^.]+\.)?\w+_timeout_s", key):
             raise click.BadParameter(f"write {key.removesuffix('_s')}, with a unit, such as 30s")
         settings.pop(key, None)  # settings are applied in order
-        settings[key] = _parse_value(value) if value else None
+        settings[key] = value or None
+        with suppress(msgspec.DecodeError, UnicodeEncodeError, RecursionError):
+            settings[key] = msgspec.json.decode(value)
     return settings or None
-
-
-def _parse_value(value: str) -> Any:
-    try:
-        return msgspec.json.decode(value)
-    except (msgspec.DecodeError, UnicodeEncodeError, RecursionError):
-        return value
 
 
 def _make_option(declared: SettingField) -> Decorator:
@@ -222,7 +218,7 @@ class TypeListingCommand(click.Command):
         self._help = text or ""
 
 
-@click.command("add", cls=TypeListingCommand, help=ADD_HELP)
+@click.command(cls=TypeListingCommand, help=ADD_HELP)
 @click.argument("sid", metavar="SERVICE")
 @click.option(
     "--node",
@@ -243,7 +239,7 @@ def add(sid: str, node: str | None, wait_s: float | None, dry_run: bool, **optio
     report_change(added, summary, wait_s, dry_run=dry_run)
 
 
-@click.command("set", help=SET_HELP)
+@click.command(help=SET_HELP)
 @service_argument
 @service_options
 @restart_option
@@ -265,11 +261,7 @@ def change(sid: str, wait_s: float | None, *, restart: str, no_check: bool, dry_
 @service_argument
 @click.option("--stop", "stop_first", is_flag=True, help="Stop the service, wait until it is stopped, then remove it.")
 @click.option("--leave-running", is_flag=True, help="Remove the service without stopping it.")
-@seconds_option(
-    "--timeout",
-    "wait_s",
-    help="How long --stop waits. Default: as long as the stop may take.",
-)
+@seconds_option("--timeout", "wait_s", help="How long --stop waits. Default: as long as the stop may take.")
 @dry_run_option
 def remove(sid: str, wait_s: float | None, *, stop_first: bool, leave_running: bool, dry_run: bool) -> None:
     """Take a service out of management, and out of all rules. Rules that lose their meaning are removed.
@@ -374,37 +366,33 @@ def dismiss(names: tuple[str, ...], dry_run: bool) -> None:
     print_paragraph(f"The warning about {' and '.join(names)} {verb} dismissed for {', '.join(released)}.")
 
 
-HELP = """Show the last output of a service on this machine; in a local cluster, on all nodes.
-
-\b
-Examples:
-  hacore logs proc:web -n 100
-  hacore logs unit:nginx -f
-
-\b
-  proc           its standard output and standard error
-  unit           its journal
-  ocf            its agent's output, without successful or repeated monitors
-  container      the output of its containers, from the journal
-  libvirt        the log of its QEMU
-  group          the output of all its members; name one to see only its own
-  other types    hacore's journal entries about it, which include its errors
-
-Logs stay on the node that wrote them. If the service is on another node, the command names that node.
-"""
-
-
-@click.command(help=HELP)
+@click.command()
 @service_argument
 @click.option("-f", "--follow", is_flag=True, help="Print new lines as they are written, until Ctrl-C.")
 @click.option("-n", "--lines", default=20, show_default=True, type=click.IntRange(0), help="Number of lines per log.")
 @click.pass_obj
 def logs(directory: Path, sid: str, follow: bool, lines: int) -> None:
+    """Show the last output of a service on this machine; in a local cluster, on all nodes.
+
+    \b
+    Examples:
+      hacore logs proc:web -n 100
+      hacore logs unit:nginx -f
+
+    \b
+      proc           its standard output and standard error
+      unit           its journal
+      ocf            its agent's output, without successful or repeated monitors
+      container      the output of its containers, from the journal
+      libvirt        the log of its QEMU
+      group          the output of all its members; name one to see only its own
+      other types    hacore's journal entries about it, which include its errors
+
+    Logs stay on the node that wrote them. If the service is on another node, the command names that node.
+    """
     from hacore.admin.api.log_commands import find_log_commands
 
-    *others, last = find_log_commands(
-        directory, sid, lines=lines, follow=follow, warn=lambda text: print_paragraph(f"warning: {text}", err=True)
-    )
+    *others, last = find_log_commands(directory, sid, lines=lines, follow=follow, warn=print_warning)
     for command in others:
         process = subprocess.Popen(["setpriv", "--pdeathsig=TERM", *command])  # ends with the last command
         if not follow:

@@ -40,6 +40,7 @@ from hacore.admin.cli.options import (
 from hacore.admin.cli.output import (
     confirm,
     format_columns,
+    format_paragraph,
     print_answer,
     print_lines,
     print_paragraph,
@@ -57,31 +58,6 @@ if TYPE_CHECKING:
     from hacore.admin.api.setup import Setup
     from hacore.admin.machine.credentials import Rotation
 
-JOIN_HELP = """Make this machine a node of a cluster. Run it as root, on one machine at a time.
-
-\b
-Examples:
-  hacore node join root@alpha
-  hacore node join root@alpha --replace    in place of a dead machine of this
-                                           name, or with a new address
-  hacore node join --replace               repair this machine's etcd member;
-                                           its data is kept aside
-  hacore node join --invitation beta.json  without ssh, or as a witness
-  hacore node join --endpoint https://10.0.0.9:2379   with an etcd of your own
-
-LOGIN is any node of the cluster. This machine gets its certificates and the authority from there, over ssh. It then
-sets up DIR/hacore.toml, etcd and the watchdog's kernel module, runs the doctor, and starts hacore. The command can be
-repeated after an interruption. It refuses a machine whose etcd is in use.
-
-A node runs a member of etcd if `hacore cluster create` was given its address, if etcd has fewer than three, or in
-place of a member that is down. A third machine ends a pair.
-
-A witness runs a member of etcd but no services. It gets no login and no passwords, so a node must invite it: see
-`hacore node invite --help`. It can later join again as a node.
-
-Without LOGIN and --invitation, the node uses an existing store: the one in DIR/hacore.toml. If that file is missing,
---endpoint or --engine writes it.
-"""
 
 _endpoint_option = click.option(
     "--endpoint", "endpoints", multiple=True, metavar="URL", help="A member of an existing etcd; repeat for each one."
@@ -102,7 +78,7 @@ def _configure_store(directory: Path, name: str | None, engine: str | None, endp
         print_step(f"wrote {path}; if a check fails, correct that file and repeat this command")
 
 
-@click.command(help=JOIN_HELP)
+@click.command()
 @click.argument("login", required=False)
 @click.option("--invitation", "file", type=click.File("rb"), help="The output of `hacore node invite`; - for stdin.")
 @_name_option
@@ -122,6 +98,31 @@ def join(
     replace: bool,
     yes: bool,
 ) -> None:
+    """Make this machine a node of a cluster. Run it as root, on one machine at a time.
+
+    \b
+    Examples:
+      hacore node join root@alpha
+      hacore node join root@alpha --replace    in place of a dead machine of this
+                                               name, or with a new address
+      hacore node join --replace               repair this machine's etcd member;
+                                               its data is kept aside
+      hacore node join --invitation beta.json  without ssh, or as a witness
+      hacore node join --endpoint https://10.0.0.9:2379   with an etcd of your own
+
+    LOGIN is any node of the cluster. This machine gets its certificates and the authority from there, over ssh. It then
+    sets up DIR/hacore.toml, etcd and the watchdog's kernel module, runs the doctor, and starts hacore. The command can
+    be repeated after an interruption. It refuses a machine whose etcd is in use.
+
+    A node runs a member of etcd if `hacore cluster create` was given its address, if etcd has fewer than three, or in
+    place of a member that is down. A third machine ends a pair.
+
+    A witness runs a member of etcd but no services. It gets no login and no passwords, so a node must invite it: see
+    `hacore node invite --help`. It can later join again as a node.
+
+    Without LOGIN and --invitation, the node uses an existing store: the one in DIR/hacore.toml. If that file is
+    missing, --endpoint or --engine writes it.
+    """
     from hacore.admin.machine.template import find_host_name
 
     with needs_extra("tls"):
@@ -191,8 +192,7 @@ def add(node: str, replace: bool, yes: bool) -> None:
         print_membership(cluster.add_member(node))
         return
     cluster.check_member(node)
-    if not yes:
-        confirm(f"If the old {node} is still running, its services will run twice. Is it off?")
+    confirm(f"If the old {node} is still running, its services will run twice. Is it off?", yes)
     print_paragraph(f"{node} belongs to this machine: {cluster.replace_member(node)}")
 
 
@@ -230,8 +230,7 @@ def remove(directory: Path, *, node: str, stolen: bool, via: str, yes: bool) -> 
         from hacore.admin.api.setup.stolen_machine import StolenMachineRemoval
     removal = StolenMachineRemoval(directory, node, via, print_step)
     print_step(f"these machines get the new keys: {', '.join(removal.remaining)}")
-    if not yes:
-        confirm(f"Do you trust them all, and can {node} no longer log in to them?")
+    confirm(f"Do you trust them all, and can {node} no longer log in to them?", yes)
     print_membership(removal.run())
     print_paragraph(
         f"{node} is shut out. Now change the passwords of services, fence devices and notifications, "
@@ -281,34 +280,6 @@ def print_membership(membership: Membership) -> None:
     print_paragraph(f"cluster nodes: {', '.join(membership.nodes)}")
 
 
-CREATE_HELP = """\
-Create a cluster, with this machine as its first node. Run `hacore node join` on the other machines afterwards.
-
-\b
-Examples:
-  hacore cluster create --node alpha=10.0.0.1 --node beta=10.0.0.2 \\
-      --node gamma=10.0.0.3
-  hacore cluster create --node alpha=10.0.0.1 --node beta=10.0.0.2 --witness
-  hacore cluster create --node alpha=10.0.0.1 --node beta=10.0.0.2 \\
-      --pair devices.toml
-  hacore cluster create --engine pmxcfs --node pve1 --node pve2 --node pve3
-
-With addresses, this sets up everything: certificates, etcd and its users, DIR/hacore.toml, and the watchdog's kernel
-module. Then it runs the doctor, and starts hacore. Each node with an address runs a member of etcd, so give addresses
-to three or five nodes. Two nodes need --witness or --pair. The command can be repeated after an interruption. It
-refuses a machine whose etcd is in use.
-
-Without addresses, it only writes the nodes and the timing to an existing store: the one in DIR/hacore.toml. If that
-file is missing, --endpoint or --engine writes it. Then run `hacore node join` on each node, including this one. An etcd
-without TLS or users is refused, unless hacore.toml accepts that risk. On pmxcfs, the timing follows from corosync's
-timeouts, and one that is too short for them is refused.
-
-On etcd, services survive a network outage of 8 s by default, and a failover takes at most 26 s. A switch that reboots
-and cuts all nodes off for longer can kill all services and reset their nodes. Use a redundant network, or --preset
-switch-reboot, which allows 60 s, with failovers of up to 78 s. `hacore cluster timing` compares the presets.
-"""
-
-
 def parse_nodes(_: click.Context, __: click.Parameter, values: Sequence[str]) -> list[tuple[str, str]]:
     """Return the name and address of each node; the address is "" if none is given."""
     nodes = []
@@ -321,7 +292,7 @@ def parse_nodes(_: click.Context, __: click.Parameter, values: Sequence[str]) ->
     return nodes
 
 
-@click.command(help=CREATE_HELP)
+@click.command()
 @click.option(
     "--node",
     "nodes",
@@ -355,6 +326,32 @@ def create(
     engine: str | None,
     name: str | None,
 ) -> None:
+    """Create a cluster, with this machine as its first node. Run `hacore node join` on the other machines afterwards.
+
+    \b
+    Examples:
+      hacore cluster create --node alpha=10.0.0.1 --node beta=10.0.0.2 \\
+          --node gamma=10.0.0.3
+      hacore cluster create --node alpha=10.0.0.1 --node beta=10.0.0.2 --witness
+      hacore cluster create --node alpha=10.0.0.1 --node beta=10.0.0.2 \\
+          --pair devices.toml
+      hacore cluster create --engine pmxcfs --node pve1 --node pve2 --node pve3
+
+    With addresses, this sets up everything: certificates, etcd and its users, DIR/hacore.toml, and the watchdog's
+    kernel module. Then it runs the doctor, and starts hacore. Each node with an address runs a member of etcd, so give
+    addresses to three or five nodes. Two nodes need --witness or --pair. The command can be repeated after an
+    interruption. It refuses a machine whose etcd is in use.
+
+    Without addresses, it only writes the nodes and the timing to an existing store: the one in DIR/hacore.toml. If that
+    file is missing, --endpoint or --engine writes it. Then run `hacore node join` on each node, including this one. An
+    etcd without TLS or users is refused, unless hacore.toml accepts that risk. On pmxcfs, the timing follows from
+    corosync's timeouts, and one that is too short for them is refused.
+
+    On etcd, services survive a network outage of 8 s by default, and a failover takes at most 26 s. A switch that
+    reboots and cuts all nodes off for longer can kill all services and reset their nodes. Use a redundant network, or
+    --preset switch-reboot, which allows 60 s, with failovers of up to 78 s. `hacore cluster timing` compares the
+    presets.
+    """
     from hacore.admin.machine.template import find_host_name
 
     sets_up_etcd = pair_file or any(address for _, address in nodes)
@@ -384,26 +381,6 @@ def create(
         print_paragraph("Now run `hacore node join` on each node, with the same --endpoint or --engine.")
 
 
-CERTIFICATES_HELP = """Renew the certificates of all nodes, or make the first ones for an etcd that you set up yourself.
-
-\b
-Examples:
-  hacore cluster certificates --rotate certificates
-  hacore cluster certificates --node alpha=10.0.0.1 --node beta=10.0.0.2
-
-Run this on one machine for all nodes. The result is one archive per node in DIR/authority, and the commands that
-install them are printed. Certificates are valid for two years; `hacore status` warns 60 days before they expire.
-Nothing has to be stopped for --rotate:
-
-\b
-  certificates        New certificates of the same authority. etcd and hacore
-                      use them as soon as they are installed.
-  new-authority       The same from a new authority. The old one stays valid.
-  drop-old-authority  The old authority is no longer trusted. Run this after
-                      the new certificates are installed, and etcd has been
-                      restarted on all nodes.
-"""
-
 HOST_NAME = re.compile(r"[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?")
 ROTATIONS = ("certificates", "new-authority", "drop-old-authority")
 
@@ -421,14 +398,12 @@ def _parse_node_addresses(_: click.Context, __: click.Parameter, values: tuple[s
 
 
 def _is_host(text: str) -> bool:
-    try:
-        ip_address(text)
-    except ValueError:
-        return HOST_NAME.fullmatch(text) is not None
-    return True
+    with suppress(ValueError):
+        return bool(ip_address(text))
+    return bool(HOST_NAME.fullmatch(text))
 
 
-@click.command(help=CERTIFICATES_HELP)
+@click.command()
 @click.option("--rotate", "rotation", type=click.Choice(ROTATIONS), help="Renew the certificates of all nodes.")
 @click.option(
     "--node",
@@ -440,59 +415,50 @@ def _is_host(text: str) -> bool:
 )
 @click.pass_obj
 def certificates(directory: Path, nodes: dict[str, list[str]], rotation: Rotation | None) -> None:
+    """Renew the certificates of all nodes, or make the first ones for an etcd that you set up yourself.
+
+    \b
+    Examples:
+      hacore cluster certificates --rotate certificates
+      hacore cluster certificates --node alpha=10.0.0.1 --node beta=10.0.0.2
+
+    Run this on one machine for all nodes. The result is one archive per node in DIR/authority, and the commands that
+    install them are printed. Certificates are valid for two years; `hacore status` warns 60 days before they expire.
+    Nothing has to be stopped for --rotate:
+
+    \b
+      certificates        New certificates of the same authority. etcd and hacore
+                          use them as soon as they are installed.
+      new-authority       The same from a new authority. The old one stays valid.
+      drop-old-authority  The old authority is no longer trusted. Run this after
+                          the new certificates are installed, and etcd has been
+                          restarted on all nodes.
+    """
     if bool(nodes) == bool(rotation):
         raise click.UsageError("give either --rotate, or --node NAME=ADDRESS for each node")
     with needs_extra("tls"):
         from hacore.admin.api.setup.invitation import rotate_certificates
         from hacore.admin.machine.credentials import create_credentials
     made = rotate_certificates(directory, rotation, print_step) if rotation else create_credentials(directory, nodes)
-    click.echo(f"authority: {made.home}, valid until {made.authority_expiry:%Y-%m-%d}")
-    click.echo("  Keep this directory secret, and back it up.")
-    click.echo(f"certificates: valid until {made.certificate_expiry:%Y-%m-%d}")
-    for line in format_columns((f"{node}.tar", ", ".join(names)) for node, names in made.names.items()):
-        click.echo(f"  {line}")
-    click.echo("install each archive on its node, as root:")
-    for node in made.names:
-        click.echo(f"  ssh root@{node} tar -xC / < {made.home / node}.tar")
+    lines = [
+        f"authority: {made.home}, valid until {made.authority_expiry:%Y-%m-%d}",
+        "  Keep this directory secret, and back it up.",
+        f"certificates: valid until {made.certificate_expiry:%Y-%m-%d}",
+        *format_columns(("", f"{node}.tar", ", ".join(names)) for node, names in made.names.items()),
+        "install each archive on its node, as root:",
+        *(f"  ssh root@{node} tar -xC / < {made.home / node}.tar" for node in made.names),
+    ]
     if not rotation:
-        click.echo("then give etcd these certificates and its users: docs/etcd.md")
+        lines.append("then give etcd these certificates and its users: docs/etcd.md")
     elif rotation != "certificates":
-        click.echo("then restart etcd, one node at a time, so that it reads the new ca.pem:")
-        for node in made.names:
-            click.echo(f"  ssh root@{node} 'systemctl restart etcd && hacore -C {made.home.parent} doctor'")
+        lines.append("then restart etcd, one node at a time, so that it reads the new ca.pem:")
+        lines += (
+            f"  ssh root@{it} 'systemctl restart etcd && hacore -C {made.home.parent} doctor'" for it in made.names
+        )
+    print_lines(lines)
 
 
-UPDATE_HELP = """Run COMMAND, such as a package update, on this machine (NODE) while its services keep running.
-
-\b
-Examples:
-  hacore node update alpha -- timeout 300 apt-get -y upgrade
-  hacore node update --rolling --via "ssh root@{node}" -- \\
-      timeout 300 apt-get -y upgrade
-  hacore node update alpha --clear      after an interrupted update
-
-While COMMAND runs, the services of NODE are neither monitored nor recovered, and its watchdog is closed. So COMMAND
-must not prompt, and must finish in time. Afterwards, hacore restarts with the installed version, manages the services
-again, and checks that the node has returned to its previous state. If this command itself is killed, hacore takes the
-services back immediately while COMMAND continues.
-
-For an update that needs a reboot, move the services away instead: `hacore node drain NODE`.
-
-The update is refused unless the cluster works, no service of NODE is moving or has failed, and no other node is being
-updated.
-
---installed runs no command, and only restarts hacore in this way. The Debian package does that after its upgrade. It
-waits up to 45 s for a refusal to end, and does nothing if hacore is not running.
-
---rolling updates all nodes one by one and stops at the first problem. --via is the command prefix that reaches a node;
-{node} stands for its name. Without --via, all nodes must run on this machine.
-
-Exit codes: 0 done; 1 refused, nothing was changed; 2 usage error; 3 the update started but did not finish cleanly
-(COMMAND failed, or the node is not back to its previous state).
-"""
-
-
-@click.command(help=UPDATE_HELP)
+@click.command()
 @click.argument("node", required=False)
 @click.argument("command", nargs=-1, type=click.UNPROCESSED, metavar="-- COMMAND...")
 @click.option("--rolling", is_flag=True, help="Update all nodes, one by one.")
@@ -510,6 +476,34 @@ def update(
     installed: bool,
     clear: bool,
 ) -> None:
+    """Run COMMAND, such as a package update, on this machine (NODE) while its services keep running.
+
+    \b
+    Examples:
+      hacore node update alpha -- timeout 300 apt-get -y upgrade
+      hacore node update --rolling --via "ssh root@{node}" -- \\
+          timeout 300 apt-get -y upgrade
+      hacore node update alpha --clear      after an interrupted update
+
+    While COMMAND runs, the services of NODE are neither monitored nor recovered, and its watchdog is closed. So COMMAND
+    must not prompt, and must finish in time. Afterwards, hacore restarts with the installed version, manages the
+    services again, and checks that the node has returned to its previous state. If this command itself is killed,
+    hacore takes the services back immediately while COMMAND continues.
+
+    For an update that needs a reboot, move the services away instead: `hacore node drain NODE`.
+
+    The update is refused unless the cluster works, no service of NODE is moving or has failed, and no other node is
+    being updated.
+
+    --installed runs no command, and only restarts hacore in this way. The Debian package does that after its upgrade.
+    It waits up to 45 s for a refusal to end, and does nothing if hacore is not running.
+
+    --rolling updates all nodes one by one and stops at the first problem. --via is the command prefix that reaches a
+    node; {node} stands for its name. Without --via, all nodes must run on this machine.
+
+    Exit codes: 0 done; 1 refused, nothing was changed; 2 usage error; 3 the update started but did not finish cleanly
+    (COMMAND failed, or the node is not back to its previous state).
+    """
     from hacore.admin.api.update import clear_update_marker, switch_to_installed, update_all_nodes, update_node
 
     if rolling and node:  # --rolling takes no NODE, so this is the first word of COMMAND
@@ -537,29 +531,7 @@ def update(
         update_node(directory, node, command, print_step)
 
 
-WATCHDOG_HELP = """Show or test this machine's watchdogs, which reset it if hacore fails.
-
-\b
-Examples:
-  hacore node watchdog           all watchdogs, and which one hacore uses
-  hacore node watchdog --test    open, feed and close that one
-  hacore node watchdog /dev/watchdog1 --reset
-
-hacore.toml selects a watchdog in its section [watchdog]: a device, or "auto". "auto" prefers one that --reset has seen
-to reset this machine, then hardware, then softdog. If there is none, this command names the modules that may drive one.
-
---test does not affect the machine, unless the command is killed (SIGKILL) during the few seconds that it takes: the
-watchdog then resets the machine.
-
-With --reset the watchdog is not fed, so that it resets the machine, without stopping anything. Ctrl-C before that
-closes it. Only this proves that a watchdog works. The result is shown after the next boot, and hacore does not use a
-watchdog that has failed.
-
-Exit codes: 0 the watchdog can be used; 1 it cannot, for the reason printed; 2 usage error.
-"""
-
-
-@click.command(help=WATCHDOG_HELP)
+@click.command()
 @click.argument("device", required=False, type=click.Path(path_type=Path))
 @click.option("--test", is_flag=True, help="Open DEVICE, feed it and close it. Default: the one that hacore uses.")
 @click.option("--reset", is_flag=True, help="Let it reset this machine.")
@@ -570,6 +542,27 @@ Exit codes: 0 the watchdog can be used; 1 it cannot, for the reason printed; 2 u
 def watchdog(
     directory: Path, *, device: Path | None, test: bool, reset: bool, timeout_s: float | None, yes: bool, as_json: bool
 ) -> None:
+    """Show or test this machine's watchdogs, which reset it if hacore fails.
+
+    \b
+    Examples:
+      hacore node watchdog           all watchdogs, and which one hacore uses
+      hacore node watchdog --test    open, feed and close that one
+      hacore node watchdog /dev/watchdog1 --reset
+
+    hacore.toml selects a watchdog in its section [watchdog]: a device, or "auto". "auto" prefers one that --reset has
+    seen to reset this machine, then hardware, then softdog. If there is none, this command names the modules that may
+    drive one.
+
+    --test does not affect the machine, unless the command is killed (SIGKILL) during the few seconds that it takes: the
+    watchdog then resets the machine.
+
+    With --reset the watchdog is not fed, so that it resets the machine, without stopping anything. Ctrl-C before that
+    closes it. Only this proves that a watchdog works. The result is shown after the next boot, and hacore does not use
+    a watchdog that has failed.
+
+    Exit codes: 0 the watchdog can be used; 1 it cannot, for the reason printed; 2 usage error.
+    """
     if not (test or reset):
         if device or as_json or timeout_s is not None:
             raise click.UsageError("DEVICE, --timeout and --json require --test or --reset")
@@ -581,8 +574,8 @@ def watchdog(
     if timeout_s is not None and (timeout_s < 1 or timeout_s % 1):
         raise click.UsageError("--timeout must be a whole number of seconds, at least 1s")
     device, seconds = plan_test(directory, device, timeout_s)
-    if reset and not yes:
-        confirm(f"Reset {socket.gethostname()} in {seconds:g} s, without stopping anything?")
+    if reset:
+        confirm(f"Reset {socket.gethostname()} in {seconds:g} s, without stopping anything?", yes)
     with handle_signals((signal.SIGTERM, signal.SIGHUP, signal.SIGINT), lambda _: sys.exit(1)):  # closes the watchdog
         if reset:
             run_reset_test(device, seconds, print_step)
@@ -592,13 +585,13 @@ def watchdog(
 
 def _format_report(report: WatchdogStatus) -> Iterator[str]:
     used = report.uses or "no watchdog device"
-    yield wrap(f"hacore uses {used}: {report.why}", "", "  ")
+    yield format_paragraph(f"hacore uses {used}: {report.why}")
     if report.uses and not report.tested and not report.problem:
         yield f"Only a reset proves that it works: {RESET_TEST_COMMAND}"
     if report.warning:
-        yield wrap(report.warning, "WARNING: ", "  ")
+        yield format_paragraph(report.warning, "WARNING: ")
     if not report.devices or report.warning:
-        yield wrap(f"Modules that may drive a watchdog here: {', '.join(report.modules)}", "", "  ")
+        yield format_paragraph(f"Modules that may drive a watchdog here: {', '.join(report.modules)}")
     for device in report.devices:
         yield f"\n{device.path}"
         for name, value in _describe_device(device, report.held_by[device.path]).items():

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+import textwrap
 import time
 from contextlib import closing, suppress
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
@@ -13,11 +15,10 @@ from msgspec import to_builtins
 from hacore.admin.api.node_queries import ask_peers, describe_outage
 from hacore.admin.api.status_reader import StatusReader, build_status, connect_reader, diagnose_outage
 from hacore.admin.cli.options import EXISTING_FILE, json_option, needs_extra, open_listener
-from hacore.admin.cli.output import format_problem, print_answer, print_json, wrap
+from hacore.admin.cli.output import format_problem, get_width, print_answer, print_json, wrap
 from hacore.admin.cli.status_text import (
     PLUGIN_LEVELS,
     format_outage,
-    format_plugin_line,
     format_service,
     format_status,
     judge_for_plugin,
@@ -29,67 +30,65 @@ from hacore.node.history.cluster_history import ClusterHistory
 from hacore.node.history.history_store import read_history
 from hacore.node.stores import StoreError
 
-STATUS_HELP = """Show which services run where, whether the cluster can lose a node, and what is wrong. With SERVICE,
-show that service in detail.
-
-\b
-Examples:
-  hacore status
-  hacore status unit:nginx
-  hacore status --json | jq '.services[] | select(.state == "failed")'
-
-\b
-A service is:
-  running    seen running lately, and not unhealthy
-  starting   being started, or before its first successful health check
-  stopping   being stopped
-  stopped    not running, as requested
-  moving     on its way to another node
-  waiting    unable to start yet: it needs another service, or a node
-  FAILED     crashed, unhealthy, or impossible to start or to stop
-  unknown    without recent evidence, so it may or may not run
-  unmanaged  left alone, on request or while the cluster is paused
-
-SINCE comes from the history, and is "-" if the history does not show it. A node that has just failed is online until
-its timeout has passed; see `hacore cluster timing`. If the store does not answer, the nodes are asked directly, and
-the exit code is 1.
-
-\b
-Exit codes of --check, as for monitoring plug-ins:
-  0  all is well
-  1  there is a problem, or a failover is not assured
-  2  a service is down or may be, runs twice, or no node manages the cluster
-  3  the status cannot be read
-"""
-
 REFRESH_INTERVAL_S = 1.0
 
 
-@click.command(help=STATUS_HELP)
+@click.command()
 @click.argument("sid", metavar="[SERVICE]", required=False)
 @click.option("--watch", is_flag=True, help="Refresh every second, until Ctrl-C.")
 @click.option("--check", is_flag=True, help="Print one line, and exit as a monitoring plug-in.")
 @click.option("-v", "--verbose", is_flag=True, help="Add the protocol's states, locks and tokens.")
 @json_option
-@click.pass_context
-def status(ctx: click.Context, sid: str | None, *, watch: bool, check: bool, verbose: bool, as_json: bool) -> None:
-    directory: Path = ctx.obj
+@click.pass_obj
+def status(directory: Path, sid: str | None, *, watch: bool, check: bool, verbose: bool, as_json: bool) -> None:
+    """Show which services run where, whether the cluster can lose a node, and what is wrong. With SERVICE, show that
+    service in detail.
+
+    \b
+    Examples:
+      hacore status
+      hacore status unit:nginx
+      hacore status --json | jq '.services[] | select(.state == "failed")'
+
+    \b
+    A service is:
+      running    seen running lately, and not unhealthy
+      starting   being started, or before its first successful health check
+      stopping   being stopped
+      stopped    not running, as requested
+      moving     on its way to another node
+      waiting    unable to start yet: it needs another service, or a node
+      FAILED     crashed, unhealthy, or impossible to start or to stop
+      unknown    without recent evidence, so it may or may not run
+      unmanaged  left alone, on request or while the cluster is paused
+
+    SINCE comes from the history, and is "-" if the history does not show it. A node that has just failed is online
+    until its timeout has passed; see `hacore cluster timing`. If the store does not answer, the nodes are asked
+    directly, and the exit code is 1.
+
+    \b
+    Exit codes of --check, as for monitoring plug-ins:
+      0  all is well
+      1  there is a problem, or a failover is not assured
+      2  a service is down or may be, runs twice, or no node manages the cluster
+      3  the status cannot be read
+    """
     if [watch, check, as_json].count(True) > 1:
         raise click.UsageError("--watch, --check and --json exclude each other")
     if check:
-        ctx.exit(_check(directory, sid))
+        sys.exit(_check(directory, sid))
     with connect_reader(directory) as store:
         reader = StatusReader(directory, store)
         if watch:
-            _watch(directory, reader, sid, verbose=verbose)
+            _watch(directory, reader, sid, verbose)
             return
         try:
             if as_json:
                 print_json({"directory": str(directory), **_build_report(reader, sid)})
             else:
-                click.echo(_build_text(reader, sid, verbose=verbose))
+                click.echo(_build_text(reader, sid, verbose))
         except StoreError:
-            _print_outage(directory, as_json=as_json)
+            _print_outage(directory, as_json)
             raise
 
 
@@ -108,17 +107,15 @@ def _build_report(reader: StatusReader, sid: str | None) -> dict[str, object]:
     report = current.to_json()
     if sid:
         warnings = [it for it in current.warnings if it.code.subject is not Subject.SERVICE or it.subject == sid]
-        report |= {"services": {sid: report["services"][sid]}, "warnings": to_builtins(warnings)}
+        report |= {"services": {sid: report["services"][sid]}, "warnings": warnings}
     return report
 
 
-def _build_text(reader: StatusReader, sid: str | None, *, verbose: bool) -> str:
+def _build_text(reader: StatusReader, sid: str | None, verbose: bool) -> str:
     view, history = _read_view(reader, sid), ClusterHistory()
     with suppress(StoreError):  # the history only adds the times
         history = read_history(reader.store)
-    if sid:
-        return format_service(view, build_status(view), history, sid, verbose=verbose)
-    return format_status(view, build_status(view), history, verbose=verbose)
+    return format_service(view, history, sid, verbose) if sid else format_status(view, history, verbose)
 
 
 def _check(directory: Path, sid: str | None) -> int:
@@ -128,25 +125,25 @@ def _check(directory: Path, sid: str | None) -> int:
             level, reason = judge_for_plugin(build_status(_read_view(StatusReader(directory, store), sid)), sid)
     except (HacoreError, OSError) as problem:
         level, reason = "UNKNOWN", str(problem)
-    click.echo(format_plugin_line(level, reason))
+    click.echo(textwrap.shorten(f"HACORE {level} - {reason}", get_width(), placeholder=" ..."))
     return PLUGIN_LEVELS.index(level)
 
 
-def _print_outage(directory: Path, *, as_json: bool) -> None:
+def _print_outage(directory: Path, as_json: bool) -> None:
     peers, conditions = ask_peers(directory), diagnose_outage(directory)
     if not (peers or conditions):
         return
     if as_json:
-        print_json(to_builtins({"directory": str(directory), "revision": None, "peers": peers, "warnings": conditions}))
+        print_json({"directory": str(directory), "revision": None, "peers": peers, "warnings": conditions})
     else:
         click.echo(format_outage(peers, [describe_outage(directory), *conditions] if peers else conditions) + "\n")
 
 
-def _watch(directory: Path, reader: StatusReader, sid: str | None, *, verbose: bool) -> None:
+def _watch(directory: Path, reader: StatusReader, sid: str | None, verbose: bool) -> None:
     with suppress(KeyboardInterrupt):
         while True:
             try:
-                text = _build_text(reader, sid, verbose=verbose)
+                text = _build_text(reader, sid, verbose)
             except StoreError as problem:  # the next attempt may succeed
                 outage = format_outage(ask_peers(directory), [describe_outage(directory), *diagnose_outage(directory)])
                 text = f"{outage}\n\n{wrap(str(problem))}"
@@ -155,60 +152,56 @@ def _watch(directory: Path, reader: StatusReader, sid: str | None, *, verbose: b
             time.sleep(REFRESH_INTERVAL_S)
 
 
-DOCTOR_HELP = """Check whether this machine is ready to be a node, and how to fix it if not.
-
-\b
-Example:
-  hacore doctor
-
-Shows the warnings of `hacore status`, and the problems of this machine: its configuration and permissions, the store's
-encryption and write latency, etcd's quota and compaction, corosync's timeouts, the watchdog, the clock, control groups,
-the systemd unit, services and shared volumes that something else would start, the fence devices, and whether the other
-nodes answer.
-Nothing is started, stopped or changed, except for a temporary document that measures the store's latency.
-
-Run this as root on every node, before its first start and after every change.
-docs/reference/codes.md explains the codes.
-
-Exit codes: 0 no check failed (there may be warnings); 1 at least one failed; 2 usage error.
-"""
-
-
-@click.command(help=DOCTOR_HELP)
+@click.command()
 @json_option
-@click.pass_context
-def doctor(ctx: click.Context, as_json: bool) -> None:
+@click.pass_obj
+def doctor(directory: Path, as_json: bool) -> None:
+    """Check whether this machine is ready to be a node, and how to fix it if not.
+
+    \b
+    Example:
+      hacore doctor
+
+    Shows the warnings of `hacore status`, and the problems of this machine: its configuration and permissions, the
+    store's encryption and write latency, etcd's quota and compaction, corosync's timeouts, the watchdog, the clock,
+    control groups, the systemd unit, services and shared volumes that something else would start, the fence devices,
+    and whether the other nodes answer. Nothing is started, stopped or changed, except for a temporary document that
+    measures the store's latency.
+
+    Run this as root on every node, before its first start and after every change. docs/reference/codes.md explains the
+    codes.
+
+    Exit codes: 0 no check failed (there may be warnings); 1 at least one failed; 2 usage error.
+    """
     from hacore.admin.api.doctor import run_checks
 
-    levels = [("fail" if it.code.severity is Severity.FAILURE else "warn", it) for it in run_checks(ctx.obj)]
+    levels = [("fail" if it.code.severity is Severity.FAILURE else "warn", it) for it in run_checks(directory)]
     answer = [{"level": level, **to_builtins(condition)} for level, condition in levels]
     failures = [level for level, _ in levels].count("fail")
     lines = [f"Failures: {failures}. Warnings: {len(levels) - failures}." if levels else "No problems found."]
     for level, condition in sorted(levels, key=lambda it: it[0]):
         lines += "", *format_problem(condition, label=f"{level.upper()} [{condition.code}] ")
     print_answer(answer, lines, as_json)
-    ctx.exit(1 if failures else 0)
+    sys.exit(1 if failures else 0)
 
 
-METRICS_HELP = """Print metrics of the cluster and of this machine for Prometheus. Needs the extra `metrics`.
-
-\b
-Examples:
-  hacore cluster metrics
-  hacore cluster metrics --listen 10.0.0.1:9650
-
---listen serves them at http://ADDRESS:PORT/metrics, at most a few seconds old. Every client can read them, and they
-name all nodes and services. Without ADDRESS, only this machine can connect.
-
-If the store does not answer, hacore_store_up is 0 and the metrics of the cluster are missing. Each metric is explained
-in docs/reference/metrics.md, and hacore ships alert rules for them: see docs/howto/production.md.
-"""
-
-
-@click.command(help=METRICS_HELP)
+@click.command()
 @click.option("--listen", metavar="[ADDRESS:]PORT", help="Serve metrics until Ctrl-C; 0.0.0.0:PORT: on all addresses.")
 @click.pass_obj
 def metrics(directory: Path, listen: str | None) -> None:
+    """Print metrics of the cluster and of this machine for Prometheus. Needs the extra `metrics`.
+
+    \b
+    Examples:
+      hacore cluster metrics
+      hacore cluster metrics --listen 10.0.0.1:9650
+
+    --listen serves them at http://ADDRESS:PORT/metrics, at most a few seconds old. Every client can read them, and they
+    name all nodes and services. Without ADDRESS, only this machine can connect.
+
+    If the store does not answer, hacore_store_up is 0 and the metrics of the cluster are missing. Each metric is
+    explained in docs/reference/metrics.md, and hacore ships alert rules for them: see docs/howto/production.md.
+    """
     import asyncio
 
     with needs_extra("metrics"):
@@ -233,23 +226,7 @@ def _report(problem: str) -> None:
     click.echo(f"hacore: {problem}", err=True)
 
 
-WEB_HELP = """Serve a read-only status page, until Ctrl-C. Needs the extra `web`.
-
-\b
-Examples:
-  hacore web                                    http://127.0.0.1:9652/
-  hacore web --listen 10.0.0.1:9652 --cert web.crt --key web.key \\
-      --password-file web-password
-  hacore web --listen 10.0.0.1:9652 --proxy 10.0.0.9 --host ha.example.org
-
-The page shows nodes and services, what they wait for, and the recent history.
-
-By default only this machine can connect. Any other address needs --cert and --password-file, or --proxy. See
-docs/howto/status-page.md.
-"""
-
-
-@click.command(help=WEB_HELP)
+@click.command()
 @click.option("--listen", default="127.0.0.1:9652", show_default=True, metavar="[ADDRESS:]PORT", help="Where to serve.")
 @click.option("--cert", type=EXISTING_FILE, help="Use TLS, with this certificate chain (PEM).")
 @click.option("--key", type=EXISTING_FILE, help="The private key, unless --cert contains it.")
@@ -274,14 +251,28 @@ def web(
     proxies: tuple[IPv4Network | IPv6Network, ...],
     hosts: tuple[str, ...],
 ) -> None:
+    """Serve a read-only status page, until Ctrl-C. Needs the extra `web`.
+
+    \b
+    Examples:
+      hacore web                                    http://127.0.0.1:9652/
+      hacore web --listen 10.0.0.1:9652 --cert web.crt --key web.key \\
+          --password-file web-password
+      hacore web --listen 10.0.0.1:9652 --proxy 10.0.0.9 --host ha.example.org
+
+    The page shows nodes and services, what they wait for, and the recent history.
+
+    By default only this machine can connect. Any other address needs --cert and --password-file, or --proxy. See
+    docs/howto/status-page.md.
+    """
     from hacore.admin.web import Access, read_password
 
     with needs_extra("web"):
-        from hacore.admin.web.status_page import PageData, create_server
+        from hacore.admin.web.status_page import create_server
     if key and not cert:
         raise click.UsageError("--key needs --cert")
     access = Access(read_password(password_file) if password_file else "", bool(cert), proxies, hosts)
-    server = create_server(PageData(directory), access, cert, key)
+    server = create_server(directory, access, cert, key)
     with open_listener(listen) as listener, suppress(KeyboardInterrupt):
         host, port, *_ = listener.getsockname()
         if not ip_address(host).is_loopback and not access.can_leave_loopback:

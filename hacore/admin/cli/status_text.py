@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-import textwrap
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 
 import click
 
 from hacore.admin.api.node_queries import PeerStatus
-from hacore.admin.api.status_reader import ClusterStatus
-from hacore.admin.cli.output import format_fields, format_problems, format_table, get_width, wrap
+from hacore.admin.api.status_reader import ClusterStatus, build_status
+from hacore.admin.cli.output import format_fields, format_paragraph, format_problems, format_table, wrap
 from hacore.admin.explain.cluster_view import ClusterView, NodeStatus, PartStatus, ReplicaStatus, ServiceStatus
-from hacore.admin.explain.codes import Condition, Severity, Subject, WarningCode, format_age
+from hacore.admin.explain.codes import Condition, Severity, Subject, WarningCode, format_age, join_texts
 from hacore.admin.explain.conditions import drop_explained_transitions, find_conditions, find_obstacles
 from hacore.admin.explain.summary import find_since_s
 from hacore.admin.explain.timer_status import TimerStatus
@@ -32,6 +31,7 @@ _COLORS = {
     **dict.fromkeys(("FAILED", "offline", "being fenced", "faulty"), "red"),
     **dict.fromkeys(("stopped", "unmanaged", "removed"), None),
 }
+_DOWN_STATES = {ServiceState.WAITING, ServiceState.UNKNOWN, ServiceState.STOPPED}
 _UNMONITORED = {
     "ignored": "it is unmanaged",
     "disarmed": "the cluster is paused",
@@ -40,23 +40,21 @@ _UNMONITORED = {
     "monitor fails": "its node cannot determine whether it runs",
     "no process": "it has neither a process nor a health check",
 }
-_PENDING_RESTARTS = {None: "", "needed": "changes wait for a restart", "requested": "restart requested"}
 
 
-def format_status(view: ClusterView, status: ClusterStatus, history: ClusterHistory, *, verbose: bool) -> str:
+def format_status(view: ClusterView, history: ClusterHistory, verbose: bool) -> str:
     """Return the answer, the tables and the problems."""
-    services = []
-    for sid, service in status.services.items():
-        state = status.service_states[sid]
+    status, services = build_status(view), []
+    for sid, state in status.service_states.items():
         since = _format_since(view, history, sid, state) or "-"
-        services.append((sid, _paint(state.label), _locate(view, sid, state), since, _remark(view, sid, service)))
+        services.append((sid, _paint(state.label), _locate(view, sid, state), since, _remark(view, sid)))
     nodes = [(name, _paint(status.node_states[name]), _remark_on_node(status, name)) for name in status.nodes]
     return _join(
         [click.style(wrap(status.summary.text), bold=True)],
         format_table(("SERVICE", "STATE", "NODE", "SINCE", "NOTE"), services),
         format_table(("NODE", "STATE", "NOTE"), nodes),
         *(_list_protocol_tables(status) if verbose else ()),
-        format_problems([*status.warnings, *_explain_silent(view, status)]),
+        format_problems(_list_problems(view, status)),
         list(_list_requests(view, status)),
     )
 
@@ -71,7 +69,7 @@ def _paint(word: str) -> str:
 
 def _format_since(view: ClusterView, history: ClusterHistory, sid: str, state: ServiceState) -> str:
     since_s = find_since_s(view, history, sid, state)
-    return "" if since_s is None else format_age(max(0.0, view.time_of_day_s - since_s))
+    return "" if since_s is None else format_age(view.time_of_day_s - since_s)
 
 
 def _locate(view: ClusterView, sid: str, state: ServiceState) -> str:
@@ -83,15 +81,17 @@ def _locate(view: ClusterView, sid: str, state: ServiceState) -> str:
     return "-" if is_nowhere or (service.state == "recovery" and state is not ServiceState.UNKNOWN) else service.node
 
 
-def _remark(view: ClusterView, sid: str, service: ServiceStatus) -> str:
+def _remark(view: ClusterView, sid: str) -> str:
     """Return what the state alone would hide."""
+    service = view.services[sid]
     remarks = {
         "may still run": may_run_after_failure(view, sid),
         "keeps failing": view.is_crashing(sid),
         "not monitored": service.unmonitored == "no process",
         "being removed": service.requested is None and not view.invalid,
         f"to abort: `hacore move {sid} --cancel`": service.state == "migrate",
-        _PENDING_RESTARTS[service.restart]: service.restart,
+        "changes wait for a restart": service.restart == "needed",
+        "restart requested": service.restart == "requested",
     }
     busy = [f"busy: {service.busy.operation}"] if service.busy else []
     return ", ".join([*(text for text, applies in remarks.items() if applies), *busy])
@@ -103,25 +103,26 @@ def _remark_on_node(status: ClusterStatus, name: str) -> str:
     return "powered off" if is_off else ", ".join(checks)
 
 
-def _explain_silent(view: ClusterView, status: ClusterStatus) -> list[Condition]:
-    """Return the reasons for those services that have failed, wait or are unknown without a warning of their own."""
+def _list_problems(view: ClusterView, status: ClusterStatus) -> list[Condition]:
+    """Return the warnings, and the reasons for the services that have failed, wait or are unknown without one."""
     states = {ServiceState.FAILED, ServiceState.WAITING, ServiceState.UNKNOWN}
     silent = {sid for sid, state in status.service_states.items() if state in states}
     silent -= {warning.subject for warning in status.warnings}
     if status.outdated or not silent:
-        return []
+        return status.warnings
     found = [it for it in find_conditions(view) if it.subject in silent and it.code.severity is Severity.DELAY]
-    return drop_explained_transitions(found)
+    return status.warnings + drop_explained_transitions(found)
 
 
 def _list_requests(view: ClusterView, status: ClusterStatus) -> Iterator[str]:
     for command in status.commands:
-        yield wrap(f"hacore {format_command(command.text)}", "Not carried out yet: ", "  ")
+        yield format_paragraph(f"hacore {format_command(command.text)}", "Not carried out yet: ")
     for refusal in status.refusals:
-        age_s = None if refusal.queued_at_s is None else max(0.0, view.time_of_day_s - refusal.queued_at_s)
-        if age_s is None or age_s < REFUSAL_SHOWN_S:
-            label = "Refused: " if age_s is None else f"Refused {format_age(age_s)} ago: "
-            yield wrap(f"hacore {format_command(refusal.text)}: {refusal.reason}", label, "  ")
+        text = f"hacore {format_command(refusal.text)}: {refusal.reason}"
+        if refusal.queued_at_s is None:
+            yield format_paragraph(text, "Refused: ")
+        elif (age_s := view.time_of_day_s - refusal.queued_at_s) < REFUSAL_SHOWN_S:
+            yield format_paragraph(text, f"Refused {format_age(age_s)} ago: ")
 
 
 # ---------------------------------------------------------------------------------------------------------- --verbose
@@ -157,17 +158,16 @@ def _list_service_facts(service: ServiceStatus) -> tuple[str, ...]:
 # -------------------------------------------------------------------------------------------------------- one service
 
 
-def format_service(
-    view: ClusterView, status: ClusterStatus, history: ClusterHistory, sid: str, *, verbose: bool
-) -> str:
+def format_service(view: ClusterView, history: ClusterHistory, sid: str, verbose: bool) -> str:
     """Return the details of one service, and what is wrong with it."""
+    status = build_status(view)
     service, state = status.services[sid], status.service_states[sid]
     node, since = _locate(view, sid, state), _format_since(view, history, sid, state)
     answer = [f"{sid}: {state.label}", "" if node == "-" else f" on {node}", since and f", for {since}"]
     facts = "state {}, requested {}, request {}, outcome {}".format(*_list_service_facts(service))
     rules = [(id_, rule) for id_, rule in rules_of(view.snapshot).items() if sid in list_named_services(rule)]
     fields = [
-        ("Note", _remark(view, sid, service)),
+        ("Note", _remark(view, sid)),
         ("Requested", REQUEST_WORDS.get(service.requested or "", "")),
         ("Comment", service.comment),
         *_list_configuration(view, sid),
@@ -181,7 +181,7 @@ def format_service(
     members = [
         (it.id, _paint("unknown"), str(it.exits), "") if status.outdated else _list_member(it) for it in service.members
     ]
-    own = [it for it in [*status.warnings, *_explain_silent(view, status)] if it.is_about(Subject.SERVICE, sid)]
+    own = [it for it in _list_problems(view, status) if it.is_about(Subject.SERVICE, sid)]
     obstacles = [it for it in find_obstacles(view, sid) if it.code.is_warning]
     return _join(
         [wrap("".join(answer)).replace(f" {state.label}", f" {_paint(state.label)}", 1), *format_fields(fields)],
@@ -208,7 +208,7 @@ def _format_monitoring(service: ServiceStatus) -> str:
 
 
 def _format_health(checked: ServiceStatus | PartStatus) -> str:
-    return ": ".join(filter(None, (checked.health, checked.health_reason)))
+    return join_texts(": ", checked.health, checked.health_reason)
 
 
 def _list_member(member: PartStatus) -> tuple[str, ...]:
@@ -218,14 +218,14 @@ def _list_member(member: PartStatus) -> tuple[str, ...]:
 
 
 def _describe_replica(replica: ReplicaStatus) -> str:
-    facts = ["current" if replica.is_current else "outdated"]
-    if device := replica.device:
-        facts += "primary" if device.is_primary else "secondary", device.link.replace("_", " ")
-        facts += [] if device.synced_percent is None else [f"{device.synced_percent} %"]
-        facts += ["I/O suspended"] if device.is_suspended else []
-    else:
-        facts.append("not reported")
-    return f"{replica.name} on {replica.node}: {', '.join(facts)}"
+    state = "current" if replica.is_current else "outdated"
+    text, device = f"{replica.name} on {replica.node}: {state}", replica.device
+    if not device:
+        return f"{text}, not reported"
+    role = "primary" if device.is_primary else "secondary"
+    progress = "" if device.synced_percent is None else f"{device.synced_percent} %"
+    suspension = "I/O suspended" if device.is_suspended else ""
+    return join_texts(", ", text, role, device.link.replace("_", " "), progress, suspension)
 
 
 def _describe_timer(timer: TimerStatus) -> str:
@@ -251,37 +251,27 @@ def _format_time(at_s: float) -> str:
 
 def judge_for_plugin(status: ClusterStatus, sid: str | None) -> tuple[str, str]:
     """Return one of PLUGIN_LEVELS and its reason, for one service or else the cluster."""
-    states = {sid: status.service_states[sid]} if sid else status.service_states
-    warnings = [it for it in status.warnings if not sid or it.is_about(Subject.SERVICE, sid)]
-    head = f"{status.summary.running} of {status.summary.wanted} services running"
-    wanted = {name: state for name, state in states.items() if status.services[name].requested == "started"}
-    down = {ServiceState.WAITING, ServiceState.UNKNOWN, ServiceState.STOPPED}
-    failed = [name for name, state in states.items() if state is ServiceState.FAILED or wanted.get(name) in down]
-    changing = [name for name, state in wanted.items() if state is not ServiceState.RUNNING]
-    grave = [it for it in warnings if it.code is WarningCode.SECOND_COPY_RUNNING]
-    grave += [it for it in warnings if it.code is WarningCode.INVALID_DOCUMENT and it.outlook]
-
-    if sid:
-        head = f"{sid} is {states[sid].label}"
-
-    def describe(names: list[str]) -> list[str]:
-        return ["" if sid else f"{name} {states[name].label}" for name in names]
-
     if status.outdated:
         return "CRITICAL", status.outdated[0].problem
-    is_exposed = not sid and status.summary.wanted and not status.summary.can_lose_node
-    exposure = ["a failover is not assured"] if is_exposed else []
-    for level, reasons in {
-        "CRITICAL": [*(it.problem for it in grave), *describe(failed)],
-        "WARNING": [*(it.problem for it in warnings), *describe(changing), *exposure],
-    }.items():
-        if reasons:
-            return level, "; ".join(filter(None, (head, *reasons)))
-    return "OK", head
-
-
-def format_plugin_line(level: str, reason: str) -> str:
-    return textwrap.shorten(f"HACORE {level} - {reason}", get_width(), placeholder=" ...")
+    summary, states, warnings = status.summary, status.service_states, status.warnings
+    head = f"{summary.running} of {summary.wanted} services running"
+    if sid:
+        head, states = f"{sid} is {states[sid].label}", {sid: states[sid]}
+        warnings = [it for it in warnings if it.is_about(Subject.SERVICE, sid)]
+    grave = [it.problem for it in warnings if it.code is WarningCode.SECOND_COPY_RUNNING]
+    grave += [it.problem for it in warnings if it.code is WarningCode.INVALID_DOCUMENT and it.outlook]
+    minor = [it.problem for it in warnings]
+    for name, state in states.items():
+        reason, is_wanted = "" if sid else f"{name} {state.label}", status.services[name].requested == "started"
+        if state is ServiceState.FAILED or (is_wanted and state in _DOWN_STATES):
+            grave.append(reason)
+        elif is_wanted and state is not ServiceState.RUNNING:
+            minor.append(reason)
+    if summary.wanted and not (sid or summary.can_lose_node):
+        minor.append("a failover is not assured")
+    if grave:
+        return "CRITICAL", join_texts("; ", head, *grave)
+    return "WARNING" if minor else "OK", join_texts("; ", head, *minor)
 
 
 # -------------------------------------------------------------------------------------------------- without the store

@@ -20,23 +20,8 @@ from hacore.admin.cli.output import field_docs, format_columns, print_lines, wra
 from hacore.core.documents.schema import Settings
 from hacore.core.protocol.durations import PRESETS, SAFETY_INEQUALITY, Timing, TimingError
 
-TIMING_HELP = """Show what services survive, and how long a failover takes.
 
-\b
-Examples:
-  hacore cluster timing
-  hacore cluster timing --preset switch-reboot
-  hacore cluster timing --set timing.watchdog_timeout=10s --power 4s
-
-The longer an outage your services survive, the longer a failover takes. A preset chooses between the two, and hacore
-derives safe timeouts from it. A failover lasts from the failure of a node until its services begin to start elsewhere.
-
-This command changes nothing: --preset and --set only preview. `hacore cluster set` changes the timing, and its help
-explains each setting. --set also accepts the internal values that --verbose lists.
-"""
-
-
-@click.command(help=TIMING_HELP)
+@click.command()
 @preset_option
 @timing_option
 @seconds_option("--power", "power_s", help="Assume fence devices that switch a node off within this time.")
@@ -44,6 +29,21 @@ explains each setting. --set also accepts the internal values that --verbose lis
 @click.option("--synthesise", is_flag=True, help="Compute the shortest safe timeouts with the solver Z3.")
 @click.pass_obj
 def timing(directory: Path, *, timing: dict[str, Any], power_s: float | None, verbose: bool, synthesise: bool) -> None:
+    """Show what services survive, and how long a failover takes.
+
+    \b
+    Examples:
+      hacore cluster timing
+      hacore cluster timing --preset switch-reboot
+      hacore cluster timing --set timing.watchdog_timeout=10s --power 4s
+
+    The longer an outage your services survive, the longer a failover takes. A preset chooses between the two, and
+    hacore derives safe timeouts from it. A failover lasts from the failure of a node until its services begin to start
+    elsewhere.
+
+    This command changes nothing: --preset and --set only preview. `hacore cluster set` changes the timing, and its help
+    explains each setting. --set also accepts the internal values that --verbose lists.
+    """
     result, derived = preview_timing(directory, timing)
     if synthesise:
         print_lines(resolve_name(SYNTHESISE)(result, timing))

@@ -9,13 +9,12 @@ import re
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cached_property
-from math import inf
 from typing import Literal
 from urllib.parse import urlsplit
 
 from msgspec import Struct, field
 
-from hacore.admin.explain.codes import Condition, WarningCode
+from hacore.admin.explain.codes import Condition, WarningCode, join_texts
 from hacore.admin.explain.document_repair import advise_repair
 from hacore.core.documents.checks import FAILED, STOPPING, STUCK, UNOBSERVED, WAITING, is_unmonitored
 from hacore.core.documents.node_reports import (
@@ -30,7 +29,6 @@ from hacore.core.documents.node_reports import (
     find_problem,
     read_current,
     reports_on_new_service,
-    sizes_of,
     summarize_health,
 )
 from hacore.core.documents.progress import is_stalled, progress_key, read_progress
@@ -149,9 +147,9 @@ class PartStatus(Struct, frozen=True):
     state: str
     """``running``, ``stopping``, ``stopped``, ``unknown``, ``failed``, ``stuck`` if it cannot be stopped, or
     ``waiting``: for an earlier part, for the end of its start, or as a new member for the restart of its group."""
-    health: str | None
+    health: str | None = None
     """As for a service."""
-    health_reason: str | None
+    health_reason: str | None = None
     problem: str | None = None
     """Why it has failed, is stuck, or cannot be monitored."""
 
@@ -461,12 +459,12 @@ class ClusterView(Struct, frozen=True, dict=True):
     def get_node_state(self, node: str) -> str | None:
         """Return a node's state. Without services no master is elected, so then its heartbeat decides."""
         state = self.manager.nodes.get(node)
-        is_idle = not (self.manager.services or self.snapshot[RESOURCES].value or self.master.node)
-        age_s = self._get_heartbeat_age_s(node) if is_idle else None
-        if age_s is not None and state in {None, "unknown", "online", "maintenance"}:
-            alive = "maintenance" if node in self.manager.maintenance else "online"
-            return alive if age_s < self.timing.offline_s else "unknown"
-        return state
+        if self.manager.services or self.snapshot[RESOURCES].value or self.master.node or state in {"fence", "gone"}:
+            return state
+        if (age_s := self._get_heartbeat_age_s(node)) is None:
+            return state
+        alive = "maintenance" if node in self.manager.maintenance else "online"
+        return alive if age_s < self.timing.offline_s else "unknown"
 
     def _get_heartbeat_age_s(self, node: str) -> float | None:
         """Return how long ago the node wrote its heartbeat, by its own time of day; None if that is unknown."""
@@ -492,14 +490,14 @@ class ClusterView(Struct, frozen=True, dict=True):
                 outcome = None  # it dates from before the lock
             health = summarize_health(parts) if record.state == "started" else None
             replica_wait = checks.explain_replica_wait(sid, manager)
-            part_ids = resource.part_ids() if resource else ()
-            evidence = self.evidence.get(sid)
-            new_parts = _find_new_parts(resource, lrm.versions.get(sid, 0))
+            evidence, started_version = self.evidence.get(sid), lrm.versions.get(sid, 0)
+            versions = {part: resource.added_versions.get(part, 0) for part in resource.part_ids()} if resource else {}
             report = (None, {}) if WHOLE in _select_absent(parts) else (outcome, parts)
             members = [
-                _build_part(part, exits[member_key(sid, part)], record, *report, is_new=part in new_parts)
-                for part in part_ids
+                _build_part(part, exits[member_key(sid, part)], record, *report, is_new=version > started_version)
+                for part, version in versions.items()
             ]
+            move_problem = record.move_problem or f"the start on {record.failed_target} has not succeeded"
             services[sid] = ServiceStatus(
                 state=record.state or None,
                 node=record.node,
@@ -512,7 +510,7 @@ class ClusterView(Struct, frozen=True, dict=True):
                 health_reason=(health and health.reason) or None,
                 unmonitored=_explain_unmonitored(manager, resource, record, outcome, parts),
                 followed=record.followed,
-                restart=_find_pending_restart(resource, record, lrm.versions.get(sid, 0)),
+                restart=_find_pending_restart(resource, record, started_version),
                 failed_nodes=record.failed_nodes,
                 failed_cycles=record.failed_cycles,
                 problem=self.problems[sid].text if sid in self.problems else None,
@@ -524,7 +522,7 @@ class ClusterView(Struct, frozen=True, dict=True):
                 outcome=lrm.results.get(record.request_id),
                 comment=mask_secrets(resource.comment) if resource else "",
                 returns_to=returns.get(sid),
-                failed_move=_describe_failed_move(record) if sid in returns and record.failed_target else None,
+                failed_move=move_problem if sid in returns and record.failed_target else None,
                 start_order=waits.get(sid),
                 busy=lrm.busy.get(sid),
                 shortage=get_reason(self.rejections.get(sid, ()), ROOM) or None,
@@ -544,8 +542,9 @@ class ClusterView(Struct, frozen=True, dict=True):
         """What shows whether a service runs, for those that have a recorded start, and for lost guests."""
         found = {}
         for sid, record in self.manager.services.items():
+            lost = self.resources.get(sid) if record.state == "recovery" else None
             # Only the LRM of a guest's next node would find out where the guest is, and there may be no such node.
-            if record.state == "recovery" and self._is_registered(sid):
+            if lost and self.describe and self.describe(sid, lost.config).is_registered:
                 found[sid] = RunEvidence("unknown", f"it may have been migrated before {record.node} failed")
             elif record.running:
                 found[sid] = self._judge_report(sid, record)
@@ -568,10 +567,6 @@ class ClusterView(Struct, frozen=True, dict=True):
         # Only a master finds out that a node has failed. Its absence has a warning of its own.
         return RunEvidence("running" if result == "success" and self.has_master else "unknown")
 
-    def _is_registered(self, sid: str) -> bool:
-        resource = self.resources.get(sid)
-        return bool(resource and self.describe and self.describe(sid, resource.config).is_registered)
-
     def explain_unobserved_start(self, sid: str) -> str:
         """Return for which monitor a start waits, until a failure is reported; otherwise ""."""
         record = self.manager.services[sid]
@@ -587,14 +582,14 @@ class ClusterView(Struct, frozen=True, dict=True):
     @cached_property
     def _outdated_nodes(self) -> dict[str, str]:
         """By node: why the status of its LRM does not count; "" if it does."""
-        snapshot, reasons = self.snapshot, {}
-        for node in self.lrms:
+        reasons = dict.fromkeys(self.lrms, "")
+        for node in reasons:
             if self.manager.nodes.get(node) not in HEALTHY_NODE_STATES:
                 reasons[node] = "that node has stopped responding"
-            elif not (self._has_lock(node) and is_from_this_boot(snapshot, lrm_key(node), node)):
+            elif not (self._has_lock(node) and is_from_this_boot(self.snapshot, lrm_key(node), node)):
                 reasons[node] = "that node has not reported since its boot, or since it was cut off"
-            else:
-                reasons[node] = "hacore is stuck on that node" if self.is_stalled(node, "lrm") else ""
+            elif self.is_stalled(node, "lrm"):
+                reasons[node] = "hacore is stuck on that node"
         return reasons
 
     def _explain_outdated(self, sid: str, record: ServiceRecord) -> str:
@@ -658,8 +653,8 @@ class ClusterView(Struct, frozen=True, dict=True):
         """Return that the service did not work on these nodes; without any, that it worked nowhere."""
         where = join_names(dict.fromkeys(nodes))
         if self.is_crashing(sid):  # the master counts crashes as failed starts, but the service has run
-            return f"{sid} has failed on {where}" if where else f"{sid} has failed on every node that was tried"
-        return f"{sid} could not be started on {where}" if where else f"{sid} could not be started on any node"
+            return f"{sid} has failed on " + (where or "every node that was tried")
+        return f"{sid} could not be started on " + (where or "any node")
 
     def is_crashing(self, sid: str) -> bool:
         """Whether the service is in a crash loop, even if it runs at this moment."""
@@ -668,11 +663,6 @@ class ClusterView(Struct, frozen=True, dict=True):
     def describe_restart(self, sid: str) -> str:
         """Return the outlook of a service that is down; "" if the warning of its crash loop states the pause."""
         return "" if self.is_crashing(sid) and self.manager.crash_loops[sid].is_down else "it is started again"
-
-    def fits_no_node(self, sid: str) -> bool:
-        """Whether the service declares more memory than any node has, so that no other stop can make room."""
-        size = sizes_of(self.snapshot, self.resources).services.get(sid)
-        return size is not None and all(size.maxmem > (it.memory_limit_bytes or inf) for it in self.nodes.values())
 
     def describe_failing_stop(self, sid: str, record: ServiceRecord) -> Condition | None:
         """Return why the service cannot be stopped for the shutdown of its node; None if no such stop has failed."""
@@ -690,10 +680,8 @@ class ClusterView(Struct, frozen=True, dict=True):
     @cached_property
     def lrms(self) -> dict[str, LrmStatus]:
         """The status of the LRM of each node that the master's document or a service names."""
-        nodes = {*self.manager.nodes}
-        nodes.update(resource.node for resource in self.resources.values())
-        nodes.update(record.node for record in self.manager.services.values())
-        return {node: lrm_of(self.snapshot, node) for node in sorted(nodes)}
+        named = {it.node for it in self.resources.values()} | {it.node for it in self.manager.services.values()}
+        return {node: lrm_of(self.snapshot, node) for node in sorted(named.union(self.manager.nodes))}
 
     def _explain_admissions(self) -> dict[str, str]:
         """Return why services or their changes are held back, and the conflicts between admitted services."""
@@ -715,7 +703,7 @@ def list_replicas(snapshot: Snapshot) -> Iterator[ReplicaStatus]:
         }
         named = (node for report in reports.values() if isinstance(report, ReplicaReport) for node in report.nodes)
         for node in sorted({*named, *reports, *(current or ())}):
-            report = reports.get(node) if status.nodes.get(node) in {"online", "maintenance"} else None
+            report = reports.get(node) if status.nodes.get(node) in HEALTHY_NODE_STATES else None
             device, problem = (None, report) if isinstance(report, str) else (report, None)
             yield ReplicaStatus(name, sid, node, current is None or node in current, device, problem)
 
@@ -731,35 +719,27 @@ def _select_absent(parts: Mapping[str, Health]) -> dict[str, Health]:
 
 def _describe_part(part: str, health: Health) -> str:
     if health.state == UNOBSERVED and health.reason:
-        return f"{part}: {health.reason}" if part else health.reason
+        return join_texts(": ", part, health.reason)
     subject = part or "it"
-    state = f"{subject} is {health.state}"
-    return f"{state}: {health.reason}" if health.reason else state
-
-
-def _find_new_parts(resource: Resource | None, started_version: int) -> set[str]:
-    """Return the parts that were added since the group's start. Its node reports nothing about them."""
-    added = resource.added_versions if resource else {}
-    return {part for part, version in added.items() if version > started_version}
+    return join_texts(": ", f"{subject} is {health.state}", health.reason)
 
 
 def _build_part(
     part: str, exits: int, record: ServiceRecord, outcome: str | None, parts: Mapping[str, Health], *, is_new: bool
 ) -> PartStatus:
-    """Return the status of one part of a group."""
+    """Return the status of one part of a group. ``is_new``: it was added since the start, so it has no report."""
     # Nodes report only parts that have a check or do not run. The others are in the state of their group.
-    health = parts.get(part)
+    health, is_started = parts.get(part), record.state == "started"
     if record.state in NOT_RUNNING_STATES:
-        return PartStatus(part, exits, "stopped", None, None)
+        return PartStatus(part, exits, "stopped")
     if health and health.state in _DOWN_STATES:
-        is_awaited = record.state == "started" or health.state != WAITING
-        state = _DOWN_STATES[health.state] if is_awaited else "stopped"
-        return PartStatus(part, exits, state, None, None, health.reason or None)
-    if health and record.state == "started":
+        state = _DOWN_STATES[health.state] if is_started or health.state != WAITING else "stopped"
+        return PartStatus(part, exits, state, problem=health.reason or None)
+    if health and is_started:
         return PartStatus(part, exits, "running", health.state, health.reason or None)
-    runs = record.state == "started" and (outcome == "success" or bool(_select_absent(parts)))
-    state = WAITING if is_new else "running"
-    return PartStatus(part, exits, state if runs else "unknown", None, None)
+    if is_started and (outcome == "success" or _select_absent(parts)):
+        return PartStatus(part, exits, WAITING if is_new else "running")
+    return PartStatus(part, exits, "unknown")
 
 
 def _explain_unmonitored(
@@ -788,10 +768,6 @@ def _find_pending_restart(
     return "needed" if started_version < resource.version else None
 
 
-def _describe_failed_move(record: ServiceRecord) -> str:
-    return record.move_problem or f"the start on {record.failed_target} has not succeeded"
-
-
 _ADVICE = re.compile(r"(.*?); ((?:run|see|install|use|fix|remove|name|give|on every node,) [^']*)")
 """Drivers write an error as "problem; what to do". What a program has printed is in quotes, and so is no advice."""
 
@@ -814,18 +790,20 @@ def describe_failure(sid: str, text: str, reason: str = "", outlook: str = "", r
     default = f"see `hacore logs {sid}`"
     if "health check" in text + cause:  # the log has nothing about a check of the wrong address
         default = f"if the health check is wrong, correct it with `hacore edit`; otherwise {default}"
-    remedy = "; ".join(filter(None, (advice, remedy))) or default
-    return Condition(WarningCode.SERVICE_PROBLEM, sid, text, remedy, cause=cause, outlook=outlook)
+    return Condition(
+        WarningCode.SERVICE_PROBLEM, sid, text, join_texts("; ", advice, remedy) or default, cause, outlook
+    )
 
 
 def _describe_problem(view: ClusterView, sid: str, problem: ServiceProblem, record: ServiceRecord) -> Condition:
     """Return what is wrong with the service, and what hacore does about it."""
-    node, reason = problem.node, problem.reason.removeprefix(f"{sid}: ")
+    node, reason = problem.node, shorten_reason(sid, problem.reason)
     if problem.is_cleanup:
         return view.describe_stuck(sid, f"{sid} has failed on {node}, cannot be stopped", reason)
     if problem.next_attempt_at_s is None:
-        outlook = "it is left alone, and checked again"
-        return describe_failure(sid, f"{sid} cannot be monitored on {node}", reason, outlook)
+        return describe_failure(
+            sid, f"{sid} cannot be monitored on {node}", reason, "it is left alone, and checked again"
+        )
     if not problem.has_start_failed:
         return describe_failure(sid, f"{sid} has failed on {node}", reason, view.describe_restart(sid))
     nodes = [] if record.failed_cycles else [*record.failed_nodes, node]

@@ -47,12 +47,15 @@ class Severity(Enum):
 
 
 class WarningCode(StrEnum):
-    """The stable name of a condition, with its subject, severity and meaning: see docs/reference/codes.md."""
+    """The stable name of a condition, with its subject, severity and meaning: see docs/reference/codes.md.
+
+    A code that states no severity is a plain warning.
+    """
 
     subject: Subject
     severity: Severity
 
-    def __new__(cls, value: str, subject: Subject = Subject.CLUSTER, severity: Severity = Severity.WARNING) -> Self:
+    def __new__(cls, value: str, subject: Subject, severity: Severity = Severity.WARNING) -> Self:
         code = str.__new__(cls, value)
         code._value_, code.subject, code.severity = value, subject, severity
         return code
@@ -81,75 +84,75 @@ class WarningCode(StrEnum):
     """A change of the timing has not reached all nodes yet."""
     INVALID_DOCUMENT = auto(), Subject.DOCUMENT, Severity.FAILURE
     """A part of the document cannot be used."""
-    ETCD_MEMBER_DOWN = auto(), Subject.ETCD_MEMBER, Severity.WARNING
+    ETCD_MEMBER_DOWN = auto(), Subject.ETCD_MEMBER
     """An etcd member does not answer, or reaches no leader."""
-    ETCD_PACKETS_LOST = auto(), Subject.ETCD_MEMBER, Severity.WARNING
+    ETCD_PACKETS_LOST = auto(), Subject.ETCD_MEMBER
     """An etcd member answers this machine only in small packets. Check the MTU."""
-    ETCD_CLOCK_DIFFERS = auto(), Subject.ETCD_MEMBER, Severity.WARNING
+    ETCD_CLOCK_DIFFERS = auto(), Subject.ETCD_MEMBER
     """The clocks of an etcd member and of this machine differ by over a minute, or disagree about a certificate."""
-    ETCD_CERTIFICATE_REJECTED = auto(), Subject.ETCD_MEMBER, Severity.WARNING
+    ETCD_CERTIFICATE_REJECTED = auto(), Subject.ETCD_MEMBER
     """An etcd member rejects this machine's certificate, or the reverse. A wrong clock may be the cause."""
     QUOTA_EXCEEDED = auto(), Subject.CLUSTER, Severity.OBSTACLE
     """etcd has raised the alarm NOSPACE, and rejects writes."""
-    ETCD_NO_MAJORITY = auto(), Subject.CLUSTER, Severity.WARNING
+    ETCD_NO_MAJORITY = auto(), Subject.CLUSTER
     """The store does not answer, and at least half of its endpoints accept no connection from this machine."""
-    ETCD_TOO_FEW_MEMBERS = auto(), Subject.CLUSTER, Severity.WARNING
+    ETCD_TOO_FEW_MEMBERS = auto(), Subject.CLUSTER
     """etcd has fewer than three voting members, or in a pair only one, so it needs each of them."""
-    NODE_WITHOUT_VOTE = auto(), Subject.NODE, Severity.WARNING
+    NODE_WITHOUT_VOTE = auto(), Subject.NODE
     """The node or witness should have a voting member of etcd, but that was removed, or has not joined."""
-    AUTHORITY_SINGLE_COPY = auto(), Subject.NODE, Severity.WARNING
+    AUTHORITY_SINGLE_COPY = auto(), Subject.NODE
     """No other node reports a copy of the certificate authority."""
-    PAIR_WITHOUT_FENCE_DEVICE = auto(), Subject.NODE, Severity.WARNING
+    PAIR_WITHOUT_FENCE_DEVICE = auto(), Subject.NODE
     """The node of a pair has no fence device, or [none that covers a crash](fencing.md#a-node-that-is-off-already)."""
     FENCE_DEVICE_FAILED = auto(), Subject.NODE, Severity.FAILURE
     """A fence device of the node fails, or reports off while the node runs. The other nodes query it each minute."""
-    CERTIFICATE_EXPIRING = auto(), Subject.CERTIFICATE, Severity.WARNING
+    CERTIFICATE_EXPIRING = auto(), Subject.CERTIFICATE
     """The certificate of an etcd member, or of this machine, expires within 60 days."""
-    RULE_INFEASIBLE = auto(), Subject.RULE, Severity.WARNING
+    RULE_INFEASIBLE = auto(), Subject.RULE
     """The rule cannot be followed."""
-    MACHINE_REFUSED = auto(), Subject.NODE, Severity.WARNING
+    MACHINE_REFUSED = auto(), Subject.NODE
     """Another machine has tried to run as the node."""
-    LOST_MACHINE_RETURNED = auto(), Subject.NODE, Severity.WARNING
+    LOST_MACHINE_RETURNED = auto(), Subject.NODE
     """A machine that `recover` or `restore` has left behind has power, or runs hacore, but has not rejoined."""
     NODE_FENCING = auto(), Subject.NODE, Severity.OBSTACLE
     """The node is being fenced."""
-    NODE_OFFLINE = auto(), Subject.NODE, Severity.WARNING
+    NODE_OFFLINE = auto(), Subject.NODE
     """The node does not answer."""
     NODE_DEFECTIVE = auto(), Subject.NODE, Severity.OBSTACLE
     """hacore is stuck on the node, or [cannot run services](fencing.md#a-node-that-is-alive-but-cannot-work)."""
     NODE_HANGING = auto(), Subject.NODE, Severity.OBSTACLE
     """The node's disk, or an operation on a service there, does not answer."""
-    MOUNT_HANGING = auto(), Subject.NODE, Severity.WARNING
+    MOUNT_HANGING = auto(), Subject.NODE
     """A mounted file server does not answer, so [stops and moves](outages.md#ordinary-stops) fail on the node."""
-    DISK_FULL = auto(), Subject.NODE, Severity.WARNING
+    DISK_FULL = auto(), Subject.NODE
     """The disk with the node's state is nearly full, or refuses writes. Starts of services may fail there."""
     NODE_SHUTTING_DOWN = auto(), Subject.NODE, Severity.OBSTACLE
     """The node stops its services for a shutdown. They start elsewhere when that is done."""
-    NODE_MAINTENANCE = auto(), Subject.NODE, Severity.WARNING
+    NODE_MAINTENANCE = auto(), Subject.NODE
     """The node is draining, is drained, is being updated, or still needs its upgrade from 0.2.0."""
-    NODE_OVERCOMMITTED = auto(), Subject.NODE, Severity.WARNING
+    NODE_OVERCOMMITTED = auto(), Subject.NODE
     """Its services have declared more [memory](howto/rules.md#what-if-not-everything-fits) than it has."""
-    NODE_CHECK_FAILING = auto(), Subject.NODE, Severity.WARNING
+    NODE_CHECK_FAILING = auto(), Subject.NODE
     """A node check fails on the node, or cannot be run there."""
-    WATCHDOG_FALLBACK = auto(), Subject.NODE, Severity.WARNING
+    WATCHDOG_FALLBACK = auto(), Subject.NODE
     """The node's hardware watchdog [is missing](watchdog.md#a-node-without-a-watchdog), so it uses softdog."""
     LEASE_EXTENDED = auto(), Subject.NODE, Severity.OBSTACLE
     """The node cannot reach the store, and keeps its services only with the help of all others. Stop no node."""
-    LEASE_NOT_EXTENDED = auto(), Subject.NODE, Severity.WARNING
+    LEASE_NOT_EXTENDED = auto(), Subject.NODE
     """The node cannot reach the store and, unlike others, gets no help, so its services may be down."""
-    SECOND_COPY_RUNNING = auto(), Subject.SERVICE, Severity.WARNING
+    SECOND_COPY_RUNNING = auto(), Subject.SERVICE
     """A second copy runs. If hacore cannot stop the copy, stop it yourself, or power its node off."""
-    SECOND_COPY_ENDED = auto(), Subject.SERVICE, Severity.WARNING
+    SECOND_COPY_ENDED = auto(), Subject.SERVICE
     """A second copy has run within the last day. Check the service's data."""
-    REPLICA_SPLIT_BRAIN = auto(), Subject.SERVICE, Severity.WARNING
+    REPLICA_SPLIT_BRAIN = auto(), Subject.SERVICE
     """The [replicas](reference/service-types.md#replicated-data) have diverged. Discard the outdated one."""
-    REPLICA_UNSAFE = auto(), Subject.SERVICE, Severity.WARNING
+    REPLICA_UNSAFE = auto(), Subject.SERVICE
     """The configuration of a replica's device can lose confirmed writes. The warning has the fix."""
-    REPLICA_SUSPENDED = auto(), Subject.SERVICE, Severity.WARNING
+    REPLICA_SUSPENDED = auto(), Subject.SERVICE
     """Reads and writes wait, because a node has lost its peer and has no claim yet."""
-    REPLICA_DISCONNECTED = auto(), Subject.SERVICE, Severity.WARNING
+    REPLICA_DISCONNECTED = auto(), Subject.SERVICE
     """A replica is not connected to its peer, or cannot be inspected."""
-    REPLICA_OUTDATED = auto(), Subject.SERVICE, Severity.WARNING
+    REPLICA_OUTDATED = auto(), Subject.SERVICE
     """A replica may lack confirmed writes, so the service cannot start on its node until it is resynchronised."""
     SERVICE_CONFLICT = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The service, or its change, is held back because it would use what another service uses."""
@@ -161,7 +164,7 @@ class WarningCode(StrEnum):
     """The service could not be stopped. It may still run, and is left alone until `hacore stop`."""
     SERVICE_PROBLEM = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The service could not be started or monitored, or is down until its restart."""
-    CRASH_LOOP = auto(), Subject.SERVICE, Severity.WARNING
+    CRASH_LOOP = auto(), Subject.SERVICE
     """The service [keeps crashing](howto/recover-service.md#crash-loops), even if it runs at this moment."""
     SERVICE_UNHEALTHY = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The service or a part of it has failed its health check, and is restarted."""
@@ -199,17 +202,17 @@ class WarningCode(StrEnum):
     """Something unowned [appeared during its start](reference/service-types.md#side-effects), so it cannot move."""
     MOVE_FAILED = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The service should leave its node, and the last attempt has failed. After a failed stop, it waits for you."""
-    MOVE_INTERRUPTED = auto(), Subject.SERVICE, Severity.WARNING
+    MOVE_INTERRUPTED = auto(), Subject.SERVICE
     """A recent move has failed and is not repeated, but may have interrupted the service."""
     MOVE_CANCELLED = auto(), Subject.SERVICE, Severity.OBSTACLE
     """A live move is [cancelled](howto/manage-services.md#a-move-hangs-or-fails), but its node has not aborted it."""
     RETURN_DELAYED = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The service returns to its preferred node later, because of a recent failure there."""
-    RULE_UNMET = auto(), Subject.SERVICE, Severity.WARNING
+    RULE_UNMET = auto(), Subject.SERVICE
     """The service runs without one with which it must stay, or next to one from which it should stay apart."""
-    TIMER_FAILING = auto(), Subject.SERVICE, Severity.WARNING
+    TIMER_FAILING = auto(), Subject.SERVICE
     """A [timer](reference/service-types.md#timers) has no next run, or its last one has failed or has no result."""
-    RESTART_NEEDED = auto(), Subject.SERVICE, Severity.WARNING
+    RESTART_NEEDED = auto(), Subject.SERVICE
     """The service runs with an old configuration."""
     BLOCKS_MAINTENANCE = auto(), Subject.SERVICE, Severity.OBSTACLE
     """The service has not left a node that is being drained."""
@@ -261,31 +264,31 @@ class WarningCode(StrEnum):
     """Two guests write to the same disk."""
     SERVICE_UNCHECKED = auto(), Subject.MACHINE, Severity.FAILURE
     """A service cannot be checked on this node, or an installed service type cannot be loaded."""
-    AUTOSTART_FOUND = auto(), Subject.MACHINE, Severity.WARNING
+    AUTOSTART_FOUND = auto(), Subject.MACHINE
     """Pacemaker is active, or a container, guest, LVM volume or RAID array starts by itself."""
-    CLOCK_RATE = auto(), Subject.MACHINE, Severity.WARNING
+    CLOCK_RATE = auto(), Subject.MACHINE
     """chronyd may change the clock's rate by more than the timing allows."""
-    WATCHDOG_SOFTDOG = auto(), Subject.MACHINE, Severity.WARNING
+    WATCHDOG_SOFTDOG = auto(), Subject.MACHINE
     """The watchdog is a timer in the kernel."""
-    WATCHDOG_UNTESTED = auto(), Subject.MACHINE, Severity.WARNING
+    WATCHDOG_UNTESTED = auto(), Subject.MACHINE
     """The watchdog was never seen to reset this machine."""
-    WATCHDOG_PAUSES = auto(), Subject.MACHINE, Severity.WARNING
+    WATCHDOG_PAUSES = auto(), Subject.MACHINE
     """The node is a virtual machine, and a [pause](watchdog.md#virtual-machines) also stops its watchdog."""
-    GROUPS_UNAVAILABLE = auto(), Subject.MACHINE, Severity.WARNING
+    GROUPS_UNAVAILABLE = auto(), Subject.MACHINE
     """Services cannot get control groups that only hacore manages."""
-    KERNEL_NO_TCP_ABORT = auto(), Subject.MACHINE, Severity.WARNING
+    KERNEL_NO_TCP_ABORT = auto(), Subject.MACHINE
     """The kernel cannot abort TCP connections, which [a stop may need](outages.md#ordinary-stops)."""
-    UNIT_INACTIVE = auto(), Subject.MACHINE, Severity.WARNING
+    UNIT_INACTIVE = auto(), Subject.MACHINE
     """hacore does not run or start at boot, or a machine of a pair does not run `hacore-takeover.service`."""
-    VERSION_DIFFERS = auto(), Subject.MACHINE, Severity.WARNING
+    VERSION_DIFFERS = auto(), Subject.MACHINE
     """The running version is not the installed one."""
-    PEER_UNREACHABLE = auto(), Subject.MACHINE, Severity.WARNING
+    PEER_UNREACHABLE = auto(), Subject.MACHINE
     """A node does not answer on its UDP port, so it cannot extend this node's lease."""
-    STORE_FILLING = auto(), Subject.MACHINE, Severity.WARNING
+    STORE_FILLING = auto(), Subject.MACHINE
     """An etcd member uses most of its quota, compaction seems to be off, or a document nears etcd's limit."""
-    STORE_FRAGILE = auto(), Subject.MACHINE, Severity.WARNING
+    STORE_FRAGILE = auto(), Subject.MACHINE
     """pmxcfs lacks a node or cannot spare one, or corosync's timeouts tolerate only a short network outage."""
-    STORE_UNCHECKED = auto(), Subject.MACHINE, Severity.WARNING
+    STORE_UNCHECKED = auto(), Subject.MACHINE
     """The size of an etcd member, corosync's timeouts or the members of pmxcfs cannot be read."""
 
 
@@ -307,12 +310,12 @@ class Condition(Struct, frozen=True):
     """All of these in one line; always derived."""
 
     def __post_init__(self) -> None:
-        force_setattr(self, "text", "; ".join(filter(None, (self.reason, self.outlook, self.remedy))))
+        force_setattr(self, "text", join_texts("; ", self.reason, self.outlook, self.remedy))
 
     @property
     def reason(self) -> str:
         """The problem and its cause, for a command that waits and prints each change."""
-        return f"{self.problem}: {self.cause}" if self.cause else self.problem
+        return join_texts(": ", self.problem, self.cause)
 
     def is_about(self, kind: Subject, name: str) -> bool:
         return self.code.subject is kind and self.subject == name
@@ -331,4 +334,9 @@ def format_age(age_s: float) -> str:
     for unit, unit_s in {"days": 86400, "h": 3600, "min": 60}.items():
         if age_s >= 2 * unit_s:
             return f"{age_s / unit_s:.0f} {unit}"
-    return f"{age_s:.0f} s"
+    return f"{max(0.0, age_s):.0f} s"  # the clock of another machine may be ahead
+
+
+def join_texts(separator: str, *texts: str | None) -> str:
+    """Join the texts that are not empty."""
+    return separator.join(filter(None, texts))

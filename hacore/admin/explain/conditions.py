@@ -16,25 +16,19 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
-from hacore.admin.explain.cluster_view import (
-    ClusterView,
-    InvalidDocument,
-)
+from hacore.admin.explain.cluster_view import ClusterView, InvalidDocument
 from hacore.admin.explain.codes import Condition, Severity, Subject, WarningCode
 from hacore.admin.explain.etcd_conditions import IF_OWN_ETCD, check_expiry, check_votes, find_etcd_conditions
 from hacore.admin.explain.node_conditions import check_leases, check_node
 from hacore.admin.explain.service_conditions import (
-    check_node_reports,
+    check_prerequisites,
     check_replica,
     check_second_copy,
     check_service,
     check_side_effects,
 )
 from hacore.admin.explain.timer_status import check_timers
-from hacore.core.documents.node_reports import (
-    AUTHORITY_REPORT,
-    LOST_MACHINES_REPORT,
-)
+from hacore.core.documents.node_reports import AUTHORITY_REPORT, LOST_MACHINES_REPORT
 from hacore.core.documents.schema import members_of
 from hacore.core.documents.shape import etcd_urls_of
 from hacore.core.manager.commands import is_shutdown_requested
@@ -51,12 +45,19 @@ def find_conditions(view: ClusterView) -> Iterator[Condition]:
     yield from map(describe_invalid_document, view.invalid)
     for name, node in view.nodes.items():
         yield from check_node(view, name, node)
-    yield from _check_rules(view)
+    for rule, reasons in view.rules.infeasible.items():
+        yield Condition(
+            WarningCode.RULE_INFEASIBLE,
+            rule,
+            f"rule {rule} is not followed",
+            "change or remove it with `hacore edit`",
+            cause=reasons[0],
+        )
     for sid, service in view.services.items():
         yield from check_service(view, sid, service)
     yield from check_timers(view)
     yield from check_side_effects(view)
-    yield from check_node_reports(view)
+    yield from check_prerequisites(view, members_of(view.snapshot))
     yield from check_leases(view)
     yield from _check_authority(view)
     yield from _check_lost_machines(view)
@@ -73,7 +74,7 @@ def find_obstacles(view: ClusterView, sid: str = "") -> list[Condition]:
     The conditions of the cluster and of the service's node count only if the service has an obstacle of its own.
     """
     waited_for = [condition for condition in find_conditions(view) if condition.code.is_waited_for]
-    outdated = [condition for condition in waited_for if condition.code.severity is Severity.OUTDATED]
+    outdated = [it for it in waited_for if it.code.severity is Severity.OUTDATED]
     if blocked := [condition for condition in waited_for if condition.code is WarningCode.DECISIONS_BLOCKED]:
         return outdated + blocked  # the other conditions would be guesses
     if not sid:
@@ -82,12 +83,7 @@ def find_obstacles(view: ClusterView, sid: str = "") -> list[Condition]:
     if not own:
         return outdated
     node = view.services[sid].node if sid in view.services else ""
-    general = [
-        condition
-        for condition in waited_for
-        if condition.code.subject is Subject.CLUSTER or condition.is_about(Subject.NODE, node)
-    ]
-    return general + own
+    return [it for it in waited_for if it.code.subject is Subject.CLUSTER or it.is_about(Subject.NODE, node)] + own
 
 
 def drop_explained_transitions(conditions: Collection[Condition]) -> list[Condition]:
@@ -100,41 +96,54 @@ def _check_cluster(view: ClusterView) -> Iterator[Condition]:
     if view.outdated_machine:
         yield Condition(WarningCode.MACHINE_OUTDATED, "", *view.outdated_machine)
     elif view.local_cluster is None:
-        problem = "the local cluster is not running"
-        yield Condition(WarningCode.LOCAL_CLUSTER_STOPPED, "", problem, "run `hacore local up`")
+        yield Condition(
+            WarningCode.LOCAL_CLUSTER_STOPPED, "", "the local cluster is not running", "run `hacore local up`"
+        )
     elif view.needs_master and not view.has_master:
-        yield _describe_missing_master(view)
+        yield Condition(
+            WarningCode.NO_ACTIVE_MASTER,
+            "",
+            "no node manages the cluster",
+            "if that lasts, run `hacore doctor` on the nodes",
+            f"{view.master.node} was in charge, and has stopped responding" if view.master.node else "",
+            "no service is recovered and no command is carried out until a node takes over",
+        )
     for part in view.invalid:
         if part.blocks:
-            problem = f"the document {part.document} is invalid"
-            yield Condition(WarningCode.DECISIONS_BLOCKED, "", problem, f"run `{part.repair}`", cause=part.reason)
+            yield Condition(
+                WarningCode.DECISIONS_BLOCKED,
+                "",
+                f"the document {part.document} is invalid",
+                f"run `{part.repair}`",
+                cause=part.reason,
+            )
     if disarm := view.manager.disarm:
         problem = "the cluster is paused" if disarm.state == "disarmed" else "the cluster is being paused"
-        outlook = "no service is monitored, started, stopped or recovered"
-        yield Condition(WarningCode.DISARMED, "", problem, "when done, run `hacore cluster resume`", outlook=outlook)
+        yield Condition(
+            WarningCode.DISARMED,
+            "",
+            problem,
+            "when done, run `hacore cluster resume`",
+            outlook="no service is monitored, started, stopped or recovered",
+        )
     for node in list_old_nodes(view.snapshot):
-        problem, outlook = f"{node} has last run hacore 0.2.0", "no node starts its daemons until that one is upgraded"
-        remedy = f"upgrade {node}; if it is lost, see docs/howto/upgrade-from-0.2.md"
-        yield Condition(WarningCode.NODE_MAINTENANCE, node, problem, remedy, outlook=outlook)
+        yield Condition(
+            WarningCode.NODE_MAINTENANCE,
+            node,
+            f"{node} has last run hacore 0.2.0",
+            f"upgrade {node}; if it is lost, see docs/howto/upgrade-from-0.2.md",
+            outlook="no node starts its daemons until that one is upgraded",
+        )
     if is_shutdown_requested(view.snapshot):
-        remedy = "to start them now, run `hacore cluster shutdown --cancel`"
-        outlook = "services stay stopped until the next boot"
-        yield Condition(WarningCode.SHUT_DOWN, "", "the cluster is shut down", remedy, outlook=outlook)
+        yield Condition(
+            WarningCode.SHUT_DOWN,
+            "",
+            "the cluster is shut down",
+            "to start them now, run `hacore cluster shutdown --cancel`",
+            outlook="services stay stopped until the next boot",
+        )
     if not view.invalid_timing and (progress := TimingChange(view.snapshot).describe()):
         yield Condition(WarningCode.TIMING_CHANGE, "", progress)
-
-
-def _describe_missing_master(view: ClusterView) -> Condition:
-    master = view.master
-    cause = f"{master.node} was in charge, and has stopped responding" if master.node else ""
-    return Condition(
-        WarningCode.NO_ACTIVE_MASTER,
-        "",
-        "no node manages the cluster",
-        "if that lasts, run `hacore doctor` on the nodes",
-        cause=cause,
-        outlook="no service is recovered and no command is carried out until a node takes over",
-    )
 
 
 def describe_invalid_document(part: InvalidDocument) -> Condition:
@@ -142,35 +151,38 @@ def describe_invalid_document(part: InvalidDocument) -> Condition:
     entry = " ".join(map(str, part.path))
     place = f"the entry {entry} of the document" if entry else "the document"
     outlook = "until it is repaired, nothing is started, stopped or recovered" if part.blocks else ""
-    problem, remedy = f"{place} {part.document} is invalid", f"run `{part.repair}`"
-    return Condition(WarningCode.INVALID_DOCUMENT, part.document, problem, remedy, cause=part.reason, outlook=outlook)
-
-
-def _check_rules(view: ClusterView) -> Iterator[Condition]:
-    for rule, reasons in view.rules.infeasible.items():
-        remedy = "change or remove it with `hacore edit`"
-        yield Condition(WarningCode.RULE_INFEASIBLE, rule, f"rule {rule} is not followed", remedy, cause=reasons[0])
+    return Condition(
+        WarningCode.INVALID_DOCUMENT,
+        part.document,
+        f"{place} {part.document} is invalid",
+        f"run `{part.repair}`",
+        cause=part.reason,
+        outlook=outlook,
+    )
 
 
 def _check_lost_machines(view: ClusterView) -> Iterator[Condition]:
-    reports = (LOST_MACHINES_REPORT.read(view.snapshot, node) for node in view.nodes if view.is_online(node))
+    reports = (LOST_MACHINES_REPORT.read(view.snapshot, node) for node in filter(view.is_online, view.nodes))
     for name, state in dict(sorted(entry for report in reports for entry in report.items())).items():
-        problem = (
-            f"the lost machine of {name} has power, but has not rejoined; if it is cut off, services may run twice"
-        )
+        risk = "has power, but has not rejoined; if it is cut off,"
         if state == "serving":
-            problem = f"the lost machine of {name} runs hacore on an outdated store, so services may run twice"
-        remedy = "switch it off, or connect it and follow the advice of `hacore status` there"
-        yield Condition(WarningCode.LOST_MACHINE_RETURNED, name, problem, remedy)
+            risk = "runs hacore on an outdated store, so"
+        yield Condition(
+            WarningCode.LOST_MACHINE_RETURNED,
+            name,
+            f"the lost machine of {name} {risk} services may run twice",
+            "switch it off, or connect it and follow the advice of `hacore status` there",
+        )
 
 
 def _check_authority(view: ClusterView) -> Iterator[Condition]:
     holders = [node for node in members_of(view.snapshot) if AUTHORITY_REPORT.read(view.snapshot, node)]
     if len(holders) == 1:
         (node,) = holders
-        problem = f"{node} is the only node with the certificate authority, which joins and renewals need"
-        remedy = (
+        yield Condition(
+            WarningCode.AUTHORITY_SINGLE_COPY,
+            node,
+            f"{node} is the only node with the certificate authority, which joins and renewals need",
             f"{IF_OWN_ETCD}, run `hacore node join root@{node}` on another node, even one that has joined; "
-            "otherwise copy the directory `authority`, which is next to hacore.toml, to another node"
+            "otherwise copy the directory `authority`, which is next to hacore.toml, to another node",
         )
-        yield Condition(WarningCode.AUTHORITY_SINGLE_COPY, node, problem, remedy)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
+from copy import deepcopy
 
 from hacore.core.documents.node_reports import advise_acceptance, record_key
 from hacore.core.documents.schema import MEMBERS, RESOURCES, STATUS
@@ -30,12 +31,10 @@ def advise_repair(snapshot: Snapshot, part: InvalidPart) -> str:
     document, path = snapshot[part.key].value, tuple(map(str, part.path))
     if missing := re.search("missing required field `(.+?)`", part.reason):
         return format_set_command(part.key, (*path, missing[1]))
+    is_service = False
     if isinstance(entry := get_part(document, path), dict):  # its fields may be valid one by one
-        fields = ((*path, name) for name in entry)
-        path = next((field for field in fields if _can_delete(part.key, document, field)), path)
-        is_service = (part.key, path[:-1]) in {(RESOURCES, ()), (STATUS, ("services",))}
-    else:
-        is_service = False
+        path = next(((*path, name) for name in entry if _can_delete(part.key, document, (*path, name))), path)
+        is_service = (part.key, *path[:-1]) in {(RESOURCES,), (STATUS, "services")}
     only_operators_know = is_service or path[-1:] == ("state",) or (not path and part.key in NEVER_DELETED)
     if only_operators_know or not _can_delete(part.key, document, path):
         return format_set_command(part.key, path)
@@ -49,8 +48,7 @@ def format_set_command(key: str, path: tuple[str, ...]) -> str:
 
 def _can_delete(key: str, document: JSON, path: tuple[str, ...]) -> bool:
     """Whether the part at ``path`` would no longer be invalid, and nothing else would be."""
-    before, after = (check_document(key, value) for value in (document, replace_part(document, path, REMOVED)))
-    return len(after) < len(before)
+    return len(check_document(key, replace_part(document, path, REMOVED))) < len(check_document(key, document))
 
 
 def get_part(value: JSON, path: tuple[str, ...]) -> JSON:
@@ -73,18 +71,16 @@ def _index_of(value: JSON, name: str) -> str | int:
 
 
 def replace_part(value: JSON, path: tuple[str, ...], new: object) -> JSON:
-    """Return the value with the part at ``path`` replaced or removed."""
+    """Return a copy of the value, with the part at ``path`` replaced or removed. Raises NotFoundError."""
     if not path:
         return None if new is REMOVED else new
-    name, *deeper = path
-    if isinstance(value, dict) and not deeper and new is not REMOVED:
-        return {**value, name: new}
-    index = _index_of(value, name)
-    part = replace_part(value[index], tuple(deeper), new)
-    changed = {**(value if isinstance(value, dict) else dict(enumerate(value))), index: part}
-    if new is REMOVED and not deeper:
-        del changed[index]
-    return changed if isinstance(value, dict) else [*changed.values()]
+    changed = deepcopy(value)
+    parent, name = get_part(changed, path[:-1]), path[-1]
+    if new is REMOVED:
+        del parent[_index_of(parent, name)]
+    else:
+        parent[name if isinstance(parent, dict) else _index_of(parent, name)] = new
+    return changed
 
 
 def check_document(key: str, value: JSON) -> tuple[InvalidPart, ...]:

@@ -96,15 +96,23 @@ _WITNESS_REPLACEMENT = f"that machine or its data is lost for good, run `{INVITE
 def find_etcd_conditions(health: EtcdHealth, witnesses: Collection[str] = (), *, is_pair: bool) -> Iterator[Condition]:
     """Yield the conditions of etcd's members. They need no documents, so they also explain an outage of the store."""
     if health.has_space_alarm:
-        problem = "etcd is full and rejects writes (alarm NOSPACE)"
-        outlook = "no service is moved or recovered"
-        yield Condition(WarningCode.QUOTA_EXCEEDED, "", problem, MAKE_ROOM_ADVICE, outlook=outlook)
+        yield Condition(
+            WarningCode.QUOTA_EXCEEDED,
+            "",
+            "etcd is full and rejects writes (alarm NOSPACE)",
+            MAKE_ROOM_ADVICE,
+            outlook="no service is moved or recovered",
+        )
     for member in health.members:
         if member.problem:
             yield _describe_failing_member(health, member, is_witness=member.name in witnesses)
         if has_other_time(member) and judge_member(health, member) is not MemberVerdict.CLOCKS_DIFFER:
-            problem = f"etcd's member {member.name} answers, but {_compare_clocks(member)}"
-            yield Condition(WarningCode.ETCD_CLOCK_DIFFERS, member.name, problem, _CLOCK_ADVICE)
+            yield Condition(
+                WarningCode.ETCD_CLOCK_DIFFERS,
+                member.name,
+                f"etcd's member {member.name} answers, but {_compare_clocks(member)}",
+                _CLOCK_ADVICE,
+            )
     if is_majority_absent(health):
         yield _describe_absent_majority(is_pair=is_pair)
 
@@ -117,7 +125,6 @@ def check_votes(view: ClusterView, health: EtcdHealth) -> Iterator[Condition]:
     # A store on a single machine of its own is its operator's choice.
     is_chosen = len(names) == health.endpoint_count == 1 and not any(map(view.list_voters_on, nodes))
     if len(nodes) > 1 and len(names) < (PAIR_SIZE if view.is_pair else FAULT_TOLERANT_ETCD_MEMBERS) and not is_chosen:
-        problem = f"only {' and '.join(names)} can vote in etcd, so the store is lost with {' or '.join(names)}"
         remedy = (
             f"add members: {IF_OWN_ETCD}, run `hacore node join root@{names[0]}` on another machine, "
             "or invite a witness"
@@ -125,7 +132,12 @@ def check_votes(view: ClusterView, health: EtcdHealth) -> Iterator[Condition]:
         if view.is_pair:
             remedy = f"start the other machine; a new one needs `hacore node join root@{names[0]}`"
         remedy += "; add --replace if the machine replaces a member"
-        yield Condition(WarningCode.ETCD_TOO_FEW_MEMBERS, "", problem, remedy)
+        yield Condition(
+            WarningCode.ETCD_TOO_FEW_MEMBERS,
+            "",
+            f"only {' and '.join(names)} can vote in etcd, so the store is lost with {' or '.join(names)}",
+            remedy,
+        )
     for name in sorted(etcd_urls_of(view.snapshot)):
         if not view.list_voters_on(name):
             yield _describe_missing_vote(view, name, f"hacore node join root@{names[0]}")
@@ -147,7 +159,6 @@ def _describe_failing_member(health: EtcdHealth, member: EtcdMemberHealth, *, is
     verdict = judge_member(health, member)
     code, meaning, remedy = _MEMBER_TEXTS[verdict]
     meaning = meaning.format(clocks=_compare_clocks(member))
-    problem = f"etcd's member {member.name} fails its check from this machine"
     working = [other.name for other in health.members if not other.problem]
     needs_all = health.has_quorum_without(()) and not health.has_quorum_without(working[:1])
     if needs_all and health.is_listed_by_etcd and code is WarningCode.ETCD_MEMBER_DOWN:
@@ -155,7 +166,13 @@ def _describe_failing_member(health: EtcdHealth, member: EtcdMemberHealth, *, is
     if verdict in _REPLACEMENTS and has_leader(health):
         replacement = _WITNESS_REPLACEMENT if is_witness else _REPLACEMENTS[verdict]
         remedy += f"; {IF_OWN_ETCD} and {replacement}"
-    return Condition(code, member.name, problem, remedy, cause=f"{meaning} ({member.problem})")
+    return Condition(
+        code,
+        member.name,
+        f"etcd's member {member.name} fails its check from this machine",
+        remedy,
+        cause=f"{meaning} ({member.problem})",
+    )
 
 
 def _compare_clocks(member: EtcdMemberHealth) -> str:
@@ -166,7 +183,6 @@ def _compare_clocks(member: EtcdMemberHealth) -> str:
 
 
 def _describe_absent_majority(*, is_pair: bool) -> Condition:
-    problem = "this machine reaches no majority of the etcd members in hacore.toml"
     restore = "if no member has usable data, run `hacore cluster restore FILE`; see docs/howto/lost-majority.md"
     if is_pair:
         remedy = (
@@ -179,7 +195,9 @@ def _describe_absent_majority(*, is_pair: bool) -> Condition:
             f"start them, or fix the network; {IF_OWN_ETCD} and the majority is lost for good, switch the other "
             f"machines off, and only then run `hacore cluster recover` on a surviving machine with a member; {restore}"
         )
-    return Condition(WarningCode.ETCD_NO_MAJORITY, "", problem, remedy)
+    return Condition(
+        WarningCode.ETCD_NO_MAJORITY, "", "this machine reaches no majority of the etcd members in hacore.toml", remedy
+    )
 
 
 def check_expiry(health: EtcdHealth, time_of_day_s: float) -> Iterator[Condition]:
@@ -187,5 +205,9 @@ def check_expiry(health: EtcdHealth, time_of_day_s: float) -> Iterator[Condition
         left_days = (expiry_s - time_of_day_s) / 86400
         if left_days < EXPIRY_WARNING_DAYS:
             name = subject if "/" in subject else f"of etcd's member {subject}"
-            problem = f"the certificate {name} expires in {left_days:.0f} days"
-            yield Condition(WarningCode.CERTIFICATE_EXPIRING, subject, problem, RENEWAL_ADVICE)
+            yield Condition(
+                WarningCode.CERTIFICATE_EXPIRING,
+                subject,
+                f"the certificate {name} expires in {left_days:.0f} days",
+                RENEWAL_ADVICE,
+            )

@@ -8,10 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from math import inf
 
-import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from hacore.admin.explain.cluster_view import split_advice
+from hacore.admin.explain.codes import join_texts
 from hacore.admin.explain.wording import (
     describe_entry,
     describe_move,
@@ -29,8 +30,6 @@ from hacore.admin.explain.wording import (
     list_fencing_steps,
     write_sentence,
 )
-from hacore.core.documents.schema import status_of
-from hacore.core.protocol.requests import Snapshot
 from hacore.node.history.cluster_history import (
     FENCING_STATES,
     RESET_EVENT,
@@ -39,7 +38,7 @@ from hacore.node.history.cluster_history import (
     ClusterHistory,
     Entry,
 )
-from hacore.node.history.observer import KILL_EVENTS, MOVE_REQUEST_FACTS, OUTAGE_EVENTS, SILENCE
+from hacore.node.history.observer import KILL_EVENTS, OUTAGE_EVENTS, SILENCE
 
 INCIDENT_S = 60.0
 """Entries that are further apart belong to different incidents."""
@@ -70,15 +69,18 @@ class Incident(Struct, frozen=True):
 
 def describe_course(history: ClusterHistory, entries: Iterable[Entry | None], sid: str = "") -> list[Evidence]:
     """Return entries as steps. An entry about several services is described as one about ``sid`` alone."""
-    narrowed = (msgspec.structs.replace(it, services=[sid]) if sid in it.services else it for it in entries if it)
+    narrowed = (replace(it, services=[sid]) if sid in it.services else it for it in entries if it)
     return [Evidence(entry.at_s, describe_step(history, entry)) for entry in narrowed]
 
 
-def explain_node_past(history: ClusterHistory, documents: Snapshot, node: str, now_s: float) -> Incident | None:
-    """Explain a node's last fencing, reset, outage or absence. Within one incident, the first of these explains it."""
+def explain_node_past(history: ClusterHistory, node: str, is_marked: bool, now_s: float) -> Incident | None:
+    """Explain a node's last fencing, reset, outage or absence. Within one incident, the first of these explains it.
+
+    ``is_marked`` is whether the node is being fenced now.
+    """
     signs = history.find(node, "node_started", "lock_renewed")
-    latest = explain_fencing(history, documents, node, now_s)
-    if status_of(documents).nodes.get(node) == "fence":
+    latest = explain_fencing(history, node, is_marked, now_s)
+    if is_marked:
         return latest
     for other in filter(None, (_explain_outage(history, node, now_s), _explain_absence(history, node, now_s))):
         begin_s = latest.at_s if latest else -inf
@@ -90,7 +92,7 @@ def explain_node_past(history: ClusterHistory, documents: Snapshot, node: str, n
 def _explain_absence(history: ClusterHistory, node: str, now_s: float) -> Incident | None:
     """Explain the last time that a node went offline. A node without services is not fenced for that."""
     for entry in reversed(history.find(node, "node_state")):
-        if entry.states[-1:] == ["unknown"] and "fence" not in entry.states and not is_echo(history, entry):
+        if entry.new_state == "unknown" and "fence" not in entry.states and not is_echo(history, entry):
             at_s = entry.since_s or entry.at_s
             text = f"It {entry.about.get('cause', SILENCE)} {format_moment(at_s, now_s)}."
             return Incident(text, at_s, describe_course(history, [entry]))
@@ -100,10 +102,10 @@ def _explain_absence(history: ClusterHistory, node: str, now_s: float) -> Incide
 # ------------------------------------------------------------------------------------------------------------ fencings
 
 
-def explain_fencing(history: ClusterHistory, documents: Snapshot, node: str, now_s: float) -> Incident | None:
+def explain_fencing(history: ClusterHistory, node: str, is_marked: bool, now_s: float) -> Incident | None:
     """Explain the last fencing of a node, or a later reset from which it was back before a master marked it."""
-    steps, is_marked = list_fencing_steps(history, node), status_of(documents).nodes.get(node) == "fence"
-    if is_marked and not (steps and steps[-1].states[-1] == "fence"):
+    steps = list_fencing_steps(history, node)
+    if is_marked and not (steps and steps[-1].new_state == "fence"):
         return Incident("", now_s, missing=[_describe_lost_mark(node)])
     resets, takeovers = history.find(node, RESET_EVENT), history.find(node, TAKEOVER_EVENT)
     # A master marks no node that has no services.
@@ -119,9 +121,9 @@ def explain_fencing(history: ClusterHistory, documents: Snapshot, node: str, now
             return _explain_mark(history, steps[-1], mark, "Its fencing began" if is_marked else "It was fenced", now_s)
     if not resets:
         return None
-    course, at_s = _list_reset_entries(history, resets[-1]), resets[-1].at_s
-    text = f"It was reset {format_moment(at_s, now_s)}.{_join_sentences(_describe_reset(history, course), node)}"
-    return Incident(text, at_s, describe_course(history, course))
+    reset = resets[-1]
+    text = f"It was reset {format_moment(reset.at_s, now_s)}.{_join_sentences(_describe_reset(history, reset), node)}"
+    return Incident(text, reset.at_s, describe_course(history, _list_reset_entries(history, reset)))
 
 
 def _explain_mark(history: ClusterHistory, last: Entry, mark: Entry | None, opening: str, now_s: float) -> Incident:
@@ -130,7 +132,7 @@ def _explain_mark(history: ClusterHistory, last: Entry, mark: Entry | None, open
     decisions = [
         entry
         for entry in history.find(node, "node_state", "service_state")
-        if entry.revision >= first.revision and not FENCING_STATES.isdisjoint(entry.states)
+        if entry.revision >= first.revision and FENCING_STATES.intersection(entry.states)
     ]
     fate, missing = list[str](), []
     if mark is None:
@@ -187,9 +189,9 @@ def _list_reset_entries(history: ClusterHistory, reset: Entry) -> list[Entry]:
     return [last, reset] if last and last.event in KILL_EVENTS else [reset]
 
 
-def _describe_reset(history: ClusterHistory, entries: Sequence[Entry]) -> list[str]:
-    """Describe the result of :func:`_list_reset_entries`, and whether it is about the node's last boot."""
-    reset, texts = entries[-1], [describe_entry(history, entry) for entry in entries]
+def _describe_reset(history: ClusterHistory, reset: Entry) -> list[str]:
+    """Describe a reset with the kill that it has followed, and whether it is about the node's last boot."""
+    texts = [describe_entry(history, entry) for entry in _list_reset_entries(history, reset)]
     boots = {entry.about.get("boot") for entry in history.find(reset.node, "node_started") if entry.at_s > reset.at_s}
     if len(boots - {reset.about.get("boot")}) > 1:
         texts.append(f"it has gone down again since, for an unknown reason; see `hacore history {reset.node}`")
@@ -199,7 +201,7 @@ def _describe_reset(history: ClusterHistory, entries: Sequence[Entry]) -> list[s
 def _find_return(history: ClusterHistory, mark: Entry) -> Entry | None:
     """Return the first sign of the node after its mark: a start of hacore, or else its heartbeat."""
     later = [it for it in history.find(mark.node, "node_started", "node_state") if it.revision >= mark.revision]
-    online = next((entry for entry in later if entry.states[-1:] == ["online"] and not is_echo(history, entry)), None)
+    online = next((entry for entry in later if entry.new_state == "online" and not is_echo(history, entry)), None)
     start = next((entry for entry in later if entry.event == "node_started"), None)
     if start and online and start.revision > online.revision and start.at_s > online.at_s + START_DELAY_S:
         return online
@@ -209,7 +211,7 @@ def _find_return(history: ClusterHistory, mark: Entry) -> Entry | None:
 def _describe_fate(history: ClusterHistory, mark: Entry) -> list[str]:
     """Return the sentences that the node's own entries add: how its services ended, and whether it has booted."""
     if reset := _find_reset(history, mark):
-        return _describe_reset(history, _list_reset_entries(history, reset))
+        return _describe_reset(history, reset)
     texts = [describe_entry(history, entry) for entry in _list_own_events(history, mark) if entry.event in KILL_EVENTS]
     back, boot = _find_return(history, mark), mark.about.get("boot")
     if boot and back and back.about.get("boot", boot) != boot:
@@ -248,52 +250,47 @@ def _describe_finding(takeover: Entry) -> Evidence:
 
 def explain_service_past(history: ClusterHistory, sid: str, node: str, now_s: float) -> Incident | None:
     """Explain the last move or restart of a service that runs on ``node``, whichever is later."""
-    entries = [it for it in history.find(sid, "service_started", *RESTART_EVENTS) if sid in it.services]
-    ends = [index for index, it in enumerate(entries) if it.event == "service_started" or "moved_to" in it.about]
+    entries = history.find(sid, "service_started", *RESTART_EVENTS)
+    ends = [index for index, it in enumerate(entries) if it.event == "service_started" or it.moved_to]
     if not ends:
         return None
     start, *later = entries[ends[-1] :]
     has_ended = any(it.event in EXIT_EVENTS or {"fence", "stopped"} & {*it.states} for it in later)
-    if has_ended or start.about.get("moved_to", start.node) != node:  # the history lags behind the state
+    if has_ended or (start.moved_to or start.node) != node:  # the history lags behind the state
         return Incident("", now_s, missing=["its latest start, which has not reached the history"])
-    if "moved_to" in start.about:
-        return explain_move(history, sid, now_s)
+    if start.moved_to:
+        return explain_move(history, sid, start, now_s)
     when = format_moment(start.at_s, now_s)
-    if not ends[:-1]:
+    if len(ends) == 1:
         return Incident(f"It was started {when}.", start.at_s, describe_course(history, [start]))
     previous, *course = entries[ends[-2] : ends[-1] + 1]
-    is_move = "moved_to" in previous.about
-    if not (cause := _explain_restart(history, previous, course)) and is_move:
-        return explain_move(history, sid, now_s)
-    text = f"It was started again {when}" + (f", {cause}." if cause else ".")
+    cause = _explain_restart(course)
+    if not cause and previous.moved_to:
+        return explain_move(history, sid, previous, now_s)
+    if not cause and any(previous.at_s < it.at_s < start.at_s for it in history.find(node, "node_started")):
+        cause = f"after hacore had started on {node}"
+    text = join_texts(", ", f"It was started again {when}", cause)
     missing = [] if cause else ["the reason for that start, of which there is no record"]
-    return Incident(text, start.at_s, describe_course(history, course, sid), missing)
+    return Incident(f"{text}.", start.at_s, describe_course(history, course, sid), missing)
 
 
-def _explain_restart(history: ClusterHistory, previous: Entry, course: Sequence[Entry]) -> str:
-    """Return why a service was started again, or "". ``course`` leads from ``previous`` to that start."""
-    start = course[-1]
-    problems = [it.about.get("problem", "") for it in course if it.event == "operation_failed"]
+def _explain_restart(course: Sequence[Entry]) -> str:
+    """Return why a service was started again, or "". ``course`` has its entries since the start before."""
+    problem = next((it.about.get("problem", "") for it in course if it.event == "operation_failed"), "")
     for entry in course:
         if entry.event in EXIT_EVENTS:
-            return ": ".join(
-                ["because it had failed", *(split_advice(start.services[0], it)[0] for it in problems[:1])]
-            )
+            return join_texts(": ", "because it had failed", split_advice(entry.services[0], problem)[0])
         if entry.event == "member_failed":
             return f"because its member {entry.about.get('member')} had failed"
         if entry.event == "changed" and "restart_version" in entry.about:
             return f"because {entry.user}@{entry.host} requested a restart"
         if entry.states[:2] == ["started", "request_stop"] and "cause" in entry.about:
             return f"after a stop: {entry.about['cause']}"
-    has_booted = any(previous.at_s < it.at_s < start.at_s for it in history.find(start.node, "node_started"))
-    return f"after hacore had started on {start.node}" if has_booted and "moved_to" not in previous.about else ""
+    return ""
 
 
-def explain_move(history: ClusterHistory, sid: str, now_s: float) -> Incident | None:
-    """Explain the last move of a service to another node."""
-    if not (moves := _list_moves(history, sid)):
-        return None
-    move = moves[-1]
+def explain_move(history: ClusterHistory, sid: str, move: Entry, now_s: float) -> Incident:
+    """Explain the move of a service that the decision ``move`` has completed."""
     chain, start = find_chain(history, sid, move), _find_start(history, sid, move)
     mark = find_mark(history, move.node, move.revision) if is_failover(chain) else None
     text = describe_move("It", move, explain_chain(history, chain), f" {format_moment(move.at_s, now_s)}") + "."
@@ -302,32 +299,19 @@ def explain_move(history: ClusterHistory, sid: str, now_s: float) -> Incident | 
     missing = [] if has_beginning(chain) else ["the decision that began the move, of which there is no record"]
     if is_failover(chain) and not mark:
         missing.append(_describe_lost_mark(move.node))
-    steps = describe_course(history, [_find_trigger(history, sid, chain), mark, *chain, start], sid)
-    return Incident(text, move.at_s, [*_describe_circumstances(history, mark), *steps], missing)
-
-
-def _list_moves(history: ClusterHistory, sid: str) -> list[Entry]:
-    return [it for it in history.find(sid, "service_state") if "moved_to" in it.about and sid in it.services]
-
-
-def _find_trigger(history: ClusterHistory, sid: str, chain: list[Entry]) -> Entry | None:
-    """Return the operator's command or the failed start that began a move; None for any other cause."""
-    facts = {fact for _, held in chain[0].rows for fact in held}
-    if facts & MOVE_REQUEST_FACTS:
-        found = [entry for entry in history.find(sid, "command") if entry.node == chain[-1].about["moved_to"]]
-    elif "START_FAILED" in facts:
-        found = [entry for entry in history.find(sid, "start_failed") if entry.node == chain[0].node]
-    else:
-        return None
-    earlier_moves = (move.revision for move in _list_moves(history, sid) if move.revision < chain[0].revision)
-    since = max(earlier_moves, default=0)
-    return next((entry for entry in reversed(found) if since <= entry.revision < chain[0].revision), None)
+    # An operator's command or a failed start just before the move is a part of its course.
+    earlier = [
+        it for it in history.find(sid, "command", "start_failed", "service_state") if it.revision < chain[0].revision
+    ]
+    trigger = [it for it in earlier[-1:] if it.event != "service_state"]
+    steps = describe_course(history, [*trigger, mark, *chain, start], sid)
+    return Incident(text, move.at_s, _describe_circumstances(history, mark) + steps, missing)
 
 
 def _find_start(history: ClusterHistory, sid: str, move: Entry) -> Entry | None:
     """Return the start of a service that followed its move; None if there was none, or it may have been dropped."""
     for entry in history.find(sid, "service_started", "service_state"):
-        if entry.revision >= move.revision and entry.states[-1:] != ["started"]:
+        if entry.revision >= move.revision and entry.new_state != "started":
             is_first = history.dropped_until_s.get(SERVICES, 0.0) < move.at_s
             return entry if entry.event == "service_started" and is_first else None
     return None

@@ -5,11 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from shlex import quote
 
-from hacore.admin.explain.cluster_view import (
-    ClusterView,
-    NodeStatus,
-)
-from hacore.admin.explain.codes import OFFLINE_STATES, Condition, WarningCode
+from hacore.admin.explain.cluster_view import ClusterView, NodeLock, NodeStatus
+from hacore.admin.explain.codes import OFFLINE_STATES, Condition, WarningCode, join_texts
 from hacore.admin.explain.vocabulary import NodeState, find_node_state
 from hacore.core.documents.node_reports import (
     DEVICES_REPORT,
@@ -43,46 +40,66 @@ _EFFECTS_OF_STALLS = {"lrm": "monitor services or take any over", "crm": "manage
 
 def check_node(view: ClusterView, name: str, node: NodeStatus) -> Iterator[Condition]:
     for machine in node.refused_machines:
-        problem = f"another machine has tried to run as {name}, and was refused"
-        yield Condition(WarningCode.MACHINE_REFUSED, name, problem, advise_refused_machine(name), cause=machine)
+        yield Condition(
+            WarningCode.MACHINE_REFUSED,
+            name,
+            f"another machine has tried to run as {name}, and was refused",
+            advise_refused_machine(name),
+            cause=machine,
+        )
     if node.state == "fence":
-        yield _describe_fencing(view, name, node)
+        yield _describe_fencing(view, name, node.lock)
     elif node.state in OFFLINE_STATES and node.member:
         cause, remedy = "it does not answer", "switch it on; if it is on, run `hacore doctor` there"
         if has_departed(view.snapshot, name) and not is_switched_off(view.snapshot, name):
             cause = "it has shut down in order"
             remedy = "wait for its reboot, switch it on, or run `systemctl start hacore` there"
-        yield Condition(WarningCode.NODE_OFFLINE, name, f"{name} is offline", remedy, cause=cause)
+        yield Condition(WarningCode.NODE_OFFLINE, name, f"{name} is offline", remedy, cause)
     elif node.lrm and node.lrm.mode == "shutdown" and node.lock.owner == name:
-        problem = f"{name} is stopping its services for a shutdown, so they may be down"
         remedy = "fix any stop that fails; " + view.advise_fencing(name, "if the shutdown does not end")
-        yield Condition(WarningCode.NODE_SHUTTING_DOWN, name, problem, remedy)
-    if node.member:
-        yield from _check_defects(view, name)
+        yield Condition(
+            WarningCode.NODE_SHUTTING_DOWN,
+            name,
+            f"{name} is stopping its services for a shutdown, so they may be down",
+            remedy,
+        )
     yield from _check_maintenance(view, name, node)
     if node.member:
+        yield from _check_defects(view, name)
         yield from _check_fencing(view, name)
     yield from _check_devices(view, name)
     if node.memory_limit_bytes is not None and node.memory_declared_bytes > node.memory_limit_bytes:
         declared, limit = format_memory(node.memory_declared_bytes), format_memory(node.memory_limit_bytes)
-        problem = f"the services on {name} have declared {declared} of memory, above its limit of {limit}"
-        yield Condition(WarningCode.NODE_OVERCOMMITTED, name, problem, "move one with `hacore move`")
+        yield Condition(
+            WarningCode.NODE_OVERCOMMITTED,
+            name,
+            f"the services on {name} have declared {declared} of memory, above its limit of {limit}",
+            "move one with `hacore move`",
+        )
     for check in node.checks.values():
         if check.problem and check.state in {"failing", "unknown"}:
-            remedy = "fix what the check tests; `hacore export` shows it"
-            yield Condition(WarningCode.NODE_CHECK_FAILING, name, check.problem, remedy)
+            yield Condition(
+                WarningCode.NODE_CHECK_FAILING,
+                name,
+                check.problem,
+                "fix what the check tests; `hacore export` shows it",
+            )
 
 
 def _check_maintenance(view: ClusterView, name: str, node: NodeStatus) -> Iterator[Condition]:
     if update_of(view.snapshot).node == name:
-        remedy = f"if that update was interrupted, check {name}, then run `hacore node update {name} --clear`"
-        yield Condition(WarningCode.NODE_MAINTENANCE, name, f"{name} is being updated", remedy)
+        yield Condition(
+            WarningCode.NODE_MAINTENANCE,
+            name,
+            f"{name} is being updated",
+            f"if that update was interrupted, check {name}, then run `hacore node update {name} --clear`",
+        )
     elif node.maintenance_requested:
-        state, remedy = find_node_state(view, name), f"when done, run `hacore node resume {name}`"
+        state = find_node_state(view, name)
         problem = f"{name} gets no services until it is resumed"
         if state in {NodeState.DRAINING, NodeState.DRAINED}:
             problem = f"{name} is {state}, and gets no services"
-        yield Condition(WarningCode.NODE_MAINTENANCE, name, problem, remedy)
+        yield Condition(WarningCode.NODE_MAINTENANCE, name, problem, f"when done, run `hacore node resume {name}`")
     elif node.state == "maintenance":
         yield Condition(WarningCode.NODE_MAINTENANCE, name, f"{name} is returning to service")
 
@@ -94,69 +111,99 @@ def check_mounts(snapshot: Snapshot, name: str) -> Iterator[Condition]:
         return
     exempt = settings_of(snapshot).list_exempt_mounts()
     if hanging := [point for point in reported if point not in exempt]:
-        problem = f"stops and moves on {name} will fail"
-        cause = f"the server of {', '.join(hanging)} does not answer"
         points = quote(",".join([*exempt, *hanging]))
-        remedy = f"reconnect it, or if no service writes there, run `hacore cluster set exempt_mounts={points}`"
-        yield Condition(WarningCode.MOUNT_HANGING, name, problem, remedy, cause=cause)
+        yield Condition(
+            WarningCode.MOUNT_HANGING,
+            name,
+            f"stops and moves on {name} will fail",
+            f"reconnect it, or if no service writes there, run `hacore cluster set exempt_mounts={points}`",
+            cause=f"the server of {', '.join(hanging)} does not answer",
+        )
 
 
 def _check_defects(view: ClusterView, name: str) -> Iterator[Condition]:
     """Yield what keeps a node from working, although it may be online."""
-    remedies = []
-    reason = view.manager.spared.get(name)
+    reason, fencing = view.manager.spared.get(name), ""
     outlook = f"{name} is not fenced, because {reason}" if reason else ""
     has_services = any(it.node == name and it.state in _GUARDED_STATES for it in view.manager.services.values())
     hangs = HANGS_REPORT.read(view.snapshot, name)
     if has_services and (hangs or reason):
-        remedies.append(view.advise_fencing(name, "to recover its services elsewhere now"))
+        fencing = view.advise_fencing(name, "to recover its services elsewhere now")
     if defect := describe_defects(view.snapshot, name):
-        problem, remedy = f"{name} cannot run services", "; ".join(["run `hacore doctor` there", *remedies])
-        yield Condition(WarningCode.NODE_DEFECTIVE, name, problem, remedy, cause=defect, outlook=outlook)
+        remedy = join_texts("; ", "run `hacore doctor` there", fencing)
+        yield Condition(
+            WarningCode.NODE_DEFECTIVE, name, f"{name} cannot run services", remedy, cause=defect, outlook=outlook
+        )
     if not view.is_online(name):
         return
     if hangs and not defect:
-        problem, cause = f"services on {name} may be down", " and ".join(map(describe_hang, hangs))
-        remedy = "; ".join(["check its storage and its journal", *remedies])
-        yield Condition(WarningCode.NODE_HANGING, name, problem, remedy, cause=cause, outlook=outlook)
+        cause = " and ".join(map(describe_hang, hangs))
+        remedy = join_texts("; ", "check its storage and its journal", fencing)
+        yield Condition(WarningCode.NODE_HANGING, name, f"services on {name} may be down", remedy, cause, outlook)
     for daemon, effect in _EFFECTS_OF_STALLS.items():
         if not defect and view.is_stalled(name, daemon):
-            problem, remedy = f"{name} cannot {effect}", "run `journalctl -u hacore` there"
-            yield Condition(WarningCode.NODE_DEFECTIVE, name, problem, remedy, cause=describe_stall(daemon))
+            yield Condition(
+                WarningCode.NODE_DEFECTIVE,
+                name,
+                f"{name} cannot {effect}",
+                "run `journalctl -u hacore` there",
+                cause=describe_stall(daemon),
+            )
     yield from check_mounts(view.snapshot, name)
     if shortage := DISK_REPORT.read(view.snapshot, name):
-        remedy = "run `df -h` and `hacore doctor` there"
-        yield Condition(WarningCode.DISK_FULL, name, f"starts on {name} may fail", remedy, cause=shortage)
+        yield Condition(
+            WarningCode.DISK_FULL,
+            name,
+            f"starts on {name} may fail",
+            "run `df -h` and `hacore doctor` there",
+            cause=shortage,
+        )
 
 
-def _describe_fencing(view: ClusterView, name: str, node: NodeStatus) -> Condition:
-    lock, problem = node.lock, f"{name} is being fenced"
+def _describe_fencing(view: ClusterView, name: str, lock: NodeLock) -> Condition:
+    problem = f"{name} is being fenced"
     if not lock.peers or any(map(view.is_online, lock.peers)):
-        outlook = "its services start elsewhere once they cannot be running there"
-        return Condition(WarningCode.NODE_FENCING, name, problem, outlook=outlook)
+        return Condition(
+            WarningCode.NODE_FENCING,
+            name,
+            problem,
+            outlook="its services start elsewhere once they cannot be running there",
+        )
+    cause = f"only {join_names(lock.peers)} can determine whether its services have ended, and none is online"
     outlook = "its services are not recovered until you act"
+    if lock.grace_s:
+        outlook = f"its services are recovered {lock.grace_s:g} s later than usual"
     if view.is_pair:
         cause = "it is a node of a pair, and may only be cut off"
         outlook = "its services are recovered only when it is verified to be off"
     elif lock.peers == (name,):
         cause = "it was the last node that ran, so it may still run its services"
-    else:
-        cause = f"only {join_names(lock.peers)} can determine whether its services have ended, and none is online"
-    if lock.grace_s and not view.is_pair:
-        outlook = f"its services are recovered {lock.grace_s:g} s later than usual"
-    confirm = f"check that {name} is off and run `hacore node fence {name} --already-off`"
-    remedy = f"switch {' or '.join(lock.peers)} on, or {confirm}"
-    return Condition(WarningCode.NODE_FENCING, name, problem, remedy, cause=cause, outlook=outlook)
+    peers = " or ".join(lock.peers)
+    return Condition(
+        WarningCode.NODE_FENCING,
+        name,
+        problem,
+        f"switch {peers} on, or check that {name} is off and run `hacore node fence {name} --already-off`",
+        cause,
+        outlook,
+    )
 
 
 def _check_fencing(view: ClusterView, name: str) -> Iterator[Condition]:
     if SOFTDOG_REPORT.read(view.snapshot, name):
-        problem = f"{name} lacks its hardware watchdog, and uses softdog, which cannot reset a kernel that hangs"
-        remedy = "see `hacore node watchdog` there; load the driver or name a device, then `systemctl reload hacore`"
-        yield Condition(WarningCode.WATCHDOG_FALLBACK, name, problem, remedy)
+        yield Condition(
+            WarningCode.WATCHDOG_FALLBACK,
+            name,
+            f"{name} lacks its hardware watchdog, and uses softdog, which cannot reset a kernel that hangs",
+            "see `hacore node watchdog` there; load the driver or name a device, then `systemctl reload hacore`",
+        )
     if view.is_pair and not view.state.settings.fencing.get(name):
-        problem = f"{name} has no fence device, so the other node of the pair cannot take over by itself"
-        yield Condition(WarningCode.PAIR_WITHOUT_FENCE_DEVICE, name, problem, "see `hacore node device --help`")
+        yield Condition(
+            WarningCode.PAIR_WITHOUT_FENCE_DEVICE,
+            name,
+            f"{name} has no fence device, so the other node of the pair cannot take over by itself",
+            "see `hacore node device --help`",
+        )
 
 
 def check_crash_coverage(snapshot: Snapshot) -> Iterator[Condition]:
@@ -164,8 +211,12 @@ def check_crash_coverage(snapshot: Snapshot) -> Iterator[Condition]:
     fencing = settings_of(snapshot).fencing if snapshot[PAIR_KEY].value else {}
     for name, levels in sorted(fencing.items()):
         if problem := explain_uncovered_crash(name, dump(levels)):
-            remedy = "add a witness, or use an agent that covers a crash; see docs/fencing.md"
-            yield Condition(WarningCode.PAIR_WITHOUT_FENCE_DEVICE, name, problem, remedy)
+            yield Condition(
+                WarningCode.PAIR_WITHOUT_FENCE_DEVICE,
+                name,
+                problem,
+                "add a witness, or use an agent that covers a crash; see docs/fencing.md",
+            )
 
 
 def _check_devices(view: ClusterView, name: str) -> Iterator[Condition]:
@@ -180,10 +231,14 @@ def _check_devices(view: ClusterView, name: str) -> Iterator[Condition]:
 def describe_failing_device(node: str, observers: str, error: str, *, is_pair: bool) -> Condition:
     """Return the condition for a fence device of ``node`` that has failed the queries of ``observers``."""
     effect = "there is no takeover" if is_pair else "a failover waits for the watchdog"
-    problem = f"a fence device of {node} fails on {observers}"
-    outlook = f"without a working one, {effect}"
-    remedy = f"fix the device or its settings, and run `hacore node device {node}` there"
-    return Condition(WarningCode.FENCE_DEVICE_FAILED, node, problem, remedy, cause=error, outlook=outlook)
+    return Condition(
+        WarningCode.FENCE_DEVICE_FAILED,
+        node,
+        f"a fence device of {node} fails on {observers}",
+        f"fix the device or its settings, and run `hacore node device {node}` there",
+        cause=error,
+        outlook=f"without a working one, {effect}",
+    )
 
 
 def check_leases(view: ClusterView) -> Iterator[Condition]:
@@ -191,11 +246,20 @@ def check_leases(view: ClusterView) -> Iterator[Condition]:
         return
     for node, extenders in view.extenders.items():
         if extenders:
-            outlook = f"it keeps its services running, with the consent of {', '.join(extenders)}"
             # In a pair, each node extends its own lease.
             remedy = "run `hacore doctor`" if view.is_pair else "do not stop any node; run `hacore doctor`"
-            yield Condition(WarningCode.LEASE_EXTENDED, node, f"{node} cannot reach the store", remedy, outlook=outlook)
+            yield Condition(
+                WarningCode.LEASE_EXTENDED,
+                node,
+                f"{node} cannot reach the store",
+                remedy,
+                outlook=f"it keeps its services running, with the consent of {', '.join(extenders)}",
+            )
         elif node in view.silent_lock_holders:
-            problem, remedy = f"the services of {node} may be down", "run `journalctl -u hacore` there"
-            cause = f"{node} has neither the store's consent to run them, nor that of the other nodes"
-            yield Condition(WarningCode.LEASE_NOT_EXTENDED, node, problem, remedy, cause=cause)
+            yield Condition(
+                WarningCode.LEASE_NOT_EXTENDED,
+                node,
+                f"the services of {node} may be down",
+                "run `journalctl -u hacore` there",
+                cause=f"{node} has neither the store's consent to run them, nor that of the other nodes",
+            )

@@ -10,10 +10,8 @@ from hacore.admin.explain.codes import Condition, Subject, WarningCode
 from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.node_conditions import check_crash_coverage
 from hacore.core.documents.node_reports import list_working_levels
-from hacore.core.documents.schema import dump, settings_of, status_of
-from hacore.core.evidence.observations import EtcdHealth
+from hacore.core.documents.schema import dump
 from hacore.core.evidence.reset import covers_crash
-from hacore.core.protocol.requests import Snapshot
 
 if TYPE_CHECKING:
     from hacore.core.manager.dry_run import Plan
@@ -57,8 +55,12 @@ def find_request_warnings(
 def warn_of_other_nodes(named: Collection[str], members: Collection[str]) -> Iterator[Condition]:
     """Yield a warning if a cluster file names other nodes than the cluster has."""
     if named and {*named} != {*members}:
-        problem = f"the file has the nodes {', '.join(named)}, but the cluster has {', '.join(members)}"
-        yield Condition(WarningCode.NODES_DIFFER, "", problem, "change the file, or see `hacore node --help`")
+        yield Condition(
+            WarningCode.NODES_DIFFER,
+            "",
+            f"the file has the nodes {', '.join(named)}, but the cluster has {', '.join(members)}",
+            "change the file, or see `hacore node --help`",
+        )
 
 
 def warn_of_doubtful_starts(expected: Plan) -> Iterator[Condition]:
@@ -77,9 +79,12 @@ def warn_of_return(expected: Plan, sid: str, node: str) -> Iterator[Condition]:
     """Yield a warning if the service would move to the node, but not stay there."""
     arrives = any((event.fields.get("sid"), event.fields.get("target")) == (sid, node) for event in expected.events)
     if arrives and expected.nodes[sid] != node:
-        problem = f"{sid} will not stay on {node}, but move to {expected.nodes[sid]}"
-        remedy = f"if it prefers that node, see `hacore export`, or run `hacore set {sid} --no-failback`"
-        yield Condition(WarningCode.WILL_NOT_STAY, sid, problem, remedy)
+        yield Condition(
+            WarningCode.WILL_NOT_STAY,
+            sid,
+            f"{sid} will not stay on {node}, but move to {expected.nodes[sid]}",
+            f"if it prefers that node, see `hacore export`, or run `hacore set {sid} --no-failback`",
+        )
 
 
 def warn_of_lost_redundancy(view: ClusterView) -> Iterator[Condition]:
@@ -97,29 +102,20 @@ def explain_no_power_off(view: ClusterView, node: str) -> str:
 
 def warn_of_quorum(view: ClusterView, node: str) -> Iterator[Condition]:
     """Yield a warning if etcd would lose its quorum with the machine of ``node``, and no takeover would follow."""
-    snapshot, health, own = view.snapshot, view.etcd, view.list_voters_on(node)
-    if health is None:
+    health, effect = view.etcd, f"without {node} nothing is recovered"
+    if not (health and health.has_quorum_without(())) or health.has_quorum_without(view.list_voters_on(node)):
         return
-    if not health.has_quorum_without(()) or health.has_quorum_without(own):
-        return
-    effect = f"without {node} nothing is recovered"
-    if view.is_pair:
-        cause = _explain_no_takeover(snapshot, health, node)
-    else:
-        down = ", ".join(member.name for member in health.members if member.problem)
-        too_few = f"it has only {len(health.members)} of 3 members"
-        cause = f"its member {down} fails its check from this machine" if down else too_few
+    if not view.is_pair:
+        cause = f"it has only {len(health.members)} of 3 members"
+        if down := ", ".join(member.name for member in health.members if member.problem):
+            cause = f"its member {down} fails its check from this machine"
         effect += ", and unless it is shut down in order, all services may be killed"
-    if cause:
-        yield Condition(
-            WarningCode.NEEDED_FOR_QUORUM, node, f"etcd needs {node} for its quorum, because {cause}; {effect}"
-        )
-
-
-def _explain_no_takeover(snapshot: Snapshot, health: EtcdHealth, node: str) -> str:
-    """Return why the other machine of a pair could not take over from ``node``; "" if it could."""
-    if len(health.members) == 1:
-        return "the other machine has no voting member"
-    if not settings_of(snapshot).fencing.get(node):
-        return f"a takeover needs a fence device for {node}"
-    return "there is no takeover while the cluster is paused" if status_of(snapshot).disarm else ""
+    elif len(health.members) == 1:
+        cause = "the other machine has no voting member"
+    elif not view.state.settings.fencing.get(node):
+        cause = f"a takeover needs a fence device for {node}"
+    elif view.manager.disarm:
+        cause = "there is no takeover while the cluster is paused"
+    else:
+        return
+    yield Condition(WarningCode.NEEDED_FOR_QUORUM, node, f"etcd needs {node} for its quorum, because {cause}; {effect}")

@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from itertools import filterfalse
+from math import inf
 
 from msgspec.structs import replace
 
 from hacore.admin.explain.cluster_view import (
     ClusterView,
     ReplicaStatus,
-    RunEvidence,
     SecondCopy,
     ServiceStatus,
     describe_failure,
 )
-from hacore.admin.explain.codes import OFFLINE_STATES, Condition, WarningCode, format_age
+from hacore.admin.explain.codes import OFFLINE_STATES, Condition, WarningCode, format_age, join_texts
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, STORED_SERVICE_WORDS, find_node_state, is_stopped_for_reboot
 from hacore.core.documents.checks import FAILED, STARTING, STUCK, UNHEALTHY, UNKNOWN, UNOBSERVED, is_ready
 from hacore.core.documents.node_reports import (
@@ -23,8 +24,9 @@ from hacore.core.documents.node_reports import (
     PREREQUISITES_REPORT,
     describe_defects,
     describe_doubtful_start,
+    sizes_of,
 )
-from hacore.core.documents.schema import UNREADABLE, ServiceRecord, join_names, members_of
+from hacore.core.documents.schema import UNREADABLE, ServiceRecord, join_names
 from hacore.core.documents.unowned import unowned_of
 from hacore.core.manager.placement.filters import ROOM, STRICT_RULE, get_reason
 from hacore.core.manager.remedies import explain_sparing_for_stop, find_restart_pause_s, find_stable_run_s
@@ -74,55 +76,55 @@ def _check_sparing(view: ClusterView, sid: str) -> Iterator[Condition]:
 
 
 def _check_transition(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
-    """Yield in which state a service is that is not as requested."""
+    """Yield in which state a service is that is not as requested, and why it is down or may be."""
     node, state, requested = service.node, service.state, service.requested
-    is_stopped = state == "stopped" and requested in {"stopped", "disabled"}
-    if state is None or state == UNREADABLE or is_stopped:
+    if state is None or state == UNREADABLE or (state == "stopped" and requested in {"stopped", "disabled"}):
         return
-    if state == requested == "started" and not service.running:
-        yield Condition(WarningCode.IN_TRANSITION, sid, f"{sid} should run on {node}, but is not confirmed to run")
-    elif state != "started" or requested != "started":
+    if not state == requested == "started":
         now = "about to be stopped or released" if state == "started" else STORED_SERVICE_WORDS[state]
         place = f"from {node} to {service.target}" if now == "moving" else f"on {node}"
         remedy = f"to abort the move, run `hacore move {sid} --cancel`" if state == "migrate" else ""
         problem = f"{sid} is {now}" if state in {"fence", "recovery"} else f"{sid} is {now} {place}"
         yield Condition(WarningCode.IN_TRANSITION, sid, problem, remedy)
+    elif not service.running:
+        yield Condition(WarningCode.IN_TRANSITION, sid, f"{sid} should run on {node}, but is not confirmed to run")
+    reason = view.evidence[sid].reason if service.observed else ""
     if state == "started" and not view.is_online(node):
-        problem, cause = f"{sid} may be down", f"{node} has stopped responding"
-        outlook = f"unless {node} returns, it is fenced"
-        yield Condition(WarningCode.STEP_PENDING, sid, problem, cause=cause, outlook=outlook)
-    elif (evidence := view.evidence.get(sid)) and evidence.reason:
-        yield _describe_evidence(view, sid, evidence)
+        yield Condition(
+            WarningCode.STEP_PENDING,
+            sid,
+            f"{sid} may be down",
+            cause=f"{node} has stopped responding",
+            outlook=f"unless {node} returns, it is fenced",
+        )
+    elif reason and service.observed == "down":
+        yield describe_failure(sid, f"{sid} is down on {node}", reason, view.describe_restart(sid))
     elif cause := _find_early_crash(view, sid):
         yield describe_failure(sid, f"{sid} is not ready on {node}, and has crashed during its start", cause)
-    elif cause := view.explain_unobserved_start(sid):
-        yield _describe_evidence(view, sid, RunEvidence("unknown", cause))
+    elif cause := reason or view.explain_unobserved_start(sid):
+        yield _describe_doubt(view, sid, service, cause)
 
 
 def _find_early_crash(view: ClusterView, sid: str) -> str:
     """Return why a group was repaired before all its members were ready, while they are still not; else ""."""
-    record = view.manager.services.get(sid)
-    if record is None or record.state != "started" or record.running:
-        return ""
+    record = view.manager.services[sid]
     lrm, id_ = view.lrms[record.node], record.request_id
-    loop, is_started = lrm.crash_loops.get(id_), lrm.results.get(id_) == "success"
-    if loop is None or loop.is_looping or not is_started or is_ready(lrm.health.get(id_, {})):
+    if record.state != "started" or record.running or lrm.results.get(id_) != "success":
         return ""
-    return loop.first_cause
+    loop = lrm.crash_loops.get(id_)
+    return "" if not loop or loop.is_looping or is_ready(lrm.health.get(id_, {})) else loop.first_cause
 
 
-def _describe_evidence(view: ClusterView, sid: str, evidence: RunEvidence) -> Condition:
-    """Return the warning for a service that was reported as running, and is down or may be."""
-    service = view.services[sid]
-    if evidence.state == "down":
-        return describe_failure(sid, f"{sid} is down on {service.node}", evidence.reason, view.describe_restart(sid))
-    problem, remedy = f"it is unknown whether {sid} runs on {service.node}", "if that lasts, run `hacore doctor` there"
-    parts, outlook = view.lrms[service.node].health.get(service.request_id or "", {}), ""
+def _describe_doubt(view: ClusterView, sid: str, service: ServiceStatus, cause: str) -> Condition:
+    """Return the warning for a service that may be down."""
+    node, outlook = service.node, ""
+    problem, remedy = f"it is unknown whether {sid} runs on {node}", "if that lasts, run `hacore doctor` there"
+    parts = view.lrms[node].health.get(service.request_id or "", {})
     if service.state == "recovery":
         problem, remedy = f"it is unknown whether {sid} runs", "check that in Proxmox VE"
-    elif view.has_current_report(service.node) and any(it.state == UNOBSERVED for it in parts.values()):
-        outlook, remedy = f"{service.node} is checking that", f"see `hacore logs {sid}`"
-    return Condition(WarningCode.REPORT_OUTDATED, sid, problem, remedy, cause=evidence.reason, outlook=outlook)
+    elif view.has_current_report(node) and any(it.state == UNOBSERVED for it in parts.values()):
+        outlook, remedy = f"{node} is checking that", f"see `hacore logs {sid}`"
+    return Condition(WarningCode.REPORT_OUTDATED, sid, problem, remedy, cause, outlook)
 
 
 def _check_placement(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
@@ -132,14 +134,18 @@ def _check_placement(view: ClusterView, sid: str, service: ServiceStatus) -> Ite
     if service.shortage:
         step = f"leave {service.node}" if service.state == "started" else "start"
         remedy = "to make room, run `hacore stop` or `hacore move` for another service"
-        if view.fits_no_node(sid):
+        size = sizes_of(view.snapshot, view.resources).services.get(sid)
+        if size and all(size.maxmem > (it.memory_limit_bytes or inf) for it in view.nodes.values()):
             remedy = "no node has that much; lower its memory with `hacore edit`, or add a larger node"
         yield Condition(WarningCode.NO_ROOM, sid, f"{sid} cannot {step}", remedy, cause=service.shortage)
-    companions = {it: view.services[it] for it in view.rules.companions(sid) if it in view.services}
-    if service.running and (apart := [it for it, at in companions.items() if at.running and at.node != service.node]):
-        problem = f"{sid} runs on {service.node} without {', '.join(apart)}, although they must stay together"
-        remedy = f"to see what prevents the move, run `hacore move {apart[0]} {service.node} --dry-run`"
-        yield Condition(WarningCode.RULE_UNMET, sid, problem, remedy)
+    running = filter(view.is_running, view.rules.companions(sid))
+    if service.running and (apart := [it for it in running if view.services[it].node != service.node]):
+        yield Condition(
+            WarningCode.RULE_UNMET,
+            sid,
+            f"{sid} runs on {service.node} without {', '.join(apart)}, although they must stay together",
+            f"to see what prevents the move, run `hacore move {apart[0]} {service.node} --dry-run`",
+        )
     if cause := _explain_rejections(view, sid):
         yield Condition(WarningCode.NODE_UNSUITABLE, sid, f"no other node can take {sid}", cause=cause)
 
@@ -157,15 +163,20 @@ def _check_relations(view: ClusterView, sid: str, service: ServiceStatus) -> Ite
     """Yield the stops that dependencies cause or delay, and the unwanted neighbors."""
     advice = f"to see its rules, run `hacore status {sid}`"
     if required := view.manager.dependent_stops.get(sid):
-        outlook = f"it starts when {required} runs again"
         problem, cause = f"{sid} must stop", f"it requires {required}, which has ended or is about to"
         if service.state == "stopped":
             problem, cause = describe_requirement(sid, required), ""
-        yield Condition(WarningCode.WAITS_FOR_SERVICE, sid, problem, cause=cause, outlook=outlook)
+        yield Condition(
+            WarningCode.WAITS_FOR_SERVICE, sid, problem, cause=cause, outlook=f"it starts when {required} runs again"
+        )
     is_stopping = (service.state in STOPPING_STATES or service.restart == "requested") and not service.busy
     if is_stopping and (waits_s := find_awaited_stops(view.manager, sid, view.rules.required_by)):
-        problem = f"{sid} stops after {join_names(waits_s)}, or after a wait of {max(waits_s.values()):g} s"
-        yield Condition(WarningCode.WAITS_FOR_DEPENDENTS, sid, problem, advice)
+        yield Condition(
+            WarningCode.WAITS_FOR_DEPENDENTS,
+            sid,
+            f"{sid} stops after {join_names(waits_s)}, or after a wait of {max(waits_s.values()):g} s",
+            advice,
+        )
     if sid in view.shared_nodes:
         yield Condition(WarningCode.RULE_UNMET, sid, f"{sid} {view.shared_nodes[sid]}", advice)
 
@@ -173,66 +184,89 @@ def _check_relations(view: ClusterView, sid: str, service: ServiceStatus) -> Ite
 def _check_state(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
     """Yield why the service's state keeps it from being started or moved."""
     node, state, manager = service.node, service.state, view.manager
-    is_away = node not in view.nodes or view.nodes[node].state in OFFLINE_STATES
     is_start_due = (state, service.requested) == ("stopped", "started") and not (manager.shutdown or manager.disarm)
     if state == "error":
-        yield _describe_error(view, sid, service)
+        yield _describe_error(view, sid)
     elif state == UNREADABLE:
-        cause = "its configuration or its stored state is invalid"
-        yield Condition(WarningCode.SERVICE_UNREADABLE, sid, f"{sid} is left alone", cause=cause)
-    elif state == "fence":
-        problem = f"{sid} waits for {node} to be fenced, because it may still run there"
-        yield Condition(WarningCode.WAITS_FOR_FENCING, sid, problem, outlook="it is recovered after that")
-    elif state == "recovery" and not (service.shortage or service.node_check or service.replica_wait):
-        problem, cause = f"{sid} cannot be recovered", _explain_rejections(view, sid) or "no allowed node is online"
-        remedy = "bring a node back, or change the rules with `hacore edit`"
-        outlook = "it starts as soon as a node can take it"
-        yield Condition(WarningCode.NO_SUITABLE_NODE, sid, problem, remedy, cause=cause, outlook=outlook)
-    elif is_stopped_for_reboot(view, sid) or (is_start_due and node in manager.awaited_nodes):
-        problem, outlook = (
-            f"{sid} was stopped for a reboot of {node}",
-            f"it starts elsewhere if {node} does not return in time",
-        )
-        yield Condition(WarningCode.STOPPED_FOR_REBOOT, sid, problem, outlook=outlook)
-    elif state == "freeze" and manager.disarm is None:
-        problem, cause = f"{sid} is neither monitored nor recovered", f"hacore has not finished its restart on {node}"
         yield Condition(
-            WarningCode.SERVICE_FROZEN, sid, problem, _advise_thaw(view, node, is_away=is_away), cause=cause
+            WarningCode.SERVICE_UNREADABLE,
+            sid,
+            f"{sid} is left alone",
+            cause="its configuration or its stored state is invalid",
+        )
+    elif state == "fence":
+        yield Condition(
+            WarningCode.WAITS_FOR_FENCING,
+            sid,
+            f"{sid} waits for {node} to be fenced, because it may still run there",
+            outlook="it is recovered after that",
+        )
+    elif state == "recovery" and not (service.shortage or service.node_check or service.replica_wait):
+        cause = _explain_rejections(view, sid) or "no allowed node is online"
+        yield Condition(
+            WarningCode.NO_SUITABLE_NODE,
+            sid,
+            f"{sid} cannot be recovered",
+            "bring a node back, or change the rules with `hacore edit`",
+            cause=cause,
+            outlook="it starts as soon as a node can take it",
+        )
+    elif is_stopped_for_reboot(view, sid) or (is_start_due and node in manager.awaited_nodes):
+        yield Condition(
+            WarningCode.STOPPED_FOR_REBOOT,
+            sid,
+            f"{sid} was stopped for a reboot of {node}",
+            outlook=f"it starts elsewhere if {node} does not return in time",
+        )
+    elif state == "freeze" and not manager.disarm:
+        yield Condition(
+            WarningCode.SERVICE_FROZEN,
+            sid,
+            f"{sid} is neither monitored nor recovered",
+            _advise_thaw(view, node),
+            cause=f"hacore has not finished its restart on {node}",
         )
     elif state is None and service.requested != "ignored" and not service.conflict:
         yield Condition(WarningCode.SERVICE_UNPROCESSED, sid, f"{sid} has not been taken up by the cluster yet")
-    elif state == "new" and (is_away or _is_faulty(view, node)):
+    elif state == "new" and _is_unavailable(view, node):
         yield _describe_absent_node(view, sid, service)
 
 
-def _is_faulty(view: ClusterView, node: str) -> bool:
+def _is_unavailable(view: ClusterView, node: str) -> bool:
+    """Whether the node is unknown, offline or faulty."""
+    if node not in view.nodes or view.nodes[node].state in OFFLINE_STATES:
+        return True
     return bool(describe_defects(view.snapshot, node) or HANGS_REPORT.read(view.snapshot, node))
 
 
-def _advise_thaw(view: ClusterView, node: str, *, is_away: bool) -> str:
+def _advise_thaw(view: ClusterView, node: str) -> str:
     """Return what ends the freeze of a service whose LRM cannot do that; "" if it can."""
-    confirm = f"run `hacore node fence {node} --already-off`"
-    if is_away:
-        return f"if {node} is powered off, {confirm}"
-    if _is_faulty(view, node):
-        return f"repair {node}, or power it off and {confirm}"
-    if view.nodes[node].lock.owner != node:
-        return f"if hacore does not return, repair {node}, or power it off and {confirm}"
-    if not (sid := view.restart_blockers.get(node)):
-        return ""
-    return f"that restart waits, because {_describe_error(view, sid, view.services[sid]).text}"
+    if _is_unavailable(view, node) or view.nodes[node].lock.owner != node:
+        return f"if that lasts, repair {node}, or power it off and run `hacore node fence {node} --already-off`"
+    blocker = view.restart_blockers.get(node)
+    return f"that restart waits, because {_describe_error(view, blocker).text}" if blocker else ""
 
 
-def _describe_error(view: ClusterView, sid: str, service: ServiceStatus) -> Condition:
-    places = " or ".join(filter(None, (service.node, service.target)))
-    problem = f"{sid} could not be stopped, and may still run on {places}"
+def _describe_error(view: ClusterView, sid: str) -> Condition:
+    service = view.services[sid]
+    places = join_texts(" or ", service.node, service.target)
     cause = (service.last_failure or "").removeprefix(f"{sid}: ")
     if service.target:
-        cause = "; ".join(filter(None, ("its node was changed during a live move", cause)))
+        cause = join_texts("; ", "its node was changed during a live move", cause)
+    remedy, outlook = (
+        f"fix the cause, then run `hacore stop {sid}`; start it again afterwards",
+        "nothing, until you act",
+    )
     if service.requested == "disabled" and not view.manager.services[sid].stop_tried:
-        return Condition(WarningCode.SERVICE_ERROR, sid, problem, cause=cause, outlook="the stop is tried again")
-    remedy = f"fix the cause, then run `hacore stop {sid}`; start it again afterwards"
-    return Condition(WarningCode.SERVICE_ERROR, sid, problem, remedy, cause=cause, outlook="nothing, until you act")
+        remedy, outlook = "", "the stop is tried again"
+    return Condition(
+        WarningCode.SERVICE_ERROR,
+        sid,
+        f"{sid} could not be stopped, and may still run on {places}",
+        remedy,
+        cause,
+        outlook,
+    )
 
 
 def _describe_absent_node(view: ClusterView, sid: str, service: ServiceStatus) -> Condition:
@@ -240,11 +274,20 @@ def _describe_absent_node(view: ClusterView, sid: str, service: ServiceStatus) -
     node, add_again = service.node, f"`hacore remove {sid} --leave-running` and add it on another node"
     if node not in view.nodes:
         name = node or "its node"
-        cause = f"{name} is not a node of this cluster"
-        return Condition(WarningCode.NO_SUITABLE_NODE, sid, f"{sid} is not started", f"run {add_again}", cause=cause)
+        return Condition(
+            WarningCode.NO_SUITABLE_NODE,
+            sid,
+            f"{sid} is not started",
+            f"run {add_again}",
+            cause=f"{name} is not a node of this cluster",
+        )
     command = f"`hacore node fence {node} --already-off`" if service.followed else add_again
-    problem = f"{sid} waits for {node}, where it may already run"
-    return Condition(WarningCode.WAITS_FOR_NODE, sid, problem, f"if {node} is off, run {command}")
+    return Condition(
+        WarningCode.WAITS_FOR_NODE,
+        sid,
+        f"{sid} waits for {node}, where it may already run",
+        f"if {node} is off, run {command}",
+    )
 
 
 def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
@@ -256,59 +299,82 @@ def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Iterato
     if elsewhere := list(_check_other_nodes(sid, service, failure)):
         yield from elsewhere
     elif busy and not busy.is_in_progress:
-        problem = f"{left_alone}, because it has the lock '{busy.operation}'"
-        yield Condition(WarningCode.SERVICE_LOCKED, sid, problem, busy.advice or "unlock it")
+        yield Condition(
+            WarningCode.SERVICE_LOCKED,
+            sid,
+            f"{left_alone}, because it has the lock '{busy.operation}'",
+            busy.advice or "unlock it",
+        )
     elif busy and is_request_open:
-        problem = f"{left_alone} until its {busy.operation} has ended"
         reset = view.advise_fencing(service.node, "if it hangs")
         remedy = f"if dpkg asks a question there, answer it; {reset}" if busy.is_upgrade else ""
-        yield Condition(WarningCode.WAITS_FOR_OPERATION, sid, problem, remedy)
+        yield Condition(
+            WarningCode.WAITS_FOR_OPERATION, sid, f"{left_alone} until its {busy.operation} has ended", remedy
+        )
     elif record and record.failed_stops:
         yield view.describe_stuck(sid, f"{sid} cannot be stopped on {service.node}", service.last_failure or "")
     elif failure:
         yield failure
     elif service.start_order:
-        cause, remedy = _explain_earlier(view, sid)
-        yield Condition(WarningCode.WAITS_FOR_SERVICE, sid, service.start_order, remedy, cause=cause)
-    elif (later := service.returns_to) and not service.failed_move:
-        yield _describe_delayed_return(view, sid, later)
+        yield Condition(WarningCode.WAITS_FOR_SERVICE, sid, service.start_order, *_explain_earlier(view, sid))
+    elif service.returns_to and not service.failed_move:
+        yield _describe_delayed_return(view, sid, service.returns_to)
     if record and record.is_move_held:  # it may have caused a later problem, so both are shown
         yield _describe_held_move(view, sid, record)
     elif record and service.failed_move:
-        problem, outlook = f"{sid} could not be moved to {record.failed_target}", "the move is retried after a pause"
-        remedy = f"to try now, run `hacore move {sid} {service.returns_to}`"
-        yield Condition(WarningCode.MOVE_FAILED, sid, problem, remedy, cause=service.failed_move, outlook=outlook)
+        yield Condition(
+            WarningCode.MOVE_FAILED,
+            sid,
+            f"{sid} could not be moved to {record.failed_target}",
+            f"to try now, run `hacore move {sid} {service.returns_to}`",
+            cause=service.failed_move,
+            outlook="the move is retried after a pause",
+        )
     if busy and busy.is_in_progress and not is_request_open:
         yield Condition(WarningCode.STEP_PENDING, sid, f"{left_alone} until its {busy.operation} has ended")
     if service.restart == "needed" and not service.conflict:
-        problem = f"{sid} still runs with its old configuration"
-        yield Condition(WarningCode.RESTART_NEEDED, sid, problem, f"run `hacore restart {sid}`")
+        yield Condition(
+            WarningCode.RESTART_NEEDED,
+            sid,
+            f"{sid} still runs with its old configuration",
+            f"run `hacore restart {sid}`",
+        )
 
 
 def _describe_delayed_return(view: ClusterView, sid: str, node: str) -> Condition:
     counts = view.manager.failures[node]
     cause = f"{node} was offline recently" if "" in counts else f"a service or a check has failed on {node} recently"
     wait = format_age(view.timing.failback_wait_s(max(counts.values())))
-    outlook = f"it returns when {node} has worked for up to {wait} without a failure"
-    problem, remedy = f"{sid} has not returned to {node} yet", f"to return now, run `hacore move {sid} {node}`"
-    return Condition(WarningCode.RETURN_DELAYED, sid, problem, remedy, cause=cause, outlook=outlook)
+    return Condition(
+        WarningCode.RETURN_DELAYED,
+        sid,
+        f"{sid} has not returned to {node} yet",
+        f"to return now, run `hacore move {sid} {node}`",
+        cause=cause,
+        outlook=f"it returns when {node} has worked for up to {wait} without a failure",
+    )
 
 
 def _explain_earlier(view: ClusterView, sid: str) -> tuple[str, str]:
-    """Return the cause, if it is known, and the remedy for a start that waits for other services."""
-    earlier = sorted(it for it in view.rules.direct_prerequisites.get(sid, ()) if not view.is_running(it))
-    for other in filter(view.resources.__contains__, earlier):
-        if (state := view.resources[other].state) != "started":
-            return f"{other} is {REQUEST_WORDS[state]}", f"run `hacore start {other}`"
-    return "", f"if that lasts, run `hacore why {earlier[0]}`" if earlier else ""
+    """Return the remedy, and the cause if it is known, for a start that waits for other services."""
+    earlier = sorted(filterfalse(view.is_running, view.rules.direct_prerequisites.get(sid, ())))
+    for other in earlier:
+        if other in view.resources and (state := view.resources[other].state) != "started":
+            return f"run `hacore start {other}`", f"{other} is {REQUEST_WORDS[state]}"
+    return f"if that lasts, run `hacore why {earlier[0]}`" if earlier else "", ""
 
 
 def _describe_held_move(view: ClusterView, sid: str, record: ServiceRecord) -> Condition:
     node, target = record.node, record.failed_target
-    problem, outlook = f"{sid} could not be stopped for its move to {target}", f"it stays on {node} until you act"
     command = f"node drain {node}" if node in view.manager.maintenance else f"move {sid} {target} --restart"
-    remedy = f"fix the cause, then run `hacore {command}`"
-    return Condition(WarningCode.MOVE_FAILED, sid, problem, remedy, cause=record.move_problem, outlook=outlook)
+    return Condition(
+        WarningCode.MOVE_FAILED,
+        sid,
+        f"{sid} could not be stopped for its move to {target}",
+        f"fix the cause, then run `hacore {command}`",
+        cause=record.move_problem,
+        outlook=f"it stays on {node} until you act",
+    )
 
 
 def _check_other_nodes(sid: str, service: ServiceStatus, failure: Condition | None) -> Iterator[Condition]:
@@ -332,7 +398,7 @@ def _check_other_nodes(sid: str, service: ServiceStatus, failure: Condition | No
         remedy = f"if that lasts, repair {missing[0]}, or {confirm}"
     else:
         return
-    yield Condition(WarningCode.MAY_RUN_ELSEWHERE, sid, problem, remedy, cause=cause)
+    yield Condition(WarningCode.MAY_RUN_ELSEWHERE, sid, problem, remedy, cause)
     if failure:
         yield failure
 
@@ -343,11 +409,20 @@ def _check_health(sid: str, service: ServiceStatus) -> Iterator[Condition]:
         failure = describe_failure(sid, f"{sid} fails its health check on {node}", cause, "it is restarted")
         yield replace(failure, code=WarningCode.SERVICE_UNHEALTHY)
     elif service.health == UNKNOWN:
-        problem = f"{sid} has a health check that cannot be run on {node}, so a hang would not be noticed"
-        yield Condition(WarningCode.HEALTH_UNKNOWN, sid, problem, "fix the check with `hacore edit`", cause=cause)
+        yield Condition(
+            WarningCode.HEALTH_UNKNOWN,
+            sid,
+            f"{sid} has a health check that cannot be run on {node}, so a hang would not be noticed",
+            "fix the check with `hacore edit`",
+            cause=cause,
+        )
     elif service.health == STARTING:
-        problem = f"{sid} has been started on {node}, but has not passed its health check yet"
-        yield Condition(WarningCode.STEP_PENDING, sid, problem, cause=cause)
+        yield Condition(
+            WarningCode.STEP_PENDING,
+            sid,
+            f"{sid} has been started on {node}, but has not passed its health check yet",
+            cause=cause,
+        )
 
 
 def _check_members(sid: str, service: ServiceStatus) -> Iterator[Condition]:
@@ -356,94 +431,134 @@ def _check_members(sid: str, service: ServiceStatus) -> Iterator[Condition]:
         subject = f"{member.id} of {sid}"
         if member.problem and member.state != FAILED:
             verb = "stopped, which would block a move" if member.state == STUCK else "monitored"
-            problem, remedy = f"on {service.node}, {subject} cannot be {verb}", f"see `hacore logs {member.id}`"
-            outlook = "hacore keeps trying"
-            yield Condition(WarningCode.MEMBER_STUCK, sid, problem, remedy, cause=member.problem, outlook=outlook)
+            yield Condition(
+                WarningCode.MEMBER_STUCK,
+                sid,
+                f"on {service.node}, {subject} cannot be {verb}",
+                f"see `hacore logs {member.id}`",
+                cause=member.problem,
+                outlook="hacore keeps trying",
+            )
         elif service.running and member.state != "running":
-            remedy = f"a new member starts with `hacore restart {sid}`"
-            yield Condition(WarningCode.STEP_PENDING, sid, f"{subject} is not started yet", remedy)
+            yield Condition(
+                WarningCode.STEP_PENDING,
+                sid,
+                f"{subject} is not started yet",
+                f"a new member starts with `hacore restart {sid}`",
+            )
 
 
 def _check_departure(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
-    """Yield the maintenance that waits for the service, and what has become of its stop or move."""
-    node, state = service.node, service.state
-    if state not in {"started", "error", "migrate", "relocate"}:
+    """Yield a move that is being aborted or has failed recently, and the drain that waits for the service."""
+    if service.state not in {"started", "error", "migrate", "relocate"}:
         return
-    yield from _check_move(view, sid, service)
+    node, record = service.node, view.manager.services[sid]
+    if record.state == "migrate" and record.cancellation:
+        remedy = "" if service.busy else view.advise_fencing(node, f"if that hangs, to recover all services of {node}")
+        yield Condition(
+            WarningCode.MOVE_CANCELLED,
+            sid,
+            f"the move of {sid} to {record.target} is being aborted",
+            remedy,
+            record.cancellation,
+        )
+    is_recent = sid in view.manager.failures.get(record.failed_target, ())
+    if record.was_stopped_for_move and is_recent and not (service.failed_move or record.is_move_held):
+        yield Condition(
+            WarningCode.MOVE_INTERRUPTED,
+            sid,
+            f"the move of {sid} to {record.failed_target} has failed, and may have interrupted it",
+            f"see `hacore history {sid}`",
+            record.move_problem,
+        )
     if view.get_node_state(node) == "maintenance" or (view.is_online(node) and node in view.manager.maintenance):
-        problem = f"{sid} has not left {node}, which is being drained"
         cause, remedy = _explain_rejections(view, sid), ""
         if cause and not service.shortage:
             is_forbidden = get_reason(view.rejections[sid], STRICT_RULE)
             fix = "change that rule with `hacore edit`" if is_forbidden else "make another node available"
             remedy = f"{fix}, or run `hacore stop {sid}`, or end the drain with `hacore node resume {node}`"
-        yield Condition(WarningCode.BLOCKS_MAINTENANCE, sid, problem, remedy, cause=cause)
-    if state in {"migrate", "relocate"} and service.last_failure and not service.problem:
-        problem = f"the last operation on {sid} has failed on {node}"
-        yield Condition(WarningCode.LAST_FAILURE, sid, problem, cause=service.last_failure)
-
-
-def _check_move(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
-    """Yield a move that is being aborted, or whose failure the master still counts."""
-    record = view.manager.services[sid]
-    if record.state == "migrate" and record.cancellation:
-        problem = f"the move of {sid} to {record.target} is being aborted"
-        remedy = view.advise_fencing(record.node, f"if that hangs, to recover all services of {record.node}")
         yield Condition(
-            WarningCode.MOVE_CANCELLED, sid, problem, "" if service.busy else remedy, cause=record.cancellation
+            WarningCode.BLOCKS_MAINTENANCE, sid, f"{sid} has not left {node}, which is being drained", remedy, cause
         )
-    is_recent = sid in view.manager.failures.get(record.failed_target, ())
-    if record.was_stopped_for_move and is_recent and not (service.failed_move or record.is_move_held):
-        problem = f"the move of {sid} to {record.failed_target} has failed, and may have interrupted it"
+    if record.state in {"migrate", "relocate"} and service.last_failure and not service.problem:
         yield Condition(
-            WarningCode.MOVE_INTERRUPTED, sid, problem, f"see `hacore history {sid}`", cause=record.move_problem
+            WarningCode.LAST_FAILURE,
+            sid,
+            f"the last operation on {sid} has failed on {node}",
+            cause=service.last_failure,
         )
 
 
 def _check_request(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
     """Yield the advice for an operator who has just added or changed the service."""
     if absent := view.unsearched_members:
-        problem = f"hacore is not online on {', '.join(absent)}, so it cannot check whether {sid} runs there already"
-        yield Condition(WarningCode.NODES_UNCHECKED, sid, problem, "make sure that it does not")
+        yield Condition(
+            WarningCode.NODES_UNCHECKED,
+            sid,
+            f"hacore is not online on {', '.join(absent)}, so it cannot check whether {sid} runs there already",
+            "make sure that it does not",
+        )
     if service.unmonitored == "no process":
-        problem = f"{sid} is not monitored, because it has no process"
-        yield Condition(WarningCode.NOT_MONITORED, sid, problem, f"run `hacore set {sid} --health-command COMMAND`")
+        yield Condition(
+            WarningCode.NOT_MONITORED,
+            sid,
+            f"{sid} is not monitored, because it has no process",
+            f"run `hacore set {sid} --health-command COMMAND`",
+        )
 
 
 def check_side_effects(view: ClusterView) -> Iterator[Condition]:
     for sid, found in unowned_of(view.snapshot).items():
         node, names = found.node, found.names
-        problem = f"{sid} leaves {node} only if that node is reset or switched off"
         options = shlex.join(word for name in (*view.resources[sid].holds, *names) for word in ("--holds", name))
         remedy = f"{found.advice}; if it belongs to {sid}, run `hacore set {sid} {options}`"
         if not view.is_online(node):
             remedy += f"; if {node} is powered off, run `hacore node fence {node} --already-off`"
-        yield Condition(WarningCode.SIDE_EFFECT, sid, problem, remedy, cause=found.describe(sid))
+        yield Condition(
+            WarningCode.SIDE_EFFECT,
+            sid,
+            f"{sid} leaves {node} only if that node is reset or switched off",
+            remedy,
+            cause=found.describe(sid),
+        )
 
 
-def check_node_reports(view: ClusterView) -> Iterator[Condition]:
-    """Yield what the nodes have found about services: what a start lacks."""
-    for node in members_of(view.snapshot):
+def check_prerequisites(view: ClusterView, nodes: Iterable[str]) -> Iterator[Condition]:
+    """Yield what these nodes lack for the start of a service that they may run."""
+    for node in nodes:
         for sid, lack in PREREQUISITES_REPORT.read(view.snapshot, node).items():
             if sid in view.resources and view.rules.allows(sid, node):
-                remedy = f"fix that on {node}, unless the service's group provides it; or avoid {node} with a rule"
-                yield Condition(WarningCode.START_MAY_FAIL, sid, describe_doubtful_start(node, lack), remedy)
+                yield Condition(
+                    WarningCode.START_MAY_FAIL,
+                    sid,
+                    describe_doubtful_start(node, lack),
+                    f"fix that on {node}, unless the service's group provides it; or avoid {node} with a rule",
+                )
 
 
 def check_second_copy(view: ClusterView, copy: SecondCopy) -> Iterator[Condition]:
-    sid, node, age_s = copy.service, copy.node, max(0.0, view.time_of_day_s - copy.at_s)
+    sid, node, age_s = copy.service, copy.node, view.time_of_day_s - copy.at_s
     subject = f"{', '.join(copy.members)} in {sid}" if copy.members else sid
     name = f"a second copy of {subject}"
     if copy.state == "stuck":
-        problem, cause = f"{name} runs on {node} and CANNOT BE STOPPED", copy.problem or "the stop was interrupted"
-        remedy = f"stop it there now, or power {node} off"
-        yield Condition(WarningCode.SECOND_COPY_RUNNING, sid, problem, remedy, cause=cause)
+        cause = copy.problem or "the stop was interrupted"
+        yield Condition(
+            WarningCode.SECOND_COPY_RUNNING,
+            sid,
+            f"{name} runs on {node} and CANNOT BE STOPPED",
+            f"stop it there now, or power {node} off",
+            cause=cause,
+        )
     elif copy.may_run:
         yield Condition(WarningCode.SECOND_COPY_RUNNING, sid, f"{name} runs on {node}, and is being stopped")
     elif age_s < COPY_WARNING_S:
         end = f"was stopped on {node}" if copy.state == "stopped" else f"ran on {node} until"
-        remedy = "check its data, and run `hacore doctor` there to find what has started it"
-        yield Condition(WarningCode.SECOND_COPY_ENDED, sid, f"{name} {end} {format_age(age_s)} ago", remedy)
+        yield Condition(
+            WarningCode.SECOND_COPY_ENDED,
+            sid,
+            f"{name} {end} {format_age(age_s)} ago",
+            "check its data, and run `hacore doctor` there to find what has started it",
+        )
 
 
 def check_replica(replica: ReplicaStatus) -> Iterator[Condition]:
@@ -451,18 +566,35 @@ def check_replica(replica: ReplicaStatus) -> Iterator[Condition]:
     if device and device.risk:
         yield Condition(WarningCode.REPLICA_UNSAFE, sid, f"{name} is unsafe", cause=device.risk)
     if device and device.is_suspended:
-        problem = f"reads and writes of {name} wait for its peer, or for the store"
-        yield Condition(WarningCode.REPLICA_SUSPENDED, sid, problem, "check the link, and `hacore doctor`")
+        yield Condition(
+            WarningCode.REPLICA_SUSPENDED,
+            sid,
+            f"reads and writes of {name} wait for its peer, or for the store",
+            "check the link, and `hacore doctor`",
+        )
     if device and device.link == "split_brain":
-        problem = f"{name} has a split brain, and is not replicated"
-        yield Condition(WarningCode.REPLICA_SPLIT_BRAIN, sid, problem, "discard the data of the outdated replica")
+        yield Condition(
+            WarningCode.REPLICA_SPLIT_BRAIN,
+            sid,
+            f"{name} has a split brain, and is not replicated",
+            "discard the data of the outdated replica",
+        )
     elif replica.problem or (device and device.link not in {"connected", "resyncing"}):
         state = f"is {device.link}" if device else f"cannot be inspected: {replica.problem}"
-        remedy = "check the link, and `hacore doctor` on both nodes"
-        yield Condition(WarningCode.REPLICA_DISCONNECTED, sid, f"{name} {state}", remedy)
-    percent = (device and device.synced_percent) or 0
-    is_resyncing = device is not None and device.link == "resyncing" and not device.is_current
-    if is_resyncing or not replica.is_current:
-        problem = f"{name} is outdated, so {sid} cannot start there until it is resynchronised"
-        outlook = f"it is being resynchronised: {percent} % done" if is_resyncing else ""
-        yield Condition(WarningCode.REPLICA_OUTDATED, sid, problem, outlook=outlook)
+        yield Condition(
+            WarningCode.REPLICA_DISCONNECTED,
+            sid,
+            f"{name} {state}",
+            "check the link, and `hacore doctor` on both nodes",
+        )
+    outlook = ""
+    if device and device.link == "resyncing" and not device.is_current:
+        percent = device.synced_percent or 0
+        outlook = f"it is being resynchronised: {percent} % done"
+    if outlook or not replica.is_current:
+        yield Condition(
+            WarningCode.REPLICA_OUTDATED,
+            sid,
+            f"{name} is outdated, so {sid} cannot start there until it is resynchronised",
+            outlook=outlook,
+        )

@@ -4,20 +4,19 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping
-from itertools import islice
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.request_conditions import explain_no_power_off
+from hacore.admin.explain.service_conditions import check_prerequisites
 from hacore.admin.explain.vocabulary import ServiceState, is_outdated
-from hacore.core.documents.node_reports import PREREQUISITES_REPORT, describe_doubtful_start
 from hacore.core.documents.schema import ServiceRecord
 from hacore.core.manager.decision_cache import DecisionCache
 from hacore.core.manager.placement.filters import describe_rejections
 from hacore.core.manager.placement.selection import choose_node
-from hacore.node.history.cluster_history import SERVICES, ClusterHistory, Entry
+from hacore.node.history.cluster_history import SERVICES, ClusterHistory
 
 
 class Summary(Struct, frozen=True):
@@ -34,22 +33,20 @@ class Summary(Struct, frozen=True):
 def summarize(view: ClusterView, states: Mapping[str, ServiceState]) -> Summary:
     """Return the answer for a cluster whose services have these states."""
     wanted = [sid for sid, service in view.services.items() if service.requested == "started"]
-    counts = Counter(states[sid] for sid in wanted)
+    counts, can_lose = Counter(states[sid] for sid in wanted), None
     running, unknown = counts[ServiceState.RUNNING], counts[ServiceState.UNKNOWN]
     if (states and is_outdated(view)) or any(part.blocks for part in view.invalid):
-        return Summary(
-            running, len(wanted), None, "It is unknown which services run, and whether any would be recovered."
-        )
-    if not wanted:
-        return Summary(0, 0, None, "No service is meant to run." if states else "There are no services yet.")
-    if view.manager.disarm:
-        return Summary(running, len(wanted), False, "The cluster is paused: services are not monitored or recovered.")
-    verb = "is" if running == 1 else "are"
-    doubt = f", and the state of {unknown} is unknown" if unknown else ""
-    can_lose, verdict = _judge_tolerance(view, wanted)
-    return Summary(
-        running, len(wanted), can_lose, f"{running} of {len(wanted)} services {verb} running{doubt}. {verdict}"
-    )
+        text = "It is unknown which services run, and whether any would be recovered."
+    elif not wanted:
+        text = "No service is meant to run." if states else "There are no services yet."
+    elif view.manager.disarm:
+        can_lose, text = False, "The cluster is paused: services are not monitored or recovered."
+    else:
+        verb = "is" if running == 1 else "are"
+        doubt = f", and the state of {unknown} is unknown" if unknown else ""
+        can_lose, verdict = _judge_tolerance(view, wanted)
+        text = f"{running} of {len(wanted)} services {verb} running{doubt}. {verdict}"
+    return Summary(running, len(wanted), can_lose, text)
 
 
 def _judge_tolerance(view: ClusterView, wanted: list[str]) -> tuple[bool | None, str]:
@@ -86,10 +83,9 @@ def _explain_unsettled(view: ClusterView, wanted: list[str]) -> str:
 def _list_doubts(view: ClusterView, wanted: list[str]) -> Iterator[str]:
     if view.votes is None:
         yield "the store's votes cannot be counted from here"
-    for node in view.nodes:
-        for sid, lack in PREREQUISITES_REPORT.read(view.snapshot, node).items():
-            if sid in wanted and view.is_online(node) and view.rules.allows(sid, node):
-                yield f"for {sid}, {describe_doubtful_start(node, lack)}"
+    for warning in check_prerequisites(view, filter(view.is_online, view.nodes)):
+        if warning.subject in wanted:
+            yield f"for {warning.subject}, {warning.problem}"
 
 
 def _explain_lost_store(view: ClusterView, node: str) -> str:
@@ -144,17 +140,17 @@ def find_since_s(view: ClusterView, history: ClusterHistory, sid: str, state: Se
     """Return the time of day since which the service has this state; None unless the history shows that."""
     service = view.services[sid]
     entries = history.find(sid, "service_state", "service_started", *_FAILURE_EVENTS)
-    found: list[Entry] = []
+    found = []
     if state is ServiceState.RUNNING:
-        ends = (it for it in reversed(entries) if not {*it.states} <= {"started", "freeze"} or not it.states)
-        found = [it for it in islice(ends, 1) if (it.event, it.host) == ("service_started", service.node)]
+        ends = [it for it in entries if not it.states or {*it.states} - {"started", "freeze"}]
+        found = [it for it in ends[-1:] if (it.event, it.host) == ("service_started", service.node)]
     elif state is ServiceState.FAILED and service.state != "error":
         for entry in entries:
-            if entry.event == "service_started" or entry.states[-1:] == ["stopped"]:
+            if entry.event == "service_started" or entry.new_state == "stopped":
                 found.clear()
             elif entry.event in _FAILURE_EVENTS:
                 found.append(entry)
     elif state not in {ServiceState.UNKNOWN, ServiceState.UNMANAGED}:
-        found = [it for it in entries[-1:] if it.states[-1:] == [service.state]]
+        found = [it for it in entries[-1:] if it.new_state == service.state]
     # A full history may have dropped a later entry.
     return found[0].at_s if found and found[0].at_s > history.dropped_until_s.get(SERVICES, 0.0) else None

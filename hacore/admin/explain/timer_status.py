@@ -51,14 +51,21 @@ def check_timers(view: ClusterView) -> Iterator[Condition]:
     for timer in list_timers(view):
         sid, run, service = timer.service, timer.last_run, view.services[timer.service]
         if timer.state == "elapsed":
-            problem = f"{timer.id} has no next run"
-            remedy = f"check its OnCalendar=, and that {timer.job} has no RemainAfterExit=yes"
-            yield Condition(WarningCode.TIMER_FAILING, sid, problem, remedy)
+            yield Condition(
+                WarningCode.TIMER_FAILING,
+                sid,
+                f"{timer.id} has no next run",
+                f"check its OnCalendar=, and that {timer.job} has no RemainAfterExit=yes",
+            )
         if run is None or run.result in {SUCCESS, SKIPPED} or service.requested != "started":
             continue
-        age = format_age(max(0.0, view.time_of_day_s - run.began_at_s))
+        age = format_age(view.time_of_day_s - run.began_at_s)
         outcome = "may have been cut off or missed" if run.result == UNKNOWN else f"has failed ({run.result})"
-        problem = f"the last run of {timer.id}, {age} ago on {run.node}, {outcome}"
         repeat = f"to repeat the run, use `systemctl start {timer.job}` on {service.node}"
-        remedy = f"see `journalctl -u {timer.job}` there; {repeat}"
-        yield Condition(WarningCode.TIMER_FAILING, sid, problem, remedy, outlook="that run is not repeated")
+        yield Condition(
+            WarningCode.TIMER_FAILING,
+            sid,
+            f"the last run of {timer.id}, {age} ago on {run.node}, {outcome}",
+            f"see `journalctl -u {timer.job}` there; {repeat}",
+            outlook="that run is not repeated",
+        )

@@ -2,21 +2,17 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
 
 from msgspec import Struct
 
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import Condition, Severity, Subject, WarningCode
+from hacore.admin.explain.codes import Condition, Severity, Subject, WarningCode, join_texts
 from hacore.admin.explain.conditions import drop_explained_transitions, find_conditions, find_obstacles
 from hacore.admin.explain.incidents import Evidence, Incident, describe_course, explain_node_past, explain_service_past
 from hacore.admin.explain.summary import summarize
-from hacore.admin.explain.vocabulary import (
-    NodeState,
-    ServiceState,
-    find_node_state,
-    find_service_state,
-)
+from hacore.admin.explain.vocabulary import NodeState, ServiceState, find_node_state, find_service_state
 from hacore.admin.explain.wording import FAILURE_EVENTS, describe_gaps, format_moment, write_sentence
 from hacore.core.documents.schema import RESOURCES, join_names
 from hacore.core.errors import NotFoundError
@@ -69,8 +65,9 @@ def explain(view: ClusterView, history: ClusterHistory, subject: str = "") -> An
 
 def advise_name(view: ClusterView, name: str) -> str:
     """Return the error for a name that is neither a service nor a node."""
-    for group in (sid for sid, resource in view.resources.items() if name in resource.part_ids()):
-        return f"{name} is a member of {group}; run `hacore why {group}`"
+    for sid, resource in view.resources.items():
+        if name in resource.part_ids():
+            return f"{name} is a member of {sid}; run `hacore why {sid}`"
     advice = suggest_closest(name, [*view.services, *view.nodes], "`hacore status` lists them")
     return f"the cluster has no service or node {name}; {advice}"
 
@@ -104,7 +101,7 @@ def _describe(opening: str, conditions: Iterable[Condition], subject: str = "", 
                 sentences.append(reason)
         advice = {"Next": [it.outlook for it in group], "Do": [it.remedy for it in group]}
         for label, texts in advice.items():
-            if text := "; ".join(filter(None, dict.fromkeys(texts))):
+            if text := join_texts("; ", *dict.fromkeys(texts)):
                 sentences.append(f"{label}: {text}")
     return sentences
 
@@ -158,7 +155,7 @@ def _explain_node(view: ClusterView, history: ClusterHistory, node: str) -> Answ
     opening = f"the state of {node} is unknown" if state is NodeState.UNKNOWN else f"{node} is {state}"
     gaps = describe_gaps(history, 0.0, FAILOVERS, NODES)
     nothing = Incident("" if own else "No fencing, reset or outage of it is known.", view.time_of_day_s, missing=gaps)
-    past = explain_node_past(history, view.snapshot, node, view.time_of_day_s) or nothing
+    past = explain_node_past(history, node, view.nodes[node].state == "fence", view.time_of_day_s) or nothing
     sentences = _describe(opening, own, node, past.text)
     return _build_answer(view, sentences, state, [it for it in own if it.code.is_waited_for], past)
 
@@ -166,14 +163,15 @@ def _explain_node(view: ClusterView, history: ClusterHistory, node: str) -> Answ
 def _explain_cluster(view: ClusterView) -> Answer:
     obstacles, states = find_obstacles(view), {sid: find_service_state(view, sid) for sid in view.services}
     warnings = [it for it in find_conditions(view) if it.code.is_warning and not it.code.is_waited_for]
-    conditions = [*obstacles, *warnings]
-    subjects: dict[WarningCode, dict[str, None]] = {}
-    for condition in conditions:
-        subjects.setdefault(condition.code, {})[condition.subject] = None
-    first = {code: list(names)[:MAX_SUBJECTS_PER_CODE] for code, names in subjects.items()}
-    shown = [it for it in conditions if it.subject in first[it.code]]
+    described, shown, others = defaultdict[WarningCode, set[str]](set), [], set()
+    for it in obstacles + warnings:
+        if len(described[it.code] | {it.subject}) > MAX_SUBJECTS_PER_CODE:
+            others.add(it.subject)
+        else:
+            described[it.code].add(it.subject)
+            shown.append(it)
     sentences = _describe(summarize(view, states).text, drop_explained_transitions(shown))
-    if others := {it.subject for it in conditions if it.subject not in first[it.code]}:
+    if others:
         sentences.append(f"there are such reasons for {join_names(sorted(others))}, too")
     if not obstacles:
         sentences.append("the cluster waits for nothing")

@@ -12,6 +12,7 @@ from datetime import UTC, datetime
 
 from msgspec.structs import replace
 
+from hacore.admin.explain.codes import join_texts
 from hacore.admin.explain.vocabulary import STORED_NODE_WORDS, STORED_SERVICE_WORDS, format_command
 from hacore.core.documents.schema import join_names
 from hacore.core.protocol.requests import HISTORY
@@ -112,9 +113,9 @@ INTERNAL_EVENTS = frozenset({"master_changed", "fencing_requested", "rebalance"}
 def write_sentence(text: str, nodes: Collection[str]) -> str:
     """Return a text with a capital and a period. A leading name, such as one of ``nodes``, keeps its case."""
     first = text.partition(" ")[0]
-    is_word = first.isalpha() and first not in {"hacore", "etcd", *nodes}
-    initial = text[0].upper() if is_word else text[0]
-    return f"{initial}{text[1:].rstrip('.')}."
+    if first.isalpha() and first not in {"hacore", "etcd", *nodes}:
+        text = text[0].upper() + text[1:]
+    return text.rstrip(".") + "."
 
 
 def format_clock(at_s: float) -> str:
@@ -124,8 +125,8 @@ def format_clock(at_s: float) -> str:
 
 def format_moment(at_s: float, now_s: float) -> str:
     """Return "at 03:12:40 UTC"; with the date, unless that is today."""
-    day, today = (format_time(it).partition(" ")[0] for it in (at_s, now_s))
-    return f"at {format_clock(at_s)} UTC" + ("" if day == today else f" on {day}")
+    day, clock = format_time(at_s).split(" ", 1)
+    return f"at {clock}" if format_time(now_s).startswith(day) else f"at {clock} on {day}"
 
 
 def format_time(at_s: float) -> str:
@@ -146,14 +147,13 @@ def is_internal(history: ClusterHistory, entry: Entry) -> bool:
     """Whether an entry is only a step of the protocol: its result or its cause has an entry of its own."""
     if entry.event == "node_state":
         return is_echo(history, entry)
-    if entry.event != "service_state" or "moved_to" in entry.about:
+    if entry.event != "service_state" or entry.moved_to:
         return entry.event in INTERNAL_EVENTS
-    match entry.states[-1:]:
-        case ["request_stop"]:
-            return entry.about.get("cause", BY_OPERATOR) == BY_OPERATOR
-        case ["freeze"]:
-            return not _explain_decision(entry)
-    return entry.states[-1:] not in (["stopped"], ["error"])
+    if entry.new_state == "request_stop":
+        return entry.about.get("cause", BY_OPERATOR) == BY_OPERATOR
+    if entry.new_state == "freeze":
+        return not _explain_decision(entry)
+    return entry.new_state not in {"stopped", "error"}
 
 
 def is_echo(history: ClusterHistory, entry: Entry) -> bool:
@@ -164,7 +164,7 @@ def is_echo(history: ClusterHistory, entry: Entry) -> bool:
     if not entry.since_s or "fence" in entry.states:
         return False
     return any(
-        it.since_s == entry.since_s and it.revision < entry.revision and it.states[-1:] in (["unknown"], ["fence"])
+        it.since_s == entry.since_s and it.revision < entry.revision and it.new_state in {"unknown", "fence"}
         for it in history.find(entry.node, "node_state")
     )
 
@@ -173,7 +173,7 @@ def describe_step(history: ClusterHistory, entry: Entry) -> str:
     """Describe an entry for --verbose: a decision with its stored states, its rows, and the facts that held."""
     if not entry.rows:
         return describe_entry(history, entry)
-    where = f" on {entry.about['moved_to']}" if "moved_to" in entry.about else ""
+    where = f" on {entry.moved_to}" if entry.moved_to else ""
     cause = f", {entry.about['cause']}" if "cause" in entry.about else ""
     rows = "; ".join(" ".join([row, *facts]) for row, facts in entry.rows)
     subject = ", ".join(entry.services) or entry.node
@@ -186,14 +186,13 @@ def describe_entry(history: ClusterHistory, entry: Entry) -> str:
         return describe_takeover(entry, entry.node)
     if entry.user:
         return f"{entry.user}@{entry.host} {_describe_change(entry)}"
-    if "moved_to" in entry.about:
+    if entry.moved_to:
         return "; ".join(_describe_moves(history, entry))
     if entry.event == "node_state":
         return _describe_node_state(entry)
     if entry.event == "service_state":
-        word, reason = STORED_SERVICE_WORDS.get(entry.about.get("to", ""), "unknown"), _explain_decision(entry)
-        verb = "are" if entry.services[1:] else "is"
-        return f"{', '.join(entry.services)} on {entry.node} {verb} {word}" + (f": {reason}" if reason else "")
+        word, verb = STORED_SERVICE_WORDS.get(entry.new_state, "unknown"), "are" if entry.services[1:] else "is"
+        return join_texts(": ", f"{', '.join(entry.services)} on {entry.node} {verb} {word}", _explain_decision(entry))
     return _describe_event(entry)
 
 
@@ -238,15 +237,14 @@ def _explain_kill(entry: Entry) -> str:
 
 
 def _describe_node_state(entry: Entry) -> str:
-    match entry.states:
-        case [*_, "fence"]:
-            return f"{entry.node} is being fenced{explain_mark(entry)}"
-        case ["fence", *_]:
-            return SENTENCES["fence_done"].format(node=entry.node)
-        case [*_, "unknown"]:
-            since = f" at {format_clock(entry.since_s)}" if entry.since_s else ""
-            return f"{entry.node} {entry.about.get('cause', SILENCE)}{since}"
-    return f"{entry.node} is {STORED_NODE_WORDS.get(entry.about.get('to', ''), 'unknown')}"
+    if entry.new_state == "fence":
+        return f"{entry.node} is being fenced{explain_mark(entry)}"
+    if entry.about.get("from") == "fence":
+        return SENTENCES["fence_done"].format(node=entry.node)
+    if entry.new_state == "unknown":
+        since = f" at {format_clock(entry.since_s)}" if entry.since_s else ""
+        return f"{entry.node} {entry.about.get('cause', SILENCE)}{since}"
+    return f"{entry.node} is {STORED_NODE_WORDS.get(entry.new_state, 'unknown')}"
 
 
 def explain_mark(mark: Entry | None) -> str:
@@ -274,7 +272,7 @@ def _describe_moves(history: ClusterHistory, move: Entry) -> Iterator[str]:
 
 
 def describe_move(subject: str, move: Entry, cause: str, when: str = "") -> str:
-    return f"{subject} moved from {move.node} to {move.about['moved_to']}{when}" + (f": {cause}" if cause else "")
+    return join_texts(": ", f"{subject} moved from {move.node} to {move.moved_to}{when}", cause)
 
 
 def find_chain(history: ClusterHistory, sid: str, move: Entry) -> list[Entry]:
@@ -282,7 +280,7 @@ def find_chain(history: ClusterHistory, sid: str, move: Entry) -> list[Entry]:
     chain = [move]
     for entry in map(_skip_arrival, reversed(history.find(sid, "service_state"))):
         if entry.revision < chain[0].revision:
-            is_previous = entry.states[-1:] == chain[0].states[:1] and entry.node == move.node
+            is_previous = entry.new_state == chain[0].about.get("from") and entry.node == move.node
             if not is_previous or has_beginning(chain):
                 break
             chain.insert(0, entry)
@@ -291,16 +289,15 @@ def find_chain(history: ClusterHistory, sid: str, move: Entry) -> list[Entry]:
 
 def _skip_arrival(entry: Entry) -> Entry:
     """Return the last step of a decision that ends one move and may begin the next, as for a failback."""
-    about = entry.about.copy()
-    if "moved_to" not in about or "via" not in about:
+    if not (entry.moved_to and "via" in entry.about):
         return entry
-    node, about["from"] = about.pop("moved_to"), about.pop("via").rpartition(" ")[2]
-    return replace(entry, node=node, about=about, rows=entry.rows[-1:])
+    last_step = {"from": entry.about["via"].rpartition(" ")[2], "via": "", "moved_to": ""}
+    return replace(entry, node=entry.moved_to, about=entry.about | last_step, rows=entry.rows[-1:])
 
 
 def has_beginning(chain: list[Entry]) -> bool:
     """Whether the chain has the decision that began the move."""
-    return MOVING_STATES.isdisjoint(chain[0].states[:1])
+    return chain[0].about.get("from") not in MOVING_STATES
 
 
 def is_failover(chain: list[Entry]) -> bool:
@@ -324,7 +321,7 @@ def list_fencing_steps(history: ClusterHistory, node: str) -> list[Entry]:
 def find_mark(history: ClusterHistory, node: str, revision: int) -> Entry | None:
     """Return the mark of the node's last fencing until a revision; None if the history lacks it."""
     steps = [entry for entry in list_fencing_steps(history, node) if entry.revision <= revision]
-    mark = next((entry for entry in reversed(steps[-2:]) if entry.states[-1] == "fence"), None)
+    mark = next((entry for entry in reversed(steps[-2:]) if entry.new_state == "fence"), None)
     takeover = find_takeover(history, mark)  # it has replaced the node's heartbeat before the master could read that
     return replace(mark, since_s=takeover.since_s) if mark and takeover else mark
 
@@ -334,7 +331,7 @@ def find_takeover(history: ClusterHistory, mark: Entry | None) -> Entry | None:
     if mark is None:
         return None
     for entry in reversed(history.find(mark.node, TAKEOVER_EVENT, "node_started", "node_state")):
-        if entry.revision < mark.revision and entry.states[-1:] != ["unknown"]:
+        if entry.revision < mark.revision and entry.new_state != "unknown":
             return entry if entry.event == TAKEOVER_EVENT else None
     return None
 

@@ -54,17 +54,16 @@ class MetricsServer:
         writer.transport.set_write_buffer_limits(0)  # drain() then waits until everything is sent
         try:
             async with asyncio.timeout(REQUEST_TIMEOUT_S):
-                writer.write(await self._answer(await reader.readuntil(b"\r\n\r\n")))
+                request = await reader.readuntil(b"\r\n\r\n")
+                if request.startswith(b"GET /metrics "):
+                    writer.write(await self._response.get())
+                else:
+                    writer.write(_format_response(HTTPStatus.NOT_FOUND, b"see /metrics\n"))
                 await writer.drain()
         except (OSError, EOFError, asyncio.LimitOverrunError):
             pass  # the client is gone, too slow, or does not speak HTTP
         finally:
             writer.transport.abort()
-
-    async def _answer(self, request: bytes) -> bytes:
-        if request.split(b" ")[:2] != [b"GET", b"/metrics"]:
-            return _format_response(HTTPStatus.NOT_FOUND, b"see /metrics\n")
-        return await self._response.get()
 
     def _read_response(self) -> bytes:
         try:
@@ -76,9 +75,9 @@ class MetricsServer:
 
 def _format_response(status: HTTPStatus, body: bytes) -> bytes:
     head = (
-        f"HTTP/1.1 {status.value} {status.phrase}",
-        "Content-Type: text/plain; version=0.0.4; charset=utf-8",
-        f"Content-Length: {len(body)}",
-        "Connection: close",
+        f"HTTP/1.1 {status.value} {status.phrase}\r\n"
+        "Content-Type: text/plain; version=0.0.4; charset=utf-8\r\n"
+        f"Content-Length: {len(body)}\r\n"
+        "Connection: close\r\n\r\n"
     )
-    return "\r\n".join((*head, "", "")).encode() + body
+    return head.encode() + body

@@ -27,7 +27,7 @@ from hacore.admin.api.node_queries import ask_peers, describe_outage
 from hacore.admin.api.status_reader import ClusterMonitor, StatusReader
 from hacore.admin.api.store_access import has_cluster
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.why import explain
+from hacore.admin.explain.why import Answer, explain
 from hacore.admin.web import Access, Cached
 from hacore.core.errors import HacoreError, NotFoundError, StoreError
 from hacore.node.config.machine import ConfigError, load_config
@@ -47,27 +47,6 @@ HEADERS = {
 }
 
 MAX_CONNECTIONS = 200
-
-
-class PageData:
-    """The data of the page. Each public method answers one route, and gets the parameters in its path."""
-
-    def __init__(self, directory: Path) -> None:
-        node = load_config(directory).node
-        for_status, for_history, for_answers = (ClusterMonitor(directory) for _ in range(3))
-        self._status = Cached(lambda: {"node": node, **_read_status(for_status)}, CACHE_S)
-        self._history = Cached(partial(for_history.read, _read_entries), CACHE_S)
-        self._evidence = Cached(partial(for_answers.read, _read_evidence), CACHE_S)
-
-    async def status(self) -> object:
-        return await self._status.get()
-
-    async def history(self) -> object:
-        return await self._history.get()
-
-    async def why(self, sid: str) -> object:
-        view, history = await self._evidence.get()
-        return await asyncio.to_thread(explain, view, history, sid)
 
 
 def _read_entries(reader: StatusReader) -> list[HistoryEntry]:
@@ -95,6 +74,8 @@ def _read_status(monitor: ClusterMonitor) -> dict[str, object]:
 
 
 def _json_route(path: str, answer: Callable[..., Awaitable[object]]) -> Route:
+    """Return a route whose ``answer`` gets the parameters in its path."""
+
     async def respond(request: Request) -> Response:
         try:
             return Response(msgspec.json.encode(await answer(**request.path_params)), media_type="application/json")
@@ -106,7 +87,23 @@ def _json_route(path: str, answer: Callable[..., Awaitable[object]]) -> Route:
     return Route(path, respond)
 
 
-def _create_app(data: PageData, access: Access) -> Starlette:
+def _list_routes(directory: Path) -> list[Route | Mount]:
+    node = load_config(directory).node
+    for_status, for_history, for_answers = (ClusterMonitor(directory) for _ in range(3))
+    evidence = Cached(partial(for_answers.read, _read_evidence), CACHE_S)
+
+    async def answer_why(sid: str) -> Answer:
+        return await asyncio.to_thread(explain, *await evidence.get(), sid)
+
+    return [
+        _json_route("/api/status", Cached(lambda: {"node": node, **_read_status(for_status)}, CACHE_S).get),
+        _json_route("/api/history", Cached(partial(for_history.read, _read_entries), CACHE_S).get),
+        _json_route("/api/why/{sid:path}", answer_why),
+        Mount("/", StaticFiles(directory=Path(__file__).parent / "static", html=True)),
+    ]
+
+
+def _create_app(directory: Path, access: Access) -> Starlette:
     """Return the ASGI application."""
 
     async def guard(request: Request, respond: RequestResponseEndpoint) -> Response:
@@ -119,19 +116,13 @@ def _create_app(data: PageData, access: Access) -> Starlette:
         response.headers.update(HEADERS)
         return response
 
-    routes = [
-        _json_route("/api/status", data.status),
-        _json_route("/api/history", data.history),
-        _json_route("/api/why/{sid:path}", data.why),
-        Mount("/", StaticFiles(directory=Path(__file__).parent / "static", html=True)),
-    ]
-    return Starlette(routes=routes, middleware=[Middleware(BaseHTTPMiddleware, dispatch=guard)])
+    return Starlette(routes=_list_routes(directory), middleware=[Middleware(BaseHTTPMiddleware, dispatch=guard)])
 
 
-def create_server(data: PageData, access: Access, cert: Path | None, key: Path | None) -> uvicorn.Server:
+def create_server(directory: Path, access: Access, cert: Path | None, key: Path | None) -> uvicorn.Server:
     """Return the server, with TLS if there is a certificate. Raises HacoreError if the certificate cannot be used."""
     settings = uvicorn.Config(
-        _create_app(data, access),
+        _create_app(directory, access),
         ssl_certfile=cert,
         ssl_keyfile=key,
         proxy_headers=False,  # --proxy is compared with the address of the connection

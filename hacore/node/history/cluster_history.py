@@ -7,7 +7,7 @@ rare ones. An invalid entry is left out, and is gone after the next write.
 from __future__ import annotations
 
 from collections import Counter, defaultdict, deque
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property
 from typing import Annotated, TypeAlias
@@ -82,12 +82,21 @@ class Entry(Struct, frozen=True, omit_defaults=True):
         return " ".join(self.about.get(name, "") for name in ("from", "via", "to")).split()
 
     @property
+    def new_state(self) -> str:
+        """The state to which a decision has led, or that an event reports; "" for other entries."""
+        return self.about.get("to", "")
+
+    @property
+    def moved_to(self) -> str:
+        """The new node of the services; "" unless the decision has completed a move."""
+        return self.about.get("moved_to", "")
+
+    @property
     def document(self) -> str:
         """The key of the document to which the entry belongs."""
         if not FENCING_STATES.isdisjoint(self.states):
             return FAILOVERS
-        is_move = "moved_to" in self.about or not MOVING_STATES.isdisjoint(self.states)
-        return MOVES if is_move else DOCUMENT_BY_EVENT[self.event]
+        return MOVES if self.moved_to or MOVING_STATES.intersection(self.states) else DOCUMENT_BY_EVENT[self.event]
 
 
 def shorten(value: object) -> str:
@@ -100,8 +109,7 @@ def shorten(value: object) -> str:
 def read_heartbeat_s(snapshot: Snapshot, node: str) -> float:
     """Return the time of day of the node's last heartbeat; 0 if that is unknown."""
     with suppress(msgspec.ValidationError, LookupError, TypeError):
-        at_s: float = msgspec.convert(snapshot[heartbeat_key(node)].value["at_s"], TimeOfDay)
-        return at_s
+        return float(msgspec.convert(snapshot[heartbeat_key(node)].value["at_s"], TimeOfDay))
     return 0.0
 
 
@@ -151,13 +159,8 @@ class ClusterHistory(Struct, frozen=True, dict=True):
 
     @cached_property
     def _by_subject(self) -> dict[str, list[Entry]]:
-        found: dict[str, list[Entry]] = {}
+        found = defaultdict(list)
         for entry in sorted(self.entries, key=lambda entry: entry.revision):
             for subject in (*entry.services, entry.node):
-                found.setdefault(subject, []).append(entry)
+                found[subject].append(entry)
         return found
-
-
-def sort_entries(entries: Iterable[Entry]) -> list[Entry]:
-    """Return entries by time; the election of a master before its first decisions."""
-    return sorted(entries, key=lambda entry: (entry.at_s, entry.event != "master_changed"))

@@ -10,9 +10,9 @@ import os
 import pwd
 import socket
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from itertools import islice
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -46,7 +46,6 @@ from hacore.node.history.cluster_history import (
     read_heartbeat_s,
     select_dropped,
     shorten,
-    sort_entries,
 )
 from hacore.node.stores import Store, StoreError
 from hacore.node.stores.encoding import count_bytes
@@ -72,10 +71,14 @@ class _Document(Struct):
 
 def read_history(store: Store) -> ClusterHistory:
     """Return the history. Raises StoreError."""
-    snapshot = _read(store, HISTORY)
-    documents = {key: _parse(snapshot[key].value) for key in MAX_BYTES}
-    found = (entry for entries, _ in documents.values() for entry in entries)
-    return ClusterHistory(sort_entries(found), {key: until_s for key, (_, until_s) in documents.items() if until_s})
+    snapshot, entries, dropped_until_s = _read(store, HISTORY), [], {}
+    for key in MAX_BYTES:
+        found, until_s = _parse(snapshot[key].value)
+        entries += found
+        if until_s:
+            dropped_until_s[key] = until_s
+    entries.sort(key=lambda entry: (entry.at_s, entry.event != "master_changed"))  # an election before its decisions
+    return ClusterHistory(entries, dropped_until_s)
 
 
 def append(store: Store, key: str, new: Sequence[Entry]) -> None:
@@ -143,7 +146,7 @@ def record_change(store: Store, seen: Snapshot, writes: Mapping[str, JSON], revi
 
 def record_command(store: Store, text: str, node: str) -> None:
     """Record a command about a node that has taken effect without the master's queue. Warns if that fails."""
-    _record(store, [replace(_make_entry("command", 0), node=node, about={"": shorten(text)})])
+    _record(store, [replace(_make_entry("command"), node=node, about={"": shorten(text)})])
 
 
 def record_takeover(store: Store, request: RecordTakeover) -> None:
@@ -161,9 +164,10 @@ def record_takeover(store: Store, request: RecordTakeover) -> None:
     _record(store, [replace(base, node=other, since_s=read_heartbeat_s(seen, other)) for other in others])
 
 
-def _make_entry(event: str, revision: int) -> Entry:
-    host, user = shorten(socket.gethostname()), shorten(_find_login_user())
-    return Entry(round(time_of_day_s(), 3), host, event, revision, user=user)
+def _make_entry(event: str, revision: int = 0) -> Entry:
+    return Entry(
+        round(time_of_day_s(), 3), shorten(socket.gethostname()), event, revision, user=shorten(_find_login_user())
+    )
 
 
 def _record(store: Store, entries: list[Entry]) -> None:
@@ -195,15 +199,13 @@ def _describe(base: Entry, key: str, old: JSON, new: JSON) -> Iterator[Entry]:
         for name in sorted({*(old or {}), *new}):
             yield from _describe_part(base, key, name, (old or {}).get(name), new.get(name))
     elif key == SETTINGS:
-        old, new = _add_defaults(Settings, old or {}, new or {})
-        if differences := _list_differences(old, new, mask_secrets(old), mask_secrets(new)):
-            yield replace(base, about={"": "the settings"} | differences)
+        if differences := _list_differences(*_add_defaults(Settings, old or {}, new or {})):
+            yield replace(base, about={"": "the settings", **differences})
     elif key == UPDATE and isinstance(new or old, dict) and (updated := shorten((new or old).get("node", ""))):
         yield replace(base, event=_choose_event(old, new), node=updated, about={"": f"the update of {updated}"})
     elif key != DYNAMIC_STATS:  # measurements, which a tool may write all the time
-        differences = _list_differences(old, new, hide_document(key, old), hide_document(key, new))
-        subject = {"": f"the document {shorten(key)}"}
-        yield replace(base, event=_choose_event(old, new), about=subject | differences)
+        differences = _list_differences(old, new, partial(hide_document, key))
+        yield replace(base, event=_choose_event(old, new), about={"": f"the document {shorten(key)}", **differences})
 
 
 def _find_new_commands(old: JSON, new: JSON) -> list[str]:
@@ -222,9 +224,9 @@ def _describe_part(base: Entry, key: str, name: str, old: JSON, new: JSON) -> It
     """Yield an entry if the service or the rule ``name`` differs."""
     if old == new:
         return
-    old, new = _add_defaults(Resource, old, new) if key == RESOURCES else (old, new)
-    old, new = _without_bookkeeping(old), _without_bookkeeping(new)
-    if differences := _list_differences(old, new, mask_secrets(old), mask_secrets(new)):
+    if key == RESOURCES:
+        old, new = map(_without_bookkeeping, _add_defaults(Resource, old, new))
+    if differences := _list_differences(old, new):
         if key == RULES and len(both := json.dumps([mask_secrets(old), mask_secrets(new)])) <= MAX_RULE_LENGTH:
             differences = {WHOLE_RULE: both}
         services = [name] if key == RESOURCES else _get_field(new or old, "resources")
@@ -258,25 +260,25 @@ def _get_field(value: JSON, name: str) -> JSON:
     return value.get(name) if isinstance(value, dict) else None
 
 
-def _list_differences(old: JSON, new: JSON, hidden_old: JSON, hidden_new: JSON) -> dict[str, str]:
+def _list_differences(old: JSON, new: JSON, hide: Callable[[JSON], JSON] = mask_secrets) -> dict[str, str]:
     """Return the values that differ, by dotted path; only one side if the whole was added or removed."""
-    found = _find_differences(((old, hidden_old), (new, hidden_new)), ())
-    text = {"added": "{after}", "removed": "{before}", "changed": "{before} -> {after}"}[_choose_event(old, new)]
-    differences = {
-        shorten(path or "value"): shorten(text.format(before=before, after=after))
-        for path, before, after in islice(found, MAX_DIFFERENCES)
-    }
-    return differences | ({"...": f"and {more} more"} if (more := sum(1 for _ in found)) else {})
+    found, differences = list(_find_differences([(old, hide(old)), (new, hide(new))], ())), {}
+    for path, before, after in found[:MAX_DIFFERENCES]:
+        text = {"added": after, "removed": before, "changed": f"{before} -> {after}"}[_choose_event(old, new)]
+        differences[shorten(path or "value")] = shorten(text)
+    if more := found[MAX_DIFFERENCES:]:
+        differences["..."] = f"and {len(more)} more"
+    return differences
 
 
-def _find_differences(sides: tuple[tuple[JSON, JSON], ...], path: tuple[str, ...]) -> Iterator[tuple[str, str, str]]:
+def _find_differences(sides: list[tuple[JSON, JSON]], path: tuple[str, ...]) -> Iterator[tuple[str, str, str]]:
     """Yield path, old and new text of each difference. ``sides``: the old and new value, each with its hidden form."""
     (old, _), (new, _) = sides
     if old == new:
         return
     if isinstance(old or {}, dict) and isinstance(new or {}, dict) and (old or new):
         for name in {**(old or {}), **(new or {})}:
-            inner = tuple((_get_field(value, name), _get_field(hidden, name)) for value, hidden in sides)
+            inner = [(_get_field(value, name), _get_field(hidden, name)) for value, hidden in sides]
             yield from _find_differences(inner, (*path, name))
     else:
         yield ".".join(path), _format_value(*sides[0]), _format_value(*sides[1])

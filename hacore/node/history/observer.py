@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import groupby
 from typing import Any
 
 import msgspec
@@ -11,7 +13,7 @@ from msgspec.structs import replace
 
 from hacore.core.documents.node_reports import find_last_reason
 from hacore.core.documents.rules import NodeCheck, StartOrder, compile_rules, describe_effect, rules_of
-from hacore.core.documents.schema import RESOURCES, STATUS, commands_of, lrm_of, members_of, update_of
+from hacore.core.documents.schema import RESOURCES, STATUS, commands_of, lrm_of, members_of, status_of, update_of
 from hacore.core.documents.validation import DocumentFilter, valid_value
 from hacore.core.manager.commands import is_shutdown_requested
 from hacore.core.manager.node_checks import read_checks
@@ -29,48 +31,40 @@ from hacore.core.protocol.requests import (
     Transact,
     Unavailable,
 )
-from hacore.core.protocol.table import Row
+from hacore.core.protocol.table import Row, Table
 from hacore.node.history.cluster_history import DOCUMENT_BY_EVENT, MOVING_STATES, Entry, read_heartbeat_s, shorten
 
 MAX_SERVICES = 100
 """How many services with the same decision share an entry."""
-MOVE_REQUEST_FACTS = frozenset({"MIGRATE_REQUESTED", "RELOCATE_REQUESTED"})
 SILENCE, BY_OPERATOR = "stopped answering", "an operator requested it"
 """The causes that readers of the history recognise."""
 
-FiredRows = Sequence[tuple[Row, frozenset[str]]]
-"""Rows, each with the recorded facts that held."""
-
 
 class SubjectChange(Struct, frozen=True):
-    """What one transaction of a master has changed in a service or a node."""
+    """The rows that have fired for a service or a node in one transaction of a master."""
 
-    table: str
     subject: str
-    rows: FiredRows
-    before: Mapping[str, Any]
-    after: Mapping[str, Any]
-    """A service's record, or {"state": ...} of a node."""
+    rows: list[tuple[Row, list[str]]]
+    """Each with the recorded facts that held."""
+    states: list[str]
+    """The states through which the rows have led, as operators see them."""
+
+    def make_entry(self, base: Entry, event: str, node: str, about: Mapping[str, str]) -> Entry:
+        """Return the entry for this change, with the details in ``about`` that are not empty."""
+        states = {"from": self.states[0], "to": self.states[-1], "via": " ".join(self.states[1:-1])}
+        details = {name: shorten(text) for name, text in {**states, **about}.items() if text or name == "boot"}
+        steps = [(row, facts) for row, facts in self.rows if row.state != row.target] or self.rows
+        return replace(base, event=event, node=node, about=details, rows=[(row.id, facts) for row, facts in steps])
 
 
-def _list_changes(decisions: Iterable[RowDecision], before: JSON, after: JSON) -> Iterator[SubjectChange]:
-    """Yield the changes between two valid values of the manager status, with the rows that led to them."""
-    rows: dict[tuple[str, str], list[tuple[Row, frozenset[str]]]] = {}
+def _list_changes(decisions: Iterable[RowDecision], table: Table) -> Iterator[SubjectChange]:
+    rows = defaultdict[str, list[tuple[Row, list[str]]]](list)
     for decision in decisions:
-        table = decision.row.partition(".")[0]
-        if table in {"service", "node"}:
-            row = TABLES[table].by_id[decision.row]
-            rows.setdefault((table, decision.subject), []).append((row, frozenset(decision.facts)))
-    for (table, subject), fired in rows.items():
-        old, new = (_get_state(status or {}, table, subject) for status in (before, after))
-        yield SubjectChange(table, subject, tuple(fired), old, new)
-
-
-def _get_state(status: Mapping[str, Any], table: str, subject: str) -> Mapping[str, Any]:
-    if table == "service":
-        record: Mapping[str, Any] = status.get("services", {}).get(subject, {})
-        return record
-    return {"state": status.get("nodes", {}).get(subject, "unknown")}
+        if row := table.by_id.get(decision.row):
+            rows[decision.subject].append((row, sorted({*decision.facts})))
+    for subject, fired in rows.items():
+        path = (table.public_names[state] for row, _ in fired for state in (row.state, row.target))
+        yield SubjectChange(subject, fired, [name for name, _ in groupby(path)])
 
 
 class MasterTransaction(Struct, frozen=True):
@@ -90,118 +84,78 @@ class MasterTransaction(Struct, frozen=True):
         before, after = snapshot[STATUS].value or {}, valid_value(STATUS, self.status)
         if (previous := before.get("master", "")) != base.host:
             yield replace(base, event="master_changed", node=base.host, about={"previous": shorten(previous)})
-        changes = list(filter(_is_visible, _list_changes(self.rows, before, after)))
-        services = [change for change in changes if change.table == "service"]
-        for change in services:
-            if cause := _explain_fencing(change, snapshot):
-                fencing_causes[_get_source(change)] = cause
-        for change in changes:
-            if change.table == "node":
+        alike: dict[bytes, tuple[Entry, list[str]]] = {}  # one entry for all services with the same change and reasons
+        for change in _list_changes(self.rows, TABLES["service"]):
+            old, new = (status.get("services", {}).get(change.subject) for status in (before, after))
+            if not new:
+                continue
+            node = (old or new)["node"]
+            if cause := _explain_fencing(change, node, snapshot):
+                fencing_causes[node] = cause
+            moved_to = new["node"] if new["node"] != node else ""
+            if moved_to or change.states[1:]:
+                cause = _explain_stop(change, snapshot, after) or _explain_move(change, new, snapshot)
+                entry = change.make_entry(base, "service_state", node, {"moved_to": moved_to, "cause": cause})
+                alike.setdefault(msgspec.json.encode(entry), (entry, []))[1].append(change.subject)
+        for change in _list_changes(self.rows, TABLES["node"]):
+            if change.states[1:]:
                 yield _describe_node(base, change, snapshot, fencing_causes)
-        yield from _describe_services(base, services, snapshot, after.get("dependent_stops", {}))
+        for entry, sids in alike.values():
+            yield from (
+                replace(entry, services=sids[at : at + MAX_SERVICES]) for at in range(0, len(sids), MAX_SERVICES)
+            )
 
 
 def _describe_node(base: Entry, change: SubjectChange, snapshot: Snapshot, fencing_causes: dict[str, str]) -> Entry:
-    node, about = change.subject, _describe_states(change)
+    node, states, about = change.subject, change.states, {}
     absence = "was shut down" if lrm_of(snapshot, node).mode == "shutdown" else SILENCE
-    since_s = 0.0 if about["from"] == "fence" else read_heartbeat_s(snapshot, node)
-    if about["to"] == "fence":
-        machine = machine_of(snapshot, node)
-        about["cause"] = shorten(fencing_causes.get(node, f"after it {absence}"))
-        about["boot"] = shorten(machine.instance.partition("/")[0]) if machine else ""
-    elif about["to"] == "unknown" and "fence" not in _list_states(change):
-        about["cause"] = f"{absence} during its update" if update_of(snapshot).node == node else absence
-    if "fence" in _list_states(change):
-        fencing_causes.pop(node, None)
-    return replace(base, event="node_state", node=node, about=about, rows=_dump_rows(change), since_s=since_s)
+    if "fence" in states:
+        cause, machine = fencing_causes.pop(node, f"after it {absence}"), machine_of(snapshot, node)
+        if states[-1] == "fence":
+            about = {"cause": cause, "boot": machine.instance.partition("/")[0] if machine else ""}
+    elif states[-1] == "unknown":
+        about = {"cause": f"{absence} during its update" if update_of(snapshot).node == node else absence}
+    since_s = 0.0 if states[0] == "fence" else read_heartbeat_s(snapshot, node)
+    return change.make_entry(replace(base, since_s=since_s), "node_state", node, about)
 
 
-def _describe_services(
-    base: Entry, changes: Iterable[SubjectChange], snapshot: Snapshot, dependent_stops: Mapping[str, str]
-) -> Iterator[Entry]:
-    """Yield one entry for all services with the same change and the same reasons."""
-    alike: dict[bytes, tuple[Entry, list[str]]] = {}
-    for change in changes:
-        node, about = _get_source(change), _describe_states(change)
-        if change.after["node"] != node:
-            about["moved_to"] = change.after["node"]
-        if cause := _explain_stop(change, snapshot, dependent_stops) or _explain_move(change, snapshot):
-            about["cause"] = shorten(cause)
-        entry = replace(base, event="service_state", node=node, about=about, rows=_dump_rows(change))
-        alike.setdefault(msgspec.json.encode(entry), (entry, []))[1].append(change.subject)
-    for entry, sids in alike.values():
-        yield from (replace(entry, services=sids[at : at + MAX_SERVICES]) for at in range(0, len(sids), MAX_SERVICES))
-
-
-def _get_source(change: SubjectChange) -> str:
-    return str((change.before or change.after)["node"])
-
-
-def _list_states(change: SubjectChange) -> list[str]:
-    """Return the states through which the rows have led, as operators see them."""
-    names = TABLES[change.table].public_names
-    return [names[change.rows[0][0].state], *(names[row.target] for row, _ in _list_visible_rows(change))]
-
-
-def _list_visible_rows(change: SubjectChange) -> FiredRows:
-    names = TABLES[change.table].public_names
-    return [(row, facts) for row, facts in change.rows if names[row.state] != names[row.target]]
-
-
-def _is_visible(change: SubjectChange) -> bool:
-    has_moved = change.before.get("node") != change.after.get("node") and bool(change.before)
-    return bool(change.after) and (has_moved or bool(_list_visible_rows(change)))
-
-
-def _describe_states(change: SubjectChange) -> dict[str, str]:
-    states = _list_states(change)
-    return {"from": states[0], "to": states[-1]} | ({"via": " ".join(states[1:-1])} if states[1:-1] else {})
-
-
-def _dump_rows(change: SubjectChange) -> list[tuple[str, list[str]]]:
-    rows = [(row, facts) for row, facts in change.rows if row.state != row.target] or change.rows
-    return [(row.id, sorted(facts)) for row, facts in rows]
-
-
-def _explain_fencing(change: SubjectChange, snapshot: Snapshot) -> str:
+def _explain_fencing(change: SubjectChange, node: str, snapshot: Snapshot) -> str:
     """Return why a service has begun to wait for a fencing; "" if it has not, or if its node has stopped responding."""
-    facts = next((facts for row, facts in _list_visible_rows(change) if row.target == "fence"), None)
-    if facts is None:
+    if "fence" not in change.states[1:]:
         return ""
-    if "FENCE_IF_STUCK" in facts:
+    if any(row.target == "fence" and "FENCE_IF_STUCK" in facts for row, facts in change.rows):
         return f"because {change.subject} could not be stopped there (--fence-if-stuck)"
-    if faults := find_faults(snapshot, _get_source(change)):
+    if faults := find_faults(snapshot, node):
         return "because " + " and ".join(faults.values())
-    is_requested = any(command.text == f"fence {_get_source(change)}" for command in commands_of(snapshot).queue)
+    is_requested = any(command.text == f"fence {node}" for command in commands_of(snapshot).queue)
     return "because an operator requested it" if is_requested else ""
 
 
-def _explain_stop(change: SubjectChange, snapshot: Snapshot, dependent_stops: Mapping[str, str]) -> str:
-    """Return why the master stops a started service; "" if it does not."""
-    if _list_states(change)[:2] != ["started", "request_stop"]:
+def _explain_stop(change: SubjectChange, snapshot: Snapshot, status: JSON) -> str:
+    """Return why the master, which has written ``status``, stops a started service; "" if it does not."""
+    if change.states[:2] != ["started", "request_stop"]:
         return ""
-    requested = (snapshot[RESOURCES].value or {}).get(change.subject, {}).get("state", "started")
-    if requested == "started" and is_shutdown_requested(snapshot):
+    if (snapshot[RESOURCES].value or {}).get(change.subject, {}).get("state", "started") != "started":
+        return BY_OPERATOR
+    if is_shutdown_requested(snapshot):
         return "the cluster was shut down"
-    if requested == "started" and change.subject in dependent_stops:
-        return f"it stops and restarts with {dependent_stops[change.subject]}"
-    return BY_OPERATOR
+    required = status.get("dependent_stops", {}).get(change.subject)
+    return f"it stops and restarts with {required}" if required else BY_OPERATOR
 
 
-def _explain_move(change: SubjectChange, snapshot: Snapshot) -> str:
+def _explain_move(change: SubjectChange, record: JSON, snapshot: Snapshot) -> str:
     """Return why the master begins to move a service; "" if it does not, or if only the rows show why."""
-    row, facts = change.rows[-1]
-    if not (target := change.after.get("target")) or row.target not in MOVING_STATES - {"fence"}:
+    sid, source, (row, facts) = change.subject, record["node"], change.rows[-1]
+    if not (target := record.get("target")) or row.target not in MOVING_STATES - {"fence"}:
         return ""
-    sid, source = change.subject, change.after["node"]
-    if not facts.isdisjoint(MOVE_REQUEST_FACTS):
+    if "MIGRATE_REQUESTED" in facts or "RELOCATE_REQUESTED" in facts:
         return _explain_command(sid, target, snapshot)
     if "START_FAILED" in facts:
         reason = find_last_reason(snapshot, sid, source).removeprefix(f"{sid}: ")
-        return f"its start failed on {source}" + (f": {reason}" if reason else "")
+        return f"its start failed on {source}: {reason}" if reason else f"its start failed on {source}"
     if "IN_MAINTENANCE" in facts:
         return f"{source} was drained"
-    return "; ".join(_list_placement_reasons(sid, change.before, target, snapshot))
+    return "; ".join(_list_placement_reasons(sid, source, target, snapshot))
 
 
 def _explain_command(sid: str, target: str, snapshot: Snapshot) -> str:
@@ -212,25 +166,22 @@ def _explain_command(sid: str, target: str, snapshot: Snapshot) -> str:
     return BY_OPERATOR if sid in moved else f"an operator moved {moved[-1]}, with which it must stay"
 
 
-def _list_placement_reasons(sid: str, record: Mapping[str, Any], target: str, snapshot: Snapshot) -> list[str]:
-    """Return why placement may prefer ``target`` for a service or a companion: a check, a maintenance, or rules."""
-    rules = compile_rules(rules_of(snapshot), members_of(snapshot))
-    if failed := read_checks(snapshot, rules).find_failed(sid, record["node"]):
-        return [report.describe(name, record["node"]) for name, report in failed.items()]
-    if record.get("maintenance_node") == target:
-        return [f"{target} was resumed after a drain, and {sid} returns"]
-    companions, records = {*rules.companions(sid)}, (snapshot[STATUS].value or {}).get("services", {})
-    returns = [
-        f"{target} was resumed after a drain, and {other} returns"
-        for other in sorted(companions & records.keys())
-        if records[other].get("maintenance_node") == target
-    ]
-    return returns + [
-        f"{named} {describe_effect(named, rule)} (rule {name})"
-        for name, rule in rules_of(snapshot).items()
-        if not (rule.disable or isinstance(rule, StartOrder | NodeCheck))
-        for named in [it for it in (sid, *sorted(companions)) if it in rule.resources][:1]
-    ]
+def _list_placement_reasons(sid: str, source: str, target: str, snapshot: Snapshot) -> Iterator[str]:
+    """Yield why placement may prefer ``target`` for a service or a companion: a check, a maintenance, or rules."""
+    rules, records = compile_rules(rules_of(snapshot), members_of(snapshot)), status_of(snapshot).services
+    if failed := read_checks(snapshot, rules).find_failed(sid, source):
+        yield from (report.describe(name, source) for name, report in failed.items())
+        return
+    companions = dict.fromkeys((sid, *sorted(rules.companions(sid))))
+    for it in companions:
+        if it in records and records[it].maintenance_node == target:
+            yield f"{target} was resumed after a drain, and {it} returns"
+            if it == sid:
+                return
+    for name, rule in rules_of(snapshot).items():
+        named = [it for it in companions if it in rule.resources]
+        if named and not (rule.disable or isinstance(rule, StartOrder | NodeCheck)):
+            yield f"{named[0]} {describe_effect(named[0], rule)} (rule {name})"
 
 
 KILL_EVENTS = ("services_killed", "reset_needed", "kill_failed")

@@ -7,10 +7,8 @@ import struct
 from collections.abc import Iterator
 from ipaddress import ip_address
 
-from hacore.core.daemons.assignments import NodeDuties
-from hacore.core.documents.node_reports import ADDRESSES_REPORT, AddressRole
+from hacore.core.documents.node_reports import AddressRole
 from hacore.linux import netlink, procfs
-from hacore.node.reports.collectors import Collector
 
 _RTM_GETADDR, _IFA_ADDRESS, _IFA_LOCAL, _IFA_CACHEINFO, _IFA_F_PERMANENT = 22, 1, 2, 6, 0x80
 
@@ -56,19 +54,3 @@ def _list_gateways() -> Iterator[str]:
 
 def _read_table(name: str) -> list[list[str]]:
     return [line.split() for line in (procfs.read_file(f"/proc/net/{name}") or b"").decode().splitlines()]
-
-
-class AddressCollector(Collector[dict[str, AddressRole]]):
-    """Collects the reserved addresses, unless all nodes are on this machine."""
-
-    report = ADDRESSES_REPORT
-    interval_s = 30.0
-
-    def __init__(self, *, shares_machine: bool) -> None:
-        self._shares_machine = shares_machine
-
-    def is_needed(self, _duties: NodeDuties, _published: dict[str, AddressRole] | None) -> bool:
-        return not self._shares_machine
-
-    def collect(self, _duties: NodeDuties) -> dict[str, AddressRole]:
-        return find_reserved_addresses()

@@ -11,14 +11,16 @@ import os
 import re
 import shutil
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import closing, suppress
+from functools import lru_cache
 from math import inf
 from pathlib import Path
-from typing import Generic, TypeVar
+from typing import Any, Generic, TypeAlias, TypeVar
 
 from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.node_reports import (
+    ADDRESSES_REPORT,
     AUTHORITY_REPORT,
     DEVICES_REPORT,
     DISK_REPORT,
@@ -33,20 +35,27 @@ from hacore.core.documents.node_reports import (
     shorten_reason,
 )
 from hacore.core.documents.schema import Capacity, Usage, dump
-from hacore.core.operations.driver import Config, DisruptiveMoveError, Inspectable, NotProvisionedError, ServiceError
+from hacore.core.operations.driver import (
+    Config,
+    Details,
+    DisruptiveMoveError,
+    Inspectable,
+    NotProvisionedError,
+    ServiceError,
+)
 from hacore.core.operations.service import Service, is_upgrading
 from hacore.core.protocol.requests import Committed, Job, Problem
 from hacore.linux.clock import now_s, time_of_day_s
 from hacore.linux.control_group import find_root
 from hacore.linux.file_access import open_private
 from hacore.linux.tasks import BackgroundTask
-from hacore.node.config.machine import has_authority
-from hacore.node.config.store_backends import EtcdBackend, StoreBackend
+from hacore.node.config import machine
+from hacore.node.config.store_backends import EtcdBackend
+from hacore.node.reports.addresses import find_reserved_addresses
 from hacore.node.reports.device_problems import name_device, read_problems
-from hacore.node.reports.softdog_fallback import HARDWARE_MARK, is_hardware_missing
+from hacore.node.reports.softdog_fallback import has_fallen_back
 from hacore.node.reports.usage import Reading, read_cgroup, read_machine, read_size
 from hacore.node.stores import Store, StoreError
-from hacore.node.watchdogs import watchdog_info
 from hacore.services.execution.helper_process import HelperTimeoutError
 from hacore.services.local_host import LocalHost, open_service
 from hacore.services.pending_writes import find_hanging_mounts
@@ -82,18 +91,40 @@ class Collector(ABC, Generic[T]):
         return report != published
 
 
+class PlainCollector(Collector[T]):
+    """Calls a function at a fixed interval, for a report that needs no more than that."""
+
+    def __init__(self, report: NodeReport[T], interval_s: float, read: Callable[[NodeDuties], T]) -> None:
+        self.report, self.interval_s, self._read = report, interval_s, read
+
+    def collect(self, duties: NodeDuties) -> T:
+        return self._read(duties)
+
+
+def list_plain_collectors(directory: Path, home: Path, config: machine.Config) -> Iterator[Collector[Any]]:
+    """Yield the collectors of hanging mounts, and of those facts of the machine that its configuration needs."""
+    # Without regular requests, the hang of a file server would show only when a stop or a move fails.
+    yield PlainCollector(MOUNTS_REPORT, 10.0, lambda it: find_hanging_mounts(home, it.settings.list_exempt_mounts()))
+    if device := config.watchdog.device:
+        yield PlainCollector(SOFTDOG_REPORT, 60.0, lambda _: has_fallen_back(device, home))
+    if isinstance(config.store, EtcdBackend) and config.store.ca:
+        yield PlainCollector(AUTHORITY_REPORT, 10.0, lambda _: machine.has_authority(directory))
+    if not config.store.is_local:
+        yield PlainCollector(ADDRESSES_REPORT, 30.0, lambda _: find_reserved_addresses())
+
+
 class ReportPublisher(Generic[T]):
     """Keeps one report of the node up to date. ``warn`` gets each new problem other than those of the store."""
 
     def __init__(self, collector: Collector[T], open_store: Callable[[], Store], warn: Callable[[str], None]) -> None:
-        self._collector, self._open_store, self._warn = collector, open_store, warn
+        self._collector, self._open_store = collector, open_store
+        self._warn = lru_cache(1)(warn)  # does not repeat the last warning
         self._task = BackgroundTask(self._update, collector.report.prefix)
         self._duties: NodeDuties | None = None
         self._collected: NodeDuties | None = None
         """The duties with which the last collection began."""
         self._published: T | None = None
         """The report that the store has confirmed."""
-        self._last_problem = ""
         self._not_before_s = 0.0
 
     def observe(self, duties: NodeDuties) -> None:
@@ -102,7 +133,7 @@ class ReportPublisher(Generic[T]):
         if not self._collector.is_needed(duties, self._published):
             return
         may_be_early = now_s() >= self._not_before_s
-        if may_be_early and self._collected is not None and self._collector.is_outdated(self._collected, duties):
+        if may_be_early and self._collected and self._collector.is_outdated(self._collected, duties):
             self._task.start()
         else:
             self._task.start_if_due(self._collector.interval_s)
@@ -110,12 +141,13 @@ class ReportPublisher(Generic[T]):
     def _update(self) -> None:
         """Collect the report, and write it if it has changed. After a failure, the next update tries again."""
         duties = self._collected = self._duties
-        assert duties is not None
+        assert duties
         key = self._collector.report.key(duties.node)
         began_s = now_s()
         try:
             report = self._collector.collect(duties)
-            self._delay_next(now_s() - began_s)
+            if (took_s := now_s() - began_s) >= SLOW_COLLECTION_S:
+                self._not_before_s = now_s() + min(DELAY_FACTOR * took_s, MAX_DELAY_S)
             if report is None:
                 return
             if self._published is None or self._collector.is_worth_writing(report, self._published):
@@ -123,13 +155,7 @@ class ReportPublisher(Generic[T]):
         except StoreError:
             pass  # the LRM's own calls report it
         except Exception as problem:
-            if repr(problem) != self._last_problem:
-                self._last_problem = repr(problem)
-                self._warn(f"cannot update the report {key}: {problem!r}; the daemon continues")
-
-    def _delay_next(self, took_s: float) -> None:
-        if took_s >= SLOW_COLLECTION_S:
-            self._not_before_s = now_s() + min(DELAY_FACTOR * took_s, MAX_DELAY_S)
+            self._warn(f"cannot update the report {key}: {problem!r}; the daemon continues")
 
     def _write(self, key: str, report: T) -> None:
         document = json.loads(json.dumps(dump(report)))  # stores accept no tuples
@@ -175,19 +201,6 @@ class DiskCollector(Collector[str]):
         finally:
             self._deadline_s = inf
         return f"{self._home} has less than {MIN_FREE_MIB} MiB free" if is_full else ""
-
-
-class MountCollector(Collector[list[str]]):
-    """Sends a request to each file server regularly. Otherwise a hang would show only when a stop or a move fails."""
-
-    report = MOUNTS_REPORT
-    interval_s = 10.0
-
-    def __init__(self, home: Path) -> None:
-        self._home = home
-
-    def collect(self, duties: NodeDuties) -> list[str]:
-        return find_hanging_mounts(self._home, duties.settings.list_exempt_mounts())
 
 
 MONITORS_PER_INTERVAL = 3
@@ -238,11 +251,7 @@ class LoadCollector(Collector[LoadReport]):
         local = {sid for sid, _ in duties.local_records}
         for sid in local - self._asked:
             with suppress(Exception):  # one driver must not prevent the report
-                service = open_service(sid, duties.resources[sid].config, self._home, duties.node)
-                sizes = [
-                    driver.read_details(part.sid, part.config).size for driver, part in service.select(Inspectable)
-                ]
-                if known := [size for size in sizes if size]:
+                if known := [part.size for part in self._inspect(duties, sid) if part.size]:
                     self._sizes[sid] = Capacity(sum(cpus for cpus, _ in known), sum(memory for _, memory in known))
                 self._asked.add(sid)
         self._asked &= local
@@ -263,20 +272,22 @@ class LoadCollector(Collector[LoadReport]):
         }
 
     def _read(self, duties: NodeDuties, sid: str) -> Reading:
-        readings = []
         with suppress(Exception):  # a service that cannot be measured counts as using nothing
-            service = open_service(sid, duties.resources[sid].config, self._home, duties.node)
-            for driver, part in service.select(Inspectable):
-                cgroup = driver.read_details(part.sid, part.config).control_group
-                if cgroup and cgroup.exists():
-                    readings.append(read_cgroup(cgroup))
-        return _add(readings)
+            cgroups = (part.control_group for part in self._inspect(duties, sid))
+            return _add([read_cgroup(cgroup) for cgroup in cgroups if cgroup and cgroup.exists()])
+        return _add([])
+
+    def _inspect(self, duties: NodeDuties, sid: str) -> list[Details]:
+        service = open_service(sid, duties.resources[sid].config, self._home, duties.node)
+        return [driver.read_details(part.sid, part.config) for driver, part in service.select(Inspectable)]
 
 
 def _add(readings: Collection[Reading]) -> Reading:
     return Reading(sum((it.cpu_s for it in readings), 0.0), sum(it.memory_bytes for it in readings))
 
 
+Lacks: TypeAlias = dict[str, Lack | str]
+"""By service: why this node cannot start it, or why that cannot be checked."""
 MIN_PAUSE_S, MAX_PAUSE_S = 15.0, 300.0
 PAUSE_FACTOR = 200
 """A pause is this many times as long as the check before it, because an engine takes long to answer."""
@@ -284,9 +295,9 @@ UPGRADE_PAUSE_S = 5.0
 """The pause between two searches for a package upgrade. They are cheap unless one is in progress."""
 
 
-def find_missing(home: Path, node: str, configs: Mapping[str, Config]) -> dict[str, Lack | str]:
+def find_missing(home: Path, node: str, configs: Mapping[str, Config]) -> Lacks:
     """Return why this node cannot start services, by service."""
-    missing: dict[str, Lack | str] = {}
+    missing: Lacks = {}
     host = LocalHost(home, node)
     for sid, config in configs.items():
         try:
@@ -320,7 +331,7 @@ def _find_upgrades(host: LocalHost, configs: Mapping[str, Config]) -> dict[str, 
     return {sid: Lack(f"{sid}: its package is being upgraded there", is_per_node=True) for sid in waiting}
 
 
-class PrerequisiteCollector(Collector[dict[str, Lack | str]]):
+class PrerequisiteCollector(Collector[Lacks]):
     """Checks the prerequisites of all services: regularly, and when a configuration changes.
 
     In between, it checks only the services that lack something, because moves wait for that. Package upgrades are
@@ -328,75 +339,40 @@ class PrerequisiteCollector(Collector[dict[str, Lack | str]]):
     """
 
     report = PREREQUISITES_REPORT
+    interval_s = UPGRADE_PAUSE_S
 
     def __init__(self, home: Path) -> None:
         self._home = home
-        self.interval_s = UPGRADE_PAUSE_S
         self._configs: dict[str, Config] = {}
-        self._missing: dict[str, Lack | str] = {}
+        self._missing: Lacks = {}
         self._all_due_s = self._missing_due_s = 0.0
 
-    def is_needed(self, duties: NodeDuties, _published: dict[str, Lack | str] | None) -> bool:
+    def is_needed(self, duties: NodeDuties, _published: Lacks | None) -> bool:
         return bool(duties.resources)
 
     def is_outdated(self, collected: NodeDuties, duties: NodeDuties) -> bool:
         return duties is not collected and _list_configs(collected) != _list_configs(duties)
 
-    def collect(self, duties: NodeDuties) -> dict[str, Lack | str]:
+    def collect(self, duties: NodeDuties) -> Lacks:
         began_s, configs = now_s(), _list_configs(duties)
-        if began_s >= min(self._all_due_s, self._missing_due_s) or configs != self._configs:
-            self._check(duties.node, configs)
+        if began_s >= self._all_due_s or configs != self._configs:
+            self._configs, self._missing = configs, find_missing(self._home, duties.node, configs)
+            self._all_due_s, self._missing_due_s = _find_next_check_s(began_s), now_s() + MIN_PAUSE_S
+        elif began_s >= self._missing_due_s:
+            self._missing = find_missing(self._home, duties.node, {sid: configs[sid] for sid in self._missing})
+            self._missing_due_s = _find_next_check_s(began_s)
         upgrades = _find_upgrades(LocalHost(self._home, duties.node), configs)
         self.interval_s = now_s() - began_s + UPGRADE_PAUSE_S
-        return {**self._missing, **upgrades}
+        return self._missing | upgrades
 
-    def _check(self, node: str, configs: dict[str, Config]) -> None:
-        began_s = now_s()
-        checks_all = began_s >= self._all_due_s or configs != self._configs
-        due = configs if checks_all else {sid: configs[sid] for sid in self._missing}
-        self._configs, self._missing = configs, find_missing(self._home, node, due)
-        took_s = now_s() - began_s
-        pause_s = min(max(MIN_PAUSE_S, PAUSE_FACTOR * took_s), MAX_PAUSE_S)
-        if checks_all:
-            self._all_due_s, pause_s = now_s() + pause_s, MIN_PAUSE_S
-        self._missing_due_s = now_s() + pause_s
+
+def _find_next_check_s(began_s: float) -> float:
+    """Return when to repeat a check that has just ended."""
+    return now_s() + min(max(MIN_PAUSE_S, PAUSE_FACTOR * (now_s() - began_s)), MAX_PAUSE_S)
 
 
 def _list_configs(duties: NodeDuties) -> dict[str, Config]:
     return {sid: resource.config for sid, resource in duties.resources.items()}
-
-
-class SoftdogCollector(Collector[bool]):
-    """Checks whether the node has fallen back to softdog. ``device`` is the configured watchdog."""
-
-    report = SOFTDOG_REPORT
-    interval_s = 60.0
-
-    def __init__(self, home: Path, device: str) -> None:
-        self._home, self._device = home, device
-
-    def is_needed(self, _duties: NodeDuties, _published: bool | None) -> bool:
-        return bool(self._device)
-
-    def collect(self, _duties: NodeDuties) -> bool:
-        expects_hardware = self._device == "auto" and (self._home / HARDWARE_MARK).exists()
-        return expects_hardware and is_hardware_missing(watchdog_info.SYSTEM_ROOT)
-
-
-class AuthorityCollector(Collector[bool]):
-    """Checks whether the cluster's directory has the certificate authority."""
-
-    report = AUTHORITY_REPORT
-    interval_s = 10.0
-
-    def __init__(self, directory: Path, store: StoreBackend) -> None:
-        self._directory, self._store = directory, store
-
-    def is_needed(self, _duties: NodeDuties, _published: bool | None) -> bool:
-        return isinstance(self._store, EtcdBackend) and bool(self._store.ca)
-
-    def collect(self, _duties: NodeDuties) -> bool:
-        return has_authority(self._directory)
 
 
 class DeviceCollector(Collector[dict[str, list[str]]]):

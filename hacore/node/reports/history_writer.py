@@ -11,7 +11,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterable
 from contextlib import closing, suppress
-from functools import partial
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any
 
@@ -49,7 +49,8 @@ class HistoryWriter:
     def __init__(
         self, observer: DaemonObserver, home: Path, open_store: Callable[[], Store], warn: Callable[[str], None]
     ) -> None:
-        self._observer, self._home, self._open_store, self._warn = observer, home, open_store, warn
+        self._observer, self._home, self._open_store = observer, home, open_store
+        self._warn = lru_cache(1)(warn)  # does not repeat the last warning
         self._observed = deque[Iterable[Entry]](maxlen=MAX_QUEUED)
         self._pending = {key: deque[Entry](maxlen=MAX_PENDING) for key in MAX_BYTES}
         """Only the thread uses these."""
@@ -58,7 +59,6 @@ class HistoryWriter:
         self._store: Store | None = None
         self._wake = threading.Event()
         self._finishing = threading.Event()
-        self._last_problem = ""
         self._thread = Task("history", self._run)
         self._thread.start()
 
@@ -128,26 +128,19 @@ class HistoryWriter:
             store.close()
 
     def _report(self, problem: BaseException) -> None:
-        if (text := repr(problem)) != self._last_problem:
-            self._last_problem = text
-            self._warn(f"cannot record the history: {text}; the daemon continues")
+        self._warn(f"cannot record the history: {problem!r}; the daemon continues")
 
 
 def move_saved_entries(home: Path, open_store: Callable[[], Store]) -> None:
     """Append each saved entry to the history, and then remove its file. Waits for the store. Raises OSError."""
     for event in SAVED_EVENTS:
+        path = get_entry_path(home, event)
         with suppress(FileNotFoundError, msgspec.DecodeError):
-            while not _try_to_move(get_entry_path(home, event), open_store):
-                time.sleep(RETRY_S)
-
-
-def _try_to_move(path: Path, open_store: Callable[[], Store]) -> bool:
-    """Return False if the store does not take the entry now."""
-    entry = msgspec.json.decode(path.read_bytes(), type=Entry)
-    try:
-        with closing(open_store()) as store:
-            append(store, FAILOVERS, [entry])
-    except StoreError:
-        return False
-    path.unlink()
-    return True
+            while True:  # until the file is gone
+                entry = msgspec.json.decode(path.read_bytes(), type=Entry)
+                try:
+                    with closing(open_store()) as store:
+                        append(store, FAILOVERS, [entry])
+                    path.unlink()
+                except StoreError:
+                    time.sleep(RETRY_S)

@@ -21,6 +21,7 @@ from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import EmitEvent, Unavailable
 from hacore.linux.clock import now_s
 from hacore.linux.priority import ordinary_priority_prefix
+from hacore.linux.tasks import drain
 from hacore.node.history.event_types import INFO, format_event, severity
 from hacore.node.reports.background_writer import MAX_QUEUED, BackgroundWriter
 
@@ -53,14 +54,13 @@ class Notifier:
             self._background.finish(FLUSH_TIMEOUT_S)
 
     def _run(self) -> None:
-        lines = [json.dumps(self._events.popleft()) + "\n" for _ in range(len(self._events))]
+        lines = "".join(f"{json.dumps(event)}\n" for event in drain(self._events))
         if not lines:
             return
         command = [*ordinary_priority_prefix(), "/bin/sh", "-c", self._command]
-        process = subprocess.Popen(command, stdin=subprocess.PIPE, text=True, start_new_session=True)
-        with process:
+        with subprocess.Popen(command, stdin=subprocess.PIPE, text=True, start_new_session=True) as process:
             try:
-                process.communicate("".join(lines), timeout=COMMAND_TIMEOUT_S)
+                process.communicate(lines, timeout=COMMAND_TIMEOUT_S)
             except subprocess.TimeoutExpired:
                 with suppress(ProcessLookupError):
                     os.killpg(process.pid, signal.SIGKILL)
@@ -91,16 +91,15 @@ class StoreHealth:
         elif ended_s - began_s > self._timing.call_timeout_s:
             problem = EmitEvent("store_slow", {"took_s": round(ended_s - began_s, 2)})
         else:
-            problem = None
-        if problem:
-            first_s, _ = self._problems.get(problem.event, (began_s, ended_s))
-            self._problems[problem.event] = first_s, ended_s
-            if ended_s - first_s >= lasting_s and problem.event not in self._reported:
-                self._reported.add(problem.event)
-                self._emit(problem)
-        elif self._reported and not self._problems:
-            self._reported.clear()
-            self._emit(EmitEvent("store_recovered", {}))
+            if self._reported and not self._problems:
+                self._reported.clear()
+                self._emit(EmitEvent("store_recovered", {}))
+            return
+        first_s, _ = self._problems.get(problem.event, (began_s, ended_s))
+        self._problems[problem.event] = first_s, ended_s
+        if ended_s - first_s >= lasting_s and problem.event not in self._reported:
+            self._reported.add(problem.event)
+            self._emit(problem)
 
 
 class Log:

@@ -33,15 +33,11 @@ def cap_logs(home: Path) -> bool:
     found = False
     for log in (home / "services").glob("*.log"):
         with suppress(OSError):
-            if _is_too_long(log):
+            status = log.stat()
+            if status.st_size > LOG_CAP_BYTES or status.st_blocks * 512 > SPACE_CAP_BYTES:
                 found = True
                 _cap(log)
     return found
-
-
-def _is_too_long(log: Path) -> bool:
-    status = log.stat()
-    return status.st_size > LOG_CAP_BYTES or status.st_blocks * 512 > SPACE_CAP_BYTES
 
 
 def _cap(log: Path) -> None:

@@ -23,8 +23,7 @@ def provide_watchdog(configured: WatchdogDevice, home: Path) -> None:
     """Load softdog if the machine has no trusted watchdog, unless the operator has named a device."""
     if configured.device != "auto":
         return
-    trusted = [*filter(is_trusted, watchdog_info.find_watchdogs(watchdog_info.SYSTEM_ROOT))]
-    if not trusted:
+    if not (trusted := _list_trusted()):
         with suppress(OSError, subprocess.TimeoutExpired):  # the LRM then reports that it has no watchdog
             subprocess.run(["modprobe", "softdog"], timeout=MODPROBE_TIMEOUT_S, check=False)
     is_set_up_with_softdog = len(trusted) == 1 and trusted[0].is_softdog
@@ -33,10 +32,14 @@ def provide_watchdog(configured: WatchdogDevice, home: Path) -> None:
             (home / HARDWARE_MARK).touch(0o600)
 
 
-def is_hardware_missing(root: Path) -> bool:
-    """Whether softdog stands in for hardware: there is none, or it has appeared only after softdog was opened."""
-    trusted = [*filter(is_trusted, watchdog_info.find_watchdogs(root))]
-    softdog = next((watchdog for watchdog in trusted if watchdog.is_softdog), None)
-    if softdog is None:
-        return False
-    return len(trusted) == 1 or (bool(softdog.active) and choose_default(trusted) != softdog)
+def has_fallen_back(device: str, home: Path) -> bool:
+    """Whether softdog stands in for hardware: there is none, or it has appeared only after softdog was opened.
+
+    ``device`` is the configured watchdog.
+    """
+    trusted = _list_trusted() if device == "auto" and (home / HARDWARE_MARK).exists() else []
+    return any(it.is_softdog and (len(trusted) == 1 or (it.active and choose_default(trusted) != it)) for it in trusted)
+
+
+def _list_trusted() -> list[watchdog_info.WatchdogInfo]:
+    return [*filter(is_trusted, watchdog_info.find_watchdogs(watchdog_info.SYSTEM_ROOT))]

@@ -23,9 +23,8 @@ def read_size(root: Path | None) -> tuple[float, int]:
     """Return processors and bytes of memory, within the limits of the cgroup ``root`` and those above it."""
     cpus = float(len(os.sched_getaffinity(1)))
     memory = _read_numbers(Path("/proc/meminfo"))["MemTotal:"] * 1024
-    if root is None:
-        return cpus, memory
-    for cgroup in (root, *root.parents):
+    cgroups = (root, *root.parents) if root else ()
+    for cgroup in cgroups:
         with suppress(OSError, ValueError):  # no such controller, or "max"
             quota, period = map(int, (cgroup / "cpu.max").read_text().split())
             cpus = min(cpus, quota / period)

@@ -35,17 +35,14 @@ from hacore.core.protocol.requests import (
 )
 from hacore.linux.tasks import BackgroundTask
 from hacore.node.history.observer import DaemonObserver
-from hacore.node.reports.addresses import AddressCollector
 from hacore.node.reports.collectors import (
-    AuthorityCollector,
     Collector,
     DeviceCollector,
     DiskCollector,
     LoadCollector,
-    MountCollector,
     PrerequisiteCollector,
     ReportPublisher,
-    SoftdogCollector,
+    list_plain_collectors,
 )
 from hacore.node.reports.monitoring import CheckRunner
 from hacore.node.runtime.daemon_host import DaemonHost, become_daemon
@@ -92,14 +89,11 @@ class LrmHost(DaemonHost[Lrm]):
         self.disk = DiskCollector(home)
         collectors: list[Collector[Any]] = [
             self.disk,
-            MountCollector(home),
             DeviceCollector(home),
             LoadCollector(home, timing.monitor_s, shares_machine=self.config.is_local),
             self.replicas,
             PrerequisiteCollector(home),
-            SoftdogCollector(home, self.config.watchdog.device),
-            AuthorityCollector(directory, self.config.store),
-            AddressCollector(shares_machine=self.config.store.is_local),
+            *list_plain_collectors(directory, home, self.config),
         ]
         self.publishers = [ReportPublisher(collector, self.connect_as_node, self.warn) for collector in collectors]
         self.handlers |= self.peers.handlers

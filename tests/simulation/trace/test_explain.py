@@ -13,9 +13,7 @@ from hacore.admin.api.store_access import connect_store, read_unchecked
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.incidents import explain_move
 from hacore.admin.explain.why import Answer, explain
-from hacore.core.documents.rules import parse_rules
-from hacore.core.documents.schema import RESOURCES, RULES, Resource, dump
-from hacore.core.protocol.locks import agent_lock_key
+from hacore.core.documents.schema import RESOURCES, RULES, Resource
 from hacore.core.protocol.requests import Snapshot
 from hacore.node.history.cluster_history import ClusterHistory, read_heartbeat_s
 from hacore.node.history.history_store import read_history
@@ -30,12 +28,16 @@ SERVICES = {"vm:1": "n1", "vm:2": "n2", "ct:3": "n3"}
 Action = Callable[[Simulator], None]
 
 
-def simulate(directory: Path, action: Action, seconds: float = 25.0, if_isolated: str = "reset") -> Simulator:
-    """Record the history of a cluster that is healthy for 8 s, and runs on for ``seconds`` after an action."""
+def simulate(
+    directory: Path, action: Action, seconds: float = 25.0, if_isolated: str = "reset", healthy_s: float = 8.0
+) -> Simulator:
+    """Record the history of a cluster that is healthy at first, and runs on for ``seconds`` after an action."""
+    for file in directory.glob("store.db*"):
+        file.unlink()
     sim = Simulator(1)
     with record_history(sim, directory):
         sim.start_cluster(SERVICES, if_isolated=if_isolated)
-        sim.run(8.0)
+        sim.run(healthy_s)
         action(sim)
         sim.run(seconds)
     return sim
@@ -62,8 +64,8 @@ def give_command(text: str) -> Action:
     return lambda sim: Operator(sim).give_command(text)
 
 
-def request_state(state: str) -> Action:
-    return lambda sim: Operator(sim).request("vm:2", state)
+def request_stop(sim: Simulator) -> None:
+    Operator(sim).request("vm:2", "stopped")
 
 
 def pause(*kinds: str, seconds: float = 60.0) -> Action:
@@ -78,33 +80,54 @@ def kill(kind: str) -> Action:
     return lambda sim: sim.kill(sim.nodes["n2"].daemons[kind])
 
 
+def lose_power(sim: Simulator) -> None:
+    sim.power_off("n2", "power")
+
+
+def cut_off(sim: Simulator) -> None:
+    sim.cut("n2")
+
+
+def shut_down(sim: Simulator) -> None:
+    sim.shut_down("n2", "shutdown")
+
+
 def cut_all(sim: Simulator) -> None:
     for name in sim.nodes:
         sim.cut(name)
 
 
-def lose_store(*names: str, seconds: float = 60.0) -> Action:
-    """Return the action after which these nodes reach their peers, but not the store."""
+def lose_store(sim: Simulator, seconds: float = 60.0) -> None:
+    """Let all nodes reach their peers, but not the store."""
 
-    def set_failing(sim: Simulator, fails: bool = True) -> None:
-        for name in names:
-            sim.nodes[name].store_fails = fails
-        if fails:
-            sim.schedule(seconds, lambda: set_failing(sim, False))
+    def set_failing(fails: bool) -> None:
+        for node in sim.nodes.values():
+            node.store_fails = fails
 
-    return set_failing
+    set_failing(True)
+    sim.schedule(seconds, lambda: set_failing(False))
 
 
-def combine(*actions: Action) -> Action:
+def combine(*steps: Action | float) -> Action:
+    """Return the action that takes these steps in turn. A number is a pause in seconds."""
+
     def run_all(sim: Simulator) -> None:
-        for action in actions:
-            action(sim)
+        for step in steps:
+            if callable(step):
+                step(sim)
+            else:
+                sim.run(step)
 
     return run_all
 
 
-def damage(key: str) -> Action:
-    return lambda sim: sim.write(key, {"owner": 7} if key == agent_lock_key("n2") else "damaged")
+def boot(sim: Simulator) -> None:
+    sim.boot("n2")
+
+
+def assert_contains(text: str, expected: str) -> None:
+    """Fail unless the text has each part of ``expected``. The parts are separated by " ... "."""
+    assert all(part in text for part in expected.split(" ... ")), text
 
 
 def resist_kills(sim: Simulator) -> None:
@@ -132,9 +155,9 @@ def kill_lrm_for_long(sim: Simulator) -> None:
 # ------------------------------------------------------------------------------------------------------- fencing
 
 FENCING_CASES: dict[str, tuple[Action, str]] = {
-    "cut off": (lambda sim: sim.cut("n2"), "after it stopped answering at 00:00:0.. n2 had to give up vm:2"),
-    "power": (lambda sim: sim.power_off("n2", "power"), "after it stopped answering at 00:00:0"),
-    "shutdown": (lambda sim: sim.shut_down("n2", "shutdown"), "after it was shut down."),
+    "cut off": (cut_off, "after it stopped answering at 00:00:0.. n2 had to give up vm:2"),
+    "power": (lose_power, "after it stopped answering at 00:00:0"),
+    "shutdown": (shut_down, "after it was shut down."),
     "command": (give_command("fence n2"), "because an operator requested it."),
 }
 
@@ -153,24 +176,49 @@ def test_fencing_is_explained(case: str, tmp_path: Path) -> None:
 
 
 RESET = "The watchdog reset n2, because hacore"
-RESET_CASES: dict[str, tuple[Action, str]] = {
-    "hanging LRM": (pause("lrm"), f". {RESET} had stopped feeding it."),
-    "killed LRM": (kill_lrm_for_long, f". {RESET} had ended, and was not back in time."),
-    "failed kill": (combine(cut_all, resist_kills), "could not verify that this worked"),
-    "shared storage": (combine(lambda sim: sim.cut("n2"), share_storage), "vm:2 may have pending writes"),
-    "command": (give_command("fence n2"), "give up vm:2, because it was being fenced"),
+KILLED, BRING_BACK = "It gave up its services without a reset", give_command("relocate vm:2 n2")
+INCIDENT_CASES: dict[str, tuple[Action, float, str]] = {
+    "hanging LRM": (pause("lrm"), 12, f". {RESET} had stopped feeding it."),
+    "killed LRM": (kill_lrm_for_long, 12, f". {RESET} had ended, and was not back in time."),
+    "failed kill": (combine(cut_all, resist_kills), 12, f"could not verify that this worked ... {RESET}"),
+    "failed kill, not marked": (
+        combine(cut_all, resist_kills),
+        7,
+        "It was reset ... could not verify that this worked",
+    ),
+    "shared storage": (combine(cut_off, share_storage), 12, f"vm:2 may have pending writes ... {RESET}"),
+    "shared storage, not marked": (combine(cut_all, share_storage), 7, "It was reset ... vm:2 may have pending writes"),
+    "command": (give_command("fence n2"), 12, f"give up vm:2, because it was being fenced ... {RESET}"),
+    "marked": (give_command("fence n2"), 7, "Its fencing began ... because it was being fenced"),
+    "just marked": (give_command("fence n2"), 2, "n2 is being fenced. Its fencing began ... an operator requested it"),
+    "reset after a fencing": (
+        combine(lose_power, 15, boot, 3, BRING_BACK, 5, pause("lrm")),
+        12,
+        f"It was reset at ... UTC. {RESET}",
+    ),
+    "ongoing outage": (lose_store, 6, "It had an outage ... agreed that it keeps its services"),
+    "resumed": (
+        kill("lrm"),
+        5,
+        "It kept its services through an outage ... hacore crashed on n2, and was back in time",
+    ),
+    "request lost": (combine(lose_store, isolate_peers), 5, f"{KILLED} ... no agreement from n1 and n3"),
+    "peer down": (
+        combine(lose_store, lambda sim: sim.power_off("n1", "power")),
+        5,
+        f"{KILLED} ... no agreement from n1",
+    ),
 }
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("case", RESET_CASES)
-def test_reset_is_explained(case: str, tmp_path: Path) -> None:
-    action, text = RESET_CASES[case]
-    simulate(tmp_path, action, 12.0, if_isolated="kill")  # these resets happen all the same
-    answer = ask(tmp_path, "n2")
-    assert text in answer.text
-    assert RESET in answer.text
-    assert "again since" not in answer.text
+@pytest.mark.parametrize("case", INCIDENT_CASES)
+def test_reset_or_outage_is_explained(case: str, tmp_path: Path) -> None:
+    action, seconds, expected = INCIDENT_CASES[case]
+    simulate(tmp_path, action, seconds, if_isolated="kill")  # the resets happen all the same
+    text = ask(tmp_path, "n2").text
+    assert_contains(text, expected)
+    assert "again since" not in text
 
 
 @pytest.mark.thorough
@@ -183,66 +231,10 @@ def test_reset_is_explained(case: str, tmp_path: Path) -> None:
 )
 def test_earlier_reset_does_not_explain_a_power_loss(off_s: float, ending: str, tmp_path: Path) -> None:
     """After the short power loss, the node is back before a master marks it."""
-
-    def reset_and_lose_power(sim: Simulator) -> None:
-        pause("lrm")(sim)
-        sim.run(20.0)
-        give_command("relocate vm:2 n2")(sim)
-        sim.run(5.0)
-        sim.power_off("n2", "power")
-        sim.run(off_s)
-        sim.boot("n2")
-
-    simulate(tmp_path, reset_and_lose_power, 5.0)
+    simulate(tmp_path, combine(pause("lrm"), 20, BRING_BACK, 5, lose_power, off_s, boot), 5.0)
     answer = ask(tmp_path, "n2").text
     assert answer.endswith(ending)
     assert (RESET in answer) == (off_s < 1)
-
-
-@pytest.mark.thorough
-def test_reset_after_an_earlier_fencing_is_the_answer(tmp_path: Path) -> None:
-    def lose_power_and_reset(sim: Simulator) -> None:
-        sim.power_off("n2", "power")
-        sim.run(15.0)
-        sim.boot("n2")
-        sim.run(3.0)
-        give_command("relocate vm:2 n2")(sim)
-        sim.run(5.0)
-        pause("lrm")(sim)
-
-    simulate(tmp_path, lose_power_and_reset, 12.0)
-    assert re.search(f"It was reset at [^.]*. {RESET}", ask(tmp_path, "n2").text)
-
-
-# ------------------------------------------------------------------------------------------------------- outages
-
-STORE_DOWN = lose_store("n1", "n2", "n3")
-KEPT, KILLED = "It kept its services through an outage", "It gave up its services without a reset"
-OUTAGE_CASES: dict[str, tuple[Action, float, str, str]] = {
-    "survived": (
-        lose_store("n1", "n2", "n3", seconds=6.0),
-        9.0,
-        KEPT,
-        "n1 and n3 agreed that it keeps its services",
-    ),
-    "ongoing": (STORE_DOWN, 6.0, "It had an outage", "agreed that it keeps its services"),
-    "resumed": (kill("lrm"), 5.0, KEPT, "hacore crashed on n2, and was back in time"),
-    "marked": (give_command("fence n2"), 7.0, "Its fencing began", "because it was being fenced"),
-    "request lost": (combine(STORE_DOWN, isolate_peers), 5.0, KILLED, "no agreement from n1 and n3"),
-    "peer down": (combine(STORE_DOWN, lambda sim: sim.power_off("n1", "power")), 5.0, KILLED, "no agreement from n1"),
-    "reset needed": (combine(cut_all, share_storage), 7.0, "It was reset", "vm:2 may have pending writes"),
-    "reset": (combine(cut_all, resist_kills), 7.0, "It was reset", "could not verify that this worked"),
-}
-
-
-@pytest.mark.thorough
-@pytest.mark.parametrize("case", OUTAGE_CASES)
-def test_outage_is_explained(case: str, tmp_path: Path) -> None:
-    action, seconds, result, text = OUTAGE_CASES[case]
-    simulate(tmp_path, action, seconds, if_isolated="kill")
-    answer = ask(tmp_path, "n2")
-    assert result in answer.text
-    assert text in answer.text
 
 
 # --------------------------------------------------------------------------------------------------------- moves
@@ -253,27 +245,30 @@ def fail_start(sim: Simulator) -> None:
     sim.nodes["n2"].running.discard("vm:2")
 
 
-def restrict_nodes(sim: Simulator, **nodes: int) -> None:
-    """Add a rule that allows vm:2 only on these nodes."""
-    only = {"type": "node-affinity", "id": "home", "resources": ["vm:2"], "nodes": nodes, "strict": 1}
-    sim.write(RULES, dump(parse_rules([only], RULES)))
+def restrict_to(node: str, strict: bool = True) -> Action:
+    """Return the action that adds a rule for the node of vm:2."""
+    rule = {"type": "node-affinity", "resources": ["vm:2"], "nodes": {node: 0}, "strict": strict}
+    return lambda sim: sim.write(RULES, {"home": rule})
 
 
-def restrict_while_disarmed(sim: Simulator) -> None:
-    """Add a rule while vm:2 is frozen, so that the master thaws and moves it in one step."""
-    give_command("disarm-ha freeze")(sim)
-    sim.schedule(8.0, lambda: restrict_nodes(sim, n3=1))
-    sim.schedule(9.0, lambda: give_command("arm-ha")(sim))
+RESTRICT_WHILE_FROZEN = combine(give_command("disarm-ha freeze"), 8, restrict_to("n3"), 1, give_command("arm-ha"))
+"""The master thaws and moves vm:2 in one step."""
+DRAIN = give_command("enable-node-maintenance n2")
 
 
 MOVE_CASES: dict[str, tuple[Action, str, str]] = {
-    "power": (lambda sim: sim.power_off("n2", "power"), "vm:2", "It ran again "),
-    "fence": (lambda sim: sim.cut("n2"), "vm:2", "n2 was fenced, after it stopped answering"),
-    "shutdown": (lambda sim: sim.shut_down("n2", "shutdown"), "vm:2", "n2 was fenced, after it was shut down"),
+    "power": (lose_power, "vm:2", "It ran again "),
+    "fence": (cut_off, "vm:2", "n2 was fenced, after it stopped answering"),
+    "shutdown": (shut_down, "vm:2", "n2 was fenced, after it was shut down"),
     "command": (give_command("migrate vm:1 n3"), "vm:1", "an operator requested it"),
-    "maintenance": (give_command("enable-node-maintenance n2"), "vm:2", "n2 was drained"),
-    "rule": (lambda sim: restrict_nodes(sim, n3=1), "vm:2", "vm:2 runs only on n3 (rule home)."),
-    "rule, after a disarm": (restrict_while_disarmed, "vm:2", "UTC: vm:2 runs only on n3 (rule home)."),
+    "maintenance": (DRAIN, "vm:2", "n2 was drained"),
+    "rule": (restrict_to("n3"), "vm:2", "vm:2 runs only on n3 (rule home)."),
+    "rule, after a disarm": (RESTRICT_WHILE_FROZEN, "vm:2", "UTC: vm:2 runs only on n3 (rule home)."),
+    "removal afterwards": (
+        combine(give_command("migrate vm:1 n3"), 15, lambda sim: sim.write(RESOURCES, {})),
+        "vm:1",
+        "from n1 to n3",
+    ),
     "failed start": (fail_start, "vm:2", "its start failed on n2: timed out"),
 }
 COLD_MOVES = {"power", "fence", "shutdown"}
@@ -285,45 +280,30 @@ COLD_MOVES = {"power", "fence", "shutdown"}
 def test_move_is_explained(case: str, tmp_path: Path) -> None:
     action, sid, text = MOVE_CASES[case]
     simulate(tmp_path, action)
-    view, history = read_evidence(tmp_path)
-    answer = explain_move(history, sid, view.time_of_day_s)
-    assert answer
+    _, history = read_evidence(tmp_path)
+    *_, move = (it for it in history.find(sid, "service_state") if it.moved_to)
+    answer = explain_move(history, sid, move, 0.0)
     assert answer.text.startswith(f"It moved from {SERVICES[sid]} to ")
     assert text in answer.text
     assert any(step.text.startswith(f"{sid} started on") for step in answer.steps) == (case in COLD_MOVES)
 
 
-def test_removal_is_not_a_move(tmp_path: Path) -> None:
-    def migrate_and_remove(sim: Simulator) -> None:
-        give_command("migrate vm:1 n3")(sim)
-        sim.schedule(15.0, lambda: sim.write(RESOURCES, {}))
-
-    simulate(tmp_path, migrate_and_remove, 20.0)
-    view, history = read_evidence(tmp_path)
-    answer = explain_move(history, "vm:1", view.time_of_day_s)
-    assert answer
-    assert answer.text.startswith("It moved from n1 to n3 ")
-
-
-def test_failback_that_begins_with_the_end_of_a_move_is_explained(tmp_path: Path) -> None:
-    def move_away(sim: Simulator) -> None:
-        sim.write(RULES, {"home": {"type": "node-affinity", "resources": ["ct:3"], "nodes": {"n3": 0}}})
-        give_command("relocate ct:3 n1")(sim)
-
-    simulate(tmp_path, move_away, 5.0)
-    answer = ask(tmp_path, "ct:3")
-    assert answer.text.endswith("UTC: ct:3 prefers n3 (rule home).")
-    assert not answer.missing
-
-
-def test_return_after_maintenance_is_explained(tmp_path: Path) -> None:
-    def maintain(sim: Simulator) -> None:
-        give_command("enable-node-maintenance n2")(sim)
-        sim.schedule(15.0, lambda: give_command("disable-node-maintenance n2")(sim))
-
-    simulate(tmp_path, maintain, 25.0)
+@pytest.mark.parametrize(
+    ("action", "reason"),
+    [
+        (
+            combine(DRAIN, 15, give_command("disable-node-maintenance n2")),
+            "n2 was resumed after a drain, and vm:2 returns.",
+        ),
+        (combine(restrict_to("n2", strict=False), give_command("relocate vm:2 n1")), "vm:2 prefers n2 (rule home)."),
+    ],
+    ids=["after a drain", "in the decision that ends a move"],
+)
+def test_return_is_explained(action: Action, reason: str, tmp_path: Path) -> None:
+    simulate(tmp_path, action, 10.0)
     answer = ask(tmp_path, "vm:2")
-    assert re.search(r"It moved from n1 to n2 at .*: n2 was resumed after a drain, and vm:2 returns\.$", answer.text)
+    assert_contains(answer.text, f"It moved from n1 to n2 at ... UTC: {reason}")
+    assert not answer.missing
 
 
 # -------------------------------------------------------------------------------------------------------- waiting
@@ -331,22 +311,7 @@ def test_return_after_maintenance_is_explained(tmp_path: Path) -> None:
 
 def hang_stop(sim: Simulator) -> None:
     sim.services.hanging.add("vm:2")
-    request_state("stopped")(sim)
-
-
-def fail_stop(sim: Simulator) -> None:
-    sim.services.stuck.add("vm:2")
-    request_state("stopped")(sim)
-
-
-def lose_node_without_spare(sim: Simulator) -> None:
-    restrict_nodes(sim, n2=0)
-    sim.power_off("n2", "power")
-
-
-def maintain_without_spare(sim: Simulator) -> None:
-    restrict_nodes(sim, n2=0)
-    give_command("enable-node-maintenance n2")(sim)
+    request_stop(sim)
 
 
 def lose_node_during_update(sim: Simulator) -> None:
@@ -360,17 +325,15 @@ def reboot_without_return(sim: Simulator) -> None:
     sim.shut_down("n2", "reboot")
 
 
-def switch_off(sim: Simulator) -> None:
-    for name in sim.nodes:
-        sim.power_off(name, "power")
-
-
 def lose_listed_nodes(sim: Simulator) -> None:
     """Leave only n1 running, which was off when n2 last renewed its lock."""
     sim.needs_majority = False
     sim.power_off("n1", "power")
-    sim.schedule(12.0, lambda: switch_off(sim))
-    sim.schedule(13.0, lambda: sim.boot("n1"))
+    sim.run(12.0)
+    for name in sim.nodes:
+        sim.power_off(name, "power")
+    sim.run(1.0)
+    sim.boot("n1")
 
 
 def ask_waiting(sim: Simulator, sid: str) -> str:
@@ -379,39 +342,29 @@ def ask_waiting(sim: Simulator, sid: str) -> str:
 
 
 PENDING_CASES: dict[str, tuple[Action, float, str, str]] = {
-    "nothing": (lambda _: None, 2.0, "", "The cluster waits for nothing."),
-    "a fence": (
-        *(lambda sim: sim.power_off("n2", "power"), 7.0, ""),
-        "n2 is being fenced ... vm:2 waits for n2 to be fenced",
-    ),
-    "a listed node": (lose_listed_nodes, 30.0, "vm:2", "only n2 and n3 can determine ... check that n2 is off and run"),
-    "a place": (
-        *(lose_node_without_spare, 25.0, "vm:2"),
-        "vm:2 is waiting ... It cannot be recovered: the rule ... does not allow vm:2 on n1, n3",
-    ),
+    "a listed node": (lose_listed_nodes, 17.0, "vm:2", "only n2 and n3 can determine ... check that n2 is off and run"),
     "a place during maintenance": (
-        *(maintain_without_spare, 25.0, ""),
+        combine(restrict_to("n2"), DRAIN),
+        25.0,
+        "",
         "the rule ... does not allow vm:2 on n1, n3 ... vm:2 has not left n2",
     ),
-    "an operator": (fail_stop, 30.0, "vm:2", "vm:2 has FAILED. It could not be stopped, and may still run on n2"),
     "a slow stop": (hang_stop, 5.0, "vm:2", "vm:2 is stopping on n2"),
     "a confirmation": (lose_node_during_update, 20.0, "vm:2", "hacore node fence n2 --already-off"),
     "a reboot": (
-        *(reboot_without_return, 20.0, "vm:2"),
+        reboot_without_return,
+        20.0,
+        "vm:2",
         "It was stopped for a reboot of n2. Next: it starts elsewhere if n2 does not return",
     ),
-    "arming": (
-        give_command("disarm-ha freeze"),
-        10.0,
-        "vm:2",
-        "the cluster is paused ... run `hacore cluster resume`",
-    ),
-    "a repair": (damage(RESOURCES), 3.0, "vm:2", "the document resources is invalid"),
+    "arming": (give_command("disarm-ha freeze"), 10.0, "vm:2", "The cluster is paused ... run `hacore cluster resume`"),
+    "a repair": (lambda sim: sim.write(RESOURCES, "damaged"), 3.0, "vm:2", "The document resources is invalid"),
     "a backup": (
         lambda sim: Operator(sim).configure("vm:2", Resource("n2", "stopped", lock="backup")),
-        *(25.0, "vm:2", "It is left alone on n2 until"),
+        25.0,
+        "vm:2",
+        "It is left alone on n2 until",
     ),
-    "nothing, as it is requested stopped": (request_state("stopped"), 15.0, "vm:2", "vm:2 is stopped, as requested"),
 }
 
 
@@ -419,13 +372,12 @@ PENDING_CASES: dict[str, tuple[Action, float, str, str]] = {
 @pytest.mark.parametrize("case", PENDING_CASES)
 def test_waiting_is_explained(case: str, tmp_path: Path) -> None:
     action, seconds, sid, short = PENDING_CASES[case]
-    answer = ask_waiting(simulate(tmp_path, action, seconds), sid)
-    assert all(part.lower() in answer.lower() for part in short.split(" ... ")), answer
+    assert_contains(ask_waiting(simulate(tmp_path, action, seconds), sid), short)
 
 
 def test_confirmation_ends_the_wait_for_a_listed_node(tmp_path: Path) -> None:
-    confirm = combine(lose_listed_nodes, lambda sim: sim.schedule(28.0, lambda: Operator(sim).confirm_off("n2")))
-    assert ask_waiting(simulate(tmp_path, confirm, 35.0), "vm:2") == "vm:2 is running on n1."
+    confirm = combine(lose_listed_nodes, 15, lambda sim: Operator(sim).confirm_off("n2"))
+    assert ask_waiting(simulate(tmp_path, confirm, 7.0), "vm:2") == "vm:2 is running on n1."
 
 
 def crash(sim: Simulator) -> None:
@@ -437,25 +389,20 @@ def crash_repeatedly(sim: Simulator) -> None:
     sim.schedule(0.5, lambda: crash_repeatedly(sim))
 
 
-def lose_power_for_a_while(sim: Simulator) -> None:
-    sim.power_off("n2", "power")
-    sim.schedule(15.0, lambda: sim.boot("n2"))
-
-
 SITUATIONS: dict[str, tuple[Action, float, str]] = {
     "all is well": (lambda _: None, 2.0, ",vm:1,n1,vn:1,n22,other,moved vm:1,fenced n2,waiting"),
-    "n2 has just lost its power": (lambda sim: sim.power_off("n2", "power"), 7.0, ",vm:2,n2"),
-    "n2 has lost its power, and is back": (lose_power_for_a_while, 20.0, "vm:2,n2,vm:2 --verbose"),
-    "n2 was cut off": (lambda sim: sim.cut("n2"), 15.0, "n2"),
-    "the store was down for 6 s": (lose_store("n1", "n2", "n3", seconds=6.0), 12.0, "n2"),
+    "n2 has just lost its power": (lose_power, 7.0, ",vm:2,n2"),
+    "n2 has lost its power, and is back": (combine(lose_power, 15, boot), 5.0, "vm:2,n2,vm:2 --verbose"),
+    "n2 was cut off": (cut_off, 15.0, "n2"),
+    "the store was down for 6 s": (lambda sim: lose_store(sim, 6.0), 12.0, "n2"),
     "vm:2 has crashed once": (crash, 12.0, "vm:2"),
     "vm:2 keeps crashing": (crash_repeatedly, 14.0, "vm:2"),
     "vm:2 cannot start anywhere": (fail_start, 25.0, ",vm:2"),
-    "vm:2 cannot be stopped": (fail_stop, 30.0, "vm:2"),
-    "vm:2 is allowed only on a lost node": (lose_node_without_spare, 20.0, "vm:2"),
-    "vm:2 was stopped": (request_state("stopped"), 5.0, "vm:2"),
-    "a rule was added": (lambda sim: restrict_nodes(sim, n3=1), 9.0, "vm:2"),
-    "n2 is drained": (give_command("enable-node-maintenance n2"), 8.0, "vm:2,n2"),
+    "vm:2 cannot be stopped": (combine(resist_kills, request_stop), 30.0, "vm:2"),
+    "vm:2 is allowed only on a lost node": (combine(restrict_to("n2"), lose_power), 20.0, "vm:2"),
+    "vm:2 was stopped": (request_stop, 5.0, "vm:2"),
+    "a rule was added": (restrict_to("n3"), 9.0, "vm:2"),
+    "n2 is drained": (DRAIN, 8.0, "vm:2,n2"),
 }
 
 
@@ -464,8 +411,6 @@ def test_output(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(StatusReader, "read_view", lambda _: read_evidence(tmp_path)[0])  # as if it still ran
     with compare_with_golden("why", tmp_path) as transcript:
         for situation, (action, seconds, questions) in SITUATIONS.items():
-            for file in tmp_path.glob("store.db*"):
-                file.unlink()
             simulate(tmp_path, action, seconds)
             transcript.note(situation)
             for question in questions.split(","):
@@ -473,9 +418,6 @@ def test_output(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_fencing_after_a_failed_stop(tmp_path: Path) -> None:
-    def request_stop(sim: Simulator) -> None:
-        sim.services.stuck.add("vm:2")
-        Operator(sim).configure("vm:2", Resource("n2", "stopped", fence_if_stuck=True))
-
-    simulate(tmp_path, request_stop)
+    stopped = Resource("n2", "stopped", fence_if_stuck=True)
+    simulate(tmp_path, combine(resist_kills, lambda sim: Operator(sim).configure("vm:2", stopped)))
     assert "because vm:2 could not be stopped there" in ask(tmp_path, "n2").text

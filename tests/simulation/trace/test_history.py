@@ -17,8 +17,8 @@ from hacore.node.history.cluster_history import DAY_S, FAILOVERS, MAX_BYTES
 from hacore.node.history.history_store import append, read_history
 from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.simulator import Simulator
-from tests.simulation.recorded_history import record_history
-from tests.simulation.trace.test_explain import SERVICES, Action, ask, fail_start, give_command
+from tests.simulation.trace import test_explain
+from tests.simulation.trace.test_explain import SERVICES, ask, fail_start, give_command
 from tests.simulation.tracing import untraced
 from tests.unit.cli.transcript import compare_with_golden
 
@@ -26,14 +26,7 @@ pytestmark = untraced
 SID_BY_NODE = {node: sid for sid, node in SERVICES.items()}
 
 
-def simulate(directory: Path, action: Action, seconds: float) -> Simulator:
-    sim = Simulator(1)
-    with record_history(sim, directory):
-        sim.start_cluster(SERVICES)
-        sim.run(4.0)
-        action(sim)
-        sim.run(seconds)
-    return sim
+simulate = partial(test_explain.simulate, healthy_s=4.0)
 
 
 @pytest.fixture(scope="module")
@@ -82,8 +75,6 @@ def test_output(power_cut: tuple[Path, str, str], tmp_path: Path) -> None:
         transcript.directory = tmp_path
         transcript.note("vm:2 cannot start anywhere")
         transcript.run("history vm:2")
-        for file in tmp_path.glob("store.db*"):
-            file.unlink()
         simulate(tmp_path, lambda sim: sim.send_signal(sim.nodes["n2"], "lrm", "restart"), 3.0)
         transcript.note("hacore is reloaded on n2")
         transcript.run("history vm:2")
@@ -140,12 +131,6 @@ def lose_answers(sim: Simulator) -> None:
     after_timeout = partial(sim.schedule, sim.timing.max_call_s + 0.01)
     sim.defer_write = lambda _, request: after_timeout if STATUS in request.writes else None
     give_command("relocate vm:2 n3")(sim)
-
-
-@pytest.mark.thorough
-def test_fencing_in_progress_is_explained(tmp_path: Path) -> None:
-    simulate(tmp_path, give_command("fence n2"), 2.0)
-    assert re.match("n2 is being fenced.* Its fencing began .*an operator requested it", ask(tmp_path, "n2").text)
 
 
 def test_decision_whose_answer_was_lost_is_recorded(tmp_path: Path) -> None:

@@ -10,15 +10,13 @@ from typing import Any
 import pytest
 
 from hacore.admin.api import status_reader
-from hacore.admin.api.cluster import Cluster
 from hacore.admin.explain.codes import format_age
-from hacore.core.documents.schema import RULES, SETTINGS, UPDATE, LrmStatus, dump, lrm_key
-from hacore.core.evidence.observations import EtcdHealth, EtcdMemberHealth
+from hacore.core.documents.schema import SETTINGS
 from hacore.core.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock, agent_lock_key, heartbeat_key
-from hacore.core.protocol.requests import Problem, Unavailable
+from hacore.core.protocol.requests import Unavailable
 from hacore.linux.clock import time_of_day_s
 from hacore_lab.local.sqlite import SqliteStore
-from tests.unit.cli.fake_cluster import NODES, RESOURCES, STATUS, FakeCluster, make_report, resource
+from tests.unit.cli.fake_cluster import RESOURCES, STATUS, FakeCluster, make_report, resource
 
 RECORDS: dict[str, dict[str, Any]] = {
     "proc:a": {"state": "started", "node": "node1", "request_id": "1", "running": True},
@@ -68,11 +66,7 @@ def active_cluster(busy_cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -
 
 def read_warnings(cluster: FakeCluster) -> list[tuple[str, str]]:
     """Return the code and the subject of each warning."""
-    with Cluster.open(cluster.directory) as connection:
-        return [
-            (warning.code, warning.subject)
-            for warning in status_reader.StatusReader(cluster.directory, connection.store).read().warnings
-        ]
+    return [(it["code"], it["subject"]) for it in cluster.run_json("status")["warnings"]]
 
 
 def test_fresh_cluster(cluster: FakeCluster) -> None:
@@ -95,7 +89,7 @@ def test_fresh_cluster(cluster: FakeCluster) -> None:
         "heartbeat": 0,
         "last_seen_s": None,
     }
-    assert [warning["code"] for warning in report["warnings"]] == ["local_cluster_stopped"]
+    assert report["outdated"] == ["the local cluster is not running; run `hacore local up`"]
 
 
 def test_empty_store(cluster: FakeCluster) -> None:
@@ -165,50 +159,6 @@ def test_service_waits_for_its_node_after_a_shutdown(active_cluster: FakeCluster
 
 
 @pytest.mark.parametrize(
-    ("record", "lrm", "text"),
-    [
-        (
-            {"failed_nodes": ["node1"]},
-            {},
-            "proc:a could not be started on node1 and node2: on node2, no space left; another attempt now",
-        ),
-        ({}, {}, "proc:a has failed on node2: no space left; it is started again"),
-        (
-            {},
-            {"tries": 9},
-            "proc:a could not be started on node2: no space left; another attempt in ",
-        ),
-        (
-            {"failed_cycles": 9},
-            {},
-            "proc:a could not be started on any node: on node2, no space left; another attempt in ",
-        ),
-        (
-            {"running": True},
-            {"outcome": "unknown"},
-            "proc:a cannot be monitored on node2: no space left; it is left alone",
-        ),
-        ({"running": True}, {"outcome": "success"}, ""),
-    ],
-)
-def test_problem_of_a_service(
-    active_cluster: FakeCluster, record: dict[str, Any], lrm: dict[str, Any], text: str
-) -> None:
-    problem = Problem("no space left", time_of_day_s(), lrm.get("tries", 0))
-    results = {"1": lrm["outcome"]} if "outcome" in lrm else {}
-    status = {
-        "nodes": {"node2": "online"},
-        "services": {"proc:a": {**RECORDS["proc:a"], "running": False, "node": "node2", **record}},
-    }
-    active_cluster.write(
-        **{STATUS: status, lrm_key("node2"): dump(LrmStatus("active", 0, results, problems={"proc:a": problem}))}
-    )
-    report = active_cluster.run_json("status")
-    assert (report["services"]["proc:a"]["problem"] or "").startswith(text)
-    assert bool(report["services"]["proc:a"]["problem"]) == bool(text)
-
-
-@pytest.mark.parametrize(
     ("versions", "restart_version", "shown"),
     [
         ({}, 0, "changes wait for a restart"),
@@ -232,8 +182,8 @@ def test_pending_restarts(cluster: FakeCluster, versions: dict[str, int], restar
 
 
 def test_warnings(active_cluster: FakeCluster) -> None:
-    report = active_cluster.run_json("status")
-    assert [(warning["code"], warning["subject"]) for warning in report["warnings"]] == [
+    """node4 is offline, but no member. The master is active, so no state is outdated."""
+    assert read_warnings(active_cluster) == [
         ("node_maintenance", "node1"),
         ("node_fencing", "node3"),
         ("blocks_maintenance", "proc:a"),
@@ -248,25 +198,13 @@ def test_warnings(active_cluster: FakeCluster) -> None:
     ]
 
 
-def test_node_that_is_not_online_is_a_warning_only_while_it_is_a_member(active_cluster: FakeCluster) -> None:
-    assert "node4 is offline" not in active_cluster.run_ok("status")
-    active_cluster.write(members=["node1", "node2", "node3", "node4"])
-    assert "node4 is offline" in active_cluster.run_ok("status")
-
-
-def test_active_master(active_cluster: FakeCluster) -> None:
-    report = active_cluster.run_json("status")
-    assert report["master"]["active"]
-    assert report["outdated"] == []
-
-
 @pytest.mark.usefixtures("fast_master_watch")
 def test_dead_master_is_not_shown_as_active(busy_cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("hacore.admin.api.node_queries.call_cluster", lambda *_, **__: {"nodes": {}})
     busy_cluster.put(heartbeat_key("node2"), {"by": "crm", "at_s": time.time() - 3 * 3600})
-    assert not busy_cluster.run_json("status")["master"]["active"]
-    service = busy_cluster.run_json("status")["services"]["proc:a"]
-    assert (service["state"], service["running"]) == ("unknown", False)
+    report = busy_cluster.run_json("status")
+    service = report["services"]["proc:a"]
+    assert (report["master"]["active"], service["state"], service["running"]) == (False, "unknown", False)
 
 
 @pytest.mark.usefixtures("fast_master_watch")
@@ -280,25 +218,9 @@ def test_old_renewal_does_not_show_an_active_master(busy_cluster: FakeCluster, m
     assert not reader.read(with_power=False).master.active
 
 
-def test_service_that_was_stopped_for_a_reboot(active_cluster: FakeCluster) -> None:
-    active_cluster.put("lrm/node2", {"mode": "restart", "generation": 2, "results": {"6": "success"}})
-    assert ("stopped_for_reboot", "proc:f") in read_warnings(active_cluster)
-
-
 @pytest.mark.parametrize(("age_s", "text"), [(0.4, "0 s"), (119, "119 s"), (7100, "118 min"), (1e6, "12 days")])
 def test_format_age(age_s: float, text: str) -> None:
     assert format_age(age_s) == text
-
-
-def test_stopped_local_cluster(busy_cluster: FakeCluster) -> None:
-    (warning,) = busy_cluster.run_json("status")["outdated"]
-    assert warning == "the local cluster is not running; run `hacore local up`"
-
-
-def test_last_node_that_ran_needs_a_confirmation(cluster: FakeCluster) -> None:
-    cluster.put(STATUS, {"nodes": {"node1": "fence"}})
-    cluster.put("lock/agent/node1", {"owner": "node1", "token": 1, "peers": ["node1"]})
-    assert "hacore node fence node1 --already-off" in cluster.run_ok("status")
 
 
 def test_disarmed_cluster(busy_cluster: FakeCluster) -> None:
@@ -306,7 +228,6 @@ def test_disarmed_cluster(busy_cluster: FakeCluster) -> None:
     busy_cluster.put(STATUS, {**status, "disarm": {"mode": "ignore", "state": "disarming"}})
     report = busy_cluster.run_json("status")
     assert report["disarm"] == {"mode": "ignore", "state": "disarming"}
-    assert ("disarmed", "") in read_warnings(busy_cluster)
     assert ("service_frozen", "proc:f") not in read_warnings(busy_cluster)
 
 
@@ -354,31 +275,6 @@ def test_watch_refreshes_until_ctrl_c(cluster: FakeCluster) -> None:
     assert cluster.run("status", "--watch", "--json").exit_code == 2
 
 
-def test_status_explains_rules_that_are_not_followed_and_delayed_returns(cluster: FakeCluster) -> None:
-    home = {"type": "node-affinity", "resources": ["proc:a"], "nodes": {"node1": 0}}
-    alone = {"type": "resource-affinity", "resources": ["proc:a"], "affinity": "positive"}
-    cluster.put(RESOURCES, {"proc:a": resource("node2")})
-    cluster.put(RULES, {"home": home, "alone": alone})
-    record = {"state": "started", "node": "node2", "request_id": "1", "running": True}
-    status = {"nodes": dict.fromkeys(NODES, "online"), "services": {"proc:a": record}}
-    later = ("return_delayed", "proc:a")
-    cluster.put(STATUS, {**status, "failures": {"node1": {"": 1}}})
-    warnings = read_warnings(cluster)
-    assert later in warnings
-    assert ("rule_infeasible", "alone") in warnings
-    cluster.put(STATUS, {**status, "failures": {"node3": {"": 1}}})
-    assert later not in read_warnings(cluster)
-    for rule, failed in ((home, "proc:other"), ({**home, "strict": True}, "")):  # neither failure delays the move
-        cluster.put(RULES, {"home": rule})
-        cluster.put(STATUS, {**status, "failures": {"node1": {failed: 1}}})
-        assert later not in read_warnings(cluster)
-
-
-def test_status_shows_an_update_that_may_have_been_interrupted(cluster: FakeCluster) -> None:
-    cluster.put(UPDATE, {"node": "node2"})
-    assert ("node_maintenance", "node2") in read_warnings(cluster)
-
-
 def test_timing_with_which_no_node_can_start(cluster: FakeCluster) -> None:
     cluster.put(RESOURCES, {"proc:a": resource("node1")})
     cluster.put(SETTINGS, {"timing": {"lock_ttl_s": 1}})
@@ -394,25 +290,6 @@ def test_active_master_and_unreadable_services(active_cluster: FakeCluster) -> N
     text = active_cluster.run_ok("status")
     assert "being removed" not in text
     assert "run `hacore cluster document resources --set VALUE`" in text
-
-
-@pytest.mark.parametrize(
-    ("record", "warning"),
-    [
-        ({"state": "relocate", "target": "node2", "failed_nodes": ["node1"]}, "Cause:  disk is locked"),
-        ({"node": "node2", "failed_nodes": ["node1"]}, "Cause:  disk is locked"),
-        ({"state": "error"}, "Cause:  disk is locked"),
-        ({"state": "error", "target": "node2"}, "may still run on node1 or node2"),
-        ({"node": "node3", "running": True}, "proc:a has not left node3"),
-    ],
-)
-def test_obstacles_are_explained(cluster: FakeCluster, record: dict[str, object], warning: str) -> None:
-    nodes = {"node1": "online", "node2": "online", "node3": "maintenance"}
-    record = {"state": "started", "node": "node1", "request_id": "1", **record}
-    cluster.put(RESOURCES, {"proc:a": resource(str(record["node"]))})
-    cluster.put(STATUS, {"nodes": nodes, "services": {"proc:a": record}})
-    cluster.put("lrm/node1", {"problems": {"proc:a": {"reason": "disk is locked", "at_s": 1.0}}})
-    assert warning in cluster.run_ok("status")
 
 
 def test_refusal_shows_its_age(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -444,21 +321,3 @@ def test_why_gives_no_old_answer_without_the_store(cluster: FakeCluster, monkeyp
     monkeypatch.setattr(SqliteStore, "read", lambda *_: Unavailable("timed out"))
     result = cluster.run("why", "proc:db")
     assert (result.exit_code, result.stdout) == (1, "")
-
-
-@pytest.mark.parametrize(
-    ("problems", "effect"),
-    [
-        (("", "", "timed out"), "if it is down, the quorum needs all of m0, m1"),
-        (("", "timed out", "timed out"), "journalctl -u etcd"),
-    ],
-)
-def test_etcd_member_that_does_not_answer_may_be_working(
-    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, problems: tuple[str, ...], effect: str
-) -> None:
-    members = [EtcdMemberHealth(f"m{number}", "", problem) for number, problem in enumerate(problems)]
-    monkeypatch.setattr(status_reader, "read_health", lambda _: EtcdHealth(members, {}))
-    output = cluster.run_ok("status")
-    assert "etcd's member m2 fails its check from this machine" in output
-    assert effect in output
-    assert "needs all of m0, so" not in output

@@ -1,11 +1,10 @@
 """The text of ``hacore status`` and ``hacore doctor``, and the truth of the answer with which the status begins."""
 
-from dataclasses import replace
 from typing import Any
 
 import pytest
 from click.testing import CliRunner
-from msgspec import structs
+from msgspec.structs import replace
 
 from hacore import Cluster
 from hacore.admin.api import status_reader
@@ -157,7 +156,7 @@ def shown(monkeypatch: pytest.MonkeyPatch) -> list[Example]:
     def read_view(reader: status_reader.StatusReader) -> object:
         read_unchecked(reader.store)
         view = examples[-1].build_view()
-        return structs.replace(view, votes=Votes(3, {node: 1 for node in NODES if view.is_online(node)}))
+        return replace(view, votes=Votes(3, {node: 1 for node in NODES if view.is_online(node)}))
 
     def read_history(_: object) -> ClusterHistory:
         return ClusterHistory([*HISTORY, FAILED_START] if examples[-1].lrm == NOT_FOUND else HISTORY)
@@ -224,21 +223,16 @@ BIG = Example(config={"memory": "5G"}, documents=SIZES)
         (Example(), True),
         (Example(nodes={"node2": "maintenance"}, status={"maintenance": ["node2"]}), True),
         (Example(nodes=dict.fromkeys(NODES[1:], "maintenance"), status={"maintenance": NODES[1:]}), False),
-        (Example(documents=ONLY_ON_NODE1), False),
-        (
-            with_others(
-                Example(documents=make_rule("resource-affinity", affinity="negative", resources=[WEB, DB])), DB
-            ),
-            True,
-        ),
-        (with_others(with_others(Example(documents=APART), DB), "proc:third", node="node3"), False),
+        (Example(ONLY_ON_NODE1), False),
+        (with_others(Example(make_rule("resource-affinity", affinity="negative", resources=[WEB, DB])), DB), True),
+        (with_others(with_others(Example(APART), DB), "proc:third", node="node3"), False),
         (with_others(BIG, DB, memory="5G"), True),
         (with_others(with_others(BIG, DB, memory="5G"), "proc:third", node="node3", memory="5G"), False),
         (Example(config={"memory": "2G"}, documents=SMALL_NODES), False),
     ],
 )
 def test_answer_agrees_with_the_plans(example: Example, can_lose: bool) -> None:
-    view = structs.replace(example.build_view(), votes=Votes())
+    view = replace(example.build_view(), votes=Votes())
     assert build_status(view).summary.can_lose_node is can_lose
     plans = (plan(view.snapshot, lambda seen: seen, [node], describe=describe_service) for node in NODES)
     assert all(it.is_possible for it in plans) is can_lose
@@ -250,7 +244,7 @@ def test_answer_agrees_with_the_plans(example: Example, can_lose: bool) -> None:
         (Example(), None, None),
         (Example(), Votes(3, {"node1": 1, "node2": 1}), False),
         (Example(), Votes(3, {"node1": 1, "node2": 1, "witness": 1}), True),
-        (Example(documents={PAIR_KEY: True}), Votes(2, {"node1": 1, "node2": 1}), False),
+        (Example({PAIR_KEY: True}), Votes(2, {"node1": 1, "node2": 1}), False),
         (Example(nodes=NODE1_LOST), Votes(), None),
         (in_state("freeze"), Votes(), False),
         (EXAMPLES[WarningCode.DISARMED], Votes(), False),
@@ -260,4 +254,4 @@ def test_answer_agrees_with_the_plans(example: Example, can_lose: bool) -> None:
     ],
 )
 def test_answer_considers_what_plans_do_not(example: Example, votes: Votes | None, can_lose: bool | None) -> None:
-    assert build_status(structs.replace(example.build_view(), votes=votes)).summary.can_lose_node is can_lose
+    assert build_status(replace(example.build_view(), votes=votes)).summary.can_lose_node is can_lose

@@ -10,7 +10,6 @@ from typing import Any
 import pytest
 
 from hacore.admin.machine.first_documents import create
-from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.schema import Settings
 from hacore.core.protocol.durations import PRESETS, Timing, guarded_round_s, min_offline_s
 from hacore.node.config.directory import timing_of
@@ -25,8 +24,7 @@ from hacore.node.config.machine import (
     state_path,
 )
 from hacore.node.config.store_backends import EtcdBackend
-from hacore.node.reports.collectors import SoftdogCollector
-from hacore.node.reports.softdog_fallback import provide_watchdog
+from hacore.node.reports.softdog_fallback import has_fallen_back, provide_watchdog
 from hacore.node.stores import StoreError
 from hacore.node.watchdogs import watchdog_info
 from hacore.node.watchdogs.watchdog_info import SOFTDOG_IDENTITY
@@ -210,4 +208,4 @@ def test_fallback_to_softdog(
     provide_watchdog(WatchdogDevice(device), tmp_path)
     assert capfd.readouterr().out == modprobe
     monkeypatch.setattr(watchdog_info, "SYSTEM_ROOT", make_watchdogs(tmp_path / "later", later))
-    assert SoftdogCollector(tmp_path, device).collect(NodeDuties.of_started("node1", ())) == warns
+    assert has_fallen_back(device, tmp_path) == warns

@@ -2,12 +2,12 @@
 
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore import Cluster
@@ -16,13 +16,13 @@ from hacore.admin.api.control import Operation
 from hacore.admin.api.goals import check_goal, reach_states
 from hacore.admin.api.status_reader import build_status
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import Severity, Subject, WarningCode
+from hacore.admin.explain.codes import Condition, Severity, Subject, WarningCode
 from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.request_conditions import find_request_warnings
 from hacore.admin.explain.state_metrics import list_state_samples
 from hacore.admin.explain.why import explain
 from hacore.core.documents.checks import UNMONITORED
-from hacore.core.documents.schema import MEMBERS, PAIR_KEY, RESOURCES, RULES, STATIC_STATS, STATUS
+from hacore.core.documents.schema import MEMBERS, PAIR_KEY, RESOURCES, RULES, STATIC_STATS, STATUS, UPDATE
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
 from hacore.core.manager.node_lifecycle import timing_key
@@ -51,23 +51,22 @@ SUBJECTS = {
 """The subject that the condition of each example must have."""
 
 
-@dataclass(frozen=True)
-class Example:
+class Example(Struct, frozen=True):
     """How a cluster differs from a healthy one, in which proc:web runs on node1, and node2 and node3 are idle."""
 
-    config: Mapping[str, Any] = field(default_factory=dict)
-    """Fields of the service's configuration, a ``Resource``."""
-    record: Mapping[str, Any] = field(default_factory=dict)
-    """Fields of the master's ``ServiceRecord``."""
-    nodes: Mapping[str, str] = field(default_factory=dict)
-    """The states of nodes."""
-    status: Mapping[str, Any] = field(default_factory=dict)
-    """Fields of the master's ``Status``."""
-    lrm: Mapping[str, Any] = field(default_factory=dict)
-    """Fields of the ``LrmStatus`` of node1."""
-    documents: Mapping[str, Any] = field(default_factory=dict)
+    documents: Mapping[str, Any] = {}
     """Whole documents, by key."""
-    view: Mapping[str, Any] = field(default_factory=dict)
+    config: Mapping[str, Any] = {}
+    """Fields of the service's configuration, a ``Resource``."""
+    record: Mapping[str, Any] = {}
+    """Fields of the master's ``ServiceRecord``."""
+    nodes: Mapping[str, str] = {}
+    """The states of nodes."""
+    status: Mapping[str, Any] = {}
+    """Fields of the master's ``Status``."""
+    lrm: Mapping[str, Any] = {}
+    """Fields of the ``LrmStatus`` of node1."""
+    view: Mapping[str, Any] = {}
     """Fields of the ``ClusterView``."""
 
     def build_documents(self) -> dict[str, Any]:
@@ -87,6 +86,9 @@ class Example:
         documents = {key: Document(value, 1) for key, value in self.build_documents().items()}
         return ClusterView(Snapshot(documents, 1), NOW_S, **self.view)
 
+    def list_conditions(self) -> list[Condition]:
+        return list(find_conditions(self.build_view()))
+
 
 def in_state(state: str, **changes: Any) -> Example:
     """The service is in this state, and its node has not answered the master's request."""
@@ -102,7 +104,7 @@ def with_members(*, lrm: dict[str, Any], **settings: Any) -> Example:
 
 
 def with_copy(state: str) -> Example:
-    return Example(documents={"copies/node2": {WEB: {"state": state, "at_s": NOW_S - 60, "count": 1}}})
+    return Example({"copies/node2": {WEB: {"state": state, "at_s": NOW_S - 60, "count": 1}}})
 
 
 def with_replica(**changes: object) -> Example:
@@ -137,7 +139,8 @@ FAILING_CHECK = {
     **make_rule("node-check", check={"command": "false"}),
     **{f"checks/{node}": {"rule": {"state": "failing", "reason": "exit code 1"}} for node in NODES},
 }
-FAILURE = {"problems": {WEB: {"reason": "no space left", "at_s": NOW_S}}}
+PROBLEM = {"reason": "no space left", "at_s": NOW_S}
+FAILURE = {"problems": {WEB: PROBLEM}}
 BACKUP = {"busy": {WEB: {"operation": "backup"}}}
 CLONE = {"instance": "1", "hostname": "clone", "firmware_id": "", "mac_addresses": [], "directory": "/etc/hacore"}
 REFUSED_MACHINE = {"refused/node1": [{"machine": CLONE, "at_s": NOW_S, "has_seen_node": True}]}
@@ -147,41 +150,36 @@ EXAMPLES: dict[WarningCode, Example] = {
     WarningCode.NO_ACTIVE_MASTER: Example(view={"has_master": False}),
     WarningCode.DISARMED: Example(status={"disarm": {"mode": "freeze", "state": "disarmed"}}),
     WarningCode.SHUT_DOWN: Example(status={"shutdown": True}),
-    WarningCode.TIMING_CHANGE: Example(documents={timing_key("node1"): {"round_s": 0.7}}),
-    WarningCode.INVALID_DOCUMENT: Example(documents={RULES: {"rule": 1}}),
-    WarningCode.DECISIONS_BLOCKED: Example(documents={RESOURCES: "damaged"}),
+    WarningCode.TIMING_CHANGE: Example({timing_key("node1"): {"round_s": 0.7}}),
+    WarningCode.INVALID_DOCUMENT: Example({RULES: {"rule": 1}}),
+    WarningCode.DECISIONS_BLOCKED: Example({RESOURCES: "damaged"}),
     WarningCode.ETCD_MEMBER_DOWN: Example(view={"etcd": make_etcd(problem="no answer")}),
     **{code: Example(view={"etcd": health}) for code, health in ETCD_EXAMPLES.items()},
     WarningCode.MACHINE_OUTDATED: Example(view={"outdated_machine": ("this machine is outdated", "join again")}),
-    WarningCode.LOST_MACHINE_RETURNED: Example(documents={"lost/node2": {"node1": "powered"}}),
-    WarningCode.AUTHORITY_SINGLE_COPY: Example(documents={"authority/node1": True, "authority/node2": False}),
-    WarningCode.PAIR_WITHOUT_FENCE_DEVICE: Example(documents={PAIR_KEY: True}),
-    WarningCode.FENCE_DEVICE_FAILED: Example(documents={"devices/node2": {"node1": ["fence_x status timed out"]}}),
+    WarningCode.LOST_MACHINE_RETURNED: Example({"lost/node2": {"node1": "powered"}}),
+    WarningCode.AUTHORITY_SINGLE_COPY: Example({"authority/node1": True, "authority/node2": False}),
+    WarningCode.PAIR_WITHOUT_FENCE_DEVICE: Example({PAIR_KEY: True}),
+    WarningCode.FENCE_DEVICE_FAILED: Example({"devices/node2": {"node1": ["fence_x status timed out"]}}),
     WarningCode.NODE_WITHOUT_VOTE: Example(
-        documents={ETCD_KEY: {"node1": ""}}, view={"etcd": EtcdHealth([EtcdMemberHealth("node2", "", "")], {})}
+        {ETCD_KEY: {"node1": ""}}, view={"etcd": EtcdHealth([EtcdMemberHealth("node2", "", "")], {})}
     ),
     WarningCode.CERTIFICATE_EXPIRING: Example(view={"etcd": make_etcd(expiry_s=NOW_S + 86400)}),
-    WarningCode.RULE_INFEASIBLE: Example(documents=make_rule("resource-affinity", affinity="positive")),
-    WarningCode.MACHINE_REFUSED: Example(documents=REFUSED_MACHINE),
+    WarningCode.RULE_INFEASIBLE: Example(make_rule("resource-affinity", affinity="positive")),
+    WarningCode.MACHINE_REFUSED: Example(REFUSED_MACHINE),
     WarningCode.NODE_FENCING: Example(nodes={"node1": "fence"}),
     WarningCode.NODE_OFFLINE: Example(nodes=NODE1_LOST),
-    WarningCode.NODE_DEFECTIVE: Example(documents={"defects/node1": {"watchdog": "its watchdog cannot be opened"}}),
+    WarningCode.NODE_DEFECTIVE: Example({"defects/node1": {"watchdog": "its watchdog cannot be opened"}}),
     WarningCode.NODE_SHUTTING_DOWN: Example(lrm={"mode": "shutdown"}),
-    WarningCode.NODE_HANGING: Example(documents={"hangs/node1": {WEB: False}}),
+    WarningCode.NODE_HANGING: Example({"hangs/node1": {WEB: False}}),
     WarningCode.CRASH_LOOP: Example(status={"crash_loops": {WEB: {"crashes": 2, "is_looping": True}}}),
-    WarningCode.MOUNT_HANGING: Example(documents={"mounts/node1": ["/mnt/backup"]}),
-    WarningCode.DISK_FULL: Example(documents={"disk/node1": "/var/lib/hacore has less than 200 MiB free"}),
-    WarningCode.REPORT_OUTDATED: Example(documents={agent_lock_key("node1"): Lock().to_document()}),
+    WarningCode.MOUNT_HANGING: Example({"mounts/node1": ["/mnt/backup"]}),
+    WarningCode.DISK_FULL: Example({"disk/node1": "/var/lib/hacore has less than 200 MiB free"}),
+    WarningCode.REPORT_OUTDATED: Example({agent_lock_key("node1"): Lock().to_document()}),
     WarningCode.NODE_MAINTENANCE: Example(status={"maintenance": ["node1"]}),
     WarningCode.NODE_OVERCOMMITTED: Example(config={"memory": "2G"}, documents=SMALL_NODES),
-    WarningCode.NODE_CHECK_FAILING: Example(
-        documents={**FAILING_CHECK, "checks/node2": {"rule": {"state": "passing"}}}
-    ),
+    WarningCode.NODE_CHECK_FAILING: Example({**FAILING_CHECK, "checks/node2": {"rule": {"state": "passing"}}}),
     WarningCode.LEASE_EXTENDED: Example(view={"extenders": {"node1": ["node2", "node3"]}}),
-    WarningCode.LEASE_NOT_EXTENDED: Example(
-        nodes=NODE1_LOST,
-        view={"extenders": {"node1": [], "node2": ["node3"]}},
-    ),
+    WarningCode.LEASE_NOT_EXTENDED: Example(nodes=NODE1_LOST, view={"extenders": {"node1": [], "node2": ["node3"]}}),
     WarningCode.SECOND_COPY_RUNNING: with_copy("found"),
     WarningCode.SECOND_COPY_ENDED: with_copy("stopped"),
     WarningCode.REPLICA_SPLIT_BRAIN: with_replica(link="split_brain"),
@@ -229,21 +227,21 @@ EXAMPLES: dict[WarningCode, Example] = {
         documents=make_rule("start-order", resources=["proc:app"], after=[WEB], restart=True),
     ),
     WarningCode.TIMER_FAILING: Example(
-        documents={f"timer/{WEB}": {"job": "web.service", "holder": "node1", "stamp_s": 1, "next_run_at_s": None}}
+        {f"timer/{WEB}": {"job": "web.service", "holder": "node1", "stamp_s": 1, "next_run_at_s": None}}
     ),
     WarningCode.RESTART_NEEDED: Example(config={"version": 1}),
     WarningCode.BLOCKS_MAINTENANCE: Example(nodes={"node1": "maintenance"}),
     WarningCode.IN_TRANSITION: in_state("request_start"),
     WarningCode.NODES_UNCHECKED: Example(nodes={"node2": "unknown"}),
-    WarningCode.WATCHDOG_FALLBACK: Example(documents={"softdog/node1": True}),
+    WarningCode.WATCHDOG_FALLBACK: Example({"softdog/node1": True}),
     WarningCode.MOVE_CANCELLED: Example(record={"state": "migrate", "target": "node2", "cancellation": "it hangs"}),
     WarningCode.MOVE_INTERRUPTED: Example(
         record={"failed_target": "node2", "was_stopped_for_move": True}, status={"failures": {"node2": {WEB: 1}}}
     ),
-    WarningCode.START_MAY_FAIL: Example(documents={"prerequisites/node2": {WEB: "no image"}}),
+    WarningCode.START_MAY_FAIL: Example({"prerequisites/node2": {WEB: "no image"}}),
 }
 FURTHER_EXAMPLES = [
-    (WarningCode.NODE_DEFECTIVE, Example(documents={"heartbeat/node1": {"at_s": NOW_S}})),
+    (WarningCode.NODE_DEFECTIVE, Example({"heartbeat/node1": {"at_s": NOW_S}})),
     (WarningCode.SECOND_COPY_RUNNING, with_copy("stuck")),
     (WarningCode.REPLICA_OUTDATED, with_replica(link="resyncing", is_current=False)),
     (WarningCode.STEP_PENDING, with_members(lrm={}, version=2, added_versions={"proc:b": 2})),
@@ -265,11 +263,14 @@ FURTHER_EXAMPLES = [
     ),
     (WarningCode.WAITS_FOR_SERVICE, in_state("request_stop", status={"dependent_stops": {WEB: "proc:db"}})),
     (WarningCode.STEP_PENDING, Example(nodes=NODE1_LOST)),
+    (WarningCode.BLOCKS_MAINTENANCE, Example(status={"maintenance": ["node1"]})),
+    (WarningCode.STOPPED_FOR_REBOOT, Example(record={"state": "freeze"})),
+    (WarningCode.NODE_MAINTENANCE, Example({UPDATE: {"node": "node1"}})),
 ]
 
 
 def test_healthy_cluster_has_no_condition() -> None:
-    assert list(find_conditions(Example().build_view())) == []
+    assert Example().list_conditions() == []
 
 
 def after_boot() -> ClusterView:
@@ -292,20 +293,63 @@ def test_old_report_does_not_show_that_a_service_runs(view: ClusterView) -> None
     status = build_status(view)
     assert status.warnings
     assert ("hacore_service_running", [WEB], False) in list_state_samples(view)
-    assert check_goal(partial(reach_states, view, {WEB: "started"}), view).done is None
+    assert describe_wait(view)
     assert explain(view, ClusterHistory(), WEB).obstacles
 
 
-def test_failing_stop_for_a_shutdown_is_shown_as_such() -> None:
-    problem = {"reason": "exit code 1", "at_s": NOW_S, "is_for_shutdown": True}
-    view = Example(lrm={"mode": "shutdown", "problems": {WEB: problem}}).build_view()
-    assert "cannot be stopped for the shutdown of node1" in str(view.services[WEB].problem)
+def after_failure(tries: int = 0, result: str = "", **record: object) -> Example:
+    """An operation has failed on node1, which may have answered the master's request with ``result``."""
+    lrm = {"results": {"1": result} if result else {}, "problems": {WEB: {**PROBLEM, "tries": tries}}}
+    return Example(record={"running": False, **record}, lrm=lrm)
 
 
-def test_freeze_does_not_hide_a_failing_stop_for_a_reboot() -> None:
-    problem = {"reason": "exit code 1", "at_s": NOW_S, "is_for_shutdown": True}
-    view = in_state("freeze", lrm={"mode": "restart", "problems": {WEB: problem}}).build_view()
-    assert any("cannot be stopped for the shutdown of node1" in it.text for it in find_conditions(view))
+def with_voters(*problems: str) -> Example:
+    return Example(
+        view={"etcd": EtcdHealth([EtcdMemberHealth(f"m{at}", "", it) for at, it in enumerate(problems)], {})}
+    )
+
+
+def with_departure(is_switched_off: bool) -> Example:
+    return Example(nodes=NODE1_LOST, documents={"heartbeat/node1": {"departed": True, "switched_off": is_switched_off}})
+
+
+FAILING_STOP = {"problems": {WEB: {**PROBLEM, "is_for_shutdown": True}}}
+LAST_TO_RUN = {agent_lock_key("node1"): {"owner": "node1", "token": 1, "peers": ["node1"]}}
+WARNINGS = [
+    (after_failure(), "has failed on node1: no space left; it is started again"),
+    (after_failure(tries=9), "could not be started on node1: no space left; another attempt in "),
+    (after_failure(failed_nodes=["node2"]), "started on node2 and node1: on node1, no space left; another attempt now"),
+    (after_failure(failed_cycles=9), "could not be started on any node: on node1, no space left; another attempt in "),
+    (after_failure(result="unknown", running=True), "cannot be monitored on node1: no space left; it is left alone"),
+    (after_failure(state="relocate", target="node2", failed_nodes=["node1"]), "on node1: no space left"),
+    (after_failure(node="node2", failed_nodes=["node1"]), "on node1: no space left"),
+    (after_failure(state="error", target="node2"), "may still run on node1 or node2"),
+    (Example(lrm={"mode": "shutdown", **FAILING_STOP}), "cannot be stopped for the shutdown of node1"),
+    (in_state("freeze", lrm={"mode": "restart", **FAILING_STOP}), "cannot be stopped for the shutdown of node1"),
+    (Example(nodes={"node1": "fence"}, documents=LAST_TO_RUN), "hacore node fence node1 --already-off"),
+    (with_departure(False), "node1 is offline: it has shut down in order"),
+    (with_departure(True), "node1 is offline: it does not answer"),
+    (with_voters("", "", "timed out"), "(timed out); if it is down, the quorum needs all of m0, m1"),
+    (with_voters("", "timed out", "timed out"), "(timed out); run `hacore doctor` and `journalctl -u etcd` there"),
+]
+
+
+@pytest.mark.parametrize(("example", "text"), WARNINGS)
+def test_warning_has_its_facts(example: Example, text: str) -> None:
+    assert any(it.code.is_warning and text in it.text for it in example.list_conditions())
+
+
+def test_problem_of_a_running_service_is_history() -> None:
+    assert after_failure(result="success", running=True).list_conditions() == []
+
+
+@pytest.mark.parametrize(
+    ("failures", "strict"),
+    [({"node3": {"": 1}}, False), ({"node2": {"proc:other": 1}}, False), ({"node2": {"": 1}}, True)],
+)
+def test_other_failure_delays_no_return(failures: object, strict: bool) -> None:
+    rule = make_rule("node-affinity", nodes={"node2": 0}, strict=strict)
+    assert Example(status={"failures": failures}, documents=rule).list_conditions() == []
 
 
 @pytest.mark.parametrize(("code", "example"), [*EXAMPLES.items(), *FURTHER_EXAMPLES])
@@ -331,19 +375,19 @@ def test_all_commands_agree(code: WarningCode, example: Example) -> None:
         assert condition in find_request_warnings(view, {WEB: [code]})
 
 
+def describe_wait(view: ClusterView) -> str:
+    progress = check_goal(partial(reach_states, view, {WEB: "started"}), view)
+    assert progress.done is None
+    return progress.text
+
+
 @pytest.mark.parametrize(
     "code", [WarningCode.SERVICE_PROBLEM, WarningCode.NO_ROOM, WarningCode.NO_SUITABLE_NODE, WarningCode.SERVICE_FROZEN]
 )
-def test_wait_names_the_obstacle(code: WarningCode) -> None:
-    view = EXAMPLES[code].build_view()
-    condition = next(condition for condition in find_conditions(view) if condition.code is code)
-    assert condition.problem in check_goal(partial(reach_states, view, {WEB: "started"}), view).text
-
-
-def test_wait_states_a_cause_once() -> None:
-    view = EXAMPLES[WarningCode.NODE_UNSUITABLE].build_view()
-    condition = next(it for it in find_conditions(view) if it.code is WarningCode.NODE_UNSUITABLE)
-    assert check_goal(partial(reach_states, view, {WEB: "started"}), view).text.count(condition.cause) == 1
+def test_wait_names_the_obstacle_and_its_cause_once(code: WarningCode) -> None:
+    condition = next(it for it in EXAMPLES[code].list_conditions() if it.code is code)
+    text = describe_wait(EXAMPLES[code].build_view())
+    assert (condition.problem in text, text.count(condition.cause)) == (True, 1)
 
 
 @pytest.mark.parametrize("sid", [WEB, ""])
@@ -357,11 +401,6 @@ def test_stop_has_not_failed_before_it_was_tried() -> None:
     warnings = [condition for condition in find_conditions(view) if condition.code.is_warning]
     assert [(condition.code, condition.remedy) for condition in warnings] == [(WarningCode.SERVICE_ERROR, "")]
     assert find_request_warnings(view, {WEB: []}) == ()
-
-
-def test_maintenance_waits_for_a_service_from_its_request_on() -> None:
-    view = Example(status={"maintenance": ["node1"]}).build_view()
-    assert WarningCode.BLOCKS_MAINTENANCE in {condition.code for condition in find_conditions(view)}
 
 
 def test_answer_for_the_cluster_only_names_further_services() -> None:
@@ -442,11 +481,3 @@ def test_group_that_is_starting_shows_its_progress() -> None:
     ).build_view()
     assert [member.state for member in view.services["group:it"].members] == ["running", "waiting"]
     assert [it.problem for it in find_conditions(view)] == ["group:it should run on node1, but is not confirmed to run"]
-
-
-@pytest.mark.parametrize("is_switched_off", [False, True])
-def test_node_that_has_shut_down_is_told_from_one_that_was_switched_off(is_switched_off: bool) -> None:
-    heartbeat = {"heartbeat/node1": {"departed": True, "switched_off": is_switched_off}}
-    view = Example(nodes=NODE1_LOST, documents=heartbeat).build_view()
-    (offline,) = (it for it in find_conditions(view) if it.code is WarningCode.NODE_OFFLINE)
-    assert ("has shut down in order" in offline.text) != is_switched_off

@@ -1,12 +1,11 @@
 """The command that is advised for each state of etcd, also for a pair."""
 
 import json
-from dataclasses import replace
 from itertools import product
 from pathlib import Path
 
 import pytest
-from msgspec import structs
+from msgspec.structs import replace
 
 from hacore.admin.api import status_reader
 from hacore.admin.api.cluster import Planner
@@ -17,17 +16,18 @@ from hacore.admin.explain.etcd_conditions import find_etcd_conditions
 from hacore.admin.explain.request_conditions import warn_of_lost_redundancy
 from hacore.admin.machine.credentials import create_credentials
 from hacore.core.daemons.assignments import NodeDuties
+from hacore.core.documents.node_reports import AUTHORITY_REPORT
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY, SETTINGS
 from hacore.core.documents.shape import ETCD_KEY
 from hacore.core.evidence.observations import EtcdContact, EtcdHealth, EtcdMemberHealth
-from hacore.core.protocol.locks import agent_lock_key
-from hacore.node.config.store_backends import EtcdBackend
-from hacore.node.reports.collectors import AuthorityCollector
+from hacore.node.config.machine import Config
+from hacore.node.config.store_backends import EtcdBackend, StoreBackend
+from hacore.node.reports.collectors import list_plain_collectors
 from hacore_lab.local.sqlite import SqliteBackend
 from tests.support.etcd.stand_in import write_store_config
 from tests.unit.cli.conftest import cluster
 from tests.unit.cli.fake_cluster import NODES, FakeCluster
-from tests.unit.explain.test_conditions import Example
+from tests.unit.explain.test_conditions import LAST_TO_RUN, Example
 
 __all__ = ["cluster"]
 
@@ -44,6 +44,7 @@ COMMANDS = (
     "MTU",
     "timedatectl",
 )
+RECOVERY = [*COMMANDS[:2]]
 PAIR = {PAIR_KEY: True, MEMBERS: NODES[:2]}
 
 
@@ -62,7 +63,7 @@ FENCED_PAIR = fence_pair("fence_ipmilan")
 
 
 def observe(*states: str) -> EtcdHealth:
-    members = [structs.replace(MEMBERS_BY_STATE[state], name=node) for node, state in zip(NODES, states, strict=False)]
+    members = [replace(MEMBERS_BY_STATE[state], name=node) for node, state in zip(NODES, states, strict=False)]
     return EtcdHealth(members, {}, is_listed_by_etcd=False)
 
 
@@ -80,9 +81,9 @@ def list_advice(health: EtcdHealth) -> list[str]:
         ("has_leader has_leader date_rejected_there", ["timedatectl"]),
         ("no_leader mtu mtu", ["MTU"]),
         ("no_leader stalled no_connection", []),
-        ("no_leader no_connection no_connection", ["hacore cluster recover", "hacore cluster restore"]),
-        ("stalled no_connection", ["hacore cluster recover", "hacore cluster restore"]),
-        ("refused refused refused", ["hacore cluster recover", "hacore cluster restore"]),
+        ("no_leader no_connection no_connection", RECOVERY),
+        ("stalled no_connection", RECOVERY),
+        ("refused refused refused", RECOVERY),
     ],
 )
 def test_advice(states: str, advice: list[str]) -> None:
@@ -100,8 +101,8 @@ def test_recover_is_advised_only_if_nothing_else_explains_the_outage() -> None:
         if "hacore cluster recover" in list_advice(health):
             present = [state for state in states if state not in {"no_connection", "refused", "never_started"}]
             assert present in ([], ["no_leader"], ["stalled"])
-            assert "hacore cluster recover" not in list_advice(structs.replace(health, is_listed_by_etcd=True))
-            assert "hacore cluster recover" not in list_advice(structs.replace(health, is_own_certificate_valid=False))
+            assert "hacore cluster recover" not in list_advice(replace(health, is_listed_by_etcd=True))
+            assert "hacore cluster recover" not in list_advice(replace(health, is_own_certificate_valid=False))
 
 
 @pytest.mark.parametrize("is_pair", [False, True])
@@ -120,36 +121,35 @@ def test_status_explains_an_outage(cluster: FakeCluster, monkeypatch: pytest.Mon
 @pytest.mark.parametrize(
     ("example", "voters", "cause"),
     [
-        (Example(documents=FENCED_PAIR), 2, ""),
-        (Example(documents=FENCED_PAIR), 1, "no voting member"),
-        (Example(documents=PAIR), 2, "fence device"),
-        (Example(documents=fence_pair("fence_ipmilan", errors=("wrong password",))), 2, "wrong password"),
-        (Example(documents=fence_pair("fence_ipmilan", "fence_redfish", errors=("timed out", ""))), 2, ""),
-        (Example(documents=fence_pair("fence_ipmilan", "fence_apc", errors=("timed out", ""))), 2, "timed out"),
-        (Example(documents=fence_pair("fence_vmware_rest")), 2, "cover no crash"),
-        (Example(documents=FENCED_PAIR, status={"disarm": {"mode": "freeze", "state": "disarmed"}}), 2, "paused"),
+        (Example(FENCED_PAIR), 2, ""),
+        (Example(FENCED_PAIR), 1, "no voting member"),
+        (Example(PAIR), 2, "fence device"),
+        (Example(fence_pair("fence_ipmilan", errors=("wrong password",))), 2, "wrong password"),
+        (Example(fence_pair("fence_ipmilan", "fence_redfish", errors=("timed out", ""))), 2, ""),
+        (Example(fence_pair("fence_ipmilan", "fence_apc", errors=("timed out", ""))), 2, "timed out"),
+        (Example(fence_pair("fence_vmware_rest")), 2, "cover no crash"),
+        (Example(FENCED_PAIR, status={"disarm": {"mode": "freeze", "state": "disarmed"}}), 2, "paused"),
     ],
 )
 def test_plan_counts_on_a_takeover_only_if_one_is_possible(
     cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, example: Example, voters: int, cause: str
 ) -> None:
     monkeypatch.setattr(status_reader, "read_health", lambda _: observe(*["has_leader"] * voters))
-    lock = {agent_lock_key("node1"): {"owner": "node1", "token": 1, "peers": ["node1"]}}
-    view = replace(example, documents={**example.documents, **lock}).build_view()
+    view = replace(example, documents={**example.documents, **LAST_TO_RUN}).build_view()
     plan = Planner(view.snapshot, cluster.store).node_down("node1")
     assert cause in "".join(plan.warnings)
     assert (plan.is_possible, plan.nodes["proc:web"]) == ((False, "node1") if cause else (True, "node2"))
 
 
 def test_plan_warns_of_a_failing_device_that_the_watchdog_replaces(cluster: FakeCluster) -> None:
-    view = Example(documents={"devices/node2": {"node1": ["wrong password"]}}).build_view()
+    view = Example({"devices/node2": {"node1": ["wrong password"]}}).build_view()
     plan = Planner(view.snapshot, cluster.store).node_down("node1")
     assert (plan.is_possible, "wrong password" in plan.warnings[0]) == (True, True)
 
 
 def test_pair_does_not_fence_a_node_that_it_cannot_switch_off() -> None:
     for errors, advice in ((("",), "hacore node fence"), (("wrong password",), "do not fence")):
-        view = Example(documents=fence_pair("fence_ipmilan", errors=errors)).build_view()
+        view = Example(fence_pair("fence_ipmilan", errors=errors)).build_view()
         assert advice in view.advise_fencing("node1", "")
 
 
@@ -169,26 +169,28 @@ def test_pair_does_not_fence_a_node_that_it_cannot_switch_off() -> None:
 )
 def test_missing_votes_are_warnings(documents: dict[str, object], voters: str, warned: list[str]) -> None:
     health = EtcdHealth([EtcdMemberHealth(name, "", "") for name in voters.split()], {})
-    view = Example(documents=documents, view={"etcd": health}).build_view()
+    view = Example(documents, view={"etcd": health}).build_view()
     assert [f"{it.code} {it.subject}" for it in find_conditions(view)] == warned
     assert [f"{it.code} {it.subject}" for it in warn_of_lost_redundancy(view)] == warned
 
 
 def test_node_of_a_pair_needs_no_other_node_for_its_lease() -> None:
-    view = Example(documents=FENCED_PAIR, view={"extenders": {"node1": ["node1"]}}).build_view()
-    assert [condition.code for condition in find_conditions(view)] == [WarningCode.LEASE_EXTENDED]
+    example = Example(FENCED_PAIR, view={"extenders": {"node1": ["node1"]}})
+    assert [it.code for it in example.list_conditions()] == [WarningCode.LEASE_EXTENDED]
 
 
 @pytest.mark.parametrize(("holders", "warned"), [("", []), ("node1 node2", []), ("node2 removed", ["node2"])])
 def test_copies_of_the_authority_count_on_members(holders: str, warned: list[str]) -> None:
     reports = {f"authority/{node}": node in holders for node in (*NODES, "removed")}
-    assert [condition.subject for condition in find_conditions(Example(documents=reports).build_view())] == warned
+    assert [it.subject for it in Example(reports).list_conditions()] == warned
 
 
 def test_node_reports_its_copy_of_the_authority(tmp_path: Path) -> None:
-    duties = NodeDuties.of_started("node1", ())
-    assert not AuthorityCollector(tmp_path, SqliteBackend()).is_needed(duties, None)
-    collector = AuthorityCollector(tmp_path, EtcdBackend(("https://10.0.0.1:2379",), ca="ca.pem"))
-    assert (collector.is_needed(duties, None), collector.collect(duties)) == (True, False)
+    def collect(store: StoreBackend) -> list[bool | None]:
+        collectors = list_plain_collectors(tmp_path, tmp_path, Config(store=store))
+        return [it.collect(NodeDuties.of_started("node1", ())) for it in collectors if it.report is AUTHORITY_REPORT]
+
+    etcd = EtcdBackend(("https://10.0.0.1:2379",), ca="ca.pem")
+    assert (collect(SqliteBackend()), collect(etcd)) == ([], [False])
     create_credentials(tmp_path, {"node1": ["10.0.0.1"]})
-    assert collector.collect(duties)
+    assert collect(etcd) == [True]
