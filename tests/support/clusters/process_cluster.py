@@ -134,6 +134,10 @@ class Machines:
         lines = (self.directory / "events.jsonl").read_text().split("\n")[:-1]
         return [event for event in map(json.loads, lines) if event["event"] == name]
 
+    def list_resets(self) -> list[str]:
+        """Return the nodes that their watchdogs have reset, in that order."""
+        return [event["node"] for event in self.hardware_events("watchdog_reset")]
+
     def find_processes(self) -> list[int]:
         """Return the living processes of this cluster."""
         return find_processes(self.directory)
@@ -235,6 +239,28 @@ class ProcessCluster(Machines):
         """Run a hacore command, which must succeed."""
         answer = self.run_hacore(*words)
         assert answer.returncode == 0, f"{' '.join(words)}: {answer.stdout}{answer.stderr}{self.format_timeline()}"
+
+    def ask(self, *words: str) -> str:
+        """Return the output of a hacore command."""
+        return self.run_hacore(*words).stdout
+
+    def read_status(self) -> Any:
+        return json.loads(self.ask("status", "--json"))
+
+    def wait_for_output(self, text: str, *words: str) -> None:
+        self.wait_for(repr(text), lambda: text in self.ask(*words))
+
+    def wait_for_start(self, *sids: str) -> None:
+        self.wait_for(f"the start of {sids}", lambda: all(map(self.is_running, sids)))
+
+    def wait_for_failover(self, node: str) -> None:
+        self.wait_for(f"the failover of {node}", lambda: self.has_failed_over(node))
+
+    def kill_until_restart(self, sid: str) -> None:
+        """Kill a service, and wait until it runs again."""
+        killed = self.running_services()[sid]
+        os.kill(killed[1], signal.SIGKILL)
+        self.wait_for("the restart", lambda: self.running_services().get(sid, killed) != killed)
 
     def make_service(self, sid: str, node: str) -> Resource:
         """Return the configuration of a service with an overlap detector, on ``node``."""

@@ -37,4 +37,4 @@ def test_isolated_node_kills_its_services_without_a_reset(tmp_path: Path) -> Non
         assert healthy.items() <= cluster.running_services().items(), cluster.format_timeline()
         assert cluster.detector_events("overlap") == []
         assert "lrm.lost.kill" in {line.get("row") for line in cluster.trace(node, "lrm")}
-        assert cluster.hardware_events("watchdog_reset") == []
+        assert cluster.list_resets() == []

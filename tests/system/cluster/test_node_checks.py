@@ -1,6 +1,5 @@
 """A node check in a cluster of real processes: the check tests a file per node."""
 
-import json
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -26,7 +25,7 @@ def test_service_leaves_a_node_whose_check_fails(cluster: ProcessCluster, tmp_pa
         reports = (cluster.read()[f"checks/node{number}"].value or {} for number in (1, 2, 3))
         return [report.get("gateway", {}).get("state", "") for report in reports]
 
-    cluster.wait_for("the start", lambda: cluster.is_running(SID))
+    cluster.wait_for_start(SID)
     (tmp_path / "node2.down").write_text("no route\n")
     command = f"! cat {tmp_path}/$HACORE_NODE_NAME.down 2> /dev/null # {SECRET}"
     cluster.run_ok("cluster", "rule", "gateway", SID, "--check-command", command, "--check-interval", "0.5")
@@ -37,13 +36,11 @@ def test_service_leaves_a_node_whose_check_fails(cluster: ProcessCluster, tmp_pa
     (tmp_path / "node1.down").write_text("no carrier\n")
     cluster.wait_for("the move", lambda: cluster.is_running(SID) and cluster.status().services[SID].node == "node3")
     reason = "the check gateway fails on node1: no carrier (exit code 1)"
-    status = json.loads(cluster.run_hacore("status", "--json").stdout)
+    status = cluster.read_status()
     assert status["nodes"]["node1"]["checks"] == {"gateway": {"state": "failing", "problem": reason}}
-    assert (
-        'hacore_node_check_passing{check="gateway",node="node1"} 0' in cluster.run_hacore("cluster", "metrics").stdout
-    )
-    cluster.wait_for("the reason", lambda: reason in cluster.run_hacore("why", SID).stdout.partition("It moved")[2])
-    history = cluster.run_hacore("history").stdout
+    assert 'hacore_node_check_passing{check="gateway",node="node1"} 0' in cluster.ask("cluster", "metrics")
+    cluster.wait_for("the reason", lambda: reason in cluster.ask("why", SID).partition("It moved")[2])
+    history = cluster.ask("history")
     assert reason in history
     assert command in history, "it does not look like a secret, so only the traces hide it"
-    assert command in cluster.run_hacore("export").stdout
+    assert command in cluster.ask("export")

@@ -69,10 +69,10 @@ def check_with_tlc(cluster: NamespaceCluster) -> None:
 
 def check_failover(cluster: NamespaceCluster, node: str, fault: Callable[[str], None]) -> None:
     """Check that the node's services fail over in time, and that no other node is reset."""
-    resets = len(cluster.hardware_events("watchdog_reset"))
+    resets = len(cluster.list_resets())
     took_s = cluster.fail_over(node, fault)
     assert took_s < cluster.timing().failover_with_master_s + SLACK_S
-    assert {event["node"] for event in cluster.hardware_events("watchdog_reset")[resets:]} <= {node}
+    assert set(cluster.list_resets()[resets:]) <= {node}
 
 
 def find_standby_node(cluster: NamespaceCluster) -> str:
@@ -85,9 +85,9 @@ def test_failover_of_a_frozen_node_with_the_etcd_leader(cluster: NamespaceCluste
 
 
 def test_failover_after_the_nodes_main_process_was_killed(cluster: NamespaceCluster) -> None:
-    node, resets = find_standby_node(cluster), len(cluster.hardware_events("watchdog_reset"))
+    node, resets = find_standby_node(cluster), len(cluster.list_resets())
     check_failover(cluster, node, cluster.kill_node)
-    assert len(cluster.hardware_events("watchdog_reset")) == resets + 1
+    assert len(cluster.list_resets()) == resets + 1
 
 
 def test_unplugged_node_is_reset_and_rejoins(cluster: NamespaceCluster) -> None:
@@ -114,7 +114,7 @@ def test_clock_jump_would_reset_a_healthy_node(tmp_path: Path) -> None:
     try:
         cluster.start()
         cluster.set_clocks("node1", boottime_s=HOUR_S)
-        cluster.wait_for("node1 to be reset", lambda: cluster.hardware_events("watchdog_reset"))
+        cluster.wait_for("node1 to be reset", cluster.list_resets)
     finally:
         with pytest.raises(AssertionError, match="ResetInTime: node1"):
             cluster.close()
@@ -135,10 +135,10 @@ def test_node_that_receives_nothing_kills_its_services(declared_cluster: Namespa
     node = find_standby_node(cluster)
     number = cluster.nodes.index(node)
     others = [other for other in range(len(cluster.nodes)) if other != number]
-    resets = cluster.hardware_events("watchdog_reset")
+    resets = cluster.list_resets()
     cluster.net.unplug_second(number)
     check_failover(cluster, node, lambda _: cluster.net.drop(number, others))
-    assert cluster.hardware_events("watchdog_reset") == resets
+    assert cluster.list_resets() == resets
 
 
 @pytest.mark.slow
@@ -162,7 +162,7 @@ def test_partitioned_node_is_fenced_over_another_network(tmp_path: Path) -> None
             took_s = cluster.fail_over(node, cluster.unplug)
         assert took_s < cluster.timing().watchdog_s
         assert {name: switch.commands for name, switch in switches.items() if switch.commands} == {node: ["off"]}
-        assert cluster.hardware_events("watchdog_reset") == []
+        assert cluster.list_resets() == []
         assert cluster.detector_events("overlap") == []
 
 
@@ -176,14 +176,14 @@ def test_twenty_failovers_stay_within_the_bound() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])
 def test_loss_of_the_etcd_leader_resets_no_node(cluster: NamespaceCluster, number: signal.Signals) -> None:
-    resets, running = cluster.hardware_events("watchdog_reset"), cluster.running_services()
+    resets, running = cluster.list_resets(), cluster.running_services()
     _, leader = cluster.etcd_leader()
     os.kill(leader, number)
     time.sleep(PAST_WATCHDOG_S)
     if number == signal.SIGSTOP:
         os.kill(leader, signal.SIGCONT)
     cluster.settle()
-    assert cluster.hardware_events("watchdog_reset") == resets
+    assert cluster.list_resets() == resets
     assert cluster.running_services() == running
 
 

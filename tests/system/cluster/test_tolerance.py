@@ -62,7 +62,7 @@ def test_service_that_takes_all_cpu(tmp_path: Path) -> None:
     with closing(HacoreCluster(tmp_path, PRESETS["fast"])) as busy:
         busy.start()
         assert take_all_cpu(Run(busy, 0, 1)) == {"interrupted": 0}
-        assert busy.hardware_events("watchdog_reset") == []
+        assert busy.list_resets() == []
 
 
 @needs("strace")

@@ -38,11 +38,11 @@ def test_unrelated_mount_keeps_no_service_down_at_a_drain_of_real_nodes(tmp_path
         cluster.wait_for("the failover", lambda: are_running_on("node2"))
         warned = {sid: cluster.status().services[sid] for sid in SIDS if sid in unowned_of(cluster.read())}
         assert warned
-        assert f"hacore node dismiss mount:{backup}" in cluster.run_hacore("status").stdout
+        assert f"hacore node dismiss mount:{backup}" in cluster.ask("status")
 
         cluster.run_ok("node", "drain", "node2", "--no-wait")
         cluster.wait_for("the drain", lambda: cluster.status().nodes["node2"] == "maintenance")
-        cluster.wait_for("the other moves", lambda: all(map(cluster.is_running, SIDS)))
+        cluster.wait_for_start(*SIDS)
         assert {sid: cluster.status().services[sid] for sid in warned} == warned
         cluster.run_ok("node", "dismiss", f"mount:{backup}")
         cluster.wait_for("the end of the drain", lambda: are_running_on("node3"))

@@ -22,17 +22,18 @@ from tests.support.clusters.process_cluster import (
     kill_processes,
     run_hacore,
 )
+from tests.system.runtime.running_clusters import (
+    count_events,
+    run_cluster,
+)
 
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[ProcessCluster]:
-    cluster = ProcessCluster(tmp_path, timing={**TIMING, "call_timeout_s": 1.0, "hardware_s": 2.0, "offline_s": 6.0})
-    try:
-        cluster.settle()
+    with run_cluster(
+        tmp_path, timing={**TIMING, "call_timeout_s": 1.0, "hardware_s": 2.0, "offline_s": 6.0}
+    ) as cluster:
         yield cluster
-        assert cluster.detector_events("overlap") == []
-    finally:
-        cluster.close()
 
 
 @pytest.fixture
@@ -77,8 +78,8 @@ def test_clone_is_refused_and_reported(cluster: ProcessCluster, clone: Path) -> 
     cluster.set_power("node1", "on")
     cluster.run_ok("cluster", "resume", "--no-wait")
     cluster.settle()
-    assert "Another machine has tried to run as node1" in cluster.run_hacore("status").stdout
-    assert 'hacore_refused_machines{node="node1"} 1' in cluster.run_hacore("cluster", "metrics").stdout
+    assert "Another machine has tried to run as node1" in cluster.ask("status")
+    assert 'hacore_refused_machines{node="node1"} 1' in cluster.ask("cluster", "metrics")
     findings = json.loads(run_hacore(clone, "doctor", "--json").stdout)
     assert [finding["level"] for finding in findings if finding["code"] == "node_not_registered"] == ["fail"]
 
@@ -113,5 +114,4 @@ def test_replaced_machine_cannot_extend_its_lease(cluster: ProcessCluster) -> No
     registered = cluster.read()["machine/node1"].value
     cluster.store.transact({}, {"machine/node1": {**registered, "instance": "other", "directory": "other"}})
     cluster.wait_for("the refusal", lambda: cluster.read()["refused/node1"].value)
-    events = {line.get("event") for line in cluster.trace("node1", "lrm")}
-    assert "reset_needed" in events
+    assert count_events(cluster, "node1", "reset_needed")

@@ -5,7 +5,6 @@ import re
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 
@@ -16,51 +15,48 @@ from hacore.core.documents.schema import lrm_of, resources_of
 from hacore.node.config.directory import read_members, read_settings
 from hacore_lab.local.demo import SERVICES, TIMING
 from hacore_lab.local.sqlite import SqliteStore, store_path
-from tests.support.clusters.process_cluster import MAX_WAIT_S, PATIENT_TIMING, ROOT, ProcessCluster, run_hacore
+from tests.support.clusters.process_cluster import PATIENT_TIMING, ROOT, ProcessCluster, run_hacore
 from tests.support.needs import needs, needs_priority
+from tests.system.runtime.running_clusters import (
+    WAIT,
+    run_cluster,
+    share_cluster,
+)
 
 WEB = "proc:web"
 DUMMY, AGENT = "ocf:dummy", Path("/usr/lib/ocf/resource.d/heartbeat/Dummy")
+ON_NODE2 = "--node=node2", "--set=agent=heartbeat:Dummy"
 
 
-@pytest.fixture(scope="module")
-def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ProcessCluster]:
-    cluster = ProcessCluster(tmp_path_factory.mktemp("steady"))
-    yield cluster
-    cluster.close()
-
-
-@pytest.fixture
-def cluster(shared_cluster: ProcessCluster) -> Iterator[ProcessCluster]:
-    """A healthy cluster; after the test, no service has run twice."""
-    shared_cluster.settle()
-    yield shared_cluster
-    assert shared_cluster.detector_events("overlap") == []
+shared_cluster = share_cluster()
 
 
 # ------------------------------------------------------------------------------------------------------- failures
 
 
+def check_restart_in_place(cluster: ProcessCluster, before: dict[str, tuple[str, int]]) -> None:
+    """Check that WEB, and no other service, has a new process, on the same node."""
+    after = cluster.running_services()
+    assert after[WEB][0] == before[WEB][0]
+    assert {sid for sid in before | after if before.get(sid) != after.get(sid)} == {WEB}
+
+
+def wait_for_removal(cluster: ProcessCluster, sid: str) -> None:
+    cluster.wait_for("its record to be removed", lambda: sid not in cluster.status().services)
+
+
 def test_killed_service_is_restarted_on_its_node(cluster: ProcessCluster) -> None:
-    node, pid = cluster.running_services()[WEB]
-    others = {sid: where for sid, where in cluster.running_services().items() if sid != WEB}
-    os.kill(pid, signal.SIGKILL)
-    cluster.wait_for("the service to be restarted", lambda: cluster.running_services().get(WEB, ("", pid))[1] != pid)
-    cluster.wait_for("that to be noted", cluster.is_settled)
-    assert cluster.running_services()[WEB][0] == node
-    assert {sid: where for sid, where in cluster.running_services().items() if sid != WEB} == others
+    before = cluster.running_services()
+    cluster.kill_until_restart(WEB)
+    cluster.settle()
+    check_restart_in_place(cluster, before)
 
 
 def test_killed_service_is_restarted_without_polling(tmp_path: Path) -> None:
-    def kill_and_wait(cluster: ProcessCluster) -> None:
-        _, pid = cluster.running_services()[WEB]
-        os.kill(pid, signal.SIGKILL)
-        cluster.wait_for("the restart", lambda: cluster.running_services().get(WEB, ("", pid))[1] != pid)
-
     with closing(ProcessCluster(tmp_path, timing={**PATIENT_TIMING, "monitor_s": 1e5})) as cluster:
         for _ in range(2):  # the new process is watched, too
             cluster.settle()
-            kill_and_wait(cluster)
+            cluster.kill_until_restart(WEB)
 
 
 @needs_priority
@@ -73,8 +69,7 @@ def test_daemons_have_priority_over_services(cluster: ProcessCluster) -> None:
 def test_service_inherits_no_ignored_or_blocked_signal(tmp_path: Path, request: pytest.FixtureRequest) -> None:
     before = signal.signal(signal.SIGQUIT, signal.SIG_IGN)  # as after `&` in a script
     request.addfinalizer(lambda: signal.signal(signal.SIGQUIT, before))
-    with closing(ProcessCluster(tmp_path)) as cluster:
-        cluster.settle()
+    with run_cluster(tmp_path) as cluster:
         cluster.run_ok("add", "proc:plain", "--command", f"echo $$ > {tmp_path}/pid; exec sleep 300")
         status = Path(f"/proc/{int((tmp_path / 'pid').read_text())}/status").read_text()
     masks = re.findall(r"Sig(?:Blk|Ign):\s(\w+)", status)
@@ -83,11 +78,8 @@ def test_service_inherits_no_ignored_or_blocked_signal(tmp_path: Path, request: 
 
 def test_service_is_restarted_by_command(cluster: ProcessCluster) -> None:
     before = cluster.running_services()
-    cluster.run_ok("restart", WEB, "--timeout", str(MAX_WAIT_S / 2))
-    after = cluster.running_services()
-    assert after[WEB][0] == before[WEB][0]
-    assert after[WEB][1] != before[WEB][1]
-    assert {sid for sid in before if before[sid] != after[sid]} == {WEB}
+    cluster.run_ok("restart", WEB, WAIT)
+    check_restart_in_place(cluster, before)
     cluster.wait_for("everything to settle", cluster.is_settled)
 
 
@@ -109,13 +101,13 @@ def test_change_waits_for_a_restart(cluster: ProcessCluster) -> None:
 
 
 def test_change_waits_for_a_restart_after_a_service_was_left_running(cluster: ProcessCluster) -> None:
-    sid, wait = "proc:left", ("--timeout", str(MAX_WAIT_S / 2))
+    sid = "proc:left"
     cluster.run_ok("add", sid, "--node", "node1", "--command", "exec sleep 600")
     cluster.run_ok("remove", sid, "--leave-running")
-    cluster.wait_for("its record to be removed", lambda: sid not in cluster.status().services)
-    assert cluster.run_hacore("add", sid, "--node", "node1", "--command", "exec sleep 601", *wait).returncode == 0
+    wait_for_removal(cluster, sid)
+    cluster.run_ok("add", sid, "--node", "node1", "--command", "exec sleep 601", WAIT)
     cluster.wait_for("the status to show it", lambda: shows_pending_restart(cluster))
-    cluster.run_ok("restart", sid, *wait)
+    cluster.run_ok("restart", sid, WAIT)
     assert not shows_pending_restart(cluster)
     cluster.run_ok("remove", sid, "--stop")
 
@@ -125,7 +117,7 @@ def test_companion_of_a_group_is_stopped_and_started_on_its_own(cluster: Process
     """The advice in docs/reference/service-types.md, for a part that an operator must be able to stop."""
 
     def run(*command: str) -> None:
-        cluster.run_ok(*command, "--timeout", str(MAX_WAIT_S / 2))
+        cluster.run_ok(*command, WAIT)
 
     def count_starts() -> list[int]:
         return [len((tmp_path / name).read_text().split()) for name in ("sql", "extra")]
@@ -152,26 +144,23 @@ def test_companion_of_a_group_is_stopped_and_started_on_its_own(cluster: Process
 
 
 def test_start_order_and_failed_member_are_explained(cluster: ProcessCluster, tmp_path: Path) -> None:
-    def explain() -> str:
-        return cluster.run_hacore("why", "group:g").stdout
-
     settings = [f"--set={name}.command=echo I am {name}; echo $$ > {tmp_path / name}; exec sleep 600" for name in "abc"]
     cluster.run_ok("add", "proc:absent", "--command", "true", "--state", "stopped", "--no-wait")
     members = ("--members", "proc:a,proc:b,proc:c", *settings)
     cluster.run_ok("add", "group:g", "--node", "node1", *members, "--state", "stopped", "--no-wait")
     cluster.run_ok("cluster", "rule", "late", "group:g", "--after", "proc:absent", "--strict")
     cluster.run_ok("start", "group:g", "--no-wait")
-    cluster.wait_for("the rule in the summary", lambda: "after proc:absent" in explain())
+    cluster.wait_for_output("after proc:absent", "why", "group:g")
     assert "cannot start before proc:absent, which is stopped" in cluster.run_hacore("start", "group:g").stderr
     cluster.run_ok("cluster", "rule", "late", "--remove")
-    cluster.run_ok("start", "group:g", "--timeout", str(MAX_WAIT_S / 2))
+    cluster.run_ok("start", "group:g", WAIT)
 
     os.kill(int((tmp_path / "b").read_text()), signal.SIGKILL)
-    cluster.wait_for("the restart", lambda: "Unexpected exits so far: 1" in explain())
-    cluster.wait_for("the history's entry", lambda: "proc:b of group:g" in cluster.run_hacore("history").stdout)
-    assert cluster.run_hacore("history").stdout.count("proc:b of group:g failed on node1") == 1
+    cluster.wait_for_output("Unexpected exits so far: 1", "why", "group:g")
+    cluster.wait_for_output("proc:b of group:g", "history")
+    assert cluster.ask("history").count("proc:b of group:g failed on node1") == 1
     assert "member of group:g" in cluster.run_hacore("why", "proc:b").stderr
-    output = cluster.run_hacore("logs", "group:g").stdout
+    output = cluster.ask("logs", "group:g")
     assert [output.count(f"I am {name}") for name in "abc"] == [1, 2, 2]
     cluster.run_ok("remove", "group:g", "--stop")
     cluster.run_ok("remove", "proc:absent")
@@ -179,7 +168,7 @@ def test_start_order_and_failed_member_are_explained(cluster: ProcessCluster, tm
 
 @pytest.mark.slow
 def test_dependent_on_another_node_stops_first_and_restarts(cluster: ProcessCluster, tmp_path: Path) -> None:
-    log, wait = tmp_path / "log", ("--timeout", str(MAX_WAIT_S / 2))
+    log = tmp_path / "log"
 
     def await_starts(count: int) -> None:
         cluster.wait_for("the dependent's start", lambda: log.read_text().count("+client") == count)
@@ -187,20 +176,20 @@ def test_dependent_on_another_node_stops_first_and_restarts(cluster: ProcessClus
     for name, node in {"server": "node1", "client": "node2"}.items():
         command = f"trap 'echo -{name} >> {log}; exit' TERM; echo $$ > {tmp_path / name}; echo +{name} >> {log}"
         rule = ("--requires", "proc:server") if name == "client" else ()
-        cluster.run_ok("add", f"proc:{name}", "--node", node, "--command", f"{command}; sleep 600 & wait", *wait, *rule)
+        cluster.run_ok("add", f"proc:{name}", "--node", node, "--command", f"{command}; sleep 600 & wait", WAIT, *rule)
     await_starts(1)
-    cluster.run_ok("restart", "proc:server", *wait)
+    cluster.run_ok("restart", "proc:server", WAIT)
     await_starts(2)
     assert log.read_text().split()[2:] == ["-client", "-server", "+server", "+client"]
     os.kill(int((tmp_path / "server").read_text()), signal.SIGKILL)
     await_starts(3)
-    cluster.wait_for("the reason", lambda: "restarts with proc:server" in cluster.run_hacore("history").stdout)
+    cluster.wait_for_output("restarts with proc:server", "history")
     for sid in ("proc:client", "proc:server"):
         cluster.run_ok("remove", sid, "--stop")
 
 
 def shows_pending_restart(cluster: ProcessCluster) -> bool:
-    text = cluster.run_hacore("status").stdout
+    text = cluster.ask("status")
     return "wait for a restart" in text or "restart requested" in text
 
 
@@ -208,37 +197,37 @@ def test_service_left_running_is_not_added_elsewhere(cluster: ProcessCluster, tm
     sid, pids = "proc:left", tmp_path / "pids"
     command = f"echo $$ >> {pids}; exec sleep 600"
     cluster.run_ok("add", sid, "--node", "node1", "--command", command)
-    cluster.wait_for("the service to be started", lambda: cluster.is_running(sid))
+    cluster.wait_for_start(sid)
     cluster.run_ok("remove", sid, "--leave-running")
-    cluster.wait_for("its record to be removed", lambda: sid not in cluster.status().services)
+    wait_for_removal(cluster, sid)
     refused = cluster.run_hacore("add", sid, "--node", "node2", "--command", command)
     assert refused.returncode == 1
     assert f"{sid} already runs on node1" in refused.stderr
     assert sid not in resources_of(cluster.read())
     (pid,) = map(int, pids.read_text().split())
     os.kill(pid, signal.SIGTERM)
-    cluster.wait_for("its record to be removed", lambda: sid not in cluster.status().services)
+    wait_for_removal(cluster, sid)
     cluster.run_ok("add", sid, "--node", "node2", "--command", command)
-    cluster.wait_for("the service to be started on node2", lambda: cluster.is_running(sid))
+    cluster.wait_for_start(sid)
     cluster.run_ok("remove", sid, "--stop")
 
 
 @needs(str(AGENT))
 def test_status_shows_why_a_service_stays_new(cluster: ProcessCluster, tmp_path: Path) -> None:
     sid, secret = "ocf:unchecked", tmp_path / "secret"
-    settings = "--set", "agent=heartbeat:Dummy", "--set", f"parameters.state={tmp_path}/state"
-    cluster.run_hacore("add", sid, "--node", "node2", *settings, "--set", f"parameters.fake.file={secret}", "--no-wait")
+    settings = f"--set=parameters.state={tmp_path}/state", f"--set=parameters.fake.file={secret}"
+    cluster.run_hacore("add", sid, *ON_NODE2, *settings, "--no-wait")
     # The error of its own node comes first, once that has reported.
     reason = re.compile(f"may run on node1, node3.* the check of {sid} fails on node2: cannot read the secret")
-    cluster.wait_for("the reason", lambda: reason.search(" ".join(cluster.run_hacore("status").stdout.split())))
+    cluster.wait_for("the reason", lambda: reason.search(" ".join(cluster.ask("status").split())))
     cluster.run_ok("remove", sid, "--leave-running")
 
 
 @needs(str(AGENT))
 def test_service_is_not_changed_to_one_that_runs_elsewhere(cluster: ProcessCluster, tmp_path: Path) -> None:
     sid, old, taken = "ocf:changed", tmp_path / "old", tmp_path / "taken"
-    cluster.run_ok("add", sid, "--node", "node2", "--set", "agent=heartbeat:Dummy", "--set", f"parameters.state={old}")
-    cluster.wait_for("the agent's service to be started", lambda: cluster.is_running(sid))
+    cluster.run_ok("add", sid, *ON_NODE2, f"--set=parameters.state={old}")
+    cluster.wait_for_start(sid)
     before = resources_of(cluster.read())[sid]
     taken.touch()  # the nodes share their files, so the agent finds this instance on each of them
     refused = cluster.run_hacore("set", sid, "--set", f"parameters.state={taken}", "--restart", "now")
@@ -252,14 +241,12 @@ def test_service_is_not_changed_to_one_that_runs_elsewhere(cluster: ProcessClust
 @needs(str(AGENT))
 def test_changed_parameter_leaves_no_old_instance(cluster: ProcessCluster, tmp_path: Path) -> None:
     old, new, newest = (tmp_path / name for name in ("old", "new", "newest"))
-    cluster.run_ok(
-        "add", DUMMY, "--node", "node2", "--set", "agent=heartbeat:Dummy", "--set", f"parameters.state={old}"
-    )
+    cluster.run_ok("add", DUMMY, *ON_NODE2, f"--set=parameters.state={old}")
     cluster.wait_for("the agent's service to be started", lambda: old.exists() and cluster.is_running(DUMMY))
     cluster.run_ok("set", DUMMY, "--set", f"parameters.state={new}", "--restart", "now", "--no-wait")
     cluster.wait_for("the restart", new.exists)
     assert not old.exists()
-    cluster.wait_for("its start to be recorded", lambda: cluster.is_running(DUMMY))
+    cluster.wait_for_start(DUMMY)
     cluster.run_ok("set", DUMMY, "--set", f"parameters.state={newest}")
     cluster.run_ok("remove", DUMMY, "--stop")
     assert not new.exists()
@@ -269,8 +256,7 @@ def test_changed_parameter_leaves_no_old_instance(cluster: ProcessCluster, tmp_p
 @needs(str(AGENT))
 def test_ocf_service_is_restarted_after_it_was_killed(cluster: ProcessCluster, tmp_path: Path) -> None:
     state = tmp_path / "state"
-    configured = ("agent=heartbeat:Dummy", f"parameters.state={state}")
-    cluster.run_ok("add", DUMMY, "--node", "node2", *(argument for each in configured for argument in ("--set", each)))
+    cluster.run_ok("add", DUMMY, *ON_NODE2, f"--set=parameters.state={state}")
     try:
         cluster.wait_for("the agent's service to be started", state.exists)
         for _ in range(2):
@@ -307,7 +293,7 @@ def test_lrm_is_restarted_and_its_services_run_on(cluster: ProcessCluster) -> No
 def test_service_moves_by_command(cluster: ProcessCluster, options: tuple[str, ...]) -> None:
     node, pid = cluster.running_services()[WEB]
     target = next(other for other in cluster.nodes if other != node)
-    cluster.run_ok("move", WEB, target, *options, "--timeout", str(MAX_WAIT_S / 2))
+    cluster.run_ok("move", WEB, target, *options, WAIT)
     assert cluster.running_services()[WEB][0] == target
     assert cluster.running_services()[WEB][1] != pid
     assert resources_of(cluster.read())[WEB].node == target
@@ -323,7 +309,7 @@ def test_python_example_of_the_readme_moves_a_service(cluster: ProcessCluster, t
 
 
 def test_service_stops_by_command_and_starts_by_its_state(cluster: ProcessCluster) -> None:
-    cluster.run_ok("stop", WEB, "--timeout", str(MAX_WAIT_S / 2))
+    cluster.run_ok("stop", WEB, WAIT)
     assert WEB not in cluster.running_services()
     assert resources_of(cluster.read())[WEB].state == "stopped"
     cluster.wait_for("that to be settled", cluster.is_settled)
@@ -347,13 +333,13 @@ def test_service_that_cannot_start_is_retried_until_it_can(cluster: ProcessClust
     words = (f"{sid} could not be started on any node", "/does/not/exist")
     cluster.wait_for(
         "the reason, once the next node has tried",
-        lambda: all(word in cluster.run_hacore("status").stdout for word in words),
+        lambda: all(word in cluster.ask("status") for word in words),
     )
     fixed = cluster.make_service(sid, cluster.status().services[sid].node)
     cluster.configure({sid: fixed})
     cluster.wait_for("it to run", cluster.is_settled)
     cluster.run_ok("stop", sid)
-    cluster.wait_for("it to be stopped", lambda: record_state(cluster, sid) == "stopped")
+    cluster.wait_for("it to be stopped", lambda: cluster.status().services[sid].state == "stopped")
     cluster.run_ok("remove", sid)
     cluster.wait_for("it to be forgotten", cluster.is_settled)
 
@@ -374,22 +360,17 @@ def test_add_fails_with_the_cause(cluster: ProcessCluster, options: tuple[str, .
     assert (added.returncode, added.stdout, cause in added.stderr) == (1, "", True), added.stderr
 
 
-def record_state(cluster: ProcessCluster, sid: str) -> str:
-    record = cluster.status().services.get(sid)
-    return record.state if record else "none"
-
-
 def test_maintenance_drains_a_node_and_returns_its_services(cluster: ProcessCluster) -> None:
     before = cluster.running_services()
     node = before[WEB][0]
     there = {sid for sid in before if before[sid][0] == node}
-    cluster.run_ok("node", "drain", node, "--timeout", str(MAX_WAIT_S / 2))
-    cluster.wait_for("the services to run elsewhere", lambda: cluster.has_failed_over(node))
+    cluster.run_ok("node", "drain", node, WAIT)
+    cluster.wait_for_failover(node)
     during = cluster.running_services()
     assert {sid for sid in before if before[sid] != during[sid]} == there
     cluster.wait_for("the node's watchdog to be closed", lambda: cluster.host_status()[node]["watchdog_s"] is None)
     assert lrm_of(cluster.read(), node).mode == "maintenance"
-    cluster.run_ok("node", "resume", node, "--timeout", str(MAX_WAIT_S / 2))
+    cluster.run_ok("node", "resume", node, WAIT)
     cluster.wait_for("the services to come back", cluster.is_settled)
     after = cluster.running_services()
     assert {sid for sid in after if after[sid][0] == node} == there
@@ -399,11 +380,11 @@ def test_disarmed_cluster_has_no_watchdog_and_its_services_run_on(cluster: Proce
     before = cluster.running_services()
     busy = {node for node, _ in before.values()}
     assert all(cluster.host_status()[node]["watchdog_s"] for node in busy)
-    cluster.run_ok("cluster", "pause", "--timeout", str(MAX_WAIT_S / 2))
+    cluster.run_ok("cluster", "pause", WAIT)
     assert {machine["watchdog_s"] for machine in cluster.host_status().values()} == {None}
     assert {record.state for record in cluster.status().services.values()} == {"freeze"}
     assert cluster.running_services() == before
-    cluster.run_ok("cluster", "resume", "--timeout", str(MAX_WAIT_S / 2))
+    cluster.run_ok("cluster", "resume", WAIT)
     cluster.wait_for("the services to thaw", cluster.is_settled)
     assert cluster.running_services() == before
     assert all(cluster.host_status()[node]["watchdog_s"] for node in busy)
@@ -425,11 +406,8 @@ def test_stopped_cluster_leaves_no_process_and_can_be_started_again(cluster: Pro
 
 def test_second_cluster_in_a_directory_is_refused(cluster: ProcessCluster) -> None:
     before = cluster.running_services()
-    second = cluster.run_hacore("local", "up")
-    assert second.returncode == 1
-    pid = cluster.up_processes[-1].pid
-    assert second.stderr == f"hacore: a local cluster already runs in {cluster.directory} (pid {pid})\n"
-    assert second.stdout == ""
+    message = f"hacore: a local cluster already runs in {cluster.directory} (pid {cluster.up_processes[-1].pid})\n"
+    check_refusal(cluster.run_hacore("local", "up"), message)
     assert cluster.running_services() == before
 
 

@@ -1,7 +1,6 @@
 """Which members of a group a real node stops as second copies, and how its searches get along with workers."""
 
 import threading
-import time
 
 import pytest
 
@@ -10,7 +9,8 @@ from hacore.core.protocol.requests import FindCopies, Job, StopCopy
 from hacore.node.runtime.service_searches import CopyFinder
 from hacore_lab.testing import ServiceCalls
 from tests.support.waiting import wait_until
-from tests.system.runtime.test_groups import CONFIG, NAMES, SID, Node, make_group, node
+from tests.system.runtime.test_groups import CONFIG, NAMES, SID, make_group, node
+from tests.system.runtime.worker_node import WorkerNode
 
 __all__ = ["node"]
 
@@ -23,7 +23,7 @@ def wake() -> threading.Event:
 
 
 @pytest.fixture
-def finder(node: Node, wake: threading.Event) -> CopyFinder:
+def finder(node: WorkerNode, wake: threading.Event) -> CopyFinder:
     return CopyFinder(node.workers, wake, shares_machine=False)
 
 
@@ -33,27 +33,25 @@ def search(finder: CopyFinder, job: Job = JOB, *own: Job) -> str:
 
 
 def await_outcome(finder: CopyFinder) -> str:
-    while not (outcomes := finder.find(FindCopies((), ()))):
-        time.sleep(0.01)
-    return outcomes[0].code
+    return wait_until(lambda: finder.find(FindCopies((), ())))[0].code
 
 
 @pytest.mark.parametrize("code", [1, 2, 5, 6, 7])
-def test_failing_monitor_shows_no_copy(node: Node, finder: CopyFinder, wake: threading.Event, code: int) -> None:
+def test_failing_monitor_shows_no_copy(node: WorkerNode, finder: CopyFinder, wake: threading.Event, code: int) -> None:
     node.write("monitor-ip", code)
     assert search(finder) == "absent"
     assert not wake.is_set()
 
 
-def test_failing_monitor_does_not_show_the_end_of_a_copy(node: Node, finder: CopyFinder) -> None:
-    node.write("up-db", "")
+def test_failing_monitor_does_not_show_the_end_of_a_copy(node: WorkerNode, finder: CopyFinder) -> None:
+    node.write("up-db")
     assert search(finder) == "running"
     node.write("monitor-db", 2)
     assert search(finder) == "running"
 
 
-def test_copy_of_a_removed_service_is_forgotten(node: Node, finder: CopyFinder) -> None:
-    node.write("up-db", "")
+def test_copy_of_a_removed_service_is_forgotten(node: WorkerNode, finder: CopyFinder) -> None:
+    node.write("up-db")
     assert search(finder) == "running"
     node.write("monitor-db", 2)
     for sids, code in (([SID], "running"), ([], "absent")):
@@ -62,24 +60,23 @@ def test_copy_of_a_removed_service_is_forgotten(node: Node, finder: CopyFinder) 
         assert search(finder) == code
 
 
-def test_copy_that_a_worker_has_stopped_is_forgotten(node: Node, finder: CopyFinder) -> None:
-    node.write("up-db", "")
+def test_copy_that_a_worker_has_stopped_is_forgotten(node: WorkerNode, finder: CopyFinder) -> None:
+    node.write("up-db")
     assert search(finder) == "running"
     assert node.run("request_stop").code == "success"
     node.write("monitor-db", 2)
     assert search(finder) == "absent"
 
 
-def test_members_stop_in_reverse_order_until_one_survives(node: Node, finder: CopyFinder) -> None:
-    for name in NAMES:
-        node.write(f"up-{name}", "")
+def test_members_stop_in_reverse_order_until_one_survives(node: WorkerNode, finder: CopyFinder) -> None:
+    node.set_running(*NAMES)
     node.write("stop-disk", 0)
     finder.stop(StopCopy(JOB, ()))
     assert await_outcome(finder) == "stuck"
-    assert (node.home / "calls").read_text() == "stop db\nstop disk\n"
+    assert node.calls() == "stop db, stop disk"
 
 
-def test_former_member_of_a_running_group_is_no_copy(node: Node, finder: CopyFinder) -> None:
+def test_former_member_of_a_running_group_is_no_copy(node: WorkerNode, finder: CopyFinder) -> None:
     node.run("started")
     other = Job("copy", "group:other", "stopped", make_group("db"))
     assert search(finder, other) == "running"
@@ -87,15 +84,15 @@ def test_former_member_of_a_running_group_is_no_copy(node: Node, finder: CopyFin
 
 
 @pytest.mark.parametrize("kills", [False, True], ids=["start", "kill"])
-def test_hanging_search_delays_nothing(node: Node, finder: CopyFinder, *, kills: bool) -> None:
-    node.write("hang-monitor-slow", "")
+def test_hanging_search_delays_nothing(node: WorkerNode, finder: CopyFinder, *, kills: bool) -> None:
+    node.write("hang-monitor-slow")
     finder.find(FindCopies((Job("copy", SID, "stopped", make_group("ip", "slow", monitor_timeout_s=1000)),), ()))
     wait_until((node.home / "level").exists)
     assert node.kill() if kills else node.run("started").code == "success"
     assert await_outcome(finder) == "unknown"
 
 
-def test_command_that_was_left_running_is_stopped(node: Node, finder: CopyFinder) -> None:
+def test_command_that_was_left_running_is_stopped(node: WorkerNode, finder: CopyFinder) -> None:
     job = Job("copy", "proc:left", "stopped", {"command": "sleep 100"})
     ServiceCalls(node.home, "node1").start(job.sid, job.config)
     assert search(finder, job) == "running"

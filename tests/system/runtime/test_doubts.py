@@ -1,156 +1,89 @@
 """An examination, a kill or a barrier that fails or is incomplete never counts as passed.
 
-test_reset_decision.py and test_service_killer.py have the cases in which the examination or an agent hangs.
+tests/unit/runtime/test_kill_verdict.py has the cases that need no real driver, file or process.
 """
 
-import threading
-from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
 
-from hacore.core.evidence.observations import Observations, Processes, Unknown
-from hacore.core.operations.driver import Containment, NotInstalledError
-from hacore.core.protocol.requests import EndOrphans, FindResetReasons, Job, KillServices, Start
+from hacore.core.evidence.observations import Unknown
+from hacore.core.protocol.requests import EndOrphans
 from hacore.linux import disk_flush, procfs, shared_storage
-from hacore.linux.clock import now_s
 from hacore.services import pending_writes
-from hacore.services.proc import ProcessDriver
 from hacore.services.service_processes import service_file
-from tests.system.runtime.test_reset_decision import DECLARED, find_reasons
-from tests.system.runtime.test_service_killer import Node
+from tests.system.runtime.worker_node import DECLARED, WorkerNode
 
 LOCAL = replace(DECLARED, shared_storage=False)
-
-
-@pytest.fixture
-def node(tmp_path: Path) -> Iterator[Node]:
-    node = Node(tmp_path)
-    yield node
-    node.workers.trace.close()
-
-
-def kill(node: Node, *jobs: Job, within_s: float = 60.0) -> bool:
-    return node.killer.kill(KillServices(jobs, now_s() + within_s))
-
-
-def fail_listing() -> list[int]:
-    raise OSError("too many open files")
 
 
 # ------------------------------------------------------------------------------------------------------ containment
 
 
 @pytest.mark.parametrize("suffix", [".started", ".footprint"])
-def test_unreadable_record_requires_a_reset(node: Node, suffix: str) -> None:
+def test_unreadable_record_requires_a_reset(node: WorkerNode, suffix: str) -> None:
     node.workers.started.write(LOCAL.sid, LOCAL.config)
-    assert find_reasons(node, LOCAL) == ()
+    assert node.find_reasons(LOCAL) == ()
     service_file(node.home, LOCAL.sid, suffix).write_text("x")
-    (reason,) = find_reasons(node, LOCAL)
+    (reason,) = node.find_reasons(LOCAL)
     assert "its check failed" in reason
 
 
-def test_unfinished_start_without_a_record_requires_a_reset(node: Node) -> None:
-    node.workers.unfinished[LOCAL.sid] = Start(LOCAL.sid, LOCAL.config)
-    assert find_reasons(node) == ("proc:it is not declared safe to kill",)
-
-
-def test_service_is_also_examined_as_it_was_started(node: Node) -> None:
+def test_service_is_also_examined_as_it_was_started(node: WorkerNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("OCF_ROOT")
     job = replace(LOCAL, sid="ocf:it", config={"agent": "heartbeat:IPaddr2", "parameters": {"ip": "192.0.2.1"}})
-    assert find_reasons(node, job) == ()
+    assert node.find_reasons(job) == ()
     node.workers.started.write(job.sid, {"agent": "unknown:agent"})
-    (reason,) = find_reasons(node, job)
+    (reason,) = node.find_reasons(job)
     assert "no kernel check" in reason
 
 
-def test_veto_without_a_reason_requires_a_reset(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(ProcessDriver, "check_containment", lambda *_: Containment(False, ""))
-    assert find_reasons(node, LOCAL) == ("proc:it is not contained: its driver gives no reason",)
+def test_service_without_a_driver_is_neither_contained_nor_killed(node: WorkerNode) -> None:
+    job = replace(LOCAL, sid="future:it")
+    assert not node.kill_all(job)
+    (reason,) = node.find_reasons(job)
+    assert reason.startswith("future:it may not be contained: its check failed")
 
 
-def test_software_that_is_missing_after_a_start_requires_a_reset(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    def check_containment(*_: object) -> Containment:
-        raise NotInstalledError("not installed")
-
-    monkeypatch.setattr(ProcessDriver, "check_containment", check_containment)
-    assert find_reasons(node, LOCAL) == ()
-    node.workers.started.write(LOCAL.sid, LOCAL.config)
-    assert find_reasons(node, LOCAL) == ("proc:it may not be contained: its check failed: not installed",)
-
-
-def test_storage_that_cannot_be_examined_requires_a_reset(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_storage_that_cannot_be_examined_counts_against_writers(
+    node: WorkerNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(shared_storage, "SYSFS", node.home / "unmounted")
-    (reason,) = find_reasons(node, DECLARED)
-    assert "storage that cannot be examined" in reason
+    assert (node.find_reasons(LOCAL), node.kill_all(LOCAL), node.kill_all(DECLARED)) == ((), True, False)
+    (reason,) = node.find_reasons(DECLARED)
+    assert reason.startswith("proc:it may have pending writes to storage that cannot be examined")
 
 
 # ------------------------------------------------------------------------------------------------------------- kill
 
 
-def test_evidence_is_not_killed_while_the_reason_for_a_reset_cannot_be_saved(node: Node) -> None:
-    assert kill(node, LOCAL)
-    (node.home / "reset-reasons").mkdir()
-    assert node.killer.find_reset_reasons(FindResetReasons((), 0.0, ("marked",))) == ("marked",)
-    assert not kill(node, LOCAL)
-    assert find_reasons(node) == ("marked",)
+def test_nothing_has_ended_while_processes_cannot_be_listed(node: WorkerNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert (node.kill_all(), node.killer.end_orphans(EndOrphans())) == (True, True)
+    monkeypatch.setattr(procfs, "pids", Mock(side_effect=OSError("too many open files")))
+    assert (node.kill_all(), node.killer.end_orphans(EndOrphans())) == (False, False)
 
 
-def test_nothing_has_ended_while_processes_cannot_be_listed(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert (kill(node), node.killer.end_orphans(EndOrphans())) == (True, True)
-    monkeypatch.setattr(procfs, "pids", fail_listing)
-    assert (kill(node), node.killer.end_orphans(EndOrphans())) == (False, False)
-
-
-def test_kill_does_not_count_during_a_package_upgrade(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    """tests/system/drivers/test_package_upgrades.py shows with the real dpkg when a service is being upgraded."""
-    monkeypatch.setattr("hacore.core.operations.service.is_upgrading", lambda *_: True)
-    assert not kill(node, LOCAL)
-    assert find_reasons(node, LOCAL) == ("proc:it is not contained: a package upgrade may start it again",)
-
-
-def test_kill_fails_without_the_driver(node: Node) -> None:
-    assert not kill(node, replace(LOCAL, sid="future:it"))
-
-
-def test_kill_fails_if_the_agent_is_missing_after_a_start(node: Node) -> None:
+def test_kill_fails_if_the_agent_is_missing_after_a_start(node: WorkerNode) -> None:
     job = replace(LOCAL, sid="ocf:it", config={"agent": "no:such"})
-    assert kill(node, job)
+    assert node.kill_all(job)
     node.workers.started.write(job.sid, job.config)
-    assert not kill(node, job)
-
-
-def test_kill_in_progress_does_not_count_for_further_services(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    may_end = threading.Event()
-
-    def kill_slowly(*_: object) -> Observations:
-        may_end.wait()
-        return [Processes("")]
-
-    monkeypatch.setattr(ProcessDriver, "kill", kill_slowly)
-    assert not kill(node, LOCAL, within_s=0.0)
-    threading.Timer(0.05, may_end.set).start()
-    assert not kill(node, LOCAL, replace(LOCAL, sid="future:it"))  # a new attempt would fail, too
+    assert not node.kill_all(job)
 
 
 # ---------------------------------------------------------------------------------------------------------- storage
 
 
-def test_kill_of_a_writer_fails_if_storage_cannot_be_examined(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(shared_storage, "SYSFS", node.home / "unmounted")
-    assert kill(node, LOCAL)
-    assert not kill(node, DECLARED)
-
-
-def test_unreadable_list_of_earlier_storage_requires_a_reset(node: Node) -> None:
+def test_unreadable_list_of_earlier_storage_requires_a_reset(node: WorkerNode) -> None:
     (node.home / "shared-storage").mkdir()
-    (reason,) = find_reasons(node, DECLARED)
+    (reason,) = node.find_reasons(DECLARED)
     assert "storage that cannot be examined" in reason
 
 
-def test_unreadable_mount_table_requires_a_reset(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unreadable_mount_table_requires_a_reset(node: WorkerNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(procfs, "read_mounts", lambda _: [])
-    (reason,) = find_reasons(node, DECLARED)
+    (reason,) = node.find_reasons(DECLARED)
     assert "cannot read the mount table" in reason
     assert not shared_storage.is_local("/")
 

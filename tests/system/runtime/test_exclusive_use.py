@@ -8,8 +8,9 @@ import pytest
 from hacore.admin.api.store_access import update
 from hacore.core.documents.schema import RESOURCES, Resource
 from tests.support.clusters.process_cluster import SECRET, ProcessCluster
+from tests.system.runtime.worker_node import install_agent
 
-AGENT = """#!/bin/sh
+AGENT = """
 active="$OCF_ROOT/$OCF_RESKEY_vgname.$OCF_RESOURCE_INSTANCE.$OCF_RESKEY_CRM_meta_on_node"
 case $1 in
 start) touch "$active"; basename "$active" >> "$OCF_ROOT/starts";;
@@ -21,10 +22,7 @@ esac
 
 @pytest.fixture
 def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ProcessCluster]:
-    agent = tmp_path / "resource.d/test/volume"
-    agent.parent.mkdir(parents=True)
-    agent.write_text(AGENT)
-    agent.chmod(0o755)
+    install_agent(tmp_path, "volume", AGENT)
     monkeypatch.setenv("OCF_ROOT", str(tmp_path))
     cluster = ProcessCluster(tmp_path)
     yield cluster
@@ -40,15 +38,15 @@ def test_volume_group_is_activated_once_after_a_direct_write(cluster: ProcessClu
     first = {"ocf:owner": volume("node1", "data"), "ocf:changed": volume("node2", "other")}
     update(cluster.store, RESOURCES, lambda _: first)
     cluster.bring_up()
-    cluster.wait_for("both services to start", lambda: all(map(cluster.is_running, first)))
+    cluster.wait_for_start(*first)
     starts = (tmp_path / "starts").read_text()
 
     cluster.configure({"ocf:added": volume("node3", "data"), "ocf:changed": volume("node2", "data", 1)})
     cluster.configure({"ocf:later": volume("node3", "third")})
-    cluster.wait_for("a later service to start", lambda: cluster.is_running("ocf:later"))
+    cluster.wait_for_start("ocf:later")
     assert (tmp_path / "starts").read_text() == f"{starts}third.later.node3\n"
-    assert "ocf:added is held back: ocf:owner manages the volume group data" in cluster.run_hacore("status").stdout
-    assert "ocf:owner" in cluster.run_hacore("why", "ocf:changed").stdout
+    assert "ocf:added is held back: ocf:owner manages the volume group data" in cluster.ask("status")
+    assert "ocf:owner" in cluster.ask("why", "ocf:changed")
 
     cluster.run_ok("remove", "ocf:owner", "--leave-running")
     cluster.wait_for("the search", lambda: "already runs on node1" in cluster.status().held_back["ocf:changed"])

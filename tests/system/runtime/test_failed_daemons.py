@@ -3,21 +3,20 @@
 import os
 import signal
 from collections.abc import Iterator
-from contextlib import closing
 
 import pytest
 
 from hacore.linux.clock import now_s
 from hacore_lab.local.demo import SERVICES, TIMING
 from tests.support.clusters.process_cluster import Event, ProcessCluster
+from tests.system.runtime.running_clusters import (
+    share_cluster,
+)
 
 pytestmark = pytest.mark.timed
 
 
-@pytest.fixture(scope="module")
-def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ProcessCluster]:
-    with closing(ProcessCluster(tmp_path_factory.mktemp("failing"), boot_s=600.0, timing=TIMING)) as cluster:
-        yield cluster
+shared_cluster = share_cluster(boot_s=600.0, timing=TIMING)
 
 
 @pytest.fixture
@@ -74,9 +73,9 @@ def test_services_run_elsewhere_if_killed_daemons_are_not_restarted(cluster: Pro
     os.kill(cluster.host_status()[node]["pid"], signal.SIGSTOP)
     for pid in daemons:
         os.kill(pid, signal.SIGKILL)
-    cluster.wait_for(f"recovery from the loss of {node}", lambda: cluster.has_failed_over(node))
+    cluster.wait_for_failover(node)
     after = cluster.running_services()
     assert {sid for sid in before if before[sid] != after[sid]} == {sid for sid in before if before[sid][0] == node}
-    assert [event["node"] for event in cluster.hardware_events("watchdog_reset")] == [node]
+    assert cluster.list_resets() == [node]
     assert cluster.master().owner != node
     cluster.set_power(node, "on")

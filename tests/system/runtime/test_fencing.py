@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import os
 import threading
-from collections.abc import Iterator
-from contextlib import contextmanager
 from itertools import count
 from pathlib import Path
 from typing import Any
@@ -13,7 +11,6 @@ from typing import Any
 import pytest
 
 from hacore.core.documents.schema import SETTINGS, settings_of
-from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import heartbeat_key
 from hacore.core.protocol.requests import CollectPowerOutcomes, Document, PowerOff, Snapshot
 from hacore.linux.clock import now_s
@@ -22,20 +19,12 @@ from hacore_lab.local.demo import TIMING
 from tests.support.bmc import PASSWORD, attach_bmcs, needs_ipmi
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.fence_agent import write_fence_agent
+from tests.system.runtime.running_clusters import (
+    run_cluster,
+)
 
 LONG_WATCHDOG_TIMING: dict[str, Any] = {**TIMING, "watchdog_s": 30.0, "hardware_s": 10.0, "offline_s": 4.0}
 """Long enough that fencing devices are always faster than the watchdog, even on a busy machine."""
-
-
-@contextmanager
-def running_cluster(path: Path, timing: dict[str, Any]) -> Iterator[ProcessCluster]:
-    cluster = ProcessCluster(path, boot_s=600.0, timing=timing)
-    try:
-        cluster.settle()
-        yield cluster
-        assert cluster.detector_events("overlap") == []
-    finally:
-        cluster.close()
 
 
 def pause_daemons(cluster: ProcessCluster) -> str:
@@ -52,20 +41,13 @@ def master_rows(cluster: ProcessCluster) -> list[str]:
 
 @needs_ipmi
 def test_ipmi_fencing_recovers_services_before_the_lock_expires(tmp_path: Path) -> None:
-    with running_cluster(tmp_path, LONG_WATCHDOG_TIMING) as cluster:
+    with run_cluster(tmp_path, boot_s=600.0, timing=LONG_WATCHDOG_TIMING) as cluster:
         with attach_bmcs(cluster) as switches:
-            assert cluster.run_hacore("node", "device", "node1").stdout.split()[:4] == [
-                "level",
-                "1",
-                "fence_ipmilan",
-                "on",
-            ]
-            node, begin_s = pause_daemons(cluster), now_s()
-            cluster.wait_for("recovery from a power-off", lambda: cluster.has_failed_over(node))
-            took_s = now_s() - begin_s
-        print(f"recovered after {took_s:.1f} s; a lock expires after {Timing(**LONG_WATCHDOG_TIMING).lock_ttl_s:.1f} s")
+            assert " ".join(cluster.ask("node", "device", "node1").split()[:4]) == "level 1 fence_ipmilan on"
+            node = pause_daemons(cluster)
+            cluster.wait_for_failover(node)
         assert "crm.master.take_powered_off_lock" in master_rows(cluster)
-        assert cluster.hardware_events("watchdog_reset") == []
+        assert cluster.list_resets() == []
         assert {name: switch.commands for name, switch in switches.items() if switch.commands} == {node: ["off"]}
         assert cluster.host_status()[node]["power"] == "off"
         traces = b"".join(path.read_bytes() for path in cluster.directory.glob("nodes/*/trace/crm.jsonl"))
@@ -75,12 +57,11 @@ def test_ipmi_fencing_recovers_services_before_the_lock_expires(tmp_path: Path) 
 
 @needs_ipmi
 def test_node_that_has_lost_power_does_not_wait_for_its_lock(tmp_path: Path) -> None:
-    with running_cluster(tmp_path, LONG_WATCHDOG_TIMING) as cluster, attach_bmcs(cluster) as switches:
-        running = cluster.running_services()
-        node = next(where for where, _ in running.values() if where != cluster.master().owner)
+    with run_cluster(tmp_path, boot_s=600.0, timing=LONG_WATCHDOG_TIMING) as cluster, attach_bmcs(cluster) as switches:
+        node = next(where for where, _ in cluster.running_services().values() if where != cluster.master().owner)
         cluster.wait_for("the other nodes to query its BMC", lambda: switches[node].queries >= len(cluster.nodes) - 1)
         cluster.set_power(node, "off")
-        cluster.wait_for("recovery from a loss of power", lambda: cluster.has_failed_over(node))
+        cluster.wait_for_failover(node)
         assert "crm.master.take_powered_off_lock" in master_rows(cluster)
         assert switches[node].commands == []
 
@@ -131,13 +112,13 @@ def test_watchdog_resets_the_node_if_the_fence_agent_hangs(tmp_path: Path, monke
     script = f'[ "$action" = off ] && echo $$ >> {tmp_path}/asked\nexec sleep 1000'
     write_fence_agent(tmp_path / "fence_hangs", script)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
-    with running_cluster(tmp_path, TIMING) as cluster:
+    with run_cluster(tmp_path, boot_s=600.0, timing=TIMING) as cluster:
         for node in cluster.nodes:
             cluster.run_ok("node", "device", node, "fence_hangs")
         assert set(settings_of(cluster.read()).fencing) == set(cluster.nodes)
         node = pause_daemons(cluster)
-        cluster.wait_for("recovery from a reset", lambda: cluster.has_failed_over(node))
-        assert [event["node"] for event in cluster.hardware_events("watchdog_reset")] == [node]
+        cluster.wait_for_failover(node)
+        assert cluster.list_resets() == [node]
         rows = master_rows(cluster)
         assert "crm.master.power_off" in rows
         assert "crm.master.take_agent_lock" in rows

@@ -1,6 +1,5 @@
 """A mounted file server that no service uses stops answering, on real processes and a real FUSE mount."""
 
-import json
 import os
 import signal
 from contextlib import closing
@@ -9,10 +8,8 @@ from unittest.mock import patch
 
 from hacore.core.documents.schema import Resource
 from hacore.core.operations.driver import Config
-from hacore.core.protocol.requests import Job, Outcome, Spawn
+from hacore.core.protocol.requests import Outcome
 from hacore.linux.procfs import read_file
-from hacore.node.runtime.workers import Workers
-from hacore.node.trace.recorder import Trace
 from hacore.services import pending_writes
 from hacore.services.execution import helper_process
 from hacore.services.service_processes import ServiceProcesses
@@ -21,16 +18,16 @@ from tests.support.file_server import mount_file_server
 from tests.support.needs import needs_fuse
 from tests.support.own_namespaces import in_own_namespaces
 from tests.support.waiting import wait_until
+from tests.system.runtime.worker_node import SLEEP, WorkerNode
 
-SID, CONFIG = "proc:writer", {"command": "sleep 1000"}
+pytestmark = needs_fuse
+
+SID = "proc:writer"
 
 
-def run_job(home: Path, state: str, config: Config = CONFIG) -> Outcome:
+def run_job(home: Path, state: str, config: Config = SLEEP) -> Outcome:
     """Return the outcome of one job. Each job gets new workers, as in a new process of the LRM."""
-    workers = Workers("node1", home, Trace(home / "trace", "node1", "lrm"))
-    workers.spawn(Spawn(Job("1", SID, state, config)))
-    wait_until(lambda: not workers.list_jobs())
-    return next(outcome for outcome in workers.peek_outcomes() if outcome.request_id)
+    return WorkerNode(home).run(state, config, SID)
 
 
 def start_and_crash(home: Path) -> None:
@@ -38,7 +35,6 @@ def start_and_crash(home: Path) -> None:
     ServiceProcesses(home, SID).kill()
 
 
-@needs_fuse
 @in_own_namespaces
 def test_next_lrm_reports_no_stop_before_the_flush(tmp_path: Path) -> None:
     server = mount_file_server(tmp_path / "backup")
@@ -56,7 +52,6 @@ def test_next_lrm_reports_no_stop_before_the_flush(tmp_path: Path) -> None:
     assert not [*tmp_path.glob("services/*.flush")]
 
 
-@needs_fuse
 @in_own_namespaces
 def test_flush_is_not_postponed_if_that_cannot_be_recorded(tmp_path: Path) -> None:
     server = mount_file_server(tmp_path / "backup")
@@ -74,7 +69,6 @@ def count_requests() -> int:
     return [read_file(str(path)) for path in Path("/proc").glob("[0-9]*/comm")].count(b"stat\n")
 
 
-@needs_fuse
 @in_own_namespaces
 def test_watch_leaves_one_process_if_its_request_cannot_be_killed(tmp_path: Path) -> None:
     with patch.dict(os.environ, STATFS_HANGS="1"):
@@ -96,11 +90,10 @@ def test_watch_leaves_one_process_if_its_request_cannot_be_killed(tmp_path: Path
 
 
 def list_warnings(cluster: ProcessCluster) -> list[dict[str, str]]:
-    warnings = json.loads(cluster.run_hacore("status", "--json").stdout)["warnings"]
+    warnings = cluster.read_status()["warnings"]
     return [warning for warning in warnings if warning["code"] == "mount_hanging"]
 
 
-@needs_fuse
 @in_own_namespaces
 def test_cluster_warns_restarts_and_moves_after_an_exemption(tmp_path: Path) -> None:
     server = mount_file_server(tmp_path / "backup")
@@ -111,14 +104,12 @@ def test_cluster_warns_restarts_and_moves_after_an_exemption(tmp_path: Path) -> 
         cluster.wait_for("the warning", lambda: len(list_warnings(cluster)) == len(cluster.nodes))
         assert f"`hacore cluster set exempt_mounts={tmp_path}/backup`" in list_warnings(cluster)[0]["remedy"]
 
-        _, pid = cluster.running_services()[SID]
         assert f"{SID} would stay down" in cluster.run_hacore("move", SID, "node2").stderr
-        os.kill(pid, signal.SIGKILL)
-        cluster.wait_for("the restart", lambda: cluster.running_services().get(SID, ("", pid))[1] != pid)
+        cluster.kill_until_restart(SID)
         cluster.run_ok("restart", SID, "--timeout", "120")
         assert cluster.running_services()[SID][0] == "node1"
 
         cluster.run_ok("cluster", "set", f"exempt_mounts={tmp_path}/backup/")
         cluster.wait_for("the end of the warning", lambda: not list_warnings(cluster))
         cluster.run_ok("move", SID, "node2", "--timeout", "120")
-        assert not cluster.hardware_events("watchdog_reset")
+        assert not cluster.list_resets()

@@ -1,140 +1,122 @@
 """Real services that hang: paused processes, and agents whose monitor does not return."""
 
-import json
 import os
 import signal
 import socket
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from hacore.core.daemons.assignments import MAX_PROBES
-from hacore.core.protocol.requests import EXIT_NOTICE, CollectOutcomes, Health, Job, Outcome, Spawn
+from hacore.core.protocol.requests import EXIT_NOTICE, Health
 from hacore.linux import procfs
-from tests.support.clusters.process_cluster import SECRET, ProcessCluster
-from tests.support.store_locations import becomes_true
-from tests.system.runtime.test_groups import CONFIG, SID, Node, make_group, node
+from tests.support.clusters.process_cluster import SECRET
+from tests.support.waiting import wait_until
+from tests.system.runtime.running_clusters import (
+    run_cluster,
+)
+from tests.system.runtime.test_groups import CONFIG, SID, make_group, node
+from tests.system.runtime.worker_node import WorkerNode
 
 __all__ = ["node"]
 
 HANGS = make_group("ip", "disk", "db", monitor_timeout_s=0.3)
 
 
-def run(node: Node, state: str, config: Any = CONFIG, sid: str = SID, **more: Any) -> Outcome:
-    """Run a job, and return its outcome without the notices."""
-    node.write("calls", "")
-    node.workers.spawn(Spawn(Job("1", sid, state, config, **more)))
-    assert becomes_true(lambda: any(outcome.request_id for outcome in node.workers.peek_outcomes()))
-    return next(outcome for outcome in node.workers.collect_outcomes(CollectOutcomes()) if outcome.request_id)
-
-
-def await_health(node: Node, part: str, state: str) -> None:
-    assert becomes_true(lambda: node.workers.supervision.report(SID)[part].state == state)
+def await_health(node: WorkerNode, part: str, state: str) -> None:
+    wait_until(lambda: node.workers.supervision.report(SID)[part].state == state)
 
 
 def make_check(command: str, **more: Any) -> dict[str, Any]:
     return {"command": command, "interval_s": 0.02, "retries": 2, "start_period_s": 1000, **more}
 
 
-@pytest.fixture(autouse=True)
-def end_checks(request: pytest.FixtureRequest) -> Iterator[None]:
-    used = [request.getfixturevalue("node")] if "node" in request.fixturenames else []
-    yield
-    for each in used:
-        each.workers.cancel()
-
-
-def test_group_waits_for_a_member_and_restarts_from_it_when_it_is_unhealthy(node: Node) -> None:
+def test_group_waits_for_a_member_and_restarts_from_it_when_it_is_unhealthy(node: WorkerNode) -> None:
     checks = {"disk": make_check(f"cat {node.home}/ready")}
-    outcome = run(node, "started", checks=checks)
-    assert (outcome.code, node.calls(), outcome.health["ocf:db"]) == (
-        "success",
-        "start ip, start disk",
-        Health("waiting"),
-    )
-    assert (run(node, "watch", checks=checks).code, node.calls()) == ("success", "")
+    outcome = node.run("started", checks=checks)
+    assert (outcome.code, node.calls()) == ("success", "start ip, start disk")
+    assert outcome.health["ocf:db"] == Health("waiting")
+    assert (node.run("watch", checks=checks).code, node.calls()) == ("success", "")
 
-    node.write("ready", "")
+    node.write("ready")
     healthy = Health("healthy")
-    assert becomes_true(
+    wait_until(
         lambda: any((it.code, it.health["ocf:disk"]) == (EXIT_NOTICE, healthy) for it in node.workers.peek_outcomes())
     )
-    outcome = run(node, "watch", checks=checks)
+    outcome = node.run("watch", checks=checks)
     assert (node.calls(), outcome.failed_member, outcome.health) == ("start db", "", {"ocf:disk": healthy})
 
-    (node.home / "ready").unlink()
+    node.remove("ready")
     await_health(node, "ocf:disk", "unhealthy")
-    outcome = run(node, "watch", checks=checks)
+    outcome = node.run("watch", checks=checks)
     assert (node.calls(), outcome.failed_member) == ("stop db, stop disk, start disk", "ocf:disk")
     assert outcome.problem
     assert outcome.problem.reason.startswith("ocf:disk: health check failed: cat: ")
-    assert (run(node, "request_stop").code, node.calls()) == ("success", "stop disk, stop ip")
+    assert (node.run("request_stop").code, node.calls()) == ("success", "stop disk, stop ip")
 
 
 @pytest.mark.slow
-def test_check_that_cannot_be_run_leaves_the_group_alone(node: Node) -> None:
+def test_check_that_cannot_be_run_leaves_the_group_alone(node: WorkerNode) -> None:
     checks = {"ip": make_check("/no/such/program", start_period_s=0), "disk": {"written": "by hand"}}
-    run(node, "started", checks=checks)
+    node.run("started", checks=checks)
     await_health(node, "ocf:ip", "unknown")
-    assert (run(node, "watch", checks=checks).code, node.calls()) == ("success", "start disk, start db")
-    assert run(node, "watch", checks=checks).health["ocf:disk"].state == "unknown"
+    assert (node.run("watch", checks=checks).code, node.calls()) == ("success", "start disk, start db")
+    assert node.run("watch", checks=checks).health["ocf:disk"].state == "unknown"
 
 
 @pytest.mark.slow
-def test_unhealthy_service_stays_broken_until_its_stop_succeeds(node: Node) -> None:
+def test_unhealthy_service_stays_broken_until_its_stop_succeeds(node: WorkerNode) -> None:
     checks = {"": make_check("false", start_period_s=0)}
-    run(node, "started", checks=checks)
+    node.run("started", checks=checks)
     await_health(node, "", "unhealthy")
     node.write("stop-db", 1)
-    assert [run(node, "watch", checks=checks).code for _ in range(2)] == ["unknown", "unknown"]
-    (node.home / "stop-db").unlink()
-    assert (run(node, "watch", checks=checks).code, node.running()) == ("down", set())
+    assert [node.run("watch", checks=checks).code for _ in range(2)] == ["unknown", "unknown"]
+    node.remove("stop-db")
+    assert (node.run("watch", checks=checks).code, node.running()) == ("down", set())
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("end", ["stop", "kill"])
-def test_hanging_check_delays_nothing_and_is_ended(node: Node, end: str) -> None:
+def test_hanging_check_delays_nothing_and_is_ended(node: WorkerNode, end: str) -> None:
     pid_file = node.home / "pid"
-    run(node, "started", checks={"": make_check(f"echo $$ > {pid_file}; exec sleep 1000", timeout_s=1000)})
-    assert becomes_true(lambda: pid_file.exists() and pid_file.read_text() != "")
+    node.run("started", checks={"": make_check(f"echo $$ > {pid_file}; exec sleep 1000", timeout_s=1000)})
+    wait_until(lambda: pid_file.exists() and pid_file.read_text() != "")
     check = procfs.read_process(int(pid_file.read_text()))
     assert check
-    assert node.kill() if end == "kill" else run(node, "request_stop").code == "success"
-    assert becomes_true(lambda: not procfs.is_alive(check))
+    assert node.kill() if end == "kill" else node.run("request_stop").code == "success"
+    wait_until(lambda: not procfs.is_alive(check))
 
 
 @pytest.mark.slow
-def test_slow_stops_of_broken_services_do_not_delay_other_checks(node: Node) -> None:
+def test_slow_stops_of_broken_services_do_not_delay_other_checks(node: WorkerNode) -> None:
     for number in range(MAX_PROBES):
         node.write(f"monitor-s{number}", 1)
-        node.write(f"hang-stop-s{number}", "")
-        node.workers.spawn(Spawn(Job("1", f"ocf:s{number}", "watch", CONFIG["db"])))
-    assert becomes_true(lambda: (node.home / "calls").exists() and node.calls().count("stop") == MAX_PROBES)
+        node.write(f"hang-stop-s{number}")
+        node.spawn("watch", CONFIG["db"], f"ocf:s{number}")
+    wait_until(lambda: (node.home / "calls").exists() and node.calls().count("stop") == MAX_PROBES)
     node.set_running("db")
-    assert run(node, "watch", CONFIG["db"], "ocf:db").sid == "ocf:db"
+    assert node.run("watch", CONFIG["db"], "ocf:db").sid == "ocf:db"
 
 
 @pytest.mark.slow
-def test_service_whose_monitor_keeps_timing_out_is_stopped_and_can_leave(node: Node) -> None:
+def test_service_whose_monitor_keeps_timing_out_is_stopped_and_can_leave(node: WorkerNode) -> None:
     config = HANGS["db"]
-    node.write("hang-monitor-db", "")
+    node.write("hang-monitor-db")
     # A start that no monitor confirms is undone, so that the master can try another node.
-    assert (run(node, "started", config, "ocf:db").code, node.calls()) == ("failed", "stop db, start db, stop db")
-    (node.home / "calls").write_text("")
+    assert (node.run("started", config, "ocf:db").code, node.calls()) == ("failed", "stop db, start db, stop db")
     node.workers.started.write("ocf:db", config)
     node.set_running("db")
-    assert (run(node, "watch", config, "ocf:db").code, node.calls()) == ("down", "stop db")
-    assert run(node, "relocate", config, "ocf:db", target="node2").code == "success"
+    assert (node.run("watch", config, "ocf:db").code, node.calls()) == ("down", "stop db")
+    assert node.run("relocate", config, "ocf:db", target="node2").code == "success"
 
 
 @pytest.mark.slow
-def test_member_whose_monitor_keeps_timing_out_is_stopped(node: Node) -> None:
-    assert run(node, "started", HANGS).code == "success"
-    node.write("hang-monitor-db", "")
-    outcome = run(node, "watch", HANGS)
+def test_member_whose_monitor_keeps_timing_out_is_stopped(node: WorkerNode) -> None:
+    assert node.run("started", HANGS).code == "success"
+    node.write("hang-monitor-db")
+    outcome = node.run("watch", HANGS)
     assert (outcome.code, outcome.failed_member, node.running()) == ("down", "ocf:db", set())
     assert node.calls().startswith("stop db, start db")
 
@@ -142,32 +124,20 @@ def test_member_whose_monitor_keeps_timing_out_is_stopped(node: Node) -> None:
 def test_paused_web_server_is_restarted(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port = listener.getsockname()[1]
-    cluster, pid_file = ProcessCluster(tmp_path), tmp_path / "pid"
-
-    def show() -> Any:
-        return json.loads(cluster.run_hacore("status", "--json").stdout)["services"]["proc:site"]
-
-    try:
-        cluster.bring_up()
+    pid_file = tmp_path / "pid"
+    command = f"echo $$ > {pid_file}; exec {sys.executable} -m http.server {port} --bind 127.0.0.1"
+    check = f"--health-http=http://127.0.0.1:{port}/?{SECRET}", "--health-interval=0.1", "--health-timeout=1"
+    with run_cluster(tmp_path) as cluster:  # it searches the traces for SECRET
         cluster.run_ok(
-            *(
-                "add",
-                "proc:site",
-                "--no-wait",
-                "--node",
-                "node1",
-                "--health-http",
-                f"http://127.0.0.1:{port}/?{SECRET}",
-            ),
-            *("--health-interval", "0.1", "--health-timeout", "1", "--health-retries", "2"),
-            *("--command", f"echo $$ > {pid_file}; exec {sys.executable} -m http.server {port} --bind 127.0.0.1"),
+            "add", "proc:site", "--no-wait", "--node=node1", "--command", command, *check, "--health-retries=2"
         )
-        cluster.wait_for("the first check", lambda: cluster.is_running("proc:site"))
+        cluster.wait_for_start("proc:site")
         paused = procfs.read_process(int(pid_file.read_text()))
         assert paused
         os.kill(paused.pid, signal.SIGSTOP)
         cluster.wait_for("the stop", lambda: not procfs.is_alive(paused))
-        cluster.wait_for("the restart", lambda: (it := show())["exits"] and it["health"] == "healthy")
-        assert "health check failed: timed out after 1 s" in cluster.run_hacore("history", "proc:site").stdout
-    finally:
-        cluster.close()  # replays the traces, and searches them for SECRET
+        cluster.wait_for(
+            "the restart",
+            lambda: (it := cluster.read_status()["services"]["proc:site"])["exits"] and it["health"] == "healthy",
+        )
+        assert "health check failed: timed out after 1 s" in cluster.ask("history", "proc:site")

@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Iterator
 from contextlib import closing
-from pathlib import Path
-
-import pytest
 
 from hacore.core.documents.schema import RESOURCES, SETTINGS, STATUS
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY
 from hacore_lab.local.sqlite import store_path
 from tests.support.clusters.process_cluster import ProcessCluster
+from tests.system.runtime.running_clusters import (
+    share_cluster,
+)
 
 NOT_UTF8 = r'"M\udcfcller"'
 """How earlier versions stored text that is not UTF-8. It ended each daemon that wrote it to its trace."""
@@ -28,12 +27,7 @@ STORED_TEXTS = {
 """Whole documents, or members to add to the object that is stored."""
 
 
-@pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[ProcessCluster]:
-    cluster = ProcessCluster(tmp_path)
-    cluster.settle()
-    yield cluster
-    cluster.close()
+shared_cluster = share_cluster()
 
 
 def add_text(cluster: ProcessCluster, key: str, text: str) -> None:
@@ -55,7 +49,7 @@ def test_invalid_and_newer_documents_end_no_daemon(cluster: ProcessCluster) -> N
     for key, text in STORED_TEXTS.items():
         add_text(cluster, key, text)
     cluster.run_ok("add", "proc:later", "--node", "node2", "--command", "exec sleep 1000", "--no-wait")
-    cluster.wait_for("the master to manage the rest", lambda: cluster.is_running("proc:later"))
+    cluster.wait_for_start("proc:later")
     assert [cluster.daemon_pids(node) for node in cluster.nodes] == pids
     assert running.items() <= cluster.running_services().items()
     answer = cluster.run_hacore("status")

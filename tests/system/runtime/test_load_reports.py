@@ -12,8 +12,11 @@ from hacore.core.documents.node_reports import LOAD_REPORT, LoadReport, load_rep
 from hacore.core.documents.schema import RESOURCES, Resource
 from hacore.linux.control_group import find_root
 from hacore.node.reports.usage import read_machine, read_size
-from tests.support.clusters.process_cluster import PATIENT_TIMING, ProcessCluster
+from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.needs import needs_control_groups
+from tests.system.runtime.running_clusters import (
+    QUICK_TIMING,
+)
 
 HELD_BYTES = 100 << 20
 HOLD = shlex.join([sys.executable, "-c", f"import time; held = b'x' * {HELD_BYTES}; time.sleep(1000)"])
@@ -21,7 +24,7 @@ HOLD = shlex.join([sys.executable, "-c", f"import time; held = b'x' * {HELD_BYTE
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[ProcessCluster]:
-    cluster = ProcessCluster(tmp_path, timing={**PATIENT_TIMING, "round_s": 0.3, "monitor_s": 0.5})
+    cluster = ProcessCluster(tmp_path, timing=QUICK_TIMING)
     services = {sid: Resource("node1", config={"command": f"exec {HOLD}"}) for sid in ("proc:a", "proc:b")}
     update(cluster.store, RESOURCES, lambda _: services)
     cluster.bring_up()
@@ -53,9 +56,7 @@ def test_reported_sizes_limit_a_start_and_reported_usage_causes_one_move(cluster
     cluster.run_ok(
         "add", "proc:huge", "--command", "sleep 1000", "--memory", f"{size.maxmem // 1024 + 1}K", "--no-wait"
     )
-    cluster.wait_for(
-        "the warning", lambda: "proc:huge cannot start: it needs" in cluster.run_hacore("status", "--json").stdout
-    )
+    cluster.wait_for_output("proc:huge cannot start: it needs", "status", "--json")
     assert cluster.read()[LOAD_REPORT.key("node1")] == written
 
     cluster.run_ok("cluster", "set", "scheduler=dynamic")

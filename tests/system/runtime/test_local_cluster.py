@@ -1,22 +1,21 @@
 """A local cluster and its nodes as real processes: resets, crashes, power control and restarts."""
 
-import json
 import os
 import signal
 import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from hacore.admin.api.node_queries import ClusterNotRunningError, LocalClusterError, call_cluster
+from hacore.linux.procfs import read_file
+from tests.support.clusters.process_cluster import ROOT, Machines
 from tests.support.waiting import wait_until
-
-ROOT = Path(__file__).parents[3]
 
 CLUSTER_SOURCE = """
 import sys
@@ -73,44 +72,41 @@ kill_descendants(os.getpid())
 """
 
 
-class LocalClusterProcess:
+class LocalClusterProcess(Machines):
     """A local cluster in its own process."""
 
-    def __init__(self, directory: Path) -> None:
-        self.directory = directory
-        self.up_processes: list[subprocess.Popen[str]] = []
-
-    def home(self, node: str) -> Path:
-        return self.directory / "nodes" / node
-
-    def start(self, *nodes: str, init: str = INIT_SOURCE) -> subprocess.Popen[str]:
-        site = subprocess.Popen(
-            [sys.executable, "-c", CLUSTER_SOURCE, str(self.directory), init, *nodes],
-            env=os.environ | {"PYTHONPATH": str(ROOT)},
-            stderr=subprocess.PIPE,
-            text=True,
-        )
+    def start(self, *nodes: str, init: str = INIT_SOURCE) -> subprocess.Popen[bytes]:
+        command = [sys.executable, "-c", CLUSTER_SOURCE, str(self.directory), init, *nodes]
+        with self.stderr_path.open("wb") as complaints:
+            site = subprocess.Popen(command, env=os.environ | {"PYTHONPATH": str(ROOT)}, stderr=complaints)
         self.up_processes.append(site)
         return site
 
     def start_and_wait(self, *nodes: str) -> None:
         """Start the cluster and wait until all nodes are up."""
         for node in nodes:
-            with suppress(FileNotFoundError):
-                (self.home(node) / "up").unlink()
+            (self.home(node) / "up").unlink(missing_ok=True)
         self.start(*nodes)
-        for node in nodes:
-            wait_until((self.home(node) / "up").exists)
-            wait_until(lambda node=node: self.service_pid(node) != 0)  # type: ignore[misc]
+        wait_until(lambda: all((self.home(node) / "up").exists() and self.service_pid(node) for node in nodes))
 
-    def events(self, name: str, node: str | None = None) -> list[dict[str, Any]]:
-        log = self.directory / "events.jsonl"
-        lines = log.read_text().splitlines() if log.exists() else []
-        events = [json.loads(line) for line in lines]
-        return [event for event in events if event["event"] == name and (node is None or event["node"] == node)]
+    def wait_for_boot(self, node: str, number: int) -> None:
+        wait_until(lambda: len(self.events("node_up", node)) == number)
+
+    def tell(self, node: str, order: str) -> None:
+        """Create a file that the node's init looks for."""
+        (self.home(node) / order).touch()
 
     def init_pid(self, node: str) -> int:
-        return int(call_cluster(self.directory, {"do": "status"})["nodes"][node]["pid"] or 0)
+        return int(self.host_status()[node]["pid"] or 0)
+
+    def list_processes(self, node: str) -> list[int]:
+        """Return the living processes of a node, found by their environment."""
+        mark = f"HACORE_NODE={self.home(node)}".encode()
+        return [pid for pid in self.find_processes() if mark in (read_file(f"/proc/{pid}/environ") or b"").split(b"\0")]
+
+    def events(self, name: str, node: str | None = None) -> list[dict[str, Any]]:
+        events = self.hardware_events(name) if (self.directory / "events.jsonl").exists() else []
+        return [event for event in events if node is None or event["node"] == node]
 
     def service_pid(self, node: str) -> int:
         try:
@@ -122,35 +118,12 @@ class LocalClusterProcess:
         """Return when the node's service was last alive, on CLOCK_BOOTTIME, to hundredths of a second."""
         return [float(line) for line in (self.home(node) / "beats").read_text().splitlines()]
 
-    def find_processes(self, *nodes: str) -> list[int]:
-        """Return the living processes of these nodes, found by their environment."""
-        marks = {f"HACORE_NODE={self.home(node).resolve()}".encode() for node in nodes}
-        found = []
-        for entry in Path("/proc").glob("[0-9]*"):
-            with suppress(OSError):
-                if marks.intersection((entry / "environ").read_bytes().split(b"\0")):
-                    found.append(int(entry.name))
-        return found
-
-    def set_power(self, node: str, to: str) -> dict[str, Any]:
-        return call_cluster(self.directory, {"do": "power", "node": node, "to": to})
-
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[LocalClusterProcess]:
-    cluster = LocalClusterProcess(tmp_path / ("a directory with a name too long for sockets " * 3))
-    yield cluster
-    for site in cluster.up_processes:
-        site.kill()
-        site.wait()
-        assert site.stderr is not None
-        site.stderr.close()
-    until = time.monotonic() + 5
-    while left := cluster.find_processes("n1", "n2", "n3"):
-        assert time.monotonic() < until
-        for pid in left:
-            with suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGKILL)
+    (directory := tmp_path / ("a directory with a name too long for sockets " * 3)).mkdir()
+    with closing(LocalClusterProcess(directory, boot_s=0.2)) as cluster:
+        yield cluster
 
 
 def is_alive(pid: int) -> bool:
@@ -160,11 +133,11 @@ def is_alive(pid: int) -> bool:
 @pytest.mark.timed
 def test_expired_watchdog_resets_its_node_and_no_other(cluster: LocalClusterProcess) -> None:
     cluster.start_and_wait("n1", "n2")
-    wait_until(lambda: len(cluster.find_processes("n1")) >= 4)
+    wait_until(lambda: len(cluster.list_processes("n1")) >= 4)
     before = {node: (cluster.init_pid(node), cluster.service_pid(node)) for node in ("n1", "n2")}
-    (cluster.home("n1") / "hang").touch()
+    cluster.tell("n1", "hang")
     wait_until(lambda: cluster.events("watchdog_reset", "n1"))
-    wait_until(lambda: len(cluster.events("node_up", "n1")) == 2)
+    cluster.wait_for_boot("n1", 2)
     assert not is_alive(before["n1"][0])
     assert not is_alive(before["n1"][1])
     assert (cluster.init_pid("n2"), cluster.service_pid("n2")) == before["n2"]
@@ -179,18 +152,18 @@ def test_expired_watchdog_resets_its_node_and_no_other(cluster: LocalClusterProc
 def test_all_nodes_may_be_reset_at_once(cluster: LocalClusterProcess) -> None:
     cluster.start_and_wait("n1", "n2", "n3")
     for node in ("n1", "n2", "n3"):
-        (cluster.home(node) / "hang").touch()
+        cluster.tell(node, "hang")
     for node in ("n1", "n2", "n3"):
-        wait_until(lambda node=node: len(cluster.events("node_up", node)) == 2)  # type: ignore[misc]
+        cluster.wait_for_boot(node, 2)
     assert len(cluster.events("watchdog_reset")) == 3
     assert cluster.events("node_died") == []
 
 
 def test_properly_closed_watchdog_does_not_reset(cluster: LocalClusterProcess) -> None:
     cluster.start_and_wait("n1")
-    assert call_cluster(cluster.directory, {"do": "status"})["nodes"]["n1"]["watchdog_s"] <= 1.0
-    (cluster.home("n1") / "close").touch()
-    wait_until(lambda: call_cluster(cluster.directory, {"do": "status"})["nodes"]["n1"]["watchdog_s"] is None)
+    assert cluster.host_status()["n1"]["watchdog_s"] <= 1.0
+    cluster.tell("n1", "close")
+    wait_until(lambda: cluster.host_status()["n1"]["watchdog_s"] is None)
     time.sleep(1.2)
     assert cluster.events("watchdog_reset") == []
     assert is_alive(cluster.service_pid("n1"))
@@ -202,7 +175,7 @@ def test_services_die_with_a_killed_init(cluster: LocalClusterProcess) -> None:
     for _ in range(3):
         up = len(cluster.events("node_up", "n1"))
         os.kill(cluster.init_pid("n1"), signal.SIGKILL)
-        wait_until(lambda up=up: len(cluster.events("node_up", "n1")) > up)  # type: ignore[misc]
+        cluster.wait_for_boot("n1", up + 1)
         assert not is_alive(services["n1"])
         wait_until(lambda: cluster.service_pid("n1") not in (0, services["n1"]))
         services["n1"] = cluster.service_pid("n1")
@@ -219,36 +192,36 @@ def test_init_that_cannot_be_started_is_tried_again(cluster: LocalClusterProcess
 
 def test_clean_shutdown_lasts_until_it_is_powered_on(cluster: LocalClusterProcess) -> None:
     cluster.start_and_wait("n1", "n2")
-    (cluster.home("n1") / "halt").touch()
+    cluster.tell("n1", "halt")
     wait_until(lambda: cluster.events("node_off", "n1"))
-    wait_until(lambda: cluster.find_processes("n1") == [])
+    wait_until(lambda: cluster.list_processes("n1") == [])
     time.sleep(0.4)
-    status = call_cluster(cluster.directory, {"do": "status"})["nodes"]
+    status = cluster.host_status()
     assert status["n1"] == {"power": "off", "pid": None, "watchdog_s": None}
     assert status["n2"]["power"] == "on"
     with pytest.raises(LocalClusterError, match="n1 is off"):
         cluster.set_power("n1", "reset")
     (cluster.home("n1") / "halt").unlink()
-    assert cluster.set_power("n1", "on") == {"ok": True}
-    wait_until(lambda: len(cluster.events("node_up", "n1")) == 2)
+    cluster.set_power("n1", "on")
+    cluster.wait_for_boot("n1", 2)
 
 
 def test_power_off_is_complete_when_it_is_answered(cluster: LocalClusterProcess) -> None:
     cluster.start_and_wait("n1", "n2")
-    assert cluster.set_power("n1", "off") == {"ok": True}
-    assert cluster.find_processes("n1") == []
-    assert cluster.set_power("n1", "off") == {"ok": True}
+    assert call_cluster(cluster.directory, {"do": "power", "node": "n1", "to": "off"}) == {"ok": True}
+    assert cluster.list_processes("n1") == []
+    cluster.set_power("n1", "off")
     time.sleep(0.4)
     assert len(cluster.events("node_up", "n1")) == 1
     assert cluster.events("watchdog_reset") == cluster.events("node_died") == []
     cluster.set_power("n1", "on")
-    wait_until(lambda: len(cluster.events("node_up", "n1")) == 2)
+    cluster.wait_for_boot("n1", 2)
     init = cluster.init_pid("n1")
-    assert cluster.set_power("n1", "on") == {"ok": True}
+    cluster.set_power("n1", "on")
     assert cluster.init_pid("n1") == init
-    assert cluster.set_power("n1", "reset") == {"ok": True}
+    cluster.set_power("n1", "reset")
     assert not is_alive(init)
-    wait_until(lambda: len(cluster.events("node_up", "n1")) == 3)
+    cluster.wait_for_boot("n1", 3)
     assert len(cluster.events("node_up", "n2")) == 1
 
 
@@ -264,10 +237,8 @@ def test_invalid_requests_are_refused(cluster: LocalClusterProcess) -> None:
 
 def test_second_cluster_in_a_directory_is_refused(cluster: LocalClusterProcess) -> None:
     cluster.start_and_wait("n1")
-    second = cluster.start("n1")
-    assert second.wait(10) == 1
-    assert second.stderr is not None
-    complaint = second.stderr.read()
+    assert cluster.start("n1").wait(10) == 1
+    complaint = cluster.stderr_path.read_text()
     assert f"a local cluster already runs in {cluster.directory} (pid {cluster.up_processes[0].pid})" in complaint
     assert complaint.count("\n") == 1
     assert is_alive(cluster.service_pid("n1"))
@@ -277,15 +248,15 @@ def test_second_cluster_in_a_directory_is_refused(cluster: LocalClusterProcess) 
 def test_shutdown_leaves_nothing_behind(cluster: LocalClusterProcess, stubborn: bool) -> None:
     cluster.start_and_wait("n1", "n2")
     if stubborn:
-        (cluster.home("n1") / "stubborn").touch()
+        cluster.tell("n1", "stubborn")
     (site,) = cluster.up_processes
     site.terminate()
     wait_until(lambda: cluster.events("node_off", "n2"))
     if stubborn:
-        assert cluster.find_processes("n1") != []
+        assert cluster.list_processes("n1") != []
         site.send_signal(signal.SIGINT)  # the second one kills the nodes at once
     assert site.wait(10) == 0
-    assert cluster.find_processes("n1", "n2") == []
+    assert cluster.find_processes() == []
     assert len(cluster.events("node_off")) == (1 if stubborn else 2)
     assert len(cluster.events("cluster_down")) == 1
     assert not (cluster.directory / "cluster.sock").exists()
@@ -294,9 +265,9 @@ def test_shutdown_leaves_nothing_behind(cluster: LocalClusterProcess, stubborn: 
 
 def test_node_without_a_watchdog_is_never_reset(cluster: LocalClusterProcess) -> None:
     cluster.home("n1").mkdir(parents=True)
-    (cluster.home("n1") / "no_watchdog").touch()
+    cluster.tell("n1", "no_watchdog")
     cluster.start_and_wait("n1")
-    status = call_cluster(cluster.directory, {"do": "status"})["nodes"]["n1"]
+    status = cluster.host_status()["n1"]
     assert (status["power"], status["watchdog_s"]) == ("on", None)
 
 
@@ -320,4 +291,4 @@ def test_crashed_cluster_leaves_no_process_behind(cluster: LocalClusterProcess) 
     os.kill(cluster.init_pid("n1"), signal.SIGKILL)
     (site,) = cluster.up_processes
     assert site.wait(10) == 1
-    assert cluster.find_processes("n1", "n2") == []
+    assert cluster.find_processes() == []

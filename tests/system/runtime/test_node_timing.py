@@ -1,32 +1,28 @@
 """A cluster of real processes changes its timing without interrupting a service."""
 
 import json
-from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from hacore.core.documents.schema import SETTINGS, dump, settings_of
 from hacore.node.config.machine import CONFIG_NAME
-from tests.support.clusters.process_cluster import ProcessCluster
+from tests.system.runtime.running_clusters import (
+    count_events,
+    run_cluster,
+)
 
 
 def test_timing_changes_while_services_run(tmp_path: Path) -> None:
-    with closing(ProcessCluster(tmp_path)) as cluster:
-        cluster.settle()
+    with run_cluster(tmp_path) as cluster:
         before = cluster.running_services()
         timing = {**settings_of(cluster.read()).timing, "round_s": 1.5, "hardware_s": 12}
         cluster.run_ok("cluster", "document", SETTINGS, "timing", "--set", json.dumps(timing))
         cluster.run_ok("cluster", "set", "timing.watchdog_timeout=12s", "--timeout", "80")  # waits for all nodes
         cluster.settle()
         assert cluster.running_services() == before, cluster.format_timeline()
-        assert cluster.hardware_events("watchdog_reset") == []
-        assert not [
-            line
-            for node in cluster.nodes
-            for line in cluster.trace(node, "crm")
-            if line.get("event") == "fence_started"
-        ]
+        assert cluster.list_resets() == []
+        assert not any(count_events(cluster, node, "fence_started", "crm") for node in cluster.nodes)
         for daemon in ("watchdog", "crm", "lrm"):
             timings = [line["begin"]["timing"] for line in cluster.trace("node1", daemon) if "begin" in line]
             assert [(timing["round_s"], timing["hardware_s"]) for timing in timings] == [
@@ -38,8 +34,7 @@ def test_timing_changes_while_services_run(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_node_that_could_not_start_again_does_not_restart(tmp_path: Path) -> None:
-    with closing(ProcessCluster(tmp_path)) as cluster:
-        cluster.settle()
+    with run_cluster(tmp_path) as cluster:
         before, lrm = cluster.running_services(), cluster.daemon_pids("node1", "lrm")
         config = cluster.directory / CONFIG_NAME
         config.write_text("half edited")

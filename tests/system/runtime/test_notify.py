@@ -2,6 +2,7 @@
 
 import json
 import time
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -11,13 +12,11 @@ from hacore.node.config.machine import CONFIG_NAME
 from hacore.node.reports import log
 from hacore.node.reports.log import Notifier
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ProcessCluster
+from tests.support.waiting import wait_until
 
 
 def wait_for_lines(path: Path, count: int) -> list[str]:
-    until_s = time.monotonic() + MAX_WAIT_S
-    while not path.exists() or len(path.read_text().splitlines()) < count:
-        assert time.monotonic() < until_s
-        time.sleep(0.02)
+    wait_until(lambda: path.exists() and len(path.read_text().splitlines()) >= count, MAX_WAIT_S)
     return path.read_text().splitlines()
 
 
@@ -68,11 +67,8 @@ def test_missing_or_unread_command_is_harmless(tmp_path: Path) -> None:
 
 
 def test_cluster_reports_the_states_of_its_services(tmp_path: Path) -> None:
-    cluster = ProcessCluster(tmp_path)
-    try:
+    with closing(ProcessCluster(tmp_path)) as cluster:
         (cluster.directory / CONFIG_NAME).write_text(f'notify = "cat >> {tmp_path}/events"\n')
         cluster.settle()
         events = [json.loads(line) for line in wait_for_lines(tmp_path / "events", 8)]
         assert ("crm", "service_state") in {(event["daemon"], event["event"]) for event in events}
-    finally:
-        cluster.close()

@@ -12,9 +12,12 @@ from hacore.linux.file_locks import ProcessLock
 from hacore.linux.unix_socket import listen
 from hacore.node.config.machine import CONFIG_NAME, Config, ConfigError, load_config
 from hacore.node.trace.recorder import Trace
-from tests.support.clusters.process_cluster import SECRET, ProcessCluster
+from tests.support.clusters.process_cluster import SECRET
 from tests.support.needs import needs
 from tests.support.other_user import NOBODY_UID, needs_root, open_path, run_as_nobody
+from tests.system.runtime.running_clusters import (
+    run_cluster,
+)
 
 __all__ = ["open_path"]
 
@@ -22,9 +25,7 @@ pytestmark = needs_root
 
 
 def test_daemons_files_are_private_even_in_an_open_directory(open_path: Path) -> None:
-    cluster = ProcessCluster(open_path)
-    try:
-        cluster.settle()
+    with run_cluster(open_path) as cluster:
         assert run_as_nobody("ls", cluster.directory).returncode != 0, "the directory itself is private"
         for directory in [cluster.directory, *cluster.directory.rglob("*/")]:
             with suppress(FileNotFoundError):
@@ -38,8 +39,6 @@ def test_daemons_files_are_private_even_in_an_open_directory(open_path: Path) ->
         )
         assert str(cluster.directory) in processes.stdout
         assert SECRET not in processes.stdout
-    finally:
-        cluster.close()
 
 
 @needs("flock")

@@ -2,10 +2,9 @@
 
 import os
 import signal
-import sqlite3
 import time
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, closing, contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
 import pytest
@@ -15,52 +14,33 @@ from hacore.core.protocol.requests import Committed
 from hacore.linux.procfs import children
 from hacore.node.config.directory import read_settings, timing_of
 from hacore.node.config.machine import CONFIG_NAME
-from hacore_lab.local.demo import TIMING
-from hacore_lab.local.sqlite import store_path
-from tests.support.clusters.process_cluster import MAX_WAIT_S, ProcessCluster
+from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.needs import needs_fuse
 from tests.support.pmxcfs.pmxcfs_cluster import NODES, pmxcfs_cluster
+from tests.system.runtime.running_clusters import (
+    OUTAGE_TIMING,
+    block_writes,
+    count_events,
+    run_cluster,
+    share_cluster,
+)
 
 pytestmark = pytest.mark.timed
 
 WEB = "proc:web"
-OUTAGE_TIMING = {**TIMING, "watchdog_s": 7.0, "offline_s": 5.0}
-"""Leaves a busy machine the time to start daemons."""
 
 
-@pytest.fixture(scope="module")
-def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ProcessCluster]:
-    with closing(ProcessCluster(tmp_path_factory.mktemp("outages"), timing=OUTAGE_TIMING)) as cluster:
-        yield cluster
-
-
-@pytest.fixture
-def cluster(shared_cluster: ProcessCluster) -> Iterator[ProcessCluster]:
-    shared_cluster.settle()
-    yield shared_cluster
-    assert shared_cluster.hardware_events("watchdog_reset") == shared_cluster.detector_events("overlap") == []
-
-
-@contextmanager
-def block_writes(cluster: ProcessCluster) -> Iterator[None]:
-    with closing(sqlite3.connect(store_path(cluster.directory), MAX_WAIT_S)) as connection:
-        connection.execute("BEGIN IMMEDIATE")
-        yield
-
-
-def count_events(cluster: ProcessCluster, node: str, event: str) -> int:
-    return sum(line.get("event") == event for line in cluster.trace(node, "lrm"))
+shared_cluster = share_cluster(timing=OUTAGE_TIMING)
 
 
 def check_outage(cluster: ProcessCluster, outage: AbstractContextManager[None]) -> None:
     """Check that services outlast their locks, and that one that crashes is restarted in place."""
     before, lock_ttl_s = cluster.running_services(), timing_of(read_settings(cluster.directory)).lock_ttl_s
-    node, pid = before[WEB]
+    node, _ = before[WEB]
     with outage:
         time.sleep(lock_ttl_s)
         assert cluster.running_services() == before, cluster.format_timeline()
-        os.kill(pid, signal.SIGKILL)
-        cluster.wait_for("the restart", lambda: cluster.running_services().get(WEB, before[WEB]) != before[WEB])
+        cluster.kill_until_restart(WEB)
         restarted = cluster.running_services()[WEB]
     cluster.settle()
     assert restarted[0] == node
@@ -88,8 +68,7 @@ def test_services_run_on_after_all_daemons_of_a_node_were_killed(cluster: Proces
 
 @pytest.mark.slow
 def test_services_are_killed_without_the_store_and_a_peer(tmp_path: Path) -> None:
-    with closing(ProcessCluster(tmp_path, timing=OUTAGE_TIMING, if_isolated="kill")) as cluster:
-        cluster.settle()
+    with run_cluster(tmp_path, timing=OUTAGE_TIMING, if_isolated="kill") as cluster:
         crm = cluster.daemon_pid("node3", "crm")
         with block_writes(cluster):
             os.kill(crm, signal.SIGSTOP)
@@ -99,7 +78,7 @@ def test_services_are_killed_without_the_store_and_a_peer(tmp_path: Path) -> Non
             assert cluster.running_services() == {}
             cluster.resume(crm)
         cluster.settle()
-        assert cluster.hardware_events("watchdog_reset") == cluster.detector_events("overlap") == []
+        assert cluster.list_resets() == []
 
 
 @pytest.mark.slow
@@ -123,7 +102,6 @@ def test_services_run_on_without_pmxcfs(tmp_path: Path, monkeypatch: pytest.Monk
         (tmp_path / "cluster").mkdir()
         (tmp_path / "cluster" / CONFIG_NAME).write_text(f'[store]\nengine = "pmxcfs"\npath = "{pmxcfs.path("pve1")}"\n')
         timing = {"round_s": 2, "hardware_s": 1, "offline_s": 8, "election_s": 0}
-        with closing(ProcessCluster(tmp_path, timing=timing)) as cluster:
-            cluster.settle()
+        with run_cluster(tmp_path, timing=timing) as cluster:
             check_outage(cluster, lose_pmxcfs())
-            assert cluster.hardware_events("watchdog_reset") == cluster.detector_events("overlap") == []
+            assert cluster.list_resets() == []

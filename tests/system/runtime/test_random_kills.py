@@ -16,6 +16,9 @@ import pytest
 from hacore.linux.procfs import descendants
 from hacore_lab.local.demo import SERVICES, TIMING
 from tests.support.clusters.process_cluster import ProcessCluster
+from tests.system.runtime.running_clusters import (
+    run_cluster,
+)
 
 VICTIM_KINDS = ("init", "watchdog", "crm", "lrm", "service", "any")
 UNREACHABLE_LIMIT = 100
@@ -94,10 +97,8 @@ class FaultInjector:
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[ProcessCluster]:
-    cluster = ProcessCluster(tmp_path, boot_s=0.5, timing=TIMING, max_restart=UNREACHABLE_LIMIT)
-    cluster.settle()
-    yield cluster
-    cluster.close()
+    with run_cluster(tmp_path, boot_s=0.5, timing=TIMING, max_restart=UNREACHABLE_LIMIT) as cluster:
+        yield cluster
 
 
 def check_convergence(cluster: ProcessCluster) -> None:

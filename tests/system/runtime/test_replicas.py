@@ -9,8 +9,11 @@ import pytest
 from hacore.admin.api.store_access import update
 from hacore.core.documents.node_reports import REPLICAS_REPORT, read_current
 from hacore.core.documents.schema import RESOURCES, Resource
-from tests.support.clusters.process_cluster import PATIENT_TIMING, ProcessCluster
+from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.plugins import write_metadata
+from tests.system.runtime.running_clusters import (
+    QUICK_TIMING,
+)
 
 PLUGIN = """
 import json
@@ -43,7 +46,7 @@ def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Process
     write_metadata(tmp_path / "site", "mirror", '[project.entry-points."hacore.services"]\nmirror = "mirror:Plugin"')
     (tmp_path / "site/mirror.py").write_text(PLUGIN)
     monkeypatch.setenv("PYTHONPATH", str(tmp_path / "site"))
-    cluster = ProcessCluster(tmp_path, timing={**PATIENT_TIMING, "round_s": 0.3, "monitor_s": 0.5})
+    cluster = ProcessCluster(tmp_path, timing=QUICK_TIMING)
     service = Resource("node2", max_restart=0, config={"members": [NAME], "r0": MEMBER})
     update(cluster.store, RESOURCES, lambda _: {SID: service})
     yield cluster
@@ -62,7 +65,7 @@ def test_outdated_node_is_used_only_after_its_resynchronisation(cluster: Process
     set_device("node1", "resyncing", True, False)
     set_device("node2", "resyncing", False, True, False, 47)
     cluster.bring_up()
-    cluster.wait_for("the start", lambda: cluster.is_running(SID))
+    cluster.wait_for_start(SID)
     assert (tmp_path / "site/promotions").read_text() == "node1\n"
     cluster.wait_for("the report", lambda: "synced_percent=40" in str(REPLICAS_REPORT.read(cluster.read(), "node2")))
 
@@ -74,4 +77,4 @@ def test_outdated_node_is_used_only_after_its_resynchronisation(cluster: Process
     set_device("node1", "disconnected", True, False)
     wait_for_record("node1")
     text = f"the replica of {NAME} on node1 is disconnected; current: node1"
-    cluster.wait_for("the history", lambda: text in cluster.run_hacore("history", "--json").stdout)
+    cluster.wait_for_output(text, "history", "--json")

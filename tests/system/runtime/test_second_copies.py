@@ -1,6 +1,5 @@
 """Second copies in a cluster of real processes, with an agent whose services are files."""
 
-import json
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -8,10 +7,13 @@ import pytest
 
 from hacore.admin.api.store_access import update
 from hacore.core.documents.schema import RESOURCES, Resource
-from tests.support.clusters.process_cluster import PATIENT_TIMING, ProcessCluster
+from tests.support.clusters.process_cluster import ProcessCluster
+from tests.system.runtime.running_clusters import (
+    QUICK_TIMING,
+)
+from tests.system.runtime.worker_node import install_agent
 
-AGENT = """#!/bin/sh
-cd "$OCF_ROOT"
+AGENT = """
 name=$OCF_RESOURCE_INSTANCE.${OCF_RESKEY_place:-$OCF_RESKEY_CRM_meta_on_node}
 [ $1 = stop ] && echo $name >> stops
 [ -e $1-$name ] && exit $(cat $1-$name)
@@ -27,17 +29,13 @@ SERVICES = {
     "group:shop": Resource("node1", config={"members": ["ocf:disk", "ocf:db"], "disk": MEMBER, "db": MEMBER}),
     "ocf:shared": Resource("node1", config={**MEMBER, "parameters": {"place": "machine"}}),
 }
-TIMING = {**PATIENT_TIMING, "round_s": 0.3, "monitor_s": 0.5}
 
 
 @pytest.fixture
 def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ProcessCluster]:
-    agent = tmp_path / "resource.d/test/file"
-    agent.parent.mkdir(parents=True)
-    agent.write_text(AGENT)
-    agent.chmod(0o755)
+    install_agent(tmp_path, "file", AGENT)
     monkeypatch.setenv("OCF_ROOT", str(tmp_path))
-    cluster = ProcessCluster(tmp_path, timing=TIMING)
+    cluster = ProcessCluster(tmp_path, timing=QUICK_TIMING)
     update(cluster.store, RESOURCES, lambda _: SERVICES)
     (cluster.directory / "hacore.toml").write_text(f'notify = "cat >> {tmp_path}/notified"\n')
     cluster.bring_up()
@@ -49,21 +47,21 @@ def test_member_that_starts_at_boot_is_stopped_and_reported(cluster: ProcessClus
     def wait_for_report(state: str) -> None:
         cluster.wait_for(state, lambda: f"'{state}'" in str(cluster.read()["copies/node3"].value))
 
-    cluster.wait_for("the starts", lambda: all(map(cluster.is_running, SERVICES)))
+    cluster.wait_for_start(*SERVICES)
     cluster.set_power("node3", "off")
     for name in ("disk.node3", "stop-disk.node3", "monitor-db.node2", "monitor-db.node3"):
         (tmp_path / name).write_text("1")
     cluster.set_power("node3", "on")
     cluster.wait_for("an attempt to stop the copy", (tmp_path / "stops").exists)
     wait_for_report("stuck")
-    assert "group:shop runs on node3 and CANNOT BE STOPPED: ocf:disk" in cluster.run_hacore("status", "--json").stdout
-    metrics = cluster.run_hacore("cluster", "metrics").stdout
+    assert "group:shop runs on node3 and CANNOT BE STOPPED: ocf:disk" in cluster.ask("status", "--json")
+    metrics = cluster.ask("cluster", "metrics")
     assert 'hacore_second_copy_running{node="node3",service="group:shop"} 1' in metrics
     assert 'hacore_second_copies_total{service="group:shop"} 1' in metrics
 
     (tmp_path / "stop-disk.node3").unlink()
     wait_for_report("stopped")
-    report = json.loads(cluster.run_hacore("status", "--json").stdout)
+    report = cluster.read_status()
     assert [(copy["node"], copy["may_run"], copy["count"]) for copy in report["second_copies"]] == [("node3", False, 1)]
     assert "a second copy of ocf:disk in group:shop was stopped on node3" in report["warnings"][0]["text"]
     assert not (tmp_path / "disk.node3").exists()

@@ -3,27 +3,21 @@
 import subprocess
 import sys
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
 from hacore.core.operations.driver import Config
-from hacore.core.protocol.requests import CollectOutcomes, EndOrphans, Job, KillServices, Migrate, Spawn
-from hacore.linux.clock import now_s
+from hacore.core.protocol.requests import EndOrphans, Job, Migrate
 from hacore.linux.process_search import find_process
-from hacore.node.runtime.service_killer import ServiceKiller
-from hacore.node.runtime.workers import Workers
-from hacore.node.trace.recorder import Trace
 from hacore.services.service_processes import ServiceProcesses
 from hacore_lab.testing import ServiceCalls
-from tests.support.store_locations import becomes_true
 from tests.support.waiting import wait_until
 from tests.support.watchdog_machine import ROOT
+from tests.system.runtime.worker_node import WorkerNode
 
 SID = "ocf:it"
 CONFIG: Config = {"agent": "test:it", "parameters": {"ip": "old"}}
-AGENT = """#!/bin/sh
-cd "$OCF_ROOT"
+AGENT = """
 trap '' TERM
 [ $1 = start ] && { setsid sleep 1000 & echo $! > new; mv new daemon; }
 [ -e hang-$1 ] && { echo $$ > new; mv new agent; }
@@ -37,112 +31,97 @@ esac
 """A daemon and an address. Agent and daemon ignore SIGTERM; an action waits while the file hang-ACTION exists."""
 OTHER_LRM = f"""
 import pathlib, sys, time
-from tests.system.runtime.test_service_killer import Node
-Node(pathlib.Path(sys.argv[1])).spawn({SID!r}, {CONFIG!r})
+from tests.system.runtime.worker_node import WorkerNode
+WorkerNode(pathlib.Path(sys.argv[1])).spawn("started", {CONFIG!r}, {SID!r})
 time.sleep(1000)
 """
 
 
-class Node:
-    def __init__(self, home: Path) -> None:
-        self.home = home
-        self.workers = Workers("node1", home, Trace(home / "trace", "node1", "lrm"))
-        self.killer = ServiceKiller(self.workers)
-
-    def spawn(self, sid: str, config: Config) -> None:
-        self.workers.spawn(Spawn(Job("1", sid, "started", config)))
-
-    def start(self, sid: str = SID, config: Config = CONFIG) -> None:
-        before = self.workers.peek_outcomes()
-        self.spawn(sid, config)
-        assert becomes_true(lambda: self.workers.peek_outcomes() != before)
-
-    def kill(self, configs: dict[str, Config], within_s: float = 60.0) -> bool:
-        jobs = tuple(Job("kill", sid, "request_stop", config) for sid, config in configs.items())
-        return self.killer.kill(KillServices(jobs, now_s() + within_s))
-
-    def is_alive(self, name: str) -> bool:
-        wait_until((self.home / name).exists)
-        return find_process(int((self.home / name).read_text())) is not None
-
-
 @pytest.fixture
-def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Node]:
-    agent = tmp_path / "resource.d" / "test" / "it"
-    agent.parent.mkdir(parents=True)
-    agent.write_text(AGENT)
-    agent.chmod(0o755)
-    monkeypatch.setenv("OCF_ROOT", str(tmp_path))
-    node = Node(tmp_path)
-    yield node
-    ServiceProcesses(tmp_path, SID).kill()
-    node.workers.trace.close()
+def node(node: WorkerNode) -> Iterator[WorkerNode]:
+    yield node.manage(SID, CONFIG, AGENT)
+    ServiceProcesses(node.home, SID).kill()
 
 
-def test_services_are_killed_as_they_were_started(node: Node) -> None:
-    node.start()
-    node.start("proc:it", {"command": "trap '' TERM; sleep 1000", "stop_timeout_s": 1000})
+def is_alive(node: WorkerNode, name: str) -> bool:
+    wait_until((node.home / name).exists)
+    return find_process(int(node.read(name))) is not None
+
+
+def kill_other_lrm(node: WorkerNode, script: str, command: str) -> None:
+    """Run the script of an LRM, and kill it when it has started a command."""
+    with subprocess.Popen([sys.executable, "-c", script, str(node.home)], cwd=ROOT) as lrm:
+        try:
+            assert is_alive(node, command)
+        finally:
+            lrm.kill()
+
+
+def test_services_are_killed_as_they_were_started(node: WorkerNode) -> None:
+    node.spawn("started")
+    node.spawn("started", {"command": "trap '' TERM; sleep 1000", "stop_timeout_s": 1000}, "proc:it")
+    node.await_workers()
     assert ServiceCalls(node.home, "node1").probe("proc:it", {})
-    assert node.kill({SID: {**CONFIG, "parameters": {"ip": "new"}}, "proc:it": {}, "ocf:absent": {"agent": "no:such"}})
-    assert not node.is_alive("daemon")
-    assert not (node.home / "up-old").exists()
+    configs: dict[str, Config] = {
+        SID: {**CONFIG, "parameters": {"ip": "new"}},
+        "proc:it": {},
+        "ocf:absent": {"agent": "no:such"},
+    }
+    assert node.kill_all(*(Job("kill", sid, "request_stop", config) for sid, config in configs.items()))
+    assert not is_alive(node, "daemon")
+    assert not node.running()
     assert not ServiceCalls(node.home, "node1").probe("proc:it", {})
-    assert node.workers.collect_outcomes(CollectOutcomes()) == ()
-    node.start()
-    assert [outcome.code for outcome in node.workers.collect_outcomes(CollectOutcomes())] == ["success"]
+    assert node.collect() == ()
+    assert node.run("started").code == "success"
 
 
 @pytest.mark.parametrize("action", ["monitor", "start"])
-def test_start_in_progress_is_ended_even_without_a_job(node: Node, action: str) -> None:
-    (node.home / f"hang-{action}").touch()
-    node.spawn(SID, CONFIG)
-    assert node.is_alive("agent")
-    assert node.kill({}) == (action == "monitor"), "an unknown agent may have passed its start on"
-    assert not node.is_alive("agent")
+def test_start_in_progress_is_ended_even_without_a_job(node: WorkerNode, action: str) -> None:
+    node.write(f"hang-{action}")
+    node.spawn("started")
+    assert is_alive(node, "agent")
+    assert node.kill_all() == (action == "monitor"), "an unknown agent may have passed its start on"
+    assert not is_alive(node, "agent")
     assert ServiceProcesses(node.home, SID).find_remaining() is None
     assert not any(worker.is_alive() for worker in node.workers.cancel())
-    assert node.workers.collect_outcomes(CollectOutcomes()) == ()
+    assert node.collect() == ()
 
 
-def test_late_request_still_kills_and_can_be_repeated(node: Node) -> None:
-    node.start()
-    (node.home / "hang-stop").touch()
-    assert not node.kill({SID: CONFIG}, -1.0)
-    assert node.is_alive("agent")
-    assert not node.is_alive("daemon")
-    assert not node.kill({SID: CONFIG}, 0.1)
-    (node.home / "hang-stop").unlink()
-    assert node.kill({SID: CONFIG})
+def test_late_request_still_kills_and_can_be_repeated(node: WorkerNode) -> None:
+    node.run("started")
+    node.write("hang-stop")
+    assert not node.kill(within_s=-1.0)
+    assert is_alive(node, "agent")
+    assert not is_alive(node, "daemon")
+    assert not node.kill(within_s=0.1)
+    node.remove("hang-stop")
+    assert node.kill()
 
 
 @pytest.mark.parametrize("file", ["stuck", "services/ocf%3Ait.started"])
-def test_kill_fails_with_a_stuck_address_or_an_unreadable_record(node: Node, file: str) -> None:
-    node.start()
-    (node.home / file).write_text("x")
-    assert not node.kill({SID: CONFIG})
-    assert not node.is_alive("daemon")
+def test_kill_fails_with_a_stuck_address_or_an_unreadable_record(node: WorkerNode, file: str) -> None:
+    node.run("started")
+    node.write(file, "x")
+    assert not node.kill()
+    assert not is_alive(node, "daemon")
 
 
-def test_kill_fails_after_an_interrupted_migration(node: Node) -> None:
+def test_kill_fails_after_an_interrupted_migration(node: WorkerNode) -> None:
     node.workers.unfinished["vm:100"] = Migrate("vm:100", {}, "node2", live=True)
-    assert [node.kill({}), node.kill({})] == [False, False]
+    assert [node.kill_all(), node.kill_all()] == [False, False]
 
 
-def test_commands_of_a_killed_lrm_are_ended_but_not_their_daemons(node: Node) -> None:
-    (node.home / "hang-start").touch()
-    with subprocess.Popen([sys.executable, "-c", OTHER_LRM, str(node.home)], cwd=ROOT) as lrm:
-        try:
-            assert node.is_alive("agent")
-        finally:
-            lrm.kill()
-    assert not node.kill({}), "an operation is in progress"
+def test_commands_of_a_killed_lrm_are_ended_but_not_their_daemons(node: WorkerNode) -> None:
+    node.write("hang-start")
+    kill_other_lrm(node, OTHER_LRM, "agent")
+    assert not node.kill_all(), "an operation is in progress"
     wait_until(lambda: node.killer.end_orphans(EndOrphans()))
-    assert not node.is_alive("agent")
-    assert node.is_alive("daemon")
+    assert not is_alive(node, "agent")
+    assert is_alive(node, "daemon")
 
 
-def test_orphaned_migration_of_a_guest_must_finish_by_itself(node: Node) -> None:
-    (node.home / "qm").write_text('cd "${0%/*}"; echo $$ > new; mv new tool; until [ -e done ]; do sleep 0.05; done')
+def test_orphaned_migration_of_a_guest_must_finish_by_itself(node: WorkerNode) -> None:
+    node.write("qm", 'cd "${0%/*}"; echo $$ > new; mv new tool; until [ -e done ]; do sleep 0.05; done')
     script = f"""
 import os, pathlib, time
 from hacore_lab.testing import ServiceCalls
@@ -155,12 +134,8 @@ os.environ["PATH"] = f"{{home}}:{{os.environ['PATH']}}"
 OperationThread(home, "vm:100", lambda: ServiceCalls(home, "node1").migrate("vm:100", {{}}, "node2")).start()
 time.sleep(1000)
 """
-    with subprocess.Popen([sys.executable, "-c", script], cwd=ROOT) as lrm:
-        try:
-            assert node.is_alive("tool")
-        finally:
-            lrm.kill()
-    has_ended, is_alive = node.killer.end_orphans(EndOrphans()), node.is_alive("tool")
-    (node.home / "done").touch()
-    assert (has_ended, is_alive) == (False, True)
+    kill_other_lrm(node, script, "tool")
+    has_ended, runs = node.killer.end_orphans(EndOrphans()), is_alive(node, "tool")
+    node.write("done")
+    assert (has_ended, runs) == (False, True)
     wait_until(lambda: node.killer.end_orphans(EndOrphans()))

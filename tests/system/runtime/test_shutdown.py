@@ -13,16 +13,18 @@ from hacore.admin.machine.processes import lock_holder_pid
 from hacore.core.documents.schema import lrm_of
 from hacore_lab.local.sqlite import store_path
 from tests.support.clusters.process_cluster import MAX_WAIT_S, ProcessCluster
+from tests.system.runtime.running_clusters import (
+    run_cluster,
+)
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[ProcessCluster]:
-    with closing(ProcessCluster(tmp_path)) as cluster:
-        cluster.settle()
+    with run_cluster(tmp_path) as cluster:
         yield cluster
-        assert cluster.hardware_events("watchdog_reset") == cluster.detector_events("overlap") == []
+        assert cluster.list_resets() == []
 
 
 def signal_node(cluster: ProcessCluster, node: str, number: int) -> None:
@@ -31,13 +33,9 @@ def signal_node(cluster: ProcessCluster, node: str, number: int) -> None:
     os.kill(pid, number)
 
 
-def list_services(cluster: ProcessCluster, node: str) -> list[str]:
-    return sorted(sid for sid, (where, _) in cluster.running_services().items() if where == node)
-
-
 def shut_down(cluster: ProcessCluster, node: str) -> None:
     """Shut the node down, and check that each of its services was stopped in order."""
-    sids = list_services(cluster, node)
+    sids = sorted(sid for sid, where in find_nodes(cluster).items() if where == node)
     signal_node(cluster, node, signal.SIGTERM)
     cluster.wait_for("the shutdown", lambda: cluster.host_status()[node]["power"] == "off")
     assert sids
@@ -56,7 +54,7 @@ def test_services_return_after_a_shutdown_of_a_disarmed_node_and_of_the_cluster(
     cluster.wait_for("the node", lambda: cluster.status().nodes["node1"] == "online")
     cluster.run_ok("cluster", "shutdown")
     assert (cluster.running_services(), len(cluster.detector_events("down"))) == ({}, len(before))
-    assert "hacore cluster shutdown --cancel" in cluster.run_hacore("status").stdout
+    assert "hacore cluster shutdown --cancel" in cluster.ask("status")
     cluster.set_power("node3", "off")
     cluster.set_power("node3", "on")
     cluster.settle()
@@ -67,7 +65,7 @@ def test_services_return_after_a_shutdown_of_a_disarmed_node_and_of_the_cluster(
 def test_cluster_shutdown_is_explained_and_cancelled(cluster: ProcessCluster) -> None:
     before = find_nodes(cluster)
     cluster.run_ok("cluster", "shutdown")
-    assert "The cluster is shut down" in cluster.run_hacore("why").stdout
+    assert "The cluster is shut down" in cluster.ask("why")
     cluster.run_ok("cluster", "shutdown", "--cancel")
     cluster.settle()
     assert find_nodes(cluster) == before
@@ -80,7 +78,7 @@ def test_shutdown_during_a_reload_has_the_services_recovered(cluster: ProcessClu
     signal_node(cluster, "node1", signal.SIGUSR2)
     cluster.wait_for("the reload", lambda: len(before.intersection(cluster.daemon_pids("node1"))) <= daemons_left)
     shut_down(cluster, "node1")
-    cluster.wait_for("the recovery", lambda: cluster.has_failed_over("node1"))
+    cluster.wait_for_failover("node1")
 
 
 def test_shutdown_during_a_reload_stops_the_services_without_the_store(cluster: ProcessCluster) -> None:

@@ -1,18 +1,17 @@
 """A real node that is alive, but whose LRM cannot do its work: it is out of processes, or has lost a thread."""
 
-import json
 import os
 import signal
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from hacore.linux.procfs import descendants
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.process_limit import forbid_new_processes, needs_process_limit
+from tests.system.runtime.running_clusters import (
+    run_cluster,
+)
 
 pytestmark = [pytest.mark.slow, pytest.mark.timed]
 
@@ -32,20 +31,11 @@ class InterruptedCluster(ProcessCluster):
         """Check nothing: a round that an exception interrupts neither follows the tables nor can be replayed."""
 
 
-@contextmanager
-def run_cluster(tmp_path: Path, kind: type[ProcessCluster] = ProcessCluster) -> Iterator[ProcessCluster]:
-    with closing(kind(tmp_path, boot_s=600.0, timing=TIMING)) as cluster:
-        cluster.settle()
-        cluster.run_ok("cluster", "set", "hang_limit=15s")
-        yield cluster
-        assert cluster.detector_events("overlap") == []
-
-
 def check_failover_of_killed_service(cluster: ProcessCluster, sid: str, warning: str) -> None:
     """Kill the service. It must be shown as unknown, and then run elsewhere, after a reset of only its node."""
 
     def is_shown_as_unknown() -> bool:
-        status: dict[str, Any] = json.loads(cluster.run_hacore("status", "--json").stdout)
+        status = cluster.read_status()
         warnings = {(it["code"], it["subject"]) for it in status["warnings"]}
         is_unknown = status["services"][sid]["observed"] == "unknown"
         return is_unknown and {("report_outdated", sid), (warning, node)} <= warnings
@@ -53,17 +43,18 @@ def check_failover_of_killed_service(cluster: ProcessCluster, sid: str, warning:
     node, pid = cluster.running_services()[sid]
     os.kill(pid, signal.SIGKILL)
     cluster.wait_for("the service to be shown as unknown", is_shown_as_unknown)
-    assert f'hacore_service_running{{service="{sid}"}} 1' not in cluster.run_hacore("cluster", "metrics").stdout
-    assert not cluster.run_hacore("why", sid).stdout.startswith(f"{sid} is running")
-    cluster.wait_for("the failover", lambda: cluster.has_failed_over(node))
-    assert [event["node"] for event in cluster.hardware_events("watchdog_reset")] == [node]
+    assert f'hacore_service_running{{service="{sid}"}} 1' not in cluster.ask("cluster", "metrics")
+    assert not cluster.ask("why", sid).startswith(f"{sid} is running")
+    cluster.wait_for_failover(node)
+    assert cluster.list_resets() == [node]
 
 
 @needs_process_limit
 @pytest.mark.parametrize("is_master", [True, False])
 def test_node_that_is_out_of_processes_loses_its_services(tmp_path: Path, is_master: bool) -> None:
-    with run_cluster(tmp_path, InterruptedCluster) as cluster:
-        master = json.loads(cluster.run_hacore("status", "--json").stdout)["master"]["node"]
+    with run_cluster(tmp_path, InterruptedCluster, boot_s=600.0, timing=TIMING) as cluster:
+        cluster.run_ok("cluster", "set", "hang_limit=15s")
+        master = cluster.read_status()["master"]["node"]
         sid, (node, _) = min(it for it in cluster.running_services().items() if (it[1][0] == master) == is_master)
         main = cluster.host_status()[node]["pid"]
         with forbid_new_processes([main, *descendants(main)]):
@@ -73,5 +64,6 @@ def test_node_that_is_out_of_processes_loses_its_services(tmp_path: Path, is_mas
 def test_node_whose_lrm_has_lost_a_thread_loses_its_services(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "sitecustomize.py").write_text(FAILING_EXIT_WATCHER)
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))
-    with run_cluster(tmp_path) as cluster:
+    with run_cluster(tmp_path, boot_s=600.0, timing=TIMING) as cluster:
+        cluster.run_ok("cluster", "set", "hang_limit=15s")
         check_failover_of_killed_service(cluster, min(cluster.running_services()), "node_hanging")

@@ -13,6 +13,9 @@ from hacore_lab.local.demo import TIMING
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.needs import needs
 from tests.support.read_only_directory import make_read_only
+from tests.system.runtime.running_clusters import (
+    run_cluster,
+)
 
 pytestmark = [needs("mkfs.ext4", "fsfreeze", "/dev/loop-control", namespaces=True), pytest.mark.slow, pytest.mark.timed]
 
@@ -42,16 +45,12 @@ def disk(tmp_path: Path) -> Iterator[Path]:
 @pytest.fixture
 def cluster(disk: Path) -> Iterator[ProcessCluster]:
     """A settled cluster; at the end, no node was reset, and no service was restarted."""
-    cluster = ProcessCluster(disk.parents[1], timing=TIMING)
-    try:
-        cluster.settle()
+    with run_cluster(disk.parents[1], timing=TIMING) as cluster:
         running = cluster.running_services()
         yield cluster
         cluster.wait_for("everything to settle", cluster.is_settled)
         assert cluster.running_services() == running
-        assert cluster.hardware_events("watchdog_reset") == []
-    finally:
-        cluster.close()
+        assert cluster.list_resets() == []
 
 
 def restart_daemons(cluster: ProcessCluster) -> None:
@@ -64,16 +63,12 @@ def restart_daemons(cluster: ProcessCluster) -> None:
     cluster.wait_for("everything to settle", cluster.is_settled)
 
 
-def wait_for_warning(cluster: ProcessCluster, text: str) -> None:
-    cluster.wait_for("the warning", lambda: text in cluster.run_hacore("status").stdout)
-
-
 def test_disk_that_does_not_answer(cluster: ProcessCluster, disk: Path) -> None:
     subprocess.run(["fsfreeze", "--freeze", disk], check=True)
     try:
         restart_daemons(cluster)
         time.sleep(FROZEN_S)
-        wait_for_warning(cluster, "the disk with its state does not answer")
+        cluster.wait_for_output("the disk with its state does not answer", "status")
         assert cluster.is_settled()
     finally:
         subprocess.run(["fsfreeze", "--unfreeze", disk], check=True)
@@ -91,4 +86,4 @@ def test_read_only_disk(cluster: ProcessCluster, disk: Path) -> None:
     """The kernel makes a file system read-only after an error of its disk."""
     with make_read_only(disk):
         restart_daemons(cluster)
-        wait_for_warning(cluster, "cannot be written")
+        cluster.wait_for_output("cannot be written", "status")

@@ -6,8 +6,6 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
-from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -19,32 +17,28 @@ from hacore.linux.own_process import own_command
 from hacore.node.config.machine import CONFIG_NAME
 from tests.support.clusters.process_cluster import MAX_WAIT_S, PATIENT_TIMING, ROOT, ProcessCluster, hacore_command
 from tests.support.plugins import write_metadata
+from tests.system.runtime.running_clusters import (
+    run_cluster,
+    share_cluster,
+)
 
 REFUSED, INCOMPLETE = 1, 3
 TIMING = {**PATIENT_TIMING, "call_timeout_s": 1.0, "hardware_s": 4.0}
 """One test waits for the lifetime of a lock."""
 
 
-@pytest.fixture(scope="module")
-def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ProcessCluster]:
-    cluster = ProcessCluster(tmp_path_factory.mktemp("updated"), timing=TIMING)
-    yield cluster
-    cluster.close()
+shared_cluster = share_cluster(timing=TIMING)
 
 
-@pytest.fixture
-def cluster(shared_cluster: ProcessCluster) -> Iterator[ProcessCluster]:
-    """A healthy cluster; after the test, no node was reset, and no service has run twice."""
-    shared_cluster.settle()
-    yield shared_cluster
-    assert shared_cluster.detector_events("overlap") == []
-    assert shared_cluster.hardware_events("watchdog_reset") == []
+def run_update(cluster: ProcessCluster, exit_code: int, *words: str) -> str:
+    """Run an update that must end with this code, and return its error."""
+    answer = cluster.run_hacore("node", "update", *words)
+    assert answer.returncode == exit_code, answer.stderr + cluster.format_timeline()
+    return answer.stderr
 
 
-def start_update(cluster: ProcessCluster, node: str, *words: str) -> "subprocess.Popen[str]":
-    """Start an update in the background."""
-    wanted = hacore_command(cluster.directory, "node", "update", node, "--", *words)
-    return subprocess.Popen(wanted, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, cwd=ROOT)
+def refusal(cluster: ProcessCluster, node: str) -> str:
+    return run_update(cluster, REFUSED, node, "--", "false")
 
 
 def list_threads(pid: int) -> set[str]:
@@ -56,8 +50,7 @@ def test_command_runs_while_the_lrm_is_down_and_no_service_is_touched(cluster: P
     running, daemons, init = cluster.running_services(), cluster.daemon_pids(node), cluster.host_status()[node]["pid"]
     looked, threads = tmp_path / "looked", list_threads(init)
     look = f"sleep 1; for each in lrm crm; do flock -n {cluster.home(node)}/$each.lock echo $each is down || true; done"
-    answer = cluster.run_hacore("node", "update", node, "--", "sh", "-c", f"{{ {look}; }} > {looked}")
-    assert answer.returncode == 0, answer.stderr + cluster.format_timeline()
+    cluster.run_ok("node", "update", node, "--", "sh", "-c", f"{{ {look}; }} > {looked}")
     assert looked.read_text() == "lrm is down\n"
     assert cluster.running_services() == running
     assert cluster.is_settled()
@@ -79,18 +72,16 @@ def test_all_nodes_one_after_the_other(cluster: ProcessCluster, tmp_path: Path) 
 
 def test_rolling_update_stops_at_the_first_failure(cluster: ProcessCluster, tmp_path: Path) -> None:
     there = f"sh -c 'echo {{node}} >> {tmp_path}/asked; test {{node}} != node2'"
-    answer = cluster.run_hacore("node", "update", "--rolling", "--via", there, "--", "true")
-    assert answer.returncode == INCOMPLETE
-    assert "stopped at node2" in answer.stderr
+    assert "stopped at node2" in run_update(cluster, INCOMPLETE, "--rolling", "--via", there, "--", "true")
     assert (tmp_path / "asked").read_text() == "node1\nnode2\n"
 
 
 @pytest.mark.slow
 def test_failed_command_is_reported_after_the_node_is_restored(cluster: ProcessCluster) -> None:
     running = cluster.running_services()
-    answer = cluster.run_hacore("node", "update", "node2", "--", "sh", "-c", "exit 7")
-    assert answer.returncode == INCOMPLETE
-    assert "back to its previous state, but the command exited with 7" in answer.stderr
+    assert "back to its previous state, but the command exited with 7" in run_update(
+        cluster, INCOMPLETE, "node2", "--", "sh", "-c", "exit 7"
+    )
     assert cluster.running_services() == running
 
 
@@ -129,12 +120,11 @@ def test_update_that_breaks_a_plug_in_is_incomplete(tmp_path: Path, monkeypatch:
     module = tmp_path / "site/hacore_disk.py"
     module.write_text("from hacore.services.proc import ProcessDriver as Plugin")
     monkeypatch.setenv("PYTHONPATH", str(module.parent))
-    with closing(ProcessCluster(tmp_path, timing=TIMING)) as cluster:
-        cluster.settle()
+    with run_cluster(tmp_path, timing=TIMING) as cluster:
         running = cluster.running_services()
-        answer = cluster.run_hacore("node", "update", "node3", "--", "rm", str(module))
-        assert answer.returncode == INCOMPLETE, answer.stderr
-        assert "the daemons have restarted, but cannot load type 'disk'" in answer.stderr
+        assert "the daemons have restarted, but cannot load type 'disk'" in run_update(
+            cluster, INCOMPLETE, "node3", "--", "rm", str(module)
+        )
         assert cluster.running_services() == running
 
 
@@ -155,15 +145,16 @@ def test_installed_version_is_checked_even_if_another_one_updates_the_node(
 def test_lrm_restarts_after_a_killed_update(cluster: ProcessCluster, tmp_path: Path) -> None:
     running, lrm = cluster.running_services(), cluster.daemon_pid("node1", "lrm")
     here = tmp_path / "here"
-    updating = start_update(cluster, "node1", "sh", "-c", f"touch {here}; exec sleep 300")
+    command = hacore_command(
+        cluster.directory, "node", "update", "node1", "--", "sh", "-c", f"touch {here}; exec sleep 300"
+    )
+    updating = subprocess.Popen(command, cwd=ROOT)
     try:
         cluster.wait_for("the command to run", here.exists)
         cluster.wait_for("the LRM to be gone", lambda: not cluster.daemon_pids("node1", "lrm"))
         time.sleep(1.0)  # long enough for the node to have started another
         assert cluster.daemon_pids("node1", "lrm") == []
-        second = cluster.run_hacore("node", "update", "node2", "--", "true")
-        assert second.returncode == REFUSED
-        assert "node1 is being updated" in second.stderr
+        assert "node1 is being updated" in refusal(cluster, "node2")
         (child,) = (int(pid) for pid in Path(f"/proc/{updating.pid}/task/{updating.pid}/children").read_text().split())
     finally:
         updating.kill()
@@ -172,23 +163,10 @@ def test_lrm_restarts_after_a_killed_update(cluster: ProcessCluster, tmp_path: P
     os.kill(child, signal.SIGKILL)  # the command has outlived the update
     assert cluster.daemon_pid("node1", "lrm") != lrm
     assert cluster.running_services() == running
-    again = cluster.run_hacore("node", "update", "node1", "--", "true")
-    assert again.returncode == REFUSED
-    assert "hacore node update node1 --clear" in again.stderr
+    assert "hacore node update node1 --clear" in refusal(cluster, "node1")
     cluster.run_ok("node", "update", "node1", "--clear")
-    assert cluster.run_hacore("node", "update", "node1", "--clear").returncode == REFUSED
+    run_update(cluster, REFUSED, "node1", "--clear")
     cluster.run_ok("node", "update", "node1", "--", "true")
-
-
-def refusal(cluster: ProcessCluster, node: str) -> str:
-    answer = cluster.run_hacore("node", "update", node, "--", "false")
-    assert answer.returncode == REFUSED, answer.stderr
-    return answer.stderr
-
-
-def state_of(cluster: ProcessCluster, sid: str) -> str:
-    services = cluster.status().services
-    return services[sid].state if sid in services else ""
 
 
 def test_refusal_names_the_reason(cluster: ProcessCluster) -> None:

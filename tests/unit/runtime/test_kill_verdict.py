@@ -1,4 +1,4 @@
-"""When a kill replaces a reset, with a scripted driver. tests/system/runtime has the same with real processes."""
+"""When a kill replaces a reset, with a scripted driver. tests/system/runtime has cases with real processes."""
 
 import os
 import threading
@@ -244,7 +244,7 @@ def test_full_disk_prevents_the_kill_only_if_there_is_a_reason_to_save(node: Fak
     for known in ((), ("marked",)):
         node.find_reasons(known=known)
         assert node.kill_all(JOB) == (not known)
-    assert node.log.count("kill new") == 1
+    assert (node.log.count("kill new"), node.find_reasons()) == (1, "marked")
 
 
 # ------------------------------------------------------------------------------------------------------------- kill
@@ -278,7 +278,8 @@ def test_kill_does_not_count_while_anything_may_still_act(node: FakeNode, doubt:
     assert not node.kill_all(OTHER, JOB)
     assert bool(node.problems) == (doubt == "writes")
     assert node.kill_all(OTHER) == (doubt != "commands")
-    assert bool(node.find_reasons(JOB)) == (doubt == "upgraded")
+    upgrade = "proc:a is not contained: a package upgrade may start it again"
+    assert node.find_reasons(JOB) == (upgrade if doubt == "upgraded" else "")
 
 
 @pytest.mark.parametrize(
