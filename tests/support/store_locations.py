@@ -5,14 +5,14 @@ from __future__ import annotations
 import shutil
 import sqlite3
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import closing
 from dataclasses import dataclass
 from itertools import count
 from pathlib import Path
 from typing import Protocol
 
-from hacore.core.protocol.requests import Committed, Conflict, Snapshot, Unavailable
+from hacore.core.protocol.requests import JSON, Committed, Conflict, Snapshot, Unavailable
 from hacore.node.stores import Store
 from hacore.node.stores.etcd import EtcdStore
 from hacore.proxmox.pmxcfs import PmxcfsStore
@@ -101,6 +101,11 @@ class PmxcfsLocation:
 def committed_revision(answer: Committed | Conflict | Unavailable) -> int:
     assert isinstance(answer, Committed), answer
     return answer.revision
+
+
+def commit(store: Store, writes: Mapping[str, JSON]) -> int:
+    """Write the documents, and return their revision."""
+    return committed_revision(store.transact({}, writes))
 
 
 def read_snapshot(store: Store, *prefixes: str) -> Snapshot:

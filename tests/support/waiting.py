@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 import time
 from collections.abc import Callable
 from typing import TypeVar
@@ -30,3 +31,9 @@ def wait_for(
 def wait_until(condition: Callable[[], T | None], within_s: float = MAX_WAIT_S) -> T:
     """Like :func:`wait_for`, for a condition that needs no description."""
     return wait_for("the condition", condition, within_s)
+
+
+def wait_for_threads(name: str) -> None:
+    for thread in threading.enumerate():
+        if thread.name == name:
+            thread.join()

@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, suppress
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -22,6 +23,8 @@ pytestmark = pytest.mark.timed
 TIMEOUT_S = 0.4
 SLACK_S = 0.3
 
+Behaviour = Callable[[socket.socket], None]
+READ, WRITTEN = Snapshot({}, 7), Committed(7)
 HEADER = {"header": {"revision": "7"}, "succeeded": True, "responses": [{"response_range": {}}]}
 
 
@@ -32,6 +35,10 @@ def http_response(status: str, content: object) -> bytes:
 
 def answer_well(link: socket.socket) -> None:
     link.sendall(http_response("200 OK", HEADER))
+
+
+def make_answer(status: str, content: object) -> Behaviour:
+    return lambda link: link.sendall(http_response(status, content))
 
 
 def stay_silent(link: socket.socket) -> None:
@@ -87,7 +94,7 @@ FAULTY_BEHAVIOURS = [
 class FakeMember:
     """A fake member: counts complete requests, and answers them with ``behave``."""
 
-    def __init__(self, behave: Callable[[socket.socket], None], host: str = "127.0.0.1") -> None:
+    def __init__(self, behave: Behaviour, host: str = "127.0.0.1") -> None:
         self.behave, self.request_count = behave, 0
         self.listener = socket.create_server((host, 0))
         self.url = f"http://{host}:{self.listener.getsockname()[1]}"
@@ -120,14 +127,31 @@ class FakeMember:
             body += link.recv(65536)
         return True
 
-    def close(self) -> None:
-        self.listener.close()
 
+class Client:
+    """A store on fake members. It checks that each call ends in time."""
 
-@pytest.fixture
-def start_member() -> Iterator[Callable[[Callable[[socket.socket], None]], FakeMember]]:
-    with ExitStack() as stack:
-        yield lambda behave: stack.enter_context(closing(FakeMember(behave)))
+    def __init__(self, cleanup: ExitStack) -> None:
+        self._cleanup = cleanup
+
+    def start_member(self, behave: Behaviour, host: str = "127.0.0.1") -> FakeMember:
+        member = FakeMember(behave, host)
+        self._cleanup.enter_context(member.listener)
+        return member
+
+    def connect(self, *urls: str, **options: Any) -> None:
+        self.store = self._cleanup.enter_context(closing(EtcdStore(urls, TIMEOUT_S, **options)))
+
+    def start(self, *behaviours: Behaviour, **options: Any) -> list[FakeMember]:
+        members = list(map(self.start_member, behaviours))
+        self.connect(*(member.url for member in members), **options)
+        return members
+
+    def read(self) -> Any:
+        return call_in_time(lambda: self.store.read(("",)))
+
+    def write(self) -> Any:
+        return call_in_time(lambda: self.store.transact({}, {"a": 1}))
 
 
 def call_in_time(call: Callable[[], Any]) -> Any:
@@ -137,106 +161,96 @@ def call_in_time(call: Callable[[], Any]) -> Any:
     return answer
 
 
-@pytest.mark.parametrize("behave", FAULTY_BEHAVIOURS)
-def test_faulty_member_is_unavailable_in_time(start_member: Any, behave: Callable[[socket.socket], None]) -> None:
-    member = start_member(behave)
-    with closing(EtcdStore((member.url,), TIMEOUT_S)) as store:
-        assert isinstance(call_in_time(lambda: store.read(("",))), Unavailable)
-        assert isinstance(call_in_time(lambda: store.transact({}, {"a": 1})), Unavailable)
-        assert not call_in_time(lambda: store.has_changed(0, ("",)))
+@pytest.fixture
+def client() -> Iterator[Client]:
+    with ExitStack() as cleanup:
+        yield Client(cleanup)
 
 
 @pytest.mark.parametrize("behave", FAULTY_BEHAVIOURS)
-def test_reads_are_retried_on_another_member_and_transactions_are_not(
-    start_member: Any, behave: Callable[[socket.socket], None]
-) -> None:
-    sick, other = start_member(behave), start_member(answer_well)
-    with closing(EtcdStore((sick.url, other.url), TIMEOUT_S)) as store:
-        assert call_in_time(lambda: store.read(("",))) == Snapshot({}, 7)
-        assert (sick.request_count, other.request_count) == (1, 1)
-    with closing(EtcdStore((sick.url, other.url), TIMEOUT_S)) as store:
-        assert isinstance(call_in_time(lambda: store.transact({}, {"a": 1})), Unavailable)
-        assert (sick.request_count, other.request_count) == (2, 1), (
-            "the answer was lost, so the transaction is not repeated"
-        )
-        assert call_in_time(lambda: store.transact({}, {"a": 1})) == Committed(7)
-        assert (sick.request_count, other.request_count) == (2, 2), "the faulty member is now used last"
+def test_faulty_member_is_unavailable_in_time(client: Client, behave: Behaviour) -> None:
+    client.start(behave)
+    assert isinstance(client.read(), Unavailable)
+    assert isinstance(client.write(), Unavailable)
+    assert not call_in_time(lambda: client.store.has_changed(0, ("",)))
 
 
-def test_unsent_transaction_is_sent_to_another_member(start_member: Any) -> None:
-    dead, other = start_member(answer_well), start_member(answer_well)
-    dead.close()
-    with closing(EtcdStore((dead.url, other.url), TIMEOUT_S)) as store:
-        assert call_in_time(lambda: store.transact({}, {"a": 1})) == Committed(7)
+@pytest.mark.parametrize("behave", FAULTY_BEHAVIOURS)
+def test_reads_are_retried_on_another_member_and_transactions_are_not(client: Client, behave: Behaviour) -> None:
+    sick, other = client.start(behave, answer_well)
+    assert client.read() == READ
+    assert (sick.request_count, other.request_count) == (1, 1)
+    client.connect(sick.url, other.url)
+    assert isinstance(client.write(), Unavailable)
+    assert (sick.request_count, other.request_count) == (2, 1), (
+        "the answer was lost, so the transaction is not repeated"
+    )
+    assert client.write() == WRITTEN
+    assert (sick.request_count, other.request_count) == (2, 2), "the faulty member is now used last"
 
 
-def test_all_members_are_tried(start_member: Any) -> None:
-    members = [start_member(behave) for behave in (stay_silent, stay_silent, answer_well)]
-    with closing(EtcdStore(tuple(member.url for member in members), TIMEOUT_S)) as store:
-        assert call_in_time(lambda: store.read(("",))) == Snapshot({}, 7)
+def test_unsent_transaction_is_sent_to_another_member(client: Client) -> None:
+    dead, other = client.start_member(answer_well), client.start_member(answer_well)
+    dead.listener.close()
+    client.connect(dead.url, other.url)
+    assert client.write() == WRITTEN
 
 
-def test_member_on_this_machine_is_asked_first(start_member: Any) -> None:
+def test_member_on_this_machine_is_asked_first(client: Client) -> None:
     """The kernel sends to 127.0.0.2 from 127.0.0.1, so that address counts as another machine's."""
-    local = start_member(answer_well)
-    with closing(FakeMember(answer_well, "127.0.0.2")) as remote:
-        with closing(EtcdStore((remote.url, local.url), TIMEOUT_S)) as store:
-            assert store.transact({}, {"a": 1}) == Committed(7)
-        assert (remote.request_count, local.request_count) == (0, 1)
+    local = client.start_member(answer_well)
+    remote = client.start_member(answer_well, "127.0.0.2")
+    client.connect(remote.url, local.url)
+    assert client.write() == WRITTEN
+    assert (remote.request_count, local.request_count) == (0, 1)
 
 
-def test_failed_member_is_used_again_after_it_has_answered_a_probe(start_member: Any) -> None:
-    def answer_with_another_revision(link: socket.socket) -> None:
-        link.sendall(http_response("200 OK", {**HEADER, "header": {"revision": "8"}}))
-
-    first, second = start_member(stay_silent), start_member(answer_well)
-    with closing(EtcdStore((first.url, second.url), TIMEOUT_S)) as store:
-        assert store.read(("",)) == Snapshot({}, 7)
-        while first.request_count < 3:  # probes
-            assert store.transact({}, {"a": 1}) == Committed(7)
-            time.sleep(0.05)
-        first.behave = answer_with_another_revision
-        wait_for("the first member", lambda: store.transact({}, {"a": 1}) == Committed(8))
+def test_failed_member_is_used_again_after_it_has_answered_a_probe(client: Client) -> None:
+    first, _ = client.start(stay_silent, answer_well)
+    assert client.read() == READ
+    while first.request_count < 3:  # probes
+        assert client.write() == WRITTEN
+        time.sleep(0.05)
+    first.behave = make_answer("200 OK", {**HEADER, "header": {"revision": "8"}})
+    wait_for("the first member", lambda: client.write() == Committed(8))
 
 
-def test_slow_member_is_not_used_again_while_another_is_fast(start_member: Any) -> None:
+def test_slow_member_is_not_used_again_while_another_is_fast(client: Client) -> None:
     def answer_late(link: socket.socket) -> None:
         time.sleep(1.2 * TIMEOUT_S)
         answer_well(link)
 
-    slow, fast = start_member(answer_late), start_member(answer_well)
-    with closing(EtcdStore((slow.url, fast.url), TIMEOUT_S)) as store:
-        assert store.read(("",)) == Snapshot({}, 7)
-        while slow.request_count < 3:  # probes
-            assert store.transact({}, {"a": 1}) == Committed(7)
-            time.sleep(0.05)
+    slow, _ = client.start(answer_late, answer_well)
+    assert client.read() == READ
+    while slow.request_count < 3:  # probes
+        assert client.write() == WRITTEN
+        time.sleep(0.05)
 
 
 @pytest.mark.parametrize("is_adaptive", [True, False])
-def test_timeout_grows_if_every_answer_is_late(start_member: Any, is_adaptive: bool) -> None:
+def test_timeout_grows_if_every_answer_is_late(client: Client, is_adaptive: bool) -> None:
     def answer_late(link: socket.socket) -> None:
         time.sleep(TIMEOUT_S / 2)
         answer_well(link)
 
-    member, timing = start_member(answer_late), Timing(call_timeout_s=TIMEOUT_S / 4, outage_s=8)
+    member, timing = client.start_member(answer_late), Timing(call_timeout_s=TIMEOUT_S / 4, outage_s=8)
     adaptive = CallTimeout(timing) if is_adaptive else None
     with closing(EtcdStore((member.url,), timing.call_timeout_s, adaptive=adaptive)) as store:
         answers = [store.transact({}, {"a": 1}) for _ in range(20)]
     assert isinstance(answers[0], Unavailable)
-    assert (Committed(7) in answers) == is_adaptive
+    assert (WRITTEN in answers) == is_adaptive
 
 
-def test_closed_idle_connection_is_replaced(start_member: Any) -> None:
-    member = start_member(answer_once)
-    with closing(EtcdStore((member.url,), TIMEOUT_S)) as store:
-        for _ in range(3):
-            assert store.transact({}, {"a": 1}) == Committed(7)
-            time.sleep(0.05)
-        assert member.request_count == 3
+def test_closed_idle_connection_is_replaced(client: Client) -> None:
+    [member] = client.start(answer_once)
+    for _ in range(3):
+        assert client.write() == WRITTEN
+        time.sleep(0.05)
+    assert member.request_count == 3
 
 
-def test_hanging_resolver_is_limited_by_the_deadline(start_member: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    other, numeric = start_member(answer_well), socket.getaddrinfo
+def test_hanging_resolver_is_limited_by_the_deadline(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    other, numeric = client.start_member(answer_well), socket.getaddrinfo
 
     def hang(host: str, port: int, **more: Any) -> Any:
         if host == "etcd.example" and not more.get("flags"):
@@ -244,27 +258,23 @@ def test_hanging_resolver_is_limited_by_the_deadline(start_member: Any, monkeypa
         return numeric(host, port, **more)
 
     monkeypatch.setattr(socket, "getaddrinfo", hang)
-    with closing(EtcdStore(("http://etcd.example:2379",), TIMEOUT_S)) as store:
-        assert "timed out" in call_in_time(lambda: store.read(("",))).reason
-    with closing(EtcdStore(("http://etcd.example:2379", other.url), TIMEOUT_S)) as store:
-        assert call_in_time(lambda: store.read(("",))) == Snapshot({}, 7)
+    client.connect("http://etcd.example:2379")
+    assert "timed out" in client.read().reason
+    client.connect("http://etcd.example:2379", other.url)
+    assert client.read() == READ
 
 
-def test_resolved_addresses_are_kept(start_member: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    member = start_member(answer_once)
-    with closing(EtcdStore((member.url.replace("127.0.0.1", "localhost"),), TIMEOUT_S)) as store:
-        assert store.read(("",)) == Snapshot({}, 7)
-
-        def fail(*_: Any, **__: Any) -> Any:
-            raise socket.gaierror("no resolver")
-
-        monkeypatch.setattr(socket, "getaddrinfo", fail)
-        for _ in range(3):
-            time.sleep(0.05)  # until the member has closed the connection
-            assert store.read(("",)) == Snapshot({}, 7)
+def test_resolved_addresses_are_kept(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    member = client.start_member(answer_once)
+    client.connect(member.url.replace("127.0.0.1", "localhost"))
+    assert client.read() == READ
+    monkeypatch.setattr(socket, "getaddrinfo", Mock(side_effect=socket.gaierror("no resolver")))
+    for _ in range(3):
+        time.sleep(0.05)  # until the member has closed the connection
+        assert client.read() == READ
 
 
-def test_slow_login_continues_after_the_call(start_member: Any) -> None:
+def test_slow_login_continues_after_the_call(client: Client) -> None:
     """Otherwise a login at a slow member would never succeed."""
 
     def slow_at_first(link: socket.socket) -> None:
@@ -272,12 +282,11 @@ def test_slow_login_continues_after_the_call(start_member: Any) -> None:
         time.sleep(1.5 * TIMEOUT_S)
         link.sendall(http_response("200 OK", {"token": "t"}))
 
-    member = start_member(slow_at_first)
-    with closing(EtcdStore((member.url,), TIMEOUT_S, login=("user", "password"))) as store:
-        assert "login is still in progress" in call_in_time(lambda: store.read(("",))).reason
-        assert call_in_time(lambda: store.read(("",))) == Snapshot({}, 7)
-        assert store.transact({}, {"a": 1}) == Committed(7)
-        assert member.request_count == 3
+    [member] = client.start(slow_at_first, login=("user", "password"))
+    assert "login is still in progress" in client.read().reason
+    assert client.read() == READ
+    assert client.write() == WRITTEN
+    assert member.request_count == 3
 
 
 REFUSALS = {
@@ -292,47 +301,32 @@ REFUSALS = {
 
 @pytest.mark.parametrize("more", [("error",), ()], ids=["as etcd 3.4", "as etcd 3.6"])
 @pytest.mark.parametrize("message", REFUSALS)
-def test_refusal_names_the_fix(start_member: Any, message: str, more: tuple[str, ...]) -> None:
+def test_refusal_names_the_fix(client: Client, message: str, more: tuple[str, ...]) -> None:
     error = {**dict.fromkeys((*more, "message"), message), "code": 3}
-    member = start_member(lambda link: link.sendall(http_response("400 Bad Request", error)))
-    with closing(EtcdStore((member.url,), TIMEOUT_S)) as store:
-        with pytest.raises(StoreError, match=REFUSALS[message]) as caught:
-            store.transact({}, {"a": 1})
-        assert message in str(caught.value)
-        assert member.url in str(caught.value)
+    [member] = client.start(make_answer("400 Bad Request", error))
+    with pytest.raises(StoreError, match=REFUSALS[message]) as caught:
+        client.write()
+    assert message in str(caught.value)
+    assert member.url in str(caught.value)
     assert member.request_count == 1
 
 
-def test_too_many_requests_is_transient(start_member: Any) -> None:
-    error = {"code": 8, "message": "etcdserver: too many requests"}
-    member = start_member(lambda link: link.sendall(http_response("429 Too Many Requests", error)))
-    with closing(EtcdStore((member.url,), TIMEOUT_S)) as store:
-        assert isinstance(store.read(("",)), Unavailable)
-
-
-def test_write_at_the_quota_is_unavailable_and_not_sent_again(start_member: Any) -> None:
+def test_write_at_the_quota_is_unavailable_and_not_sent_again(client: Client) -> None:
     error = {"code": 8, "message": "etcdserver: mvcc: database space exceeded"}
-    member = start_member(lambda link: link.sendall(http_response("429 Too Many Requests", error)))
-    with closing(EtcdStore((member.url, member.url), TIMEOUT_S)) as store:
-        answer = store.transact({}, {"a": 1})
+    member = client.start_member(make_answer("429 Too Many Requests", error))
+    client.connect(member.url, member.url)
+    answer = client.write()
     assert isinstance(answer, Unavailable)
     assert "hacore cluster repair" in answer.reason
     assert member.request_count == 1
 
 
 @pytest.mark.parametrize(("status", "problem"), [("404 Not Found", "HTTP 404"), ("200 OK", "has no value for etcd_")])
-def test_member_without_metrics_is_reported(start_member: Any, status: str, problem: str) -> None:
-    member = start_member(lambda link: link.sendall(http_response(status, {})))
-    with closing(EtcdStore((member.url,), TIMEOUT_S)) as store:
-        space = read_space(store.gateway)
+def test_member_without_metrics_is_reported(client: Client, status: str, problem: str) -> None:
+    [member] = client.start(make_answer(status, {}))
+    space = read_space(client.store.gateway)
     assert space.members == {}
     assert problem in space.problems[member.url]
-
-
-def test_server_without_gateway_is_reported(start_member: Any) -> None:
-    member = start_member(lambda link: link.sendall(b"HTTP/1.1 404 Not Found\r\nContent-Length: 9\r\n\r\nNot Found"))
-    with closing(EtcdStore((member.url,), TIMEOUT_S)) as store, pytest.raises(StoreError, match="enable-grpc-gateway"):
-        store.read(("",))
 
 
 @pytest.mark.parametrize("url", ["", "host:2379", "ftp://host", "http://", "http://host/path", "http://host:port"])

@@ -67,8 +67,8 @@ def log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path / "log"
 
 
-def device(log: Path, off: str = "exit 0", status: str = STATUS_OFF, name: str = "a") -> dict[str, Any]:
-    return {"agent": "fence_test", "parameters": {"off": off, "status": status, "log": str(log), "name": name}}
+def device(log: Path, off: str = "exit 0", status: str = STATUS_OFF, **more: Any) -> dict[str, Any]:
+    return {"agent": "fence_test", "parameters": {"off": off, "status": status, "log": str(log), "name": "a", **more}}
 
 
 def logged_calls(log: Path) -> list[str]:
@@ -123,8 +123,7 @@ def test_nothing_else_is_evidence(log: Path, off: str, status: str, because: str
 )
 def test_recent_on_is_not_enough(log: Path, agent: str, plug: str, status: str, because: str) -> None:
     write_fence_agent(log.parent / agent, AGENT_SCRIPT, AGENT_PARAMETERS)
-    switch = {**device(log, "echo Success: Already OFF", status), "agent": agent}
-    switch["parameters"]["plug"] = plug
+    switch = {**device(log, "echo Success: Already OFF", status, plug=plug), "agent": agent}
     with pytest.raises(PowerError, match=because):
         power_off([[switch]], now_s() + MAX_WAIT_S, [switch])
 
@@ -182,8 +181,7 @@ def test_hanging_level_leaves_time_for_the_next(log: Path) -> None:
 
 
 def test_slow_level_gets_the_larger_share_of_the_time(log: Path) -> None:
-    slow = device(log, "sleep 3")
-    slow["parameters"]["power_timeout"] = "2400"
+    slow = device(log, "sleep 3", power_timeout="2400")
     assert "(level 1)" in power_off([[slow], *[[device(log)]] * 19], now_s() + MAX_WAIT_S)
 
 
@@ -205,8 +203,7 @@ def test_level_fails_if_one_device_is_still_on(log: Path, first: bool) -> None:
 def test_secret_is_read_from_its_file(log: Path, tmp_path: Path) -> None:
     secret = tmp_path / "secret"
     secret.write_text("s3cret\n")
-    switch = device(log, status=f'test "$password" = s3cret && {STATUS_OFF}')
-    switch["parameters"]["password"] = {"file": str(secret)}
+    switch = device(log, status=f'test "$password" = s3cret && {STATUS_OFF}', password={"file": str(secret)})
     power_off([[switch]], now_s() + MAX_WAIT_S)
     secret.write_text("two\nlines\n")
     assert power_off_error([[switch]]) == f"level 1: {secret}: more than one line"
@@ -216,8 +213,7 @@ def test_secret_is_read_from_its_file(log: Path, tmp_path: Path) -> None:
 
 def test_agent_is_not_run_with_a_parameter_that_it_does_not_know(log: Path) -> None:
     """It would ignore the parameter and use the default, which may be another machine."""
-    switch = device(log)
-    switch["parameters"]["stauts"] = STATUS_ON
+    switch = device(log, stauts=STATUS_ON)
     assert "there is no parameter 'stauts'; did you mean 'status'?" in power_off_error([[switch]])
     with pytest.raises(PowerError, match="stauts"):
         query_status(switch, now_s() + MAX_WAIT_S)
@@ -325,7 +321,7 @@ def test_fence_ipmilan_switches_a_node_off(node: subprocess.Popen[bytes]) -> Non
     inside = descendants(node.pid)
     switch = PowerSwitch(node.kill, lambda: node.poll() is None)
     with serve_bmcs(switch):
-        ipmi = {"agent": "fence_ipmilan", "parameters": switch.parameters}
+        ipmi = real_device("fence_ipmilan", **switch.parameters)
         wrong = {**ipmi, "parameters": {**switch.parameters, "password": f"not {PASSWORD}"}}
         assert query_status(ipmi, now_s() + MAX_WAIT_S) == "on"
         assert "fence_ipmilan off exited with 1" in power_off_error([[wrong]])

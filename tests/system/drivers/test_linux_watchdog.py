@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import errno
 import os
-import signal
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any
 
 import pytest
 
@@ -25,9 +24,7 @@ from tests.support.needs import needs_fuse
 from tests.support.waiting import wait_until
 from tests.support.watchdog_machine import ROOT, WatchdogMachine, watchdog_machine
 
-
-class MachineFactory(Protocol):
-    def __call__(self, **settings: Any) -> WatchdogMachine: ...
+MachineFactory = Callable[..., WatchdogMachine]
 
 
 IPMI = {"ipmi": True, "identity": "IPMI", "options": 0}
@@ -116,10 +113,10 @@ HOLD_WATCHDOG_SOURCE = (
 def test_killed_process_leaves_watchdog_armed_and_unavailable(make_machine: MachineFactory, ipmi: bool) -> None:
     machine = make_machine(**IPMI if ipmi else {})
     command = [sys.executable, "-c", HOLD_WATCHDOG_SOURCE, str(machine.device)]
-    with subprocess.Popen(command, env=os.environ | {"PYTHONPATH": str(ROOT)}, stdout=subprocess.PIPE) as process:
+    with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
         process.stdout.readline()
-        process.send_signal(signal.SIGKILL)
+        process.kill()
     with pytest.raises(OSError, match="an earlier process left it armed") as caught:
         LinuxWatchdog.open(machine.device, 5.0)
     assert caught.value.errno == errno.EBUSY
@@ -188,9 +185,14 @@ def test_unreliable_watchdog_is_refused(make_machine: MachineFactory, settings: 
 
 
 @needs_fuse
-def test_close_that_does_not_disarm_is_an_error(make_machine: MachineFactory) -> None:
-    machine = make_machine()
+@pytest.mark.parametrize("settings", [{}, IPMI])
+def test_close_that_does_not_disarm_is_an_error(make_machine: MachineFactory, settings: dict[str, Any]) -> None:
+    """IPMI's driver reports no options, and opening it or setting its timeout does not arm it."""
+    machine = make_machine(**settings)
+    LinuxWatchdog.open(machine.device, 5.0).close()
+    assert machine.state() == "inactive"
     watchdog = LinuxWatchdog.open(machine.device, 5.0)
+    assert machine.state() == "active"
     (machine.root / "fuse/nowayout").write_text("1")
     with pytest.raises(OSError, match="closed but is still armed"):
         watchdog.close()
@@ -214,20 +216,6 @@ def test_watchdog_that_resets_after_two_timeouts_is_given_half(make_machine: Mac
     for asked_s, own_s in ((10, 5), (7, 3)):
         watchdog = LinuxWatchdog.open(machine.device, asked_s)
         assert (watchdog.driver_timeout_s, watchdog.timeout_s) == (own_s, 2 * own_s)
-        watchdog.close()
-
-
-@needs_fuse
-def test_ipmi_watchdog_is_armed_once_open(make_machine: MachineFactory) -> None:
-    """Its driver reports no options, and opening it or setting its timeout does not arm it."""
-    machine = make_machine(**IPMI)
-    watchdog = LinuxWatchdog.open(machine.device, 5.0)
-    assert machine.state() == "active"
-    watchdog.close()
-    assert machine.state() == "inactive"
-    watchdog = LinuxWatchdog.open(machine.device, 5.0)
-    (machine.root / "fuse/nowayout").write_text("1")
-    with pytest.raises(OSError, match="closed but is still armed"):
         watchdog.close()
 
 

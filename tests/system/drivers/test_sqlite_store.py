@@ -6,7 +6,6 @@ import resource
 import shutil
 import sqlite3
 import tempfile
-import threading
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
@@ -14,10 +13,11 @@ from pathlib import Path
 import pytest
 
 from hacore.core.protocol.requests import Committed, Document, Unavailable
+from hacore.linux.tasks import map_in_parallel
 from hacore.node.stores import Store, StoreError
 from hacore_lab.local import sqlite
 from hacore_lab.local.sqlite import SqliteStore
-from tests.support.store_locations import MAX_WAIT_S, committed_revision, is_intact, read_snapshot
+from tests.support.store_locations import MAX_WAIT_S, commit, is_intact, read_snapshot
 
 NOBODY_UID = 65534
 
@@ -35,8 +35,8 @@ def test_forgotten_removals_count_as_changed(path: Path, store: Store, monkeypat
     monkeypatch.setattr(sqlite, "HOUSEKEEPING_EVERY", 4)
     monkeypatch.setattr(sqlite, "REMOVALS_KEPT", 4)
     for number in range(20):
-        committed_revision(store.transact({}, {"kept": number, f"passing/{number}": 1}))
-        committed_revision(store.transact({}, {f"passing/{number}": None}))
+        commit(store, {"kept": number, f"passing/{number}": 1})
+        commit(store, {f"passing/{number}": None})
     with closing(sqlite3.connect(path)) as db:
         assert db.execute("SELECT count(*) FROM documents").fetchone()[0] <= 6
     assert store.has_changed(10, ("anything",))
@@ -47,7 +47,7 @@ def test_forgotten_removals_count_as_changed(path: Path, store: Store, monkeypat
 def test_log_does_not_grow_for_ever(path: Path, store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sqlite, "HOUSEKEEPING_EVERY", 8)
     for number in range(500):
-        committed_revision(store.transact({}, {"a": number}))
+        commit(store, {"a": number})
     assert path.with_name("store-wal").stat().st_size < 500_000
     assert is_intact(path)
 
@@ -101,7 +101,7 @@ BAD_FILES: dict[str, tuple[Callable[[Path], object], str]] = {
 def test_invalid_file_is_refused_and_not_changed(path: Path, spoil: str) -> None:
     break_it, reason = BAD_FILES[spoil]
     with closing(SqliteStore(path, MAX_WAIT_S)) as store:
-        committed_revision(store.transact({}, {f"key/{number}": "value" * 50 for number in range(200)}))
+        commit(store, {f"key/{number}": "value" * 50 for number in range(200)})
     break_it(path)
     before = path.read_bytes() if path.is_file() else None
     with pytest.raises(StoreError, match=reason) as caught:
@@ -148,7 +148,7 @@ def test_read_only_store_is_refused(path: Path, file_mode: int, directory_mode: 
 
 
 def test_full_disk_is_unavailable_until_there_is_space(path: Path, store: Store) -> None:
-    committed_revision(store.transact({}, {"a": 0}))
+    commit(store, {"a": 0})
     number, answer = 0, store.transact({}, {})
     limit, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (200_000, hard))
@@ -165,7 +165,7 @@ def test_full_disk_is_unavailable_until_there_is_space(path: Path, store: Store)
 
 
 def test_replaced_store_is_no_longer_used(path: Path, store: Store) -> None:
-    committed_revision(store.transact({}, {"a": 1}))
+    commit(store, {"a": 1})
     spare = path.rename(path.with_name("spare"))
     for _ in range(2):
         with pytest.raises(StoreError, match=r"removed or replaced .* stop every process"):
@@ -176,20 +176,15 @@ def test_replaced_store_is_no_longer_used(path: Path, store: Store) -> None:
 
 def test_concurrent_creates_make_one_store(tmp_path: Path) -> None:
     path = tmp_path / "store"
-    outcomes = []
 
-    def create() -> None:
+    def create(_: int) -> str:
         try:
             SqliteStore.create(path)
-            outcomes.append("made")
         except StoreError as error:
-            outcomes.append("refused" if "exists" in str(error) else str(error))
+            return "refused" if "exists" in str(error) else str(error)
+        return "made"
 
-    threads = [threading.Thread(target=create) for _ in range(4)]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
+    outcomes = map_in_parallel(create, range(4))
     assert sorted(outcomes) == ["made", "refused", "refused", "refused"]
     assert list(tmp_path.iterdir()) == [path]
     SqliteStore(path, MAX_WAIT_S).close()

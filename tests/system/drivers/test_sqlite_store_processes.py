@@ -19,7 +19,7 @@ from hacore.core.protocol.requests import Committed, Document, Snapshot, Unavail
 from hacore.node.stores import Store
 from hacore_lab.local import sqlite
 from hacore_lab.local.sqlite import SqliteStore
-from tests.support.store_locations import MAX_WAIT_S, committed_revision, is_intact, read_snapshot
+from tests.support.store_locations import MAX_WAIT_S, commit, is_intact, read_snapshot
 
 CHILD = """
 import os, signal, sqlite3, sys, time
@@ -135,7 +135,7 @@ def test_transactions_reported_as_committed_survive_a_killed_writer(path: Path, 
     chance = random.Random(1)
     names = [f"writer{number}" for number in range(14)]
     reported: dict[str, int] = {}
-    committed_revision(store.transact({}, {"total": 0}))
+    commit(store, {"total": 0})
     with spawn_all(WRITE_FOR_EVER, path, *names[:3]) as children:
         alive = dict(zip(names, children, strict=False))
         for following in [*names[3:], "", "", ""]:
@@ -144,7 +144,7 @@ def test_transactions_reported_as_committed_survive_a_killed_writer(path: Path, 
             victim = chance.choice(list(alive))
             alive[victim].kill()
             reported[victim] = len(output_of(alive.pop(victim)).splitlines())
-            committed_revision(store.transact({}, {"survivor": victim}))
+            commit(store, {"survivor": victim})
             if following:
                 alive[following] = spawn(WRITE_FOR_EVER, path, following)
                 children.append(alive[following])
@@ -169,7 +169,7 @@ def test_writer_killed_at_any_statement_has_written_all_or_nothing(path: Path) -
         for number, side in product(numbers, ("left", "right")):
             assert found[f"{number}/{side}"] == Document(1, number - numbers[0] + 1)
         assert len(found.documents) == 2 * len(numbers)
-        committed_revision(store.transact({}, {"survivor": 1}))
+        commit(store, {"survivor": 1})
     assert is_intact(path)
 
 
@@ -189,7 +189,7 @@ def test_paused_writer_blocks_only_writers(path: Path, end: signal.Signals) -> N
         child.send_signal(end)
         child.wait()
         assert store.has_changed(0, ("stopped",)) == (end == signal.SIGCONT)
-        committed_revision(store.transact({}, {"mine": 1}))
+        commit(store, {"mine": 1})
 
 
 def test_busy_store_can_be_opened(path: Path) -> None:
@@ -201,7 +201,7 @@ def test_busy_store_can_be_opened(path: Path) -> None:
         assert isinstance(store.transact({}, {"a": 1}), Unavailable)
         assert not store.has_changed(0, ("",))
     with closing(store):
-        committed_revision(store.transact({}, {"a": 1}))
+        commit(store, {"a": 1})
         assert store.has_changed(0, ("",))
 
 
@@ -210,7 +210,7 @@ def test_busy_store_can_be_opened(path: Path) -> None:
 
 def test_sqlite_makes_no_checkpoint_of_its_own(path: Path, store: Store) -> None:
     for number in range(60):
-        committed_revision(store.transact({}, {"a": f"{number}" * 100_000}))
+        commit(store, {"a": f"{number}" * 100_000})
     assert path.stat().st_size < 100_000
     assert path.with_name("store-wal").stat().st_size > 2 * 1000 * 4096
 
@@ -237,5 +237,5 @@ def test_no_process_writes_during_a_checkpoint(path: Path, monkeypatch: pytest.M
     monkeypatch.setattr(sqlite, "HOUSEKEEPING_EVERY", 3)
     with closing(SqliteStore(path, MAX_WAIT_S)) as store:
         for number in range(10):
-            committed_revision(store.transact({}, {"a": number}))
+            commit(store, {"a": number})
     assert others == ["database is locked"] * 3

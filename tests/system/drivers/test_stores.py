@@ -4,7 +4,6 @@ import os
 import signal
 import subprocess
 import sys
-import threading
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
@@ -19,10 +18,12 @@ from hacore.core.daemons.replica_runs import InspectReplica, check, require_curr
 from hacore.core.documents.node_reports import ReplicaReport
 from hacore.core.errors import RefusedError
 from hacore.core.protocol.requests import ABSENT, HIDDEN, HISTORY, Committed, Conflict, Document, Snapshot, Unavailable
+from hacore.linux.tasks import map_in_parallel
 from hacore.node.runtime.replica_claims import claim, run_on_store
 from hacore.node.stores import Store, is_selected
 from tests.support.etcd.member import needs_etcd
-from tests.support.store_locations import StoreLocation, becomes_true, committed_revision, read_snapshot
+from tests.support.store_locations import StoreLocation, commit, committed_revision, read_snapshot
+from tests.support.waiting import wait_until
 
 # ------------------------------------------------------------------------------------------------------- semantics
 
@@ -55,7 +56,7 @@ def test_repeated_claim_of_a_replica_fails_a_check_that_has_read_before(store: S
 
 
 def test_conflict_names_the_key_and_writes_nothing(store: Store) -> None:
-    one = committed_revision(store.transact({}, {"a": 1, "b": 1}))
+    one = commit(store, {"a": 1, "b": 1})
     assert store.transact({"a": one, "b": one + 6}, {"a": 2, "c": 2}) == Conflict("b")
     assert store.transact({"a": 0}, {"c": 2}) == Conflict("a")
     assert store.transact({"c": one}, {"c": 2}) == Conflict("c")
@@ -63,14 +64,14 @@ def test_conflict_names_the_key_and_writes_nothing(store: Store) -> None:
 
 
 def test_transaction_without_writes_only_checks(store: Store) -> None:
-    one = committed_revision(store.transact({}, {"a": 1}))
+    one = commit(store, {"a": 1})
     assert store.transact({"a": one, "b": 0}, {}) == Committed(one)
     assert store.transact({"a": 0}, {}) == Conflict("a")
     assert read_snapshot(store).revision == one
 
 
 def test_removed_key_is_absent_and_never_has_an_old_revision_again(store: Store) -> None:
-    one = committed_revision(store.transact({}, {"a": 1}))
+    one = commit(store, {"a": 1})
     assert store.transact({"a": one}, {"a": None, "never": None}) == Committed(one + 1)
     assert read_snapshot(store, "a")["a"] == ABSENT
     assert store.transact({"a": one}, {}) == store.transact({"a": one + 1}, {}) == Conflict("a")
@@ -81,7 +82,7 @@ def test_removed_key_is_absent_and_never_has_an_old_revision_again(store: Store)
 @pytest.mark.parametrize("key", ["%", "_", "a'b", "\x00", "\x00a", "ü/ß", "\ud7ff", "\ue000", "\U0010ffff", "k" * 5000])
 def test_any_key_is_only_itself(store: Store, key: str) -> None:
     documents = {"a": 0, "b": 0, key: 1, f"{key}{key}": 2}
-    committed_revision(store.transact({}, documents))
+    commit(store, documents)
     for prefix in ("a", key, key * 2, key * 3):
         found = read_snapshot(store, prefix).documents
         assert {name: found[name].value for name in found} == {
@@ -91,7 +92,7 @@ def test_any_key_is_only_itself(store: Store, key: str) -> None:
 
 @pytest.mark.parametrize("key", [f"{HIDDEN}secret", f"{HISTORY}changes"])
 def test_hidden_document_is_read_only_on_request(store: Store, key: str) -> None:
-    since = committed_revision(store.transact({}, {"a": 1}))
+    since = commit(store, {"a": 1})
     revision = committed_revision(store.transact({key: 0}, {key: 2}))
     assert read_snapshot(store, "").documents == {"a": Document(1, since)}
     assert read_snapshot(store, key[:-1]).documents == {key: Document(2, revision)}
@@ -100,7 +101,7 @@ def test_hidden_document_is_read_only_on_request(store: Store, key: str) -> None
 
 def test_values_are_read_back_equal(store: Store) -> None:
     value = {"b": [1.5, -1, 10**30, True, None, "", "\\x00ß\U0001f600"], "a": {"": {}}}
-    committed_revision(store.transact({}, {"a": value, "b": False, "c": 0, "d": ""}))
+    commit(store, {"a": value, "b": False, "c": 0, "d": ""})
     assert [read_snapshot(store, "")[key].value for key in "abcd"] == [value, False, 0, ""]
 
 
@@ -116,7 +117,7 @@ def test_invalid_keys_and_values_are_refused(store: Store, key: str, value: Any)
 def test_one_megabyte_can_be_stored(store: Store) -> None:
     """Not on pmxcfs, whose files have a megabyte at most."""
     for key in "abc":
-        committed_revision(store.transact({}, {key: key * 1_400_000}))
+        commit(store, {key: key * 1_400_000})
     assert [read_snapshot(store, "")[key].value for key in "abc"] == [key * 1_400_000 for key in "abc"]
 
 
@@ -177,7 +178,7 @@ class DictModelMachine(RuleBasedStateMachine):
         since = max(self.number - ago, self.base)
         newer = any(is_selected(key, prefixes) for key, revision in self.changed_at.items() if revision > since)
         if newer and not self.own_location.reports_changes_at_once:
-            assert becomes_true(lambda: self.stores[which].has_changed(since, prefixes))
+            wait_until(lambda: self.stores[which].has_changed(since, prefixes))
         elif self.own_location.reports_changes_at_once:
             assert self.stores[which].has_changed(since, prefixes) == newer
 
@@ -198,15 +199,15 @@ def test_it_does_what_a_dict_does(location: StoreLocation) -> None:
 def test_has_changed_reports_writes_of_this_process(store: Store) -> None:
     new = read_snapshot(store).revision
     assert not store.has_changed(new, ("",))
-    a = committed_revision(store.transact({}, {"a": 1}))
-    assert becomes_true(lambda: store.has_changed(new, ("",)))
+    a = commit(store, {"a": 1})
+    wait_until(lambda: store.has_changed(new, ("",)))
     assert not store.has_changed(new, ("b",))
-    b = committed_revision(store.transact({}, {"b": 1}))
-    assert becomes_true(lambda: store.has_changed(new, ("b",)))
+    b = commit(store, {"b": 1})
+    wait_until(lambda: store.has_changed(new, ("b",)))
     assert not store.has_changed(a, ("a",))
-    removed = committed_revision(store.transact({}, {"a": None}))
-    committed_revision(store.transact({}, {"a": None}))
-    assert becomes_true(lambda: store.has_changed(b, ("a",)))
+    removed = commit(store, {"a": None})
+    commit(store, {"a": None})
+    wait_until(lambda: store.has_changed(b, ("a",)))
     assert not store.has_changed(removed, ("a",))
 
 
@@ -253,15 +254,15 @@ def spawn_all(program: str, location: StoreLocation, *names: str) -> Iterator[li
 
 
 def test_changed_sees_other_processes_and_ignores_other_prefixes(location: StoreLocation, store: Store) -> None:
-    mine = committed_revision(store.transact({}, {"mine/a": 1, "other/a": 1}))
+    mine = commit(store, {"mine/a": 1, "other/a": 1})
     assert not store.has_changed(mine, ("mine/",))
     with spawn_all(WRITE_ONE, location, "other/b") as [child]:
         assert child.wait() == 0
-    assert becomes_true(lambda: store.has_changed(mine, ("other/",)))
+    wait_until(lambda: store.has_changed(mine, ("other/",)))
     assert not store.has_changed(mine, ("mine/",))
     with spawn_all(REMOVE_ONE, location, "mine/a") as [child]:
         assert child.wait() == 0
-    assert becomes_true(lambda: store.has_changed(mine, ("none", "mine/")))
+    wait_until(lambda: store.has_changed(mine, ("none", "mine/")))
     assert store.has_changed(mine, ("mine/",))
     assert not store.has_changed(mine + 2, ("",))
     assert not store.has_changed(mine, ())
@@ -271,26 +272,22 @@ def test_changed_sees_other_processes_and_ignores_other_prefixes(location: Store
 
 
 def test_no_update_is_lost_between_processes(location: StoreLocation, store: Store) -> None:
-    first = committed_revision(store.transact({}, {"counter": 0}))
+    first = commit(store, {"counter": 0})
     with spawn_all(INCREMENT, location, *"abcd") as children:
         assert [child.wait() for child in children] == [0] * 4
     assert read_snapshot(store, "counter")["counter"] == Document(200, first + 200)
 
 
 def test_threads_share_a_store(store: Store) -> None:
-    first = committed_revision(store.transact({}, {"counter": 0}))
+    first = commit(store, {"counter": 0})
 
-    def increment() -> None:
+    def increment(_: int) -> None:
         done = 0
         while done < 25:
             counter = read_snapshot(store, "counter")["counter"]
             done += isinstance(store.transact({"counter": counter.revision}, {"counter": counter.value + 1}), Committed)
 
-    threads = [threading.Thread(target=increment) for _ in range(4)]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
+    map_in_parallel(increment, range(4))
     assert read_snapshot(store, "counter")["counter"] == Document(100, first + 100)
 
 
@@ -315,10 +312,10 @@ def test_interrupted_transaction_is_whole_and_the_next_one_works(location: Store
                 number += 1
                 with suppress(InterruptionError):
                     armed = True
-                    committed_revision(store.transact({}, {"left": number, "right": number}))
+                    commit(store, {"left": number, "right": number})
                     armed = False
-                revision = committed_revision(another.transact({}, {"another": number}))
-                assert committed_revision(store.transact({}, {})) >= revision
+                revision = commit(another, {"another": number})
+                assert commit(store, {}) >= revision
     finally:
         signal.signal(signal.SIGUSR1, before)
     found = read_snapshot(store, "")
@@ -329,7 +326,7 @@ def test_interrupted_transaction_is_whole_and_the_next_one_works(location: Store
 
 
 def test_closed_store_is_unavailable(store: Store) -> None:
-    one = committed_revision(store.transact({}, {"a": 1}))
+    one = commit(store, {"a": 1})
     store.close()
     store.close()
     assert store.read(("",)) == store.transact({}, {"a": 2}) == Unavailable("this process has closed the store")

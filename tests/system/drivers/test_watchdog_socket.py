@@ -1,12 +1,12 @@
 """The multiplexer's socket and its clients: each end handles any failure of the other."""
 
-import os
-import signal
 import socket
 import subprocess
 import sys
 import threading
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
@@ -15,8 +15,10 @@ from hacore.core.protocol.requests import Accepted, Message, Refused
 from hacore.linux.clock import now_s
 from hacore.linux.unix_socket import MAX_CLIENTS, MAX_LINE_BYTES, connect, listen
 from hacore.node.watchdogs.multiplexer_socket import WatchdogClient, WatchdogServer
+from tests.support.waiting import wait_until
+from tests.support.watchdog_machine import ROOT
 
-ROOT = Path(__file__).parents[3]
+OPEN_LINE = b'{"n": 1, "do": "open", "deadline_s": 2}\n'
 
 
 @pytest.fixture
@@ -29,9 +31,8 @@ def path(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def mux(path: Path) -> Iterator[WatchdogServer]:
-    sock = WatchdogServer(path)
-    yield sock
-    sock.close()
+    with closing(WatchdogServer(path)) as server:
+        yield server
 
 
 class FakeMultiplexer:
@@ -52,41 +53,48 @@ class FakeMultiplexer:
                 self._socket.reply(message.client, self._decide(message))
         self._socket.close()
 
-    def stop(self) -> None:
+    def close(self) -> None:
         self._stopped = True
         self._thread.join()
 
     def verbs(self, count: int) -> list[str]:
         """Return the verbs of all messages once there are ``count``."""
-        until_s = now_s() + 5
-        while len(self.messages) < count:
-            assert now_s() < until_s, f"received only {self.messages}"
+        wait_until(lambda: len(self.messages) >= count)
         return [message.verb for message in self.messages]
 
 
+MuxFactory = Callable[..., FakeMultiplexer]
+
+
 @pytest.fixture
-def start_mux(path: Path) -> Iterator[Callable[[Callable[[Message], Accepted | Refused]], FakeMultiplexer]]:
-    started: list[FakeMultiplexer] = []
-
-    def answering(decide: Callable[[Message], Accepted | Refused]) -> FakeMultiplexer:
-        started.append(FakeMultiplexer(path, decide))
-        return started[-1]
-
-    yield answering
-    for mux in started:
-        mux.stop()
+def start_mux(path: Path) -> Iterator[MuxFactory]:
+    with ExitStack() as cleanup:
+        yield lambda decide=lambda _: Accepted(): cleanup.enter_context(closing(FakeMultiplexer(path, decide)))
 
 
-MuxFactory = Callable[[Callable[[Message], Accepted | Refused]], FakeMultiplexer]
+@pytest.fixture
+def client(path: Path) -> WatchdogClient:
+    return WatchdogClient(path, 5.0)
 
 
-def near_deadline_s() -> float:
-    return now_s() + 5
+def receive(mux: WatchdogServer) -> Message:
+    message = mux.receive(now_s() + 5)
+    assert message
+    return message
 
 
-def test_client_opens_keeps_alive_and_closes(path: Path, start_mux: MuxFactory) -> None:
-    mux = start_mux(lambda _: Accepted())
-    client = WatchdogClient(path, 5.0)
+def open_with_answer(client: WatchdogClient, mux: WatchdogServer) -> int:
+    """Let the multiplexer accept the client, and return its number."""
+    with ThreadPoolExecutor() as pool:
+        answer = pool.submit(client.open, 1.0)
+        message = receive(mux)
+        mux.reply(message.client, Accepted())
+    assert (message.verb, answer.result()) == ("open", Accepted())
+    return message.client
+
+
+def test_client_opens_keeps_alive_and_closes(client: WatchdogClient, start_mux: MuxFactory) -> None:
+    mux = start_mux()
     deadline_s = now_s() + 0.1 + 60
     assert client.open(deadline_s) == Accepted()
     assert client.keepalive(deadline_s + 1) == Accepted()
@@ -101,17 +109,15 @@ def test_client_opens_keeps_alive_and_closes(path: Path, start_mux: MuxFactory) 
     assert client.open(deadline_s) == Refused("already open")
 
 
-def test_refused_open_leaves_no_connection(path: Path, start_mux: MuxFactory) -> None:
+def test_refused_open_leaves_no_connection(client: WatchdogClient, start_mux: MuxFactory) -> None:
     mux = start_mux(lambda _: Refused("not today"))
-    client = WatchdogClient(path, 5.0)
     assert client.open(1.0) == Refused("not today")
     assert mux.verbs(2) == ["open", "gone"]
     assert client.keepalive(2.0) == Refused("not open")
 
 
-def test_refused_keepalive_and_close_keep_it(path: Path, start_mux: MuxFactory) -> None:
+def test_refused_keepalive_and_close_keep_it(client: WatchdogClient, start_mux: MuxFactory) -> None:
     mux = start_mux(lambda message: Accepted() if message.verb == "open" else Refused("no"))
-    client = WatchdogClient(path, 5.0)
     assert client.open(1.0) == Accepted()
     assert client.keepalive(2.0) == Refused("no")
     assert client.close() == Refused("no")
@@ -119,8 +125,7 @@ def test_refused_keepalive_and_close_keep_it(path: Path, start_mux: MuxFactory) 
     assert mux.verbs(4) == ["open", "keepalive", "close", "keepalive"]
 
 
-def test_no_multiplexer(path: Path) -> None:
-    client = WatchdogClient(path, 5.0)
+def test_no_multiplexer(client: WatchdogClient) -> None:
     answer = client.open(1.0)
     assert isinstance(answer, Refused)
     assert answer.reason.startswith("no multiplexer")
@@ -131,70 +136,46 @@ def test_multiplexer_that_does_not_answer(path: Path, mux: WatchdogServer) -> No
     before = now_s()
     assert isinstance(client.open(1.0), Refused)
     assert now_s() - before < 2
-    messages = [mux.receive(near_deadline_s()) for _ in range(3)]
-    assert [message.verb for message in messages if message] == ["open", "close", "gone"], "the client closed in order"
+    assert [receive(mux).verb for _ in range(3)] == ["open", "close", "gone"], "the client closed in order"
 
 
 def test_late_answer_is_not_taken_for_the_next_one(path: Path, mux: WatchdogServer) -> None:
     client = WatchdogClient(path, 1.0)
-    opening = threading.Thread(target=lambda: client.open(1.0))
-    opening.start()
-    message = mux.receive(near_deadline_s())
-    assert message is not None
-    mux.reply(message.client, Accepted())
-    opening.join()
+    number = open_with_answer(client, mux)
     assert isinstance(client.keepalive(2.0), Refused)
-    mux.receive(near_deadline_s())
-    answers: list[Accepted | Refused] = []
-    asking = threading.Thread(target=lambda: answers.append(client.keepalive(3.0)))
-    asking.start()
-    mux.receive(near_deadline_s())
-    mux.reply(message.client, Accepted())
-    mux.reply(message.client, Refused("the second"))
-    asking.join()
-    assert answers == [Refused("the second")]
+    receive(mux)
+    with ThreadPoolExecutor() as pool:
+        answer = pool.submit(client.keepalive, 3.0)
+        receive(mux)
+        mux.reply(number, Accepted())
+        mux.reply(number, Refused("the second"))
+    assert answer.result() == Refused("the second")
 
 
 def test_client_can_open_again_after_an_unanswered_close(path: Path, mux: WatchdogServer) -> None:
     client = WatchdogClient(path, 0.2)
-    late = threading.Timer(0.0, lambda: _answer_next(mux, "open"))
-    late.start()
-    assert client.open(now_s() + 60) == Accepted()
-    late.join()
+    open_with_answer(client, mux)
     assert isinstance(client.close(), Refused)
-    messages = [mux.receive(now_s() + 1) for _ in range(3)]
-    assert [message.verb for message in messages if message] == ["close", "close", "gone"]
-    late = threading.Timer(0.0, lambda: _answer_next(mux, "open"))
-    late.start()
-    assert client.open(now_s() + 60) == Accepted()
-    late.join()
+    assert [receive(mux).verb for _ in range(3)] == ["close", "close", "gone"]
+    open_with_answer(client, mux)
 
 
-def _answer_next(mux: WatchdogServer, verb: str) -> None:
-    message = mux.receive(now_s() + 1)
-    assert message is not None
-    assert message.verb == verb
-    mux.reply(message.client, Accepted())
-
-
-def test_multiplexer_that_dies(path: Path, start_mux: MuxFactory) -> None:
-    mux = start_mux(lambda _: Accepted())
-    client = WatchdogClient(path, 5.0)
+def test_multiplexer_that_dies(client: WatchdogClient, start_mux: MuxFactory) -> None:
+    mux = start_mux()
     client.open(1.0)
-    mux.stop()
+    mux.close()
     assert isinstance(client.keepalive(2.0), Refused)
     assert client.keepalive(3.0) == Refused("not open")
     assert isinstance(client.open(1.0), Refused)
-    start_mux(lambda _: Accepted())
+    start_mux()
     assert client.open(1.0) == Accepted()
 
 
-def test_client_whose_multiplexer_was_replaced_may_open_again(path: Path, start_mux: MuxFactory) -> None:
-    mux = start_mux(lambda _: Accepted())
-    client = WatchdogClient(path, 5.0)
+def test_client_whose_multiplexer_was_replaced_may_open_again(client: WatchdogClient, start_mux: MuxFactory) -> None:
+    mux = start_mux()
     client.open(1.0)
-    mux.stop()
-    mux = start_mux(lambda _: Accepted())
+    mux.close()
+    mux = start_mux()
     assert client.open(1.0) == Accepted()
     assert mux.verbs(1) == ["open"]
 
@@ -216,9 +197,8 @@ def test_invalid_answer_counts_as_refused(path: Path) -> None:
     listener.close()
 
 
-def test_invalid_deadline_is_refused(path: Path, start_mux: MuxFactory) -> None:
-    start_mux(lambda _: Accepted())
-    client = WatchdogClient(path, 5.0)
+def test_invalid_deadline_is_refused(client: WatchdogClient, start_mux: MuxFactory) -> None:
+    start_mux()
     assert isinstance(client.open(float("nan")), Refused)
     assert client.open(1.0) == Accepted()
 
@@ -244,17 +224,17 @@ def test_partial_and_batched_messages(path: Path, mux: WatchdogServer) -> None:
     with connect(path, 5) as first, connect(path, 5) as second:
         first.sendall(b'{"n": 1, "do": "op')
         second.sendall(b'{"n": 7, "do": "open", "deadline_s": 2}\n{"n": 8, "do": "close"}\n{"n"')
-        assert mux.receive(near_deadline_s()) == Message(2, "open", 2.0)
-        assert mux.receive(near_deadline_s()) == Message(2, "close")
+        assert receive(mux) == Message(2, "open", 2.0)
+        assert receive(mux) == Message(2, "close")
         assert mux.receive(now_s() + 0.02) is None
         first.sendall(b'en", "deadline_s": 3}\n')
-        assert mux.receive(near_deadline_s()) == Message(1, "open", 3.0)
+        assert receive(mux) == Message(1, "open", 3.0)
         mux.reply(2, Accepted())
         mux.reply(2, Refused("why"))
         mux.reply(1, Accepted())
         assert second.recv(200) == b'{"n": 7, "ok": true}\n{"n": 8, "refused": "why"}\n'
         assert first.recv(200) == b'{"n": 1, "ok": true}\n'
-    assert {mux.receive(near_deadline_s()), mux.receive(near_deadline_s())} == {Message(1, "gone"), Message(2, "gone")}
+    assert {receive(mux), receive(mux)} == {Message(1, "gone"), Message(2, "gone")}
 
 
 GARBAGE = [
@@ -281,16 +261,16 @@ def test_only_clients_that_send_invalid_messages_are_disconnected(
     path: Path, mux: WatchdogServer, garbage: bytes
 ) -> None:
     with connect(path, 5) as good, connect(path, 5) as bad:
-        good.sendall(b'{"n": 1, "do": "open", "deadline_s": 2}\n')
-        assert mux.receive(near_deadline_s()) == Message(1, "open", 2.0)
-        bad.sendall(b'{"n": 1, "do": "open", "deadline_s": 2}\n')
-        assert mux.receive(near_deadline_s()) == Message(2, "open", 2.0)
+        good.sendall(OPEN_LINE)
+        assert receive(mux) == Message(1, "open", 2.0)
+        bad.sendall(OPEN_LINE)
+        assert receive(mux) == Message(2, "open", 2.0)
         bad.sendall(garbage)
-        while (message := mux.receive(near_deadline_s())) != Message(2, "gone"):
+        while (message := receive(mux)) != Message(2, "gone"):
             assert message == Message(2, "keepalive", 3.0)
         mux.reply(2, Accepted())  # the client is gone
         good.sendall(b'{"n": 2, "do": "keepalive", "deadline_s": 3}\n')
-        assert mux.receive(near_deadline_s()) == Message(1, "keepalive", 3.0)
+        assert receive(mux) == Message(1, "keepalive", 3.0)
 
 
 def test_silent_client_is_never_reported_as_gone(path: Path, mux: WatchdogServer) -> None:
@@ -308,12 +288,10 @@ def test_client_that_does_not_read_answers_is_disconnected(path: Path, mux: Watc
                 link.sendall(b'{"n": %d, "do": "keepalive", "deadline_s": 2}\n' % n)
             except OSError:
                 break
-            message = mux.receive(near_deadline_s())
-            assert message is not None
-            if message.verb == "gone":
+            if receive(mux).verb == "gone":
                 return
             mux.reply(1, Refused("no" * 1000))
-        assert mux.receive(near_deadline_s()) == Message(1, "gone")
+        assert receive(mux) == Message(1, "gone")
 
 
 def test_too_many_clients_are_refused(path: Path, mux: WatchdogServer) -> None:
@@ -323,8 +301,8 @@ def test_too_many_clients_are_refused(path: Path, mux: WatchdogServer) -> None:
         mux.receive(0.0)
     refused = [link for link in crowd if _is_closed(link)]
     assert refused == crowd[MAX_CLIENTS:]
-    crowd[0].sendall(b'{"n": 1, "do": "open", "deadline_s": 2}\n')
-    assert mux.receive(near_deadline_s()) == Message(1, "open", 2.0)
+    crowd[0].sendall(OPEN_LINE)
+    assert receive(mux) == Message(1, "open", 2.0)
     for link in crowd:
         link.close()
 
@@ -345,19 +323,16 @@ def test_stale_socket_file_is_replaced(path: Path) -> None:
         "import sys; from pathlib import Path; from hacore.node.watchdogs.multiplexer_socket import WatchdogServer\n"
         "mux = WatchdogServer(Path(sys.argv[1])); print(flush=True); mux.receive(float('inf'))"
     )
-    environment = os.environ | {"PYTHONPATH": str(ROOT)}
-    with subprocess.Popen(
-        [sys.executable, "-c", program, str(path)], env=environment, stdout=subprocess.PIPE
-    ) as process:
+    with subprocess.Popen([sys.executable, "-c", program, str(path)], cwd=ROOT, stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
         process.stdout.readline()
-        process.send_signal(signal.SIGKILL)
+        process.kill()
     assert path.exists()
     mux = WatchdogServer(path)
     assert path.stat().st_mode & 0o777 == 0o600
     with connect(path, 5) as link:
-        link.sendall(b'{"n": 1, "do": "open", "deadline_s": 2}\n')
-        assert mux.receive(near_deadline_s()) == Message(1, "open", 2.0)
+        link.sendall(OPEN_LINE)
+        assert receive(mux) == Message(1, "open", 2.0)
     mux.close()
     assert not path.exists()
 
@@ -367,17 +342,16 @@ def test_killed_client_is_gone(path: Path, mux: WatchdogServer) -> None:
         "import sys; from pathlib import Path; from hacore.node.watchdogs.multiplexer_socket import WatchdogClient\n"
         "client = WatchdogClient(Path(sys.argv[1]), 600.0); client.open(5.0)"
     )
-    environment = os.environ | {"PYTHONPATH": str(ROOT)}
-    with subprocess.Popen([sys.executable, "-c", program, str(path)], env=environment) as process:
-        assert mux.receive(near_deadline_s()) == Message(1, "open", 5.0)
-        process.send_signal(signal.SIGKILL)
-    assert mux.receive(near_deadline_s()) == Message(1, "gone")
+    with subprocess.Popen([sys.executable, "-c", program, str(path)], cwd=ROOT) as process:
+        assert receive(mux) == Message(1, "open", 5.0)
+        process.kill()
+    assert receive(mux) == Message(1, "gone")
 
 
 def test_new_client_does_not_get_the_number_of_a_vanished_one(path: Path) -> None:
     """Otherwise it would count as admitted, and could not resume. After its timeout it must not send ``close``."""
     mux = WatchdogServer(path, {1: None})
     assert isinstance(WatchdogClient(path, 0.1).resume(), Refused)
-    messages = [mux.receive(near_deadline_s()) for _ in range(3)]
+    messages = [receive(mux) for _ in range(3)]
     mux.close()
     assert messages == [Message(1, "gone"), Message(2, "resume"), Message(2, "gone")]

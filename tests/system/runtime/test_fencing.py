@@ -19,6 +19,7 @@ from hacore_lab.local.demo import TIMING
 from tests.support.bmc import PASSWORD, attach_bmcs, needs_ipmi
 from tests.support.clusters.process_cluster import ProcessCluster
 from tests.support.fence_agent import write_fence_agent
+from tests.support.waiting import wait_for_threads
 from tests.system.runtime.running_clusters import (
     run_cluster,
 )
@@ -82,9 +83,7 @@ def test_already_off_counts_only_after_an_on_while_alive(
         if is_alive:
             documents[heartbeat_key(node)] = Document({}, revision)
         workers.monitor_devices("node1", Snapshot(dict(documents), revision))
-        for thread in threading.enumerate():
-            if thread.name == f"monitor {node}":
-                thread.join()
+        wait_for_threads(f"monitor {node}")
         return PowerOff(node, 1, now_s() + 60, levels)
 
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)

@@ -1,7 +1,6 @@
 """What the takeover of a pair concludes from the fence devices of its peer."""
 
 import os
-import threading
 from pathlib import Path
 
 import pytest
@@ -14,6 +13,7 @@ from hacore.node.fence_agents import PowerError
 from hacore.node.runtime import crm_host
 from hacore.node.runtime.takeover_host import PeerDevices
 from tests.support.fence_agent import write_fence_agent
+from tests.support.waiting import wait_for_threads
 
 ON, DEAD = "echo Status: ON", "exit 1"
 OFF = "test $action = off && echo Success: Already OFF && exit; echo Status: OFF; exit 2"
@@ -36,9 +36,7 @@ def test_device_that_returns_late_counts_by_its_earlier_reports(
 
     def monitor(answered_s: float) -> None:
         devices.handlers[MonitorDevices](MonitorDevices("beta", levels, answered_s=answered_s))
-        for thread in threading.enumerate():
-            if thread.name == "monitor beta":
-                thread.join()
+        wait_for_threads("monitor beta")
 
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
     devices, levels = PeerDevices(tmp_path, tmp_path / "history"), [[FenceDevice(agent)]]

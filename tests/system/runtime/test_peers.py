@@ -5,7 +5,6 @@ import json
 import os
 import signal
 import socket
-import sqlite3
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import closing
@@ -27,7 +26,7 @@ from hacore.core.documents.schema import SECRET_KEY, dump
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.core.protocol.requests import AskPeers, CollectAgreements, CollectLeaseRequests, LeaseMessage, SendAgreement
 from hacore.linux.clock import now_s
-from hacore.linux.peer_socket import MAX_DATAGRAM_BYTES, PeerKeys, PeerMessage, PeerSocket
+from hacore.linux.peer_socket import MAX_DATAGRAM_BYTES, Endpoint, PeerKeys, PeerMessage, PeerSocket
 from hacore.node.config.machine import Config, ConfigError, parse_config
 from hacore.node.runtime.generation_watch import send_notices
 from hacore.node.runtime.joining import NodeStore
@@ -43,11 +42,18 @@ from hacore.node.runtime.lease_messages import (
     ping_peers,
 )
 from hacore_lab.local.sqlite import SqliteStore, store_path
-from tests.support.clusters.process_cluster import MAX_WAIT_S, ProcessCluster, run_hacore
+from tests.support.clusters.process_cluster import MAX_WAIT_S, run_hacore
 from tests.support.damaged_input import damage_json
 from tests.support.waiting import wait_until
+from tests.system.runtime.running_clusters import block_writes, run_cluster
 
 ASK = PeerMessage("ask", "beta", "alpha", "nonce", 7, 1)
+NOTICE = PeerMessage("ping", "", "alpha", "nonce", 0, generation=5)
+FORGED_KEYS = PeerKeys.derive("0" * 64)
+
+
+def await_pong(directory: PeerDirectory, generation: int = 0) -> PeerReport:
+    return wait_until(lambda: it if (it := ping_peers(directory, generation=generation)["alpha"]).addresses else None)
 
 
 class Alpha:
@@ -70,6 +76,17 @@ class Alpha:
         self.directory = PeerDirectory.of(snapshot)
         return bool(self.directory.keys.lease and self.directory.listeners)
 
+    def put(self, key: str, value: object) -> None:
+        self.store.transact({}, {key: value})
+
+    def ask(self, *words: str) -> str:
+        return run_hacore(self.home, *words).stdout
+
+    @property
+    def endpoint(self) -> Endpoint:
+        (endpoint,) = self.directory.find_endpoints("alpha", "beta")
+        return endpoint
+
     def load_monitor_copy(self) -> PeerDirectory | None:
         """Return the copy for monitors once it is complete. An earlier one may have the address without the key."""
         copy = PeerDirectory.load(self.home / MONITOR_DIRECTORY)
@@ -79,8 +96,8 @@ class Alpha:
         """Send a message, and return what the CRM collects. The answer to a later ping shows that it has arrived."""
         with closing(PeerSocket(lambda: keys or self.directory.keys, is_local=True)) as sender:
             message = replace(message, challenge=message.challenge or self.server.challenge)
-            sender.send(message, *self.directory.find_endpoints("alpha", "beta"))
-        wait_until(lambda: ping_peers(self.directory)["alpha"].addresses)
+            sender.send(message, self.endpoint)
+        await_pong(self.directory)
         return self.server.collect(CollectLeaseRequests())
 
 
@@ -103,14 +120,10 @@ def test_request_wakes_the_crm_and_its_agreement_returns(alpha: Alpha) -> None:
 
 
 def test_pong_shows_for_how_long_the_member_has_failed(alpha: Alpha, monkeypatch: pytest.MonkeyPatch) -> None:
-    def ping() -> PeerReport | None:
-        report = ping_peers(alpha.directory)["alpha"]
-        return report if report.addresses else None
-
     monkeypatch.setattr("hacore.node.runtime.lease_messages.WORKED_FILE", str(alpha.home / "worked"))
-    assert wait_until(ping).failing_s == 0
+    assert await_pong(alpha.directory).failing_s == 0
     (alpha.home / "worked").write_text(str(now_s() - 60))
-    assert wait_until(ping).failing_s >= 60
+    assert await_pong(alpha.directory).failing_s >= 60
 
 
 def test_only_an_authentic_notice_is_received(alpha: Alpha) -> None:
@@ -121,27 +134,27 @@ def test_only_an_authentic_notice_is_received(alpha: Alpha) -> None:
         answer()
 
     alpha.server.receive_notice = receive
-    keys, notice = alpha.directory.keys, PeerMessage("ping", "", "alpha", "nonce", 0, generation=5)
+    keys = alpha.directory.keys
     assert not wait_until(alpha.load_monitor_copy).keys.notice
-    for forged in (replace(keys, notice=keys.ping), PeerKeys.derive("0" * 64)):
-        alpha.deliver(notice, forged)
+    for forged in (replace(keys, notice=keys.ping), FORGED_KEYS):
+        alpha.deliver(NOTICE, forged)
     assert received == []
-    wait_until(lambda: ping_peers(alpha.directory.for_successor(), generation=7)["alpha"].addresses)
+    await_pong(alpha.directory.for_successor(), generation=7)
     assert {*received} == {7}
 
 
 def test_request_with_another_key_or_receiver_is_ignored(alpha: Alpha) -> None:
-    assert alpha.deliver(ASK, PeerKeys.derive("0" * 64)) == ()
+    assert alpha.deliver(ASK, FORGED_KEYS) == ()
     assert alpha.deliver(replace(ASK, receiver="gamma")) == ()
     with socket.socket(type=socket.SOCK_DGRAM) as stranger:
-        stranger.sendto(b"hello", *alpha.directory.find_endpoints("alpha", "beta"))
+        stranger.sendto(b"hello", alpha.endpoint)
     assert alpha.deliver(ASK) == (LeaseMessage("beta", 7),)
 
 
 def test_monitor_can_ping_but_not_ask_for_a_lease(alpha: Alpha) -> None:
     copy = wait_until(alpha.load_monitor_copy)
     assert alpha.directory.keys.lease not in (alpha.home / MONITOR_DIRECTORY / COPY_NAME).read_text()
-    assert wait_until(lambda: ping_peers(copy)["alpha"].addresses)
+    await_pong(copy)
     assert alpha.deliver(ASK, PeerKeys(copy.keys.ping, copy.keys.ping)) == ()
 
 
@@ -152,13 +165,13 @@ def test_monitor_can_request_rounds_at_a_limited_rate(alpha: Alpha, monkeypatch:
         alpha.wake.clear()
         if is_requested:
             request_round(copy, Config(), "alpha")
-        wait_until(lambda: ping_peers(copy)["alpha"].addresses)
+        await_pong(copy)
         assert alpha.wake.is_set() == is_woken
 
 
 def test_status_wakes_the_master_but_believes_only_a_renewal(alpha: Alpha, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("hacore.admin.api.status_reader.now_s", count(step=1.0).__next__)
-    alpha.store.transact({}, {MANAGER_LOCK_KEY: Lock("alpha", 1).to_document()})
+    alpha.put(MANAGER_LOCK_KEY, Lock("alpha", 1).to_document())
     assert not StatusReader(alpha.home, alpha.store).read(with_power=False).master.active
     assert alpha.wake.wait(MAX_WAIT_S)
 
@@ -167,7 +180,7 @@ def test_metrics_show_whether_the_own_crm_answers(alpha: Alpha) -> None:
     wait_until(alpha.load_monitor_copy)
     for node, is_up in (("alpha", 1.0), ("beta", 0.0)):
         (alpha.home / "hacore.toml").write_text(f'node = "{node}"\nstate = "{alpha.home}"')
-        assert f"hacore_node_up {is_up}" in run_hacore(alpha.home, "cluster", "metrics").stdout.splitlines()
+        assert f"hacore_node_up {is_up}" in alpha.ask("cluster", "metrics").splitlines()
 
 
 def test_replayed_request_is_ignored_and_a_repeated_one_is_not(alpha: Alpha) -> None:
@@ -179,7 +192,7 @@ def test_replayed_request_is_ignored_and_a_repeated_one_is_not(alpha: Alpha) -> 
 def test_recorded_request_is_refused_after_a_reload(alpha: Alpha, tmp_path: Path) -> None:
     recorded, successor = replace(ASK, challenge=alpha.server.challenge), Alpha(tmp_path / "successor")
     with closing(successor.store):
-        successor.store.transact({}, {SECRET_KEY: {"secret": alpha.directory.keys.lease}})
+        successor.put(SECRET_KEY, {"secret": alpha.directory.keys.lease})
         successor.refresh()
     assert alpha.deliver(recorded)
     assert not successor.deliver(recorded)
@@ -189,7 +202,7 @@ def test_recorded_request_is_refused_after_a_reload(alpha: Alpha, tmp_path: Path
 def test_error_drops_only_its_message(alpha: Alpha) -> None:
     alpha.server.receive_notice = Mock(side_effect=RuntimeError)
     for _ in range(2):
-        alpha.deliver(PeerMessage("ping", "", "alpha", "nonce", 0, generation=5))
+        alpha.deliver(NOTICE)
     assert ["RuntimeError" in warning for warning in alpha.warnings] == [True]
     assert not alpha.deliver(replace(ASK, nonce="x" * MAX_DATAGRAM_BYTES))
     assert alpha.deliver(ASK)
@@ -204,8 +217,8 @@ def test_no_message_of_a_monitor_has_an_effect(alpha: Alpha) -> None:
         body = data.draw(damage_json(asdict(request) | {"kind": kind}))
         mac = hmac.digest(alpha.directory.keys.ping.encode(), body, "sha256")
         with socket.socket(type=socket.SOCK_DGRAM) as monitor:
-            monitor.sendto(mac + body, *alpha.directory.find_endpoints("alpha", "beta"))
-        wait_until(lambda: ping_peers(alpha.directory)["alpha"].addresses)
+            monitor.sendto(mac + body, alpha.endpoint)
+        await_pong(alpha.directory)
         assert not alpha.server.collect(CollectLeaseRequests())
 
     send()
@@ -214,13 +227,13 @@ def test_no_message_of_a_monitor_has_an_effect(alpha: Alpha) -> None:
 
 def test_forged_or_replayed_agreement_does_not_count(alpha: Alpha) -> None:
     with closing(PeerSocket(lambda: alpha.directory.keys, is_local=True)) as peer:
-        alpha.store.transact({}, {listener_key("alpha"): {"addresses": [LOOPBACK], "port": peer.port}})
+        alpha.put(listener_key("alpha"), {"addresses": [LOOPBACK], "port": peer.port})
         client = LeaseClient("beta", Config(), print)
         client.observe(read_unchecked(alpha.store))
         client.ask(AskPeers(("alpha",), 1))
         request, source = wait_until(peer.receive)
         agreement = PeerMessage("agree", "alpha", "beta", request.nonce, 1)
-        with closing(PeerSocket(lambda: PeerKeys.derive("0" * 64), is_local=True)) as forger:
+        with closing(PeerSocket(lambda: FORGED_KEYS, is_local=True)) as forger:
             forger.send(replace(agreement, sender="forger"), source)
         peer.send(replace(agreement, sender="earlier", nonce="of an earlier process run"), source)
         peer.send(replace(agreement, sender="asker", kind="ask"), source)
@@ -245,20 +258,20 @@ def test_former_key_reaches_a_lost_machine_but_resets_no_node(alpha: Alpha, tmp_
     alpha.store.transact({}, {SECRET_KEY: {"secret": old_keys.lease}, GENERATION_KEY: dump(generation)})
     alpha.refresh()
     for _ in range(2):
-        alpha.store.transact({}, {SECRET_KEY: None})
+        alpha.put(SECRET_KEY, None)
         wait_until(alpha.refresh)
     assert old_keys in alpha.directory.list_keys()
     wait_until(lambda: send_notices(read_unchecked(alpha.store)))
-    alpha.deliver(PeerMessage("ping", "", "alpha", "nonce", 0, generation=9), old_keys)
+    alpha.deliver(NOTICE, old_keys)
     assert (received, alpha.deliver(ASK, old_keys)) == ([], ())
     assert not wait_until(alpha.load_monitor_copy).former_keys
-    assert old_keys.lease not in run_hacore(alpha.home, "cluster", "document", SECRET_KEY).stdout
+    assert old_keys.lease not in alpha.ask("cluster", "document", SECRET_KEY)
 
 
 def test_doctor_names_the_port_of_a_peer_that_does_not_answer(alpha: Alpha) -> None:
     (alpha.home / "hacore.toml").write_text('node = "alpha"')
-    alpha.store.transact({}, {listener_key("beta"): {"addresses": [LOOPBACK], "port": 9}})
-    report = run_hacore(alpha.home, "doctor").stdout
+    alpha.put(listener_key("beta"), {"addresses": [LOOPBACK], "port": 9})
+    report = alpha.ask("doctor")
     assert "alpha does not answer" not in report
     assert "on beta: systemctl status hacore; allow UDP port 9 " in report
 
@@ -272,7 +285,7 @@ def test_status_asks_the_nodes_if_the_store_does_not_answer(alpha: Alpha) -> Non
     result = run_hacore(alpha.home, "status")
     assert result.returncode == 1
     assert "alpha yes kept running with the consent of alpha" in " ".join(result.stdout.split())
-    assert json.loads(run_hacore(alpha.home, "status", "--json").stdout)["peers"]["alpha"]["extended_by"] == ["alpha"]
+    assert json.loads(alpha.ask("status", "--json"))["peers"]["alpha"]["extended_by"] == ["alpha"]
 
 
 def test_invalid_key_and_address_are_replaced(alpha: Alpha) -> None:
@@ -293,26 +306,24 @@ def test_invalid_peer_settings_are_refused(line: str) -> None:
 
 @pytest.mark.timed
 def test_crm_restarts_during_an_outage_and_operators_see_the_extensions(tmp_path: Path) -> None:
-    with closing(ProcessCluster(tmp_path, timing={"missed_rounds": 2})) as cluster:
-        cluster.settle()
+    with run_cluster(tmp_path, timing={"missed_rounds": 2}) as cluster:
         running, secret = cluster.running_services(), PeerDirectory.of(cluster.read()).keys.lease
 
         def is_extended() -> bool:
-            text = cluster.run_hacore("cluster", "metrics").stdout
+            text = cluster.ask("cluster", "metrics")
             return all(f'hacore_lease_extenders{{node="{node}"}} 3' in text for node in cluster.nodes)
 
-        with closing(sqlite3.connect(store_path(cluster.directory), timeout=MAX_WAIT_S)) as blocker:
-            blocker.execute("BEGIN IMMEDIATE")
+        with block_writes(cluster):
             cluster.wait_for("extensions", is_extended)
             os.kill(cluster.daemon_pid("node2", "crm"), signal.SIGKILL)
             cluster.wait_for("extensions by the new CRM", is_extended)
-            warnings = json.loads(cluster.run_hacore("status", "--json").stdout)["warnings"]
+            warnings = cluster.read_status()["warnings"]
             text = (
                 "node1 cannot reach the store; it keeps its services running, with the consent of node1, node2, node3"
             )
             assert any(text in warning["text"] for warning in warnings)
         cluster.settle()
         assert cluster.running_services() == running
-        assert not cluster.hardware_events("watchdog_reset")
-        assert secret not in cluster.run_hacore("cluster", "document", SECRET_KEY).stdout
+        assert not cluster.list_resets()
+        assert secret not in cluster.ask("cluster", "document", SECRET_KEY)
         assert not [file for file in cluster.directory.rglob("trace/*") if secret in file.read_text()]

@@ -28,6 +28,7 @@ from hacore.node.history.reset_record import get_entry_path
 from hacore.node.reports import background_writer
 from hacore.node.reports.background_writer import BackgroundWriter
 from hacore.node.watchdogs.multiplexer_socket import WatchdogClient
+from tests.support.clusters.process_cluster import hacore_command
 from tests.support.needs import needs, needs_fuse
 from tests.support.other_user import needs_root
 from tests.support.waiting import wait_until
@@ -57,7 +58,7 @@ class MultiplexerNode:
     def start(self) -> None:
         """Start the multiplexer, as the node's main process does."""
         options = ["--record", *map(str, self.record.descriptors)]
-        command = [sys.executable, "-m", "hacore", "-C", str(self.directory), "daemon", "watchdog", "alpha", *options]
+        command = hacore_command(self.directory, "daemon", "watchdog", "alpha", *options)
         with self.stderr_path.open("ab") as stderr:
             self.process = subprocess.Popen(
                 command,
@@ -73,9 +74,19 @@ class MultiplexerNode:
         """Register as a client, and return the deadline."""
         deadline_s = now_s() + ahead_s
         answer = self.client.open(deadline_s)
-        assert answer == Accepted(), f"{answer} {self.stderr_path.read_text()}"
+        assert answer == Accepted(), f"{answer} {self.log}"
         assert self.machine.state() == "active"
         return deadline_s
+
+    def keep_alive(self) -> bool:
+        return self.client.keepalive(now_s() + 100) == Accepted()
+
+    def refuses_client(self) -> bool:
+        return isinstance(self.client.open(now_s() + 100), Refused)
+
+    @property
+    def log(self) -> str:
+        return self.stderr_path.read_text()
 
     def wait_for_expiry_s(self, since_s: float) -> float:
         """Return how long after this the watchdog expired, which also kills the multiplexer."""
@@ -141,9 +152,9 @@ def test_multiplexer_imports_only_its_program_and_nothing_later(start: Start) ->
     with (node.directory / "hacore.toml").open("a") as config:
         config.write('[store]\nengine = "pmxcfs"\n')
     node.start()
-    wait_until(lambda: node.client.keepalive(now_s() + 100) == Accepted())
+    wait_until(node.keep_alive)
     assert node.client.close() == Accepted()
-    for output in node.stderr_path.read_text().split("import _frozen_importlib # frozen")[1:]:
+    for output in node.log.split("import _frozen_importlib # frozen")[1:]:
         modules = re.findall(r"^import '([\w.]+)'", output, re.MULTILINE)
         assert modules[-1] == "hacore.node.runtime.multiplexer_host"
         assert not {"click", "hacore_lab", "hashlib", "importlib.metadata", "ssl"} & set(modules)
@@ -152,12 +163,13 @@ def test_multiplexer_imports_only_its_program_and_nothing_later(start: Start) ->
 
 @needs_fuse
 @pytest.mark.timed
-def test_killed_multiplexer_resets_the_machine(start: Start) -> None:
+@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])
+def test_killed_or_stopped_multiplexer_resets_the_machine(start: Start, number: int) -> None:
     node = start()
     node.open()
     time.sleep(HARDWARE_S + 0.5)
     assert node.machine.expired_s() is None, "it was fed"
-    node.process.kill()
+    node.process.send_signal(number)
     after_s = node.wait_for_expiry_s(now_s())
     assert HARDWARE_S - HARDWARE_S / 4 - SLACK_S < after_s < HARDWARE_S + SLACK_S
 
@@ -178,13 +190,13 @@ def test_killed_multiplexer_does_not_feed_the_watchdog(start: Start) -> None:
 @needs_fuse
 def test_killed_multiplexer_is_replaced_without_a_reset(start: Start) -> None:
     """Its clients stay connected, and keep their deadlines."""
-    node = start(hardware_s=LONG_HARDWARE_S)
+    node = start(LONG_HARDWARE_S)
     node.open()
     for _ in range(2):
         node.kill()
         node.start()
-        assert node.client.keepalive(now_s() + 100) == Accepted()
-    assert isinstance(node.client.open(now_s() + 100), Refused), "it is still open"
+        assert node.keep_alive()
+    assert node.refuses_client(), "it is still open"
     other = WatchdogClient(node.home / "mux.sock", 5.0)
     assert other.open(now_s() + 100) == Accepted()
     assert other.close() == node.client.close() == Accepted()
@@ -199,7 +211,7 @@ def test_killed_multiplexer_is_replaced_without_a_reset(start: Start) -> None:
 
 @needs_fuse
 def test_deadline_counts_after_the_multiplexer_was_replaced(start: Start) -> None:
-    node = start(hardware_s=LONG_HARDWARE_S)
+    node = start(LONG_HARDWARE_S)
     deadline_s = node.open(LONG_HARDWARE_S / 2)
     node.kill()
     node.start()
@@ -209,19 +221,19 @@ def test_deadline_counts_after_the_multiplexer_was_replaced(start: Start) -> Non
 @needs_fuse
 def test_client_that_dies_with_the_multiplexer_has_vanished(start: Start) -> None:
     """Its deadline counts, unless another client takes it over."""
-    node = start(hardware_s=LONG_HARDWARE_S)
+    node = start(LONG_HARDWARE_S)
     deadline_s = node.open(LONG_HARDWARE_S / 2)
     node.kill()
     node.client._disconnect()
     node.start()
-    wait_until(lambda: "watchdog_resumed" in node.stderr_path.read_text())
-    assert isinstance(node.client.open(now_s() + 100), Refused)
+    wait_until(lambda: "watchdog_resumed" in node.log)
+    assert node.refuses_client()
     assert node.wait_for_expiry_s(deadline_s) > 0
 
 
 @needs_fuse
 def test_deadline_is_resumed_after_a_timeout_and_a_replaced_multiplexer(start: Start) -> None:
-    node = start(hardware_s=LONG_HARDWARE_S)
+    node = start(LONG_HARDWARE_S)
     assert node.client.resume() == NO_DEADLINE
     deadline_s = node.open()
     impatient = WatchdogClient(node.home / "mux.sock", 0.1)
@@ -237,16 +249,6 @@ def test_deadline_is_resumed_after_a_timeout_and_a_replaced_multiplexer(start: S
     wait_until(lambda: node.client.resume() == Accepted(deadline_s))
     assert node.client.close() == Accepted()
     assert (node.machine.state(), node.machine.expired_s()) == ("inactive", None)
-
-
-@needs_fuse
-@pytest.mark.timed
-def test_stopped_multiplexer_resets_the_machine(start: Start) -> None:
-    node = start()
-    node.open()
-    node.process.send_signal(signal.SIGSTOP)
-    after_s = node.wait_for_expiry_s(now_s())
-    assert HARDWARE_S - HARDWARE_S / 4 - SLACK_S < after_s < HARDWARE_S + SLACK_S
 
 
 @needs_fuse
@@ -292,14 +294,6 @@ def test_long_timeout_outlasts_a_pause_and_ends_before_a_deadline(start: Start) 
 
 
 @needs_fuse
-def test_no_client_is_admitted_if_the_long_timeout_is_not_supported(start: Start) -> None:
-    node = start(pause_s=5000.0)
-    assert isinstance(node.client.open(now_s() + 100), Refused)
-    assert node.machine.state() == "inactive"
-    assert "does not support a timeout of 5001 s" in node.stderr_path.read_text()
-
-
-@needs_fuse
 def test_orderly_exit_does_not_reset_the_machine(start: Start) -> None:
     node = start()
     node.open()
@@ -311,18 +305,21 @@ def test_orderly_exit_does_not_reset_the_machine(start: Start) -> None:
     assert node.machine.state() == "inactive"
     time.sleep(HARDWARE_S + 0.5)
     assert node.machine.expired_s() is None
-    assert f"the watchdog is {node.machine.device} (FUSE watchdog), timeout 2 s" in node.stderr_path.read_text()
+    assert f"the watchdog is {node.machine.device} (FUSE watchdog), timeout 2 s" in node.log
 
 
 @needs_fuse
-def test_no_client_is_admitted_without_a_reliable_watchdog(start: Start) -> None:
-    node = start(hardware_s=2.5)
-    for _ in range(3):
-        assert isinstance(node.client.open(now_s() + 100), Refused)
+@pytest.mark.parametrize(
+    ("hardware_s", "pause_s", "message"),
+    [(2.5, 0, "whole number of seconds, not 2.5 s"), (HARDWARE_S, 5000, "does not support a timeout of 5001 s")],
+)
+def test_no_client_is_admitted_if_a_timeout_is_not_supported(
+    start: Start, hardware_s: float, pause_s: float, message: str
+) -> None:
+    node = start(hardware_s, pause_s)
+    assert all(node.refuses_client() for _ in range(3))
     assert node.machine.state() == "inactive"
-    assert node.stderr_path.read_text().count("whole number of seconds, not 2.5 s") == 1, (
-        "the message must not be repeated"
-    )
+    assert node.log.count(message) == 1, "the message must not be repeated"
 
 
 @needs_fuse
@@ -332,7 +329,7 @@ def test_failed_close_leaves_the_watchdog_open(start: Start) -> None:
     (node.machine.root / "fuse/nowayout").write_text("1")
     assert isinstance(node.client.close(), Refused)
     assert node.process.wait(5) == 1
-    assert "it was closed but is still armed (nowayout?)" in node.stderr_path.read_text()
+    assert "it was closed but is still armed (nowayout?)" in node.log
     wait_until(node.machine.expired_s)
 
 
@@ -343,15 +340,14 @@ def test_failed_close_leaves_the_watchdog_open(start: Start) -> None:
 def test_process_protections_are_applied_or_reported(start: Start) -> None:
     node = start()
     node.open()
-    log = node.stderr_path.read_text()
     threads = [int(path.name) for path in Path(f"/proc/{node.process.pid}/task").iterdir()]
     assert len(threads) == 2
     first = {os.sched_getscheduler(thread) == os.SCHED_RR for thread in threads}
-    assert first == {"without real-time priority" not in log}
+    assert first == {"without real-time priority" not in node.log}
     status = dict(line.split(":", 1) for line in Path(f"/proc/{node.process.pid}/status").read_text().splitlines())
-    assert (int(status["VmLck"].split()[0]) > 10_000) == ("without locked memory" not in log)
+    assert (int(status["VmLck"].split()[0]) > 10_000) == ("without locked memory" not in node.log)
     protected = Path(f"/proc/{node.process.pid}/oom_score_adj").read_text() == "-1000\n"
-    assert protected == ("without protection from the OOM killer" not in log)
+    assert protected == ("without protection from the OOM killer" not in node.log)
 
 
 UNPRIVILEGED = """
@@ -407,10 +403,10 @@ def test_hanging_disk_does_not_block_the_multiplexer(start: Start, tmp_path: Pat
             wait_until(lambda: server.poll() is None and os.path.ismount(disk))
             node = start()
             node.open()
-            assert node.client.keepalive(now_s() + 100) == Accepted()
+            assert node.keep_alive()
             wait_until(hung.exists)
             for _ in range(10):
-                assert node.client.keepalive(now_s() + 100) == Accepted()
+                assert node.keep_alive()
                 time.sleep(HARDWARE_S / 5)
             assert node.client.close() == Accepted()
             assert node.machine.expired_s() is None

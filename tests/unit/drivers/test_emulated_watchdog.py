@@ -3,11 +3,10 @@
 import errno
 import os
 import selectors
-import signal
 import subprocess
 import sys
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -17,8 +16,8 @@ from hacore.linux.clock import now_s
 from hacore.linux.unix_socket import SocketClient, connect, serve
 from hacore.node.watchdogs import HardwareWatchdog
 from hacore_lab.local.emulated_watchdog import EmulatedWatchdog, EmulatedWatchdogClient
-
-ROOT = Path(__file__).parents[3]
+from tests.support.waiting import wait_until
+from tests.support.watchdog_machine import ROOT
 
 
 class WatchdogThread:
@@ -50,10 +49,11 @@ class WatchdogThread:
         assert expires_s is not None
         return expires_s
 
-    def wait_until(self, condition: Callable[[EmulatedWatchdog], bool]) -> None:
-        until_s = now_s() + 5
-        while not condition(self.watchdog):
-            assert now_s() < until_s, "timed out waiting for the condition"
+    def open(self, timeout_s: float = 60.0) -> EmulatedWatchdogClient:
+        return EmulatedWatchdogClient.open(self.path, timeout_s)
+
+    def wait_for_expiry(self, expires_s: float | None) -> None:
+        wait_until(lambda: self.expires_s() == expires_s)
 
     def settle(self) -> None:
         """Wait until all earlier messages are processed: then an invalid one gets its client disconnected."""
@@ -75,20 +75,20 @@ def test_opening_arms_and_feeding_restarts(watchdog_thread: WatchdogThread) -> N
     assert watchdog_thread.expires_s() is None
     assert not watchdog_thread.watchdog.has_expired(float("inf"))
     before = now_s()
-    client: HardwareWatchdog = EmulatedWatchdogClient.open(watchdog_thread.path, 60.0)
+    client: HardwareWatchdog = watchdog_thread.open()
     opened = watchdog_thread.armed_until_s()
     assert before + 60 <= opened <= now_s() + 60
     client.feed()
-    watchdog_thread.wait_until(lambda watchdog: watchdog.expires_s is not None and watchdog.expires_s > opened)
+    wait_until(lambda: watchdog_thread.armed_until_s() > opened)
     assert watchdog_thread.armed_until_s() <= now_s() + 60, "the timeout counts from the call"
     assert watchdog_thread.watchdog.has_expired(watchdog_thread.armed_until_s())
     assert not watchdog_thread.watchdog.has_expired(now_s())
 
 
 def test_magic_close_disarms(watchdog_thread: WatchdogThread) -> None:
-    client = EmulatedWatchdogClient.open(watchdog_thread.path, 60.0)
+    client = watchdog_thread.open()
     client.close()
-    watchdog_thread.wait_until(lambda watchdog: watchdog.expires_s is None)
+    watchdog_thread.wait_for_expiry(None)
     client.close()
     with pytest.raises(OSError, match="Bad file descriptor"):
         client.feed()
@@ -96,19 +96,19 @@ def test_magic_close_disarms(watchdog_thread: WatchdogThread) -> None:
 
 
 def test_second_open_is_refused_and_harmless(watchdog_thread: WatchdogThread) -> None:
-    first = EmulatedWatchdogClient.open(watchdog_thread.path, 60.0)
+    first = watchdog_thread.open()
     with pytest.raises(OSError, match=os.strerror(errno.EBUSY)):
-        EmulatedWatchdogClient.open(watchdog_thread.path, 90.0)
+        watchdog_thread.open(90.0)
     assert watchdog_thread.armed_until_s() < now_s() + 61
     first.close()
-    watchdog_thread.wait_until(lambda watchdog: watchdog.expires_s is None)
-    EmulatedWatchdogClient.open(watchdog_thread.path, 90.0).close()
+    watchdog_thread.wait_for_expiry(None)
+    watchdog_thread.open(90.0).close()
 
 
 @pytest.mark.parametrize("timeout_s", [0.0, -1.0])
 def test_invalid_timeout_is_refused(watchdog_thread: WatchdogThread, timeout_s: float) -> None:
     with pytest.raises(OSError, match=os.strerror(errno.EINVAL)):
-        EmulatedWatchdogClient.open(watchdog_thread.path, timeout_s)
+        watchdog_thread.open(timeout_s)
     assert watchdog_thread.expires_s() is None
 
 
@@ -118,16 +118,15 @@ def test_killed_client_leaves_watchdog_armed_and_unavailable(watchdog_thread: Wa
         "from hacore_lab.local.emulated_watchdog import EmulatedWatchdogClient\n"
         "client = EmulatedWatchdogClient.open(Path(sys.argv[1]), 60.0); print(flush=True); time.sleep(600)"
     )
-    environment = os.environ | {"PYTHONPATH": str(ROOT)}
     command = [sys.executable, "-c", program, str(watchdog_thread.path)]
-    with subprocess.Popen(command, env=environment, stdout=subprocess.PIPE) as process:
+    with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
         process.stdout.readline()
-        process.send_signal(signal.SIGKILL)
+        process.kill()
     watchdog_thread.settle()
     armed = watchdog_thread.armed_until_s()
     with pytest.raises(OSError, match=os.strerror(errno.EBUSY)):
-        EmulatedWatchdogClient.open(watchdog_thread.path, 60.0)
+        watchdog_thread.open()
     assert watchdog_thread.armed_until_s() == armed
 
 
@@ -144,16 +143,16 @@ def test_feed_cancels_earlier_magic(watchdog_thread: WatchdogThread) -> None:
     caller.receive(now_s() + 5)
     caller.close()
     watchdog_thread.settle()
-    assert (watchdog_thread.armed_until_s() or 0.0) >= t + 60, "closed without the magic"
+    assert watchdog_thread.armed_until_s() >= t + 60, "closed without the magic"
 
 
 def test_only_messages_sent_before_expiry_count(watchdog_thread: WatchdogThread) -> None:
     t = now_s()
     caller = send_raw(watchdog_thread, {"do": "open", "timeout_s": 20, "t": t - 30}, {"do": "feed", "t": t - 11})
     caller.receive(now_s() + 5)
-    watchdog_thread.wait_until(lambda watchdog: watchdog.expires_s == t + 9)
+    watchdog_thread.wait_for_expiry(t + 9)
     caller.send({"do": "feed", "t": t - 25}, 5)
-    watchdog_thread.wait_until(lambda watchdog: watchdog.expires_s == t - 5)
+    watchdog_thread.wait_for_expiry(t - 5)
     caller.send({"do": "feed", "t": now_s()}, 5)
     caller.send({"do": "magic"}, 5)
     caller.close()
@@ -167,7 +166,7 @@ def test_future_timestamps_are_ignored(watchdog_thread: WatchdogThread) -> None:
 
 
 def test_only_the_client_that_opened_can_feed(watchdog_thread: WatchdogThread) -> None:
-    opener = EmulatedWatchdogClient.open(watchdog_thread.path, 60.0)
+    opener = watchdog_thread.open()
     before = watchdog_thread.armed_until_s()
     with pytest.raises(ConnectionError):
         send_raw(watchdog_thread, {"do": "feed", "t": now_s()}).receive(now_s() + 5)
@@ -210,7 +209,7 @@ def test_open_without_hardware_fails(tmp_path: Path) -> None:
 
 def test_feeding_removed_hardware_fails(tmp_path: Path) -> None:
     room = WatchdogThread(tmp_path / "watchdog.sock")
-    client = EmulatedWatchdogClient.open(room.path, 60.0)
+    client = room.open()
     room.stop()
     with pytest.raises(OSError, match="pipe"):
         client.feed()

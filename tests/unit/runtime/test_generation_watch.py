@@ -1,6 +1,7 @@
 """How a recovery chooses a generation, and to which machines it is then sent."""
 
 import threading
+from collections import defaultdict
 from typing import Any, cast
 
 import pytest
@@ -26,12 +27,13 @@ from hacore.core.membership.machine_requests import (
     WriteFile,
 )
 from hacore.core.protocol.locks import SWITCHED_OFF, heartbeat_key
-from hacore.core.protocol.requests import JSON, Document, Handlers, RequestGenerator, Snapshot
+from hacore.core.protocol.requests import JSON, Document, Handlers, RequestGenerator, Snapshot, run_requests
 from hacore.linux.peer_socket import PeerKeys
 from hacore.node.config.machine import SYSTEM_DIRECTORY
 from hacore.node.runtime import generation_watch
 from hacore.node.runtime.generation_watch import GenerationWatch, list_lost_machines
 from hacore.node.runtime.lease_messages import Listener, PeerDirectory, listener_key
+from tests.support.waiting import wait_for_threads
 
 SECRET, DOCKER = "1" * 64, "172.17.0.1"
 LISTENERS = {"a": Listener(["10.0.0.1", DOCKER], 9651), "b": Listener(["10.0.0.2", DOCKER], 9651)}
@@ -78,17 +80,13 @@ def test_restored_cluster_uses_the_keys_of_the_old_one() -> None:
 class FilesAndUnits:
     """Answers the steps' requests for files, and records their calls of systemctl and their resets."""
 
-    def __init__(self, files: dict[str, str]) -> None:
-        self.files, self.events = files, list[str]()
+    def __init__(self) -> None:
+        self.files, self.events = dict[str, str](), list[str]()
+        self.resumed: threading.Event | None = None
+        """While the disk is stalled: the event for which its writes wait."""
 
     def run(self, steps: RequestGenerator[object], handlers: Handlers | None = None) -> object:
-        answer = None
-        while True:
-            try:
-                request = steps.send(answer)
-                answer = (handlers or {}).get(type(request), self._answer)(request)
-            except StopIteration as end:
-                return end.value
+        return run_requests(steps, defaultdict(lambda: self._answer, handlers or {}))
 
     def _answer(self, request: object) -> object:
         match request:
@@ -97,6 +95,9 @@ class FilesAndUnits:
             case HasPath(path):
                 return path in self.files
             case WriteFile(path, text):
+                if self.resumed:
+                    assert threading.current_thread() is not threading.main_thread(), "no further notice is answered"
+                    self.resumed.wait()
                 self.files[path] = text
             case RemovePath(path):
                 self.files.pop(path, None)
@@ -109,72 +110,59 @@ class FilesAndUnits:
         return True
 
 
-def wait_for_threads(name: str) -> None:
-    for thread in threading.enumerate():
-        if thread.name == name:
-            thread.join()
-
-
-class StalledMachine(FilesAndUnits):
-    """Its writes wait for an event."""
-
-    def __init__(self) -> None:
-        super().__init__({})
-        self.resumed = threading.Event()
-
-    def _answer(self, request: object) -> object:
-        if isinstance(request, WriteFile):
-            assert threading.current_thread() is not threading.main_thread(), "the next notice would get no answer"
-            self.resumed.wait()
-        return super()._answer(request)
-
-
-def test_old_node_with_a_stalled_disk_answers_until_it_is_reset(monkeypatch: pytest.MonkeyPatch) -> None:
-    machine = StalledMachine()
+@pytest.fixture
+def machine(monkeypatch: pytest.MonkeyPatch) -> FilesAndUnits:
+    machine = FilesAndUnits()
     monkeypatch.setattr(generation_watch, "run_steps", lambda _, steps, **options: machine.run(steps, **options))
-    monkeypatch.setattr(generation_guards, "RECORD_TIMEOUT_S", 0.0)
-    watch = GenerationWatch(SYSTEM_DIRECTORY, "a", cast("Any", None), lambda _: [])
-    for number in (6, 6):
+    return machine
+
+
+def make_watch() -> GenerationWatch:
+    return GenerationWatch(SYSTEM_DIRECTORY, "a", cast("Any", None), lambda _: [])
+
+
+def send_notices(machine: FilesAndUnits, watch: GenerationWatch, *numbers: int) -> None:
+    for number in numbers:
         watch.receive_notice(number, lambda: machine.events.append("answer"))
         wait_for_threads("outdated")
+
+
+def test_old_node_with_a_stalled_disk_answers_until_it_is_reset(
+    machine: FilesAndUnits, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    machine.resumed = threading.Event()
+    monkeypatch.setattr(generation_guards, "RECORD_TIMEOUT_S", 0.0)
+    send_notices(machine, make_watch(), 6, 6)
     assert (machine.files, machine.events) == ({}, ["answer", "reboot"] * 2)
     machine.resumed.set()
     wait_for_threads("generation")
 
 
-def test_node_that_was_recovered_while_it_ran_ignores_an_older_notice(monkeypatch: pytest.MonkeyPatch) -> None:
-    machine = FilesAndUnits({})
-    monkeypatch.setattr(generation_watch, "run_steps", lambda _, steps, **options: machine.run(steps, **options))
-    watch = GenerationWatch(SYSTEM_DIRECTORY, "a", cast("Any", None), lambda _: [])
+def test_node_that_was_recovered_while_it_ran_ignores_an_older_notice(machine: FilesAndUnits) -> None:
+    watch = make_watch()
     machine.files[GENERATION_FILE] = "7"
-    watch.receive_notice(6, lambda: None)
-    wait_for_threads("outdated")
-    assert (machine.files, machine.events) == ({GENERATION_FILE: "7"}, [])
+    send_notices(machine, watch, 6)
+    assert (machine.files, machine.events) == ({GENERATION_FILE: "7"}, ["answer"])
 
 
 @pytest.mark.parametrize(("own", "waits", "events"), [("4", True, ["reboot"]), ("5", False, []), ("6", True, [])])
 def test_reloaded_node_enters_no_store_of_another_generation(
-    monkeypatch: pytest.MonkeyPatch, own: str, waits: bool, events: list[str]
+    machine: FilesAndUnits, monkeypatch: pytest.MonkeyPatch, own: str, waits: bool, events: list[str]
 ) -> None:
-    machine = FilesAndUnits({GENERATION_FILE: own, f"{DATA_DIRECTORY}/member/wal": ""})
-    monkeypatch.setattr(generation_watch, "run_steps", lambda _, steps, **options: machine.run(steps, **options))
+    machine.files = {GENERATION_FILE: own, f"{DATA_DIRECTORY}/member/wal": ""}
     monkeypatch.setattr(generation_watch, "read_documents", lambda *_: make_snapshot(RECOVERED))
     explain_wait = generation_watch.choose_guard(SYSTEM_DIRECTORY, "a", is_reload=True)
     assert ("outdated" in explain_wait(), machine.events) == (waits, events)
 
 
-def test_node_whose_reset_has_failed_answers_the_next_notice_and_tries_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    machine = FilesAndUnits({GENERATION_FILE: "5"})
-    monkeypatch.setattr(generation_watch, "run_steps", lambda _, steps, **options: machine.run(steps, **options))
-    watch = GenerationWatch(SYSTEM_DIRECTORY, "a", cast("Any", None), lambda _: [])
-    for number in (4, 5, 6, 6):
-        watch.receive_notice(number, lambda: machine.events.append("answer"))
-        wait_for_threads("outdated")
+def test_node_whose_reset_has_failed_answers_the_next_notice_and_tries_again(machine: FilesAndUnits) -> None:
+    machine.files[GENERATION_FILE] = "5"
+    send_notices(machine, make_watch(), 4, 5, 6, 6)
     assert (machine.files, machine.events) == ({GENERATION_FILE: "6\n"}, ["answer", "reboot"] * 2)
 
 
-def test_outdated_machine_may_serve_after_a_join_without_a_vote() -> None:
-    machine, store = FilesAndUnits({DATA_DIRECTORY: "old", GENERATION_FILE: "5"}), make_snapshot(RECOVERED)
+def test_outdated_machine_may_serve_after_a_join_without_a_vote(machine: FilesAndUnits) -> None:
+    machine.files, store = {DATA_DIRECTORY: "old", GENERATION_FILE: "5"}, make_snapshot(RECOVERED)
     machine.run(drop_outdated_member())
     assert (DATA_DIRECTORY in machine.files, machine.events) == (True, [])
     machine.files[OUTDATED_FILE] = ""
@@ -185,9 +173,9 @@ def test_outdated_machine_may_serve_after_a_join_without_a_vote() -> None:
 
 
 @pytest.mark.parametrize("has_data", [False, True])
-def test_mark_of_an_outdated_member_ends_with_its_data(has_data: bool) -> None:
+def test_mark_of_an_outdated_member_ends_with_its_data(machine: FilesAndUnits, has_data: bool) -> None:
     """A purge of etcd-server removes the data, but not the mark. `create` and `restore` then start a new member."""
-    machine = FilesAndUnits({OUTDATED_FILE: ""})
+    machine.files[OUTDATED_FILE] = ""
     if has_data:
         machine.files[f"{DATA_DIRECTORY}/member/wal"] = ""
     machine.run(start_etcd_member("a", "10.0.0.1", {"a": "https://10.0.0.1:2380"}))

@@ -3,7 +3,7 @@
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager
 from pathlib import Path
 from unittest.mock import patch
 
@@ -36,10 +36,8 @@ JOB = Job("1", "proc:web", "started", {"command": "sleep 1000"})
 MAX_WAIT_S = 30.0
 
 
-@contextmanager
-def no_threads() -> Iterator[None]:
-    with patch.object(threading.Thread, "start", side_effect=RuntimeError("can't start new thread")):
-        yield
+def no_threads() -> AbstractContextManager[object]:
+    return patch.object(threading.Thread, "start", side_effect=RuntimeError("can't start new thread"))
 
 
 @pytest.fixture

@@ -4,6 +4,7 @@ import os
 import signal
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -23,21 +24,19 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[NodeSuperv
     signal.pthread_sigmask(signal.SIG_SETMASK, blocked)
 
 
-def end_daemon(node: NodeSupervisor, daemon: str, code: int, patch: pytest.MonkeyPatch) -> None:
+def end_daemon(node: NodeSupervisor, daemon: str, code: int) -> None:
     """Make a daemon exit that is due to be restarted."""
-    patch.setattr("hacore.node.runtime.supervisor.reap", lambda: [(node.pids[daemon], code)])
-    node._reap()
+    with patch("hacore.node.runtime.supervisor.reap", return_value=[(node.pids[daemon], code)]):
+        node._reap()
     node.start_at_s[daemon] = 0.0
 
 
 @pytest.mark.parametrize(("code", "stays_down"), [(0, True), (1, False), (-9, False)])
-def test_hold_prevents_restarts_only_after_an_orderly_exit(
-    node: NodeSupervisor, monkeypatch: pytest.MonkeyPatch, code: int, stays_down: bool
-) -> None:
+def test_hold_prevents_restarts_only_after_an_orderly_exit(node: NodeSupervisor, code: int, stays_down: bool) -> None:
     with ProcessLock(node.home / "lrm.hold"):
         node._start_due()
         assert set(node.pids) == set(DAEMONS), "it is of no account for a first start"
-        end_daemon(node, "lrm", code, monkeypatch)
+        end_daemon(node, "lrm", code)
         node._start_due()
         assert ("lrm" not in node.pids) == stays_down
         assert not stays_down or 0 < node._wait_s() <= HOLD_POLL_INTERVAL_S
@@ -46,11 +45,9 @@ def test_hold_prevents_restarts_only_after_an_orderly_exit(
     assert set(node.pids) == set(DAEMONS)
 
 
-def test_lrm_stays_down_while_the_signal_of_an_update_is_pending(
-    node: NodeSupervisor, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_lrm_stays_down_while_the_signal_of_an_update_is_pending(node: NodeSupervisor) -> None:
     node._start_due()
-    end_daemon(node, "lrm", 0, monkeypatch)
+    end_daemon(node, "lrm", 0)
     signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGUSR2})
     signal.raise_signal(signal.SIGUSR2)
     try:
@@ -60,17 +57,11 @@ def test_lrm_stays_down_while_the_signal_of_an_update_is_pending(
     assert "lrm" not in node.pids
 
 
-def test_reboot_request_survives_a_later_sigterm(node: NodeSupervisor) -> None:
-    node._handle_signal(signal.SIGUSR1)
-    node._handle_signal(signal.SIGTERM)
-    assert node.stop_request == "reboot"
-
-
-def test_shutdown_can_become_a_reboot(node: NodeSupervisor) -> None:
-    node._handle_signal(signal.SIGTERM)
-    assert node.stop_request == "shutdown"
-    node._handle_signal(signal.SIGUSR1)
-    assert node.stop_request == "reboot"
+def test_restart_can_become_a_shutdown_and_then_a_reboot_for_good(node: NodeSupervisor) -> None:
+    node.stop_request = "restart"
+    for number, request in ((signal.SIGTERM, "shutdown"), (signal.SIGUSR1, "reboot"), (signal.SIGTERM, "reboot")):
+        node._handle_signal(number)
+        assert node.stop_request == request
 
 
 @pytest.mark.parametrize(("code", "ending"), [(0, "restart"), (-9, "")])
@@ -83,16 +74,10 @@ def test_everything_restarts_once_the_lrm_has_released_its_lock(
     node._handle_signal(signal.SIGUSR2)
     node._stop_next()
     assert asked == [("lrm", "restart")], "who guards services is waited for"
-    end_daemon(node, "lrm", code, monkeypatch)
+    end_daemon(node, "lrm", code)
     node._stop_next()
     assert node.stop_request == ending
     assert asked[1:] == [("crm", "restart")] * (code == 0)
-
-
-def test_shutdown_request_survives_a_restart(node: NodeSupervisor) -> None:
-    node.stop_request = "restart"
-    node._handle_signal(signal.SIGTERM)
-    assert node.stop_request == "shutdown"
 
 
 def test_second_process_for_a_node_is_refused(node: NodeSupervisor) -> None:
@@ -115,36 +100,30 @@ def test_new_timing_does_not_interrupt_a_shutdown(
     assert requests == [node.stop_request]
 
 
-def test_lrm_that_keeps_crashing_does_not_prevent_a_shutdown(
-    node: NodeSupervisor, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_lrm_that_keeps_crashing_does_not_prevent_a_shutdown(node: NodeSupervisor) -> None:
     node._start_due()
     node._handle_signal(signal.SIGTERM)
     for _ in range(1 + MAX_FINAL_STARTS):
-        end_daemon(node, "lrm", 1, monkeypatch)
+        end_daemon(node, "lrm", 1)
         node._start_due()
     assert "lrm" not in node.pids
 
 
-def test_held_lrm_starts_once_for_a_shutdown(node: NodeSupervisor, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_held_lrm_starts_once_for_a_shutdown(node: NodeSupervisor) -> None:
     node._start_due()
     with ProcessLock(node.home / "lrm.hold"):
-        end_daemon(node, "lrm", 0, monkeypatch)
+        end_daemon(node, "lrm", 0)
         node._handle_signal(signal.SIGTERM)
         node._start_due()
-        end_daemon(node, "lrm", 0, monkeypatch)
+        end_daemon(node, "lrm", 0)
         node._start_due()
     assert "lrm" not in node.pids
 
 
-def test_daemon_that_cannot_be_started_is_tried_again(node: NodeSupervisor, monkeypatch: pytest.MonkeyPatch) -> None:
-    def fail(_: str) -> int:
-        raise BlockingIOError
-
+def test_daemon_that_cannot_be_started_is_tried_again(node: NodeSupervisor) -> None:
     node._start_due()
-    end_daemon(node, "crm", 1, monkeypatch)
-    with monkeypatch.context() as patched:
-        patched.setattr(node, "_start", fail)
+    end_daemon(node, "crm", 1)
+    with patch.object(node, "_start", side_effect=BlockingIOError):
         node._start_due()
     assert (set(node.pids), node._wait_s() > 0) == ({"watchdog", "lrm"}, True)
     node.start_at_s["crm"] = 0.0

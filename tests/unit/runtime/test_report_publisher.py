@@ -12,7 +12,9 @@ from hacore.node.config.directory import read_documents
 from hacore.node.config.machine import open_store
 from hacore.node.reports.collectors import Collector, PrerequisiteCollector, ReportPublisher
 from hacore.node.stores import Store, StoreError
+from tests.support.waiting import wait_for_threads
 
+Report = dict[str, Lack | str]
 KEY = PREREQUISITES_REPORT.key("node1")
 
 
@@ -23,18 +25,18 @@ def make_duties(resources: dict[str, Resource]) -> NodeDuties:
 IDLE = make_duties({})
 
 
-class FakeCollector(Collector[dict[str, Lack | str]]):
+class FakeCollector(Collector[Report]):
     report = PREREQUISITES_REPORT
 
-    def __init__(self, collect: Callable[[], dict[str, Lack | str]], interval_s: float = 0.0) -> None:
+    def __init__(self, collect: Callable[[], Report], interval_s: float = 0.0) -> None:
         self._collect, self.interval_s = collect, interval_s
 
-    def collect(self, _duties: NodeDuties, /) -> dict[str, Lack | str]:
+    def collect(self, _duties: NodeDuties, /) -> Report:
         return self._collect()
 
 
 class Node:
-    def __init__(self, directory: Path, collector: Collector[dict[str, Lack | str]]) -> None:
+    def __init__(self, directory: Path, collector: Collector[Report]) -> None:
         create(directory, ["node1"], {})
         self.directory = directory
         self.is_store_down = False
@@ -46,17 +48,15 @@ class Node:
             raise StoreError("down")
         return open_store(self.directory, 30.0)
 
-    def update(self, duties: NodeDuties = IDLE) -> dict[str, Lack | str]:
+    def update(self, duties: NodeDuties = IDLE) -> Report:
         """End a round, wait for the update that it has begun, and return the published report."""
         self.publisher.observe(duties)
-        for thread in threading.enumerate():
-            if thread.name == PREREQUISITES_REPORT.prefix:
-                thread.join()
+        wait_for_threads(PREREQUISITES_REPORT.prefix)
         return PREREQUISITES_REPORT.read(read_documents(self.directory, KEY), "node1")
 
 
 def test_only_a_changed_report_is_written(tmp_path: Path) -> None:
-    reports: Iterator[dict[str, Lack | str]] = iter([{"a": "1"}, {"a": "1"}, {"a": "2"}])
+    reports: Iterator[Report] = iter([{"a": "1"}, {"a": "1"}, {"a": "2"}])
     node = Node(tmp_path, FakeCollector(reports.__next__))
     assert node.update() == {"a": "1"}
     written = read_documents(tmp_path, KEY)[KEY]
@@ -66,7 +66,7 @@ def test_only_a_changed_report_is_written(tmp_path: Path) -> None:
 
 
 def test_report_is_collected_once_per_interval(tmp_path: Path) -> None:
-    reports: Iterator[dict[str, Lack | str]] = iter([{"a": "1"}, {"a": "2"}])
+    reports: Iterator[Report] = iter([{"a": "1"}, {"a": "2"}])
     node = Node(tmp_path, FakeCollector(reports.__next__, 1000.0))
     assert [node.update(), node.update()] == [{"a": "1"}, {"a": "1"}]
 
@@ -81,7 +81,7 @@ def test_failed_write_is_repeated(tmp_path: Path) -> None:
 
 
 def test_exception_is_logged_once(tmp_path: Path) -> None:
-    node = Node(tmp_path, FakeCollector(list[dict[str, Lack | str]]().pop))
+    node = Node(tmp_path, FakeCollector(list[Report]().pop))
     assert [node.update(), node.update()] == [{}, {}]
     (warning,) = node.warnings
     assert KEY in warning
@@ -91,7 +91,7 @@ def test_collection_that_hangs_delays_no_round_and_is_not_repeated(tmp_path: Pat
     may_end = threading.Event()
     calls: list[None] = []
 
-    def collect() -> dict[str, Lack | str]:
+    def collect() -> Report:
         calls.append(None)
         may_end.wait()
         return {}
