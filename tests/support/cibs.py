@@ -11,7 +11,7 @@ from xml.sax.saxutils import quoteattr
 
 from hacore.admin.api.redundancy import Redundancy, check_redundancy
 from hacore.admin.importing.pacemaker import translate_cib
-from hacore.admin.importing.translation import Translation
+from hacore.admin.importing.translation import Fidelity, Translation
 
 
 def xml(tag: str, *children: str, **attributes: object) -> str:
@@ -126,3 +126,7 @@ def translate(cib: str) -> Translation:
     result = translate_cib(Path("cib.xml"), cib.encode())
     assert not plan_failures(result.render()).infeasible
     return result
+
+
+def list_refused(result: Translation) -> set[str]:
+    return {remark.origin.element for remark in result.remarks if remark.fidelity is Fidelity.REFUSED}

@@ -1,13 +1,14 @@
 """Pacemaker's CIB as a tree that records what has been read.
 
 An element or attribute counts as read only when the importer has asked for it by name, and could parse its value.
-:meth:`Cib.refuse_unread` reports all others, so that nothing is dropped silently, whatever the version of the schema.
+:meth:`CibElement.refuse_unread` reports all others, so that nothing is dropped silently, whatever the schema.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Container, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
+from contextlib import suppress
 from itertools import count
 from pathlib import Path
 from typing import TypeVar
@@ -15,10 +16,16 @@ from xml.parsers import expat
 
 from msgspec import Struct, field
 
-from hacore.admin.importing.translation import MalformedSourceError, Origin, Translation
+from hacore.admin.importing.translation import Element, MalformedSourceError, Origin, Translation
+from hacore.core.documents.redaction import MASK
+from hacore.core.documents.secret_detector import is_secret
+from hacore.core.protocol.requests import JSON
 
 INFINITY = 1_000_000
 """The score from which a constraint is mandatory."""
+SECRETS_DIRECTORY = "/etc/hacore/secrets"
+CIBSECRET = "lrm://"
+"""Stands for a value that Pacemaker keeps outside the CIB."""
 MAX_DEPTH = 50
 MAX_NAME_LENGTH = 63
 _UNITS_S = {"": 1, "s": 1, "sec": 1, "ms": 0.001, "msec": 0.001, "m": 60, "min": 60, "h": 3600, "hr": 3600}
@@ -30,19 +37,19 @@ class UntranslatableError(Exception):
     """An element has no equivalent. The arguments are the code, the reason and the alternative."""
 
 
-def parse_score(text: str) -> int:
+def _parse_score(text: str) -> int:
     """Return a score, limited to ``INFINITY`` in both directions. Raises ValueError."""
     return max(-INFINITY, min(INFINITY, int(text.upper().replace("INFINITY", str(INFINITY)))))
 
 
-def add_scores(scores: Iterable[int]) -> int:
+def add_scores(scores: list[int]) -> int:
     """Return the sum, in which -INFINITY outweighs INFINITY, and that outweighs all finite scores."""
-    terms = list(scores)
-    finite = max(-INFINITY, min(INFINITY, sum(terms)))
-    return next((limit for limit in (-INFINITY, INFINITY) if limit in terms), finite)
+    if -INFINITY in scores:
+        return -INFINITY
+    return INFINITY if INFINITY in scores else max(-INFINITY, min(INFINITY, sum(scores)))
 
 
-def parse_flag(text: str) -> bool:
+def _parse_flag(text: str) -> bool:
     """Return a boolean in any of Pacemaker's spellings. Raises ValueError."""
     if text.lower() in {"true", "on", "yes", "y", "1"}:
         return True
@@ -51,7 +58,7 @@ def parse_flag(text: str) -> bool:
     raise ValueError
 
 
-def parse_duration_s(text: str) -> float:
+def _parse_duration_s(text: str) -> float:
     """Return a duration such as ``90``, ``2min`` or ``PT2M``. Raises ValueError."""
     match = re.fullmatch(r"(?:pt)?([0-9]{1,9}) *([a-z]*)", text.strip().lower())
     if not match or match[2] not in _UNITS_S:
@@ -61,15 +68,12 @@ def parse_duration_s(text: str) -> float:
 
 def match_pattern(pattern: str, names: Iterable[str]) -> list[str]:
     """Return the names that match a regular expression. Refuses one whose evaluation might take very long."""
-    is_simple = re.fullmatch(r"!?[\w^$|.*+?()\[\]-]+", pattern) and not re.search(r"\)[*+?]|\(\?|\[\[|--|\|\|", pattern)
-    refusal = UntranslatableError("pattern", "its regular expression is not understood", "list the names")
-    if not is_simple or re.search(r"([*+?(][^*+?(]*){4}", pattern):
-        raise refusal
-    try:
-        compiled = re.compile(pattern.removeprefix("!"))
-    except re.error:
-        raise refusal from None
-    return [name for name in names if bool(compiled.search(name)) != pattern.startswith("!")]
+    is_risky = re.search(r"\)[*+?]|\(\?|\[\[|--|\|\||([*+?(][^*+?(]*){4}", pattern)
+    if re.fullmatch(r"!?[\w^$|.*+?()\[\]-]+", pattern) and not is_risky:
+        with suppress(re.error):
+            compiled = re.compile(pattern.removeprefix("!"))
+            return [name for name in names if bool(compiled.search(name)) != pattern.startswith("!")]
+    raise UntranslatableError("pattern", "its regular expression is not understood", "list the names")
 
 
 def clean_name(name: str) -> str:
@@ -85,12 +89,32 @@ def choose_name(wanted: str, taken: Container[str]) -> str:
     return next(name for name in numbered if name not in taken)
 
 
-class CibElement(Struct, eq=False):
+class _Values:
+    """Texts by name. One that is missing or invalid gives the default, and stays unread."""
+
+    __slots__ = ()
+
+    def parse(self, name: str, parser: Callable[[str], T], default: T) -> T:
+        raise NotImplementedError
+
+    def get(self, name: str, default: str = "") -> str:
+        return self.parse(name, str, default)
+
+    def read_flag(self, name: str, default: bool = False) -> bool:
+        return self.parse(name, _parse_flag, default)
+
+    def read_score(self, name: str, default: int = 0) -> int:
+        return self.parse(name, _parse_score, default)
+
+    def read_duration_s(self, name: str, default: float = 0.0) -> float:
+        return self.parse(name, _parse_duration_s, default)
+
+
+class CibElement(Element, _Values, Struct):
     """An XML element. Direct access to ``attributes`` and ``children`` marks nothing as read."""
 
     tag: str
     attributes: dict[str, str]
-    origin: Origin
     children: list[CibElement] = []
     read_attributes: set[str] = field(default_factory=lambda: {"id", "id-ref"})
     is_read: bool = False
@@ -100,10 +124,6 @@ class CibElement(Struct, eq=False):
     @property
     def id(self) -> str:
         return self.attributes.get("id", "")
-
-    def get(self, name: str, default: str = "") -> str:
-        """Read an attribute."""
-        return self.parse(name, str, default)
 
     def parse(self, name: str, parser: Callable[[str], T], default: T) -> T:
         """Read an attribute. An invalid one stays unread."""
@@ -143,8 +163,46 @@ class CibElement(Struct, eq=False):
         for child in self.children:
             yield from child.list_unread()
 
+    def dismiss(self, text: str) -> None:
+        """Record why it needs no translation, whatever it contains."""
+        self.is_judged = True
+        self.accept(text=text)
 
-class NamedValues:
+    def leave_out(self, code: str, reason: str, alternative: str) -> None:
+        """Refuse it with all that it contains."""
+        self.is_judged = True
+        self.refuse(code, reason, alternative)
+
+    def refuse_unread(self) -> None:
+        """Give a verdict to all in it that has not been read."""
+        advice = "if it matters, see `hacore add --help`, `hacore cluster rule --help` and `hacore export`"
+        for element, name in dict.fromkeys(self.list_unread()):
+            if name == "description":
+                text = "its description is not copied, because it may contain a password; use the key comment"
+                element.differ("description", text)
+            elif name:
+                element.refuse("unknown", f"its attribute {name} is unknown or invalid", advice)
+            elif element.find("rule"):
+                element.refuse("rule", "rule expressions are out of scope", "set fixed values in this file")
+            else:
+                element.refuse("unknown", "hacore has no equivalent", advice)
+
+    def extract_secrets(self, entry: tuple[str, ...], owner: str, parameters: Mapping[str, str]) -> dict[str, JSON]:
+        """Return its parameters with a reference to a file in place of each password, and record these files."""
+        public: dict[str, JSON] = dict(parameters)
+        for name, value in parameters.items():
+            if value in {CIBSECRET, MASK} or is_secret(name, value):
+                path = f"{SECRETS_DIRECTORY}/" + re.sub(r"[^\w.-]", "_", f"{owner}.{name}")
+                public[name] = {"file": path}
+                self.differ("secret", f"write the value of {name} into {path} on each node, mode 600", entry)
+        return public
+
+    def reject(self, problem: str) -> MalformedSourceError:
+        """Return the error for a mistake that Pacemaker would not accept either."""
+        return self.make_error(f"{problem}; see `crm_verify -V -x FILE`")
+
+
+class NamedValues(_Values):
     """The ``nvpair`` elements of several sets, by name. Of those with one name, the first counts."""
 
     def __init__(self, owners: Iterable[CibElement], *tags: str) -> None:
@@ -152,9 +210,11 @@ class NamedValues:
         self.conditional_names: set[str] = set()
         """The names in the sets that are left unread, because they apply only under a condition."""
         for owner in owners:
-            for block in sorted(owner.find(*tags), key=self._rank):
+            for block in sorted(
+                owner.find(*tags), key=lambda it: (it.id != "cib-bootstrap-options", -it.read_score("score"))
+            ):
                 pairs = [each for each in block.walk() if each.tag == "nvpair"]
-                if any(child.tag == "rule" for child in block.children):
+                if block.find("rule"):
                     block.is_read = False
                     self.conditional_names.update(pair.attributes.get("name", "") for pair in pairs)
                     continue
@@ -165,32 +225,22 @@ class NamedValues:
                     else:
                         self.pairs.setdefault(pair.get("name"), []).append(pair)
 
-    @staticmethod
-    def _rank(block: CibElement) -> tuple[bool, int]:
-        return block.id != "cib-bootstrap-options", -block.parse("score", parse_score, 0)
-
-    def get(self, name: str, default: str = "") -> str:
-        """Read a value."""
-        return self.parse(name, str, default)
-
     def parse(self, name: str, parser: Callable[[str], T], default: T) -> T:
         """Read a value. An invalid one stays unread."""
+        values = []
         for pair in self.pairs.get(name, ()):
             pair.is_read = True
-        values = [pair.parse("value", parser, default) for pair in self.pairs.get(name, ())]
+            values.append(pair.parse("value", parser, default))
         return values[0] if values else default
 
     def read_all(self) -> dict[str, str]:
         return {name: self.get(name) for name in self.pairs}
 
-    def locate(self, name: str) -> Origin:
-        return self.pairs[name][0].origin
 
-
-def parse_xml(path: Path, content: bytes) -> CibElement:
+def parse_xml(path: Path, content: bytes, result: Translation) -> CibElement:
     """Return the root. Raises MalformedSourceError, also for a DOCTYPE, so that no entity is expanded or fetched."""
     parser = expat.ParserCreate()
-    stack = [CibElement("", {}, Origin("", "", 0))]
+    stack = [CibElement(Origin("", "", 0), result, "", {})]
 
     def fail(problem: str) -> None:
         raise MalformedSourceError(
@@ -207,7 +257,7 @@ def parse_xml(path: Path, content: bytes) -> CibElement:
             label = f"property {attributes.get('name', '')}"
         elif tag == "nvpair":
             label = f"{attributes.get('name', tag)} in {stack[-1].origin.element}"
-        element = CibElement(tag, attributes, Origin(label, path.name, parser.CurrentLineNumber))
+        element = CibElement(Origin(label, path.name, parser.CurrentLineNumber), result, tag, attributes)
         stack[-1].children.append(element)
         stack.append(element)
 
@@ -227,13 +277,7 @@ def parse_xml(path: Path, content: bytes) -> CibElement:
     return stack[0].children[0]
 
 
-def reject(element: CibElement, problem: str) -> MalformedSourceError:
-    """Return the error for a mistake that Pacemaker would not accept either."""
-    origin = element.origin
-    return MalformedSourceError(f"{origin.file}:{origin.line}: {origin.element} {problem}; see `crm_verify -V -x FILE`")
-
-
-def _resolve_references(configuration: CibElement) -> None:
+def resolve_references(configuration: CibElement) -> None:
     """Give each element with an ``id-ref`` the content of its target. Rules within rules are refused anyway."""
     elements = list(configuration.walk())
     targets = {(each.tag, each.id): each for each in elements if "id-ref" not in each.attributes}
@@ -243,50 +287,7 @@ def _resolve_references(configuration: CibElement) -> None:
     found = {each: targets.get((each.tag, each.attributes["id-ref"])) for each in references}
     for element, target in found.items():
         if target is None or element.children:
-            raise reject(element, "has an invalid id-ref")
+            raise element.reject("has an invalid id-ref")
         if any(levels.get(inner.tag, 3) >= levels.get(target.tag, 3) for inner in target.walk() if inner in found):
-            raise reject(element, "has a circular id-ref")
+            raise element.reject("has a circular id-ref")
         element.attributes, element.children = target.attributes | element.attributes, target.children
-
-
-class Cib:
-    """A CIB during its translation."""
-
-    def __init__(self, root: CibElement) -> None:
-        self.root, self.result = root, Translation("Pacemaker", keeps_rule_ids=False)
-        found = [root] if root.tag == "configuration" else root.find("configuration")
-        if len(found) != 1:
-            raise reject(root, "needs one <configuration>")
-        [self.configuration] = found
-        _resolve_references(self.configuration)
-        root.is_read = True
-        root.read_attributes.update(root.attributes)  # the versions of the document, and its last writer
-        self.properties = NamedValues(self.configuration.find("crm_config"), "cluster_property_set")
-        has_stonith = self.properties.parse("stonith-enabled", parse_flag, True)
-        self.has_fencing = self.properties.parse("fencing-enabled", parse_flag, has_stonith)
-        self.nodes: dict[str, str] = {}
-        """The name of each cluster node in hacore, by its name in Pacemaker."""
-
-    def accept(self, element: CibElement, text: str) -> None:
-        """Record why an element needs no translation, whatever it contains."""
-        element.is_judged = True
-        self.result.accept(element.origin, text=text)
-
-    def refuse(self, element: CibElement, code: str, reason: str, alternative: str) -> None:
-        """Record that an element is left out, with all that it contains."""
-        element.is_judged = True
-        self.result.refuse(element.origin, code, reason, alternative)
-
-    def refuse_unread(self) -> None:
-        """Give a verdict to all that has not been read."""
-        advice = "if it matters, see `hacore add --help`, `hacore cluster rule --help` and `hacore export`"
-        for element, name in dict.fromkeys(self.root.list_unread()):
-            if name == "description":
-                text = "its description is not copied, because it may contain a password; use the key comment"
-                self.result.differ(element.origin, (), "description", text)
-            elif name:
-                self.result.refuse(element.origin, "unknown", f"its attribute {name} is unknown or invalid", advice)
-            elif any(child.tag == "rule" for child in element.children):
-                self.refuse(element, "rule", "rule expressions are out of scope", "set fixed values in this file")
-            else:
-                self.refuse(element, "unknown", "hacore has no equivalent", advice)

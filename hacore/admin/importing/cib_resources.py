@@ -5,41 +5,36 @@ from __future__ import annotations
 import re
 import shlex
 from collections import defaultdict
-from typing import Literal
-
-from msgspec import Struct
+from itertools import pairwise
 
 from hacore.admin.api.agent_meta_data import PROMOTABLE_AGENTS, check_parameters, needs_pacemaker
 from hacore.admin.api.reserved_addresses import ADVICE, list_local_addresses, list_taken_addresses
 from hacore.admin.api.service_configs import validate
-from hacore.admin.importing.cib_document import (
-    INFINITY,
+from hacore.admin.importing.cib_document import INFINITY, CibElement, NamedValues, UntranslatableError
+from hacore.admin.importing.cib_model import (
+    CLONE_TAGS,
+    Bond,
     Cib,
-    CibElement,
-    NamedValues,
-    UntranslatableError,
-    parse_duration_s,
-    parse_flag,
-    parse_score,
-    reject,
+    CibRelation,
+    Primitive,
 )
 from hacore.core.operations.driver import ServiceError
-from hacore.core.protocol.requests import JSON
 from hacore.services.drbd import MODULE_STATUS
 
-CLONE_TAGS = ("clone", "master", "master_slave")
 UNIT_CLASSES = {"systemd", "service", "lsb"}
 DRBD_REPLICAS = 2
-CLUSTER_STORAGE = {
-    *("controld", "dlm", "o2cb", "clvm", "clvmd", "cmirrord", "lvmlockd", "ctdb", "gfs", "gfs2", "ocfs2"),
-}
+CLUSTER_STORAGE = {"controld", "dlm", "o2cb", "clvm", "clvmd", "cmirrord", "lvmlockd", "ctdb", "gfs", "gfs2", "ocfs2"}
 """The agents, units, file systems and modes of LVM that need a lock manager."""
 DAEMON_PROCESSES = {"apache": "apache2 httpd", "nginx": "nginx", "named": "named", "haproxy": "haproxy"}
 """By OCF agent of a plain daemon: the names of its process."""
-CLONE_OPTIONS = (
-    *("clone-max", "clone-node-max", "master-node-max", "promoted-node-max", "notify", "interleave", "ordered"),
-)
+CLONE_OPTIONS = ("clone-node-max", "master-node-max", "promoted-node-max", "notify", "interleave", "ordered")
 """They control the instances on other nodes, which hacore leaves to systemd."""
+TIMED_ACTIONS = {
+    "ocf": {"start": "start", "stop": "stop", "monitor": "monitor"},
+    "unit": {"start": "start", "stop": "stop"},
+    "drbd": {"promote": "start", "demote": "stop"},
+}
+"""By kind: the operations whose timeouts hacore has, each with its name there."""
 FOREIGN_PARAMETERS = re.compile("target.role|is.managed|allow.migrate|resource.stickiness|trace_(ra|dir|file)")
 DIFFERENT_OPTIONS = {
     "failure-timeout": ("0 0s", "crashes expire after 5min, failed starts after timing.failback_delay"),
@@ -50,228 +45,178 @@ DIFFERENT_OPTIONS = {
 """By meta-attribute: the values that hacore follows anyway, and what it does for the others."""
 
 
-class Primitive(Struct, eq=False):
-    """A primitive with what it inherits, or a bundle."""
+def read_resources(cib: Cib) -> None:
+    """Read the resources, templates and tags."""
+    configuration = cib.configuration
+    templates = {each.id: each for each in configuration.follow("resources", "template")}
+    cib.aliases = {id_: [] for id_ in templates}
+    defaults, operation_defaults = configuration.find("rsc_defaults"), configuration.find("op_defaults")
+    checked: set[tuple[str, ...]] = set()
 
-    element: CibElement
-    parents: tuple[CibElement, ...]
-    """Its group and its clone, from the inside."""
-    meta: NamedValues
-    parameters: NamedValues
-    kind: Literal["ocf", "unit", "drbd", "check", "stonith", "refused"] = "refused"
-    agent: str = ""
-    name: str = ""
-    """The part of its id in hacore after the colon."""
-    config: dict[str, JSON] = {}
-    """The settings of its type, or of its node check."""
-    attribute: str = ""
-    """The node attribute in which a check publishes its result."""
-    is_disabled: bool = False
-    is_managed: bool = True
-    is_critical: bool = True
-    fences_if_stuck: bool = False
-    stickiness: int = 0
-    threshold: int = 0
-    """Its migration-threshold; 0 if none is set."""
-    priority: int = 0
-    memory_mib: int = 0
-    cpus: int = 0
-    differences: list[tuple[str, str]] = []
-    """Codes and texts."""
-
-    @property
-    def id(self) -> str:
-        return self.element.id
-
-    @property
-    def is_part(self) -> bool:
-        """Whether it becomes a service, or a member of a group."""
-        return self.kind in {"ocf", "unit", "drbd"}
-
-    @property
-    def is_promotable(self) -> bool:
-        tags = {parent.tag for parent in self.parents}.intersection(CLONE_TAGS)
-        return bool(tags) and (self.meta.parse("promotable", parse_flag, False) or tags != {"clone"})
-
-
-class CibResources:
-    """The resources, templates and tags of a CIB."""
-
-    def __init__(self, cib: Cib) -> None:
-        self._cib, configuration = cib, cib.configuration
-        self.primitives: list[Primitive] = []
-        self.by_id: dict[str, list[Primitive]] = {}
-        """The primitives in each resource."""
-        self.groups: list[CibElement] = []
-        self._templates = {each.id: each for each in configuration.follow("resources", "template")}
-        self.aliases: dict[str, list[str]] = {id_: [] for id_ in self._templates}
-        """The ids of the resources for which each template or tag stands in a constraint."""
-        self._defaults = configuration.find("rsc_defaults")
-        self._operation_defaults = configuration.find("op_defaults")
-        self._checked: set[tuple[str, ...]] = set()
-        top = [child for section in configuration.find("resources") for child in section.children]
-        self.top_ids = [element.id for element in top if element.tag != "template"]
-        for element in top:
-            if element.tag != "template":
-                self._read(element, ())
-        for id_, template in self._templates.items():
-            template.is_judged = not any(self.by_id[user][0].is_part for user in self.aliases[id_])
-            cib.result.accept(template.origin, text="it is part of each resource that uses it")
-        for tag in configuration.follow("tags", "tag"):
-            self.aliases[tag.id] = [reference.id for reference in tag.find("obj_ref")]
-            cib.result.accept(tag.origin, text="rules name its resources")
-
-    def _read(self, element: CibElement, parents: tuple[CibElement, ...]) -> None:
-        if not element.id or element.id in self.by_id:
-            raise reject(element, "needs a unique id")
-        element.is_read, self.by_id[element.id] = True, []
+    def read(element: CibElement, parents: list[CibElement]) -> None:
+        id_ = element.id
+        if not id_ or id_ in cib.by_id:
+            raise element.reject("needs a unique id")
+        element.is_read, cib.by_id[id_] = True, []
         if element.tag in {"group", *CLONE_TAGS}:
             for child in element.children:
                 if child.tag not in {"meta_attributes", "instance_attributes", "utilization"}:
-                    self._read(child, (element, *parents))
-            self._judge_collection(element)
+                    read(child, [element, *parents])
+            _read_collection(cib, element)
             return
         own = [element]
         if template := element.get("template"):
-            if template not in self._templates:
-                raise reject(element, "has an unknown template")
-            own.append(self._templates[template])
-            self.aliases[template].append(element.id)
-        meta = NamedValues([*own, *parents, *self._defaults], "meta_attributes")
-        primitive = Primitive(element, parents, meta, NamedValues([*own, *parents], "instance_attributes"))
-        self.primitives.append(primitive)
+            if template not in templates:
+                raise element.reject("has an unknown template")
+            own.append(templates[template])
+            cib.aliases[template].append(id_)
+        meta = NamedValues(own + parents + defaults, "meta_attributes")
+        primitive = Primitive(id_, element, parents, meta, NamedValues(own + parents, "instance_attributes"), id_)
+        cib.primitives.append(primitive)
         for owner in (element, *parents):
-            self.by_id[owner.id].append(primitive)
+            cib.by_id[owner.id].append(primitive)
         try:
-            self._read_options(primitive)
-            self._classify(primitive, own)
+            _read_options(primitive, cib.properties)
+            _classify(primitive, own[-1], len(cib.nodes))
             if primitive.is_part:
-                self._read_operations(primitive, own)
-                self._read_utilization(primitive, NamedValues([*own, *parents], "utilization"))
-                self._validate(primitive)
+                _read_operations(cib, primitive, own, NamedValues(operation_defaults, "meta_attributes"))
+                _read_utilization(cib, primitive, own + parents)
+                _validate(primitive, checked)
         except UntranslatableError as refusal:
             primitive.kind = "refused"
-            self._cib.refuse(element, *refusal.args)
-            self._cib.result.left_out.append(element.id)
+            element.leave_out(*refusal.args)
+            cib.result.left_out.append(id_)
 
-    def _judge_collection(self, element: CibElement) -> None:
-        kinds = {primitive.kind for primitive in self.by_id[element.id]}
-        if element.tag == "group":
-            self.groups.append(element)
-        if kinds == {"refused"}:
-            self._cib.refuse(element, "content", "all resources in it are refused", "see the remarks on these")
-        elif kinds <= {"check", "stonith", "refused"}:
-            self._cib.accept(element, "it needs no service; see the remarks on its resources")
+    for section in configuration.find("resources"):
+        for element in section.children:
+            if element.tag != "template":
+                cib.top_ids.append(element.id)
+                read(element, [])
+    for id_, template in templates.items():
+        template.is_judged = not any(cib.by_id[user][0].is_part for user in cib.aliases[id_])
+        template.accept(text="it is part of each resource that uses it")
+    for tag in configuration.follow("tags", "tag"):
+        cib.aliases[tag.id] = [reference.id for reference in tag.find("obj_ref")]
+        tag.accept(text="rules name its resources")
 
-    def _read_options(self, primitive: Primitive) -> None:
-        meta, properties = primitive.meta, self._cib.properties
-        is_all_stopped = properties.parse("stop-all-resources", parse_flag, False)
-        primitive.is_disabled = meta.parse("target-role", parse_role, "") == "stopped" or is_all_stopped
-        is_managed = meta.parse("is-managed", parse_flag, properties.parse("is-managed-default", parse_flag, True))
-        primitive.is_managed = not meta.parse("maintenance", parse_flag, False) and is_managed
-        for parent in primitive.parents:  # Pacemaker starts no member of an unmanaged group, whatever the member says
-            outer = NamedValues([parent], "meta_attributes")
-            if outer.parse("maintenance", parse_flag, False) or not outer.parse("is-managed", parse_flag, True):
-                primitive.is_managed = False
-        if meta.conditional_names & {"target-role", "is-managed", "maintenance"}:
+
+def _read_collection(cib: Cib, element: CibElement) -> None:
+    """Judge a group or a clone by its content, and tie the members of a group."""
+    kinds = {primitive.kind for primitive in cib.by_id[element.id]}
+    if kinds == {"refused"}:
+        element.leave_out("content", "all resources in it are refused", "see the remarks on these")
+    elif kinds <= {"check", "stonith", "refused"}:
+        element.dismiss("it needs no service; see the remarks on its resources")
+    if element.tag == "group":
+        members = [each for each in cib.by_id[element.id] if each.kind != "stonith"]
+        for name, bond in (("collocated", Bond.WITH), ("ordered", Bond.REQUIRES)):
+            if NamedValues([element], "meta_attributes").read_flag(name, True):
+                cib.relations += (CibRelation(element, later, bond, earlier) for earlier, later in pairwise(members))
+
+
+def _read_options(primitive: Primitive, properties: NamedValues) -> None:
+    meta, is_all_stopped = primitive.meta, properties.read_flag("stop-all-resources")
+    primitive.is_disabled = meta.parse("target-role", _parse_role, "") == "stopped" or is_all_stopped
+    is_managed = meta.read_flag("is-managed", properties.read_flag("is-managed-default", True))
+    primitive.is_managed = not meta.read_flag("maintenance") and is_managed
+    for parent in primitive.parents:  # Pacemaker starts no member of an unmanaged group, whatever the member says
+        outer = NamedValues([parent], "meta_attributes")
+        if outer.read_flag("maintenance") or not outer.read_flag("is-managed", True):
             primitive.is_managed = False
-            primitive.differences.append(("rule", "it counts as not managed, because a rule sets its state"))
-        primitive.is_critical = meta.parse("critical", parse_flag, True)
-        stickiness = properties.parse("default-resource-stickiness", parse_score, 0)
-        primitive.stickiness = meta.parse("resource-stickiness", parse_score, stickiness)
-        if primitive.stickiness < 0:
-            primitive.differences.append(("option", "its negative stickiness moves nothing"))
-        if "migration-threshold" in meta.pairs:
-            primitive.threshold = max(0, meta.parse("migration-threshold", parse_score, 0)) or INFINITY
-        primitive.priority = meta.parse("priority", parse_score, 0)
-        for name, (followed, text) in DIFFERENT_OPTIONS.items():
-            if meta.get(name).lower() not in {"", *followed.split()}:
-                primitive.differences.append(("option", f"{name} is left out: {text}"))
-
-    def _classify(self, primitive: Primitive, own: list[CibElement]) -> None:
-        standard, provider, agent = (own[-1].get(name) for name in ("class", "provider", "type"))
-        primitive.agent, primitive.name = agent, primitive.id
-        _refuse_out_of_scope(primitive, standard)
-        if standard == "stonith":
-            primitive.kind = "stonith"
-        elif primitive.is_promotable:
-            _read_drbd(primitive)
-        elif any(parent.tag in CLONE_TAGS for parent in primitive.parents):
-            _read_check(primitive, standard, len(self._cib.nodes))
-        elif standard in UNIT_CLASSES:
-            primitive.kind, primitive.config = "unit", {"unit": _name_unit(agent)}
-            if standard != "systemd":
-                text = "systemd runs it; restart it with systemctl if Pacemaker has called its init script directly"
-                primitive.differences.append(("init-script", text))
-        elif needs_pacemaker(f"{provider}:{agent}"):
-            raise UntranslatableError(
-                "agent", "its agent needs Pacemaker", "use a node check, or `hacore cluster notify`"
-            )
-        elif agent == "drbd" or f"{provider}:{agent}" in PROMOTABLE_AGENTS:
-            raise UntranslatableError("promotion", "its agent works only if it is promoted", "run it outside hacore")
-        else:
-            primitive.kind = "ocf"
-            primitive.config = {"agent": f"{provider}:{agent}", "parameters": _read_parameters(primitive)}
-
-    def _read_operations(self, primitive: Primitive, own: list[CibElement]) -> None:
-        properties = self._cib.properties
-        defaults = NamedValues(self._operation_defaults, "meta_attributes")
-        defaults.get("record-pending")  # hacore always shows an operation in progress
-        default_s = properties.parse("default-action-timeout", parse_duration_s, 0.0)
-        default_s = defaults.parse("timeout", parse_duration_s, default_s)
-        timeouts_s: dict[str, list[float]] = defaultdict(list)
-        reactions: dict[str, set[str]] = defaultdict(set)
-        for owner in own:
-            overridden = set(timeouts_s)
-            for operation in owner.follow("operations", "op"):
-                name, timeout_s, reaction = _read_operation(primitive, operation)
-                if name not in overridden:
-                    timeouts_s[name].append(timeout_s or default_s)
-                    reactions[name].add(reaction or defaults.get("on-fail"))
-        actions = {
-            "ocf": {"start": "start", "stop": "stop", "monitor": "monitor"},
-            "unit": {"start": "start", "stop": "stop"},
-            "drbd": {"promote": "start", "demote": "stop"},
-        }
-        for name, action in actions[primitive.kind].items():
-            if timeout_s := max(timeouts_s[name], default=default_s):
-                primitive.config[f"{action}_timeout_s"] = timeout_s
-        for name in ("start", "stop", "monitor"):
-            reactions.setdefault(name, {defaults.get("on-fail")})
-
-        primitive.fences_if_stuck = self._cib.has_fencing and reactions["stop"] <= {"", "fence"}
-        if reactions.pop("stop") - {"", "fence", "block"}:
-            primitive.differences.append(("on-fail", "on-fail of stop is left out: the service stays FAILED"))
-        for name, found in reactions.items():
-            if found - {"", "restart"}:
-                primitive.differences.append(
-                    ("on-fail", f"on-fail of {name} is left out: hacore restarts the resource")
-                )
-
-    def _read_utilization(self, primitive: Primitive, values: NamedValues) -> None:
-        primitive.memory_mib, primitive.cpus = read_size(self._cib, values)
-        if primitive.memory_mib and not self._cib.result.node_memory:
-            primitive.memory_mib = 0
-            primitive.differences.append(("utilization", "its memory is left out, because no node declares any"))
-
-    def _validate(self, primitive: Primitive) -> None:
-        """Refuse what `hacore apply` would refuse on this machine. The drivers' errors quote no parameter's value."""
-        name = primitive.name if primitive.kind == "drbd" else "resource"
-        sid, config = f"{primitive.kind}:{name}", primitive.config
-        try:
-            validate(sid, config)
-            if primitive.kind == "ocf" and (key := (config["agent"], *config["parameters"])) not in self._checked:
-                check_parameters(sid, config)
-                self._checked.add(key)
-        except ServiceError as problem:
-            reason = str(problem).removeprefix(f"{sid}: ")
-            raise UntranslatableError("invalid", reason, "correct a copy of the CIB, and import that") from None
-        for address in list_taken_addresses(sid, config):
-            if role := list_local_addresses().get(address):
-                raise UntranslatableError("invalid", f"its address is {role}", ADVICE)
+    if meta.conditional_names & {"target-role", "is-managed", "maintenance"}:
+        primitive.is_managed = False
+        primitive.note("rule", "it counts as not managed, because a rule sets its state")
+    primitive.is_critical = meta.read_flag("critical", True)
+    primitive.stickiness = meta.read_score("resource-stickiness", properties.read_score("default-resource-stickiness"))
+    if primitive.stickiness < 0:
+        primitive.note("option", "its negative stickiness moves nothing")
+    if "migration-threshold" in meta.pairs:
+        primitive.threshold = max(0, meta.read_score("migration-threshold")) or INFINITY
+    primitive.priority = meta.read_score("priority")
+    for name, (followed, text) in DIFFERENT_OPTIONS.items():
+        if meta.get(name).lower() not in {"", *followed.split()}:
+            primitive.note("option", f"{name} is left out: {text}")
 
 
-def parse_role(text: str) -> str:
+def _classify(primitive: Primitive, definition: CibElement, node_count: int) -> None:
+    """Set the kind and the settings. ``definition`` is its template, or else its own element."""
+    standard, provider, agent = map(definition.get, ("class", "provider", "type"))
+    primitive.agent, parameters = agent, primitive.parameters
+    _refuse_out_of_scope(primitive, standard)
+    if standard == "stonith":
+        primitive.kind = "stonith"
+    elif primitive.is_promotable:
+        _read_drbd(primitive)
+    elif any(parent.tag in CLONE_TAGS for parent in primitive.parents):
+        _read_check(primitive, standard, node_count)
+    elif standard in UNIT_CLASSES:
+        primitive.kind, primitive.config = "unit", {"unit": _name_unit(agent)}
+        if standard != "systemd":
+            text = "systemd runs it; restart it with systemctl if Pacemaker has called its init script directly"
+            primitive.note("init-script", text)
+    elif needs_pacemaker(f"{provider}:{agent}"):
+        raise UntranslatableError("agent", "its agent needs Pacemaker", "use a node check, or `hacore cluster notify`")
+    elif agent == "drbd" or f"{provider}:{agent}" in PROMOTABLE_AGENTS:
+        raise UntranslatableError("promotion", "its agent works only if it is promoted", "run it outside hacore")
+    else:
+        # Pacemaker's own parameters stay unread, because no agent declares them.
+        own = {name: parameters.get(name) for name in parameters.pairs if not FOREIGN_PARAMETERS.fullmatch(name)}
+        primitive.kind, primitive.config = "ocf", {"agent": f"{provider}:{agent}", "parameters": own}
+
+
+def _read_operations(cib: Cib, primitive: Primitive, own: list[CibElement], defaults: NamedValues) -> None:
+    defaults.get("record-pending")  # hacore always shows an operation in progress
+    default_s = defaults.read_duration_s("timeout", cib.properties.read_duration_s("default-action-timeout"))
+    timeouts_s: dict[str, float] = defaultdict(float)
+    reactions: dict[str, set[str]] = defaultdict(set)
+    for owner in own:
+        overridden = set(timeouts_s)
+        for operation in owner.follow("operations", "op"):
+            name, timeout_s, reaction = _read_operation(primitive, operation)
+            if name not in overridden:
+                timeouts_s[name] = max(timeouts_s[name], timeout_s or default_s)
+                reactions[name].add(reaction or defaults.get("on-fail"))
+    for name, action in TIMED_ACTIONS[primitive.kind].items():
+        if timeout_s := timeouts_s.get(name, default_s):
+            primitive.config[f"{action}_timeout_s"] = timeout_s
+    for name in ("start", "stop", "monitor"):
+        reactions.setdefault(name, {defaults.get("on-fail")})
+    primitive.fences_if_stuck = cib.has_fencing and reactions["stop"] <= {"", "fence"}
+    if reactions.pop("stop") - {"", "fence", "block"}:
+        primitive.note("on-fail", "on-fail of stop is left out: the service stays FAILED")
+    for name, found in reactions.items():
+        if found - {"", "restart"}:
+            primitive.note("on-fail", f"on-fail of {name} is left out: hacore restarts the resource")
+
+
+def _read_utilization(cib: Cib, primitive: Primitive, owners: list[CibElement]) -> None:
+    primitive.memory_mib, primitive.cpus = read_size(cib, owners)
+    if primitive.memory_mib and not cib.result.node_memory:
+        primitive.memory_mib = 0
+        primitive.note("utilization", "its memory is left out, because no node declares any")
+
+
+def _validate(primitive: Primitive, checked: set[tuple[str, ...]]) -> None:
+    """Refuse what `hacore apply` would refuse on this machine. The drivers' errors quote no parameter's value.
+
+    ``checked`` has the agents with the names of parameters that they have accepted, because asking one takes long.
+    """
+    name = primitive.name if primitive.kind == "drbd" else "resource"
+    sid, config = f"{primitive.kind}:{name}", primitive.config
+    try:
+        validate(sid, config)
+        if primitive.kind == "ocf" and (key := (config["agent"], *config["parameters"])) not in checked:
+            check_parameters(sid, config)
+            checked.add(key)
+    except ServiceError as problem:
+        reason = str(problem).removeprefix(f"{sid}: ")
+        raise UntranslatableError("invalid", reason, "correct a copy of the CIB, and import that") from None
+    for address in list_taken_addresses(sid, config):
+        if role := list_local_addresses().get(address):
+            raise UntranslatableError("invalid", f"its address is {role}", ADVICE)
+
+
+def _parse_role(text: str) -> str:
     """Return a role by its current name, in lower case. Raises ValueError."""
     role = {"master": "promoted", "slave": "unpromoted", "default": "started"}.get(text.lower(), text.lower())
     if role not in {"started", "stopped", "promoted", "unpromoted"}:
@@ -279,11 +224,12 @@ def parse_role(text: str) -> str:
     return role
 
 
-def read_size(cib: Cib, values: NamedValues) -> tuple[int, int]:
+def read_size(cib: Cib, owners: list[CibElement]) -> tuple[int, int]:
     """Return the memory in MiB and the processors in the utilization of a node or a resource."""
+    values = NamedValues(owners, "utilization")
     if cib.properties.get("placement-strategy", "default") == "default":
         for name in values.read_all():
-            cib.result.accept(values.locate(name), text="it has no effect without a placement-strategy")
+            values.pairs[name][0].accept(text="it has no effect without a placement-strategy")
         return 0, 0
     sizes_mib = [values.parse(name, _parse_amount, 0) for name in ("memory", "hv_memory", "host_memory")]
     return max(sizes_mib), min(INFINITY, values.parse("cpu", _parse_amount, 0))
@@ -319,22 +265,16 @@ def _refuse_out_of_scope(primitive: Primitive, standard: str) -> None:
         raise UntranslatableError("sites", "several sites are out of scope", "switch between sites by hand")
 
 
-def _read_parameters(primitive: Primitive) -> dict[str, str]:
-    """Read an agent's parameters. Pacemaker's own stay unread, because no agent declares them."""
-    parameters = primitive.parameters
-    return {name: parameters.get(name) for name in parameters.pairs if not FOREIGN_PARAMETERS.fullmatch(name)}
-
-
 def _read_drbd(primitive: Primitive) -> None:
     meta = primitive.meta
     if primitive.agent != "drbd":
         advice = "run one instance on shared storage or DRBD, or use the database's own manager, such as Patroni"
         raise UntranslatableError("promotion", "promotion other than DRBD's is out of scope", advice)
-    if meta.parse("promoted-max", parse_score, meta.parse("master-max", parse_score, 1)) != 1:
+    if meta.read_score("promoted-max", meta.read_score("master-max", 1)) != 1:
         reason = "two primaries serve cluster file systems, which are out of scope"
         raise UntranslatableError("cluster-storage", reason, "use one primary with ext4 or XFS")
     advice = "let DRBD 9 promote on mounting, with its quorum (docs/howto/production.md), and import a CIB without it"
-    if meta.parse("clone-max", parse_score, DRBD_REPLICAS) != DRBD_REPLICAS:
+    if meta.read_score("clone-max", DRBD_REPLICAS) != DRBD_REPLICAS:
         raise UntranslatableError("drbd", "the type drbd needs exactly two replicas", advice)
     if MODULE_STATUS.exists() and not MODULE_STATUS.read_text().startswith("version: 8.4."):
         raise UntranslatableError("drbd", "the type drbd needs DRBD 8.4, but this machine runs another version", advice)
@@ -343,14 +283,14 @@ def _read_drbd(primitive: Primitive) -> None:
         raise UntranslatableError("drbd", "a group cannot have a member with its name", "rename the DRBD resource")
     if primitive.parameters.get("drbdconf", "/etc/drbd.conf") != "/etc/drbd.conf":
         raise UntranslatableError("drbd", "hacore reads only /etc/drbd.conf", "define the resource in /etc/drbd.d")
-    primitive.is_disabled |= meta.parse("target-role", parse_role, "") == "unpromoted"
+    primitive.is_disabled |= meta.parse("target-role", _parse_role, "") == "unpromoted"
     for name in (*CLONE_OPTIONS, "globally-unique"):
         meta.get(name)
     text = (
         f"bring up the DRBD resource {primitive.name} at boot, and replace its fence-peer handler, as in "
         "docs/howto/postgresql-drbd.md. hacore only promotes it, and needs DRBD 8.4, not 9"
     )
-    primitive.differences.append(("drbd-setup", text))
+    primitive.note("drbd-setup", text)
 
 
 def _read_check(primitive: Primitive, standard: str, node_count: int) -> None:
@@ -366,9 +306,7 @@ def _read_check(primitive: Primitive, standard: str, node_count: int) -> None:
         command = f"grep -qx 1 /sys/class/net/{shlex.quote(interface)}/carrier"
         primitive.attribute = parameters.get("name", f"ethmonitor-{interface}")
         text += "; a node passes if the interface has a carrier; all other options do not count"
-    elif (
-        meta.parse("globally-unique", parse_flag, False) or meta.parse("clone-max", parse_score, INFINITY) < node_count
-    ):
+    elif meta.read_flag("globally-unique") or meta.read_score("clone-max", INFINITY) < node_count:
         raise refusal
     elif standard in UNIT_CLASSES:
         command = f"systemctl is-active --quiet -- {shlex.quote(_name_unit(agent))}"
@@ -388,12 +326,12 @@ def _read_operation(primitive: Primitive, operation: CibElement) -> tuple[str, f
     values = NamedValues([operation], "meta_attributes", "instance_attributes")
     name = operation.get("name")
     operation.read_attributes |= {"interval", "role", "record-pending"}
-    if operation.parse("start-delay", parse_duration_s, values.parse("start-delay", parse_duration_s, 0.0)):
-        primitive.differences.append(("option", f"start-delay of {name} is left out: hacore does not wait"))
-    if not operation.parse("enabled", parse_flag, values.parse("enabled", parse_flag, True)):
-        primitive.differences.append(("option", f"its operation {name} cannot be disabled"))
+    if operation.read_duration_s("start-delay", values.read_duration_s("start-delay")):
+        primitive.note("option", f"start-delay of {name} is left out: hacore does not wait")
+    if not operation.read_flag("enabled", values.read_flag("enabled", True)):
+        primitive.note("option", f"its operation {name} cannot be disabled")
     elif name == "monitor" and primitive.kind == "ocf" and (level := values.parse("OCF_CHECK_LEVEL", int, 0)):
         primitive.config["check_level"] = max(level, primitive.config.get("check_level", 0))
-        primitive.differences.append(("option", "every monitor has the highest of its check levels"))
-    timeout_s = operation.parse("timeout", parse_duration_s, values.parse("timeout", parse_duration_s, 0.0))
+        primitive.note("option", "every monitor has the highest of its check levels")
+    timeout_s = operation.read_duration_s("timeout", values.read_duration_s("timeout"))
     return name, timeout_s, operation.get("on-fail", values.get("on-fail"))

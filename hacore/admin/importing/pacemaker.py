@@ -8,16 +8,18 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-from hacore.admin.importing.cib_constraints import CibConstraints
-from hacore.admin.importing.cib_document import Cib, CibElement, NamedValues, choose_name, parse_flag, parse_xml
+from hacore.admin.importing.cib_constraints import Constraint
+from hacore.admin.importing.cib_document import CibElement, NamedValues, choose_name, parse_xml, resolve_references
 from hacore.admin.importing.cib_fencing import translate_fencing
-from hacore.admin.importing.cib_resources import CibResources, read_size
-from hacore.admin.importing.cib_rules import CibRules
-from hacore.admin.importing.cib_services import CibServices
-from hacore.admin.importing.cib_status import CibStatus
+from hacore.admin.importing.cib_model import (
+    Cib,
+)
+from hacore.admin.importing.cib_resources import read_resources, read_size
+from hacore.admin.importing.cib_rules import CibRules, hold_crowded
+from hacore.admin.importing.cib_services import compare_colocations, compare_dependencies, form_services
+from hacore.admin.importing.cib_status import read_status
 from hacore.admin.importing.cib_takeover import hold_changes
-from hacore.admin.importing.translation import Translation
-from hacore.core.documents.schema import PAIR_SIZE
+from hacore.admin.importing.translation import NODES_ENTRY, SETTINGS_ENTRY, Translation
 
 GENERAL_DIFFERENCES = (
     "hacore monitors all resources at one interval, timing.monitor_interval. It calls only start, stop, monitor and "
@@ -62,100 +64,106 @@ FOREIGN_SECTIONS = {
 
 def translate_cib(path: Path, content: bytes) -> Translation:
     """Return the translation of a CIB. Raises MalformedSourceError."""
-    cib = Cib(parse_xml(path, content))
-    result = cib.result
-    result.general_differences += GENERAL_DIFFERENCES
-    result.settings["shutdown_policy"] = "migrate"
+    result = Translation(
+        "Pacemaker", [*GENERAL_DIFFERENCES], settings={"shutdown_policy": "migrate"}, keeps_rule_ids=False
+    )
+    root = parse_xml(path, content, result)
+    cib = _open_cib(root)
+    configuration = cib.configuration
     _read_nodes(cib)
-    resources = CibResources(cib)
-    constraints = CibConstraints(cib, resources)
-    status = CibStatus(cib, resources.primitives)
-    services = CibServices(cib, resources.primitives, constraints, status.running)
-    rules = CibRules(cib, constraints, services)
-    rules.write()
-    _read_node_states(cib, status)
-    if status.states:
-        hold_changes(result, status, constraints, services)
-    elif services.parts:
-        text = "This CIB does not show what runs where. If Pacemaker runs, import the output of `cibadmin --query`"
-        result.differ(cib.root.origin, (), "no-status", text)
-    rules.hold_crowded()
-    services.compare_dependencies()
-    services.compare_colocations()
-    translate_fencing(cib, resources.primitives)
-    if len(result.nodes) == PAIR_SIZE and len(result.fence_devices) < PAIR_SIZE:
-        text = "Two nodes need a witness in store_members, or a fence device each; see docs/howto/two-machines.md"
-        result.differ(cib.configuration.origin, ("nodes",), "two-nodes", text)
-    _read_properties(cib)
-    for section in cib.configuration.find(*FOREIGN_SECTIONS):
+    read_resources(cib)
+    for section in configuration.find("constraints"):
         for element in section.children:
-            cib.refuse(element, section.tag, *FOREIGN_SECTIONS[section.tag])
-    for section in cib.configuration.find("rsc_defaults", "op_defaults"):
-        section.is_judged = not services.parts
-        result.accept(section.origin, text="each service inherits them")
-    cib.refuse_unread()
+            Constraint(cib, element).read()
+    states = read_status(cib, root)
+    form_services(cib)
+    CibRules(cib).write()
+    for uname, state in states:
+        if uname in cib.nodes:
+            _read_node_modes(cib.nodes[uname], state.find("transient_attributes"))
+    if states:
+        hold_changes(cib)
+    elif cib.parts:
+        text = "This CIB does not show what runs where. If Pacemaker runs, import the output of `cibadmin --query`"
+        root.differ("no-status", text)
+    hold_crowded(cib)
+    compare_dependencies(cib)
+    compare_colocations(cib)
+    translate_fencing(cib)
+    _read_properties(cib.properties)
+    for section in configuration.find(*FOREIGN_SECTIONS):
+        for element in section.children:
+            element.leave_out(section.tag, *FOREIGN_SECTIONS[section.tag])
+    for section in configuration.find("rsc_defaults", "op_defaults"):
+        section.is_judged = not cib.parts
+        section.accept(text="each service inherits them")
+    root.refuse_unread()
     return result
 
 
+def _open_cib(root: CibElement) -> Cib:
+    found = [root] if root.tag == "configuration" else root.find("configuration")
+    if len(found) != 1:
+        raise root.reject("needs one <configuration>")
+    [configuration] = found
+    resolve_references(configuration)
+    root.is_read = True
+    root.read_attributes.update(root.attributes)  # the versions of the document, and its last writer
+    properties = NamedValues(configuration.find("crm_config"), "cluster_property_set")
+    has_fencing = properties.read_flag("fencing-enabled", properties.read_flag("stonith-enabled", True))
+    return Cib(configuration, root.result, properties, has_fencing, not properties.read_flag("symmetric-cluster", True))
+
+
 def _read_nodes(cib: Cib) -> None:
-    result = cib.result
-    for element in cib.configuration.follow("nodes", "node"):
+    configuration = cib.configuration
+    for element in configuration.follow("nodes", "node"):
         if element.get("type", "member") not in {"member", "normal"}:
-            cib.refuse(element, "remote", "hacore has only full nodes and witnesses", "run `hacore node join` there")
+            element.leave_out("remote", "hacore has only full nodes and witnesses", "run `hacore node join` there")
             continue
-        name = _add_node(cib, element.get("uname", element.id), element)
-        if memory_mib := read_size(cib, NamedValues([element], "utilization"))[0]:
-            result.node_memory[name] = f"{memory_mib}M"
-        attributes = NamedValues([element], "instance_attributes")
-        _read_node_modes(cib, name, attributes)
-        for key, pairs in attributes.pairs.items():
+        name = _add_node(cib.nodes, element.get("uname", element.id), element)
+        if memory_mib := read_size(cib, [element])[0]:
+            cib.result.node_memory[name] = f"{memory_mib}M"
+        for key, (pair, *_) in _read_node_modes(name, [element]).pairs.items():
             if key not in {"standby", "maintenance"}:
-                cib.refuse(pairs[0], "rule", "hacore has no node attributes", "name the node in rules")
+                pair.leave_out("rule", "hacore has no node attributes", "name the node in rules")
     if not cib.nodes:
-        named = [each.attributes["node"] for each in cib.configuration.walk() if "node" in each.attributes]
+        named = [each.attributes["node"] for each in configuration.walk() if "node" in each.attributes]
         for name in named or ["node1", "node2", "node3"]:
-            _add_node(cib, name, cib.configuration)
-        result.differ(cib.configuration.origin, ("nodes",), "no-nodes", "The CIB lists no nodes; correct their names")
+            _add_node(cib.nodes, name, configuration)
+        configuration.differ("no-nodes", "The CIB lists no nodes; correct their names", NODES_ENTRY)
+    cib.result.nodes += cib.nodes.values()
 
 
-def _add_node(cib: Cib, uname: str, element: CibElement) -> str:
+def _add_node(nodes: dict[str, str], uname: str, element: CibElement) -> str:
     is_address = re.fullmatch(r"[0-9.]+\.[0-9]+|.*:.*", uname)
-    if uname not in cib.nodes:
-        host = f"node-{uname}" if is_address else uname.partition(".")[0]
-        label = re.sub("[^a-z0-9]", "-", host.lower()).strip("-")
-        cib.nodes[uname] = choose_name(label or "node", cib.result.nodes)
-        cib.result.nodes.append(cib.nodes[uname])
-    if cib.nodes[uname] == uname:
-        cib.result.accept(element.origin, ("nodes",))
+    host = f"node-{uname}" if is_address else uname.partition(".")[0]
+    label = re.sub("[^a-z0-9]", "-", host.lower()).strip("-")
+    name = nodes.setdefault(uname, choose_name(label or "node", nodes.values()))
+    if name == uname:
+        element.accept(NODES_ENTRY)
     elif is_address:
-        text = f"replace {cib.nodes[uname]} in this file with the host name of {uname}"
-        cib.result.differ(element.origin, ("nodes",), "address", text)
+        element.differ("address", f"replace {name} in this file with the host name of {uname}", NODES_ENTRY)
     else:
-        cib.result.differ(element.origin, ("nodes",), "renamed", f"its name in hacore is {cib.nodes[uname]}")
-    return cib.nodes[uname]
+        element.differ("renamed", f"its name in hacore is {name}", NODES_ENTRY)
+    return name
 
 
-def _read_node_states(cib: Cib, status: CibStatus) -> None:
-    for uname, state in status.states:
-        if uname in cib.nodes:
-            attributes = NamedValues(state.find("transient_attributes"), "instance_attributes")
-            _read_node_modes(cib, cib.nodes[uname], attributes)
-
-
-def _read_node_modes(cib: Cib, node: str, attributes: NamedValues) -> None:
+def _read_node_modes(node: str, owners: list[CibElement]) -> NamedValues:
+    """Refuse standby and maintenance, and return all attributes of the node."""
+    attributes = NamedValues(owners, "instance_attributes")
     advice = {"standby": f"first run `hacore node drain {node}`", "maintenance": "run `hacore cluster pause`"}
     for name, alternative in advice.items():
-        if attributes.parse(name, parse_flag, False):
-            cib.result.refuse(attributes.locate(name), name, "a cluster file has no states of nodes", alternative)
+        if attributes.read_flag(name):
+            attributes.pairs[name][0].refuse(name, "a cluster file has no states of nodes", alternative)
+    return attributes
 
 
-def _read_properties(cib: Cib) -> None:
-    properties = cib.properties
+def _read_properties(properties: NamedValues) -> None:
     for name, (pair, *_) in properties.pairs.items():
         found = [row for pattern, row in DIFFERENT_PROPERTIES.items() if re.fullmatch(pattern, name)]
         if name in INTERNAL_PROPERTIES:
-            cib.accept(pair, "only Pacemaker needs it")
+            pair.dismiss("only Pacemaker needs it")
         elif found and properties.get(name).lower() not in found[0][0].split():
-            cib.result.differ(pair.origin, ("settings",), "property", found[0][1])
+            pair.differ("property", found[0][1], SETTINGS_ENTRY)
         elif pair.is_read:
-            cib.result.accept(pair.origin, ("settings",))
+            pair.accept(SETTINGS_ENTRY)

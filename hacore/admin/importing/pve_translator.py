@@ -8,6 +8,7 @@ from functools import partial
 from math import sqrt
 from pathlib import Path
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.admin.api.service_configs import validate
@@ -17,10 +18,15 @@ from hacore.admin.importing.pve_files import (
     PveFiles,
     PveOption,
     PveSection,
-    make_error,
-    read_pve_files,
 )
-from hacore.admin.importing.translation import MalformedSourceError, Origin, Translation
+from hacore.admin.importing.translation import (
+    NODES_ENTRY,
+    SETTINGS_ENTRY,
+    Element,
+    MalformedSourceError,
+    Origin,
+    Translation,
+)
 from hacore.core.documents.rules import (
     NodeAffinity,
     NodeAvoidance,
@@ -34,6 +40,17 @@ from hacore.core.documents.schema import CLUSTER_SETTINGS, PAIR_SIZE, SERVICE_SE
 from hacore.core.errors import HacoreError
 from hacore.core.protocol.requests import JSON
 
+UNKNOWN = (
+    "unknown",
+    "its meaning is unknown",
+    "look it up in Proxmox's manual, and compare docs/reference/settings.md",
+)
+HARDWARE_FENCING = (
+    "hardware_fencing",
+    "Proxmox's experimental hardware fencing is not imported, so only the watchdog fences",
+    "run `hacore node device` for each node",
+)
+"""Two refusals, each with its code, reason and alternative."""
 GENERAL_DIFFERENCES = (
     "Proxmox's own commands and web interface do not reach hacore: start, stop and move these guests with hacore.",
     "hacore never gives up on a guest that fails to start, whereas Proxmox VE HA does after max_relocate nodes.",
@@ -41,96 +58,93 @@ GENERAL_DIFFERENCES = (
     "Guests that were stopped for a reboot start elsewhere if their node is not back within timing.reboot_timeout.",
     "The maintenance of a node, and a disarmed Proxmox VE HA, are not part of the configuration, and are not imported.",
 )
-_SETTINGS_ENTRY = ("settings",)
 
 
-def translate_proxmox(paths: Sequence[Path], contents: Mapping[Path, bytes] | None = None) -> Translation:
-    """Translate files of Proxmox VE, or directories such as /etc/pve. Raises MalformedSourceError.
+def translate_proxmox(paths: Sequence[Path], contents: Mapping[Path, bytes]) -> Translation:
+    """Translate files of Proxmox VE, or directories such as /etc/pve. Raises MalformedSourceError and OSError.
 
     ``contents`` has the files that have been read already, because a pipe can be read only once.
     """
-    files = read_pve_files(paths, contents or {})
-    result = _SectionTranslator(files).translate()
+    result = Translation("Proxmox VE HA", [*GENERAL_DIFFERENCES])
+    files = _PveTranslator(result)
+    files.read(paths, contents)
+    files.translate_sections()
+    if not files.nodes:
+        text = (
+            "the input does not list the nodes, so these are only the ones that rules name, and a rule that "
+            "Proxmox VE HA ignores for lack of nodes may be in force. Complete the list, or import /etc/pve"
+        )
+        first, *_ = files.sections or files.settings.values()
+        Element(Origin("list of nodes", first.origin.file, 1), result).differ("nodes_unknown", text, NODES_ENTRY)
+    if len(files.nodes) == PAIR_SIZE:
+        text = "hacore uses no QDevice: two nodes need a witness in store_members, or a fence device each"
+        next(iter(files.nodes.values())).differ("two_nodes", text, NODES_ENTRY)
+    result.nodes.sort()
     for key, option in files.settings.items():
-        _translate_setting(result, key, option)
+        _translate_setting(key, option)
     if result.settings.get("rebalance"):
-        _compare_rebalancing(result, files.settings["crs.ha-auto-rebalance"].origin, len(files.nodes))
-    for origin in files.fence_lines:
-        _refuse_hardware_fencing(result, origin)
+        factor = f"{sqrt(len(files.nodes) - 1):.2f}" if len(files.nodes) > 1 else "the square root of (nodes - 1)"
+        text = (
+            "hacore may move guests sooner. Its rounds are shorter than 10 s, and recent versions of Proxmox VE divide "
+            f"the imbalance by its maximum; to match these versions, multiply rebalance_threshold by {factor}"
+        )
+        files.settings["crs.ha-auto-rebalance"].differ("rebalance", text, SETTINGS_ENTRY)
+    for line in files.fence_lines:
+        line.refuse(*HARDWARE_FENCING)
     return result
 
 
 @contextmanager
-def _locate_errors(origin: Origin) -> Iterator[None]:
+def _locate_errors(element: Element) -> Iterator[None]:
     """Add the element's line to the errors of hacore's own validation."""
     try:
         yield
     except MalformedSourceError:
         raise
     except HacoreError as problem:
-        raise make_error(origin, str(problem)) from None
-
-
-def _refuse_unknown(result: Translation, origin: Origin) -> None:
-    alternative = "look it up in Proxmox's manual, and compare docs/reference/settings.md"
-    result.refuse(origin, "unknown", "its meaning is unknown", alternative)
+        raise element.make_error(str(problem)) from None
 
 
 # ------------------------------------------------------------------------------------------------ guests and rules
 
 
-class _SectionTranslator:
-    """Translates the nodes, guests, groups and rules."""
+class _PveTranslator(PveFiles, Struct):
+    """Translates the nodes, guests, groups and rules that it has read."""
 
-    def __init__(self, files: PveFiles) -> None:
-        self._files = files
-        self._result = Translation("Proxmox VE HA", general_differences=list(GENERAL_DIFFERENCES))
-        self._group_members: dict[str, list[str]] = {each.name: [] for each in files.sections if each.kind == "group"}
-        self._rules: dict[str, Rule] = {}
-        self._rule_sections: dict[str, PveSection] = {}
-        self._dropped: dict[str, list[str]] = {}
-        """By id: the reasons why Proxmox VE HA ignores a rule."""
+    group_members: dict[str, list[str]] = {}
+    rules: dict[str, Rule] = {}
+    rule_sections: dict[str, PveSection] = {}
+    dropped: dict[str, list[str]] = {}
+    """By id: the reasons why Proxmox VE HA ignores a rule."""
 
-    def translate(self) -> Translation:
-        result, sections = self._result, self._files.sections
-        for name, origin in self._files.nodes.items():
-            self._add_node(name, origin)
+    def translate_sections(self) -> None:
+        for node in self.nodes.items():
+            self._add_node(*node)
+        self.group_members = {each.name: [] for each in self.sections if each.kind == "group"}
         readers = dict.fromkeys(GUEST_DIRECTORIES, self._add_guest) | dict.fromkeys(RULE_KINDS, self._read_rule)
         readers["group"] = self._read_group
-        for section in sorted(sections, key=lambda each: each.kind == "group"):  # groups need their members
+        for section in sorted(self.sections, key=lambda each: each.kind == "group"):  # groups need their members
             if section.kind not in readers:
-                _refuse_unknown(result, section.origin)
+                section.refuse(*UNKNOWN)
                 continue
-            with _locate_errors(section.origin):
+            with _locate_errors(section):
                 readers[section.kind](section)
             for option in section.options.values():
-                _refuse_unknown(result, option.origin)
+                option.refuse(*UNKNOWN)
         self._add_rules()
-        origins = [section.origin for section in sections] + [each.origin for each in self._files.settings.values()]
-        if origins and not self._files.nodes:
-            text = (
-                "the input does not list the nodes, so these are only the ones that rules name, and a rule that "
-                "Proxmox VE HA ignores for lack of nodes may be in force. Complete the list, or import /etc/pve"
-            )
-            result.differ(Origin("list of nodes", origins[0].file, 1), ("nodes",), "nodes_unknown", text)
-        if len(self._files.nodes) == PAIR_SIZE:
-            text = "hacore uses no QDevice: two nodes need a witness in store_members, or a fence device each"
-            result.differ(next(iter(self._files.nodes.values())), ("nodes",), "two_nodes", text)
-        result.nodes.sort()
-        return result
 
-    def _add_node(self, name: str, origin: Origin) -> None:
-        with _locate_errors(origin):
+    def _add_node(self, name: str, element: Element) -> None:
+        with _locate_errors(element):
             node = check_node(name.lower())
-        if node in self._result.nodes:
+        if node in self.result.nodes:
             return
-        self._result.nodes.append(node)
+        self.result.nodes.append(node)
         if node != name:
             reason = f"hacore's nodes have lower-case names, so it would not find the guests of {name}"
-            self._result.refuse(origin, "node_name", reason, f"rename the host to {node}")
+            element.refuse("node_name", reason, f"rename the host to {node}")
 
     def _add_guest(self, section: PveSection) -> None:
-        result, sid = self._result, check_sid(f"{section.kind}:{section.name}")
+        sid = check_sid(f"{section.kind}:{section.name}")
         validate(sid, {})
         state = section.take("state", "started").to_choice(("started", "enabled", "stopped", "disabled", "ignored"))
         values: dict[str, JSON] = {
@@ -140,35 +154,34 @@ class _SectionTranslator:
             "rebalance": section.take("auto-rebalance", "1").to_flag(),
             "comment": section.take("comment", "").to_comment(),
         }
-        result.services[sid] = {key: value for key, value in values.items() if value != SERVICE_SETTINGS[key].default}
-        result.accept(section.origin, ("services", sid))
-        self._locate_guest(sid, section)
+        table = {key: value for key, value in values.items() if value != SERVICE_SETTINGS[key].default}
+        self.result.services[sid], entry = table, ("services", sid)
+        section.accept(entry)
+        if section.name in self.replicated_numbers:
+            text = (
+                "its disks are replicated, but it fails over only with config.recover_from_replica = true, which "
+                "accepts the loss of all changes since the last replication"
+            )
+            section.differ("replicated", text, entry, [sid])
+        node, starts_at_boot = self.locate_guest(section)
+        if node:
+            table["node"] = node.lower()
+        else:
+            text = 'the input does not show its node; add node = "NAME", or import /etc/pve'
+            section.differ("node_unknown", text, entry, [sid])
+        if starts_at_boot:
+            tool = "qm" if section.kind == "vm" else "pct"
+            text = f"run `{tool} set {section.name} --onboot 0` on {node}, or hacore refuses it"
+            section.differ("onboot", text, entry, [sid])
         if limit := section.options.pop("max_relocate", None):
             text = f"hacore does not give up after {limit.to_count()} other nodes, but keeps trying all allowed ones"
-            result.differ(limit.origin, ("services", sid), "max_relocate", text, [sid])
+            limit.differ("max_relocate", text, entry, [sid])
         group = section.take("group", "")
-        if group.text in self._group_members:
-            self._group_members[group.text].append(sid)
+        if group.text in self.group_members:
+            self.group_members[group.text].append(sid)
         elif group.text:
             reason = f"the input has no group {group.text}, so the guest may run on any node"
-            result.refuse(group.origin, "group_missing", reason, "import groups.cfg, too")
-
-    def _locate_guest(self, sid: str, section: PveSection) -> None:
-        """Set the guest's node, and state what keeps hacore from starting the guest there or elsewhere."""
-        differ = partial(self._result.differ, section.origin, ("services", sid), services=[sid])
-        if section.name in self._files.replicated_numbers:
-            differ(
-                "replicated",
-                "its disks are replicated, but it fails over only with config.recover_from_replica = true, which "
-                "accepts the loss of all changes since the last replication",
-            )
-        if not (guest := self._files.guests.get(sid)):
-            differ("node_unknown", 'the input does not show its node; add node = "NAME", or import /etc/pve')
-            return
-        self._result.services[sid]["node"] = guest.node.lower()
-        if guest.starts_at_boot:
-            tool = "qm" if section.kind == "vm" else "pct"
-            differ("onboot", f"run `{tool} set {section.name} --onboot 0` on {guest.node}, or hacore refuses it")
+            group.refuse("group_missing", reason, "import groups.cfg, too")
 
     def _read_rule(self, section: PveSection) -> None:
         sids, is_disabled = section.take("resources").to_list(), section.take("disable", "0").to_flag()
@@ -181,91 +194,85 @@ class _SectionTranslator:
             nodes, is_strict = self._read_nodes(section), section.take("strict", "0").to_flag()
             rule = NodeAffinity(sids, nodes, is_strict) if is_positive else NodeAvoidance(sids, list(nodes), is_strict)
             if not is_positive and any(nodes.values()):
-                self._dropped[section.name] = ["a negative rule must not have priorities"]
-        self._keep_rule(section.name, section, replace(rule, disable=is_disabled))
+                self.dropped[section.name] = ["a negative rule must not have priorities"]
+        self.rules[section.name] = replace(rule, disable=is_disabled, comment=section.take("comment", "").to_comment())
+        self.rule_sections[section.name] = section
 
     def _read_group(self, section: PveSection) -> None:
         """Make the rule into which Proxmox VE 9 converts a group. Its ``nofailback`` overrides that of each guest."""
-        id_, sids = f"ha-group-{section.name}", self._group_members[section.name]
+        id_, sids = f"ha-group-{section.name}", self.group_members[section.name]
         nodes, is_strict = self._read_nodes(section), section.take("restricted", "0").to_flag()
-        has_failback = not section.take("nofailback", "0").to_flag()
-        for sid in sids:
-            self._result.services[sid]["failback"] = has_failback
+        has_failback, comment = not section.take("nofailback", "0").to_flag(), section.take("comment", "").to_comment()
         if not sids:
-            section.take("comment", "")
-            self._result.accept(section.origin, text="no guest of the input is in this group")
+            section.accept(text="no guest of the input is in this group")
             return
-        if converted := self._rule_sections.get(id_):
+        for sid in sids:
+            self.result.services[sid]["failback"] = has_failback
+        if converted := self.rule_sections.get(id_):
             text = f"it is replaced by group {section.name}, whose conversion Proxmox VE has not completed"
-            self._result.differ(converted.origin, ("rules", id_), "rule_replaced", text, self._rules[id_].resources)
-        self._keep_rule(id_, section, NodeAffinity(sids, nodes, is_strict))
+            converted.differ("rule_replaced", text, ("rules", id_), self.rules[id_].resources)
+        self.rules[id_], self.rule_sections[id_] = NodeAffinity(sids, nodes, is_strict, comment=comment), section
 
     def _read_nodes(self, section: PveSection) -> dict[str, int]:
         option = section.take("nodes")
         priorities = option.to_priorities()
-        if not self._files.nodes:
+        if not self.nodes:
             for name in priorities:
-                self._add_node(name, option.origin)
+                self._add_node(name, option)
         return {name.lower(): priority for name, priority in priorities.items()}
-
-    def _keep_rule(self, id_: str, section: PveSection, rule: Rule) -> None:
-        self._rules[id_] = replace(rule, comment=section.take("comment", "").to_comment())
-        self._rule_sections[id_] = section
 
     def _add_rules(self) -> None:
         """Add the rules to the result. Those that either manager would not follow are disabled."""
-        nodes = list(self._result.nodes)
-        if not self._files.nodes:  # no rule may be disabled only because the list of nodes is incomplete
-            count = max((len(rule.resources) for rule in self._rules.values()), default=0)
+        rules, nodes = self.rules, list(self.result.nodes)
+        if not self.nodes:  # no rule may be disabled only because the list of nodes is incomplete
+            count = max((len(rule.resources) for rule in rules.values()), default=0)
             nodes += [f"unlisted-{number}" for number in range(count)]
-        for id_, reasons in (_find_dropped_rules(self._rules, nodes) | self._dropped).items():
+        for id_, reasons in (_find_dropped_rules(rules, nodes) | self.dropped).items():
             self._disable(id_, "rule_dropped", f"Proxmox VE HA ignores it: {'; '.join(reasons)}")
-        for id_, section in self._rule_sections.items():
+        for id_, section in self.rule_sections.items():
             if section.options:
                 self._disable(id_, "rule_unknown", "its unknown keys may change its meaning")
-            self._leave_out_missing_guests(id_)
-            self._leave_out_missing_nodes(id_)
-        for id_, reasons in compile_rules(self._rules, nodes).infeasible.items():
+            self._leave_out_missing_guests(id_, section)
+            self._leave_out_missing_nodes(id_, section)
+        for id_, reasons in compile_rules(rules, nodes).infeasible.items():
             self._disable(id_, "rule_infeasible", f"hacore cannot follow it: {'; '.join(reasons)}")
-        for id_, rule in self._rules.items():
-            self._result.rules[id_] = dump(rule)
-            self._result.accept(self._rule_sections[id_].origin, ("rules", id_))
+        for id_, rule in rules.items():
+            self.result.rules[id_] = dump(rule)
+            self.rule_sections[id_].accept(("rules", id_))
 
     def _disable(self, id_: str, code: str, reason: str) -> None:
-        rule, origin = self._rules[id_], self._rule_sections[id_].origin
-        self._rules[id_] = replace(rule, disable=True)
-        self._result.differ(origin, ("rules", id_), code, f"it is disabled, because {reason}", rule.resources)
+        self.rules[id_] = rule = replace(self.rules[id_], disable=True)
+        self.rule_sections[id_].differ(code, f"it is disabled, because {reason}", ("rules", id_), rule.resources)
 
-    def _leave_out_missing_guests(self, id_: str) -> None:
+    def _leave_out_missing_guests(self, id_: str, section: PveSection) -> None:
         """Remove the guests that resources.cfg lacks from a rule, because ``hacore apply`` would refuse it."""
-        result, rule, origin = self._result, self._rules[id_], self._rule_sections[id_].origin
-        if not (missing := [sid for sid in rule.resources if sid not in result.services]):
+        services, rule = self.result.services, self.rules[id_]
+        if not (missing := [sid for sid in rule.resources if sid not in services]):
             return
         problem = f"the input does not define {', '.join(missing)}"
-        if not result.services:
-            result.differ(origin, ("rules", id_), "guest_missing", f"{problem}; import resources.cfg, too")
+        if not services:
+            section.differ("guest_missing", f"{problem}; import resources.cfg, too", ("rules", id_))
         elif remaining := drop_services({id_: rule}, missing):
-            self._rules |= remaining
-            result.differ(origin, ("rules", id_), "guest_missing", f"{problem}, so it names only the other guests")
+            self.rules |= remaining
+            section.differ("guest_missing", f"{problem}, so it names only the other guests", ("rules", id_))
         else:
-            del self._rules[id_]
-            result.refuse(origin, "guest_missing", problem, "add the guests, then run `hacore cluster rule`")
+            del self.rules[id_]
+            section.refuse("guest_missing", problem, "add the guests, then run `hacore cluster rule`")
 
-    def _leave_out_missing_nodes(self, id_: str) -> None:
+    def _leave_out_missing_nodes(self, id_: str, section: PveSection) -> None:
         """Remove the nodes that have left the cluster from a rule."""
-        result, rule, origin = self._result, self._rules.get(id_), self._rule_sections[id_].origin
-        if not isinstance(rule, NodeAffinity | NodeAvoidance) or {*rule.nodes} <= {*result.nodes}:
+        rule = self.rules.get(id_)
+        if not isinstance(rule, NodeAffinity | NodeAvoidance) or not (missing := {*rule.nodes} - {*self.result.nodes}):
             return
-        remaining = [node for node in rule.nodes if node in result.nodes]
-        problem = f"the cluster has no node {', '.join(sorted({*rule.nodes} - {*remaining}))}"
-        if not remaining:
-            del self._rules[id_]
+        problem = f"the cluster has no node {', '.join(sorted(missing))}"
+        if remaining := [node for node in rule.nodes if node not in missing]:
+            nodes = {node: rule.nodes[node] for node in remaining} if isinstance(rule, NodeAffinity) else remaining
+            self.rules[id_] = replace(rule, nodes=nodes)
+            section.differ("node_missing", f"{problem}, so it names only the other nodes", ("rules", id_))
+        else:
+            del self.rules[id_]
             reason = f"{problem}, so the rule's guests may run anywhere"
-            result.refuse(origin, "node_missing", reason, "write a rule with the present nodes")
-            return
-        nodes = {node: rule.nodes[node] for node in remaining} if isinstance(rule, NodeAffinity) else remaining
-        self._rules[id_] = replace(rule, nodes=nodes)
-        result.differ(origin, ("rules", id_), "node_missing", f"{problem}, so it names only the other nodes")
+            section.refuse("node_missing", reason, "write a rule with the present nodes")
 
 
 def _find_dropped_rules(rules: Rules, nodes: list[str]) -> dict[str, list[str]]:
@@ -287,13 +294,14 @@ def _find_dropped_rules(rules: Rules, nodes: list[str]) -> dict[str, list[str]]:
 # -------------------------------------------------------------------------------------------------------- settings
 
 
-def _is_former_fraction(option: PveOption) -> bool:
-    """Whether a share is below 1. pve-ha-manager 5.2.0 stored fractions, and later versions store percent."""
-    return 0 < option.to_number() < 1
-
-
 def _to_fraction(option: PveOption) -> float:
-    return option.to_number() if _is_former_fraction(option) else round(option.to_number() / 100, 10)
+    """Return a share. pve-ha-manager 5.2.0 stored fractions, and later versions store percent."""
+    number = option.to_number()
+    if not 0 < number < 1:
+        return round(number / 100, 10)
+    text = "it is read as a fraction, as by pve-ha-manager 5.2.0; if it means percent, divide it by 100"
+    option.differ("fraction", text, SETTINGS_ENTRY)
+    return number
 
 
 def _choose(name: str) -> tuple[str, Callable[[PveOption], JSON]]:
@@ -312,40 +320,22 @@ _SETTINGS: Mapping[str, tuple[str, Callable[[PveOption], JSON]]] = {
 _REBALANCE_TUNING = {f"crs.ha-auto-rebalance-{name}" for name in ("method", "margin", "hold-duration")}
 
 
-def _translate_setting(result: Translation, key: str, option: PveOption) -> None:
-    origin = option.origin
+def _translate_setting(key: str, option: PveOption) -> None:
     if key in _SETTINGS:
         name, convert = _SETTINGS[key]
-        result.settings[name] = convert(option)
-        result.accept(origin, _SETTINGS_ENTRY)
-        if convert is _to_fraction and _is_former_fraction(option):
-            text = "it is read as a fraction, as by pve-ha-manager 5.2.0; if it means percent, divide it by 100"
-            result.differ(origin, _SETTINGS_ENTRY, "fraction", text)
+        option.result.settings[name] = convert(option)
+        option.accept(SETTINGS_ENTRY)
         if name == "scheduler" and option.text != "basic":
             text = "hacore starts a guest only on a node with enough memory; to overcommit, raise memory_ratio"
-            result.differ(origin, _SETTINGS_ENTRY, "memory_limit", text)
+            option.differ("memory_limit", text, SETTINGS_ENTRY)
     elif key in _REBALANCE_TUNING:
         text = "hacore makes the move that evens out the load most, if it gains 10 % and the imbalance lasts 3 rounds"
-        result.differ(origin, _SETTINGS_ENTRY, "rebalance", text)
+        option.differ("rebalance", text, SETTINGS_ENTRY)
     elif "." in key:
-        _refuse_unknown(result, origin)
+        option.refuse(*UNKNOWN)
     elif key != "fencing":
-        result.accept(origin, text="it is no setting of the HA manager, and remains in force")
+        option.accept(text="it is no setting of the HA manager, and remains in force")
     elif option.to_choice(("watchdog", "hardware", "both")) == "watchdog":
-        result.accept(origin, text="hacore always uses a watchdog")
+        option.accept(text="hacore always uses a watchdog")
     else:
-        _refuse_hardware_fencing(result, origin)
-
-
-def _compare_rebalancing(result: Translation, origin: Origin, node_count: int) -> None:
-    factor = f"{sqrt(node_count - 1):.2f}" if node_count > 1 else "the square root of (nodes - 1)"
-    text = (
-        "hacore may move guests sooner. Its rounds are shorter than 10 s, and recent versions of Proxmox VE divide the "
-        f"imbalance by its maximum; to match these versions, multiply rebalance_threshold by {factor}"
-    )
-    result.differ(origin, _SETTINGS_ENTRY, "rebalance", text)
-
-
-def _refuse_hardware_fencing(result: Translation, origin: Origin) -> None:
-    reason = "Proxmox's experimental hardware fencing is not imported, so only the watchdog fences"
-    result.refuse(origin, "hardware_fencing", reason, "run `hacore node device` for each node")
+        option.refuse(*HARDWARE_FENCING)

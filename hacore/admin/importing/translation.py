@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import textwrap
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
@@ -12,14 +11,10 @@ from msgspec import Struct
 
 from hacore.admin.api.file_text import render_entries
 from hacore.admin.api.file_words import show_rule, show_service
-from hacore.core.documents.redaction import MASK
-from hacore.core.documents.secret_detector import is_secret
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.requests import JSON
 
-SECRETS_DIRECTORY = "/etc/hacore/secrets"
-CIBSECRET = "lrm://"
-"""Stands for a value that Pacemaker keeps outside the CIB."""
+NODES_ENTRY, SETTINGS_ENTRY = ("nodes",), ("settings",)
 LINE_LENGTH = 80
 TASK_CODES = {
     *("unmanaged", "kept-down", "no-node", "no-status", "secret", "clone", "init-script", "disk"),
@@ -29,7 +24,6 @@ TASK_CODES = {
 """The differences about which the operator must do something before ``hacore apply``."""
 _SELF_CONTAINED_CODES = {"unmanaged", "kept-down", "no-status", "no-nodes", "two-nodes"}
 """Their texts are whole sentences, which need no element as their subject."""
-SECTIONS = ("services", "rules", "fence_devices")
 
 
 class MalformedSourceError(InvalidInputError):
@@ -80,6 +74,8 @@ class Translation(Struct):
 
     source: str
     """The name of the other manager."""
+    general_differences: list[str]
+    """Differences between the two managers that concern no single element."""
     nodes: list[str] = []
     node_memory: dict[str, str] = {}
     settings: dict[str, JSON] = {}
@@ -91,69 +87,31 @@ class Translation(Struct):
     remarks: list[Remark] = []
     left_out: list[str] = []
     """The resources that have become no service, and that hacore will therefore not protect."""
-    general_differences: list[str] = []
-    """Differences between the two managers that concern no single element. They do not count for ``fidelity``."""
-
-    @property
-    def fidelity(self) -> Fidelity:
-        """The worst verdict on any element."""
-        return max((remark.fidelity for remark in self.remarks), key=list(Fidelity).index, default=Fidelity.TRANSLATED)
-
-    def accept(self, origin: Origin, entry: tuple[str, ...] = (), text: str = "") -> None:
-        """Record that an element is translated. Without an entry, ``text`` states why it needs none."""
-        self.remarks.append(Remark(Fidelity.TRANSLATED, origin, entry, text=text))
-
-    def differ(
-        self,
-        origin: Origin,
-        entry: tuple[str, ...],
-        code: str,
-        text: str,
-        services: Iterable[str] = (),
-        *,
-        causes: Iterable[str] = (),
-    ) -> None:
-        """Record that an element is translated, and how hacore then behaves differently."""
-        self.remarks.append(Remark(Fidelity.DIFFERENT, origin, entry, code, text, "", tuple(services), tuple(causes)))
-
-    def add_general_difference(self, text: str) -> None:
-        """Record a difference that the file states once, although remarks with this text name each affected service."""
-        if text not in self.general_differences:
-            self.general_differences.append(text)
-
-    def refuse(self, origin: Origin, code: str, reason: str, alternative: str) -> None:
-        """Record that an element is left out."""
-        self.remarks.append(Remark(Fidelity.REFUSED, origin, (), code, reason, alternative))
-
-    def extract_secrets(
-        self, origin: Origin, entry: tuple[str, ...], owner: str, parameters: Mapping[str, str]
-    ) -> dict[str, JSON]:
-        """Return the parameters with a reference to a file in place of each password, and record these files."""
-        public: dict[str, JSON] = dict(parameters)
-        for name, value in parameters.items():
-            if value in {CIBSECRET, MASK} or is_secret(name, value):
-                path = f"{SECRETS_DIRECTORY}/" + re.sub(r"[^\w.-]", "_", f"{owner}.{name}")
-                public[name] = {"file": path}
-                self.differ(origin, entry, "secret", f"write the value of {name} into {path} on each node, mode 600")
-        return public
 
     def to_tables(self) -> dict[str, JSON]:
         """Return the content of the cluster file."""
-        filled = {key: getattr(self, key) for key in ("node_memory", "settings", *SECTIONS)}
-        filled["services"] = {sid: show_service(sid, stored) for sid, stored in self.services.items()}
-        filled["rules"] = {id_: show_rule(stored) for id_, stored in self.rules.items()}
-        if not self.keeps_rule_ids:
-            commented = {remark.entry for remark in self.remarks if remark.text}
-            for id_, rule in list(filled["rules"].items()):
-                if ("rules", id_) not in commented and _move_to_service(rule, filled["services"]):
-                    del filled["rules"][id_]
+        services, rules = {sid: show_service(sid, stored) for sid, stored in self.services.items()}, {}
+        commented = {remark.entry for remark in self.remarks if remark.text}
+        for id_, stored in self.rules.items():
+            rule = show_rule(stored)
+            if self.keeps_rule_ids or ("rules", id_) in commented or not _move_to_service(rule, services):
+                rules[id_] = rule
+        filled = {
+            "node_memory": self.node_memory,
+            "settings": self.settings,
+            "services": services,
+            "rules": rules,
+            "fence_devices": self.fence_devices,
+        }
         return {"nodes": self.nodes, **{key: table for key, table in filled.items() if table}}
 
     def list_remarks(self) -> list[Remark]:
         """Return each remark once, the worst first. An element with a worse verdict is not also called translated."""
-        worse = {each.origin for each in self.remarks if each.fidelity is not Fidelity.TRANSLATED}
-        kept = (each for each in self.remarks if each.fidelity is not Fidelity.TRANSLATED or each.origin not in worse)
-        return sorted(dict.fromkeys(kept), key=lambda each: -list(Fidelity).index(each.fidelity))
+        remarks = dict.fromkeys(self.remarks)
+        refused = [each for each in remarks if each.fidelity is Fidelity.REFUSED]
+        worse = refused + [each for each in remarks if each.fidelity is Fidelity.DIFFERENT]
+        origins = {each.origin for each in worse}
+        return worse + [each for each in remarks if each.origin not in origins]
 
     def list_tasks(self) -> list[Remark]:
         """Return the things to do. A task that concerns several entries, such as a shared password, appears once."""
@@ -187,6 +145,37 @@ class Translation(Struct):
             _render_list("These need no entry:", unneeded),
         ]
         return "\n\n".join("\n".join(lines) for lines in paragraphs if lines) + "\n"
+
+
+class Element(Struct, eq=False):
+    """An element of the input, which adds the verdicts on it to the result."""
+
+    origin: Origin
+    result: Translation
+
+    def accept(self, entry: tuple[str, ...] = (), text: str = "") -> None:
+        """Record that it is translated. Without an entry, ``text`` states why it needs none."""
+        self.result.remarks.append(Remark(Fidelity.TRANSLATED, self.origin, entry, text=text))
+
+    def differ(
+        self,
+        code: str,
+        text: str,
+        entry: tuple[str, ...] = (),
+        services: Iterable[str] = (),
+        causes: Iterable[str] = (),
+    ) -> None:
+        """Record that it is translated, and how hacore then behaves differently."""
+        remark = Remark(Fidelity.DIFFERENT, self.origin, entry, code, text, "", tuple(services), tuple(causes))
+        self.result.remarks.append(remark)
+
+    def refuse(self, code: str, reason: str, alternative: str) -> None:
+        """Record that its meaning is lost, or a part of it."""
+        self.result.remarks.append(Remark(Fidelity.REFUSED, self.origin, (), code, reason, alternative))
+
+    def make_error(self, problem: str) -> MalformedSourceError:
+        """Return an error that names the element and its line."""
+        return MalformedSourceError(f"{self.origin.file}:{self.origin.line}: {self.origin.element}: {problem}")
 
 
 def _move_to_service(rule: Mapping[str, JSON], services: Mapping[str, dict[str, JSON]]) -> bool:
@@ -224,11 +213,14 @@ def _render_list(title: str, items: list[str]) -> list[str]:
     return [f"# {title}", *lines] if lines else []
 
 
+def make_printable(text: str) -> str:
+    """Replace control characters, so that no input can end a comment."""
+    return "".join(character if character.isprintable() else " " for character in text)
+
+
 def _render_comment(text: str, first: str, indent: str = "") -> list[str]:
-    """Wrap a text into comment lines. Control characters are replaced, so that no input can end the comment."""
-    printable = "".join(character if character.isprintable() else " " for character in text)
     return textwrap.wrap(
-        printable,
+        make_printable(text),
         LINE_LENGTH,
         initial_indent=f"# {first}",
         subsequent_indent="# " + (indent or " " * len(first)),

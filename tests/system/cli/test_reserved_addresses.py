@@ -3,10 +3,9 @@
 from pathlib import Path
 
 from hacore.admin.importing.pacemaker import translate_cib
-from hacore.admin.importing.translation import Fidelity
 from hacore.core.documents.node_reports import ADDRESSES_REPORT
 from hacore.node.reports.addresses import find_reserved_addresses
-from tests.support.cibs import make_cib, primitive
+from tests.support.cibs import list_refused, make_cib, primitive
 from tests.support.own_namespaces import in_own_namespaces, run_shell
 from tests.unit.cli.fake_cluster import FakeCluster
 
@@ -45,7 +44,7 @@ def test_own_addresses_and_gateways_are_refused_but_virtual_ones_are_adopted(tmp
 
     for address in (*OWN, *GATEWAYS, *VIRTUAL):
         cib = make_cib(primitive("A", "ocf:heartbeat:IPaddr2", ip=address))
-        is_refused = translate_cib(Path("cib.xml"), cib.encode()).fidelity is Fidelity.REFUSED
+        is_refused = bool(list_refused(translate_cib(Path("cib.xml"), cib.encode())))
         assert is_refused == (address not in VIRTUAL)
 
     cluster.put(ADDRESSES_REPORT.key("node2"), find_reserved_addresses())

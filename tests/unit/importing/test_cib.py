@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from hacore.admin.cli import main
 from hacore.admin.importing import cib_resources
 from hacore.admin.importing.pacemaker import translate_cib
-from hacore.admin.importing.translation import Fidelity, MalformedSourceError, Translation
+from hacore.admin.importing.translation import MalformedSourceError, Translation
 from tests.support.cibs import (
     bmc,
     clone,
@@ -25,6 +25,7 @@ from tests.support.cibs import (
     dummy,
     group,
     history,
+    list_refused,
     location,
     location_rule,
     make_cib,
@@ -80,10 +81,6 @@ RICH = make_cib(
 def run_import(directory: Path, text: str, *options: str) -> Result:
     (directory / "cib.xml").write_text(text)
     return CliRunner().invoke(main, ["import", str(directory / "cib.xml"), *options], catch_exceptions=False)
-
-
-def list_refused(result: Translation) -> set[str]:
-    return {remark.origin.element for remark in result.remarks if remark.fidelity is Fidelity.REFUSED}
 
 
 def list_ignored(result: Translation) -> set[str]:
@@ -163,7 +160,7 @@ def test_an_unknown_attribute_or_element_is_refused_wherever_it_is() -> None:
             else:
                 element.set("novel", "hunter2")
             result = translate_cib(Path("cib.xml"), ElementTree.tostring(root))
-            assert result.fidelity is Fidelity.REFUSED, element
+            assert list_refused(result), element
             assert "novel" in result.render()
             assert "hunter2" not in result.render()
 

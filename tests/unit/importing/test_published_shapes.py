@@ -7,13 +7,13 @@ from __future__ import annotations
 
 import pytest
 
-from hacore.admin.importing.translation import Fidelity
 from tests.support.cibs import (
     bmc,
     clone,
     colocation,
     drbd,
     group,
+    list_refused,
     location,
     location_rule,
     make_cib,
@@ -109,7 +109,7 @@ REFUSED = {
 @pytest.mark.parametrize("name", EXPRESSIBLE)
 def test_all_services_survive_the_failure_of_any_node(name: str) -> None:
     result = translate(EXPRESSIBLE[name])
-    assert result.fidelity is not Fidelity.REFUSED, result.render()
+    assert not list_refused(result), result.render()
     redundancy = plan_failures(result.render())
     assert redundancy.is_met
     assert set(redundancy.services) == result.services.keys() != set()

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hacore.admin.api.cluster_file import ClusterFile, read_cluster_file
-from hacore.admin.importing.pve_translator import translate_proxmox
+from hacore.admin.importing import translate_files
 from hacore.admin.importing.translation import MalformedSourceError, Translation
 from hacore.core.documents.rules import CompiledRules, NodeAffinity, compile_rules
 from hacore.core.documents.schema import status_of
@@ -57,7 +57,7 @@ class PveDirectory:
     def translate(self, **texts: str) -> Translation:
         for name, text in ({"resources": GUESTS} | texts).items():
             self.write(f"{name}.cfg" if name in {"datacenter", "replication"} else f"ha/{name}.cfg", text)
-        return translate_proxmox([self.path])
+        return translate_files([self.path])
 
     def load(self, result: Translation) -> ClusterFile:
         return read_cluster_file(self.write("cluster.toml", result.render()))
@@ -106,14 +106,14 @@ def test_max_relocate_is_a_stated_difference(pve: PveDirectory) -> None:
 
 def test_single_files_do_not_show_the_nodes(pve: PveDirectory) -> None:
     rules = pve.write("b.txt", apart("a") + avoid("b", "vm:100", "node3"))
-    result = translate_proxmox([rules, pve.write("a.txt", "vm: 100\n\nvm: 101")])
+    result = translate_files([rules, pve.write("a.txt", "vm: 100\n\nvm: 101")])
     assert (result.nodes, result.services, list_disabled(result)) == (["node3"], {"vm:100": {}, "vm:101": {}}, "")
     guests = ["different node_unknown: vm 100", "different node_unknown: vm 101"]
     assert list_findings(result) == [*guests, "different nodes_unknown: list of nodes"]
 
 
 def test_settings_alone_are_stated_to_lack_the_nodes(pve: PveDirectory) -> None:
-    result = translate_proxmox([pve.write("datacenter.cfg", "max_workers: 8")])
+    result = translate_files([pve.write("datacenter.cfg", "max_workers: 8")])
     assert list_findings(result) == ["different nodes_unknown: list of nodes"]
 
 
@@ -230,7 +230,7 @@ def test_missing_guests_and_nodes_are_left_out_of_rules(pve: PveDirectory) -> No
         "refused node_missing: node-affinity b",
     ]
     assert list_disabled(pve.translate(rules=on("a", "vm:100,vm:101", "node1,gone") + apart("b"))) == "ab"
-    assert list(translate_proxmox([pve.path / "ha/rules.cfg"]).rules) == ["a", "b"]
+    assert list(translate_files([pve.path / "ha/rules.cfg"]).rules) == ["a", "b"]
 
 
 # -------------------------------------------------------------------------------------------------------- settings
@@ -312,8 +312,8 @@ def test_malformed_input_is_located(pve: PveDirectory, name: str, text: str, err
 @pytest.mark.parametrize(("name", "error"), [("no", "No such"), ("nodes", "found no"), ("storage.cfg", "neither")])
 def test_other_files_are_errors(pve: PveDirectory, name: str, error: str) -> None:
     pve.write("storage.cfg", section("dir: local", "path /var/lib/vz"))
-    with pytest.raises(MalformedSourceError, match=error):
-        translate_proxmox([pve.path / name])
+    with pytest.raises((MalformedSourceError, OSError), match=error):
+        translate_files([pve.path / name])
 
 
 def test_damaged_file_gives_a_located_error_or_a_valid_file(pve: PveDirectory) -> None:
