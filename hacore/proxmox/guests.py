@@ -21,7 +21,6 @@ from __future__ import annotations
 
 import json
 import math
-import os
 import re
 import signal
 from collections.abc import Callable, Collection
@@ -59,6 +58,7 @@ from hacore.core.operations.service import require_end
 from hacore.core.protocol.requests import Busy
 from hacore.linux import process_search
 from hacore.linux.control_group import find_root
+from hacore.linux.process_search import command_line, is_from_trusted_user, list_open_files
 from hacore.linux.procfs import Process, is_alive, send_signal
 from hacore.services.execution import is_move_cancelled, wait_until
 from hacore.services.execution.helper_process import (
@@ -90,17 +90,13 @@ def name_operation(task_type: str) -> str:
 
 def _find_tasks(sid: str) -> list[GuestTask]:
     """Return the tasks on this node that work on the guest."""
-    number = _guest_id(sid)
-    logs = {f"{BACKUP_LOG_DIR}/{kind}-{number}.log" for kind in ("qemu", "lxc")}
-    tasks = []
+    number, tasks = _guest_id(sid), []
+    logs = {f"{BACKUP_LOG_DIR}/qemu-{number}.log", f"{BACKUP_LOG_DIR}/lxc-{number}.log"}
     with as_service_error(sid):
         for process in process_search.processes_newest_first():
-            title = _TITLE.match(process_search.command_line(process)[0])
-            if title and (operation := name_operation(title[1])) and process_search.is_from_trusted_user(process):
-                if operation == "backup":
-                    is_about_guest = bool(logs & process_search.list_open_files(process.pid))
-                else:
-                    is_about_guest = title[2] == number
+            title = _TITLE.match(command_line(process)[0])
+            if title and (operation := name_operation(title[1])) and is_from_trusted_user(process):
+                is_about_guest = logs & list_open_files(process.pid) if operation == "backup" else title[2] == number
                 if is_about_guest:
                     tasks.append(GuestTask(operation, process))
     return tasks
@@ -290,9 +286,9 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
 
     def _is_starter(self, number: str, process: Process) -> bool:
         """Whether the process is the tool or the Proxmox task that starts the guest."""
-        if not process_search.is_from_trusted_user(process):
+        if not is_from_trusted_user(process):
             return False
-        arguments = process_search.command_line(process)
+        arguments = command_line(process)
         is_tool = arguments[-2:] == ["start", number] and Path(arguments[-3:][0]).name == self.tool
         return is_tool or f":{self.start_task}:{number}:" in arguments[0]
 
@@ -327,14 +323,14 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
 
     def _find_operation(self, sid: str, node: str) -> str:
         """Return what a task on the node does to the guest; "" if none does, or if another node is offline."""
-        number, operations = _guest_id(sid), list[str]()
+        operations = []
         if node == self.node:
             operations = [task.operation for task in _find_tasks(sid)]
         elif _is_online(sid, node):
-            tasks = _query(sid, f"/nodes/{node}/tasks", "--source", "active")
-            about = [task["type"] for task in tasks if task.get("id") == number]
-            about += [task["type"] for task in tasks if task["type"] == "vzdump" and not task.get("id")]
-            operations = list(map(name_operation, about))
+            for task in _query(sid, f"/nodes/{node}/tasks", "--source", "active"):
+                is_backup_of_many = task["type"] == "vzdump" and not task.get("id")
+                if is_backup_of_many or task.get("id") == _guest_id(sid):
+                    operations.append(name_operation(task["type"]))
         return next((operation for operation in operations if operation not in {"", "start"}), "")
 
     # ---------------------------------------------------------------------------------------------------------- disks
@@ -385,7 +381,7 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
     # ----------------------------------------------------------------------------------------------- querying Proxmox
 
     def _config_path(self, sid: str, node: str) -> str:
-        return str(PVE_ROOT / "nodes" / node / self.config_dir / f"{_guest_id(sid)}.conf")
+        return f"{PVE_ROOT}/nodes/{node}/{self.config_dir}/{_guest_id(sid)}.conf"
 
     def _read_config(self, sid: str, node: str) -> str:
         """Return the current configuration, without the sections of snapshots and pending changes."""
@@ -404,16 +400,15 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
             raise
 
     def _status(self, sid: str) -> str:
-        fields = self._run_tool(sid, CALL_TIMEOUT_S, "status").split()
-        if len(fields) != 2 or fields[0] != "status:":  # noqa: PLR2004 - a name and a value
-            raise ServiceError(f"{sid}: {self.tool} status printed {' '.join(fields)!r}")
-        return fields[1]
+        match fields := self._run_tool(sid, CALL_TIMEOUT_S, "status").split():
+            case ["status:", status]:
+                return status
+        raise ServiceError(f"{sid}: {self.tool} status printed {' '.join(fields)!r}")
 
     def _find_node(self, sid: str) -> str:
         """Return the node that has the guest's configuration; "" if none has."""
-        name = f"{_guest_id(sid)}.conf"
-        nodes_dir = str(PVE_ROOT / "nodes")
-        find = ("find", nodes_dir, "-mindepth", "3", "-maxdepth", "3", "-path", f"*/{self.config_dir}/{name}")
+        pattern = f"*/{self.config_dir}/{_guest_id(sid)}.conf"
+        find = ("find", f"{PVE_ROOT}/nodes", "-mindepth", "3", "-maxdepth", "3", "-path", pattern)
         nodes = [Path(line).parts[-3] for line in _run_checked(sid, CALL_TIMEOUT_S, *find).splitlines()]
         if len(nodes) > 1:
             raise ServiceError(f"{sid}: its configuration exists on several nodes: {', '.join(nodes)}")
@@ -427,9 +422,10 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
             is_released = bool(owner) and not holder
             return NodeTies(holder, is_left_behind=is_released and not self._list_local_disks(sid, owner))
         disks = self._list_local_disks(sid, self.node)
-        if path := next((disk for disk in disks if disk.startswith("/")), ""):
-            obstacle = f"{sid}: {path} cannot be moved; if all nodes share it, give it the option shared=1"
-            return NodeTies(has_local_data=True, obstacle=obstacle)
+        for path in disks:
+            if path.startswith("/"):
+                obstacle = f"{sid}: {path} cannot be moved; if all nodes share it, give it the option shared=1"
+                return NodeTies(has_local_data=True, obstacle=obstacle)
         return NodeTies(has_local_data=True)
 
     def claim(self, sid: str, config: Config, released_by: Collection[str]) -> None:
@@ -459,7 +455,7 @@ class _Guest(Claiming, Inspectable, Killable, Lockable, Migratable, Registered):
         if not _is_online(sid, node):
             return None
         api_path = f"/nodes/{node}/{self.api_type}/{_guest_id(sid)}/status/current"
-        return str(_run_json(sid, dict, "pvesh", "get", api_path, "--output-format", "json").get("status"))
+        return str(_query(sid, api_path, kind=dict).get("status"))
 
 
 class VmDriver(_Guest):
@@ -523,9 +519,9 @@ def _abort_tasks(sid: str, tasks: list[GuestTask]) -> None:
     raise ServiceError(f"{sid}: its {tasks[0].operation} cannot be ended (process {tasks[0].process.pid})")
 
 
-def _query(sid: str, path: str, *options: str) -> list[dict[str, Any]]:
-    """Return a list from Proxmox's API."""
-    return list(_run_json(sid, list, "pvesh", "get", path, *options, "--output-format", "json"))
+def _query(sid: str, path: str, *options: str, kind: type = list) -> Any:
+    """Return an answer of Proxmox's API."""
+    return _run_json(sid, kind, "pvesh", "get", path, *options, "--output-format", "json")
 
 
 def _list_replica_nodes(sid: str) -> list[str]:
@@ -535,20 +531,17 @@ def _list_replica_nodes(sid: str) -> list[str]:
 
 def _run_json(sid: str, kind: type, *command: str) -> Any:
     """Run a helper, and return the JSON object or array that it prints."""
-    try:
+    with suppress(json.JSONDecodeError):
         answer = json.loads(_run_checked(sid, CALL_TIMEOUT_S, *command))
-    except json.JSONDecodeError:
-        answer = None
-    if not isinstance(answer, kind):
-        expected = "object" if kind is dict else "array"
-        raise ServiceError(f"{sid}: {' '.join(command)} did not print a JSON {expected}")
-    return answer
+        if isinstance(answer, kind):
+            return answer
+    expected = "object" if kind is dict else "array"
+    raise ServiceError(f"{sid}: {' '.join(command)} did not print a JSON {expected}")
 
 
 def _is_online(sid: str, node: str) -> bool:
     """Whether the node is online in the quorate part of the cluster. Raises :class:`ServiceError` without quorum."""
-    membership = _run_json(sid, dict, "cat", os.fspath(PVE_ROOT / ".members"))
-    cluster, nodes = membership.get("cluster"), membership.get("nodelist")
-    if not isinstance(cluster, dict) or cluster.get("quorate") != 1 or not isinstance(nodes, dict):
-        raise ServiceError(f"{sid}: this node has no quorum in the Proxmox cluster; see pvecm status")
-    return node in nodes and nodes[node].get("online") == 1
+    match _run_json(sid, dict, "cat", f"{PVE_ROOT}/.members"):
+        case {"cluster": {"quorate": 1}, "nodelist": dict(nodes)}:
+            return node in nodes and nodes[node].get("online") == 1
+    raise ServiceError(f"{sid}: this node has no quorum in the Proxmox cluster; see pvecm status")

@@ -51,6 +51,7 @@ from typing import Any
 from zipfile import ZipFile
 
 from msgspec import Struct
+from msgspec.structs import astuple
 
 from hacore.core.protocol.requests import ABSENT, HISTORY, JSON, Committed, Conflict, Document, Snapshot, Unavailable
 from hacore.linux.clock import now_s
@@ -66,6 +67,8 @@ MAX_HEAD_LENGTH = 255 - len("head.")
 """The usual limit of a file name, so that the directory can be copied to other file systems."""
 RAW_DEFLATE = -zlib.MAX_WBITS
 """Selects zlib's format without a header."""
+_encode = json.JSONEncoder(separators=(",", ":"), default=astuple).encode
+"""Writes a document as ``[VALUE, REVISION]``."""
 
 
 class Content(Struct):
@@ -82,6 +85,11 @@ class Content(Struct):
     forgotten: int = 0
     """The newest revision whose removals are no longer known."""
 
+    @property
+    def revisions(self) -> dict[str, int]:
+        """The revision in which each document was last written or removed."""
+        return self.removed | {key: document.revision for key, document in self.documents.items()}
+
     @classmethod
     def of(cls, head: str, base_text: str) -> Content:
         """Return the content at a head, given the text of its base. Raises ValueError if either is damaged."""
@@ -91,7 +99,7 @@ class Content(Struct):
                 patch = urlsafe_b64decode(head.split(".")[2])
                 text = zlib.decompressobj(RAW_DEFLATE, base_text.encode()).decompress(patch)
                 content["documents"].update(json.loads(text))
-            documents = {key: Document(value, revision) for key, (value, revision) in content["documents"].items()}
+            documents = {key: Document(*pair) for key, pair in content["documents"].items()}
             return cls(documents, content["removed"], content["forgotten"])
         except (LookupError, TypeError, AttributeError, zlib.error) as problem:
             raise ValueError(problem) from problem
@@ -101,26 +109,21 @@ class Content(Struct):
         since = revision_of(base)
         if any(revision > since for revision in self.removed.values()):
             return None
-        changed = {
-            key: [document.value, document.revision]
-            for key, document in self.documents.items()
-            if document.revision > since
-        }
+        changed = {key: document for key, document in self.documents.items() if document.revision > since}
         deflate = zlib.compressobj(zlib.Z_BEST_COMPRESSION, wbits=RAW_DEFLATE, zdict=base_text.encode())
-        patch = deflate.compress(json.dumps(changed, separators=(",", ":")).encode()) + deflate.flush()
+        patch = deflate.compress(_encode(changed).encode()) + deflate.flush()
         head = f"{name}.{urlsafe_b64encode(patch).decode()}.{base}"
         return head if len(head) <= MAX_HEAD_LENGTH else None
 
     def has_changed(self, since: int, prefixes: tuple[str, ...]) -> bool:
         """See :meth:`hacore.node.stores.Store.has_changed`."""
-        revisions = {**self.removed, **{key: document.revision for key, document in self.documents.items()}}
         return since < self.forgotten or any(
-            revision > since and is_selected(key, prefixes) for key, revision in revisions.items()
+            revision > since and is_selected(key, prefixes) for key, revision in self.revisions.items()
         )
 
     def can_follow(self, earlier: Content, revision: int) -> bool:
         """Whether all differences from ``earlier``, the content at ``revision``, were written after that revision."""
-        revisions = {**self.removed, **{key: document.revision for key, document in self.documents.items()}}
+        revisions = self.revisions
         return all(
             revisions.get(key, self.forgotten) > revision or self.documents.get(key) == earlier.documents.get(key)
             for key in self.documents.keys() | earlier.documents.keys()
@@ -128,10 +131,8 @@ class Content(Struct):
 
     def to_json(self) -> str:
         """Return the text of a base. Recent documents come last, because a patch can refer to the last 32 kB only."""
-        by_age = sorted(self.documents.items(), key=lambda item: item[1].revision)
-        documents = {key: [document.value, document.revision] for key, document in by_age}
-        content = {"documents": documents, "removed": self.removed, "forgotten": self.forgotten}
-        return json.dumps(content, separators=(",", ":"))
+        by_age = dict(sorted(self.documents.items(), key=lambda item: item[1].revision))
+        return _encode({"documents": by_age, "removed": self.removed, "forgotten": self.forgotten})
 
     def write(self, writes: Mapping[str, JSON], revision: int) -> None:
         """Apply ``writes`` as the transaction ``revision``; None removes a document."""
@@ -142,7 +143,7 @@ class Content(Struct):
             elif self.documents.pop(key, None):
                 self.removed[key] = revision
         while len(self.removed) > REMOVALS_KEPT:
-            oldest = min(self.removed, key=lambda key: self.removed[key])
+            oldest = min(self.removed, key=self.removed.__getitem__)
             self.forgotten = max(self.forgotten, self.removed.pop(oldest))
 
 
@@ -157,75 +158,81 @@ class PmxcfsNoAnswerError(Exception):
     """There was no answer in time, or an error that may be transient."""
 
 
-def _spawn(mode: str, path: Path, stdin: int, stdout: int) -> subprocess.Popen[bytes]:
+def _spawn(mode: str, path: Path, stream: int) -> subprocess.Popen[bytes]:
+    """Start a worker with ``stream`` as its input and output."""
     _ending_processes[:] = [process for process in _ending_processes if process.poll() is None]
     command = [sys.executable, "-I", "-S", pmxcfs_worker.__file__, mode, str(path)]
-    return subprocess.Popen(command, stdin=stdin, stdout=stdout, start_new_session=True)
+    return subprocess.Popen(command, stdin=stream, stdout=stream, start_new_session=True)
 
 
-def _kill(process: subprocess.Popen[bytes]) -> None:
-    process.kill()
-    _ending_processes.append(process)
+class _Worker:
+    """A :mod:`hacore.proxmox.pmxcfs_worker`, and the socket that is its input and output."""
+
+    def __init__(self, mode: str, path: Path) -> None:
+        self.sock, worker_sock = socket.socketpair()
+        self.started_s, self._partial_line = now_s(), b""
+        with worker_sock:
+            self.process = _spawn(mode, path, worker_sock.fileno())
+
+    def receive(self) -> list[dict[str, Any]]:
+        """Read once, and return the messages that are complete now. Raises OSError."""
+        if not (data := self.sock.recv(1 << 20)):
+            raise ConnectionResetError("the worker process has exited")
+        *lines, self._partial_line = (self._partial_line + data).split(b"\n")
+        return list(map(json.loads, lines))
+
+    def kill(self) -> None:
+        self.process.kill()
+        _ending_processes.append(self.process)
+        self.sock.close()
 
 
-class PmxcfsClient:
-    """Sends requests to a :mod:`hacore.proxmox.pmxcfs_worker`, one at a time, and kills it if it hangs."""
+class PmxcfsClient(Struct):
+    """Sends requests to a worker, one at a time, and kills it if it hangs."""
 
-    def __init__(self, path: Path) -> None:
-        self._path = path
-        self._process: subprocess.Popen[bytes] | None = None
-        self._sock: socket.socket | None = None
-        self._nudging: subprocess.Popen[bytes] | None = None
+    path: Path
+    _worker: _Worker | None = None
+    _nudging: subprocess.Popen[bytes] | None = None
 
     def ask(self, request: Mapping[str, Any], until_s: float) -> dict[str, Any]:
         """Return the answer. Raises PmxcfsNoAnswerError if there is none by ``until_s``, StoreError if an operator must
         act."""
         try:
             answer = self._exchange(json.dumps(request).encode() + b"\n", until_s)
+            if "action_required" in answer:
+                raise StoreError(answer["action_required"])
+            if "error" in answer:
+                raise PmxcfsNoAnswerError(answer["error"])
+            return answer
         except OSError as problem:
             self.close()
             self._nudge()
-            raise PmxcfsNoAnswerError(f"{self._path}: no answer from pmxcfs ({problem})") from None
+            raise PmxcfsNoAnswerError(f"{self.path}: no answer from pmxcfs ({problem})") from None
         except BaseException:  # the answer may still come, and must not be taken for the next one
             self.close()
             raise
-        if "error" not in answer and "action_required" not in answer:
-            return answer
-        self.close()
-        if "action_required" in answer:
-            raise StoreError(answer["action_required"])
-        raise PmxcfsNoAnswerError(answer["error"])
 
     def close(self) -> None:
         """End the worker. The next request starts a new one."""
-        if self._process:
-            _kill(self._process)
-        if self._sock:
-            self._sock.close()
-        self._process = self._sock = None
+        if self._worker:
+            self._worker.kill()
+        self._worker = None
 
     def _nudge(self) -> None:
         """End a write that hangs, in a process of its own, because the nudge may hang as well."""
         if self._nudging is None or self._nudging.poll() is not None:
             with suppress(OSError):
-                self._nudging = _spawn("nudge", self._path, subprocess.DEVNULL, subprocess.DEVNULL)
+                self._nudging = _spawn("nudge", self.path, subprocess.DEVNULL)
                 _ending_processes.append(self._nudging)
 
     def _exchange(self, request: bytes, until_s: float) -> dict[str, Any]:
-        if self._sock is None:
-            self._sock, worker_sock = socket.socketpair()
-            with worker_sock:
-                self._process = _spawn("answer", self._path, worker_sock.fileno(), worker_sock.fileno())
-        self._sock.settimeout(_left_s(until_s))
-        self._sock.sendall(request)
-        answer_line = bytearray()
-        while not answer_line.endswith(b"\n"):
-            self._sock.settimeout(_left_s(until_s))
-            if not (data := self._sock.recv(1 << 20)):
-                raise ConnectionResetError("the worker process has exited")
-            answer_line += data
-        answer: dict[str, Any] = json.loads(answer_line)
-        return answer
+        self._worker = worker = self._worker or _Worker("answer", self.path)
+        worker.sock.settimeout(_left_s(until_s))
+        worker.sock.sendall(request)
+        while True:
+            worker.sock.settimeout(_left_s(until_s))
+            if answers := worker.receive():
+                return answers[0]
 
 
 def _left_s(until_s: float) -> float:
@@ -239,33 +246,26 @@ class PmxcfsWatch:
     """Tracks the documents' revisions through a watching worker. Calls never wait: only the worker can hang."""
 
     def __init__(self, path: Path) -> None:
-        self._path = path
-        self._lock = threading.Lock()
-        self._process: subprocess.Popen[bytes] | None = None
-        self._pipe, self._started_s = -1, 0.0
-        self._partial_line = b""
-        self._base_text = ""
-        self._content = Content()
+        self._path, self._lock = path, threading.Lock()
+        self._worker: _Worker | None = None
+        self._base_text, self._content = "", Content()
 
     def has_changed(self, since: int, prefixes: tuple[str, ...]) -> bool:
         """See :meth:`hacore.node.stores.Store.has_changed`."""
         with self._lock:
-            self._update()
+            worker = self._worker
+            if worker and worker.process.poll() is not None and now_s() > worker.started_s + RESTART_DELAY_S:
+                worker.kill()
+                worker = None
+            self._worker = worker = worker or _Worker("watch", self._path)
+            worker.sock.setblocking(False)
+            with suppress(OSError):  # nothing more has arrived, or the worker has exited
+                while True:
+                    self._apply(worker.receive())
             return self._content.has_changed(since, prefixes)
 
-    def _update(self) -> None:
-        if self._process is None or (self._process.poll() is not None and now_s() > self._started_s + RESTART_DELAY_S):
-            self._stop()
-            self._pipe, write_end = os.pipe2(os.O_CLOEXEC)
-            os.set_blocking(self._pipe, False)
-            self._process = _spawn("watch", self._path, subprocess.PIPE, write_end)
-            self._started_s, self._partial_line = now_s(), b""
-            os.close(write_end)
-        with suppress(BlockingIOError):
-            while data := os.read(self._pipe, 1 << 20):
-                self._partial_line += data
-        *lines, self._partial_line = self._partial_line.split(b"\n")
-        for update in map(json.loads, lines):
+    def _apply(self, updates: list[dict[str, Any]]) -> None:
+        for update in updates:
             self._base_text = update["content"] or self._base_text
             with suppress(ValueError):  # a read reports the damage
                 self._content = Content.of(update["head"], self._base_text)
@@ -273,15 +273,8 @@ class PmxcfsWatch:
     def close(self) -> None:
         """Stop watching."""
         with self._lock:
-            self._stop()
-
-    def _stop(self) -> None:
-        if self._process:
-            assert self._process.stdin
-            self._process.stdin.close()
-            _kill(self._process)
-            os.close(self._pipe)
-            self._process = None
+            if self._worker:
+                self._worker.kill()
 
 
 INITIAL_HEAD = "0.new"
@@ -319,6 +312,16 @@ def _save_files(files: Mapping[str, str], path: Path) -> None:
     replace_private(path, content.getvalue())
 
 
+@contextmanager
+def _open_client(path: Path, purpose: str) -> Iterator[PmxcfsClient]:
+    """Yield a client for a command, to which a missing answer is a StoreError."""
+    try:
+        with closing(PmxcfsClient(path)) as client:
+            yield client
+    except (PmxcfsNoAnswerError, OSError) as problem:
+        raise StoreError(f"cannot {purpose} the store {path}: {problem}; fix that and try again") from None
+
+
 class PmxcfsStore:
     """A :class:`hacore.node.stores.Store` in a directory of pmxcfs, made once with :meth:`create`."""
 
@@ -337,12 +340,9 @@ class PmxcfsStore:
     def create(path: Path, timeout_s: float) -> None:
         """Create an empty store and its history, each unless it exists. Raises StoreError if that fails."""
         request = {"do": "create", "head": INITIAL_HEAD, "content": Content().to_json()}
-        try:
-            for directory in (path, path / HISTORY_DIRECTORY):
-                with closing(PmxcfsClient(directory)) as client:
-                    client.ask(request, now_s() + timeout_s)
-        except PmxcfsNoAnswerError as problem:
-            raise StoreError(f"cannot create the store {path}: {problem}; fix that and try again") from None
+        for directory in (path, path / HISTORY_DIRECTORY):
+            with _open_client(directory, "create") as client:
+                client.ask(request, now_s() + timeout_s)
 
     @staticmethod
     def repair(path: Path, copy: Path, timeout_s: float) -> int | None:
@@ -350,31 +350,25 @@ class PmxcfsStore:
 
         Returns the revision that is kept; None if the store is not damaged, and was left alone.
         """
-        try:
-            with closing(PmxcfsClient(path)) as client:
-                files = client.ask({"do": "files"}, now_s() + timeout_s)["files"]
-                heads = _list_heads(files, "head.")
-                head, content = _find_newest(heads, files), None
-                if heads == [head]:
-                    return None
-                if not head:  # a base is its own head
-                    base = _find_newest(_list_heads(files, "documents."), files)
-                    head = _name_head(revision_of(base or INITIAL_HEAD))
-                    content = (Content.of(base, files[f"documents.{base}"]) if base else Content()).to_json()
-                _save_files(files, copy)
-                client.ask({"do": "repair", "head": head, "content": content, "files": [*files]}, now_s() + timeout_s)
-                return revision_of(head)
-        except (PmxcfsNoAnswerError, OSError) as problem:
-            raise StoreError(f"cannot repair the store {path}: {problem}; fix that and try again") from None
+        with _open_client(path, "repair") as client:
+            files = client.ask({"do": "files"}, now_s() + timeout_s)["files"]
+            heads = _list_heads(files, "head.")
+            head, content = _find_newest(heads, files), None
+            if heads == [head]:
+                return None
+            if not head:  # a base is its own head
+                base = _find_newest(_list_heads(files, "documents."), files)
+                head = _name_head(revision_of(base or INITIAL_HEAD))
+                content = (Content.of(base, files[f"documents.{base}"]) if base else Content()).to_json()
+            _save_files(files, copy)
+            client.ask({"do": "repair", "head": head, "content": content, "files": [*files]}, now_s() + timeout_s)
+            return revision_of(head)
 
     @staticmethod
     def read_process_group(path: Path, timeout_s: float) -> ProcessGroup:
         """Return the pmxcfs processes that this node reaches. Raises StoreError."""
-        with closing(PmxcfsClient(path)) as client:
-            try:
-                return ProcessGroup(**client.ask({"do": "group"}, now_s() + timeout_s))
-            except PmxcfsNoAnswerError as problem:
-                raise StoreError(str(problem)) from None
+        with _open_client(path, "count the nodes of") as client:
+            return ProcessGroup(**client.ask({"do": "group"}, now_s() + timeout_s))
 
     def read(self, prefixes: tuple[str, ...]) -> Snapshot | Unavailable:
         """See :meth:`hacore.node.stores.Store.read`."""
@@ -450,7 +444,7 @@ class PmxcfsStore:
                 if not needs_restore or self._restore(head, until_s):
                     raise PmxcfsNoAnswerError(answer["recovery"])
             elif is_complete:
-                self._move_to(head, answer["content"])
+                self._head, self._base_text = head, base_text
                 return content
             else:
                 self._has_lost_writes = True
@@ -486,10 +480,5 @@ class PmxcfsStore:
         request = {"do": "commit", "head": self._head, "next": next_head, "content": text}
         if not self._client.ask(request, until_s)["done"]:
             return False
-        self._move_to(next_head, text)
+        self._head, self._base_text = next_head, text or self._base_text
         return True
-
-    def _move_to(self, head: str, new_base_text: str | None) -> None:
-        self._head = head
-        if new_base_text is not None:
-            self._base_text = new_base_text

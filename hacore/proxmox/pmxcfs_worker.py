@@ -176,12 +176,8 @@ class StoreDirectory:
 
     def __init__(self, path: str, fd: int) -> None:
         self.path, self.fd = path, fd
-        self._require_fuse()
-
-    def _require_fuse(self) -> None:
-        """Raise ActionRequiredError unless pmxcfs is mounted: otherwise /etc/pve is a local directory of this
-        machine."""
-        device = os.fstat(self.fd).st_dev
+        # Unless pmxcfs is mounted, /etc/pve is a local directory of this machine.
+        device = os.fstat(fd).st_dev
         name = f"{os.major(device)}:{os.minor(device)}"
         with open("/proc/self/mountinfo") as mounts:
             kinds = [line.partition(" - ")[2].split()[0] for line in mounts if line.split()[2] == name]
@@ -417,42 +413,39 @@ def create(path: str, head: str, content: str) -> bool:
 
 
 def _answer(path: str, request: dict[str, Any], *, is_first: bool) -> dict[str, Any]:
-    if request["do"] == "group":
+    do = request.pop("do")
+    if do == "group":
         return read_process_group()._asdict()
-    if request["do"] == "create":
-        return {"done": create(path, request["head"], request["content"])}
+    if do == "create":
+        return {"done": create(path, **request)}
     with open_directory(path) as directory:
         if is_first:
             read_majority()  # the next check writes, and writes raise a minority's version above the others'
             directory.require_pve_ha_stopped()
-        if request["do"] == "read":
-            return directory.read_latest(request["known"])
-        if request["do"] == "files":
+        if do == "read":
+            return directory.read_latest(**request)
+        if do == "files":
             return {"files": directory.read_files()}
-        if request["do"] == "repair":
-            directory.repair(request["head"], request["content"], request["files"])
+        if do == "repair":
+            directory.repair(**request)
             return {"done": True}
-        is_restore = request["do"] == "restore"
-        return directory.commit(request["head"], request["next"], request["content"], is_restore=is_restore)
+        return directory.commit(request["head"], request["next"], request["content"], is_restore=do == "restore")
 
 
 def serve_requests(path: str) -> None:
-    """Answer requests until standard input ends."""
-    for number, line in enumerate(sys.stdin):
-        try:
+    """Answer requests until standard input ends, or one fails. The next process checks the directory again."""
+    try:
+        for number, line in enumerate(sys.stdin):
             print_json(_answer(path, json.loads(line), is_first=number == 0))
-        except ActionRequiredError as problem:
-            print_json({"action_required": str(problem)})
-            return
-        except OSError as problem:
-            too_large = {
-                "action_required": f"the documents of {path} exceed the file size limit of pmxcfs; remove services"
-            }
-            print_json(too_large if problem.errno == errno.EFBIG else {"error": f"{path}: {problem.strerror}"})
-            return  # the next request starts a new process, which checks the directory again
-        except subprocess.SubprocessError as problem:
-            print_json({"error": str(problem)})
-            return
+    except ActionRequiredError as problem:
+        print_json({"action_required": str(problem)})
+    except OSError as problem:
+        too_large = f"the documents of {path} exceed the file size limit of pmxcfs; remove services"
+        print_json(
+            {"action_required": too_large} if problem.errno == errno.EFBIG else {"error": f"{path}: {problem.strerror}"}
+        )
+    except subprocess.SubprocessError as problem:
+        print_json({"error": str(problem)})
 
 
 def watch(path: str) -> None:
@@ -479,10 +472,9 @@ def nudge(path: str) -> None:
 
 def print_json(message: dict[str, Any]) -> None:
     """Print a message as one line."""
-    sys.stdout.write(json.dumps(message) + "\n")
-    sys.stdout.flush()
+    print(json.dumps(message), flush=True)
 
 
 if __name__ == "__main__":
-    with suppress(BrokenPipeError):
+    with suppress(ConnectionError):  # the daemon has ended
         {"answer": serve_requests, "watch": watch, "nudge": nudge}[sys.argv[1]](sys.argv[2])

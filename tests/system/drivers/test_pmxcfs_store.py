@@ -614,8 +614,8 @@ def test_killed_watch_worker_is_replaced(open_store: Opener, monkeypatch: pytest
     store = open_store("pve1")
     committed_revision(store.transact({}, {"a": 1}))
     assert becomes_true(lambda: store.has_changed(0, ("a",)))
-    process = store._watch._process
-    assert process
+    assert store._watch._worker
+    process = store._watch._worker.process
     process.kill()
     process.wait()
     committed_revision(store.transact({}, {"b": 1}))
