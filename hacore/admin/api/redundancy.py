@@ -34,7 +34,7 @@ from hacore.core.manager.dry_run import plan, settle, with_documents
 from hacore.core.manager.queries import find_shortages
 from hacore.core.protocol.requests import Document, Snapshot
 
-NO_NODE, NO_QUORUM = "the rules allow no other node", "etcd has no majority"
+NO_NODE, NO_QUORUM = "the rules allow no other node", "the store has no majority"
 NO_PREDECESSOR, NO_STABLE_NODE = "a service that must start first does not run", "services keep moving"
 NO_ROOM, NO_TAKEOVER = "too little memory is free", "there is no takeover, because its fence devices cover no crash"
 ASSUMED_CPUS = 16

@@ -118,7 +118,9 @@ def format_redundancy(result: Redundancy, count: int = 1) -> Iterator[str]:
     if result.is_pair_assumed:
         yield format_paragraph(f"the nodes are a pair, of which either takes over. {advice}", "Assumed: ")
     elif result.is_store_assumed:
-        yield format_paragraph(f"etcd runs on {', '.join(result.store_members)}. {advice}", "Assumed: ")
+        has_guests = any(sid.startswith(("vm:", "ct:")) for sid in result.services + result.stopped + result.unmanaged)
+        store = "pmxcfs" if has_guests else "etcd"
+        yield format_paragraph(f"{store} runs on {', '.join(result.store_members)}. {advice}", "Assumed: ")
     for id_, reasons in sorted(result.infeasible.items()):
         yield from (format_paragraph(f"Rule {id_} cannot be followed: {reason}.") for reason in reasons)
     reasons_by_services = defaultdict(list)

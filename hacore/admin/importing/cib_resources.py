@@ -27,7 +27,15 @@ CLUSTER_STORAGE = {"controld", "dlm", "o2cb", "clvm", "clvmd", "cmirrord", "lvml
 """The agents, units, file systems and modes of LVM that need a lock manager."""
 DAEMON_PROCESSES = {"apache": "apache2 httpd", "nginx": "nginx", "named": "named", "haproxy": "haproxy"}
 """By OCF agent of a plain daemon: the names of its process."""
-CLONE_OPTIONS = ("clone-node-max", "master-node-max", "promoted-node-max", "notify", "interleave", "ordered")
+CLONE_OPTIONS = (
+    "clone-max",
+    "clone-node-max",
+    "master-node-max",
+    "promoted-node-max",
+    "notify",
+    "interleave",
+    "ordered",
+)
 """They control the instances on other nodes, which hacore leaves to systemd."""
 TIMED_ACTIONS = {
     "ocf": {"start": "start", "stop": "stop", "monitor": "monitor"},

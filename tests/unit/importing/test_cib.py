@@ -121,7 +121,7 @@ def test_exit_code_shows_what_is_left_to_do(tmp_path: Path, resources: str, code
         ("<cib>" * 60, "nested too deeply"),
         ("<domain/>", "not with <domain>"),
         ("<cib/>", "needs one <configuration>"),
-        (make_cib(A + A), "primitive A needs a unique id"),
+        (make_cib(A + A), "primitive A: needs a unique id"),
         (make_cib(xml("primitive", template="T")), "unknown template"),
         (make_cib(group("G", xml("meta_attributes", id_ref="none"))), "invalid id-ref"),
         (make_cib(group("G", xml("group", id_ref="G"))), "id-ref"),
