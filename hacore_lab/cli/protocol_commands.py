@@ -146,15 +146,15 @@ def check(
                 break
     about = {"this run": {"level": chosen.value, "tables": str(path) if path else "hacore's own"}}
     if before:
-        about["this run"] |= {"old tables": str(before)}
+        about["this run"]["old tables"] = str(before)
     if as_json:
         print_json(formats.as_json(done, about))
     else:
         if quiet and not before:
             click.echo(fit_lines(formats.format_summary(done)), nl=False)
         failed = sum(bool(result.verdict) for result in done)
-        from_cache = [result for result in done if result.is_cached]
-        cached = f"{len(from_cache)} from the cache, " if from_cache else ""
+        cached_count = sum(result.is_cached for result in done)
+        cached = f"{cached_count} from the cache, " if cached_count else ""
         print_fitted(f"{len(done)} checks, {failed} failed, {cached}{time.monotonic() - begin:.0f} s{ending}")
     if junit:
         junit.write_text(formats.as_junit(done))
@@ -385,9 +385,7 @@ def _explain(name: str) -> int:
     from model_check.report.outcome import Verdict
 
     protocols = (*WEAKENED_PROTOCOLS, *IMPOSSIBLE_RUNS)
-    chosen = [
-        protocol for protocol in protocols if not name or protocol.name == name or protocol.name.startswith(f"{name}.")
-    ]
+    chosen = [protocol for protocol in protocols if not name or f"{protocol.name}.".startswith(f"{name}.")]
     if not chosen and name in SUBSTITUTIONS_BY_NAME:
         return _explain_deviation(name)
     if not chosen:

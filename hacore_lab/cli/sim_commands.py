@@ -5,16 +5,13 @@ from __future__ import annotations
 import sys
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from hacore.admin.cli.output import print_paragraph, progress_bar
 from hacore_lab.cli.lab_options import tables_option, trace_option
 from hacore_lab.cli.lab_output import print_fitted
-
-if TYPE_CHECKING:
-    from hacore_lab.trace_check.checker import TraceCheckResult
 
 CAMPAIGN_PROCESSES = 2
 EXIT_UNSAFE, EXIT_NOT_CONVERGED, EXIT_CRASHED = 12, 13, 14
@@ -185,8 +182,7 @@ traces, or they cannot be read; 3 Java or TLC is not installed; 4 TLC failed.
 @click.command("trace", help=CHECK_HELP, short_help="Check traces against the tables and the safety properties.")
 @click.argument("files", nargs=-1, required=True, type=click.Path(exists=True, path_type=Path))
 @click.option("--tla", is_flag=True, help="Also check the traces against the specification with TLC.")
-@click.pass_context
-def check_traces(ctx: click.Context, /, files: tuple[Path, ...], *, tla: bool) -> None:
+def check_traces(files: tuple[Path, ...], tla: bool) -> None:
     from hacore_lab.trace_check.checker import check as check_traces
     from hacore_lab.trace_check.reader import TraceError
     from model_check.tla.tlc import TlcError, TlcMissingError
@@ -198,22 +194,14 @@ def check_traces(ctx: click.Context, /, files: tuple[Path, ...], *, tla: bool) -
     except (TraceError, TlcError) as problem:
         print_paragraph(f"hacore: {problem}", err=True)
         if isinstance(problem, TraceError):
-            ctx.exit(2)
-        ctx.exit(3 if isinstance(problem, TlcMissingError) else 4)
-    for violation in report.problems:
-        print_fitted(str(violation))
-    for result in spec_results:
-        print_fitted(result.summary())
+            sys.exit(2)
+        sys.exit(3 if isinstance(problem, TlcMissingError) else 4)
     refused = sum(not result.ok for result in spec_results)
     by_tlc = f"; {refused} of {len(spec_results)} services refused by TLC" if refused else ""
-    print_fitted(_summarize_check(report) + by_tlc)
-    ctx.exit(EXIT_UNSAFE if report.problems or refused else 0)
-
-
-def _summarize_check(report: TraceCheckResult) -> str:
-    """Summarize a check in one line."""
     count = len(report.problems)
     problems = {0: "no problems", 1: "1 problem"}.get(count, f"{count} problems")
     size = f"{report.nodes} nodes, {report.process_runs} processes, {report.lines} lines, {report.rows} rows"
     incomplete = f"; {report.partial} without their start" if report.partial else ""
-    return f"{problems}: {size}{incomplete}"
+    details = [*map(str, report.problems), *(result.summary() for result in spec_results)]
+    print_fitted(*details, f"{problems}: {size}{incomplete}{by_tlc}")
+    sys.exit(EXIT_UNSAFE if report.problems or refused else 0)

@@ -20,18 +20,13 @@ from html import escape
 from itertools import pairwise
 from typing import NamedTuple, TypeAlias
 
-import graphviz
+from graphviz import Digraph
 
 from hacore.core.protocol.table import ALWAYS, Row, Scope, State, Table
 from hacore_lab.diagrams.rows import find_changes, format_guard
 
-
-class Step(NamedTuple):
-    """A row that fires. ``actor`` is the heading of its column."""
-
-    actor: str
-    row: str
-    sentence: str
+Step: TypeAlias = tuple[str, str, str]
+"""A row that fires: the heading of its column, its id, and a sentence."""
 
 
 class Story(NamedTuple):
@@ -42,10 +37,6 @@ class Story(NamedTuple):
     steps: tuple[Step, ...]
 
 
-def _list_steps(*steps: tuple[str, str, str]) -> tuple[Step, ...]:
-    return tuple(Step(*step) for step in steps)
-
-
 _SERVICE, _MASTER = "the service's record", "the master"
 _LOST_LRM, _LRM = "the LRM of the lost node", "the LRM of the node"
 _SOURCE, _TARGET = "a worker on the old node", "a worker on the new node"
@@ -54,7 +45,7 @@ STORIES = (
     Story(
         "failover",
         "Failover: a node is cut off from the network",
-        _list_steps(
+        (
             (_LOST_LRM, "lrm.active.unconfirmed", "The store does not confirm the renewal of the node's lock."),
             (_SERVICE, "service.started.lost", "The node has been silent for too long, and is marked for fencing."),
             (_LOST_LRM, "lrm.lost.give_up", "The lease ends, so the LRM kills its services, or the node is reset."),
@@ -67,7 +58,7 @@ STORIES = (
     Story(
         "update",
         "Update: the daemons restart while the services run",
-        _list_steps(
+        (
             (_LRM, "lrm.active.set_mode_restart", "The LRM asks the master to freeze its services."),
             (_SERVICE, "service.started.freeze", "The service runs on, but is neither moved nor recovered."),
             (_LRM, "lrm.active.exit_frozen", "All services are frozen, so the watchdog may be closed."),
@@ -79,7 +70,7 @@ STORIES = (
     Story(
         "move",
         "Move: an operator relocates a service",
-        _list_steps(
+        (
             (_SERVICE, "service.started.relocate", "The master records the target."),
             (_SOURCE, "worker.begin.hand_over", "The service is stopped on its old node."),
             (_SOURCE, "worker.stopping.done", "The stop has succeeded, and a check finds nothing of the service."),
@@ -91,7 +82,7 @@ STORIES = (
     Story(
         "failed_start",
         "Failed start: a service cannot start on its node",
-        _list_steps(
+        (
             (_SOURCE, "worker.begin.start", "The service is started, for the last of its tries on this node."),
             (_SOURCE, "worker.starting.undo", "The start has failed. A part may run, so the service is stopped."),
             (_SOURCE, "worker.undoing.failed", "Nothing of the service is left, and the failure is reported."),
@@ -279,7 +270,7 @@ def _thin_out(table: Table, arrows: Arrows) -> Arrows:
 # ------------------------------------------------------------------------------------------------------ the pieces
 
 
-def _new_graph(title: str, note: str, rows: Iterable[Row], changes: Mapping[str, str]) -> graphviz.Digraph:
+def _new_graph(title: str, note: str, rows: Iterable[Row], changes: Mapping[str, str]) -> Digraph:
     """Return an empty picture. Its heading explains the colours of ``rows``, and lists the changes of a variant."""
     kinds = set(map(effect_kind, rows))
     colours = (f'<font color="{COLOURS[each]}"><b>{text}</b></font>' for each, text in LEGEND.items() if each in kinds)
@@ -287,7 +278,7 @@ def _new_graph(title: str, note: str, rows: Iterable[Row], changes: Mapping[str,
     heading = _format_cells([lines + _wrap(note, colour=GREY)])
     if changes:
         heading += _format_cells([[escape(f"{row}: {change}") for row, change in changes.items()]], is_marked=True)
-    graph = graphviz.Digraph(title, comment=GENERATED_NOTICE)
+    graph = Digraph(title, comment=GENERATED_NOTICE)
     graph.attr(nodesep="0.15", ranksep="0.3", fontname=FONT, fontsize="11")
     graph.attr(label=f'<<table border="0">{heading}</table>>', labelloc="t", labeljust="l")
     graph.attr("node", shape="box", style="rounded", fontname=FONT, fontsize="11", margin="0.05", height="0.3")
@@ -295,7 +286,7 @@ def _new_graph(title: str, note: str, rows: Iterable[Row], changes: Mapping[str,
     return graph
 
 
-def _add_box(graph: graphviz.Digraph, table: Table, state: State, note: list[str], rows: list[str]) -> None:
+def _add_box(graph: Digraph, table: Table, state: State, note: list[str], rows: list[str]) -> None:
     heading = f'<tr><td align="left" colspan="3">{_format_lines([f"<b>{state.name}</b>", *note])}</td></tr>'
     label = f'<<table border="0" color="{LIGHT}" cellspacing="0">{"<hr/>".join([heading, *rows])}</table>>'
     graph.node(state.name, label, peripheries="2" if state.final else "1")
@@ -304,7 +295,7 @@ def _add_box(graph: graphviz.Digraph, table: Table, state: State, note: list[str
         graph.edge("start", state.name)
 
 
-def _add_arrows(graph: graphviz.Digraph, table: Table, arrows: Arrows, inside: Container[str]) -> None:
+def _add_arrows(graph: Digraph, table: Table, arrows: Arrows, inside: Container[str]) -> None:
     for (source, target), rows in arrows.items():
         end = target
         if target not in inside:  # each arrow gets a grey box of its own, which keeps the arrow short

@@ -10,7 +10,7 @@ import re
 import shutil
 import subprocess
 import sysconfig
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from hashlib import sha256
 from html import unescape
 from pathlib import Path
@@ -22,55 +22,38 @@ from hacore_lab.diagrams.dot import GENERATED_NOTICE, MAX_ROWS_PER_DIAGRAM, STOR
 from hacore_lab.diagrams.rows import find_changes, find_named_guards, format_guard
 
 HEADER = f"<!-- {GENERATED_NOTICE} -->"
+ROWS_INTRODUCTION = (
+    "The first row of a state whose guard holds fires: `&` and, `|` or, `~` not. A row has at most one effect outside "
+    "its process; *the store checks* what must hold in the transaction that carries the effect.\n"
+)
 
 
 def table_page(table: Table) -> str:
     """One table's page: its theory, its picture, its rows state by state, and the words it uses."""
-    return "\n".join(
-        (
-            HEADER,
-            f"# The {table.name} table",
-            "",
-            table.theory.strip(),
-            "",
-            *_main_path_section(table),
-            f"![{table.name}]({table.name}.svg)",
-            "",
-            "## States",
-            "",
-            *_states_section(table),
-            "## Rows",
-            "",
-            "The first row of a state whose guard holds fires: `&` and, `|` or, `~` not. A row has at most one effect"
-            " outside its process; *the store checks* what must hold in the transaction that carries the effect.",
-            "",
-            *(line for shown, states in group_states(table).items() for line in _rows_section(table, shown, states)),
-            *_names_section(table),
-        )
+    name = table.name
+    lines = [HEADER, f"# The {name} table\n", table.theory.strip(), ""]
+    if table.by_id.keys() & dot.MAIN_PATH:
+        lines.append(f"![{name}: the main path]({name}.main_path.svg)\n")
+    marks = {state.name: " *(final)*" for state in table.states if state.final} | {table.initial: " *(initial)*"}
+    states = (
+        (f"`{state.name}`", state.sentence + marks.get(state.name, ""), f"`{state.parent}`" if state.parent else "")
+        for state in table.states
     )
+    lines += [f"![{name}]({name}.svg)\n", "## States\n", *markdown_table(("state", "", "operators see"), states)]
+    lines += ["## Rows\n", ROWS_INTRODUCTION]
+    for shown, phases in group_states(table).items():
+        lines += _rows_section(table, shown, phases)
+    lines += _names_section(table)
+    return "\n".join(lines)
 
 
 def index_page(tables: Iterable[Table], stories: Iterable[Story]) -> str:
     """The page that lists all tables, and shows the stories."""
     rows = [(f"[{table.name}]({table.name}.md)", len(table.states), len(table.rows)) for table in tables]
-    text = "The daemons decide everything by tables. Each page here is generated from one, and has its pictures."
+    text = "The daemons decide everything by tables. Each page here is generated from one, and has its pictures.\n"
     listing = markdown_table(("table", "states", "rows"), rows)
     pictures = (f"## {story.title}\n\n![{story.title}](story.{story.name}.svg)\n" for story in stories)
-    return "\n".join((HEADER, "# Tables", "", text, "", *listing, *pictures))
-
-
-def _main_path_section(table: Table) -> Iterator[str]:
-    if any(row in table.by_id for row in dot.MAIN_PATH):
-        yield from (f"![{table.name}: the main path]({table.name}.main_path.svg)", "")
-
-
-def _states_section(table: Table) -> Iterator[str]:
-    marks = {state.name: " *(final)*" for state in table.states if state.final} | {table.initial: " *(initial)*"}
-    rows = (
-        (f"`{state.name}`", state.sentence + marks.get(state.name, ""), f"`{state.parent}`" if state.parent else "")
-        for state in table.states
-    )
-    yield from markdown_table(("state", "", "operators see"), rows)
+    return "\n".join((HEADER, "# Tables\n", text, *listing, *pictures))
 
 
 def _rows_section(table: Table, shown: str, states: Iterable[State]) -> Iterator[str]:
@@ -78,9 +61,9 @@ def _rows_section(table: Table, shown: str, states: Iterable[State]) -> Iterator
     rows = [row for state in states for row in table.by_state[state.name]]
     if not rows:
         return
-    yield from (f"### {shown}", "")
+    yield f"### {shown}\n"
     if len(table.rows) > MAX_ROWS_PER_DIAGRAM:
-        yield from (f"![{table.name}.{shown}]({table.name}.{shown}.svg)", "")
+        yield f"![{table.name}.{shown}]({table.name}.{shown}.svg)\n"
     columns = ("state", "", "row", "guard", "target", "does", "the store checks", "ends round", "why")
     yield from markdown_table(columns, (_row_cells(table, row) for row in rows))
 
@@ -103,24 +86,23 @@ def _row_cells(table: Table, row: Row) -> tuple[object, ...]:
 
 def _names_section(table: Table) -> Iterator[str]:
     if named := find_named_guards(table.name):
-        yield from ("## Named guards", "")
+        yield "## Named guards\n"
         guards = ((f"`{name}`", f"`{format_guard(table, guard, name)}`") for name, guard in named.items())
         yield from markdown_table(("name", "stands for"), guards)
-    yield from ("## Facts", "")
+    yield "## Facts\n"
     facts = ((f"`{fact}`", fact.source, fact.sentence) for fact in sorted(table.facts, key=str))
     yield from markdown_table(("fact", "who checks it", ""), facts)
     if table.assumptions:
-        yield from ("Of these facts the table assumes:", "")
+        yield "Of these facts the table assumes:\n"
         yield from (f"- `{guard}`" for guard in table.assumptions)
         yield ""
-    yield from ("## Actions", "")
+    yield "## Actions\n"
     actions = ((f"`{action}`", action.scope, action.sentence) for action in sorted(table.actions, key=str))
     yield from markdown_table(("action", "takes effect on", ""), actions)
 
 
-def markdown_table(columns: Iterable[str], rows: Iterable[Iterable[object]]) -> Iterator[str]:
+def markdown_table(columns: Collection[str], rows: Iterable[Iterable[object]]) -> Iterator[str]:
     """A Markdown table and an empty line. A bar within a cell would end it, even between backquotes."""
-    columns = tuple(columns)
     yield f"| {' | '.join(columns)} |"
     yield "|" + " --- |" * len(columns)
     for row in rows:
@@ -136,43 +118,42 @@ CHARACTER_WIDTH = 0.6
 """Width of a character in units of the font size: in Courier, and within a few percent in all fixed-width fonts."""
 
 
-def generate(tables: Iterable[Table], directory: Path) -> list[Path]:
+def generate(tables: Collection[Table], directory: Path) -> list[Path]:
     """Bring a directory up to date: write what is missing or stale, remove what is left over. Returns what changed."""
     directory.mkdir(parents=True, exist_ok=True)
     wanted = expected_files(tables)
-    changed = []
-    for path, fault in _find_differences(wanted, directory):
-        changed.append(path)
+    differences = dict(_find_differences(wanted, directory))
+    for path, fault in differences.items():
         if fault == "left over":
             path.unlink()
         elif path.suffix == ".svg":
             path.write_text(render_svg(wanted[f"{path.stem}.dot"]))
         else:
             path.write_text(wanted[path.name])
-    return changed
+    return list(differences)
 
 
-def stale_files(tables: Iterable[Table], directory: Path) -> list[str]:
+def stale_files(tables: Collection[Table], directory: Path) -> list[str]:
     """What ``generate`` would change, one line a file."""
     return [f"{path.name}: {fault}" for path, fault in _find_differences(expected_files(tables), directory)]
 
 
-def expected_files(tables: Iterable[Table]) -> dict[str, str]:
+def expected_files(tables: Collection[Table]) -> dict[str, str]:
     """Every generated file but the SVGs, by name."""
-    tables = tuple(tables)
     pages = {f"{table.name}.md": table_page(table) for table in tables}
     sources = {f"{name}.dot": text for table in tables for name, text in dot.dot_sources(table).items()}
     by_name = {table.name: table for table in tables}
     # The sentences of a story need not be true of a variant.
     rows = {row.id for table in tables if not find_changes(table) for row in table.rows}
-    stories = [story for story in STORIES if all(step.row in rows for step in story.steps)]
+    stories = [story for story in STORIES if all(row in rows for _, row, _ in story.steps)]
     sources |= {f"story.{story.name}.dot": dot.story_source(story, by_name) for story in stories}
     return {"README.md": index_page(tables, stories), **pages, **sources}
 
 
 def render_svg(source: str) -> str:
     """Draw dot source. The SVG contains the hash of the source, but not the name and version of Graphviz."""
-    drawn = _draw(source)
+    command = [find_renderer(), "-Kdot", "-Tsvg"]
+    drawn = subprocess.check_output(command, input=source, stderr=subprocess.PIPE, encoding="utf-8")
     return f"<!-- {_stamp(source)} -->\n{_fix_text_widths(drawn[drawn.index('<svg') :])}"
 
 
@@ -185,11 +166,6 @@ def find_renderer() -> str:
             "found neither Graphviz's dot nor graphviz-pure: pip install '.[diagrams]' in hacore's sources"
         )
     return found
-
-
-def _draw(source: str) -> str:
-    command = [find_renderer(), "-Kdot", "-Tsvg"]
-    return subprocess.run(command, input=source, capture_output=True, encoding="utf-8", check=True).stdout
 
 
 def _fix_text_widths(svg: str) -> str:
@@ -220,12 +196,9 @@ def _find_differences(wanted: dict[str, str], directory: Path) -> Iterator[tuple
             yield path, "missing"
         elif _stamp(text) not in _read(path) if name in pictures else _read(path) != text:
             yield path, "stale"
-    ours = (
-        path
-        for path in sorted(directory.glob("*.*"))
-        if path.suffix in GENERATED_SUFFIXES and GENERATED_NOTICE in _read(path)
-    )
-    yield from ((path, "left over") for path in ours if path.name not in wanted | pictures)
+    for path in sorted(directory.glob("*.*")):
+        if path.suffix in GENERATED_SUFFIXES and path.name not in wanted | pictures and GENERATED_NOTICE in _read(path):
+            yield path, "left over"
 
 
 def _read(path: Path) -> str:

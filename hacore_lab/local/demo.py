@@ -12,11 +12,12 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from hacore.admin.api.node_queries import LocalClusterError, call_cluster
+from msgspec import Struct
+
+from hacore.admin.api.node_queries import call_cluster
 from hacore.admin.machine.first_documents import create
 from hacore.admin.machine.processes import handle_signals, is_daemon
 from hacore.core.documents.schema import RESOURCES, Resource, dump, lrm_of, status_of
@@ -29,6 +30,7 @@ from hacore.linux.procfs import descendants
 from hacore.node.config.directory import read_settings, timing_of
 from hacore_lab.local import overlap_detector
 from hacore_lab.local.event_feed import EventFeed
+from hacore_lab.local.overlap_detector import find_overlaps, read_events, running_services
 from hacore_lab.local.sqlite import SqliteStore, store_path
 from hacore_lab.trace_check.checker import check
 
@@ -40,8 +42,7 @@ BOOT_DELAY_S = 30.0
 WAIT_TIMEOUT_S = 60.0
 
 
-@dataclass(frozen=True, slots=True)
-class FaultResult:
+class FaultResult(Struct):
     """The result of one fault: what was expected, whether it happened, and after how many seconds."""
 
     name: str
@@ -77,23 +78,19 @@ class Demo:
         self.store = SqliteStore(store_path(self.directory), 2.0)
         self._add_services()
         with self._local_cluster():
-            self._report_title(f"Start three nodes and {len(SERVICES)} services")
-            self._wait_or_fail(
-                "all services to start",
-                lambda: set(self._find_running()) == set(SERVICES),
-            )
-            self._wait_or_fail("all services to be reported as running", self._is_settled)
+            self.report({"title": f"Start three nodes and {len(SERVICES)} services"})
+            self._wait_or_fail("all services to run", self._is_settled)
             faults = [self._kill(), self._hang(), self._update()]
-        overlaps = overlap_detector.find_overlaps(overlap_detector.read_events(self.detector_dir))
+        overlaps = find_overlaps(read_events(self.detector_dir))
         trace_report = check([self.directory])
         return {
             "ok": not overlaps and not trace_report.problems and all(fault.ok for fault in faults),
-            "faults": [dump(fault) for fault in faults],
+            "faults": dump(faults),
             "overlaps": overlaps,
             "trace": {
                 "lines": trace_report.lines,
                 "rows": trace_report.rows,
-                "problems": [str(problem) for problem in trace_report.problems],
+                "problems": list(map(str, trace_report.problems)),
             },
             "bound_s": timing.failover_s,
             "bound_with_master_s": timing.failover_with_master_s,
@@ -104,12 +101,12 @@ class Demo:
     def _kill(self) -> FaultResult:
         """Kill the master's node, so that a new master must be elected as well."""
         node = Lock.from_document(self._read()[MANAGER_LOCK_KEY]).owner
-        self._report_title(f"1. kill: SIGKILL to every daemon of {node}, which manages the cluster")
+        self.report({"title": f"1. kill: SIGKILL to every daemon of {node}, which manages the cluster"})
 
         def kill() -> None:
             # Otherwise the node's main process would restart the daemons, and the services would keep running.
             os.kill(self._find_init(node), signal.SIGSTOP)
-            for pid in self._daemon_pids(node):
+            for pid in self._daemon_pids(node, "watchdog", "crm", "lrm"):
                 with suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
 
@@ -117,7 +114,7 @@ class Demo:
 
     def _hang(self) -> FaultResult:
         node = self._node_with_services()
-        self._report_title(f"2. hang: SIGSTOP to the daemon that runs the services of {node}")
+        self.report({"title": f"2. hang: SIGSTOP to the daemon that runs the services of {node}"})
         return self._failover("hang", node, lambda: self._stop_outside_transactions(self._daemon_pids(node, "lrm")[0]))
 
     def _stop_outside_transactions(self, pid: int) -> None:
@@ -136,11 +133,9 @@ class Demo:
         others = {sid: location for sid, location in before.items() if location[0] != node}
         began_s = now_s()
         fail()
-        ok = self._wait_for(lambda: self._is_evacuated(node) and self._is_settled())
+        ok = self._wait_for(lambda: self._is_settled(without=node))
         start_times = [
-            event["t"]
-            for event in overlap_detector.read_events(self.detector_dir)
-            if event["event"] == "up" and event["t"] > began_s
+            event["t"] for event in read_events(self.detector_dir) if event["event"] == "up" and event["t"] > began_s
         ]
         untouched = others.items() <= self._find_running().items()
         expectation = (
@@ -149,9 +144,8 @@ class Demo:
         return FaultResult(name, expectation, ok and untouched, max(start_times, default=now_s()) - began_s)
 
     def _update(self) -> FaultResult:
-        self._wait_or_fail("a node that is back", lambda: len(self._active_nodes()) > 0)
         node = self._node_with_services()
-        self._report_title(f"3. update: restart the daemon that runs the services of {node}")
+        self.report({"title": f"3. update: restart the daemon that runs the services of {node}"})
         before = self._find_running()
         generation = lrm_of(self._read(), node).generation
         began_s = now_s()
@@ -168,28 +162,17 @@ class Demo:
 
     def _find_running(self) -> dict[str, tuple[str, int]]:
         """Return the node and the pid of each service that really runs."""
-        return overlap_detector.running_services(self.detector_dir)
+        return running_services(self.detector_dir)
 
-    def _is_evacuated(self, node: str) -> bool:
-        running = self._find_running()
-        return set(running) == set(SERVICES) and all(where != node for where, _ in running.values())
-
-    def _is_settled(self) -> bool:
-        """Whether every service is started, and its LRM has reported that it runs."""
+    def _is_settled(self, without: str = "") -> bool:
+        """Whether every service runs, but none on the node ``without``, and its LRM has reported that."""
+        running = {sid for sid, (node, _) in self._find_running().items() if node != without}
         snapshot = self._read()
         records = status_of(snapshot).services
-        return set(records) == set(SERVICES) and all(
+        return running == records.keys() == SERVICES.keys() and all(
             record.state == "started" and lrm_of(snapshot, record.node).results.get(record.request_id) == "success"
             for record in records.values()
         )
-
-    def _active_nodes(self) -> list[str]:
-        snapshot = self._read()
-        return [
-            node
-            for node in NODES
-            if lrm_of(snapshot, node).mode == "active" and status_of(snapshot).nodes[node] == "online"
-        ]
 
     def _is_back(self, node: str, generation: int) -> bool:
         """Whether the node's LRM has restarted since ``generation``, and is active again."""
@@ -198,18 +181,19 @@ class Demo:
 
     def _node_with_services(self) -> str:
         """Return an active node that runs services."""
-        running = self._find_running()
-        return sorted({where for where, _ in running.values()} & set(self._active_nodes()))[-1]
+        snapshot = self._read()
+        busy = {node for node, _ in self._find_running().values()}
+        return max(
+            it for it in busy if lrm_of(snapshot, it).mode == "active" and status_of(snapshot).nodes[it] == "online"
+        )
 
     def _find_init(self, node: str) -> int:
         """Return the pid of the node's main process."""
         return int(call_cluster(self.directory, {"do": "status"})["nodes"][node]["pid"])
 
-    def _daemon_pids(self, node: str, kind: str = "") -> list[int]:
+    def _daemon_pids(self, node: str, *kinds: str) -> list[int]:
         """Return the pids of a node's daemons, found through the process tree."""
-
-        kinds = [kind] if kind else ["watchdog", "crm", "lrm"]
-        return [pid for pid in descendants(self._find_init(node)) if any(is_daemon(pid, each) for each in kinds)]
+        return [pid for pid in descendants(self._find_init(node)) for kind in kinds if is_daemon(pid, kind)]
 
     def _wait_for(self, condition: Callable[[], bool]) -> bool:
         until_s = now_s() + WAIT_TIMEOUT_S
@@ -222,10 +206,6 @@ class Demo:
     def _wait_or_fail(self, expected: str, condition: Callable[[], bool]) -> None:
         if not self._wait_for(condition):
             raise OperationFailedError(f"timed out after {WAIT_TIMEOUT_S:g} s waiting for {expected}")
-
-    def _report_title(self, title: str) -> None:
-        self.feed.show()
-        self.report({"title": title})
 
     # ---------------------------------------------------------------------------------------------------- set-up
 
@@ -244,15 +224,7 @@ class Demo:
         with handle_signals((signal.SIGTERM, signal.SIGHUP), lambda number: sys.exit(128 + number)):
             cluster = subprocess.Popen(command, stdout=subprocess.DEVNULL)
             try:
-                self._wait_or_fail("the local cluster to start", self._is_up)
                 yield
-                self.feed.show()
             finally:  # after any exception, a closed output included
                 cluster.terminate()
                 cluster.wait()
-
-    def _is_up(self) -> bool:
-        try:
-            return bool(call_cluster(self.directory, {"do": "status"}))
-        except LocalClusterError:
-            return False

@@ -29,6 +29,8 @@ from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
 
+from msgspec import Struct
+
 from hacore.linux.clock import now_s
 from hacore.linux.unix_socket import Connection, Message, Server, SocketClient, connect, get_number
 from hacore.node.config.machine import WatchdogDevice
@@ -112,11 +114,11 @@ class EmulatedWatchdog:
                 self.expires_s = None
 
 
-class EmulatedWatchdogClient:
+class EmulatedWatchdogClient(Struct):
     """The client's end; a :class:`hacore.node.watchdogs.HardwareWatchdog`. Created by :meth:`open`."""
 
-    def __init__(self, client: SocketClient) -> None:
-        self._client = client
+    _client: SocketClient
+    description: str = "the emulated watchdog of a local cluster"
 
     @classmethod
     def open(cls, path: Path, timeout_s: float) -> EmulatedWatchdogClient:
@@ -137,11 +139,6 @@ class EmulatedWatchdogClient:
             client.close()
             raise
         return cls(client)
-
-    @property
-    def description(self) -> str:
-        """A description for operators."""
-        return "the emulated watchdog of a local cluster"
 
     @property
     def files(self) -> tuple[int, ...]:

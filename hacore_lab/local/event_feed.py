@@ -5,9 +5,11 @@ Its sources are the traces, the emulated hardware and the overlap detector.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+
+from msgspec import Struct, field
 
 from hacore.linux.clock import now_s
 from hacore_lab.local.overlap_detector import LOG_NAME
@@ -36,40 +38,37 @@ def narrate(event: dict[str, Any]) -> str:
     return (_THAW if about.get("from") == "freeze" else _SENTENCES.get(key, "")).format_map({"actor": node, **about})
 
 
-ROUTINE_EVENTS = frozenset({"cluster_up", "cluster_stopping", "cluster_down", "service_added", "service_starting"})
+ROUTINE_EVENTS = {"cluster_up", "cluster_stopping", "cluster_down", "service_added", "service_starting"}
 
 
-class EventFeed:
+class EventFeed(Struct):
     """Calls ``report`` once for each event, in order. Times are in seconds since the timeline was created."""
 
-    def __init__(self, directory: Path, detector_dir: Path, report: Callable[[dict[str, Any]], None]) -> None:
-        self.directory, self.detector_dir, self.report = directory, detector_dir, report
-        self.began_s = now_s()
-        self._offsets: dict[Path, int] = {}
+    directory: Path
+    detector_dir: Path
+    report: Callable[[dict[str, Any]], None]
+    began_s: float = field(default_factory=now_s)
+    _offsets: dict[Path, int] = {}
 
     def show(self) -> None:
         """Report the events since the last call."""
-        events = [*self._read_traces(), *self._read_events(self.directory / "events.jsonl", "hardware")]
-        events += self._read_events(self.detector_dir / LOG_NAME, "overlap_detector")
-        for event in sorted(events, key=lambda event: float(event["t"])):
-            event["t"] = round(event["t"] - self.began_s, 3)
-            self.report(event)
-
-    def _read_traces(self) -> Iterator[dict[str, Any]]:
+        lines = []
         for path in sorted(self.directory.glob("nodes/*/trace/*.jsonl")):
-            for line in self._new_lines(path):
-                if "event" in line and line["event"] not in ROUTINE_EVENTS:
-                    actor = f"{line['node']}/{line['daemon']}"
-                    yield {"t": line["t"], "actor": actor, "event": line["event"], "about": line["about"]}
+            lines += [(f"{line['node']}/{line['daemon']}", line, line["about"]) for line in self._read_events(path)]
+        for actor, path in (
+            ("hardware", self.directory / "events.jsonl"),
+            ("overlap_detector", self.detector_dir / LOG_NAME),
+        ):
+            for line in self._read_events(path):
+                about = {key: line[key] for key in line if key not in {"t", "event", "pid"}}
+                lines.append((actor, line, about))
+        for actor, line, about in sorted(lines, key=lambda each: each[1]["t"]):
+            self.report(
+                {"t": round(line["t"] - self.began_s, 3), "actor": actor, "event": line["event"], "about": about}
+            )
 
-    def _read_events(self, path: Path, actor: str) -> Iterator[dict[str, Any]]:
-        for line in self._new_lines(path):
-            if line["event"] not in ROUTINE_EVENTS:
-                fields = {key: value for key, value in line.items() if key not in {"t", "event", "pid"}}
-                yield {"t": line["t"], "actor": actor, "event": line["event"], "about": fields}
-
-    def _new_lines(self, path: Path) -> list[dict[str, Any]]:
-        """Return the lines written since the last call, except those that a killed writer has left incomplete."""
+    def _read_events(self, path: Path) -> list[dict[str, Any]]:
+        """Return the events written since the last call, except those that a killed writer has left incomplete."""
         if not path.exists():
             return []
         offset = self._offsets.get(path, 0)
@@ -77,7 +76,7 @@ class EventFeed:
             offset = 0
         with path.open("rb") as file:
             file.seek(offset)
-            text = file.read()
-        complete = text[: text.rfind(b"\n") + 1]
-        self._offsets[path] = offset + len(complete)
-        return [line for text in complete.splitlines() if (line := decode_line(text))]
+            *complete, partial = file.read().split(b"\n")
+            self._offsets[path] = file.tell() - len(partial)
+        lines = filter(None, map(decode_line, complete))
+        return [line for line in lines if "event" in line and line["event"] not in ROUTINE_EVENTS]

@@ -38,6 +38,7 @@ LOG_NAME = "overlaps.jsonl"
 
 # struct flock (man 2 fcntl_locking): l_type, l_whence, l_start, l_len, l_pid, and padding to the alignment of off_t.
 _FLOCK_FORMAT = "hhqqi0q"
+_WRITE_LOCK = struct.pack(_FLOCK_FORMAT, fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
 
 
 # --------------------------------------------------------------------------------------------- reading results
@@ -50,12 +51,9 @@ def read_events(directory: str | os.PathLike[str]) -> list[Event]:
     """
     try:
         with open(os.path.join(directory, LOG_NAME), encoding="utf-8") as file:
-            lines = file.read().split("\n")
+            return [json.loads(line) for line in file.read().split("\n")[:-1]]
     except FileNotFoundError:
         return []
-    complete = lines[:-1]  # the text after the last newline is empty or an incomplete line
-    try:
-        return [json.loads(line) for line in complete]
     except ValueError as error:
         raise ValueError(f"{LOG_NAME}: not an event: {error}") from error
 
@@ -69,28 +67,23 @@ def running_services(directory: str | os.PathLike[str]) -> dict[str, tuple[str, 
     """Return the services that run now, with node and pid. The locks are only queried, not taken."""
     running = {}
     for name in os.listdir(directory):
-        if name.endswith(".lock"):
-            holder = _lock_holder(os.path.join(directory, name))
-            if holder:
-                running[unquote(name.removesuffix(".lock"))] = holder
+        if name.endswith(".lock") and (holder := _lock_holder(os.path.join(directory, name))):
+            running[unquote(name.removesuffix(".lock"))] = holder
     return running
 
 
 def _lock_holder(path: str) -> tuple[str, int] | None:
     """Return node and pid of the process that has the lock. The node is "?" if that process has not written it yet."""
-    fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-    try:
+    with open(path, "rb") as file:
         for _ in range(20):
-            lock_type, _, _, _, pid = struct.unpack(_FLOCK_FORMAT, fcntl.fcntl(fd, fcntl.F_GETLK, _pack_flock()))
+            lock_type, _, _, _, pid = struct.unpack(_FLOCK_FORMAT, fcntl.fcntl(file, fcntl.F_GETLK, _WRITE_LOCK))
             if lock_type == fcntl.F_UNLCK:
                 return None
-            owner = _read_owner(fd)
+            owner = _read_owner(file.fileno())
             if owner["pid"] in _namespace_pids(pid):
                 return owner["node"], pid
             time.sleep(0.005)  # it has just taken the lock, and is about to write its name
         return "?", pid
-    finally:
-        os.close(fd)
 
 
 def _namespace_pids(pid: int) -> list[int]:
@@ -110,8 +103,8 @@ def serve(directory: str, sid: str, node: str) -> None:
     """Run as a service until SIGTERM or SIGINT, and log to DIRECTORY/overlaps.jsonl."""
     stop_signals = {signal.SIGTERM, signal.SIGINT}
     signal.pthread_sigmask(signal.SIG_BLOCK, stop_signals)  # they are waited for below, so they interrupt nothing
-    lock = os.open(os.path.join(directory, quote(sid, safe="") + ".lock"), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o666)
-    log = os.open(os.path.join(directory, LOG_NAME), os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o666)
+    lock = os.open(os.path.join(directory, quote(sid, safe="") + ".lock"), os.O_RDWR | os.O_CREAT, 0o666)
+    log = os.open(os.path.join(directory, LOG_NAME), os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o666)
     service = {"sid": sid, "node": node, "pid": os.getpid()}
     if not _try_lock(lock):
         _append(log, {"event": "overlap", **service, "holder": _read_owner(lock)})
@@ -132,14 +125,10 @@ def _append(log: int, event: Event) -> None:
         raise OSError(f"cannot write to {LOG_NAME}: the disk may be full")
 
 
-def _pack_flock() -> bytes:
-    return struct.pack(_FLOCK_FORMAT, fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
-
-
 def _try_lock(fd: int) -> bool:
     # A lock of the process, not of the open file: children do not inherit it, and F_GETLK returns its holder.
     try:
-        fcntl.fcntl(fd, fcntl.F_SETLK, _pack_flock())
+        fcntl.fcntl(fd, fcntl.F_SETLK, _WRITE_LOCK)
     except (BlockingIOError, PermissionError):
         return False
     return True

@@ -10,6 +10,8 @@ from hacore.linux.clock import now_s
 from hacore.linux.control_group import ControlGroup
 from hacore.linux.procfs import Process, TreeKill, find_descendants, pids, read_file, read_process
 
+KILL_TIMEOUT_S = 5.0
+
 
 def finish_kill(kill: TreeKill, timeout_s: float, what: str) -> None:
     """Step until all processes are gone or zombies. Raises TimeoutError, about ``what``, if some survive, because
@@ -21,12 +23,12 @@ def finish_kill(kill: TreeKill, timeout_s: float, what: str) -> None:
         time.sleep(0.001)
 
 
-def kill_descendants(pid: int, timeout_s: float = 5.0) -> None:
+def kill_descendants(pid: int) -> None:
     """Kill all descendants of the subreaper ``pid``. Returns and raises like :func:`finish_kill`."""
-    finish_kill(TreeKill(lambda: find_descendants(pid)), timeout_s, f"processes below {pid}")
+    finish_kill(TreeKill(lambda: find_descendants(pid)), KILL_TIMEOUT_S, f"processes below {pid}")
 
 
-def kill_marked(name: str, *values: str, timeout_s: float = 5.0) -> int:
+def kill_marked(name: str, *values: str) -> int:
     """Kill the processes that were started with one of ``NAME=VALUE`` in their environment, and their descendants.
 
     The caller and its ancestors are excluded. Returns how many processes were found. A process that has overwritten its
@@ -34,7 +36,7 @@ def kill_marked(name: str, *values: str, timeout_s: float = 5.0) -> int:
     """
     marks = {f"{name}={value}".encode() for value in values}
     kill = TreeKill(lambda: _find_marked(marks))
-    finish_kill(kill, timeout_s, f"processes marked with {name}")
+    finish_kill(kill, KILL_TIMEOUT_S, f"processes marked with {name}")
     return sum(1 for process in kill.seen if process.start_ticks)
 
 
@@ -51,9 +53,7 @@ def _find_marked(marks: set[bytes]) -> set[Process]:
     """Return the processes that have one of ``marks`` in their environment, and their descendants."""
     excluded = _ancestors(os.getpid())
     found: set[Process] = set()
-    for pid in pids():
-        if pid in excluded:
-            continue
+    for pid in set(pids()) - excluded:
         process = read_process(pid)  # before the environment: if the pid is reused in between, no process matches
         if process and marks.intersection((read_file(f"/proc/{pid}/environ") or b"").split(b"\0")):
             found |= {process} | find_descendants(pid, excluded)

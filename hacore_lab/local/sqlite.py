@@ -23,13 +23,27 @@ from __future__ import annotations
 import os
 import sqlite3
 import stat
-import tempfile
 import threading
-import weakref
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
+from itertools import starmap
 from pathlib import Path
-from typing import ClassVar, TypeAlias, TypeVar
+from sqlite3 import (
+    SQLITE_BUSY,
+    SQLITE_CANTOPEN,
+    SQLITE_CORRUPT,
+    SQLITE_ERROR,
+    SQLITE_FULL,
+    SQLITE_IOERR,
+    SQLITE_LOCKED,
+    SQLITE_NOTADB,
+    SQLITE_PROTOCOL,
+    SQLITE_READONLY,
+    Connection,
+    DatabaseError,
+)
+from tempfile import NamedTemporaryFile
+from typing import ClassVar, TypeVar
 
 from hacore.core.protocol.requests import JSON, Committed, Conflict, Snapshot, Unavailable
 from hacore.linux.file_access import make_private_directory
@@ -41,47 +55,44 @@ APPLICATION_ID = 0x68616372
 """PRAGMA application_id, bytes 68 to 71 of the file: "hacr"."""
 
 SCHEMA_VERSION = 1
-"""PRAGMA user_version: incremented whenever the tables below change."""
+"""PRAGMA user_version: incremented whenever older files no longer work."""
 
 HOUSEKEEPING_EVERY = 256
 """Every so many revisions a transaction copies the log back into the file, which limits the log to some megabytes."""
 
-REMOVALS_KEPT = 10_000
-"""For how many revisions a removal is remembered. For older ones ``has_changed`` returns True, to be safe."""
-
 # Keys are UTF-8 in a BLOB: compared byte by byte, and every prefix has an upper bound (see encoding.py). A document
-# whose value is NULL was removed. ``forgotten`` is the newest revision of the removals that are no longer kept.
+# whose value is NULL was removed; its row stays for ``has_changed``.
 SCHEMA = f"""
 BEGIN;
 CREATE TABLE documents (key BLOB PRIMARY KEY, value TEXT, revision INTEGER NOT NULL) WITHOUT ROWID;
 CREATE INDEX by_revision ON documents (revision);
-CREATE INDEX removals ON documents (revision) WHERE value IS NULL;
-CREATE TABLE state (number INTEGER NOT NULL, forgotten INTEGER NOT NULL);
-INSERT INTO state VALUES (0, 0);
+CREATE TABLE state (number INTEGER NOT NULL);
+INSERT INTO state VALUES (0);
 PRAGMA application_id = {APPLICATION_ID};
 PRAGMA user_version = {SCHEMA_VERSION};
 COMMIT;
+PRAGMA journal_mode = WAL;
 """  # noqa: S608 - inserts constants only
 
-_BUSY_CODES = {sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED, sqlite3.SQLITE_PROTOCOL}
+_BUSY_CODES = {SQLITE_BUSY, SQLITE_LOCKED, SQLITE_PROTOCOL}
 """Another process has the lock. SQLITE_PROTOCOL ends the 10 s of rule 4."""
 
-_IO_ERROR_CODES = {sqlite3.SQLITE_IOERR, sqlite3.SQLITE_FULL, sqlite3.SQLITE_READONLY, sqlite3.SQLITE_CANTOPEN}
+_IO_ERROR_CODES = {SQLITE_IOERR, SQLITE_FULL, SQLITE_READONLY, SQLITE_CANTOPEN}
 """The disk or the file system has failed, perhaps only temporarily (https://sqlite.org/rescode.html)."""
 
-_DAMAGED_CODES = {sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_ERROR}
-"""The file is not a store, or is damaged. SQLITE_ERROR: a table is missing."""
+_DAMAGED_CODES = {SQLITE_CORRUPT, SQLITE_ERROR}
+"""SQLITE_ERROR: a table is missing."""
 
 _NOT_A_STORE = "{} is not a hacore store; use another directory, or remove the file and run `hacore cluster create`"
 
 A = TypeVar("A")
-_Checks: TypeAlias = list[tuple[bytes, int]]
 
 
 class SqliteStore:
     """A :class:`hacore.node.stores.Store` in the SQLite file ``path``, made once with :meth:`create`.
 
-    After a fork the child must open its own store, because SQLite's locks do not survive a fork.
+    Each call takes a connection for itself, so that threads do not block each other. After a fork the child must open
+    its own store, because SQLite's locks do not survive a fork.
     """
 
     def __init__(self, path: Path, timeout_s: float) -> None:
@@ -90,19 +101,13 @@ class SqliteStore:
         Raises:
             StoreError: ``path`` is missing, damaged, not a store, of another version or not writable.
         """
-        self._path = path.resolve()
-        self._timeout_s = timeout_s
-        self._pid = os.getpid()
-        self._closed = threading.Event()
-        self._registry = threading.Lock()
-        self._local = threading.local()
-        self._sessions: weakref.WeakSet[_Session] = weakref.WeakSet()
-        try:
-            self._session().check()
-        except sqlite3.DatabaseError as error:
-            # A store that is merely busy is intact: the first call will return Unavailable.
-            if _error_code(error) not in _BUSY_CODES:
-                raise _damaged_error(self._path, error) from error
+        self._path, self._timeout_s, self._pid = path.resolve(), timeout_s, os.getpid()
+        _validate_file(self._path)
+        self._file = _file_id(self._path)
+        self._idle: list[Connection] = []
+        self._is_closed = False
+        self._decoder, self._lock = DocumentDecoder(), threading.Lock()
+        self._run(self._check_file)  # if the store is merely busy, the first call will return Unavailable
 
     @staticmethod
     def create(path: Path) -> None:
@@ -112,197 +117,149 @@ class SqliteStore:
             StoreError: ``path`` exists already, or the directory is not writable.
         """
         path = path.resolve()
-        for suffix in ("", "-wal", "-shm"):  # an older store's log would be applied to the new file
-            name = f"{path}{suffix}"
+        for name in (path, f"{path}-wal", f"{path}-shm"):  # an older store's log would be applied to the new file
             if os.path.lexists(name):
                 raise StoreError(f"cannot create the store {path}: {name} exists; use that store, or remove it first")
         try:
-            fd, temporary = tempfile.mkstemp(dir=path.parent, prefix=f".{path.name}.")
-            os.close(fd)
-            try:
-                with closing(_connect(Path(temporary), 0)) as db:
+            with NamedTemporaryFile(dir=path.parent, prefix=f".{path.name}.") as temporary:
+                with closing(_connect(Path(temporary.name), 0)) as db:
                     db.executescript(SCHEMA)
-                    db.execute("PRAGMA journal_mode = WAL")
-                os.link(temporary, path)  # unlike a rename, this fails if another process was faster
-            finally:
-                Path(temporary).unlink()
-        except (OSError, sqlite3.DatabaseError) as error:
-            reason = error.strerror if isinstance(error, OSError) else str(error)
+                temporary.file.close()  # later, that would drop the locks of other threads on the store
+                os.link(temporary.name, path)  # unlike a rename, this fails if another process was faster
+        except (OSError, DatabaseError) as error:
+            reason = error.strerror if isinstance(error, OSError) else error
             raise StoreError(f"cannot create the store {path}: {reason}; check the directory {path.parent}") from error
 
     def read(self, prefixes: tuple[str, ...]) -> Snapshot | Unavailable:
         """See :meth:`hacore.node.stores.Store.read`."""
-        ranges = [prefix_range(prefix) for prefix in prefixes]
-        return self._run_in_session(lambda session: session.read(ranges))
+
+        def read_rows(db: Connection) -> Snapshot:
+            with db:
+                revision = _begin(db)
+                rows = [row for prefix in prefixes for row in db.execute(_READ_SQL, prefix_range(prefix))]
+            with self._lock:
+                return Snapshot(dict(starmap(self._decoder.decode, rows)), revision)
+
+        return self._run(read_rows)
 
     def transact(self, checks: Mapping[str, int], writes: Mapping[str, JSON]) -> Committed | Conflict | Unavailable:
         """See :meth:`hacore.node.stores.Store.transact`."""
-        expected = [(encode_key(key), revision) for key, revision in checks.items()]
         values = [(encode_key(key), encode_value(key, value)) for key, value in writes.items() if value is not None]
         removed = [encode_key(key) for key, value in writes.items() if value is None]
-        if not writes:
-            return self._run_in_session(lambda session: session.verify(expected))
-        return self._run_in_session(lambda session: session.write(expected, values, removed))
+
+        def write(db: Connection) -> Committed | Conflict:
+            with db:
+                # Checks alone are a read, so they neither wait for writers nor block them.
+                revision = _begin(db, "IMMEDIATE" if writes else "")
+                for key, expected in checks.items():
+                    if db.execute(_REVISION_SQL, [encode_key(key)]).fetchone() != (expected,):
+                        return Conflict(key)
+                if not writes:
+                    return Committed(revision)
+                revision += 1
+                db.executemany(_WRITE_SQL, [(*row, revision) for row in values])
+                db.executemany(_REMOVE_SQL, [(revision, key) for key in removed])
+                db.execute("UPDATE state SET number = ?", [revision])
+            if revision % HOUSEKEEPING_EVERY == 0:
+                # A second connection blocks writers meanwhile (rule 5). If this fails, the next checkpoint catches up.
+                with suppress(DatabaseError), closing(_connect(self._path, 0)) as guard:
+                    guard.execute("BEGIN IMMEDIATE")
+                    db.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
+            return Committed(revision)
+
+        return self._run(write)
 
     def has_changed(self, since: int, prefixes: tuple[str, ...]) -> bool:
         """See :meth:`hacore.node.stores.Store.has_changed`."""
+
+        def find_change(db: Connection) -> bool:
+            return any(db.execute(_CHANGED_SQL, [since, *prefix_range(prefix)]).fetchall() for prefix in prefixes)
+
         try:
-            return self._run_in_session(lambda session: session.has_changed(since, prefixes)) is True
+            return self._run(find_change) is True
         except StoreError:
             return False
 
     def close(self) -> None:
-        """See :meth:`hacore.node.stores.Store.close`."""
-        self._closed.set()
-        with self._registry:
-            for session in self._sessions:
-                session.close()
+        """See :meth:`hacore.node.stores.Store.close`. A connection that is in use is closed after its call."""
+        self._is_closed = True
+        with self._lock:
+            while self._idle:
+                self._idle.pop().close()
 
-    def _run_in_session(self, work: Callable[[_Session], A]) -> A | Unavailable:
-        """Run ``work`` in this thread's session, and turn SQLite's errors into Unavailable or StoreError."""
-        try:
-            session = self._session()
-            with session.lock:
-                if self._closed.is_set():
-                    session.db.close()
-                    return Unavailable("this process has closed the store")
-                if session.file != _file_id(self._path):
-                    # Processes with different files of this name would form separate clusters: stop using the old one.
-                    problem = "was removed or replaced while in use; stop every process that uses it"
-                    raise StoreError(f"the store {self._path} {problem}")
-                return work(session)
-        except sqlite3.DatabaseError as error:
-            if _error_code(error) in _BUSY_CODES | _IO_ERROR_CODES:
-                return Unavailable(f"{self._path}: {error}")
-            if _error_code(error) in _DAMAGED_CODES:
-                raise _damaged_error(self._path, error) from error
-            raise
-
-    def _session(self) -> _Session:
-        """Return this thread's session. Each thread has its own connection, so that threads do not block each other."""
+    def _run(self, work: Callable[[Connection], A]) -> A | Unavailable:
+        """Run ``work`` with a connection, and turn SQLite's errors into Unavailable or StoreError."""
         if os.getpid() != self._pid:
             raise RuntimeError("a store cannot be used across a fork: open it in the new process")
-        session: _Session | None = getattr(self._local, "session", None)
-        if session is None:
-            session = self._local.session = _Session(self._path, self._timeout_s)
-            with self._registry:
-                self._sessions.add(session)
-        return session
-
-
-class _Session:
-    """One thread's connection. Only that thread uses it; ``lock`` makes :meth:`close` wait until it is idle."""
-
-    def __init__(self, path: Path, timeout_s: float) -> None:
-        self.lock = threading.Lock()
-        _validate_file(path)
-        self.path = path
-        self.db = _connect(path, timeout_s)
+        if self._is_closed:
+            return Unavailable("this process has closed the store")
+        if self._file != _file_id(self._path):
+            # Processes with different files of this name would form separate clusters: stop using the old one.
+            problem = "was removed or replaced while in use; stop every process that uses it"
+            raise StoreError(f"the store {self._path} {problem}")
         try:
-            _validate_schema(self.db, path)
-            self.file = _file_id(path)
-        except BaseException:
-            self.db.close()
+            with self._take_connection() as db:
+                return work(db)
+        except DatabaseError as error:
+            code = getattr(error, "sqlite_errorcode", 0) & 0xFF  # the primary result code
+            if code in _BUSY_CODES | _IO_ERROR_CODES:
+                return Unavailable(f"{self._path}: {error}")
+            if code == SQLITE_NOTADB:
+                raise StoreError(_NOT_A_STORE.format(self._path)) from error
+            if code in _DAMAGED_CODES:
+                raise self._make_damage_error(str(error)) from error
             raise
-        self._decoder = DocumentDecoder()
-
-    def close(self) -> None:
-        with self.lock:
-            self.db.close()
-
-    def check(self) -> None:
-        """Read the whole file once, so that a damaged store is found at the start, not during the first failover."""
-        (result,) = self.db.execute("PRAGMA quick_check(1)").fetchone()
-        if result != "ok":
-            raise _damaged_error(self.path, result)
-        self._read_revision()
-
-    def read(self, ranges: list[tuple[bytes, bytes]]) -> Snapshot:
-        with self._transaction("BEGIN"):
-            revision = self._read_revision()
-            rows = [row for key_range in ranges for row in self.db.execute(_READ_SQL, key_range)]
-        return Snapshot(dict(self._decoder.decode(*row) for row in rows), revision)
-
-    def verify(self, checks: _Checks) -> Committed | Conflict:
-        """Verify ``checks`` without writing. This is a read, so it neither waits for writers nor blocks them."""
-        with self._transaction("BEGIN"):
-            return self._find_conflict(checks) or Committed(self._read_revision())
-
-    def write(self, checks: _Checks, values: list[tuple[bytes, str]], removed: list[bytes]) -> Committed | Conflict:
-        with self._transaction("BEGIN IMMEDIATE"):
-            revision = self._read_revision() + 1
-            conflict = self._find_conflict(checks)
-            if conflict:
-                return conflict
-            self.db.executemany(_WRITE_SQL, [(key, value, revision) for key, value in values])
-            self.db.executemany(_REMOVE_SQL, [(revision, key) for key in removed])
-            self.db.execute("UPDATE state SET number = ?", (revision,))
-            if revision % HOUSEKEEPING_EVERY == 0:
-                for statement in _FORGET_SQL:
-                    self.db.execute(statement, (revision - REMOVALS_KEPT,))
-        if revision % HOUSEKEEPING_EVERY == 0:
-            self._checkpoint()
-        return Committed(revision)
-
-    def has_changed(self, since: int, prefixes: tuple[str, ...]) -> bool:
-        ranges = " OR ".join(["key >= ? AND key < ?"] * len(prefixes)) or "FALSE"
-        parameters = [since, since, *(bound for prefix in prefixes for bound in prefix_range(prefix))]
-        return bool(self.db.execute(_CHANGED_SQL.format(ranges=ranges), parameters).fetchone()[0])
-
-    def _read_revision(self) -> int:
-        revision: int = self.db.execute("SELECT number FROM state").fetchone()[0]
-        return revision
-
-    def _find_conflict(self, checks: _Checks) -> Conflict | None:
-        for key, expected in checks:
-            row = self.db.execute("SELECT revision FROM documents WHERE key = ? AND value IS NOT NULL", (key,))
-            if (row.fetchone() or (0,)) != (expected,):
-                return Conflict(key.decode())
-        return None
-
-    def _checkpoint(self) -> None:
-        """Copy the log back into the file while a second connection of this process blocks writers (rule 5).
-
-        The preceding transaction is committed even if this fails. If the store is busy, the next checkpoint catches up.
-        """
-        with suppress(sqlite3.DatabaseError), closing(_connect(self.path, 0)) as guard:
-            guard.execute("BEGIN IMMEDIATE")
-            self.db.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
 
     @contextmanager
-    def _transaction(self, begin: str) -> Iterator[None]:
-        """Commit everything done inside, or nothing, even if a signal handler raises an exception meanwhile."""
+    def _take_connection(self) -> Iterator[Connection]:
+        with self._lock:
+            idle = self._idle.pop() if self._idle else None
+        db = idle or _connect(self._path, self._timeout_s)
         try:
-            self.db.rollback()  # does nothing, unless a signal handler has interrupted the code below
-            self.db.execute(begin)
-            yield
-            self.db.execute("COMMIT")
-        finally:
-            self.db.rollback()
+            if not idle:
+                _validate_schema(db, self._path)
+            yield db
+        except BaseException:  # also that of a signal handler, which may have left a transaction open
+            db.close()
+            raise
+        self._idle.append(db)
+        if self._is_closed:
+            self.close()
+
+    def _check_file(self, db: Connection) -> None:
+        """Read the whole file once, so that a damaged store is found at the start, not during the first failover."""
+        db.execute("SELECT number FROM state").fetchall()
+        (result,) = db.execute("PRAGMA quick_check(1)").fetchone()
+        if result != "ok":
+            raise self._make_damage_error(result)
+
+    def _make_damage_error(self, what: str) -> StoreError:
+        line = " ".join(what.split())
+        return StoreError(
+            f"the store {self._path} is damaged ({line}); stop all nodes, then restore a backup or recreate it"
+        )
 
 
 _READ_SQL = "SELECT key, value, revision FROM documents WHERE key >= ? AND key < ? AND value IS NOT NULL"
+_REVISION_SQL = "SELECT coalesce(max(revision), 0) FROM documents WHERE key = ? AND value IS NOT NULL"
 _WRITE_SQL = """
 INSERT INTO documents VALUES (?, ?, ?)
 ON CONFLICT (key) DO UPDATE SET value = excluded.value, revision = excluded.revision
 """
 _REMOVE_SQL = "UPDATE documents SET value = NULL, revision = ? WHERE key = ? AND value IS NOT NULL"
-_OLD_REMOVALS_SQL = "FROM documents INDEXED BY removals WHERE value IS NULL AND revision <= ?"
-_FORGET_SQL = (
-    f"UPDATE state SET forgotten = coalesce((SELECT max(revision) {_OLD_REMOVALS_SQL}), forgotten)",  # noqa: S608 - inserts constants only
-    f"DELETE {_OLD_REMOVALS_SQL}",
-)
-_CHANGED_SQL = """
-SELECT forgotten > ? OR EXISTS (
-    SELECT 1 FROM documents INDEXED BY by_revision WHERE revision > ? AND ({ranges})
-) FROM state
-"""
+_CHANGED_SQL = "SELECT 1 FROM documents INDEXED BY by_revision WHERE revision > ? AND key >= ? AND key < ? LIMIT 1"
 
 
-def _connect(path: Path, timeout_s: float) -> sqlite3.Connection:
-    """Connect to an existing file; transactions are begun and ended only explicitly."""
+def _begin(db: Connection, mode: str = "") -> int:
+    """Begin a transaction, which ``with db`` ends, and return the store's revision."""
+    db.execute(f"BEGIN {mode}")
+    return int(db.execute("SELECT number FROM state").fetchone()[0])
+
+
+def _connect(path: Path, timeout_s: float) -> Connection:
+    """Connect to an existing file; transactions are begun only explicitly."""
     db = sqlite3.connect(
-        f"{path.as_uri()}?mode=rw", uri=True, timeout=timeout_s, isolation_level=None, check_same_thread=False
+        f"{path.as_uri()}?mode=rw", timeout=timeout_s, uri=True, isolation_level=None, check_same_thread=False
     )
     # NORMAL: no commit waits for the disk. A killed process loses nothing, because the kernel has its log. FULL would
     # only save the last transactions before a crash of the machine (rule 1), but would wait for the disk while holding
@@ -331,9 +288,8 @@ def _validate_file(path: Path) -> None:
         raise StoreError(f"this user cannot write to the directory of the store {path}; change its owner or mode")
 
 
-def _validate_schema(db: sqlite3.Connection, path: Path) -> None:
-    (application,) = db.execute("PRAGMA application_id").fetchone()
-    (version,) = db.execute("PRAGMA user_version").fetchone()
+def _validate_schema(db: Connection, path: Path) -> None:
+    application, version = db.execute("SELECT * FROM pragma_application_id, pragma_user_version").fetchone()
     if application != APPLICATION_ID:
         raise StoreError(_NOT_A_STORE.format(path))
     if version != SCHEMA_VERSION:
@@ -344,25 +300,11 @@ def _validate_schema(db: sqlite3.Connection, path: Path) -> None:
         raise StoreError(f"the store {path} cannot use a write-ahead log ({journal}); move it to a local disk")
 
 
-def _damaged_error(path: Path, what: sqlite3.DatabaseError | str) -> StoreError:
-    if isinstance(what, sqlite3.DatabaseError) and _error_code(what) == sqlite3.SQLITE_NOTADB:
-        return StoreError(_NOT_A_STORE.format(path))
-    line = " ".join(str(what).split())
-    return StoreError(f"the store {path} is damaged ({line}); stop all nodes, then restore a backup or recreate it")
-
-
 def _file_id(path: Path) -> tuple[int, int] | None:
-    try:
-        stat_result = path.stat()
-    except OSError:
-        return None
-    return stat_result.st_dev, stat_result.st_ino
-
-
-def _error_code(error: sqlite3.DatabaseError) -> int:
-    """The primary result code; -1 if the error is not SQLite's."""
-    code: int = getattr(error, "sqlite_errorcode", -1)
-    return code & 0xFF if code >= 0 else -1
+    with suppress(OSError):
+        found = path.stat()
+        return found.st_dev, found.st_ino
+    return None
 
 
 def store_path(directory: Path) -> Path:

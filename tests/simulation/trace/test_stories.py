@@ -31,4 +31,4 @@ def test_rows_of_a_story_fire_in_its_order(story: Story, tmp_path: Path) -> None
         for line in merge_traces(traces).lines
         for row in (line.row, *(decision["row"] for decision in line.fields.get("decided", ())))
     )
-    assert [step.row for step in story.steps if step.row not in fired] == []  # each search continues after the last
+    assert [row for _, row, _ in story.steps if row not in fired] == []  # each search continues after the last

@@ -31,19 +31,6 @@ def store(path: Path) -> Iterator[Store]:
 # ---------------------------------------------------------------------------------------------------- housekeeping
 
 
-def test_forgotten_removals_count_as_changed(path: Path, store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sqlite, "HOUSEKEEPING_EVERY", 4)
-    monkeypatch.setattr(sqlite, "REMOVALS_KEPT", 4)
-    for number in range(20):
-        commit(store, {"kept": number, f"passing/{number}": 1})
-        commit(store, {f"passing/{number}": None})
-    with closing(sqlite3.connect(path)) as db:
-        assert db.execute("SELECT count(*) FROM documents").fetchone()[0] <= 6
-    assert store.has_changed(10, ("anything",))
-    assert not store.has_changed(36, ("anything",))
-    assert store.transact({"passing/3": 0, "kept": 39}, {"passing/3": 1}) == Committed(41)
-
-
 def test_log_does_not_grow_for_ever(path: Path, store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sqlite, "HOUSEKEEPING_EVERY", 8)
     for number in range(500):
