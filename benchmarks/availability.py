@@ -12,23 +12,19 @@ that are never back are averages per run; the longest gap is the longest of all 
 
 from __future__ import annotations
 
-import argparse
-import json
-import sys
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import asdict, dataclass
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 from functools import partial
 from random import Random
 from statistics import mean
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
-import msgspec
 from msgspec.structs import replace
 
 from hacore.core.documents.rules import CheckOfNode, NodeCheck
 from hacore.core.documents.schema import RULES, Settings, dump
 from hacore.core.protocol import properties
-from hacore.core.protocol.durations import PRESETS, Timing
+from hacore.core.protocol.durations import Timing
 from hacore.node.config.directory import timing_of
 from hacore.node.config.store_backends import EtcdBackend
 from hacore_lab.sim.cluster_state import list_parts, name_part
@@ -41,6 +37,7 @@ from tests.pve.pve_simulator import PveSimulator
 from tests.pve.pve_variant import pve_timing
 
 NODES, SERVICES = 3, 6
+SEEDS = range(6)
 BOOT_S = 120.0
 OBSERVED_S = 600.0
 SAMPLE_INTERVAL_S = 0.1
@@ -68,186 +65,150 @@ two nodes."""
 # ------------------------------------------------------------------------------------------------------------ faults
 
 
-class Target(NamedTuple):
-    """A node of a healthy cluster, which a fault hits."""
+@dataclass
+class Target:
+    """A node of a healthy cluster, and the faults that can hit it."""
 
     sim: Simulator
     node: Node
     services: list[str]
     """The services that run on the node."""
 
+    def crash_service(self) -> None:
+        self.node.running.discard(self.services[0])
 
-def crash_service(target: Target) -> None:
-    target.node.running.discard(target.services[0])
+    def crash_repeatedly(self) -> None:
+        """Let a service exit again and again on this node, but on no other: the node's disk is full, for example."""
+        self.crash_service()
+        self.sim.schedule(3, self.crash_repeatedly)
 
+    def _fail_starts(self, sids: list[str]) -> None:
+        """Let all starts of these services fail for 35 s, on any node."""
+        self.sim.services.failing.update(sids)
+        self.sim.schedule(35, self.sim.services.failing.clear)
 
-def crash_repeatedly(target: Target, interval_s: float) -> None:
-    """Let a service exit again and again on this node, but on no other: the node's disk is full, for example."""
-    crash_service(target)
-    target.sim.schedule(interval_s, lambda: crash_repeatedly(target, interval_s))
+    def crash_and_fail_starts(self) -> None:
+        self.crash_service()
+        self._fail_starts(self.services[:1])
 
+    def hang_monitor(self) -> None:
+        """Let the manager of a running service hang, such as systemd. Is it recovered after a later power loss?"""
+        self.sim.services.unresponsive.add(self.services[0])
+        self.sim.schedule(90, self.sim.services.unresponsive.clear)
+        self.sim.schedule(180, self.lose_power)
 
-def fail_starts(target: Target, sids: Iterable[str], duration_s: float) -> None:
-    """Let all starts of these services fail for a while, on any node."""
-    failing = target.sim.services.failing
-    failing.update(sids)
-    target.sim.schedule(duration_s, lambda: failing.difference_update(sids))
+    def hang_service(self, *, recurs: bool = False) -> None:
+        """Let a service stop answering until it is restarted; with ``recurs``, whenever it runs on this node.
 
+        It has a health check with the default settings, which has passed before. Proxmox VE HA has no such checks.
+        """
+        sim, sid, operator = self.sim, self.services[0], Operator(self.sim)
+        if not isinstance(sim, PveSimulator):
+            operator.configure(sid, replace(operator.resources[sid], health={"tcp": "localhost:80"}))
+        parts = {(self.node.name, name_part(sid, member)) for member in list_parts(sid)}
+        sim.schedule(HANG_AFTER_S, lambda: (sim.services.never_healthy if recurs else sim.services.hung).update(parts))
 
-def crash_and_fail_starts(target: Target, duration_s: float) -> None:
-    crash_service(target)
-    fail_starts(target, target.services[:1], duration_s)
+    def fail_node_check(self) -> None:
+        """Let a node lose its gateway, and so its clients. It still reaches the store and the other nodes.
 
+        All services need a node check with the default settings, which has passed before. Proxmox VE HA has none.
+        """
+        sim = self.sim
+        if not isinstance(sim, PveSimulator):
+            sim.write(RULES, dump({"gateway": NodeCheck([*Operator(sim).resources], CheckOfNode("ping"))}))
+        failure = {(self.node.name, "gateway"): "failed"}
+        sim.schedule(HANG_AFTER_S + sim.rng.uniform(0, 10), lambda: sim.services.check_outcomes.update(failure))
 
-def hang_monitor(target: Target, duration_s: float) -> None:
-    """Let the manager of a running service hang, such as systemd. Is the service recovered after a later power loss?"""
-    sid, sim = target.services[0], target.sim
-    sim.services.unresponsive.add(sid)
-    sim.schedule(duration_s, lambda: sim.services.unresponsive.discard(sid))
-    sim.schedule(2 * duration_s, lambda: lose_power(target))
+    def find_master(self) -> Target:
+        return Target(self.sim, self.sim.nodes[Operator(self.sim).find_master()], [])
 
+    def kill(self, kind: str) -> None:
+        self.sim.kill(self.node.daemons[kind])
 
-def hang_service(target: Target, *, recurs: bool = False) -> None:
-    """Let a service stop answering until it is restarted; with ``recurs``, whenever it runs on this node.
+    def freeze(self, duration_s: float, kinds: Iterable[str] = ("mux", "crm", "lrm")) -> None:
+        for kind in kinds:
+            self.sim.pause(self.node.daemons[kind], duration_s)
 
-    It has a health check with the default settings, which has passed before. Proxmox VE HA has no such checks.
-    """
-    sim, sid, operator = target.sim, target.services[0], Operator(target.sim)
-    if sim.timing is not TIMINGS["pve"]:
-        operator.configure(sid, msgspec.structs.replace(operator.resources[sid], health={"tcp": "localhost:80"}))
-    parts = {(target.node.name, name_part(sid, member)) for member in list_parts(sid)}
-    sim.schedule(HANG_AFTER_S, lambda: (sim.services.never_healthy if recurs else sim.services.hung).update(parts))
+    def update_package(self) -> None:
+        for kind in ("lrm", "crm"):
+            self.sim.send_signal(self.node, kind, "restart")
 
+    def lose_network(self, duration_s: float, names: Iterable[str] = ()) -> None:
+        for name in names or [self.node.name]:
+            self.sim.cut(name)
+            self.sim.schedule(duration_s, partial(self.sim.heal, name))
 
-def fail_node_check(target: Target) -> None:
-    """Let a node lose its gateway, and so its clients. It still reaches the store and the other nodes.
+    def stop_store(self, duration_s: float) -> None:
+        """Let the store answer no node. The nodes still reach each other."""
+        for node in self.sim.nodes.values():
+            node.store_fails = True
+            self.sim.disturb(node, duration_s)
+            self.sim.schedule(duration_s, partial(setattr, node, "store_fails", False))
 
-    All services need a node check with the default settings, which has passed before. Proxmox VE HA has no such checks.
-    """
-    sim = target.sim
-    if sim.timing is not TIMINGS["pve"]:
-        sim.write(RULES, dump({"gateway": NodeCheck([*Operator(sim).resources], CheckOfNode("ping"))}))
-    failure = {(target.node.name, "gateway"): "failed"}
-    sim.schedule(HANG_AFTER_S + sim.rng.uniform(0, 10), lambda: sim.services.check_outcomes.update(failure))
+    def lose_power(self) -> None:
+        self.sim.power_off(self.node.name, "power")
 
+    def lose_power_on_slow_store(self) -> None:
+        self.sim.store_delay_s = 0.5
+        self.lose_power()
 
-def kill_daemon(target: Target, kind: str) -> None:
-    target.sim.kill(target.node.daemons[kind])
+    def lose_power_with_locked_disks(self) -> None:
+        self._fail_starts(self.services)
+        self.lose_power()
 
+    def reboot_without_return(self) -> None:
+        self.node.is_defective = True
+        self.sim.shut_down(self.node.name, "reboot")
 
-def kill_master(target: Target) -> None:
-    target.sim.kill(target.sim.nodes[Operator(target.sim).find_master()].daemons["crm"])
-
-
-def freeze_daemons(target: Target, duration_s: float, kinds: Iterable[str] = ("mux", "crm", "lrm")) -> None:
-    for kind in kinds:
-        target.sim.pause(target.node.daemons[kind], duration_s)
-
-
-def update_package(target: Target) -> None:
-    for kind in ("lrm", "crm"):
-        target.sim.send_signal(target.node, kind, "restart")
-
-
-def lose_network(target: Target, duration_s: float) -> None:
-    target.sim.cut(target.node.name)
-    target.sim.schedule(duration_s, lambda: target.sim.heal(target.node.name))
-
-
-def lose_whole_network(target: Target, duration_s: float) -> None:
-    for node in target.sim.nodes.values():
-        lose_network(target._replace(node=node), duration_s)
-
-
-def lose_power_on_slow_store(target: Target, delay_s: float) -> None:
-    target.sim.store_delay_s = delay_s
-    lose_power(target)
-
-
-def stop_store(target: Target, duration_s: float) -> None:
-    """Let the store answer no node. The nodes still reach each other."""
-    for node in target.sim.nodes.values():
-        node.store_fails = True
-        target.sim.disturb(node, duration_s)
-        target.sim.schedule(duration_s, partial(setattr, node, "store_fails", False))
-
-
-def lose_power(target: Target) -> None:
-    target.sim.power_off(target.node.name, "power")
+    def flap(self) -> None:
+        """Let the node that its services prefer crash three times, each time 30 s after its boot."""
+        sim, name = self.sim, self.node.name
+        sim.write(RULES, {"home": {"type": "node-affinity", "resources": self.services, "nodes": {name: 1}}})
+        for number in range(3):
+            sim.schedule(number * (BOOT_S + 30.0), lambda: sim.power_off(name, "crash"))
+            sim.schedule(number * (BOOT_S + 30.0) + BOOT_S, lambda: sim.boot(name))
 
 
-def lose_power_with_locked_disks(target: Target, locked_s: float) -> None:
-    fail_starts(target, target.services, locked_s)
-    lose_power(target)
-
-
-def lose_power_of_master(target: Target) -> None:
-    target.sim.power_off(Operator(target.sim).find_master(), "power")
-
-
-def reboot_without_return(target: Target) -> None:
-    target.node.is_defective = True
-    target.sim.shut_down(target.node.name, "reboot")
-
-
-def flap_preferred_node(target: Target, crashes: int) -> None:
-    """Let the node that its services prefer crash, boot, and crash again 30 s later."""
-    sim, name = target.sim, target.node.name
-    sim.write(RULES, {"home": {"type": "node-affinity", "resources": target.services, "nodes": {name: 1}}})
-    for number in range(crashes):
-        sim.schedule(number * (BOOT_S + 30.0), lambda: sim.power_off(name, "crash"))
-        sim.schedule(number * (BOOT_S + 30.0) + BOOT_S, lambda: sim.boot(name))
-
-
-FaultTable: TypeAlias = Mapping[str, tuple[str, Callable[[Target], None]]]
-"""By name: a description, and the function that injects the fault."""
-
-SINGLE_FAULTS: FaultTable = {
-    "crash": ("a service crashes", crash_service),
-    "lrm-killed": ("LRM killed", partial(kill_daemon, kind="lrm")),
-    "mux-killed": ("watchdog multiplexer killed", partial(kill_daemon, kind="mux")),
-    "master-killed": ("master killed", kill_master),
-    "lrm-frozen": ("LRM frozen for 20 s", partial(freeze_daemons, kinds=("lrm",), duration_s=20)),
-    "node-frozen": ("all daemons of a node frozen for 20 s", partial(freeze_daemons, duration_s=20)),
-    "update": ("package update", update_package),
-    "network-5": ("node loses its network for 5 s", partial(lose_network, duration_s=5)),
-    "network-120": ("node loses its network for 120 s", partial(lose_network, duration_s=120)),
-    "store-3": ("store unavailable for 3 s", partial(stop_store, duration_s=3)),
-    "store-8": ("store unavailable for 8 s", partial(stop_store, duration_s=8)),
-    "store-60": ("store unavailable for 60 s", partial(stop_store, duration_s=60)),
-    "store-300": ("store unavailable for 300 s", partial(stop_store, duration_s=300)),
-    "power": ("node loses power permanently", lose_power),
-    "power-master": ("the master's node loses power permanently", lose_power_of_master),
-    "power-locked": (
-        "node loses power, its disks stay locked for 35 s",
-        partial(lose_power_with_locked_disks, locked_s=35),
-    ),
-    "reboot-lost": ("orderly reboot, but the node never returns", reboot_without_return),
+GROUPS: dict[str, dict[str, Callable[[Target], None]]] = {
+    "single faults": {
+        "a service crashes": Target.crash_service,
+        "LRM killed": lambda it: it.kill("lrm"),
+        "watchdog multiplexer killed": lambda it: it.kill("mux"),
+        "master killed": lambda it: it.find_master().kill("crm"),
+        "LRM frozen for 20 s": lambda it: it.freeze(20, ["lrm"]),
+        "all daemons of a node frozen for 20 s": lambda it: it.freeze(20),
+        "package update": Target.update_package,
+        "node loses its network for 5 s": lambda it: it.lose_network(5),
+        "node loses its network for 120 s": lambda it: it.lose_network(120),
+        **{f"store unavailable for {s} s": partial(Target.stop_store, duration_s=s) for s in (3, 8, 60, 300)},
+        "node loses power permanently": Target.lose_power,
+        "the master's node loses power permanently": lambda it: it.find_master().lose_power(),
+        "node loses power, its disks stay locked for 35 s": Target.lose_power_with_locked_disks,
+        "orderly reboot, but the node never returns": Target.reboot_without_return,
+    },
+    "lasting faults": {
+        "a service crashes, its starts fail for 35 s": Target.crash_and_fail_starts,
+        "a service's manager hangs for 90 s, later power is lost": Target.hang_monitor,
+        "a service keeps crashing on its node": Target.crash_repeatedly,
+        "a preferred node crashes three times": Target.flap,
+    },
+    "rough conditions": {
+        "whole network out for 8 s": lambda it: it.lose_network(8, it.sim.nodes),
+        "whole network out for 60 s": lambda it: it.lose_network(60, it.sim.nodes),
+        "all daemons of a node frozen for 3 s": lambda it: it.freeze(3),
+        "each call takes 0.5 s, and a node loses power": Target.lose_power_on_slow_store,
+        "a service hangs": Target.hang_service,
+        "a service hangs, also after restarts on its node": lambda it: it.hang_service(recurs=True),
+        "a node loses its gateway, and its check fails": Target.fail_node_check,
+    },
 }
-LASTING_FAULTS: FaultTable = {
-    "start-fails": ("a service crashes, its starts fail for 35 s", partial(crash_and_fail_starts, duration_s=35)),
-    "monitor-hangs": ("a service's manager hangs for 90 s, later power is lost", partial(hang_monitor, duration_s=90)),
-    "crash-loop": ("a service keeps crashing on its node", partial(crash_repeatedly, interval_s=3)),
-    "flapping": ("a preferred node crashes three times", partial(flap_preferred_node, crashes=3)),
-}
-ROUGH_CONDITIONS: FaultTable = {
-    "all-network-8": ("whole network out for 8 s", partial(lose_whole_network, duration_s=8)),
-    "all-network-60": ("whole network out for 60 s", partial(lose_whole_network, duration_s=60)),
-    "node-frozen-3": ("all daemons of a node frozen for 3 s", partial(freeze_daemons, duration_s=3)),
-    "slow-store": ("each call takes 0.5 s, and a node loses power", partial(lose_power_on_slow_store, delay_s=0.5)),
-    "hung": ("a service hangs", hang_service),
-    "hung-on-node": ("a service hangs, also after restarts on its node", partial(hang_service, recurs=True)),
-    "node-check": ("a node loses its gateway, and its check fails", fail_node_check),
-}
-GROUPS = {"single faults": SINGLE_FAULTS, "lasting faults": LASTING_FAULTS, "rough conditions": ROUGH_CONDITIONS}
-FAULTS: FaultTable = {**SINGLE_FAULTS, **LASTING_FAULTS, **ROUGH_CONDITIONS}
+FAULTS = {name: inject for faults in GROUPS.values() for name, inject in faults.items()}
 
 
 # ------------------------------------------------------------------------------------------------------ measurement
 
 
-@dataclass
-class Result:
+class Result(NamedTuple):
     """The effect of a fault on the six services."""
 
     downtime_s: float
@@ -307,7 +268,7 @@ def measure_run(fault: str, seed: int, profile: str) -> Result:
     sim = start_healthy_cluster(seed, profile)
     node = list(sim.nodes.values())[seed % NODES]
     meter = DowntimeMeter(sim, Operator(sim).resources)
-    FAULTS[fault][1](Target(sim, node, sorted(node.running)))
+    FAULTS[fault](Target(sim, node, sorted(node.running)))
     advance(sim, OBSERVED_S)
     meter.sample()
     return Result(
@@ -318,115 +279,26 @@ def measure_run(fault: str, seed: int, profile: str) -> Result:
     )
 
 
-def measure(fault: str, seeds: int, profile: str) -> Result:
-    """Return the averages over the first seeds, and the longest gap of all."""
-    runs = [measure_run(fault, seed, profile) for seed in range(seeds)]
-    averages = {
-        name: round(mean(getattr(run, name) for run in runs), 2) for name in ("downtime_s", "resets", "never_back")
-    }
-    return Result(longest_gap_s=round(max(run.longest_gap_s for run in runs), 1), **averages)
+def combine(results: Iterable[Result], add: Callable[[Iterable[float]], float]) -> Result:
+    """Return the averages or the sums, and the longest gap of all."""
+    downtimes_s, gaps_s, resets, never_back = zip(*results, strict=True)
+    return Result(add(downtimes_s), max(gaps_s), add(resets), add(never_back))
 
 
-def measure_profiles(fault: str, seeds: int) -> dict[str, Result]:
-    return {profile: measure(fault, seeds, profile) for profile in TIMINGS}
-
-
-# ------------------------------------------------------------------------------------------------------------- output
-
-Results: TypeAlias = Mapping[str, Result]
-"""The results of a fault, by profile."""
-
-TITLES = (
-    f"{'fault':54}",
-    "downtime, s",
-    "longest gap, s",
-    "resets",
-    "never back",
-    "`pve`: downtime, s",
-    "resets",
-    "never back",
-)
-"""The titles of the table's columns, as wide as the columns."""
-
-
-def add_results(results: Sequence[Result]) -> Result:
-    """Return the sums, and the longest gap of all."""
-    sums = {name: sum(getattr(result, name) for result in results) for name in ("downtime_s", "resets", "never_back")}
-    return Result(longest_gap_s=max(result.longest_gap_s for result in results), **sums)
-
-
-def format_number(number: float) -> str:
-    """Return a number with one decimal, or with none if it is large or whole."""
-    return f"{number:,.0f}" if number >= 100 or number == int(number) else f"{number:.1f}"  # noqa: PLR2004 - three digits
-
-
-def format_row(name: str, now: Results) -> str:
-    """Return a row of a Markdown table."""
-    hacore, pve = now["hacore"], now["pve"]
-    numbers = (
-        *(hacore.downtime_s, hacore.longest_gap_s, hacore.resets, hacore.never_back),
-        *(pve.downtime_s, pve.resets, pve.never_back),
-    )
-    cells = [format_number(number).rjust(len(title)) for number, title in zip(numbers, TITLES[1:], strict=True)]
-    return " | ".join([f"| {name:{len(TITLES[0])}}", *cells]) + " |"
-
-
-def format_total(name: str, now: Sequence[Results]) -> str:
-    totals = {profile: add_results([by_profile[profile] for by_profile in now]) for profile in TIMINGS}
-    return format_row(f"**{name}**", totals)
-
-
-def print_table(names: Collection[str], seeds: int) -> None:
-    """Measure the faults, and print each row as soon as it is known."""
-    print(f"| {' | '.join(TITLES)} |\n|{'---|' + '--:|' * (len(TITLES) - 1)}", flush=True)
-    for group, faults in GROUPS.items():
-        now = list[Results]()
-        for name in (name for name in faults if name in names):
-            now.append(measure_profiles(name, seeds))
-            print(format_row(faults[name][0], now[-1]), flush=True)
-        if len(now) > 1:
-            print(format_total(f"total, {group}", now), flush=True)
-
-
-def print_json(names: Collection[str], seeds: int) -> None:
-    """Measure the faults, and print all results at the end. The progress goes to stderr."""
-    results = {}
-    for number, name in enumerate(names, 1):
-        print(f"{number} of {len(names)}: {FAULTS[name][0]}", file=sys.stderr)
-        results[name] = {profile: asdict(result) for profile, result in measure_profiles(name, seeds).items()}
-    print(json.dumps({"seeds": seeds, "faults": results}, indent=2))
-
-
-def parse_options() -> argparse.Namespace:
-    faults = "\n".join(f"  {name:15}{text}" for name, (text, _) in FAULTS.items())
-    parser = argparse.ArgumentParser(
-        description=__doc__, epilog=f"faults:\n{faults}", formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--seeds", type=int, default=12, metavar="N", help="runs per fault (default: %(default)s)")
-    parser.add_argument(
-        "--fault", action="append", choices=FAULTS, metavar="NAME", help="only this fault; can be repeated"
-    )
-    parser.add_argument(
-        "--reboot",
-        type=float,
-        default=TIMINGS["hacore"].reboot_s,
-        metavar="SECONDS",
-        help="hacore's reboot_s: how long services wait for a node that reboots (default: %(default)g)",
-    )
-    parser.add_argument("--preset", choices=PRESETS, default="default", help="hacore's timing (default: %(default)s)")
-    parser.add_argument("--json", action="store_true", help="print JSON")
-    options = parser.parse_args()
-    if options.seeds < 1:
-        parser.error("--seeds must be at least 1")
-    return options
+def print_row(name: str, hacore: Result, pve: Result) -> None:
+    numbers = (*hacore, pve.downtime_s, pve.resets, pve.never_back)
+    print(f"| {name} | {' | '.join(f'{round(number, 1):g}' for number in numbers)} |", flush=True)
 
 
 def main() -> None:
-    options = parse_options()
-    TIMINGS["hacore"] = Timing.from_settings(
-        {**EtcdBackend.timing, **PRESETS[options.preset], "reboot_s": options.reboot}
-    )
-    (print_json if options.json else print_table)(options.fault or list(FAULTS), options.seeds)
+    print("| fault | downtime, s | longest gap, s | resets | never back | `pve`: downtime, s | resets | never back |")
+    print("|---|--:|--:|--:|--:|--:|--:|--:|")
+    for group, faults in GROUPS.items():
+        rows = []
+        for name in faults:
+            rows.append([combine((measure_run(name, seed, profile) for seed in SEEDS), mean) for profile in TIMINGS])
+            print_row(name, *rows[-1])
+        print_row(f"**total, {group}**", *(combine(column, sum) for column in zip(*rows, strict=True)))
 
 
 if __name__ == "__main__":

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import compileall
 import subprocess
-import tomllib
-from configparser import ConfigParser
 from pathlib import Path
 
 from tests.support.clusters.process_cluster import ROOT
+from tests.support.plugins import write_metadata
 
 LAST_RELEASE = "4ae60882"
 """The commit of version 0.2.0."""
@@ -20,10 +19,5 @@ def export_build(revision: str, directory: Path) -> Path:
     subprocess.run(["tar", "-x"], cwd=directory, input=archive, check=True)
     compileall.compile_dir(directory, quiet=2)
     # Without metadata of its own, the build would load its drivers by the names of the installed version.
-    entry_points = ConfigParser()
-    entry_points.read_dict(tomllib.loads((directory / "pyproject.toml").read_text())["project"]["entry-points"])
-    (metadata := directory / "hacore-0.dist-info").mkdir(exist_ok=True)
-    (metadata / "METADATA").write_text("Name: hacore\nVersion: 0\n")
-    with (metadata / "entry_points.txt").open("w") as file:
-        entry_points.write(file)
+    write_metadata(directory, "hacore", (directory / "pyproject.toml").read_text())
     return directory

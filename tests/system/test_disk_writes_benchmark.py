@@ -1,13 +1,12 @@
 """An idle cluster changes pmxcfs no more often than Proxmox VE HA does."""
 
-import json
-import subprocess
-import sys
+from pathlib import Path
 
 import pytest
 
-from tests.support.clusters.process_cluster import ROOT
+from benchmarks.disk_writes import measure_hacore, measure_pve_ha
 from tests.support.needs import needs_fuse
+from tests.support.pmxcfs.pmxcfs_cluster import pmxcfs_cluster
 
 PVE_CHANGES_PER_MINUTE = 96
 """Measured on the real pmxcfs."""
@@ -17,7 +16,7 @@ PVE_CHANGES_PER_MINUTE = 96
 @pytest.mark.timed
 @pytest.mark.timeout(600)
 @needs_fuse
-def test_idle_cluster_makes_no_more_changes_than_proxmox_ha() -> None:
-    command = [sys.executable, "-m", "benchmarks.disk_writes", "--json", "--stores", "pmxcfs", "--services", "30"]
-    this, pve = map(json.loads, subprocess.check_output(command, cwd=ROOT).splitlines())
-    assert 0 < this["changes_per_minute"] <= pve["changes_per_minute"] == PVE_CHANGES_PER_MINUTE
+def test_idle_cluster_makes_no_more_changes_than_proxmox_ha(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with pmxcfs_cluster(tmp_path) as pmxcfs:
+        pmxcfs.set_environment(monkeypatch.setenv)
+        assert 0 < measure_hacore(pmxcfs, 30)[0] <= measure_pve_ha(pmxcfs, 30)[0] == PVE_CHANGES_PER_MINUTE

@@ -1,4 +1,4 @@
-"""Outages that a cluster must survive, and what they have cost. Tests and ``benchmarks.failover`` share them."""
+"""Outages that a cluster must survive, and what they have cost."""
 
 from __future__ import annotations
 

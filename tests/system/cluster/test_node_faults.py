@@ -169,7 +169,7 @@ def test_partitioned_node_is_fenced_over_another_network(tmp_path: Path) -> None
 @pytest.mark.slow
 @pytest.mark.timeout(3600)
 def test_twenty_failovers_stay_within_the_bound() -> None:
-    run = subprocess.run([sys.executable, "-m", "benchmarks.failover", "--rows", "failover"], cwd=ROOT, check=False)
+    run = subprocess.run([sys.executable, "-m", "benchmarks.failover"], cwd=ROOT, check=False)
     assert run.returncode == 0
 
 

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.postgresql import FAULTS, GROUP, PSQL, Workload
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
 from tests.support.needs import needs, needs_control_groups
 from tests.system.guides.guide_cluster import GuideCluster
+from tests.system.guides.postgresql_workload import FAULTS, GROUP, PSQL, Workload
 
 pytestmark = [
     *(needs_etcd, needs_namespaces, needs_control_groups, pytest.mark.slow, pytest.mark.timeout(600)),

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from benchmarks.postgresql import GROUP, Client
+from tests.system.guides.postgresql_workload import GROUP, Client
 from tests.system.vm.drbd_lab import LAB_MARKS, Lab, Server, wait_for
 
 pytestmark = LAB_MARKS

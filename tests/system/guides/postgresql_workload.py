@@ -2,27 +2,17 @@
 
 The cluster is made by typing docs/howto/postgresql.md on three nodes in namespaces, with etcd and the default timing.
 A killed node loses the data that it has not written to the disk. An isolated node can still be reached by the client.
-
-The exit code is 1 if a confirmed row is lost; if two nodes have PostgreSQL processes, the disk or the address in any of
-20 samples per second; or if a trace is invalid. Run it as root from the repository:
-``python -m benchmarks.postgresql``.
 """
 
 from __future__ import annotations
 
-import argparse
-import json
 import select
 import subprocess
-import sys
-import tempfile
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from itertools import count, pairwise
-from pathlib import Path
-from statistics import median
 
 from hacore.linux.clock import now_s
 from tests.system.guides.guide_cluster import GuideCluster
@@ -130,39 +120,3 @@ class Workload(Client):
 
     def update(self, node: str) -> None:
         self.cluster.run_on(node, f"hacore node update {node} -- true")
-
-
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--repeats", type=int, default=20, help="how often each fault is injected")
-    parser.add_argument("--faults", nargs="+", choices=FAULTS, default=FAULTS, help="default: all")
-    parser.add_argument("--json", action="store_true", help="print the result as JSON")
-    options = parser.parse_args()
-    gaps_s: dict[str, list[float]] = {fault: [] for fault in options.faults}
-    with tempfile.TemporaryDirectory() as directory, closing(GuideCluster(Path(directory))) as cluster:
-        cluster.start()
-        cluster.follow("postgresql.md")
-        workload = Workload(cluster)
-        with workload.run():
-            for fault in sorted(options.faults * options.repeats, key=FAULTS.index):
-                gaps_s[fault].append(workload.measure_gap_s(fault))
-                print(f"{gaps_s[fault][-1]:6.2f} s  {fault}", *workload.overlaps, file=sys.stderr)
-        totals = {
-            "confirmed_rows": len(workload.confirmed_s),
-            "lost_rows": len(workload.find_lost_rows()),
-            "overlaps": sorted(workload.overlaps),
-            "watchdog_resets": len(cluster.hardware_events("watchdog_reset")),
-            "failover_bound_s": round(cluster.timing().failover_with_master_s, 1),
-        }
-        if options.json:
-            print(json.dumps({"gaps_s": gaps_s, **totals}))
-        else:
-            print("| fault | runs | median gap | longest gap |\n|---|---|---|---|")
-            for fault, gaps in gaps_s.items():
-                print(f"| {fault} | {len(gaps)} | {median(gaps):.1f} s | {max(gaps):.1f} s |")
-            print(*(f"{name}: {value}" for name, value in totals.items()), sep="\n")
-    sys.exit(bool(totals["lost_rows"] or totals["overlaps"]))
-
-
-if __name__ == "__main__":
-    main()
