@@ -146,8 +146,7 @@ pages: setup ## Generate the reference and the other pages that are derived from
 	@$(BIN)/python -m tools.pages.reference
 	@$(BIN)/python -m tools.pages.pve_deviations
 
-docs: pages ## Measure the coverage of the tables, and build all pages as a searchable website; takes minutes
-	@$(BIN)/python -m tools.pages.coverage
+docs: pages ## Build all pages as a searchable website
 	@$(BIN)/sphinx-build -q -W --keep-going -c docs . build/docs
 	@echo build/docs/README.html
 
@@ -161,8 +160,10 @@ format: setup ## Format the code and apply automatic fixes
 	@$(BIN)/ruff check --fix
 	@$(BIN)/ruff format
 
+# With --strict, pip-audit also fails if it has no data about a dependency.
 audit: setup ## Check the pinned dependencies for known vulnerabilities; needs access to the internet
-	@$(BIN)/python tools/audit.py
+	@dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && $(BIN)/python -m venv "$$dir" && \
+	"$$dir/bin/pip" install $(PIP_QUIETLY) pip-audit && "$$dir/bin/pip-audit" --strict --no-deps --disable-pip -r constraints.txt
 
 clean: ## Remove .venv, caches and builds
 	@rm -rf .venv .mypy_cache .ruff_cache .pytest_cache .hypothesis .coverage build dist

@@ -22,8 +22,8 @@ smartquotes = False  # they would turn --option into a dash
 suppress_warnings = ["toc.not_included"]
 
 
-def add_navigation(app: Any, page: str, text: list[str]) -> None:
-    """Give the root page the pages of docs/README.md as its table of contents, by section; then docs/generated/."""
+def add_navigation(_app: Any, page: str, text: list[str]) -> None:
+    """Give the root page the pages of docs/README.md as its table of contents, by section."""
     if page != root_doc:
         return
     for section in (ROOT / "docs/README.md").read_text().split("\n## ")[1:]:
@@ -31,8 +31,6 @@ def add_navigation(app: Any, page: str, text: list[str]) -> None:
         pages = re.findall(r"\]\(([^):]+)\.md\)", links)
         entries = "\n".join(f"/docs/{page}" if not page.startswith("../") else page[2:] for page in pages)
         text[0] += f"\n\n```{{toctree}}\n:hidden:\n:caption: {title}\n\n{entries}\n```\n"
-    if any(name.startswith("docs/generated/") for name in app.env.found_docs):
-        text[0] += "\n```{toctree}\n:hidden:\n:glob:\n:caption: Results\n\n/docs/generated/*\n```\n"
 
 
 def keep_columns(_: Any, context: click.Context, lines: list[str]) -> None:
