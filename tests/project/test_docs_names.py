@@ -14,7 +14,7 @@ ROOT = Path(__file__).parents[2]
 PAGES = [
     ROOT / "README.md",
     ROOT / "CONTRIBUTING.md",
-    *sorted(page for page in (ROOT / "docs").rglob("*.md") if "generated" not in page.parts),
+    *sorted(ROOT.glob("docs/**/*.md")),
 ]
 COMMAND = re.compile(r"(?:`|^    (?:\$ )?)hacore (?:-C \S+ )?([a-z][^`\n]*)", re.MULTILINE)
 END_OF_COMMAND = re.compile(r" -- | #|[|;&>]")

@@ -1,19 +1,49 @@
 """Each fact and action of the tables is declared once, is implemented, and has a meaning in the model."""
 
-import pytest
+import ast
+from collections.abc import Iterator
+from pathlib import Path
 
 from hacore.core.protocol.catalog import TABLES
-from hacore.core.protocol.table import Action, Fact, Table
-from tests.project.symbol_lookup import find_places
+
+ROOT = Path(__file__).parents[2]
+NAMES = {str(name) for table in TABLES.values() for name in (*table.facts, *table.actions)}
 
 
-@pytest.mark.parametrize("table", TABLES.values(), ids=TABLES)
-def test_every_name_has_a_declaration_and_an_implementation(table: Table) -> None:
-    names: set[Fact | Action] = {*table.facts, *table.actions}
-    for name in names:
-        roles = [place.role for place in find_places(name)]
-        assert roles.count("declared") == 1, name
-        assert {"computed", "carried out"} & {*roles}, name
+def walk(*packages: str) -> Iterator[ast.AST]:
+    for package in packages:
+        for file in (ROOT / package).rglob("*.py"):
+            yield from ast.walk(ast.parse(file.read_text()))
+
+
+def find_bound_names(*packages: str, in_conditions: bool = False) -> set[str]:
+    """Return the names that are keys of a dictionary, or arguments of a decorator; or that a condition asks for."""
+    found: list[ast.expr | None] = []
+    for node in walk(*packages):
+        match node:
+            case ast.Dict(keys=keys):
+                found += keys
+            case ast.FunctionDef(decorator_list=calls):
+                found += (argument for call in calls if isinstance(call, ast.Call) for argument in call.args)
+            case ast.Compare(left=left) if in_conditions:
+                found.append(left)
+            case ast.Set(elts=elements) | ast.Tuple(elts=elements) if in_conditions:
+                found += elements
+    return {ast.unparse(each).rpartition(".")[2] for each in found if isinstance(each, ast.Name | ast.Attribute)}
+
+
+def test_every_name_is_declared_once() -> None:
+    declared = []
+    for node in walk("hacore/core/protocol"):
+        match node:
+            case ast.Call(func=ast.Name(id="Fact" | "Action"), args=[ast.Constant(value=name), *_]):
+                declared.append(name)
+    assert [name for name in NAMES if declared.count(name) != 1] == []
+
+
+def test_every_name_has_an_implementation() -> None:
+    packages = "hacore/core/daemons", "hacore/core/supervision", "hacore/core/manager", "hacore/node/runtime"
+    assert NAMES - find_bound_names(*packages) == set()
 
 
 NOT_MODELLED = {
@@ -28,6 +58,4 @@ NOT_MODELLED = {
 
 
 def test_all_other_names_have_a_model() -> None:
-    names = {name for table in TABLES.values() for name in list[Fact | Action]([*table.facts, *table.actions])}
-    without_model = {name.name for name in names if "modelled" not in {place.role for place in find_places(name)}}
-    assert without_model == NOT_MODELLED
+    assert NAMES - find_bound_names("model_check/models", in_conditions=True) == NOT_MODELLED

@@ -3,7 +3,7 @@
 import ast
 import re
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cache
 from pathlib import Path
 from typing import cast
@@ -33,6 +33,10 @@ MODULES = sorted(path for top in ("hacore", "hacore_lab", "model_check") for pat
 PRODUCT = [path for path in MODULES if not path.is_relative_to(ROOT / "model_check")]
 
 
+def find_in(paths: Iterable[Path], find: Callable[[str], Iterable[str]]) -> list[str]:
+    return [f"{path.relative_to(ROOT)}:{place}" for path in paths for place in find(path.read_text())]
+
+
 @cache
 def list_nodes(source: str) -> list[ast.AST]:
     """The syntax tree's nodes, its root first."""
@@ -43,15 +47,12 @@ def find_wall_clock_uses(source: str) -> Iterator[str]:
     """Every mention of the wall clock in a module."""
     for node in list_nodes(source):
         if isinstance(node, ast.Attribute):
-            name = ".".join(ast.unparse(node).split(".")[-2:])
-            if name in WALL_CLOCK:
-                yield f"{node.lineno}: {name}"
+            names = [".".join(ast.unparse(node).split(".")[-2:])]
         elif isinstance(node, ast.ImportFrom):
-            yield from (
-                f"{node.lineno}: {node.module}.{alias.name}"
-                for alias in node.names
-                if f"{node.module}.{alias.name}" in WALL_CLOCK
-            )
+            names = [f"{node.module}.{alias.name}" for alias in node.names]
+        else:
+            continue
+        yield from (f"{node.lineno}: {name}" for name in WALL_CLOCK.intersection(names))
 
 
 def long_functions(source: str) -> Iterator[str]:
@@ -65,8 +66,7 @@ def long_functions(source: str) -> Iterator[str]:
 
 
 def test_functions_fit_on_a_screen() -> None:
-    found = [f"{path.relative_to(ROOT)}:{name}" for path in MODULES for name in long_functions(path.read_text())]
-    assert found == []
+    assert find_in(MODULES, long_functions) == []
 
 
 def test_long_function_is_found() -> None:
@@ -76,10 +76,8 @@ def test_long_function_is_found() -> None:
 
 
 def test_modules_have_a_docstring() -> None:
-    sources = {path.relative_to(ROOT): path.read_text() for path in MODULES}
-    modules = {path: cast("ast.Module", list_nodes(source)[0]) for path, source in sources.items() if source}
-    missing = [str(path) for path, module in modules.items() if not ast.get_docstring(module)]
-    assert missing == []
+    sources = {path: path.read_text() for path in MODULES}
+    assert [path for path, source in sources.items() if source and not ast.get_docstring(ast.parse(source))] == []
 
 
 def test_no_cycle_leads_through_the_init_file_of_a_package() -> None:
@@ -98,13 +96,8 @@ def test_records_are_structs() -> None:
 
 
 def test_nothing_reads_the_wall_clock() -> None:
-    uses = [
-        f"{path.relative_to(ROOT)}:{mention}"
-        for path in PRODUCT
-        if str(path.relative_to(ROOT)) not in WALL_CLOCK_ALLOWED
-        for mention in find_wall_clock_uses(path.read_text())
-    ]
-    assert uses == []
+    paths = {*PRODUCT} - {ROOT / name for name in WALL_CLOCK_ALLOWED}
+    assert find_in(paths, find_wall_clock_uses) == []
 
 
 @pytest.mark.parametrize(
@@ -174,8 +167,7 @@ def find_packed_lines(source: str) -> Iterator[str]:
 
 
 def test_no_line_is_packed() -> None:
-    found = [f"{path.relative_to(ROOT)}:{line}" for path in PRODUCT for line in find_packed_lines(path.read_text())]
-    assert found == []
+    assert find_in(PRODUCT, find_packed_lines) == []
 
 
 @pytest.mark.parametrize(

@@ -8,10 +8,10 @@ Commands run between loops.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import combinations
 from typing import Any, TypeVar
 
 from hacore.core.daemons.assignments import NodeDuties
@@ -87,6 +87,7 @@ from tests.pve.pve_daemons import MAX_RELOCATE, PveCrm, PveLrm, PveWorker
 from tests.pve.pve_variant import PVE_STATE_NAMES, PVE_TABLES, pve_timing
 
 
+@dataclass
 class ViolationLog:
     """The first violation of each property, by the property's name.
 
@@ -94,34 +95,27 @@ class ViolationLog:
     (docs/differences-from-proxmox.md), so a violation does not end the run.
     """
 
-    def __init__(self, services: Services, store: MemoryStore, read_clock: Callable[[], int]) -> None:
-        self.services, self.store, self.read_clock = services, store, read_clock
-        self.violations: dict[str, str] = {}
+    services: Services
+    store: MemoryStore
+    read_clock: Callable[[], int]
+    violations: dict[str, str] = field(default_factory=dict)
 
     def check_single_owner(self) -> None:
         """Called after each step."""
-        everywhere = [sid for running in self.services.running.values() for sid in running]
-        if len(set(everywhere)) < len(everywhere):
-            sid = min(sid for sid in everywhere if everywhere.count(sid) > 1)
-            self._add(properties.SINGLE_OWNER, f"{sid} runs on {' and '.join(self._find_nodes(sid))}")
+        for (node, here), (other, there) in combinations(self.services.running.items(), 2):
+            for sid in sorted(here & there):
+                self._add(properties.SINGLE_OWNER, f"{sid} runs on {node} and {other}")
 
     def on_service_action(self, job: Job, action: str) -> None:
         """Check that a worker may start, stop or move the service."""
-        state = self._record_state(job.sid)
-        if state in UNTOUCHED_STATES and job.purpose is not Purpose.SHUTDOWN:
-            self._add(UNTOUCHED_STATES[state], f"{job.sid}: {action}, while its state is {state}")
+        record = status_of(self.store.read((STATUS,))).services.get(job.sid)
+        if record and record.state in UNTOUCHED_STATES and job.purpose is not Purpose.SHUTDOWN:
+            self._add(UNTOUCHED_STATES[record.state], f"{job.sid}: {action}, while its state is {record.state}")
 
     def on_recovery(self, sid: str, node: str) -> None:
         """Check the recovery of a service from a node that the master considers fenced."""
         if sid in self.services.running.get(node, ()):
             self._add(properties.FENCE_BEFORE_RECOVER, f"{sid} is recovered, but still runs on {node}")
-
-    def _record_state(self, sid: str) -> str:
-        record = (self.store[STATUS].value or {}).get("services", {}).get(sid)
-        return record["state"] if record else ""
-
-    def _find_nodes(self, sid: str) -> list[str]:
-        return [node for node, running in self.services.running.items() if sid in running]
 
     def _add(self, broken: PropertyDeclaration, text: str) -> None:
         self.violations.setdefault(broken.name, f"{text} (at {self.read_clock()} s)")
@@ -147,10 +141,6 @@ class DaemonSlot:
     """Whether the daemon has not read any documents yet."""
     signals: set[str] = field(default_factory=set)
     """From the init system: restart, shutdown, reboot, stop."""
-
-    @property
-    def actor(self) -> str:
-        return f"{self.node}/{self.kind}"
 
 
 @dataclass
@@ -178,8 +168,8 @@ class Hardware:
 
     def __init__(self, scenario: Scenario) -> None:
         self.now_s, self.timing, self.events = 0, pve_timing(scenario.loop_s), EventLog()
-        self.row_counts: Counter[str] = Counter()
-        """How often each row of a daemon or a worker fired, by its id."""
+        self.fired_rows: set[str] = set()
+        """The ids of the rows that a daemon or a worker has fired."""
         self.slots = {
             node: {kind: DaemonSlot(kind, node) for kind in DAEMON_CLASSES} for node in sorted(scenario.nodes)
         }
@@ -202,7 +192,7 @@ class Hardware:
         self._last_read: tuple[object, Snapshot] = None, Snapshot({}, 0)
         """The latest read with its result, which is reused while nothing has changed."""
         self._handlers: dict[type[Request[Any]], Callable[[DaemonSlot, Any], Any]] = {
-            RowFired: lambda _, request: self.row_counts.update((request.row,)),
+            RowFired: lambda _, request: self.fired_rows.add(request.row),
             EmitEvent: self._emit_event,
             Clock: lambda slot, _: float(slot.clock_s),
             WallClock: lambda slot, _: float(slot.clock_s),
@@ -258,7 +248,7 @@ class Hardware:
     def log_daemon_event(self, slot: DaemonSlot, kind: str, fields: Mapping[str, Any]) -> None:
         if kind == "daemon_state":
             fields = {key: PVE_STATE_NAMES.get(state, state) for key, state in fields.items()}
-        self.events.add(slot.clock_s, slot.actor, kind, fields)
+        self.events.add(slot.clock_s, f"{slot.node}/{slot.kind}", kind, fields)
 
     def handle_exit(self, slot: DaemonSlot) -> None:
         """Continue a requested restart or shutdown after a daemon has exited."""
@@ -445,8 +435,9 @@ class LockstepSimulator:
             self._check_watchdogs()
         self.rounds_to_skip = {kind: max(0, rounds - 1) for kind, rounds in self.rounds_to_skip.items()}
         hardware.now_s = max(hardware.now_s, begin_s + self.loop_s)
-        for slot in (slot for slots in hardware.slots.values() for slot in slots.values()):
-            slot.clock_s = hardware.now_s
+        for slots in hardware.slots.values():
+            for slot in slots.values():
+                slot.clock_s = hardware.now_s
 
     def _run_round(self, slot: DaemonSlot) -> None:
         assert slot.daemon is not None

@@ -1,25 +1,13 @@
-"""Run, format and regenerate the project's own scenarios, with the imitation of Proxmox VE HA."""
+"""Format and regenerate the project's own scenarios."""
 
 import json
-from collections import Counter
 from pathlib import Path
 from typing import Any
 
-from hacore_lab.sim.scenario_format import Scenario
 from hacore_lab.sim.simulator_core import Event
-from tests.pve.lockstep_simulator import LockstepSimulator
-from tests.unit.manager.cluster_state import record_fired_rows
 
 MULTILINE_KEYS = ("nodes", "services", "rules", "static_stats", "dynamic_stats", "commands", "expect")
 """The parts of a scenario that are written with one line per item."""
-
-
-def run_scenario(scenario: Scenario) -> tuple[list[Event], Counter[str]]:
-    """Return the events of the imitation, and how often each row fired."""
-    simulator = LockstepSimulator(scenario)
-    with record_fired_rows() as master_rows:
-        events = simulator.run().entries
-    return events, simulator.hardware.row_counts + Counter(master_rows)
 
 
 def format_scenario(scenario: dict[str, Any]) -> str:

@@ -6,7 +6,14 @@ import pytest
 
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import ALWAYS, Row, State, Table
-from hacore.core.protocol.tables import service_table
+from hacore.core.protocol.tables.service_table import (
+    ADOPT_CONFIGURED_NODE,
+    CONFIGURED_ELSEWHERE,
+    LRM_RESTARTING,
+    NEW_REQUEST_ID,
+    RECORD_HOME_NODE,
+    WANT_STARTED,
+)
 from model_check.checks import pve_deviations as checks
 from model_check.checks.liveness import StallSearch
 from model_check.checks.pve_deviations import check_deviation
@@ -18,7 +25,6 @@ from model_check.pve.collapse_phases import collapse_phases
 from model_check.pve.deviations import (
     DEVIATIONS,
     FENCED_RETURNS,
-    Deviation,
     ProvedHarmless,
     StallingDeviation,
     UnsafeDeviation,
@@ -33,10 +39,6 @@ QUICK_DEVIATIONS = ("new assumed stopped", "any freeze accepted", "exit after lo
 MAX_STATES = 8_000_000
 """More states than any of the violations needs."""
 BREAKING_DEVIATIONS = [deviation for deviation in DEVIATIONS if isinstance(deviation, UnsafeDeviation)]
-
-
-def deviation_id(deviation: Deviation) -> str:
-    return deviation.name
 
 
 def test_each_substitution_has_its_verdict() -> None:
@@ -58,7 +60,7 @@ def test_verdict_is_confirmed(name: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("deviation", BREAKING_DEVIATIONS, ids=deviation_id)
+@pytest.mark.parametrize("deviation", BREAKING_DEVIATIONS, ids=lambda it: it.name)
 def test_hacores_tables_keep_the_property_that_the_deviation_violates(deviation: UnsafeDeviation) -> None:
     ground = GroundModel(build_checked_model(deviation.config, TABLES))
     begin = run_script(ground, deviation.prefix)
@@ -97,18 +99,16 @@ def test_wrong_verdicts_are_reported(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_collapsed_table_takes_chains_of_rows_in_one_step() -> None:
     rows = (
-        Row("service.a.go", "a", service_table.WANT_STARTED, "b.entered", do=(service_table.RECORD_HOME_NODE,)),
+        Row("service.a.go", "a", WANT_STARTED, "b.entered", do=(RECORD_HOME_NODE,)),
         Row(
             "service.a.move",
             "a",
-            service_table.CONFIGURED_ELSEWHERE,
+            CONFIGURED_ELSEWHERE,
             "b.entered",
-            do=(service_table.ADOPT_CONFIGURED_NODE,),
+            do=(ADOPT_CONFIGURED_NODE,),
         ),
         Row("service.a.stay", "a", ALWAYS, "a"),
-        Row(
-            "service.b.entered.back", "b.entered", service_table.LRM_RESTARTING, "a", do=(service_table.NEW_REQUEST_ID,)
-        ),
+        Row("service.b.entered.back", "b.entered", LRM_RESTARTING, "a", do=(NEW_REQUEST_ID,)),
         Row("service.b.entered.stay", "b.entered", ALWAYS, "b"),
         Row("service.b.stay", "b", ALWAYS, "b"),
     )
@@ -119,10 +119,10 @@ def test_collapsed_table_takes_chains_of_rows_in_one_step() -> None:
             "service.a.go+service.b.entered.back",
             "WANT_STARTED & LRM_RESTARTING",
             "a",
-            (service_table.RECORD_HOME_NODE, service_table.NEW_REQUEST_ID),
+            (RECORD_HOME_NODE, NEW_REQUEST_ID),
         ),
-        ("service.a.go", "WANT_STARTED", "b", (service_table.RECORD_HOME_NODE,)),
-        ("service.a.move", "CONFIGURED_ELSEWHERE", "b", (service_table.ADOPT_CONFIGURED_NODE,)),
+        ("service.a.go", "WANT_STARTED", "b", (RECORD_HOME_NODE,)),
+        ("service.a.move", "CONFIGURED_ELSEWHERE", "b", (ADOPT_CONFIGURED_NODE,)),
         ("service.a.stay", "always", "a", ()),
         ("service.b.stay", "always", "b", ()),
     ]

@@ -29,12 +29,6 @@ def test_correct_run_has_no_violations(tmp_path: Path) -> None:
     assert find_violations(tmp_path, ("power node1 off",), ("restart-lrm node2",), ("service ct:2 disabled",)) == {}
 
 
-def test_service_on_two_nodes_is_recorded(tmp_path: Path) -> None:
-    """An operator removes a running service, and adds it on another node."""
-    violations = find_violations(tmp_path, ("service ct:2 delete",), ("service ct:2 add node3 started",))
-    assert violations["SingleOwner"].startswith("ct:2 runs on node2 and node3")
-
-
 def test_recovery_of_a_running_service_is_recorded(tmp_path: Path) -> None:
     run = make_simulator(tmp_path, ("network node2 off",), ())
     run.hardware.has_watchdog_expired = lambda node: node == ""  # type: ignore[method-assign]

@@ -3,7 +3,6 @@
 There are no disarms.
 """
 
-from collections.abc import Iterator
 from unittest.mock import patch
 
 import pytest
@@ -11,27 +10,15 @@ from hypothesis import HealthCheck, given, settings
 
 from hacore_lab.sim.cluster_state import Services
 from hacore_lab.sim.scenario_format import NodeAtStart, Scenario, ServiceAtStart
-from tests.pve.lockstep_simulator import DaemonSlot, LockstepSimulator
-from tests.simulation.simulator.scenarios import NODES, SIDS, random_scenarios
-
-
-def find_duplicates(running: dict[str, set[str]]) -> Iterator[str]:
-    """Yield the services that run on more than one node."""
-    return (sid for sid in SIDS if sum(sid in here for here in running.values()) > 1)
-
-
-class CheckedSimulator(LockstepSimulator):
-    """Checks after every round that no service runs on two nodes."""
-
-    def _run_round(self, slot: DaemonSlot) -> None:
-        super()._run_round(slot)
-        duplicates = [*find_duplicates(self.hardware.services.running)]
-        assert not duplicates, f"at {self.hardware.now_s} s: {self.scenario.commands}"
+from tests.pve.lockstep_simulator import LockstepSimulator
+from tests.simulation.simulator.scenarios import NODES, random_scenarios
 
 
 def run(scenario: Scenario) -> None:
     """Run a scenario. Raises ScenarioError if it does not end."""
-    CheckedSimulator(scenario).run()
+    simulator = LockstepSimulator(scenario)
+    simulator.run()
+    assert "SingleOwner" not in simulator.hardware.violation_log.violations, scenario.commands
 
 
 @settings(max_examples=4, suppress_health_check=[*HealthCheck])

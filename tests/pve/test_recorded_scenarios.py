@@ -5,7 +5,6 @@ After an intended change of events, run all these tests with HACORE_TEST_REGENER
 """
 
 import json
-from collections import Counter
 from functools import cache
 from pathlib import Path
 
@@ -14,9 +13,11 @@ import pytest
 from hacore_lab.sim.scenario_format import read_scenario
 from hacore_lab.sim.simulator_core import Event
 from tests.pve.compare_events import first_difference
+from tests.pve.lockstep_simulator import LockstepSimulator
 from tests.pve.pve_variant import PVE_TABLES
-from tests.pve.recorded_scenarios import format_scenario, regenerate, run_scenario
+from tests.pve.recorded_scenarios import format_scenario, regenerate
 from tests.simulation.simulator.scenarios import MUST_REGENERATE, PATHS, each_scenario
+from tests.unit.manager.cluster_state import record_fired_rows
 
 QUICK_SCENARIOS = {
     *("failed-node", "disarm-freeze", "disarm-ignore", "policy-migrate-reboot", "relocate-limit-reached"),
@@ -27,45 +28,37 @@ COVERED_TABLES = ("service", "node", "disarm", "crm", "lrm", "worker")
 UNREACHABLE_ROWS = {
     "nothing changes within a round, so each request is granted, and what was read is still current": (
         *("lrm.wait.unarmed", "lrm.needed.refused", "lrm.back.refused"),
-        *(
-            "lrm.wait.not_published",
-            "lrm.active.not_published",
-            "lrm.maintenance.not_published",
-            "lrm.empty.not_published",
-        ),
+        "lrm.wait.not_published",
+        "lrm.active.not_published",
+        "lrm.maintenance.not_published",
+        "lrm.empty.not_published",
         *("lrm.active.deadline_passed", "lrm.maintenance.deadline_passed"),
         *("lrm.active.round_late", "lrm.maintenance.round_late", "lrm.active.marked", "lrm.maintenance.marked"),
-        *(
-            "crm.wait.lost_election",
-            "crm.standby.lost_election",
-            "crm.master.not_written",
-            "crm.master.agent_lock_not_taken",
-        ),
+        "crm.wait.lost_election",
+        "crm.standby.lost_election",
+        "crm.master.not_written",
+        "crm.master.agent_lock_not_taken",
     ),
     "a node is disconnected for at least 100 s, until the next commands, and its watchdog expires earlier": (
         *("lrm.lost.retry", "lrm.lost.take_lock", "lrm.lost.regained", "lrm.lost.not_regained", "lrm.lost.fenced"),
         *("lrm.active.fenced", "lrm.maintenance.fenced", "lrm.empty.fenced"),
     ),
     "an earlier row of the round, or the signal itself, has already set the mode": (
-        *(
-            "lrm.active.set_mode_disarm",
-            "lrm.active.set_mode_maintenance",
-            "lrm.active.set_mode_active",
-            "lrm.active.set_mode_shutdown",
-        ),
+        "lrm.active.set_mode_disarm",
+        "lrm.active.set_mode_maintenance",
+        "lrm.active.set_mode_active",
+        "lrm.active.set_mode_shutdown",
         "lrm.empty.set_mode_maintenance",
     ),
     "a disarm in mode ignore begins when no service is moving, and then none starts to move": (
         *("service.request_start.ignored", "disarm.disarming.defer"),
     ),
     "no scenario has fencing devices": (
-        *(
-            "crm.master.fence_powered_off",
-            "crm.master.choose_power_off",
-            "crm.master.power_off",
-            "crm.master.take_powered_off_lock",
-            "service.freeze.node_off",
-        ),
+        "crm.master.fence_powered_off",
+        "crm.master.choose_power_off",
+        "crm.master.power_off",
+        "crm.master.take_powered_off_lock",
+        "service.freeze.node_off",
     ),
     "no scenario has a service whose node is to be fenced if it cannot be stopped": (
         *("service.relocate.fence", "service.request_stop.fence", "service.started.fence"),
@@ -87,8 +80,12 @@ UNREACHABLE_ROWS = {
 
 
 @cache
-def run_cached(path: Path) -> tuple[list[Event], Counter[str]]:
-    return run_scenario(read_scenario(path))
+def run_cached(path: Path) -> tuple[list[Event], set[str]]:
+    """Return the events of the imitation, and the rows that have fired."""
+    simulator = LockstepSimulator(read_scenario(path))
+    with record_fired_rows() as master_rows:
+        events = simulator.run().entries
+    return events, {*simulator.hardware.fired_rows, *master_rows}
 
 
 @pytest.mark.thorough
@@ -107,7 +104,6 @@ def test_every_row_is_fired_by_some_scenario() -> None:
     fired = {row for path in PATHS for row in run_cached(path)[1]}
     rows = {row.id for name in COVERED_TABLES for row in PVE_TABLES[name].rows}
     never = {row for rows in UNREACHABLE_ROWS.values() for row in rows}
-    print("rows that no scenario fires:", *sorted(rows - fired))
     assert sorted(rows - fired) == sorted(never)
 
 

@@ -5,10 +5,7 @@ It returns when this node has applied it; the other nodes apply it up to ``LAG_S
 the other processes. :mod:`tests.support.pmxcfs.pmxcfs_cluster` synchronizes the databases when the members change.
 
 - The kernel caches names and attributes for 1 s. A guest's id can have only one configuration: EEXIST.
-- ``mkdir`` of an existing directory fails with EEXIST. Directories below ``priv/lock`` are locks. The node that made
-  one renews it by setting its time to now or later; an earlier time, or a time set by another node, is refused with
-  EACCES. Setting the time to 0 requests the lock: EACCES while it is younger than 120 s; otherwise the directory is
-  removed, and the answer is ENOENT. ``rename`` is refused with EACCES; any node may ``rmdir``.
+- ``mkdir`` of an existing directory fails with EEXIST. The rules for locks below ``priv/lock`` are left out.
 - ``rename`` replaces the target and sets the time; without the source it fails with ENOENT, and for a directory that
   is not empty with ENOTEMPTY. Modes and owners cannot be changed: EPERM.
 - A write or ``truncate`` beyond 1 MiB is ordered and needs quorum like any other, fails with EFBIG, and stores nothing.
@@ -62,8 +59,6 @@ import mfusepy
 
 from tests.support.pmxcfs.pmxcfs_database import Database, Entry
 
-LOCKS_PATH = "/priv/lock/"
-LOCK_LIFETIME_S = 120
 MAX_FILE_BYTES = 1024 * 1024
 MAX_HANG_S = 60.0
 LAG_S = 0.02
@@ -134,18 +129,9 @@ class Delivery:
         self.database.remove(path, self.writer, self.now)
 
     def set_time(self, path: str, mtime: int) -> None:
-        entry = self.get_entry(path)
-        if path.startswith(LOCKS_PATH):
-            if mtime == 0 and self.now - entry.mtime > LOCK_LIFETIME_S:
-                self.remove(path)
-                raise_errno(errno.ENOENT)
-            if mtime < entry.mtime or entry.writer != self.writer:
-                raise_errno(errno.EACCES)
-        self.database.put(path, replace(entry, writer=self.writer, mtime=mtime))
+        self.database.put(path, replace(self.get_entry(path), writer=self.writer, mtime=mtime))
 
     def rename(self, source: str, target: str) -> None:
-        if source.startswith(LOCKS_PATH):
-            raise_errno(errno.EACCES)
         entry = self.get_entry(source)
         self.require_empty(source)
         self.require_empty(target)

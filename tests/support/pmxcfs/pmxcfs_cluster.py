@@ -90,6 +90,11 @@ class PmxcfsCluster:
         """Return the path of a store on a node."""
         return self.mount / node / "priv" / name
 
+    def configure_store(self, directory: Path) -> None:
+        """Write a hacore.toml that selects a store on the first node."""
+        directory.mkdir(exist_ok=True)
+        (directory / "hacore.toml").write_text(f'[store]\nengine = "pmxcfs"\npath = "{self.path("pve1")}"\n')
+
     def advance_clocks(self, duration_s: float) -> None:
         self._clock_offset_s += duration_s
         for node in self.servers:

@@ -17,9 +17,9 @@ from hacore.services.registry import BUILT_IN_TYPES
 from hacore_lab.testing.driver_contract import DriverCall, DriverContract, ExampleService
 from tests.support.needs import check_needs, needs
 from tests.support.systemd_machine import SystemdMachine
-from tests.system.drivers.test_proxmox_resource import proxmox_cluster
+from tests.system.drivers.test_proxmox_resource import pve
 
-__all__ = ["proxmox_cluster"]
+__all__ = ["pve"]
 
 AGENT = Path("/usr/lib/ocf/resource.d/heartbeat/anything")
 EXAMPLES: dict[str, tuple[str, Config]] = {
@@ -63,8 +63,8 @@ class TestBuiltInTypes(DriverContract):
             return ExampleService(
                 sid,
                 config,
-                lambda: get("proxmox_cluster").state(sid) != "stopped",
-                lambda: get("proxmox_cluster").write(f"state.{sid[3:]}", "stopped"),
+                lambda: get("pve").state(sid) != "stopped",
+                lambda: get("pve").write(f"state.{sid[3:]}", "stopped"),
             )
         return ExampleService(
             sid,
@@ -77,11 +77,11 @@ class TestBuiltInTypes(DriverContract):
     def call(self, service: ExampleService, request: pytest.FixtureRequest) -> Iterator[DriverCall]:
         """Run the driver with the stand-ins, or in the machine."""
         sid, config = service.sid, service.config
-        place = request.getfixturevalue("proxmox_cluster" if sid.startswith(GUESTS) else "machine")
+        place = request.getfixturevalue("pve" if sid.startswith(GUESTS) else "machine")
 
         def call(method: str, *arguments: object) -> object:
             if sid.startswith(GUESTS):
-                return getattr(place.resource(sid), method)(sid, config, *arguments)
+                return getattr(place.guest(sid, **config), method)(*arguments)
             answer = place.call_resource(method, sid, config, *arguments)
             return SimpleNamespace(**answer) if isinstance(answer, dict) else answer
 

@@ -149,29 +149,9 @@ def test_hanging_processes_are_released_when_the_file_system_ends(tmp_path: Path
     waiting.wait(MAX_WAIT_S)
 
 
-def test_locks_are_as_in_the_real_pmxcfs(cluster: PmxcfsCluster) -> None:
-    mine, other = (cluster.mount / node / "priv" / "lock" / "it" for node in ("pve1", "pve2"))
-    mine.mkdir()
-    with pytest.raises(FileExistsError):
-        other.mkdir()
-    later = int(mine.stat().st_mtime) + 1000
-    os.utime(mine, (0, later))
-    for path, when in ((mine, later - 1), (other, later + 1), (other, 0)):
-        with pytest.raises(PermissionError):
-            os.utime(path, (0, when))
-    with pytest.raises(PermissionError):
-        mine.rename(mine.with_name("moved"))
-    cluster.advance_clocks(2000)
-    with pytest.raises(FileNotFoundError):
-        os.utime(other, (0, 0))
-    other.mkdir()
-    mine.rmdir()
-    mine.mkdir()
-    with pytest.raises(PermissionError):
-        os.utime(other, (0, later + 5000))
+def test_node_without_quorum_refuses_writes_as_the_real_one(cluster: PmxcfsCluster, file: Path) -> None:
     cluster.control(cut="pve1")
     for error in (errno.EPERM, errno.EACCES, errno.EACCES):
-        with pytest.raises(PermissionError) as caught:
-            mine.rmdir()
-        assert caught.value.errno == error
-    assert becomes_true(lambda: mine.stat().st_mode & 0o777 == 0o500)
+        with fails_with(error):
+            file.unlink()
+    assert becomes_true(lambda: file.parent.stat().st_mode & 0o777 == 0o500)

@@ -4,13 +4,12 @@ import ctypes
 import os
 import subprocess
 import sys
-import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from functools import partial
-from itertools import count, product
+from itertools import count, product, repeat
 from pathlib import Path
 from typing import TypeVar
 from zipfile import ZipFile
@@ -32,7 +31,9 @@ pytestmark = needs_fuse
 SLACK_S = 3.0
 """Extra time on a busy machine, in addition to a call's timeout."""
 
+ALL = ("",)
 _numbers = count(1)
+Opener = Callable[..., PmxcfsStore]
 
 
 @pytest.fixture(scope="module")
@@ -65,7 +66,15 @@ def name(cluster: PmxcfsCluster) -> str:
     return name
 
 
-Opener = Callable[..., PmxcfsStore]
+@pytest.fixture
+def path(cluster: PmxcfsCluster, name: str) -> Path:
+    """The store's directory on pve1."""
+    return cluster.path("pve1", name)
+
+
+@pytest.fixture
+def store(open_store: Opener) -> PmxcfsStore:
+    return open_store("pve1")
 
 
 @pytest.fixture
@@ -113,7 +122,7 @@ def test_late_transaction_after_another_commit_changes_nothing(cluster: PmxcfsCl
 
 def test_late_transaction_without_conflict_is_applied_completely(cluster: PmxcfsCluster, open_store: Opener) -> None:
     slow, other = open_store("pve1", 1.0), open_store("pve2")
-    assert retry_until_answered(lambda: slow.read(("",))) == Snapshot({}, 0)
+    assert retry_until_answered(lambda: slow.read(ALL)) == Snapshot({}, 0)
     cluster.control(hold="pve1")
     unavailable_reason(slow.transact({}, {"a": 1, "b": 2}))
     cluster.control(release="pve1")
@@ -148,35 +157,30 @@ def test_checking_and_then_replacing_a_file_is_not_safe(cluster: PmxcfsCluster) 
     assert file.read_text() == "slow"
 
 
-def test_old_documents_are_removed_unless_a_transaction_may_use_them(
-    cluster: PmxcfsCluster, open_store: Opener, name: str
-) -> None:
-    directory = cluster.path("pve1", name)
-    store = open_store("pve1")
+def test_old_documents_are_removed_unless_a_transaction_may_use_them(path: Path, store: PmxcfsStore) -> None:
     committed_revision(store.transact({}, {"a": 1}))
     for of in ("0.killed", "1.lost", "2.lost", "3.next", "30.later"):
-        (directory / f"documents.{of}").touch()
+        (path / f"documents.{of}").touch()
     committed_revision(store.transact({}, {"a": None}))
-    left = {file.name for file in directory.glob("[dh]*.*")}
+    left = {file.name for file in path.glob("[dh]*.*")}
     (head,) = (file for file in left if file.startswith("head.2."))
     assert left == {head, head.replace("head", "documents"), "documents.3.next", "documents.30.later"}
 
 
-def test_small_changes_write_no_file(cluster: PmxcfsCluster, open_store: Opener, name: str) -> None:
-    directory, large = cluster.path("pve1", name), os.urandom(40_000).hex()
+def test_small_changes_write_no_file(open_store: Opener, path: Path) -> None:
+    large = os.urandom(40_000).hex()
     writer, reader = open_store("pve1"), open_store("pve2")
     committed_revision(writer.transact({}, {"large": large}))
-    (base,) = directory.glob("documents.1.*")
+    (base,) = path.glob("documents.1.*")
     for revision in range(2, 8):
         assert writer.transact({}, {"small": revision}) == Committed(revision)
         expected = Snapshot({"large": Document(large, 1), "small": Document(revision, revision)}, revision)
         assert read_snapshot(reader, "") == expected
     assert read_snapshot(open_store("pve3"), "") == expected
-    assert list(directory.glob("documents.*")) == [base]
+    assert list(path.glob("documents.*")) == [base]
 
 
-def test_read_stores_nothing_and_a_small_transaction_one_change(cluster: PmxcfsCluster, open_store: Opener) -> None:
-    store = open_store("pve1")
+def test_read_stores_nothing_and_a_small_transaction_one_change(cluster: PmxcfsCluster, store: PmxcfsStore) -> None:
     read_snapshot(store, "")
     version = cluster.read_version()
     read_snapshot(store, "")
@@ -188,41 +192,42 @@ def test_read_stores_nothing_and_a_small_transaction_one_change(cluster: PmxcfsC
 # ------------------------------------------------------------------------------------------------- quorum lost
 
 
-def test_without_quorum_no_read_is_answered_from_memory(cluster: PmxcfsCluster, open_store: Opener, name: str) -> None:
+def test_without_quorum_no_read_is_answered_from_memory(cluster: PmxcfsCluster, open_store: Opener, path: Path) -> None:
     store, rest = open_store("pve1", 1.0), open_store("pve2", 1.0)
     first = committed_revision(open_store("pve3").transact({}, {"a": 1}))
     for each in (store, rest):
-        assert retry_until_answered(partial(each.read, ("",))).revision == first
+        assert retry_until_answered(partial(each.read, ALL)).revision == first
     cluster.control(cut="pve1", wait_s=2.5)
     began_s = time.monotonic()
     for each in (store, rest):
-        unavailable_reason(each.read(("",)))
+        unavailable_reason(each.read(ALL))
         assert time.monotonic() - began_s < 2 * 1.0 + SLACK_S
     assert becomes_true(lambda: isinstance(rest.transact({"a": first}, {"a": 2}), Committed))
-    assert [file.name for file in cluster.path("pve1", name).glob("head.1.*")], "pve1 still has the old files"
+    assert [file.name for file in path.glob("head.1.*")], "pve1 still has the old files"
     for _ in range(2):
-        assert "ermi" in unavailable_reason(store.read(("",)))
+        assert "ermi" in unavailable_reason(store.read(ALL))
         unavailable_reason(store.transact({"a": first}, {"a": "wrong"}))
         unavailable_reason(store.transact({}, {}))
     cluster.control(heal="pve1", wait_s=0.5)
     assert becomes_true(lambda: not isinstance(store.read(()), Unavailable))
-    assert retry_until_answered(lambda: store.read(("",)))["a"] == Document(2, first + 1)
+    assert retry_until_answered(lambda: store.read(ALL))["a"] == Document(2, first + 1)
 
 
-def test_lost_write_is_not_reported_as_committed(cluster: PmxcfsCluster, open_store: Opener, name: str) -> None:
+def test_lost_write_is_not_reported_as_committed(cluster: PmxcfsCluster, open_store: Opener, path: Path) -> None:
     cluster.control(cut_at_rename="pve1")
     unavailable_reason(open_store("pve1").transact({}, {"a": "lost"}))
-    assert any(cluster.path("pve1", name).glob("head.1.*"))
+    assert any(path.glob("head.1.*"))
     assert read_snapshot(open_store("pve2"), "") == Snapshot({}, 0)
 
 
-def test_lost_write_is_not_confirmed_by_rejoining(cluster: PmxcfsCluster, open_store: Opener, name: str) -> None:
+def test_lost_write_is_not_confirmed_by_rejoining(
+    cluster: PmxcfsCluster, open_store: Opener, path: Path, store: PmxcfsStore
+) -> None:
     """The barrier after the write succeeds, but only after the node's files were replaced."""
-    store = open_store("pve1")
     cluster.control(cut_at_rename="pve1", wait_s=MAX_WAIT_S)
     with ThreadPoolExecutor() as pool:
         lost = pool.submit(store.transact, {"a": 0}, {"a": "lost"})
-        assert becomes_true(lambda: any(cluster.path("pve1", name).glob("head.1.*")))
+        assert becomes_true(lambda: any(path.glob("head.1.*")))
         assert open_store("pve2").transact({"a": 0}, {"a": "other"}) == Committed(1)
         time.sleep(pmxcfs_worker.MIN_REJOIN_S)
         cluster.control(heal="pve1")
@@ -244,7 +249,7 @@ def run_after(monkeypatch: pytest.MonkeyPatch, directory: object, step: str, eve
 
 
 def test_lost_write_is_not_returned_by_a_read(
-    cluster: PmxcfsCluster, open_store: Opener, name: str, monkeypatch: pytest.MonkeyPatch
+    cluster: PmxcfsCluster, open_store: Opener, monkeypatch: pytest.MonkeyPatch, path: Path
 ) -> None:
     """Another process makes the write after the reader's first barrier. The node rejoins just before the second."""
 
@@ -254,22 +259,20 @@ def test_lost_write_is_not_returned_by_a_read(
         committed_revision(open_store("pve2").transact({}, {"a": "other"}))
         time.sleep(pmxcfs_worker.MIN_REJOIN_S)
 
-    with pmxcfs_worker.open_directory(str(cluster.path("pve1", name))) as directory:
+    with pmxcfs_worker.open_directory(str(path)) as directory:
         run_after(monkeypatch, directory, "pass_barrier", lose_write)
         run_after(monkeypatch, directory, "read_local", lambda: cluster.control(heal="pve1"))
         assert directory.read_latest("0.new")["head"] == directory.read_head()
 
 
-def test_head_never_refers_to_lost_content(cluster: PmxcfsCluster, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    path = cluster.path("pve1", name)
+def test_head_never_refers_to_lost_content(monkeypatch: pytest.MonkeyPatch, path: Path) -> None:
     with pmxcfs_worker.open_directory(str(path)) as directory:
         run_after(monkeypatch, directory, "write", lambda: os.truncate(path / "documents.1.id", 0))
         assert directory.commit("0.new", "1.id", "content") == {"done": False}
         assert directory.read_head() == "0.new"
 
 
-def test_unconfirmed_head_causes_no_removal(cluster: PmxcfsCluster, name: str) -> None:
-    path = cluster.path("pve1", name)
+def test_unconfirmed_head_causes_no_removal(path: Path) -> None:
     (path / "head.0.new").rename(path / "head.1.unconfirmed")
     with pmxcfs_worker.open_directory(str(path)) as directory:
         assert directory.commit("0.new", "1.id", "content") == {"done": False}
@@ -281,9 +284,8 @@ def test_unconfirmed_head_causes_no_removal(cluster: PmxcfsCluster, name: str) -
 
 @pytest.mark.parametrize("end", [PmxcfsCluster.kill, PmxcfsCluster.stop])
 def test_pmxcfs_restarts_while_a_store_is_open(
-    cluster: PmxcfsCluster, open_store: Opener, end: Callable[[PmxcfsCluster, str], None]
+    cluster: PmxcfsCluster, end: Callable[[PmxcfsCluster, str], None], store: PmxcfsStore
 ) -> None:
-    store = open_store("pve1")
     assert store.transact({}, {"a": 1}) == Committed(1)
     assert becomes_true(lambda: store.has_changed(0, ("a",)))
     end(cluster, "pve1")
@@ -300,7 +302,7 @@ def skip_recovery(directory: Path) -> None:
 
 
 def read_after_recovery(store: PmxcfsStore, directory: Path) -> Snapshot:
-    store.read(("",))
+    store.read(ALL)
     skip_recovery(directory)
     return read_snapshot(store, "")
 
@@ -312,7 +314,7 @@ def test_stopping_and_starting_all_in_order_does_not_fork(
     for step, node in product((cluster.stop, cluster.start), NODES):
         step(node)
         for writer in cluster.servers:
-            stores[writer].read(("",))
+            stores[writer].read(ALL)
             skip_recovery(cluster.path(writer, name))
             if isinstance(answer := stores[writer].transact({}, {"a": writer}), Committed):
                 revisions.append(answer.revision)
@@ -321,14 +323,14 @@ def test_stopping_and_starting_all_in_order_does_not_fork(
 
 @pytest.mark.parametrize("is_cut_off", [False, True], ids=["stopped", "cut_off"])
 def test_lone_process_neither_takes_nor_renews_a_lock(
-    cluster: PmxcfsCluster, open_store: Opener, name: str, *, is_cut_off: bool
+    *, cluster: PmxcfsCluster, open_store: Opener, is_cut_off: bool, path: Path
 ) -> None:
     """The others start while the lone node is away, so they would not see the change."""
     lone = open_store("pve3")
     assert lone.transact({}, {"lock": "old"}) == Committed(1)
     cluster.stop("pve1", "pve2")
     version = cluster.read_version("pve3")
-    for answer in (lone.transact({"lock": 1}, {"lock": "new"}), lone.read(("",))):
+    for answer in (lone.transact({"lock": 1}, {"lock": "new"}), lone.read(ALL)):
         assert "pmxcfs is stopped or unreachable on pve1, pve2" in unavailable_reason(answer)
     with pytest.raises(StoreError, match="no majority"):
         PmxcfsStore.create(cluster.path("pve3", "lone"), MAX_WAIT_S)
@@ -338,7 +340,7 @@ def test_lone_process_neither_takes_nor_renews_a_lock(
     else:
         cluster.stop("pve3")
     cluster.start("pve1", "pve2")
-    assert read_after_recovery(open_store("pve1"), cluster.path("pve1", name))["lock"] == Document("old", 1)
+    assert read_after_recovery(open_store("pve1"), path)["lock"] == Document("old", 1)
 
 
 def test_commit_does_not_count_if_the_others_stop_during_it(cluster: PmxcfsCluster, open_store: Opener) -> None:
@@ -352,7 +354,7 @@ def test_commit_does_not_count_if_the_others_stop_during_it(cluster: PmxcfsClust
 
 
 @pytest.fixture
-def witnesses(cluster: PmxcfsCluster, open_store: Opener, name: str) -> list[PmxcfsStore]:
+def witnesses(cluster: PmxcfsCluster, open_store: Opener, path: Path) -> list[PmxcfsStore]:
     """The stores that committed the revisions 1 and 2, before pve3 returned with a higher version and undid both."""
     cluster.stop("pve1", "pve2")
     for _ in range(100):
@@ -360,11 +362,11 @@ def witnesses(cluster: PmxcfsCluster, open_store: Opener, name: str) -> list[Pmx
     cluster.stop("pve3")
     cluster.start("pve1", "pve2")
     stores = [open_store("pve1"), open_store("pve2")]
-    read_after_recovery(stores[0], cluster.path("pve1", name))
+    read_after_recovery(stores[0], path)
     for store, key in zip(stores, "ab", strict=True):
         committed_revision(store.transact({}, {key: "kept"}))
     cluster.start("pve3")
-    assert [head.name for head in cluster.path("pve1", name).glob("head.*")] == ["head.0.new"]
+    assert [head.name for head in path.glob("head.*")] == ["head.0.new"]
     return stores
 
 
@@ -391,11 +393,10 @@ def test_process_that_missed_the_recovery_stops_using_the_store(
         for key in keys:
             committed_revision(other.transact({}, {key: "other"}))
         with pytest.raises(StoreError, match="has lost confirmed writes"):
-            witness.read(("",))
+            witness.read(ALL)
 
 
-def test_restarts_one_at_a_time_need_no_recovery(cluster: PmxcfsCluster, open_store: Opener) -> None:
-    store = open_store("pve1")
+def test_restarts_one_at_a_time_need_no_recovery(cluster: PmxcfsCluster, store: PmxcfsStore) -> None:
     for node in NODES:
         cluster.stop(node)
         cluster.start(node)
@@ -407,7 +408,7 @@ def test_restarts_one_at_a_time_need_no_recovery(cluster: PmxcfsCluster, open_st
 
 def test_unanswered_write_is_ended(cluster: PmxcfsCluster, open_store: Opener) -> None:
     store = open_store("pve1", 1.0)
-    retry_until_answered(lambda: store.read(("",)))
+    retry_until_answered(lambda: store.read(ALL))
     cluster.control(hang="pve1")
     assert "no answer from pmxcfs" in unavailable_reason(store.transact({}, {"a": 1}))
     assert becomes_true(lambda: isinstance(store.transact({}, {"a": 2}), Committed))
@@ -416,25 +417,25 @@ def test_unanswered_write_is_ended(cluster: PmxcfsCluster, open_store: Opener) -
 def test_stopped_pmxcfs_is_unavailable_in_time(cluster: PmxcfsCluster, open_store: Opener) -> None:
     store = open_store("pve1", 1.0)
     committed_revision(open_store("pve2").transact({}, {"a": 1}))
-    assert becomes_true(lambda: store.has_changed(0, ("",)))
+    assert becomes_true(lambda: store.has_changed(0, ALL))
     cluster.control(stop="pve1")
-    for call in (lambda: store.read(("",)), lambda: store.transact({}, {"a": 2}), lambda: store.transact({}, {})):
+    for call in (lambda: store.read(ALL), lambda: store.transact({}, {"a": 2}), lambda: store.transact({}, {})):
         began_s = time.monotonic()
         unavailable_reason(call())
         assert time.monotonic() - began_s < 1.0 + SLACK_S
     began_s = time.monotonic()
     for _ in range(20):
-        store.has_changed(0, ("",))
+        store.has_changed(0, ALL)
     assert time.monotonic() - began_s < SLACK_S, "has_changed must not wait"
     cluster.control(resume="pve1")
-    assert becomes_true(lambda: isinstance(store.read(("",)), Snapshot))
+    assert becomes_true(lambda: isinstance(store.read(ALL), Snapshot))
 
 
-def test_store_can_be_closed_while_pmxcfs_is_stopped(cluster: PmxcfsCluster, name: str) -> None:
-    store = PmxcfsStore(cluster.path("pve1", name), 0.5)
-    store.has_changed(0, ("",))
+def test_store_can_be_closed_while_pmxcfs_is_stopped(cluster: PmxcfsCluster, path: Path) -> None:
+    store = PmxcfsStore(path, 0.5)
+    store.has_changed(0, ALL)
     cluster.control(stop="pve1")
-    unavailable_reason(store.read(("",)))
+    unavailable_reason(store.read(ALL))
     began_s = time.monotonic()
     store.close()
     assert time.monotonic() - began_s < 5
@@ -444,20 +445,14 @@ def test_store_can_be_closed_while_pmxcfs_is_stopped(cluster: PmxcfsCluster, nam
 def test_threads_wait_for_each_other_within_the_timeout(cluster: PmxcfsCluster, open_store: Opener) -> None:
     store = open_store("pve1", 1.0)
     cluster.control(stop="pve1")
-    took_s: list[float] = []
 
-    def call() -> None:
+    def time_call_s(_: int) -> float:
         began_s = time.monotonic()
-        unavailable_reason(store.read(("",)))
-        took_s.append(time.monotonic() - began_s)
+        unavailable_reason(store.read(ALL))
+        return time.monotonic() - began_s
 
-    threads = [threading.Thread(target=call) for _ in range(3)]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
-    assert len(took_s) == 3
-    assert max(took_s) < 1.0 + SLACK_S
+    with ThreadPoolExecutor() as pool:
+        assert max(pool.map(time_call_s, range(3))) < 1.0 + SLACK_S
 
 
 # ----------------------------------------------------------------------------------------- what an operator must fix
@@ -465,10 +460,10 @@ def test_threads_wait_for_each_other_within_the_timeout(cluster: PmxcfsCluster, 
 
 def required_action(store: PmxcfsStore) -> str:
     with pytest.raises(StoreError) as error:
-        retry_until_answered(lambda: store.read(("",)))
+        retry_until_answered(lambda: store.read(ALL))
     with pytest.raises(StoreError):
         store.transact({}, {"a": 1})
-    assert not store.has_changed(0, ("",))
+    assert not store.has_changed(0, ALL)
     assert "\n" not in str(error.value)
     return str(error.value)
 
@@ -487,11 +482,11 @@ def test_nothing_is_written_if_pmxcfs_is_not_mounted(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("states", [("active", "inactive"), ("inactive", "activating"), ("unclear", "inactive"), ()])
 def test_store_is_refused_while_proxmox_ha_runs_here(
-    cluster: PmxcfsCluster, open_store: Opener, name: str, states: tuple[str, ...]
+    cluster: PmxcfsCluster, open_store: Opener, states: tuple[str, ...], path: Path
 ) -> None:
     cluster.set_unit_states(*states)
     assert "systemctl disable --now pve-ha-lrm.service pve-ha-crm.service" in required_action(open_store("pve1"))
-    assert [file.name for file in cluster.path("pve1", name).glob("head.*")] == ["head.0.new"]
+    assert [file.name for file in path.glob("head.*")] == ["head.0.new"]
 
 
 def test_store_is_refused_while_proxmox_ha_runs_elsewhere(cluster: PmxcfsCluster, open_store: Opener) -> None:
@@ -503,11 +498,10 @@ def test_store_is_refused_while_proxmox_ha_runs_elsewhere(cluster: PmxcfsCluster
 
 def test_missing_systemctl_is_an_error(open_store: Opener, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
-    unavailable_reason(open_store("pve1").read(("",)))
+    unavailable_reason(open_store("pve1").read(ALL))
 
 
-def test_too_large_documents_are_refused(open_store: Opener) -> None:
-    store = open_store("pve1")
+def test_too_large_documents_are_refused(store: PmxcfsStore) -> None:
     committed_revision(store.transact({}, {"a": 1}))
     with pytest.raises(StoreError, match="exceed the file size limit of pmxcfs"):
         store.transact({}, {"a": "x" * 1_100_000})
@@ -527,64 +521,52 @@ def test_too_large_documents_are_refused(open_store: Opener) -> None:
     ],
 )
 def test_damaged_store_is_refused_until_it_is_repaired(
-    cluster: PmxcfsCluster,
-    open_store: Opener,
-    name: str,
-    tmp_path: Path,
-    *,
-    spoil: Callable[[Path], object],
-    message: str,
+    open_store: Opener, tmp_path: Path, spoil: Callable[[Path], object], message: str, path: Path
 ) -> None:
-    spoil(directory := cluster.path("pve1", name))
+    spoil(path)
     action = required_action(open_store("pve1"))
     assert message in action
     assert "hacore cluster repair" in action
-    assert PmxcfsStore.repair(directory, tmp_path / "copy.zip", MAX_WAIT_S) == 0
-    assert read_after_recovery(open_store("pve1"), directory) == Snapshot({}, 0)
+    assert PmxcfsStore.repair(path, tmp_path / "copy.zip", MAX_WAIT_S) == 0
+    assert read_after_recovery(open_store("pve1"), path) == Snapshot({}, 0)
 
 
 def test_repair_keeps_the_newest_head_and_a_copy_of_the_others(
-    cluster: PmxcfsCluster, open_store: Opener, name: str, tmp_path: Path
+    cluster: PmxcfsCluster, open_store: Opener, tmp_path: Path, path: Path, store: PmxcfsStore
 ) -> None:
     """A backup is copied over the directory. The command leaves an intact store alone, and needs all nodes."""
-    directory, store = cluster.path("pve1", name), open_store("pve1")
-    (tmp_path / "hacore.toml").write_text(f'node = "pve1"\n[store]\nengine = "pmxcfs"\npath = "{directory}"\n')
+    (tmp_path / "hacore.toml").write_text(f'node = "pve1"\n[store]\nengine = "pmxcfs"\npath = "{path}"\n')
     repair = partial(CliRunner().invoke, main, ["-C", str(tmp_path), "cluster", "repair"])
-    backup = {path.name: path.read_text() for path in directory.glob("*.0.new")}
+    backup = {file.name: file.read_text() for file in path.glob("*.0.new")}
     assert store.transact({}, {"lock": "taken"}) == Committed(1)
     assert repair().output == "the store is not damaged\n"
     for file, text in backup.items():
-        (directory / file).write_text(text)
+        (path / file).write_text(text)
     cluster.stop("pve3")
     assert "--off pve3" in repair().output
     assert cluster.start("pve3")
     assert "kept revision 1" in repair().output
-    assert read_after_recovery(open_store("pve1"), directory)["lock"] == Document("taken", 1)
+    assert read_after_recovery(open_store("pve1"), path)["lock"] == Document("taken", 1)
     with ZipFile(next(tmp_path.rglob("damaged-*.zip"))) as copy:
         assert "head.0.new" in copy.namelist()
 
 
-def test_running_process_restores_what_a_repair_cannot_find(
-    cluster: PmxcfsCluster, open_store: Opener, name: str, tmp_path: Path
-) -> None:
+def test_running_process_restores_what_a_repair_cannot_find(open_store: Opener, tmp_path: Path, path: Path) -> None:
     """The lock was only in the name of the lost head. No other process may see it free."""
-    directory, owner, other = cluster.path("pve1", name), open_store("pve2"), open_store("pve1")
+    owner, other = open_store("pve2"), open_store("pve1")
     assert owner.transact({}, {"lock": "taken"}) == Committed(1)
-    os.utime(directory)
-    next(directory.glob("head.*")).unlink()
-    assert PmxcfsStore.repair(directory, tmp_path / "copy.zip", MAX_WAIT_S) == 0
+    os.utime(path)
+    next(path.glob("head.*")).unlink()
+    assert PmxcfsStore.repair(path, tmp_path / "copy.zip", MAX_WAIT_S) == 0
     assert "wait" in unavailable_reason(other.transact({"lock": 0}, {"lock": "stolen"}))
-    owner.read(("",))
-    assert read_after_recovery(other, directory)["lock"] == Document("taken", 1)
+    owner.read(ALL)
+    assert read_after_recovery(other, path)["lock"] == Document("taken", 1)
 
 
 def test_concurrent_creates_make_one_store(cluster: PmxcfsCluster) -> None:
     paths = [cluster.path(node, "made") for node in ("pve1", "pve2", "pve3")]
-    threads = [threading.Thread(target=PmxcfsStore.create, args=(path, MAX_WAIT_S)) for path in paths]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(PmxcfsStore.create, paths, repeat(MAX_WAIT_S)))
     expected = ["barrier", "documents.0.new", "head.0.new", "history"]
     expected += [f"member.{node}.{server.pid}" for node, server in cluster.servers.items()]
     assert becomes_true(lambda: {file.name for file in paths[0].iterdir()} == set(expected))
@@ -597,8 +579,7 @@ def test_concurrent_creates_make_one_store(cluster: PmxcfsCluster) -> None:
 # ------------------------------------------------------------------------------------------------------- changed
 
 
-def test_forgotten_removals_count_as_changed(open_store: Opener) -> None:
-    store = open_store("pve1")
+def test_forgotten_removals_count_as_changed(store: PmxcfsStore) -> None:
     passing = {f"passing/{number}": 1 for number in range(REMOVALS_KEPT + 1)}
     committed_revision(store.transact({}, {"kept": 1, **passing}))
     half = dict.fromkeys(list(passing)[:2])
@@ -609,9 +590,8 @@ def test_forgotten_removals_count_as_changed(open_store: Opener) -> None:
     assert store.has_changed(1, ("kept",)), "unknown counts as changed"
 
 
-def test_killed_watch_worker_is_replaced(open_store: Opener, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_killed_watch_worker_is_replaced(monkeypatch: pytest.MonkeyPatch, store: PmxcfsStore) -> None:
     monkeypatch.setattr(pmxcfs, "RESTART_DELAY_S", 0.1)
-    store = open_store("pve1")
     committed_revision(store.transact({}, {"a": 1}))
     assert becomes_true(lambda: store.has_changed(0, ("a",)))
     assert store._watch._worker

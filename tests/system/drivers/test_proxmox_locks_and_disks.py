@@ -13,18 +13,13 @@ from hacore.core.errors import RefusedError
 from hacore.core.operations.driver import MoveFailedError, ServiceError
 from hacore.core.protocol.requests import Busy
 from hacore.proxmox import guests
-from tests.system.drivers.test_proxmox_resource import EACH_SID, TOOLS, FakeProxmox, proxmox_cluster
+from tests.system.drivers.test_proxmox_resource import EACH_SID, TOOLS, FakeProxmox, pve
 
-__all__ = ["proxmox_cluster"]
+__all__ = ["pve"]
 
 VM, CT = "vm:100", "ct:101"
 DISK = "local-zfs:vm-100-disk-0"
 ABORT, REMOVE = True, False
-
-
-@pytest.fixture
-def pve(proxmox_cluster: FakeProxmox) -> FakeProxmox:
-    return proxmox_cluster
 
 
 @pytest.mark.parametrize(("sid", "state"), [(VM, "running"), (VM, "prelaunch"), (CT, "stopped")])
@@ -32,73 +27,73 @@ def test_backup_makes_only_its_current_guest_busy(pve: FakeProxmox, sid: str, st
     other = VM if sid == CT else CT
     with pve.run_backup(sid, state):
         busy = Busy("backup", is_paused=state != "running")
-        assert [pve.resource(it).find_lock(it, {}, ()) for it in (sid, other)] == [busy, None]
+        assert [pve.guest(it).find_lock(()) for it in (sid, other)] == [busy, None]
         pve.config(sid).write_text("cores: 2\n")  # the backup has not started the guest again yet
-        assert pve.resource(sid).find_lock(sid, {}, ()) == busy
-    assert pve.resource(sid).find_lock(sid, {}, ()) is None
+        assert pve.guest(sid).find_lock(()) == busy
+    assert pve.guest(sid).find_lock(()) is None
 
 
 @pytest.mark.parametrize(("kind", "operation"), [("qmreboot", "reboot"), ("qmigrate", "migration"), ("vncproxy", None)])
 def test_task_without_a_lock(pve: FakeProxmox, kind: str, operation: str | None) -> None:
     with pve.run_task(kind, "100"), pve.run_task("qmsnapshot", "1000"):
-        busy = pve.resource(VM).find_lock(VM, {}, ())
+        busy = pve.guest().find_lock(())
     assert (busy and busy.operation) == operation
 
 
 @pytest.mark.parametrize(("lock", "advice"), [("backup", "run `qm unlock 100` on pve1"), ("suspended", "resume it")])
 def test_lock_without_a_task_names_the_way_out(pve: FakeProxmox, lock: str, advice: str) -> None:
     pve.config(VM).write_text(f"lock: {lock}\n")
-    busy = pve.resource(VM).find_lock(VM, {}, ())
+    busy = pve.guest().find_lock(())
     assert busy
     assert (busy.is_in_progress, advice in busy.advice) == (False, True)
 
 
 def test_stop_does_not_power_off_a_guest_whose_backup_has_just_begun(pve: FakeProxmox) -> None:
     with pve.run_backup(VM, "running"), pytest.raises(ServiceError, match="not powered off during its backup"):
-        pve.resource(VM).stop(VM, {}, 5)
+        pve.guest().stop(5)
     assert pve.calls("stop") == []
 
 
 @EACH_SID
 def test_guest_with_an_abandoned_lock_is_shut_down_cleanly(pve: FakeProxmox, sid: str) -> None:
-    pve.resource(sid).start(sid, {})
+    pve.guest(sid).start()
     pve.config(sid).write_text("lock: snapshot\n")
-    pve.resource(sid).stop(sid, {}, 5)
+    pve.guest(sid).stop(5)
     assert (pve.state(sid), pve.calls("stop")) == ("stopped", [])
 
 
 def test_aborted_backup_cleans_up(pve: FakeProxmox) -> None:
-    resource = pve.resource(CT)
-    resource.start(CT, {})
+    guest = pve.guest(CT)
+    guest.start()
     with pve.run_backup(CT, "stopped"):
-        resource.unlock(CT, {}, ABORT)
-        assert (resource.find_lock(CT, {}, ()), pve.state(CT)) == (None, "running")
+        guest.unlock(ABORT)
+        assert (guest.find_lock(()), pve.state(CT)) == (None, "running")
 
 
 def test_removal_of_a_lock_leaves_a_backup_that_has_just_begun(pve: FakeProxmox) -> None:
     with pve.run_backup(VM, "running") as task:
         with pytest.raises(ServiceError, match="not known to be stale"):
-            pve.resource(VM).unlock(VM, {}, REMOVE)
+            pve.guest().unlock(REMOVE)
         assert task.poll() is None
 
 
 def test_abort_leaves_the_lock_of_a_hibernation_that_has_just_ended(pve: FakeProxmox) -> None:
     pve.config(VM).write_text("lock: suspended\n")
-    pve.resource(VM).unlock(VM, {}, ABORT)
+    pve.guest().unlock(ABORT)
     assert pve.config(VM).read_text() == "lock: suspended\n"
 
 
 def test_abort_kills_a_task_that_does_not_end(pve: FakeProxmox, monkeypatch: pytest.MonkeyPatch) -> None:
     with pve.run_task("qmrollback", "100", "trap '' TERM; echo; read line") as task:
         monkeypatch.setattr(guests, "ABORT_WAIT_S", 0.2)
-        pve.resource(VM).unlock(VM, {}, ABORT)
+        pve.guest().unlock(ABORT)
         assert task.wait() == -signal.SIGKILL
 
 
 def test_kill_ends_the_backup_that_would_start_the_guest_again(pve: FakeProxmox) -> None:
-    pve.resource(CT).start(CT, {})
+    pve.guest(CT).start()
     with pve.run_backup(CT, "stopped") as task:
-        pve.resource(CT).kill(CT, {})
+        pve.guest(CT).kill()
         assert task.poll() == -signal.SIGKILL
     assert pve.state(CT) == "stopped"
 
@@ -116,14 +111,14 @@ def test_stale_lock_is_removed_on_the_fenced_node(pve: FakeProxmox, offline: str
     pve.config(VM).write_text("cores: 2\nlock: backup\n\n[old]\nlock: snapshot\n")
     pve.set_local_node("pve2")
     pve.write_members(offline=offline)
-    resource = pve.resource(VM)
-    assert [bool(resource.find_lock(VM, {}, [node])) for node in ("pve1", "pve3")] == [True, False]
+    guest = pve.guest()
+    assert [bool(guest.find_lock([node])) for node in ("pve1", "pve3")] == [True, False]
     with pytest.raises(ServiceError, match="it is locked on pve1"):
-        resource.claim(VM, {}, ["pve1"])
-    resource.unlock(VM, {}, REMOVE)
+        guest.claim(["pve1"])
+    guest.unlock(REMOVE)
     assert pve.config(VM).read_text() == "cores: 2\n\n[old]\nlock: snapshot\n"
-    resource.claim(VM, {}, ["pve1"])
-    resource.start(VM, {})
+    guest.claim(["pve1"])
+    guest.start()
 
 
 @pytest.mark.parametrize(
@@ -133,11 +128,11 @@ def test_lock_of_a_later_backup_or_of_a_restore_stays(pve: FakeProxmox, lock: st
     pve.config(VM).write_text(f"lock: {lock}\n")
     pve.answer("/nodes/pve1/tasks", task)
     pve.set_local_node("pve2")
-    busy = pve.resource(VM).find_lock(VM, {}, ["pve1"])
+    busy = pve.guest().find_lock(["pve1"])
     assert busy
     assert busy.is_in_progress == (lock == "backup")
     with pytest.raises(ServiceError, match="not known to be stale"):
-        pve.resource(VM).unlock(VM, {}, REMOVE)
+        pve.guest().unlock(REMOVE)
 
 
 @pytest.mark.parametrize(
@@ -151,14 +146,14 @@ def test_lock_of_a_later_backup_or_of_a_restore_stays(pve: FakeProxmox, lock: st
 )
 def test_local_disks_are_found(pve: FakeProxmox, settings: str, *, is_local: bool) -> None:
     pve.config(VM).write_text(f"{settings}\n")
-    assert bool(pve.resource(VM).check_recovery(VM, {})) == is_local
+    assert bool(pve.guest().check_recovery()) == is_local
     pve.set_local_node("pve2")
-    assert pve.resource(VM).read_registration(VM, {}, ["pve1"]).is_left_behind != is_local
+    assert pve.guest().read_registration(["pve1"]).is_left_behind != is_local
 
 
 def test_bind_mount_cannot_be_moved(pve: FakeProxmox) -> None:
     pve.config(CT).write_text("mp0: /srv/data,mp=/data\n")
-    assert re.search(r"/srv/data cannot be moved.*shared=1", pve.resource(CT).read_registration(CT, {}, ()).obstacle)
+    assert re.search(r"/srv/data cannot be moved.*shared=1", pve.guest(CT).read_registration(()).obstacle)
 
 
 @EACH_SID
@@ -167,10 +162,10 @@ def test_refused_migration_is_a_definite_failure_unless_it_leaves_a_lock(pve: Fa
     pve.config(sid).write_text(local_disk)
     pve.write("migrate.does", "exit 255")
     with pytest.raises(MoveFailedError, match=f"{TOOLS[sid]} migrate"):
-        pve.resource(sid).migrate(sid, {}, "pve2")
+        pve.guest(sid).migrate("pve2")
     pve.config(sid).write_text(f"{local_disk}lock: migrate\n")
     with pytest.raises(ServiceError) as raised:
-        pve.resource(sid).migrate(sid, {}, "pve2")
+        pve.guest(sid).migrate("pve2")
     assert not isinstance(raised.value, MoveFailedError)
 
 
@@ -196,7 +191,7 @@ def test_replica_is_used_only_on_request_and_only_if_the_disks_are_away(
     pve.write_members(offline=str(case["offline"]))
     problem = ""
     try:
-        pve.resource(VM).claim(VM, {"recover_from_replica": case["accepts_loss"]}, ["pve1"])
+        pve.guest(recover_from_replica=case["accepts_loss"]).claim(["pve1"])
     except ServiceError as error:
         problem = str(error)
     assert refusal in problem

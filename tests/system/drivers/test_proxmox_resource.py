@@ -8,6 +8,8 @@ import subprocess
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager
+from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -87,11 +89,23 @@ EACH_SID = pytest.mark.parametrize("sid", ["vm:100", "ct:101"])
 TOOLS = {"vm:100": "qm", "ct:101": "pct"}
 
 
+@dataclass
+class Guest:
+    """The methods of ServiceCalls on the local node, without their first two arguments."""
+
+    pve: "FakeProxmox"
+    sid: str
+    config: dict[str, Any]
+
+    def __getattr__(self, method: str) -> Any:
+        return partial(getattr(ServiceCalls(self.pve.directory, self.pve.local_node), method), self.sid, self.config)
+
+
 class FakeProxmox:
     """A cluster of three nodes, and the programs on the local one."""
 
     def __init__(self, directory: Path) -> None:
-        self.directory = directory
+        self.directory, self.pve = directory, directory / "pve"
         self.cgroups: set[str] = set()
         for node in ("pve1", "pve2", "pve3"):
             for place in ("qemu-server", "lxc"):
@@ -106,10 +120,6 @@ class FakeProxmox:
         for number, place in ((100, "qemu-server"), (101, "lxc")):
             self.write(f"pve/nodes/pve1/{place}/{number}.conf", "cores: 2\n")
             self.write(f"state.{number}", "stopped\n")
-
-    @property
-    def pve(self) -> Path:
-        return self.directory / "pve"
 
     def write(self, name: str, content: str) -> Path:
         path = self.directory / name
@@ -146,13 +156,14 @@ class FakeProxmox:
         self.write("here", node)
 
     def write_members(self, *, quorate: int = 1, offline: str = "") -> None:
-        names = sorted(path.name for path in (self.pve / "nodes").iterdir())
-        nodes = {node: {"id": 1, "online": int(node != offline), "ip": "192.0.2.1"} for node in names}
+        nodes = {
+            it.name: {"id": 1, "online": int(it.name != offline), "ip": "192.0.2.1"} for it in self.pve.glob("nodes/*")
+        }
         content = {"nodename": self.local_node, "cluster": {"name": "c", "quorate": quorate}, "nodelist": nodes}
         self.write("pve/.members", json.dumps(content))
 
-    def resource(self, sid: str) -> ServiceCalls:
-        return ServiceCalls(self.directory, self.local_node)
+    def guest(self, sid: str = "vm:100", **config: object) -> Guest:
+        return Guest(self, sid, config)
 
     def state(self, sid: str) -> str:
         return (self.directory / f"state.{sid[3:]}").read_text().strip()
@@ -168,7 +179,7 @@ class FakeProxmox:
 
 
 @pytest.fixture
-def proxmox_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeProxmox:
+def pve(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeProxmox:
     made = FakeProxmox(tmp_path)
     monkeypatch.setattr(guests, "PVE_ROOT", made.pve)
     monkeypatch.setattr(guests, "BACKUP_LOG_DIR", str(tmp_path / "log"))
@@ -194,49 +205,47 @@ def proxmox_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeProx
 
 
 @EACH_SID
-def test_start_probe_stop(proxmox_cluster: FakeProxmox, sid: str) -> None:
-    resource = proxmox_cluster.resource(sid)
+def test_start_probe_stop(pve: FakeProxmox, sid: str) -> None:
+    guest = pve.guest(sid)
     validate(sid, {})
-    assert not resource.probe(sid, {})
-    resource.start(sid, {})
-    resource.start(sid, {})
-    assert resource.probe(sid, {})
-    resource.stop(sid, {}, 30)
-    resource.stop(sid, {}, 30)
-    assert not resource.probe(sid, {})
-    assert proxmox_cluster.calls() == [f"{TOOLS[sid]} start {sid[3:]}", f"{TOOLS[sid]} shutdown {sid[3:]} --timeout 30"]
+    assert not guest.probe()
+    guest.start()
+    guest.start()
+    assert guest.probe()
+    guest.stop(30)
+    guest.stop(30)
+    assert not guest.probe()
+    assert pve.calls() == [f"{TOOLS[sid]} start {sid[3:]}", f"{TOOLS[sid]} shutdown {sid[3:]} --timeout 30"]
 
 
 @EACH_SID
 @pytest.mark.parametrize("state", ["running", "paused", "suspended", "prelaunch", "unknown", "whatever"])
-def test_any_state_but_stopped_runs(proxmox_cluster: FakeProxmox, sid: str, state: str) -> None:
-    proxmox_cluster.write(f"state.{sid[3:]}", state)
-    assert proxmox_cluster.resource(sid).probe(sid, {})
+def test_any_state_but_stopped_runs(pve: FakeProxmox, sid: str, state: str) -> None:
+    pve.write(f"state.{sid[3:]}", state)
+    assert pve.guest(sid).probe()
 
 
 @pytest.mark.parametrize(("sid", "group"), [("vm:100", "/qemu.slice/100.scope"), ("ct:101", "/lxc/101")])
 @pytest.mark.parametrize("here", ["pve1", "pve2"])
-def test_guest_with_processes_runs_despite_its_status(
-    proxmox_cluster: FakeProxmox, sid: str, group: str, here: str
-) -> None:
+def test_guest_with_processes_runs_despite_its_status(pve: FakeProxmox, sid: str, group: str, here: str) -> None:
     """On pve1 the processes have survived a stop; on pve2 they arrive by live migration, before the configuration."""
-    proxmox_cluster.set_local_node(here)
-    resource = proxmox_cluster.resource(sid)
-    assert not resource.probe(sid, {})
-    proxmox_cluster.cgroups.add(group)
-    assert resource.probe(sid, {})
+    pve.set_local_node(here)
+    guest = pve.guest(sid)
+    assert not guest.probe()
+    pve.cgroups.add(group)
+    assert guest.probe()
 
 
 @pytest.mark.parametrize(
     "words", [("perl", "/usr/sbin/qm", "start", "100"), ("task UPID:pve1:1:2:3:qmstart:100:root:",)]
 )
-def test_guest_being_started_counts_as_running(proxmox_cluster: FakeProxmox, words: tuple[str, ...]) -> None:
-    waiting = proxmox_cluster.write("waiting", "sleep 1000; true")
+def test_guest_being_started_counts_as_running(pve: FakeProxmox, words: tuple[str, ...]) -> None:
+    waiting = pve.write("waiting", "sleep 1000; true")
     words = (words[0], "-c", f". {waiting}", *words[1:])
     with subprocess.Popen(words, executable="/bin/sh", start_new_session=True) as child:
         try:
-            assert proxmox_cluster.resource("vm:100").probe("vm:100", {})
-            assert not proxmox_cluster.resource("ct:101").probe("ct:101", {})
+            assert pve.guest().probe()
+            assert not pve.guest("ct:101").probe()
         finally:
             os.killpg(child.pid, signal.SIGKILL)
 
@@ -249,7 +258,7 @@ def test_guest_being_started_counts_as_running(proxmox_cluster: FakeProxmox, wor
     ids=["another user", "set-user-ID program", "root"],
 )
 def test_process_of_another_user_does_not_pass_for_a_start(
-    proxmox_cluster: FakeProxmox, open_path: Path, words: tuple[str, ...], user: int, mode: int, *, passes: bool
+    pve: FakeProxmox, open_path: Path, words: tuple[str, ...], user: int, mode: int, *, passes: bool
 ) -> None:
     """Nor does sudo, which any user can run with these arguments: it waits for a password as root."""
     program = Path(shutil.copy("/usr/bin/yes", open_path))
@@ -260,42 +269,40 @@ def test_process_of_another_user_does_not_pass_for_a_start(
         try:
             assert process.stdout
             process.stdout.read(1)  # Popen returns before the kernel has set the command line
-            assert proxmox_cluster.resource("vm:100").probe("vm:100", {}) is passes
+            assert pve.guest().probe() is passes
         finally:
             process.kill()
 
 
 @EACH_SID
-def test_guest_that_does_not_shut_down_is_powered_off(proxmox_cluster: FakeProxmox, sid: str) -> None:
-    resource = proxmox_cluster.resource(sid)
-    resource.start(sid, {})
-    proxmox_cluster.write("shutdown.does", "echo 'VM is locked (backup)' >&2; exit 255")
-    resource.stop(sid, {"stop_timeout_s": 1}, None)
-    assert not resource.probe(sid, {})
-    assert proxmox_cluster.calls("stop") == [f"{TOOLS[sid]} stop {sid[3:]} --skiplock 1"]
+def test_guest_that_does_not_shut_down_is_powered_off(pve: FakeProxmox, sid: str) -> None:
+    guest = pve.guest(sid)
+    guest.start()
+    pve.write("shutdown.does", "echo 'VM is locked (backup)' >&2; exit 255")
+    pve.guest(sid, stop_timeout_s=1).stop(None)
+    assert not guest.probe()
+    assert pve.calls("stop") == [f"{TOOLS[sid]} stop {sid[3:]} --skiplock 1"]
 
 
-def test_zero_timeout_skips_the_shutdown(proxmox_cluster: FakeProxmox) -> None:
-    resource = proxmox_cluster.resource("vm:100")
-    resource.start("vm:100", {})
-    resource.stop("vm:100", {}, 0)
-    assert proxmox_cluster.calls("shutdown", "stop") == ["qm stop 100 --skiplock 1"]
+def test_zero_timeout_skips_the_shutdown(pve: FakeProxmox) -> None:
+    guest = pve.guest()
+    guest.start()
+    guest.stop(0)
+    assert pve.calls("shutdown", "stop") == ["qm stop 100 --skiplock 1"]
 
 
-def test_guest_that_survives_its_stop_is_reported(
-    proxmox_cluster: FakeProxmox, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_guest_that_survives_its_stop_is_reported(pve: FakeProxmox, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(guests, "KILL_WAIT_S", 0.5)
-    proxmox_cluster.cgroups.add("/qemu.slice/100.scope")
+    pve.cgroups.add("/qemu.slice/100.scope")
     with pytest.raises(ServiceError, match="qm has stopped it, but it still runs"):
-        proxmox_cluster.resource("vm:100").stop("vm:100", {}, 0)
+        pve.guest().stop(0)
 
 
 @pytest.fixture
-def quick_proxmox(proxmox_cluster: FakeProxmox, monkeypatch: pytest.MonkeyPatch) -> FakeProxmox:
+def quick_proxmox(pve: FakeProxmox, monkeypatch: pytest.MonkeyPatch) -> FakeProxmox:
     monkeypatch.setattr(guests, "CALL_TIMEOUT_S", 1.0)
     monkeypatch.setattr(guests, "KILL_WAIT_S", 1.0)
-    return proxmox_cluster
+    return pve
 
 
 @pytest.mark.parametrize("hangs", ["status", "config", "start"])
@@ -303,24 +310,24 @@ def test_hanging_start_times_out(quick_proxmox: FakeProxmox, hangs: str) -> None
     quick_proxmox.write(f"{hangs}.does", "exec sleep 1000")
     began_s = time.monotonic()
     with pytest.raises(ServiceError, match=f"^vm:100: 'qm {hangs} 100' timed out after 1 s$"):
-        quick_proxmox.resource("vm:100").start("vm:100", {"start_timeout_s": 1})
+        quick_proxmox.guest(start_timeout_s=1).start()
     assert time.monotonic() - began_s < 10
 
 
 def test_hanging_stop_times_out(quick_proxmox: FakeProxmox) -> None:
-    resource = quick_proxmox.resource("vm:100")
-    resource.start("vm:100", {})
+    guest = quick_proxmox.guest()
+    guest.start()
     quick_proxmox.write("stop.does", "exec sleep 1000")
     with pytest.raises(ServiceError, match=r"^vm:100: 'qm stop 100 --skiplock 1' timed out after 1 s$"):
-        resource.stop("vm:100", {}, 0)
+        guest.stop(0)
 
 
 def test_hanging_shutdown_is_followed_by_a_forced_stop(quick_proxmox: FakeProxmox) -> None:
-    resource = quick_proxmox.resource("vm:100")
-    resource.start("vm:100", {})
+    guest = quick_proxmox.guest()
+    guest.start()
     quick_proxmox.write("shutdown.does", "exec sleep 1000")
-    resource.stop("vm:100", {}, 1)
-    assert not resource.probe("vm:100", {})
+    guest.stop(1)
+    assert not guest.probe()
     assert quick_proxmox.calls("stop") == ["qm stop 100 --skiplock 1"]
 
 
@@ -353,92 +360,81 @@ def status_script(script: str) -> Callable[[FakeProxmox], object]:
         (status_script("echo status: stopped; kill -9 $$"), "qm status: "),
     ],
 )
-def test_unclear_state_is_an_error(
-    proxmox_cluster: FakeProxmox, spoil: Callable[[FakeProxmox], object], why: str
-) -> None:
-    spoil(proxmox_cluster)
-    resource = proxmox_cluster.resource("vm:100")
-    for unclear in (
-        lambda: resource.probe("vm:100", {}),
-        lambda: resource.start("vm:100", {}),
-        lambda: resource.stop("vm:100", {}, 0),
-    ):
+def test_unclear_state_is_an_error(pve: FakeProxmox, spoil: Callable[[FakeProxmox], object], why: str) -> None:
+    spoil(pve)
+    guest = pve.guest()
+    for unclear in (guest.probe, guest.start, lambda: guest.stop(0)):
         with pytest.raises(ServiceError, match=f"^vm:100: {why}"):
             unclear()
-    assert not (proxmox_cluster.directory / "calls").exists() or proxmox_cluster.calls() == []
+    assert not (pve.directory / "calls").exists() or pve.calls() == []
 
 
 # -------------------------------------------------------------------------------------------- from node to node
 
 
 @EACH_SID
-def test_configuration_is_moved_from_a_fenced_node(proxmox_cluster: FakeProxmox, sid: str) -> None:
-    proxmox_cluster.write(f"state.{sid[3:]}", "stopped\n")
-    proxmox_cluster.set_local_node("pve2")
-    proxmox_cluster.write_members(offline="pve1")
-    resource = proxmox_cluster.resource(sid)
-    assert not resource.probe(sid, {})
-    resource.claim(sid, {}, ["pve1"])
-    assert proxmox_cluster.nodes_with(sid) == ["pve2"]
-    resource.start(sid, {})
-    assert resource.probe(sid, {})
+def test_configuration_is_moved_from_a_fenced_node(pve: FakeProxmox, sid: str) -> None:
+    pve.set_local_node("pve2")
+    pve.write_members(offline="pve1")
+    guest = pve.guest(sid)
+    assert not guest.probe()
+    guest.claim(["pve1"])
+    assert pve.nodes_with(sid) == ["pve2"]
+    guest.start()
+    assert guest.probe()
 
 
 @EACH_SID
-def test_configuration_is_moved_from_an_online_node_if_stopped(proxmox_cluster: FakeProxmox, sid: str) -> None:
-    proxmox_cluster.set_local_node("pve2")
-    proxmox_cluster.resource(sid).claim(sid, {}, ["pve1"])
-    assert proxmox_cluster.nodes_with(sid) == ["pve2"]
+def test_configuration_is_moved_from_an_online_node_if_stopped(pve: FakeProxmox, sid: str) -> None:
+    pve.set_local_node("pve2")
+    pve.guest(sid).claim(["pve1"])
+    assert pve.nodes_with(sid) == ["pve2"]
     kind = "qemu" if sid == "vm:100" else "lxc"
-    assert proxmox_cluster.calls("get") == [
-        f"pvesh get /nodes/pve1/{kind}/{sid[3:]}/status/current --output-format json"
-    ]
+    assert pve.calls("get") == [f"pvesh get /nodes/pve1/{kind}/{sid[3:]}/status/current --output-format json"]
 
 
 @EACH_SID
-def test_guest_that_runs_elsewhere_is_not_moved(proxmox_cluster: FakeProxmox, sid: str) -> None:
-    proxmox_cluster.write(f"state.{sid[3:]}", "running\n")
-    proxmox_cluster.set_local_node("pve2")
-    resource = proxmox_cluster.resource(sid)
-    assert not resource.probe(sid, {})
+def test_guest_that_runs_elsewhere_is_not_moved(pve: FakeProxmox, sid: str) -> None:
+    pve.write(f"state.{sid[3:]}", "running\n")
+    pve.set_local_node("pve2")
+    guest = pve.guest(sid)
+    assert not guest.probe()
     with pytest.raises(ServiceError, match="pve1 has its configuration, and it may run there"):
-        resource.claim(sid, {}, ["pve1"])
-    assert proxmox_cluster.nodes_with(sid) == ["pve1"]
+        guest.claim(["pve1"])
+    assert pve.nodes_with(sid) == ["pve1"]
 
 
-def test_no_configuration_is_moved_without_quorum(proxmox_cluster: FakeProxmox) -> None:
-    proxmox_cluster.set_local_node("pve2")
-    proxmox_cluster.write_members(quorate=0, offline="pve1")
+def test_no_configuration_is_moved_without_quorum(pve: FakeProxmox) -> None:
+    pve.set_local_node("pve2")
+    pve.write_members(quorate=0, offline="pve1")
     with pytest.raises(ServiceError, match="has no quorum"):
-        proxmox_cluster.resource("vm:100").claim("vm:100", {}, ["pve1"])
-    proxmox_cluster.write("pve/.members", "{")
+        pve.guest().claim(["pve1"])
+    pve.write("pve/.members", "{")
     with pytest.raises(ServiceError, match="did not print a JSON object"):
-        proxmox_cluster.resource("vm:100").claim("vm:100", {}, ["pve1"])
-    assert proxmox_cluster.nodes_with("vm:100") == ["pve1"]
+        pve.guest().claim(["pve1"])
+    assert pve.nodes_with("vm:100") == ["pve1"]
 
 
-def test_unknown_guest_is_reported(proxmox_cluster: FakeProxmox) -> None:
-    resource = proxmox_cluster.resource("vm:999")
-    assert not resource.probe("vm:999", {})
+def test_unknown_guest_is_reported(pve: FakeProxmox) -> None:
+    guest = pve.guest("vm:999")
+    assert not guest.probe()
     with pytest.raises(ServiceError, match="no node has a guest with this id"):
-        resource.claim("vm:999", {}, ["pve1"])
+        guest.claim(["pve1"])
 
 
 @pytest.mark.parametrize("offline", ["", "pve1"])
 @EACH_SID
-def test_configuration_stays_on_a_node_that_has_not_released_it(
-    proxmox_cluster: FakeProxmox, offline: str, sid: str
-) -> None:
-    proxmox_cluster.set_local_node("pve2")
-    proxmox_cluster.write_members(offline=offline)
-    driver = proxmox_cluster.resource(sid)
+def test_configuration_stays_on_a_node_that_has_not_released_it(pve: FakeProxmox, offline: str, sid: str) -> None:
+    pve.set_local_node("pve2")
+    pve.write_members(offline=offline)
+    guest = pve.guest(sid)
     with pytest.raises(ServiceError):
-        driver.start(sid, {})
+        guest.start()
     with pytest.raises(ServiceError, match="pve1 has its configuration"):
-        driver.claim(sid, {}, ["pve3"])
-    ties = [driver.read_registration(sid, {}, [node]) for node in ("pve3", "pve1")]
+        guest.claim(["pve3"])
+    ties = [guest.read_registration([node]) for node in ("pve3", "pve1")]
     assert ties == [NodeTies("pve1"), NodeTies(is_left_behind=True)]
-    assert proxmox_cluster.nodes_with(sid) == ["pve1"]
+    assert pve.nodes_with(sid) == ["pve1"]
 
 
 def test_guest_is_no_member_of_a_group() -> None:
@@ -447,46 +443,44 @@ def test_guest_is_no_member_of_a_group() -> None:
 
 
 @EACH_SID
-def test_stopped_guest_takes_its_configuration_along(proxmox_cluster: FakeProxmox, sid: str) -> None:
-    driver = proxmox_cluster.resource(sid)
-    assert driver.read_registration(sid, {}, ()).has_local_data
-    proxmox_cluster.write_members(offline="pve2")
+def test_stopped_guest_takes_its_configuration_along(pve: FakeProxmox, sid: str) -> None:
+    guest = pve.guest(sid)
+    assert guest.read_registration(()).has_local_data
+    pve.write_members(offline="pve2")
     with pytest.raises(MoveFailedError, match="pve2 is offline"):
-        driver.migrate(sid, {}, "pve2")
-    assert driver.migrate(sid, {}, "pve3")
-    assert (proxmox_cluster.nodes_with(sid), proxmox_cluster.calls()) == (["pve3"], [])
+        guest.migrate("pve2")
+    assert guest.migrate("pve3")
+    assert (pve.nodes_with(sid), pve.calls()) == (["pve3"], [])
 
 
-def test_stopped_guest_that_runs_needs_a_reset(proxmox_cluster: FakeProxmox) -> None:
-    host = LocalHost(proxmox_cluster.directory, "pve1")
+def test_stopped_guest_that_runs_needs_a_reset(pve: FakeProxmox) -> None:
+    host = LocalHost(pve.directory, "pve1")
     jobs = [Job("", sid, "request_stop", {}) for sid in ("vm:100", "ct:101", "proc:web", "group:shop")]
     assert explain_outside_starts(host, jobs) == []
-    proxmox_cluster.cgroups.add("/qemu.slice/100.scope")
+    pve.cgroups.add("/qemu.slice/100.scope")
     assert explain_outside_starts(host, jobs) == ["vm:100 was started without hacore"]
 
 
-def test_arriving_guest_is_no_second_copy(proxmox_cluster: FakeProxmox) -> None:
-    proxmox_cluster.set_local_node("pve2")
-    proxmox_cluster.cgroups.add("/qemu.slice/100.scope")
-    assert not proxmox_cluster.resource("vm:100").probe_copy("vm:100", {})
+def test_arriving_guest_is_no_second_copy(pve: FakeProxmox) -> None:
+    pve.set_local_node("pve2")
+    pve.cgroups.add("/qemu.slice/100.scope")
+    assert not pve.guest().probe_copy()
 
 
-def test_virtual_machine_migrates_online(proxmox_cluster: FakeProxmox) -> None:
-    resource = proxmox_cluster.resource("vm:100")
-    resource.start("vm:100", {})
-    assert resource.migrate("vm:100", {}, "pve3")
-    assert proxmox_cluster.calls("migrate", "stop", "shutdown") == [
-        "qm migrate 100 pve3 --online 1 --with-local-disks 1"
-    ]
-    assert not resource.probe("vm:100", {})
+def test_virtual_machine_migrates_online(pve: FakeProxmox) -> None:
+    guest = pve.guest()
+    guest.start()
+    assert guest.migrate("pve3")
+    assert pve.calls("migrate", "stop", "shutdown") == ["qm migrate 100 pve3 --online 1 --with-local-disks 1"]
+    assert not guest.probe()
 
 
-def test_container_is_stopped_and_moved(proxmox_cluster: FakeProxmox) -> None:
-    resource = proxmox_cluster.resource("ct:101")
-    resource.start("ct:101", {})
-    assert resource.migrate("ct:101", {}, "pve3")
-    assert proxmox_cluster.calls("migrate", "shutdown") == ["pct shutdown 101 --timeout 60"]
-    assert (proxmox_cluster.state("ct:101"), proxmox_cluster.nodes_with("ct:101")) == ("stopped", ["pve3"])
+def test_container_is_stopped_and_moved(pve: FakeProxmox) -> None:
+    guest = pve.guest("ct:101")
+    guest.start()
+    assert guest.migrate("pve3")
+    assert pve.calls("migrate", "shutdown") == ["pct shutdown 101 --timeout 60"]
+    assert (pve.state("ct:101"), pve.nodes_with("ct:101")) == ("stopped", ["pve3"])
 
 
 @pytest.mark.parametrize(
@@ -497,25 +491,25 @@ def test_container_is_stopped_and_moved(proxmox_cluster: FakeProxmox) -> None:
         ("exec sleep 1000", "timed out after 0.5 s"),
     ],
 )
-def test_failed_migration(proxmox_cluster: FakeProxmox, does: str, outcome: Any) -> None:
-    resource = proxmox_cluster.resource("vm:100")
-    resource.start("vm:100", {})
-    proxmox_cluster.write("migrate.does", does)
+def test_failed_migration(pve: FakeProxmox, does: str, outcome: Any) -> None:
+    guest = pve.guest()
+    guest.start()
+    pve.write("migrate.does", does)
     if outcome is False:
-        assert resource.migrate("vm:100", {}, "pve3") is False
+        assert guest.migrate("pve3") is False
     else:
         with pytest.raises(ServiceError, match=f"^vm:100: .*{outcome}"):
-            resource.migrate("vm:100", {"migrate_timeout_s": 0.5}, "pve3")
-    assert resource.probe("vm:100", {})
+            pve.guest(migrate_timeout_s=0.5).migrate("pve3")
+    assert guest.probe()
 
 
-def test_cancelled_migration_ends_when_its_task_has_cleaned_up(proxmox_cluster: FakeProxmox, tmp_path: Path) -> None:
+def test_cancelled_migration_ends_when_its_task_has_cleaned_up(pve: FakeProxmox, tmp_path: Path) -> None:
     sid = "vm:177"  # other tests must not find its task
-    config = proxmox_cluster.write("pve/nodes/pve1/qemu-server/177.conf", "")
-    proxmox_cluster.write("state.177", "running")
+    config = pve.write("pve/nodes/pve1/qemu-server/177.conf", "")
+    pve.write("state.177", "running")
     task = f"trap ': > {config}; exit 1' TERM; echo 'lock: migrate' > {config}; for i in $(seq 900); do sleep .1; done"
-    proxmox_cluster.write("task", task)
-    proxmox_cluster.write("migrate.does", "bash -c 'exec -a \"task UPID:pve1:1:2:3:qmigrate:177:\" sh task'; exit $?")
+    pve.write("task", task)
+    pve.write("migrate.does", "bash -c 'exec -a \"task UPID:pve1:1:2:3:qmigrate:177:\" sh task'; exit $?")
     record = ServiceRecord("migrate", "pve1", "1", "pve3", cancellation="it hangs")
     with closing(Trace(tmp_path / "trace", "pve1", "lrm")) as trace:
         workers = Workers("pve1", tmp_path / "pve1", trace)
@@ -526,26 +520,25 @@ def test_cancelled_migration_ends_when_its_task_has_cleaned_up(proxmox_cluster: 
     assert (workers.peek_outcomes()[0].code, config.read_text()) == ("stuck", "")
 
 
-def test_guest_that_still_runs_here_has_not_migrated(proxmox_cluster: FakeProxmox) -> None:
-    resource = proxmox_cluster.resource("vm:100")
-    resource.start("vm:100", {})
-    proxmox_cluster.cgroups.add("/qemu.slice/100.scope")
-    assert resource.migrate("vm:100", {}, "pve3") is False
+def test_guest_that_still_runs_here_has_not_migrated(pve: FakeProxmox) -> None:
+    guest = pve.guest()
+    guest.start()
+    pve.cgroups.add("/qemu.slice/100.scope")
+    assert guest.migrate("pve3") is False
 
 
 # -------------------------------------------------------------------------------------------------- configuration
 
 
 @EACH_SID
-def test_guest_with_onboot_is_refused(proxmox_cluster: FakeProxmox, sid: str) -> None:
-    (config,) = proxmox_cluster.pve.glob(f"nodes/pve1/*/{sid[3:]}.conf")
-    config.write_text("cores: 2\nonboot: 1\n")
-    resource = proxmox_cluster.resource(sid)
+def test_guest_with_onboot_is_refused(pve: FakeProxmox, sid: str) -> None:
+    pve.config(sid).write_text("cores: 2\nonboot: 1\n")
+    guest = pve.guest(sid)
     with pytest.raises(
         ServiceError, match=f"Proxmox starts it when its node boots.* {TOOLS[sid]} set {sid[3:]} --onboot 0"
     ):
-        resource.start(sid, {})
-    assert not resource.probe(sid, {})
+        guest.start()
+    assert not guest.probe()
 
 
 @pytest.mark.parametrize("sid", ["vm:web", "vm:99", "vm:0100", "ct:1e3", "ct:-1", "vm:٣٣٣"])
@@ -561,16 +554,16 @@ def test_unknown_settings_are_refused() -> None:
         validate("vm:100", {"migrate_timeout_s": "long"})
 
 
-def test_kill_powers_a_guest_off_but_is_not_verified_during_a_migration(proxmox_cluster: FakeProxmox) -> None:
-    resource = proxmox_cluster.resource("vm:100")
-    resource.start("vm:100", {})
+def test_kill_powers_a_guest_off_but_is_not_verified_during_a_migration(pve: FakeProxmox) -> None:
+    guest = pve.guest()
+    guest.start()
     with (
         subprocess.Popen(["task UPID:pve1:1:2:3:qmigrate:100:root:"], executable="cat", stdin=subprocess.PIPE),
         pytest.raises(ServiceError, match="its migration is still in progress"),
     ):
-        resource.kill("vm:100", {})
-    resource.kill("vm:100", {})
-    assert proxmox_cluster.calls() == ["qm start 100", "qm stop 100 --skiplock 1"]
+        guest.kill()
+    guest.kill()
+    assert pve.calls() == ["qm start 100", "qm stop 100 --skiplock 1"]
 
 
 @pytest.mark.parametrize(
@@ -582,8 +575,8 @@ def test_kill_powers_a_guest_off_but_is_not_verified_during_a_migration(proxmox_
     ],
 )
 def test_size_is_that_of_the_current_configuration(
-    proxmox_cluster: FakeProxmox, file: str, text: str, size: tuple[int, int]
+    pve: FakeProxmox, file: str, text: str, size: tuple[int, int]
 ) -> None:
     sid = "ct:101" if "lxc" in file else "vm:100"
-    proxmox_cluster.write(f"pve/nodes/pve1/{file}", text)
-    assert proxmox_cluster.resource(sid).read_details(sid, {}).size == size
+    pve.write(f"pve/nodes/pve1/{file}", text)
+    assert pve.guest(sid).read_details().size == size

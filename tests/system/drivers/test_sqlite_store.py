@@ -7,13 +7,14 @@ import shutil
 import sqlite3
 import tempfile
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from hacore.core.protocol.requests import Committed, Document, Unavailable
-from hacore.linux.tasks import map_in_parallel
 from hacore.node.stores import Store, StoreError
 from hacore_lab.local import sqlite
 from hacore_lab.local.sqlite import SqliteStore
@@ -53,28 +54,18 @@ def write_sql(path: Path, script: str) -> None:
         db.executescript(script)
 
 
-def make_directory(path: Path) -> None:
+def replace_file(make: Callable[[Path], object], path: Path) -> None:
     path.unlink()
-    path.mkdir()
-
-
-def make_fifo(path: Path) -> None:
-    path.unlink()
-    os.mkfifo(path)
-
-
-def make_foreign(path: Path) -> None:
-    path.unlink()
-    write_sql(path, "CREATE TABLE documents (key, value, revision)")
+    make(path)
 
 
 BAD_FILES: dict[str, tuple[Callable[[Path], object], str]] = {
     "missing": (Path.unlink, "run `hacore cluster create`"),
-    "directory": (make_directory, "not a file"),
-    "fifo": (make_fifo, "not a file"),
+    "directory": (partial(replace_file, Path.mkdir), "not a file"),
+    "fifo": (partial(replace_file, os.mkfifo), "not a file"),
     "empty": (lambda path: os.truncate(path, 0), "not a hacore store"),
     "text": (lambda path: path.write_text("hello\n" * 2000), "not a hacore store"),
-    "foreign": (make_foreign, "not a hacore store"),
+    "foreign": (lambda path: write_sql(path, "PRAGMA application_id = 0"), "not a hacore store"),
     "older": (lambda path: write_sql(path, "PRAGMA user_version = 0"), "version 0"),
     "newer": (lambda path: write_sql(path, "PRAGMA user_version = 2"), "version 2"),
     "no table": (lambda path: write_sql(path, "DROP TABLE state"), "damaged"),
@@ -163,16 +154,9 @@ def test_replaced_store_is_no_longer_used(path: Path, store: Store) -> None:
 
 def test_concurrent_creates_make_one_store(tmp_path: Path) -> None:
     path = tmp_path / "store"
-
-    def create(_: int) -> str:
-        try:
-            SqliteStore.create(path)
-        except StoreError as error:
-            return "refused" if "exists" in str(error) else str(error)
-        return "made"
-
-    outcomes = map_in_parallel(create, range(4))
-    assert sorted(outcomes) == ["made", "refused", "refused", "refused"]
+    with ThreadPoolExecutor() as pool:
+        errors = [future.exception() for future in [pool.submit(SqliteStore.create, path) for _ in range(4)]]
+    assert [isinstance(error, StoreError) and "exists" in str(error) for error in errors if error] == [True] * 3
     assert list(tmp_path.iterdir()) == [path]
     SqliteStore(path, MAX_WAIT_S).close()
 

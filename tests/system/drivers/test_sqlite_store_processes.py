@@ -94,9 +94,7 @@ def store(path: Path) -> Iterator[Store]:
 
 
 def spawn(program: str, path: Path, name: str) -> subprocess.Popen[bytes]:
-    environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[3])}
-    command = [sys.executable, "-c", CHILD + program, str(path), name]
-    return subprocess.Popen(command, stdout=subprocess.PIPE, env=environment)
+    return subprocess.Popen([sys.executable, "-c", CHILD + program, path, name], stdout=subprocess.PIPE)
 
 
 @contextmanager

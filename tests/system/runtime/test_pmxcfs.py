@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from hacore.node.config.directory import read_settings, timing_of
-from hacore.node.config.machine import CONFIG_NAME
 from hacore_lab.local.emulated_cluster import NODE_VARIABLE
 from hacore_lab.trace_check.checker import check
 from tests.support.clusters.process_cluster import (
@@ -22,23 +21,23 @@ from tests.support.clusters.process_cluster import (
 )
 from tests.support.needs import needs_fuse
 from tests.support.pmxcfs.pmxcfs_cluster import pmxcfs_cluster
+from tests.support.waiting import wait_for
 
 
 @pytest.mark.slow
 @needs_fuse
 def test_service_is_started_relocated_and_recovered(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     directory = tmp_path / "cluster"
-    directory.mkdir()
+
+    def read_status() -> str:
+        return " ".join(run_hacore(directory, "status").stdout.split())
 
     def until(words: str) -> None:
-        until_s = time.monotonic() + 2 * MAX_WAIT_S
-        while words not in " ".join((output := run_hacore(directory, "status").stdout).split()):
-            assert time.monotonic() < until_s, output
-            time.sleep(0.5)
+        wait_for(words, lambda: words in read_status(), 2 * MAX_WAIT_S, interval_s=0.5, describe=read_status)
 
     with pmxcfs_cluster(tmp_path) as pmxcfs:
         pmxcfs.set_environment(monkeypatch.setenv)
-        (directory / CONFIG_NAME).write_text(f'[store]\nengine = "pmxcfs"\npath = "{pmxcfs.path("pve1")}"\n')
+        pmxcfs.configure_store(directory)
         up = ("local", "up", "--boot", "600", "--set", "round_s=2", "--set", "hardware_s=1", "--set", "offline_s=8")
         site = subprocess.Popen(hacore_command(directory, *up, "--set", "election_s=0"), cwd=ROOT)
         try:
@@ -76,12 +75,11 @@ pmxcfs._spawn = lambda mode, path, *pipes: spawn(mode, str(path).replace("/pve1"
 def test_no_service_runs_twice_after_pmxcfs_ran_alone(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, end: str
 ) -> None:
-    (tmp_path / "cluster").mkdir()
     (tmp_path / "sitecustomize.py").write_text(OWN_MOUNT_SCRIPT)
     with pmxcfs_cluster(tmp_path) as pmxcfs:
         pmxcfs.set_environment(monkeypatch.setenv)
         monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=":")
-        (tmp_path / "cluster" / CONFIG_NAME).write_text(f'[store]\nengine = "pmxcfs"\npath = "{pmxcfs.path("pve1")}"\n')
+        pmxcfs.configure_store(tmp_path / "cluster")
         timing = {"round_s": 2, "hardware_s": 1, "offline_s": 8, "election_s": 0, "isolation_s": 10}
         with closing(ProcessCluster(tmp_path, timing=timing)) as cluster:
             cluster.settle()

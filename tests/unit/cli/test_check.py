@@ -15,14 +15,20 @@ from hacore.core.protocol.catalog import TABLES, export
 EARLY_ACTIVE = Path(__file__).parents[3] / "docs" / "examples" / "early_active.py"
 
 
+def check(exit_code: int, *options: object) -> str:
+    """Return the output of a quick check, which must end with this exit code."""
+    answer = CliRunner().invoke(main, ["protocol", "check", "--quick", *map(str, options)])
+    assert answer.exit_code == exit_code, answer.output
+    return answer.output
+
+
 @pytest.mark.thorough
 def test_first_counterexample_is_explained_and_ends_the_check() -> None:
     """The example of docs/verification.md."""
     children = set(multiprocessing.active_children())
     tables = EARLY_ACTIVE.with_name("no_fencing.py")
-    answer = CliRunner().invoke(main, ["protocol", "check", "--quick", "--tables", str(tables)])
-    assert answer.exit_code == 12, answer.output
-    text = " ".join(answer.output.split())
+    answer = check(12, "--tables", tables)
+    text = " ".join(answer.split())
     for part in (
         "Node 0 is alive, but its heartbeat is late, so the master considers it lost.",
         "CHANGED: the guard of service.fence.fenced is NODE_LOST instead of FENCED",
@@ -37,10 +43,9 @@ def test_first_counterexample_is_explained_and_ends_the_check() -> None:
 @pytest.mark.slow
 def test_unsafe_upgrade_has_a_counterexample_with_both_versions(tmp_path: Path) -> None:
     report, page = tmp_path / "report.xml", tmp_path / "report.html"
-    options = ["--json", "--upgrade", str(EARLY_ACTIVE), "--junit", str(report), "--html", str(page)]
-    answer = CliRunner().invoke(main, ["protocol", "check", "--quick", *options])
-    assert answer.exit_code == 12, answer.output
-    output = json.loads(answer.output)
+    options = ["--json", "--upgrade", str(EARLY_ACTIVE), "--junit", report, "--html", page]
+    answer = check(12, *options)
+    output = json.loads(answer)
     assert output["about"]["this run"]["old tables"] == str(EARLY_ACTIVE)
     counterexample = next(check["violations"][0] for check in output["checks"] if check["violations"])
     assert {step["name"].rpartition(", ")[2] for step in counterexample["steps"] if step["row"]} == {"old", "new"}
@@ -52,15 +57,13 @@ def test_unsafe_upgrade_has_a_counterexample_with_both_versions(tmp_path: Path) 
 def test_upgrade_to_the_same_tables_passes(tmp_path: Path) -> None:
     old = tmp_path / "old.json"
     old.write_text(CliRunner().invoke(main, ["protocol", "tables", "--json"]).output)
-    answer = CliRunner().invoke(main, ["protocol", "check", "--quick", "--upgrade", str(old)])
-    assert answer.exit_code == 0, answer.output
+    check(0, "--upgrade", old)
 
 
 @pytest.mark.slow
 def test_quick_check_finds_a_weakened_guard(tmp_path: Path) -> None:
-    answer = CliRunner().invoke(main, ["protocol", "check", "--quick", "--json"])
-    assert answer.exit_code == 0, answer.output
-    assert json.loads(answer.output)["verdict"] == "passed"
+    answer = check(0, "--json")
+    assert json.loads(answer)["verdict"] == "passed"
 
     tables = {name: export(table) for name, table in TABLES.items()}
     rows = tables["lrm"]["rows"]
@@ -69,8 +72,7 @@ def test_quick_check_finds_a_weakened_guard(tmp_path: Path) -> None:
     leave["guard"] = {"text": "RESTART_REQUESTED & ~WORKER_RUNNING"}
     mine, junit = tmp_path / "mine.json", tmp_path / "report.xml"
     mine.write_text(json.dumps(tables))
-    answer = CliRunner().invoke(main, ["protocol", "check", "--quick", "--tables", str(mine), "--junit", str(junit)])
-    assert answer.exit_code == 12
-    assert "NodeGuarded" in answer.output
-    assert "lrm.active.exit_frozen" in answer.output
+    answer = check(12, "--tables", mine, "--junit", junit)
+    assert "NodeGuarded" in answer
+    assert "lrm.active.exit_frozen" in answer
     assert "failure" in junit.read_text()

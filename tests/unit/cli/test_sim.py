@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from click.testing import CliRunner, Result
+from click.testing import CliRunner
 
 from hacore.admin.cli import main
 from hacore.core.protocol.catalog import TABLES
@@ -22,15 +22,18 @@ from tests.simulation.daemons.weakened_variants import RECOVER_WITHOUT_FENCE
 from tests.simulation.simulator.make_scenario import write_scenario
 
 
-def run(*args: object) -> Result:
-    return CliRunner().invoke(main, ["sim", *map(str, args)])
+def run(exit_code: int, *args: object) -> str:
+    """Return the output of a command, which must end with this exit code."""
+    result = CliRunner().invoke(main, ["sim", *map(str, args)])
+    assert result.exit_code == exit_code, result.output
+    return result.output
 
 
 def test_documented_example_runs(tmp_path: Path) -> None:
     text = (Path(__file__).parents[3] / "docs" / "simulation.md").read_text()
     path = tmp_path / "failover.json"
     path.write_text(text.partition("```json\n")[2].partition("```")[0])
-    assert run("run", path).exit_code == 0
+    run(0, "run", path)
 
 
 @pytest.mark.slow
@@ -44,30 +47,27 @@ def test_scenario_with_a_failing_node_check(tmp_path: Path) -> None:
     }
     path = tmp_path / "gateway.json"
     path.write_text(json.dumps(scenario))
-    result = run("run", path)
-    assert result.exit_code == 0
-    assert "sid=vm:1 how=migrate target=n2" in result.stdout
+    output = run(0, "run", path)
+    assert "sid=vm:1 how=migrate target=n2" in output
 
 
 def test_seed_determines_the_run(tmp_path: Path) -> None:
-    first, again, other = (run("run", write_scenario(tmp_path), "--seed", seed).stdout for seed in (3, 3, 4))
+    first, again, other = (run(0, "run", write_scenario(tmp_path), "--seed", seed) for seed in (3, 3, 4))
     assert first == again != other
 
 
 def test_safety_violation_is_reported_with_the_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(TABLES, "service", RECOVER_WITHOUT_FENCE)
-    result = run("run", write_scenario(tmp_path, ("network node2 off",)))
-    assert result.exit_code == 12
-    assert "The last log lines:\n" in result.stdout
-    assert "SAFETY VIOLATION: " in result.stdout.splitlines()[-1]
+    output = run(12, "run", write_scenario(tmp_path, ("network node2 off",)))
+    assert "The last log lines:\n" in output
+    assert "SAFETY VIOLATION: " in output.splitlines()[-1]
 
 
 def test_missing_convergence_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(TABLES, "service", TABLES["service"].replace_rows({"service.started.stop": ()}))
     monkeypatch.setattr(scenario_runner, "CONVERGENCE_TIMEOUT_S", 5.0)
-    result = run("run", write_scenario(tmp_path, ("service ct:2 disabled",)))
-    assert result.exit_code == 13
-    assert "ct:2 should be disabled, is started" in result.stdout.splitlines()[-1]
+    output = run(13, "run", write_scenario(tmp_path, ("service ct:2 disabled",)))
+    assert "ct:2 should be disabled, is started" in output.splitlines()[-1]
 
 
 @pytest.mark.parametrize(
@@ -81,10 +81,9 @@ def test_missing_convergence_is_reported(tmp_path: Path, monkeypatch: pytest.Mon
     ],
 )
 def test_invalid_scenario_is_reported_in_one_line(tmp_path: Path, overrides: Any, message: str) -> None:
-    result = run("run", write_scenario(tmp_path, **overrides))
-    assert result.exit_code == 2
-    assert message in result.stderr
-    assert result.stderr.count("\n") == 1
+    output = run(2, "run", write_scenario(tmp_path, **overrides))
+    assert message in output
+    assert output.count("\n") == 1
 
 
 # ---------------------------------------------------------------------------------------------------------- faults
@@ -95,31 +94,22 @@ FAILING_SEED = 10
 
 
 def test_kinds_of_faults_can_be_selected(tmp_path: Path) -> None:
-    result = run("faults", "--kind", "hung", "--minutes", "0.5", "--trace", str(tmp_path))
-    assert result.exit_code == 0, result.stdout
+    run(0, "faults", "--kind", "hung", "--minutes", "0.5", "--trace", tmp_path)
     assert any("unhealthy" in trace.read_text() for trace in tmp_path.rglob("*.jsonl"))
 
 
-def measure_hours(*args: object) -> tuple[float, float]:
-    """Return the simulated and the idle hours of a campaign without a failure."""
-    result = run("faults", *args)
-    assert result.exit_code == 0, result.stdout
-    [(hours, idle_hours)] = re.findall(r"([\d.]+) cluster-hours simulated, ([\d.]+) of them idle", result.stdout)
-    return float(hours), float(idle_hours)
-
-
 def test_idle_time_is_reported_separately() -> None:
-    hours, idle_hours = measure_hours("--seed", "1", "--minutes", "30")
-    assert 0.4 < idle_hours < hours < 0.6
+    output = run(0, "faults", "--seed", "1", "--minutes", "30")
+    [(hours, idle_hours)] = re.findall(r"([\d.]+) cluster-hours simulated, ([\d.]+) of them idle", output)
+    assert 0.4 < float(idle_hours) < float(hours) < 0.6
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_eight_nights_with_faults() -> None:
     """Twelve hours each, always the same seeds. `make faults` runs more, and longer ones."""
-    result = run("faults", "--seeds", "8", "--minutes", "720")
-    assert result.exit_code == 0, result.stdout
-    assert "0 of 8 seeds failed; 96." in result.stdout
+    output = run(0, "faults", "--seeds", "8", "--minutes", "720")
+    assert "0 of 8 seeds failed; 96." in output
 
 
 @pytest.mark.thorough
@@ -144,11 +134,10 @@ def test_failing_seed_is_reported_with_its_log(kind: str, code: int, monkeypatch
 
     monkeypatch.setattr(FaultInjector, "start_faults", fail)
     monkeypatch.setattr(FaultInjector, "find_problem", lambda _: "injected" if kind == "liveness" else "")
-    result = run("faults", "--minutes", "0.05")
-    assert result.exit_code == code
-    assert f"seed 0: {kind}: " in result.stdout
-    assert "n1/crm#" in result.stdout
-    assert result.stdout.splitlines()[-1].startswith("1 of 1 seeds failed")
+    output = run(code, "faults", "--minutes", "0.05")
+    assert f"seed 0: {kind}: " in output
+    assert "n1/crm#" in output
+    assert output.splitlines()[-1].startswith("1 of 1 seeds failed")
 
 
 @pytest.mark.thorough
@@ -160,9 +149,8 @@ def test_shrink_finds_the_fault_that_matters(monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr(FaultInjector, "_crash_service", crash)
     monkeypatch.setattr(FaultInjector, "_before_request", lambda *_: None)
     args = ("faults", "--seeds", "1", "--seed", FAILING_SEED, "--minutes", "0.3", "--shrink")
-    result = run(*args)
-    assert result.exit_code == 12
-    lines = result.stdout.splitlines()
+    output = run(12, *args)
+    lines = output.splitlines()
     at = next(n for n, line in enumerate(lines) if line.startswith(f"seed {FAILING_SEED}: SingleOwner by 1 of "))
     assert int(lines[at].split()[6]) > 1
     assert lines[at + 1].endswith(" s  the cause")
@@ -182,12 +170,11 @@ def test_faults_find_a_changed_row(tmp_path: Path) -> None:
     path = tmp_path / "mine.py"
     path.write_text(CHANGED_TABLE_SOURCE)
     args = ("faults", "--nodes", 2, "--services", 2, "--kind", "cut", "--tables", path)
-    result = run(*args, "--seed", 2)
-    assert result.exit_code == 12
-    assert "seed 2: safety: FenceBeforeRecover: " in result.stdout
-    assert run(*args[:-2], "--seed", 2).exit_code == 0
+    output = run(12, *args, "--seed", 2)
+    assert "seed 2: safety: FenceBeforeRecover: " in output
+    run(0, *args[:-2], "--seed", 2)
     path.write_text("lrm = 1")
-    assert "contains no tables" in run(*args).stderr
+    assert "contains no tables" in run(1, *args)
 
 
 def test_most_severe_failure_determines_the_exit_code() -> None:
