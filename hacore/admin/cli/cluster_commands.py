@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import sys
 from collections import defaultdict
+from collections.abc import Iterable
 from contextlib import suppress
 from itertools import chain
 from pathlib import Path
@@ -72,7 +73,7 @@ def set_settings(directory: Path, changes: tuple[str, ...], wait_s: float | None
         click.echo("the nodes take the new timing one at a time; see `hacore status`", err=True)
 
 
-def _split_assignment(text: str, example: str) -> tuple[str, str]:
+def _split_assignment(text: str, example: str = "ip=10.0.0.11") -> tuple[str, str]:
     name, equals, value = text.partition("=")
     if not (name and equals):
         raise click.BadParameter(f"'{name}' is not NAME=VALUE, such as {example}")
@@ -128,21 +129,17 @@ def shutdown(timeout_s: float, cancel: bool) -> None:
         print_paragraph("All managed services are stopped, until the next boot or `hacore cluster shutdown --cancel`.")
 
 
-def _parse_pairs(_: click.Context, __: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
-    return dict(_split_assignment(text, "ip=10.0.0.11") for text in values)
-
-
 @click.command()
 @click.argument("node", required=False, shell_complete=complete_node)
 @click.argument("agent", required=False)
 @click.option(
-    "--set", "plain", multiple=True, metavar="NAME=VALUE", callback=_parse_pairs, help="A parameter of the agent."
+    "--set", "plain", multiple=True, metavar="NAME=VALUE", type=_split_assignment, help="A parameter of the agent."
 )
 @click.option(
     "--secret",
     multiple=True,
     metavar="NAME=FILE",
-    callback=_parse_pairs,
+    type=_split_assignment,
     help="A parameter that each node reads from FILE.",
 )
 @click.option("--remove", is_flag=True, help="Remove all devices of NODE.")
@@ -155,8 +152,8 @@ def device(
     *,
     node: str | None,
     agent: str | None,
-    plain: dict[str, str],
-    secret: dict[str, str],
+    plain: Iterable[tuple[str, str]],
+    secret: Iterable[tuple[str, str]],
     remove: bool,
     level: int | None,
     timeout_s: float,
@@ -198,8 +195,8 @@ def device(
     if not node:
         _list_devices(as_json)
     elif agent:
-        secrets = {name: Secret(file) for name, file in secret.items()}
-        added = open_cluster().add_fence_device(node, agent, {**secrets, **plain}, level=level)
+        secrets = {name: Secret(file) for name, file in secret}
+        added = open_cluster().add_fence_device(node, agent, secrets | dict(plain), level=level)
         report(added, summary=f"added {agent} for {node}; test it with `hacore node device {node}`")
     elif remove:
         devices = "the devices" if level is None else f"level {level}"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from functools import partial
 
 import click
 
@@ -41,20 +42,23 @@ def format_script(command: click.Command, shell: str) -> str:
     return script(command, {}, "hacore", "_HACORE_COMPLETE").source()
 
 
-def complete_service(ctx: click.Context, _: click.Parameter, typed: str) -> list[str]:
-    return _complete(ctx, resources_of, typed)
-
-
-def complete_node(ctx: click.Context, _: click.Parameter, typed: str) -> list[str]:
-    return _complete(ctx, members_of, typed)
-
-
-service_argument = click.argument("sid", metavar="SERVICE", shell_complete=complete_service)
-node_argument = click.argument("node", shell_complete=complete_node)
-
-
-def _complete(ctx: click.Context, list_names: Callable[[Snapshot], Iterable[str]], typed: str) -> list[str]:
+def _complete(
+    list_names: Callable[[Snapshot], Iterable[str]], ctx: click.Context, _: click.Parameter, typed: str
+) -> list[str]:
     """Return the matching names; none after any error, whose message would garble the line that is being typed."""
     with suppress(Exception), connect_store(ctx.find_root().params["directory"].expanduser()) as store:
         return sorted(name for name in list_names(read(store)) if name.startswith(typed))
     return []
+
+
+complete_service = partial(_complete, resources_of)
+complete_node = partial(_complete, members_of)
+service_argument = click.argument("sid", metavar="SERVICE", shell_complete=complete_service)
+optional_service_argument = click.argument("sid", metavar="[SERVICE]", required=False, shell_complete=complete_service)
+node_argument = click.argument("node", shell_complete=complete_node)
+subject_argument = click.argument(
+    "subject",
+    metavar="[SERVICE|NODE]",
+    default="",
+    shell_complete=partial(_complete, lambda snapshot: [*resources_of(snapshot), *members_of(snapshot)]),
+)

@@ -22,7 +22,7 @@ from hacore.admin.api.file_words import OWN_RULES, store_rule
 from hacore.admin.api.redundancy import simulate_failures
 from hacore.admin.api.write_path import Applied
 from hacore.admin.cli.api_calls import open_cluster, report, wait_option
-from hacore.admin.cli.completion import complete_service
+from hacore.admin.cli.completion import complete_service, optional_service_argument
 from hacore.admin.cli.options import (
     check_options,
     cluster_file_argument,
@@ -59,7 +59,7 @@ from hacore.node.stores.encoding import parse_json
 
 
 @click.command()
-@click.argument("sid", metavar="[SERVICE]", required=False, shell_complete=complete_service)
+@optional_service_argument
 @click.option("--secrets", is_flag=True, help="Show environment variables and passwords, too.")
 @click.option("--schema", is_flag=True, help="Print the JSON Schema of the file instead; needs no cluster.")
 @json_option

@@ -8,20 +8,13 @@ from datetime import UTC, datetime
 import click
 
 from hacore.admin.cli.api_calls import read_cluster
-from hacore.admin.cli.completion import complete_node, complete_service
+from hacore.admin.cli.completion import subject_argument
 from hacore.admin.cli.options import json_option
 from hacore.admin.cli.output import print_answer, print_warnings, wrap
 from hacore.admin.explain.wording import format_time
 from hacore.core.documents.time_units import parse_duration
 from hacore.core.errors import InvalidInputError, StoreError
 from hacore.linux.clock import time_of_day_s
-
-
-def _complete_subject(ctx: click.Context, parameter: click.Parameter, typed: str) -> list[str]:
-    return [*complete_service(ctx, parameter, typed), *complete_node(ctx, parameter, typed)]
-
-
-subject_argument = click.argument("subject", metavar="[SERVICE|NODE]", default="", shell_complete=_complete_subject)
 
 
 @click.command()
@@ -57,14 +50,12 @@ def why(subject: str, verbose: bool, as_json: bool) -> None:
     print_answer(answer, lines, as_json)
 
 
-def _parse_since(_: click.Context, __: click.Parameter, text: str | None) -> float:
-    if text is None:
-        return 0.0
+def _parse_since(text: str) -> float:
     with suppress(ValueError):
         date = datetime.fromisoformat(text.removesuffix(" UTC"))
-        return max(0.0, date.replace(tzinfo=date.tzinfo or UTC).timestamp())
+        return date.replace(tzinfo=date.tzinfo or UTC).timestamp()
     try:
-        return max(0.0, time_of_day_s() - parse_duration(text))
+        return time_of_day_s() - parse_duration(text)
     except InvalidInputError:
         raise click.BadParameter("write an age (2h) or a date (2026-12-24)") from None
 
@@ -75,7 +66,7 @@ def _parse_since(_: click.Context, __: click.Parameter, text: str | None) -> flo
     "--since",
     "since_s",
     metavar="TIME",
-    callback=_parse_since,
+    type=_parse_since,
     help="Omit earlier entries: an age such as 30min, or a date and time in UTC.",
 )
 @click.option(
@@ -83,7 +74,7 @@ def _parse_since(_: click.Context, __: click.Parameter, text: str | None) -> flo
 )
 @click.option("-v", "--verbose", is_flag=True, help="Add the protocol's steps and rows.")
 @json_option
-def history(subject: str, since_s: float, limit: int, verbose: bool, as_json: bool) -> None:
+def history(subject: str, since_s: float | None, limit: int, verbose: bool, as_json: bool) -> None:
     """List what has happened to services and nodes, and who changed what.
 
     \b
@@ -96,7 +87,7 @@ def history(subject: str, since_s: float, limit: int, verbose: bool, as_json: bo
     The history is in the store, so it is the same on every node. Times are in UTC. Passwords and environment variables
     appear as `***`.
     """
-    report = read_cluster().history(subject, since_s=since_s, limit=limit, verbose=verbose)
+    report = read_cluster().history(subject, since_s=since_s or 0.0, limit=limit, verbose=verbose)
     lines = [wrap(f"Missing: {text}.") for text in report.missing]
     if report.omitted:
         lines.append(f"Earlier entries: {report.omitted}. To list them, raise --limit.")

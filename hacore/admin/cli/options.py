@@ -20,45 +20,40 @@ from hacore.core.protocol.durations import PRESETS
 Decorator: TypeAlias = Callable[[Callable[..., Any]], Callable[..., Any]]
 
 
-class Duration(click.ParamType):  # type: ignore[type-arg] # it is not generic in click 8.1, which Debian has
-    """A duration with a unit, such as 30s. The command gets it in seconds."""
-
-    name = "duration"
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        try:
-            return parse_duration(value)
-        except InvalidInputError as problem:
-            self.fail(str(problem), param, ctx)
+def _parse_seconds(value: object) -> float:
+    try:
+        return parse_duration(value)
+    except InvalidInputError as problem:
+        raise click.BadParameter(str(problem)) from None
 
 
-_SECONDS = Duration()
 _CHECK_OPTIONS: dict[str, tuple[str, str, Any, str]] = {
     "command": ("command", "TEXT", str, "Check with a shell command, which must exit with 0."),
     "http": ("http", "URL", str, "Check with a GET request, whose status must be 200 to 399."),
     "tcp": ("tcp", "HOST:PORT", str, "Check that a connection is accepted."),
-    "interval_s": ("interval", "DURATION", _SECONDS, "Time between checks (default: {:g}s)."),
-    "timeout_s": ("timeout", "DURATION", _SECONDS, "Time after which a check fails (default: {:g}s)."),
+    "interval_s": ("interval", "DURATION", _parse_seconds, "Time between checks (default: {:g}s)."),
+    "timeout_s": ("timeout", "DURATION", _parse_seconds, "Time after which a check fails (default: {:g}s)."),
     "retries": ("retries", "N", int, "Failures in a row before hacore acts (default: {})."),
     "start_period_s": (
         "start-period",
         "DURATION",
-        _SECONDS,
+        _parse_seconds,
         "Time after a start in which failures do not count (default: {:g}s).",
     ),
 }
 """For each field of a check: its option, and the option's metavar, type and help."""
 
 
-def check_options(parameter: str, prefix: str = "", defaults: type[Check] = Check) -> Decorator:
+def check_options(parameter: str, prefix: str, defaults: type[Check] = Check) -> Decorator:
     """Add the options ``--<prefix>command`` and so on. The command gets those that were given as one argument,
     ``parameter``: a dictionary by field of :class:`Check`, or None."""
 
     def decorate(command: Callable[..., Any]) -> Callable[..., Any]:
         @wraps(command)
-        def collect(*arguments: Any, **options: Any) -> Any:
+        def collect(**options: Any) -> Any:
             given = {field: value for field in _CHECK_OPTIONS if (value := options.pop(f"check_{field}")) is not None}
-            return command(*arguments, **options, **{parameter: given or None})
+            options[parameter] = given or None
+            return command(**options)
 
         for field, (name, metavar, kind, text) in reversed(_CHECK_OPTIONS.items()):
             help_ = text.format(getattr(defaults(command="true"), field))
@@ -79,8 +74,8 @@ def needs_extra(extra: str) -> Iterator[None]:
         ) from None
 
 
-seconds_option = partial(click.option, type=_SECONDS, metavar="DURATION")
-"""Declares an option whose value is a duration."""
+seconds_option = partial(click.option, type=_parse_seconds, metavar="DURATION")
+"""Declares an option whose value is a duration with a unit, such as 30s. The command gets it in seconds."""
 FILE = click.Path(dir_okay=False, path_type=Path)
 EXISTING_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 json_option = click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")

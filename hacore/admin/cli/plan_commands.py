@@ -10,7 +10,6 @@ import signal
 import sys
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -22,9 +21,10 @@ from hacore.admin.api.redundancy import Redundancy, check_redundancy
 from hacore.admin.api.store_access import read
 from hacore.admin.api.write_path import Applied
 from hacore.admin.cli.api_calls import open_cluster, report
-from hacore.admin.cli.completion import complete_service, node_argument
+from hacore.admin.cli.completion import node_argument, optional_service_argument
 from hacore.admin.cli.options import cluster_file_argument, json_option, seconds_option, yes_option
 from hacore.admin.cli.output import format_paragraph, print_answer, progress_bar, wrap
+from hacore.admin.machine.processes import handle_signals
 from hacore.core.documents.schema import dump
 from hacore.core.manager.dry_run import Plan
 from hacore.core.protocol.requests import JSON
@@ -54,6 +54,7 @@ EFFECTS = {
     "command_refused": "The request would be refused: {reason}",
 }
 """By the new state of a service, or else by the event."""
+_ENDING_SIGNALS = signal.SIGTERM, signal.SIGHUP
 STARTED_FROM = {"new", "request_start", "request_start_balance", "stopped"}
 
 
@@ -213,7 +214,7 @@ def _describe_event(kind: str, fields: Mapping[str, Any]) -> str:
 
 
 @click.command()
-@click.argument("sid", metavar="[SERVICE]", required=False, shell_complete=complete_service)
+@optional_service_argument
 @seconds_option(
     "--timeout",
     "timeout_s",
@@ -223,8 +224,7 @@ def _describe_event(kind: str, fields: Mapping[str, Any]) -> str:
 )
 @yes_option
 @json_option
-@click.pass_context
-def drill(ctx: click.Context, sid: str | None, *, timeout_s: float, yes: bool, as_json: bool) -> None:
+def drill(sid: str | None, *, timeout_s: float, yes: bool, as_json: bool) -> None:
     """Run a service on each of its standbys in turn, and return it to its node. Each move is an outage.
 
     \b
@@ -247,11 +247,9 @@ def drill(ctx: click.Context, sid: str | None, *, timeout_s: float, yes: bool, a
     if not yes:
         subject = sid or "Every started service"
         click.confirm(f"{subject} will be restarted on each standby. Continue?", abort=True, err=True)
-    for number in (signal.SIGTERM, signal.SIGHUP):  # a move of its address may end the operator's session
-        if signal.getsignal(number) is signal.SIG_DFL:
-            signal.signal(number, _interrupt_once)
-            ctx.call_on_close(partial(signal.signal, number, signal.SIG_DFL))
-    reports = cluster.drill(sid, timeout_s=timeout_s)
+    # A move of its address may end the operator's session. Under nohup, the drill continues then.
+    with handle_signals((it for it in _ENDING_SIGNALS if signal.getsignal(it) is signal.SIG_DFL), _interrupt_once):
+        reports = cluster.drill(sid, timeout_s=timeout_s)
     has_passed = all(report.passed for report in reports)
     lines = [line for report in reports for line in _describe_drill(report)]
     if any(report.moves for report in reports):
@@ -261,9 +259,9 @@ def drill(ctx: click.Context, sid: str | None, *, timeout_s: float, yes: bool, a
     sys.exit(0 if has_passed else 1)
 
 
-def _interrupt_once(*_: object) -> None:
+def _interrupt_once(_: int) -> None:
     """Act like Ctrl-C. The end of a session sends several signals, which must not interrupt the return."""
-    for number in (signal.SIGTERM, signal.SIGHUP):
+    for number in _ENDING_SIGNALS:
         signal.signal(number, signal.SIG_IGN)
     raise KeyboardInterrupt
 

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
 
 import click
 
 from hacore.admin.cli.options import EXISTING_FILE, FILE, needs_extra, yes_option
 from hacore.admin.cli.output import confirm, print_lines, print_paragraph, print_step
-from hacore.admin.cli.setup_commands import parse_nodes, print_setup
+from hacore.admin.cli.setup_commands import parse_node, print_setup
 
 RETURN_WARNING = (
     "The old machines keep their data: if a majority of them boots without reaching a running node of this "
@@ -85,12 +86,12 @@ def backup(directory: Path, file: Path) -> None:
 @click.command()
 @click.argument("file", type=EXISTING_FILE)
 @click.option(
-    "--node", "nodes", multiple=True, callback=parse_nodes, metavar="NAME=ADDRESS", help="A new address; repeatable."
+    "--node", "nodes", multiple=True, type=parse_node, metavar="NAME=ADDRESS", help="A new address; repeatable."
 )
 @click.option("--check", is_flag=True, help="Only check the file, and show what root would run, including passwords.")
 @yes_option
 @click.pass_obj
-def restore(directory: Path, *, file: Path, nodes: list[tuple[str, str]], check: bool, yes: bool) -> None:
+def restore(directory: Path, *, file: Path, nodes: Sequence[tuple[str, str]], check: bool, yes: bool) -> None:
     """Create a new cluster from the backup FILE, with this empty machine as its first node.
 
     \b

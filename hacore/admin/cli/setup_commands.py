@@ -280,16 +280,13 @@ def print_membership(membership: Membership) -> None:
     print_paragraph(f"cluster nodes: {', '.join(membership.nodes)}")
 
 
-def parse_nodes(_: click.Context, __: click.Parameter, values: Sequence[str]) -> list[tuple[str, str]]:
-    """Return the name and address of each node; the address is "" if none is given."""
-    nodes = []
-    for text in values:
-        name, equals, address = text.partition("=")
-        try:
-            nodes.append((name, str(ip_address(address)) if equals else ""))
-        except ValueError:
-            raise click.BadParameter(f"'{address}' is not an IP address; write {name}=10.0.0.1") from None
-    return nodes
+def parse_node(text: str) -> tuple[str, str]:
+    """Return the name and the address of a node; the address is "" if none is given."""
+    name, equals, address = text.partition("=")
+    try:
+        return name, str(ip_address(address)) if equals else ""
+    except ValueError:
+        raise click.BadParameter(f"'{address}' is not an IP address; write {name}=10.0.0.1") from None
 
 
 @click.command()
@@ -298,7 +295,7 @@ def parse_nodes(_: click.Context, __: click.Parameter, values: Sequence[str]) ->
     "nodes",
     multiple=True,
     required=True,
-    callback=parse_nodes,
+    type=parse_node,
     metavar="NAME[=ADDRESS]",
     help="A node, with the IP address of its etcd member; repeat for each one.",
 )
@@ -318,7 +315,7 @@ def parse_nodes(_: click.Context, __: click.Parameter, values: Sequence[str]) ->
 def create(
     directory: Path,
     *,
-    nodes: list[tuple[str, str]],
+    nodes: Sequence[tuple[str, str]],
     witness: bool,
     pair_file: Path | None,
     timing: dict[str, Any],
@@ -385,22 +382,17 @@ HOST_NAME = re.compile(r"[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?")
 ROTATIONS = ("certificates", "new-authority", "drop-old-authority")
 
 
-def _parse_node_addresses(_: click.Context, __: click.Parameter, values: tuple[str, ...]) -> dict[str, list[str]]:
-    """Return the addresses of each node."""
-    nodes = {}
-    for text in values:
-        name, _equals, addresses = text.partition("=")
-        check_node(name)
-        nodes[name] = addresses.split(",")
-        if wrong := [address for address in nodes[name] if not _is_host(address)]:
-            raise click.BadParameter(f"'{wrong[0]}' is not an IP address or DNS name; write {name}=10.0.0.1")
-    return nodes
-
-
-def _is_host(text: str) -> bool:
-    with suppress(ValueError):
-        return bool(ip_address(text))
-    return bool(HOST_NAME.fullmatch(text))
+def _parse_node_addresses(text: str) -> tuple[str, list[str]]:
+    name, _, addresses = text.partition("=")
+    for address in addresses.split(","):
+        try:
+            ip_address(address)
+        except ValueError:
+            if not HOST_NAME.fullmatch(address):
+                raise click.BadParameter(
+                    f"'{address}' is not an IP address or DNS name; write {name}=10.0.0.1"
+                ) from None
+    return name, addresses.split(",")
 
 
 @click.command()
@@ -410,11 +402,11 @@ def _is_host(text: str) -> bool:
     "nodes",
     multiple=True,
     metavar="NAME=ADDRESS[,ADDRESS...]",
-    callback=_parse_node_addresses,
+    type=_parse_node_addresses,
     help="Make certificates and passwords for this node, with its IP addresses and DNS names; repeat for each one.",
 )
 @click.pass_obj
-def certificates(directory: Path, nodes: dict[str, list[str]], rotation: Rotation | None) -> None:
+def certificates(directory: Path, nodes: Sequence[tuple[str, list[str]]], rotation: Rotation | None) -> None:
     """Renew the certificates of all nodes, or make the first ones for an etcd that you set up yourself.
 
     \b
@@ -436,10 +428,14 @@ def certificates(directory: Path, nodes: dict[str, list[str]], rotation: Rotatio
     """
     if bool(nodes) == bool(rotation):
         raise click.UsageError("give either --rotate, or --node NAME=ADDRESS for each node")
+    for name, _ in nodes:
+        check_node(name)
     with needs_extra("tls"):
         from hacore.admin.api.setup.invitation import rotate_certificates
         from hacore.admin.machine.credentials import create_credentials
-    made = rotate_certificates(directory, rotation, print_step) if rotation else create_credentials(directory, nodes)
+    made = (
+        rotate_certificates(directory, rotation, print_step) if rotation else create_credentials(directory, dict(nodes))
+    )
     lines = [
         f"authority: {made.home}, valid until {made.authority_expiry:%Y-%m-%d}",
         "  Keep this directory secret, and back it up.",

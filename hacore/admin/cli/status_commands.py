@@ -14,15 +14,10 @@ from msgspec import to_builtins
 
 from hacore.admin.api.node_queries import ask_peers, describe_outage
 from hacore.admin.api.status_reader import StatusReader, build_status, connect_reader, diagnose_outage
+from hacore.admin.cli.completion import optional_service_argument
 from hacore.admin.cli.options import EXISTING_FILE, json_option, needs_extra, open_listener
 from hacore.admin.cli.output import format_problem, get_width, print_answer, print_json, wrap
-from hacore.admin.cli.status_text import (
-    PLUGIN_LEVELS,
-    format_outage,
-    format_service,
-    format_status,
-    judge_for_plugin,
-)
+from hacore.admin.cli.status_text import PLUGIN_LEVELS, format_outage, format_service, format_status, judge_for_plugin
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Severity, Subject
 from hacore.core.errors import HacoreError, NotFoundError
@@ -34,7 +29,7 @@ REFRESH_INTERVAL_S = 1.0
 
 
 @click.command()
-@click.argument("sid", metavar="[SERVICE]", required=False)
+@optional_service_argument
 @click.option("--watch", is_flag=True, help="Refresh every second, until Ctrl-C.")
 @click.option("--check", is_flag=True, help="Print one line, and exit as a monitoring plug-in.")
 @click.option("-v", "--verbose", is_flag=True, help="Add the protocol's states, locks and tokens.")

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from enum import Enum, StrEnum, auto
-from typing import Self
+from typing import Self, TypeAlias
 
 from msgspec import Struct
 from msgspec.structs import force_setattr
@@ -319,6 +319,9 @@ class Condition(Struct, frozen=True):
 
     def is_about(self, kind: Subject, name: str) -> bool:
         return self.code.subject is kind and self.subject == name
+
+
+Conditions: TypeAlias = Iterator[Condition]
 
 
 def refuse_failures(conditions: Iterable[Condition]) -> list[Condition]:

@@ -14,10 +14,10 @@ CONTRIBUTING.md.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection
 
 from hacore.admin.explain.cluster_view import ClusterView, InvalidDocument
-from hacore.admin.explain.codes import Condition, Severity, Subject, WarningCode
+from hacore.admin.explain.codes import Condition, Conditions, Severity, Subject, WarningCode
 from hacore.admin.explain.etcd_conditions import IF_OWN_ETCD, check_expiry, check_votes, find_etcd_conditions
 from hacore.admin.explain.node_conditions import check_leases, check_node
 from hacore.admin.explain.service_conditions import (
@@ -35,14 +35,14 @@ from hacore.core.manager.commands import is_shutdown_requested
 from hacore.core.manager.node_lifecycle import TimingChange, list_old_nodes
 
 
-def find_conditions(view: ClusterView) -> Iterator[Condition]:
+def find_conditions(view: ClusterView) -> Conditions:
     """Yield all conditions, beginning with the reason why the states are outdated."""
     yield from _check_cluster(view)
     for copy in view.second_copies:
         yield from check_second_copy(view, copy)
     for replica in view.replicas:
         yield from check_replica(replica)
-    yield from map(describe_invalid_document, view.invalid)
+    yield from map(_describe_invalid_document, view.invalid)
     for name, node in view.nodes.items():
         yield from check_node(view, name, node)
     for rule, reasons in view.rules.infeasible.items():
@@ -92,7 +92,7 @@ def drop_explained_transitions(conditions: Collection[Condition]) -> list[Condit
     return [it for it in conditions if it.code is not WarningCode.IN_TRANSITION or it.subject not in explained]
 
 
-def _check_cluster(view: ClusterView) -> Iterator[Condition]:
+def _check_cluster(view: ClusterView) -> Conditions:
     if view.outdated_machine:
         yield Condition(WarningCode.MACHINE_OUTDATED, "", *view.outdated_machine)
     elif view.local_cluster is None:
@@ -146,7 +146,7 @@ def _check_cluster(view: ClusterView) -> Iterator[Condition]:
         yield Condition(WarningCode.TIMING_CHANGE, "", progress)
 
 
-def describe_invalid_document(part: InvalidDocument) -> Condition:
+def _describe_invalid_document(part: InvalidDocument) -> Condition:
     """Return the condition for a part of a document that cannot be used."""
     entry = " ".join(map(str, part.path))
     place = f"the entry {entry} of the document" if entry else "the document"
@@ -161,7 +161,7 @@ def describe_invalid_document(part: InvalidDocument) -> Condition:
     )
 
 
-def _check_lost_machines(view: ClusterView) -> Iterator[Condition]:
+def _check_lost_machines(view: ClusterView) -> Conditions:
     reports = (LOST_MACHINES_REPORT.read(view.snapshot, node) for node in filter(view.is_online, view.nodes))
     for name, state in dict(sorted(entry for report in reports for entry in report.items())).items():
         risk = "has power, but has not rejoined; if it is cut off,"
@@ -175,7 +175,7 @@ def _check_lost_machines(view: ClusterView) -> Iterator[Condition]:
         )
 
 
-def _check_authority(view: ClusterView) -> Iterator[Condition]:
+def _check_authority(view: ClusterView) -> Conditions:
     holders = [node for node in members_of(view.snapshot) if AUTHORITY_REPORT.read(view.snapshot, node)]
     if len(holders) == 1:
         (node,) = holders

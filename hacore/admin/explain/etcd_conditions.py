@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection
 
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import Condition, WarningCode, format_age
+from hacore.admin.explain.codes import Condition, Conditions, WarningCode, format_age
 from hacore.core.documents.schema import PAIR_SIZE, members_of
 from hacore.core.documents.shape import etcd_urls_of
 from hacore.core.evidence.etcd_verdicts import (
@@ -93,7 +93,7 @@ _REPLACEMENTS = {
 _WITNESS_REPLACEMENT = f"that machine or its data is lost for good, run `{INVITE_WITNESS} --replace` on a node"
 
 
-def find_etcd_conditions(health: EtcdHealth, witnesses: Collection[str] = (), *, is_pair: bool) -> Iterator[Condition]:
+def find_etcd_conditions(health: EtcdHealth, witnesses: Collection[str] = (), *, is_pair: bool) -> Conditions:
     """Yield the conditions of etcd's members. They need no documents, so they also explain an outage of the store."""
     if health.has_space_alarm:
         yield Condition(
@@ -117,7 +117,7 @@ def find_etcd_conditions(health: EtcdHealth, witnesses: Collection[str] = (), *,
         yield _describe_absent_majority(is_pair=is_pair)
 
 
-def check_votes(view: ClusterView, health: EtcdHealth) -> Iterator[Condition]:
+def check_votes(view: ClusterView, health: EtcdHealth) -> Conditions:
     """Yield a warning if etcd cannot spare a member, and one for each machine that should have a vote and has none."""
     names, nodes = [member.name for member in health.members], members_of(view.snapshot)
     if not (names and health.is_listed_by_etcd):
@@ -200,7 +200,7 @@ def _describe_absent_majority(*, is_pair: bool) -> Condition:
     )
 
 
-def check_expiry(health: EtcdHealth, time_of_day_s: float) -> Iterator[Condition]:
+def check_expiry(health: EtcdHealth, time_of_day_s: float) -> Conditions:
     for subject, expiry_s in health.expiry_s.items():
         left_days = (expiry_s - time_of_day_s) / 86400
         if left_days < EXPIRY_WARNING_DAYS:

@@ -94,8 +94,11 @@ def _explain_absence(history: ClusterHistory, node: str, now_s: float) -> Incide
     for entry in reversed(history.find(node, "node_state")):
         if entry.new_state == "unknown" and "fence" not in entry.states and not is_echo(history, entry):
             at_s = entry.since_s or entry.at_s
-            text = f"It {entry.about.get('cause', SILENCE)} {format_moment(at_s, now_s)}."
-            return Incident(text, at_s, describe_course(history, [entry]))
+            return Incident(
+                f"It {entry.about.get('cause', SILENCE)} {format_moment(at_s, now_s)}.",
+                at_s,
+                describe_course(history, [entry]),
+            )
     return None
 
 
@@ -115,9 +118,8 @@ def explain_fencing(history: ClusterHistory, node: str, is_marked: bool, now_s: 
         return Incident(text, last.at_s, [*_describe_last_heartbeat(last), _describe_finding(last)])
     if steps:
         mark = find_mark(history, node, steps[-1].revision)
-        first = mark or steps[-1]
-        later = [it for it in resets if it.at_s > (first.since_s or first.at_s) and it != _find_reset(history, mark)]
-        if is_marked or not later:
+        first, own_reset = mark or steps[-1], mark and _find_reset(history, mark)
+        if is_marked or all(it.at_s <= (first.since_s or first.at_s) or it == own_reset for it in resets):
             return _explain_mark(history, steps[-1], mark, "Its fencing began" if is_marked else "It was fenced", now_s)
     if not resets:
         return None
@@ -166,19 +168,17 @@ def _list_own_events(history: ClusterHistory, mark: Entry) -> list[Entry]:
     return [entry for entry in history.find(mark.node, *FENCING_EVENTS) if begin_s <= entry.at_s <= end_s]
 
 
-def _find_reset(history: ClusterHistory, mark: Entry | None) -> Entry | None:
+def _find_reset(history: ClusterHistory, mark: Entry) -> Entry | None:
     """Return the reset that has ended the boot in which a node was marked; None if the node has recorded none.
 
     Its entry may be older than the last heartbeat, because the daemons run until the hardware's timeout has passed.
     """
-    if mark is None:
-        return None
     last_seen_s = mark.since_s or mark.at_s
     # The nodes of a local cluster keep their boot id, so only a start separates their boots.
     starts_s = [entry.at_s for entry in history.find(mark.node, "node_started") if entry.at_s <= last_seen_s]
     begin_s, end_s = max([last_seen_s - INCIDENT_S, *starts_s]), _find_end_s(history, mark)
     resets = (entry for entry in history.find(mark.node, RESET_EVENT) if begin_s <= entry.at_s <= end_s)
-    return next((entry for entry in resets if mark.about.get("boot") in {"", entry.about.get("boot")}), None)
+    return next((entry for entry in resets if mark.boot in {"", entry.boot}), None)
 
 
 def _list_reset_entries(history: ClusterHistory, reset: Entry) -> list[Entry]:
@@ -192,8 +192,8 @@ def _list_reset_entries(history: ClusterHistory, reset: Entry) -> list[Entry]:
 def _describe_reset(history: ClusterHistory, reset: Entry) -> list[str]:
     """Describe a reset with the kill that it has followed, and whether it is about the node's last boot."""
     texts = [describe_entry(history, entry) for entry in _list_reset_entries(history, reset)]
-    boots = {entry.about.get("boot") for entry in history.find(reset.node, "node_started") if entry.at_s > reset.at_s}
-    if len(boots - {reset.about.get("boot")}) > 1:
+    boots = {entry.boot for entry in history.find(reset.node, "node_started") if entry.at_s > reset.at_s}
+    if len(boots - {reset.boot}) > 1:
         texts.append(f"it has gone down again since, for an unknown reason; see `hacore history {reset.node}`")
     return texts
 
@@ -213,8 +213,8 @@ def _describe_fate(history: ClusterHistory, mark: Entry) -> list[str]:
     if reset := _find_reset(history, mark):
         return _describe_reset(history, reset)
     texts = [describe_entry(history, entry) for entry in _list_own_events(history, mark) if entry.event in KILL_EVENTS]
-    back, boot = _find_return(history, mark), mark.about.get("boot")
-    if boot and back and back.about.get("boot", boot) != boot:
+    back = _find_return(history, mark)
+    if mark.boot and back and back.boot not in {"", mark.boot}:
         texts.append(
             "the whole machine went down, as in a power loss: it has booted since, and has no record of a reset"
         )
@@ -284,8 +284,8 @@ def _explain_restart(course: Sequence[Entry]) -> str:
             return f"because its member {entry.about.get('member')} had failed"
         if entry.event == "changed" and "restart_version" in entry.about:
             return f"because {entry.user}@{entry.host} requested a restart"
-        if entry.states[:2] == ["started", "request_stop"] and "cause" in entry.about:
-            return f"after a stop: {entry.about['cause']}"
+        if entry.states[:2] == ["started", "request_stop"] and entry.cause:
+            return f"after a stop: {entry.cause}"
     return ""
 
 
@@ -337,7 +337,7 @@ def _explain_outage(history: ClusterHistory, node: str, now_s: float) -> Inciden
     else:
         result, missing = "had an outage", ["the end of the outage, of which there is no record"]
     events = "; ".join(describe_entry(history, entry) for entry in course if entry.event in OUTAGE_EVENTS)
-    text, steps = f"It {result} {format_moment(last.at_s, now_s)}: {events}.", describe_course(history, course)
+    steps = describe_course(history, course)
     if since_s:
         steps.append(Evidence(since_s, f"the LRM of {node} renewed its lock"))
-    return Incident(text, last.at_s, steps, missing)
+    return Incident(f"It {result} {format_moment(last.at_s, now_s)}: {events}.", last.at_s, steps, missing)

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from shlex import quote
 
 from hacore.admin.explain.cluster_view import ClusterView, NodeLock, NodeStatus
-from hacore.admin.explain.codes import OFFLINE_STATES, Condition, WarningCode, join_texts
+from hacore.admin.explain.codes import OFFLINE_STATES, Condition, Conditions, WarningCode, join_texts
 from hacore.admin.explain.vocabulary import NodeState, find_node_state
 from hacore.core.documents.node_reports import (
     DEVICES_REPORT,
@@ -38,7 +37,7 @@ _GUARDED_STATES = frozenset(row.state for row in SERVICE.rows if row.target == "
 _EFFECTS_OF_STALLS = {"lrm": "monitor services or take any over", "crm": "manage the cluster"}
 
 
-def check_node(view: ClusterView, name: str, node: NodeStatus) -> Iterator[Condition]:
+def check_node(view: ClusterView, name: str, node: NodeStatus) -> Conditions:
     for machine in node.refused_machines:
         yield Condition(
             WarningCode.MACHINE_REFUSED,
@@ -86,7 +85,7 @@ def check_node(view: ClusterView, name: str, node: NodeStatus) -> Iterator[Condi
             )
 
 
-def _check_maintenance(view: ClusterView, name: str, node: NodeStatus) -> Iterator[Condition]:
+def _check_maintenance(view: ClusterView, name: str, node: NodeStatus) -> Conditions:
     if update_of(view.snapshot).node == name:
         yield Condition(
             WarningCode.NODE_MAINTENANCE,
@@ -104,7 +103,7 @@ def _check_maintenance(view: ClusterView, name: str, node: NodeStatus) -> Iterat
         yield Condition(WarningCode.NODE_MAINTENANCE, name, f"{name} is returning to service")
 
 
-def check_mounts(snapshot: Snapshot, name: str) -> Iterator[Condition]:
+def check_mounts(snapshot: Snapshot, name: str) -> Conditions:
     """Yield a warning if the node has reported a hanging mount since its boot, and that mount is not exempt by now."""
     reported = MOUNTS_REPORT.read(snapshot, name)
     if not (reported and is_from_this_boot(snapshot, MOUNTS_REPORT.key(name), name)):
@@ -121,7 +120,7 @@ def check_mounts(snapshot: Snapshot, name: str) -> Iterator[Condition]:
         )
 
 
-def _check_defects(view: ClusterView, name: str) -> Iterator[Condition]:
+def _check_defects(view: ClusterView, name: str) -> Conditions:
     """Yield what keeps a node from working, although it may be online."""
     reason, fencing = view.manager.spared.get(name), ""
     outlook = f"{name} is not fenced, because {reason}" if reason else ""
@@ -131,9 +130,7 @@ def _check_defects(view: ClusterView, name: str) -> Iterator[Condition]:
         fencing = view.advise_fencing(name, "to recover its services elsewhere now")
     if defect := describe_defects(view.snapshot, name):
         remedy = join_texts("; ", "run `hacore doctor` there", fencing)
-        yield Condition(
-            WarningCode.NODE_DEFECTIVE, name, f"{name} cannot run services", remedy, cause=defect, outlook=outlook
-        )
+        yield Condition(WarningCode.NODE_DEFECTIVE, name, f"{name} cannot run services", remedy, defect, outlook)
     if not view.is_online(name):
         return
     if hangs and not defect:
@@ -189,7 +186,7 @@ def _describe_fencing(view: ClusterView, name: str, lock: NodeLock) -> Condition
     )
 
 
-def _check_fencing(view: ClusterView, name: str) -> Iterator[Condition]:
+def _check_fencing(view: ClusterView, name: str) -> Conditions:
     if SOFTDOG_REPORT.read(view.snapshot, name):
         yield Condition(
             WarningCode.WATCHDOG_FALLBACK,
@@ -206,7 +203,7 @@ def _check_fencing(view: ClusterView, name: str) -> Iterator[Condition]:
         )
 
 
-def check_crash_coverage(snapshot: Snapshot) -> Iterator[Condition]:
+def check_crash_coverage(snapshot: Snapshot) -> Conditions:
     """Check the devices of a pair. This is not part of the status, because many hypervisors have no better agent."""
     fencing = settings_of(snapshot).fencing if snapshot[PAIR_KEY].value else {}
     for name, levels in sorted(fencing.items()):
@@ -219,7 +216,7 @@ def check_crash_coverage(snapshot: Snapshot) -> Iterator[Condition]:
             )
 
 
-def _check_devices(view: ClusterView, name: str) -> Iterator[Condition]:
+def _check_devices(view: ClusterView, name: str) -> Conditions:
     observers: dict[str, list[str]] = {}
     for observer in filter(view.is_online, view.nodes):
         for error in filter(None, DEVICES_REPORT.read(view.snapshot, observer).get(name, ())):
@@ -241,7 +238,7 @@ def describe_failing_device(node: str, observers: str, error: str, *, is_pair: b
     )
 
 
-def check_leases(view: ClusterView) -> Iterator[Condition]:
+def check_leases(view: ClusterView) -> Conditions:
     if not any(view.extenders.values()):
         return
     for node, extenders in view.extenders.items():

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING
 
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import Condition, Subject, WarningCode
+from hacore.admin.explain.codes import Condition, Conditions, Subject, WarningCode
 from hacore.admin.explain.conditions import find_conditions
 from hacore.admin.explain.node_conditions import check_crash_coverage
 from hacore.core.documents.node_reports import list_working_levels
@@ -52,7 +52,7 @@ def find_request_warnings(
     return tuple(filter(is_relevant, find_conditions(view)))
 
 
-def warn_of_other_nodes(named: Collection[str], members: Collection[str]) -> Iterator[Condition]:
+def warn_of_other_nodes(named: Collection[str], members: Collection[str]) -> Conditions:
     """Yield a warning if a cluster file names other nodes than the cluster has."""
     if named and {*named} != {*members}:
         yield Condition(
@@ -63,19 +63,19 @@ def warn_of_other_nodes(named: Collection[str], members: Collection[str]) -> Ite
         )
 
 
-def warn_of_doubtful_starts(expected: Plan) -> Iterator[Condition]:
+def warn_of_doubtful_starts(expected: Plan) -> Conditions:
     """Yield a warning for each service whose new node has reported to lack something, such as its image."""
     return (Condition(WarningCode.START_MAY_FAIL, *entry) for entry in expected.doubtful_starts.items())
 
 
-def warn_of_stranded(expected: Plan) -> Iterator[Condition]:
+def warn_of_stranded(expected: Plan) -> Conditions:
     """Yield a warning for each service that would not leave a node in maintenance."""
     for sid, reason in expected.stranded.items():
         code = WarningCode.NO_ROOM if sid in expected.shortages else WarningCode.BLOCKS_MAINTENANCE
         yield Condition(code, sid, f"{sid} {reason}")
 
 
-def warn_of_return(expected: Plan, sid: str, node: str) -> Iterator[Condition]:
+def warn_of_return(expected: Plan, sid: str, node: str) -> Conditions:
     """Yield a warning if the service would move to the node, but not stay there."""
     arrives = any((event.fields.get("sid"), event.fields.get("target")) == (sid, node) for event in expected.events)
     if arrives and expected.nodes[sid] != node:
@@ -87,7 +87,7 @@ def warn_of_return(expected: Plan, sid: str, node: str) -> Iterator[Condition]:
         )
 
 
-def warn_of_lost_redundancy(view: ClusterView) -> Iterator[Condition]:
+def warn_of_lost_redundancy(view: ClusterView) -> Conditions:
     """Yield the warnings that a failover may be slow or impossible."""
     yield from (condition for condition in find_conditions(view) if condition.code in _LOST_REDUNDANCY)
     yield from check_crash_coverage(view.snapshot)
@@ -100,7 +100,7 @@ def explain_no_power_off(view: ClusterView, node: str) -> str:
     return f"the working fence devices of {node} cover no crash" if levels else f"{node} has no working fence device"
 
 
-def warn_of_quorum(view: ClusterView, node: str) -> Iterator[Condition]:
+def warn_of_quorum(view: ClusterView, node: str) -> Conditions:
     """Yield a warning if etcd would lose its quorum with the machine of ``node``, and no takeover would follow."""
     health, effect = view.etcd, f"without {node} nothing is recovered"
     if not (health and health.has_quorum_without(())) or health.has_quorum_without(view.list_voters_on(node)):

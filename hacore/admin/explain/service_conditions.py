@@ -3,20 +3,14 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from itertools import filterfalse
 from math import inf
 
 from msgspec.structs import replace
 
-from hacore.admin.explain.cluster_view import (
-    ClusterView,
-    ReplicaStatus,
-    SecondCopy,
-    ServiceStatus,
-    describe_failure,
-)
-from hacore.admin.explain.codes import OFFLINE_STATES, Condition, WarningCode, format_age, join_texts
+from hacore.admin.explain.cluster_view import ClusterView, ReplicaStatus, SecondCopy, ServiceStatus, describe_failure
+from hacore.admin.explain.codes import OFFLINE_STATES, Condition, Conditions, WarningCode, format_age, join_texts
 from hacore.admin.explain.vocabulary import REQUEST_WORDS, STORED_SERVICE_WORDS, find_node_state, is_stopped_for_reboot
 from hacore.core.documents.checks import FAILED, STARTING, STUCK, UNHEALTHY, UNKNOWN, UNOBSERVED, is_ready
 from hacore.core.documents.node_reports import (
@@ -34,9 +28,10 @@ from hacore.core.manager.start_order import STOPPING_STATES, describe_requiremen
 
 COPY_WARNING_S = 86400.0
 """For how long a second copy that has ended is still a warning: its starter remains, and it may have done damage."""
+_REPAIR_ADVICE = "if that lasts, repair {node}, or power it off and run `hacore node fence {node} --already-off`"
 
 
-def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
+def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:
     yield from _check_transition(view, sid, service)
     yield from _check_placement(view, sid, service)
     yield from _check_relations(view, sid, service)
@@ -57,13 +52,11 @@ def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Iterat
         failure = describe_failure(sid, f"{sid} has failed {loop.crashes} times in a row", loop.first_cause, outlook)
         yield replace(failure, code=WarningCode.CRASH_LOOP)
     yield from _check_health(sid, service)
-    if service.state == service.requested == "started":
-        yield from _check_members(sid, service)
     yield from _check_departure(view, sid, service)
     yield from _check_request(view, sid, service)
 
 
-def _check_sparing(view: ClusterView, sid: str) -> Iterator[Condition]:
+def _check_sparing(view: ClusterView, sid: str) -> Conditions:
     """Yield why a failed stop of the service does not have its node fenced, although that is configured."""
     resource, record = view.resources.get(sid), view.manager.services.get(sid)
     if not (resource and resource.fence_if_stuck and record) or record.state in {"fence", "recovery"}:
@@ -75,7 +68,7 @@ def _check_sparing(view: ClusterView, sid: str) -> Iterator[Condition]:
         yield describe_failure(sid, text, reason, remedy=view.advise_fencing(node, "to recover it now"))
 
 
-def _check_transition(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
+def _check_transition(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:
     """Yield in which state a service is that is not as requested, and why it is down or may be."""
     node, state, requested = service.node, service.state, service.requested
     if state is None or state == UNREADABLE or (state == "stopped" and requested in {"stopped", "disabled"}):
@@ -127,7 +120,7 @@ def _describe_doubt(view: ClusterView, sid: str, service: ServiceStatus, cause: 
     return Condition(WarningCode.REPORT_OUTDATED, sid, problem, remedy, cause, outlook)
 
 
-def _check_placement(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
+def _check_placement(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:
     """Yield why no node takes the service, or starts it."""
     for wait in filter(None, (service.node_check, service.replica_wait)):
         yield Condition(WarningCode.NO_SUITABLE_NODE, sid, f"{sid} waits for a suitable node", cause=wait)
@@ -159,7 +152,7 @@ def _explain_rejections(view: ClusterView, sid: str) -> str:
     return "; ".join([*reasons, *(f"{name} is {find_node_state(view, name)}" for name in absent)])
 
 
-def _check_relations(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
+def _check_relations(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:
     """Yield the stops that dependencies cause or delay, and the unwanted neighbors."""
     advice = f"to see its rules, run `hacore status {sid}`"
     if required := view.manager.dependent_stops.get(sid):
@@ -181,7 +174,7 @@ def _check_relations(view: ClusterView, sid: str, service: ServiceStatus) -> Ite
         yield Condition(WarningCode.RULE_UNMET, sid, f"{sid} {view.shared_nodes[sid]}", advice)
 
 
-def _check_state(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
+def _check_state(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:
     """Yield why the service's state keeps it from being started or moved."""
     node, state, manager = service.node, service.state, view.manager
     is_start_due = (state, service.requested) == ("stopped", "started") and not (manager.shutdown or manager.disarm)
@@ -202,13 +195,12 @@ def _check_state(view: ClusterView, sid: str, service: ServiceStatus) -> Iterato
             outlook="it is recovered after that",
         )
     elif state == "recovery" and not (service.shortage or service.node_check or service.replica_wait):
-        cause = _explain_rejections(view, sid) or "no allowed node is online"
         yield Condition(
             WarningCode.NO_SUITABLE_NODE,
             sid,
             f"{sid} cannot be recovered",
             "bring a node back, or change the rules with `hacore edit`",
-            cause=cause,
+            cause=_explain_rejections(view, sid) or "no allowed node is online",
             outlook="it starts as soon as a node can take it",
         )
     elif is_stopped_for_reboot(view, sid) or (is_start_due and node in manager.awaited_nodes):
@@ -242,7 +234,7 @@ def _is_unavailable(view: ClusterView, node: str) -> bool:
 def _advise_thaw(view: ClusterView, node: str) -> str:
     """Return what ends the freeze of a service whose LRM cannot do that; "" if it can."""
     if _is_unavailable(view, node) or view.nodes[node].lock.owner != node:
-        return f"if that lasts, repair {node}, or power it off and run `hacore node fence {node} --already-off`"
+        return _REPAIR_ADVICE.format(node=node)
     blocker = view.restart_blockers.get(node)
     return f"that restart waits, because {_describe_error(view, blocker).text}" if blocker else ""
 
@@ -253,10 +245,8 @@ def _describe_error(view: ClusterView, sid: str) -> Condition:
     cause = (service.last_failure or "").removeprefix(f"{sid}: ")
     if service.target:
         cause = join_texts("; ", "its node was changed during a live move", cause)
-    remedy, outlook = (
-        f"fix the cause, then run `hacore stop {sid}`; start it again afterwards",
-        "nothing, until you act",
-    )
+    remedy = f"fix the cause, then run `hacore stop {sid}`; start it again afterwards"
+    outlook = "nothing, until you act"
     if service.requested == "disabled" and not view.manager.services[sid].stop_tried:
         remedy, outlook = "", "the stop is tried again"
     return Condition(
@@ -290,10 +280,10 @@ def _describe_absent_node(view: ClusterView, sid: str, service: ServiceStatus) -
     )
 
 
-def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
+def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:
     """Yield the first reason why the service is not started or moved, and whether it needs a restart."""
     busy, failure, record = service.busy, view.problems.get(sid), view.manager.services.get(sid)
-    is_kept_down = service.state == "started" and busy is not None and busy.is_paused
+    is_kept_down = service.state == "started" and busy and busy.is_paused
     is_request_open = service.outcome is None or service.restart == "requested" or is_kept_down
     left_alone = f"{sid} is left alone on {service.node}"
     if elsewhere := list(_check_other_nodes(sid, service, failure)):
@@ -350,7 +340,7 @@ def _describe_delayed_return(view: ClusterView, sid: str, node: str) -> Conditio
         sid,
         f"{sid} has not returned to {node} yet",
         f"to return now, run `hacore move {sid} {node}`",
-        cause=cause,
+        cause,
         outlook=f"it returns when {node} has worked for up to {wait} without a failure",
     )
 
@@ -377,7 +367,7 @@ def _describe_held_move(view: ClusterView, sid: str, record: ServiceRecord) -> C
     )
 
 
-def _check_other_nodes(sid: str, service: ServiceStatus, failure: Condition | None) -> Iterator[Condition]:
+def _check_other_nodes(sid: str, service: ServiceStatus, failure: Condition | None) -> Conditions:
     """Yield which report of another node keeps a new service from starting, and the ``failure`` of a node's check."""
     running, failed, missing = (
         [node for node, report in service.found.items() if report == answer] for answer in ("running", "unknown", "")
@@ -394,8 +384,7 @@ def _check_other_nodes(sid: str, service: ServiceStatus, failure: Condition | No
         cause, remedy = f"it may run on {', '.join(failed)}, where the check failed", "run `hacore doctor` there"
     elif missing:
         cause = f"{', '.join(missing)} has not reported yet whether it runs there"
-        confirm = f"power it off and run `hacore node fence {missing[0]} --already-off`"
-        remedy = f"if that lasts, repair {missing[0]}, or {confirm}"
+        remedy = _REPAIR_ADVICE.format(node=missing[0])
     else:
         return
     yield Condition(WarningCode.MAY_RUN_ELSEWHERE, sid, problem, remedy, cause)
@@ -403,7 +392,8 @@ def _check_other_nodes(sid: str, service: ServiceStatus, failure: Condition | No
         yield failure
 
 
-def _check_health(sid: str, service: ServiceStatus) -> Iterator[Condition]:
+def _check_health(sid: str, service: ServiceStatus) -> Conditions:
+    """Yield the result of the health check, the members that cannot be stopped or monitored, and absent members."""
     node, cause = service.node, service.health_reason or ""
     if service.health == UNHEALTHY:
         failure = describe_failure(sid, f"{sid} fails its health check on {node}", cause, "it is restarted")
@@ -414,7 +404,7 @@ def _check_health(sid: str, service: ServiceStatus) -> Iterator[Condition]:
             sid,
             f"{sid} has a health check that cannot be run on {node}, so a hang would not be noticed",
             "fix the check with `hacore edit`",
-            cause=cause,
+            cause,
         )
     elif service.health == STARTING:
         yield Condition(
@@ -423,10 +413,8 @@ def _check_health(sid: str, service: ServiceStatus) -> Iterator[Condition]:
             f"{sid} has been started on {node}, but has not passed its health check yet",
             cause=cause,
         )
-
-
-def _check_members(sid: str, service: ServiceStatus) -> Iterator[Condition]:
-    """Yield the members that cannot be stopped or monitored, and those without which the group runs."""
+    if not service.state == service.requested == "started":
+        return
     for member in service.members:
         subject = f"{member.id} of {sid}"
         if member.problem and member.state != FAILED:
@@ -448,7 +436,7 @@ def _check_members(sid: str, service: ServiceStatus) -> Iterator[Condition]:
             )
 
 
-def _check_departure(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
+def _check_departure(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:
     """Yield a move that is being aborted or has failed recently, and the drain that waits for the service."""
     if service.state not in {"started", "error", "migrate", "relocate"}:
         return
@@ -489,7 +477,7 @@ def _check_departure(view: ClusterView, sid: str, service: ServiceStatus) -> Ite
         )
 
 
-def _check_request(view: ClusterView, sid: str, service: ServiceStatus) -> Iterator[Condition]:
+def _check_request(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:
     """Yield the advice for an operator who has just added or changed the service."""
     if absent := view.unsearched_members:
         yield Condition(
@@ -507,10 +495,10 @@ def _check_request(view: ClusterView, sid: str, service: ServiceStatus) -> Itera
         )
 
 
-def check_side_effects(view: ClusterView) -> Iterator[Condition]:
+def check_side_effects(view: ClusterView) -> Conditions:
     for sid, found in unowned_of(view.snapshot).items():
-        node, names = found.node, found.names
-        options = shlex.join(word for name in (*view.resources[sid].holds, *names) for word in ("--holds", name))
+        node, holds = found.node, [*view.resources[sid].holds, *found.names]
+        options = " ".join(f"--holds {shlex.quote(name)}" for name in holds)
         remedy = f"{found.advice}; if it belongs to {sid}, run `hacore set {sid} {options}`"
         if not view.is_online(node):
             remedy += f"; if {node} is powered off, run `hacore node fence {node} --already-off`"
@@ -523,7 +511,7 @@ def check_side_effects(view: ClusterView) -> Iterator[Condition]:
         )
 
 
-def check_prerequisites(view: ClusterView, nodes: Iterable[str]) -> Iterator[Condition]:
+def check_prerequisites(view: ClusterView, nodes: Iterable[str]) -> Conditions:
     """Yield what these nodes lack for the start of a service that they may run."""
     for node in nodes:
         for sid, lack in PREREQUISITES_REPORT.read(view.snapshot, node).items():
@@ -536,18 +524,17 @@ def check_prerequisites(view: ClusterView, nodes: Iterable[str]) -> Iterator[Con
                 )
 
 
-def check_second_copy(view: ClusterView, copy: SecondCopy) -> Iterator[Condition]:
+def check_second_copy(view: ClusterView, copy: SecondCopy) -> Conditions:
     sid, node, age_s = copy.service, copy.node, view.time_of_day_s - copy.at_s
     subject = f"{', '.join(copy.members)} in {sid}" if copy.members else sid
     name = f"a second copy of {subject}"
     if copy.state == "stuck":
-        cause = copy.problem or "the stop was interrupted"
         yield Condition(
             WarningCode.SECOND_COPY_RUNNING,
             sid,
             f"{name} runs on {node} and CANNOT BE STOPPED",
             f"stop it there now, or power {node} off",
-            cause=cause,
+            cause=copy.problem or "the stop was interrupted",
         )
     elif copy.may_run:
         yield Condition(WarningCode.SECOND_COPY_RUNNING, sid, f"{name} runs on {node}, and is being stopped")
@@ -561,7 +548,7 @@ def check_second_copy(view: ClusterView, copy: SecondCopy) -> Iterator[Condition
         )
 
 
-def check_replica(replica: ReplicaStatus) -> Iterator[Condition]:
+def check_replica(replica: ReplicaStatus) -> Conditions:
     sid, name, device = replica.service, f"the replica of {replica.name} on {replica.node}", replica.device
     if device and device.risk:
         yield Condition(WarningCode.REPLICA_UNSAFE, sid, f"{name} is unsafe", cause=device.risk)

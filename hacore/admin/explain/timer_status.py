@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from msgspec import Struct
 
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import Condition, WarningCode, format_age
+from hacore.admin.explain.codes import Condition, Conditions, WarningCode, format_age
 from hacore.core.documents.timer_records import SKIPPED, SUCCESS, UNKNOWN, TimerRun, read_timer_record
 
 
@@ -46,7 +46,7 @@ def list_timers(view: ClusterView) -> Iterator[TimerStatus]:
             yield TimerStatus(part_id, sid, record.job, state, record.last_run, running_since_s, next_run_at_s)
 
 
-def check_timers(view: ClusterView) -> Iterator[Condition]:
+def check_timers(view: ClusterView) -> Conditions:
     """Yield the timers that should run, and whose last run has not succeeded, or that have no next run."""
     for timer in list_timers(view):
         sid, run, service = timer.service, timer.last_run, view.services[timer.service]

@@ -7,7 +7,7 @@ A sentence gives the cause that was recorded, in the words of :mod:`hacore.admin
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterator
+from collections.abc import Collection
 from datetime import UTC, datetime
 
 from msgspec.structs import replace
@@ -150,7 +150,7 @@ def is_internal(history: ClusterHistory, entry: Entry) -> bool:
     if entry.event != "service_state" or entry.moved_to:
         return entry.event in INTERNAL_EVENTS
     if entry.new_state == "request_stop":
-        return entry.about.get("cause", BY_OPERATOR) == BY_OPERATOR
+        return entry.cause in {"", BY_OPERATOR}
     if entry.new_state == "freeze":
         return not _explain_decision(entry)
     return entry.new_state not in {"stopped", "error"}
@@ -174,7 +174,7 @@ def describe_step(history: ClusterHistory, entry: Entry) -> str:
     if not entry.rows:
         return describe_entry(history, entry)
     where = f" on {entry.moved_to}" if entry.moved_to else ""
-    cause = f", {entry.about['cause']}" if "cause" in entry.about else ""
+    cause = entry.cause and f", {entry.cause}"
     rows = "; ".join(" ".join([row, *facts]) for row, facts in entry.rows)
     subject = ", ".join(entry.services) or entry.node
     return f"the master on {entry.host} changed {subject} from {' to '.join(entry.states)}{where}{cause} [{rows}]"
@@ -187,7 +187,7 @@ def describe_entry(history: ClusterHistory, entry: Entry) -> str:
     if entry.user:
         return f"{entry.user}@{entry.host} {_describe_change(entry)}"
     if entry.moved_to:
-        return "; ".join(_describe_moves(history, entry))
+        return _describe_moves(history, entry)
     if entry.event == "node_state":
         return _describe_node_state(entry)
     if entry.event == "service_state":
@@ -210,7 +210,7 @@ def _describe_change(entry: Entry) -> str:
 
 def _describe_event(entry: Entry) -> str:
     about, subject = entry.about, ", ".join(entry.services)
-    if sentence := SENTENCES.get(f"{entry.event} {about.get('to')}") or SENTENCES.get(entry.event):
+    if sentence := SENTENCES.get(f"{entry.event} {entry.new_state}") or SENTENCES.get(entry.event):
         fields = {
             "subject": subject,
             "node": entry.node,
@@ -249,26 +249,27 @@ def _describe_node_state(entry: Entry) -> str:
 
 def explain_mark(mark: Entry | None) -> str:
     """Return why a node was marked for fencing, as a clause that begins with a comma; "" if the history lacks that."""
-    if mark is None or "cause" not in mark.about:
+    if not (mark and mark.cause):
         return ""
-    since = f" at {format_clock(mark.since_s)}" if mark.since_s and mark.about["cause"].endswith(SILENCE) else ""
-    return f", {mark.about['cause']}{since}"
+    if mark.since_s and mark.cause.endswith(SILENCE):
+        return f", {mark.cause} at {format_clock(mark.since_s)}"
+    return f", {mark.cause}"
 
 
 def _explain_decision(entry: Entry) -> str:
     reasons = (ROW_REASONS.get(row) or ROW_REASONS.get(row.rpartition(".")[2]) for row, _ in entry.rows)
-    return entry.about.get("cause") or next(filter(None, reasons), "")
+    return entry.cause or next(filter(None, reasons), "")
 
 
 # ----------------------------------------------------------------------------------------------- moves and fencings
 
 
-def _describe_moves(history: ClusterHistory, move: Entry) -> Iterator[str]:
-    """Yield one sentence for all services that have moved for the same reason."""
-    by_cause: dict[str, list[str]] = {}
+def _describe_moves(history: ClusterHistory, move: Entry) -> str:
+    """Return one clause for all services that have moved for the same reason."""
+    by_cause = defaultdict(list)
     for sid in move.services:
-        by_cause.setdefault(explain_chain(history, find_chain(history, sid, move)), []).append(sid)
-    return (describe_move(", ".join(sids), move, cause) for cause, sids in by_cause.items())
+        by_cause[explain_chain(history, find_chain(history, sid, move))].append(sid)
+    return "; ".join(describe_move(", ".join(sids), move, cause) for cause, sids in by_cause.items())
 
 
 def describe_move(subject: str, move: Entry, cause: str, when: str = "") -> str:
@@ -321,15 +322,15 @@ def list_fencing_steps(history: ClusterHistory, node: str) -> list[Entry]:
 def find_mark(history: ClusterHistory, node: str, revision: int) -> Entry | None:
     """Return the mark of the node's last fencing until a revision; None if the history lacks it."""
     steps = [entry for entry in list_fencing_steps(history, node) if entry.revision <= revision]
-    mark = next((entry for entry in reversed(steps[-2:]) if entry.new_state == "fence"), None)
-    takeover = find_takeover(history, mark)  # it has replaced the node's heartbeat before the master could read that
-    return replace(mark, since_s=takeover.since_s) if mark and takeover else mark
+    for mark in reversed(steps[-2:]):
+        if mark.new_state == "fence":
+            # A takeover has replaced the node's heartbeat before the master could read that.
+            return replace(mark, since_s=(find_takeover(history, mark) or mark).since_s)
+    return None
 
 
-def find_takeover(history: ClusterHistory, mark: Entry | None) -> Entry | None:
+def find_takeover(history: ClusterHistory, mark: Entry) -> Entry | None:
     """Return the takeover that has led to a mark for fencing: the node has not been back in between."""
-    if mark is None:
-        return None
     for entry in reversed(history.find(mark.node, TAKEOVER_EVENT, "node_started", "node_state")):
         if entry.revision < mark.revision and entry.new_state != "unknown":
             return entry if entry.event == TAKEOVER_EVENT else None
@@ -338,7 +339,7 @@ def find_takeover(history: ClusterHistory, mark: Entry | None) -> Entry | None:
 
 def explain_fencing_cause(history: ClusterHistory, mark: Entry | None) -> str:
     """Return the clause that follows "was fenced"."""
-    takeover = find_takeover(history, mark)
+    takeover = mark and find_takeover(history, mark)
     return f": {describe_takeover(takeover, 'it')}" if takeover else explain_mark(mark)
 
 

@@ -92,6 +92,16 @@ class Entry(Struct, frozen=True, omit_defaults=True):
         return self.about.get("moved_to", "")
 
     @property
+    def cause(self) -> str:
+        """The recorded reason for a decision; "" if there is none."""
+        return self.about.get("cause", "")
+
+    @property
+    def boot(self) -> str:
+        """The boot id of the node at its start, its reset or its mark for fencing; "" if that is unknown."""
+        return self.about.get("boot", "")
+
+    @property
     def document(self) -> str:
         """The key of the document to which the entry belongs."""
         if not FENCING_STATES.isdisjoint(self.states):

@@ -11,11 +11,10 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from click.testing import CliRunner
 
-from hacore.admin.cli import main
 from tests.support.needs import needs
 from tests.system.web.serving import serve
+from tests.unit.cli.fake_cluster import run_hacore
 
 PASSWORD = "correct horse: bättery"
 
@@ -65,7 +64,7 @@ def test_tls_with_a_password(tmp_path: Path) -> None:
         for path in ("", "page.js", "api/status"):
             assert {request(url + path, ca=cert, authorization=header) for header in ("", wrong, "Basic ä")} == {401}
             assert request(url + path, ca=cert, authorization=right, host="alpha") == 200
-    result = CliRunner().invoke(main, ["web", "--listen", "0.0.0.0:0", "--cert", str(cert), "--key", str(key)])
+    result = run_hacore(tmp_path, f"web --listen 0.0.0.0:0 --cert {cert} --key {key}")
     assert "other machines can reach" in result.output
 
 
@@ -82,7 +81,7 @@ def test_tls_with_a_password(tmp_path: Path) -> None:
 )
 def test_unsafe_and_invalid_options_are_refused(tmp_path: Path, options: str, content: str, error: str) -> None:
     (tmp_path / "file").write_text(content)
-    result = CliRunner().invoke(main, ["web", *options.replace("FILE", str(tmp_path / "file")).split()])
+    result = run_hacore(tmp_path, "web " + options.replace("FILE", f"{tmp_path}/file"))
     assert result.exit_code in {1, 2}
     assert error in result.output
 

@@ -105,6 +105,15 @@ def test_last_states_remain_but_look_stale_while_the_store_is_down(
             expect(page.locator("#connection")).to_have_text("Live")
 
 
+def test_members_of_groups_are_named(page: Page, tmp_path: Path) -> None:
+    cluster = FakeCluster(tmp_path)
+    cluster.run_ok("add group:shop --node node1 --members unit:db,unit:app")
+    cluster.store.close()
+    with serve(tmp_path) as url:
+        page.goto(url)
+        expect(page.locator("tbody small")).to_contain_text(["unit:db", "unit:app"])
+
+
 def test_requests_that_hang_make_the_page_stale(page: Page, url: str) -> None:
     page.clock.install()
     page.goto(f"{url}#events")
@@ -137,13 +146,3 @@ def test_views_fit_on_a_phone_in_dark_mode(page: Page, url: str) -> None:
         page.locator(part).first.wait_for()
         assert fits_the_screen(page), view
     expect(page.locator("body")).to_have_css("background-color", "rgb(16, 20, 24)")
-
-
-def test_members_of_groups_are_named(page: Page, tmp_path: Path) -> None:
-    cluster = FakeCluster(tmp_path)
-    cluster.write(members=["n1", "n2", "n3"])
-    cluster.run_ok("add", "group:shop", "--node", "n1", "--members", "unit:db,unit:app", "--no-wait")
-    cluster.store.close()
-    with serve(tmp_path) as url:
-        page.goto(url)
-        expect(page.locator("tbody small")).to_contain_text(["unit:db", "unit:app"])

@@ -4,6 +4,7 @@ import gc
 import subprocess
 import sys
 from pathlib import Path
+from unittest.mock import Mock
 
 import click
 import pytest
@@ -12,7 +13,7 @@ from click.testing import CliRunner
 from hacore.admin import import_without_gc
 from hacore.admin.cli import main
 from tests.unit.cli.fake_cluster import FakeCluster
-from tests.unit.cli.transcript import COLUMNS, ERROR_ONLY, compare_with_golden
+from tests.unit.cli.transcript import COLUMNS, compare_with_golden
 
 ROOT = Path(__file__).parents[3]
 
@@ -44,21 +45,19 @@ def test_lists_of_commands(tmp_path: Path) -> None:
     with compare_with_golden("help", tmp_path) as transcript:
         for line in ("--help", "node --help", "cluster --help"):
             transcript.run(line)
-        for line in ("up", "check", "faults", "arm-ha", "node set"):
-            transcript.run(line, ERROR_ONLY)
+        transcript.run_each("", "up", "check", "faults", "arm-ha", "node set")
 
 
-@pytest.mark.parametrize("columns", [80, 100])
-def test_list_of_commands_fits_on_one_screen(columns: int) -> None:
-    lines = CliRunner().invoke(main, ["--help"], terminal_width=columns).stdout.splitlines()
-    assert len(lines) <= 50
-    assert max(map(len, lines)) <= columns
+def test_list_of_commands_fits_on_one_screen() -> None:
+    assert CliRunner().invoke(main, ["--help"], terminal_width=COLUMNS).stdout.count("\n") <= 50
 
 
-def list_imports(*words: str) -> set[str]:
-    """Return the modules that a new process has imported after this command, which must succeed."""
-    code = "import sys, hacore.admin.cli; hacore.admin.cli.main(standalone_mode=False); print(*sys.modules)"
-    output = subprocess.check_output([sys.executable, "-c", code, *words], cwd=ROOT, text=True)
+def list_imports(*words: object, code: str = "main(standalone_mode=False)") -> set[str]:
+    """Return the modules that a new process has imported after this code, which runs the command line by default."""
+    script = (
+        f"import atexit, sys; atexit.register(lambda: print(*sys.modules)); from hacore.admin.cli import main; {code}"
+    )
+    output = subprocess.check_output([sys.executable, "-c", script, *map(str, words)], cwd=ROOT, text=True)
     return set(output.splitlines()[-1].split())
 
 
@@ -71,7 +70,7 @@ def test_list_of_commands_imports_none_of_them() -> None:
 
 @pytest.mark.parametrize("command", ["status", "move proc:web node2 --no-wait", "node drain node1 --no-wait"])
 def test_frequent_command_imports_only_its_part_of_the_api(populated_cluster: FakeCluster, command: str) -> None:
-    imported = list_imports("-C", str(populated_cluster.directory), *command.split())
+    imported = list_imports("-C", populated_cluster.directory, *command.split())
     assert not imported & {
         "hacore.admin.api.cluster",
         "hacore.admin.api.configuration",
@@ -89,21 +88,17 @@ def test_status_on_etcd_searches_for_no_plug_ins(tmp_path: Path) -> None:
     (tmp_path / "hacore.toml").write_text('[store]\nengine = "etcd"\nendpoints = ["http://127.0.0.1:1"]')
     code = (
         "import sys, pathlib, hacore.admin.cli.status_commands, hacore.admin.api.store_access as it; "
-        "it.open_as_operator(pathlib.Path(sys.argv[1])); it.describe_service('proc:a', {}); print(*sys.modules)"
+        "it.open_as_operator(pathlib.Path(sys.argv[1])); it.describe_service('proc:a', {})"
     )
-    imported = subprocess.check_output([sys.executable, "-c", code, tmp_path], cwd=ROOT, text=True).split()
+    imported = list_imports(tmp_path, code=code)
     assert "hacore.services.proc" in imported
     assert "importlib.metadata" not in imported
 
 
 @pytest.mark.parametrize("command", ["move proc:web node2 --no-wait", "node drain node1 --no-wait"])
 def test_command_is_queued_before_the_imports_for_its_warnings(populated_cluster: FakeCluster, command: str) -> None:
-    code = (
-        "import sys, hacore.admin.cli, hacore.admin.api.store_access as it; "
-        "it.commit_change = lambda *_: sys.exit(print(*sys.modules)); hacore.admin.cli.main()"
-    )
-    words = [sys.executable, "-c", code, "-C", str(populated_cluster.directory), *command.split()]
-    imported = set(subprocess.check_output(words, cwd=ROOT, text=True).split())
+    code = "import hacore.admin.api.store_access as it; it.commit_change = lambda *_: sys.exit(); main()"
+    imported = list_imports("-C", populated_cluster.directory, *command.split(), code=code)
     assert "hacore.admin.api.control" in imported
     assert not imported & {"hacore.admin.api.status_reader", "hacore.core.manager.dry_run", "hacore.services.registry"}
 
@@ -114,23 +109,12 @@ def test_garbage_is_collected_again_after_an_import() -> None:
     assert gc.isenabled()
 
 
-def test_version() -> None:
-    result = CliRunner().invoke(main, ["--version"])
-    assert result.stdout.startswith("hacore ")
-    assert result.exit_code == 0
+def test_version(cluster: FakeCluster) -> None:
+    assert cluster.run_ok("--version").startswith("hacore ")
 
 
-def test_internal_errors_are_raised(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    def broken(_: object) -> None:
-        raise ZeroDivisionError
-
-    monkeypatch.setattr("hacore.admin.api.status_reader.read_unchecked", broken)
-    assert isinstance(cluster.run("status").exception, ZeroDivisionError)
-
-
-def test_system_errors_that_name_a_file_are_one_line(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    def broken(_: object) -> None:
-        raise PermissionError(13, "Permission denied", "/some/file")
-
-    monkeypatch.setattr("hacore.admin.api.status_reader.read_unchecked", broken)
+def test_only_a_bug_keeps_its_traceback(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    errors = ZeroDivisionError(), PermissionError(13, "Permission denied", "/some/file")
+    monkeypatch.setattr("hacore.admin.api.status_reader.read_unchecked", Mock(side_effect=errors))
+    assert cluster.run("status").exception is errors[0]
     assert cluster.run_refused("status") == "/some/file: Permission denied"

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from hacore.core.documents.schema import RULES
-from tests.unit.cli.fake_cluster import NODES, RESOURCES, FakeCluster, resource
+from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster, resource
 
 HOME = {"type": "node-affinity", "resources": ["proc:web", "proc:old"], "nodes": {"node1": 0}}
 APART = {"type": "resource-affinity", "resources": ["proc:web", "proc:old"], "affinity": "negative"}
@@ -15,8 +15,7 @@ APART = {"type": "resource-affinity", "resources": ["proc:web", "proc:old"], "af
 def configured(cluster: FakeCluster) -> FakeCluster:
     cluster.put(RESOURCES, {"proc:web": resource("node1"), "proc:old": resource("node1", "stopped")})
     cluster.put(RULES, {"home": HOME})
-    for _ in range(6):
-        cluster.run_round({}, frozenset(NODES))
+    cluster.settle()
     return cluster
 
 
@@ -34,7 +33,7 @@ def configured(cluster: FakeCluster) -> FakeCluster:
 )
 def test_dry_run_lists_the_change_and_writes_nothing(configured: FakeCluster, words: str, expected: str) -> None:
     before = configured.snapshot()
-    output = configured.run_ok(*words.split(), "--dry-run")
+    output = configured.run_ok(words, "--dry-run")
     assert expected in output
     assert output.endswith("; nothing was written\n")
     assert "s3cret" not in output
@@ -54,14 +53,14 @@ def test_dry_run_lists_the_change_and_writes_nothing(configured: FakeCluster, wo
     ],
 )
 def test_dry_run_is_refused_like_the_command(configured: FakeCluster, words: str) -> None:
-    assert configured.run_refused(*words.split(), "--dry-run") == configured.run_refused(*words.split())
+    assert configured.run_refused(words, "--dry-run") == configured.run_refused(words)
 
 
 def test_removed_service_leaves_its_rules(configured: FakeCluster) -> None:
     order = {"type": "start-order", "resources": ["proc:web"], "after": ["proc:old"]}
     other = {**HOME, "resources": ["proc:later"]}
     configured.put(RULES, {"home": HOME, "apart": APART, "order": order, "other": other})
-    configured.run_ok("remove", "proc:old")
+    configured.run_ok("remove proc:old")
     assert configured.value(RULES) == {"home": {**HOME, "resources": ["proc:web"]}, "other": other}
 
 
@@ -72,9 +71,9 @@ def test_broken_drbd_file_blocks_only_a_new_drbd_service(
     (tmp_path / "drbdadm").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     cluster.put(RESOURCES, {"group:db": {"node": "node1", "config": {"members": ["drbd:r0"]}}})
-    cluster.run_ok("set", "group:db", "--state", "stopped")
-    cluster.run_ok("set", "group:db", "--set", "r0.start_timeout=90")
+    cluster.run_ok("set group:db --state stopped")
+    cluster.run_ok("set group:db --set r0.start_timeout=90")
     (tmp_path / "cluster.toml").write_text(cluster.run_ok("export"))
     cluster.run_ok("apply", str(tmp_path / "cluster.toml"))
-    refusal = cluster.run_refused("add", "group:other", "--members", "drbd:r1")
+    refusal = cluster.run_refused("add group:other --members drbd:r1")
     assert refusal.endswith("Parse error")

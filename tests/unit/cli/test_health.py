@@ -1,47 +1,29 @@
 """The options for health checks, and health in the output."""
 
-import json
 from pathlib import Path
 
-import pytest
+from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster
 
-from tests.unit.cli.fake_cluster import RESOURCES, STATUS, FakeCluster, make_report
-
-ADD = ("add", "proc:new", "--node", "node1", "--command", "exec ./new")
-ADD_GROUP = ("add", "group:new", "--node", "node1", "--members", "unit:db,unit:app")
+ADD = "add proc:new --node node1 --command 'exec ./new'"
+ADD_GROUP = "add group:new --node node1 --members unit:db,unit:app"
 
 
 def test_check_is_changed_and_removed_without_a_restart(cluster: FakeCluster) -> None:
-    cluster.run_ok(*ADD, "--health-command", "true", "--health-retries", "5")
-    cluster.run_ok("set", "proc:new", "--health-tcp", "[::1]:80")
+    cluster.run_ok(f"{ADD} --health-command true --health-retries 5")
+    cluster.run_ok("set proc:new --health-tcp", "[::1]:80")
     assert "version" not in cluster.value(RESOURCES)["proc:new"], "it needs no restart"
     assert cluster.value(RESOURCES)["proc:new"]["health"] == {"tcp": "[::1]:80", "retries": 5}
-    cluster.run_ok("set", "proc:new", "--no-healthcheck")
+    cluster.run_ok("set proc:new --no-healthcheck")
     assert cluster.value(RESOURCES)["proc:new"] == {"node": "node1", "config": {"command": "exec ./new"}}
 
 
 def test_check_of_a_member_is_exported_and_leaves_with_the_member(cluster: FakeCluster, tmp_path: Path) -> None:
-    cluster.run_ok(*ADD_GROUP, "--health-member", "unit:db", "--health-tcp", "localhost:5432")
+    cluster.run_ok(f"{ADD_GROUP} --health-member unit:db --health-tcp localhost:5432")
     file = tmp_path / "cluster.toml"
     file.write_text(cluster.run_ok("export").replace("5432", "5433"))
     cluster.run_ok("apply", str(file))
     assert cluster.value(RESOURCES)["group:new"]["member_health"] == {"db": {"tcp": "localhost:5433"}}
     file.write_text(file.read_text().replace("tcp", "tpc"))
     assert "db.health.tpc: unknown key" in cluster.run("apply", str(file)).output
-    cluster.run_ok("set", "group:new", "--members", "unit:app", "--no-check")
+    cluster.run_ok("set group:new --members unit:app --no-check")
     assert "member_health" not in cluster.value(RESOURCES)["group:new"]
-
-
-@pytest.mark.usefixtures("active_master")
-def test_status_and_metrics_show_the_health(cluster: FakeCluster) -> None:
-    cluster.run_ok(*ADD_GROUP, "--health-member", "db", "--health-command", "pg_isready")
-    record = {"state": "started", "node": "node1", "request_id": "1", "running": True}
-    cluster.put(STATUS, {"master": "node1", "nodes": {"node1": "online"}, "services": {"group:new": record}})
-    for state, code in (("unknown", "health_unknown"), ("unhealthy", "service_unhealthy")):
-        health = {"1": {"unit:db": {"state": state, "reason": "no answer"}}}
-        cluster.write(**make_report("node1", "1", health=health))
-        status = json.loads(cluster.run("status", "--json").stdout)
-        assert code in [warning["code"] for warning in status["warnings"]]
-        assert f'hacore_warning{{code="{code}",subject="group:new"}} 1' in cluster.run("cluster", "metrics").stdout
-    text = " ".join(cluster.run_ok("status", "group:new").split())
-    assert "unit:db running 0 unhealthy: no answer unit:app running 0" in text

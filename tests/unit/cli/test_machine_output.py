@@ -15,13 +15,11 @@ DATE = (r"\d{4}-\d\d-\d\d( \d\d:\d\d)?", "DATE")
 
 def test_node_add_and_remove(cluster: FakeCluster) -> None:
     with compare_with_golden("node add", cluster.directory) as transcript:
-        for words in ("node4", "node4", "node9 --replace"):
-            transcript.run(f"node add {words}")
+        transcript.run_each("node add", "node4", "node4", "node9 --replace")
         transcript.run("node add node4 --replace", stdin="n\n")
     cluster.write(**{STATUS: {"nodes": {"node2": "online", "node4": "unknown"}}})
     with compare_with_golden("node remove", cluster.directory) as transcript:
-        for node in ("node2", "node4", "node4"):
-            transcript.run(f"node remove {node}")
+        transcript.run_each("node remove", "node2", "node4", "node4")
         for node_state, state in (
             ("online", "started"),
             ("online", "stopped"),
@@ -38,8 +36,9 @@ def test_node_add_and_remove(cluster: FakeCluster) -> None:
 def test_node_join_and_invite(directory: Path) -> None:
     with compare_with_golden("node join", directory) as transcript:
         transcript.run("node join root@alpha --replace", stdin="n\n")
-        for words in ("root@alpha --engine pmxcfs", "--name beta", "--engine pmxcfs --endpoint https://10.0.0.9:2379"):
-            transcript.run(f"node join {words}", ERROR_ONLY)
+        transcript.run_each(
+            "node join", "root@alpha --engine pmxcfs", "--name beta", "--engine pmxcfs --endpoint https://10.0.0.9:2379"
+        )
     with compare_with_golden("node invite", directory) as transcript:
         transcript.run("node invite beta 10.0.0.2")
         transcript.run("node invite beta")
@@ -61,8 +60,7 @@ def test_node_watchdog(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None
             (sysfs / name).write_text(f"{value}\n")
         transcript.run("node watchdog")
         transcript.run("node watchdog --reset --timeout 10s", stdin="n\n")
-        for words in ("DIR/dev/watchdog0", "--test --timeout 0"):
-            transcript.run(f"node watchdog {words}", ERROR_ONLY)
+        transcript.run_each("node watchdog", "DIR/dev/watchdog0", "--test --timeout 0")
 
 
 def test_cluster_create_backup_and_restore(directory: Path) -> None:

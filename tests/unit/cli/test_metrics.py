@@ -1,47 +1,33 @@
 """``hacore cluster metrics``."""
 
 import asyncio
-import re
 import socket
 import sys
-import threading
 from contextlib import closing
-from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from prometheus_client.core import GaugeMetricFamily
-from prometheus_client.registry import Collector
+from prometheus_client.parser import text_string_to_metric_families
 
-from hacore.admin.api.status_reader import ClusterMonitor, StatusReader
+from hacore.admin.api.status_reader import ClusterMonitor
 from hacore.admin.web import metrics_server
 from hacore.admin.web.metrics_server import MAX_CONNECTIONS, MetricsServer
 from hacore.core.documents.schema import STATUS
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from hacore.node.config.machine import CONFIG_NAME
-from hacore.node.stores import Store, StoreError
-from hacore_lab.local.sqlite import SqliteBackend
+from hacore.node.stores import StoreError
+from tests.support.etcd.stand_in import write_store_config
 from tests.unit.cli.fake_cluster import FakeCluster, make_report
-
-LINE = re.compile(r'([a-z_]+)(?:\{((?:[a-z]+="(?:[^"\\\n]|\\.)*",?)*)\})? ([0-9.e+-]+)\Z')
 
 
 def read_metrics(cluster: FakeCluster) -> dict[str, float]:
     """Return the metrics by name and labels. Checks that each has a type and occurs once."""
-    metrics: dict[str, float] = {}
-    described: set[str] = set()
-    for line in cluster.run_ok("cluster", "metrics").splitlines():
-        if line.startswith("# TYPE "):
-            name, kind = line.split()[2:]
-            assert kind in {"gauge", "counter"}
-            assert name not in described
-            described.add(name)
-        elif not line.startswith("# HELP "):
-            match = LINE.match(line)
-            assert match, line
-            assert match[1] in described
-            key = line.rpartition(" ")[0]
-            assert key not in metrics
-            metrics[key] = float(match[3])
+    text = cluster.run_ok("cluster metrics")
+    assert {family.type for family in text_string_to_metric_families(text)} <= {"gauge", "counter"}
+    samples = [line.rpartition(" ") for line in text.splitlines() if not line.startswith("#")]
+    metrics = {name: float(value) for name, _, value in samples}
+    assert len(metrics) == len(samples)
     return metrics
 
 
@@ -82,7 +68,7 @@ def test_warnings_with_the_same_code_and_subject_are_one_series(cluster: FakeClu
 
 def test_missing_extra_is_named(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "prometheus_client", None)
-    assert "'.[metrics]'" in cluster.run_refused("cluster", "metrics")
+    assert "'.[metrics]'" in cluster.run_refused("cluster metrics")
 
 
 @pytest.mark.usefixtures("fast_master_watch")
@@ -100,13 +86,8 @@ def test_machine_metrics(cluster: FakeCluster) -> None:
 
 
 def test_unreachable_store(cluster: FakeCluster) -> None:
-    (cluster.directory / CONFIG_NAME).write_text(
-        'node = "node1"\n[store]\nengine = "etcd"\nendpoints = ["http://127.0.0.1:9"]\n'
-    )
-    result = cluster.run("cluster", "metrics")
-    assert result.exit_code == 0
-    assert "hacore_store_up 0.0" in result.stdout.splitlines()
-    assert "hacore_services" not in result.stdout
+    write_store_config(cluster.directory, ["http://127.0.0.1:9"])
+    assert read_metrics(cluster) == {"hacore_store_up": 0}
 
 
 @pytest.mark.parametrize(
@@ -115,14 +96,9 @@ def test_unreachable_store(cluster: FakeCluster) -> None:
 def test_many_requests_read_the_store_once(monkeypatch: pytest.MonkeyPatch, fails: bool, answer: bytes) -> None:
     """A flood of requests must not keep the daemons from their store."""
     monkeypatch.setattr(metrics_server, "CACHE_S", 3600.0)  # longer than the flood, however busy the machine
-    readings = []
-
-    class CountingCollector(Collector):
-        def collect(self) -> list[GaugeMetricFamily]:
-            readings.append(threading.current_thread())
-            if fails:
-                raise StoreError
-            return [GaugeMetricFamily("a", "A.", 1)]
+    collector = Mock()
+    collector.collect.return_value = [GaugeMetricFamily("a", "A.", 1)]
+    collector.collect.side_effect = StoreError if fails else None
 
     async def request(port: int) -> bytes:
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
@@ -133,25 +109,16 @@ def test_many_requests_read_the_store_once(monkeypatch: pytest.MonkeyPatch, fail
 
     async def flood() -> list[bytes]:
         with socket.create_server(("127.0.0.1", 0)) as listener:
-            server = asyncio.create_task(MetricsServer(CountingCollector(), print).run(listener))
+            server = asyncio.create_task(MetricsServer(collector, print).run(listener))
             answers = await asyncio.gather(*(request(listener.getsockname()[1]) for _ in range(MAX_CONNECTIONS)))
             server.cancel()
         return answers
 
     assert all(response.endswith(answer) for response in asyncio.run(flood()))
-    assert len(readings) == 1
+    collector.collect.assert_called_once()
 
 
-def test_connection_to_the_store_is_kept(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_connection_to_the_store_is_kept(cluster: FakeCluster) -> None:
     """etcd checks a password at each new connection, which takes a tenth of a second of its processor."""
-    opened = []
-    open_store = SqliteBackend.open
-
-    def count_and_open(backend: SqliteBackend, directory: Path, timeout_s: float) -> Store:
-        opened.append(directory)
-        return open_store(backend, directory, timeout_s)
-
-    monkeypatch.setattr(SqliteBackend, "open", count_and_open)
     with closing(ClusterMonitor(cluster.directory)) as monitor:
-        assert monitor.read(StatusReader.read) == monitor.read(StatusReader.read)
-    assert len(opened) == 1
+        assert monitor.read(lambda reader: reader.store) is monitor.read(lambda reader: reader.store)

@@ -33,9 +33,7 @@ def test_logs(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("signal.signal", lambda *_: None)
     monkeypatch.setattr(os, "execvp", lambda _, words: click.echo(subprocess.check_output(words), nl=False))
     with compare_with_golden("logs", cluster.directory) as shell:
-        shell.run("logs web")
-        shell.run("logs proc:wbe")
-        shell.run("logs proc:web")
+        shell.run_each("logs", "web", "proc:wbe", "proc:web")
         shell.note("It has run on this node before.")
         log = ProcessDriver(state_path(cluster.directory, "node2"), "node2").read_details("proc:web", {}).output
         assert isinstance(log, Path)
@@ -48,8 +46,7 @@ def test_web(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(uvicorn.Server, "run", lambda *_: None)
     with compare_with_golden("web", cluster.directory) as shell:
         shell.run("web --listen 0", (r":\d+/", ":PORT/"))
-        for words in ("--listen 0.0.0.0:0", "--listen localhost", "--listen 123456", f"--key DIR/{CONFIG_NAME}"):
-            shell.run(f"web {words}", ERROR_ONLY)
+        shell.run_each("web", "--listen 0.0.0.0:0", "--listen localhost", "--listen 123456", f"--key DIR/{CONFIG_NAME}")
 
 
 def test_metrics(cluster: FakeCluster) -> None:
@@ -74,14 +71,20 @@ def test_notify(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
 def test_update(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """tests/system/runtime/test_update.py runs updates on a real cluster."""
     with compare_with_golden("node update", cluster.directory) as shell:
-        for words in ("node2", "--clear", "node2 --via ssh -- true", "node1 -- true", "node2 -- true", "--installed"):
-            shell.run(f"node update {words}", ERROR_ONLY)
+        shell.run_each(
+            "node update",
+            "node2",
+            "--clear",
+            "node2 --via ssh -- true",
+            "node1 -- true",
+            "node2 -- true",
+            "--installed",
+        )
         shell.run("node update --rolling --via false -- true")
         shell.note("hacore runs here, and an update of node1 was interrupted.")
         monkeypatch.setattr("hacore.admin.api.update.lock_holder_pid", lambda _: os.getpid())
         cluster.put(UPDATE, {"node": "node1"})
-        for words in ("node2 -- true", "node2 --clear", "node1 --clear"):
-            shell.run(f"node update {words}")
+        shell.run_each("node update", "node2 -- true", "node2 --clear", "node1 --clear")
         assert "ended the update of node1" in " ".join(cluster.run_ok("history").split())
         cluster.put(MANAGER_LOCK_KEY, Lock("node1", 1).to_document())
         for state in ("error", "relocate"):

@@ -11,11 +11,11 @@ from typing import Any
 import pytest
 from aiosmtpd.controller import Controller
 from aiosmtpd.handlers import Message
-from click.testing import CliRunner, Result
+from click.testing import Result
 
 from hacore.admin.api.notifications import URLS_FILE
-from hacore.admin.cli import main
 from tests.support.etcd.member import free_port
+from tests.unit.cli.fake_cluster import run_hacore
 
 EVENTS = [
     ("service_state", {"sid": "proc:web", "from": "started", "to": "fence"}),
@@ -27,7 +27,7 @@ EVENTS = [
 def run_notify(directory: Path, *words: str) -> Result:
     lines = [{"t": 1.0, "node": "alpha", "daemon": "crm", "event": event, "about": about} for event, about in EVENTS]
     stdin = "".join(json.dumps(line) + "\n" for line in lines)
-    return CliRunner().invoke(main, ["-C", str(directory), "cluster", "notify", *words], input=stdin)
+    return run_hacore(directory, "cluster notify", *words, input=stdin)
 
 
 @pytest.fixture

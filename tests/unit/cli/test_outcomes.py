@@ -4,7 +4,7 @@ import pytest
 
 from hacore.core.documents.schema import RULES, STATUS, CrashLoop
 from hacore.core.protocol.requests import Problem
-from tests.unit.cli.fake_cluster import NODES, RESOURCES, FakeCluster, resource
+from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster, resource
 from tests.unit.cli.transcript import compare_with_golden
 
 WEB, DB = "proc:web", "proc:db"
@@ -17,19 +17,18 @@ DOWNTIME = r"[\d.]+ s\b", "N s"
 def services(cluster: FakeCluster) -> None:
     cluster.put(RESOURCES, {WEB: resource("node1"), DB: resource("node2")})
     for _ in range(8):
-        cluster.run_round({}, frozenset(NODES))
+        cluster.run_round()
 
 
-def make_problem(sid: str, reason: str, at_s: float = 1.0) -> dict[str, Problem]:
-    return {sid: Problem(f"{sid}: {reason}", at_s)}
+def make_problem(sid: str, reason: str) -> dict[str, Problem]:
+    return {sid: Problem(f"{sid}: {reason}", 1.0)}
 
 
 def test_add(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("OCF_ROOT", "/nonexistent")
     with compare_with_golden("add", cluster.directory) as shell:
         with cluster.run_master():
-            shell.run("add proc:app --command 'exec ./app' --dry-run")
-            shell.run("add proc:app --command 'exec ./app'")
+            shell.run_each("add proc:app --command 'exec ./app'", "--dry-run", "")
             shell.run("add proc:job --command 'exec ./job' --no-wait")
             shell.run_refused(
                 "add",
@@ -96,8 +95,8 @@ def test_add(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
 def test_start(cluster: FakeCluster) -> None:
     cluster.put(RULES, REQUIRES)
     with compare_with_golden("start", cluster.directory) as shell, cluster.run_master():
-        cluster.run_ok("stop", WEB, "--timeout", "9")
-        cluster.run_ok("stop", DB, "--timeout", "9")
+        cluster.run_ok(f"stop {WEB} --timeout 9")
+        cluster.run_ok(f"stop {DB} --timeout 9")
         shell.run(f"start {WEB}")
         cluster.put(RULES, {})
         shell.run(f"start {DB}")
@@ -106,18 +105,20 @@ def test_start(cluster: FakeCluster) -> None:
         shell.run(f"stop {DB}")
         shell.run(f"start {DB}")
         shell.note("It crashes a moment after its start.")
-        cluster.run_ok("stop", DB, "--timeout", "9")
+        cluster.run_ok(f"stop {DB} --timeout 9")
 
         def crash_when_running() -> None:
             record = cluster.value(STATUS)["services"][DB]
-            crash = {"exits": {DB: 1}, "crash_loops": {record["request_id"]: CrashLoop(1, "exit code 3")}}
-            for _ in range(2 if record.get("running") else 1):
-                cluster.run_round({}, frozenset(NODES), **(crash if record.get("running") else {}))
+            if not record.get("running"):
+                cluster.run_round()
+                return
+            for _ in range(2):
+                cluster.run_round(exits={DB: 1}, crash_loops={record["request_id"]: CrashLoop(1, "exit code 3")})
 
         with cluster.replace_sleep(crash_when_running):
             shell.run(f"start {DB}")
         shell.note(f"{WEB} may run only on node1, which is lost.")
-        cluster.run_ok("set", WEB, "--only-on", "node1", "--timeout", "9")
+        cluster.run_ok(f"set {WEB} --only-on node1 --timeout 9")
         with cluster.run_master(online=frozenset({"node2", "node3"})):
             lost = {"state": "recovery", "node": "node1", "request_id": "9"}
             nodes = {"node1": "unknown", "node2": "online", "node3": "online"}
@@ -129,8 +130,7 @@ def test_stop(cluster: FakeCluster) -> None:
     with compare_with_golden("stop", cluster.directory) as shell:
         with cluster.run_master():
             shell.run_refused("stop", "web", "proc:x", "proc:web --timeout -1", "proc:web --timeout nan0")
-            shell.run(f"stop {DB} --timeout 0")
-            shell.run(f"stop {DB}")
+            shell.run_each(f"stop {DB}", "--timeout 0", "")
         shell.note("Each stop fails, until the cause is fixed.")
         with cluster.run_master({"request_stop": "stuck"}, problems=make_problem(WEB, "/srv is busy")):
             for verb in ("stop", "start", "stop"):
@@ -140,17 +140,16 @@ def test_stop(cluster: FakeCluster) -> None:
             shell.run(f"stop {WEB}")
             shell.run(f"start {WEB}")
             shell.note(f"{WEB} requires {DB}.")
-            cluster.run_ok("start", DB)
+            cluster.run_ok(f"start {DB}")
             cluster.put(RULES, REQUIRES)
             shell.run(f"stop {DB}")
 
 
 def test_restart(cluster: FakeCluster) -> None:
     with compare_with_golden("restart", cluster.directory) as shell, cluster.run_master(versions={WEB: 1}):
-        shell.run(f"restart {WEB} --dry-run")
-        shell.run(f"restart {WEB}")
+        shell.run_each(f"restart {WEB}", "--dry-run", "")
         shell.run_refused("restart", "proc:wbe")
-        cluster.run_ok("stop", DB)
+        cluster.run_ok(f"stop {DB}")
         shell.run_refused("restart", DB)
         cluster.put(RESOURCES, {WEB: resource("node1"), DB: resource("node2", "ignored")})
         shell.run_refused("restart", DB)
@@ -162,10 +161,9 @@ def test_restart(cluster: FakeCluster) -> None:
 def test_move(cluster: FakeCluster) -> None:
     with compare_with_golden("move", cluster.directory) as shell:
         with cluster.run_master():
-            shell.run(f"move {WEB} node3 --dry-run")
-            shell.run(f"move {WEB} node3")
+            shell.run_each(f"move {WEB} node3", "--dry-run", "")
             shell.run_refused("move", "proc:web node3", "proc:web nod2", "proc:web NODE", "proc:x node2", "proc node2")
-            cluster.run_ok("stop", DB, "--timeout", "9")
+            cluster.run_ok(f"stop {DB} --timeout 9")
             shell.run(f"move {DB} node1")
         with cluster.run_master({"relocate": "failed"}, problems=make_problem(WEB, "/srv is busy")):
             shell.run(f"move {WEB} node1")
@@ -185,20 +183,20 @@ def test_move(cluster: FakeCluster) -> None:
 def test_announced_failback_is_no_failure_of_the_move(cluster: FakeCluster, answer: str, exit_code: int) -> None:
     cluster.put(RULES, {"home": {**PINNED["home"], "strict": False}})
     with cluster.run_master({"relocate": answer}):
-        result = cluster.run("move", WEB, "node2", "--timeout", "9")
+        result = cluster.run(f"move {WEB} node2 --timeout 9")
     assert result.exit_code == exit_code
     assert exit_code or result.stdout == f"{WEB} is running on node1.\n"
 
 
 def test_corrected_command_is_not_blamed_for_the_old_failure(cluster: FakeCluster) -> None:
     for _ in range(5):
-        cluster.run_round({"started": "failed"}, frozenset(NODES), problems=make_problem(WEB, "./ngnix: not found"))
-    assert "not found" in cluster.run("set", WEB, "--comment", "web server").output
-    assert cluster.run("set", WEB, "--command", "./nginx").output == f"changed {WEB}\n"
+        cluster.run_round({"started": "failed"}, problems=make_problem(WEB, "./ngnix: not found"))
+    assert "not found" in cluster.run(f"set {WEB} --comment", "web server").output
+    assert cluster.run(f"set {WEB} --command ./nginx").output == f"changed {WEB}\n"
 
 
 def test_help_of_resume_names_the_failed_move(cluster: FakeCluster) -> None:
-    assert "move_failed" in cluster.run_ok("node", "resume", "--help")
+    assert "move_failed" in cluster.run_ok("node resume --help")
 
 
 def test_remove(cluster: FakeCluster) -> None:
@@ -215,28 +213,26 @@ def test_remove(cluster: FakeCluster) -> None:
 def test_removal_during_a_pause_names_the_pause(cluster: FakeCluster) -> None:
     frozen = {WEB: {"state": "freeze", "node": "node1", "request_id": "1"}}
     cluster.put(STATUS, {"disarm": {"mode": "freeze", "state": "disarmed"}, "services": frozen})
-    assert "hacore cluster resume" in " ".join(cluster.run("remove", WEB, "--stop").output.split())
+    assert "hacore cluster resume" in cluster.run_flat(f"remove {WEB} --stop")
 
 
 def test_node_drain(cluster: FakeCluster) -> None:
     with compare_with_golden("node drain", cluster.directory) as shell, cluster.run_master():
-        shell.run("node drain node2 --dry-run")
-        shell.run("node drain node2")
+        shell.run_each("node drain node2", "--dry-run", "")
         shell.run_refused("node drain", "node11", "'a b'")
         shell.note(f"{WEB} may run only on node1.")
         cluster.put(RULES, PINNED)
-        shell.run("node drain node1 --dry-run")
-        shell.run("node drain node1")
+        shell.run_each("node drain node1", "--dry-run", "")
 
 
 def test_node_resume(cluster: FakeCluster) -> None:
     with compare_with_golden("node resume", cluster.directory) as shell, cluster.run_master():
-        cluster.run_ok("node", "drain", "node1", "--timeout", "9")
+        cluster.run_ok("node drain node1 --timeout 9")
         shell.run_refused("move", f"{WEB} node1")
         shell.run("node resume node1")
         shell.run_refused("node resume", "node9", "'a b'")
         shell.note(f"{WEB} prefers node3, which has failed while it was drained.")
-        cluster.run_ok("node", "drain", "node3", "--timeout", "9")
+        cluster.run_ok("node drain node3 --timeout 9")
         cluster.put(RULES, {"home": {**PINNED["home"], "nodes": {"node3": 1}, "strict": False}})
         cluster.put(STATUS, {**cluster.value(STATUS), "failures": {"node3": {"": 2}}})
         shell.run("node resume node3")
@@ -244,26 +240,23 @@ def test_node_resume(cluster: FakeCluster) -> None:
 
 def test_cluster_pause(cluster: FakeCluster) -> None:
     with compare_with_golden("cluster pause", cluster.directory) as shell, cluster.run_master():
-        for line in ("cluster pause", f"stop {WEB}", f"move {DB} node3", "node drain node1"):
-            shell.run(line)
+        shell.run_each("", "cluster pause", f"stop {WEB}", f"move {DB} node3", "node drain node1")
         shell.run_refused("cluster pause", "--mode ignore", "--mode maybe")
 
 
 def test_cluster_resume(cluster: FakeCluster) -> None:
     with compare_with_golden("cluster resume", cluster.directory) as shell, cluster.run_master():
-        cluster.run_ok("cluster", "pause", "--timeout", "9")
+        cluster.run_ok("cluster pause --timeout 9")
         shell.run("cluster resume")
         shell.run("cluster resume")
 
 
 def test_plan_node_down(cluster: FakeCluster) -> None:
     with compare_with_golden("plan node-down", cluster.directory) as shell:
-        for node in ("node1", "node3", "nod1"):
-            shell.run(f"plan node-down {node}")
+        shell.run_each("plan node-down", "node1", "node3", "nod1")
         shell.note(f"{WEB} requires {DB}, and may run only on node1.")
         cluster.put(RULES, {**PINNED, **REQUIRES})
-        for node in ("node1", "node2"):
-            shell.run(f"plan node-down {node}")
+        shell.run_each("plan node-down", "node1", "node2")
 
 
 def test_drill(cluster: FakeCluster) -> None:

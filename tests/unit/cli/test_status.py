@@ -16,7 +16,7 @@ from hacore.core.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock, ag
 from hacore.core.protocol.requests import Unavailable
 from hacore.linux.clock import time_of_day_s
 from hacore_lab.local.sqlite import SqliteStore
-from tests.unit.cli.fake_cluster import RESOURCES, STATUS, FakeCluster, make_report, resource
+from tests.unit.cli.fake_cluster import NODES, RESOURCES, STATUS, FakeCluster, make_report, resource
 
 RECORDS: dict[str, dict[str, Any]] = {
     "proc:a": {"state": "started", "node": "node1", "request_id": "1", "running": True},
@@ -72,9 +72,7 @@ def read_warnings(cluster: FakeCluster) -> list[tuple[str, str]]:
 def test_fresh_cluster(cluster: FakeCluster) -> None:
     report = cluster.run_json("status")
     assert report["master"] == {"node": None, "active": False, "token": 0, "renewals": 0, "last_seen_s": None}
-    assert report["services"] == {}
-    assert report["commands"] == []
-    assert list(report["nodes"]) == ["node1", "node2", "node3"]
+    assert (report["services"], report["commands"], list(report["nodes"])) == ({}, [], NODES)
     assert report["nodes"]["node1"] == {
         "memory_limit_bytes": None,
         "memory_declared_bytes": 0,
@@ -90,9 +88,6 @@ def test_fresh_cluster(cluster: FakeCluster) -> None:
         "last_seen_s": None,
     }
     assert report["outdated"] == ["the local cluster is not running; run `hacore local up`"]
-
-
-def test_empty_store(cluster: FakeCluster) -> None:
     cluster.write(members=None, settings=None)
     assert cluster.run_json("status")["nodes"] == {}
     assert "There are no services yet." in cluster.run_ok("status")
@@ -146,39 +141,11 @@ def test_json_report(busy_cluster: FakeCluster) -> None:
     assert report["services"]["proc:new"]["state"] == "waiting"
 
 
-@pytest.mark.parametrize("is_shut_down", [False, True])
-def test_service_waits_for_its_node_after_a_shutdown(active_cluster: FakeCluster, is_shut_down: bool) -> None:
+def test_shutdown_is_no_reboot_of_one_node(active_cluster: FakeCluster) -> None:
     record = {"state": "stopped", "node": "node1", "request_id": "1"}
-    phase = {"shutdown": True} if is_shut_down else {"awaited_nodes": ["node1"]}
-    active_cluster.put(STATUS, {"nodes": {"node1": "unknown"}, "services": {"proc:a": record}, **phase})
-    active_cluster.put("commands", {})
-    assert (("stopped_for_reboot", "proc:a") in read_warnings(active_cluster)) is not is_shut_down
-    answer = " ".join(active_cluster.run("why", "proc:a").output.split())
-    assert ("stopped for a reboot of node1" in answer) is not is_shut_down
-    assert ("the cluster is shut down" in active_cluster.run("start", "proc:a").output) is is_shut_down
-
-
-@pytest.mark.parametrize(
-    ("versions", "restart_version", "shown"),
-    [
-        ({}, 0, "changes wait for a restart"),
-        ({"proc:a": 1}, 1, "changes wait for a restart"),
-        ({"proc:a": 1}, 2, "restart requested"),
-        ({"proc:a": 2}, 2, ""),
-    ],
-)
-@pytest.mark.usefixtures("active_master")
-def test_pending_restarts(cluster: FakeCluster, versions: dict[str, int], restart_version: int, shown: str) -> None:
-    cluster.write(
-        **{
-            RESOURCES: {"proc:a": resource("node1", version=2, restart_version=restart_version)},
-            STATUS: {"nodes": {"node1": "online"}, "services": {"proc:a": RECORDS["proc:a"]}},
-            **make_report("node1", "1", versions=versions),
-        }
-    )
-    (line,) = [line for line in cluster.run_ok("status").splitlines() if " running  node1 " in line]
-    assert line.partition(" - ")[2].strip() == shown
-    assert bool(cluster.run_json("status")["services"]["proc:a"]["restart"]) == bool(shown)
+    active_cluster.put(STATUS, {"nodes": {"node1": "unknown"}, "services": {"proc:a": record}, "shutdown": True})
+    assert ("stopped_for_reboot", "proc:a") not in read_warnings(active_cluster)
+    assert "the cluster is shut down" in active_cluster.run("start proc:a").output
 
 
 def test_warnings(active_cluster: FakeCluster) -> None:
@@ -272,7 +239,7 @@ def test_watch_refreshes_until_ctrl_c(cluster: FakeCluster) -> None:
         process.send_signal(signal.SIGINT)
         assert process.wait(60) == 0
     assert revisions[0] != revisions[1]
-    assert cluster.run("status", "--watch", "--json").exit_code == 2
+    assert cluster.run("status --watch --json").exit_code == 2
 
 
 def test_timing_with_which_no_node_can_start(cluster: FakeCluster) -> None:
@@ -281,7 +248,7 @@ def test_timing_with_which_no_node_can_start(cluster: FakeCluster) -> None:
     (invalid,) = cluster.run_json("status")["invalid"]
     assert (invalid["document"], invalid["path"]) == (SETTINGS, ["timing"])
     assert "unsafe: lock_ttl_s" in invalid["reason"]
-    cluster.run_ok("cluster", "document", "--delete", SETTINGS, "timing", "lock_ttl_s")
+    cluster.run_ok(f"cluster document --delete {SETTINGS} timing lock_ttl_s")
     assert cluster.run_json("status")["invalid"] == []
 
 
@@ -295,7 +262,7 @@ def test_active_master_and_unreadable_services(active_cluster: FakeCluster) -> N
 def test_refusal_shows_its_age(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("hacore.admin.api.control.time_of_day_s", lambda: 1000.0)
     monkeypatch.setattr("hacore.admin.api.status_reader.time_of_day_s", lambda: 1300.0)
-    cluster.run_ok("node", "fence", "node2", "--yes")
+    cluster.run_ok("node fence node2 --yes")
     cluster.run_round({}, frozenset({"node1"}))
     assert "Refused 5 min ago: hacore node fence node2" in cluster.run_ok("status")
 
@@ -317,7 +284,7 @@ def test_why_gives_no_old_answer_without_the_store(cluster: FakeCluster, monkeyp
     monkeypatch.setattr("hacore.admin.api.node_queries.call_cluster", lambda *_, **__: {"nodes": {}})
     cluster.put(RESOURCES, {"proc:db": resource("node1")})
     with cluster.run_master(), cluster.renew_manager_lock():
-        assert "proc:db is running on node1" in cluster.run_ok("why", "proc:db")
+        assert "proc:db is running on node1" in cluster.run_ok("why proc:db")
     monkeypatch.setattr(SqliteStore, "read", lambda *_: Unavailable("timed out"))
-    result = cluster.run("why", "proc:db")
+    result = cluster.run("why proc:db")
     assert (result.exit_code, result.stdout) == (1, "")

@@ -3,7 +3,6 @@
 from typing import Any
 
 import pytest
-from click.testing import CliRunner
 from msgspec.structs import replace
 
 from hacore import Cluster
@@ -11,7 +10,6 @@ from hacore.admin.api import status_reader
 from hacore.admin.api.node_queries import PeerStatus
 from hacore.admin.api.status_reader import build_status
 from hacore.admin.api.store_access import describe_service, read_unchecked
-from hacore.admin.cli import main
 from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.why import explain
 from hacore.core.documents.schema import PAIR_KEY, RULES, STATIC_STATS, reason_entry
@@ -19,7 +17,7 @@ from hacore.core.manager.dry_run import plan
 from hacore.core.protocol.requests import WHOLE, Unavailable, Votes
 from hacore.node.history.cluster_history import ClusterHistory, Entry
 from hacore_lab.local.sqlite import SqliteStore
-from tests.unit.cli.fake_cluster import NODES, RESOURCES, FakeCluster, make_report, resource
+from tests.unit.cli.fake_cluster import NODES, RESOURCES, FakeCluster, make_report, resource, run_hacore
 from tests.unit.cli.healthy_host import HealthyHost
 from tests.unit.cli.transcript import compare_with_golden
 from tests.unit.explain.test_conditions import (
@@ -31,11 +29,14 @@ from tests.unit.explain.test_conditions import (
     ONLY_ON_NODE1,
     RUNNING,
     SMALL_NODES,
+    STRANDED,
+    UNANSWERED,
     WEB,
     Example,
     in_state,
     make_rule,
     with_health,
+    with_members,
 )
 
 DB, LONG = "proc:db", "unit:a-service-with-a-name-that-leaves-no-room-for-the-other-columns.service"
@@ -44,7 +45,14 @@ HISTORY = [
     Entry(NOW_S - 2400, "node2", "service_started", 2, [DB]),
 ]
 FAILED_START = Entry(NOW_S - 180, "node1", "start_failed", 3, [WEB])
-NOT_FOUND = {"problems": {WEB: {"reason": "/usr/bin/ngnix: not found (exit code 127)", "at_s": NOW_S}}}
+
+
+def report_problem(reason: str) -> dict[str, Any]:
+    return {"problems": {WEB: {"reason": reason, "at_s": NOW_S}}}
+
+
+NOT_FOUND = report_problem("/usr/bin/ngnix: not found (exit code 127)")
+FAILED_EVERYWHERE = {**UNANSWERED, "failed_cycles": 3}
 
 
 def with_others(example: Example, *sids: str, node: str = "node2", **settings: Any) -> Example:
@@ -57,6 +65,10 @@ def with_others(example: Example, *sids: str, node: str = "node2", **settings: A
     return replace(example, status={**example.status, "services": records}, documents={**example.documents, **added})
 
 
+def drain(*nodes: str) -> Example:
+    return Example(nodes=dict.fromkeys(nodes, "maintenance"), status={"maintenance": [*nodes]})
+
+
 GROUP = Example(
     config={"config": {"members": ["proc:a", "proc:b"]}, "comment": "the shop", "health": {"tcp": "127.0.0.1:80"}},
     lrm={"health": {"1": {WHOLE: {"state": "healthy"}}}},
@@ -67,24 +79,20 @@ GROUP = Example(
         }
     },
 )
-NO_USER = {
-    "problems": {
-        WEB: {"reason": f"{WEB}: this node has no user app; run `useradd --system app` on each node", "at_s": NOW_S}
-    }
-}
+NO_USER = report_problem(f"{WEB}: this node has no user app; run `useradd --system app` on each node")
 EXIT = f"{WEB}: exited right after its start: 'bad option; use -p'; see /var/lib/hacore/web.log"
 CRASHING = in_state(
     "started",
-    lrm={"problems": {WEB: {"reason": EXIT, "at_s": NOW_S}}},
+    lrm=report_problem(EXIT),
     status={"crash_loops": {WEB: {"crashes": 3, "first_cause": EXIT, "is_looping": True, "is_down": True}}},
 )
 NO_SECRET = {
     "2": "unknown",
     reason_entry("2"): f"{WEB}: cannot read the secret in /etc/key; fix that file on each node",
 }
-UNCHECKED = in_state("new", documents={"presence/node2": NO_SECRET, "presence/node3": NO_SECRET})
+UNCHECKED = in_state("new", {"presence/node2": NO_SECRET, "presence/node3": NO_SECRET})
 REQUIRING = with_others(
-    in_state("started", documents=make_rule("start-order", after=[DB], strict=True, restart=True)), DB, node="node1"
+    in_state("started", make_rule("start-order", after=[DB], strict=True, restart=True)), DB, node="node1"
 )
 REQUIRED_STOPPED = replace(
     REQUIRING,
@@ -96,21 +104,15 @@ SICK = Example(
     record={"running": False, "failed_nodes": ["node2"]},
     lrm={"health": {"1": {WHOLE: {"state": "starting"}}}},
     status={"crash_loops": {WEB: {"crashes": 3, "first_cause": REFUSED, "is_looping": True}}},
-    documents={"lrm/node2": {"mode": "active", "problems": {WEB: {"reason": REFUSED, "at_s": NOW_S}}}},
+    documents={"lrm/node2": {"mode": "active", **report_problem(REFUSED)}},
 )
 EXITED = Example(lrm={"health": {"1": {WHOLE: {"state": "unobserved", "reason": "a main process has exited"}}}})
 DETAILS = ("status", f"status {WEB}", "status --check")
 SCENES: dict[str, tuple[Example, *tuple[str, ...]]] = {
     "all is well": (with_others(GROUP, DB), *DETAILS, "status --verbose", f"status {WEB} --check", "status proc:wbe"),
     "a long name": (with_others(Example(), LONG), "status"),
-    "the command is misspelt": (
-        with_others(Example(record={"running": False, "request_id": "2", "failed_cycles": 3}, lrm=NOT_FOUND), DB),
-        *DETAILS,
-    ),
-    "the user does not exist": (
-        Example(record={"running": False, "request_id": "2", "failed_cycles": 3}, lrm=NO_USER),
-        f"status {WEB}",
-    ),
+    "the command is misspelt": (with_others(Example(record=FAILED_EVERYWHERE, lrm=NOT_FOUND), DB), *DETAILS),
+    "the user does not exist": (Example(record=FAILED_EVERYWHERE, lrm=NO_USER), f"status {WEB}"),
     "it keeps crashing": (CRASHING, f"status {WEB}"),
     "it has crashed on each node": (
         replace(CRASHING, record={**CRASHING.record, "failed_nodes": ["node3", "node2"]}),
@@ -125,22 +127,19 @@ SCENES: dict[str, tuple[Example, *tuple[str, ...]]] = {
     "no node can check a new service": (UNCHECKED, f"status {WEB}"),
     "the health check fails": (with_health("unhealthy"), "status"),
     "the first health check is pending": (with_health("starting"), "status", "status --check"),
-    "the only allowed node is lost": (in_state("recovery", nodes=NODE1_LOST, documents=ONLY_ON_NODE1), "status"),
-    "a rule blocks a drain": (
-        Example(nodes={"node1": "maintenance"}, status={"maintenance": ["node1"]}, documents=ONLY_ON_NODE1),
-        "status",
-    ),
+    "the only allowed node is lost": (STRANDED, "status"),
+    "a rule blocks a drain": (replace(drain("node1"), documents=ONLY_ON_NODE1), "status"),
     "the service fits on no node": (with_others(EXAMPLES[WarningCode.NO_ROOM], DB), "status"),
     "a required service does not run": (REQUIRING, f"status {WEB}"),
     "a required service is stopped": (REQUIRED_STOPPED, "status", f"status {WEB}"),
     "an earlier service does not run": (
-        with_others(in_state("started", documents=make_rule("start-order", after=[DB], strict=True)), DB, node="node1"),
+        with_others(in_state("started", make_rule("start-order", after=[DB], strict=True)), DB, node="node1"),
         f"status {WEB}",
     ),
     "the stop has failed": (in_state("error", lrm=FAILURE), "status"),
     "a node has just stopped responding": (Example(nodes=NODE1_LOST), "status"),
     "a node is lost": (with_others(in_state("fence", nodes={"node1": "fence"}), DB, node="node1"), "status"),
-    "a node is drained": (Example(nodes={"node2": "maintenance"}, status={"maintenance": ["node2"]}), "status"),
+    "a node is drained": (drain("node2"), "status"),
     "a node is being drained": (Example(status={"maintenance": ["node1"]}), "status"),
     "paused": (in_state("freeze", status={"disarm": {"mode": "freeze", "state": "disarmed"}}), "status"),
     "no master": (Example(view={"has_master": False}), "status", "status --check"),
@@ -198,9 +197,28 @@ def test_why(cluster: FakeCluster, shown: list[Example], monkeypatch: pytest.Mon
 
 def test_states_have_colors_on_a_terminal(cluster: FakeCluster, shown: list[Example]) -> None:
     shown.append(in_state("error"))
-    assert (
-        "\033[31m\033[1mFAILED" in CliRunner().invoke(main, ["-C", str(cluster.directory), "status"], color=True).output
-    )
+    assert "\033[31m\033[1mFAILED" in run_hacore(cluster.directory, "status", color=True).output
+
+
+@pytest.mark.parametrize(
+    ("version", "restart_version", "note"),
+    [
+        (0, 0, "changes wait for a restart"),
+        (1, 1, "changes wait for a restart"),
+        (1, 2, "restart requested"),
+        (2, 2, ""),
+    ],
+)
+def test_pending_restart(
+    cluster: FakeCluster, shown: list[Example], version: int, restart_version: int, note: str
+) -> None:
+    shown.append(Example(config={"version": 2, "restart_version": restart_version}, lrm={"versions": {WEB: version}}))
+    assert f"running node1 6 days {note} NODE".replace("  ", " ") in cluster.run_flat("status")
+
+
+def test_health_of_each_member(cluster: FakeCluster, shown: list[Example]) -> None:
+    shown.append(with_members(lrm={"health": {"1": {"proc:a": {"state": "unhealthy", "reason": "no answer"}}}}))
+    assert "proc:a running 0 unhealthy: no answer proc:b running 0" in cluster.run_flat(f"status {WEB}")
 
 
 def test_doctor(host: HealthyHost) -> None:
@@ -221,8 +239,8 @@ BIG = Example(config={"memory": "5G"}, documents=SIZES)
     ("example", "can_lose"),
     [
         (Example(), True),
-        (Example(nodes={"node2": "maintenance"}, status={"maintenance": ["node2"]}), True),
-        (Example(nodes=dict.fromkeys(NODES[1:], "maintenance"), status={"maintenance": NODES[1:]}), False),
+        (drain("node2"), True),
+        (drain("node2", "node3"), False),
         (Example(ONLY_ON_NODE1), False),
         (with_others(Example(make_rule("resource-affinity", affinity="negative", resources=[WEB, DB])), DB), True),
         (with_others(with_others(Example(APART), DB), "proc:third", node="node3"), False),

@@ -143,7 +143,7 @@ GUESSES |= {old: f"`hacore {new}" for new, names in FORMER_COMMANDS.items() for 
 @pytest.mark.parametrize("guess", GUESSES)
 def test_wrong_guess_is_answered(populated_cluster: FakeCluster, guess: str) -> None:
     before = populated_cluster.snapshot()
-    result = populated_cluster.run(*guess.split())
+    result = populated_cluster.run(guess)
     assert result.exit_code in {1, 2}
     assert GUESSES[guess] in result.stderr
     assert populated_cluster.snapshot() == before

@@ -50,6 +50,11 @@ class Transcript:
         self.lines += [f"$ hacore {line}", *output.splitlines(), *exit_code, ""]
         return result.exit_code
 
+    def run_each(self, command: str, *arguments: str) -> None:
+        """Run a command with each of these arguments. Of a usage error, only the message is recorded."""
+        for words in arguments:
+            self.run(f"{command} {words}".strip(), ERROR_ONLY)
+
     def run_refused(self, command: str, *arguments: str) -> None:
         """Run a command with each of these arguments. Each time it must fail, and change nothing in the store."""
         with connect_store(self.directory) as store:

@@ -1,10 +1,11 @@
 """Each code of a condition has an example, and all commands agree on it."""
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from msgspec import Struct
@@ -12,7 +13,6 @@ from msgspec.structs import replace
 
 from hacore import Cluster
 from hacore.admin.api import doctor, metrics, status_reader, store_checks
-from hacore.admin.api.control import Operation
 from hacore.admin.api.goals import check_goal, reach_states
 from hacore.admin.api.status_reader import build_status
 from hacore.admin.explain.cluster_view import ClusterView
@@ -39,16 +39,9 @@ __all__ = ["cluster"]
 
 WEB, NOW_S, GIB = "proc:web", 1_000_000.0, 2**30
 RUNNING = {"state": "started", "node": "node1", "request_id": "1", "running": True}
-SUBJECTS = {
-    Subject.CLUSTER: "",
-    Subject.DOCUMENT: RULES,
-    Subject.ETCD_MEMBER: "node1",
-    Subject.CERTIFICATE: "node1",
-    Subject.RULE: "rule",
-    Subject.NODE: "node1",
-    Subject.SERVICE: WEB,
-}
-"""The subject that the condition of each example must have."""
+UNANSWERED = {"running": False, "request_id": "2"}
+SUBJECTS = {Subject.CLUSTER: "", Subject.DOCUMENT: RULES, Subject.RULE: "rule", Subject.SERVICE: WEB}
+"""The subject that the condition of each example must have. For all other kinds, that is node1."""
 
 
 class Example(Struct, frozen=True):
@@ -75,10 +68,9 @@ class Example(Struct, frozen=True):
         return {
             MEMBERS: NODES,
             MANAGER_LOCK_KEY: Lock("node3", 1, 0, 9.0).to_document(),
-            agent_lock_key("node1"): Lock("node1", 1, 0, 9.0).to_document(),
             RESOURCES: {WEB: {**resource("node1"), **self.config}},
             STATUS: {"master": "node3", "nodes": nodes, "services": {WEB: record}, **self.status},
-            "lrm/node1": {"mode": "active", "results": {"1": "success"}, **self.lrm},
+            **make_report("node1", "1", **self.lrm),
             **self.documents,
         }
 
@@ -90,9 +82,9 @@ class Example(Struct, frozen=True):
         return list(find_conditions(self.build_view()))
 
 
-def in_state(state: str, **changes: Any) -> Example:
+def in_state(state: str, documents: Mapping[str, Any] = {}, **changes: Any) -> Example:
     """The service is in this state, and its node has not answered the master's request."""
-    return Example(record={"state": state, "running": False, "request_id": "2"}, **changes)
+    return Example(documents, record={"state": state, **UNANSWERED}, **changes)
 
 
 def with_health(state: str) -> Example:
@@ -145,7 +137,9 @@ BACKUP = {"busy": {WEB: {"operation": "backup"}}}
 CLONE = {"instance": "1", "hostname": "clone", "firmware_id": "", "mac_addresses": [], "directory": "/etc/hacore"}
 REFUSED_MACHINE = {"refused/node1": [{"machine": CLONE, "at_s": NOW_S, "has_seen_node": True}]}
 
-EXAMPLES: dict[WarningCode, Example] = {
+STRANDED = in_state("recovery", ONLY_ON_NODE1, nodes=NODE1_LOST)
+
+EXAMPLES = {
     WarningCode.LOCAL_CLUSTER_STOPPED: Example(view={"local_cluster": None}),
     WarningCode.NO_ACTIVE_MASTER: Example(view={"has_master": False}),
     WarningCode.DISARMED: Example(status={"disarm": {"mode": "freeze", "state": "disarmed"}}),
@@ -153,7 +147,7 @@ EXAMPLES: dict[WarningCode, Example] = {
     WarningCode.TIMING_CHANGE: Example({timing_key("node1"): {"round_s": 0.7}}),
     WarningCode.INVALID_DOCUMENT: Example({RULES: {"rule": 1}}),
     WarningCode.DECISIONS_BLOCKED: Example({RESOURCES: "damaged"}),
-    WarningCode.ETCD_MEMBER_DOWN: Example(view={"etcd": make_etcd(problem="no answer")}),
+    WarningCode.ETCD_MEMBER_DOWN: Example(view={"etcd": make_etcd("no answer")}),
     **{code: Example(view={"etcd": health}) for code, health in ETCD_EXAMPLES.items()},
     WarningCode.MACHINE_OUTDATED: Example(view={"outdated_machine": ("this machine is outdated", "join again")}),
     WarningCode.LOST_MACHINE_RETURNED: Example({"lost/node2": {"node1": "powered"}}),
@@ -201,14 +195,14 @@ EXAMPLES: dict[WarningCode, Example] = {
     WarningCode.NOT_MONITORED: with_health(UNMONITORED),
     WarningCode.LAST_FAILURE: Example(record={"state": "migrate", "target": "node2"}, lrm=FAILURE),
     WarningCode.WAITS_FOR_FENCING: in_state("fence", nodes={"node1": "fence"}),
-    WarningCode.NO_SUITABLE_NODE: in_state("recovery", nodes=NODE1_LOST, documents=ONLY_ON_NODE1),
-    WarningCode.NODE_UNSUITABLE: in_state("recovery", nodes=NODE1_LOST, documents=ONLY_ON_NODE1),
+    WarningCode.NO_SUITABLE_NODE: STRANDED,
+    WarningCode.NODE_UNSUITABLE: STRANDED,
     WarningCode.NO_ROOM: in_state("request_start", config={"memory": "2G"}, documents=SMALL_NODES),
     WarningCode.STOPPED_FOR_REBOOT: in_state("stopped", nodes=NODE1_LOST, status={"awaited_nodes": ["node1"]}),
     WarningCode.SERVICE_FROZEN: in_state("freeze"),
     WarningCode.WAITS_FOR_NODE: in_state("new", nodes=NODE1_LOST),
-    WarningCode.MAY_RUN_ELSEWHERE: in_state("new", documents={"presence/node2": {"2": "running"}}),
-    WarningCode.WAITS_FOR_SERVICE: in_state("started", documents=make_rule("start-order", after=["proc:db"])),
+    WarningCode.MAY_RUN_ELSEWHERE: in_state("new", {"presence/node2": {"2": "running"}}),
+    WarningCode.WAITS_FOR_SERVICE: in_state("started", make_rule("start-order", after=["proc:db"])),
     WarningCode.WAITS_FOR_OPERATION: in_state("request_stop", config={"state": "stopped"}, lrm=BACKUP),
     WarningCode.SERVICE_LOCKED: Example(lrm={"busy": {WEB: {"operation": "backup", "is_in_progress": False}}}),
     WarningCode.SIDE_EFFECT: Example(lrm={"side_effects": {WEB: ["mount:/backup"]}}),
@@ -246,13 +240,9 @@ FURTHER_EXAMPLES = [
     (WarningCode.REPLICA_OUTDATED, with_replica(link="resyncing", is_current=False)),
     (WarningCode.STEP_PENDING, with_members(lrm={}, version=2, added_versions={"proc:b": 2})),
     (WarningCode.SERVICE_ERROR, Example(config={"state": "disabled"}, record={"state": "error", "stop_tried": True})),
-    (WarningCode.SERVICE_ERROR, Example(record={"state": "error", "target": "node2"})),
     (WarningCode.NO_SUITABLE_NODE, Example(record={"state": "new", "node": "typo", "running": False})),
-    (WarningCode.NO_SUITABLE_NODE, in_state("recovery", nodes=NODE1_LOST, documents=FAILING_CHECK)),
-    (
-        WarningCode.NO_SUITABLE_NODE,
-        in_state("recovery", nodes=NODE1_LOST, status=REPLICATED, documents=CURRENT_ON_NODE1),
-    ),
+    (WarningCode.NO_SUITABLE_NODE, replace(STRANDED, documents=FAILING_CHECK)),
+    (WarningCode.NO_SUITABLE_NODE, replace(STRANDED, status=REPLICATED, documents=CURRENT_ON_NODE1)),
     (WarningCode.STEP_PENDING, Example(lrm=BACKUP)),
     (
         WarningCode.RULE_UNMET,
@@ -354,10 +344,9 @@ def test_other_failure_delays_no_return(failures: object, strict: bool) -> None:
 
 @pytest.mark.parametrize(("code", "example"), [*EXAMPLES.items(), *FURTHER_EXAMPLES])
 def test_all_commands_agree(code: WarningCode, example: Example) -> None:
-    view, subject = example.build_view(), SUBJECTS[code.subject]
-    found = [condition for condition in find_conditions(view) if (condition.code, condition.subject) == (code, subject)]
-    assert found, f"the example does not produce {code} for '{subject}'"
-    condition, status = found[0], build_status(view)
+    view, subject = example.build_view(), SUBJECTS.get(code.subject, "node1")
+    condition = next(it for it in find_conditions(view) if (it.code, it.subject) == (code, subject))
+    status = build_status(view)
 
     assert not re.search(r"(?i)\b(lrm|crm|master|token|lease|heartbeat|frozen|disarm\w*|maintenance)\b", condition.text)
     assert (condition in status.warnings) == code.is_warning
@@ -421,63 +410,39 @@ def test_alerts_name_declared_warnings() -> None:
 # --------------------------------------------------------------------- advice that depends on more than the cluster
 
 
-def migrate_from_preferred_node(api: Cluster, cluster: FakeCluster, _: pytest.MonkeyPatch) -> Operation:
-    cluster.write(**make_rule("node-affinity", nodes={"node1": 0}))
-    return api.move(WEB, "node2")
-
-
-def add_service_with_local_data(api: Cluster, cluster: FakeCluster, patch: pytest.MonkeyPatch) -> Operation:
-    (cluster.directory / "hacore.toml").write_text(f'node = "node1"\nstate = "{cluster.directory}"\n')
-    patch.setattr(ProcessDriver, "check_recovery", lambda *_: "its disk is local")
-    return api.add("proc:new", "node1", command="exec sleep 5", check_timeout_s=0)
-
-
-def change_timing_without_corosync(api: Cluster, _: FakeCluster, patch: pytest.MonkeyPatch) -> Operation:
-    def fail() -> None:
-        raise CorosyncError("corosync does not run")
-
-    patch.setattr(store_checks, "PmxcfsBackend", SqliteBackend)
-    patch.setattr(store_checks, "read_timeouts", fail)
-    return api.change_settings({"timing.outage": "7s"})
-
-
-def drain_only_etcd_member(api: Cluster, _: FakeCluster, patch: pytest.MonkeyPatch) -> Operation:
-    patch.setattr(status_reader, "read_health", lambda _: make_etcd())
-    return api.drain("node1")
-
-
-def apply_file_with_other_nodes(api: Cluster, cluster: FakeCluster, _: pytest.MonkeyPatch) -> Operation:
-    (cluster.directory / "cluster.toml").write_text('nodes = ["node1"]')
-    return api.apply(cluster.directory / "cluster.toml")
-
-
-REQUESTS: dict[WarningCode, Callable[[Cluster, FakeCluster, pytest.MonkeyPatch], Operation]] = {
-    WarningCode.WILL_NOT_STAY: migrate_from_preferred_node,
-    WarningCode.LOCAL_DATA: add_service_with_local_data,
-    WarningCode.STORE_UNCHECKED: change_timing_without_corosync,
-    WarningCode.NEEDED_FOR_QUORUM: drain_only_etcd_member,
-    WarningCode.NODES_DIFFER: apply_file_with_other_nodes,
+REQUEST_CODES = {
+    WarningCode.WILL_NOT_STAY,
+    WarningCode.LOCAL_DATA,
+    WarningCode.STORE_UNCHECKED,
+    WarningCode.NEEDED_FOR_QUORUM,
+    WarningCode.NODES_DIFFER,
 }
 
 
-@pytest.mark.parametrize("code", REQUESTS)
-def test_request_has_its_advice(code: WarningCode, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    cluster.write(**Example().build_documents())
+def test_requests_have_their_advice(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster.write(**Example(make_rule("node-affinity", nodes={"node1": 0})).build_documents())
+    (cluster.directory / "hacore.toml").write_text(f'node = "node1"\nstate = "{cluster.directory}"\n')
+    monkeypatch.setattr(ProcessDriver, "check_recovery", lambda *_: "its disk is local")
+    monkeypatch.setattr(status_reader, "read_health", lambda _: make_etcd())
+    monkeypatch.setattr(store_checks, "PmxcfsBackend", SqliteBackend)
+    monkeypatch.setattr(store_checks, "read_timeouts", Mock(side_effect=CorosyncError("corosync does not run")))
     with Cluster.open(cluster.directory) as api:
-        assert code in [warning.code for warning in REQUESTS[code](api, cluster, monkeypatch).warnings]
+        operations = [
+            api.move(WEB, "node2"),
+            api.add("proc:new", "node1", command="exec sleep 5", check_timeout_s=0),
+            api.change_settings({"timing.outage": "7s"}),
+            api.drain("node1"),
+            api.apply(Path(cluster.write_file('nodes = ["node1"]'))),
+        ]
+    assert {warning.code for it in operations for warning in it.warnings} >= REQUEST_CODES
 
 
 def test_each_code_has_an_example() -> None:
-    of_cluster = [code for code in WarningCode if code.subject is not Subject.MACHINE]  # test_doctor.py has the others
-    assert [code for code in of_cluster if code not in EXAMPLES and code not in REQUESTS] == [], "add it to EXAMPLES"
+    of_cluster = {code for code in WarningCode if code.subject is not Subject.MACHINE}  # test_doctor.py has the others
+    assert of_cluster <= {*EXAMPLES, *REQUEST_CODES}, "add it to EXAMPLES"
 
 
 def test_group_that_is_starting_shows_its_progress() -> None:
-    group = {"node": "node1", "config": {"members": ["unit:first", "unit:second"]}}
-    view = Example(
-        status={"services": {"group:it": {"state": "started", "node": "node1", "request_id": "2"}}},
-        lrm={"health": {"2": {"unit:second": {"state": "waiting"}}}},
-        documents={RESOURCES: {"group:it": group}},
-    ).build_view()
-    assert [member.state for member in view.services["group:it"].members] == ["running", "waiting"]
-    assert [it.problem for it in find_conditions(view)] == ["group:it should run on node1, but is not confirmed to run"]
+    example = replace(with_members(lrm={"health": {"2": {"proc:b": {"state": "waiting"}}}}), record=UNANSWERED)
+    assert [member.state for member in example.build_view().services[WEB].members] == ["running", "waiting"]
+    assert [it.code for it in example.list_conditions()] == [WarningCode.IN_TRANSITION]

@@ -108,7 +108,7 @@ def test_recover_is_advised_only_if_nothing_else_explains_the_outage() -> None:
 @pytest.mark.parametrize("is_pair", [False, True])
 def test_status_explains_an_outage(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, is_pair: bool) -> None:
     write_store_config(cluster.directory, ["http://127.0.0.1:9"], f"pair = {json.dumps(is_pair)}")
-    result = cluster.run("status", "--json")
+    result = cluster.run("status --json")
     codes = [warning["code"] for warning in json.loads(result.stdout)["warnings"]]
     assert (result.exit_code, codes) == (1, ["etcd_member_down", "etcd_no_majority"])
     monkeypatch.setattr("hacore.admin.cli.status_commands.ask_peers", lambda _: {"node2": PeerStatus(9, [], [])})

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shlex
 import socket
 from itertools import count
 from pathlib import Path
@@ -53,7 +52,7 @@ def test_changes_are_recorded_without_secrets(
     monkeypatch.setattr(history_store, "_find_login_user", lambda: "ann")
     monkeypatch.setattr(history_store, "time_of_day_s", count(1_798_000_000, 60).__next__)
     for command in COMMANDS:
-        populated_cluster.run_ok(*shlex.split(command))
+        populated_cluster.run_ok(command)
     assert SECRET not in str(read_snapshot(populated_cluster.store, HISTORY))
     with compare_with_golden("history changes", populated_cluster.directory) as transcript:
         transcript.run("history")
@@ -66,7 +65,7 @@ def test_changes_are_recorded_without_secrets(
 def test_invalid_documents_harm_no_question(populated_cluster: FakeCluster, key: str) -> None:
     populated_cluster.put(key, "text")
     for question in ("proc:web", "node1", ""):
-        result = populated_cluster.run("why", *question.split())
+        result = populated_cluster.run(f"why {question}")
         assert result.exit_code == 0 or result.stderr.startswith("hacore: the ")
 
 
@@ -77,9 +76,9 @@ def test_incomplete_entries_harm_no_command(populated_cluster: FakeCluster, even
     entry = {"at_s": 1, "host": "", "event": event, "node": "node1", "services": ["proc:web"], "rows": [["a", []]]}
     entries = [entry | {"about": about} for about in ({}, {"moved_to": "node2"}, {"to": "fence"}, {"from": "fence"})]
     populated_cluster.write(**{key: {"entries": entries} for key in MAX_BYTES} | {CHANGES: "text"})
-    populated_cluster.run_ok("set", "proc:web", "--max-restart", "3")
+    populated_cluster.run_ok("set proc:web --max-restart 3")
     assert "max_restart" in populated_cluster.run_ok("history")
     for command in ("why proc:web", "why node1", "history --verbose"):
-        populated_cluster.run_ok(*command.split())
+        populated_cluster.run_ok(command)
     history = history_store.read_history(populated_cluster.store)
     explain_service_past(history, "proc:web", "node2", 0.0)

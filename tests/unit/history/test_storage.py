@@ -13,14 +13,13 @@ from hacore.node.history.cluster_history import DAY_S, MAX_BYTES, MOVES, PROTECT
 from hacore.node.history.history_store import append, read_history
 from hacore.node.stores import Store
 from hacore.node.stores.encoding import encode_value
-from hacore_lab.local.sqlite import SqliteStore
 from tests.support.store_locations import read_snapshot
+from tests.unit.cli.fake_cluster import FakeCluster
 
 
 @pytest.fixture
 def store(tmp_path: Path) -> Iterator[Store]:
-    SqliteStore.create(tmp_path / "store.db")
-    with closing(SqliteStore(tmp_path / "store.db", 10.0)) as opened:
+    with closing(FakeCluster(tmp_path).store) as opened:
         yield opened
 
 
