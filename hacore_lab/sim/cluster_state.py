@@ -17,6 +17,8 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
+from string import ascii_lowercase
+from typing import Any
 
 from msgspec import Struct, field
 
@@ -26,17 +28,20 @@ from hacore.core.protocol.requests import ABSENT, JSON, Busy, Committed, Conflic
 from hacore_lab.sim.part_faults import PartFaults
 
 
-class MemoryStore:
+class MemoryStore(Struct, eq=False):
     """Keeps documents in memory. Readers share their values, which are never changed in place."""
 
-    def __init__(self) -> None:
-        self.documents: dict[str, Document] = {}
-        self.revision = 0
+    documents: dict[str, Document] = {}
+    revision: int = 0
 
     def __getitem__(self, key: str) -> Document:
         return self.documents.get(key, ABSENT)
 
-    def read(self, prefixes: tuple[str, ...]) -> Snapshot:
+    def get(self, key: str) -> Any:
+        """Return the value of a document; {} if it is absent."""
+        return self[key].value or {}
+
+    def read(self, prefixes: tuple[str, ...] = ("",)) -> Snapshot:
         return Snapshot({k: d for k, d in self.documents.items() if k.startswith(prefixes)}, self.revision)
 
     def transact(self, checks: Mapping[str, int], writes: Mapping[str, JSON]) -> Committed | Conflict:
@@ -130,7 +135,7 @@ class Services(Struct, dict=True):  # with a dict, tests can replace its methods
     """The same, but also after a restart."""
     driver_calls: Counter[tuple[str, str, str, str]] = field(default_factory=Counter)
     """By ``start`` or ``stop``, node, service and part: how often hacore has tried that."""
-    failed_tries: Counter[tuple[str, str]] = field(default_factory=Counter)
+    failed_tries: dict[tuple[str, str], int] = {}
     """The number of failed attempts in a row, by service and action."""
 
     def is_running(self, node: str, sid: str) -> bool:
@@ -178,7 +183,8 @@ class Services(Struct, dict=True):  # with a dict, tests can replace its methods
 
     def stop(self, node: str, sid: str, part: str) -> None:
         """Stop a service or one of its parts. A group that is stuck keeps the part that is the last to stop."""
-        is_stuck = sid in self.stuck or self._is_in_use(sid) or failure_digit(sid, 3)
+        is_in_use = self.is_locked(sid) and sid not in self.abandoned
+        is_stuck = sid in self.stuck or is_in_use or failure_digit(sid, 3)
         if not (is_stuck and self.running_parts(node, sid)[:1] == [part]):
             self._end(node, sid, part)
             if part.startswith("unit:"):
@@ -195,12 +201,9 @@ class Services(Struct, dict=True):  # with a dict, tests can replace its methods
         """End the services of a node that loses its power, and forget their starts."""
         for sid in self.running[node].copy():
             self._set_running_parts(node, sid, ())
-        self.started[node].clear()
-        self.unflushed[node].clear()
-        self.cached_writes[node].clear()
+        for by_node in (self.started, self.started_parts, self.unflushed, self.cached_writes, self.empty_wrappers):
+            by_node[node].clear()
         self.upgrades -= {upgrade for upgrade in self.upgrades if upgrade[0] == node}
-        self.started_parts[node].clear()
-        self.empty_wrappers[node].clear()
         with suppress(TypeError, KeyError):  # the document may be invalid on purpose
             resources = self.store[RESOURCES].value
             self.abandoned |= {sid for sid in resources if self.is_locked(sid) and resources[sid]["node"] == node}
@@ -219,22 +222,12 @@ class Services(Struct, dict=True):  # with a dict, tests can replace its methods
                 return Busy(lock, is_in_progress=sid not in self.abandoned)
         return None
 
-    def _is_in_use(self, sid: str) -> bool:
-        return self.is_locked(sid) and sid not in self.abandoned
-
     def _should_fail(self, node: str, sid: str, action: str, position: int) -> bool:
-        only = failure_digit(sid, 5)
-        self.failed_tries[sid, action] += 1
-        fails = self.failed_tries[sid, action] <= failure_digit(sid, position) and only in {0, _node_number(node)}
-        if not fails:
-            self.failed_tries[sid, action] = 0
+        only, tries = failure_digit(sid, 5), self.failed_tries.pop((sid, action), 0) + 1
+        fails = tries <= failure_digit(sid, position) and (not only or node.lstrip(ascii_lowercase + "-") == str(only))
+        if fails:
+            self.failed_tries[sid, action] = tries
         return fails
-
-
-def _node_number(node: str) -> int:
-    """Return the number in a node's name, or -1."""
-    digits = node.lstrip("abcdefghijklmnopqrstuvwxyz-")
-    return int(digits) if digits.isdecimal() else -1
 
 
 MIB, GIB = 1 << 20, 1 << 30
@@ -264,11 +257,8 @@ class LoadStats(Struct):
         return StaticStats(self.nodes, {sid: self.capacities.get(sid, DEFAULT_CAPACITY) for sid in sids})
 
     def dynamic_stats(self, sids: Iterable[str], running: Mapping[str, Iterable[str]]) -> DynamicStats:
-        measured = {
-            node: [self.usages.get(sid, DEFAULT_USAGE) for sid in sorted(here)] for node, here in running.items()
-        }
-        nodes = {
-            node: Usage(sum(usage.cpu for usage in uses), sum(usage.mem for usage in uses))
-            for node, uses in measured.items()
-        }
+        nodes = {}
+        for node, here in running.items():
+            usages = [self.usages.get(sid, DEFAULT_USAGE) for sid in sorted(here)]
+            nodes[node] = Usage(sum(it.cpu for it in usages), sum(it.mem for it in usages))
         return DynamicStats(nodes, {sid: self.usages.get(sid, DEFAULT_USAGE) for sid in sids})

@@ -8,14 +8,13 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from msgspec import Struct
 
 from hacore.core.documents.node_reports import Link, ReplicaReport
 from hacore_lab.sim.node_state import Node, SimProcess
 
 
-@dataclass(eq=False)
-class Replica:
+class Replica(Struct, eq=False):
     """One node's half of a mirror."""
 
     node: Node
@@ -33,20 +32,20 @@ class Replica:
 
     @property
     def sees_peer(self) -> bool:
-        return self.node.powered and self.connected_boot == self.node.boot_number
+        return self.node.is_in_boot(self.connected_boot)
 
 
-class Mirror:
+class Mirror(Struct, eq=False):
     """The two replicas of the data ``name``, and their link."""
 
-    def __init__(self, name: str, first: Node, second: Node) -> None:
-        self.name = name
-        self.replicas = {node.name: Replica(node) for node in (first, second)}
-        self.confirmed = 0
-        """The number of the last write that was confirmed to the service."""
-        self.is_cut = False
-        """Whether a fault keeps the link down, although the nodes may reach each other."""
-        self._has_link = False
+    name: str
+    replicas: dict[str, Replica]
+    """By node."""
+    confirmed: int = 0
+    """The number of the last write that was confirmed to the service."""
+    is_cut: bool = False
+    """Whether a fault keeps the link down, although the nodes may reach each other."""
+    _has_link: bool = False
 
     def get_peer(self, replica: Replica) -> Replica:
         return next(other for other in self.replicas.values() if other is not replica)

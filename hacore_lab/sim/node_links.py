@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 
+from msgspec import Struct
+
 from hacore.core.documents.schema import lrm_key
 from hacore.core.evidence.reset import Device, explain_doubtful_switch, explain_remaining_power
 from hacore.core.manager.node_lifecycle import MachineBoot, MachineRefusedError, Registration
@@ -23,7 +25,7 @@ from hacore.core.protocol.requests import (
     PowerOutcome,
     SendAgreement,
 )
-from hacore_lab.sim.node_state import Node, SimProcess
+from hacore_lab.sim.node_state import LATE_PROBABILITY, Node, SimProcess
 from hacore_lab.sim.simulator_control import SimulatorControl
 from hacore_lab.sim.state_checker import ViolationError
 
@@ -33,7 +35,6 @@ MAX_SWITCH_S, MAX_STATUS_S, MAX_LATE_S = 1.5, 0.5, 30.0
 """How long a device may take to power off a node, and how long a late device may. ``MAX_STATUS_S`` limits the time
 until it then reads the power state, and the time until its answer arrives."""
 REGISTRATION_RETRY_S = 1.0
-_DEVICE = Device("fence_sim", is_off_credible=True)
 
 
 def fencing_setting(nodes: Iterable[str]) -> JSON:
@@ -41,29 +42,26 @@ def fencing_setting(nodes: Iterable[str]) -> JSON:
     return {node: [[{"agent": "fence_sim"}]] for node in nodes}
 
 
-class FenceDevices:
+class FenceDevices(Struct, dict=True):  # with a dict, tests can replace its methods
     """One fencing device per node. A device completes a request even if the requesting process has ended."""
 
-    def __init__(self, sim: SimulatorControl) -> None:
-        self.sim = sim
-        self.behaviours: Sequence[str] = DEVICE_BEHAVIOURS
-        self.device = _DEVICE
+    sim: SimulatorControl
+    behaviours: Sequence[str] = DEVICE_BEHAVIOURS
+    device: Device = Device("fence_sim", is_off_credible=True)
 
     def power_off(self, process: SimProcess, request: PowerOff) -> None:
-        rng, node = self.sim.rng, self.sim.nodes[request.target]
-        behaviour = rng.choice(self.behaviours)
-        self.sim.log(
-            process, f"powers off {node.name}, revision {request.revision}; the device's behaviour: {behaviour}"
-        )
+        sim, node = self.sim, self.sim.nodes[request.target]
+        behaviour = sim.rng.choice(self.behaviours)
+        sim.log(process, f"powers off {node.name}, revision {request.revision}; the device's behaviour: {behaviour}")
         if behaviour == "fails":
-            self._report(process, request, "the device failed", rng.uniform(0, MAX_STATUS_S))
+            self._report(process, request, "the device failed", sim.rng.uniform(0, MAX_STATUS_S))
         elif behaviour == "hangs":
-            self._report(process, request, "no answer in time", request.until_s - self.sim.read_clock(process.node))
+            self._report(process, request, "no answer in time", request.until_s - sim.read_clock(process.node))
         else:
             doubt = explain_doubtful_switch(self.device, was_off=not node.powered)
-            switch_s = rng.uniform(0, MAX_LATE_S if behaviour == "late" else MAX_SWITCH_S)
-            self.sim.schedule(switch_s, lambda: self._switch_off(node))
-            self.sim.schedule(switch_s + rng.uniform(0, MAX_STATUS_S), lambda: self._verify(process, request, doubt))
+            switch_s = sim.rng.uniform(0, MAX_LATE_S if behaviour == "late" else MAX_SWITCH_S)
+            sim.schedule(switch_s, self._switch_off, node)
+            sim.schedule(switch_s + sim.rng.uniform(0, MAX_STATUS_S), self._verify, process, request, doubt)
 
     def collect_outcomes(self, process: SimProcess, _: CollectPowerOutcomes) -> object:
         ended, process.power_outcomes = tuple(process.power_outcomes), []
@@ -92,11 +90,10 @@ MAX_DELAY_S = 10.0
 """A message on a broken link may still arrive, up to this much later."""
 
 
-class PeerNetwork:
+class PeerNetwork(Struct):
     """Delivers requests and agreements, late or never if the link between their nodes is broken."""
 
-    def __init__(self, sim: SimulatorControl) -> None:
-        self.sim = sim
+    sim: SimulatorControl
 
     def ask(self, lrm: SimProcess, request: AskPeers) -> None:
         def arrive(peer: Node) -> None:
@@ -119,25 +116,24 @@ class PeerNetwork:
         process.requesters = {node: sender for node, (sender, _) in messages.items()}
         return tuple(LeaseMessage(node, number) for node, (_, number) in messages.items())
 
-    def _send(self, source: Node, target: Node, arrive: Callable[[Node], None]) -> None:
+    def _send(self, source: Node, target: Node, arrive: Callable[[Node], object]) -> None:
         sim = self.sim
         if source.can_reach(target):
-            sim.schedule(sim.rng.expovariate(1 / sim.latency_s), lambda: arrive(target))
-        elif sim.rng.random() < sim.late_write_probability:
-            sim.schedule(sim.rng.uniform(0, MAX_DELAY_S), lambda: arrive(target) if source.can_reach(target) else None)
+            sim.schedule(sim.rng.expovariate(1 / sim.latency_s), arrive, target)
+        elif sim.rng.random() < LATE_PROBABILITY:
+            sim.schedule(sim.rng.uniform(0, MAX_DELAY_S), lambda: source.can_reach(target) and arrive(target))
 
 
-class Clones:
+class Clones(Struct):
     """Runs the registrations of cloned nodes and of their clones, which compete for the node's name.
 
     A node registers only once it has been cloned, or if that ends its report of side effects. Otherwise its daemons
     start as soon as it boots, which leaves more room for races with the fencing of its last boot.
     """
 
-    def __init__(self, sim: SimulatorControl) -> None:
-        self.sim = sim
-        self.registering: set[str] = set()
-        """The nodes that register at each boot."""
+    sim: SimulatorControl
+    registering: set[str] = set()
+    """The nodes that register at each boot."""
 
     def boot_clone(self, original: Node, duration_s: float, *, shares_hardware_ids: bool = False) -> None:
         """Let a clone try to register for this time. The run raises ViolationError if the clone succeeds."""
@@ -146,7 +142,7 @@ class Clones:
             self.registering.add(name)
             self._try_once(Registration(name, _identify(original, name), is_reload=True), original)
         clone = Node(f"clone {sim.next_number()} of {name}", powered=True)
-        sim.schedule(duration_s, lambda: setattr(clone, "powered", False))
+        sim.schedule(duration_s, setattr, clone, "powered", False)
 
         def fail() -> None:
             raise ViolationError(ONE_LOCK_OWNER, f"a clone runs as {name} (at {sim.now:.3f} s, seed {sim.seed})")
@@ -154,18 +150,14 @@ class Clones:
         self._register(name, clone, _identify(clone, name if shares_hardware_ids else clone.name), fail)
 
     def boot_original(self, node: Node, start_daemons: Callable[[], None]) -> None:
-        has_side_effects = (self.sim.store[lrm_key(node.name)].value or {}).get("side_effects")
+        has_side_effects = self.sim.store.get(lrm_key(node.name)).get("side_effects")
         if node.name in self.registering or has_side_effects:
             self._register(node.name, node, _identify(node, node.name), start_daemons)
         else:
             start_daemons()
 
     def _register(self, name: str, host: Node, machine: MachineBoot, on_success: Callable[[], None]) -> None:
-        boot = host.boot_number
-
         def attempt(registration: Registration) -> None:
-            if not host.powered or host.boot_number != boot:
-                return
             try:
                 if not self.sim.can_reach_store(host) or host.store_refuses or host.store_is_full:
                     registration.record_outage()
@@ -174,14 +166,14 @@ class Clones:
                     return
             except MachineRefusedError as problem:
                 self.sim.log(host.name, problem)
-                self.sim.commit(None, registration.report_refusal(self.sim.store.read(("",)), self.sim.now))
+                self.sim.commit(None, registration.report_refusal(self.sim.store.read(), self.sim.now))
                 registration = Registration(name, machine)  # the process exits, and the init system restarts it
-            self.sim.schedule(REGISTRATION_RETRY_S, lambda: attempt(registration))
+            self.sim.schedule_in_boot(host, REGISTRATION_RETRY_S, attempt, registration)
 
         attempt(Registration(name, machine))
 
     def _try_once(self, registration: Registration, host: Node) -> bool:
-        request = registration.decide(self.sim.store.read(("",)), self.sim.read_clock(host))
+        request = registration.decide(self.sim.store.read(), self.sim.read_clock(host))
         return request is not None and isinstance(self.sim.commit(None, request), Committed)
 
 

@@ -36,21 +36,17 @@ class SideEffects(SideEffectHost):
         """Each side effect, with the service that has really created it; "" if it is unrelated."""
         self.upcoming: list[str] = []
         """Unrelated side effects that appear during the next start."""
-        self._footprints: dict[tuple[str, object], Footprint] = {}
+        self.footprints: dict[tuple[str, object], Footprint] = {}
         """By part and group, because all groups have parts with the same ids."""
 
-    def end_all(self) -> None:
-        self.present.clear()
-        self._footprints.clear()
-
     def read(self, part: Part) -> Footprint:
-        return self._footprints.get((part.sid, part.config.get("part_of")), Footprint())
+        return self.footprints.get((part.sid, part.config.get("part_of")), Footprint())
 
     def read_all(self) -> Iterable[Footprint]:
-        return self._footprints.values()
+        return self.footprints.values()
 
     def write(self, part: Part, footprint: Footprint) -> None:
-        self._footprints[part.sid, part.config.get("part_of")] = footprint
+        self.footprints[part.sid, part.config.get("part_of")] = footprint
 
     def take_baseline(self, pids: Collection[int] = ()) -> Baseline:
         return Baseline(0.0, {*self.present}, [])
@@ -70,6 +66,8 @@ BOOT_S = 2.0
 STORE_TIMEOUT = Unavailable("no answer in time")
 NO_LEADER = Unavailable("the store has no leader")
 NO_SPACE = Unavailable("the store has reached its quota")
+LATE_PROBABILITY = 0.3
+"""The probability that a transaction or a message of a disconnected node arrives after all, later."""
 ANSWER_LATER = object()
 """What the handler of a request returns if a later event will deliver the answer."""
 Deferral: TypeAlias = Callable[[Callable[[], None]], None]
@@ -95,6 +93,8 @@ class SimProcess(Struct, eq=False):
     signals: set[str] = set()
     outcomes: list[Outcome] = []
     """Outcomes of an LRM's workers that it has not yet collected."""
+    copy_outcomes: list[Outcome] = []
+    """The same for its stops of second copies."""
     supervision: Supervision = field(default_factory=lambda: Supervision(PartTask.run, HealthTracker(print)))
     """The parts and health checks of an LRM."""
     resume: Callable[[], None] | None = None
@@ -231,10 +231,32 @@ class Node(Struct, eq=False):
         return f"{self.name}.{self.boot_number}"
 
     @property
+    def connection(self) -> MuxConnection | None:
+        """The LRM's connection to the multiplexer."""
+        lrm = self.daemons.get("lrm")
+        return lrm.connection if lrm else None
+
+    @property
     def can_work(self) -> bool:
         """Whether the node has no lasting fault that keeps it from running services while it is on."""
         has_daemons = self.can_start_lrm and not self.failing_requests
         return self.has_watchdog and has_daemons and STATE_DISK not in self.hanging
+
+    def list_threads(self, daemon: SimProcess) -> list[SimProcess]:
+        return [thread for thread in self.workers + self.replica_runs if thread.parent is daemon]
+
+    def end_thread(self, thread: SimProcess) -> None:
+        thread.alive = False
+        (self.workers if thread.kind == "worker" else self.replica_runs).remove(thread)
+
+    def is_in_boot(self, boot_number: int) -> bool:
+        return self.powered and self.boot_number == boot_number
+
+    def repair(self) -> None:
+        """End the faults of the node's disks and daemons."""
+        self.has_hanging_mount, self.can_start_lrm = False, True
+        self.hanging.clear()
+        self.failing_requests.clear()
 
     def can_reach(self, peer: Node) -> bool:
         """Whether this node's messages reach that one."""

@@ -27,179 +27,139 @@ class ClusterAccess(Protocol):
         """Add an event to the log of the run."""
 
 
-class ClusterControls(Protocol):
-    """Controls the hardware and the init systems of a simulated cluster, for the commands of a scenario."""
-
-    def set_power(self, node: str, *, on: bool) -> None: ...
-
-    def set_network(self, node: str, *, on: bool) -> None: ...
-
-    def set_file_system(self, node: str, aspect: str, *, works: bool) -> None:
-        """``aspect``: ``rw`` (documents can be read and written) or ``update`` (what is read is current)."""
-
-    def shut_down(self, node: str, how: str) -> None:
-        """``how``: ``reboot`` or ``shutdown``."""
-
-    def restart_lrm(self, node: str) -> None: ...
-
-    def stop_crm(self, node: str) -> None: ...
-
-    def start_crm(self, node: str) -> None: ...
-
-    def skip_rounds(self, kind: str, rounds: int) -> None:
-        """Let all daemons of this kind skip some rounds of the lockstep simulator."""
-
-
 class Operator:
     """Operates one simulated cluster."""
 
-    def __init__(self, cluster: ClusterAccess) -> None:
-        self.cluster = cluster
+    def __init__(self, sim: ClusterAccess) -> None:
+        self.sim = sim
 
-    def run_command(self, text: str, controls: ClusterControls) -> int:
-        """Run a command of a scenario. Returns for how many seconds the next commands are delayed."""
-        self.cluster.log_event("operator", "command", {"text": text})
-        verb, *rest = text.split()
-        match verb, *rest:
+    def run_command(self, text: str) -> int:
+        """Run a command of a scenario. Returns for how many seconds the next commands are delayed.
+
+        A command for hardware or for an init system is only logged, because each simulator has its own.
+        """
+        self.sim.log_event("operator", "command", {"text": text})
+        match text.split():
             case "delay", seconds:
                 return int(seconds)
-            case "skip-round", kind, *rounds:
-                controls.skip_rounds(kind, int(rounds[0]) if rounds else 1)
-            case "power", node, value:
-                controls.set_power(node, on=value == "on")
-            case "network", node, value:
-                controls.set_network(node, on=value == "on")
-            case "cfs", node, aspect, value:
-                controls.set_file_system(node, aspect, works=value == "work")
-            case (("reboot" | "shutdown"), node):
-                controls.shut_down(node, verb)
-            case "restart-lrm", node:
-                controls.restart_lrm(node)
-            case "crm", node, ("start" | "stop") as action:
-                (controls.start_crm if action == "start" else controls.stop_crm)(node)
-            case "crm", node, action, *args:
+            case "crm", node, action, *args if action not in {"start", "stop"}:
                 self.queue_command(" ".join([action, *([node] if action.endswith("-node-maintenance") else args)]))
             case "member", node, action:
                 others = [member for member in self.members if member != node]
-                self.cluster.write(MEMBERS, [*others, node] if action == "add" else others)
+                self.sim.write(MEMBERS, [*others, node] if action == "add" else others)
             case "check", node, name, outcome:
-                self.cluster.services.check_outcomes[node, name] = outcome
+                self.sim.services.check_outcomes[node, name] = outcome
             case "service", sid, action, *args:
                 self._run_service_command(sid, action, *args)
         return 0
 
     def give_command(self, text: str) -> None:
         """Log a command, and queue it for the master."""
-        self.cluster.log_event("operator", "command", {"text": text})
+        self.sim.log_event("operator", "command", {"text": text})
         self.queue_command(text)
 
     def queue_command(self, text: str) -> None:
-        queue = parse(self.cluster.store[COMMANDS], Commands, COMMANDS, Commands())
-        self.cluster.write(COMMANDS, dump(commands.append(queue, text)))
+        queue = parse(self.sim.store[COMMANDS], Commands, COMMANDS, Commands())
+        self.sim.write(COMMANDS, dump(commands.append(queue, text)))
 
     def confirm_off(self, node: str) -> None:
         """Confirm to the master that this node is off. The node must be off."""
-        self.give_command(f"confirm-off {node} {self.cluster.store[agent_lock_key(node)].revision}")
+        self.give_command(f"confirm-off {node} {self.sim.store[agent_lock_key(node)].revision}")
 
     # ---------------------------------------------------------------------------------------------- configuration
 
     @property
     def resources(self) -> dict[str, Resource]:
-        return parse(self.cluster.store[RESOURCES], dict[str, Resource], RESOURCES, {})
+        return parse(self.sim.store[RESOURCES], dict[str, Resource], RESOURCES, {})
 
     @property
     def members(self) -> list[str]:
-        return parse(self.cluster.store[MEMBERS], list[str], MEMBERS, [])
+        return parse(self.sim.store[MEMBERS], list[str], MEMBERS, [])
 
     def configure(self, sid: str, resource: Resource | None) -> None:
         """Add or change the configuration of a service; None removes it."""
         known = {name: dump(other) for name, other in self.resources.items() if name != sid}
-        self.cluster.write(RESOURCES, known if resource is None else {**known, sid: dump(resource)})
+        self.sim.write(RESOURCES, known if resource is None else {**known, sid: dump(resource)})
 
     def request(self, sid: str, state: str) -> None:
         """Request a state for a service, if it is configured."""
-        resource = self.resources.get(sid)
-        if resource:
-            resource.state = state
-            self.configure(sid, resource)
+        self.change_service(sid, state)
 
     def dismiss(self, *names: str) -> None:
         """Dismiss side effects for all services that are warned about them."""
-        unowned = unowned_of(self.cluster.store.read(("",)))
-        self.cluster.write(RESOURCES, dump(add_dismissals(self.resources, unowned, names)))
+        unowned = unowned_of(self.sim.store.read())
+        self.sim.write(RESOURCES, dump(add_dismissals(self.resources, unowned, names)))
 
     def _run_service_command(self, sid: str, verb: str, *args: str) -> None:
+        services = self.sim.services
+        traits = {
+            "shared-storage": services.on_shared_storage,
+            "uncontained": services.uncontained,
+            "local-data": services.with_local_data,
+        }
         if verb in {"migrate", "relocate", "stop"}:
             self.queue_command(f"{verb} {sid} {args[0]}")
         elif verb == "add":
-            node, state, runs = (*args, *("", "started", "0")[len(args) :])
-            self.configure(sid, Resource(node, state))
-            if runs == "1":
-                self.cluster.services.running[node].add(sid)
-        elif verb == "shared-storage":
-            self.cluster.services.on_shared_storage.add(sid)
-        elif verb == "uncontained":
-            self.cluster.services.uncontained.add(sid)
-        elif verb == "local-data":
-            self.cluster.services.with_local_data.add(sid)
+            self.configure(sid, Resource(args[0], args[1] if args[1:] else "started"))
+            if args[2:] == ("1",):
+                services.running[args[0]].add(sid)
+        elif verb in traits:
+            traits[verb].add(sid)
         elif verb == "delete":
             self.configure(sid, None)
-        elif verb in {"set-static-stats", "set-dynamic-stats"}:
-            self.cluster.stats.set_stats(sid, verb, dict(zip(args[::2], args[1::2], strict=True)))
+        elif verb.endswith("-stats"):
+            self.sim.stats.set_stats(sid, verb, dict(zip(args[::2], args[1::2], strict=True)))
         else:
-            self.change_service(sid, verb, *args)
+            self.change_service(sid, verb, *args[:1])
 
-    def change_service(self, sid: str, verb: str, *args: str) -> None:
+    def change_service(self, sid: str, verb: str, argument: str = "backup") -> None:
         """Lock, unlock or declare a service, move it by hand, or request a state for it, if it is configured."""
-        resource = self.resources.get(sid)
+        services, resource = self.sim.services, self.resources.get(sid)
         if resource is None:
             return
-        if verb == "if-isolated":
-            resource.if_isolated = args[0]
-        elif verb == "lock":
-            resource.lock = args[0] if args else "backup"
-            self.cluster.services.abandoned.discard(sid)
-        elif verb == "unlock":
-            resource.lock = ""
-        elif verb == "manual-migrate":
-            self._move_manually(sid, resource, args[0])
-        else:
-            resource.state = verb
+        match verb:
+            case "if-isolated":
+                resource.if_isolated = argument
+            case "lock":
+                resource.lock = argument
+                services.abandoned.discard(sid)
+            case "unlock":
+                resource.lock = ""
+            case "manual-migrate":  # that stops the service first, so it must be started again
+                services.running[resource.node].discard(sid)
+                services.cached_writes[resource.node].discard(sid)
+                resource.node = argument
+            case _:
+                resource.state = verb
         self.configure(sid, resource)
-
-    def _move_manually(self, sid: str, resource: Resource, node: str) -> None:
-        """Configure the service on another node, where it must be started again: a manual move stops it first."""
-        self.cluster.services.running[resource.node].discard(sid)
-        self.cluster.services.cached_writes[resource.node].discard(sid)
-        resource.node = node
 
     # ---------------------------------------------------------------------------------------------------- queries
 
     @property
-    def status(self) -> dict[str, Any]:
-        value: dict[str, Any] = self.cluster.store[STATUS].value or {}
-        return value
+    def status(self) -> Any:
+        return self.sim.store.get(STATUS)
+
+    @property
+    def records(self) -> Any:
+        """The master's record of each service, as it is stored."""
+        return self.status.get("services", {})
 
     def service_state(self, sid: str) -> str:
-        record = self.status.get("services", {}).get(sid)
-        return record["state"] if record else ""
+        return str(self.records.get(sid, {}).get("state", ""))
 
     def find_nodes(self, sid: str) -> list[str]:
-        return [node for node, running in self.cluster.services.running.items() if sid in running]
+        return [node for node, running in self.sim.services.running.items() if sid in running]
 
     def is_running(self, *sids: str) -> bool:
         """Return whether each service is started according to its record, and runs whole and only on its node."""
-        records = self.status.get("services", {})
+        records = self.records
         return all(
             sid in records
             and records[sid]["state"] == "started"
-            and self.find_nodes(sid) == [records[sid]["node"]]
-            and not self.cluster.services.down_parts.get((records[sid]["node"], sid))
-            and self.cluster.services.answers(records[sid]["node"], sid)
+            and self.find_nodes(sid) == [node := records[sid]["node"]]
+            and self.sim.services.answers(node, sid)
             for sid in sids
         )
 
     def find_master(self) -> str:
-        lock = self.cluster.store[MANAGER_LOCK_KEY].value or {}
-        owner: str = lock.get("owner", "")
-        return owner
+        return str(self.sim.store.get(MANAGER_LOCK_KEY).get("owner", ""))

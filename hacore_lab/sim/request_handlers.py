@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import suppress
 from functools import cache, partial
 from typing import Any
 
 from msgspec.structs import replace
 
+from hacore.core.daemons.replica_runs import AwaitRetry, InspectReplica, RepeatClaim
 from hacore.core.daemons.worker import undetermined_outcome
 from hacore.core.documents.checks import parse_check
 from hacore.core.documents.service_facts import collect_facts
@@ -86,6 +87,7 @@ from hacore.node.trace.format import ROUTINE_ROWS
 from hacore_lab.sim.node_links import FenceDevices, PeerNetwork
 from hacore_lab.sim.node_state import (
     ANSWER_LATER,
+    LATE_PROBABILITY,
     NO_LEADER,
     NO_SPACE,
     STORE_TIMEOUT,
@@ -96,13 +98,14 @@ from hacore_lab.sim.node_state import (
 )
 from hacore_lab.sim.simulated_host import (
     CopyDriver,
+    Handler,
     Replicas,
     SimulatedHost,
     describe_service,
     name_instance,
     survives_migration,
 )
-from hacore_lab.sim.simulated_parts import SimulatedSupervision, draw_duration_s
+from hacore_lab.sim.simulated_parts import draw_duration_s, get_supervision
 from hacore_lab.sim.simulator_control import SimulatorControl
 
 LOSS_PROBABILITY = 0.5
@@ -127,15 +130,12 @@ class RequestHandler:
     """Answers requests, immediately or by a later event."""
 
     def __init__(self, sim: SimulatorControl, replicas: Replicas) -> None:
-        self.sim, self.replicas = sim, replicas
+        self.sim, self.rng, self.services = sim, sim.rng, sim.services
         self.fence_devices = FenceDevices(sim)
-        self._copy_outcomes: dict[int, list[Outcome]] = {}
-        """By the number of an LRM's process."""
-        self._copy_searches: dict[int, CopySearch] = {}
-        """By the number of an LRM's process."""
+        self._get_copy_search = cache(lambda lrm: CopySearch(SimulatedHost(sim, replicas, lrm.node, CopyDriver)))
         self._get_host = cache(partial(SimulatedHost, sim, replicas))
         peers = PeerNetwork(sim)
-        self._handlers: dict[type[Request[Any]], Callable[[SimProcess, Any], object]] = {
+        self.handlers: dict[type, Handler] = {
             RowFired: self._log_row,
             EmitEvent: self._emit_event,
             Clock: lambda process, _: sim.read_clock(process.node),
@@ -165,7 +165,7 @@ class RequestHandler:
             RowsDecided: lambda *_: None,
             PowerOff: self.fence_devices.power_off,
             CollectPowerOutcomes: self.fence_devices.collect_outcomes,
-            Probe: self._probe,
+            Probe: lambda worker, request: self._await(worker, self._get_operations(worker).probe(request)),
             Start: partial(replicas.prepare_start, self._start),
             RestartMembers: self._start,
             Stop: self._stop,
@@ -183,26 +183,23 @@ class RequestHandler:
             FeedHardware: lambda mux, request: self._feed(mux, request.timeout_s),
             ShortenTimeout: lambda mux, _: self._feed(mux, min(SHORTEST_TIMEOUT_S, sim.timing.hardware_s)),
             CloseHardware: self._close_hardware,
-            **replicas.handlers,
+            InspectReplica: replicas.inspect,
+            RepeatClaim: replicas.repeat_claim,
+            AwaitRetry: self.wait,
         }
-
-    def add_handlers(self, handlers: Mapping[type[Request[Any]], Callable[..., object]]) -> None:
-        """Answer further types of requests."""
-        self._handlers.update(handlers)
 
     def handle(self, process: SimProcess, request: Request[Any]) -> object:
         """Return the answer, or ANSWER_LATER."""
-        sim, handler = self.sim, self._handlers[type(request)]
+        sim, handler = self.sim, self.handlers[type(request)]
         if not (sim.thread_start_s and _starts_thread(request)):
             return handler(process, request)
-        finish = partial(sim.proceed, process, lambda: sim.answer(process, handler(process, request)))
-        sim.schedule(sim.thread_start_s, finish)
+        sim.schedule(sim.thread_start_s, sim.proceed, process, lambda: sim.answer(process, handler(process, request)))
         return ANSWER_LATER
 
-    def answer(self, process: SimProcess, request: Request[Any]) -> None:
-        """Handle a request that had to wait, and let the process continue once there is an answer."""
-        if (answer := self.handle(process, request)) is not ANSWER_LATER:
-            self.sim.answer(process, answer)
+    def wait(self, process: SimProcess, request: Any) -> object:
+        """Answer after the request's ``duration_s``."""
+        self.sim.schedule(request.duration_s, self.sim.answer, process)
+        return ANSWER_LATER
 
     def _log_row(self, process: SimProcess, request: RowFired) -> None:
         if request.row not in ROUTINE_ROWS:
@@ -219,11 +216,10 @@ class RequestHandler:
 
     def _collect_outcomes(self, process: SimProcess, _: CollectOutcomes) -> object:
         ended, process.outcomes = tuple(process.outcomes), []
-        assert isinstance(process.supervision, SimulatedSupervision)
-        return *ended, *(Outcome("", subject, HANG_NOTICE) for subject in process.supervision.list_hanging())
+        return *ended, *(Outcome("", subject, HANG_NOTICE) for subject in get_supervision(process).list_hanging())
 
     def _run_check(self, lrm: SimProcess, request: RunCheck) -> None:
-        outcome = self.sim.services.check_outcomes.get((lrm.node.name, request.name), "passed")
+        outcome = self.services.check_outcomes.get((lrm.node.name, request.name), "passed")
 
         def finish() -> None:
             reason = "" if outcome == "passed" else "injected fault"
@@ -232,24 +228,19 @@ class RequestHandler:
                 self.sim.wake(lrm)
 
         timeout_s = parse_check(request.check, request.name).timeout_s
-        self.sim.schedule(timeout_s if outcome == "hangs" else self.sim.rng.uniform(0.01, 0.2), finish)
+        self.sim.schedule(timeout_s if outcome == "hangs" else self.rng.uniform(0.01, 0.2), finish)
 
     def _collect_check_results(self, lrm: SimProcess, _: CollectCheckResults) -> object:
         ended, lrm.check_results = lrm.check_results, {}
         return ended
 
-    def _get_copy_search(self, lrm: SimProcess) -> CopySearch:
-        if lrm.number not in self._copy_searches:
-            self._copy_searches[lrm.number] = CopySearch(SimulatedHost(self.sim, self.replicas, lrm.node, CopyDriver))
-        return self._copy_searches[lrm.number]
-
     def _find_copies(self, lrm: SimProcess, request: FindCopies) -> object:
         search = self._get_copy_search(lrm)
-        searches = (
-            Outcome(job.request_id, job.sid, "running" if search.list_copies(job, request.own) else "absent")
-            for job in request.jobs
-        )
-        return (*self._copy_outcomes.pop(lrm.number, ()), *searches)
+        outcomes, lrm.copy_outcomes = lrm.copy_outcomes, []
+        for job in request.jobs:
+            code = "running" if search.list_copies(job, request.own) else "absent"
+            outcomes.append(Outcome(job.request_id, job.sid, code))
+        return tuple(outcomes)
 
     def _stop_copy(self, lrm: SimProcess, request: StopCopy) -> None:
         job = request.job
@@ -261,36 +252,31 @@ class RequestHandler:
                 self._get_copy_search(lrm).stop_copies(job, request.own)
                 self.sim.log(lrm, f"STOPS a copy of {job.sid}")
                 code = "success"
-            self._copy_outcomes.setdefault(lrm.number, []).append(Outcome(job.request_id, job.sid, code))
+            lrm.copy_outcomes.append(Outcome(job.request_id, job.sid, code))
 
         self.sim.schedule(draw_duration_s(self.sim, job.sid, 0.01, 1.5), lambda: stop() if lrm.alive else None)
 
     def _find_services(self, lrm: SimProcess, request: FindServices) -> object:
-        working = [worker.machine.job for worker in lrm.node.workers]
-        return tuple(Outcome(job.request_id, job.sid, self._search(lrm.node, job, working)) for job in request.jobs)
+        host, working = self._get_host(lrm.node), [worker.machine.job for worker in lrm.node.workers]
 
-    def _search(self, node: Node, job: Job, working: list[Job]) -> str:
-        with suppress(ServiceError):
-            return "running" if is_present(self._get_host(node), job, working) else "absent"
-        return "unknown"
+        def search(job: Job) -> Outcome:
+            code = "unknown"
+            with suppress(ServiceError):
+                code = "running" if is_present(host, job, working) else "absent"
+            return Outcome(job.request_id, job.sid, code)
+
+        return tuple(map(search, request.jobs))
 
     # ------------------------------------------------------------------------------------------------------- calls
 
-    def _start_mux_call(self, process: SimProcess, on_timeout: Callable[[], None]) -> Call:
-        call = Call(process, NO_ANSWER, on_timeout)
-        self.sim.schedule(self.sim.timing.call_timeout_s, partial(self._resume_caller, call))
-        return call
-
     def _start_store_call(self, process: SimProcess) -> Call:
-        sim, timeout = self.sim, process.machine.call_timeout
-        call = Call(process, STORE_TIMEOUT, partial(self._record_failed_call, process.node))
+        sim, node, timeout = self.sim, process.node, process.machine.call_timeout
+        began_s = sim.read_clock(node)
+        call = Call(process, STORE_TIMEOUT, lambda: setattr(node, "failed_call_s", sim.now))
         if sim.adapts_timeouts:
-            call.record_duration = partial(self._record_duration, process, sim.read_clock(process.node))
-        sim.schedule(timeout.choose_s(sim.read_clock(process.node)), partial(self._resume_caller, call))
+            call.record_duration = lambda arrived: timeout.record(began_s, sim.read_clock(node), is_answered=arrived)
+        sim.schedule(timeout.choose_s(began_s), self._resume_caller, call)
         return call
-
-    def _record_duration(self, process: SimProcess, began_s: float, is_answered: bool) -> None:
-        process.machine.call_timeout.record(began_s, self.sim.read_clock(process.node), is_answered=is_answered)
 
     def _deliver_answer(self, call: Call, answer: Any, via: Node | None = None) -> None:
         """Deliver an answer, unless the call has timed out or the store's answers do not reach the node ``via``."""
@@ -307,7 +293,7 @@ class RequestHandler:
         """Let the process continue with the current answer. A paused process continues when it is resumed."""
         process = call.process
         if not call.finished and not (process.root.paused and process.next_step):
-            self.sim.proceed(process, partial(self._complete_call, call))
+            self.sim.proceed(process, self._complete_call, call)
 
     def _complete_call(self, call: Call) -> None:
         if not call.finished:
@@ -319,69 +305,64 @@ class RequestHandler:
 
     def draw_latency_s(self) -> float:
         """Return a random latency of a message to or from the store."""
-        rng = self.sim.rng
-        if self.sim.slow_call_probability and rng.random() < self.sim.slow_call_probability:
-            return rng.uniform(0, 0.4) * self.sim.timing.call_timeout_s
-        return rng.expovariate(1 / self.sim.latency_s) + self.sim.store_delay_s / 2
+        if self.sim.slow_call_probability and self.rng.random() < self.sim.slow_call_probability:
+            return self.rng.uniform(0, 0.4) * self.sim.timing.call_timeout_s
+        return self.rng.expovariate(1 / self.sim.latency_s) + self.sim.store_delay_s / 2
 
-    def _record_failed_call(self, node: Node) -> None:
-        node.failed_call_s = self.sim.now
+    def _answer_call(self, call: Call, answer: object, via: Node | None = None) -> None:
+        self.sim.schedule(self.draw_latency_s(), self._deliver_answer, call, answer, via)
 
-    def _refuse(self, call: Call, error: Unavailable) -> object:
-        self._record_failed_call(call.process.node)
-        self.sim.schedule(self.draw_latency_s(), lambda: self._deliver_answer(call, error))
-        return ANSWER_LATER
+    def _refuse(self, call: Call, error: Unavailable) -> None:
+        call.on_timeout()  # a refusal counts as a failed call, too
+        self._answer_call(call, error)
 
     def _read(self, process: SimProcess, request: Read) -> object:
-        node = process.node
-        call = self._start_store_call(process)
-        if not self.sim.can_reach_store(node):
-            return ANSWER_LATER
-        if node.store_refuses:
-            return self._refuse(call, NO_LEADER)
+        sim, node, call = self.sim, process.node, self._start_store_call(process)
 
         def read() -> None:
-            if self.sim.can_reach_store(node):
-                snapshot = self.sim.find_store(node).read(request.prefixes)
-                self.sim.schedule(self.draw_latency_s(), lambda: self._deliver_answer(call, snapshot, node))
+            if sim.can_reach_store(node):
+                self._answer_call(call, sim.find_store(node).read(request.prefixes), node)
 
-        self.sim.schedule(self.draw_latency_s(), read)
+        if sim.can_reach_store(node):
+            if node.store_refuses:
+                self._refuse(call, NO_LEADER)
+            else:
+                sim.schedule(self.draw_latency_s(), read)
         return ANSWER_LATER
 
     def _transact(self, process: SimProcess, request: Transact) -> object:
-        sim, node, boot = self.sim, process.node, process.node.boot_number
-        call = self._start_store_call(process)
-        if (node.store_refuses or node.store_is_full) and sim.can_reach_store(node):
-            return self._refuse(call, NO_LEADER if node.store_refuses else NO_SPACE)
+        sim, node, call = self.sim, process.node, self._start_store_call(process)
         token = Lock.from_document(process.machine.lock) if process.kind == "crm" else Lock()
 
-        def write(late: bool, *, travels: bool = True) -> None:
-            if late and travels and (not sim.can_reach_store(node) or node.boot_number != boot or not node.powered):
-                return
-            if not late and not sim.can_reach_store(node) and sim.rng.random() < LOSS_PROBABILITY:
-                return
-            answer = sim.commit(process, request, token)
-            if late:
-                sim.log(process, f"LATE: {sorted(request.writes)} -> {answer}")
-            sim.schedule(self.draw_latency_s(), lambda: self._deliver_answer(call, answer, node))
+        def write() -> None:
+            self._answer_call(call, sim.commit(process, request, token), node)
 
-        if later := sim.defer_write(process, request):
-            later(lambda: write(True, travels=False))
+        def arrive() -> None:
+            if sim.can_reach_store(node) or self.rng.random() >= LOSS_PROBABILITY:
+                write()
+
+        def arrive_late() -> None:
+            if sim.can_reach_store(node):
+                sim.log(process, f"LATE: {sorted(request.writes)}")
+                write()
+
+        if (node.store_refuses or node.store_is_full) and sim.can_reach_store(node):
+            self._refuse(call, NO_LEADER if node.store_refuses else NO_SPACE)
+        elif later := sim.defer_write(process, request):
+            later(write)
         elif sim.can_reach_store(node):
-            sim.schedule(self.draw_latency_s(), lambda: write(False))
-        elif sim.rng.random() < sim.late_write_probability:
-            sim.schedule(sim.rng.uniform(0, 10), lambda: write(True))
+            sim.schedule(self.draw_latency_s(), arrive)
+        elif self.rng.random() < LATE_PROBABILITY:
+            sim.schedule_in_boot(node, self.rng.uniform(0, 10), arrive_late)
         return ANSWER_LATER
 
     # ------------------------------------------------------------------------------------- the multiplexer's clients
 
     def _connect(self, process: SimProcess, verb: str, deadline_s: float) -> object:
-        if process.connection is not None:
-            if self._is_connected(process.connection):
-                return Refused("already open")
+        if process.connection and self._is_connected(process.connection):
+            return Refused("already open")
+        if not (mux := process.node.daemons.get("mux")):
             process.connection = None
-        mux = process.node.daemons.get("mux")
-        if mux is None:
             return Refused("no multiplexer")
         process.connection = MuxConnection(self.sim.next_number(), mux, process)
         return self._call_mux(process, verb, deadline_s)
@@ -394,12 +375,13 @@ class RequestHandler:
 
         def hang_up() -> None:
             """After a time-out, send a close after an open or a close, and disconnect except after a keepalive."""
-            if verb in {"open", "close"} and process.connection is client:
-                self._post(client.mux, Message(client.number, "close"))
             if verb != "keepalive" and process.connection is client:
+                if verb != "resume":
+                    self._post(client.mux, Message(client.number, "close"))
                 self._disconnect(process)
 
-        call = self._start_mux_call(process, hang_up)
+        call = Call(process, NO_ANSWER, hang_up)
+        self.sim.schedule(self.sim.timing.call_timeout_s, self._resume_caller, call)
         message = Message(client.number, verb, deadline_s)
         client.pending_calls.append((call, message))
         self._post(client.mux, message)
@@ -414,15 +396,14 @@ class RequestHandler:
 
     def hand_over_clients(self, mux: SimProcess) -> None:
         """Connect the clients that a killed multiplexer has left to a new one. Requests that were received are lost."""
-        node, lrm = mux.node, mux.node.daemons.get("lrm")
-        killed = node.opened_by
+        node = mux.node
+        killed, client = node.opened_by, node.connection
         if killed is None or not node.saved_deadlines:
             return
         node.opened_by = mux
         for number in node.saved_deadlines:
             waiting = [message for message in killed.messages if message.client == number]
             mux.messages.extend(waiting)
-            client = lrm.connection if lrm else None
             if client and client.number == number:
                 client.mux = mux
                 client.pending_calls = deque(
@@ -436,15 +417,14 @@ class RequestHandler:
     def _post(self, mux: SimProcess, message: Message) -> None:
         mux.messages.append(message)
         if mux.receive_number:
-            number = mux.receive_number
-            self.sim.schedule(self.sim.rng.uniform(0, 0.002), lambda: self._deliver_message(mux, number))
+            self.sim.schedule(self.rng.uniform(0, 0.002), self._deliver_message, mux, mux.receive_number)
 
     def _receive(self, mux: SimProcess, request: Receive) -> object:
         if mux.messages:
             return mux.messages.popleft()
         mux.receive_number = number = self.sim.next_number()
         delay_s = (request.until_s - self.sim.read_clock(mux.node)) / mux.node.clock_rate
-        self.sim.schedule(max(0.0001, delay_s), lambda: self._deliver_message(mux, number))
+        self.sim.schedule(max(0.0001, delay_s), self._deliver_message, mux, number)
         return ANSWER_LATER
 
     def _deliver_message(self, mux: SimProcess, receive_number: int) -> None:
@@ -453,26 +433,22 @@ class RequestHandler:
             self.sim.proceed(mux, lambda: self.sim.answer(mux, mux.messages.popleft() if mux.messages else None))
 
     def _reply(self, mux: SimProcess, request: Reply) -> None:
-        lrm = mux.node.daemons.get("lrm")
-        client = lrm.connection if lrm else None
-        if lrm and client and client.number == request.client and client.pending_calls:
-            call, message = client.pending_calls.popleft()
-            if isinstance(request.answer, Accepted) and message.verb in {"open", "keepalive"}:
-                self.sim.checker.on_deadline_accepted(mux.node, message.deadline_s)
-            self.sim.schedule(
-                self.sim.rng.uniform(0, 0.002),
-                lambda: self._deliver_reply(lrm, client, call, message.verb, request.answer),
-            )
-
-    def _deliver_reply(
-        self, lrm: SimProcess, client: MuxConnection, call: Call, verb: str, answer: Accepted | Refused
-    ) -> None:
-        """Deliver the multiplexer's answer. A refused open or resume and an accepted close end the connection."""
-        if call.finished or not lrm.alive:
+        client = mux.node.connection
+        if not (client and client.number == request.client and client.pending_calls):
             return
-        if lrm.connection is client and verb in ({"close"} if isinstance(answer, Accepted) else {"open", "resume"}):
-            self._disconnect(lrm)
-        self._deliver_answer(call, answer)
+        call, message = client.pending_calls.popleft()
+        lrm, is_accepted = call.process, isinstance(request.answer, Accepted)
+        if is_accepted and message.verb in {"open", "keepalive"}:
+            self.sim.checker.on_deadline_accepted(mux.node, message.deadline_s)
+
+        def deliver() -> None:
+            """Deliver the answer. A refused open or resume and an accepted close end the connection."""
+            if lrm.alive and not call.finished:
+                if lrm.connection is client and message.verb in ({"close"} if is_accepted else {"open", "resume"}):
+                    self._disconnect(lrm)
+                self._deliver_answer(call, request.answer)
+
+        self.sim.schedule(self.rng.uniform(0, 0.002), deliver)
 
     def _disconnect(self, process: SimProcess) -> None:
         client, process.connection = process.connection, None
@@ -483,12 +459,10 @@ class RequestHandler:
         """Close the connections of a process that has ended."""
         if process.kind == "lrm":
             self._disconnect(process)
-        elif process.kind == "mux":
-            lrm = process.node.daemons.get("lrm")
-            if lrm and lrm.connection and not self._is_connected(lrm.connection):
-                calls, lrm.connection = list(lrm.connection.pending_calls), None
-                for call, _ in calls:
-                    self._deliver_answer(call, Refused("the multiplexer died"))
+        elif process.kind == "mux" and (client := process.node.connection) and not self._is_connected(client):
+            client.owner.connection = None
+            for call, _ in client.pending_calls:
+                self._deliver_answer(call, Refused("the multiplexer died"))
 
     # ---------------------------------------------------------------------------------------------------- hardware
 
@@ -497,19 +471,9 @@ class RequestHandler:
         if node.armed or not node.has_watchdog:
             return False
         node.armed, node.opened_by = True, mux
-        self._restart_timer(node, self.sim.timing.hardware_s)
+        self._feed(mux, self.sim.timing.hardware_s)
         self.sim.log(mux, "hardware armed")
         return True
-
-    def _restart_timer(self, node: Node, timeout_s: float) -> None:
-        node.fed_s = fed_s = self.sim.now
-        boot = node.boot_number
-
-        def expire() -> None:
-            if node.powered and node.boot_number == boot and node.armed and node.fed_s == fed_s:
-                self.reset(node)
-
-        self.sim.schedule(timeout_s, expire)
 
     def reset(self, node: Node) -> None:
         self.sim.log(node.name, "WATCHDOG RESET")
@@ -519,8 +483,15 @@ class RequestHandler:
         self.sim.reboot(node.name)
 
     def _feed(self, mux: SimProcess, timeout_s: float) -> None:
-        if mux.node.armed and mux.node.opened_by is mux:
-            self._restart_timer(mux.node, timeout_s)
+        node, now_s = mux.node, self.sim.now
+
+        def expire() -> None:
+            if node.armed and node.fed_s == now_s:
+                self.reset(node)
+
+        if node.armed and node.opened_by is mux:
+            node.fed_s = now_s
+            self.sim.schedule_in_boot(node, timeout_s, expire)
 
     def _close_hardware(self, mux: SimProcess, _: CloseHardware) -> None:
         node = mux.node
@@ -541,29 +512,28 @@ class RequestHandler:
             if process.number in operations:
                 operations.remove(process.number)
                 answer = action()
-                self.sim.schedule(self.sim.rng.uniform(0, 0.05), lambda: self.sim.answer(process, answer))
+                self.sim.schedule(self.rng.uniform(0, 0.05), self.sim.answer, process, answer)
 
         self.sim.schedule(delay_s, finish)
         return ANSWER_LATER
 
     def _end_orphans(self, lrm: SimProcess, _: EndOrphans) -> bool:
         """End the commands that an earlier LRM has left."""
-        assert isinstance(lrm.supervision, SimulatedSupervision)
-        operations, own = lrm.node.operations, {*lrm.supervision.tasks, *(it.number for it in lrm.node.workers)}
+        operations, own = lrm.node.operations, {*get_supervision(lrm).tasks, *(it.number for it in lrm.node.workers)}
         # While a service hangs, commands cannot be killed.
-        if not self.sim.services.hanging:
+        if not self.services.hanging:
             operations.intersection_update(own)
         if operations - own:
             self.sim.disturb(lrm.node)
         return operations <= own
 
     def _find_reset_reasons(self, lrm: SimProcess, request: FindResetReasons) -> object:
-        node, services = lrm.node, self.sim.services
-        survivors = {job.sid: find_survivor(self._get_host(node), job) for job in request.jobs}
+        node, host, services = lrm.node, self._get_host(lrm.node), self.services
+        survivors = {job.sid: find_survivor(host, job) for job in request.jobs}
         visible = survivors.keys() - services.undetectable
         storage = [f"the storage of {sid}" for sid in sorted(visible & services.on_shared_storage)]
         reasons = find_reset_reasons(request.jobs, survivors, storage)
-        outside_starts = explain_outside_starts(self._get_host(node), request.stopped)
+        outside_starts = explain_outside_starts(host, request.stopped)
         node.reset_reasons = node.reset_reasons or (*request.known, *reasons.values(), *outside_starts)
         return node.reset_reasons
 
@@ -579,15 +549,14 @@ class RequestHandler:
     def _kill_services(self, lrm: SimProcess, request: KillServices) -> object:
         """Kill the node's services, and answer whether their end is verified."""
         # Services that are stuck survive, and the end of those whose monitor hangs cannot be verified.
-        node, services = lrm.node, self.sim.services
+        node, host, services = lrm.node, self._get_host(lrm.node), self.services
         sids = {job.sid for job in request.jobs}
         for worker in node.workers:
             worker.alive = False
         for ended in (node.workers, node.operations, lrm.outcomes):
             ended.clear()
         self.sim.checker.on_workers_ended(lrm)
-        assert isinstance(lrm.supervision, SimulatedSupervision)
-        lrm.supervision.cancel()
+        get_supervision(lrm).cancel()
         node.survivors |= sids & node.running & services.uncontained
         node.pending_writes |= sids & node.running & services.on_shared_storage
         self._retransmit_later(node)
@@ -596,55 +565,39 @@ class RequestHandler:
             killed = set()
             for job in request.jobs:
                 with suppress(ServiceError):
-                    kill_service(self._get_host(node), job.sid, job.config)
+                    kill_service(host, job.sid, job.config)
                     killed.add(job.sid)
             self.sim.log(lrm, f"KILLS {sorted(sids - node.running)}")
-            is_complete = is_kill_complete(self._get_host(node), request.jobs, killed, [Processes("")])
+            is_complete = is_kill_complete(host, request.jobs, killed, [Processes("")])
             if not is_complete:
                 self.sim.disturb(node)
             return is_complete
 
-        return self._finish_later(lrm, self.sim.rng.uniform(0.01, MAX_KILL_S), kill)
+        return self._finish_later(lrm, self.rng.uniform(0.01, MAX_KILL_S), kill)
 
     def _get_operations(self, worker: SimProcess) -> JobOperations:
         if worker.operations is None:
-            lrm = worker.root
-            worker.operations = JobOperations(self._get_host(worker.node), lrm.supervision, worker.machine.job)
+            worker.operations = JobOperations(self._get_host(worker.node), worker.root.supervision, worker.machine.job)
         return worker.operations
-
-    def _probe(self, worker: SimProcess, request: Probe) -> object:
-        try:
-            return self._await(worker, self._get_operations(worker).probe(request))
-        except ServiceError as error:
-            return self._end_undetermined(worker, error)
-
-    def _end_undetermined(self, worker: SimProcess, error: ServiceError) -> object:
-        problem = Problem(str(error), self.sim.now)
-        self.sim.finish(worker, replace(undetermined_outcome(worker.machine.job), problem=problem))
-        return ANSWER_LATER
 
     def _await(self, worker: SimProcess, waiting: Waiting[object]) -> object:
         """Return the result of an operation, or ANSWER_LATER if it must wait for the tasks of parts."""
-        try:
-            duration_s = next(waiting)
-        except StopIteration as end:
-            return end.value
-
-        def proceed() -> None:
-            try:
-                answer = self._await(worker, waiting)
-            except ServiceError as error:
-                answer = self._end_undetermined(worker, error)
-            if answer is not ANSWER_LATER:
-                self.sim.answer(worker, answer)
 
         def resume() -> None:
             if worker.resume is resume:
                 worker.resume = None
-                self.sim.proceed(worker, proceed)
+                self.sim.proceed(worker, lambda: self.sim.answer(worker, self._await(worker, waiting)))
 
-        worker.resume = resume
-        self.sim.schedule(duration_s / worker.node.clock_rate, resume)
+        try:
+            duration_s = next(waiting)
+        except StopIteration as end:
+            return end.value
+        except ServiceError as error:
+            problem = Problem(str(error), self.sim.now)
+            self.sim.finish(worker, replace(undetermined_outcome(worker.machine.job), problem=problem))
+        else:
+            worker.resume = resume
+            self.sim.schedule(duration_s / worker.node.clock_rate, resume)
         return ANSWER_LATER
 
     def _unlock(self, process: SimProcess, request: AbortOperation | RemoveLock) -> object:
@@ -675,7 +628,7 @@ class RequestHandler:
     def _move(self, worker: SimProcess, request: Migrate) -> bool:
         """Move a service, or only its data, to a target that is reachable. Returns whether it has left its node."""
         is_running = request.sid in worker.node.running
-        has_data = request.sid in self.sim.services.with_local_data or request.sid in self.sim.services.owners
+        has_data = request.sid in self.services.with_local_data or request.sid in self.services.owners
         if not (is_running or (has_data and not request.live)) or not self._get_operations(worker).migrate(request):
             return False
         self._arrive(worker, request, is_running=request.live or (is_running and survives_migration(request.sid)))
@@ -693,12 +646,12 @@ class RequestHandler:
         boot = target.boot_number
 
         def move() -> bool:
-            is_reachable = target.powered and target.boot_number == boot and process.node.can_reach(target)
-            lacks_image = request.live and (target.name, request.sid) in self.sim.services.missing_images
+            is_reachable = target.is_in_boot(boot) and process.node.can_reach(target)
+            lacks_image = request.live and (target.name, request.sid) in self.services.missing_images
             return is_reachable and not lacks_image and self._move(process, request)
 
-        if request.live and request.sid in self.sim.services.stalling:
-            self.sim.services.stalling.remove(request.sid)
+        if request.live and request.sid in self.services.stalling:
+            self.services.stalling.remove(request.sid)
             self._await_cancellation(process)
             return self._finish_later(process, STALL_S, lambda: False)
         return self._finish_later(process, draw_duration_s(self.sim, request.sid, 0.1, 2.0), move)
@@ -707,9 +660,11 @@ class RequestHandler:
         """Let a stalled move fail as soon as it is cancelled. For any other move, a cancellation comes too late."""
 
         def check() -> None:
+            if not (worker.alive and worker.number in worker.node.operations):
+                return
             if worker.machine.job.request_id in worker.root.machine.duties.cancelled_moves:
                 self._finish_later(worker, 0.0, lambda: False)
             else:
-                self._await_cancellation(worker)
+                self.sim.schedule(1.0, check)
 
-        self.sim.schedule(1.0, lambda: check() if worker.alive and worker.number in worker.node.operations else None)
+        self.sim.schedule(1.0, check)

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
+from msgspec import Struct
 
 from hacore.core.documents.rules import parse_rules
 from hacore.core.documents.schema import (
@@ -42,7 +43,7 @@ class ScenarioError(ValueError):
     """The scenario is invalid; the message names the problem and its location."""
 
 
-class NodeAtStart(msgspec.Struct, forbid_unknown_fields=True):
+class NodeAtStart(Struct, forbid_unknown_fields=True):
     """A node's power and network (``on`` or ``off``), its cpus, and its memory in bytes."""
 
     power: str = "off"
@@ -60,7 +61,7 @@ class ServiceAtStart(ServiceConfig, forbid_unknown_fields=True, omit_defaults=Tr
     """Has no effect, because hacore never gives up on a failed start."""
 
 
-class ServiceLoad(msgspec.Struct):
+class ServiceLoad(Struct):
     """A service's size (``maxcpu``, ``maxmem``) and its measured load (``cpu``, ``mem``)."""
 
     maxcpu: float = DEFAULT_CAPACITY.maxcpu
@@ -69,7 +70,7 @@ class ServiceLoad(msgspec.Struct):
     mem: float = DEFAULT_USAGE.mem
 
 
-class Scenario(msgspec.Struct, forbid_unknown_fields=True):
+class Scenario(Struct, forbid_unknown_fields=True):
     nodes: dict[str, NodeAtStart]
     commands: list[list[str]]
     name: str = ""
@@ -190,9 +191,8 @@ def _check_start(scenario: Scenario) -> None:
 NODE_COMMANDS = ("power", "network", "reboot", "shutdown", "restart-lrm", "crm", "cfs", "member", "check")
 CRM_VERBS = ("start", "stop", "enable-node-maintenance", "disable-node-maintenance", "disarm-ha", "arm-ha")
 SERVICE_VERB_ARGS = {
-    **dict.fromkeys((*REQUESTED_STATES, "delete"), 0),
+    **dict.fromkeys((*REQUESTED_STATES, "delete", "lock", "unlock", "local-data", "shared-storage", "uncontained"), 0),
     **dict.fromkeys(("migrate", "relocate", "stop", "add", "manual-migrate"), 1),
-    **dict.fromkeys(("lock", "unlock", "local-data", "shared-storage", "uncontained"), 0),
     **dict.fromkeys(("set-static-stats", "set-dynamic-stats"), 2),
 }
 """The commands for a service, and the minimum number of arguments of each."""
@@ -201,28 +201,26 @@ SERVICE_VERB_ARGS = {
 def _check_command(words: Sequence[str], scenario: Scenario, number: int) -> None:
     """Raises ScenarioError if a command is unknown or incomplete."""
 
-    def refuse(problem: str) -> None:
-        raise ScenarioError(f"commands, list {number}: '{' '.join(words)}': {problem}")
-
     verb, *rest = words or [""]
-    if verb in NODE_COMMANDS and (not rest or rest[0] not in scenario.nodes):
-        refuse(f"write: {verb} NODE ..., with one of {', '.join(scenario.nodes)}")
-    match verb, *rest:
-        case ("power" | "network", _, "on" | "off") | ("reboot" | "shutdown" | "restart-lrm", _):
-            pass
-        case ("crm", _, action, *_) if action in CRM_VERBS:
-            pass
-        case ("cfs", _, "rw" | "update", "work" | "fail"):
-            pass
-        case ("member", _, "add" | "remove") | ("check", _, _, "passed" | "failed" | "unknown" | "hangs"):
-            pass
-        case ("delay", seconds) if seconds.isdecimal():
-            pass
-        case ("skip-round", "crm" | "lrm", *rounds) if all(number.isdecimal() for number in rounds):
-            pass
-        case ("service", _, "if-isolated", "kill" | "reset"):
-            pass
-        case ("service", _, action, *args) if len(args) >= SERVICE_VERB_ARGS.get(action, inf):
-            pass
-        case _:
-            refuse("unknown command")
+    problem = "unknown command"
+    match words:
+        case _ if verb in NODE_COMMANDS and (not rest or rest[0] not in scenario.nodes):
+            problem = f"write: {verb} NODE ..., with one of {', '.join(scenario.nodes)}"
+        case (
+            ("power" | "network", _, "on" | "off")
+            | ("reboot" | "shutdown" | "restart-lrm", _)
+            | ("cfs", _, "rw" | "update", "work" | "fail")
+            | ("member", _, "add" | "remove")
+            | ("check", _, _, "passed" | "failed" | "unknown" | "hangs")
+            | ("service", _, "if-isolated", "kill" | "reset")
+        ):
+            return
+        case "crm", _, action, *_ if action in CRM_VERBS:
+            return
+        case "delay", seconds if seconds.isdecimal():
+            return
+        case "skip-round", "crm" | "lrm", *rounds if all(map(str.isdecimal, rounds)):
+            return
+        case "service", _, action, *args if len(args) >= SERVICE_VERB_ARGS.get(action, inf):
+            return
+    raise ScenarioError(f"commands, list {number}: '{' '.join(words)}': {problem}")

@@ -12,10 +12,12 @@ from functools import partial
 from pathlib import Path
 from typing import Any, TypeAlias
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.daemons import replica_runs
-from hacore.core.documents.node_reports import ReplicaReport, read_current, record_key
+from hacore.core.daemons.replica_runs import RETRY_S, AwaitRetry, InspectReplica, RepeatClaim
+from hacore.core.documents.node_reports import ReplicaReport, read_current
 from hacore.core.documents.schema import RESOURCES, STALE_LOCKS
 from hacore.core.errors import RefusedError
 from hacore.core.evidence import verdicts
@@ -59,14 +61,11 @@ from hacore.core.protocol.requests import (
     JSON,
     Busy,
     EmitEvent,
-    Request,
     RequestGenerator,
     ServiceDescription,
     Start,
-    Transact,
     ask,
 )
-from hacore.core.protocol.table import Table
 from hacore_lab.sim.cluster_state import list_parts, name_part
 from hacore_lab.sim.mirror import Mirror, Replica
 from hacore_lab.sim.node_state import ANSWER_LATER, Node, SimProcess
@@ -111,8 +110,7 @@ PROMOTION_TRIES = 10
 Handler: TypeAlias = Callable[[SimProcess, Any], object]
 
 
-@dataclass
-class _Client:
+class _Client(Struct):
     """Takes the place of a daemon in the process of a run: it has a connection to the store, and holds no lock."""
 
     name: str
@@ -120,37 +118,31 @@ class _Client:
     call_timeout: CallTimeout
 
 
-class Replicas:
+class Replicas(Struct):
     """The replicated devices of a cluster, and the runs of the replica table.
 
     Each run is a process, so it shares the faults of the store and of its node. A claim can be paused and killed by
     itself.
     """
 
-    def __init__(self, sim: SimulatorControl, tables: Mapping[str, Table] | None) -> None:
-        self.sim, self._tables = sim, tables
-        self.mirrors: dict[str, Mirror] = {}
-        """By the name of the data. Without a mirror, only the record decides where a service may start."""
-        self._checks: dict[Replica, tuple[SimProcess, float]] = {}
-        """The last check of each replica, and when it began, without skipped time."""
-        self._refusals: dict[tuple[Node, str], str] = {}
-        """By node and data: why the table has refused the last start; "" if it has not."""
-        self.handlers: dict[type[Request[Any]], Handler] = {
-            replica_runs.InspectReplica: self._inspect,
-            replica_runs.RepeatClaim: self._repeat_claim,
-            replica_runs.AwaitRetry: self._await_retry,
-        }
+    sim: SimulatorControl
+    mirrors: dict[str, Mirror] = {}
+    """By the name of the data. Without a mirror, only the record decides where a service may start."""
+    _checks: dict[Replica, tuple[SimProcess, float]] = {}
+    """The last check of each replica, and when it began, without skipped time."""
+    _refusals: dict[tuple[Node, str], str] = {}
+    """By node and data: why the table has refused the last start; "" if it has not."""
 
-    def add_mirror(self, name: str, first: str, second: str) -> Mirror:
+    def add_mirror(self, name: str, *nodes: str) -> Mirror:
         """Create a device with equal replicas on these two nodes."""
-        mirror = self.mirrors[name] = Mirror(name, self.sim.nodes[first], self.sim.nodes[second])
+        mirror = self.mirrors[name] = Mirror(name, {node: Replica(self.sim.nodes[node]) for node in nodes})
         self._step(mirror)
         return mirror
 
     def find_problem(self) -> str:
         """Return why the cluster has not converged; "" if all replicas are in sync, and are recorded as current."""
         for name, mirror in self.mirrors.items():
-            current = read_current(self.sim.store.read((record_key(name),)), name)
+            current = read_current(self.sim.store.read(), name)
             if not mirror.is_in_sync or current != sorted(mirror.replicas):
                 sync = "in sync" if mirror.is_in_sync else "out of sync"
                 return f"{name} is {sync}, and its record names {current}"
@@ -172,14 +164,14 @@ class Replicas:
                 mirror.write(replica)
             self._check_if_due(mirror, replica)
         self.sim.checker.on_mirror_changed(mirror)
-        self.sim.schedule(rng.uniform(0, MAX_STEP_S), partial(self._step, mirror))
+        self.sim.schedule(rng.uniform(0, MAX_STEP_S), self._step, mirror)
 
     def _request_claim(self, mirror: Mirror, replica: Replica) -> None:
         """Start a claim if the device needs one, and has none in progress."""
 
         def claim() -> RequestGenerator[None]:
             with suppress(RefusedError):
-                yield from replica_runs.claim(replica.node.name, mirror.name, self._tables)
+                yield from replica_runs.claim(replica.node.name, mirror.name, self.sim.tables)
                 if replica.claim is process:
                     replica.is_alone = True
 
@@ -194,27 +186,23 @@ class Replicas:
         last, began_s = self._checks.get(replica, (None, -self.sim.timing.monitor_s))
         is_due = now_s >= began_s + self.sim.timing.monitor_s and not (last and last.alive)
         if is_due and any(mirror.name in names for names in lrm.machine.duties.status.replicas.values()):
-            check = replica_runs.check(replica.node.name, mirror.name, self._tables)
+            check = replica_runs.check(replica.node.name, mirror.name, self.sim.tables)
             self._checks[replica] = self._run(replica.node, mirror.name, check, lrm), now_s
 
     def _run(self, node: Node, name: str, requests: RequestGenerator[Any], lrm: SimProcess | None) -> SimProcess:
         client = _Client(name, CallTimeout(self.sim.timing))
         process = SimProcess(self.sim.next_number(), "replica", node, client, lrm, requests)
         node.replica_runs.append(process)
-        self.sim.schedule(self.sim.rng.uniform(0, 0.02), partial(self.sim.answer, process, None))
+        self.sim.schedule(self.sim.rng.uniform(0, 0.02), self.sim.answer, process)
         return process
 
-    def _inspect(self, run: SimProcess, _: replica_runs.InspectReplica) -> ReplicaReport:
+    def inspect(self, run: SimProcess, _: InspectReplica) -> ReplicaReport:
         mirror = self.mirrors[run.machine.name]
         return mirror.report(mirror.replicas[run.node.name])
 
-    def _repeat_claim(self, run: SimProcess, _: replica_runs.RepeatClaim) -> None:
+    def repeat_claim(self, run: SimProcess, _: RepeatClaim) -> None:
         mirror = self.mirrors[run.machine.name]
         self._request_claim(mirror, mirror.replicas[run.node.name])
-
-    def _await_retry(self, run: SimProcess, request: replica_runs.AwaitRetry) -> object:
-        self.sim.schedule(request.duration_s, partial(self.sim.answer, run, None))
-        return ANSWER_LATER
 
     # ------------------------------------------------------------------------------------------------------- starts
 
@@ -228,15 +216,14 @@ class Replicas:
         def prepare() -> RequestGenerator[None]:
             refusal = ""
             try:
-                yield from replica_runs.require_current(worker.node.name, name, self._tables)
+                yield from replica_runs.require_current(worker.node.name, name, self.sim.tables)
             except RefusedError as problem:
                 refusal = f"{request.sid}: {problem}"
             else:
                 yield from self._await_device(worker, name)
             if worker.alive:
                 self._refusals[worker.node, name] = refusal
-                if (answer := start(worker, request)) is not ANSWER_LATER:
-                    self.sim.answer(worker, answer)
+                self.sim.answer(worker, start(worker, request))
 
         self._run(worker.node, name, prepare(), worker.root)
         return ANSWER_LATER
@@ -249,7 +236,7 @@ class Replicas:
             if not worker.alive or mirror.can_promote(replica):
                 return
             self._request_claim(mirror, replica)
-            yield from ask(replica_runs.AwaitRetry(replica_runs.RETRY_S, "the device refuses the promotion"))
+            yield from ask(AwaitRetry(RETRY_S, "the device refuses the promotion"))
 
     def promote(self, node: Node, sid: str, config: Mapping[str, JSON]) -> str:
         """Promote the service's data at the moment of its start. Returns why the table or the device refuses, or ""."""
@@ -264,8 +251,6 @@ class Replicas:
         return ""
 
 
-_NO_HOME = Path()
-_NO_STARTERS = Starters(())
 _RUNS = (MainProcess(is_alive=True),)
 _HAS_ENDED = (Processes(""),)
 _NO_ANSWER = (Unknown("its manager does not answer"),)
@@ -307,7 +292,7 @@ class SimulatedDriver(Killable, Lockable, Migratable, Packaged, Registered):
     """The driver of all types."""
 
     def __init__(self, sim: SimulatorControl, node: Node) -> None:
-        super().__init__(_NO_HOME, node.name)
+        super().__init__(Path(), node.name)
         self._sim, self._services, self._machine = sim, sim.services, node
 
     stop_timeout_s = 0.0
@@ -328,7 +313,7 @@ class SimulatedDriver(Killable, Lockable, Migratable, Packaged, Registered):
 
     def check_starters(self, sid: str, config: Config) -> Starters:
         if not sid.startswith("unit:"):
-            return _NO_STARTERS
+            return Starters(())
         parts = list_own_parts(_WRAPPER, _LINKS)
         advice = find_starters(parts, {name: _START_LINKS[name] for name in list_relevant(parts, _START_LINKS)})
         return Starters(advice.found, commands=advice.commands)
@@ -344,7 +329,9 @@ class SimulatedDriver(Killable, Lockable, Migratable, Packaged, Registered):
             return Report("error" if symptom == "fails" else "silent", "its monitor has no result"), processes
         return self._observe_processes(service, sid)
 
-    def _raise_fault(self, service: str, part: str, operation: Operation) -> None:
+    def _try(self, service: str, part: str, operation: Operation) -> None:
+        """Count a start or a stop, and raise ServiceError if it has a fault."""
+        self._services.driver_calls[operation, self.node, service, part] += 1
         if self._services.faults.find_symptom(self.node, service, part, operation):
             raise ServiceError(f"{part}: its {operation} has failed")
 
@@ -371,8 +358,7 @@ class SimulatedDriver(Killable, Lockable, Migratable, Packaged, Registered):
 
     def start(self, sid: str, config: Config) -> None:
         service = _find_service(sid, config)
-        self._services.driver_calls["start", self.node, service, sid] += 1
-        self._raise_fault(service, sid, "start")
+        self._try(service, sid, "start")
         self._services.start(self.node, service, sid)
         self._schedule_crash(service, sid)
         effects = self._machine.side_effects
@@ -385,8 +371,7 @@ class SimulatedDriver(Killable, Lockable, Migratable, Packaged, Registered):
         service = _find_service(sid, config)
         if self._services.is_hidden(self.node, service):
             return _NO_ANSWER
-        self._services.driver_calls["stop", self.node, service, sid] += 1
-        self._raise_fault(service, sid, "stop")
+        self._try(service, sid, "stop")
         self._services.stop(self.node, service, sid)
         return self._observe_processes(service, sid)
 
@@ -405,9 +390,7 @@ class SimulatedDriver(Killable, Lockable, Migratable, Packaged, Registered):
         if busy := self._services.find_lock(service):
             if busy.is_in_progress != is_abort or not (is_abort or busy.operation in STALE_LOCKS):
                 raise ServiceError(f"{sid}: its lock is not known to be stale")
-            self._sim.commit(
-                None, Transact({}, {RESOURCES: {**resources, service: {**resources[service], "lock": ""}}})
-            )
+            self._sim.write(RESOURCES, {**resources, service: {**resources[service], "lock": ""}})
 
     def read_registration(self, sid: str, config: Config, released_by: Collection[str]) -> NodeTies:
         has_local_data = sid in self._services.with_local_data
@@ -458,9 +441,10 @@ class CopyDriver(SimulatedDriver):
         return self._observe_processes(service, sid)
 
 
+@dataclass
 class _Records(StartRecords):
-    def __init__(self, configs: dict[str, Config], parts: set[tuple[str, str]]) -> None:
-        self._configs, self._parts = configs, parts
+    _configs: dict[str, Config]
+    _parts: set[tuple[str, str]]
 
     def read(self, sid: str) -> Config | None:
         return self._configs.get(sid)

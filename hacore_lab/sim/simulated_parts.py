@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from functools import partial
 from math import inf
 
@@ -10,7 +9,6 @@ from hacore.core.documents.checks import CheckResult
 from hacore.core.evidence.health import HealthTracker, Monitor
 from hacore.core.operations.driver import Part, ServiceError
 from hacore.core.protocol.requests import EXIT_NOTICE, PROGRESS_NOTICE, STATE_DISK, Outcome, Purpose
-from hacore.core.protocol.table import Table
 from hacore.core.supervision.parts import MONITOR_TRIES, RETRY_S, PartMachine, PartTask, Supervision, Supervisor
 from hacore_lab.sim.cluster_state import list_parts
 from hacore_lab.sim.node_state import SimProcess
@@ -36,11 +34,11 @@ def draw_duration_s(sim: SimulatorControl, sid: str, min_s: float, max_s: float)
 class SimulatedSupervision(Supervision):
     """Takes the place of the threads of one LRM."""
 
-    def __init__(self, sim: SimulatorControl, lrm: SimProcess, tables: Mapping[str, Table] | None) -> None:
+    def __init__(self, sim: SimulatorControl, lrm: SimProcess) -> None:
         super().__init__(
             self._begin_task, HealthTracker(self._begin_check), partial(self.give_notice, code=PROGRESS_NOTICE)
         )
-        self._sim, self._lrm, self._node, self.tables = sim, lrm, lrm.node, tables
+        self._sim, self._lrm, self._node, self.tables = sim, lrm, lrm.node, sim.tables
         self.tasks: dict[int, PartTask] = {}
         """Those that have not ended, by their number among the node's operations."""
 
@@ -68,7 +66,7 @@ class SimulatedSupervision(Supervision):
         if task.kind != "monitor":
             self._node.operations.add(number)
         duration_s = 0.0 if is_brief else draw_duration_s(self._sim, sid, 0.01, LONGEST_S[task.kind])
-        self._sim.schedule(duration_s / len(list_parts(sid)), partial(self._finish, number, task, 0.0))
+        self._sim.schedule(duration_s / len(list_parts(sid)), self._finish, number, task, 0.0)
 
     def _find_delay_s(self, task: PartTask) -> float:
         """Return for how long a fault holds the task. Monitors need no disk, but starts and stops are recorded."""
@@ -88,7 +86,7 @@ class SimulatedSupervision(Supervision):
         if is_queued or waited_s < self._find_delay_s(task):
             if self._lrm.alive:
                 round_s = self._sim.timing.round_s
-                self._sim.schedule(round_s, partial(self._finish, number, task, waited_s + round_s))
+                self._sim.schedule(round_s, self._finish, number, task, waited_s + round_s)
             else:
                 self._node.operations.discard(number)
             return
@@ -138,7 +136,7 @@ class SimulatedSupervision(Supervision):
     def _begin_check(self, monitor: Monitor) -> None:
         has_passed = self._sim.services.answers(self._node.name, monitor.sid, monitor.part)
         duration_s = 0.01 if has_passed else monitor.counter.check.timeout_s
-        self._sim.schedule(duration_s, partial(self._end_check, monitor, PASSED if has_passed else TIMED_OUT))
+        self._sim.schedule(duration_s, self._end_check, monitor, PASSED if has_passed else TIMED_OUT)
 
     def _end_check(self, monitor: Monitor, result: CheckResult) -> None:
         if not self._lrm.alive or self.health.monitors.get(monitor.sid, {}).get(monitor.part) is not monitor:
@@ -146,4 +144,9 @@ class SimulatedSupervision(Supervision):
         now_s = self._sim.read_clock(self._node)
         if not self._lrm.paused and monitor.record(result, now_s):
             self.give_notice(monitor.sid)
-        self._sim.schedule(monitor.counter.interval_s(now_s), partial(self._begin_check, monitor))
+        self._sim.schedule(monitor.counter.interval_s(now_s), self._begin_check, monitor)
+
+
+def get_supervision(lrm: SimProcess) -> SimulatedSupervision:
+    assert isinstance(lrm.supervision, SimulatedSupervision)
+    return lrm.supervision

@@ -20,8 +20,8 @@ What is simulated:
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from functools import cache, partial
-from typing import Any, Protocol
+from functools import partial
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -29,16 +29,12 @@ from hacore.core.daemons.crm import Crm
 from hacore.core.daemons.lrm import Lrm
 from hacore.core.daemons.watchdog_mux import WatchdogMux
 from hacore.core.daemons.worker import Worker
-from hacore.core.documents.schema import COMMANDS, MEMBERS, RESOURCES, SETTINGS, STATUS
+from hacore.core.documents.schema import MEMBERS, RESOURCES, SETTINGS
 from hacore.core.manager.commands import end_shutdown
 from hacore.core.manager.node_lifecycle import TimingChange, timing_key
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.locks import MANAGER_LOCK_KEY
 from hacore.core.protocol.requests import (
     JSON,
-    STATE_DISK,
-    Committed,
-    Conflict,
     Job,
     Problem,
     Request,
@@ -50,7 +46,7 @@ from hacore_lab.sim.node_links import Clones
 from hacore_lab.sim.node_state import ANSWER_LATER, Node, SimProcess
 from hacore_lab.sim.request_handlers import RequestHandler
 from hacore_lab.sim.simulated_host import Replicas
-from hacore_lab.sim.simulated_parts import SimulatedSupervision
+from hacore_lab.sim.simulated_parts import SimulatedSupervision, get_supervision
 from hacore_lab.sim.simulator_control import SimulatorControl
 from hacore_lab.sim.state_checker import SafetyChecker
 from hacore_lab.table_stepper import use_table_stepper
@@ -64,23 +60,12 @@ SHUTDOWN_TIMEOUT_S = 60.0
 """A node that has not shut down after this time is powered off."""
 
 
-@cache
-def _matches_any(keys: tuple[str, ...], wake_on: tuple[str, ...]) -> bool:
-    return any(key.startswith(wake_on) for key in keys)
-
-
-class ProcessObserver(Protocol):
-    """Is called with everything that a trace records."""
-
-    def on_daemon_started(self, process: SimProcess) -> None: ...
-
-    def on_answer(self, process: SimProcess, request: Request[Any], answer: Any) -> None: ...
-
-    def on_node_off(self, node: Node, reason: str) -> None: ...
-
-
 class Simulator(SimulatorControl):
     """Nodes, store and clock; the same arguments give the same run, event by event."""
+
+    ends_slow_shutdowns = True
+    """Whether an operator powers off a node whose shutdown does not end."""
+    _target_timing: Timing | None = None
 
     def __init__(
         self,
@@ -94,29 +79,23 @@ class Simulator(SimulatorControl):
         mux: type[WatchdogMux] = WatchdogMux,
         worker: type[Worker] = Worker,
     ) -> None:
-        names = nodes if not isinstance(nodes, int) else [f"n{i}" for i in range(1, nodes + 1)]
+        names = [f"n{i + 1}" for i in range(nodes)] if isinstance(nodes, int) else nodes
         super().__init__(seed, names, timing or Timing())
         self.timings = dict.fromkeys(self.nodes, self.timing)
         """By node: the timing of its daemons. ``timing`` is the slowest that any node has had."""
-        self._target_timing: Timing | None = None
         self.daemon_factories: dict[str, Callable[[str], Any]] = {
             "mux": lambda node: mux(self.timings[node], self.nodes[node].saved_deadlines),
             "crm": lambda node: crm(node, self.timings[node], tables),
             "lrm": lambda node: lrm(node, self.timings[node], tables),
         }
-        self._part_tables = tables
+        self.tables = tables
         self.make_worker: Callable[[str, Job], Worker] = lambda node, job: worker(node, job, tables)
-        self.before_request: Callable[[SimProcess, Request[Any]], None] = lambda _, __: None
+        self.before_request: Callable[[SimProcess, Request[Any]], None] = lambda *_: None
         """Called before each request of a process; may pause or kill it."""
-        self.observers: list[ProcessObserver] = []
-        self.max_off_time_s = 0.0
-        """The maximum time after which a node that was shut down or fenced is powered on again; 0: it stays off."""
         self.required_settings: dict[str, JSON] = {}
         """The settings that an operator must keep."""
-        self.ends_slow_shutdowns = True
-        """Whether an operator powers off a node whose shutdown does not end."""
-        self.checker = SafetyChecker(self)
-        self.replicas = Replicas(self, tables)
+        self.checker, self.observers = SafetyChecker(self), []
+        self.replicas = Replicas(self)
         self.handler = RequestHandler(self, self.replicas)
         self.clones = Clones(self)
 
@@ -143,7 +122,7 @@ class Simulator(SimulatorControl):
         self.clones.boot_original(node, partial(self._start_daemons, node))
 
     def _start_daemons(self, node: Node) -> None:
-        if request := end_shutdown(self.store.read((STATUS, COMMANDS))):
+        if request := end_shutdown(self.store.read()):
             self.commit(None, request)
         self._choose_timing(node)
         self._start_missing(node)
@@ -162,36 +141,9 @@ class Simulator(SimulatorControl):
         if kind == "mux":
             self.handler.hand_over_clients(process)
         elif kind == "lrm":
-            process.supervision = SimulatedSupervision(self, process, self._part_tables)
+            process.supervision = SimulatedSupervision(self, process)
         self.log_event(process.actor, "daemon_state", {"from": "startup", "to": process.machine.public_state})
-        self.schedule(self.rng.uniform(0, 0.2), lambda: self._start_round(process))
-
-    def power_off(self, name: str, reason: str) -> None:
-        """End everything on the node at once."""
-        node = self.nodes[name]
-        if not node.powered:
-            return
-        self.log(name, f"off: {reason}")
-        for observer in self.observers:
-            observer.on_node_off(node, reason)
-        node.powered = node.armed = False
-        node.opened_by = None
-        node.saved_deadlines.clear()
-        for process in (*node.daemons.values(), *node.workers, *node.replica_runs):
-            process.alive = False
-        for kind in node.daemons:
-            self.log_event(f"{name}/{kind}", "daemon_killed", {})
-        node.daemons.clear()
-        node.workers.clear()
-        node.replica_runs.clear()
-        node.operations.clear()
-        node.pending_writes.clear()
-        node.survivors.clear()
-        node.side_effects.end_all()
-        node.reset_reasons = ()
-        node.hanging &= {STATE_DISK}
-        self.services.end_all(name)
-        node.copies, node.autostart = node.autostart, set()
+        self.schedule(self.rng.uniform(0, 0.2), self._start_round, process)
 
     def end_leak(self, sid: str) -> None:
         """Remove the containers that a service has left, and let its starts leave none any more."""
@@ -207,66 +159,57 @@ class Simulator(SimulatorControl):
         if process.kind in {"lrm", "mux"}:
             self.disturb(process.node, duration_s)
         process.paused = True
-        self.schedule(duration_s, lambda: self.resume(process))
+        self.schedule(duration_s, self.resume, process)
 
     def resume(self, process: SimProcess) -> None:
         if not process.paused or not process.alive:
             return
         self.log(process, "RESUMED")
         process.paused = False
-        threads = [each for each in (*process.node.workers, *process.node.replica_runs) if each.parent is process]
-        for each in [process, *threads]:
+        for each in [process, *process.node.list_threads(process)]:
             next_step, each.next_step = each.next_step, None
             if next_step:
-                self.schedule(0.0, partial(self.proceed, each, next_step))
+                self.schedule(0.0, self.proceed, each, next_step)
 
     def kill(self, process: SimProcess) -> None:
         """Send SIGKILL to a process. The init system restarts a daemon."""
         if not process.alive:
             return
         self.log(process, "KILLED")
+        node = process.node
         if process.kind == "replica":
-            self.finish(process, None)
+            node.end_thread(process)
             return
-        self.log_event(process.actor, "daemon_killed", {})
+        self.log_event(process.actor, "daemon_killed")
         if process.kind != "crm":
-            process.node.kills_s.append(self.now)
-        if process.node.opened_by is process and not process.node.saved_deadlines:
-            self.disturb(process.node)  # the next multiplexer finds nothing with which it could continue
+            node.kills_s.append(self.now)
+        if node.opened_by is process and not node.saved_deadlines:
+            self.disturb(node)  # the next multiplexer finds nothing with which it could continue
         self._remove_process(process)
         self._restart_later(process, MUX_RESTART_DELAY_S if process.kind == "mux" else RESTART_DELAY_S)
 
     def _restart_later(self, process: SimProcess, delay_s: float) -> None:
         """Let the init system restart a daemon, unless the node is shutting down or the daemon runs again."""
-        node, boot = process.node, process.node.boot_number
+        node, kind = process.node, process.kind
 
         def restart() -> None:
-            if node.is_reloading and process.kind != "mux" and "lrm" not in node.daemons:
-                return
-            if (
-                node.powered
-                and node.boot_number == boot
-                and not node.shutdown_kind
-                and process.kind not in node.disabled_daemons | node.daemons.keys()
-            ):
-                self.start(node, process.kind)
+            is_held = node.is_reloading and kind != "mux" and "lrm" not in node.daemons
+            if not (is_held or node.shutdown_kind or kind in node.disabled_daemons or kind in node.daemons):
+                self.start(node, kind)
 
         if node.shutdown_kind:
-            if process.kind == "lrm" and not (process.machine.is_finished and process.machine.is_shutting_down):
+            if kind == "lrm" and not (process.machine.is_finished and process.machine.is_shutting_down):
                 self.start(node, "lrm")
             self._shut_down_next(node)
         else:
-            self.schedule(delay_s, restart)
+            self.schedule_in_boot(node, delay_s, restart)
 
     def _remove_process(self, process: SimProcess) -> None:
         """Remove a process that has ended, with its workers and connections."""
-        process.alive = False
-        process.node.daemons.pop(process.kind, None)
-        for worker in process.node.workers:
-            worker.alive = worker.alive and worker.parent is not process
-        process.node.workers = [worker for worker in process.node.workers if worker.alive]
-        for run in [run for run in process.node.replica_runs if run.parent is process]:
-            self.finish(run, None)
+        node, process.alive = process.node, False
+        node.daemons.pop(process.kind, None)
+        for thread in node.list_threads(process):
+            node.end_thread(thread)
         self.handler.close_connections(process)
 
     def cut(self, name: str) -> None:
@@ -282,18 +225,17 @@ class Simulator(SimulatorControl):
         node = self.nodes[name]
         if node.powered and not node.shutdown_kind:
             self.log(name, how)
-            node.shutdown_kind, boot = how, node.boot_number
+            node.shutdown_kind = how
             if node.daemons and "lrm" not in node.daemons:  # services may be frozen
                 self.start(node, "lrm")
             self._shut_down_next(node)
 
             def force_off() -> None:
-                if node.boot_number == boot and node.powered:
-                    self.power_off(name, "does not shut down")
-                    self.power_on_later(name)
+                self.power_off(name, "does not shut down")
+                self.power_on_later(name)
 
             if self.ends_slow_shutdowns:
-                self.schedule(SHUTDOWN_TIMEOUT_S, force_off)
+                self.schedule_in_boot(node, SHUTDOWN_TIMEOUT_S, force_off)
 
     def _shut_down_next(self, node: Node) -> None:
         for kind in ("lrm", "crm"):
@@ -312,11 +254,6 @@ class Simulator(SimulatorControl):
             self.reboot(node.name)
         else:
             self.power_on_later(node.name)
-
-    def power_on_later(self, name: str) -> None:
-        """Power on the node after a random time of up to ``max_off_time_s``; 0: never."""
-        if self.max_off_time_s:
-            self.schedule(self.rng.uniform(0, self.max_off_time_s), lambda: self.boot(name))
 
     def disable_daemon(self, name: str, kind: str) -> None:
         """Stop a daemon, and do not restart it."""
@@ -340,9 +277,8 @@ class Simulator(SimulatorControl):
     def notify_exit(self, node: Node, sid: str) -> None:
         """Give the node's LRM a notice that the service may have ended."""
         if lrm := node.daemons.get("lrm"):
-            assert isinstance(lrm.supervision, SimulatedSupervision)
             lrm.supervision.record_exit(sid)
-            lrm.supervision.give_notice(sid)
+            get_supervision(lrm).give_notice(sid)
 
     # ------------------------------------------------------------------------------------------ reloads and timings
 
@@ -351,11 +287,10 @@ class Simulator(SimulatorControl):
         if (lrm := node.daemons.get("lrm")) and not (node.is_reloading or node.shutdown_kind):
             node.is_reloading = True
             self.send_signal(node, "lrm", "restart")
-            self._continue_reload(lrm, node.boot_number)
+            self._continue_reload(node, lrm)
 
-    def _continue_reload(self, lrm: SimProcess, boot: int) -> None:
-        node = lrm.node
-        if not node.powered or node.boot_number != boot or node.shutdown_kind:
+    def _continue_reload(self, node: Node, lrm: SimProcess) -> None:
+        if node.shutdown_kind:
             return
         if not lrm.alive and (node.armed or not lrm.machine.is_finished):  # it has not released its node
             self._start_missing(node)
@@ -364,7 +299,7 @@ class Simulator(SimulatorControl):
         else:
             if not lrm.alive:
                 self.send_signal(node, "crm", "restart")
-            self.schedule(RELOAD_POLL_S, partial(self._continue_reload, lrm, boot))
+            self.schedule_in_boot(node, RELOAD_POLL_S, self._continue_reload, node, lrm)
 
     def _end_reload(self, node: Node) -> None:
         if mux := node.daemons.get("mux"):
@@ -388,13 +323,13 @@ class Simulator(SimulatorControl):
         for name in self.list_outdated_timings():
             node = self.nodes[name]
             can_read = "crm" in node.daemons and self.can_reach_store(node)
-            if can_read and TimingChange(self.store.read(("",))).is_restart_due(name):
+            if can_read and TimingChange(self.store.read()).is_restart_due(name):
                 self.reload(node)
         self.schedule(self.timing.round_s, self._follow_timing)
 
     def _choose_timing(self, node: Node) -> None:
         if self._target_timing:
-            timing = self.timings[node.name] = TimingChange(self.store.read(("",))).next_timing(node.name)
+            timing = self.timings[node.name] = TimingChange(self.store.read()).next_timing(node.name)
             self.write(timing_key(node.name), timing.settings())
             self.timing = max(self.timing, timing, key=lambda it: it.failover_with_master_s)
 
@@ -403,33 +338,22 @@ class Simulator(SimulatorControl):
     def _start_round(self, process: SimProcess) -> None:
         if process.alive and process.kind == "lrm" and process.generator is None and not process.node.can_start_lrm:
             self.disturb(process.node)  # it takes over no deadline
-            self.schedule(RESTART_DELAY_S, lambda: self._start_round(process))
+            self.schedule(RESTART_DELAY_S, self._start_round, process)
         elif process.alive:
             process.sleep = None
             process.generator = process.machine.run_round()
-            self.proceed(process, lambda: self._send(process, None))
+            self.proceed(process, self._send, process, None)
 
     def spawn(self, lrm: SimProcess, job: Job) -> None:
         self.checker.on_worker_spawned(lrm, job)
-        process = SimProcess(
-            self.next_number(), "worker", lrm.node, use_table_stepper(self.make_worker(lrm.node.name, job)), lrm
-        )
-        process.generator = process.machine.work()
-        lrm.node.workers.append(process)
-        delay_s = self.rng.uniform(0, 0.02) + lrm.node.worker_delays_s.pop(job.sid, 0.0)
-        self.schedule(delay_s, partial(self.answer, process, None))
+        node = lrm.node
+        worker = use_table_stepper(self.make_worker(node.name, job))
+        node.workers.append(process := SimProcess(self.next_number(), "worker", node, worker, lrm, worker.work()))
+        self.schedule(self.rng.uniform(0, 0.02) + node.worker_delays_s.pop(job.sid, 0.0), self.answer, process)
 
-    def proceed(self, process: SimProcess, step: Callable[[], None]) -> None:
-        """Take the next step of a process, immediately or when it is resumed."""
-        root = process.root
-        if process.alive and root.alive:
-            if root.paused:
-                process.next_step = step
-            else:
-                step()
-
-    def answer(self, process: SimProcess, answer: Any) -> None:
-        self.proceed(process, partial(self._send, process, answer))
+    def answer(self, process: SimProcess, answer: Any = None) -> None:
+        if answer is not ANSWER_LATER:
+            self.proceed(process, self._send, process, answer)
 
     def _send(self, process: SimProcess, answer: Any) -> None:
         """Send an answer to a process, and handle its requests until one has to wait for its answer."""
@@ -450,7 +374,7 @@ class Simulator(SimulatorControl):
             if not process.alive or not root.alive:
                 return
             if root.paused:
-                process.next_step = partial(self.handler.answer, process, request)
+                process.next_step = partial(self._handle_delayed, process, request)
                 return
             if failing_requests and (process.kind, type(request)) in failing_requests:
                 self._interrupt_round(process)
@@ -458,6 +382,9 @@ class Simulator(SimulatorControl):
             answer = handle(process, request)
             if answer is ANSWER_LATER:
                 return
+
+    def _handle_delayed(self, process: SimProcess, request: Request[Any]) -> None:
+        self.answer(process, self.handler.handle(process, request))
 
     def _interrupt_round(self, daemon: SimProcess) -> None:
         """Raise an exception in a daemon's host. As on a real node, only an LRM with an open watchdog continues."""
@@ -473,8 +400,7 @@ class Simulator(SimulatorControl):
 
     def finish(self, process: SimProcess, result: Any) -> None:
         if process.kind == "worker":
-            process.alive = False
-            process.node.workers.remove(process)
+            process.node.end_thread(process)
             lrm = process.root
             is_cleanup = process.machine.state == "unknown"
             if is_cleanup or result.code == "stuck":
@@ -488,14 +414,13 @@ class Simulator(SimulatorControl):
             if lrm.sleep and lrm.sleep.is_ended_by(result):
                 self.wake(lrm)
         elif process.kind == "replica":
-            process.alive = False
-            process.node.replica_runs.remove(process)
+            process.node.end_thread(process)
         elif process.kind == "mux":
             if not process.machine.is_finished:
                 self._start_round(process)
         elif result is None:
             self.log(process, "exits")
-            self.log_event(process.actor, "daemon_exit", {})
+            self.log_event(process.actor, "daemon_exit")
             self._remove_process(process)
             self._restart_later(process, self.rng.uniform(0.1, 5.0))
         else:
@@ -506,7 +431,7 @@ class Simulator(SimulatorControl):
         if process.supervision.services:
             process.supervision.retain(process.machine.duties, [it.machine.job.sid for it in process.node.workers])
         delay_s = (sleep.until_s - self.read_clock(process.node)) / process.node.clock_rate
-        self.schedule(max(0.0, delay_s), lambda: self._wake_if(process, sleep))
+        self.schedule(max(0.0, delay_s), self._wake_if, process, sleep)
         if process.kind == "crm" and process.lease_messages:
             self.wake(process)
         if not self.can_reach_store(process.node):
@@ -519,12 +444,12 @@ class Simulator(SimulatorControl):
     def wake(self, process: SimProcess) -> None:
         """End a process's sleep after a random delay of up to 0.05 s."""
         if (sleep := process.sleep) is not None:
-            self.schedule(self.rng.uniform(0, 0.05), lambda: self._wake_if(process, sleep))
+            self.schedule(self.rng.uniform(0, 0.05), self._wake_if, process, sleep)
 
     def _wake_if(self, process: SimProcess, sleep: Sleep) -> None:
-        if process.sleep is sleep and process.alive:
+        if process.sleep is sleep:
             process.sleep = None
-            self.proceed(process, lambda: self._start_round(process))
+            self.proceed(process, self._start_round, process)
 
     # ------------------------------------------------------------------------------------------------------- store
 
@@ -535,20 +460,3 @@ class Simulator(SimulatorControl):
     def describe_store(self) -> object:
         """Return the part of their state that does not change while the cluster is idle."""
         return None
-
-    def write(self, key: str, value: JSON) -> None:
-        """Write a document as an operator."""
-        self.commit(None, Transact({}, {key: value}))
-
-    def commit(self, process: SimProcess | None, request: Transact, token: Any = None) -> Committed | Conflict:
-        """Apply a transaction to the store. ``process`` is None for an operator's."""
-        before = self.store[MANAGER_LOCK_KEY].value
-        answer = self.store.transact(request.checks, request.writes)
-        if isinstance(answer, Committed):
-            self.checker.on_commit(process, request.writes, before, token)
-            keys = tuple(request.writes)
-            for node in self.nodes.values():
-                for each in node.daemons.values():
-                    if each.sleep and _matches_any(keys, each.sleep.wake_on) and self.can_reach_store(node):
-                        self.wake(each)
-        return answer

@@ -1,4 +1,4 @@
-"""The interface through which the parts of the simulator control it.
+"""What the parts of the simulator can do to it: cut power, continue processes, and write to the store.
 
 Request handlers, fencing devices and replicas depend on this module, and the simulator depends on them.
 """
@@ -6,19 +6,95 @@ Request handlers, fencing devices and replicas depend on this module, and the si
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable
-from typing import Any
+from collections.abc import Callable, Mapping
+from functools import cache, partial
+from typing import Any, Protocol
 
-from hacore.core.protocol.requests import Committed, Conflict, Job, Transact
+from hacore.core.protocol.locks import MANAGER_LOCK_KEY
+from hacore.core.protocol.requests import JSON, STATE_DISK, Committed, Conflict, Job, Request, Transact
+from hacore.core.protocol.table import Table
 from hacore_lab.sim.node_state import Node, SimProcess
-from hacore_lab.sim.simulator_core import SimulatorCore
+from hacore_lab.sim.simulator_core import Args, SimulatorCore
 from hacore_lab.sim.state_checker import SafetyChecker
+
+
+@cache
+def _matches_any(keys: tuple[str, ...], wake_on: tuple[str, ...]) -> bool:
+    return any(key.startswith(wake_on) for key in keys)
+
+
+class ProcessObserver(Protocol):
+    """Is called with everything that a trace records."""
+
+    def on_daemon_started(self, process: SimProcess) -> None: ...
+
+    def on_answer(self, process: SimProcess, request: Request[Any], answer: Any) -> None: ...
+
+    def on_node_off(self, node: Node, reason: str) -> None: ...
 
 
 class SimulatorControl(SimulatorCore, ABC):
     """A simulated cluster with its checker; and, as abstract methods, the control of nodes and processes."""
 
     checker: SafetyChecker
+    observers: list[ProcessObserver]
+    tables: Mapping[str, Table] | None
+    max_off_time_s = 0.0
+    """The maximum time after which a node that was shut down or fenced is powered on again; 0: it stays off."""
+
+    def power_off(self, name: str, reason: str = "power") -> None:
+        """End everything on the node at once."""
+        node = self.nodes[name]
+        if not node.powered:
+            return
+        self.log(name, f"off: {reason}")
+        for observer in self.observers:
+            observer.on_node_off(node, reason)
+        node.powered = node.armed = False
+        node.opened_by = None
+        for process in (*node.daemons.values(), *node.workers, *node.replica_runs):
+            process.alive = False
+        for kind in node.daemons:
+            self.log_event(f"{name}/{kind}", "daemon_killed")
+        for ended in (node.daemons, node.workers, node.replica_runs, node.operations, node.saved_deadlines):
+            ended.clear()
+        for lost in (node.pending_writes, node.survivors, node.side_effects.present, node.side_effects.footprints):
+            lost.clear()
+        node.reset_reasons = ()
+        node.hanging &= {STATE_DISK}
+        self.services.end_all(name)
+        node.copies, node.autostart = node.autostart, set()
+
+    def power_on_later(self, name: str) -> None:
+        """Power on the node after a random time of up to ``max_off_time_s``; 0: never."""
+        if self.max_off_time_s:
+            self.schedule(self.rng.uniform(0, self.max_off_time_s), self.boot, name)
+
+    def proceed(self, process: SimProcess, step: Callable[[*Args], None], *args: *Args) -> None:
+        """Take the next step of a process, immediately or when it is resumed."""
+        root = process.root
+        if process.alive and root.alive:
+            if root.paused:
+                process.next_step = partial(step, *args)
+            else:
+                step(*args)
+
+    def write(self, key: str, value: JSON) -> None:
+        """Write a document as an operator."""
+        self.commit(None, Transact({}, {key: value}))
+
+    def commit(self, process: SimProcess | None, request: Transact, token: Any = None) -> Committed | Conflict:
+        """Apply a transaction to the store. ``process`` is None for an operator's."""
+        before = self.store.get(MANAGER_LOCK_KEY)
+        answer = self.store.transact(request.checks, request.writes)
+        if isinstance(answer, Committed):
+            self.checker.on_commit(process, request.writes, before, token)
+            keys = tuple(request.writes)
+            for node in self.nodes.values():
+                for each in node.daemons.values():
+                    if each.sleep and _matches_any(keys, each.sleep.wake_on) and self.can_reach_store(node):
+                        self.wake(each)
+        return answer
 
     @abstractmethod
     def boot(self, name: str) -> None:
@@ -26,27 +102,15 @@ class SimulatorControl(SimulatorCore, ABC):
 
     def reboot(self, name: str) -> None:
         """Boot a node that has just gone down, after the time that its firmware takes."""
-        self.schedule(self.boot_s, lambda: self.boot(name))
-
-    @abstractmethod
-    def power_off(self, name: str, reason: str) -> None:
-        """End everything on the node at once."""
-
-    @abstractmethod
-    def power_on_later(self, name: str) -> None:
-        """Power on the node after a random time, if the run has an operator."""
+        self.schedule(self.boot_s, self.boot, name)
 
     @abstractmethod
     def spawn(self, lrm: SimProcess, job: Job) -> None:
         """Start a worker of an LRM."""
 
     @abstractmethod
-    def proceed(self, process: SimProcess, step: Callable[[], None]) -> None:
-        """Take a process's next step, at once or when the process is resumed."""
-
-    @abstractmethod
-    def answer(self, process: SimProcess, answer: Any) -> None:
-        """Answer the request for which a process waits."""
+    def answer(self, process: SimProcess, answer: Any = None) -> None:
+        """Answer the request for which a process waits, unless the answer is ANSWER_LATER."""
 
     @abstractmethod
     def finish(self, process: SimProcess, result: Any) -> None:
@@ -55,11 +119,3 @@ class SimulatorControl(SimulatorCore, ABC):
     @abstractmethod
     def wake(self, process: SimProcess) -> None:
         """End a process's sleep, after a moment."""
-
-    @abstractmethod
-    def notify_exit(self, node: Node, sid: str) -> None:
-        """Give the node's LRM a notice that the service may have ended."""
-
-    @abstractmethod
-    def commit(self, process: SimProcess | None, request: Transact, token: Any = None) -> Committed | Conflict:
-        """Let a transaction happen now. ``process`` None: an operator's."""

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-import heapq
-import random
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, TypeAlias
+from heapq import heappop, heappush
+from itertools import count
+from random import Random
+from typing import Any, TypeAlias, TypeVarTuple
+
+from msgspec import Struct
 
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY
@@ -15,24 +18,19 @@ from hacore_lab.sim.cluster_state import LoadStats, MemoryStore, Services
 from hacore_lab.sim.node_state import BOOT_S, Deferral, Node, SimProcess
 
 Event: TypeAlias = dict[str, Any]
+Args = TypeVarTuple("Args")
 
 
-def lock_name(key: str) -> str:
-    """Return a lock's name in events."""
-    return "ha_manager_lock" if key == MANAGER_LOCK_KEY else f"ha_agent_{key.rpartition('/')[2]}_lock"
-
-
-class EventLog:
+class EventLog(Struct):
     """The events of a run so far."""
 
-    def __init__(self) -> None:
-        self.entries: list[Event] = []
+    entries: list[Event] = []
 
     def add(self, t: float, actor: str, kind: str, fields: Mapping[str, Any]) -> None:
-        shown = {key: _int_if_whole(value) for key, value in fields.items()}
-        if "lock" in shown and kind.startswith("lock_"):
-            shown["lock"] = lock_name(shown["lock"])
-        self.entries.append({"t": _int_if_whole(t), "actor": actor, "event": kind, **shown})
+        event = {"t": t, "actor": actor, "event": kind, **fields}
+        if kind.startswith("lock_") and (key := event.get("lock")):
+            event["lock"] = "ha_manager_lock" if key == MANAGER_LOCK_KEY else f"ha_agent_{key.rpartition('/')[2]}_lock"
+        self.entries.append({name: _int_if_whole(value) for name, value in event.items()})
 
 
 def _int_if_whole(value: Any) -> Any:
@@ -45,34 +43,61 @@ def format_event(event: Event) -> str:
     return f"{event['t']:>8} {event['actor']:<12} {event['event']:<20} {fields}".rstrip()
 
 
-class EventQueue:
-    """Runs scheduled actions. The time advances from event to event."""
+MAX_LOG_LINES = 600
 
-    def __init__(self) -> None:
-        self.now = 0.0
-        self.skipped_s = 0.0
-        """The idle time that was skipped."""
-        self._events: list[tuple[float, int, Callable[[], None]]] = []
-        self._last_number = 0
+
+class SimulatorCore:
+    """Nodes, store, services and logs. The time advances from event to event."""
+
+    now = 0.0
+    skipped_s = 0.0
+    """The idle time that was skipped."""
+    boot_s = BOOT_S
+    """The duration of a boot after a reset or a reboot."""
+    latency_s = 0.004
+    store_delay_s = 0.0
+    """How much longer each call takes, because the store's disks are slow."""
+    thread_start_s = 0.0
+    """How long an LRM waits when it begins a worker, a search or a node check, because its node is busy."""
+    adapts_timeouts = False
+    """Whether the timeout of calls grows while the store is slow, as with etcd."""
+    slow_call_probability = 0.0
+    """The probability that a call takes up to 0.8 of its time-out."""
+    needs_majority = False
+    """Whether the store answers a node only while more than half of the nodes have power and network."""
+
+    def __init__(self, seed: int, nodes: Iterable[str], timing: Timing) -> None:
+        self.seed, self.rng, self.timing = seed, Random(seed), timing
+        self.store = MemoryStore()
+        self.nodes = {name: Node(name) for name in nodes}
+        self.services = Services({name: node.running for name, node in self.nodes.items()}, self.store)
+        self.stats, self.events = LoadStats(), EventLog()
+        self.log_lines: deque[tuple[float, object, object]] = deque(maxlen=MAX_LOG_LINES)
+        """The latest lines, which are printed when a run fails."""
+        self.defer_write: Callable[[SimProcess, Transact], Deferral | None] = lambda *_: None
+        """Returns None, or a function that delays the transaction. The answer to a delayed transaction is lost."""
+        self.next_number = count(1).__next__
+        self._scheduled: list[tuple[float, int, Callable[..., object], tuple[Any, ...]]] = []
 
     @property
     def unskipped_s(self) -> float:
         """The time without skipped idle time, which the clocks of the nodes do not count."""
         return self.now - self.skipped_s
 
-    def next_number(self) -> int:
-        self._last_number += 1
-        return self._last_number
+    def schedule(self, delay_s: float, action: Callable[[*Args], object], *args: *Args) -> None:
+        heappush(self._scheduled, (self.now + delay_s, self.next_number(), action, args))
 
-    def schedule(self, delay_s: float, action: Callable[[], None]) -> None:
-        heapq.heappush(self._events, (self.now + delay_s, self.next_number(), action))
+    def schedule_in_boot(self, node: Node, delay_s: float, action: Callable[[*Args], object], *args: *Args) -> None:
+        """Schedule an action that is dropped if the node loses its power before."""
+        boot = node.boot_number
+        self.schedule(delay_s, lambda: node.is_in_boot(boot) and action(*args))
 
     def run(self, duration_s: float, until: Callable[[], bool] | None = None) -> bool:
         """Run all events of the next ``duration_s``, or until ``until`` holds after one; returns whether it did."""
-        events, end_s = self._events, self.now + duration_s
+        events, end_s = self._scheduled, self.now + duration_s
         while events and events[0][0] <= end_s:
-            self.now, _, action = heapq.heappop(events)
-            action()
+            self.now, _, action, args = heappop(events)
+            action(*args)
             if until and until():
                 return True
         self.now = end_s
@@ -80,47 +105,13 @@ class EventQueue:
 
     def last_event_delay_s(self) -> float:
         """Return the time until the last scheduled event, in seconds; 0 if there is none."""
-        return max(self._events)[0] - self.now if self._events else 0.0
+        return max(self._scheduled)[0] - self.now if self._scheduled else 0.0
 
     def postpone(self, delay_s: float) -> None:
         """Skip some time, and delay all scheduled events by it."""
-        self._events[:] = [(due_s + delay_s, number, action) for due_s, number, action in self._events]
+        self._scheduled[:] = [(event[0] + delay_s, *event[1:]) for event in self._scheduled]
         self.now += delay_s
         self.skipped_s += delay_s
-
-
-MAX_LOG_LINES = 600
-
-
-class SimulatorCore(EventQueue):
-    """Nodes, store, services and logs."""
-
-    def __init__(self, seed: int, nodes: Iterable[str], timing: Timing) -> None:
-        super().__init__()
-        self.seed, self.rng, self.timing = seed, random.Random(seed), timing
-        self.store = MemoryStore()
-        self.nodes = {name: Node(name) for name in nodes}
-        self.services = Services({name: node.running for name, node in self.nodes.items()}, self.store)
-        self.stats, self.events = LoadStats(), EventLog()
-        self.log_lines: deque[tuple[float, object, object]] = deque(maxlen=MAX_LOG_LINES)
-        """The latest lines, which are printed when a run fails."""
-        self.defer_write: Callable[[SimProcess, Transact], Deferral | None] = lambda _, __: None
-        """Returns None, or a function that delays the transaction. The answer to a delayed transaction is lost."""
-        self.boot_s = BOOT_S
-        """The duration of a boot after a reset or a reboot."""
-        self.latency_s = 0.004
-        self.store_delay_s = 0.0
-        """How much longer each call takes, because the store's disks are slow."""
-        self.thread_start_s = 0.0
-        """How long an LRM waits when it begins a worker, a search or a node check, because its node is busy."""
-        self.adapts_timeouts = False
-        """Whether the timeout of calls grows while the store is slow, as with etcd."""
-        self.slow_call_probability = 0.0
-        """The probability that a call takes up to 0.8 of its time-out."""
-        self.late_write_probability = 0.3
-        """The probability that a transaction of a disconnected node happens after all, later."""
-        self.needs_majority = False
-        """Whether the store answers a node only while more than half of the nodes have power and network."""
 
     def read_clock(self, node: Node) -> float:
         return node.clock_offset_s + node.clock_rate * self.now
@@ -128,7 +119,7 @@ class SimulatorCore(EventQueue):
     def log(self, actor: object, message: object) -> None:
         self.log_lines.append((self.now, actor, message))
 
-    def log_event(self, actor: str, kind: str, fields: Mapping[str, Any]) -> None:
+    def log_event(self, actor: str, kind: str, fields: Mapping[str, Any] = {}) -> None:
         """Add an event to the log of the run."""
         self.events.add(round(self.now, 3), actor, kind, fields)
 
@@ -139,10 +130,13 @@ class SimulatorCore(EventQueue):
         """Record a fault that justifies a reset of the node by itself."""
         node.disturbed_s = max(node.disturbed_s, self.now + duration_s)
 
+    def list_networked(self) -> list[str]:
+        """Return the nodes that have power and network."""
+        return [name for name, node in self.nodes.items() if node.powered and not node.cut_off]
+
     def count_votes(self) -> Votes:
         """Return the votes for the store's quorum."""
-        working = {name: 1 for name, node in self.nodes.items() if node.powered and not node.cut_off}
-        return Votes(len(self.nodes), working) if self.needs_majority else Votes()
+        return Votes(len(self.nodes), dict.fromkeys(self.list_networked(), 1)) if self.needs_majority else Votes()
 
     def find_store(self, _: Node) -> MemoryStore:
         """Return the store that answers the node's calls."""
@@ -152,6 +146,4 @@ class SimulatorCore(EventQueue):
         """Whether messages pass between the node and the store."""
         if node.cut_off or node.store_fails:
             return False
-        return not self.needs_majority or 2 * sum(
-            peer.powered and not peer.cut_off for peer in self.nodes.values()
-        ) > len(self.nodes)
+        return not self.needs_majority or 2 * len(self.list_networked()) > len(self.nodes)

@@ -15,7 +15,7 @@ from math import inf
 from typing import Any
 
 from hacore.core.daemons.defects import LRM_START_S, PROBATION_S
-from hacore.core.documents.schema import SETTINGS, STATUS, settings_of
+from hacore.core.documents.schema import STATUS, settings_of
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import Lock, agent_lock_key, has_departed, heartbeat_key
 from hacore_lab.sim.simulated_parts import PROBE_GIVE_UP_S
@@ -55,7 +55,13 @@ def state_fingerprint(sim: Simulator) -> Any:
         if not key.startswith(heartbeat_key(""))
     }
     nodes = [
-        (node.powered, node.armed, node.running.copy(), _daemon_states(node.daemons)) for node in sim.nodes.values()
+        (
+            node.powered,
+            node.armed,
+            node.running.copy(),
+            [(it.number, it.machine.public_state) for it in node.daemons.values()],
+        )
+        for node in sim.nodes.values()
     ]
     faults = sim.services.down_parts.copy(), sim.services.check_outcomes.copy()
     mirrors = [mirror.report(each) for mirror in sim.replicas.mirrors.values() for each in mirror.replicas.values()]
@@ -76,40 +82,35 @@ def _awaits_failed_check(sim: Simulator) -> bool:
     )
 
 
-def _daemon_states(daemons: Any) -> Any:
-    return {kind: (process.number, process.machine.public_state) for kind, process in daemons.items()}
-
-
 def longest_timer_s(sim: Simulator) -> float:
     """Return the longest time for which a daemon now waits, including the round in which it notices."""
-    timing, status = sim.timing, sim.store[STATUS].value or {}
+    timing, status = sim.timing, sim.store.get(STATUS)
     idle_s = max(timing.idle_rounds, timing.master_idle_rounds) * timing.round_s
     services = status.get("services", {})
-    heartbeats = sim.store.read((heartbeat_key(""),))
-    is_waiting = any(it["state"] == "freeze" or has_departed(heartbeats, it["node"]) for it in services.values())
-    lrms = [node.daemons["lrm"].machine for node in sim.nodes.values() if "lrm" in node.daemons]
+    snapshot, nodes, faults = sim.store.read(), sim.nodes.values(), sim.services.faults.operations
+    is_waiting = any(it["state"] == "freeze" or has_departed(snapshot, it["node"]) for it in services.values())
+    lrms = [node.daemons["lrm"].machine for node in nodes if "lrm" in node.daemons]
     has_pauses = any(record.get("failed_cycles") for record in services.values()) or any(
         lrm.jobs.retries.failed_starts_s or lrm.jobs.retries.failed_stops for lrm in lrms
     )
     is_extending = any(lrm.public_state == "lost_agent_lock" for lrm in lrms)
-    has_grace = any(Lock.from_document(sim.store[agent_lock_key(name)]).grace_s for name in sim.nodes)
+    has_grace = any(Lock.from_document(snapshot[agent_lock_key(name)]).grace_s for name in sim.nodes)
+    is_stalled = any(node.failing_requests or (node.powered and node.disabled_daemons) for node in nodes)
+    expiry_s = timing.monitor_s + timing.overdue_s  # of evidence
     waits_s: tuple[float, ...] = (
         *(timing.lock_ttl_s, timing.offline_s, timing.offline_delay_s, timing.monitor_s, idle_s),
         timing.max_start_pause_s if has_pauses else 0.0,
         timing.reboot_s + timing.lock_ttl_s if has_grace else 0.0,
         timing.crash_window_s + timing.max_start_pause_s + timing.search_s if status.get("crash_loops") else 0.0,
         timing.failure_memory_s if status.get("failures") else 0.0,
-        timing.search_s if any(node.copies for node in sim.nodes.values()) else 0.0,
+        timing.search_s if any(node.copies for node in nodes) else 0.0,
         timing.reboot_s if is_waiting else 0.0,
-        PROBE_GIVE_UP_S + timing.monitor_s if "times_out" in sim.services.faults.operations.values() else 0.0,
+        PROBE_GIVE_UP_S + timing.monitor_s if "times_out" in faults.values() else 0.0,
         *(lrm.duties.settings.hang_limit_s for lrm in lrms if lrm.defects.hang_times),
         *(PROBATION_S for lrm in lrms if lrm.defects.probation_time.observed_s is not None),
-        _find_stall_s(sim),
-        *(
-            LRM_START_S + 2 * timing.lock_ttl_s + timing.overdue_s
-            for node in sim.nodes.values()
-            if not node.can_start_lrm
-        ),
+        expiry_s if faults or sim.services.unresponsive else 0.0,
+        expiry_s + max(settings_of(snapshot).hang_limit_s, LRM_START_S + timing.lock_ttl_s) if is_stalled else 0.0,
+        *(LRM_START_S + 2 * timing.lock_ttl_s + timing.overdue_s for node in nodes if not node.can_start_lrm),
         timing.outage_s + timing.isolation_s + timing.lock_ttl_s if is_extending else 0.0,
         *(
             check.start_period_s + (check.retries + 1) * (check.interval_s + check.timeout_s + timing.heartbeat_s)
@@ -125,17 +126,6 @@ def longest_timer_s(sim: Simulator) -> float:
         ),
     )
     return max(waits_s) + 2 * _longest_cycle_s(timing)
-
-
-def _find_stall_s(sim: Simulator) -> float:
-    """Return how long it may take until evidence has expired, and a stalled daemon is reported; 0 without a fault."""
-    has_fault = sim.services.unresponsive or sim.services.faults.operations
-    expiry_s = sim.timing.monitor_s + sim.timing.overdue_s
-    if any(node.failing_requests or (node.powered and node.disabled_daemons) for node in sim.nodes.values()):
-        return expiry_s + max(
-            settings_of(sim.store.read((SETTINGS,))).hang_limit_s, LRM_START_S + sim.timing.lock_ttl_s
-        )
-    return expiry_s if has_fault else 0.0
 
 
 def _longest_cycle_s(timing: Timing) -> float:

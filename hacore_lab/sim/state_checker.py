@@ -19,15 +19,31 @@ Details that the names do not express:
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Any
 
 from hacore.core.daemons.job_queue import is_retried
 from hacore.core.documents.schema import STATUS
 from hacore.core.errors import HacoreError
-from hacore.core.protocol import properties
 from hacore.core.protocol.locks import FENCING_OWNER, MANAGER_LOCK_KEY, Lock
-from hacore.core.protocol.properties import UNTOUCHED_STATES, PropertyDeclaration
+from hacore.core.protocol.properties import (
+    ACK_ONCE,
+    ACTIONS_GUARDED,
+    CONVERGES,
+    FENCE_BEFORE_RECOVER,
+    NO_LATE_WRITE,
+    NO_NEEDLESS_RESET,
+    NO_OUTDATED_PROMOTION,
+    NO_SPLIT_BRAIN,
+    ONE_MASTER,
+    ONLY_COPIES_STOPPED,
+    SERVICES_GUARDED,
+    SINGLE_OWNER,
+    STOP_EXCLUDES_WORKERS,
+    UNTOUCHED_STATES,
+    PropertyDeclaration,
+)
 from hacore.core.protocol.requests import JSON, Job, Outcome, Purpose
 from hacore_lab.sim.mirror import Mirror, Replica
 from hacore_lab.sim.node_state import Node, SimProcess
@@ -54,21 +70,22 @@ class ViolationError(AssertionError, HacoreError):
 class ConvergenceError(AssertionError, HacoreError):
     """After the last fault, the cluster did not converge; ``name`` is the violated liveness property's."""
 
-    name = properties.CONVERGES.name
+    name = CONVERGES.name
 
 
 class SafetyChecker:
     """Raises :class:`ViolationError` from the method for the event that broke a property."""
 
+    disabled_properties: frozenset[PropertyDeclaration] = frozenset()
+    """Properties that are not checked."""
     tolerated_faults = 1
     """How many killed daemons and failed calls to the store together must not cause a reset."""
 
     def __init__(self, sim: SimulatorCore) -> None:
-        self.sim = sim
-        self.disabled_properties: frozenset[PropertyDeclaration] = frozenset()
-        """Properties that are not checked."""
+        self.sim, self.nodes = sim, sim.nodes
         self._masters: dict[int, int] = {}
-        self._outcomes: dict[tuple[int, str], str] = {}
+        self._outcomes = defaultdict[int, dict[str, str]](dict)
+        """By the number of an LRM's process, and by request id."""
 
     def fail(self, broken: PropertyDeclaration, text: str) -> None:
         if broken not in self.disabled_properties:
@@ -76,8 +93,7 @@ class SafetyChecker:
             raise ViolationError(broken, f"{text} (at {self.sim.now:.3f} s, seed {self.sim.seed})")
 
     def read_records(self) -> Mapping[str, Any]:
-        status = self.sim.store[STATUS].value or {}
-        services: Mapping[str, Any] = status.get("services", {})
+        services: Mapping[str, Any] = self.sim.store.get(STATUS).get("services", {})
         return services
 
     def _may_run_unguarded(self, node: Node, sid: str) -> bool:
@@ -94,38 +110,36 @@ class SafetyChecker:
         return [sid for sid in sorted(node.running) if not self._may_run_unguarded(node, sid)]
 
     def on_service_running(self, node: Node, sid: str) -> None:
-        others = [other for other in self.sim.nodes.values() if other is not node]
+        others = [other for other in self.nodes.values() if other is not node]
         if owners := [other.name for other in others if sid in other.running or other.has_remains(sid)]:
-            self.fail(properties.SINGLE_OWNER, f"{sid} runs on {node.name} and on {', '.join(owners)}")
+            self.fail(SINGLE_OWNER, f"{sid} runs on {node.name} and on {', '.join(owners)}")
         cached = self.sim.services.cached_writes
         if writers := [other.name for other in others if sid in other.pending_writes | cached[other.name]]:
-            self.fail(properties.NO_LATE_WRITE, f"{sid} runs on {node.name}, and a write is pending on {writers[0]}")
-        for other in self.sim.nodes.values():
+            self.fail(NO_LATE_WRITE, f"{sid} runs on {node.name}, and a write is pending on {writers[0]}")
+        for other in self.nodes.values():
             for user in sorted(other.running - {sid}):
                 if other.instances.get(user, user) == node.instances.get(sid, sid):
-                    self.fail(
-                        properties.SINGLE_OWNER, f"{sid} on {node.name} uses the device of {user} on {other.name}"
-                    )
+                    self.fail(SINGLE_OWNER, f"{sid} on {node.name} uses the device of {user} on {other.name}")
         self.check_guarded()
 
     def on_service_action(self, node: Node, sid: str, action: str) -> None:
         if not node.armed:
-            self.fail(properties.ACTIONS_GUARDED, f"{sid}: {action} on {node.name}, which is not guarded")
+            self.fail(ACTIONS_GUARDED, f"{sid}: {action} on {node.name}, which is not guarded")
 
     def on_copy_stop(self, node: Node, sid: str) -> None:
         if any(worker.machine.job.sid == sid for worker in node.workers):
-            self.fail(properties.STOP_EXCLUDES_WORKERS, f"{sid} has a worker on {node.name} while its copy is stopped")
+            self.fail(STOP_EXCLUDES_WORKERS, f"{sid} has a worker on {node.name} while its copy is stopped")
         if sid in node.running:
-            self.fail(properties.ONLY_COPIES_STOPPED, f"{sid} is stopped on {node.name}, but is no copy")
+            self.fail(ONLY_COPIES_STOPPED, f"{sid} is stopped on {node.name}, but is no copy")
 
     def on_promotion(self, mirror: Mirror, replica: Replica) -> None:
         if replica.version < mirror.confirmed:
             text = f"{replica.node.name} promotes {mirror.name} with {replica.version} of {mirror.confirmed} writes"
-            self.fail(properties.NO_OUTDATED_PROMOTION, text)
+            self.fail(NO_OUTDATED_PROMOTION, text)
 
     def on_mirror_changed(self, mirror: Mirror) -> None:
         if all(replica.version < mirror.confirmed for replica in mirror.replicas.values()):
-            self.fail(properties.NO_SPLIT_BRAIN, f"no replica of {mirror.name} has all {mirror.confirmed} writes")
+            self.fail(NO_SPLIT_BRAIN, f"no replica of {mirror.name} has all {mirror.confirmed} writes")
 
     def on_deadline_accepted(self, node: Node, deadline_s: float) -> None:
         """Observe that the node's multiplexer has accepted this deadline, on the node's clock."""
@@ -138,67 +152,56 @@ class SafetyChecker:
         self.check_guarded()
 
     def check_guarded(self) -> None:
-        for node in self.sim.nodes.values():
+        for node in self.nodes.values():
             if node.running and not node.armed:
                 for sid in self.find_guarded_services(node):
                     state = self.read_records()[sid]["state"]
-                    self.fail(properties.SERVICES_GUARDED, f"{sid} ({state}) runs on {node.name}, which is not guarded")
+                    self.fail(SERVICES_GUARDED, f"{sid} ({state}) runs on {node.name}, which is not guarded")
 
     def on_commit(self, process: SimProcess | None, writes: Mapping[str, JSON], lock: JSON, token: Lock | None) -> None:
         for key, value in writes.items():
             if key.startswith("lock/agent/") and value["owner"] == FENCING_OWNER:
-                node = self.sim.nodes.get(key.removeprefix("lock/agent/"))  # None if it has left the cluster
+                node = self.nodes.get(key.removeprefix("lock/agent/"))  # None if it has left the cluster
                 if node and (left := self.find_guarded_services(node)):
                     self.fail(
-                        properties.FENCE_BEFORE_RECOVER,
-                        f"{node.name} is considered fenced, but {describe_running(left)} there",
+                        FENCE_BEFORE_RECOVER, f"{node.name} is considered fenced, but {describe_running(left)} there"
                     )
         if STATUS in writes:
-            if process is not None and token is not None:
-                self._check_one_master(process, lock or {}, token)
+            if process and token and (lock.get("owner") != process.node.name or lock.get("token") != token.token):
+                self.fail(ONE_MASTER, f"{process} writes as master with token {token.token}, the lock is {lock}")
             self.check_guarded()
-        if process is not None and process.kind == "crm" and MANAGER_LOCK_KEY in writes:
+        if process and process.kind == "crm" and MANAGER_LOCK_KEY in writes:
             written = writes[MANAGER_LOCK_KEY]
             if self._masters.setdefault(written["token"], process.number) != process.number and written["owner"]:
-                self.fail(properties.ONE_MASTER, f"token {written['token']} is taken by two processes")
+                self.fail(ONE_MASTER, f"token {written['token']} is taken by two processes")
 
     def on_writes_lost(self) -> None:
         """Allow the tokens of the lost writes to be taken again."""
         self._masters.clear()
 
-    def _check_one_master(self, process: SimProcess, lock: Mapping[str, Any], token: Lock) -> None:
-        if lock.get("owner") != process.node.name or lock.get("token") != token.token:
-            self.fail(properties.ONE_MASTER, f"{process} writes as master with token {token.token}, the lock is {lock}")
-
     def on_worker_spawned(self, lrm: SimProcess, job: Job) -> None:
-        self._check_untouched(lrm, job)
+        state = self.read_records().get(job.sid, {}).get("state")
+        is_current = self.sim.store[STATUS].revision <= lrm.machine.read_revision
+        if is_current and state in UNTOUCHED_STATES and job.state != "error" and job.purpose is not Purpose.SHUTDOWN:
+            self.fail(UNTOUCHED_STATES[state], f"{lrm} begins {job.state} with {job.sid}")
         protecting = job.state in {"watch", "stopped"} or job.purpose in {Purpose.SHUTDOWN, Purpose.UPKEEP}
-        if not protecting and not is_retried(job.state, self._outcomes.get((lrm.number, job.request_id), "retry")):
-            self.fail(properties.ACK_ONCE, f"{lrm} executes request {job.request_id} of {job.sid} again ({job.state})")
-
-    def _check_untouched(self, lrm: SimProcess, job: Job) -> None:
-        """Fail if an LRM with the present status begins a job for a service that is frozen or in error."""
-        record = self.read_records().get(job.sid)
-        if record is None or self.sim.store[STATUS].revision > lrm.machine.read_revision:
-            return
-        if record["state"] in UNTOUCHED_STATES and job.state != "error" and job.purpose is not Purpose.SHUTDOWN:
-            self.fail(UNTOUCHED_STATES[record["state"]], f"{lrm} begins {job.state} with {job.sid}")
+        if not protecting and not is_retried(job.state, self._outcomes[lrm.number].get(job.request_id, "retry")):
+            self.fail(ACK_ONCE, f"{lrm} executes request {job.request_id} of {job.sid} again ({job.state})")
 
     def on_outcome(self, lrm: SimProcess, outcome: Outcome) -> None:
         self.sim.log(lrm, f"outcome of {outcome.sid}, request {outcome.request_id}: {outcome.code}")
-        self._outcomes[lrm.number, outcome.request_id] = outcome.code
+        self._outcomes[lrm.number][outcome.request_id] = outcome.code
 
     def on_workers_ended(self, lrm: SimProcess) -> None:
         """Allow the requests whose outcomes the LRM has discarded unpublished to be executed again."""
-        self._outcomes = {key: code for key, code in self._outcomes.items() if key[0] != lrm.number}
+        self._outcomes[lrm.number].clear()
 
     def on_reset(self, node: Node) -> None:
-        if not node.reset_reasons and not self._is_reset_justified(node):
-            self.fail(properties.NO_NEEDLESS_RESET, f"{node.name} is reset without a fault that requires a reset")
-
-    def _is_reset_justified(self, node: Node) -> bool:
         since_s = self.sim.now - RESET_GRACE_S
         kills = sum(killed_s >= since_s for killed_s in node.kills_s)
         faults = kills + 1 if node.failed_call_s >= since_s else kills
         is_not_restarted = kills > 0 and bool(node.shutdown_kind or node.disabled_daemons - {"crm"})
-        return node.disturbed_s >= since_s or is_not_restarted or faults > self.tolerated_faults
+        if not (
+            node.reset_reasons or node.disturbed_s >= since_s or is_not_restarted or faults > self.tolerated_faults
+        ):
+            self.fail(NO_NEEDLESS_RESET, f"{node.name} is reset without a fault that requires a reset")

@@ -420,7 +420,8 @@ class LockstepSimulator:
                 continue
             for command in commands:
                 last_s = hardware.now_s
-                resume_s = max(resume_s, hardware.now_s + operator.run_command(command, self))
+                resume_s = max(resume_s, hardware.now_s + operator.run_command(command))
+                self._control_machines(*command.split())
             if hardware.now_s > MAX_DURATION_S:
                 raise ScenarioError(f"the scenario takes longer than {MAX_DURATION_S} s")
 
@@ -467,32 +468,26 @@ class LockstepSimulator:
 
     # ------------------------------------------------------------------------------- the commands of a scenario
 
-    def set_power(self, node: str, *, on: bool) -> None:
-        self.hardware.set_power(node, on=on)
-
-    def set_network(self, node: str, *, on: bool) -> None:
-        self.hardware.hosts[node].connected = on
-
-    def set_file_system(self, node: str, aspect: str, *, works: bool) -> None:
-        setattr(self.hardware.hosts[node], {"rw": "readable", "update": "current"}[aspect], works)
-
-    def skip_rounds(self, kind: str, rounds: int) -> None:
-        self.rounds_to_skip[kind] = rounds
-
-    def shut_down(self, node: str, how: str) -> None:
-        self.hardware.hosts[node].shutdown_kind = how
-        self._send_signal(self.hardware.slots[node]["lrm"], how)
-
-    def restart_lrm(self, node: str) -> None:
-        self._send_signal(self.hardware.slots[node]["lrm"], "restart")
-
-    def stop_crm(self, node: str) -> None:
-        self.hardware.slots[node]["crm"].signals.add("shutdown")
-
-    def start_crm(self, node: str) -> None:
-        crm = self.hardware.slots[node]["crm"]
-        if crm.daemon is None:
-            self.hardware.start(crm)
+    def _control_machines(self, *words: str) -> None:
+        hardware = self.hardware
+        match words:
+            case "power", node, value:
+                hardware.set_power(node, on=value == "on")
+            case "network", node, value:
+                hardware.hosts[node].connected = value == "on"
+            case "cfs", node, aspect, value:
+                setattr(hardware.hosts[node], {"rw": "readable", "update": "current"}[aspect], value == "work")
+            case "skip-round", kind, *rounds:
+                self.rounds_to_skip[kind] = int(rounds[0]) if rounds else 1
+            case "reboot" | "shutdown" as how, node:
+                hardware.hosts[node].shutdown_kind = how
+                self._send_signal(hardware.slots[node]["lrm"], how)
+            case "restart-lrm", node:
+                self._send_signal(hardware.slots[node]["lrm"], "restart")
+            case "crm", node, "stop":
+                hardware.slots[node]["crm"].signals.add("shutdown")
+            case "crm", node, "start" if not hardware.slots[node]["crm"].daemon:
+                hardware.start(hardware.slots[node]["crm"])
 
     def _send_signal(self, lrm: DaemonSlot, signal: str) -> None:
         """Send a signal to an LRM, and publish its new mode, as an LRM of Proxmox VE HA does in its signal handler."""

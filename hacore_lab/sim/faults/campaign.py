@@ -6,17 +6,29 @@ import gc
 import traceback
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Executor, as_completed
-from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any
 
+from msgspec import Struct
+
 from hacore.core.errors import ArgumentError
-from hacore.core.protocol import properties
+from hacore.core.protocol.properties import AVAILABILITY, CALM, DEPENDENTS_FOLLOW, TRUTH
 from hacore.core.protocol.table import Table
-from hacore_lab.sim.faults import fault_injection as rates
 from hacore_lab.sim.faults.fault_actions import MIN_STORE_MEMBERS
-from hacore_lab.sim.faults.fault_injection import ALL_KINDS, Fault, FaultRun, assign_round_robin
+from hacore_lab.sim.faults.fault_injection import (
+    ALL_KINDS,
+    FAULT_KIND_PROBABILITY,
+    FAULT_PHASE_S,
+    KILL_RATES,
+    MAX_IDLE_S,
+    MEAN_FAULT_INTERVALS_S,
+    PAUSE_RATES,
+    SLOW_CALL_RATES,
+    Fault,
+    FaultRun,
+    assign_round_robin,
+)
 from hacore_lab.sim.faults.local_faults import RUNS_PER_SEED, LocalFaultRun
 from hacore_lab.sim.faults.member_faults import MemberFaultRun
 from hacore_lab.sim.faults.member_sequences import MemberSequenceRun
@@ -28,13 +40,10 @@ from hacore_lab.sim.trace_writer import write_traces
 MAX_RUNS = 200
 DISASTER_PERIOD = 3
 """With all kinds of faults, every third seed also has a run in which most machines are lost."""
-OPERATION_PROPERTIES = {
-    it.name for it in (properties.TRUTH, properties.AVAILABILITY, properties.CALM, properties.DEPENDENTS_FOLLOW)
-}
+OPERATION_PROPERTIES = {it.name for it in (TRUTH, AVAILABILITY, CALM, DEPENDENTS_FOLLOW)}
 
 
-@dataclass(frozen=True)
-class Failure:
+class Failure(Struct, frozen=True):
     """How a run failed."""
 
     kind: str
@@ -64,10 +73,10 @@ def find_failure(run: FaultRun) -> Failure | None:
     return Failure(kind, name, text, tuple(run.injector.faults), run.sim.format_log(600))
 
 
-def shrink(make_run: Callable[[Sequence[str]], FaultRun], original: Failure) -> tuple[Failure, int]:
+def shrink(make_run: Callable[..., FaultRun], original: Failure) -> tuple[Failure, int]:
     """Return the failure with the fewest faults that has the same name, and the number of runs it took to find it.
 
-    ``make_run`` returns a run with only the named faults.
+    ``make_run`` returns a run with only the faults that its argument ``keep`` names.
 
     Each fault has its own random numbers (:mod:`hacore_lab.sim.faults.fault_injection`), so the remaining faults do not
     change. Latencies may change; therefore each attempt is a complete run, which must fail in the same way.
@@ -78,7 +87,7 @@ def shrink(make_run: Callable[[Sequence[str]], FaultRun], original: Failure) -> 
         while at < len(original.faults) and runs < MAX_RUNS:
             kept = [fault.name for fault in (*original.faults[:at], *original.faults[at + part :])]
             runs += 1
-            less = find_failure(make_run(kept))
+            less = find_failure(make_run(keep=kept))
             if less is not None and less.name == original.name:
                 original, smaller = less, True
             else:
@@ -94,19 +103,17 @@ def describe_faults(failure: Failure) -> list[str]:
     return [f"{fault.at_s:9.2f} s  " + (fault.text or "(no effect)") for fault in failure.faults]
 
 
-@dataclass(frozen=True)
-class SeedResult:
+class SeedResult(Struct):
     """The result of one seed."""
 
     seed: int
-    failure: Failure | None
-    simulated_s: float
-    idle_s: float
+    failure: Failure | None = None
+    simulated_s: float = 0.0
+    idle_s: float = 0.0
     """Idle time that was skipped."""
 
 
-@dataclass
-class Campaign:
+class Campaign(Struct):
     """The options that all runs share. They are pickled for the processes, which therefore load tables themselves."""
 
     nodes: int
@@ -122,7 +129,7 @@ class Campaign:
 
     def check_kinds(self) -> None:
         """Raise ArgumentError if a kind of fault is unknown."""
-        known = {*self._make_run(0).injector.actions, ALL_KINDS}
+        known = {*FaultRun(0).injector.actions, ALL_KINDS}
         if unknown := [kind for kind in self.kinds if kind not in known]:
             raise ArgumentError(f"unknown kind of fault '{unknown[0]}' (known: {', '.join(sorted(known))})")
 
@@ -131,14 +138,14 @@ class Campaign:
         size, tables = f"{self.nodes} nodes, {self.services} services", f"with the tables of {tables_name}"
         return [
             f"seeds {seeds[0]} to {seeds[-1]}: {size}, {self.minutes:g} min each, {tables}",
-            f"  faults for {rates.FAULT_PHASE_S:g} s, then up to {rates.MAX_IDLE_S:g} s without; each time with one of",
-            f"  a pause before a request: {_join(rates.PAUSE_RATES)}",
-            f"  a kill before a request:  {_join(rates.KILL_RATES)}",
-            f"  a slow call:              {_join(rates.SLOW_CALL_RATES)}",
-            f"  another fault every:      {_join(rates.MEAN_FAULT_INTERVALS_S)} s",
+            f"  faults for {FAULT_PHASE_S:g} s, then up to {MAX_IDLE_S:g} s without; each time with one of",
+            f"  a pause before a request: {_join(PAUSE_RATES)}",
+            f"  a kill before a request:  {_join(KILL_RATES)}",
+            f"  a slow call:              {_join(SLOW_CALL_RATES)}",
+            f"  another fault every:      {_join(MEAN_FAULT_INTERVALS_S)} s",
             f"  kinds of faults: {', '.join(self.kinds)}"
             if self.kinds
-            else f"  each kind of fault occurs with probability {rates.FAULT_KIND_PROBABILITY:g}",
+            else f"  each kind of fault occurs with probability {FAULT_KIND_PROBABILITY:g}",
         ]
 
     def run(self, seeds: range, pool: Executor) -> Iterator[SeedResult]:
@@ -151,49 +158,42 @@ class Campaign:
 
     def shrink(self, seed: int) -> list[str]:
         """Reduce a seed that has failed to a minimal set of faults, and describe them."""
-        failures = ((make_run, find_failure(make_run(None))) for make_run in self._list_runs(seed).values())
+        failures = ((make_run, find_failure(make_run())) for make_run in self._list_runs(seed).values())
         make_run, found = next((make_run, found) for make_run, found in failures if found)
         minimal, runs = shrink(make_run, found)
         size = f"{len(minimal.faults)} of {len(found.faults)} faults, found in {runs} runs"
         return [f"seed {seed}: {minimal.name} by {size}:", *describe_faults(minimal), minimal.text]
 
-    def _list_options(self) -> dict[str, Any]:
-        """Return the arguments that all kinds of run have."""
-        options = {"services": assign_round_robin(self.services, self.nodes), "nodes": self.nodes}
-        return options | {"tables": self.load_tables()} if self.load_tables else options
-
-    def _make_run(self, seed: int, keep: Sequence[str] | None = None) -> FaultRun:
-        options = {**self._list_options(), "make_simulator": MachineSimulator if self.pair else Simulator}
-        return FaultRun(seed, duration_s=self.minutes * 60, fault_kinds=self.kinds, keep=keep, **options)
-
-    def _make_local_run(self, seed: int, number: int, keep: Sequence[str] | None = None) -> FaultRun:
-        return LocalFaultRun(seed, number, keep=keep, **self._list_options())
-
-    def _make_member_run(self, kind: type[MemberFaultRun], seed: int, keep: Sequence[str] | None = None) -> FaultRun:
-        return kind(seed, keep=keep, **self._list_options())
-
-    def _list_runs(self, seed: int) -> dict[str, Callable[[Sequence[str] | None], FaultRun]]:
-        """Return a factory for each run of the seed, by the directory of its traces."""
+    def _list_runs(self, seed: int) -> dict[str, Callable[..., FaultRun]]:
+        """Return a factory for each run of the seed, by the directory of its traces. Each takes ``keep``."""
+        options: dict[str, Any] = {"services": assign_round_robin(self.services, self.nodes), "nodes": self.nodes}
+        if self.load_tables:
+            options["tables"] = self.load_tables()
+        runs: dict[str, Callable[..., FaultRun]] = {}
         has_local_runs = ALL_KINDS in self.kinds and self.services and not (self.pair or self.load_tables)
-        numbers = range(RUNS_PER_SEED if has_local_runs else 0)
-        runs = {f"seed-{seed}-local-{number}": partial(self._make_local_run, seed, number) for number in numbers}
+        if has_local_runs:
+            runs = {f"seed-{seed}-local-{n}": partial(LocalFaultRun, number=n) for n in range(RUNS_PER_SEED)}
         has_disaster = has_local_runs and self.nodes >= MIN_STORE_MEMBERS and seed % DISASTER_PERIOD == 0
         if has_disaster or (self.pair and {*self.kinds} <= {ALL_KINDS}):
-            runs[f"seed-{seed}-members"] = partial(self._make_member_run, MemberFaultRun, seed)
-            runs[f"seed-{seed}-sequence"] = partial(self._make_member_run, MemberSequenceRun, seed)
-        return {**runs, f"seed-{seed}": partial(self._make_run, seed)}
+            runs |= {f"seed-{seed}-members": MemberFaultRun, f"seed-{seed}-sequence": MemberSequenceRun}
+        simulator = MachineSimulator if self.pair else Simulator
+        runs[f"seed-{seed}"] = partial(
+            FaultRun, duration_s=self.minutes * 60, fault_kinds=self.kinds, make_simulator=simulator
+        )
+        return {name: partial(make_run, seed, **options) for name, make_run in runs.items()}
 
     def _run_seed(self, seed: int) -> SeedResult:
         gc.set_threshold(100_000, 20, 20)  # much garbage but few cycles; this saves a fifth of the time
-        simulated_s, idle_s, found = 0.0, 0.0, None
+        result = SeedResult(seed)
         for name, make_run in self._list_runs(seed).items():
-            run = make_run(None)
+            run = make_run()
             with write_traces(run.sim, self.trace and self.trace / name):
-                found = find_failure(run)
-            simulated_s, idle_s = simulated_s + run.sim.now, idle_s + run.sim.skipped_s
-            if found:
+                result.failure = find_failure(run)
+            result.simulated_s += run.sim.now
+            result.idle_s += run.sim.skipped_s
+            if result.failure:
                 break
-        return SeedResult(seed, found, simulated_s, idle_s)
+        return result
 
 
 def _join(numbers: Sequence[float]) -> str:

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections import Counter
 from math import inf, log2
 
-from hacore.core.protocol import properties
+from hacore.core.protocol.properties import CALM
+from hacore_lab.sim.faults.real_state import RealState
 from hacore_lab.sim.node_state import Node
-from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.simulator import Simulator
 
 FREE_MOVES = 2
@@ -19,19 +19,19 @@ MAX_DELAY_FACTOR = 64
 """The delay before a return to a node doubles up to this multiple of ``failback_delay_s``."""
 
 
-class DisturbanceCounter:
+class DisturbanceCounter(RealState):
     """Raises ViolationError for a move or a reset too many."""
 
+    _since_s, _resets_left = inf, 0
+
     def __init__(self, sim: Simulator) -> None:
-        self._sim, self._since_s = sim, inf
+        super().__init__(sim)
         self._moves, self._failed_drains = Counter[str](), set[str]()
-        self._resets_left = 0
         self._starts_until_reset: dict[Node, int] = {}
 
     def begin(self, settling_s: float) -> None:
         """Count from zero, after the time in which the last faults and commands may still have effects."""
-        sim = self._sim
-        self._since_s = sim.unskipped_s + settling_s
+        self._since_s = self.sim.unskipped_s + settling_s
         self._moves.clear()
         self._failed_drains.clear()
         self._resets_left = len(self._list_causes())
@@ -42,36 +42,36 @@ class DisturbanceCounter:
 
     def _list_causes(self) -> set[str]:
         """Return the faults that justify a reset. One that several nodes or services share justifies only one."""
-        sim = self._sim
-        causes = {sid for sid, resource in Operator(sim).resources.items() if resource.fence_if_stuck}
+        sim = self.sim
+        causes = {sid for sid, resource in self.resources.items() if resource.fence_if_stuck}
         for node in sim.nodes.values():
             causes |= node.hanging | {kind for kind, _ in node.failing_requests}
         return causes | ({"hangs"} & {*sim.services.faults.operations.values()})
 
     def record_move(self, sid: str, *, is_failing_drain: bool) -> None:
         """Count that a master moves a running service."""
-        sim = self._sim
+        sim = self.sim
         if (elapsed_s := sim.unskipped_s - self._since_s) < 0:
             return
         self._moves[sid] += 1
         delays = elapsed_s / sim.timing.failback_delay_s
         if self._moves[sid] > FREE_MOVES + log2(1 + delays) + delays / MAX_DELAY_FACTOR:
-            sim.checker.fail(properties.CALM, f"{sid} is moved {self._moves[sid]} times in {elapsed_s:.0f} s")
-        if is_failing_drain and sid in self._failed_drains:
-            sim.checker.fail(properties.CALM, f"{sid} is drained again, although its stop has failed")
+            self.fail(CALM, f"{sid} is moved {self._moves[sid]} times in {elapsed_s:.0f} s")
         if is_failing_drain:
+            if sid in self._failed_drains:
+                self.fail(CALM, f"{sid} is drained again, although its stop has failed")
             self._failed_drains.add(sid)
 
     def record_reset(self, node: Node, *, is_by_device: bool) -> None:
         """Count that a watchdog or a fence device ends a node."""
-        sim = self._sim
+        sim = self.sim
         # A slow device may act when the fencing has ended otherwise. That is its fault, and no further remedy.
-        is_late = is_by_device and Operator(sim).status["nodes"].get(node.name) != "fence"
+        is_late = is_by_device and self.status["nodes"].get(node.name) != "fence"
         if is_late or sim.unskipped_s < self._since_s or not sim.can_reach_store(node):
             return
-        others = [other for other in sim.nodes.values() if other is not node and other.powered and not other.cut_off]
+        others = {*sim.list_networked()} - {node.name}
         if sim.needs_majority and 2 * len(others) <= len(sim.nodes):
-            sim.checker.fail(properties.CALM, f"{node.name} is reset, although the store's quorum needs it")
+            self.fail(CALM, f"{node.name} is reset, although the store's quorum needs it")
         # If a service fits nowhere else, each reset gives it another chance, and ends nothing that has started there.
         starts = sum(count for key, count in sim.services.driver_calls.items() if key[:2] == ("start", node.name))
         if self._starts_until_reset.get(node) == starts:
@@ -79,4 +79,4 @@ class DisturbanceCounter:
         self._starts_until_reset[node] = starts
         self._resets_left -= 1
         if self._resets_left < 0:
-            sim.checker.fail(properties.CALM, f"{node.name} is reset without a cause, or again for the same one")
+            self.fail(CALM, f"{node.name} is reset without a cause, or again for the same one")

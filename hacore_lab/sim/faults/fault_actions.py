@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from functools import partial
 from random import Random
 from typing import Any
@@ -13,7 +13,7 @@ from hacore.core.documents.schema import RULES, SETTINGS, SHUTDOWN_POLICIES, Res
 from hacore.core.protocol.requests import STATE_DISK
 from hacore_lab.sim.cluster_state import list_parts, name_part
 from hacore_lab.sim.mirror import Mirror
-from hacore_lab.sim.node_state import SimProcess
+from hacore_lab.sim.node_state import Node, SimProcess
 from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.part_faults import ANY, SYMPTOMS, Operation, PartFaults, Symptom
 from hacore_lab.sim.simulator import Simulator
@@ -25,6 +25,7 @@ LASTING_PROBABILITY = 0.15
 MIN_STORE_MEMBERS = 3
 """Fewer nodes need a witness for their store, or are a pair."""
 MIRRORED_SID, MIRROR_NAME = "disk:db", "mirror:r0"
+DISARM_COMMANDS = ("disarm-ha freeze", "disarm-ha ignore", "arm-ha", "arm-ha")
 EXTRA_SIDS = ("ct:8", "unit:9.timer")
 QUICK_CHECK = {"tcp": "localhost:80", "interval_s": 1, "timeout_s": 1, "retries": 2, "start_period_s": 2}
 
@@ -32,10 +33,14 @@ QUICK_CHECK = {"tcp": "localhost:80", "interval_s": 1, "timeout_s": 1, "retries"
 class FaultActions:
     """Injects faults. Each action returns a description of the fault, or "" if it was not applicable."""
 
-    def __init__(self, sim: Simulator, rng: Random) -> None:
-        self.sim, self.rng, self.operator = sim, rng, Operator(sim)
-        self.writer_pause_s = 0.0
-        """The next CRM that is about to write is paused for this time; 0: none is."""
+    writer_pause_s = 0.0
+    """The next CRM that is about to write is paused for this time; 0: none is."""
+    has_lasting_faults = False
+    """Whether a fault was injected that only :meth:`end_lasting_faults` ends."""
+
+    def __init__(self, sim: Simulator) -> None:
+        self.sim, self.nodes, self.services, self.operator = sim, sim.nodes, sim.services, Operator(sim)
+        self.rng = Random(f"{sim.seed}")
         self._left_running: set[str] = set()
         """Services that were removed from the configuration while running, and were not yet stopped manually."""
         self.actions = self._make_default_actions()
@@ -68,76 +73,79 @@ class FaultActions:
             "bad_stop": partial(self._break_part, "stop"),
             "crash_loop": self._loop_part,
         }
-        self.has_lasting_faults = False
-        """Whether a fault was injected that only :meth:`end_lasting_faults` ends."""
         self._disabled_nodes: set[str] = set()
 
     def _make_default_actions(self) -> dict[str, Callable[[], str]]:
+        services = self.services
         return {
-            "pause": self._pause,
+            "pause": lambda: self._pause_process(self._pick_process()),
             "pause_node": self._pause_node,
             "pause_writer": self._pause_writer,
-            "kill": self._kill,
-            "cut": self._cut_off_node,
-            "lost_answers": self._lose_answers,
-            "cut_all": self._cut_off_all_nodes,
+            "kill": lambda: self._kill_process(self._pick_process()),
+            "cut": partial(self._disturb_node, "cut_off", "is cut off"),
+            "lost_answers": partial(self._disturb_node, "loses_answers", "receives no answers from the store"),
+            "cut_all": partial(self._disturb_all_nodes, "cut_off", "all nodes are cut off"),
             "partition": self._cut_off_peers,
-            "no_store": self._cut_off_store,
+            "no_store": partial(self._disturb_node, "store_fails", "reaches its peers, but not the store,"),
             "outage": self._hang_store,
-            "quota": self._refuse_writes,
-            "refusal": self._refuse_calls,
-            "power": self._cut_power,
+            "quota": partial(self._disturb_all_nodes, "store_is_full", "the store refuses every write"),
+            "refusal": partial(self._disturb_all_nodes, "store_refuses", "the store refuses every call"),
+            "power": lambda: self._switch_off(self._pick_node(), self.rng.uniform(0.5, 20)),
             "shutdown": self._shut_down_node,
             "update": self._restart_for_update,
-            "failing": self._fail_starts,
-            "stuck": self._block_stops,
-            "hanging": self._hang_service,
+            "failing": partial(self._disturb_service, (services.failing, "cannot be started")),
+            "stuck": partial(
+                self._disturb_service,
+                (services.stuck, "can neither be stopped nor moved"),
+                (services.hidden, "seems not to run, and cannot be stopped"),
+            ),
+            "hanging": partial(self._disturb_service, (services.hanging, "hangs when it is started, stopped or moved")),
             "crash": self._crash_service,
             "migrate": lambda: self._move_service("migrate"),
-            "relocate": lambda: self._move_service("relocate"),
-            "stop": self._stop_service,
+            "relocate": partial(self._move_service, "relocate"),
+            "stop": lambda: self._give_command(f"stop {self._pick_sid()} 5"),
             "request": self._request_state,
             "maintenance": self._toggle_maintenance,
-            "disarm": self._disarm,
+            "disarm": lambda: self._give_command(self.rng.choice(DISARM_COMMANDS)),
             "policy": self._change_settings,
             "configure": self._configure,
-            "shared_storage": lambda: self._require_reset(self.sim.services.on_shared_storage, "uses shared storage"),
-            "uncontained": lambda: self._require_reset(self.sim.services.uncontained, "survives a kill unnoticed"),
+            "shared_storage": partial(self._require_reset, services.on_shared_storage, "uses shared storage"),
+            "uncontained": partial(self._require_reset, services.uncontained, "survives a kill unnoticed"),
         }
 
     def end_lasting_faults(self) -> None:
         """Repair the hardware."""
-        for name in self._disabled_nodes:
-            node = self.sim.nodes[name]
-            node.is_defective, node.has_watchdog, node.can_start_lrm = False, True, True
-            node.has_hanging_mount = False
-            node.hanging.clear()
-            node.failing_requests.clear()
-        self._disabled_nodes.clear()
-        self.sim.services.faults = PartFaults()
-        self.sim.services.never_healthy.clear()
-        self.sim.services.stalling.clear()
-        for sid in [*self.sim.services.leaking]:
-            self.sim.end_leak(sid)
-        for node in self.sim.nodes.values():
+        services = self.services
+        for name, node in self.nodes.items():
             node.side_effects.upcoming.clear()
-        for name in sorted({name for name, _ in self.sim.services.missing_images}):
+            if name in self._disabled_nodes:
+                node.is_defective, node.has_watchdog = False, True
+                node.repair()
+        for sid in [*services.leaking]:
+            self.sim.end_leak(sid)
+        for name in sorted(dict(services.missing_images)):
             self.sim.write(PREREQUISITES_REPORT.key(name), {})
-        self.sim.services.missing_images.clear()
-        self.has_lasting_faults, self.sim.ends_slow_shutdowns = False, True
+        for faults in (self._disabled_nodes, services.never_healthy, services.stalling, services.missing_images):
+            faults.clear()
+        services.faults, self.has_lasting_faults, self.sim.ends_slow_shutdowns = PartFaults(), False, True
 
     def break_operation(self, key: tuple[str, str, str, Operation], symptom: Symptom) -> str:
         """Add an entry to :attr:`PartFaults.operations`."""
         node, sid, part, operation = key
-        self.sim.services.faults.operations[key] = symptom
+        self.services.faults.operations[key] = symptom
         return f"each {operation} of {name_part(sid, part)} {symptom.replace('_', ' ')} on {node}"
+
+    def crash(self, sid: str, part: str, node: str = ANY) -> str:
+        """Let a service, or a part of a group, exit by itself."""
+        for name in self.operator.find_nodes(sid):
+            if node in {name, ANY}:
+                self.services.crash(name, sid, part)
+        return f"{part} crashes" if part == sid else f"{part} of {sid} crashes"
 
     def begin_crash_loop(self, node: str, sid: str, part: str) -> str:
         """Let a part crash now, and soon after each start."""
-        uptime_s = self.sim.services.faults.crash_loops[node, sid, part] = self.rng.uniform(0.5, 8)
-        for name in self.operator.find_nodes(sid):
-            if node in {name, ANY}:
-                self.sim.services.crash(name, sid, part)
+        uptime_s = self.services.faults.crash_loops[node, sid, part] = self.rng.uniform(0.5, 8)
+        self.crash(sid, part, node)
         return f"{name_part(sid, part)} crashes {uptime_s:.2f} s after each start on {node}"
 
     def _pick_part(self) -> tuple[str, str, str]:
@@ -149,25 +157,23 @@ class FaultActions:
     def _break_part(self, operation: Operation) -> str:
         key = (*self._pick_part(), operation)
         text = self.break_operation(key, self.rng.choice(SYMPTOMS))
-        return self._end_later(text, partial(self.sim.services.faults.operations.pop, key, None))
+        return self._end_later(text, self.services.faults.operations, key)
 
     def _loop_part(self) -> str:
         key = self._pick_part()
-        return self._end_later(
-            self.begin_crash_loop(*key), partial(self.sim.services.faults.crash_loops.pop, key, None)
-        )
+        return self._end_later(self.begin_crash_loop(*key), self.services.faults.crash_loops, key)
 
-    def _end_later(self, text: str, end: Callable[[], Any]) -> str:
+    def _end_later(self, text: str, faults: dict[Any, Any], key: object) -> str:
         """Schedule the end of a fault, or let it last. Returns its description with the duration."""
         self.has_lasting_faults = True  # the others, too, may outlast the phase
         if self.rng.random() < LASTING_PROBABILITY:
             return f"{text}, for good"
-        self.sim.schedule(duration_s := self.rng.uniform(1, 30), end)
+        self.sim.schedule(duration_s := self.rng.uniform(1, 30), faults.pop, key, None)
         return f"{text}, for {duration_s:.2f} s"
 
     def _mount_during_start(self) -> str:
         name, mount = self._pick_node(), f"mount:/mnt/{self.sim.next_number()}"
-        self.sim.nodes[name].side_effects.upcoming.append(mount)
+        self.nodes[name].side_effects.upcoming.append(mount)
         self.has_lasting_faults = True
         text = f"the unrelated {mount} appears during the next start on {name}"
         resource = self.operator.resources.get(sid := self._pick_sid())
@@ -181,9 +187,9 @@ class FaultActions:
         """Let the starts of a service create a container that nothing ends. Every second one is declared."""
         sid, container = self._pick_sid(), f"container:{self.sim.next_number()}"
         # An operator removes and moves the others without the checks of a command.
-        if not sid.startswith(("ct:", "group:")) or sid in EXTRA_SIDS or sid in self.sim.services.leaking:
+        if not sid.startswith(("ct:", "group:")) or sid in EXTRA_SIDS or sid in self.services.leaking:
             return ""
-        self.sim.services.leaking[sid], self.has_lasting_faults = container, True
+        self.services.leaking[sid], self.has_lasting_faults = container, True
         if self._flip_coin():
             return f"each start of {sid} leaves {container}"
         resource = self.operator.resources[sid]
@@ -194,15 +200,15 @@ class FaultActions:
     def _disable_node(self, inject: Callable[[str], str]) -> str:
         """Inject a lasting fault, unless it would hit the last healthy node."""
         name = self._pick_node()
-        if self._disabled_nodes | {name} == self.sim.nodes.keys():
+        if self._disabled_nodes | {name} == self.nodes.keys():
             return ""
         self._disabled_nodes.add(name)
         self.has_lasting_faults = True
         return inject(name)
 
     def _destroy_node(self, name: str) -> str:
-        self.sim.nodes[name].is_defective = True
-        self.sim.power_off(name, "power")
+        self.nodes[name].is_defective = True
+        self.sim.power_off(name)
         return f"{name} fails for good"
 
     def _isolate_node(self, name: str) -> str:
@@ -211,25 +217,25 @@ class FaultActions:
 
     def _remove_watchdog(self, name: str) -> str:
         """Let the next attempt to open the watchdog fail, as after a boot with a kernel that lacks its module."""
-        self.sim.nodes[name].has_watchdog = False
+        self.nodes[name].has_watchdog = False
         return f"the watchdog of {name} can no longer be opened"
 
     def _break_lrm(self, name: str) -> str:
-        self.sim.nodes[name].can_start_lrm = False
+        self.nodes[name].can_start_lrm = False
         return f"no new LRM starts on {name}"
 
     def _hang_disk(self, name: str) -> str:
-        self.sim.nodes[name].hanging.add(STATE_DISK)
+        self.nodes[name].hanging.add(STATE_DISK)
         return f"the disk of {name} no longer answers"
 
     def _hang_jobs(self, name: str) -> str:
         sid = self._pick_sid()
-        self.sim.nodes[name].hanging.add(sid)
+        self.nodes[name].hanging.add(sid)
         return f"each job for {sid} hangs on {name}, until that node is reset"
 
     def _block_stops_for_good(self) -> str:
         sid = self._pick_sid()
-        self.sim.services.stuck.add(sid)
+        self.services.stuck.add(sid)
         self.has_lasting_faults, self.sim.ends_slow_shutdowns = True, False
         return f"{sid} can no longer be stopped or moved"
 
@@ -239,13 +245,13 @@ class FaultActions:
 
     def _stall_move(self) -> str:
         sid = self._pick_sid()
-        self.sim.services.stalling.add(sid)
+        self.services.stalling.add(sid)
         command = self._give_command(f"migrate {sid} {self._pick_node()}")
         return f"{command}; its next live move makes no progress"
 
     def remove_image(self, name: str, sid: str) -> str:
         """Let the service's starts fail on a node, which reports that after a while."""
-        missing = self.sim.services.missing_images
+        missing = self.services.missing_images
 
         def report() -> None:
             sids = sorted(it for node, it in missing if node == name)
@@ -259,31 +265,30 @@ class FaultActions:
 
     def _lock_service(self) -> str:
         sid, duration_s = self._pick_sid(), self._draw_duration_s()
-        self.sim.services.with_local_data.add(sid)
+        self.services.with_local_data.add(sid)
         self.operator.change_service(sid, "lock")
-        self.sim.schedule(duration_s, lambda: self.operator.change_service(sid, "unlock"))
+        self.sim.schedule(duration_s, self.operator.change_service, sid, "unlock")
         return f"{sid} has local data, and is locked for {duration_s:.2f} s"
 
     def _upgrade_package(self) -> str:
         """Let a package's scripts stop a service, and perhaps start it again, wherever it belongs by then."""
-        sid, duration_s, services = self._pick_sid(), self.rng.uniform(1, 30), self.sim.services
+        sid, duration_s, services = self._pick_sid(), self.rng.uniform(1, 30), self.services
         names = self.operator.find_nodes(sid)
         if not names or sid.startswith(("vm:", "guest:")) or (names[0], sid) in services.upgrades:
             return ""
-        node, part = self.sim.nodes[names[0]], list_parts(sid)[-1]
-        boot, restarts = node.boot_number, self._flip_coin()
+        node, part = self.nodes[names[0]], list_parts(sid)[-1]
+        restarts = self._flip_coin()
 
         def finish() -> None:
-            if node.powered and node.boot_number == boot:
-                services.upgrades.remove((node.name, sid))
-                if restarts and sid in self.operator.resources:
-                    services.start(node.name, sid, part)
-                if sid in node.running:
-                    self.sim.checker.on_service_running(node, sid)
+            services.upgrades.remove((node.name, sid))
+            if restarts and sid in self.operator.resources:
+                services.start(node.name, sid, part)
+            if sid in node.running:
+                self.sim.checker.on_service_running(node, sid)
 
         services.upgrades.add((node.name, sid))
         services.stop(node.name, sid, part)
-        self.sim.schedule(duration_s, finish)
+        self.sim.schedule_in_boot(node, duration_s, finish)
         return f"the package of {sid} is upgraded on {node.name} for {duration_s:.2f} s"
 
     def _pause_process(self, process: SimProcess | None) -> str:
@@ -299,26 +304,26 @@ class FaultActions:
         return f"{process} is killed" if process else ""
 
     def _draw_pause_s(self) -> float:
-        return self.rng.choice([self.rng.uniform(0, 1), self.rng.uniform(0, 6), self.rng.uniform(0, 20)])
+        return self.rng.choice([self.rng.uniform(0, limit_s) for limit_s in (1, 6, 20)])
 
     def _flip_coin(self) -> bool:
         return self.rng.random() < COIN_FLIP
 
     def _pick_node(self) -> str:
-        return self.rng.choice(list(self.sim.nodes))
+        return self.rng.choice(list(self.nodes))
+
+    def _draw_node(self) -> Node:
+        return self.nodes[self._pick_node()]
 
     def _pick_sid(self) -> str:
         return self.rng.choice([*self.operator.resources, "vm:none"])
 
     def _pick_process(self) -> SimProcess | None:
-        return self.sim.nodes[self._pick_node()].daemons.get(self.rng.choice(DAEMON_KINDS))
-
-    def _pause(self) -> str:
-        return self._pause_process(self._pick_process())
+        return self._draw_node().daemons.get(self.rng.choice(DAEMON_KINDS))
 
     def _pause_node(self) -> str:
         name, duration_s = self._pick_node(), self._draw_pause_s()
-        for process in list(self.sim.nodes[name].daemons.values()):
+        for process in list(self.nodes[name].daemons.values()):
             self.sim.pause(process, duration_s)
         return f"all daemons of {name} are paused for {duration_s:.2f} s"
 
@@ -326,87 +331,60 @@ class FaultActions:
         self.writer_pause_s = self._draw_pause_s()
         return f"the next CRM that is about to write or to fence is paused for {self.writer_pause_s:.2f} s"
 
-    def _kill(self) -> str:
-        return self._kill_process(self._pick_process())
-
     def _draw_duration_s(self) -> float:
         return self.rng.choice([1.0, 4.0, 15.0]) * self.rng.random()
-
-    def _cut_off_node(self) -> str:
-        name, duration_s = self._pick_node(), self._draw_duration_s()
-        self.sim.cut(name)
-        self.sim.schedule(duration_s, lambda: self.sim.heal(name))
-        return f"{name} is cut off for {duration_s:.2f} s"
-
-    def _lose_answers(self) -> str:
-        """Partition the node in one direction: its requests reach the store, but the answers are lost."""
-        name = self._pick_node()
-        return f"{name} receives no answers from the store for {self._set_fault('loses_answers', [name]):.2f} s"
-
-    def _cut_off_all_nodes(self) -> str:
-        duration_s = self._draw_duration_s()
-        for name in self.sim.nodes:
-            self.sim.cut(name)
-            self.sim.schedule(duration_s, partial(self.sim.heal, name))
-        return f"all nodes are cut off for {duration_s:.2f} s"
 
     def _cut_off_peers(self) -> str:
         """Break the link between two nodes, in one direction or in both. Their links to the store still work."""
         name, duration_s = self._pick_node(), self.rng.uniform(1, 20)
-        others = [other for other in self.sim.nodes if other != name]
+        others = [other for other in self.nodes if other != name]
         if not others:
             return ""
         peer = self.rng.choice(others)
         links = self.rng.sample([(name, peer), (peer, name)], self.rng.randint(1, 2))
         for source, target in links:
-            unreachable = self.sim.nodes[source].unreachable_peers
+            unreachable = self.nodes[source].unreachable_peers
             unreachable.add(target)
-            self.sim.schedule(duration_s, partial(unreachable.discard, target))
+            self.sim.schedule(duration_s, unreachable.discard, target)
         directions = " and ".join(f"from {source} to {target}" for source, target in links)
         return f"messages {directions} are lost for {duration_s:.2f} s"
 
-    def _cut_off_store(self) -> str:
-        name = self._pick_node()
-        return f"{name} reaches its peers, but not the store, for {self._set_fault('store_fails', [name]):.2f} s"
-
     def _hang_store(self) -> str:
         """Let all calls time out. One node may need longer than the others to reach the store again."""
-        late, delay_s = self.sim.nodes[self._pick_node()], self._draw_duration_s()
-        duration_s = self._set_fault("store_fails", [name for name in self.sim.nodes if name != late.name])
-        late.store_fails = True
-        self.sim.schedule(duration_s + delay_s, partial(setattr, late, "store_fails", False))
+        late, delay_s, duration_s = self._draw_node(), self._draw_duration_s(), self._draw_duration_s()
+        self._set_fault("store_fails", duration_s, *(node for node in self.nodes.values() if node is not late))
+        self._set_fault("store_fails", duration_s + delay_s, late)
         return f"the store hangs for {duration_s:.2f} s, and {delay_s:.2f} s longer for {late.name}"
 
-    def _refuse_calls(self) -> str:
-        return f"the store refuses every call for {self._set_fault('store_refuses', self.sim.nodes):.2f} s"
+    def _disturb_node(self, flag: str, description: str) -> str:
+        node = self._draw_node()
+        duration = self._set_fault(flag, self._draw_duration_s(), node)
+        return f"{node.name} {description} {duration}"
 
-    def _refuse_writes(self) -> str:
-        return f"the store refuses every write for {self._set_fault('store_is_full', self.sim.nodes):.2f} s"
+    def _disturb_all_nodes(self, flag: str, description: str) -> str:
+        duration = self._set_fault(flag, self._draw_duration_s(), *self.nodes.values())
+        return f"{description} {duration}"
 
-    def _set_fault(self, flag: str, names: Iterable[str]) -> float:
-        """Set a flag of these nodes for a random duration, and return the duration."""
-        duration_s = self._draw_duration_s()
-        for name in names:
-            setattr(self.sim.nodes[name], flag, True)
-            self.sim.schedule(duration_s, partial(setattr, self.sim.nodes[name], flag, False))
-        return duration_s
-
-    def _cut_power(self) -> str:
-        return self._switch_off(self._pick_node(), self.rng.uniform(0.5, 20))
+    def _set_fault(self, flag: str, duration_s: float, *targets: object) -> str:
+        """Set a flag of the targets for some time, and return the words for that time."""
+        for target in targets:
+            setattr(target, flag, True)
+            self.sim.schedule(duration_s, setattr, target, flag, False)
+        return f"for {duration_s:.2f} s"
 
     def _switch_off(self, name: str, off_s: float) -> str:
-        self.sim.power_off(name, "power")
-        self.sim.schedule(off_s * 0.9, partial(self._confirm_off, name))
-        self.sim.schedule(off_s, lambda: self.sim.boot(name))
+        self.sim.power_off(name)
+        self.sim.schedule(off_s * 0.9, self._confirm_off, name)
+        self.sim.schedule(off_s, self.sim.boot, name)
         return f"{name} loses its power for {off_s:.2f} s"
 
     def _boot_clone(self) -> str:
         name, duration_s = self._pick_node(), self.rng.uniform(1, 60)
-        self.sim.clones.boot_clone(self.sim.nodes[name], duration_s)
+        self.sim.clones.boot_clone(self.nodes[name], duration_s)
         return f"a clone of {name} runs for {duration_s:.2f} s"
 
     def _confirm_off(self, name: str) -> None:
-        if not self.sim.nodes[name].powered:
+        if not self.nodes[name].powered:
             self.operator.confirm_off(name)
 
     def _shut_down_node(self) -> str:
@@ -416,68 +394,53 @@ class FaultActions:
 
     def _restart_for_update(self) -> str:
         name, kind = self._pick_node(), self.rng.choice(["lrm", "lrm", "crm"])
-        self.sim.send_signal(self.sim.nodes[name], kind, "restart")
+        self.sim.send_signal(self.nodes[name], kind, "restart")
         return f"a package update restarts {name}'s {kind}"
-
-    def _fail_starts(self) -> str:
-        return self._disturb_service((self.sim.services.failing, "cannot be started"))
-
-    def _block_stops(self) -> str:
-        services = self.sim.services
-        return self._disturb_service(
-            (services.stuck, "can neither be stopped nor moved"),
-            (services.hidden, "seems not to run, and cannot be stopped"),
-        )
-
-    def _hang_service(self) -> str:
-        return self._disturb_service((self.sim.services.hanging, "hangs when it is started, stopped or moved"))
 
     def _disturb_service(self, *faults: tuple[set[str], str]) -> str:
         """Inject one of these faults: the set of the affected services, and a description."""
         sid, duration_s = self._pick_sid(), self.rng.uniform(1, 20)
         affected, description = self.rng.choice(faults)
         affected.add(sid)
-        self.sim.schedule(duration_s, lambda: affected.discard(sid))
+        self.sim.schedule(duration_s, affected.discard, sid)
         return f"{sid} {description} for {duration_s:.2f} s"
 
     def _require_reset(self, affected: set[str], description: str) -> str:
         """Put a service into ``affected``, so that its node needs a reset instead of a kill."""
         # A service does not change between its examination and its kill: the assumption "Pending writes".
-        lrms = [node.daemons["lrm"] for node in self.sim.nodes.values() if "lrm" in node.daemons]
+        lrms = [node.daemons["lrm"] for node in self.nodes.values() if "lrm" in node.daemons]
         if any(lrm.machine.state == "lost.kill_answered" for lrm in lrms):
             return ""
         return self._disturb_service((affected, description))
 
     def _crash_service(self) -> str:
         """Let a running service, or a part of a group, exit by itself."""
-        node = self.sim.nodes[self._pick_node()]
+        node = self._draw_node()
         if not node.running:
             return ""
         sid = self.rng.choice(sorted(node.running))
-        part = self.rng.choice(self.sim.services.running_parts(node.name, sid))
-        self.sim.services.crash(node.name, sid, part)
-        victim = sid if part == sid else f"{part} of {sid}"
-        return f"{victim} crashes on {node.name}"
+        part = self.rng.choice(self.services.running_parts(node.name, sid))
+        return f"{self.crash(sid, part, node.name)} on {node.name}"
 
     def _stop_answering(self) -> str:
         """Let a running service, or a part of a group, hang until it is stopped. It gets a health check, too."""
-        node = self.sim.nodes[self._pick_node()]
+        node = self._draw_node()
         if not (sids := sorted(node.running & self.operator.resources.keys())):
             return ""
         sid = self.rng.choice(sids)
-        part = self.rng.choice(self.sim.services.running_parts(node.name, sid))
+        part = self.rng.choice(self.services.running_parts(node.name, sid))
         resource = self.operator.resources[sid]
         if part == sid:
             resource.health = QUICK_CHECK
         else:
             resource.member_health = {**resource.member_health, part.partition(":")[2]: QUICK_CHECK}
         self.operator.configure(sid, resource)
-        self.sim.services.hung.add((node.name, name_part(sid, part)))
+        self.services.hung.add((node.name, name_part(sid, part)))
         return f"{name_part(sid, part)} stops answering on {node.name}"
 
     def _start_copy(self) -> str:
         """Start a second copy, at once or at the next boot. Proxmox prevents that for services that can move live."""
-        node, sid = self.sim.nodes[self._pick_node()], self._pick_sid()
+        node, sid = self._draw_node(), self._pick_sid()
         if sid.startswith("vm:") or sid in node.running:
             return ""
         at_boot = self._flip_coin()
@@ -488,11 +451,11 @@ class FaultActions:
     def _fail_node_check(self) -> str:
         """Let all services need a check, and let it fail on some nodes."""
         rule = NodeCheck([*self.operator.resources, "vm:none"], CheckOfNode("true", interval_s=1, timeout_s=3))
-        if "gateway" not in (rules := self.sim.store[RULES].value or {}):
+        if "gateway" not in (rules := self.sim.store.get(RULES)):
             self.sim.write(RULES, {**rules, "gateway": dump(rule)})
-        names = self.rng.sample(sorted(self.sim.nodes), self.rng.randint(1, len(self.sim.nodes)))
+        names = self.rng.sample(sorted(self.nodes), self.rng.randint(1, len(self.nodes)))
         fault, duration_s = self.rng.choice(["failed", "failed", "hangs", "unknown"]), self.rng.uniform(1, 30)
-        outcomes, keys = self.sim.services.check_outcomes, [(name, "gateway") for name in names]
+        outcomes, keys = self.services.check_outcomes, [(name, "gateway") for name in names]
         outcomes.update(dict.fromkeys(keys, fault))
         self.sim.schedule(duration_s, lambda: outcomes.update(dict.fromkeys(keys, "passed")))
         return f"a check on {', '.join(names)} has the fault '{fault}' for {duration_s:.2f} s"
@@ -509,17 +472,16 @@ class FaultActions:
     def _cut_replica_link(self) -> str:
         if (mirror := self._provide_mirror()) is None:
             return ""
-        mirror.is_cut, duration_s = True, self._draw_duration_s()
-        self.sim.schedule(duration_s, partial(setattr, mirror, "is_cut", False))
-        return f"the link of {mirror.name} is down for {duration_s:.2f} s"
+        duration = self._set_fault("is_cut", self._draw_duration_s(), mirror)
+        return f"the link of {mirror.name} is down {duration}"
 
     def _fail_replica_disk(self) -> str:
         """Let a disk fail until it is replaced. Only a mirror that is in sync can survive that."""
         if (mirror := self._provide_mirror()) is None or not mirror.is_in_sync:
             return ""
         replica, duration_s = self.rng.choice(list(mirror.replicas.values())), self._draw_duration_s()
-        replica.has_failed_disk, replica.is_up_to_date, replica.version = True, False, 0
-        self.sim.schedule(duration_s, partial(setattr, replica, "has_failed_disk", False))
+        replica.is_up_to_date, replica.version = False, 0
+        self._set_fault("has_failed_disk", duration_s, replica)
         return f"the disk of {mirror.name} on {replica.node.name} fails, and is replaced after {duration_s:.2f} s"
 
     def _lose_primary(self) -> str:
@@ -529,7 +491,8 @@ class FaultActions:
         if not (names := [name for name, replica in mirror.replicas.items() if mirror.is_primary(replica)]):
             return ""
         flag = self.rng.choice(["store_fails", "store_is_full", "loses_answers"])
-        mirror.is_cut, duration_s, off_s = True, self._set_fault(flag, names), self.rng.uniform(0.5, 20)
+        mirror.is_cut, duration_s, off_s = True, self._draw_duration_s(), self.rng.uniform(0.5, 20)
+        self._set_fault(flag, duration_s, *map(self.nodes.get, names))
 
         def switch_off() -> None:
             self._switch_off(names[0], off_s)
@@ -545,9 +508,6 @@ class FaultActions:
     def _move_service(self, verb: str) -> str:
         return self._give_command(f"{verb} {self._pick_sid()} {self._pick_node()}")
 
-    def _stop_service(self) -> str:
-        return self._give_command(f"stop {self._pick_sid()} 5")
-
     def _request_state(self) -> str:
         sid, state = self._pick_sid(), self.rng.choice(["started", "started", "stopped", "disabled"])
         self.operator.request(sid, state)
@@ -556,36 +516,32 @@ class FaultActions:
     def _toggle_maintenance(self) -> str:
         return self._give_command(f"{self.rng.choice(['enable', 'disable'])}-node-maintenance {self._pick_node()}")
 
-    def _disarm(self) -> str:
-        return self._give_command(self.rng.choice(["disarm-ha freeze", "disarm-ha ignore", "arm-ha", "arm-ha"]))
-
     def _change_settings(self) -> str:
         policy, rebalance = self.rng.choice(list(SHUTDOWN_POLICIES)), self._flip_coin()
-        settings = self.sim.store[SETTINGS].value or {}
-        self.sim.write(SETTINGS, {**settings, "shutdown_policy": policy, "rebalance_on_start": rebalance})
+        self.sim.write(
+            SETTINGS, self.sim.store.get(SETTINGS) | {"shutdown_policy": policy, "rebalance_on_start": rebalance}
+        )
         rebalancing = ", with rebalancing on start" if rebalance else ""
         return f"an operator sets the shutdown policy {policy}{rebalancing}"
 
     def _configure(self) -> str:
         """Add a service, which may already be running, or move or remove a stopped one."""
         sid, node, restarts = self._pick_extra_sid(), self._pick_node(), self.rng.randint(0, 2)
-        rare = self._flip_coin()
-        if node not in self.operator.members:
+        operator, rare = self.operator, self._flip_coin()
+        if node not in operator.members or operator.find_nodes(sid):
             return ""
-        if sid not in self.operator.resources:
-            if (
-                not self.operator.find_nodes(sid)
-                and not self.operator.service_state(sid)
-                and sid not in self._left_running
-            ):
-                runs = rare and self.sim.nodes[node].powered
-                self.sim.nodes[node].running.update([sid] if runs else [])
-                self.operator.configure(sid, Resource(node, max_restart=restarts))
-                remark = ", where it is already running" if runs else ""
-                return f"an operator adds {sid} on {node}{remark}"
-        elif self.operator.service_state(sid) == "stopped" and not self.operator.find_nodes(sid):
-            self.operator.configure(sid, Resource(node, "stopped", max_restart=restarts) if rare else None)
-            return f"an operator moves {sid} to {node} manually" if rare else f"an operator removes {sid}"
+        state = operator.service_state(sid)
+        if sid in operator.resources:
+            if state == "stopped":
+                operator.configure(sid, Resource(node, "stopped", max_restart=restarts) if rare else None)
+                return f"an operator moves {sid} to {node} manually" if rare else f"an operator removes {sid}"
+        elif not state and sid not in self._left_running:
+            remark = ""
+            if rare and self.nodes[node].powered:
+                self.nodes[node].running.add(sid)
+                remark = ", where it is already running"
+            operator.configure(sid, Resource(node, max_restart=restarts))
+            return f"an operator adds {sid} on {node}{remark}"
         return ""
 
     def _pick_extra_sid(self) -> str:

@@ -11,11 +11,11 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass, replace
-from functools import partial
 from math import inf
 from random import Random
 from typing import Any
+
+from msgspec import Struct
 
 from hacore.core.documents.schema import SHUTDOWN_POLICIES, STATUS
 from hacore.core.documents.unowned import unowned_of
@@ -28,6 +28,7 @@ from hacore_lab.sim.faults.operation_checker import SETTLING_S, OperationChecker
 from hacore_lab.sim.node_links import fencing_setting
 from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.simulator import Simulator
+from hacore_lab.sim.simulator_core import Args
 from hacore_lab.sim.skip_idle import advance
 from hacore_lab.sim.state_checker import ConvergenceError, ViolationError
 
@@ -77,17 +78,16 @@ def assign_round_robin(services: int, nodes: int) -> dict[str, str]:
     return {f"{types[i % len(types)]}:{i}": f"n{i % nodes + 1}" for i in range(1, services + 1)}
 
 
-@dataclass(frozen=True)
-class Fault:
+class Fault(Struct):
     """An injected fault. Its ``name`` is the same in all runs of a seed."""
 
     name: str
     at_s: float
-    text: str
+    text: str = ""
+    """Empty if the fault had no effect."""
 
 
-@dataclass(slots=True)
-class ProcessFaultSchedule:
+class ProcessFaultSchedule(Struct):
     """The faults of one process in one fault phase.
 
     ``name`` consists of the node, the kind of daemon, and a number. It is the same in all runs of a seed.
@@ -100,15 +100,276 @@ class ProcessFaultSchedule:
     fault_at_request: float = 0.0
     """The number of the request before which the next fault is injected."""
 
+    def draw_next(self, rate: float) -> None:
+        self.fault_at_request = self.requests + 1 + int(self.rng.expovariate(rate)) if rate else inf
 
-@dataclass
-class FaultPair:
+
+class FaultPair(Struct):
     """Two faults in a row: the first when a rare row fires, the second when that row fires again, or soon after."""
 
     name: str
     rng: Random
     row: str = ""
     """Empty until the first fault."""
+
+
+def _declares_all_services(seed: int) -> bool:
+    return seed % DECLARATION_PERIOD == ALL_DECLARED
+
+
+def _is_master_write(request: Transact) -> bool:
+    """Return whether only a master sends this: it writes the status or a node's lock."""
+    return any(key == STATUS or key.startswith(agent_lock_key("")) for key in request.writes)
+
+
+class FaultInjector(GuestFaults):
+    """Injects random faults of randomly selected kinds, all determined by the simulator's seed."""
+
+    pause_rate = kill_rate = fault_interval_s = 0.0
+    _phases = _fault_count = 0
+    _pair: FaultPair | None = None
+    _victim = ""
+    """The node that a fault of a pair hits."""
+
+    def __init__(self, sim: Simulator, fault_kinds: Sequence[str] = (), keep: Collection[str] | None = None) -> None:
+        super().__init__(sim)
+        self.fault_kinds, self.keep, self.faults = fault_kinds, keep, list[Fault]()
+        self._schedules: dict[int, ProcessFaultSchedule] = {}
+        """By the number of the process."""
+        self._process_starts: Counter[str] = Counter()
+        self.actions["pair"] = self._prepare_pair
+        self._row_counts: Counter[str] = Counter()
+        sim.max_off_time_s = MAX_OFF_TIME_S
+
+    # ---------------------------------------------------------------------------------------------------- fault phase
+
+    def start_faults(self, duration_s: float) -> float:
+        """Start a fault phase. Returns the duration of the idle phase after it."""
+        self._phases += 1
+        sim = self.sim
+        rng = Random(f"{sim.seed} bout {self._phases}")  # another text would change the faults of every seed
+        self.active_kinds = self._draw_kinds(rng)
+        self.pause_rate, self.kill_rate = rng.choice(PAUSE_RATES), rng.choice(KILL_RATES)
+        self.fault_interval_s = rng.choice(MEAN_FAULT_INTERVALS_S)
+        sim.slow_call_probability = rng.choice(SLOW_CALL_RATES)
+        fencing = {"fencing": fencing_setting(sim.nodes)} if sim.seed % 2 else {}
+        declaration = {"if_isolated": "kill"} if _declares_all_services(sim.seed) else {}
+        self.reset_settings(shutdown_policy=rng.choice(list(SHUTDOWN_POLICIES)), **fencing, **declaration)
+        self.phase_end_s = sim.now + duration_s
+        self._schedules.clear()
+        sim.before_request = self._before_request
+        for kind, action in self.features.items():
+            if kind in self.active_kinds:
+                name = f"{kind} {self._phases}"
+                self.inject(name, Random(f"{sim.seed} {name}"), action)
+        self._schedule_next()
+        if self._phases > 1 and sim.seed % 3 == 1:  # not always, because a cloned node never boots quickly again
+            name = f"clone {self._phases}"
+            self.inject(name, Random(f"{sim.seed} {name}"), self._boot_clone)
+        return rng.uniform(0, MAX_IDLE_S)
+
+    def _draw_kinds(self, rng: Random) -> Sequence[str]:
+        if self.fault_kinds and ALL_KINDS not in self.fault_kinds:
+            return self.fault_kinds
+        chances = dict.fromkeys(self.default_kinds, FAULT_KIND_PROBABILITY)
+        if self.fault_kinds:
+            chances = dict.fromkeys(self.actions, rng.choice(ALL_KINDS_PROBABILITIES))
+            chances |= dict.fromkeys(self.features, FAULT_KIND_PROBABILITY)
+        return [kind for kind, chance in chances.items() if rng.random() < chance] or list(chances)
+
+    def stop_faults(self) -> None:
+        """Inject no further faults. Current faults last until their end."""
+        self.sim.before_request = lambda *_: None
+        self.sim.slow_call_probability = self.writer_pause_s = 0.0
+        self._pair = None
+        self.clear_hooks()
+
+    def _schedule_next(self) -> None:
+        self._fault_count += 1
+        name = str(self._fault_count)
+        rng = Random(f"{self.sim.seed} {name}")
+
+        def act() -> None:
+            self.inject(name, rng, self.actions[rng.choice(self.active_kinds)])
+            self._schedule_next()
+
+        delay_s = rng.expovariate(1 / self.fault_interval_s)
+        if self.sim.now + delay_s < self.phase_end_s:
+            self.sim.schedule(delay_s, act)
+
+    def inject(self, name: str, rng: Random, action: Callable[[*Args], str], *args: *Args) -> None:
+        """Run an action with these random numbers, unless the run leaves it out."""
+        if self.keep is None or name in self.keep:
+            self.rng = rng
+            self.faults.append(fault := Fault(name, self.sim.now))
+            fault.text = action(*args)
+            self.sim.log("fault", fault.text or "(no effect)")
+
+    def _before_request(self, process: SimProcess, request: Request[Any]) -> None:
+        root = process.root
+        if self.writer_pause_s and root.kind == "crm" and isinstance(request, Transact) and _is_master_write(request):
+            self.sim.pause(root, self.writer_pause_s)
+            self.writer_pause_s = 0.0
+        if type(request) is RowFired and self.row_hooks:
+            for row in sorted(self.row_hooks.keys() & {request.row, *(it.row for it in request.decisions)}):
+                self.row_hooks.pop(row)(process)
+        if type(request) is RowFired and "pair" in self.active_kinds:
+            self._follow_row(request.row, root.node.name)
+            for decision in request.decisions:
+                self._follow_row(decision.row, root.node.name, decision.subject)
+        if not (schedule := self._schedules.get(root.number)):
+            self._process_starts[root.actor] += 1
+            name = f"{root.actor} {self._process_starts[root.actor]}"
+            schedule = self._schedules[root.number] = ProcessFaultSchedule(name, Random(f"{self.sim.seed} {name}"))
+            schedule.draw_next(self.pause_rate + self.kill_rate)
+        schedule.requests += 1
+        if schedule.requests >= schedule.fault_at_request:
+            name = f"{schedule.name} {schedule.requests}"
+            paused = schedule.rng.random() * (self.pause_rate + self.kill_rate) < self.pause_rate
+            schedule.draw_next(self.pause_rate + self.kill_rate)
+            action = self._pause_process if paused else self._kill_process
+            self.inject(name, Random(f"{self.sim.seed} {name}"), action, root)
+
+    # ---------------------------------------------------------------------------------------------- pairs of faults
+
+    def _prepare_pair(self) -> str:
+        if self._pair:
+            return ""
+        self._pair = FaultPair(str(self._fault_count), self.rng)
+        return "two faults wait for a rare row"
+
+    def _follow_row(self, row: str, actor: str, subject: str = "") -> None:
+        """Count a row, and inject a fault of the pair if it is due, on a node that the row concerns."""
+        self._row_counts[row] += 1
+        if (pair := self._pair) is None:
+            return
+        is_due = row == pair.row if pair.row else pair.rng.random() < (1 + self._row_counts[row]) ** -3
+        if is_due:
+            record = self.operator.records.get(subject, {})
+            nodes = self.nodes.keys() & {actor, subject, record.get("node"), record.get("target")}
+            self._inject_paired(pair, row, sorted(nodes))
+
+    def _inject_paired(self, pair: FaultPair, row: str, nodes: Sequence[str]) -> None:
+        if pair is not self._pair:
+            return
+        if pair.row:
+            name, self._pair = f"{pair.name} second", None
+        else:
+            name, pair.row = f"{pair.name} first", row
+            gap_s = pair.rng.choice(PAIR_GAPS_S) * pair.rng.random()
+            self.sim.schedule(gap_s, self._inject_paired, pair, row, nodes)
+        self._victim, action = pair.rng.choice(nodes), self.actions[pair.rng.choice(PAIR_KINDS)]
+        self.inject(name, Random(f"{self.sim.seed} {name}"), lambda: f"around {row}: {action()}")
+        self._victim = ""
+
+    def _pick_node(self) -> str:
+        return self._victim or super()._pick_node()
+
+    # -------------------------------------------------------------------------------------------------- convergence
+
+    def convergence_timeout_s(self) -> float:
+        """Return how long convergence may take: until all current faults have ended, then up to three failovers.
+
+        The pause after failed starts may last until then.
+        """
+        timing = self.sim.timing
+        current_faults_s = 30.0 + timing.watchdog_s + timing.reset_s + self.sim.boot_s
+        failovers_s = 3 * timing.failover_with_master_s + 4 * timing.monitor_s
+        return current_faults_s + timing.max_start_pause_s + failovers_s
+
+    def check_convergence(self) -> None:
+        """End all faults, and let an operator repair what only an operator can. Raises ConvergenceError."""
+        sim = self.sim
+        self.stop_faults()
+        self.end_lasting_faults()
+        for faults in (self.services.failing, self.services.stuck, self.services.hidden, self.services.hanging):
+            faults.clear()
+        sim.log("", "---- no more faults ----")
+        for node in sim.nodes.values():
+            node.cut_off = node.loses_answers = node.store_refuses = node.store_is_full = node.store_fails = False
+            node.unreachable_peers.clear()
+            node.autostart.clear()
+            for process in list(node.daemons.values()):
+                sim.resume(process)
+        self.reset_settings()
+        for _ in range(2):  # a late fencing device may power off a node after the cluster has converged
+            self.await_convergence()
+            advance(sim, 2 * sim.timing.failover_with_master_s)
+            if not self.find_problem():
+                self._check_move()
+                return
+        raise ConvergenceError(f"{self.find_problem()}, although the cluster had converged (seed {sim.seed})")
+
+    def _check_move(self) -> None:
+        """Check that a service moves on an operator's command."""
+        operator, sim = self.operator, self.sim
+        sids = sorted(operator.resources)
+        if not sids:
+            return
+        sid = sids[sim.seed % len(sids)]
+        [source] = operator.find_nodes(sid)
+        mirror = sim.replicas.mirrors.get(sim.nodes[source].instances.get(sid, sid))
+        nodes = list(mirror.replicas if mirror else sim.nodes)
+        target = nodes[nodes.index(source) - 1]
+        operator.give_command(f"migrate {sid} {target}")
+        if not sim.run(
+            self.convergence_timeout_s(), lambda: operator.is_running(sid) and operator.find_nodes(sid) == [target]
+        ):
+            state = operator.service_state(sid)
+            raise ConvergenceError(
+                f"{sid} should have moved to {target}: it is {state}, on {operator.find_nodes(sid)} (seed {sim.seed})"
+            )
+
+    def await_convergence(self) -> None:
+        """Let an operator repair the cluster until all services run. Raises ConvergenceError."""
+        for second in range(int(self.convergence_timeout_s())):
+            if second % 5 == 0:
+                self._repair()
+            self.sim.run(1.0)
+            if not self.find_problem():
+                return
+        raise ConvergenceError(
+            f"{self.find_problem()} after {self.convergence_timeout_s():.0f} s without faults (seed {self.sim.seed})"
+        )
+
+    def _repair(self) -> None:
+        """Power on nodes, arm, dismiss warnings, end maintenance, and start all services, also those in error."""
+        operator = self.operator
+        for name in self.nodes:
+            self.sim.boot(name)
+        if operator.status.get("disarm"):
+            operator.give_command("arm-ha")
+        if operator.status.get("shutdown"):
+            operator.give_command("resume-cluster")
+        for found in unowned_of(self.sim.store.read()).values():
+            operator.dismiss(*found.names)
+        held = {it["node"] for it in operator.records.values() if it.get("is_move_held")}
+        for name in sorted({*operator.status.get("maintenance", []), *held}):
+            operator.give_command(f"disable-node-maintenance {name}")
+        for sid, resource in operator.resources.items():
+            state = operator.service_state(sid)
+            wanted = "started" if state != "error" else "stopped" if resource.state == "disabled" else "disabled"
+            is_disabling = resource.state == "disabled" and state != "stopped" and wanted == "started"
+            if resource.state != wanted and not is_disabling:
+                operator.request(sid, wanted)
+
+    def find_problem(self) -> str:
+        """Return why the cluster has not converged, or ""."""
+        operator = self.operator
+        for sid, resource in operator.resources.items():
+            if resource.state != "started":
+                return f"{sid} has the requested state {resource.state}"
+            if not operator.is_running(sid):
+                state = operator.service_state(sid) or "unknown"
+                return f"{sid} is {state} and runs on {operator.find_nodes(sid)}"
+            if copies := [name for name, node in self.nodes.items() if sid in node.copies]:
+                return f"{sid} has a second copy on {copies}"
+        if outdated := self.sim.list_outdated_timings():
+            return f"{outdated} use an old timing"
+        states = {name: it for name, it in operator.status.get("nodes", {}).items() if name in operator.members}
+        unexpected = {name: state for name, state in states.items() if state != "online"}
+        problem = self.sim.replicas.find_problem() or self.sim.find_store_problem()
+        return f"node states {unexpected}" if unexpected or not states else problem
 
 
 class FaultRun:
@@ -130,15 +391,16 @@ class FaultRun:
         *,
         fault_kinds: Sequence[str] = (),
         keep: Collection[str] | None = None,
-        make_injector: Callable[[Simulator, Sequence[str], Collection[str] | None], FaultInjector] | None = None,
+        make_injector: Callable[..., FaultInjector] = FaultInjector,
+        timing: Timing = TIMING,
         make_simulator: Callable[..., Simulator] = Simulator,
         **options: Any,
     ) -> None:
         self.services, self.duration_s = services, duration_s
-        self.sim = make_simulator(seed, **{"timing": TIMING, **options})
-        self.injector = (make_injector or FaultInjector)(self.sim, fault_kinds, keep)
+        self.sim = make_simulator(seed, timing=timing, **options)
+        self.injector = make_injector(self.sim, fault_kinds, keep)
         self.operation = OperationChecker(self.sim, self.injector.convergence_timeout_s())
-        self.checks_operation = options.keys() <= {"nodes", "timing"}
+        self.checks_operation = options.keys() <= {"nodes"}
         """Whether the OperationChecker is used. Variants of the protocol need only be safe and converge."""
 
     def run(self, *, converge: bool = True) -> Simulator:
@@ -192,280 +454,5 @@ class FaultRun:
         count = len(self.services) // 2 if self.sim.seed % DECLARATION_PERIOD == SOME_DECLARED else 0
         declared = rng.sample(sorted(self.services), count)
         for sid in declared:
-            self.injector.operator.change_service(sid, "if-isolated", "kill")
+            self.operation.change_service(sid, "if-isolated", "kill")
         self.sim.services.undetectable.update(self.services.keys() - declared)
-
-
-def _declares_all_services(seed: int) -> bool:
-    return seed % DECLARATION_PERIOD == ALL_DECLARED
-
-
-def _is_master_write(request: Transact) -> bool:
-    """Return whether only a master sends this: it writes the status or a node's lock."""
-    return any(key == STATUS or key.startswith(agent_lock_key("")) for key in request.writes)
-
-
-class FaultInjector(GuestFaults):
-    """Injects random faults of randomly selected kinds, all determined by the simulator's seed."""
-
-    def __init__(self, sim: Simulator, fault_kinds: Sequence[str] = (), keep: Collection[str] | None = None) -> None:
-        super().__init__(sim, Random(f"{sim.seed}"))
-        self.fault_kinds, self.keep, self.faults = fault_kinds, keep, list[Fault]()
-        self.pause_rate = self.kill_rate = self.fault_interval_s = 0.0
-        self._phases = self._fault_count = 0
-        self._schedules: dict[int, ProcessFaultSchedule] = {}
-        """By the number of the process."""
-        self._process_starts: Counter[str] = Counter()
-        self.actions["pair"] = self._prepare_pair
-        self._pair: FaultPair | None = None
-        self._row_counts: Counter[str] = Counter()
-        self._victim = ""
-        """The node that a fault of a pair hits."""
-        sim.max_off_time_s = MAX_OFF_TIME_S
-
-    # ---------------------------------------------------------------------------------------------------- fault phase
-
-    def start_faults(self, duration_s: float) -> float:
-        """Start a fault phase. Returns the duration of the idle phase after it."""
-        self._phases += 1
-        sim = self.sim
-        rng = Random(f"{sim.seed} bout {self._phases}")  # another text would change the faults of every seed
-        self.active_kinds = self._draw_kinds(rng)
-        self.pause_rate, self.kill_rate = rng.choice(PAUSE_RATES), rng.choice(KILL_RATES)
-        self.fault_interval_s, sim.slow_call_probability = (
-            rng.choice(MEAN_FAULT_INTERVALS_S),
-            rng.choice(SLOW_CALL_RATES),
-        )
-        fencing = {"fencing": fencing_setting(sim.nodes)} if sim.seed % 2 else {}
-        declaration = {"if_isolated": "kill"} if _declares_all_services(sim.seed) else {}
-        self.reset_settings(shutdown_policy=rng.choice(list(SHUTDOWN_POLICIES)), **fencing, **declaration)
-        self.phase_end_s = sim.now + duration_s
-        self._schedules.clear()
-        sim.before_request = self._before_request
-        for kind, action in self.features.items():
-            if kind in self.active_kinds:
-                name = f"{kind} {self._phases}"
-                self.inject(name, Random(f"{sim.seed} {name}"), action)
-        self._schedule_next()
-        if self._phases > 1 and sim.seed % 3 == 1:  # not always, because a cloned node never boots quickly again
-            name = f"clone {self._phases}"
-            self.inject(name, Random(f"{sim.seed} {name}"), self._boot_clone)
-        return rng.uniform(0, MAX_IDLE_S)
-
-    def _draw_kinds(self, rng: Random) -> Sequence[str]:
-        if self.fault_kinds and ALL_KINDS not in self.fault_kinds:
-            return self.fault_kinds
-        chances = dict.fromkeys(self.default_kinds, FAULT_KIND_PROBABILITY)
-        if self.fault_kinds:
-            chances = dict.fromkeys(self.actions, rng.choice(ALL_KINDS_PROBABILITIES))
-            chances |= dict.fromkeys(self.features, FAULT_KIND_PROBABILITY)
-        return [kind for kind, chance in chances.items() if rng.random() < chance] or list(chances)
-
-    def stop_faults(self) -> None:
-        """Inject no further faults. Current faults last until their end."""
-        self.sim.before_request = lambda _, __: None
-        self.sim.slow_call_probability = self.writer_pause_s = 0.0
-        self._pair = None
-        self.clear_hooks()
-
-    def _schedule_next(self) -> None:
-        self._fault_count += 1
-        name = str(self._fault_count)
-        rng = Random(f"{self.sim.seed} {name}")
-
-        def act() -> None:
-            self.inject(name, rng, self.actions[rng.choice(self.active_kinds)])
-            self._schedule_next()
-
-        delay_s = rng.expovariate(1 / self.fault_interval_s)
-        if self.sim.now + delay_s < self.phase_end_s:
-            self.sim.schedule(delay_s, act)
-
-    def inject(self, name: str, rng: Random, action: Callable[[], str]) -> None:
-        """Run an action with these random numbers, unless the run leaves it out."""
-        if self.keep is None or name in self.keep:
-            self.rng, at = rng, len(self.faults)
-            self.faults.append(Fault(name, self.sim.now, ""))
-            text = action()
-            self.faults[at] = replace(self.faults[at], text=text)
-            self.sim.log("fault", text or "(no effect)")
-
-    def _before_request(self, process: SimProcess, request: Request[Any]) -> None:
-        root = process.root
-        if self.writer_pause_s and root.kind == "crm" and isinstance(request, Transact) and _is_master_write(request):
-            self.sim.pause(root, self.writer_pause_s)
-            self.writer_pause_s = 0.0
-        if type(request) is RowFired and self.row_hooks:
-            for row in sorted(self.row_hooks.keys() & {request.row, *(it.row for it in request.decisions)}):
-                self.row_hooks.pop(row)(process)
-        if type(request) is RowFired and "pair" in self.active_kinds:
-            self._follow_row(request.row, root.node.name)
-            for decision in request.decisions:
-                self._follow_row(decision.row, root.node.name, decision.subject)
-        schedule = self._schedules.get(root.number)
-        if schedule is None:
-            schedule = self._schedules[root.number] = self._make_schedule(f"{root.node.name}/{root.kind}")
-        schedule.requests += 1
-        if schedule.requests >= schedule.fault_at_request:
-            name = f"{schedule.name} {schedule.requests}"
-            paused = schedule.rng.random() * (self.pause_rate + self.kill_rate) < self.pause_rate
-            schedule.fault_at_request = self._draw_fault_request(schedule)
-            action = self._pause_process if paused else self._kill_process
-            self.inject(name, Random(f"{self.sim.seed} {name}"), partial(action, root))
-
-    def _make_schedule(self, actor: str) -> ProcessFaultSchedule:
-        self._process_starts[actor] += 1
-        name = f"{actor} {self._process_starts[actor]}"
-        schedule = ProcessFaultSchedule(name, Random(f"{self.sim.seed} {name}"))
-        schedule.fault_at_request = self._draw_fault_request(schedule)
-        return schedule
-
-    def _draw_fault_request(self, schedule: ProcessFaultSchedule) -> float:
-        """Return the number of the request before which the next fault is injected."""
-        rate = self.pause_rate + self.kill_rate
-        return schedule.requests + 1 + int(schedule.rng.expovariate(rate)) if rate else inf
-
-    # ---------------------------------------------------------------------------------------------- pairs of faults
-
-    def _prepare_pair(self) -> str:
-        if self._pair:
-            return ""
-        self._pair = FaultPair(str(self._fault_count), self.rng)
-        return "two faults wait for a rare row"
-
-    def _follow_row(self, row: str, actor: str, subject: str = "") -> None:
-        """Count a row, and inject a fault of the pair if it is due, on a node that the row concerns."""
-        self._row_counts[row] += 1
-        if (pair := self._pair) is None:
-            return
-        is_due = row == pair.row if pair.row else pair.rng.random() < (1 + self._row_counts[row]) ** -3
-        if is_due:
-            record = self.operator.status.get("services", {}).get(subject, {})
-            nodes = self.sim.nodes.keys() & {actor, subject, record.get("node"), record.get("target")}
-            self._inject_paired(pair, row, sorted(nodes))
-
-    def _inject_paired(self, pair: FaultPair, row: str, nodes: Sequence[str]) -> None:
-        if pair is not self._pair:
-            return
-        if pair.row:
-            name, self._pair = f"{pair.name} second", None
-        else:
-            name, pair.row = f"{pair.name} first", row
-            gap_s = pair.rng.choice(PAIR_GAPS_S) * pair.rng.random()
-            self.sim.schedule(gap_s, partial(self._inject_paired, pair, row, nodes))
-        self._victim, action = pair.rng.choice(nodes), self.actions[pair.rng.choice(PAIR_KINDS)]
-        self.inject(name, Random(f"{self.sim.seed} {name}"), lambda: f"around {row}: {action()}")
-        self._victim = ""
-
-    def _pick_node(self) -> str:
-        return self._victim or super()._pick_node()
-
-    # -------------------------------------------------------------------------------------------------- convergence
-
-    def convergence_timeout_s(self) -> float:
-        """Return how long convergence may take: until all current faults have ended, then up to three failovers.
-
-        The pause after failed starts may last until then.
-        """
-        timing = self.sim.timing
-        current_faults_s = 30.0 + timing.watchdog_s + timing.reset_s + self.sim.boot_s
-        failovers_s = 3 * timing.failover_with_master_s + 4 * timing.monitor_s
-        return current_faults_s + timing.max_start_pause_s + failovers_s
-
-    def check_convergence(self) -> None:
-        """End all faults, and let an operator repair what only an operator can. Raises ConvergenceError."""
-        sim = self.sim
-        self.stop_faults()
-        self.end_lasting_faults()
-        sim.services.failing.clear()
-        sim.services.stuck.clear()
-        sim.services.hidden.clear()
-        sim.services.hanging.clear()
-        sim.log("", "---- no more faults ----")
-        for node in sim.nodes.values():
-            sim.heal(node.name)
-            node.loses_answers = node.store_refuses = node.store_is_full = node.store_fails = False
-            node.unreachable_peers.clear()
-            node.autostart.clear()
-            for process in list(node.daemons.values()):
-                sim.resume(process)
-        self.reset_settings()
-        for _ in range(2):  # a late fencing device may power off a node after the cluster has converged
-            self.await_convergence()
-            advance(sim, 2 * sim.timing.failover_with_master_s)
-            if not self.find_problem():
-                self._check_move()
-                return
-        raise ConvergenceError(f"{self.find_problem()}, although the cluster had converged (seed {sim.seed})")
-
-    def _check_move(self) -> None:
-        """Check that a service moves on an operator's command."""
-        operator, sim = self.operator, self.sim
-        sids = sorted(operator.resources)
-        if not sids:
-            return
-        sid = sids[sim.seed % len(sids)]
-        [source] = operator.find_nodes(sid)
-        mirror = sim.replicas.mirrors.get(sim.nodes[source].instances.get(sid, sid))
-        nodes = list(mirror.replicas if mirror else sim.nodes)
-        target = nodes[nodes.index(source) - 1]
-        operator.give_command(f"migrate {sid} {target}")
-        if not sim.run(
-            self.convergence_timeout_s(), lambda: operator.is_running(sid) and operator.find_nodes(sid) == [target]
-        ):
-            state = operator.service_state(sid)
-            raise ConvergenceError(
-                f"{sid} should have moved to {target}: it is {state}, on {operator.find_nodes(sid)} (seed {sim.seed})"
-            )
-
-    def await_convergence(self) -> None:
-        """Let an operator repair the cluster until all services run. Raises ConvergenceError."""
-        for second in range(int(self.convergence_timeout_s())):
-            if second % 5 == 0:
-                self._repair()
-            self.sim.run(1.0)
-            if not self.find_problem():
-                return
-        raise ConvergenceError(
-            f"{self.find_problem()} after {self.convergence_timeout_s():.0f} s without faults (seed {self.sim.seed})"
-        )
-
-    def _repair(self) -> None:
-        """Power on nodes, arm, dismiss warnings, end maintenance, and start all services, also those in error."""
-        operator = self.operator
-        for name, node in self.sim.nodes.items():
-            if not node.powered:
-                self.sim.boot(name)
-        if operator.status.get("disarm"):
-            operator.give_command("arm-ha")
-        if operator.status.get("shutdown"):
-            operator.give_command("resume-cluster")
-        for found in unowned_of(self.sim.store.read(("",))).values():
-            operator.dismiss(*found.names)
-        held = {it["node"] for it in operator.status.get("services", {}).values() if it.get("is_move_held")}
-        for name in sorted({*operator.status.get("maintenance", []), *held}):
-            operator.give_command(f"disable-node-maintenance {name}")
-        for sid, resource in operator.resources.items():
-            state = operator.service_state(sid)
-            wanted = "started" if state != "error" else "stopped" if resource.state == "disabled" else "disabled"
-            is_disabling = resource.state == "disabled" and state != "stopped" and wanted == "started"
-            if resource.state != wanted and not is_disabling:
-                operator.request(sid, wanted)
-
-    def find_problem(self) -> str:
-        """Return why the cluster has not converged, or ""."""
-        operator = self.operator
-        for sid, resource in operator.resources.items():
-            if resource.state == "started" and not operator.is_running(sid):
-                state = operator.service_state(sid) or "unknown"
-                return f"{sid} is {state} and runs on {operator.find_nodes(sid)}"
-            if copies := [name for name, node in self.sim.nodes.items() if sid in node.copies]:
-                return f"{sid} has a second copy on {copies}"
-            if resource.state != "started":
-                return f"{sid} has the requested state {resource.state}"
-        if outdated := self.sim.list_outdated_timings():
-            return f"{outdated} use an old timing"
-        states = {name: it for name, it in operator.status.get("nodes", {}).items() if name in operator.members}
-        unexpected = {name: state for name, state in states.items() if state != "online"}
-        problem = self.sim.replicas.find_problem() or self.sim.find_store_problem()
-        return f"node states {unexpected}" if unexpected or not states else problem

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
-from random import Random
 
 from hacore.core.documents.schema import Resource
 from hacore_lab.sim.faults.workload import Workload
@@ -21,8 +19,8 @@ REFUSAL_ROW = "worker.begin.wrong_node"
 class GuestFaults(Workload):
     """Adds the kinds that move or start a guest without hacore, and that remove a service during its live move."""
 
-    def __init__(self, sim: Simulator, rng: Random) -> None:
-        super().__init__(sim, rng)
+    def __init__(self, sim: Simulator) -> None:
+        super().__init__(sim)
         self.row_hooks: dict[str, Callable[..., object]] = {}
         """By row: what happens when it fires next."""
         self.actions |= {
@@ -42,12 +40,12 @@ class GuestFaults(Workload):
 
         Returns the guest, or "". The first call adds a guest to a cluster that has none.
         """
-        sim, services = self.sim, self.sim.services
+        sim, services = self.sim, self.services
         if not (guests := [sid for sid in self.operator.resources if sid.startswith("guest:")]):
             self.operator.configure(GUEST_SID, Resource(self.rng.choice(self.operator.members)))
             return ""
         sid = self.rng.choice(guests)
-        record, source = sim.checker.read_records().get(sid), sim.nodes.get(services.owners.get(sid, ""))
+        record, source = self.operator.records.get(sid), sim.nodes.get(services.owners.get(sid, ""))
         if not (record and source and source.powered and target.powered and source.can_reach(target)):
             return ""
         is_excluded = target.name in {record["node"], *record.get("released_by", ())}
@@ -59,28 +57,24 @@ class GuestFaults(Workload):
         sim.checker.on_service_running(target, sid)
         return sid
 
-    def _cut_for(self, name: str, duration_s: float, *_: SimProcess) -> None:
-        self.sim.cut(name)
-        self.sim.schedule(duration_s, partial(self.sim.heal, name))
-
     def _move_guest(self) -> str:
-        name, duration_s = self._pick_node(), self.rng.uniform(0, MAX_CUT_S)
-        if not (sid := self._run_guest_on(self.sim.nodes[name])):
+        node, duration_s = self._draw_node(), self.rng.uniform(0, MAX_CUT_S)
+        if not (sid := self._run_guest_on(node)):
             return ""
-        text = f"{sid} is moved to {name} without hacore, and runs there"
+        text = f"{sid} is moved to {node.name} without hacore, and runs there"
         if self._flip_coin():
             return text
-        self._cut_for(name, duration_s)
-        return f"{text}; {name} is cut off for {duration_s:.2f} s"
+        duration = self._set_fault("cut_off", duration_s, node)
+        return f"{text}; {node.name} is cut off {duration}"
 
     def _hide_holder(self) -> str:
         """Let the guest's node fail before it reports the move, and cut the holder off when the guest is recovered."""
-        name, duration_s = self._pick_node(), self.rng.uniform(0, MAX_CUT_S)
-        if not (sid := self._run_guest_on(self.sim.nodes[name])):
+        node, duration_s = self._draw_node(), self.rng.uniform(0, MAX_CUT_S)
+        if not (sid := self._run_guest_on(node)):
             return ""
-        self.row_hooks["service.fence.fenced"] = partial(self._cut_for, name, duration_s)
-        failure = self._switch_off(self.sim.checker.read_records()[sid]["node"], self.rng.uniform(10, 20))
-        return f"{sid} is moved to {name} without hacore; {failure}; {name} is cut off at the next recovery"
+        self.row_hooks["service.fence.fenced"] = lambda _: self._set_fault("cut_off", duration_s, node)
+        failure = self._switch_off(self.operator.records[sid]["node"], self.rng.uniform(10, 20))
+        return f"{sid} is moved to {node.name} without hacore; {failure}; {node.name} is cut off at the next recovery"
 
     def _remove_during_move(self) -> str:
         """Kill the LRM when a live move has just succeeded, and remove the service until the next LRM has refused."""
@@ -94,7 +88,7 @@ class GuestFaults(Workload):
                 if sid not in self.operator.resources:
                     self.operator.configure(sid, resource)
 
-            self.sim.schedule(0.0, partial(self.sim.kill, worker.root))
+            self.sim.schedule(0.0, self.sim.kill, worker.root)
             self.operator.configure(sid, None)
             self.row_hooks[REFUSAL_ROW] = add_again
             self.sim.schedule(MAX_REMOVAL_S, add_again)

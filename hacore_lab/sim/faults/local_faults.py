@@ -6,15 +6,15 @@ whether healthy services are left alone, and how soon hacore notices and repairs
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from random import Random
 from typing import Any
 
 from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, Rule, StartOrder, compile_rules, rules_of
 from hacore.core.documents.schema import RULES, Resource, dump, settings_of
-from hacore.core.protocol import properties
 from hacore.core.protocol.durations import PRESETS, Timing
+from hacore.core.protocol.properties import AVAILABILITY, CALM, TRUTH
 from hacore.core.protocol.requests import CollectOutcomes, Read, Spawn
 from hacore_lab.sim.cluster_state import GROUP_PARTS, list_parts, name_part
 from hacore_lab.sim.faults.fault_actions import MIN_STORE_MEMBERS, QUICK_CHECK
@@ -22,7 +22,6 @@ from hacore_lab.sim.faults.fault_injection import FaultInjector, FaultRun
 from hacore_lab.sim.faults.truth_checker import MAX_MONITOR_INTERVALS, SAMPLE_INTERVAL_S, list_warnings
 from hacore_lab.sim.faults.workload import GROUP_SID
 from hacore_lab.sim.part_faults import ANY, OPERATIONS, Operation, Symptom
-from hacore_lab.sim.simulator import Simulator
 
 DEFAULT_TIMING = Timing.from_settings(PRESETS["default"])
 RUNS_PER_SEED = 2
@@ -47,14 +46,15 @@ FAILING_REQUESTS = (("lrm", Spawn), ("lrm", CollectOutcomes), ("lrm", Read), ("c
 class LocalFaults(FaultInjector):
     """Injects one fault. It hits the service ``sid``, or that service's node ``home``."""
 
-    def __init__(self, sim: Simulator, fault_kinds: Sequence[str], keep: Collection[str] | None) -> None:
-        super().__init__(sim, fault_kinds, keep)
-        self.sid = self.home = self.part = ""
-        self.sick: set[str] = set()
-        """The services that hacore may disturb."""
-        self.watch_s = SHORT_WATCH_S
-        self.is_looping = False
-        """Whether the part fails on each node, again and again."""
+    sid = home = part = ""
+    watch_s = SHORT_WATCH_S
+    is_looping = False
+    """Whether the part fails on each node, again and again."""
+    sick: set[str]
+    """The services that hacore may disturb."""
+
+    def __init__(self, *args: Any) -> None:
+        super().__init__(*args)
         self.preparations: Mapping[str, Callable[[], object]] = {
             "crash_loop_apart": partial(self._relate, lambda sids: ResourceAffinity(sids, "negative", strict=False)),
             "dependent_stop": partial(self._relate, lambda sids: StartOrder(sids[:1], sids[1:2], restart=True)),
@@ -100,13 +100,8 @@ class LocalFaults(FaultInjector):
     def strike(self, kind: str, rng: Random) -> None:
         """Inject the fault."""
         self.home, self.sick = self.operator.resources[self.sid].node, {self.sid}
-        self.part = self.part or rng.choice(list_parts(self.sid))
+        self.part = rng.choice(list_parts(self.sid))
         self.inject(kind, rng, self.local_kinds[kind])
-
-    def crash(self, sid: str, part: str) -> str:
-        for node in self.operator.find_nodes(sid):
-            self.sim.services.crash(node, sid, part)
-        return f"{part} crashes" if part == sid else f"{part} of {sid} crashes"
 
     # ------------------------------------------------------------------------------------------------ preparations
 
@@ -130,12 +125,9 @@ class LocalFaults(FaultInjector):
 
     # ------------------------------------------------------------------------------------------- faults of services
 
-    def _break(self, where: str, operation: Operation, symptom: Symptom | None = None) -> str:
+    def _break(self, where: str, operation: Operation, symptoms: Sequence[Symptom] = ENDING_SYMPTOMS) -> str:
         """Let an operation of the part go wrong. By default it fails, at once or at its timeout."""
-        key = where, self.sid, self.part, operation
-        if symptom is None:
-            symptom = ENDING_SYMPTOMS[self.rng.randrange(len(ENDING_SYMPTOMS))]
-        return self.break_operation(key, symptom)
+        return self.break_operation((where, self.sid, self.part, operation), self.rng.choice(symptoms))
 
     def _loop(self, where: str) -> str:
         self.is_looping, self.watch_s = where == ANY, LONG_WATCH_S
@@ -158,29 +150,29 @@ class LocalFaults(FaultInjector):
     def _block_worker(self) -> str:
         """Block the worker that would find a crash. No monitor is overdue then, so only the expiry can show that."""
         self.watch_s = LONG_WATCH_S / 2
-        self.sim.nodes[self.home].worker_delays_s[self.sid] = BLOCKED_WORKER_S
+        self.nodes[self.home].worker_delays_s[self.sid] = BLOCKED_WORKER_S
         return f"the next worker of {self.sid} is blocked for {BLOCKED_WORKER_S:g} s; {self.crash(self.sid, self.part)}"
 
     def _fail_stop(self) -> str:
         return f"{self._break(self.home, 'stop')}; {self.crash(self.sid, self.rng.choice(list_parts(self.sid)))}"
 
     def _fail_drain(self) -> str:
-        self.sick, self.watch_s = {self.sid, *self.sim.nodes[self.home].running}, LONG_WATCH_S / 2
+        self.sick, self.watch_s = {self.sid, *self.nodes[self.home].running}, LONG_WATCH_S / 2
         return f"{self._break(self.home, 'stop')}; {self._give_command(f'enable-node-maintenance {self.home}')}"
 
     def _fail_dependent_stop(self) -> str:
         """Let the stop that the crash of a required service causes fail, but only for a while."""
-        rule = rules_of(self.sim.store.read((RULES,))).get("local")
+        rule = rules_of(self.sim.store.read()).get("local")
         if not isinstance(rule, StartOrder):
             return ""
         [required] = rule.after
         self.sick.add(required)
-        self.sim.schedule(SHORT_WATCH_S, self.sim.services.faults.operations.clear)
+        self.sim.schedule(SHORT_WATCH_S, self.services.faults.operations.clear)
         text = self._break(self.home, "stop")
         return f"{text}, for {SHORT_WATCH_S:g} s; {self.crash(required, list_parts(required)[0])}"
 
     def _stop_answering_for_good(self) -> str:
-        self.sim.services.never_healthy |= {(self.home, name_part(self.sid, self.part))}
+        self.services.never_healthy.add((self.home, name_part(self.sid, self.part)))
         return f"{self.sid} does not answer on {self.home}, also after a restart"
 
     def _fail_companion(self) -> str:
@@ -202,10 +194,10 @@ class LocalFaults(FaultInjector):
     def _hang_home(self) -> str:
         self.watch_s = LONG_WATCH_S
         if self._flip_coin():
-            self.sick |= self.sim.nodes[self.home].running
+            self.sick |= self.nodes[self.home].running
             text = self._hang_disk(self.home)
         else:
-            text = self._break(self.home, self.rng.choice(OPERATIONS), "hangs")
+            text = self._break(self.home, self.rng.choice(OPERATIONS), ["hangs"])
         return f"{text}; {self.crash(self.sid, self.part)}"
 
     def _hang_everywhere(self) -> str:
@@ -213,19 +205,19 @@ class LocalFaults(FaultInjector):
         sids, self.watch_s = sorted(self.operator.resources), LONG_WATCH_S
         if not self.rng.randrange(4):
             self.sick = {*sids}
-            return "; ".join([*map(self._hang_disk, self.sim.nodes), self.crash(self.sid, self.part)])
+            return "; ".join([*map(self._hang_disk, self.nodes), self.crash(self.sid, self.part)])
         other = self.rng.choice(sids)
         self.sick.add(other)
         for sid in sorted(self.sick):
             self.break_operation((ANY, sid, ANY, "start"), "hangs")
         # If both hung at once, each node would see that it is not the cause.
-        crash = partial(self.inject, "later crash", self.rng, partial(self.crash, other, list_parts(other)[0]))
+        crash = partial(self.inject, "later crash", self.rng, self.crash, other, list_parts(other)[0])
         self.sim.schedule(self.rng.uniform(0, LONG_WATCH_S / 2), crash)
         return f"starts of {self.sid} and {other} hang on all nodes; {self.crash(self.sid, self.part)}, later {other}"
 
     def _hang_without_spare(self) -> str:
         """Let a node hang that the store's quorum needs, because another one is off."""
-        if not (others := sorted(self.sim.nodes.keys() - {self.home})):
+        if not (others := sorted(self.nodes.keys() - {self.home})):
             return ""
         text = self._destroy_node(self.rng.choice(others))
         self.sick = {*self.operator.resources}
@@ -233,39 +225,38 @@ class LocalFaults(FaultInjector):
 
     def _hang_mount(self) -> str:
         """Let a mount hang that no service uses. So all services count as healthy."""
-        self.sim.nodes[self.home].has_hanging_mount, self.sick = True, set()
+        self.nodes[self.home].has_hanging_mount, self.sick = True, set()
         return f"a mount hangs on {self.home}"
 
     def _raise_exceptions(self) -> str:
         kind, request = failing = self.rng.choice(FAILING_REQUESTS)
         is_shared = kind == "lrm" and not self.rng.randrange(3)
-        names = list(self.sim.nodes) if is_shared else [self.home]
+        names = list(self.nodes) if is_shared else [self.home]
         self.watch_s = LONG_WATCH_S
         for name in names:
-            self.sim.nodes[name].failing_requests.add(failing)
-            self.sick |= self.sim.nodes[name].running
+            self.nodes[name].failing_requests.add(failing)
+            self.sick |= self.nodes[name].running
         text = f"each {request.__name__} of the {kind} raises an exception on {', '.join(names)}"
         return f"{text}; {self.crash(self.sid, self.part)}"
 
     def _boot_badly(self) -> str:
         """Let all nodes lose their power, so that no master sees one of them leave. That one cannot work afterwards."""
-        self.sick = {*self.operator.resources}
         text = self.rng.choice([self._remove_watchdog, self._break_lrm])(self.home)
-        for name in self.sim.nodes:
-            self.sim.power_off(name, "power")
-            self.sim.schedule(1.0, partial(self.sim.boot, name))
-        return f"all nodes lose their power; {text}"
+        return f"{self._interrupt_power(*self.nodes)}; {text}"
 
     def _boot_without_lrm(self) -> str:
         """Let a node boot before it counts as offline. No LRM replaces its report from before the boot."""
+        return f"{self._interrupt_power(self.home)}; {self._break_lrm(self.home)}"
+
+    def _interrupt_power(self, *names: str) -> str:
         self.sick = {*self.operator.resources}
-        text = self._break_lrm(self.home)
-        self.sim.power_off(self.home, "power")
-        self.sim.schedule(1.0, partial(self.sim.boot, self.home))
-        return f"{self.home} loses its power for 1 s; {text}"
+        for name in names:
+            self.sim.power_off(name)
+            self.sim.schedule(1.0, self.sim.boot, name)
+        return f"the power of {', '.join(names)} fails for 1 s"
 
     def end_lasting_faults(self) -> None:
-        self._disabled_nodes |= self.sim.nodes.keys()
+        self._disabled_nodes |= self.nodes.keys()
         super().end_lasting_faults()
 
 
@@ -278,38 +269,38 @@ class LocalFaultRun(FaultRun):
         super().__init__(seed, services, make_injector=LocalFaults, timing=DEFAULT_TIMING, **options)
         kinds = list(self.injector.local_kinds)
         self.kind = kind or kinds[(seed * RUNS_PER_SEED + number) % len(kinds)]
-        self._rng, self._real = Random(f"{seed} local {number}"), self.operation.real
+        self._rng = Random(f"{seed} local {number}")
 
     def _run_phases(self, *, converge: bool) -> None:
-        sim, faults = self.sim, self.injector
-        sim.needs_majority, sim.boot_s = len(sim.nodes) >= MIN_STORE_MEMBERS, self._rng.choice(BOOT_TIMES_S)
+        sim, faults, checker, rng = self.sim, self.injector, self.operation, self._rng
+        sim.needs_majority, sim.boot_s = len(sim.nodes) >= MIN_STORE_MEMBERS, rng.choice(BOOT_TIMES_S)
         sim.clones.registering.update(sim.nodes)
         sim.start_cluster(self.services)
-        faults.prepare(self.kind, Random(self._rng.random()))
+        faults.prepare(self.kind, Random(rng.random()))
         self._await_setup()
-        faults.strike(self.kind, Random(self._rng.random()))
-        self.operation.disturbances.begin(0.0)
+        faults.strike(self.kind, Random(rng.random()))
+        checker.disturbances.begin(0.0)
         end_s = sim.now + faults.watch_s
         stops = self._count_needless_stops()
         boots = {node: (node.boot_id, {*node.running}) for node in sim.nodes.values()}
-        sim.run(self._rng.uniform(0, 2 * sim.timing.monitor_s) + sim.timing.monitor_s)
+        sim.run(rng.uniform(0, 2 * sim.timing.monitor_s) + sim.timing.monitor_s)
         crashed = self._check_restart()
         if faults.is_looping:
             sim.run(end_s - LAST_MINUTE_S - sim.now)
             self._check_loop()
-        self.operation.watch(end_s - sim.now)
+        checker.watch(end_s - sim.now)
         # A reset ends healthy services, too. Whether it was justified is counted elsewhere.
         reset = {sid for node, (id_, sids) in boots.items() if node.boot_id != id_ or not node.powered for sid in sids}
         for (sid, part), count in self._count_needless_stops().items():
             if sid not in {crashed, *reset} and count > stops.get((sid, part), count):
-                sim.checker.fail(properties.CALM, f"{part} of {sid} is healthy, but was stopped for another's fault")
-        self.operation.check_availability()
-        self.operation.disturbances.end()
+                checker.fail(CALM, f"{part} of {sid} is healthy, but was stopped for another's fault")
+        checker.check_availability()
+        checker.disturbances.end()
         faults.end_lasting_faults()
         faults.await_convergence()
 
     def _await_setup(self) -> None:
-        sim, operator = self.sim, self._real.operator
+        sim, operator = self.sim, self.operation
         end_s, status = sim.now + SETUP_S, None
         while sim.now < end_s and not (operator.status == status and operator.is_running(*operator.resources)):
             status = operator.status
@@ -317,39 +308,39 @@ class LocalFaultRun(FaultRun):
 
     def _count_needless_stops(self) -> dict[tuple[str, str], int]:
         """Return the stops of each part that neither the fault, a rule nor the load may touch."""
-        faults, snapshot = self.injector, self.sim.store.read(("",))
+        faults, snapshot = self.injector, self.sim.store.read()
         affected = {*faults.sick}
         for rule in rules_of(snapshot).values():
             # A neighbor that fails on all nodes is no reason to leave.
             if not (faults.is_looping and isinstance(rule, ResourceAffinity) and not rule.strict):
                 affected.update(rule.resources, rule.after if isinstance(rule, StartOrder) else ())
-        sids = () if settings_of(snapshot).rebalance else self._real.operator.resources.keys() - affected
+        sids = () if settings_of(snapshot).rebalance else self.operation.resources.keys() - affected
         parts = [(sid, part) for sid in sids for part in list_parts(sid)]
-        return {(sid, part): self._real.count_calls("stop", sid, part) for sid, part in parts}
+        return {(sid, part): self.operation.count_calls("stop", sid, part) for sid, part in parts}
 
     def _check_restart(self) -> str:
         """Crash a healthy service, if possible next to the fault, and check that it is soon back. Returns its id."""
-        sim, faults, real = self.sim, self.injector, self._real
-        healthy = [sid for sid in sorted(real.operator.resources.keys() - faults.sick) if real.is_up(sid)]
+        sim, faults, real = self.sim, self.injector, self.operation
+        healthy = [sid for sid in sorted(real.resources.keys() - faults.sick) if real.is_up(sid)]
         near = [sid for sid in healthy if sid in sim.nodes[faults.home].running]
         if not healthy:
             return ""
         sid = self._rng.choice(near or healthy)
-        faults.inject("crash", self._rng, partial(faults.crash, sid, self._rng.choice(list_parts(sid))))
+        faults.inject("crash", self._rng, faults.crash, sid, self._rng.choice(list_parts(sid)))
         limit_s = MAX_MONITOR_INTERVALS * sim.timing.monitor_s
         is_back = sim.run(limit_s, lambda: real.is_up(sid))
-        if not is_back and self.operation.is_needlessly_down(self.operation.read_view(), sid):
-            sim.checker.fail(properties.AVAILABILITY, f"{sid} has crashed, and is still down after {limit_s:g} s")
+        if not is_back and real.is_needlessly_down(real.read_view(), sid):
+            real.fail(AVAILABILITY, f"{sid} has crashed, and is still down after {limit_s:g} s")
         return sid
 
     def _check_loop(self) -> None:
         """Check that a service that has failed for minutes has a warning all the time, and is started only seldom."""
-        sim, sid = self.sim, self.injector.sid
-        starts, end_s = self._real.count_calls("start", sid, self.injector.part), sim.now + LAST_MINUTE_S
+        sim, real, sid, part = self.sim, self.operation, self.injector.sid, self.injector.part
+        starts, end_s = real.count_calls("start", sid, part), sim.now + LAST_MINUTE_S
         while sim.now < end_s:
             sim.run(SAMPLE_INTERVAL_S)
-            if not list_warnings(self.operation.read_view(), sid):
-                sim.checker.fail(properties.TRUTH, f"{sid} keeps failing, but has no warning")
-        starts = self._real.count_calls("start", sid, self.injector.part) - starts
+            if not list_warnings(real.read_view(), sid):
+                real.fail(TRUTH, f"{sid} keeps failing, but has no warning")
+        starts = real.count_calls("start", sid, part) - starts
         if starts > MAX_LATE_STARTS:
-            sim.checker.fail(properties.CALM, f"{sid} keeps failing, and is still started {starts} times per minute")
+            real.fail(CALM, f"{sid} keeps failing, and is still started {starts} times per minute")

@@ -11,7 +11,7 @@ pauses the process while lost machines return.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from random import Random
 from typing import Any, NamedTuple
@@ -21,15 +21,31 @@ from hacore.core.documents.node_reports import record_key
 from hacore.core.documents.schema import PAIR_SIZE
 from hacore.core.errors import RefusedError
 from hacore.core.manager.dry_run import check_node_can_leave
-from hacore.core.membership import machine_requests as requests
 from hacore.core.membership.etcd_member import HOLD_FILE, PROBE_FILE
-from hacore.core.protocol import properties
+from hacore.core.membership.machine_requests import (
+    AddLearner,
+    CallStore,
+    CopyPath,
+    FindListening,
+    PromoteLearner,
+    RemoveMember,
+    RemovePath,
+    RenamePath,
+    ResetMachine,
+    SwitchOff,
+    SyncDirectory,
+    Systemctl,
+    WriteFile,
+)
+from hacore.core.protocol.properties import AVAILABILITY, CALM
 from hacore.core.protocol.requests import STATE_DISK, WORKED_FILE, Request, Transact
+from hacore_lab.sim.faults.fault_actions import COIN_FLIP
 from hacore_lab.sim.faults.fault_injection import Fault, FaultRun
 from hacore_lab.sim.faults.local_faults import DEFAULT_TIMING
 from hacore_lab.sim.members.machine_handlers import Wait
 from hacore_lab.sim.members.machine_simulator import MachineSimulator, OperatorCommand
 from hacore_lab.sim.node_state import SimProcess
+from hacore_lab.sim.simulator_core import Args
 from hacore_lab.sim.state_checker import ConvergenceError
 
 PAIR_FAULTS = (
@@ -66,10 +82,10 @@ CRASH_PROBABILITY, MEAN_CRASH_CALLS = 0.8, 15
 CRASH_EFFECTS = ("kill", "power", "pause")
 PAUSE_S = 12.0
 CHANGING_REQUESTS = (
-    *(requests.WriteFile, requests.RemovePath, requests.RenamePath, requests.SyncDirectory, requests.Systemctl),
-    *(requests.AddLearner, requests.PromoteLearner, requests.RemoveMember, requests.SwitchOff, requests.CopyPath),
-    requests.ResetMachine,
-    *(requests.FindListening, QueryPeerPower),  # these change only what the process believes
+    *(WriteFile, RemovePath, RenamePath, SyncDirectory, Systemctl),
+    *(AddLearner, PromoteLearner, RemoveMember, SwitchOff, CopyPath),
+    ResetMachine,
+    *(FindListening, QueryPeerPower),  # these change only what the process believes
 )
 REPLICA_KEY = record_key("mirror:unused")
 """A record that a store must not keep if it has lost writes."""
@@ -89,52 +105,52 @@ class MemberFaultRun(FaultRun):
     """
 
     sim: MachineSimulator
+    crash: Crash | None = None
+    calls = 0
+    """The changing calls since the fault."""
+    _is_excused = False
+    """Whether a second machine has lost its power, so that an operator may be needed."""
+    _old_machines: Sequence[str] = ()
+    """The machines whose data an operator has given up, so that they cannot rejoin by themselves."""
+    _last_call: Request[Any] | None = None
 
     def __init__(self, seed: int, services: Mapping[str, str], kind: str = "", nodes: int = PAIR_SIZE, **options: Any):
-        options = {"timing": DEFAULT_TIMING, **options}
-        super().__init__(seed, services, make_simulator=MachineSimulator, nodes=nodes, **options)
-        kinds = PAIR_FAULTS if self.sim.is_pair else CLUSTER_FAULTS
+        super().__init__(seed, services, make_simulator=MachineSimulator, nodes=nodes, timing=DEFAULT_TIMING, **options)
+        sim, self.machines, self.nodes = self.sim, self.sim.machines, self.sim.nodes
+        kinds = PAIR_FAULTS if sim.is_pair else CLUSTER_FAULTS
         self.kind, self.checks_operation = kind or kinds[seed % len(kinds)], False
         rng = self._rng = Random(f"{seed} members")
-        self._survivor, *self._others = rng.sample(sorted(self.sim.nodes), nodes)
-        self.crash: Crash | None = None
+        self._survivor, *self._others = rng.sample(sorted(sim.nodes), nodes)
         if rng.random() < CRASH_PROBABILITY:
             self.crash = Crash(1 + int(rng.expovariate(1 / MEAN_CRASH_CALLS)), rng.choice(CRASH_EFFECTS))
-        self._cuts_returning = seed % 2 == 0
-        """Whether a machine that returns during a paused takeover is cut off before that continues."""
-        self.calls = 0
-        """The changing calls since the fault."""
-        self._is_excused = False
-        """Whether a second machine has lost its power, so that an operator may be needed."""
-        self._old_machines: list[str] = []
-        """The machines whose data an operator has given up, so that they cannot rejoin by themselves."""
-        self._last_call: Request[Any] | None = None
+        self._is_harsh = seed % 2 == 0
+        """Whether the run takes the worse case where the moment of a cut or of a power loss matters."""
         self._last_requests: dict[int, Request[Any]] = {}
+        sim.max_off_time_s, sim.handler.fence_devices.behaviours = 0.0, ["works"]
+        sim.power_lag_s = rng.choice(POWER_LAGS_S)
 
     def _run_phases(self, **_: bool) -> None:
         sim = self.sim
-        sim.max_off_time_s, sim.handler.fence_devices.behaviours = 0.0, ["works"]
-        sim.power_lag_s = self._rng.choice(POWER_LAGS_S)
         sim.machines[self._survivor].ignores_stops = self._rng.random() < 1 / 4
         if self.kind == "shape_change":
             sim.require_devices()
         sim.start_cluster(self.services, timing=sim.timing.settings())
         sim.write(REPLICA_KEY, {"current": list(sim.nodes)})
         self._await_convergence()
-        sim.run(self._rng.uniform(1, 3))
+        self._run_between(1, 3)
         sim.before_request = self._count_call
         getattr(self, f"_strike_{self.kind}")()
         sim.machines[self._survivor].ignores_stops = False
         self._bring_back()
         for name in (self._survivor, self._others[0]):
-            self._inject(f"{name} loses its power for a moment", partial(self._cycle_power, name))
+            self._inject(f"{name} loses its power for a moment", self._cycle_power, name)
             self._await_convergence()
 
-    def _inject(self, text: str, action: Callable[[], object]) -> None:
+    def _inject(self, text: str, action: Callable[[*Args], object], *args: *Args) -> None:
         """Inject a fault that a shrunk run keeps, too."""
         self.injector.faults.append(Fault(text, self.sim.now, text))
         self.sim.log("fault", text)
-        action()
+        action(*args)
 
     def _count_call(self, process: SimProcess, request: Request[Any]) -> None:
         if process.kind not in {"takeover", "departure", "command"} or isinstance(request, Wait):
@@ -143,81 +159,92 @@ class MemberFaultRun(FaultRun):
         if last and _is_changing(last) and last != self._last_call:  # a wait repeats its query
             self.calls, self._last_call = self.calls + 1, last
             if self.crash and self.calls == self.crash.calls:
-                self.injector.inject("crash", self._rng, partial(self._crash, process, last))
+                self.injector.inject("crash", self._rng, self._crash, process, last, self.crash.effect)
 
-    def _crash(self, process: SimProcess, request: Request[Any]) -> str:
-        assert self.crash
+    def _crash(self, process: SimProcess, request: Request[Any], effect: str) -> str:
         call = f"after {request!s:.100}"
-        if self.crash.effect == "kill":
+        if effect == "kill":
             self.sim.kill(process)
             return f"{process} is killed {call}"
-        if self.crash.effect == "power":
+        if effect == "power":
             self._is_excused = True
             self._cycle_power(process.node.name)
             return f"{process.node.name} loses its power for a moment {call}"
         self.sim.pause(process, PAUSE_S)
-        returning = [name for name in self._list_returning() if not self.sim.machines[name].is_on]
+        returning = [name for name in self._list_returning() if not self.machines[name].is_on]
         for name in returning:
             self.sim.boot(name)
         text = f"{process} is paused {call}, and the power of {returning} returns"
-        is_confirmed = any(machine.is_confirmed for machine in self.sim.machines.values())  # a cut would make it untrue
-        if is_confirmed or not (returning and self._cuts_returning):
+        is_confirmed = any(machine.is_confirmed for machine in self.machines.values())  # a cut would make it untrue
+        if is_confirmed or not (returning and self._is_harsh):
             return text
-        self.sim.schedule(PAUSE_S - 1, partial(process.node.unreachable_peers.update, returning))
+        self.sim.schedule(PAUSE_S - 1, process.node.unreachable_peers.update, returning)
         return f"{text}, until the link is cut"
 
     def _list_returning(self) -> list[str]:
         """Return as many lost machines as may return. Nothing can stop a majority that never meets the new store."""
         if self.sim.is_pair:
             return self._others
-        return self._others[: (len(self.sim.nodes) - 1) // 2]
+        return self._others[: (len(self.nodes) - 1) // 2]
+
+    def _flip_coin(self) -> bool:
+        return self._rng.random() < COIN_FLIP
+
+    def _run_between(self, min_s: float, max_s: float) -> None:
+        self.sim.run(self._rng.uniform(min_s, max_s))
+
+    def _list_others(self, name: str) -> list[str]:
+        return [other for other in self.nodes if other != name]
+
+    def _list_off(self) -> list[str]:
+        return [name for name, machine in self.machines.items() if not machine.is_on]
 
     def _cycle_power(self, name: str) -> None:
-        self.sim.power_off(name, "power")
+        self.sim.power_off(name)
         self.sim.reboot(name)
 
     # ------------------------------------------------------------------------------------------------------ faults
 
     def _lose_others(self) -> None:
         for name in self._others:
-            self._inject(f"{name} loses its power", partial(self.sim.power_off, name, "power"))
+            self._inject(f"{name} loses its power", self.sim.power_off, name)
 
     def _strike_power_loss(self) -> None:
         self._lose_others()
         self._expect_service()
 
     def _strike_cut_link(self) -> None:
-        peers = self.sim.nodes[self._survivor].unreachable_peers
-        self._inject("the link between the machines is cut", partial(peers.update, self._others))
-        self._wait_for(lambda: not all(node.powered for node in self.sim.nodes.values()))
+        peers = self.nodes[self._survivor].unreachable_peers
+        self._inject("the link between the machines is cut", peers.update, self._others)
+        self._wait_for(lambda: not all(node.powered for node in self.nodes.values()))
         self._expect_service()
 
     def _strike_late_repair(self) -> None:
         """Cut the link, and repair it when a machine is about to switch the other one off."""
-        sim, peers = self.sim, self.sim.nodes[self._survivor].unreachable_peers
-        self._inject("the link between the machines is cut", partial(peers.update, self._others))
-        sim.run(PATIENCE_S, lambda: any(HOLD_FILE in machine.disk.files for machine in sim.machines.values()))
+        sim, peers = self.sim, self.nodes[self._survivor].unreachable_peers
+        self._inject("the link between the machines is cut", peers.update, self._others)
+        sim.run(PATIENCE_S, lambda: any(HOLD_FILE in machine.disk for machine in sim.machines.values()))
         self._inject("the link is repaired", peers.clear)
         self._expect_no_power_off(RETURN_S)
         self._expect_service()
 
     def _strike_switch_outage(self) -> None:
         duration_s = self._rng.uniform(*OUTAGE_S)
-        self._inject(f"the only switch is down for {duration_s:.1f} s", partial(self.sim.cut_switch, duration_s))
+        self._inject(f"the only switch is down for {duration_s:.1f} s", self.sim.cut_switch, duration_s)
         self.sim.run(duration_s + RETURN_S)
-        if off := [name for name, machine in self.sim.machines.items() if not machine.is_on]:
-            self.sim.checker.fail(properties.CALM, f"{off} switched off, although the network has returned")
+        if off := self._list_off():
+            self.operation.fail(CALM, f"{off} switched off, although the network has returned")
         self._expect_service()
 
     def _strike_stalled_disk(self) -> None:
-        node = self.sim.nodes[self._others[0]]
-        self._inject(f"the disk of {node.name} stalls", partial(node.hanging.add, STATE_DISK))
+        node = self.nodes[self._others[0]]
+        self._inject(f"the disk of {node.name} stalls", node.hanging.add, STATE_DISK)
         self._expect_service()
 
     def _strike_full_disk(self) -> None:
-        machine = self.sim.machines[self._others[0]]
+        machine = self.machines[self._others[0]]
         machine.is_full = True
-        self._inject(f"etcd ends on the full disk of {machine.node.name}", partial(machine.stop_etcd, self.sim.now))
+        self._inject(f"etcd ends on the full disk of {machine.name}", machine.stop_etcd, self.sim.now)
         self.sim.start_unit(machine, "etcd")
         self._expect_service()
 
@@ -227,21 +254,21 @@ class MemberFaultRun(FaultRun):
         usual_s, sim.boot_s = sim.boot_s, self._rng.uniform(*FIRMWARE_S)
         for name, delay_s in zip((*self._others, self._survivor), delays_s, strict=False):
             sim.run(delay_s)
-            self._inject(f"{name} reboots, for {sim.boot_s:.0f} s", partial(sim.shut_down, name, "reboot"))
+            self._inject(f"{name} reboots, for {sim.boot_s:.0f} s", sim.shut_down, name, "reboot")
         self._wait_for(lambda: not any(node.powered and node.shutdown_kind for node in sim.nodes.values()))
         firmware_s, sim.boot_s = sim.boot_s, usual_s
         return firmware_s
 
     def _expect_no_power_off(self, duration_s: float) -> None:
         self.sim.run(duration_s)
-        if not self.crash and (off := [name for name, machine in self.sim.machines.items() if not machine.is_on]):
-            self.sim.checker.fail(properties.CALM, f"{off} switched off without need")
+        if not self.crash and (off := self._list_off()):
+            self.operation.fail(CALM, f"{off} switched off without need")
 
     def _strike_slow_reboot(self) -> None:
         sim, firmware_s = self.sim, self._reboot_slowly(0.0)
         sim.run(RETURN_S)
         if not (self.crash or sim.can_reach_store(sim.nodes[self._survivor])):
-            sim.checker.fail(properties.AVAILABILITY, "the store is down during a planned reboot")
+            sim.checker.fail(AVAILABILITY, "the store is down during a planned reboot")
         self._expect_no_power_off(firmware_s - RETURN_S)
 
     def _strike_both_reboot(self) -> None:
@@ -253,16 +280,16 @@ class MemberFaultRun(FaultRun):
         self._reboot_slowly(0.0)
         self._survivor, self._others = self._others[0], [self._survivor]
         self._lose_others()
-        if self.crash or self._rng.random() < 1 / 2:  # an interrupted departure may leave data that cannot be forced
-            self._inject(f"{self._others[0]} boots", partial(self.sim.boot, self._others[0]))
+        if self.crash or self._flip_coin():  # an interrupted departure may leave data that cannot be forced
+            self._inject(f"{self._others[0]} boots", self.sim.boot, self._others[0])
             self._expect(self._is_serving, "no machine serves, although both have returned")
         else:
             self._recover(self._survivor)
 
     def _strike_lost_with_device(self) -> None:
-        self.sim.machines[self._others[0]].has_device = False
+        self.machines[self._others[0]].has_device = False
         self._lose_others()
-        self.sim.run(self._rng.uniform(1, RETURN_S))
+        self._run_between(1, RETURN_S)
         self._recover(self._survivor)
 
     def _strike_lone_boot(self) -> None:
@@ -270,33 +297,33 @@ class MemberFaultRun(FaultRun):
         self._strike_power_loss()
         self._survivor, self._others = self._others[0], [self._survivor]
         self._lose_others()
-        self._inject(f"{self._survivor} boots", partial(self.sim.boot, self._survivor))
-        self.sim.run(self._rng.uniform(1, RETURN_S))
+        self._inject(f"{self._survivor} boots", self.sim.boot, self._survivor)
+        self._run_between(1, RETURN_S)
         self._recover(self._survivor)
 
     def _strike_lost_majority(self) -> None:
-        if self._rng.random() < 1 / 2:
-            self._inject(f"{self._survivor} is cut off, and falls behind", partial(self.sim.cut, self._survivor))
-            self.sim.run(self._rng.uniform(0.5, RETURN_S))
+        if self._flip_coin():
+            self._inject(f"{self._survivor} is cut off, and falls behind", self.sim.cut, self._survivor)
+            self._run_between(0.5, RETURN_S)
         self._lose_others()
         self.sim.heal(self._survivor)
-        self.sim.run(self._rng.uniform(0.5, RETURN_S))
+        self._run_between(0.5, RETURN_S)
         self._recover(self._survivor)
 
     def _strike_lost_data(self) -> None:
         name = self._others[0]
-        self._inject(f"{name} fails for good", partial(self.sim.power_off, name, "power"))
+        self._inject(f"{name} fails for good", self.sim.power_off, name)
         self._expect_service()
-        self._old_machines = self._others[:1]
-        self._inject("an empty machine takes its place", partial(self.sim.replace_machine, self._others[0]))
+        self._old_machines = [name]
+        self._inject("an empty machine takes its place", self.sim.replace_machine, name)
 
     def _strike_lost_all(self) -> None:
         sim, name, backup = self.sim, self._survivor, self.sim.save_backup()
-        sim.run(self._rng.uniform(1, 3))
+        self._run_between(1, 3)
         self._lose_others()
-        self._inject(f"{name} is replaced by an empty machine", partial(sim.replace_machine, name))
+        self._inject(f"{name} is replaced by an empty machine", sim.replace_machine, name)
         self._old_machines = self._others
-        self._repeat_command(name, partial(self._confirm, partial(sim.restore, name, backup)))
+        self._repeat_command(name, self._confirm, partial(sim.restore, name, backup))
         self._expect(lambda: bool(sim.nodes[name].daemons), f"{name} has not started after `hacore cluster restore`")
 
     def _strike_shape_change(self) -> None:
@@ -304,72 +331,75 @@ class MemberFaultRun(FaultRun):
         sim = self.sim
         *remaining, last = sorted(sim.nodes)
         self._survivor, other = self._rng.sample(remaining, 2)
-        self._others = [name for name in sim.nodes if name != self._survivor]
-        self._inject(f"{last} is replaced by an empty machine", partial(sim.replace_machine, last))
+        self._others = self._list_others(self._survivor)
+        self._inject(f"{last} is replaced by an empty machine", sim.replace_machine, last)
         self._expect(lambda: self._is_serving() and self._can_remove(last), f"{last} cannot be removed")
-        self._repeat_command(self._survivor, partial(sim.remove_member, self._survivor, last))
-        sim.run(self._rng.uniform(0, RETURN_S / 4))
+        self._repeat_command(self._survivor, sim.remove_member, self._survivor, last)
+        self._run_between(0, RETURN_S / 4)
         self._wait_for(lambda: sim.nodes[last].powered)
-        if (takeover := sim.machines[other].processes.get("takeover")) and self._rng.random() < 1 / 2:
+        if (takeover := sim.machines[other].processes.get("takeover")) and self._flip_coin():
             sim.pause(takeover, JOIN_S)  # so it has not read that the pair ends
         command = sim.join(last, self._survivor)
         server = sim.machines[last].server
-        limit_s = JOIN_S if sim.seed % 2 == 0 else self._rng.uniform(0, JOIN_S)
+        limit_s = JOIN_S if self._is_harsh else self._rng.uniform(0, JOIN_S)
         sim.run(limit_s, lambda: bool(server.data and server.data.is_voter))
-        if sim.seed % 2 == 0:  # a machine that could still take over would do so before its watchdog fires
-            self._inject(f"{self._survivor} loses its power", partial(sim.power_off, self._survivor, "power"))
+        if self._is_harsh:  # a machine that could still take over would do so before its watchdog fires
+            self._inject(f"{self._survivor} loses its power", sim.power_off, self._survivor)
         peers = sim.nodes[other].unreachable_peers
-        self._inject(f"{other} reaches only the fence devices", partial(peers.update, {*sim.nodes} - {other}))
+        self._inject(f"{other} reaches only the fence devices", peers.update, {*sim.nodes} - {other})
         sim.run(3 * RETURN_S)
         peers.clear()
-        self._wait_for(lambda: not command.process.alive)
+        self._await_end(command)
         for name in remaining:
             sim.boot(name)
         sim.run(RETURN_S)
         inviter = next((name for name in remaining if sim.is_current(sim.machines[name])), self._survivor)
-        self._repeat_command(last, partial(sim.join, last, inviter))
+        self._repeat_command(last, sim.join, last, inviter)
         self._old_machines = [name for name in remaining if name != inviter]  # it may have lost a takeover
 
     def _strike_new_addresses(self) -> None:
         sim, name = self.sim, self._survivor
         for machine in sim.machines.values():
-            sim.power_off(machine.node.name, "shutdown")
+            sim.power_off(machine.name, "shutdown")
             machine.server.address = machine.server.address.replace("10.0.", "10.1.")
-        self._inject(f"all machines have new addresses, and {name} boots", partial(sim.boot, name))
+        self._inject(f"all machines have new addresses, and {name} boots", sim.boot, name)
         self._recover(name)
 
     # ---------------------------------------------------------------------------------------------------- operator
 
     def _can_remove(self, name: str) -> bool:
         try:
-            check_node_can_leave(self.sim.store.read(("",)), name)
+            check_node_can_leave(self.sim.store.read(), name)
         except RefusedError:
             return False
         return True
 
     def _recover(self, name: str) -> None:
-        self._old_machines = [other for other in self.sim.nodes if other != name]
-        self._repeat_command(name, partial(self._confirm, partial(self.sim.recover, name)))
+        self._old_machines = self._list_others(name)
+        self._repeat_command(name, self._confirm, partial(self.sim.recover, name))
         self._expect(self._is_serving, f"{name} does not serve after `hacore cluster recover`")
 
     def _confirm(self, run_command: Callable[[], OperatorCommand]) -> OperatorCommand:
         for name in self._old_machines:
-            self.sim.power_off(name, "power")
+            self.sim.power_off(name)
         return run_command()
 
-    def _repeat_command(self, name: str, run_command: Callable[[], OperatorCommand]) -> None:
+    def _repeat_command(self, name: str, run_command: Callable[[*Args], OperatorCommand], *args: *Args) -> None:
         """Run a command until it succeeds, as its help advises after an interruption."""
         for _ in range(MAX_ATTEMPTS):
-            self._wait_for(lambda: self.sim.nodes[name].powered)
-            command = run_command()
-            self._wait_for(lambda: not command.process.alive)  # noqa: B023 - called at once
+            self._wait_for(lambda: self.nodes[name].powered)
+            command = self._await_end(run_command(*args))
             if command.has_succeeded or command.process.alive:
                 break
         if not command.has_succeeded:
-            self.sim.checker.fail(properties.AVAILABILITY, f"the command on {name} does not succeed: {command.error}")
+            self.operation.fail(AVAILABILITY, f"the command on {name} does not succeed: {command.error}")
+
+    def _await_end(self, command: OperatorCommand) -> OperatorCommand:
+        self._wait_for(lambda: not command.process.alive)
+        return command
 
     def _repair(self) -> None:
-        for name, machine in self.sim.machines.items():
+        for name, machine in self.machines.items():
             if not self.sim.are_devices_cut:
                 self.sim.heal(name)
             machine.node.unreachable_peers.clear()
@@ -387,7 +417,7 @@ class MemberFaultRun(FaultRun):
         for name in self._old_machines:
             if not sim.is_current(sim.machines[name]):
                 self._wait_for(partial(sim.is_current, sim.machines[inviter]))
-                self._repeat_command(name, partial(sim.join, name, inviter))
+                self._repeat_command(name, sim.join, name, inviter)
         self._await_convergence()
 
     def _return_old_machines(self) -> None:
@@ -396,16 +426,15 @@ class MemberFaultRun(FaultRun):
             for name in sorted({*self._old_machines} - {*names}):
                 sim.replace_machine(name)
         for name in names:
-            if self._rng.random() < 1 / 2:
-                self._inject(f"{name} is cut off", partial(sim.cut, name))
-                sim.are_devices_cut = sim.seed % 2 == 0
-            self._inject(f"the power of {name} returns", partial(sim.boot, name))
+            if self._flip_coin():
+                self._inject(f"{name} is cut off", sim.cut, name)
+                sim.are_devices_cut = self._is_harsh
+            self._inject(f"the power of {name} returns", sim.boot, name)
         if names:
             sim.run(RETURN_S)
-        sim.are_devices_cut = False
-        for name in names:
-            sim.heal(name)
-        if names:
+            sim.are_devices_cut = False
+            for name in names:
+                sim.heal(name)
             sim.run(RETURN_S / 2)
 
     # ------------------------------------------------------------------------------------------------ expectations
@@ -418,14 +447,14 @@ class MemberFaultRun(FaultRun):
 
     def _expect(self, condition: Callable[[], bool], problem: str) -> None:
         if not self._wait_for(condition):
-            self.sim.checker.fail(properties.AVAILABILITY, problem)
+            self.operation.fail(AVAILABILITY, problem)
 
     def _is_serving(self) -> bool:
         """Whether all services run, on machines that work, and no step is paused."""
-        operator = self.injector.operator
-        machines = [self.sim.machines[name] for sid in self.services for name in operator.find_nodes(sid)]
+        operator = self.operation
+        machines = [self.machines[name] for sid in self.services for name in operator.find_nodes(sid)]
         can_work = all(self.sim.can_reach_store(it.node) and it.has_working_disk for it in machines)
-        is_paused = any(process.paused for it in self.sim.machines.values() for process in it.processes.values())
+        is_paused = any(process.paused for it in self.machines.values() for process in it.processes.values())
         return operator.is_running(*self.services) and can_work and not is_paused
 
     def _expect_service(self) -> None:
@@ -435,17 +464,16 @@ class MemberFaultRun(FaultRun):
         if self._is_excused and not self._wait_for(self._is_serving, 2 * RETURN_S):
             name = next((name for name, it in sim.machines.items() if it.is_on and it.has_working_disk), self._survivor)
             sim.boot(name)
-            self._survivor, self._others = name, [other for other in sim.nodes if other != name]
+            self._survivor, self._others = name, self._list_others(name)
             self._recover(name)
         elif not self._is_serving():
-            is_dark = not any(machine.is_on for machine in sim.machines.values())
-            sim.checker.fail(properties.AVAILABILITY, "both machines are off" if is_dark else "no machine serves")
+            is_dark = self._list_off() == [*self.nodes]
+            sim.checker.fail(AVAILABILITY, "both machines are off" if is_dark else "no machine serves")
 
     def _await_convergence(self) -> None:
         def has_converged() -> bool:
-            for name, machine in self.sim.machines.items():
-                if not machine.is_on:
-                    self.sim.boot(name)
+            for name in self._list_off():
+                self.sim.boot(name)
             return self._is_serving() and not self.injector.find_problem()
 
         if not self._wait_for(has_converged):
@@ -454,7 +482,7 @@ class MemberFaultRun(FaultRun):
 
 
 def _is_changing(request: Request[Any]) -> bool:
-    if isinstance(request, requests.CallStore):
+    if isinstance(request, CallStore):
         return isinstance(request.call, Transact)
-    is_routine = isinstance(request, requests.WriteFile) and request.path in {WORKED_FILE, PROBE_FILE}
+    is_routine = isinstance(request, WriteFile) and request.path in {WORKED_FILE, PROBE_FILE}
     return isinstance(request, CHANGING_REQUESTS) and not is_routine

@@ -20,26 +20,23 @@ from random import Random
 from typing import Any
 
 from hacore.core.documents.schema import PAIR_KEY, PAIR_SIZE, SHUTDOWN_POLICIES
-from hacore.core.documents.shape import ETCD_KEY, etcd_urls_of
+from hacore.core.documents.shape import etcd_urls_of
 from hacore.core.membership.etcd_member import (
     CURRENT_FILE,
-    DATA_DIRECTORY,
     DECISION_FILE,
     GENERATION_FILE,
     OUTDATED_FILE,
 )
-from hacore.core.protocol import properties
+from hacore.core.protocol.properties import AVAILABILITY
 from hacore.core.protocol.requests import STATE_DISK
 from hacore_lab.sim.faults.member_faults import (
     CRASH_EFFECTS,
     FIRMWARE_S,
     OUTAGE_S,
-    POWER_LAGS_S,
     RETURN_S,
     Crash,
     MemberFaultRun,
 )
-from hacore_lab.sim.members.fake_etcd import MemberData
 from hacore_lab.sim.members.fake_systemd import SimMachine
 from hacore_lab.sim.members.machine_simulator import OperatorCommand
 
@@ -85,8 +82,7 @@ class MemberSequenceRun(MemberFaultRun):
 
     def _run_phases(self, **_: bool) -> None:
         sim, rng = self.sim, self._rng
-        sim.max_off_time_s, sim.handler.fence_devices.behaviours = 0.0, ["works"]
-        sim.power_lag_s, sim.before_request = rng.choice(POWER_LAGS_S), self._count_call
+        sim.before_request = self._count_call
         sim.require_devices()
         sim.start_cluster(self.services, timing=sim.timing.settings(), shutdown_policy=rng.choice([*SHUTDOWN_POLICIES]))
         self._await_convergence()
@@ -99,66 +95,66 @@ class MemberSequenceRun(MemberFaultRun):
         self._finish()
 
     def _take_step(self, step: str, weights: Mapping[str, float]) -> None:
-        sim, rng = self.sim, Random(f"{self.sim.seed} {step}")
-        running = [name for name, machine in sim.machines.items() if machine.is_on]
+        rng = self._rng = Random(f"{self.sim.seed} {step}")
+        running = [name for name, machine in self.machines.items() if machine.is_on]
         [kind] = rng.choices([*weights], [*weights.values()]) if running else ["boot"]
-        name = rng.choice(running or sorted(sim.nodes))
-        self.injector.inject(step, rng, partial(getattr(self, f"_step_{kind}"), name, rng))
+        name = rng.choice(running or sorted(self.nodes))
+        self.injector.inject(step, rng, getattr(self, f"_step_{kind}"), name)
         if any(fault.name == step and fault.text for fault in self.injector.faults):
             calls = self.calls + rng.choice((rng.randint(1, MAX_CRASH_CALLS), inf))
-            sim.run(rng.uniform(0, rng.choice(GAPS_S)), lambda: self.calls >= calls)
+            self.sim.run(rng.uniform(0, rng.choice(GAPS_S)), lambda: self.calls >= calls)
             self._forget_rejoined()
 
     def _list_returning(self) -> list[str]:
-        return [name for name in self.sim.nodes if self.sim.is_pair and not self._is_confirmation_due()]
+        return [name for name in self.nodes if self.sim.is_pair and not self._is_confirmation_due()]
 
     # ------------------------------------------------------------------------------------------------------ faults
 
-    def _step_power_loss(self, name: str, _: Random) -> str:
-        self.sim.power_off(name, "power")
+    def _step_power_loss(self, name: str) -> str:
+        self.sim.power_off(name)
         return f"{name} loses its power"
 
-    def _step_power_blip(self, name: str, _: Random) -> str:
+    def _step_power_blip(self, name: str) -> str:
         self._cycle_power(name)
         return f"{name} loses its power for a moment"
 
-    def _step_boot(self, _: str, rng: Random) -> str:
-        off = [name for name, machine in self.sim.machines.items() if not machine.is_on and self._may_boot(name)]
+    def _step_boot(self, _: str) -> str:
+        off = list(filter(self._may_boot, self._list_off()))
         if not off:
             return ""
-        self.sim.boot(name := rng.choice(off))
+        self.sim.boot(name := self._rng.choice(off))
         return f"{name} boots"
 
-    def _step_reboot(self, name: str, rng: Random) -> str:
-        self.sim.boot_s = rng.choice((self.sim.boot_s, rng.uniform(*FIRMWARE_S) / 3))
+    def _step_reboot(self, name: str) -> str:
+        self.sim.boot_s = self._rng.choice((self.sim.boot_s, self._rng.uniform(*FIRMWARE_S) / 3))
         self.sim.shut_down(name, "reboot")
         return f"{name} reboots, for {self.sim.boot_s:.0f} s"
 
-    def _step_shutdown(self, name: str, _: Random) -> str:
+    def _step_shutdown(self, name: str) -> str:
         self.sim.shut_down(name, "shutdown")
         return f"{name} shuts down"
 
-    def _step_cut(self, name: str, rng: Random) -> str:
-        if rng.random() < 1 / 2:
+    def _step_cut(self, name: str) -> str:
+        if self._flip_coin():
             self.sim.cut(name)
             return f"{name} loses its link"
-        other = rng.choice(sorted(self.sim.nodes.keys() - {name}))
-        self.sim.nodes[name].unreachable_peers.add(other)
+        other = self._rng.choice(self._list_others(name))
+        self.nodes[name].unreachable_peers.add(other)
         return f"the link between {name} and {other} is cut"
 
-    def _step_switch_outage(self, _: str, rng: Random) -> str:
+    def _step_switch_outage(self, _: str) -> str:
         if self.sim.are_devices_cut:
             return ""
-        self.sim.cut_switch(duration_s := rng.uniform(*OUTAGE_S))
+        self.sim.cut_switch(duration_s := self._rng.uniform(*OUTAGE_S))
         return f"the only switch is down for {duration_s:.0f} s"
 
-    def _step_device(self, name: str, _: Random) -> str:
-        self.sim.machines[name].has_device = False
+    def _step_device(self, name: str) -> str:
+        self.machines[name].has_device = False
         return f"the fence device of {name} fails"
 
-    def _step_disk(self, name: str, rng: Random) -> str:
-        machine = self.sim.machines[name]
-        if rng.random() < 1 / 2:
+    def _step_disk(self, name: str) -> str:
+        machine = self.machines[name]
+        if self._flip_coin():
             machine.node.hanging.add(STATE_DISK)
             return f"the disk of {name} stalls"
         machine.is_full = True
@@ -170,111 +166,108 @@ class MemberSequenceRun(MemberFaultRun):
             machine.stop_etcd(self.sim.now)
             self.sim.start_unit(machine, "etcd")
 
-    def _step_kill(self, name: str, rng: Random) -> str:
-        machine = self.sim.machines[name]
-        kind = rng.choice(["etcd", *machine.processes, *machine.node.daemons.keys() & {"crm"}])
+    def _step_kill(self, name: str) -> str:
+        machine = self.machines[name]
+        kind = self._rng.choice(["etcd", *machine.processes, *machine.node.daemons.keys() & {"crm"}])
         if kind == "etcd":
             self._end_etcd(machine)
         else:
             self.sim.kill((machine.processes | machine.node.daemons)[kind])
         return f"{name}/{kind} is killed"
 
-    def _step_crash(self, _: str, rng: Random) -> str:
-        self.crash = Crash(self.calls + rng.randint(1, MAX_CRASH_CALLS), rng.choice(CRASH_EFFECTS))
+    def _step_crash(self, _: str) -> str:
+        self.crash = Crash(self.calls + self._rng.randint(1, MAX_CRASH_CALLS), self._rng.choice(CRASH_EFFECTS))
         return f"a crash is due in {self.crash.calls - self.calls} calls"
 
-    def _step_repair(self, *_: object) -> str:
+    def _step_repair(self, _: str) -> str:
         self._repair()
         return "all links, devices and disks are repaired"
 
-    def _step_rest(self, *_: object) -> str:
+    def _step_rest(self, _: str) -> str:
         self.sim.run(RETURN_S / 3)
         if not self._wait_for(lambda: self._is_serving() or not self._could_serve()):
-            self.sim.checker.fail(properties.AVAILABILITY, "a machine could serve, but a service does not run")
+            self.operation.fail(AVAILABILITY, "a machine could serve, but a service does not run")
         return "the faults rest"
 
     def _could_serve(self) -> bool:
         """Whether hacore promises to serve: with all voters, or with a current machine of a pair and a device."""
         sim = self.sim
-        voters = [sim.machines[name] for name in etcd_urls_of(sim.store.read((ETCD_KEY,)))]
-        is_frozen = "freeze" in map(self.injector.operator.service_state, self.services)
+        voters = [sim.machines[name] for name in etcd_urls_of(sim.store.read())]
+        is_frozen = "freeze" in map(self.operation.service_state, self.services)
         # After a restore, the services of a node wait until it has joined.
         if self._unfinished or sim.are_devices_cut or is_frozen or len({it.server.authority for it in voters}) > 1:
             return False
         working = [it for it in voters if it.node.powered and it.has_working_disk and not it.node.cut_off]
         if working == voters and not any(it.node.unreachable_peers for it in working):
             return sim.is_pair or not self._given_up
-        can_take_over = (it.peer_history.has_been_on() and CURRENT_FILE in it.disk.files for it in working)
+        can_take_over = (it.peer_history.has_been_on() and CURRENT_FILE in it.disk for it in working)
         return sim.store[PAIR_KEY].value is True and any(can_take_over) and all(it.has_device for it in voters)
 
     # ---------------------------------------------------------------------------------------------------- operator
 
-    def _type_command(self, name: str, run_command: Callable[[], OperatorCommand]) -> OperatorCommand:
-        command = run_command()
-        self._unfinished[name] = command, run_command
-        return command
+    def _type_command(self, name: str, run_command: Callable[[], OperatorCommand]) -> None:
+        self._unfinished[name] = run_command(), run_command
+
+    def _is_typing(self) -> bool:
+        return any(command.process.alive for command, _ in self._unfinished.values())
 
     def _can_type(self, name: str) -> bool:
-        machine = self.sim.machines[name]
-        is_busy = any(command.process.alive for command, _ in self._unfinished.values())
-        return machine.node.powered and machine.has_working_disk and not (is_busy or machine.node.shutdown_kind)
+        machine = self.machines[name]
+        return (
+            machine.node.powered and machine.has_working_disk and not (self._is_typing() or machine.node.shutdown_kind)
+        )
 
     def _give_up_others(self, name: str, run_command: Callable[[], OperatorCommand]) -> OperatorCommand:
         """Switch the other machines off, and run a command that takes a confirmation of that."""
-        sim = self.sim
-        others = sim.nodes.keys() - {name}
-        self._given_up |= others
+        self._old_machines = self._list_others(name)
+        self._given_up.update(self._old_machines)
         self._unfinished.clear()
-        for other in sorted(others):
-            sim.power_off(other, "power")
-        sim.accepts_old_stores = sim.is_pair
-        return run_command()
+        self.sim.accepts_old_stores = self.sim.is_pair
+        return self._confirm(run_command)
 
     def _is_confirmation_due(self) -> bool:
         """Whether a command runs that has not recorded its decision yet, or may not have."""
         return bool(self._given_up) and any(
-            "command" in it.processes and it.is_confirmed and DECISION_FILE not in it.disk.files and not it.is_alone
-            for it in self.sim.machines.values()
+            "command" in it.processes and it.is_confirmed and DECISION_FILE not in it.disk and not it.is_alone
+            for it in self.machines.values()
         )
 
     def _may_boot(self, name: str) -> bool:
         """Whether the machine cannot complete a majority of old members, which no guard could stop."""
-        sim = self.sim
+        sim, machine = self.sim, self.machines[name]
         if self._is_confirmation_due():
             return False
-        data = sim.machines[name].disk.files.get(DATA_DIRECTORY)
-        if name not in self._given_up or not isinstance(data, MemberData):
+        if name not in self._given_up or not (data := machine.data):
             return True
-        if sim.is_pair and sim.machines[name].server.authority == max(it.authority for it in sim.etcd.servers):
+        if sim.is_pair and machine.server.authority == max(it.authority for it in sim.etcd.servers):
             return True
-        old = [it for it in map(sim.machines.get, self._given_up) if it and (it.is_on or it.node.name == name)]
-        voting = [it for it in old if OUTDATED_FILE not in it.disk.files]
-        is_forced = DECISION_FILE in sim.machines[name].disk.files
+        old = (self.machines[other] for other in self._given_up)
+        voting = [it for it in old if (it.is_on or it is machine) and OUTDATED_FILE not in it.disk]
+        is_forced = DECISION_FILE in machine.disk
         return not is_forced and 2 * len(voting) <= len(data.state.list_voters())
 
     def _forget_rejoined(self) -> None:
         sim = self.sim
         self._unfinished = {name: it for name, it in self._unfinished.items() if not it[0].has_succeeded}
-        if not any(DECISION_FILE in it.disk.files or "command" in it.processes for it in sim.machines.values()):
+        if not any(DECISION_FILE in it.disk or "command" in it.processes for it in sim.machines.values()):
             self._given_up = {name for name in self._given_up if not self._has_rejoined(name)}
             sim.accepts_old_stores &= bool(self._given_up)
 
     def _has_rejoined(self, name: str) -> bool:
-        machine = self.sim.machines[name]
+        machine = self.machines[name]
         return self.sim.is_current(machine) and not (machine.is_alone and self.sim.is_pair)
 
-    def _step_recover(self, name: str, _: Random) -> str:
-        machine = self.sim.machines[name]
-        data = machine.disk.files.get(DATA_DIRECTORY)
-        can_vote = isinstance(data, MemberData) and data.is_voter and name in self.injector.operator.members
+    def _step_recover(self, name: str) -> str:
+        machine = self.machines[name]
+        can_vote = machine.data and machine.data.is_voter and name in self.operation.members
         if not (self._can_type(name) and can_vote) or machine.server.authority != self._find_inviter().server.authority:
             return ""
         self._type_command(name, partial(self._give_up_others, name, partial(self.sim.recover, name)))
         return f"the others are switched off, and {name} is recovered"
 
-    def _step_restore(self, name: str, _: Random) -> str:
+    def _step_restore(self, name: str) -> str:
         sim = self.sim
-        if not self._can_type(name) or self._given_up or len(self.injector.operator.members) < len(sim.nodes):
+        if not self._can_type(name) or self._given_up or len(self.operation.members) < len(sim.nodes):
             return ""
         restore = partial(self._give_up_others, name, partial(sim.restore, name, sim.save_backup()))
         sim.replace_machine(name)
@@ -286,31 +279,31 @@ class MemberSequenceRun(MemberFaultRun):
         """Return a machine with the newest generation, if possible one that serves it."""
 
         def rank(it: SimMachine) -> tuple[int, int, bool, bool]:
-            generation = 0 if OUTDATED_FILE in it.disk.files else int(it.disk.read(GENERATION_FILE) or 0)
+            generation = 0 if OUTDATED_FILE in it.disk else int(it.disk.read(GENERATION_FILE) or 0)
             return it.server.authority, generation, self.sim.is_current(it), self._has_quorum(it)
 
-        return max(self.sim.machines.values(), key=rank)
+        return max(self.machines.values(), key=rank)
 
     def _has_quorum(self, machine: SimMachine) -> bool:
         return bool(self.sim.etcd.find_serving(machine.server, machine.server.address))
 
-    def _join(self, name: str, *, is_witness: bool) -> OperatorCommand:
-        return self.sim.join(name, self._find_inviter().node.name, is_witness=is_witness)
+    def _join(self, name: str, is_witness: bool = False) -> OperatorCommand:
+        return self.sim.join(name, self._find_inviter().name, is_witness=is_witness)
 
-    def _step_join(self, name: str, _: Random) -> str:
-        inviter, machine = self._find_inviter(), self.sim.machines[name]
+    def _step_join(self, name: str) -> str:
+        inviter, machine = self._find_inviter(), self.machines[name]
         can_join = self.sim.is_current(inviter) and inviter.server.authority == machine.server.authority
-        if not (self._can_type(name) and can_join and name in self.injector.operator.members) or inviter is machine:
+        if not (self._can_type(name) and can_join and name in self.operation.members) or inviter is machine:
             return ""
-        self._type_command(name, partial(self._join, name, is_witness=False))
+        self._type_command(name, partial(self._join, name))
         return f"{name} joins again"
 
-    def _step_shape(self, _: str, rng: Random) -> str:
-        sim, [*others, last] = self.sim, sorted(self.sim.nodes)
+    def _step_shape(self, _: str) -> str:
+        sim, [*others, last] = self.sim, sorted(self.nodes)
         if self._given_up:
             return ""
-        if last in etcd_urls_of(sim.store.read((ETCD_KEY,))) and rng.random() < 3 / 4:
-            name = rng.choice(others)
+        if last in etcd_urls_of(sim.store.read()) and self._rng.random() < 3 / 4:
+            name = self._rng.choice(others)
             sim.shut_down(last, "shutdown")
             self._wait_for(lambda: not sim.nodes[last].powered and self._is_serving(), 2 * RETURN_S)
             if not self._can_type(name):
@@ -319,11 +312,11 @@ class MemberSequenceRun(MemberFaultRun):
             self._type_command(name, partial(sim.remove_member, name, last))
             return f"{last} shuts down, and is removed"
         sim.boot(last)
-        is_witness = last not in self.injector.operator.members and rng.random() < 1 / 2
+        is_witness = last not in self.operation.members and self._flip_coin()
         if not self._can_type(last):
             return f"{last} boots"
         self._unfinished.clear()
-        self._type_command(last, partial(self._join, last, is_witness=is_witness))
+        self._type_command(last, partial(self._join, last, is_witness))
         return f"{last} joins as a witness" if is_witness else f"{last} joins as a node"
 
     # ----------------------------------------------------------------------------------------------------- the end
@@ -335,15 +328,13 @@ class MemberSequenceRun(MemberFaultRun):
         self._wait_for(lambda: not any(node.shutdown_kind and node.powered for node in sim.nodes.values()))
         self._wait_for(lambda: not sim.are_devices_cut)
         self._repair()
-        self._wait_for(lambda: not any(command.process.alive for command, _ in self._unfinished.values()))
+        self._wait_for(lambda: not self._is_typing())
         self._forget_rejoined()
         self._boot_all()
         for name, (_, run_command) in list(self._unfinished.items()):
             sim.run(RETURN_S)
             sim.boot(name)
-            command = run_command()
-            self._wait_for(lambda: not command.process.alive)  # noqa: B023 - called at once
-            if not command.has_succeeded:
+            if not self._await_end(run_command()).has_succeeded:
                 sim.start_unit(sim.machines[name], "hacore")
         self._unfinished.clear()
         self._boot_all()
@@ -351,9 +342,8 @@ class MemberSequenceRun(MemberFaultRun):
         self._await_convergence()
 
     def _boot_all(self) -> None:
-        for name, machine in self.sim.machines.items():
-            if not machine.is_on and self._may_boot(name):
-                self.sim.boot(name)
+        for name in filter(self._may_boot, self._list_off()):
+            self.sim.boot(name)
 
     def _rejoin_given_up(self) -> None:
         """Join the machines that cannot rejoin by themselves. One that must not boot is emptied first."""
@@ -363,8 +353,8 @@ class MemberSequenceRun(MemberFaultRun):
         self._expect(lambda: self._has_quorum(self._find_inviter()), "no member has a quorum")
         sim.run(RETURN_S)
         self._forget_rejoined()
-        voters = etcd_urls_of(sim.store.read((ETCD_KEY,)))
-        self._given_up.discard(self._find_inviter().node.name)
+        voters = etcd_urls_of(sim.store.read())
+        self._given_up.discard(self._find_inviter().name)
         for name in sorted(self._given_up):
             machine = sim.machines[name]
             if not machine.is_on or machine.server.authority != self._find_inviter().server.authority:
@@ -372,6 +362,6 @@ class MemberSequenceRun(MemberFaultRun):
         for name in sorted(voters):
             needs_operator = name in self._given_up or not sim.store[PAIR_KEY].value
             if needs_operator and not sim.is_current(sim.machines[name]):
-                is_witness = name not in self.injector.operator.members
+                is_witness = name not in self.operation.members
                 sim.boot(name)
-                self._repeat_command(name, partial(self._join, name, is_witness=is_witness))
+                self._repeat_command(name, self._join, name, is_witness)

@@ -14,8 +14,12 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Sequence
-from itertools import product
+from functools import partial
+from itertools import chain, product
+from math import inf
 from typing import Any, TypeVar
+
+from msgspec import Struct
 
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition, WarningCode
@@ -48,15 +52,12 @@ from hacore.core.documents.schema import (
 from hacore.core.documents.validation import DocumentFilter
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.node_checks import read_checks
-from hacore.core.protocol import properties
+from hacore.core.protocol.properties import AVAILABILITY, CALM, DEPENDENTS_FOLLOW, TRUTH, PropertyDeclaration
 from hacore.core.protocol.requests import (
     HANG_NOTICE,
     STATE_DISK,
-    WHOLE,
     CollectOutcomes,
     Committed,
-    Health,
-    Job,
     Migrate,
     Probe,
     Read,
@@ -75,7 +76,6 @@ from hacore_lab.sim.faults.disturbance_counter import DisturbanceCounter
 from hacore_lab.sim.faults.real_state import RealState
 from hacore_lab.sim.faults.truth_checker import TruthChecker, list_warnings
 from hacore_lab.sim.node_state import Node, SimProcess
-from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.part_faults import AGENT_TIMEOUT_S, OPERATIONS
 from hacore_lab.sim.simulator import Simulator
 from hacore_lab.sim.skip_idle import state_fingerprint
@@ -150,9 +150,6 @@ class WrittenRules:
             if not rule.strict and any(present & self.find_companions(other) for other in others):
                 yield id_
 
-    def allows(self, sid: str, node: str) -> bool:
-        return not any(self.find_broken(sid, node))
-
     def find_broken(self, sid: str, node: str, *placements: Status) -> Iterator[str]:
         """Yield the rules that forbid the node, always or in one of these placements of the other services."""
         companions = self.find_companions(sid)
@@ -162,11 +159,10 @@ class WrittenRules:
         for id_, avoidance in self.select(NodeAvoidance, companions).items():
             if avoidance.strict and node in avoidance.nodes:
                 yield id_
-        places = {(other, it.target or it.node) for status in placements for other, it in status.services.items()}
-        sources = {(other, it.node) for status in placements for other, it in status.services.items()}
+        records, rivals = [pair for status in placements for pair in status.services.items()], self.find_rivals(sid)
         is_broken = {
-            "positive": any(other in companions - {sid} and place != node for other, place in places),
-            "negative": any((rival, node) in places | sources for rival in self.find_rivals(sid)),
+            "positive": any(other in companions - {sid} and (it.target or it.node) != node for other, it in records),
+            "negative": any(other in rivals and node in {it.node, it.target} for other, it in records),
         }
         rules = self.select(ResourceAffinity, companions)
         yield from (id_ for id_, rule in rules.items() if rule.strict and is_broken[rule.affinity])
@@ -182,32 +178,32 @@ class WrittenRules:
                 yield id_
 
 
-class DependencyWatch:
+class DependencyWatch(Struct):
     """Follows the real starts and ends of services, to show when a dependent may stop, and when it must."""
 
-    def __init__(self, sim: Simulator) -> None:
-        self._sim, self._operator = sim, Operator(sim)
-        self._started_s: dict[str, float] = {}
-        self._interrupted_s: dict[str, float] = {}
-        """By service: when it was last started, repaired, seen down, or about to be stopped."""
-        self._stopped_s: dict[str, float] = {}
-        """By dependent: when a master last stopped it."""
-        self._bound_s: dict[tuple[str, str], float] = {}
-        """By dependent and required service: since when both have been recorded as running under the rule."""
+    real: RealState
+    _started_s: dict[str, float] = {}
+    _interrupted_s: dict[str, float] = {}
+    """By service: when it was last started, repaired, seen down, or about to be stopped."""
+    _stopped_s: dict[str, float] = {}
+    """By dependent: when a master last stopped it."""
+    _bound_s: dict[tuple[str, str], float] = {}
+    """By dependent and required service: since when both have been recorded as running under the rule."""
 
     def record_start(self, request: Start | RestartMembers) -> None:
-        self._interrupted_s[request.sid] = self._sim.now
+        self._interrupted_s[request.sid] = self.real.sim.now
         if isinstance(request, Start):
-            self._started_s[request.sid] = self._sim.now
+            self._started_s[request.sid] = self.real.sim.now
             self._bound_s = {pair: at_s for pair, at_s in self._bound_s.items() if pair[0] != request.sid}
 
     def excuse_starts(self, node: Node) -> None:
         """Forget the starts on a node that has a new LRM, because the old one may not have published them."""
-        restarted = {pair for pair in self._bound_s if pair[1] in node.running and self._has_restarted(pair)}
-        self._bound_s = {pair: at_s for pair, at_s in self._bound_s.items() if pair not in restarted}
+        for pair in [*self._bound_s]:
+            if pair[1] in node.running and self._has_restarted(pair):
+                del self._bound_s[pair]
 
     def _has_restarted(self, pair: tuple[str, str]) -> bool:
-        return pair in self._bound_s and self._started_s.get(pair[1], 0.0) > self._bound_s[pair]
+        return self._started_s.get(pair[1], 0.0) > self._bound_s.get(pair, inf)
 
     def record_decision(self, before: Snapshot) -> None:
         """Follow the documents on which a master has decided."""
@@ -217,18 +213,14 @@ class DependencyWatch:
             sid, required = pair
             record = records[required]
             is_restart_due = started_version(before, required, record.node) < resources[required].restart_version
-            if (
-                is_restart_due
-                or record.state in {"request_stop", "relocate"}
-                or not self._operator.find_nodes(required)
-            ):
-                self._interrupted_s[required] = self._sim.now
-            if pair in bound_s or (record.running and records[sid].running and self._operator.is_running(*pair)):
-                self._bound_s[pair] = bound_s.get(pair, self._sim.now)
+            if is_restart_due or record.state in {"request_stop", "relocate"} or not self.real.find_nodes(required):
+                self._interrupted_s[required] = self.real.sim.now
+            if pair in bound_s or (record.running and records[sid].running and self.real.is_running(*pair)):
+                self._bound_s[pair] = bound_s.get(pair, self.real.sim.now)
 
     def explain_stop(self, before: Snapshot, sid: str) -> list[str]:
         """Return the reasons for the stop of a dependent, in the words of the history. Each justifies one stop."""
-        since_s, self._stopped_s[sid] = self._stopped_s.get(sid, 0.0), self._sim.now
+        since_s, self._stopped_s[sid] = self._stopped_s.get(sid, 0.0), self.real.sim.now
         return [
             f"it stops and restarts with {required}"
             for dependent, required in WrittenRules(before).list_dependencies()
@@ -246,32 +238,25 @@ class DependencyWatch:
                 yield f"{sid} has not restarted with {required}"
 
 
-class OperationChecker:
+class OperationChecker(TruthChecker):
     """Raises ViolationError if one of the properties is violated. ``limit_s`` is the time that they allow."""
 
     def __init__(self, sim: Simulator, limit_s: float) -> None:
-        self.sim, self.limit_s, self.operator = sim, limit_s, Operator(sim)
+        super().__init__(sim)
+        self.limit_s, self._dependencies, self.disturbances = limit_s, DependencyWatch(self), DisturbanceCounter(sim)
         self._rows: dict[Node, Sequence[RowDecision]] = {}
         """The rows of the last decision of each node's CRM."""
-        self._forbidden: dict[tuple[Node, str], dict[tuple[str, str, str, str], int]] = {}
-        """By node and group: the driver's calls that must not follow the last probe, with their counts until then."""
-        self._dependencies = DependencyWatch(sim)
-        self.real, self._truth, self.disturbances = RealState(sim), TruthChecker(sim), DisturbanceCounter(sim)
+        self._forbidden_stops: dict[tuple[str, str], dict[str, int]] = {}
+        """By node and group: the parts that must not be stopped after the last probe, with their stops until then."""
         self._own_stops: set[str] = set()
         """The services whose last stop no operator has requested."""
         self._hung_nodes: set[str] = set()
         """The nodes on which something has ever hung."""
         self._fenced_by_hand: set[str] = set()
-        self._followed: Counter[tuple[WarningCode, str]] = Counter()
-        """By code and subject: how often the operator has followed a warning during this check."""
-
-    def read_view(self) -> ClusterView:
-        """Return what a command would show on a machine that reaches the store."""
-        return self._truth.read_view()
 
     def check_truth(self) -> None:
         """Check that services and nodes are as shown, and that no service is down without a warning."""
-        self._check_soon(properties.TRUTH, self._truth.find_untruths)
+        self._check_soon(TRUTH, self.find_untruths)
 
     def watch(self, duration_s: float) -> None:
         """Run for this time, or until nothing has changed for longer than a hang may last without a fencing."""
@@ -283,73 +268,72 @@ class OperationChecker:
                 state, since_s = new_state, sim.now
 
     def _check_soon(
-        self, checked: properties.PropertyDeclaration, find_violations: Callable[[ClusterView], Iterator[str]]
+        self, checked: PropertyDeclaration, find_violations: Callable[[ClusterView], Iterator[str]]
     ) -> None:
         for _ in range(MAX_LAG_S):
             if not (violation := next(find_violations(self.read_view()), "")):
                 return
             self.sim.run(1.0)
-        self.sim.checker.fail(checked, violation)
+        self.fail(checked, violation)
 
     # ------------------------------------------------------------------------------------------------ availability
 
     def check_availability(self) -> None:
         """Check that each service runs if it could, at the latest after the commands that its warnings name."""
-        sim, remedies_left = self.sim, MAX_REMEDIES
-        self._followed.clear()
-        end_s = sim.now + self.limit_s
+        sim, remedies_left, end_s = self.sim, MAX_REMEDIES, self.sim.now + self.limit_s
+        followed = Counter[object]()
         while True:
             self._await_idle(end_s)
             self.check_truth()
-            self._check_soon(properties.DEPENDENTS_FOLLOW, self._dependencies.find_survivors)
+            self._check_soon(DEPENDENTS_FOLLOW, self._dependencies.find_survivors)
             view = self.read_view()
-            if not (down := [sid for sid in view.services if self.is_needlessly_down(view, sid)]):
+            if not (sid := next(filter(partial(self.is_needlessly_down, view), view.services), "")):
                 return
-            conditions = [it for it in list_warnings(view, down[0]) if self._is_excuse(view, down[0], it.code)]
+            warnings = list_warnings(view, sid)
+            excuses = [it for it in warnings if self._is_excuse(view, sid, it.code)]
             if not remedies_left:
                 break
-            if any(map(self._follow_warning, conditions)) or self._fix_cause(view, down[0], conditions):
+            if any(self._follow_warning(it, followed) for it in excuses) or self._fix_cause(view, sid, excuses):
                 self.disturbances.begin(SETTLING_S)
-                end_s, remedies_left = sim.now + self.limit_s, remedies_left - 1
-            elif timeout_s := self._find_stop_delay_s(view, down[0]) or self._find_monitor_delay_s(view, down[0]):
-                sim.run(timeout_s)
-                end_s, remedies_left = sim.now + self.limit_s, remedies_left - 1
-            elif sim.now >= end_s:
+            elif delay_s := self._find_delay_s(view, sid, warnings):
+                sim.run(delay_s)
+            elif sim.now < end_s:
+                continue
+            else:
                 break
-        service, codes = view.services[down[0]], ", ".join(it.code for it in list_warnings(view, down[0]))
-        text = f"{down[0]} could run, but is {service.state} on {service.node}, with the warnings [{codes}]"
-        self.sim.checker.fail(properties.AVAILABILITY, text)
+            end_s, remedies_left = sim.now + self.limit_s, remedies_left - 1
+        service, codes = view.services[sid], ", ".join(it.code for it in warnings)
+        self.fail(
+            AVAILABILITY, f"{sid} could run, but is {service.state} on {service.node}, with the warnings [{codes}]"
+        )
 
-    def _find_stop_delay_s(self, view: ClusterView, sid: str) -> float:
-        """Return how long the rules let the service's stop wait for a dependent that a fault keeps from stopping."""
+    def _find_delay_s(self, view: ClusterView, sid: str, warnings: Collection[Condition]) -> float:
+        """Return for how long a fault may delay the service; 0 if none does."""
         places = [(view.services[it].node, it) for it in view.manager.dependent_stops.keys() & view.services]
-        is_held = any(not self.sim.nodes[node].can_work or self.real.cannot_end(node, it) for node, it in places)
-        if not is_held or WarningCode.WAITS_FOR_DEPENDENTS not in {it.code for it in list_warnings(view, sid)}:
-            return 0.0
-        return max(rule.timeout_s for rule in rules_of(view.snapshot).values() if isinstance(rule, StartOrder))
-
-    def _find_monitor_delay_s(self, view: ClusterView, sid: str) -> float:
-        """Return how long the next crash takes where each monitor times out. Only its crashes move such a service."""
-        is_slow = "times_out" in self.real.find_symptoms(view.services[sid].node, sid, "monitor")
+        is_held = any(not self.sim.nodes[node].can_work or self.cannot_end(node, it) for node, it in places)
+        if is_held and any(it.code is WarningCode.WAITS_FOR_DEPENDENTS for it in warnings):
+            # The rules let its stop wait for a dependent that cannot stop.
+            return max(rule.timeout_s for rule in rules_of(view.snapshot).values() if isinstance(rule, StartOrder))
+        # Where each monitor times out, only its crashes move a service, and each takes that long.
+        is_slow = "times_out" in self.find_symptoms(view.services[sid].node, sid, "monitor")
         return 3 * AGENT_TIMEOUT_S if is_slow and sid in view.manager.crash_loops else 0.0
 
     def _is_excuse(self, view: ClusterView, sid: str, code: WarningCode) -> bool:
         """Whether the cause of a warning really exists, and leaves hacore no safe way to run the service."""
-        real, name = self.real, view.services[sid].node
-        node = self.sim.nodes[name]
-        others = [other for other in self.sim.nodes.values() if other is not node]
-        is_unsearched = any(not real.is_healthy(it) or real.cannot_end(it.name, sid) for it in others)
-        is_spared = self._must_spare(view, sid)
-        is_held = real.cannot_end(name, sid)
-        hangs = "hangs" in real.find_symptoms(name, sid, *OPERATIONS)
+        name = view.services[sid].node
+        node, others = self.sim.nodes[name], self.list_others(name)
+        is_unsearched = any(not self.is_healthy(it) or self.cannot_end(it.name, sid) for it in others)
+        is_spared = self._must_spare(view, sid, others)
+        is_held = self.cannot_end(name, sid)
+        fails_to_end = is_held and "hangs" not in self.find_symptoms(name, sid, *OPERATIONS)
         # A short failback delay returns the service for ever to a node whose failure is forgotten during the start.
-        is_slow = "times_out" in real.find_symptoms(name, sid, "start")
+        is_slow = "times_out" in self.find_symptoms(name, sid, "start")
         is_forgotten = is_slow and self.sim.timing.failure_memory_s < AGENT_TIMEOUT_S
-        is_faulty = not real.is_healthy(node) or bool(HANGS_REPORT.read(view.snapshot, name))
+        is_faulty = not self.is_healthy(node) or bool(HANGS_REPORT.read(view.snapshot, name))
         return {
             WarningCode.DISARMED: True,
             WarningCode.SHUT_DOWN: True,
-            WarningCode.NODE_FENCING: not real.is_connected(node),
+            WarningCode.NODE_FENCING: not self.is_connected(node),
             WarningCode.NODE_HANGING: is_spared,
             WarningCode.NODE_DEFECTIVE: is_spared and not node.can_work,
             WarningCode.NODE_SHUTTING_DOWN: is_held or bool(node.hanging),
@@ -359,23 +343,19 @@ class OperationChecker:
             WarningCode.MAY_RUN_ELSEWHERE: is_unsearched or any(sid in it.copies for it in others),
             WarningCode.SERVICE_CONFLICT: is_unsearched,
             WarningCode.SERVICE_ERROR: True,  # its cause is checked when a master decides it
-            WarningCode.SERVICE_PROBLEM: (is_held and not hangs) or is_forgotten,
-            WarningCode.REPORT_OUTDATED: is_held and not hangs,
-            WarningCode.MOVE_FAILED: is_held and not hangs,
-            WarningCode.LAST_FAILURE: is_held and not hangs and view.services[sid].state == "migrate",
+            WarningCode.SERVICE_PROBLEM: fails_to_end or is_forgotten,
+            WarningCode.REPORT_OUTDATED: fails_to_end,
+            WarningCode.MOVE_FAILED: fails_to_end,
+            WarningCode.LAST_FAILURE: fails_to_end and view.services[sid].state == "migrate",
             WarningCode.SIDE_EFFECT: bool(node.side_effects.present) or not node.powered,
         }.get(code, False)
 
-    def _must_spare(self, view: ClusterView, sid: str) -> bool:
+    def _must_spare(self, view: ClusterView, sid: str, others: Collection[Node]) -> bool:
         """Whether a fencing of the service's node could cost the quorum, or may not help."""
-        record, nodes = view.manager.services.get(sid), self.sim.nodes
-        others = [node for name, node in nodes.items() if name != view.services[sid].node]
-        leaving = {
-            *view.manager.maintenance,
-            *(name for name in nodes if lrm_of(view.snapshot, name).mode == "restart"),
-        }
-        voters = [it for it in others if self.real.is_healthy(it) and it.name not in leaving]
-        costs_quorum = self.sim.needs_majority and 2 * len(voters) <= len(nodes)
+        record = view.manager.services.get(sid)
+        staying = [it for it in others if it.name not in view.manager.maintenance and self.is_healthy(it)]
+        voters = [it for it in staying if lrm_of(view.snapshot, it.name).mode != "restart"]
+        costs_quorum = self.sim.needs_majority and 2 * len(voters) <= len(self.sim.nodes)
         is_shared = any(it.name in self._hung_nodes or it.failing_requests for it in others)
         may_not_help = record is None or record.recovered or record.state in {"new", "migrate"}
         return costs_quorum or is_shared or may_not_help
@@ -386,22 +366,17 @@ class OperationChecker:
             before = state_fingerprint(self.sim)
             self.sim.run(self.sim.timing.monitor_s)
             view = self.read_view()
-            if state_fingerprint(self.sim) == before and not any(self._find_open_violations(view)):
+            violations = chain(self.find_untruths(view), self._dependencies.find_survivors(view))
+            if state_fingerprint(self.sim) == before and not any(violations):
                 return
-
-    def _find_open_violations(self, view: ClusterView) -> Iterator[str]:
-        yield from self._truth.find_untruths(view)
-        yield from self._dependencies.find_survivors(view)
 
     def is_needlessly_down(self, view: ClusterView, sid: str) -> bool:
         """Whether the service should run and could run somewhere, but a part of it does not."""
-        if view.services[sid].requested != "started" or self.real.is_up(sid):
+        if view.services[sid].requested != "started" or self.is_up(sid):
             return False
         for earlier in WrittenRules(view.snapshot).list_prerequisites(sid):
-            if not self.operator.is_running(earlier):
-                return False
             # A start order needs evidence that the earlier service runs, which only its monitor can give.
-            if self.real.find_symptoms(view.services[earlier].node, earlier, "monitor"):
+            if not self.is_running(earlier) or self.find_symptoms(view.services[earlier].node, earlier, "monitor"):
                 return False
         return not _is_in_conflict(view, sid) and any(self._could_run(view, sid, it) for it in self.sim.nodes.values())
 
@@ -411,19 +386,19 @@ class OperationChecker:
         companions = rules.find_companions(sid)
         replicas = (replica for it in companions for replica in view.manager.replicas.get(it, ()))
         has_data = self._can_bring_data(view, sid, name) and all(self._has_replica(view, name, it) for it in replicas)
-        is_allowed = rules.allows(sid, name) and name not in view.manager.maintenance
-        passes_checks = all(self.real.passes(name, check) for check in rules.select(NodeCheck, companions))
+        is_allowed = not any(rules.find_broken(sid, name)) and name not in view.manager.maintenance
+        passes_checks = all(self.passes(name, check) for check in rules.select(NodeCheck, companions))
         occupants = node.running | {it for it, record in view.manager.services.items() if _holds_place(record, name)}
         wanted = {it for it in companions & view.resources.keys() if view.resources[it].state == "started"}
         claimants = occupants | _find_claimants(view, sid)
         has_place = occupants.isdisjoint(rules.find_rivals(sid)) and _has_room(view, name, claimants - wanted, wanted)
-        can_run = all(self.real.can_run(name, it) for it in wanted)
-        return self.real.is_healthy(node) and has_data and can_run and is_allowed and passes_checks and has_place
+        can_run = all(self.can_run(name, it) for it in wanted)
+        return self.is_healthy(node) and has_data and can_run and is_allowed and passes_checks and has_place
 
     def _can_bring_data(self, view: ClusterView, sid: str, node: str) -> bool:
         """Whether the service needs no local data that a fault keeps on another node, which is healthy."""
         services, home = self.sim.services, self.sim.nodes[view.services[sid].node]
-        is_held = sid in services.with_local_data & services.stuck and self.real.is_healthy(home)
+        is_held = sid in services.with_local_data & services.stuck and self.is_healthy(home)
         return node == home.name or not is_held
 
     def _has_replica(self, view: ClusterView, node: str, name: str) -> bool:
@@ -432,13 +407,14 @@ class OperationChecker:
         mirror = self.sim.replicas.mirrors.get(name)
         return is_recorded and (mirror is None or mirror.replicas[node].is_up_to_date)
 
-    def _follow_warning(self, condition: Condition) -> bool:
+    def _follow_warning(self, condition: Condition, followed: Counter[object]) -> bool:
         """Do as the warning advises, and return whether it names a command that changes something."""
-        self._followed[condition.code, condition.subject] += 1
-        if self._followed[condition.code, condition.subject] > MAX_REPEATS:
+        key = condition.code, condition.subject
+        followed[key] += 1
+        if followed[key] > MAX_REPEATS:
             return False
         commands = re.findall(r"`hacore ([^`]*)`", condition.text)
-        return any([self._run_command(*command.split()) for command in commands])  # noqa: C419 - run all of them
+        return any([self._type_command(*command.split()) for command in commands])  # noqa: C419 - run all of them
 
     def _fix_cause(self, view: ClusterView, sid: str, conditions: Collection[Condition]) -> bool:
         """End the fault that a warning has named without a command, as when a fencing would cost the quorum."""
@@ -451,40 +427,38 @@ class OperationChecker:
     def _repair_node(self, node: Node) -> bool:
         """End the faults of the node's disks and daemons, and return whether it had any."""
         has_fault = bool(node.hanging or node.failing_requests) or node.has_hanging_mount or not node.can_start_lrm
-        node.has_hanging_mount, node.can_start_lrm = False, True
-        node.hanging.clear()
-        node.failing_requests.clear()
+        node.repair()
         self.sim.enable_daemon(node.name, "lrm")
         return has_fault
 
-    def _run_command(self, *words: str) -> bool:
-        sim, operator = self.sim, self.operator
+    def _type_command(self, *words: str) -> bool:
+        sim = self.sim
         match words:
             case "cluster", "resume":
-                operator.give_command("arm-ha")
+                self.give_command("arm-ha")
             case "cluster", "shutdown", "--cancel":
-                operator.give_command("resume-cluster")
+                self.give_command("resume-cluster")
             case "node", "fence", node:
                 if node in self._fenced_by_hand:  # a reset does not repair a disk, so the operator replaces it
                     sim.nodes[node].hanging.discard(STATE_DISK)
                 self._fenced_by_hand.add(node)
-                operator.give_command(f"fence {node}")
+                self.give_command(f"fence {node}")
             case "node", "fence", node, "--already-off":
                 sim.power_off(node, "an operator makes sure that it is off")
                 self._await_loss()
-                operator.confirm_off(node)
+                self.confirm_off(node)
             case "stop", sid:
                 self._repair_service(sid)  # the warning asks to fix the cause first
-                if operator.resources[sid].state == "disabled":  # only a change of the request leads to another stop
-                    operator.request(sid, "stopped")
+                if self.resources[sid].state == "disabled":  # only a change of the request leads to another stop
+                    self.request(sid, "stopped")
                     sim.run(sim.timing.failover_with_master_s)
-                operator.request(sid, "disabled")
+                self.request(sid, "disabled")
                 sim.run(sim.timing.failover_with_master_s)
-                operator.request(sid, "started")
+                self.request(sid, "started")
             case "node", "dismiss", *names:
                 for sid in [sid for sid, container in sim.services.leaking.items() if container in names]:
                     sim.end_leak(sid)  # only then is it true that the container belongs to no service
-                operator.dismiss(*names)
+                self.dismiss(*names)
             case "remove", sid, "--leave-running":
                 self._add_elsewhere(sid)
             case _:
@@ -509,24 +483,24 @@ class OperationChecker:
 
     def _add_elsewhere(self, sid: str) -> None:
         """Switch the service's node off, remove the service, and add it on a node that could run it."""
-        resource, view = self.operator.resources[sid], self.read_view()
+        resource, view = self.resources[sid], self.read_view()
         self.sim.power_off(resource.node, "an operator makes sure that it is off")
-        self.operator.configure(sid, None)
+        self.configure(sid, None)
         self._await_loss()
         candidates = (name for name, node in self.sim.nodes.items() if self._could_run(view, sid, node))
         resource.node = next(candidates, resource.node)  # the node that was switched off may have been the only one
-        self.operator.configure(sid, resource)
+        self.configure(sid, resource)
 
     # -------------------------------------------------------------------------------------------------------- calm
 
     def on_answer(self, process: SimProcess, request: Request[Any], answer: Any) -> None:
         """Follow the decisions of masters, and the operations of workers."""
         if type(request) is Read:
-            self._truth.sample_if_due()
+            self.sample_if_due()
         elif type(request) is Start:
-            self._truth.record_arrival(process.node.name, request.sid)
+            self._lost_at_boot.discard((process.node.name, request.sid))
         elif type(request) is Migrate:
-            self._truth.record_arrival(request.target, request.sid)
+            self._lost_at_boot.discard((request.target, request.sid))
         elif type(request) is CollectOutcomes and any(outcome.code == HANG_NOTICE for outcome in answer):
             self._hung_nodes.add(process.node.name)
         if isinstance(request, Probe | Start | Stop) and request.sid.startswith("group:"):
@@ -541,25 +515,21 @@ class OperationChecker:
 
     def _follow_worker(self, worker: SimProcess, request: Probe | Start | Stop) -> None:
         """Check that a worker stops no member of a group that works."""
-        key, calls = (worker.node, request.sid), self.sim.services.driver_calls
+        node, sid, calls = worker.node.name, request.sid, self.sim.services.driver_calls
+        stops = {part: calls["stop", node, sid, part] for part in GROUP_PARTS}
         if isinstance(request, Probe):
-            self._forbidden[key] = {call: calls[call] for call in self._list_forbidden_calls(worker)}
-        for call, count in self._forbidden.get(key, {}).items():
-            if calls[call] != count:
-                verb, node, sid, part = call
-                self.sim.checker.fail(properties.CALM, f"{node} has no reason to {verb} {part} of {sid}")
+            self._forbidden_stops[node, sid] = stops if self._is_group_working(worker) else {}
+        for part, count in self._forbidden_stops.get((node, sid), {}).items():
+            if stops[part] != count:
+                self.fail(CALM, f"{node} has no reason to stop {part} of {sid}")
 
-    def _list_forbidden_calls(self, worker: SimProcess) -> Iterator[tuple[str, str, str, str]]:
-        job: Job = worker.machine.job
-        services, node, sid = self.sim.services, worker.node.name, job.sid
-        is_silent = bool(self.real.find_symptoms(node, sid, "monitor") - {"fails"})  # that counts as a failure
-        if job.state != "watch" or job.restart or sid in services.hidden or is_silent:
-            return
-        checks = worker.root.supervision.health.report(sid)
-        passing = [part for part in (*GROUP_PARTS, WHOLE) if checks.get(part, Health("")).state != "unhealthy"]
-        working = [part for part in services.running_parts(node, sid) if part in passing]
-        if WHOLE in passing and len(working) == len(GROUP_PARTS):
-            yield from (("stop", node, sid, part) for part in working)
+    def _is_group_working(self, worker: SimProcess) -> bool:
+        job, node = worker.machine.job, worker.node.name
+        is_silent = self.find_symptoms(node, job.sid, "monitor") - {"fails"}  # that counts as a failure
+        if job.state != "watch" or job.restart or job.sid in self.sim.services.hidden or is_silent:
+            return False
+        checks = worker.root.supervision.health.report(job.sid).values()
+        return not self.list_missing_parts(node, job.sid) and all(check.state != "unhealthy" for check in checks)
 
     def _check_decision(self, decision: MasterTransaction) -> None:
         """Check that each running service that is stopped or moved has a reason, and that the history names it."""
@@ -569,25 +539,26 @@ class OperationChecker:
             if old[sid]["state"] != new[sid]["state"]:
                 self._follow_stop(decision, sid, old[sid]["state"], new[sid]["state"])
         for sid, record in old.items():
-            if not (record.get("running") and sid in new and new[sid]["state"] in DISTURBED_STATES):
-                continue
-            change = f"{sid} ran on {record['node']}, and is in state {new[sid]['state']}"
-            status = status_of(with_documents(decision.seen, {STATUS: decision.status}))
-            reasons = list(_find_reasons(decision.seen, status, sid))
-            if new[sid]["state"] == "request_stop":
-                reasons += self._dependencies.explain_stop(decision.seen, sid)
-            if not reasons:
-                self.sim.checker.fail(properties.CALM, f"{change} without a reason")
-            if new[sid]["state"] != "request_stop" and "an operator" not in reasons:
-                is_drain = new[sid]["state"] == "relocate" and record["node"] in status.maintenance
-                fails = self.real.find_symptoms(record["node"], sid, "stop")
-                self.disturbances.record_move(sid, is_failing_drain=is_drain and bool(fails))
-            entries = decision.describe(Entry(0, status.master, ""), {}, DocumentFilter())
-            history = "; ".join(describe_entry(ClusterHistory(), entry) for entry in entries if sid in entry.services)
-            if not any(reason in history for reason in reasons):
-                self.sim.checker.fail(
-                    properties.CALM, f"{change} for one of {reasons}, but the history has '{history}'"
-                )
+            if record.get("running") and sid in new and new[sid]["state"] in DISTURBED_STATES:
+                self._check_disturbance(decision, sid, record["node"], new[sid]["state"])
+
+    def _check_disturbance(self, decision: MasterTransaction, sid: str, node: str, state: str) -> None:
+        change = f"{sid} ran on {node}, and is in state {state}"
+        status = status_of(with_documents(decision.seen, {STATUS: decision.status}))
+        reasons = list(_find_reasons(decision.seen, status, sid))
+        if state == "request_stop":
+            reasons += self._dependencies.explain_stop(decision.seen, sid)
+        if not reasons:
+            self.fail(CALM, f"{change} without a reason")
+        if state != "request_stop" and "an operator" not in reasons:
+            is_drain = state == "relocate" and node in status.maintenance
+            self.disturbances.record_move(
+                sid, is_failing_drain=is_drain and bool(self.find_symptoms(node, sid, "stop"))
+            )
+        entries = decision.describe(Entry(0, status.master, ""), {}, DocumentFilter())
+        history = "; ".join(describe_entry(ClusterHistory(), entry) for entry in entries if sid in entry.services)
+        if not any(reason in history for reason in reasons):
+            self.fail(CALM, f"{change} for one of {reasons}, but the history has '{history}'")
 
     def _follow_stop(self, decision: MasterTransaction, sid: str, old_state: str, new_state: str) -> None:
         """Check that hacore gives up on no stop that it has chosen itself, without any operator's request."""
@@ -599,14 +570,14 @@ class OperationChecker:
         elif new_state == "request_stop":
             self._own_stops.add(sid)
         elif new_state == "error" and sid in self._own_stops:
-            self.sim.checker.fail(properties.AVAILABILITY, f"{sid} is in error after a stop that hacore has chosen")
+            self.fail(AVAILABILITY, f"{sid} is in error after a stop that hacore has chosen")
 
     def on_daemon_started(self, process: SimProcess) -> None:
         if process.kind == "lrm":
             self._dependencies.excuse_starts(process.node)
 
     def on_node_off(self, node: Node, reason: str) -> None:
-        self._truth.record_power_loss(node)
+        self._lost_at_boot |= {(node.name, sid) for sid in node.running}
         if reason in {"watchdog", "fencing device"}:
             self.disturbances.record_reset(node, is_by_device=reason != "watchdog")
 
@@ -641,8 +612,9 @@ def _is_in_conflict(view: ClusterView, sid: str) -> bool:
 
 def _find_reasons(before: Snapshot, status: Status, sid: str) -> Iterator[str]:
     """Yield each command, fault or rule that justifies the stop or move in ``status``, in the words of the history."""
-    old, new, rules = status_of(before).services[sid], status.services[sid], WrittenRules(before)
-    lrm, resources = lrm_of(before, old.node), resources_of(before)
+    previous, resources, rules = status_of(before), resources_of(before), WrittenRules(before)
+    old, new = previous.services[sid], status.services[sid]
+    source, target, lrm, companions = old.node, new.target, lrm_of(before, old.node), rules.find_companions(sid)
     commands = {tuple(command.text.split()[:2]) for command in commands_of(before).queue}
     if new.state == "request_stop":
         if ("stop", sid) in commands or resources[sid].state != "started":
@@ -650,29 +622,23 @@ def _find_reasons(before: Snapshot, status: Status, sid: str) -> Iterator[str]:
         if status.shutdown:
             yield "the cluster was shut down"
         return
-    if new.target in status.maintenance:
+    if target in status.maintenance:
         return  # it would have to leave again
-    if not commands.isdisjoint(product(("migrate", "relocate"), rules.find_companions(sid))):
+    if not commands.isdisjoint(product(("migrate", "relocate"), companions)):
         yield "an operator"
-    if old.node in {*status_of(before).maintenance, *status.maintenance} or lrm.mode in {"maintenance", "shutdown"}:
-        yield f"{old.node} was drained"
+    if source in {*previous.maintenance, *status.maintenance} or lrm.mode in {"maintenance", "shutdown"}:
+        yield f"{source} was drained"
     if lrm.results.get(old.request_id) in {"failed", "wrong_node"}:
-        yield f"failed on {old.node}"
-    yield from (f"the check {name}" for name in read_checks(before).find_failed(sid, old.node))
-    yield from (f"(rule {id_})" for id_ in rules.find_broken(sid, old.node, status_of(before), status))
+        yield f"failed on {source}"
+    yield from (f"the check {name}" for name in read_checks(before).find_failed(sid, source))
+    rule_ids = list(rules.find_broken(sid, source, previous, status))
     can_resume = all(it in resources and resources[it].state == "started" for it in rules.list_prerequisites(sid))
-    if can_resume and sid not in PREREQUISITES_REPORT.read(before, new.target):
-        yield from _find_optional_reasons(before, sid, new.target)
+    if can_resume and sid not in PREREQUISITES_REPORT.read(before, target):  # only then may it seek a better place
+        if settings_of(before).rebalance and resources[sid].rebalance:
+            yield "evened out the load"
+        if any(it in companions and record.maintenance_node == target for it, record in previous.services.items()):
+            yield f"{target} was resumed after a drain"
         if resources[sid].failback:
-            yield from (f"(rule {id_})" for id_ in rules.find_separating(sid, old.node, status_of(before), status))
-
-
-def _find_optional_reasons(before: Snapshot, sid: str, target: str) -> Iterator[str]:
-    """Yield why the service is better placed on the target, although it could stay."""
-    rules, records, resource = WrittenRules(before), status_of(before).services, resources_of(before)[sid]
-    if settings_of(before).rebalance and resource.rebalance:
-        yield "evened out the load"
-    if any(records[it].maintenance_node == target for it in rules.find_companions(sid) & records.keys()):
-        yield f"{target} was resumed after a drain"
-    if resource.failback:
-        yield from (f"(rule {id_})" for id_ in rules.find_preferring(sid, records[sid].node, target))
+            rule_ids += rules.find_preferring(sid, source, target)
+            rule_ids += rules.find_separating(sid, source, previous, status)
+    yield from (f"(rule {id_})" for id_ in rule_ids)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from hacore.core.protocol.properties import PropertyDeclaration
 from hacore_lab.sim.cluster_state import list_parts, name_part
 from hacore_lab.sim.node_state import Node
 from hacore_lab.sim.operators import Operator
@@ -9,11 +10,16 @@ from hacore_lab.sim.part_faults import Operation, Symptom
 from hacore_lab.sim.simulator import Simulator
 
 
-class RealState:
-    """Answers questions about the simulated machines and their faults."""
+class RealState(Operator):
+    """An operator who also sees the simulated machines and their faults."""
 
-    def __init__(self, sim: Simulator) -> None:
-        self.sim, self.operator = sim, Operator(sim)
+    sim: Simulator
+
+    def fail(self, broken: PropertyDeclaration, text: str) -> None:
+        self.sim.checker.fail(broken, text)
+
+    def list_others(self, name: str) -> list[Node]:
+        return [node for node in self.sim.nodes.values() if node.name != name]
 
     # -------------------------------------------------------------------------------------------------------- nodes
 
@@ -35,7 +41,7 @@ class RealState:
 
     def is_up(self, sid: str) -> bool:
         """Whether all parts of the service run."""
-        return any(not self.list_missing_parts(node, sid) for node in self.operator.find_nodes(sid))
+        return any(not self.list_missing_parts(node, sid) for node in self.find_nodes(sid))
 
     def find_symptoms(self, node: str, sid: str, *operations: Operation) -> set[Symptom]:
         """Return how these operations go wrong on the node, for any part of the service."""
@@ -59,9 +65,9 @@ class RealState:
 
     def runs_undisturbed(self, sid: str) -> bool:
         """Whether the service runs on a healthy node, and nothing keeps its monitor from confirming that."""
-        if not self.operator.is_running(sid):
+        if not self.is_running(sid):
             return False
-        services, [name] = self.sim.services, self.operator.find_nodes(sid)
+        services, [name] = self.sim.services, self.find_nodes(sid)
         node = self.sim.nodes[name]
         is_busy = services.is_locked(sid) or (name, sid) in services.upgrades or (name, sid) in services.stopped_timers
         is_obscured = sid in services.hidden | services.unresponsive | services.hanging | node.hanging

@@ -16,12 +16,11 @@ from hacore.admin.explain.state_metrics import list_state_samples
 from hacore.admin.explain.why import Answer, explain
 from hacore.core.documents.node_reports import HANGS_REPORT
 from hacore.core.documents.schema import NOT_RUNNING_STATES
-from hacore.core.protocol import properties
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, heartbeat_key
+from hacore.core.protocol.properties import TRUTH
 from hacore.core.protocol.requests import STATE_DISK
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore_lab.sim.faults.real_state import RealState
-from hacore_lab.sim.node_state import Node
 from hacore_lab.sim.simulated_host import describe_service
 from hacore_lab.sim.simulator import Simulator
 from hacore_lab.sim.skip_idle import state_fingerprint
@@ -79,33 +78,27 @@ def _is_shown_as_unknown(view: ClusterView, sid: str) -> bool:
     return service.observed == "unknown" and has_metric and has_warning
 
 
-class TruthChecker:
+class TruthChecker(RealState):
     """Finds wrong statements, and raises ViolationError for one that lasts too long."""
 
+    _next_sample_s, _master_revision = 0.0, 0
+    _sampled_state: object = None
+
     def __init__(self, sim: Simulator) -> None:
-        self.sim, self.real = sim, RealState(sim)
-        self._next_sample_s = 0.0
-        self._master_revision = 0
-        self._sampled_state: object = None
-        self._wrong_since_s: dict[tuple[Untruth, object], float] = {}
+        super().__init__(sim)
+        self._wrong_since_s: dict[object, float] = {}
         self._lost_at_boot: set[tuple[str, str]] = set()
         """Nodes, each with a service that ended with the node's power, and has not been there since."""
 
     def read_view(self) -> ClusterView:
         """Return what a command would show on a machine that reaches the store."""
-        node = self.sim.nodes.get(self.real.operator.find_master())
+        node = self.sim.nodes.get(self.find_master())
         crm = node.daemons.get("crm") if node else None
         has_master = crm is not None and crm.machine.public_state == "master" and self.sim.can_reach_store(crm.node)
-        snapshot, votes = self.sim.store.read(("",)), self.sim.count_votes()
+        snapshot, votes = self.sim.store.read(), self.sim.count_votes()
         return ClusterView(snapshot, self.sim.now, has_master=has_master, describe=describe_service, votes=votes)
 
     # ----------------------------------------------------------------------------------------- while faults happen
-
-    def record_power_loss(self, node: Node) -> None:
-        self._lost_at_boot |= {(node.name, sid) for sid in node.running}
-
-    def record_arrival(self, node: str, sid: str) -> None:
-        self._lost_at_boot.discard((node, sid))
 
     def sample_if_due(self) -> None:
         """Check that no statement has been wrong for longer than the bound, while nothing has changed its subject."""
@@ -126,7 +119,7 @@ class TruthChecker:
             key = untruth, self._mark_progress(view, untruth.subject)
             since_s = self._wrong_since_s[key] = earlier_s.get(key, now_s)
             if now_s - since_s >= untruth.patience * bound_s:
-                self.sim.checker.fail(properties.TRUTH, f"{untruth.text}, for {now_s - since_s:.0f} s")
+                self.fail(TRUTH, f"{untruth.text}, for {now_s - since_s:.0f} s")
 
     def _mark_progress(self, view: ClusterView, subject: str) -> object:
         """Return a value that changes whenever a statement may have been right between two samples."""
@@ -134,7 +127,7 @@ class TruthChecker:
             return self.sim.store[heartbeat_key(subject)].revision
         node = self.sim.nodes.get(service.node)
         disturbances = node and (node.boot_number, node.failed_call_s, len(node.kills_s))
-        return service.request_id, self.real.count_calls("start", subject), disturbances
+        return service.request_id, self.count_calls("start", subject), disturbances
 
     # --------------------------------------------------------------------------------------------------- statements
 
@@ -146,7 +139,7 @@ class TruthChecker:
         for sid in view.services:
             answer = explain(view, ClusterHistory(), sid)
             if not self._is_true_answer(sid, answer):
-                yield f"`why` answers '{answer.text}', but {sid} runs on {self.real.operator.find_nodes(sid)}"
+                yield f"`why` answers '{answer.text}', but {sid} runs on {self.find_nodes(sid)}"
         for metric, labels, value in list_state_samples(view):
             if not self._is_true_sample(metric, labels, value):
                 yield f"the metric {metric}{labels} is {value:g}"
@@ -154,61 +147,59 @@ class TruthChecker:
     def _find_wrong_states(self, view: ClusterView) -> Iterator[Untruth]:
         for name, node in self.sim.nodes.items():
             state = view.get_node_state(name)
-            if view.is_online(name) and not self.real.is_connected(node):
+            if view.is_online(name) and not self.is_connected(node):
                 yield Untruth(name, f"{name} is shown as {state}, but is off or cut off")
-            if state in OFFLINE_STATES and self.real.is_healthy(node):
+            if state in OFFLINE_STATES and self.is_healthy(node):
                 yield Untruth(name, f"{name} is shown as {state}, but works")
         for sid, service in view.services.items():
-            nodes = self.real.operator.find_nodes(sid)
+            nodes = self.find_nodes(sid)
             if service.running:
                 yield from self._check_running(view, sid)
-            elif service.state == "started" and self.real.runs_undisturbed(sid):
+            elif service.state == "started" and self.runs_undisturbed(sid):
                 yield Untruth(sid, f"{sid} runs on {service.node}, and can be monitored, but is not shown as running")
             if service.state in NOT_RUNNING_STATES and nodes and not _is_shown_as_unknown(view, sid):
                 yield Untruth(sid, f"{sid} is shown as {service.state}, but runs on {nodes}", patience=2)
-            if service.requested == "started" and not self.real.is_up(sid) and not list_warnings(view, sid):
+            if service.requested == "started" and not self.is_up(sid) and not list_warnings(view, sid):
                 text = f"{sid} is down without a warning; it is shown as {service.state} on {service.node}"
                 yield Untruth(sid, text, patience=3)  # a failure needs the timeouts of a start and of its cleanup
 
     def _check_running(self, view: ClusterView, sid: str) -> Iterator[Untruth]:
         service = view.services[sid]
-        running = self.sim.services.running_parts(service.node, sid)
-        if not view.is_online(service.node):
-            yield Untruth(sid, f"{sid} is shown as running on {service.node}, which is not online", patience=0)
-        elif not running and self._has_registered_since(service.node, sid):
-            yield Untruth(sid, f"{sid} is shown as running on {service.node}, which has booted since", patience=0)
-        elif missing := self.real.list_missing_parts(service.node, sid):
-            yield Untruth(sid, f"{sid} is shown as running on {service.node}, but {missing} does not run there")
+        name = service.node
+        has_registered = (
+            name in self.sim.clones.registering and self.sim.nodes[name].daemons
+        )  # its boot is in the store
+        running = self.sim.services.running_parts(name, sid)
+        if not view.is_online(name):
+            yield Untruth(sid, f"{sid} is shown as running on {name}, which is not online", patience=0)
+        elif not running and has_registered and (name, sid) in self._lost_at_boot:
+            yield Untruth(sid, f"{sid} is shown as running on {name}, which has booted since", patience=0)
+        elif missing := self.list_missing_parts(name, sid):
+            yield Untruth(sid, f"{sid} is shown as running on {name}, but {missing} does not run there")
         for member in service.members:
             if member.state in ({"stopped", "waiting"} if member.id in running else {"running"}):
                 yield Untruth(sid, f"{member.id} of {sid} is shown as {member.state}, but these members run: {running}")
             if member.id not in running and not list_warnings(view, sid):
                 yield Untruth(sid, f"{member.id} of {sid} is down without a warning", patience=3)
 
-    def _has_registered_since(self, name: str, sid: str) -> bool:
-        """Whether the store shows a boot of the node that has ended the service."""
-        has_registered = name in self.sim.clones.registering and bool(self.sim.nodes[name].daemons)
-        return has_registered and (name, sid) in self._lost_at_boot
-
     def _is_true_answer(self, sid: str, answer: Answer) -> bool:
         """Whether an answer of ``why`` gives a reason, or else the place of a service that is as requested."""
-        nodes, resource = self.real.operator.find_nodes(sid), self.real.operator.resources.get(sid)
+        nodes, resource = self.find_nodes(sid), self.resources.get(sid)
         if answer.obstacles or resource is None or resource.state == "ignored":
             return True
         opening = answer.text.partition(". ")[0]
         return re.findall(r" on ([\w-]+)", opening) == nodes and bool(nodes) == (resource.state == "started")
 
     def _is_true_sample(self, metric: str, labels: Sequence[str], value: float) -> bool:
-        find_nodes = self.real.operator.find_nodes
         match metric, *labels:
             case "hacore_node_state", node, ("online" | "draining" | "drained" | "faulty" | "stopping"):
-                return self.real.is_connected(self.sim.nodes[node])
+                return self.is_connected(self.sim.nodes[node])
             case "hacore_node_check_passing", node, check:
-                return not value or self.real.passes(node, check)
+                return not value or self.passes(node, check)
             case "hacore_service_state", sid, node, "running":
-                return find_nodes(sid) in ([], [node])
+                return self.find_nodes(sid) in ([], [node])
             case "hacore_service_running", sid:
-                return not value or bool(find_nodes(sid))
+                return not value or bool(self.find_nodes(sid))
             case "hacore_service_health", sid, "healthy":
-                return bool(find_nodes(sid))
+                return bool(self.find_nodes(sid))
         return True

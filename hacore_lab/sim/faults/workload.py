@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from itertools import product
-from random import Random
 from typing import Any
 
 from msgspec.structs import replace
@@ -82,10 +81,12 @@ REMOVAL_RETRY_S = 3.0
 class Workload(FaultActions):
     """Adds the kinds that change the configuration. Their changes last until :meth:`end_lasting_faults`."""
 
-    def __init__(self, sim: Simulator, rng: Random) -> None:
-        super().__init__(sim, rng)
-        self.active_kinds: Sequence[str] = ()
-        self.phase_end_s = 0.0
+    active_kinds: Sequence[str] = ()
+    phase_end_s = 0.0
+    _is_configured = False
+
+    def __init__(self, sim: Simulator) -> None:
+        super().__init__(sim)
         self.features: dict[str, Callable[[], str]] = {
             "exclusive": self._assign_device,
             "prefer": partial(self._set_rule, self._draw_preference),
@@ -99,8 +100,8 @@ class Workload(FaultActions):
             "health": lambda: self._change_service(self._pick_sid(), health=QUICK_CHECK),
             "memory": self._declare_sizes,
             "balance": self._enable_rebalancing,
-            "service_setting": self._set_service_setting,
-            "cluster_setting": self._set_cluster_setting,
+            "service_setting": lambda: self._change_service(self._pick_sid(), **self._draw_setting(SERVICE_SETTINGS)),
+            "cluster_setting": lambda: self._change_cluster(**self._draw_setting(CLUSTER_SETTINGS)),
             "group": self._crash_member,
         }
         """The kinds that a cluster file can hold. A fault phase begins with those that it has drawn."""
@@ -112,7 +113,7 @@ class Workload(FaultActions):
             "timing": self._change_timing,
             "member": self._change_members,
         }
-        self._first_timing, self._is_configured = sim.timing, False
+        self._first_timing = sim.timing
 
     def end_lasting_faults(self) -> None:
         """Also undo the changes that could keep a service from running on each node. A new timing stays."""
@@ -122,14 +123,14 @@ class Workload(FaultActions):
         sim, self._is_configured = self.sim, False
         sim.write(MEMBERS, list(sim.nodes))
         sim.write(STATIC_STATS, {})
-        sim.write(RULES, {id_: rule for id_, rule in (sim.store[RULES].value or {}).items() if id_ not in RULE_IDS})
+        sim.write(RULES, {id_: rule for id_, rule in sim.store.get(RULES).items() if id_ not in RULE_IDS})
         for sid, resource in self.operator.resources.items():
             config = {"device": sid} if sid in DISK_SIDS else resource.config
             self.operator.configure(sid, replace(resource, shared_storage=True, config=config))
 
     def reset_settings(self, **settings: JSON) -> None:
         """Replace the cluster's settings, except its timing and the required ones."""
-        if timing := (self.sim.store[SETTINGS].value or {}).get("timing"):
+        if timing := self.sim.store.get(SETTINGS).get("timing"):
             settings["timing"] = timing
         self.sim.write(SETTINGS, settings | self.sim.required_settings)
 
@@ -139,7 +140,7 @@ class Workload(FaultActions):
 
     def _try_to_write(self, key: str, value: JSON) -> bool:
         """Write a document unless a command would refuse that, and return whether it was written."""
-        before = self.sim.store.read(("",))
+        before = self.sim.store.read()
         try:
             check_change(before, with_documents(before, {key: value}), describe_service)
         except RefusedError:
@@ -161,7 +162,7 @@ class Workload(FaultActions):
             return ""
         id_, rule = self.rng.choice(RULE_IDS), draw(self.rng.sample(sids, 2))
         rule.disable = self.rng.randrange(10) == 0
-        rules = {**rules_of(self.sim.store.read((RULES,))), id_: rule}
+        rules = {**rules_of(self.sim.store.read()), id_: rule}
         if compile_rules(rules, self.operator.members).infeasible:
             return ""
         self._write(RULES, dump(rules))
@@ -172,8 +173,8 @@ class Workload(FaultActions):
         """Let two services need a node check. The checks of all such rules fail on one node, for good."""
         rule = self._set_rule(lambda sids: NodeCheck(sids, CheckOfNode("true", interval_s=2, timeout_s=1)))
         failing = self._pick_node()
-        for name, id_ in product(self.sim.nodes, RULE_IDS):
-            self.sim.services.check_outcomes[name, id_] = "failed" if name == failing else "passed"
+        for name, id_ in product(self.nodes, RULE_IDS):
+            self.services.check_outcomes[name, id_] = "failed" if name == failing else "passed"
         return f"checks fail on {failing}; {rule}"
 
     def _draw_some(self, names: Sequence[str]) -> list[str]:
@@ -195,7 +196,7 @@ class Workload(FaultActions):
         """Return one of the declared settings with a value. Raises KeyError if no values are known for it."""
         name, field = self.rng.choice(list(declared.items()))
         if name == "if_isolated":  # otherwise the declaration could be wrong
-            self.sim.services.undetectable.clear()
+            self.services.undetectable.clear()
         if name == "shared_storage" and name in self.active_kinds:
             return {name: True}
         values = (False, True) if field.type is bool else list(field.setting.choices) or SETTING_VALUES[name]
@@ -212,15 +213,9 @@ class Workload(FaultActions):
         self._write(SETTINGS, self.sim.store[SETTINGS].value | changes)
         return f"an operator sets {changes}"
 
-    def _set_service_setting(self) -> str:
-        return self._change_service(self._pick_sid(), **self._draw_setting(SERVICE_SETTINGS))
-
-    def _set_cluster_setting(self) -> str:
-        return self._change_cluster(**self._draw_setting(CLUSTER_SETTINGS))
-
     def _declare_sizes(self) -> str:
         """Give all nodes and services a size, and the services a priority."""
-        sizes = {name: self.rng.choice(NODE_SIZES_GIB) for name in self.sim.nodes}
+        sizes = {name: self.rng.choice(NODE_SIZES_GIB) for name in self.nodes}
         self._write(STATIC_STATS, dump(StaticStats({name: Capacity(8, size * GIB) for name, size in sizes.items()})))
         texts = [
             self._change_service(
@@ -251,10 +246,7 @@ class Workload(FaultActions):
             resources[GROUP_SID] = Resource(self.rng.choice(self.operator.members), config={"members": [*GROUP_PARTS]})
             self._write(RESOURCES, dump(resources))
             return f"an operator adds {GROUP_SID}"
-        part = self.rng.choice(GROUP_PARTS)
-        for node in self.operator.find_nodes(GROUP_SID):
-            self.sim.services.crash(node, GROUP_SID, part)
-        return f"{part} of {GROUP_SID} crashes"
+        return self.crash(GROUP_SID, self.rng.choice(GROUP_PARTS))
 
     def _assign_device(self) -> str:
         """Add a service that uses a device, or give it another one. The other such service may have that device."""
@@ -270,9 +262,9 @@ class Workload(FaultActions):
 
     def _reload_node(self) -> str:
         name = self._pick_node()
-        if refusal_reason(self.sim.store.read(("",)), name):
+        if refusal_reason(self.sim.store.read(), name):
             return ""
-        self.sim.reload(self.sim.nodes[name])
+        self.sim.reload(self.nodes[name])
         return f"an operator updates {name}"
 
     def _change_timing(self) -> str:
@@ -284,15 +276,15 @@ class Workload(FaultActions):
     def _change_members(self) -> str:
         """Add a node that was removed, or else retire one."""
         members = self.operator.members
-        for name in sorted(self.sim.nodes.keys() - members):
+        for name in sorted(self.nodes.keys() - members):
             self._write(MEMBERS, [*members, name])
-            self.sim.nodes[name].is_defective = False
+            self.nodes[name].is_defective = False
             self.sim.boot(name)
             return f"an operator adds {name}"
         return self._disable_node(self._retire_node)
 
     def _retire_node(self, name: str) -> str:
-        node = self.sim.nodes[name]
+        node = self.nodes[name]
 
         def remove() -> None:
             others = [member for member in self.operator.members if member != name]

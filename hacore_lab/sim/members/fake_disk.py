@@ -17,6 +17,9 @@ class FakeDisk:
         self._synced = dict(files)
         self._unsynced: list[Mapping[str, object]] = []
 
+    def __contains__(self, path: str) -> bool:
+        return path in self.files
+
     def read(self, path: str) -> str:
         return str(self.files.get(path, ""))
 

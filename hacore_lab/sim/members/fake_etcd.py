@@ -10,19 +10,19 @@ Elections and replication take no time. These quirks of the real etcd are simula
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from copy import copy
-from dataclasses import dataclass, field, replace
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.membership.etcd_member import find_host, format_url
-from hacore.core.membership.machine_requests import CLIENT_PORT
+from hacore.core.membership.machine_requests import CLIENT_PORT, PEER_PORT
 from hacore.core.protocol.requests import STATE_DISK, Document
 from hacore_lab.sim.cluster_state import MemoryStore
 from hacore_lab.sim.node_state import Node
 
 
-@dataclass
-class RaftState:
+class RaftState(Struct):
     """What a member has applied."""
 
     store: MemoryStore
@@ -30,7 +30,7 @@ class RaftState:
     """By id."""
     removed: frozenset[str] = frozenset()
     writes: int = 0
-    overwritten: Mapping[str, Document] = field(default_factory=dict)
+    overwritten: Mapping[str, Document] = {}
     """The documents that the last write has replaced."""
     unsynced_removal: EtcdMember | None = None
 
@@ -38,13 +38,10 @@ class RaftState:
         return [member for member in self.members.values() if not member.is_learner]
 
     def clone(self) -> RaftState:
-        store = copy(self.store)
-        store.documents = dict(store.documents)
-        return replace(self, store=store)
+        return replace(self, store=MemoryStore(dict(self.store.documents), self.store.revision))
 
 
-@dataclass(eq=False)
-class RaftLog:
+class RaftLog(Struct, eq=False):
     """One history of the store. A new cluster and a forced start each begin another one."""
 
     state: RaftState
@@ -56,7 +53,7 @@ class RaftLog:
     """It was forced, and has not been within reach of others yet."""
     is_used: bool = False
     """Daemons have used it."""
-    followers: list[MemberData] = field(default_factory=list)
+    followers: list[MemberData] = []
     """The members that have all of it."""
 
     def add_follower(self, data: MemberData) -> MemberData:
@@ -72,8 +69,7 @@ class RaftLog:
         self.followers = group
 
 
-@dataclass(eq=False)
-class MemberData:
+class MemberData(Struct, eq=False):
     """The data directory of a member."""
 
     id: str
@@ -112,8 +108,7 @@ class MemberData:
         self.log.add_follower(self)
 
 
-@dataclass(eq=False)
-class EtcdServer:
+class EtcdServer(Struct, eq=False):
     """The process of etcd on one machine."""
 
     node: Node
@@ -125,6 +120,14 @@ class EtcdServer:
     port: int = CLIENT_PORT
     accepts_peers: bool = True
     is_paused: bool = False
+
+    @property
+    def client_url(self) -> str:
+        return format_url(self.address, CLIENT_PORT)
+
+    @property
+    def peer_url(self) -> str:
+        return format_url(self.address, PEER_PORT)
 
     def is_linked(self, other: EtcdServer) -> bool:
         return self.node.can_reach(other.node) and other.node.can_reach(self.node)
@@ -144,11 +147,10 @@ class EtcdServer:
             state.unsynced_removal = None
 
 
-class FakeEtcd:
+class FakeEtcd(Struct):
     """The servers of all machines."""
 
-    def __init__(self, servers: list[EtcdServer]) -> None:
-        self.servers = servers
+    servers: list[EtcdServer]
 
     def find_data(self, server: EtcdServer) -> MemberData | None:
         """Return the data of a server that runs; None also if it exits at each start, because it was removed."""
@@ -193,7 +195,7 @@ class FakeEtcd:
 
     def find_serving_at(self, client: EtcdServer, endpoints: Collection[str]) -> list[MemberData]:
         """Return the quorum behind the first of these endpoints that has one. The client's own comes first."""
-        listed = (it for it in (client, *self.servers) if format_url(it.address, CLIENT_PORT) in endpoints)
+        listed = (it for it in (client, *self.servers) if it.client_url in endpoints)
         return next(filter(None, (self.find_serving(client, it.address) for it in listed)), [])
 
 

@@ -6,13 +6,13 @@ Like the real one, that unit obeys the drop-in as of the last reload, and etcd o
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Collection, Sequence
 from urllib.parse import urlsplit
 
+from msgspec import Struct, field
 from msgspec.structs import replace
 
-from hacore.core.documents.schema import MEMBERS, PAIR_KEY, members_of
+from hacore.core.documents.schema import PAIR_KEY, members_of
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.evidence.reset import PowerHistory
 from hacore.core.membership.etcd_member import (
@@ -25,8 +25,8 @@ from hacore.core.membership.etcd_member import (
 )
 from hacore.core.membership.generation_guards import NoticeReceiver
 from hacore.core.membership.machine_requests import CLIENT_PORT, MachineConfig
-from hacore.core.protocol import properties
-from hacore.core.protocol.locks import heartbeat_key, is_switched_off
+from hacore.core.protocol.locks import is_switched_off
+from hacore.core.protocol.properties import FORCED_IN_PRIVATE, TRUE_CONFIRMATION
 from hacore.core.protocol.requests import STATE_DISK
 from hacore_lab.sim.cluster_state import MemoryStore
 from hacore_lab.sim.members.fake_disk import FakeDisk
@@ -39,8 +39,7 @@ ETCD_RESTART_S = 2.0
 NO_CONFIG = MachineConfig("", (), is_pair=False)
 
 
-@dataclass(eq=False)
-class SimMachine:
+class SimMachine(Struct, eq=False):
     """A node with its disk, its units, and its processes other than the daemons."""
 
     node: Node
@@ -48,11 +47,11 @@ class SimMachine:
     config: MachineConfig = NO_CONFIG
     """Its hacore.toml. A witness has no node there."""
     disk: FakeDisk = field(default_factory=FakeDisk)
-    enabled_units: set[str] = field(default_factory=set)
+    enabled_units: set[str] = set()
     etcd_drop_in: str = ""
     etcd_job: int = 0
     """The number of the start of etcd that is in progress, or has succeeded; 0 while the unit is stopped."""
-    processes: dict[str, SimProcess] = field(default_factory=dict)
+    processes: dict[str, SimProcess] = {}
     """By kind: ``takeover``, ``node`` until the daemons start, the CRM's threads, ``departure``, and ``command``."""
     lock_owner: SimProcess | None = None
     log: RaftLog | None = None
@@ -72,7 +71,7 @@ class SimMachine:
     """False: the fence device that switches this machine does not answer."""
     peer_history: PowerHistory = field(default_factory=PowerHistory)
     """What the device of the other machine has reported since this one booted."""
-    notices: set[int] = field(default_factory=set)
+    notices: set[int] = set()
     """The generations that wait in the socket of the process ``node``."""
     receiver: NoticeReceiver = field(default_factory=NoticeReceiver)
     """That of the last CRM."""
@@ -82,6 +81,16 @@ class SimMachine:
     """The disk takes no new file."""
     ignores_stops: bool = False
     """etcd ends only by SIGKILL."""
+
+    @property
+    def name(self) -> str:
+        return self.node.name
+
+    @property
+    def data(self) -> MemberData | None:
+        """The data directory of the member."""
+        data = self.disk.files.get(DATA_DIRECTORY)
+        return data if isinstance(data, MemberData) else None
 
     @property
     def is_on(self) -> bool:
@@ -98,8 +107,12 @@ class SimMachine:
     @property
     def is_alone(self) -> bool:
         """Whether the member is the only one that votes, according to its data."""
-        data = self.disk.files.get(DATA_DIRECTORY)
-        return isinstance(data, MemberData) and [it.id for it in data.state.list_voters()] == [data.id]
+        data = self.data
+        return data is not None and [it.id for it in data.state.list_voters()] == [data.id]
+
+    def end_processes(self, *kinds: str) -> None:
+        for kind in self.processes.keys() & kinds:
+            self.processes.pop(kind).alive = False
 
     def reload_units(self) -> None:
         self.etcd_drop_in = self.disk.read(UNIT_FILE)
@@ -115,11 +128,12 @@ def _parse(text: str) -> dict[str, str]:
     return dict(line.partition("=")[::2] for line in text.splitlines())
 
 
-class EtcdUnits:
+class EtcdUnits(Struct):
     """Starts etcd on the machines."""
 
-    def __init__(self, sim: SimulatorControl, etcd: FakeEtcd, machines: Collection[SimMachine]) -> None:
-        self._sim, self._etcd, self._machines = sim, etcd, machines
+    _sim: SimulatorControl
+    _etcd: FakeEtcd
+    _machines: Collection[SimMachine]
 
     def start(self, machine: SimMachine) -> None:
         """Begin a start, unless the unit is active, or its condition fails."""
@@ -149,11 +163,11 @@ class EtcdUnits:
         server, is_forced = machine.server, settings.get("ETCD_FORCE_NEW_CLUSTER") == "true"
         server.port = urlsplit(settings["ETCD_LISTEN_CLIENT_URLS"]).port or CLIENT_PORT
         server.accepts_peers = bool(settings["ETCD_PEER_TRUSTED_CA_FILE"])
-        data = machine.disk.files.get(DATA_DIRECTORY) or self._create_data(machine, settings, is_forced=is_forced)
-        if not isinstance(data, MemberData) or data.id in data.state.removed:
+        data = machine.data or self._create_data(machine, settings, is_forced=is_forced)
+        if not data or data.id in data.state.removed:
             return False
         if is_forced:
-            self._sim.log(machine.node.name, "etcd is FORCED to continue alone")
+            self._sim.log(machine.name, "etcd is FORCED to continue alone")
             self._check_power_off(machine, data.state)
             data.force(has_barriers=bool(data.state.store[PAIR_KEY].value), is_confirmed=machine.is_confirmed)
         if data.log.is_unfinished and (server.accepts_peers or server.port == CLIENT_PORT):
@@ -162,31 +176,31 @@ class EtcdUnits:
         return True
 
     def _check_power_off(self, machine: SimMachine, state: RaftState) -> None:
-        names = {*members_of(state.store.read((MEMBERS,))), *(it.name for it in state.list_voters())}
+        names = {*members_of(state.store.read()), *(it.name for it in state.list_voters())}
         for other in self._machines:
             is_missed = other is not machine and other.node.powered and other.booted_s < machine.left_s
-            if is_missed and other.node.name in names and not machine.is_confirmed:
-                text = f"{machine.node.name} takes over, but {other.node.name} was not off after it could last reach it"
-                self._sim.checker.fail(properties.TRUE_CONFIRMATION, text)
+            if is_missed and other.name in names and not machine.is_confirmed:
+                text = f"{machine.name} takes over, but {other.name} was not off after it could last reach it"
+                self._sim.checker.fail(TRUE_CONFIRMATION, text)
 
     def _check_finished(self, machine: SimMachine, log: RaftLog) -> None:
-        snapshot, name = log.state.store.read((MEMBERS, heartbeat_key(""))), machine.node.name
+        snapshot, name = log.state.store.read(), machine.name
         if not all(is_switched_off(snapshot, other) for other in members_of(snapshot) if other != name):
-            self._sim.checker.fail(properties.FORCED_IN_PRIVATE, f"the member of {name} is within reach too early")
+            self._sim.checker.fail(FORCED_IN_PRIVATE, f"the member of {name} is within reach too early")
         log.is_unfinished = False
 
     def _create_data(self, machine: SimMachine, settings: dict[str, str], *, is_forced: bool) -> MemberData | None:
         """Create a cluster, or join one that has added this member and has never seen it."""
-        named = {"name": settings["ETCD_NAME"], "client_url": settings["ETCD_ADVERTISE_CLIENT_URLS"]}
+        name, client_url = settings["ETCD_NAME"], settings["ETCD_ADVERTISE_CLIENT_URLS"]
         if is_forced or settings["ETCD_INITIAL_CLUSTER_STATE"] == "new":
-            own = EtcdMember(self.make_id(), peer_url=settings["ETCD_LISTEN_PEER_URLS"], is_learner=False, **named)
+            own = EtcdMember(self.make_id(), name, settings["ETCD_LISTEN_PEER_URLS"], client_url, is_learner=False)
             log = RaftLog(RaftState(MemoryStore(), {own.id: own}), is_confirmed=machine.is_confirmed)
         else:
             group = self._etcd.find_serving(machine.server)
             added = group and find_member(list_members(group), machine.server.address)
             if not added or added.name:
                 return None
-            own, log = replace(added, name=named["name"], client_url=named["client_url"]), group[0].log
+            own, log = replace(added, name=name, client_url=client_url), group[0].log
             change_members(group, own)
         data = log.add_follower(MemberData(own.id, log))
         machine.disk.change({DATA_DIRECTORY: data})
@@ -197,6 +211,6 @@ class EtcdUnits:
         return f"id{self._sim.next_number()}"
 
 
-def list_members(group: Iterable[MemberData]) -> list[EtcdMember]:
+def list_members(group: Sequence[MemberData]) -> list[EtcdMember]:
     """Return the members according to the first of these."""
-    return list(next(iter(group)).state.members.values())
+    return list(group[0].state.members.values())

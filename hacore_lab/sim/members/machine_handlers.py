@@ -18,8 +18,44 @@ from hacore.core.daemons.takeover import QueryPeerPower
 from hacore.core.errors import HacoreError, OperationFailedError, StoreError
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.evidence.reset import PowerHistory, explain_doubtful_switch
-from hacore.core.membership import machine_requests as requests
 from hacore.core.membership.etcd_member import FORCED_PORT, find_host, find_member, format_url
+from hacore.core.membership.generation_guards import RunLocked
+from hacore.core.membership.machine_requests import (
+    CLIENT_PORT,
+    AddLearner,
+    AskMembers,
+    AskRevision,
+    CallStore,
+    CopyPath,
+    FindListening,
+    HasCarrier,
+    HasPath,
+    ListForcedMembers,
+    ListMembers,
+    LoadConfig,
+    MachineRequest,
+    MakeDirectory,
+    MonitorDevices,
+    MoveLeader,
+    Pause,
+    PingNodes,
+    PromoteLearner,
+    QueryDevices,
+    ReadFile,
+    RecordCommand,
+    RecordTakeover,
+    RemoveMember,
+    RemovePath,
+    RenamePath,
+    ReportStep,
+    ResetMachine,
+    SaveShape,
+    SwitchOff,
+    SyncDirectory,
+    Systemctl,
+    WriteFile,
+)
+from hacore.core.membership.takeover_steps import ROUND_S
 from hacore.core.protocol.locks import has_departed, heartbeat_key
 from hacore.core.protocol.requests import (
     WORKED_FILE,
@@ -49,7 +85,7 @@ MONITOR_INTERVAL_S, RETRY_INTERVAL_S = 60.0, 10.0
 PING_TIMEOUT_S, CONNECT_TIMEOUT_S, QUERY_TIMEOUT_S, ADMIN_TIMEOUT_S, UNIT_TIMEOUT_S = 0.5, 2.0, 20.0, 60.0, 90.0
 
 
-class Wait(requests.MachineRequest[None], frozen=True):
+class Wait(MachineRequest[None], frozen=True):
     """Time passes within a call."""
 
     duration_s: float
@@ -90,46 +126,48 @@ class MachineControl(Simulator, ABC):
 class MachineHandlers:
     """Answers the requests of one process."""
 
-    def __init__(self, sim: MachineControl, machine: SimMachine) -> None:
-        self._sim, self._machine, self._server = sim, machine, machine.server
-        self.ping_authority: int | None = None
-        """The cluster whose key for pings the process has, if that is not the machine's."""
-        self._target: SimMachine | None = None
-        """The machine whose device is monitored."""
-        self._last_row, self._heartbeat_revision, self._monitored_s = "", 0, -inf
+    ping_authority: int | None = None
+    """The cluster whose key for pings the process has, if that is not the machine's."""
+    _target: SimMachine | None = None
+    """The machine whose device is monitored."""
+    _last_row, _heartbeat_revision, _monitored_s = "", 0, -inf
+
+    def __init__(self, sim: MachineControl, machine: SimMachine, kind: str) -> None:
+        self._sim, self.machine, self._server, self._kind = sim, machine, machine.server, kind
         self.handlers: Handlers = {
-            requests.ReadFile: lambda it: machine.disk.read(it.path),
-            requests.HasPath: lambda it: it.path.removesuffix("/member/wal") in machine.disk.files,
-            requests.WriteFile: lambda it: self._change_files({it.path: it.text}),
-            requests.RemovePath: lambda it: self._change_files({it.path: None}),
-            requests.RenamePath: self._rename,
-            requests.CopyPath: self._copy_data,
-            requests.MakeDirectory: lambda _: None,
-            requests.SyncDirectory: self._sync,
-            requests.LoadConfig: lambda _: machine.config,
-            requests.SaveShape: self._save_shape,
-            requests.Systemctl: self._run_systemctl,
-            requests.ResetMachine: self._reset_machine,
-            requests.Pause: lambda it: iter(Wait(it.duration_s)),
-            requests.ReportStep: lambda it: sim.log(machine.node.name, it.text),
-            requests.CallStore: self._call_store,
-            requests.RecordCommand: lambda _: self._call_store(requests.CallStore(Transact())),
-            requests.RecordTakeover: lambda it: self._call_store(requests.CallStore(Transact(), it.address, it.port)),
-            requests.AskMembers: self._ask_members,
-            requests.AskRevision: self._ask_revision,
-            requests.ListForcedMembers: self._list_forced_members,
-            requests.ListMembers: lambda it: self._administer(it.endpoints, list_members),
-            requests.AddLearner: lambda it: self._administer(it.endpoints, partial(self._add_learner, it.peer_url)),
-            requests.PromoteLearner: lambda it: self._administer(it.endpoints, partial(_promote, it.peer_url)),
-            requests.MoveLeader: lambda it: self._administer(it.endpoints, bool),  # any current member leads here
-            requests.RemoveMember: lambda it: self._administer(it.endpoints, partial(_remove, it.member_id)),
-            requests.FindListening: self._find_listening,
-            requests.PingNodes: self._ping_nodes,
-            requests.HasCarrier: lambda _: not machine.node.cut_off,
-            requests.MonitorDevices: self._monitor_devices,
+            ReadFile: lambda it: machine.disk.read(it.path),
+            HasPath: lambda it: it.path.removesuffix("/member/wal") in machine.disk,
+            WriteFile: lambda it: self._change_files({it.path: it.text}),
+            RemovePath: lambda it: self._change_files({it.path: None}),
+            RenamePath: self._rename,
+            CopyPath: self._copy_data,
+            MakeDirectory: lambda _: None,
+            SyncDirectory: self._sync,
+            LoadConfig: lambda _: machine.config,
+            SaveShape: self._save_shape,
+            Systemctl: self._run_systemctl,
+            ResetMachine: self._reset_machine,
+            Pause: lambda it: iter(Wait(it.duration_s)),
+            ReportStep: lambda it: sim.log(machine.name, it.text),
+            CallStore: self._call_store,
+            RecordCommand: lambda _: self._call_store(CallStore(Transact())),
+            RecordTakeover: lambda it: self._call_store(CallStore(Transact(), it.address, it.port)),
+            AskMembers: self._ask_members,
+            AskRevision: self._ask_revision,
+            ListForcedMembers: lambda it: self._administer([format_url(it.address, FORCED_PORT)], list_members),
+            ListMembers: lambda it: self._administer(it.endpoints, list_members),
+            AddLearner: lambda it: self._administer(it.endpoints, partial(self._add_learner, it.peer_url)),
+            PromoteLearner: lambda it: self._administer(it.endpoints, partial(_promote, it.peer_url)),
+            MoveLeader: lambda it: self._administer(it.endpoints, bool),  # any current member leads here
+            RemoveMember: lambda it: self._administer(it.endpoints, partial(_remove, it.member_id)),
+            FindListening: self._find_listening,
+            PingNodes: self._ping_nodes,
+            HasCarrier: lambda _: not machine.node.cut_off,
+            MonitorDevices: self._monitor_devices,
             QueryPeerPower: self._query_power,
-            requests.QueryDevices: self._query_devices,
-            requests.SwitchOff: self._switch_off,
+            QueryDevices: self._query_devices,
+            SwitchOff: self._switch_off,
+            RunLocked: self._try_lock,
         }
 
     def run(self, steps: RequestGenerator[A]) -> RequestGenerator[A]:
@@ -160,6 +198,24 @@ class MachineHandlers:
                         raise
                     resume, answer = steps.throw, problem
 
+    def run_locked(self, steps: RequestGenerator[None]) -> RequestGenerator[None]:
+        """Run the steps while the process has the member's lock. The wait fits into the gap between rounds."""
+        machine = self.machine
+        while machine.lock_owner and machine.lock_owner.alive:
+            yield Wait(ROUND_S / 20)
+        machine.lock_owner = machine.processes[self._kind]
+        try:
+            yield from self.run(steps)
+        except (HacoreError, OSError):
+            machine.lock_owner = None
+            raise
+        machine.lock_owner = None
+
+    def _try_lock(self, request: RunLocked) -> RequestGenerator[None]:
+        if self.machine.lock_owner and self.machine.lock_owner.alive:
+            raise BlockingIOError("the member is locked")
+        return self.run_locked(request.steps)
+
     def wait_for(self, find: Callable[[], A], timeout_s: float = inf) -> RequestGenerator[A]:
         """Return the first result that is true; after the timeout, the last one."""
         give_up_s = self._sim.unskipped_s + timeout_s
@@ -172,22 +228,22 @@ class MachineHandlers:
     def _change_files(self, contents: dict[str, object]) -> RequestGenerator[None]:
         if not all(path.startswith(VOLATILE) for path in contents):
             yield from self._wait_for_disk()
-            if self._machine.is_full and any(isinstance(content, str) for content in contents.values()):
+            if self.machine.is_full and any(isinstance(content, str) for content in contents.values()):
                 raise OSError("No space left on device")
-        self._machine.disk.change(contents)
+        self.machine.disk.change(contents)
 
     def _wait_for_disk(self) -> RequestGenerator[None]:
         yield Wait(SYNC_S)
-        yield from self.wait_for(lambda: not self._machine.is_stalled)
+        yield from self.wait_for(lambda: not self.machine.is_stalled)
 
-    def _rename(self, request: requests.RenamePath) -> RequestGenerator[None]:
-        files = self._machine.disk.files
+    def _rename(self, request: RenamePath) -> RequestGenerator[None]:
+        files = self.machine.disk.files
         if request.path not in files or request.new_path in files:
             raise OSError(f"cannot rename {request.path}")
         yield from self._change_files({request.path: None, request.new_path: files[request.path]})
 
-    def _copy_data(self, request: requests.CopyPath) -> RequestGenerator[bool]:
-        machine = self._machine
+    def _copy_data(self, request: CopyPath) -> RequestGenerator[bool]:
+        machine = self.machine
         data = machine.disk.files[request.path]
         assert isinstance(data, MemberData)
         assert self._server.is_paused or not self._server.data, "the copy of a running member may be inconsistent"
@@ -196,20 +252,20 @@ class MachineHandlers:
             machine.disk.change({request.new_path: data.clone()})
         return machine.has_working_disk
 
-    def _sync(self, request: requests.SyncDirectory) -> RequestGenerator[None]:
+    def _sync(self, request: SyncDirectory) -> RequestGenerator[None]:
         yield from self._wait_for_disk()
-        self._machine.disk.sync(request.path)
+        self.machine.disk.sync(request.path)
 
-    def _save_shape(self, request: requests.SaveShape) -> None:
-        self._machine.config = replace(self._machine.config, endpoints=request.endpoints, is_pair=request.is_pair)
+    def _save_shape(self, request: SaveShape) -> None:
+        self.machine.config = replace(self.machine.config, endpoints=request.endpoints, is_pair=request.is_pair)
 
-    def _reset_machine(self, _: requests.ResetMachine) -> RequestGenerator[None]:
-        self._sim.power_off(self._machine.node.name, "reset")
-        self._sim.reboot(self._machine.node.name)
+    def _reset_machine(self, _: ResetMachine) -> RequestGenerator[None]:
+        self._sim.power_off(self.machine.name, "reset")
+        self._sim.reboot(self.machine.name)
         yield Wait(0.0)  # the process has ended
 
-    def _run_systemctl(self, request: requests.Systemctl) -> RequestGenerator[bool]:
-        sim, machine = self._sim, self._machine
+    def _run_systemctl(self, request: Systemctl) -> RequestGenerator[bool]:
+        sim, machine = self._sim, self.machine
         match request.words:
             case ["daemon-reload"]:
                 machine.reload_units()
@@ -242,7 +298,7 @@ class MachineHandlers:
         return True
 
     def _stop_etcd(self, timeout_s: float) -> RequestGenerator[bool]:
-        machine = self._machine
+        machine = self.machine
         yield Wait(STOP_S)
         can_end = yield from self.wait_for(
             lambda: not (machine.server.data and (machine.ignores_stops or machine.is_stalled)), timeout_s
@@ -253,15 +309,15 @@ class MachineHandlers:
 
     # -------------------------------------------------------------------------------------------------------- etcd
 
-    def _find_serving(self, address: str, port: int = requests.CLIENT_PORT) -> list[MemberData]:
-        node = self._machine.node
+    def _find_serving(self, address: str, port: int = CLIENT_PORT) -> list[MemberData]:
+        node = self.machine.node
         if node.store_fails or node.store_refuses or node.loses_answers:
             return []
         if not address:
-            return self._sim.etcd.find_serving_at(self._server, self._machine.config.endpoints)
+            return self._sim.etcd.find_serving_at(self._server, self.machine.config.endpoints)
         return self._sim.etcd.find_serving(self._server, address, port)
 
-    def _call_store(self, request: requests.CallStore[Any]) -> RequestGenerator[object]:
+    def _call_store(self, request: CallStore[Any]) -> RequestGenerator[object]:
         yield Wait(self._sim.latency_s)
         if not (group := self._find_serving(request.address, request.port)):
             is_refused = request.address == self._server.address and not self._sim.etcd.find_data(self._server)
@@ -272,25 +328,22 @@ class MachineHandlers:
         assert isinstance(request.call, Transact)
         return self._sim.write_through(group, request.call)
 
-    def _ask_members(self, request: requests.AskMembers) -> RequestGenerator[list[EtcdMember]]:
+    def _ask_members(self, request: AskMembers) -> RequestGenerator[list[EtcdMember]]:
         data = yield from self._ask_as_peer(request.address)
         return list_members([data]) if data else []
 
-    def _list_forced_members(self, request: requests.ListForcedMembers) -> RequestGenerator[list[EtcdMember]]:
-        return self._administer([format_url(request.address, FORCED_PORT)], list_members)
-
-    def _ask_revision(self, request: requests.AskRevision) -> RequestGenerator[int]:
+    def _ask_revision(self, request: AskRevision) -> RequestGenerator[int]:
         data = yield from self._ask_as_peer(request.address)
-        return data.state.store.read(()).revision if data else 0
+        return data.state.store.revision if data else 0
 
     def _ask_as_peer(self, address: str) -> RequestGenerator[MemberData | None]:
-        server = next((it for it in self._sim.etcd.servers if it.address == address), None)
-        if server is None:
-            return None
-        is_reached = server.node.powered and self._server.is_linked(server)
-        yield Wait(self._sim.latency_s if is_reached else CONNECT_TIMEOUT_S)
-        # A forced member has no authority for its peers, but still shows its list.
-        return self._sim.etcd.find_data(server) if is_reached and self._server.can_call(server) else None
+        for server in self._sim.etcd.servers:
+            if server.address == address:
+                is_reached = server.node.powered and self._server.is_linked(server)
+                yield Wait(self._sim.latency_s if is_reached else CONNECT_TIMEOUT_S)
+                # A forced member has no authority for its peers, but still shows its list.
+                return self._sim.etcd.find_data(server) if is_reached and self._server.can_call(server) else None
+        return None
 
     def _administer(self, endpoints: list[str], work: Callable[[list[MemberData]], A | None]) -> RequestGenerator[A]:
         """Try the work again and again, until it returns something."""
@@ -314,22 +367,22 @@ class MachineHandlers:
 
     # ---------------------------------------------------------------------------------------------- other machines
 
-    def _list_reached(self) -> list[SimMachine]:
-        others = (it for it in self._sim.machines.values() if it is not self._machine)
+    def list_reached(self) -> list[SimMachine]:
+        others = (it for it in self._sim.machines.values() if it is not self.machine)
         return [it for it in others if it.node.powered and self._server.is_linked(it.server)]
 
-    def _find_listening(self, request: requests.FindListening) -> RequestGenerator[list[str]]:
-        servers = [it.server for it in self._list_reached() if it.server.data]
+    def _find_listening(self, request: FindListening) -> RequestGenerator[list[str]]:
+        servers = [it.server for it in self.list_reached() if it.server.data]
         yield Wait(CONNECT_TIMEOUT_S)
         return [server.address for server in servers if server.address in request.addresses]
 
-    def _ping_nodes(self, _: requests.PingNodes) -> RequestGenerator[dict[str, float]]:
+    def _ping_nodes(self, _: PingNodes) -> RequestGenerator[dict[str, float]]:
         authority = self._server.authority if self.ping_authority is None else self.ping_authority
         answering = {}
-        for other in self._list_reached():
+        for other in self.list_reached():
             if (crm := other.node.daemons.get("crm")) and not crm.paused and other.server.authority == authority:
                 now_s = self._sim.read_clock(other.node)
-                answering[other.node.name] = now_s - float(other.disk.read(WORKED_FILE) or now_s)
+                answering[other.name] = now_s - float(other.disk.read(WORKED_FILE) or now_s)
         yield Wait(self._sim.latency_s if answering else PING_TIMEOUT_S)
         return answering
 
@@ -349,9 +402,9 @@ class MachineHandlers:
         )
         return behaviour if is_reached else ""
 
-    def _monitor_devices(self, request: requests.MonitorDevices) -> list[PowerHistory]:
+    def _monitor_devices(self, request: MonitorDevices) -> list[PowerHistory]:
         """Note the peer's signs of life, and query its device when that is due. This query takes no time."""
-        machine, now_s = self._machine, self._sim.read_clock(self._machine.node)
+        machine, now_s = self.machine, self._sim.read_clock(self.machine.node)
         self._target = self._sim.machines.get(request.target) if request.levels else None
         had_been_on, alive_s = machine.peer_history.has_been_on(), max(machine.peer_history.alive_s, request.answered_s)
         if request.snapshot and not has_departed(request.snapshot, request.target):
@@ -368,11 +421,12 @@ class MachineHandlers:
         return [machine.peer_history for level in request.levels for _ in level]
 
     def _add_report(self, state: str) -> None:
-        now_s = self._sim.read_clock(self._machine.node)
-        self._machine.peer_history = self._machine.peer_history.add_report(state, now_s, now_s)
+        machine = self.machine
+        now_s = self._sim.read_clock(machine.node)
+        machine.peer_history = machine.peer_history.add_report(state, now_s, now_s)
 
     def _explain_doubt(self, *, was_off: bool) -> str:
-        if was_off and not self._machine.peer_history.has_been_on():
+        if was_off and not self.machine.peer_history.has_been_on():
             return "the device has not reported on"
         return explain_doubtful_switch(self._sim.handler.fence_devices.device, was_off=was_off)
 
@@ -383,7 +437,7 @@ class MachineHandlers:
         yield Wait(self._sim.rng.uniform(0, MAX_STATUS_S))
         return state
 
-    def _query_devices(self, request: requests.QueryDevices) -> RequestGenerator[list[str]]:
+    def _query_devices(self, request: QueryDevices) -> RequestGenerator[list[str]]:
         states = []
         for device in request.devices:
             states.append((yield from self._query(self._sim.machines.get(str(device.parameters.get("ip"))))))  # noqa: PERF401 - a comprehension cannot yield
@@ -394,16 +448,16 @@ class MachineHandlers:
             self._add_report(state)
         return frozenset([state] if state and not self._explain_doubt(was_off=state == "off") else [])
 
-    def _switch_off(self, request: requests.SwitchOff) -> RequestGenerator[str]:
+    def _switch_off(self, request: SwitchOff) -> RequestGenerator[str]:
         sim, target = self._sim, self._target
         if not target or not (behaviour := (yield from self._reach_device(target))):
             raise OperationFailedError("the fence device does not answer")
         if doubt := self._explain_doubt(was_off=not target.is_on):
             raise OperationFailedError(doubt)
         if target.is_on:
-            sim.log(self._machine.node.name, f"sends the command to switch {target.node.name} off")
+            sim.log(self.machine.name, f"sends the command to switch {target.name} off")
             lag_s = sim.rng.uniform(0, MAX_LATE_S) if behaviour == "late" else sim.rng.uniform(*sim.power_lag_s)
-            sim.schedule(lag_s, partial(sim.switch_off, target))
+            sim.schedule(lag_s, sim.switch_off, target)
         if not (
             yield from self.wait_for(lambda: self._is_device_reached(target) and not target.is_on, request.timeout_s)
         ):

@@ -15,10 +15,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.daemons.takeover import QueryPeerPower, Takeover
@@ -33,10 +33,23 @@ from hacore.core.evidence.reset import PowerHistory
 from hacore.core.manager.dry_run import check_change, with_documents
 from hacore.core.membership import departure, etcd_member, generations, recovery, shape_changes
 from hacore.core.membership import generation_guards as guards
-from hacore.core.membership.etcd_member import CURRENT_FILE, format_url
+from hacore.core.membership.etcd_member import (
+    CURRENT_FILE,
+    DATA_DIRECTORY,
+    HEADING,
+    SETTINGS_FILE,
+    UNIT_FILE,
+    UNIT_SETTINGS,
+)
+from hacore.core.membership.generation_guards import (
+    NOTICE_INTERVAL_S,
+    NoticeReceiver,
+    ReadAnyStore,
+    RunInBackground,
+    SendNotices,
+    StartGuard,
+)
 from hacore.core.membership.machine_requests import (
-    CLIENT_PORT,
-    PEER_PORT,
     CallStore,
     FindListening,
     ListMembers,
@@ -46,15 +59,14 @@ from hacore.core.membership.machine_requests import (
 from hacore.core.membership.manual_takeover import ManualTakeover, take_over_from
 from hacore.core.membership.takeover_steps import ROUND_S, TakeoverSteps
 from hacore.core.membership.unit_control import start_unit
-from hacore.core.protocol import properties
 from hacore.core.protocol.locks import SWITCHED_OFF, heartbeat_key
+from hacore.core.protocol.properties import CALM, NO_LOST_WRITE, ONE_STORE, TRUE_CONFIRMATION
 from hacore.core.protocol.requests import (
     JSON,
     WORKED_FILE,
     Committed,
     Conflict,
     Read,
-    Request,
     RequestGenerator,
     Snapshot,
     Transact,
@@ -66,20 +78,18 @@ from hacore_lab.sim.members.fake_etcd import EtcdServer, FakeEtcd, MemberData, R
 from hacore_lab.sim.members.fake_systemd import NO_CONFIG, EtcdUnits, SimMachine
 from hacore_lab.sim.members.machine_handlers import MachineControl, MachineHandlers, Wait
 from hacore_lab.sim.node_links import MAX_SWITCH_S
-from hacore_lab.sim.node_state import ANSWER_LATER, Node, SimProcess
+from hacore_lab.sim.node_state import Node, SimProcess
 from hacore_lab.sim.simulated_host import describe_service
 from hacore_lab.sim.simulator import RESTART_DELAY_S
 from hacore_lab.table_stepper import use_table_stepper
 
 RETRY_INTERVAL_S, REGISTRATION_S = 0.5, 2.0
 """How often a node asks its guard, and for how long the guard must agree after a boot until the daemons start."""
-CRM_THREADS = ("notices", "outdated", "generation")
 
 Program = Callable[[MachineHandlers], RequestGenerator[Any]]
 
 
-@dataclass
-class OperatorCommand:
+class OperatorCommand(Struct):
     """A command that an operator has typed. It has neither succeeded nor failed if its process was killed."""
 
     process: SimProcess
@@ -87,8 +97,7 @@ class OperatorCommand:
     error: str = ""
 
 
-@dataclass
-class SimBackup:
+class SimBackup(Struct):
     """The documents of `hacore cluster backup`, and the number of their cluster's certificate authority."""
 
     documents: Mapping[str, JSON]
@@ -99,25 +108,26 @@ class SimBackup:
 class MachineSimulator(MachineControl):
     """A simulator whose nodes hold the store. Two nodes, the default, are a pair with fence devices."""
 
-    def __init__(self, seed: int, **options: Any) -> None:
-        super().__init__(seed, **{"nodes": PAIR_SIZE, **options})
+    are_devices_cut, power_lag_s = False, (0.0, MAX_SWITCH_S)
+    unsynced_loss_probability = 0.7
+    accepts_old_stores = False
+    """Whether a superseded store may serve again, while no other one does. That can follow a pair's recovery."""
+
+    def __init__(self, seed: int, nodes: int = PAIR_SIZE, **options: Any) -> None:
+        super().__init__(seed, nodes=nodes, **options)
         self.machines = {
             name: SimMachine(node, EtcdServer(node, f"10.0.0.{number}"))
             for number, (name, node) in enumerate(self.nodes.items(), 1)
         }
-        self.is_pair, self._tables = len(self.nodes) == PAIR_SIZE, options.get("tables")
+        self.is_pair = nodes == PAIR_SIZE
         self.etcd = FakeEtcd([machine.server for machine in self.machines.values()])
         self.etcd_units = EtcdUnits(self, self.etcd, self.machines.values())
-        self.are_devices_cut, self.power_lag_s = False, (0.0, MAX_SWITCH_S)
-        self.unsynced_loss_probability = 0.7
         self.newest_log = self._create_members()
         """The last store that daemons have begun to use."""
-        self.accepts_old_stores = False
-        """Whether a superseded store may serve again, while no other one does. That can follow a pair's recovery."""
         if self.is_pair:
             self.require_devices()
-        seen_only: list[type[Request[Any]]] = [*MachineRequest.__subclasses__(), QueryPeerPower]
-        self.handler.add_handlers({**dict.fromkeys(seen_only, lambda *_: None), Wait: self._wait})
+        self.handler.handlers |= dict.fromkeys([*MachineRequest.__subclasses__(), QueryPeerPower], lambda *_: None)
+        self.handler.handlers[Wait] = self.handler.wait
 
     def require_devices(self) -> None:
         """Give each machine a fence device, before the cluster is started."""
@@ -129,14 +139,14 @@ class MachineSimulator(MachineControl):
         members: dict[str, EtcdMember] = {}
         log = RaftLog(RaftState(self.store, members), is_used=True)
         for name, machine in self.machines.items():
-            peer_url, client_url = (format_url(machine.server.address, port) for port in (PEER_PORT, CLIENT_PORT))
-            members[name] = EtcdMember(name, name, peer_url, client_url, is_learner=False)
-            settings = etcd_member.format_settings(name, machine.server.address, dict.fromkeys(self.nodes, peer_url))
+            server = machine.server
+            members[name] = EtcdMember(name, name, server.peer_url, server.client_url, is_learner=False)
+            settings = etcd_member.format_settings(name, server.address, dict.fromkeys(self.nodes, server.peer_url))
             machine.disk = FakeDisk(
                 {
-                    etcd_member.SETTINGS_FILE: etcd_member.HEADING + settings,
-                    etcd_member.UNIT_FILE: etcd_member.UNIT_SETTINGS,
-                    etcd_member.DATA_DIRECTORY: log.add_follower(MemberData(name, log)),
+                    SETTINGS_FILE: HEADING + settings,
+                    UNIT_FILE: UNIT_SETTINGS,
+                    DATA_DIRECTORY: log.add_follower(MemberData(name, log)),
                 }
             )
             machine.config = MachineConfig(name, [*self._list_client_urls().values()], self.is_pair)
@@ -144,7 +154,7 @@ class MachineSimulator(MachineControl):
         return log
 
     def _list_client_urls(self) -> dict[str, str]:
-        return {name: format_url(machine.server.address, CLIENT_PORT) for name, machine in self.machines.items()}
+        return {name: machine.server.client_url for name, machine in self.machines.items()}
 
     def start_cluster(self, services: Mapping[str, str], **settings: JSON) -> None:
         self.write(ETCD_KEY, self._list_client_urls())
@@ -153,21 +163,21 @@ class MachineSimulator(MachineControl):
         super().start_cluster(services, **self.required_settings | settings)
 
     def find_store_problem(self) -> str:
-        voters = etcd_urls_of(self.store.read((ETCD_KEY,)))
+        voters = etcd_urls_of(self.store.read())
         lagging = [name for name in voters if not self.is_current(self.machines[name])]
         return f"the members of {lagging} are not current" if lagging else ""
 
     def is_current(self, machine: SimMachine) -> bool:
         """Whether the member confirms calls to the newest store; in a pair, also whether that is noted."""
         group = self.etcd.find_serving(machine.server, machine.server.address)
-        is_noted = CURRENT_FILE in machine.disk.files or not self.store[PAIR_KEY].value
+        is_noted = CURRENT_FILE in machine.disk or not self.store[PAIR_KEY].value
         return is_noted and bool(group) and group[0].state.store is self.store
 
     def describe_store(self) -> object:
         """Return the state of the members; or the time, while a daemon counts the silence of its peer."""
-        is_armed = not (self.store[STATUS].value or {}).get("disarm")
+        is_armed = not self.store.get(STATUS).get("disarm")
         for machine in self.machines.values():
-            if is_armed and CURRENT_FILE in machine.disk.files and not self.is_current(machine):
+            if is_armed and CURRENT_FILE in machine.disk and not self.is_current(machine):
                 return self.now
         return [(it.is_alone, it.server.data, {*it.disk.files}) for it in self.machines.values()]
 
@@ -186,9 +196,10 @@ class MachineSimulator(MachineControl):
     def find_store(self, node: Node) -> MemoryStore:
         group = self._find_group(node)
         if group and (machine := self.machines.get(node.name)):  # as the driver does at each read
-            own_url = format_url(machine.server.address, CLIENT_PORT)
             snapshot = Snapshot(group[0].state.store.documents, 0)
-            machine.daemon_endpoints = list_daemon_endpoints(snapshot, [own_url]) or machine.daemon_endpoints
+            machine.daemon_endpoints = (
+                list_daemon_endpoints(snapshot, [machine.server.client_url]) or machine.daemon_endpoints
+            )
         return group[0].state.store if group else self.store
 
     def count_votes(self) -> Votes:
@@ -214,7 +225,7 @@ class MachineSimulator(MachineControl):
             has_rival_store = self.accepts_old_stores and machine.log not in {log, log.origin and log.origin[0]}
             is_confirmed_off = SWITCHED_OFF in (request.writes.get(heartbeat_key(name)) or ())
             if is_confirmed_off and machine.has_written and not has_rival_store:
-                self.checker.fail(properties.TRUE_CONFIRMATION, f"{name} runs, and has used the store")
+                self.checker.fail(TRUE_CONFIRMATION, f"{name} runs, and has used the store")
         return self._apply(group, request, partial(super().commit, None, request))
 
     def _apply(
@@ -230,17 +241,17 @@ class MachineSimulator(MachineControl):
 
     def _use_log(self, machine: SimMachine, log: RaftLog) -> None:
         """Check that the machine's daemons may use this store."""
-        name, newest = machine.node.name, self.newest_log
+        name, newest = machine.name, self.newest_log
         if log is not newest:
-            rivals = [other.node.name for other in self.machines.values() if other is not machine and other.log]
+            rivals = [other.name for other in self.machines.values() if other is not machine and other.log]
             if log.is_used and not self.accepts_old_stores:
-                self.checker.fail(properties.ONE_STORE, f"{name} serves a store that another one has superseded")
+                self.checker.fail(ONE_STORE, f"{name} serves a store that another one has superseded")
             if rivals:
-                self.checker.fail(properties.ONE_STORE, f"{name} serves another store than {rivals[0]}")
+                self.checker.fail(ONE_STORE, f"{name} serves another store than {rivals[0]}")
             if log.is_used or log.origin != (newest, newest.state.writes):
                 self.checker.on_writes_lost()
                 if not self.accepts_old_stores and (problem := self._explain_loss(machine, log)):
-                    self.checker.fail(properties.NO_LOST_WRITE, f"the store of {name} lacks writes, but {problem}")
+                    self.checker.fail(NO_LOST_WRITE, f"the store of {name} lacks writes, but {problem}")
             self.newest_log, log.is_used = log, True
             self.store = self.services.store = log.state.store
             machine.is_confirmed = False
@@ -272,12 +283,10 @@ class MachineSimulator(MachineControl):
         job = machine.firmware_job = self.next_number()
         self.schedule(self.boot_s, lambda: self.boot(name) if machine.firmware_job == job else None)
 
-    def power_off(self, name: str, reason: str) -> None:
+    def power_off(self, name: str, reason: str = "power") -> None:
         machine = self.machines[name]
         super().power_off(name, reason)
-        for process in machine.processes.values():
-            process.alive = False
-        machine.processes.clear()
+        machine.end_processes(*machine.processes)
         machine.stop_etcd(self.now)
         machine.log, machine.firmware_job, machine.daemon_endpoints = None, 0, ()
         machine.has_written, machine.peer_history = False, PowerHistory()
@@ -287,47 +296,45 @@ class MachineSimulator(MachineControl):
     def shut_down(self, name: str, how: str) -> None:
         """Stop the units. That of the takeover daemon waits for no other, and its directory ends with it."""
         machine = self.machines[name]
-        for kind in machine.processes.keys() & {"command", "node"}:
-            machine.processes.pop(kind).alive = False
+        machine.end_processes("command", "node")
         self.stop_takeover(machine)
         super().shut_down(name, how)
 
     def stop_takeover(self, machine: SimMachine) -> None:
-        if process := machine.processes.pop("takeover", None):
-            process.alive = False
+        machine.end_processes("takeover")
         machine.disk.change({CURRENT_FILE: None, WORKED_FILE: None})
 
     def _end_shutdown(self, node: Node) -> None:
         """Run `hacore daemon takeover --leave`, whose end continues the shutdown."""
         machine, steps = self.machines[node.name], departure.leave_pair(self._make_takeover())
         if machine.config.is_pair:
-            self._spawn(machine, "departure", lambda host: self._lock_member(machine, "departure", host, steps))
+            self._spawn(machine, "departure", lambda host: host.run_locked(steps))
         else:
             super()._end_shutdown(node)
 
     def switch_off(self, machine: SimMachine) -> None:
         if machine.is_on:
-            self.log(machine.node.name, "is switched off by its device")
-            self.power_off(machine.node.name, "fencing device")
+            self.log(machine.name, "is switched off by its device")
+            self.power_off(machine.name, "fencing device")
             machine.is_switched_off = True
             if all(it.is_switched_off for it in self.machines.values()):
-                self.checker.fail(properties.CALM, "the machines have switched each other off")
-            self.power_on_later(machine.node.name)
+                self.checker.fail(CALM, "the machines have switched each other off")
+            self.power_on_later(machine.name)
 
     def cut_switch(self, duration_s: float) -> None:
         """Cut all machines off from each other and from the fence devices, for this time."""
 
-        def set_cut(*, is_cut: bool) -> None:
+        def set_cut(is_cut: bool) -> None:
             self.are_devices_cut = is_cut
             for node in self.nodes.values():
                 node.cut_off = is_cut
 
-        set_cut(is_cut=True)
-        self.schedule(duration_s, partial(set_cut, is_cut=False))
+        set_cut(True)
+        self.schedule(duration_s, set_cut, False)
 
     def replace_machine(self, name: str) -> None:
         """Put an empty machine in the place of this one, and boot it."""
-        self.power_off(name, "power")
+        self.power_off(name)
         machine = self.machines[name]
         machine.disk, machine.enabled_units, machine.server.authority = FakeDisk(), set(), -self.next_number()
         machine.config, machine.is_confirmed = NO_CONFIG, False
@@ -339,18 +346,18 @@ class MachineSimulator(MachineControl):
         if unit == "etcd":
             self.etcd_units.start(machine)
         elif unit == "hacore-takeover":
-            self._spawn(machine, "takeover", partial(self._watch_peer, machine))
+            self._spawn(machine, "takeover", self._watch_peer)
         elif not machine.node.daemons:
-            self._spawn(machine, "node", partial(self._start_node, machine))
+            self._spawn(machine, "node", self._start_node)
 
     def _start_daemons(self, node: Node) -> None:
-        if "hacore" in self.machines[node.name].enabled_units:
-            self.start_unit(self.machines[node.name], "hacore")
+        machine = self.machines[node.name]
+        if "hacore" in machine.enabled_units:
+            self.start_unit(machine, "hacore")
 
     def stop_daemons(self, machine: SimMachine) -> bool:
         node = machine.node
-        if waiting := machine.processes.pop("node", None):
-            waiting.alive = False
+        machine.end_processes("node")
         for kind in ("lrm", "crm"):
             if kind in node.daemons:
                 if kind not in node.disabled_daemons:
@@ -367,20 +374,15 @@ class MachineSimulator(MachineControl):
 
     def _spawn(self, machine: SimMachine, kind: str, program: Program) -> None:
         if machine.node.powered and kind not in machine.processes:
-            handlers = MachineHandlers(self, machine)
+            handlers = MachineHandlers(self, machine, kind)
             handlers.handlers |= {
-                guards.ReadAnyStore: lambda it: self._read_any_store(machine, it.prefix),
-                guards.SendNotices: lambda it: self._send_notices(machine, it.snapshot),
-                guards.RunLocked: lambda it: self._try_lock(machine, kind, handlers, it.steps),
-                guards.RunInBackground: partial(self._run_in_background, machine, handlers),
+                ReadAnyStore: lambda it: self._read_any_store(machine, it.prefix),
+                SendNotices: lambda it: self._send_notices(handlers, it.snapshot),
+                RunInBackground: partial(self._run_in_background, handlers),
             }
             process = machine.processes[kind] = SimProcess(self.next_number(), kind, machine.node, None)
             process.generator = program(handlers)
-            self.schedule(self.latency_s, partial(self.answer, process, None))
-
-    def _wait(self, process: SimProcess, request: Wait) -> object:
-        self.schedule(request.duration_s, partial(self.answer, process, None))
-        return ANSWER_LATER
+            self.schedule(self.latency_s, self.answer, process)
 
     def kill(self, process: SimProcess) -> None:
         machine = self.machines[process.node.name]
@@ -390,64 +392,45 @@ class MachineSimulator(MachineControl):
         self.log(process, "KILLED")
         self.finish(process, None)
         if process.kind == "notices":
-            self._spawn(machine, "notices", partial(self._watch_generation, machine))
+            self._spawn(machine, "notices", self._watch_generation)
         elif unit := {"takeover": "hacore-takeover", "node": "hacore"}.get(process.kind):
-            self.schedule(RESTART_DELAY_S, partial(self._restart_unit, machine, unit, machine.node.boot_number))
+            self.schedule_in_boot(machine.node, RESTART_DELAY_S, self._restart_unit, machine, unit)
 
-    def _restart_unit(self, machine: SimMachine, unit: str, boot_number: int) -> None:
-        if machine.node.boot_number == boot_number:
-            if unit == "hacore-takeover":  # it has Wants=etcd.service
-                self.start_unit(machine, "etcd")
-            self.start_unit(machine, unit)
+    def _restart_unit(self, machine: SimMachine, unit: str) -> None:
+        if unit == "hacore-takeover":  # it has Wants=etcd.service
+            self.start_unit(machine, "etcd")
+        self.start_unit(machine, unit)
 
     def finish(self, process: SimProcess, result: Any) -> None:
         if process in (processes := self.machines[process.node.name].processes).values():
             processes.pop(process.kind).alive = False
             if process.kind == "departure":
-                self.schedule(0.0, partial(self._power_down, process.node, process.node.boot_number))
+                self.schedule_in_boot(process.node, 0.0, super()._end_shutdown, process.node)
         else:
             super().finish(process, result)
 
-    def _power_down(self, node: Node, boot_number: int) -> None:
-        if node.powered and node.boot_number == boot_number:
-            super()._end_shutdown(node)
-
-    def _lock_member(
-        self, machine: SimMachine, kind: str, host: MachineHandlers, steps: RequestGenerator[None]
-    ) -> RequestGenerator[None]:
-        """Run the steps while the process of this kind has the lock. The wait fits into the gap between rounds."""
-        while machine.lock_owner and machine.lock_owner.alive:
-            yield Wait(ROUND_S / 20)
-        machine.lock_owner = machine.processes[kind]
-        try:
-            yield from host.run(steps)
-        except (HacoreError, OSError):
-            machine.lock_owner = None
-            raise
-        machine.lock_owner = None
-
     def _make_takeover(self) -> Takeover:
-        return use_table_stepper(Takeover(self._tables))
+        return use_table_stepper(Takeover(self.tables))
 
-    def _watch_peer(self, machine: SimMachine, host: MachineHandlers) -> RequestGenerator[None]:
+    def _watch_peer(self, host: MachineHandlers) -> RequestGenerator[None]:
         """Run `hacore daemon takeover`."""
-        steps = TakeoverSteps(machine.node.name, self._make_takeover())
+        steps = TakeoverSteps(host.machine.name, self._make_takeover())
         while True:
             began_s = self.unskipped_s
-            yield from self._lock_member(machine, "takeover", host, steps.run_round())
+            yield from host.run_locked(steps.run_round())
             yield Wait(max(ROUND_S / 10, began_s + ROUND_S - self.unskipped_s))
 
     # ------------------------------------------------------------------------------------------------- generations
 
-    def _start_node(self, machine: SimMachine, host: MachineHandlers) -> RequestGenerator[None]:
+    def _start_node(self, host: MachineHandlers) -> RequestGenerator[None]:
         """Run `hacore daemon node` up to the start of the daemons."""
-        guard, ready_s = guards.StartGuard(), self.unskipped_s + REGISTRATION_S
+        machine, guard, ready_s = host.machine, StartGuard(), self.unskipped_s + REGISTRATION_S
         machine.notices.clear()
         while True:
             notices, machine.notices = machine.notices, set()
             problem = yield from host.run(guard.explain_wait(notices))
             group = self._find_group(machine.node)
-            if problem or not group or machine.node.name not in members_of(group[0].state.store.read((MEMBERS,))):
+            if problem or not group or machine.name not in members_of(group[0].state.store.read()):
                 ready_s = self.unskipped_s + REGISTRATION_S
             elif self.unskipped_s >= ready_s:
                 break
@@ -459,37 +442,38 @@ class MachineSimulator(MachineControl):
     def _end_reload(self, node: Node) -> None:
         machine = self.machines[node.name]
         machine.daemon_endpoints = ()
-        self._spawn(machine, "node", partial(self._reload_node, node))
+        self._spawn(machine, "node", self._reload_node)
 
-    def _reload_node(self, node: Node, host: MachineHandlers) -> RequestGenerator[None]:
+    def _reload_node(self, host: MachineHandlers) -> RequestGenerator[None]:
         while True:
             with suppress(StoreError):
                 if not (yield from host.run(guards.explain_reload_wait())):
                     break
             yield Wait(RETRY_INTERVAL_S)
-        super()._end_reload(node)
+        super()._end_reload(host.machine.node)
 
     def start(self, node: Node, kind: str) -> None:
         super().start(node, kind)
-        if kind == "crm" and (machine := self.machines.get(node.name)):
-            machine.receiver = guards.NoticeReceiver()
-            self._spawn(machine, "notices", partial(self._watch_generation, machine))
+        if kind == "crm":
+            machine = self.machines[node.name]
+            machine.receiver = NoticeReceiver()
+            self._spawn(machine, "notices", self._watch_generation)
 
     def _remove_process(self, process: SimProcess) -> None:
         super()._remove_process(process)
-        if process.kind == "crm" and (machine := self.machines.get(process.node.name)):
-            for kind in machine.processes.keys() & CRM_THREADS:
-                machine.processes.pop(kind).alive = False
+        if process.kind == "crm":
+            self.machines[process.node.name].end_processes("notices", "outdated", "generation")
 
-    def _watch_generation(self, machine: SimMachine, host: MachineHandlers) -> RequestGenerator[None]:
+    def _watch_generation(self, host: MachineHandlers) -> RequestGenerator[None]:
         """Run the steps that a CRM has in its background."""
+        machine = host.machine
         crm, snapshot, saved_revision = machine.node.daemons["crm"], Snapshot({}, 0), 0
         yield from host.run(machine.receiver.load())
         while True:
             if not crm.paused:
                 snapshot = crm.machine.snapshot if crm.machine.snapshot.revision else snapshot
                 if snapshot[GENERATION_KEY].revision:
-                    change = yield from host.run(guards.watch_lost_machines(snapshot, machine.node.name, ()))
+                    change = yield from host.run(guards.watch_lost_machines(snapshot, machine.name, ()))
                     if change and (group := self._find_group(machine.node)):
                         self.write_through(group, change)
                 yield from host.run(_follow_shape(snapshot))
@@ -497,33 +481,21 @@ class MachineSimulator(MachineControl):
                     with suppress(OSError):
                         yield from host.run(generations.save_devices(leave_out_invalid(snapshot)))
                         saved_revision = snapshot[SETTINGS].revision
-            yield Wait(guards.NOTICE_INTERVAL_S)
+            yield Wait(NOTICE_INTERVAL_S)
 
     def _read_any_store(self, machine: SimMachine, prefix: str) -> Snapshot:
         if not (group := self._find_group(machine.node)):
             raise StoreError("the store does not answer")
         return group[0].state.store.read((prefix,))
 
-    def _try_lock(
-        self, machine: SimMachine, kind: str, host: MachineHandlers, steps: RequestGenerator[None]
-    ) -> RequestGenerator[None]:
-        if machine.lock_owner and machine.lock_owner.alive:
-            raise BlockingIOError("the member is locked")
-        yield from self._lock_member(machine, kind, host, steps)
+    def _run_in_background(self, host: MachineHandlers, request: RunInBackground) -> RequestGenerator[bool]:
+        self._spawn(host.machine, "generation", lambda thread: thread.run(request.steps))
+        return (yield from host.wait_for(lambda: "generation" not in host.machine.processes, request.timeout_s))
 
-    def _run_in_background(
-        self, machine: SimMachine, host: MachineHandlers, request: guards.RunInBackground
-    ) -> RequestGenerator[bool]:
-        self._spawn(machine, "generation", lambda thread: thread.run(request.steps))
-        return (yield from host.wait_for(lambda: "generation" not in machine.processes, request.timeout_s))
-
-    def _send_notices(self, machine: SimMachine, snapshot: Snapshot) -> list[str]:
-        number, answering = generation_of(snapshot).number, []
-        for name, other in self.machines.items():
-            is_reached = other is not machine and other.node.powered and machine.server.is_linked(other.server)
-            if number and is_reached and is_missing(snapshot, name) and self._deliver_notice(other, number):
-                answering.append(name)
-        return answering
+    def _send_notices(self, host: MachineHandlers, snapshot: Snapshot) -> list[str]:
+        number = generation_of(snapshot).number
+        missing = [it for it in host.list_reached() if number and is_missing(snapshot, it.name)]
+        return [it.name for it in missing if self._deliver_notice(it, number)]
 
     def _deliver_notice(self, machine: SimMachine, number: int) -> bool:
         """Return whether the machine answers."""
@@ -569,31 +541,31 @@ class MachineSimulator(MachineControl):
             yield from recovery.recover_member(self._make_takeover())
 
         def run(host: MachineHandlers) -> RequestGenerator[None]:
-            yield from self._lock_member(machine, "command", host, recover_member())
+            yield from host.run_locked(recover_member())
             self._announce_address(machine)
             yield from host.run(shape_changes.enter_voter(name, address))
-            yield from self._settle_shape(machine, host)
+            yield from _settle_shape(host)
 
         if machine.config.is_pair:
             self.start_unit(machine, "hacore-takeover")
         return self._run_command(name, "recover", run)
 
     def _announce_address(self, machine: SimMachine) -> None:
-        peer_url, client_url = (format_url(machine.server.address, port) for port in (PEER_PORT, CLIENT_PORT))
+        peer_url, client_url = machine.server.peer_url, machine.server.client_url
         machine.config = replace(machine.config, endpoints=sorted({client_url, *machine.config.endpoints}))
         if (group := self.etcd.find_quorum(machine.server)) and (data := machine.server.data):
             change_members(group, replace(data.state.members[data.id], peer_url=peer_url, client_url=client_url))
 
     def fence_peer(self, name: str, peer: str) -> OperatorCommand:
         """Run `hacore node fence --yes` while the store is down."""
-        machine, steps = self.machines[name], take_over_from(peer, use_table_stepper(ManualTakeover(self._tables)))
-        return self._run_command(name, "node fence", lambda host: self._lock_member(machine, "command", host, steps))
+        steps = take_over_from(peer, use_table_stepper(ManualTakeover(self.tables)))
+        return self._run_command(name, "node fence", lambda host: host.run_locked(steps))
 
     def save_backup(self) -> SimBackup:
         """Run `hacore cluster backup`."""
-        documents = recovery.select_documents(self.store.read(("",))) | {MEMBERS: list(self.nodes)}
+        documents = recovery.select_documents(self.store.read()) | {MEMBERS: list(self.nodes)}
         authority = max(server.authority for server in self.etcd.servers)
-        return SimBackup(documents, authority, generation_of(self.store.read((GENERATION_KEY,))).number)
+        return SimBackup(documents, authority, generation_of(self.store.read()).number)
 
     def restore(self, name: str, backup: SimBackup) -> OperatorCommand:
         """Run `hacore cluster restore --yes` on a machine that was empty before the first attempt."""
@@ -603,7 +575,7 @@ class MachineSimulator(MachineControl):
         def create_store(host: MachineHandlers, _: recovery.CreateStore) -> RequestGenerator[list[str]]:
             server.authority = backup.authority + 1
             machine.config = MachineConfig(name, [*self._list_client_urls().values()], is_pair=False)
-            peer_urls = {name: format_url(server.address, PEER_PORT)}
+            peer_urls = {name: server.peer_url}
             yield from host.run(etcd_member.start_etcd_member(name, server.address, peer_urls))
             return [name]
 
@@ -616,7 +588,7 @@ class MachineSimulator(MachineControl):
                 GENERATION_KEY: dump(Generation(choose_generation(backup.generation, self.now))),
             }
             yield from host.run(recovery.restore_store(addresses, documents, "restore", is_repeated=is_repeated))
-            yield from self._settle_shape(machine, host)
+            yield from _settle_shape(host)
 
         return self._run_command(name, "restore", run)
 
@@ -626,7 +598,7 @@ class MachineSimulator(MachineControl):
 
         def run(host: MachineHandlers) -> RequestGenerator[None]:
             machine.server.authority = other.authority
-            members = yield from host.run(iter(ListMembers([format_url(other.address, CLIENT_PORT)])))
+            members = yield from host.run(iter(ListMembers([other.client_url])))
             endpoints = [member.client_url for member in members if member.client_url and not member.is_learner]
             machine.config = MachineConfig("" if is_witness else name, endpoints, machine.config.is_pair)
             if is_witness:
@@ -635,10 +607,10 @@ class MachineSimulator(MachineControl):
                 steps = _join_witness(endpoints, name, machine.server.address)
             else:
                 steps = shape_changes.join_member(endpoints, name, machine.server.address, replaces=True)
-            yield from self._lock_member(machine, "command", host, steps)
+            yield from host.run_locked(steps)
             if not is_witness:
-                yield from host.run(_change_nodes(lambda snapshot: {*members_of(snapshot), name}))
-            yield from self._settle_shape(machine, host)
+                yield from host.run(_change_nodes(lambda nodes: nodes | {name}))
+            yield from _settle_shape(host)
 
         return self._run_command(name, "join --witness" if is_witness else "join", run)
 
@@ -646,22 +618,20 @@ class MachineSimulator(MachineControl):
         """Run `hacore node remove REMOVED`."""
         machine = self.machines[name]
 
-        def drop(snapshot: Snapshot) -> set[str]:
-            return {*members_of(snapshot)} - {removed}
-
         def run(host: MachineHandlers) -> RequestGenerator[None]:
-            yield from host.run(_change_nodes(drop))
-            yield from self._settle_shape(machine, host)
+            yield from host.run(_change_nodes(lambda nodes: nodes - {removed}))
+            yield from _settle_shape(host)
             if not (yield from host.run(iter(FindListening([self.machines[removed].server.address])))):
                 yield from host.run(shape_changes.remove_voter(machine.config.endpoints, removed))
-                yield from self._settle_shape(machine, host)
+                yield from _settle_shape(host)
 
         return self._run_command(name, f"node remove {removed}", run)
 
-    def _settle_shape(self, machine: SimMachine, host: MachineHandlers) -> RequestGenerator[None]:
-        yield from host.run(shape_changes.settle_pair(machine.config.endpoints))
-        snapshot = yield from host.run(_read_store())
-        yield from host.run(_follow_shape(snapshot))
+
+def _settle_shape(host: MachineHandlers) -> RequestGenerator[None]:
+    yield from host.run(shape_changes.settle_pair(host.machine.config.endpoints))
+    snapshot = yield from host.run(_read_store())
+    yield from host.run(_follow_shape(snapshot))
 
 
 def _follow_shape(snapshot: Snapshot) -> RequestGenerator[None]:
@@ -691,9 +661,9 @@ def _join_witness(endpoints: list[str], name: str, address: str) -> RequestGener
     yield from shape_changes.grant_vote(endpoints, name, address)
 
 
-def _change_nodes(change: Callable[[Snapshot], set[str]]) -> RequestGenerator[None]:
+def _change_nodes(change: Callable[[set[str]], set[str]]) -> RequestGenerator[None]:
     snapshot = yield from _read_store()
-    nodes = sorted(change(snapshot))
+    nodes = sorted(change({*members_of(snapshot)}))
     if nodes != sorted(members_of(snapshot)):
         check_change(snapshot, with_documents(snapshot, {MEMBERS: nodes}), describe_service)
         write = Transact({key: snapshot[key].revision for key in shape_changes.SHAPE_KEYS}, {MEMBERS: nodes})

@@ -36,6 +36,7 @@ class SimulatedCluster(Operator):
     A test of the kill declares them safe to kill, with ``if_isolated="kill"``.
     """
 
+    sim: Simulator
     checker_type: type[SafetyChecker] = SafetyChecker
 
     def __init__(self, *sids: str, seed: int = 1, if_isolated: str = "default", **options: Any) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, cast
+from typing import Any
 
 import pytest
 
@@ -11,7 +11,6 @@ from hacore.core.protocol.requests import AbortOperation, Migrate, Probe, Remove
 from hacore_lab.sim.cluster_state import list_parts
 from hacore_lab.sim.faults.fault_injection import FaultRun
 from hacore_lab.sim.node_state import SimProcess
-from hacore_lab.sim.operators import ClusterControls
 from tests.simulation.daemons.simulated_cluster import SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 
@@ -35,7 +34,7 @@ class GuestCluster(SimulatedCluster):
 
     def run_script(self, *commands: str) -> None:
         for command in commands:
-            self.run_command(command.format(self.sid), cast(ClusterControls, None))  # none needs hardware
+            self.run_command(command.format(self.sid))
 
     def list_codes(self) -> list[WarningCode]:
         return [warning.code for warning in self.read_status().warnings]

@@ -77,7 +77,7 @@ def test_failing_seed_is_shrunk_to_the_faults_that_matter() -> None:
     )
     minimal, _ = shrink(lambda keep: variant.make_run(seed, keep), found)
     assert (minimal.name, len(minimal.faults)) == (found.name, 1)
-    assert set(minimal.faults) <= set(found.faults)
+    assert all(fault in found.faults for fault in minimal.faults)
     assert minimal == find_failure(variant.make_run(seed, [fault.name for fault in minimal.faults]))
     assert " is cut off for " in describe_faults(minimal)[0]
 
