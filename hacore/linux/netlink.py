@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import socket
 import struct
+import sys
 from collections.abc import Collection, Iterator
 from ipaddress import ip_address
 
@@ -21,7 +22,7 @@ from hacore.linux.tasks import share_calls
 _HEADER = struct.Struct("IHHII")
 _NLMSG_ERROR, _NLMSG_DONE, _DUMP_REQUEST, _ACKNOWLEDGED_REQUEST = 2, 3, 0x301, 0x5
 _SOCK_DESTROY, _ANY = 21, 0xFFFFFFFF
-_RTM_GETADDR, _IFA_ADDRESS, _IFA_LOCAL, _IFA_F_PERMANENT, _RT_SCOPE_LINK = 22, 1, 2, 0x80, 253
+_RTM_GETADDR, _IFA_ADDRESS, _IFA_LOCAL, _IFA_CACHEINFO, _IFA_F_PERMANENT, _RT_SCOPE_LINK = 22, 1, 2, 6, 0x80, 253
 _NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY, _ESTABLISHED = 4, 20, 1 << 1
 _SHOW_NAME_PEER_UID, _UNIX_DIAG_NAME, _UNIX_DIAG_PEER, _UNIX_DIAG_UID = 0x45, 0, 2, 7
 _ADDRESS_BYTES = {socket.AF_INET: 4, socket.AF_INET6: 16}
@@ -35,6 +36,9 @@ class InterfaceAddress(Struct, frozen=True):
     interface: int
     is_static: bool
     """Whether it does not expire, and other networks can reach it."""
+    can_expire: bool
+    created: int
+    """When it was added, in ticks since the boot. The kernel lists only IPv4 addresses in that order."""
 
 
 class UnixServer(Struct, frozen=True):
@@ -72,8 +76,10 @@ def list_all_addresses() -> list[InterfaceAddress]:
         if family in _ADDRESS_BYTES:
             attributes = parse_attributes(message[8:])
             ip = socket.inet_ntop(family, attributes.get(_IFA_LOCAL) or attributes[_IFA_ADDRESS])
-            is_static = bool(flags & _IFA_F_PERMANENT) and scope < _RT_SCOPE_LINK
-            addresses.append(InterfaceAddress(ip, prefix_length, interface, is_static))
+            can_expire = not flags & _IFA_F_PERMANENT
+            is_static = not can_expire and scope < _RT_SCOPE_LINK
+            created = int.from_bytes(attributes.get(_IFA_CACHEINFO, b"")[8:12], sys.byteorder)
+            addresses.append(InterfaceAddress(ip, prefix_length, interface, is_static, can_expire, created))
     return sorted(addresses, key=lambda it: it.interface)
 
 

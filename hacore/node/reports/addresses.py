@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import socket
 import struct
 from collections.abc import Iterator
 from ipaddress import ip_address
 
 from hacore.core.documents.node_reports import AddressRole
 from hacore.linux import netlink, procfs
-
-_RTM_GETADDR, _IFA_ADDRESS, _IFA_LOCAL, _IFA_CACHEINFO, _IFA_F_PERMANENT = 22, 1, 2, 6, 0x80
 
 
 def find_reserved_addresses() -> dict[str, AddressRole]:
@@ -24,23 +21,11 @@ def _list_own_addresses() -> list[str]:
 
     A later one may be a virtual address that an operator or Pacemaker has configured, and that hacore should adopt.
     """
-    own, entries = [], []
-    for message in netlink.ask_kernel(socket.NETLINK_ROUTE, _RTM_GETADDR, bytes(8)):
-        family, _, flags, _, interface = struct.unpack_from("BBBBI", message)
-        if family not in {socket.AF_INET, socket.AF_INET6}:
-            continue
-        attributes = netlink.parse_attributes(message[8:])
-        address = ip_address(attributes.get(_IFA_LOCAL) or attributes[_IFA_ADDRESS])
-        if not flags & _IFA_F_PERMANENT:
-            own.append(str(address))
-        # The kernel lists only IPv4 addresses in the order in which they were added.
-        (created,) = struct.unpack_from("8xI", attributes[_IFA_CACHEINFO]) if family == socket.AF_INET6 else (0,)
-        if not address.is_link_local:
-            entries.append((created, (interface, family), str(address)))
-    first: dict[tuple[int, int], str] = {}
-    for _, place, text in sorted(entries, key=lambda entry: entry[0]):
-        first.setdefault(place, text)
-    return [*own, *first.values()]
+    addresses, first = netlink.list_all_addresses(), dict[tuple[int, bool], str]()
+    for it in sorted(addresses, key=lambda it: it.created if ":" in it.ip else 0):
+        if not ip_address(it.ip).is_link_local:
+            first.setdefault((it.interface, ":" in it.ip), it.ip)
+    return [*(it.ip for it in addresses if it.can_expire), *first.values()]
 
 
 def _list_gateways() -> Iterator[str]:

@@ -18,84 +18,77 @@ from hacore.node.history.history_store import append, read_history
 from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.simulator import Simulator
 from tests.simulation.trace import test_explain
-from tests.simulation.trace.test_explain import SERVICES, ask, fail_start, give_command
+from tests.simulation.trace.test_explain import ask, fail_start, give_command
 from tests.simulation.tracing import untraced
 from tests.unit.cli.transcript import compare_with_golden
 
 pytestmark = untraced
-SID_BY_NODE = {node: sid for sid, node in SERVICES.items()}
+OLD, NEW, SID = "n3", "n1", "ct:3"
+"""The first master, the node to which its service goes, and that service."""
 
 
 simulate = partial(test_explain.simulate, healthy_s=4.0)
 
 
 @pytest.fixture(scope="module")
-def power_cut(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, str, str]:
-    """The master loses its power and returns; then its successor dies. Returns the directory, old and new node."""
-    directory, masters = tmp_path_factory.mktemp("power_cut"), list[str]()
+def power_cut(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The master loses its power and returns; then its successor dies."""
 
     def cut_power(sim: Simulator) -> None:
-        masters.append(Operator(sim).find_master())
-        sim.power_off(masters[0], "power")
+        sim.power_off(OLD, "power")
         sim.run(16.0)
-        sim.boot(masters[0])
+        sim.boot(OLD)
         sim.run(3.0)
         sim.kill(sim.nodes[Operator(sim).find_master()].daemons["crm"])
 
-    sim = simulate(directory, cut_power, 1.0)
-    return directory, masters[0], sim.store[STATUS].value["services"][SID_BY_NODE[masters[0]]]["node"]
+    simulate(directory := tmp_path_factory.mktemp("power_cut"), cut_power, 1.0)
+    return directory
 
 
 @pytest.fixture
-def copied(power_cut: tuple[Path, str, str], tmp_path: Path) -> tuple[Path, str]:
-    """A copy of that store. Returns its directory, and the old master."""
-    shutil.copy(power_cut[0] / "store.db", tmp_path / "store.db")
-    return tmp_path, power_cut[1]
+def directory(power_cut: Path, tmp_path: Path) -> Path:
+    """A copy of that store."""
+    shutil.copy(power_cut / "store.db", tmp_path)
+    return tmp_path
 
 
-def test_death_of_the_master_is_explained(power_cut: tuple[Path, str, str]) -> None:
-    directory, old, new = power_cut
-    moved, fenced = ask(directory, SID_BY_NODE[old]), ask(directory, old)
-    assert re.search(f"It moved from {old} to {new} at .*: {old} was fenced, after it stopped answering", moved.text)
+def test_death_of_the_master_is_explained(directory: Path) -> None:
+    moved, fenced = ask(directory, SID), ask(directory, OLD)
+    assert re.search(f"It moved from {OLD} to {NEW} at .*: {OLD} was fenced, after it stopped answering", moved.text)
     assert "The whole machine went down" in fenced.text
     for answer in (moved, fenced):
         beats = [step.at_s for step in answer.timeline if step.text.endswith("heartbeat for the last time")]
         assert beats == [pytest.approx(4.0, abs=0.5)], "the time of the power cut, by the simulated clock"
-        assert any(f"became master in place of {old}" in step.text for step in answer.timeline)
-    assert "No fencing, reset or outage" in ask(directory, new).text
+        assert any(f"became master in place of {OLD}" in step.text for step in answer.timeline)
+    assert "No fencing, reset or outage" in ask(directory, NEW).text
 
 
-def test_output(power_cut: tuple[Path, str, str], tmp_path: Path) -> None:
-    directory, old, _ = power_cut
+def test_output(directory: Path) -> None:
     with compare_with_golden("history", directory) as transcript:
-        transcript.note(f"{old} has lost its power, and is back")
-        for line in ("history", "history -n 2", f"history {SID_BY_NODE[old]} --verbose"):
+        transcript.note(f"{OLD} has lost its power, and is back")
+        for line in ("history", "history -n 2", f"history {SID} --verbose"):
             transcript.run(line)
-        simulate(tmp_path, fail_start, 40.0)
-        transcript.directory = tmp_path
+        simulate(directory, fail_start, 40.0)
         transcript.note("vm:2 cannot start anywhere")
         transcript.run("history vm:2")
-        simulate(tmp_path, lambda sim: sim.send_signal(sim.nodes["n2"], "lrm", "restart"), 3.0)
+        simulate(directory, lambda sim: sim.send_signal(sim.nodes["n2"], "lrm", "restart"), 3.0)
         transcript.note("hacore is reloaded on n2")
         transcript.run("history vm:2")
 
 
-def test_history_can_be_filtered(power_cut: tuple[Path, str, str]) -> None:
-    directory, old, new = power_cut
-    sid = SID_BY_NODE[old]
+def test_history_can_be_filtered(directory: Path) -> None:
     with Cluster.open(directory) as cluster:
-        entries = cluster.history(sid).entries
-        assert all(sid in entry.services for entry in entries)
-        assert entries[-2] in cluster.history(new).entries
-        assert cluster.history(sid, since_s=entries[-2].at_s).entries == entries[-2:]
-        latest = cluster.history(sid, limit=1)
+        entries = cluster.history(SID).entries
+        assert all(SID in entry.services for entry in entries)
+        assert entries[-2] in cluster.history(NEW).entries
+        assert cluster.history(SID, since_s=entries[-2].at_s).entries == entries[-2:]
+        latest = cluster.history(SID, limit=1)
         assert (latest.entries, latest.omitted) == (entries[-1:], len(entries) - 1)
 
 
-def test_failover_is_explained_after_a_month_of_storms(copied: tuple[Path, str]) -> None:
+def test_failover_is_explained_after_a_month_of_storms(directory: Path) -> None:
     """The storms repeat all events, on the same nodes, for another service."""
-    directory, old = copied
-    before = ask(directory, SID_BY_NODE[old])
+    before = ask(directory, SID)
     with connect_store(directory) as store:
         entries = read_history(store).entries
         storms = [
@@ -112,19 +105,18 @@ def test_failover_is_explained_after_a_month_of_storms(copied: tuple[Path, str])
         for key in MAX_BYTES:
             append(store, key, [entry for entry in storms if entry.document == key])
         assert FAILOVERS in read_history(store).dropped_until_s
-    after = ask(directory, SID_BY_NODE[old])
+    after = ask(directory, SID)
     assert (after.text.split(".")[:2], after.at_s) == (before.text.split(".")[:2], before.at_s)
 
 
-def test_lost_decisions_are_named(copied: tuple[Path, str]) -> None:
-    directory, old = copied
+def test_lost_decisions_are_named(directory: Path) -> None:
     with connect_store(directory) as store:
         kept = [e for e in read_history(store).entries if e.document == FAILOVERS and e.states[-1] != "fence"]
         store.transact({}, {FAILOVERS: None})
         append(store, FAILOVERS, kept)
-    answer = ask(directory, old)
+    answer = ask(directory, OLD)
     assert re.search(r"It was fenced at [\d:]+ UTC\.$", answer.text)
-    assert answer.missing[0].startswith(f"the decision to fence {old}")
+    assert answer.missing[0].startswith(f"the decision to fence {OLD}")
 
 
 def lose_answers(sim: Simulator) -> None:
