@@ -15,6 +15,7 @@ import signal
 import sys
 import tempfile
 import traceback
+from collections import defaultdict
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -36,7 +37,7 @@ class Benchmark:
     """Runs trials and collects their results."""
 
     def __init__(self, run_count: int) -> None:
-        self.results: dict[Cell, Result] = {}
+        self.results: dict[Cell, Result] = defaultdict(Result)
         self.has_double_run = self._is_stopped = False
         self._run_count, self._began_s = run_count, now_s()
 
@@ -69,7 +70,7 @@ class Benchmark:
                         self._check_overlaps(cell, cluster)
             except Exception as error:
                 self._report(cell, traceback.format_exc())
-                self.results.setdefault(cell, Result()).problem = str(error).partition("\n")[0] or repr(error)
+                self.results[cell].problem = str(error).partition("\n")[0] or repr(error)
 
     def _make_cluster(self, cell: Cell, path: Path) -> Cluster:
         trial, system = cell
@@ -84,7 +85,7 @@ class Benchmark:
             return
         run.cluster.restore_placement()
         figures = TRIALS[cell[0]].measure(run)
-        self.results.setdefault(cell, Result()).runs.append(figures)
+        self.results[cell].runs.append(figures)
         self._report(cell, f"run {run.number + 1} of {run.count}: {format_figures(figures)}")
         self._check_overlaps(cell, run.cluster)
         if cell[1] == THIS and figures.get("interrupted"):
@@ -99,22 +100,16 @@ class Benchmark:
         print(f"{now_s() - self._began_s:5.0f} s  {', '.join(cell)}: {text}", file=sys.stderr)
 
 
-def _parse_options() -> argparse.Namespace:
+def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     usual = [name for name, trial in TRIALS.items() if not trial.needs_own_cluster]
     parser.add_argument("--systems", nargs="+", choices=NAMES, default=NAMES, help="default: both")
     parser.add_argument("--rows", nargs="+", choices=TRIALS, default=usual, help="default: all but crowd")
     parser.add_argument("--runs", type=int, default=10, help="of each fault, per system; default: 10")
     parser.add_argument("--jobs", type=int, default=2, help="clusters at once, in rows that allow it; default: 2")
-    parser.add_argument("--json", action="store_true", help="print one line of JSON per row, with all runs")
     options = parser.parse_args()
     if min(options.runs, options.jobs) < 1:
         parser.error("--runs and --jobs must be at least 1")
-    return options
-
-
-def main() -> int:
-    options = _parse_options()
     cells = [
         (name, system)
         for name, trial in TRIALS.items()
@@ -129,7 +124,7 @@ def main() -> int:
         benchmark.measure_all(cells, options.jobs)
     finally:  # an interrupted run shows what it has measured
         rows = [row for row in ROWS if row.trial in options.rows]
-        has_missed = print_table(rows, benchmark.results, NAMES, as_json=options.json)
+        has_missed = print_table(rows, benchmark.results, NAMES)
     if benchmark.has_double_run:
         return DOUBLE_RUN_EXIT_CODE
     has_failed = any(result.problem for (_, system), result in benchmark.results.items() if system == THIS)

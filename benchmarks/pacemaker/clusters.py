@@ -149,7 +149,7 @@ class PacemakerCluster(NamespaceMachines):
         subprocess.run([*compiler, "-o", library, FILES / "emulated_hardware.c"], check=True)
         self.bring_up()
         self.wait_for("Pacemaker to elect a DC", self.find_leader)
-        self._run("crm_attribute", "--name=stonith-watchdog-timeout", f"--update={2 * WATCHDOG_S}").check_returncode()
+        self._run("crm_attribute", "--name=stonith-watchdog-timeout", f"--update={2 * WATCHDOG_S}")
         for sid, node in self.services.items():
             self.add_service(sid, node)
         self.restore_placement()
@@ -174,21 +174,20 @@ class PacemakerCluster(NamespaceMachines):
         sections = f"<resources>{resources}</resources><constraints>{constraints}</constraints>"
         path = self.detector_dir / "new.xml"
         path.write_text(f"<configuration>{sections}</configuration>")
-        modify = "cibadmin", "--modify", "--allow-create", "--scope=configuration", f"--xml-file={path}"
-        self._run(*modify).check_returncode()
+        self._run("cibadmin", "--modify", "--allow-create", "--scope=configuration", f"--xml-file={path}")
 
     def locate_services(self) -> dict[str, str]:
         resources = self._read_status().findall("resources/resource")
         return {f"proc:{each.attrib['id']}": node.attrib["name"] for each in resources for node in each.findall("node")}
 
     def move(self, sid: str, node: str) -> None:
-        self._run("crm_resource", "--move", "--resource", sid.removeprefix("proc:"), "--node", node).check_returncode()
+        self._run("crm_resource", "--move", "--resource", sid.removeprefix("proc:"), "--node", node)
 
     def drain(self, node: str) -> None:
-        self._run("crm_attribute", "--node", node, "--name=standby", "--update=on").check_returncode()
+        self._run("crm_attribute", "--node", node, "--name=standby", "--update=on")
 
     def show_status(self) -> None:
-        self._run("crm_mon", "--one-shot").check_returncode()
+        self._run("crm_mon", "--one-shot")
 
     def find_leader(self) -> str:
         """Return the designated controller (DC) of a cluster with a quorum, or "" if there is none."""
@@ -211,13 +210,13 @@ class PacemakerCluster(NamespaceMachines):
     def _read_status(self) -> ElementTree.Element:
         """Return the status according to the first node; it is empty while that node boots."""
         try:
-            return ElementTree.fromstring(self._run("crm_mon", "--output-as=xml").stdout)  # noqa: S314 - our own node
-        except (AssertionError, ElementTree.ParseError):
+            return ElementTree.fromstring(self._run("crm_mon", "--output-as=xml"))  # noqa: S314 - our own node
+        except (AssertionError, subprocess.CalledProcessError, ElementTree.ParseError):
             return ElementTree.Element("status")
 
-    def _run(self, *command: str) -> subprocess.CompletedProcess[bytes]:
+    def _run(self, *command: str) -> bytes:
         enter = ["nsenter", "--all", "--root", "--wd", f"--target={self.find_pid(self.nodes[0], 'pacemakerd')}"]
-        return subprocess.run([*enter, *command], capture_output=True, timeout=MAX_WAIT_S, check=False)
+        return subprocess.check_output([*enter, *command], stderr=subprocess.PIPE, timeout=MAX_WAIT_S)
 
 
 Cluster: TypeAlias = HacoreCluster | PacemakerCluster

@@ -18,6 +18,7 @@ import subprocess
 import sys
 import sysconfig
 import tempfile
+from collections import defaultdict
 from itertools import product
 from pathlib import Path
 
@@ -70,8 +71,7 @@ def main() -> int:
     parser.add_argument("--systems", nargs="+", choices=(THIS, OLD, PACEMAKER), help="default: all")
     parser.add_argument("--rows", nargs="+", choices=TRIALS, default=TRIALS, help="full: status, drain and start")
     parser.add_argument("--runs", type=int, default=1, help="of each row and system, for a median; default: 1")
-    parser.add_argument("--json", action="store_true", help="print one line of JSON per row, with all runs")
-    options, results = parser.parse_args(), dict[Cell, Result]()
+    options, results = parser.parse_args(), defaultdict[Cell, Result](Result)
     names = {THIS: "this build", OLD: options.old, PACEMAKER: "Pacemaker"}
     cells = [
         (trial, system)
@@ -87,13 +87,13 @@ def main() -> int:
             try:
                 figures = measure(cell, revisions[cell[1]])
             except subprocess.CalledProcessError:
-                results.setdefault(cell, Result()).problem = "failed"
+                results[cell].problem = "failed"
             else:
-                results.setdefault(cell, Result()).runs.append(figures)
+                results[cell].runs.append(figures)
                 print(f"{', '.join(cell)}: {format_figures(figures)}", file=sys.stderr)
     finally:  # an interrupted run shows what it has measured
         rows = [row for row in SPEED_ROWS if row.trial in options.rows]
-        has_missed = print_table(rows, results, names, as_json=options.json)
+        has_missed = print_table(rows, results, names)
     return int(has_missed or any(result.problem for result in results.values()))
 
 

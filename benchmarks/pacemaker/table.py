@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import json
-from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass, field
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
 from statistics import median
-from typing import Any, TypeAlias
+from typing import NamedTuple, TypeAlias
 
 THIS, OLD, PACEMAKER = "this", "old", "pacemaker"
+MISSED = "**missed**"
 
 
 @dataclass
@@ -25,15 +25,13 @@ class Result:
 
 Cell: TypeAlias = tuple[str, str]
 """A trial and a system."""
-Results: TypeAlias = Mapping[Cell, Result]
 
 
-@dataclass(frozen=True)
-class Verdict:
+class Verdict(NamedTuple):
     """How this build compares with a row's target."""
 
     target: str = ""
-    ratio: float | None = None
+    ratio: str = ""
     is_met: bool | None = None
     """None if the row has no target, or if a figure of another system is missing."""
 
@@ -62,19 +60,15 @@ class FaultRow:
         return len(bad) / len(result.runs)
 
     def describe(self, result: Result) -> str:
-        parts, times_s = (
-            [f"{sum(map(bool, result.collect('interrupted')))} of {len(result.runs)}"],
-            result.collect("time_s"),
-        )
-        if times_s:
+        parts = [f"{sum(map(bool, result.collect('interrupted')))} of {len(result.runs)}"]
+        if times_s := result.collect("time_s"):
             parts.append(f"failover {_format_number(median(times_s))} s")
         if self.needs_failover and len(times_s) < len(result.runs):
             parts.append(f"no failover in {len(result.runs) - len(times_s)}")
         return "; ".join(parts)
 
-    def judge(self, results: Results, names: Mapping[str, str]) -> Verdict:
-        own = results.get((self.trial, THIS))
-        return Verdict("0", is_met=self.score(own) == 0 if own else None)
+    def judge(self, scores: Mapping[str, float | None], names: Mapping[str, str]) -> Verdict:
+        return Verdict("0", is_met=scores[THIS] == 0 if THIS in scores else None)
 
 
 @dataclass(frozen=True)
@@ -100,17 +94,16 @@ class FigureRow:
         missing = len(result.runs) - len(values)
         return "; ".join([*parts, f"never in {missing} of {len(result.runs)}"] if missing else parts)
 
-    def judge(self, results: Results, names: Mapping[str, str]) -> Verdict:
+    def judge(self, scores: Mapping[str, float | None], names: Mapping[str, str]) -> Verdict:
         if self.limit is None:
             return Verdict()
         target = f"{self.limit:g} × {names[self.baseline]}" if self.baseline else f"{self.limit:g}"
-        if (self.trial, THIS) not in results:
-            return Verdict(target)
-        own = self.score(results[self.trial, THIS])
+        own, baseline = scores.get(THIS), scores.get(self.baseline) if self.baseline else 1.0
         if own is None:
-            return Verdict(target, is_met=False)
-        baseline = self.score(results.get((self.trial, self.baseline), Result())) if self.baseline else 1.0
-        return Verdict(target, own / baseline, own / baseline <= self.limit) if baseline else Verdict(target)
+            return Verdict(target, is_met=False if THIS in scores else None)
+        if not baseline:
+            return Verdict(target)
+        return Verdict(target, _format_number(own / baseline), own / baseline <= self.limit)
 
 
 Row: TypeAlias = FaultRow | FigureRow
@@ -145,39 +138,26 @@ SPEED_ROWS = (
 )
 
 
-def evaluate(row: Row, results: Results, names: Mapping[str, str]) -> dict[str, Any]:
-    """Return a row with its figures and its verdict. ``names`` has the heading of each system."""
-    cells = {
-        system: {
-            "text": "; ".join(filter(None, [row.describe(result) if result.runs else "", result.problem])),
-            "score": row.score(result),
-            "runs": result.runs,
-        }
-        for (trial, system), result in results.items()
-        if trial == row.trial
-    }
-    own, other = (row.score(results.get((row.trial, system), Result())) for system in (THIS, PACEMAKER))
-    is_lost = None if own is None or other is None else other < own
-    return {"row": row.title, "cells": cells, "pacemaker_wins": is_lost, **asdict(row.judge(results, names))}
+def print_table(rows: Iterable[Row], results: Mapping[Cell, Result], names: Mapping[str, str]) -> bool:
+    """Print the rows, and those that Pacemaker wins. Return whether a target is missed.
 
-
-def format_markdown(rows: Sequence[Mapping[str, Any]], names: Mapping[str, str]) -> str:
-    """Return evaluated rows as a table with a column for each system, and the rows that Pacemaker wins."""
+    ``names`` has the heading of each system.
+    """
     lines = [["", *names.values(), "ratio", "target, at most", "result"], ["---"] * (len(names) + 4)]
+    texts, is_lost = {True: "met", False: MISSED, None: ""}, {}
     for row in rows:
-        cells = (row["cells"].get(system, {"text": "-"})["text"] for system in names)
-        ratio = "" if row["ratio"] is None else _format_number(row["ratio"])
-        result = {True: "met", False: "**missed**", None: ""}[row["is_met"]]
-        lines.append([row["row"], *cells, ratio, row["target"], result])
-    table = "\n".join(f"| {' | '.join(line)} |" for line in lines)
-    if all(row["pacemaker_wins"] is None for row in rows):
-        return table
-    lost = "; ".join(row["row"] for row in rows if row["pacemaker_wins"]) or "none"
-    return f"{table}\n\nRows that Pacemaker wins: {lost}."
-
-
-def print_table(rows: Sequence[Row], results: Results, names: Mapping[str, str], *, as_json: bool) -> bool:
-    """Print the rows, and return whether a target is missed."""
-    table = [evaluate(row, results, names) for row in rows]
-    print("\n".join(map(json.dumps, table)) if as_json else format_markdown(table, names))
-    return any(row["is_met"] is False for row in table)
+        cells, scores = dict.fromkeys(names, "-"), {}
+        for system in names:
+            if result := results.get((row.trial, system)):
+                cells[system] = "; ".join(filter(None, [row.describe(result) if result.runs else "", result.problem]))
+                scores[system] = row.score(result)
+        target, ratio, is_met = row.judge(scores, names)
+        lines.append([row.title, *cells.values(), ratio, target, texts[is_met]])
+        own, other = map(scores.get, (THIS, PACEMAKER))
+        if own is not None and other is not None:
+            is_lost[row.title] = other < own
+    for line in lines:
+        print(f"| {' | '.join(line)} |")
+    if is_lost:
+        print(f"\nRows that Pacemaker wins: {'; '.join(filter(is_lost.get, is_lost)) or 'none'}.")
+    return any(MISSED in line for line in lines)

@@ -29,8 +29,6 @@ class Impact:
     interrupted: list[str] = field(default_factory=list)
     has_failed_over: bool = False
     """Whether all services ran on other nodes when the cable was plugged in again."""
-    rejoin_s: float = field(default=0.0, compare=False)
-    """From then until the node was online."""
 
 
 @contextmanager
@@ -94,10 +92,9 @@ def unplug_until_failover(cluster: NamespaceCluster, node: str, duration_s: floa
         until_s = now_s() + duration_s
         cluster.time_failover(node, partial(cluster.unplug, all_cables=all_cables))
         time.sleep(max(0.0, until_s - now_s()))
-        impact.has_failed_over, healed_s = cluster.has_failed_over(node), now_s()
+        impact.has_failed_over = cluster.has_failed_over(node)
         cluster.heal()
         cluster.wait_for(f"{node} to rejoin", lambda: cluster.status().nodes[node] == "online")
-        impact.rejoin_s = now_s() - healed_s
     return impact
 
 
