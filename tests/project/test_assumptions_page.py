@@ -1,11 +1,10 @@
 """docs/assumptions.md explains exactly the assumptions of the proof, and names only tests that exist."""
 
 import re
-from pathlib import Path
 
 from model_check.proof.theorem import ASSUMPTIONS
+from tests.support.repository import ROOT
 
-ROOT = Path(__file__).parents[2]
 PAGE = (ROOT / "docs" / "assumptions.md").read_text()
 SECTIONS = re.findall(r"^## (.+)\n\n((?:> .+\n)+)", PAGE, re.MULTILINE)
 

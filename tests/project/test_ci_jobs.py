@@ -12,9 +12,9 @@ from typing import NamedTuple
 
 import pytest
 
+from tests.support.repository import ROOT
 from tools import model_inputs
 
-ROOT = Path(__file__).parents[2]
 JOBS = {
     job: stages.split()
     for job, stages in re.findall(r'^(change|nightly|weekly)="(.*)"$', (ROOT / ".ci/run").read_text(), re.MULTILINE)

@@ -1,12 +1,11 @@
 """constraints.txt pins what pyproject.toml requires. After a change of the dependencies, run `make constraints`."""
 
 import tomllib
-from pathlib import Path
 
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-ROOT = Path(__file__).parents[2]
+from tests.support.repository import ROOT
 
 
 def test_every_dependency_is_pinned_to_an_allowed_version() -> None:

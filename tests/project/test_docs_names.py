@@ -9,8 +9,8 @@ import pytest
 
 import hacore
 from hacore.admin.cli import main
+from tests.support.repository import ROOT
 
-ROOT = Path(__file__).parents[2]
 PAGES = [
     ROOT / "README.md",
     ROOT / "CONTRIBUTING.md",

@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.project.test_docs_names import ROOT, for_each_page
+from tests.project.test_docs_names import for_each_page
+from tests.support.repository import ROOT
 
 GOLDEN = "\n".join(path.read_text() for path in sorted(ROOT.glob("tests/**/golden/*.txt")))
 BLOCK = re.compile(r"^```console\n(.*?)^```", re.MULTILINE | re.DOTALL)

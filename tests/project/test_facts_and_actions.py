@@ -2,11 +2,10 @@
 
 import ast
 from collections.abc import Iterator
-from pathlib import Path
 
 from hacore.core.protocol.catalog import TABLES
+from tests.support.repository import ROOT
 
-ROOT = Path(__file__).parents[2]
 NAMES = {str(name) for table in TABLES.values() for name in (*table.facts, *table.actions)}
 
 

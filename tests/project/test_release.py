@@ -1,12 +1,10 @@
 """A release has its notes, and its tables as the baseline for upgrades."""
 
 import re
-from pathlib import Path
 
 from hacore import __version__
 from model_check.checks.table_loader import load_tables
-
-ROOT = Path(__file__).parents[2]
+from tests.support.repository import ROOT
 
 
 def test_last_release_has_notes_and_tables() -> None:

@@ -11,6 +11,8 @@ from typing import cast
 import grimp
 import pytest
 
+from tests.support.repository import ROOT
+
 MAX_FUNCTION_LINES = 60
 """Without the docstring: about a screen."""
 
@@ -28,7 +30,6 @@ WALL_CLOCK_ALLOWED = {
 
 OTHER_RECORD = re.compile("dataclass|NamedTuple|namedtuple")
 
-ROOT = Path(__file__).parents[2]
 MODULES = sorted(path for top in ("hacore", "hacore_lab", "model_check") for path in (ROOT / top).rglob("*.py"))
 PRODUCT = [path for path in MODULES if not path.is_relative_to(ROOT / "model_check")]
 

@@ -1,18 +1,18 @@
 """The count of the lines that safety depends on, and that the simulator does not run."""
 
 from fnmatch import filter as select
-from pathlib import Path
 
 import grimp
 import pytest
 
+from tests.support.repository import ROOT
 from tools import trusted_base
 from tools.trusted_base import NOT_NEEDED_FOR_SAFETY, SIMULATOR, build_graph, find_unsimulated, is_needed_for_safety
 
 
 @pytest.fixture
 def graph(monkeypatch: pytest.MonkeyPatch) -> grimp.ImportGraph:
-    monkeypatch.chdir(Path(__file__).parents[2])
+    monkeypatch.chdir(ROOT)
     return build_graph()
 
 

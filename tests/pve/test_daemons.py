@@ -1,7 +1,6 @@
 """The daemons that imitate Proxmox VE HA, outside the lockstep simulator."""
 
 from collections import Counter
-from pathlib import Path
 
 import pytest
 
@@ -10,8 +9,9 @@ from hacore_lab.sim.faults.campaign import find_failure
 from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
 from tests.pve.pve_daemons import RestartableTracker
 from tests.pve.pve_simulator import PveSimulator
+from tests.support.repository import ROOT
 
-PAGE = Path(__file__).parents[2] / "docs" / "simulation.md"
+PAGE = ROOT / "docs" / "simulation.md"
 
 
 def test_restarted_timers_count_from_now_until_a_change_is_seen() -> None:

@@ -52,7 +52,6 @@ class WatchdogSettings:
     nowayout: bool = False
     ipmi: bool = False
     """Whether it behaves as ipmi_watchdog does: without sysfs, and armed by the first feeding only."""
-    time_left: bool = True
     boot_status: int = 0
 
 
@@ -88,11 +87,6 @@ class FakeWatchdog(mfusepy.Operations):  # type: ignore[misc]
     def ping(self) -> None:
         with self.changed:
             self.expires_s = now_s() + self.timeout_s
-            self.changed.notify()
-
-    def disarm(self) -> None:
-        with self.changed:
-            self.expires_s = None
             self.changed.notify()
 
     # ------------------------------------------------------------------------------------------------- the files
@@ -163,7 +157,8 @@ class FakeWatchdog(mfusepy.Operations):  # type: ignore[misc]
         if path == self.device and self.has_magic_close:
             self.is_open = False
             if not self.settings.nowayout:
-                self.disarm()
+                with self.changed:
+                    self.expires_s = None
 
     def release(self, path: str, fh: int) -> None:
         """Handle the last close without magic: like the kernel, feed it once more ("watchdog did not stop!")."""
@@ -200,7 +195,7 @@ class FakeWatchdog(mfusepy.Operations):  # type: ignore[misc]
     def read_number(self, cmd: int) -> int:
         if cmd == api.GETTIMEOUT:
             return self.timeout_s
-        if cmd == api.GETTIMELEFT and self.settings.time_left and self.expires_s is not None:
+        if cmd == api.GETTIMELEFT and self.expires_s is not None:
             return int(self.expires_s - now_s())
         if cmd == api.GETBOOTSTATUS:
             return self.settings.boot_status

@@ -8,11 +8,11 @@ import sys
 from collections.abc import Callable
 from functools import wraps
 from importlib import import_module
-from pathlib import Path
 
 from hacore.linux.procfs import read_mounts
 from hacore.linux.shared_storage import find_shared_storage, is_shared
 from tests.support.needs import needs, report_missing
+from tests.support.repository import ROOT
 
 UNSHARE = ("unshare", "--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc")
 SKIPPED = 77
@@ -24,7 +24,7 @@ def in_own_namespaces(test: Callable[..., None]) -> Callable[..., None]:
     @wraps(test)
     def run(**arguments: object) -> None:
         command = [*UNSHARE, sys.executable, "-m", __name__, test.__module__, test.__name__]
-        code = subprocess.run(command, input=pickle.dumps(arguments), cwd=Path(__file__).parents[2], check=False)
+        code = subprocess.run(command, input=pickle.dumps(arguments), cwd=ROOT, check=False)
         if code.returncode == SKIPPED:
             report_missing("a machine whose disks are all known to be local")
         assert code.returncode == 0, "see the captured output"

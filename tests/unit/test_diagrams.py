@@ -33,8 +33,8 @@ from hacore_lab.diagrams.dot import (
 )
 from hacore_lab.diagrams.render import expected_files, find_renderer, generate, render_svg, stale_files, table_page
 from hacore_lab.diagrams.rows import find_changes, find_named_guards, format_guard
+from tests.support.repository import ROOT
 
-ROOT = Path(__file__).parents[2]
 EACH_TABLE = pytest.mark.parametrize("table", TABLES.values(), ids=TABLES)
 invoke = CliRunner().invoke
 

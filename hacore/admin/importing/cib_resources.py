@@ -35,6 +35,7 @@ CLONE_OPTIONS = (
     "notify",
     "interleave",
     "ordered",
+    "globally-unique",
 )
 """They control the instances on other nodes, which hacore leaves to systemd."""
 TIMED_ACTIONS = {
@@ -292,7 +293,7 @@ def _read_drbd(primitive: Primitive) -> None:
     if primitive.parameters.get("drbdconf", "/etc/drbd.conf") != "/etc/drbd.conf":
         raise UntranslatableError("drbd", "hacore reads only /etc/drbd.conf", "define the resource in /etc/drbd.d")
     primitive.is_disabled |= meta.parse("target-role", _parse_role, "") == "unpromoted"
-    for name in (*CLONE_OPTIONS, "globally-unique"):
+    for name in CLONE_OPTIONS:
         meta.get(name)
     text = (
         f"bring up the DRBD resource {primitive.name} at boot, and replace its fence-peer handler, as in "

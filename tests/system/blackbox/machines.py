@@ -61,10 +61,6 @@ class LabMachines(NamespaceCluster):
         pipe = subprocess.PIPE
         return subprocess.Popen([*enter, *command], stdin=subprocess.DEVNULL, stdout=pipe, stderr=pipe, text=True)
 
-    def list_resets(self) -> list[str]:
-        """Return the node of each reset by a watchdog."""
-        return [event["node"] for event in self.hardware_events("watchdog_reset")]
-
     def limit_processes(self, node: str) -> AbstractContextManager[None]:
         """Let the node's `daemon node` and its daemons start neither threads nor processes, until the next boot."""
         lrm = read_process(self.daemon_pid(node, "lrm"))

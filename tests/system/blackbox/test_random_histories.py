@@ -185,6 +185,6 @@ def test_random_history(lab: Lab, seed: str) -> None:
     for _ in range(STEPS):
         of_nodes = [step for node in NODES for step in list_node_steps(lab, node)]
         of_service = list(list_service_steps(lab, rng.choice(services)))
-        (steps,) = rng.choices([[*of_nodes, *list_cluster_steps(lab)], of_service], weights=[1, 1])
+        (steps,) = rng.choices([[*of_nodes, *list_cluster_steps(lab)], of_service])
         rng.choice(steps)()
         lab.settle()

@@ -1,7 +1,6 @@
 """``hacore protocol prove``: obligations, exit codes, and the analysis of weakened protocols."""
 
 import json
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -28,9 +27,9 @@ def run_ok(*words: str) -> str:
     return result.stdout
 
 
-def use_model(monkeypatch: pytest.MonkeyPatch, make: Callable[[], Model]) -> None:
+def use_model(monkeypatch: pytest.MonkeyPatch, model: Model) -> None:
     """Replace the model to be proved."""
-    monkeypatch.setattr(theorem, "make_prover", lambda *_: Prover(make(), timeout_s=0.1))
+    monkeypatch.setattr(theorem, "make_prover", lambda *_: Prover(model, timeout_s=0.1))
 
 
 # ------------------------------------------------------------------------------------------------------------- proof
@@ -55,18 +54,14 @@ def test_json_from_several_processes_lists_all_obligations() -> None:
     assert {obligation["action"] for obligation in answer["obligations"]} == {"start", "world.lrm_starts"}
     assert answer["safety"] == {prop.name: prop.sentence for prop in SAFETY_PROPERTIES}
     assert answer["assumptions"] == {assumption.name: assumption.sentence for assumption in theorem.ASSUMPTIONS}
-    (shield,) = (
-        obligation
-        for obligation in answer["obligations"]
-        if (obligation["action"], obligation["invariant"]) == ("world.lrm_starts", "Shield")
-    )
-    assert (shield["verdict"], shield["counterexample"]) == ("proved", "")
+    outcomes = {(it["action"], it["invariant"], it["verdict"], it["counterexample"]) for it in answer["obligations"]}
+    assert ("world.lrm_starts", "Shield", "proved", "") in outcomes
 
 
 def test_changed_row_outside_the_model_is_not_proved(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     model = switch_model()
     model.invariants["off"] = TRUE
-    use_model(monkeypatch, lambda: model)
+    use_model(monkeypatch, model)
     assert "always holds" in run_ok()
     (tmp_path / "reviewed").write_text("crm.wait.former: a row that was removed")
     monkeypatch.setattr(unmodelled_rows, "REVIEWED_PATH", tmp_path / "reviewed")
@@ -104,7 +99,7 @@ def infinite_model() -> Model:
 
 
 def test_refuted_obligation_is_shown_with_its_counterexample(monkeypatch: pytest.MonkeyPatch) -> None:
-    use_model(monkeypatch, switch_model)
+    use_model(monkeypatch, switch_model())
     result = run("--quiet")
     assert result.exit_code == 4
     assert "turn preserves off: refuted (" in result.stdout
@@ -117,7 +112,7 @@ def test_refuted_obligation_is_shown_with_its_counterexample(monkeypatch: pytest
 
 
 def test_undecided_obligation_exits_with_3(monkeypatch: pytest.MonkeyPatch) -> None:
-    use_model(monkeypatch, infinite_model)
+    use_model(monkeypatch, infinite_model())
     monkeypatch.setattr(Prover, "affected_invariants", lambda _, number: ["going"] if number else [])
     result = run()
     assert result.exit_code == 3
@@ -125,13 +120,10 @@ def test_undecided_obligation_exits_with_3(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 def test_summary_of_a_whole_proof_lists_properties_and_assumptions(monkeypatch: pytest.MonkeyPatch) -> None:
-    def off() -> Model:
-        model = switch_model()
-        model.actions.clear()
-        model.add_action("idle", lambda c: setattr(c, "on", False), {})
-        return model
-
-    use_model(monkeypatch, off)
+    model = switch_model()
+    model.actions.clear()
+    model.add_action("idle", lambda c: setattr(c, "on", False), {})
+    use_model(monkeypatch, model)
     text = run_ok()
     assert "2 proved, 0 refuted, 0 unknown" in text
     assert [prop.sentence for prop in SAFETY_PROPERTIES if prop.sentence not in text] == []

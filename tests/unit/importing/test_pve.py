@@ -99,11 +99,6 @@ def test_enabled_and_a_missing_state_mean_started(pve: PveDirectory, line: str, 
     assert pve.load(pve.translate(resources=section("vm: 100", line))).services["vm:100"].state == state
 
 
-def test_max_relocate_is_a_stated_difference(pve: PveDirectory) -> None:
-    result = pve.translate(resources=section("vm: 100", "max_relocate 0"))
-    assert list_findings(result) == ["different max_relocate: max_relocate of vm 100"]
-
-
 def test_single_files_do_not_show_the_nodes(pve: PveDirectory) -> None:
     rules = pve.write("b.txt", apart("a") + avoid("b", "vm:100", "node3"))
     result = translate_files([rules, pve.write("a.txt", "vm: 100\n\nvm: 101")])
@@ -131,13 +126,17 @@ def test_two_nodes_are_a_stated_difference(pve: PveDirectory) -> None:
     assert list_findings(pve.translate()) == ["different two_nodes: node node1"]
 
 
-def test_obstacles_to_a_start_are_stated(pve: PveDirectory) -> None:
+def test_obstacles_and_limits_of_a_start_are_stated(pve: PveDirectory) -> None:
     pve.write("nodes/node1/qemu-server/100.conf", "onboot: 1\n")
     pve.write("nodes/node1/qemu-server/101.conf", "onboot: 0\n\n[snapshot]\nonboot: 1\n")
     pve.write("nodes/Node4/lrm_status", "")
-    result = pve.translate(replication=section("local: 102-0", "target node2"))
-    findings = ["different onboot: vm 100", "different replicated: vm 102", "refused node_name: node Node4"]
-    assert list_findings(result) == findings
+    result = pve.translate(resources=GUESTS + "\tmax_relocate 0", replication=section("local: 102-0", "target node2"))
+    assert list_findings(result) == [
+        "different max_relocate: max_relocate of vm 103",
+        "different onboot: vm 100",
+        "different replicated: vm 102",
+        "refused node_name: node Node4",
+    ]
 
 
 # ------------------------------------------------------------------------------------------------ rules and groups
@@ -146,12 +145,12 @@ def test_obstacles_to_a_start_are_stated(pve: PveDirectory) -> None:
 @pytest.mark.parametrize(
     ("rules", "nodes"),
     [
-        pytest.param(avoid("a", "vm:100", "node1,node2"), ("node3", "node1"), id="negative"),
-        pytest.param(on("a", "vm:100", "node1,node2:10,node3:9"), ("node2", "node1"), id="higher wins"),
-        pytest.param(on("a", "vm:100", "node1,node3:1"), ("node3", "node1"), id="no priority is 0"),
-        pytest.param(on("a", "vm:100", "node2", "disable"), ("node1", "node1"), id="bare disable"),
-        pytest.param(on("a", "vm:100", "node2", "disable 0") + together("b"), ("node2", "node2"), id="together"),
-        pytest.param(on("a", "vm:100", "node2:2,node3:1") + together("b"), ("node1", "node1"), id="dropped"),
+        (avoid("a", "vm:100", "node1,node2"), ("node3", "node1")),  # negative
+        (on("a", "vm:100", "node1,node2:10,node3:9"), ("node2", "node1")),  # higher wins
+        (on("a", "vm:100", "node1,node3:1"), ("node3", "node1")),  # no priority is 0
+        (on("a", "vm:100", "node2", "disable"), ("node1", "node1")),  # bare disable
+        (on("a", "vm:100", "node2", "disable 0") + together("b"), ("node2", "node2")),  # together
+        (on("a", "vm:100", "node2:2,node3:1") + together("b"), ("node1", "node1")),  # dropped
     ],
 )
 def test_master_follows_the_imported_rules(pve: PveDirectory, rules: str, nodes: tuple[str, str]) -> None:
