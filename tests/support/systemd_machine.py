@@ -6,7 +6,6 @@ Nothing outside is at its mercy: it sees the file system read-only, but for empt
 
 from __future__ import annotations
 
-import json
 import os
 import subprocess
 import sys
@@ -16,8 +15,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from hacore.core.operations.driver import Config, ServiceError
+from hacore.core.operations.driver import Config
 from tests.support.needs import check_needs, needs, report_missing
+from tests.support.service_handle import DriverProcess, ServiceHandle
 
 ROOT = Path(__file__).parents[2]
 SYSTEMD = "/lib/systemd/systemd"
@@ -48,20 +48,6 @@ exec env -i PATH="$PATH" container=test SYSTEMD_UNIT_PATH={UNITS} SYSTEMD_GENERA
 ENTER_GROUP = 'echo $$ > "$1/cgroup.procs" && shift && exec "$@"'
 NAMESPACES = ("--mount", "--uts", "--ipc", "--pid", "--net", "--cgroup")
 
-DRIVER = """
-import json, sys, msgspec
-from pathlib import Path
-from hacore.core.operations.driver import ServiceError
-from hacore_lab.testing import ServiceCalls
-for line in sys.stdin:
-    do, sid, *arguments = json.loads(line)
-    try:
-        answer = getattr(ServiceCalls(Path("/run/hacore"), "node1"), do)(sid, *arguments)
-        print(json.dumps([msgspec.to_builtins(answer, enc_hook=str), ""]), flush=True)
-    except ServiceError as problem:
-        print(json.dumps([None, str(problem)]), flush=True)
-"""
-
 
 def _cgroup_root() -> Path | None:
     """Where the unified hierarchy of control groups is mounted."""
@@ -91,7 +77,7 @@ class SystemdMachine:
         command = [*enter, *command_prefix, *unshare, "sh", "-c", boot]
         self.unshare_process = subprocess.Popen(command, stdin=subprocess.DEVNULL, start_new_session=True)
         """Start the machine in its own process group; killing that kills the machine."""
-        self._driver: subprocess.Popen[str] | None = None
+        self._driver: DriverProcess | None = None
 
     def wait_until_up(self) -> None:
         """Wait until the machine is up."""
@@ -104,8 +90,7 @@ class SystemdMachine:
     def close(self) -> None:
         """Kill the machine and all of its processes."""
         if self._driver:
-            self._driver.kill()
-            self._driver.communicate()
+            self._driver.close()
         with suppress(IndexError, FileNotFoundError):  # the machine is down already
             os.kill(int(self._init_pids()[0]), 9)
         self.unshare_process.kill()
@@ -134,20 +119,17 @@ class SystemdMachine:
         """Write a file of systemd, and reload systemd."""
         self.run("sh", "-c", 'cat > "$1"; systemctl daemon-reload', "sh", path, text=content)
 
-    def call_resource(self, action: str, sid: str, config: Config, *more: Any, python: Sequence[str] = PYTHON) -> Any:
-        """``probe``, ``start`` or ``stop`` in the machine, by hacore's resource."""
-        if not self._driver:
-            words = (*python, "-c", DRIVER)
-            pipe = subprocess.PIPE
-            self._driver = subprocess.Popen(self._enter_command(*words), stdin=pipe, stdout=pipe, text=True)
-        assert self._driver.stdin
-        assert self._driver.stdout
-        self._driver.stdin.write(json.dumps([action, sid, config, *more]) + "\n")
-        self._driver.stdin.flush()
-        answer, problem = json.loads(self._driver.stdout.readline())
-        if problem:
-            raise ServiceError(problem)
-        return answer
+    def call_resource(self, *request: object, python: Sequence[str] = PYTHON) -> Any:
+        """See :meth:`DriverProcess.call`."""
+        self._driver = self._driver or DriverProcess(self._enter_command(*python))
+        return self._driver.call(*request)
+
+    def open(self, sid: str, config: Config | None = None) -> ServiceHandle:
+        return ServiceHandle(self.call_resource, sid, config or {})
+
+    def run_shell(self, script: str) -> str:
+        """Run a script, whose last command must succeed, and return its output."""
+        return self.run("sh", "-c", script).stdout
 
     def _init_pids(self) -> list[str]:
         return Path(f"/proc/{self.unshare_process.pid}/task/{self.unshare_process.pid}/children").read_text().split()

@@ -11,12 +11,12 @@ from hacore.node.stores import Store
 from hacore.node.stores.etcd import EtcdStore
 from hacore.services import service_processes
 from hacore_lab.local.sqlite import SqliteStore
-from hacore_lab.testing import ServiceCalls
 from tests.support.etcd.member import needs_etcd, one_member, wait_for_answer
 from tests.support.needs import needs_fuse
 from tests.support.pmxcfs.pmxcfs_cluster import PmxcfsCluster, pmxcfs_cluster
 from tests.support.store_locations import MAX_WAIT_S, EtcdLocation, PmxcfsLocation, SqliteLocation, StoreLocation
-from tests.system.drivers.proc_services import SID
+from tests.system.drivers.proc_services import ProcService
+from tests.system.drivers.unit_machine import UnitMachine
 
 
 @pytest.fixture(scope="session")
@@ -68,9 +68,16 @@ def store(location: StoreLocation) -> Iterator[Store]:
 
 
 @pytest.fixture
-def resource(tmp_path: Path) -> Iterator[ServiceCalls]:
-    yield (made := ServiceCalls(tmp_path / "node1", "node1"))
-    made.stop(SID, {}, 0)
+def service(tmp_path: Path) -> Iterator[ProcService]:
+    yield (made := ProcService(tmp_path / "node1"))
+    made.stop(0)
+
+
+@pytest.fixture(scope="module")
+def shared_machine() -> Iterator[UnitMachine]:
+    with closing(UnitMachine()) as machine:
+        machine.wait_until_up()
+        yield machine
 
 
 @pytest.fixture(params=["control groups", "process search"])

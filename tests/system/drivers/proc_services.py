@@ -6,21 +6,22 @@ import os
 import sys
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from hacore.core.operations.driver import ServiceError
+from hacore.services.proc import ProcessDriver
+from hacore.services.service_processes import ServiceProcesses, service_file
 from hacore_lab.testing import ServiceBrokenError, ServiceCalls
+from tests.support.service_handle import fails
+from tests.support.waiting import wait_until
 
 SID = "proc:web"
 TOKEN = f"300.{os.getpid():09d}"  # seconds, unique to this process, to identify its sleep processes
-CONFIG = {"command": ["sleep", TOKEN]}
+SLEEP = ["sleep", TOKEN]
 
 
-def python_service(source: str) -> dict[str, Any]:
-    """Return the configuration of a service that runs Python code."""
-    return {"command": [sys.executable, "-I", "-S", "-c", source]}
+def python_command(source: str) -> list[str]:
+    return [sys.executable, "-I", "-S", "-c", source]
 
 
 def find_pids(text: str, proc_file: str) -> set[int]:
@@ -35,23 +36,50 @@ def find_pids(text: str, proc_file: str) -> set[int]:
     return pids - {os.getpid()}
 
 
-def service_pids(resource: ServiceCalls) -> set[int]:
-    return find_pids(f"HACORE_SERVICE={resource.home}/{SID}/", "environ")
+class ProcService:
+    """SID on the node whose files are below ``home``. Probes and stops get no configuration, because they need none."""
+
+    def __init__(self, home: Path) -> None:
+        self.calls = ServiceCalls(home, "node1")
+        self.home = self.calls.home
+        self.driver = ProcessDriver(self.home, "node1")
+        self.log = service_file(self.home, SID, ".log")
+
+    def start(self, command: str | list[str] = SLEEP, **settings: object) -> None:
+        self.calls.start(SID, {"command": command, **settings})
+
+    def probe(self) -> bool:
+        return self.calls.probe(SID, {})
+
+    def stop(self, timeout_s: float | None) -> None:
+        """Stop the service, and assert that a probe and an independent search agree."""
+        self.calls.stop(SID, {}, timeout_s)
+        assert not self.probe()
+        assert not self.find_pids()
+
+    def find_pids(self) -> set[int]:
+        return find_pids(f"HACORE_SERVICE={self.home}/{SID}/", "environ")
+
+    def open_processes(self) -> ServiceProcesses:
+        return ServiceProcesses(self.home, SID)
+
+    def leave_daemon(self, command: list[str]) -> None:
+        """Start a command whose main process exits at once, and wait until the process that it leaves is ready."""
+        with fails("its command must stay in the foreground"):
+            self.start(command)
+        self.wait_until_ready()
+
+    def wait_until_ready(self) -> None:
+        wait_until(lambda: "ready" in self.log.read_text())
+
+    def assert_broken(self) -> None:
+        with pytest.raises(ServiceBrokenError, match=r"its main process has ended.*, but its processes run"):
+            self.probe()
 
 
-def leave_daemon(resource: ServiceCalls, config: dict[str, Any]) -> None:
-    """Start a command whose main process exits at once, and leaves another one."""
-    with pytest.raises(ServiceError, match="its command must stay in the foreground"):
-        resource.start(SID, config)
-
-
-def assert_broken(resource: ServiceCalls) -> None:
-    with pytest.raises(ServiceBrokenError, match=r"its main process has ended.*, but its processes run"):
-        resource.probe(SID, {})
-
-
-def read_log(resource: ServiceCalls) -> str:
-    return (resource.home / "services" / "proc%3Aweb.log").read_text()
+def find_sleepers(prefix: str = "") -> set[int]:
+    """Return the processes that sleep for TOKEN, with these digits before it."""
+    return find_pids(f"sleep\0{prefix}{TOKEN}", "cmdline")
 
 
 def run_in_child(action: Callable[[], object]) -> int:
@@ -70,7 +98,7 @@ def wait_for_exit(pid: int) -> int:
     return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
 
 
-DAEMON = python_service(
+DAEMON = python_command(
     """
 import os, time
 if os.fork(): os._exit(0)

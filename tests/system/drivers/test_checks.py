@@ -5,6 +5,7 @@ import ssl
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any
@@ -17,6 +18,8 @@ from hacore.services.check_runner import run_check
 from hacore.services.execution import wait_until
 from tests.support.needs import needs
 from tests.support.own_namespaces import in_own_namespaces, run_shell
+
+PASSED, failed = CheckResult("passed"), partial(CheckResult, "failed")
 
 
 class StatusHandler(BaseHTTPRequestHandler):
@@ -34,11 +37,9 @@ def address() -> Iterator[str]:
 
 
 def test_command_passes_fails_or_cannot_be_run() -> None:
-    assert run_check(Check(command='test "$A" = b'), {"A": "b"}) == CheckResult("passed", "")
-    assert run_check(Check(command="echo no answer; exit 2")) == CheckResult("failed", "no answer (exit code 2)")
-    assert run_check(Check(command="sleep 60 # secret", timeout_s=0.05)) == CheckResult(
-        "failed", "timed out after 0.05 s"
-    )
+    assert run_check(Check(command='test "$A" = b'), {"A": "b"}) == PASSED
+    assert run_check(Check(command="echo no answer; exit 2")) == failed("no answer (exit code 2)")
+    assert run_check(Check(command="sleep 60 # secret", timeout_s=0.05)) == failed("timed out after 0.05 s")
     assert run_check(Check(command="/no/such/program")).outcome == "unknown"
 
 
@@ -57,18 +58,16 @@ def test_command_is_not_run_again_while_a_killed_process_is_left(monkeypatch: py
     check, signals = Check(command="timeout 60 sleep 60; true", timeout_s=0.5), list[Any]()
     with monkeypatch.context() as patch:
         patch.setattr(procfs, "send_signal", lambda *arguments: signals.append(arguments))
-        assert wait_until(lambda: run_check(check) == CheckResult("failed", "an earlier run still hangs"), 30, 0.01)
+        assert wait_until(lambda: run_check(check) == failed("an earlier run still hangs"), 30, 0.01)
     for arguments in signals:
         procfs.send_signal(*arguments)
-    assert wait_until(lambda: run_check(check) == CheckResult("failed", "timed out after 0.5 s"), 30, 0.01)
+    assert wait_until(lambda: run_check(check) == failed("timed out after 0.5 s"), 30, 0.01)
 
 
 def test_http_status_decides_and_no_proxy_is_used(address: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("http_proxy", "http://127.0.0.1:1")
-    assert run_check(Check(http=f"http://{address}?status=302")) == CheckResult("passed", "")
-    assert run_check(Check(http=f"http://{address}/?status=503")) == CheckResult(
-        "failed", f"HTTP status 503 at {address}"
-    )
+    assert run_check(Check(http=f"http://{address}?status=302")) == PASSED
+    assert run_check(Check(http=f"http://{address}/?status=503")) == failed(f"HTTP status 503 at {address}")
 
 
 @pytest.mark.thorough
@@ -102,19 +101,18 @@ def test_https_needs_no_valid_certificate(tmp_path: Path) -> None:
     with HTTPServer(("127.0.0.1", 0), StatusHandler) as server:
         server.socket = context.wrap_socket(server.socket, server_side=True)
         threading.Thread(target=server.handle_request, daemon=True).start()
-        assert run_check(Check(http=f"https://localhost:{server.server_port}/?status=200")) == CheckResult("passed", "")
+        assert run_check(Check(http=f"https://localhost:{server.server_port}/?status=200")) == PASSED
 
 
 def test_each_address_of_a_name_is_tried(address: str) -> None:
-    assert run_check(Check(tcp=address.replace("127.0.0.1", "localhost"))) == CheckResult("passed", "")
+    assert run_check(Check(tcp=address.replace("127.0.0.1", "localhost"))) == PASSED
 
 
 def test_server_that_never_answers_passes_only_tcp() -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         address = f"127.0.0.1:{listener.getsockname()[1]}"
-        assert run_check(Check(tcp=address)) == CheckResult("passed", "")
-        assert run_check(Check(http=f"http://{address}", timeout_s=0.05)) == CheckResult(
-            "failed",
+        assert run_check(Check(tcp=address)) == PASSED
+        assert run_check(Check(http=f"http://{address}", timeout_s=0.05)) == failed(
             f"timed out after 0.05 s at {address}",
         )
-    assert run_check(Check(tcp=address)) == CheckResult("failed", f"Connection refused at {address}")
+    assert run_check(Check(tcp=address)) == failed(f"Connection refused at {address}")

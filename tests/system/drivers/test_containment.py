@@ -1,23 +1,24 @@
 """Containment, and stops of services with side effects. The engine is a real systemd; tests/system/engines has
 others."""
 
+import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from hacore.admin.api.agent_meta_data import check_parameters
-from hacore.admin.api.service_configs import validate
-from hacore.core.operations.driver import Config, ServiceError
-from hacore_lab.testing import ServiceCalls
+from hacore.core.operations.driver import Config
 from tests.support.needs import needs
-from tests.support.systemd_machine import ROOT, UNITS, SystemdMachine
+from tests.support.service_handle import ServiceHandle, fails, open_local
+from tests.support.systemd_machine import PYTHON as CHECKOUT_PYTHON
+from tests.support.systemd_machine import UNITS
+from tests.system.drivers.unit_machine import ONESHOT, SLEEP, UnitMachine
 
 AGENTS = "/usr/lib/ocf/resource.d"
 PLAIN: Config = {"command": "exec sleep 1000"}
-SLEEP = "ExecStart=/bin/sleep 1000"
-ONESHOT = "Type=oneshot\nRemainAfterExit=yes"
 GUEST = "systemd-run --unit guest sleep 1000"
 MOUNT_DISK = "truncate -s 8M /run/disk; mkfs.ext4 -q /run/disk; mount --mkdir -o loop /run/disk /run/data"
 SIDE_EFFECTS = {
@@ -74,135 +75,131 @@ USER_MANAGER = "user.slice/user-7.slice/user@7.service"
 
 
 @pytest.fixture
-def machine() -> Iterator[SystemdMachine]:
-    machine = SystemdMachine()
-    try:
+def machine() -> Iterator[UnitMachine]:
+    with closing(UnitMachine()) as machine:
         machine.wait_until_up()
         yield machine
-    finally:
-        machine.close()
 
 
-def find_escape(machine: SystemdMachine, sid: str, config: Config) -> str:
-    """Return why the service is not contained; "" if it is."""
-    answer = machine.call_resource("check_containment", sid, config)
-    return "" if answer["is_contained"] else str(answer["reason"])
-
-
-def assert_stop_fails(machine: SystemdMachine, sid: str, config: Config, message: str, timeout_s: float = 0) -> None:
-    last = ("probe",) if "holds" in config else ("kill",)  # a declaration vetoes the kill
+def assert_stop_fails(service: ServiceHandle, message: str, timeout_s: float = 0) -> None:
+    last = ("probe",) if "holds" in service.config else ("kill",)  # a declaration vetoes the kill
     for action, *arguments in (("stop", timeout_s), ("probe",), last, ("stop", 0)):
-        with pytest.raises(ServiceError, match=message):
-            machine.call_resource(action, sid, config, *arguments)
-    assert find_escape(machine, sid, config)
+        with fails(message):
+            service(action, *arguments)
+    assert service.find_escape()
 
 
-def assert_stops(machine: SystemdMachine, sid: str, config: Config) -> None:
-    machine.call_resource("stop", sid, config, 20)
-    assert not machine.call_resource("probe", sid, config)
-
-
-def list_warnings(machine: SystemdMachine, sid: str, config: Config) -> list[str]:
+def list_warnings(service: ServiceHandle) -> list[str]:
     """Return the side effects that keep the service on the node."""
-    return list(machine.call_resource("list_side_effects", sid, config))
+    return list(service("list_side_effects"))
 
 
-def populate(machine: SystemdMachine, group: str) -> str:
+def start_command(machine: UnitMachine, command: str = PLAIN["command"], **settings: object) -> ServiceHandle:
+    return machine.open("proc:it", {"command": command, **settings}).start()
+
+
+def run_python(machine: UnitMachine, script: str, *arguments: str) -> subprocess.CompletedProcess[str]:
+    return machine.run(*CHECKOUT_PYTHON, "-c", script, *arguments, check=False, within_s=60)
+
+
+def populate(machine: UnitMachine, group: str) -> str:
     """Run a process in a new control group; return the command that ends it."""
     script = 'mkdir -p "$0"; sleep 1000 > /dev/null 2>&1 & echo $! | tee "$0/cgroup.procs"'
     pid = int(machine.run("sh", "-c", script, f"/sys/fs/cgroup/{group}").stdout)
     return f"kill {pid}; while [ -e /proc/{pid} ]; do sleep 0.01; done"
 
 
-def start_server(machine: SystemdMachine, settings: str = "") -> None:
+def start_server(machine: UnitMachine, settings: str = "") -> None:
     machine.write_file("/run/server.py", SERVER)
     machine.write_file("/run/client.py", CLIENT)
     machine.write_unit("server.service", f"Type=forking\nExecStart={PYTHON} /run/server.py\n{settings}")
-    machine.run("systemctl", "start", "server")
+    machine.run_shell("systemctl start server")
 
 
 @needs("ip", "mkfs.ext4", "/dev/loop-control")
 @pytest.mark.parametrize("name", SIDE_EFFECTS)
 @pytest.mark.parametrize("sid", ["proc:it", pytest.param("unit:it", marks=pytest.mark.slow)])
-def test_side_effect_of_a_script_keeps_its_service_on_the_node(machine: SystemdMachine, sid: str, name: str) -> None:
+def test_side_effect_of_a_script_keeps_its_service_on_the_node(machine: UnitMachine, sid: str, name: str) -> None:
     """It is a warning that outlasts a stop. Once it is declared, the stop fails instead."""
     cause, end = SIDE_EFFECTS[name]
     machine.write_file("/run/script", cause)
     machine.write_unit("it.service", f"ExecStartPre=/bin/sh /run/script\n{SLEEP}")
     config: Config = {"command": "sh /run/script; exec sleep 1000"} if sid == "proc:it" else {}
-    machine.call_resource("start", sid, config)
-    assert list_warnings(machine, sid, config) == [name]
-    assert_stops(machine, sid, config)
-    assert list_warnings(machine, sid, config) == [name]
-    assert name in find_escape(machine, sid, config)
-    declared = {**config, "holds": [name]}
-    assert not list_warnings(machine, sid, declared)
-    assert_stop_fails(machine, sid, declared, f"it still holds {name}")
-    machine.run("sh", "-c", end)
-    assert_stops(machine, sid, declared)
-    assert not list_warnings(machine, sid, config)
+    service = machine.open(sid, config).start()
+    assert list_warnings(service) == [name]
+    service.stop(20)
+    assert list_warnings(service) == [name]
+    assert name in service.find_escape()
+    declared = service.with_settings(holds=[name])
+    assert not list_warnings(declared)
+    assert_stop_fails(declared, f"it still holds {name}")
+    machine.run_shell(end)
+    declared.stop(20)
+    assert not list_warnings(service)
 
 
-def test_local_mounts_and_workloads_of_users_are_no_warning(machine: SystemdMachine) -> None:
+def test_local_mounts_and_workloads_of_users_are_no_warning(machine: UnitMachine) -> None:
     """The start has not ended for hacore until the next probe."""
-    machine.call_resource("start", "proc:it", PLAIN)
-    machine.run("sh", "-c", "mkdir /run/a; mount --mkdir --bind /run/a /run/b; mount --mkdir -t tmpfs none /run/c")
+    service = start_command(machine)
+    machine.run_shell("mkdir /run/a; mount --mkdir --bind /run/a /run/b; mount --mkdir -t tmpfs none /run/c")
     populate(machine, f"{USER_MANAGER}/user.slice/libpod-{CONTAINER_ID}.scope")
     populate(machine, "user.slice/user-7.slice/session-c1.scope")
     populate(machine, "lxc/100")
     populate(machine, f"system.slice/docker-{CONTAINER_ID}.scope")
-    assert list_warnings(machine, "proc:it", PLAIN) == [f"container:{CONTAINER_ID[:12]}", "guest:100"]
+    assert list_warnings(service) == [f"container:{CONTAINER_ID[:12]}", "guest:100"]
 
 
 @needs_disk
-def test_declared_mount_that_only_another_namespace_has_fails_the_stop(machine: SystemdMachine) -> None:
-    config = {"command": f"{MOUNT_DISK}; exec sleep 1000", "holds": ["mount:/run/data"]}
-    machine.call_resource("start", "proc:it", config)
-    machine.run("systemd-run", "--service-type=exec", "--unit=copy", "unshare", "--mount", "sleep", "1000")
-    machine.run("sh", "-c", "until pgrep -x sleep --count | grep -x 2; do sleep 0.02; done; umount /run/data")
-    assert_stop_fails(machine, "proc:it", config, "it still holds mount:/run/data")
-    machine.run("systemctl", "stop", "copy")
-    assert_stops(machine, "proc:it", config)
+def test_declared_mount_that_only_another_namespace_has_fails_the_stop(machine: UnitMachine) -> None:
+    service = start_command(machine, f"{MOUNT_DISK}; exec sleep 1000", holds=["mount:/run/data"])
+    machine.run_shell("systemd-run --service-type=exec --unit=copy unshare --mount sleep 1000")
+    machine.run_shell("until pgrep -x sleep --count | grep -x 2; do sleep 0.02; done; umount /run/data")
+    assert_stop_fails(service, "it still holds mount:/run/data")
+    machine.run_shell("systemctl stop copy")
+    service.stop(20)
 
 
 @needs(f"{AGENTS}/heartbeat/Filesystem", "mkfs.ext4", "/dev/loop-control")
 @pytest.mark.parametrize("cause", ["stop", "failed start"])
-def test_disk_of_a_group_stays_mounted_until_its_declared_guest_has_ended(machine: SystemdMachine, cause: str) -> None:
+def test_disk_of_a_group_stays_mounted_until_its_declared_guest_has_ended(machine: UnitMachine, cause: str) -> None:
     """The agent would kill the guest, which still shuts down."""
-    machine.run("sh", "-c", "truncate -s 8M /run/disk; mkfs.ext4 -q /run/disk; mkdir /run/data")
+    machine.run_shell("truncate -s 8M /run/disk; mkfs.ext4 -q /run/disk; mkdir /run/data")
     machine.write_file("/run/guest", "cd /run/data; while pgrep -x tail; do sleep 0.1; done; sleep 2; touch /run/ended")
     parameters = {"device": "/run/disk", "directory": "/run/data", "fstype": "ext4", "options": "loop"}
-    config = {
-        "members": ["ocf:disk", "proc:app"],
-        "disk": {"agent": "heartbeat:Filesystem", "parameters": parameters},
-        "app": {"command": "exec tail -f /dev/null"},
-        **HOLDS_GUEST,
-    }
+    group = machine.open(
+        "group:it",
+        {
+            "members": ["ocf:disk", "proc:app"],
+            "disk": {"agent": "heartbeat:Filesystem", "parameters": parameters},
+            "app": {"command": "exec tail -f /dev/null"},
+            **HOLDS_GUEST,
+        },
+    )
     if cause == "stop":
-        machine.call_resource("start", "group:it", config)
-        machine.run("systemd-run", "--unit", "guest", "sh", "/run/guest")
-        machine.call_resource("stop", "group:it", config, 30)
+        group.start()
+        machine.run_shell("systemd-run --unit guest sh /run/guest")
+        group("stop", 30)
     else:
         machine.write_unit("guest.service", "ExecStart=sh /run/guest")
         machine.write_unit("broken.service", "Type=forking\nExecStartPre=systemctl start guest\nExecStart=false")
-        with pytest.raises(ServiceError, match="unit:broken"):
-            machine.call_resource("start", "group:it", config | {"members": ["ocf:disk", "proc:app", "unit:broken"]})
-    machine.run("test", "-e", "/run/ended")
+        with fails("unit:broken"):
+            group.with_settings(members=["ocf:disk", "proc:app", "unit:broken"]).start()
+    machine.run_shell("test -e /run/ended")
 
 
-def find_refusal(machine: SystemdMachine, sid: str, *holds: str) -> str:
+def find_refusal(machine: UnitMachine, sid: str, *holds: str) -> str:
     """Return why the service needs another declaration; "" if it does not."""
-    return machine.run("env", f"PYTHONPATH={ROOT}", sys.executable, "-Bc", CHECK_HOLDS, sid, *holds, check=False).stderr
+    return run_python(machine, CHECK_HOLDS, sid, *holds).stderr
 
 
 @pytest.mark.parametrize("sid", ["unit:it", "unit:it.timer"])
-def test_exec_line_that_calls_an_engine_needs_a_declaration(machine: SystemdMachine, sid: str) -> None:
+def test_exec_line_that_calls_an_engine_needs_a_declaration(machine: UnitMachine, sid: str) -> None:
     machine.write_unit("it.service", f"{SLEEP}\nExecStop=/usr/bin/docker compose down")
     assert "calls docker" in find_refusal(machine, sid)
     assert not find_refusal(machine, sid, "container:it")
 
 
-def test_exec_lines_of_parts_and_with_prefixes_are_checked_but_not_those_of_quadlet(machine: SystemdMachine) -> None:
+def test_exec_lines_of_parts_and_with_prefixes_are_checked_but_not_those_of_quadlet(machine: UnitMachine) -> None:
     machine.write_unit("all.service", f"{ONESHOT}\nExecStart=true", "[Unit]\nWants=part@1.service")
     machine.write_unit("part@.service", "ExecStart=docker start -a web%i", "[Unit]\nPartOf=all.service")
     machine.write_unit("renamed.service", "ExecStart=-@/usr/bin/docker web start -a web")
@@ -214,41 +211,41 @@ def test_exec_lines_of_parts_and_with_prefixes_are_checked_but_not_those_of_quad
 
 
 @needs("ip", f"{AGENTS}/heartbeat/IPaddr2")
-def test_plain_services_are_contained_next_to_each_other_and_to_routine_changes(machine: SystemdMachine) -> None:
-    machine.run("sh", "-c", f"{GUEST}; ip link add eth0 up type veth; ln -s /run /var/run; mkdir /run/resource-agents")
+def test_plain_services_are_contained_next_to_each_other_and_to_routine_changes(machine: UnitMachine) -> None:
+    machine.run_shell(f"{GUEST}; ip link add eth0 up type veth; ln -s /run /var/run; mkdir /run/resource-agents")
     machine.write_unit(
         "it.service", SLEEP, "[Unit]\nWants=network-online.target absent.service\nRequiresMountsFor=/var"
     )
     address = {"agent": "heartbeat:IPaddr2", "parameters": {"ip": "192.0.2.7", "cidr_netmask": 24, "nic": "eth0"}}
-    services: dict[str, Config] = {"proc:it": PLAIN, "unit:it": {}, "ocf:it": address}
-    for sid, config in services.items():
-        assert not find_escape(machine, sid, config)
-        machine.call_resource("start", sid, config)
+    services = machine.open("proc:it", PLAIN), machine.open("unit:it"), machine.open("ocf:it", address)
+    for service in services:
+        assert not service.find_escape()
+        service.start()
     machine.write_unit("backup.service", SLEEP)
     machine.write_file(f"{UNITS}/backup.timer", "[Timer]\nOnActiveSec=1000\n")
-    machine.run("sh", "-c", "systemctl start backup.timer backup; mount --mkdir -t tmpfs tmpfs /run/user/0")
-    for sid, config in services.items():
-        assert not list_warnings(machine, sid, config)
-        assert not find_escape(machine, sid, config)
-        machine.call_resource("kill", sid, config)
+    machine.run_shell("systemctl start backup.timer backup; mount --mkdir -t tmpfs tmpfs /run/user/0")
+    for service in services:
+        assert not list_warnings(service)
+        assert not service.find_escape()
+        service("kill")
 
 
-def test_later_side_effect_requires_a_reset_but_does_not_prevent_a_stop(machine: SystemdMachine) -> None:
-    machine.call_resource("start", "proc:it", PLAIN)
-    assert not list_warnings(machine, "proc:it", PLAIN)
-    machine.run("sh", "-c", GUEST)
-    assert not list_warnings(machine, "proc:it", PLAIN)
-    assert "guest.service" in find_escape(machine, "proc:it", PLAIN)
-    assert_stops(machine, "proc:it", PLAIN)
-    machine.run("systemctl", "is-active", "guest")
+def test_later_side_effect_requires_a_reset_but_does_not_prevent_a_stop(machine: UnitMachine) -> None:
+    service = start_command(machine)
+    assert not list_warnings(service)
+    machine.run_shell(GUEST)
+    assert not list_warnings(service)
+    assert "guest.service" in service.find_escape()
+    service.stop(20)
+    machine.run_shell("systemctl is-active guest")
 
 
-def test_workloads_of_users_and_guests_require_a_reset_but_logins_do_not(machine: SystemdMachine) -> None:
+def test_workloads_of_users_and_guests_require_a_reset_but_logins_do_not(machine: UnitMachine) -> None:
     machine.write_unit("it.service", SLEEP)
-    machine.call_resource("start", "unit:it", {})
+    service = machine.open("unit:it").start()
     for group in ("../session-3.scope", "init.scope", "session.slice/dbus.service", "user.slice/podman-pause-1f.scope"):
         populate(machine, f"{USER_MANAGER}/{group}")
-    assert not find_escape(machine, "unit:it", {})
+    assert not service.find_escape()
     for group, name in {
         f"{USER_MANAGER}/user.slice/libpod-1f.scope": "libpod-1f.scope",
         f"{USER_MANAGER}/app.slice/it.service": "app.slice/it.service",
@@ -257,8 +254,8 @@ def test_workloads_of_users_and_guests_require_a_reset_but_logins_do_not(machine
         "lxc/100/ns/system.slice/it.service": "guest:100",
     }.items():
         end = populate(machine, group)
-        assert name in find_escape(machine, "unit:it", {})
-        machine.run("sh", "-c", end)
+        assert name in service.find_escape()
+        machine.run_shell(end)
 
 
 @pytest.mark.parametrize(
@@ -269,96 +266,89 @@ def test_workloads_of_users_and_guests_require_a_reset_but_logins_do_not(machine
     ],
 )
 def test_late_workload_prevents_the_stop_only_of_a_service_that_declares_it(
-    machine: SystemdMachine, hold: str, group: str, message: str
+    machine: UnitMachine, hold: str, group: str, message: str
 ) -> None:
-    declared = {**PLAIN, "holds": [hold]}
-    services = {"proc:plain": PLAIN, "proc:it": declared}
-    for sid, config in services.items():
-        machine.call_resource("start", sid, config)
-        assert not list_warnings(machine, sid, config)
+    plain, declared = machine.open("proc:plain", PLAIN).start(), start_command(machine, holds=[hold])
+    assert list_warnings(plain) == list_warnings(declared) == []
     end = populate(machine, group)
-    assert_stops(machine, "proc:plain", PLAIN)
-    assert_stop_fails(machine, "proc:it", declared, message)
-    machine.run("sh", "-c", end)
-    assert_stops(machine, "proc:it", declared)
+    plain.stop(20)
+    assert_stop_fails(declared, message)
+    machine.run_shell(end)
+    declared.stop(20)
 
 
-def test_container_inside_a_guest_belongs_to_that_guest(machine: SystemdMachine) -> None:
+def test_container_inside_a_guest_belongs_to_that_guest(machine: UnitMachine) -> None:
     """This machine's engines do not list such a container, although they answer."""
-    declared = {**PLAIN, "holds": ["container:web"]}
-    machine.call_resource("start", "proc:it", declared)
+    declared = start_command(machine, holds=["container:web"])
     populate(machine, f"lxc/100/ns/system.slice/docker-{CONTAINER_ID}.scope")
-    warnings = list_warnings(machine, "proc:it", declared)
-    assert_stops(machine, "proc:it", declared)
+    warnings = list_warnings(declared)
+    declared.stop(20)
     assert warnings == ["guest:100"]
 
 
 @pytest.mark.slow
-def test_unit_that_a_command_starts_is_a_warning(machine: SystemdMachine) -> None:
+def test_unit_that_a_command_starts_is_a_warning(machine: UnitMachine) -> None:
     machine.write_unit("db.service", SLEEP)
-    config = {"command": "systemctl start db; exec sleep 1000"}
-    machine.call_resource("start", "proc:it", config)
-    assert list_warnings(machine, "proc:it", config) == ["unit:db.service"]
+    service = start_command(machine, "systemctl start db; exec sleep 1000")
+    assert list_warnings(service) == ["unit:db.service"]
 
 
 @needs(f"{AGENTS}/heartbeat/Filesystem")
-def test_share_that_an_own_service_has_mounted_is_no_copy_of_another(machine: SystemdMachine) -> None:
-    machine.run("mount", "--mkdir", "--bind", "/usr", "/run/data")
-    outcomes = machine.run("env", f"PYTHONPATH={ROOT}", sys.executable, "-Bc", SEARCH_SHARE, within_s=60).stdout
+def test_share_that_an_own_service_has_mounted_is_no_copy_of_another(machine: UnitMachine) -> None:
+    machine.run_shell("mount --mkdir --bind /usr /run/data")
+    outcomes = run_python(machine, SEARCH_SHARE).stdout
     assert outcomes.split() == ["running", "absent"]
 
 
 @pytest.mark.slow
-def test_client_of_a_database_is_not_contained_but_can_be_stopped(machine: SystemdMachine) -> None:
+def test_client_of_a_database_is_not_contained_but_can_be_stopped(machine: UnitMachine) -> None:
     start_server(machine)
-    config = {"command": f"trap '' TERM; {PYTHON} /run/client.py"}
-    machine.call_resource("start", "proc:it", config)
-    assert "client of /run/server.sock" in find_escape(machine, "proc:it", config)
-    machine.run("sh", "-c", GUEST)
-    machine.call_resource("stop", "proc:it", config, 0)
+    service = start_command(machine, f"trap '' TERM; {PYTHON} /run/client.py")
+    assert "client of /run/server.sock" in service.find_escape()
+    machine.run_shell(GUEST)
+    service.stop(0)
 
 
-def test_start_lasts_while_its_command_waits_for_a_daemon_of_root(machine: SystemdMachine) -> None:
+def test_start_lasts_while_its_command_waits_for_a_daemon_of_root(machine: UnitMachine) -> None:
     """The daemon creates the guest only after a while, as an engine does that must first unpack an image."""
     start_server(machine)
-    config = {"command": f"(sleep 1; {GUEST}) & exec {PYTHON} /run/client.py"}
-    machine.call_resource("start", "proc:it", config)
-    assert list_warnings(machine, "proc:it", config) == ["unit:guest.service"]
+    service = start_command(machine, f"(sleep 1; {GUEST}) & exec {PYTHON} /run/client.py")
+    assert list_warnings(service) == ["unit:guest.service"]
 
 
 @pytest.mark.parametrize(
-    "service", [f"{ONESHOT}\nExecStart=/bin/true\nExecStop=/bin/false", f"{SLEEP}\nExecStopPost=/bin/false"]
+    "settings", [f"{ONESHOT}\nExecStart=/bin/true\nExecStop=/bin/false", f"{SLEEP}\nExecStopPost=/bin/false"]
 )
-def test_failed_stop_command_counts_until_the_unit_is_reset(machine: SystemdMachine, service: str) -> None:
-    machine.write_unit("it.service", service)
-    machine.call_resource("start", "unit:it", {})
+def test_failed_stop_command_counts_until_the_unit_is_reset(machine: UnitMachine, settings: str) -> None:
+    machine.write_unit("it.service", settings)
+    service = machine.open("unit:it").start()
     for _ in range(2):
-        assert_stop_fails(machine, "unit:it", {}, "/bin/false has failed.*`systemctl reset-failed it.service`", 20)
-        machine.run("systemctl", "daemon-reload")
-    machine.run("systemctl", "reset-failed", "it.service")
-    assert_stops(machine, "unit:it", {})
+        assert_stop_fails(service, "/bin/false has failed.*`systemctl reset-failed it.service`", 20)
+        machine.run_shell("systemctl daemon-reload")
+    machine.run_shell("systemctl reset-failed it.service")
+    service.stop(20)
 
 
-def test_crash_of_a_plain_unit_is_no_failed_stop(machine: SystemdMachine) -> None:
+def test_crash_of_a_plain_unit_is_no_failed_stop(machine: UnitMachine) -> None:
     machine.write_unit("it.service", f"{SLEEP}\nExecStop=/bin/kill $MAINPID")
-    machine.call_resource("start", "unit:it", {})
-    machine.run("sh", "-c", "pkill -x sleep; until systemctl is-failed it; do sleep 0.05; done")
-    assert_stops(machine, "unit:it", {})
+    service = machine.open("unit:it").start()
+    machine.run_shell("pkill -x sleep; until systemctl is-failed it; do sleep 0.05; done")
+    service.stop(20)
 
 
 @pytest.mark.parametrize("is_adopted", [False, True])
-def test_stop_waits_for_a_guest_that_outlives_the_stop_command(machine: SystemdMachine, is_adopted: bool) -> None:
+def test_stop_waits_for_a_guest_that_outlives_the_stop_command(machine: UnitMachine, is_adopted: bool) -> None:
     machine.write_file("/run/script", GUEST)
     machine.write_unit("it.service", f"{ONESHOT}\nExecStart=/bin/sh /run/script")
     if is_adopted:
-        machine.run("systemctl", "start", "it")
-    machine.call_resource("start", "unit:it", HOLDS_GUEST)
-    assert_stop_fails(machine, "unit:it", HOLDS_GUEST, "guest.service")
-    machine.run("sh", "-c", "(sleep 0.3; systemctl stop guest) > /dev/null 2>&1 &")
-    assert_stops(machine, "unit:it", HOLDS_GUEST)
+        machine.run_shell("systemctl start it")
+    service = machine.open("unit:it", HOLDS_GUEST).start()
+    assert_stop_fails(service, "guest.service")
+    machine.run_shell("(sleep 0.3; systemctl stop guest) > /dev/null 2>&1 &")
+    service.stop(20)
 
 
-def test_services_that_started_together_share_a_warning_and_all_stop(machine: SystemdMachine) -> None:
+def test_services_that_started_together_share_a_warning_and_all_stop(machine: UnitMachine) -> None:
     sids = ["unit:leaky", "unit:plain", "unit:tidy"]
     barrier = "meet() { touch /run/$1-$2; until [ $(ls /run/$1-* | wc -l) = 3 ]; do sleep 0.02; done; }"
     guest = "[ $1 = plain ] || systemd-run --unit guest-$1 sleep 1000"
@@ -366,61 +356,50 @@ def test_services_that_started_together_share_a_warning_and_all_stop(machine: Sy
     machine.write_unit("plain.service", f"ExecStartPre=/bin/sh /run/script %N\n{SLEEP}")
     machine.write_unit("leaky.service", f"{ONESHOT}\nExecStart=/bin/sh /run/script %N")
     machine.write_unit("tidy.service", f"{ONESHOT}\nExecStart=/bin/sh /run/script %N\nExecStop=systemctl stop guest-%N")
-    machine.run("env", f"PYTHONPATH={ROOT}", sys.executable, "-Bc", START_TOGETHER, *sids)
-    for sid in sids:
-        assert list_warnings(machine, sid, {}) == ["unit:guest-leaky.service", "unit:guest-tidy.service"]
-    for sid in sids:
-        assert_stops(machine, sid, {})
-    assert list_warnings(machine, "unit:leaky", {}) == ["unit:guest-leaky.service"]
+    run_python(machine, START_TOGETHER, *sids).check_returncode()
+    services = [*map(machine.open, sids)]
+    for service in services:
+        assert list_warnings(service) == ["unit:guest-leaky.service", "unit:guest-tidy.service"]
+    for service in services:
+        service.stop(20)
+    assert list_warnings(services[0]) == ["unit:guest-leaky.service"]
 
 
 @needs_disk
-def test_mount_that_a_unit_pulls_in_is_a_warning(machine: SystemdMachine) -> None:
-    machine.run("sh", "-c", "truncate -s 8M /run/disk; mkfs.ext4 -q /run/disk")
+def test_mount_that_a_unit_pulls_in_is_a_warning(machine: UnitMachine) -> None:
+    machine.run_shell("truncate -s 8M /run/disk; mkfs.ext4 -q /run/disk")
     machine.write_file(f"{UNITS}/run-data.mount", "[Mount]\nWhat=/run/disk\nWhere=/run/data\nOptions=loop\n")
     machine.write_unit("it.service", SLEEP, "[Unit]\nRequiresMountsFor=/run/data")
-    machine.call_resource("start", "unit:it", {})
-    assert list_warnings(machine, "unit:it", {}) == ["mount:/run/data"]
-    machine.run("umount", "/run/data")
-    assert_stops(machine, "unit:it", {})
-    assert "pulls in run-data.mount" in find_escape(machine, "unit:it", {})
+    service = machine.open("unit:it").start()
+    assert list_warnings(service) == ["mount:/run/data"]
+    machine.run_shell("umount /run/data")
+    service.stop(20)
+    assert "pulls in run-data.mount" in service.find_escape()
 
 
 @needs(AGENTS)
-def test_container_of_an_agent_stays_in_its_scope_and_is_checked_there(machine: SystemdMachine) -> None:
+def test_container_of_an_agent_stays_in_its_scope_and_is_checked_there(machine: UnitMachine) -> None:
     start = "env -i systemd-run --scope --unit box setsid -f sleep 1000"
-    machine.run("sh", "-c", f"mount -t tmpfs tmpfs {AGENTS}; install -D /dev/null {AGENTS}/test/it")
+    machine.run_shell(f"mount -t tmpfs tmpfs {AGENTS}; install -D /dev/null {AGENTS}/test/it")
     machine.write_file(f"{AGENTS}/test/it", f"#!/bin/sh\ncase $1 in start) {start};; monitor) exit 7;; esac")
-    config = {"agent": "test:it", "stop_timeout_s": 1}
-    machine.call_resource("probe", "ocf:it", config)
-    machine.run("sh", "-c", ENTER_DAEMON_GROUP)
-    machine.call_resource("start", "ocf:it", config)
-    assert "box.scope" in machine.run("sh", "-c", "grep ^0: /proc/$(pgrep -x sleep)/cgroup").stdout
-    assert list_warnings(machine, "ocf:it", config) == ["unit:box.scope"]
-    assert_stop_fails(machine, "ocf:it", {**config, "holds": ["unit:box.scope"]}, r"box\.scope")
+    service = machine.open("ocf:it", {"agent": "test:it", "stop_timeout_s": 1})
+    service.probe()
+    machine.run_shell(ENTER_DAEMON_GROUP)
+    service.start()
+    assert "box.scope" in machine.run_shell("grep ^0: /proc/$(pgrep -x sleep)/cgroup")
+    assert list_warnings(service) == ["unit:box.scope"]
+    assert_stop_fails(service.with_settings(holds=["unit:box.scope"]), r"box\.scope")
 
 
 @pytest.mark.parametrize("agent", ["heartbeat:docker", "heartbeat:LVM-activate", "own:agent"])
 def test_agent_without_a_kernel_check_is_not_contained(tmp_path: Path, agent: str) -> None:
-    assert not ServiceCalls(tmp_path, "node1").check_containment("ocf:it", {"agent": agent}).is_contained
-
-
-@pytest.mark.parametrize(("sid", "reason"), [("unit:vpn@", "is a template"), ("unit:hacore", "runs on every node")])
-def test_unit_that_can_never_be_a_service_is_refused(sid: str, reason: str) -> None:
-    with pytest.raises(ServiceError, match=reason):
-        validate(sid, {})
-
-
-@pytest.mark.parametrize("sid", ["unit:srv-disk.mount", "unit:backup.path", "unit:shop.target"])
-def test_other_kinds_of_units_are_refused(sid: str) -> None:
-    with pytest.raises(ServiceError, match="must be the name of a systemd service or timer, not a"):
-        validate(sid, {})
+    assert open_local(tmp_path, "ocf:it", {"agent": agent}).find_escape()
 
 
 @needs(f"{AGENTS}/heartbeat/pgsql")
 def test_agents_that_need_promotion_are_refused() -> None:
     for name in ("conntrackd", "galera"):
-        with pytest.raises(ServiceError, match="works only as a promotable clone"):
+        with fails("works only as a promotable clone"):
             check_parameters("ocf:it", {"agent": f"heartbeat:{name}"})
     for name in ("pgsql", "mysql"):
         check_parameters("ocf:it", {"agent": f"heartbeat:{name}"})

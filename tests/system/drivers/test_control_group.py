@@ -11,26 +11,20 @@ import pytest
 from hacore.linux import control_group
 from hacore.linux.control_group import ControlGroup
 from hacore.services import service_processes
-from hacore.services.service_processes import ServiceProcesses
-from hacore_lab.testing import ServiceCalls
 from tests.support.needs import needs_control_groups
 from tests.support.other_user import needs_root
 from tests.support.waiting import wait_until
 from tests.system.drivers.proc_services import (
     DAEMON,
-    SID,
     TOKEN,
-    assert_broken,
-    find_pids,
-    leave_daemon,
-    python_service,
-    read_log,
-    service_pids,
+    ProcService,
+    find_sleepers,
+    python_command,
 )
 
 pytestmark = needs_control_groups
 
-DROPS_ALL_MARKS = python_service(  # identified by its control group only
+DROPS_ALL_MARKS = python_command(  # identified by its control group only
     f"""
 import os
 os.closerange(3, 4096)
@@ -44,83 +38,78 @@ os.execve("/bin/sleep", ["sleep", "{TOKEN}"], {{}})
 )
 
 
-def sleepers() -> set[int]:
-    return find_pids(f"sleep\0{TOKEN}", "cmdline")
+@pytest.fixture
+def unmarked(service: ProcService) -> ProcService:
+    """A service that has left a process which only its control group identifies."""
+    service.leave_daemon(DROPS_ALL_MARKS)
+    wait_until(find_sleepers)
+    return service
 
 
-def test_process_without_any_other_mark_is_found_and_stopped(resource: ServiceCalls) -> None:
-    leave_daemon(resource, DROPS_ALL_MARKS)
-    wait_until(sleepers)
-    group = ServiceProcesses(resource.home, SID).cgroup
+def test_process_without_any_other_mark_is_found_and_stopped(unmarked: ProcService) -> None:
+    group = unmarked.open_processes().cgroup
     directory = group.path.resolve()
-    assert group.pids() == sleepers()
-    assert_broken(resource)
-    resource.stop(SID, {}, 0.1)
-    assert not sleepers()
-    assert not resource.probe(SID, {})
+    assert group.pids() == find_sleepers()
+    unmarked.assert_broken()
+    unmarked.stop(0.1)
+    assert not find_sleepers()
     assert not directory.exists()
     assert not group.path.is_symlink()
 
 
-def test_nodes_on_one_machine_have_groups_of_their_own(resource: ServiceCalls, tmp_path: Path) -> None:
-    other = ServiceCalls(tmp_path / "node2", "node2")
-    leave_daemon(resource, DROPS_ALL_MARKS)
-    wait_until(sleepers)
-    assert not other.probe(SID, {})
-    other.stop(SID, {}, 0)
-    assert_broken(resource)
+def test_nodes_on_one_machine_have_groups_of_their_own(unmarked: ProcService, tmp_path: Path) -> None:
+    other = ProcService(tmp_path / "node2")
+    assert not other.probe()
+    other.stop(0)
+    unmarked.assert_broken()
 
 
-def test_group_is_found_by_a_daemon_in_another_group(resource: ServiceCalls, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_group_is_found_by_a_daemon_in_another_group(unmarked: ProcService, monkeypatch: pytest.MonkeyPatch) -> None:
     """As after an upgrade that moves the daemons."""
-    leave_daemon(resource, DROPS_ALL_MARKS)
-    wait_until(sleepers)
     monkeypatch.setattr(control_group, "find_cgroup", lambda _: None)
-    assert_broken(resource)
-    resource.stop(SID, {}, 0)
-    assert not sleepers()
+    unmarked.assert_broken()
+    unmarked.stop(0)
+    assert not find_sleepers()
 
 
 @needs_root
-def test_daemon_that_was_moved_to_another_group_is_found_and_stopped(resource: ServiceCalls) -> None:
+def test_daemon_that_was_moved_to_another_group_is_found_and_stopped(service: ProcService) -> None:
     """As by ``systemd-run --scope``."""
     daemon = f"echo 0 > {control_group.find_cgroup('self')}/cgroup.procs; exec sleep {TOKEN}"
-    resource.start(SID, {"command": f"setsid -f sh -c '{daemon}'; exec sleep 3{TOKEN}"})
-    wait_until(sleepers)
-    (main,) = find_pids(f"sleep\0003{TOKEN}", "cmdline")
+    service.start(f"setsid -f sh -c '{daemon}'; exec sleep 3{TOKEN}")
+    wait_until(find_sleepers)
+    (main,) = find_sleepers("3")
     os.kill(main, signal.SIGKILL)
-    wait_until(lambda: not ServiceProcesses(resource.home, SID).cgroup.is_populated())
-    assert_broken(resource)
-    resource.stop(SID, {}, 1)
-    assert not sleepers()
+    wait_until(lambda: not service.open_processes().cgroup.is_populated())
+    service.assert_broken()
+    service.stop(1)
+    assert not find_sleepers()
 
 
-def test_service_is_found_though_its_files_were_deleted(resource: ServiceCalls) -> None:
+def test_service_is_found_though_its_files_were_deleted(unmarked: ProcService) -> None:
     """As when an operator cleans up the directory of its log."""
-    leave_daemon(resource, DROPS_ALL_MARKS)
-    wait_until(sleepers)
-    for file in (resource.home / "services").iterdir():
+    for file in (unmarked.home / "services").iterdir():
         file.unlink()
-    assert resource.probe(SID, {})
-    resource.start(SID, DROPS_ALL_MARKS)
-    assert len(sleepers()) == 1
-    resource.stop(SID, {}, 1)
-    assert not sleepers()
+    assert unmarked.probe()
+    unmarked.start(DROPS_ALL_MARKS)
+    assert len(find_sleepers()) == 1
+    unmarked.stop(1)
+    assert not find_sleepers()
 
 
-def test_main_process_that_was_moved_to_another_group_is_found_and_stopped(resource: ServiceCalls) -> None:
+def test_main_process_that_was_moved_to_another_group_is_found_and_stopped(service: ProcService) -> None:
     """As ``su -`` does under systemd: PAM moves its process to a session."""
     leave = f"echo 0 > {control_group.find_cgroup('self')}/cgroup.procs; exec env -i sleep {TOKEN}"
-    resource.start(SID, {"command": leave})
-    wait_until(sleepers)
-    assert not ServiceProcesses(resource.home, SID).cgroup.is_populated()
-    assert resource.probe(SID, {})
-    resource.stop(SID, {}, 1)
-    assert not sleepers()
+    service.start(leave)
+    wait_until(find_sleepers)
+    assert not service.open_processes().cgroup.is_populated()
+    assert service.probe()
+    service.stop(1)
+    assert not find_sleepers()
 
 
 def test_service_that_cannot_enter_its_group_is_found_by_its_environment(
-    resource: ServiceCalls, monkeypatch: pytest.MonkeyPatch
+    service: ProcService, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The kernel refuses to let processes enter a group below a threaded one."""
     parent = control_group.find_cgroup("self")
@@ -137,11 +126,9 @@ def test_service_that_cannot_enter_its_group_is_found_by_its_environment(
     try:
         (threaded / "cgroup.type").write_text("threaded")
         monkeypatch.setattr(service_processes, "create_cgroup", create_cgroup)
-        leave_daemon(resource, DAEMON)
-        wait_until(lambda: "ready" in read_log(resource))
-        assert_broken(resource)
-        resource.stop(SID, {}, 1)
-        assert not service_pids(resource)
+        service.leave_daemon(DAEMON)
+        service.assert_broken()
+        service.stop(1)
     finally:
         if group.exists():
             group.rmdir()

@@ -8,7 +8,6 @@ from collections.abc import Iterator
 from contextlib import closing
 from importlib import metadata
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
@@ -82,8 +81,7 @@ class TestBuiltInTypes(DriverContract):
         def call(method: str, *arguments: object) -> object:
             if sid.startswith(GUESTS):
                 return getattr(place.guest(sid, **config), method)(*arguments)
-            answer = place.call_resource(method, sid, config, *arguments)
-            return SimpleNamespace(**answer) if isinstance(answer, dict) else answer
+            return place.call_resource(method, sid, config, *arguments)
 
         yield call
         call("kill")

@@ -10,9 +10,12 @@ import pytest
 
 from hacore.core.operations.driver import ServiceError
 from hacore.linux.priority import raise_priority
+from hacore.linux.process_search import find_process
 from hacore.services.execution import helper_process
 from hacore.services.execution.helper_process import ProcessResult
 from tests.support.needs import needs_priority
+from tests.support.service_handle import fails
+from tests.support.waiting import wait_until
 from tests.system.drivers.zombies import find_zombies
 
 SID = "ocf:it"
@@ -20,13 +23,6 @@ SID = "ocf:it"
 
 def sh(script: str, timeout_s: float = 20.0) -> ProcessResult:
     return helper_process.run(SID, ("sh", "-c", script), timeout_s)
-
-
-def is_alive(pid: int) -> bool:
-    try:
-        return (Path("/proc") / str(pid) / "stat").read_text().rpartition(")")[2].split()[0] not in "ZX"
-    except OSError:
-        return False
 
 
 def test_output_and_exit_code() -> None:
@@ -61,7 +57,7 @@ def test_run_does_not_wait_for_a_daemon_left_behind() -> None:
     pid = int(answer.output)
     try:
         assert time.monotonic() - began_s < 10
-        assert is_alive(pid), "the daemon must not be killed"
+        assert find_process(pid), "the daemon must not be killed"
     finally:
         os.kill(pid, signal.SIGKILL)
 
@@ -80,18 +76,15 @@ def test_process_group_is_killed_at_the_deadline(tmp_path: Path, monkeypatch: py
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(helper_process, "GRACE_S", 0.2)
     began_s = time.monotonic()
-    with pytest.raises(ServiceError, match=r"^ocf:it: 'sh -c .*' timed out after 0.5 s$"):
+    with fails(r"^ocf:it: 'sh -c .*' timed out after 0.5 s$"):
         sh(script, 0.5)
     assert 0.5 <= time.monotonic() - began_s < 0.5 + 0.2 + helper_process.KILL_WAIT_S + 5
-    pids = [int(word) for word in (tmp_path / "pids").read_text().split()]
-    until_s = time.monotonic() + 5
-    while any(is_alive(pid) for pid in pids):
-        assert time.monotonic() < until_s
-        time.sleep(0.01)
+    pids = [*map(int, (tmp_path / "pids").read_text().split())]
+    wait_until(lambda: not any(map(find_process, pids)), 5)
 
 
 def test_helper_can_clean_up_at_the_deadline(tmp_path: Path) -> None:
-    with pytest.raises(ServiceError, match="timed out after"):
+    with fails("timed out after"):
         sh(f"trap 'touch {tmp_path}/tidy; exit' TERM; sleep 1000 & wait", 0.3)
     assert (tmp_path / "tidy").exists()
 
@@ -106,7 +99,7 @@ def test_no_zombie_is_left() -> None:
 
 @pytest.mark.parametrize("program", ["/etc/passwd", "no-such-program", "/"])
 def test_program_that_cannot_be_run_is_reported(program: str) -> None:
-    with pytest.raises(ServiceError, match=f"^ocf:it: cannot run {program}: [NP]"):
+    with fails(f"^ocf:it: cannot run {program}: [NP]"):
         helper_process.run(SID, (program,), 5)
 
 

@@ -22,6 +22,7 @@ from hacore.services.pending_writes import find_hanging_mounts
 from tests.support.needs import needs, needs_fuse, require
 from tests.support.other_user import NOBODY_UID, needs_root
 from tests.support.own_namespaces import in_own_namespaces, run_shell
+from tests.support.processes import run_process
 from tests.system.drivers.test_pending_writes import close_with_unsent_data
 
 pytestmark = [needs_root, needs("unshare", "mount", "ip")]
@@ -35,12 +36,8 @@ MOUNT_FUSE = "mount -ict fuse.share -o fd=3,rootmode=40000,user_id=0,group_id=0 
 @contextmanager
 def run_in_user_namespace(script: str) -> Iterator[int]:
     """Run a script as the unprivileged user, who is root in namespaces of their own. Yields the pid that keeps them."""
-    command = ["unshare", "--map-root-user", "--mount", "--net", "sh", "-ec", f"{script}; echo done; read -r _"]
-    with subprocess.Popen(
-        command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, cwd="/", user=NOBODY_UID, group=NOBODY_UID
-    ) as process:
-        assert process.stdout
-        assert process.stdout.readline() == b"done\n"
+    command = "unshare", "--map-root-user", "--mount", "--net", "sh", "-ec", f"{script}; echo; read -r _"
+    with run_process(*command, cwd="/", user=NOBODY_UID, group=NOBODY_UID) as process:
         yield process.pid
 
 
@@ -97,10 +94,7 @@ def test_fuse_mount_of_a_user_is_no_hold_if_it_ends_during_the_search() -> None:
 def test_copy_of_a_real_mount_is_a_hold_where_the_node_has_another_mount() -> None:
     """A container often has its volume on such a directory, for example /home."""
     run_shell("mount -t tmpfs none /srv; " + MOUNT_FUSE.replace("data", "volume"))
-    command = ["unshare", "--mount", "sh", "-ec", "mount -c --move /mnt /srv; echo; read -r _"]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as container:
-        assert container.stdout
-        assert container.stdout.readline()
+    with run_process("unshare", "--mount", "sh", "-ec", "mount -c --move /mnt /srv; echo; read -r _"):
         run_shell("umount -c /mnt")
         assert "on /srv " in MountCheck().find_holder("ocf:fs", {"device": "nas:/volume", "directory": "/mnt"})
 
@@ -120,10 +114,7 @@ def test_fuse_mount_of_a_user_blocks_no_stop_if_its_path_is_too_long(tmp_path: P
 def test_fuse_mount_of_a_user_delays_no_stop(tmp_path: Path) -> None:
     """Without allow_other, which needs user_allow_other, the kernel refuses root instead of asking the daemon."""
     mount = MOUNT_FUSE.replace("user_id=0", f"user_id={NOBODY_UID}")
-    command = ["sh", "-c", f"exec 3<> /dev/fuse; {mount.removesuffix('3<> /dev/fuse')}; echo; read -r _"]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as daemon:
-        assert daemon.stdout
-        daemon.stdout.readline()
+    with run_process("sh", "-c", f"exec 3<> /dev/fuse; {mount.removesuffix('3<> /dev/fuse')}; echo; read -r _"):
         assert [it.point for it in procfs.read_own_mounts() if it.is_of_user] == ["/mnt"]
         assert not find_hanging_mounts(tmp_path, ())
 

@@ -9,21 +9,25 @@ from hacore.linux.file_locks import try_lock
 from hacore.services import old_logs
 from hacore.services.local_host import LocalHost
 from hacore.services.service_processes import service_file
-from hacore_lab.testing import ServiceCalls
-from tests.system.drivers.proc_services import CONFIG, SID
+from tests.support.service_handle import open_local
+from tests.system.drivers.proc_services import (
+    SID,
+    SLEEP,
+    ProcService,
+)
 
+CONFIG = {"command": SLEEP}
 NEWEST = "proc:newest"
 
 
 @pytest.fixture
-def host(resource: ServiceCalls, monkeypatch: pytest.MonkeyPatch) -> LocalHost:
+def host(service: ProcService, monkeypatch: pytest.MonkeyPatch) -> LocalHost:
     """A node on which SID has run, and later NEWEST, whose log alone is kept after its removal."""
     monkeypatch.setattr(old_logs, "KEPT_SERVICES", 1)
     for sid in (SID, NEWEST):
-        resource.start(sid, CONFIG)
-        resource.stop(sid, CONFIG, 5)
-    os.utime(service_file(resource.home, NEWEST, ".log"), (2**32, 2**32))
-    return LocalHost(resource.home, resource.node)
+        open_local(service.home, sid, CONFIG).start().stop(5)
+    os.utime(service_file(service.home, NEWEST, ".log"), (2**32, 2**32))
+    return LocalHost(service.home, "node1")
 
 
 def test_only_the_newest_removed_services_keep_files(host: LocalHost) -> None:
@@ -34,7 +38,7 @@ def test_only_the_newest_removed_services_keep_files(host: LocalHost) -> None:
 
 @pytest.mark.parametrize("reason", ["configured", "member", "record", "member's record", "runs", "start"])
 def test_files_are_kept_while_the_service_is_configured_or_may_run(
-    host: LocalHost, resource: ServiceCalls, reason: str
+    host: LocalHost, service: ProcService, reason: str
 ) -> None:
     configs: dict[str, Config] = {}
     with service_file(host.home, SID, ".lock").open("r+") as lock:
@@ -48,7 +52,7 @@ def test_files_are_kept_while_the_service_is_configured_or_may_run(
             case "member's record":
                 host.started.write_part(Part(SID, CONFIG))
             case "runs":
-                resource.start(SID, CONFIG)
+                service.start()
                 host.started.remove(SID)
             case _:
                 try_lock(lock.fileno())

@@ -8,9 +8,9 @@ import pytest
 
 from hacore.core.operations.driver import Config
 from tests.support.needs import needs
-from tests.support.systemd_machine import PYTHON, UNITS, SystemdMachine, needs_systemd
+from tests.support.systemd_machine import PYTHON, UNITS, SystemdMachine
 
-pytestmark = [needs_systemd, needs("dpkg", "dpkg-deb")]
+pytestmark = needs("dpkg", "dpkg-deb")
 
 DATABASE = "/run/dpkg"
 DPKG = "dpkg --force-bad-path --log /dev/null"

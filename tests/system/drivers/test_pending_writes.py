@@ -3,10 +3,7 @@
 import errno
 import os
 import socket
-import subprocess
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
 from pathlib import Path
 from unittest.mock import patch
 
@@ -27,6 +24,7 @@ from tests.support.file_server import mount_file_server
 from tests.support.needs import needs, needs_fuse
 from tests.support.other_user import NOBODY_UID
 from tests.support.own_namespaces import in_own_namespaces, run_shell
+from tests.support.processes import attach_loop
 
 SERVER, CLIENT, PORT = "192.0.2.1", "192.0.2.2", 7000
 REPAIR = "nft delete table inet cut"
@@ -143,15 +141,6 @@ def test_unsent_data_is_found_without_the_module_tcp_diag() -> None:
     assert orphan.source_port == server.getpeername()[1]
     with patch.object(netlink, "list_tcp_sockets", side_effect=FileNotFoundError):
         assert find_orphaned_connections() == {orphan}
-
-
-@contextmanager
-def attach_loop(file: Path | str) -> Iterator[str]:
-    device = subprocess.check_output(["losetup", "--find", "--show", file], text=True).strip()
-    try:
-        yield device
-    finally:
-        subprocess.run(["losetup", "--detach", device], check=True)
 
 
 @needs("losetup", "/dev/loop-control")

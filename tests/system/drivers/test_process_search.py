@@ -12,11 +12,15 @@ from pathlib import Path
 import pytest
 
 from hacore.linux import process_search, procfs
-from hacore.services.service_processes import ServiceProcesses
-from hacore_lab.testing import ServiceCalls
 from tests.support.needs import needs
 from tests.support.waiting import wait_until
-from tests.system.drivers.proc_services import CONFIG, SID, TOKEN, assert_broken, find_pids, read_log, service_pids
+from tests.system.drivers.proc_services import (
+    SID,
+    TOKEN,
+    ProcService,
+    find_pids,
+    find_sleepers,
+)
 
 pytestmark = pytest.mark.usefixtures("search")
 
@@ -31,9 +35,9 @@ def run_shell(script: str, **variables: str) -> Iterator[subprocess.Popen[bytes]
 
 
 def test_stop_reads_only_the_environment_of_a_neighbour_twice(
-    resource: ServiceCalls, monkeypatch: pytest.MonkeyPatch
+    service: ProcService, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    resource.start(SID, CONFIG)
+    service.start()
     reads, read_bytes = Counter[str](), procfs.read_bytes
 
     def count_and_read(path: Path | str) -> bytes:
@@ -41,50 +45,50 @@ def test_stop_reads_only_the_environment_of_a_neighbour_twice(
         return read_bytes(path)
 
     with run_shell(f"exec sleep 1{TOKEN}", HACORE_SERVICE="another") as neighbour:
-        wait_until(lambda: find_pids(f"sleep\0001{TOKEN}", "cmdline"))
+        wait_until(lambda: find_sleepers("1"))
         monkeypatch.setattr(procfs, "read_bytes", count_and_read)
-        resource.stop(SID, CONFIG, 5)
+        service.calls.stop(SID, {}, 5)
         directory = f"/proc/{neighbour.pid}/"
         assert {path: count for path, count in reads.items() if directory in path} == {f"{directory}environ": 2}
 
 
-def test_older_process_counts_only_once_it_has_taken_the_mark(resource: ServiceCalls, tmp_path: Path) -> None:
+def test_older_process_counts_only_once_it_has_taken_the_mark(service: ProcService, tmp_path: Path) -> None:
     """As the worker of a daemon does that runs a command for the service. A copy without the mark is left alone."""
     os.mkfifo(pipe := tmp_path / "mark")
     with ExitStack() as stack:
         worker = stack.enter_context(run_shell(f'HACORE_SERVICE="$(cat {pipe})" exec sleep {TOKEN}'))
         by_hand = stack.enter_context(run_shell(f"exec sleep {TOKEN}"))
-        resource.start(SID, CONFIG)
-        (main,) = service_pids(resource)
-        pipe.write_text(ServiceProcesses(resource.home, SID).read_mark()["HACORE_SERVICE"])
-        wait_until(lambda: worker.pid in service_pids(resource))
+        service.start()
+        (main,) = service.find_pids()
+        pipe.write_text(service.open_processes().read_mark()["HACORE_SERVICE"])
+        wait_until(lambda: worker.pid in service.find_pids())
         os.kill(main, signal.SIGKILL)
-        wait_until(lambda: main not in service_pids(resource))
-        assert_broken(resource)
-        resource.stop(SID, CONFIG, 5)
+        wait_until(lambda: main not in service.find_pids())
+        service.assert_broken()
+        service.stop(5)
         assert (worker.poll(), by_hand.poll()) == (-signal.SIGTERM, None)
 
 
 @pytest.mark.parametrize("lists_children", [True, False])
 def test_child_that_outlives_its_parent_during_the_stop_is_killed(
-    resource: ServiceCalls, monkeypatch: pytest.MonkeyPatch, lists_children: bool
+    service: ProcService, monkeypatch: pytest.MonkeyPatch, lists_children: bool
 ) -> None:
     if not lists_children:  # a kernel without CONFIG_PROC_CHILDREN
         read_file = procfs.read_file
         monkeypatch.setattr(procfs, "read_file", lambda path: None if path.endswith("/children") else read_file(path))
     child = f"trap '' TERM; echo ready; exec sleep 2{TOKEN}"
-    resource.start(SID, {"command": f'env -i setsid sh -c "{child}" & wait'})
-    wait_until(lambda: read_log(resource))
-    resource.stop(SID, {}, 0.2)
+    service.start(f'env -i setsid sh -c "{child}" & wait')
+    wait_until(service.log.read_text)
+    service.stop(0.2)
     assert not find_pids(f"2{TOKEN}", "cmdline")
 
 
 @pytest.mark.parametrize("listings", [0, 1])
 def test_process_that_ends_during_each_search_is_no_evidence_of_the_end(
-    resource: ServiceCalls, monkeypatch: pytest.MonkeyPatch, listings: int
+    service: ProcService, monkeypatch: pytest.MonkeyPatch, listings: int
 ) -> None:
     """It may have forked. Some listings of /proc miss it, as after a wrap-around of the pids."""
-    processes = ServiceProcesses(resource.home, SID)
+    processes = service.open_processes()
     mark, scan, list_pids = processes.create_mark(), process_search.scan_environments, procfs.pids
 
     def scan_with_short_process(variable: str) -> dict[bytes, set[int]]:
@@ -101,11 +105,9 @@ def test_process_that_ends_during_each_search_is_no_evidence_of_the_end(
 
 
 @pytest.mark.parametrize("has_code", [True, False])
-def test_process_in_a_slow_exec_is_found(
-    resource: ServiceCalls, monkeypatch: pytest.MonkeyPatch, has_code: bool
-) -> None:
+def test_process_in_a_slow_exec_is_found(service: ProcService, monkeypatch: pytest.MonkeyPatch, has_code: bool) -> None:
     """With code, each exec has ended just after the environment was read."""
-    processes, read_file = ServiceProcesses(resource.home, SID), procfs.read_file
+    processes, read_file = service.open_processes(), procfs.read_file
     empty_reads = [b""] * 6
 
     def read_during_exec(path: str) -> bytes | None:
@@ -118,7 +120,7 @@ def test_process_in_a_slow_exec_is_found(
         return read_file(path)
 
     with run_shell(f"exec sleep 3{TOKEN}", **processes.create_mark()) as process:
-        wait_until(lambda: find_pids(f"sleep\0003{TOKEN}", "cmdline"))
+        wait_until(lambda: find_sleepers("3"))
         monkeypatch.setattr(procfs, "read_file", read_during_exec)
         assert processes.find_remaining() == [procfs.read_process(process.pid)]
 

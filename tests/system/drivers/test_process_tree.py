@@ -14,9 +14,10 @@ import pytest
 from hacore.linux import procfs
 from hacore.linux.procfs import Process, TreeKill, descendants, read_process
 from hacore_lab.local.process_kills import finish_kill, kill_descendants, kill_marked
+from tests.support.systemd_machine import ROOT
 from tests.support.waiting import wait_until
+from tests.system.drivers.proc_services import find_pids
 
-ROOT = Path(__file__).parents[3]
 MARK = "HACORE_TEST_TREE"
 
 SUBREAPER = "from hacore.linux.procfs import become_subreaper; become_subreaper()\n"
@@ -64,7 +65,8 @@ threading.Thread(target=time.sleep, args=(600,)).start()
 ctypes.CDLL(None).syscall({"x86_64": 60, "aarch64": 93}[__import__("os").uname().machine], 0)  # exit, this thread only
 """
 
-Start = Callable[..., subprocess.Popen[bytes]]
+Child = subprocess.Popen[bytes]
+Start = Callable[..., Child]
 
 
 @pytest.fixture
@@ -72,7 +74,7 @@ def start(tmp_path: Path) -> Iterator[Start]:
     """Starts a Python program with this test's marker; processes that it leaves are killed at the end."""
     started = []
 
-    def start(program: str, *arguments: object, marked: bool = True) -> subprocess.Popen[bytes]:
+    def start(program: str, *arguments: object, marked: bool = True) -> Child:
         environment = os.environ | {"PYTHONPATH": str(ROOT)} | ({MARK: str(tmp_path)} if marked else {})
         command = [sys.executable, "-c", program, *map(str, arguments)]
         process = subprocess.Popen(command, env=environment, stderr=subprocess.DEVNULL)
@@ -88,27 +90,27 @@ def start(tmp_path: Path) -> Iterator[Start]:
             os.kill(pid, signal.SIGKILL)
 
 
-def find_marked(value: Path) -> list[int]:
-    """The living processes that were started by the test with this directory."""
-    found = []
-    for entry in Path("/proc").glob("[0-9]*"):
-        with suppress(OSError):
-            if f"{MARK}={value}".encode() in (entry / "environ").read_bytes().split(b"\0"):
-                found.append(int(entry.name))
-    return found
+def find_marked(value: Path) -> set[int]:
+    """Return the living processes that were started by the test with this directory."""
+    return find_pids(f"{MARK}={value}\0", "environ")
+
+
+@pytest.fixture
+def root(start: Start, tmp_path: Path) -> Child:
+    """A subreaper with two daemonised descendants."""
+    root = start(SUBREAPER + DOUBLE_FORK)
+    wait_until(lambda: len(find_marked(tmp_path)) == 3 and len(descendants(root.pid)) == 2)
+    return root
 
 
 def kill_tree(pid: int, timeout_s: float = 5.0) -> None:
     finish_kill(TreeKill.of_tree(pid), timeout_s, "the tree")
 
 
-def test_daemonised_grandchildren_die_and_a_bystander_lives(start: Start, tmp_path: Path) -> None:
+def test_daemonised_grandchildren_die_and_a_bystander_lives(start: Start, root: Child, tmp_path: Path) -> None:
     bystander = start("import time; time.sleep(600)", marked=False)
-    root = start(SUBREAPER + DOUBLE_FORK)
-    wait_until(lambda: len(find_marked(tmp_path)) == 3)
-    wait_until(lambda: len(descendants(root.pid)) == 2)
     kill_tree(root.pid)
-    assert find_marked(tmp_path) == []
+    assert not find_marked(tmp_path)
     assert root.wait(1) == -signal.SIGKILL
     assert bystander.poll() is None
 
@@ -125,7 +127,7 @@ def test_forking_processes_are_killed(start: Start, tmp_path: Path, program: str
     wait_until(lambda: len(descendants(root.pid)) >= breadth)
     time.sleep(0.03)
     kill_tree(root.pid)
-    assert find_marked(tmp_path) == []
+    assert not find_marked(tmp_path)
     assert bystander.poll() is None
 
 
@@ -133,14 +135,12 @@ def test_tree_without_a_subreaper_is_killed(start: Start, tmp_path: Path) -> Non
     root = start(FORK_BOMB, 3)
     wait_until(lambda: len(descendants(root.pid)) >= 20)
     kill_tree(root.pid)
-    assert find_marked(tmp_path) == []
+    assert not find_marked(tmp_path)
 
 
-def test_kill_descendants_spares_the_root(start: Start, tmp_path: Path) -> None:
-    root = start(SUBREAPER + DOUBLE_FORK)
-    wait_until(lambda: len(find_marked(tmp_path)) == 3)
+def test_kill_descendants_spares_the_root(root: Child, tmp_path: Path) -> None:
     kill_descendants(root.pid)
-    assert find_marked(tmp_path) == [root.pid]
+    assert find_marked(tmp_path) == {root.pid}
 
 
 def test_process_without_its_first_thread_dies(start: Start) -> None:
@@ -152,13 +152,11 @@ def test_process_without_its_first_thread_dies(start: Start) -> None:
     assert root.wait(1) == -signal.SIGKILL
 
 
-def test_stopped_and_dead_trees(start: Start, tmp_path: Path) -> None:
-    root = start(SUBREAPER + DOUBLE_FORK)
-    wait_until(lambda: len(find_marked(tmp_path)) == 3)
+def test_stopped_and_dead_trees(root: Child, tmp_path: Path) -> None:
     for pid in find_marked(tmp_path):
         os.kill(pid, signal.SIGSTOP)
     kill_tree(root.pid)
-    assert find_marked(tmp_path) == []
+    assert not find_marked(tmp_path)
     kill_tree(root.pid)  # a zombie
     root.wait()
     kill_tree(root.pid)  # no such process
@@ -190,9 +188,7 @@ def test_process_with_a_reused_pid_is_not_signalled(start: Start) -> None:
     assert bystander.poll() is None
 
 
-def test_unkillable_processes_are_reported(start: Start, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    root = start(SUBREAPER + DOUBLE_FORK)
-    wait_until(lambda: len(descendants(root.pid)) == 2)
+def test_unkillable_processes_are_reported(root: Child, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(procfs, "send_signal", lambda *_: None)
     with pytest.raises(TimeoutError, match="cannot kill"):
         kill_tree(root.pid, timeout_s=0.05)
@@ -213,7 +209,7 @@ def test_marked_orphans_are_killed_with_unmarked_descendants(start: Start, tmp_p
     (orphan,) = find_marked(tmp_path)
     (forgetful,) = descendants(orphan)
     assert kill_marked(MARK, "elsewhere", str(tmp_path)) == 2
-    assert find_marked(tmp_path) == []
+    assert not find_marked(tmp_path)
     assert not Path(f"/proc/{forgetful}/cmdline").exists() or not Path(f"/proc/{forgetful}/cmdline").read_bytes()
     assert bystander.poll() is None
     assert kill_marked(MARK, str(tmp_path)) == 0
@@ -237,7 +233,7 @@ def test_child_dies_with_its_parent(start: Start, tmp_path: Path) -> None:
     )
     wait_until((tmp_path / "up").exists)
     os.kill(parent.pid, signal.SIGKILL)
-    wait_until(lambda: find_marked(tmp_path) == [])
+    wait_until(lambda: not find_marked(tmp_path))
 
 
 def test_child_whose_parent_has_died_already_dies(start: Start) -> None:

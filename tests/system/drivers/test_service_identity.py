@@ -6,37 +6,33 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import AbstractContextManager
 from pathlib import Path
-from types import MappingProxyType
 
 import pytest
 
 from hacore.linux import process_search, procfs
-from hacore.services.service_processes import ServiceProcesses
-from hacore_lab.testing import ServiceCalls
+from hacore.linux.clock import boot_id
 from tests.support.needs import needs_control_groups, needs_fuse
 from tests.support.other_user import NOBODY_UID, needs_root, open_path, run_as_nobody
+from tests.support.processes import run_process
+from tests.support.systemd_machine import ROOT
 from tests.support.waiting import wait_until
-from tests.system.drivers.proc_services import CONFIG, SID, TOKEN, find_pids, python_service, read_log, service_pids
+from tests.system.drivers.proc_services import (
+    SID,
+    ProcService,
+    find_sleepers,
+    python_command,
+)
 
 __all__ = ["open_path"]
 
 
-@contextmanager
 def running(
-    *command: str | Path, user: int = NOBODY_UID, variables: Mapping[str, str] = MappingProxyType({})
-) -> Iterator[subprocess.Popen[str]]:
+    *command: str, user: int = NOBODY_UID, variables: Mapping[str, str] | None = None
+) -> AbstractContextManager[subprocess.Popen[bytes]]:
     """Run a command that prints a line, with no other environment variables; kill it in the end."""
-    with subprocess.Popen(
-        command, stdout=subprocess.PIPE, text=True, cwd="/", env=dict(variables), user=user, group=user, extra_groups=()
-    ) as process:
-        assert process.stdout
-        try:
-            process.stdout.readline()
-            yield process
-        finally:
-            process.kill()
+    return run_process(*command, cwd="/", env=variables or {}, user=user, group=user, extra_groups=())
 
 
 SLEEPER = ("/bin/sh", "-c", "echo; exec sleep 1000")
@@ -46,32 +42,32 @@ SLEEPER = ("/bin/sh", "-c", "echo; exec sleep 1000")
 @pytest.mark.usefixtures("search")
 def test_process_of_another_user_does_not_pass_for_the_service(open_path: Path) -> None:
     """It has the service's environment, as far as that is known to other users."""
-    resource = ServiceCalls(open_path / "node1", "node1")
-    resource.start(SID, CONFIG)
-    wait_until(lambda: find_pids(f"sleep\0{TOKEN}", "cmdline"))
-    (pid,) = find_pids(f"sleep\0{TOKEN}", "cmdline")
-    mark = ServiceProcesses(resource.home, SID).file(".mark")
+    service = ProcService(open_path / "node1")
+    service.start()
+    wait_until(find_sleepers)
+    (pid,) = find_sleepers()
+    mark = service.open_processes().file(".mark")
     assert mark.exists()
     for secret in (f"/proc/{pid}/environ", mark):
         assert "Permission denied" in run_as_nobody("cat", secret).stderr
-    known = {"HACORE_SERVICE": f"{resource.home}/{SID}/"}
+    known = {"HACORE_SERVICE": f"{service.home}/{SID}/"}
     with running(*SLEEPER, variables=known) as forger:
         os.kill(pid, 9)
-        wait_until(lambda: not resource.probe(SID, CONFIG))
-        resource.start(SID, CONFIG)
-        assert find_pids(f"sleep\0{TOKEN}", "cmdline")
-        resource.stop(SID, CONFIG, 1)
-        assert not resource.probe(SID, CONFIG)
+        wait_until(lambda: not service.probe())
+        service.start()
+        assert find_sleepers()
+        service.calls.stop(SID, {}, 1)
+        assert not service.probe()
         assert forger.poll() is None
 
 
 @needs_root
 @needs_control_groups
-def test_environment_does_not_count_where_control_groups_are_available(resource: ServiceCalls) -> None:
+def test_environment_does_not_count_where_control_groups_are_available(service: ProcService) -> None:
     """Even if the service has disclosed it to another user."""
-    resource.start(SID, CONFIG)
-    with running(*SLEEPER, variables=ServiceProcesses(resource.home, SID).read_mark()) as forger:
-        resource.stop(SID, CONFIG, 1)
+    service.start()
+    with running(*SLEEPER, variables=service.open_processes().read_mark()) as forger:
+        service.calls.stop(SID, {}, 1)
         assert forger.poll() is None
 
 
@@ -90,32 +86,29 @@ time.sleep(1000)
 
 @pytest.mark.usefixtures("search")
 @pytest.mark.parametrize("starts", [0, 1])
-def test_running_service_is_found_after_the_loss_of_its_disk(resource: ServiceCalls, starts: int) -> None:
+def test_running_service_is_found_after_the_loss_of_its_disk(service: ProcService, starts: int) -> None:
     """It is neither started a second time, nor left behind by a stop."""
-    resource.start(SID, CONFIG)
-    running = service_pids(resource)
-    resource.home.rename(resource.home.with_name("lost"))
+    service.start()
+    running = service.find_pids()
+    service.home.rename(service.home.with_name("lost"))
     for _ in range(starts):
-        resource.start(SID, CONFIG)
-        assert resource.probe(SID, CONFIG)
-        assert service_pids(resource) == running
-    resource.stop(SID, CONFIG, 5)
-    assert not service_pids(resource)
-    assert not resource.probe(SID, CONFIG)
+        service.start()
+        assert service.probe()
+        assert service.find_pids() == running
+    service.stop(5)
 
 
 @needs_root
 @pytest.mark.usefixtures("search")
-def test_service_cannot_name_another_process_as_its_own(resource: ServiceCalls) -> None:
+def test_service_cannot_name_another_process_as_its_own(service: ProcService) -> None:
     with running(*SLEEPER, user=0) as victim:
         process = procfs.read_process(victim.pid)
         assert process
-        boot = Path("/proc/sys/kernel/random/boot_id").read_bytes()
-        record = b"%d %d %s" % (process.pid, process.start_ticks, boot)
+        record = f"{process.pid} {process.start_ticks} {boot_id()}\n".encode()
         source = WRITES_TO_ITS_DESCRIPTORS.format(user=NOBODY_UID, record=record, size=len(record))
-        resource.start(SID, python_service(source))
-        wait_until(lambda: "ready" in read_log(resource))
-        resource.stop(SID, {}, 1)
+        service.start(python_command(source))
+        service.wait_until_ready()
+        service.stop(1)
         assert victim.poll() is None
 
 
@@ -126,7 +119,7 @@ def mount(open_path: Path) -> Iterator[tuple[Path, Path, subprocess.Popen[bytes]
     point.mkdir()
     with log.open("wb") as output:
         command = [sys.executable, "-m", "tests.support.fuse_file", str(point)]
-        server = subprocess.Popen(command, cwd=Path(__file__).parents[3], stdout=output, stderr=output)
+        server = subprocess.Popen(command, cwd=ROOT, stdout=output, stderr=output)
     try:
         wait_until((point / "file").exists)
         yield point, log, server
@@ -139,16 +132,15 @@ def mount(open_path: Path) -> Iterator[tuple[Path, Path, subprocess.Popen[bytes]
 @needs_fuse
 @pytest.mark.usefixtures("search")
 def test_file_systems_of_other_processes_are_not_accessed(
-    resource: ServiceCalls, mount: tuple[Path, Path, subprocess.Popen[bytes]]
+    service: ProcService, mount: tuple[Path, Path, subprocess.Popen[bytes]]
 ) -> None:
     """So it does not matter whether they answer, with an error or at all."""
     point, log, server = mount
 
     def use_service() -> None:
-        resource.start(SID, CONFIG)
-        assert resource.probe(SID, CONFIG)
-        resource.stop(SID, CONFIG, 1)
-        assert not resource.probe(SID, CONFIG)
+        service.start()
+        assert service.probe()
+        service.stop(1)
         everything = [*process_search.processes_newest_first()]
         assert holder.pid in process_search.with_open_files(everything, device)
         assert holder.pid not in process_search.with_open_files(everything, device + 1)

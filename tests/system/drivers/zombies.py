@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-from pathlib import Path
+import os
+
+from hacore.linux.procfs import children, read_processes
 
 
 def find_zombies() -> set[int]:
     """Return their pids. Some may be older than a test: a store, for example, leaves workers behind that hang."""
-    found = set()
-    for task in Path("/proc/self/task").iterdir():
-        for pid in (task / "children").read_text().split():
-            if Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "Z":
-                found.add(int(pid))
-    return found
+    return {child.pid for child in read_processes(children(os.getpid())) if not child.was_alive}

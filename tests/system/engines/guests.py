@@ -9,14 +9,15 @@ import struct
 import subprocess
 import threading
 from collections.abc import Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from functools import partial
 from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
 
 from tests.support.doc_commands import read_sections
 from tests.support.needs import needs, require
+from tests.support.processes import attach_loop, run_in_background
 from tests.support.systemd_machine import ROOT
 from tests.system.engines.guide import follow
 from tests.system.engines.lab import ENGINE_ROOT, LAB_MARKS, EngineCluster, EngineMachine
@@ -48,10 +49,9 @@ class Disk:
         self._image, code = machines[0].shared / "guest.img", machines[0].shared / "guest.o"
         subprocess.run(["as", "--32", "-o", code, Path(__file__).with_name("guest.s")], check=True)
         link = ["ld", "-melf_i386", "-Ttext=0x7c00", "--entry=0x7c00", "--oformat=binary", "-o", self._image, code]
-        subprocess.run([str(word) for word in link], check=True)
+        subprocess.run([*map(str, link)], check=True)
         os.truncate(self._image, 1 << 20)
-        device = subprocess.check_output(["losetup", "--find", "--show", self._image], text=True).strip()
-        cleanup.callback(subprocess.run, ["losetup", "--detach", device], check=True)
+        device = cleanup.enter_context(attach_loop(self._image))
         for machine in machines:
             _add_at_boot(
                 machine, "disk", f"b /dev/disk/by-id/SHARED 666 - - - 7:{os.minor(Path(device).stat().st_rdev)}"
@@ -113,17 +113,9 @@ class Client:
         self._cluster, self.disk, self._stopped = cluster, disk, threading.Event()
         self.answers: list[Answer] = []
 
-    @contextmanager
-    def run(self) -> Iterator[None]:
+    def run(self) -> AbstractContextManager[None]:
         """Write in the background."""
-        with ThreadPoolExecutor() as pool:
-            tasks = [pool.submit(self._write, number) for number in range(2)]
-            try:
-                yield
-            finally:
-                self._stopped.set()
-                for task in tasks:
-                    task.result()
+        return run_in_background(self._stopped, partial(self._write, 0), partial(self._write, 1))
 
     def wait_for_answer(self, machine: EngineMachine) -> Answer:
         """Return a new answer from the guest on this machine. Fail if a write was lost, or two copies have written."""

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, field
 from itertools import count
@@ -13,6 +12,7 @@ from typing import TypeAlias
 
 from hacore.linux.clock import now_s
 from tests.support.doc_commands import read_sections
+from tests.support.processes import run_in_background
 from tests.support.systemd_machine import ROOT
 from tests.system.engines.lab import EngineCluster, EngineMachine
 
@@ -102,18 +102,9 @@ class Workload:
                 assert not self.overlaps, f"two copies of {self.overlaps}\n{self.cluster.describe()}"
                 assert not (lost := {*self.confirmed} - self.read()), f"lost writes: {lost}"
 
-    @contextmanager
-    def run(self) -> Iterator[None]:
-        """Write and observe in the background; errors of either are raised at the end."""
-        self._stopped.clear()
-        with ThreadPoolExecutor() as pool:
-            tasks = pool.submit(self._write), pool.submit(self._observe)
-            try:
-                yield
-            finally:
-                self._stopped.set()
-                for task in tasks:
-                    task.result()
+    def run(self) -> AbstractContextManager[None]:
+        """Write and observe in the background."""
+        return run_in_background(self._stopped, self._write, self._observe)
 
     def wait_for_writes(self, machine: EngineMachine) -> None:
         """Wait until the machine has all parts, and further writes have been confirmed."""

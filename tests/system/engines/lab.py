@@ -10,12 +10,12 @@ import os
 import subprocess
 from collections.abc import Sequence
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
-from types import SimpleNamespace
-from typing import Any
 
 import pytest
 
+from hacore.core.operations.driver import Config
 from tests.support.clusters.systemd_cluster import TwoNodeCluster
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
@@ -23,6 +23,7 @@ from tests.support.etcd.releases import BUILD_DIR
 from tests.support.machine import Machine, needs_machines
 from tests.support.needs import require
 from tests.support.plugins import write_metadata
+from tests.support.service_handle import ServiceHandle
 from tests.support.systemd_machine import ROOT
 
 ENGINE_ROOT = BUILD_DIR.with_name("engines")
@@ -111,23 +112,10 @@ class EngineMachine(LabMachine):
         """Whether the kernel has a process of this container or guest, whatever its engine reports."""
         return self.has(f"pgrep -f '^/bin/sh /bin/work {name}( |$)|^[^ ]*qemu.* guest={name},'")
 
-    def call(self, method: str, sid: str, *arguments: Any) -> Any:
-        """Call a new driver of ``sid`` in a process that stays; return its result, or raise :class:`ServiceError`."""
+    def open(self, sid: str, config: Config | None = None) -> ServiceHandle:
+        """Return a service whose calls each get a new driver, in a process that stays."""
         python = "env", "-i", "HOME=/root", "PATH=/usr/sbin:/usr/bin", "python3", "-P"
-        answer = self._systemd.call_resource(method, sid, *arguments, python=python)
-        return SimpleNamespace(**answer) if isinstance(answer, dict) else answer
-
-    def call_driver(self, method: str, sid: str, *arguments: object) -> str:
-        """Call the driver of ``sid``; return the ``repr`` of its result or of its :class:`ServiceError`."""
-        return self.run_ok(f"""python3 -P - <<'END_OF_FILE'
-from pathlib import Path
-from hacore.core.operations.driver import ServiceError
-from hacore_lab.testing import ServiceCalls
-try:
-    print(repr(ServiceCalls(Path("/run/driver"), {self.name!r}).{method}({sid!r}, *{arguments!r})))
-except ServiceError as problem:
-    print(repr(problem))
-END_OF_FILE""").strip()
+        return ServiceHandle(partial(self._systemd.call_resource, python=python), sid, config or {})
 
 
 class EngineCluster(TwoNodeCluster[EngineMachine]):

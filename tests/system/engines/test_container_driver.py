@@ -11,9 +11,11 @@ from typing import Any
 
 import pytest
 
-from hacore.core.operations.driver import Config, ServiceError
+from hacore.core.operations.driver import Config
 from hacore_lab.testing.driver_contract import DriverCall, DriverContract, ExampleService
 from tests.support.needs import check_needs, needs
+from tests.support.processes import attach_loop
+from tests.support.service_handle import ServiceHandle, fails
 from tests.system.engines.lab import IMAGE, LAB_MARKS, EngineMachine
 
 pytestmark = LAB_MARKS
@@ -21,6 +23,8 @@ pytestmark = LAB_MARKS
 SID, SLICE = "container:my-app", r"/sys/fs/cgroup/hacore.slice/hacore-my\x2dapp.slice"
 FIND = "pgrep -f '^/bin/sh /bin/work (app|db)'"
 WORK = {"image": IMAGE, "command": "work app", "network_mode": "none"}
+Start = Callable[..., ServiceHandle]
+only_docker = pytest.mark.parametrize("engine", ["docker"])
 
 
 @pytest.fixture(params=["docker", "podman"])
@@ -29,31 +33,26 @@ def engine(request: pytest.FixtureRequest) -> str:
 
 
 @pytest.fixture
-def start(machine: EngineMachine, engine: str) -> Iterator[Callable[..., DriverCall]]:
-    """Start SID from the image, with these settings, or from a Compose ``project``; return its driver."""
-    config: dict[str, Any] = {}
+def start(machine: EngineMachine, engine: str) -> Iterator[Start]:
+    """Start SID from the image, with these settings, or from a Compose ``project``."""
+    service = machine.open(SID)
 
-    def call(method: str, *arguments: object) -> object:
-        return machine.call(method, SID, config, *arguments)
-
-    def start(project: Config | None = None, **settings: object) -> DriverCall:
+    def start(project: Config | None = None, **settings: object) -> ServiceHandle:
         form = write_project(machine, project) if project else {"image": IMAGE, "command": "work app"}
-        config.update({"engine": engine, **form, **settings})
-        call("start")
-        return call
+        service.config = {"engine": engine, **form, **settings}
+        return service.start()
 
     yield start
-    call("stop", 0)
+    service("stop", 0)
 
 
 @pytest.fixture
 def disk(machine: EngineMachine) -> Iterator[str]:
     check_needs(needs("/dev/loop-control", "mkfs.ext4").mark)
     subprocess.run(["mkfs.ext4", "-q", machine.shared / "disk", "8M"], check=True)
-    device = subprocess.check_output(["losetup", "--find", "--show", machine.shared / "disk"], text=True).strip()
-    machine.run_ok(f"mknod {device} b 7 {os.minor(Path(device).stat().st_rdev)}")
-    yield device
-    subprocess.run(["losetup", "--detach", device], check=True)
+    with attach_loop(machine.shared / "disk") as device:
+        machine.run_ok(f"mknod {device} b 7 {os.minor(Path(device).stat().st_rdev)}")
+        yield device
 
 
 def write_project(machine: EngineMachine, project: Config) -> Config:
@@ -97,66 +96,66 @@ class TestContract(DriverContract):
 
     @pytest.fixture
     def call(self, service: ExampleService, machine: EngineMachine) -> Iterator[DriverCall]:
-        yield lambda method, *arguments: machine.call(method, service.sid, service.config, *arguments)
-        machine.call("stop", service.sid, service.config, 0)
+        yield (call := machine.open(service.sid, service.config))
+        call("stop", 0)
 
 
-def test_restart_policy_cannot_undo_a_kill(machine: EngineMachine, engine: str, start: DriverCall) -> None:
-    call = start(command="work app slow")
-    assert call("read_details").control_group == SLICE
-    assert call("list_main_pids") == [int(machine.run_ok(FIND))]
+def test_restart_policy_cannot_undo_a_kill(machine: EngineMachine, engine: str, start: Start) -> None:
+    service = start(command="work app slow")
+    assert service("read_details").control_group == SLICE
+    assert service("list_main_pids") == [int(machine.run_ok(FIND))]
     machine.run_ok(f"{engine} update --restart=always my-app")
     with without_engine(machine, engine):
-        assert call("probe")
-        call("kill")
-        assert not call("probe")
+        assert service("probe")
+        service("kill")
+        assert not service("probe")
     assert not machine.has(f"systemctl daemon-reload; {engine} stop -t 0 my-app || true; {engine} start my-app")
     assert not machine.is_running("app")
-    call("start")
+    service("start")
     assert machine.is_running("app")
 
 
 @pytest.mark.parametrize("method", [("kill",), ("stop", 5)], ids=["kill", "stop"])
 def test_address_ends_without_the_engine(
-    machine: EngineMachine, engine: str, start: DriverCall, method: tuple[object, ...]
+    machine: EngineMachine, engine: str, start: Start, method: tuple[str]
 ) -> None:
     machine.run_ok(f"{engine} network inspect lan || {engine} network create --internal --subnet 192.0.2.0/24 lan")
-    call = start(options="--network lan --ip 192.0.2.9")
+    service = start(options="--network lan --ip 192.0.2.9")
     ping = "busybox ping -c 1 -W 2 192.0.2.9"
     with without_engine(machine, engine):
         crash(machine)
         assert machine.has(ping), "the engine's namespace outlives the container"
-        with pytest.raises(ServiceError, match="the container my-app has ended"):
-            call("probe")
-        call(*method)
+        with fails("the container my-app has ended"):
+            service("probe")
+        service(*method)
         assert not machine.has(ping)
-    call("stop", 0)
+    service("stop", 0)
     machine.run_ok(f"{engine} network rm lan")
 
 
-@pytest.mark.parametrize("engine", ["docker"])
-def test_hanging_engine_prevents_no_probe_and_no_kill(machine: EngineMachine, start: DriverCall) -> None:
-    call = start()
+@only_docker
+def test_hanging_engine_prevents_no_probe_and_no_kill(machine: EngineMachine, start: Start) -> None:
+    service = start()
     machine.run_ok("pkill -STOP -x dockerd")
-    assert call("probe")
-    call("kill")
+    assert service("probe")
+    service("kill")
     assert not machine.is_running("app")
-    assert not call("probe")
+    assert not service("probe")
     machine.run_ok("pkill -CONT -x dockerd")
 
 
-@pytest.mark.parametrize("engine", ["docker"])
-def test_incomplete_start_is_cleaned_up_only_with_the_engine(machine: EngineMachine, start: DriverCall) -> None:
+@only_docker
+def test_incomplete_start_is_cleaned_up_only_with_the_engine(machine: EngineMachine, start: Start) -> None:
     app = {**WORK, "depends_on": {"db": {"condition": "service_completed_successfully"}}}
-    with pytest.raises(ServiceError, match="compose timed out"):
+    with fails("compose timed out"):
         start({"services": {"app": app, "db": {**WORK, "command": "work db"}}}, start_timeout_s=10)
-    assert not machine.call("check_containment", SID, {}).is_contained
-    with without_engine(machine, "docker"), pytest.raises(ServiceError, match="not available"):
-        machine.call("kill", SID, {})
+    assert machine.open(SID).find_escape()
+    with without_engine(machine, "docker"), fails("not available"):
+        machine.open(SID)("kill")
     assert not machine.is_running("db")
 
 
-def test_project_is_complete_while_its_servers_run(machine: EngineMachine, engine: str, start: DriverCall) -> None:
+def test_project_is_complete_while_its_servers_run(machine: EngineMachine, engine: str, start: Start) -> None:
     """Also covers included files, profiles, variables, and the order and the signals of a stop."""
     script = "trap 'echo $$0 >> /srv/order; exit 0' USR1; while sleep 0.2; do :; done"
     server = {**WORK, "restart": "always", "stop_signal": "SIGUSR1", "volumes": ["/srv/app:/srv"]}
@@ -166,21 +165,21 @@ def test_project_is_complete_while_its_servers_run(machine: EngineMachine, engin
     job = {**WORK, "command": "sh -c 'until test -e /srv/done; do sleep 0.2; done'", "volumes": ["/srv/app:/srv"]}
     machine.run_ok("rm -f /srv/app/{done,order}")
     project = {"include": ["db.yaml"], "services": {"web": web, "job": job, "app": WORK}}
-    call = start(project, environment={"NAME": "db", "COMPOSE_PROFILES": "all"})
+    service = start(project, environment={"NAME": "db", "COMPOSE_PROFILES": "all"})
     assert machine.run_ok(f"{engine} inspect -f '{{{{.HostConfig.RestartPolicy.Name}}}}' my-app-db-1") == "no\n"
     machine.run_ok(f"rm /srv/app/*.yaml; touch /srv/app/done; {engine} wait my-app-job-1")
-    assert call("probe")
+    assert service("probe")
     with without_engine(machine, engine):
-        assert call("probe")
+        assert service("probe")
     crash(machine, "app")
-    with pytest.raises(ServiceError, match="my-app-app-1 has ended"):
-        call("probe")
-    call("stop", 60)
+    with fails("my-app-app-1 has ended"):
+        service("probe")
+    service("stop", 60)
     assert machine.run_ok("cat /srv/app/order").split() == ["web", "db"]
     assert not machine.run_ok(f"{engine} ps -aq")
 
 
-def test_ordinary_project_starts_as_with_compose(machine: EngineMachine, engine: str, start: DriverCall) -> None:
+def test_ordinary_project_starts_as_with_compose(machine: EngineMachine, engine: str, start: Start) -> None:
     """It has an override file, a secret from a variable, and a job that disables the health check."""
     job = {**WORK, "command": "true", "healthcheck": {"disable": True}}
     secrets = {"secrets": {"word": {"environment": "WORD"}}}
@@ -188,18 +187,18 @@ def test_ordinary_project_starts_as_with_compose(machine: EngineMachine, engine:
     machine.write("/srv/app/docker-compose.override.yml", json.dumps(override))
     machine.write("/srv/app/docker-compose.override.yaml", json.dumps({"services": {"ignored": WORK}}))
     try:
-        call = start({"services": {"app": WORK, "job": job}}, environment={"WORD": "open"})
+        service = start({"services": {"app": WORK, "job": job}}, environment={"WORD": "open"})
         project = json.loads(machine.run_ok(f"cd /srv/app; {engine} compose config --format=json 2> /dev/null"))
     finally:
         machine.run_ok("rm /srv/app/*.override.*")
     assert ("word" in project["secrets"], "ignored" in project["services"]) == (True, False)
     assert not machine.has(f"{engine} inspect my-app-ignored-1")
     machine.run_ok(f"{engine} wait my-app-job-1")
-    assert call("probe")
+    assert service("probe")
     machine.run_ok(f"{engine} exec my-app-app-1 sh -c 'read word < /run/secrets/word; test $word = open'")
 
 
-def test_project_with_a_network_and_replicas(machine: EngineMachine, engine: str, start: DriverCall) -> None:
+def test_project_with_a_network_and_replicas(machine: EngineMachine, engine: str, start: Start) -> None:
     """It also has a secret from .env, a fixed name, and an optional dependency in another profile."""
     db: dict[str, Any] = {"image": IMAGE, "command": "work db", "container_name": "db", "env_file": ".env"}
     db |= {"secrets": ["word"], "networks": {"lan": {"ipv4_address": "198.51.100.9"}}}
@@ -209,18 +208,18 @@ def test_project_with_a_network_and_replicas(machine: EngineMachine, engine: str
     lan = {"internal": True, "ipam": {"config": [{"subnet": "198.51.100.0/24"}]}}
     services = {"app": app, "db": db, "debug": {**WORK, "profiles": ["debug"]}}
     machine.write("/srv/app/.env", "WORD=open")
-    call = start({"services": services, "networks": {"lan": lan}, "secrets": {"word": {"environment": "WORD"}}})
+    service = start({"services": services, "networks": {"lan": lan}, "secrets": {"word": {"environment": "WORD"}}})
     machine.run_ok("rm /srv/app/.env")
     machine.run_ok(f"{engine} exec db sh -c 'read word < /run/secrets/word; test $word$WORD = openopen'")
-    assert len(call("list_main_pids")) == 3
+    assert len(service("list_main_pids")) == 3
     ping = "busybox ping -c 1 -W 2 198.51.100.9"
     assert machine.has(ping)
-    call("kill")
+    service("kill")
     assert not machine.has(ping)
     assert not machine.has(FIND)
 
 
-def test_grace_period_gives_a_container_more_time(machine: EngineMachine, start: DriverCall) -> None:
+def test_grace_period_gives_a_container_more_time(machine: EngineMachine, start: Start) -> None:
     saving = "sh -c 'trap \"sleep 5; touch /srv/saved; exit\" TERM; sleep 99d & wait'"
     db = {**WORK, "command": saving, "stop_grace_period": "10m", "volumes": ["/srv/app:/srv"], "depends_on": ["app"]}
     machine.run_ok("rm -f /srv/app/saved")
@@ -228,14 +227,14 @@ def test_grace_period_gives_a_container_more_time(machine: EngineMachine, start:
     assert machine.has("test -e /srv/app/saved")
 
 
-@pytest.mark.parametrize("engine", ["docker"])
-def test_pause_is_no_failure_and_prevents_no_kill(machine: EngineMachine, start: DriverCall) -> None:
-    call = start(options="--health-cmd true --health-interval 1s")
-    check = f"sh -c {shlex.quote(call('read_details').health_check['command'])}"
+@only_docker
+def test_pause_is_no_failure_and_prevents_no_kill(machine: EngineMachine, start: Start) -> None:
+    service = start(options="--health-cmd true --health-interval 1s")
+    check = f"sh -c {shlex.quote(service('read_details').health_check['command'])}"
     machine.run_ok(f"for i in $(seq 60); do {check} && break; sleep 1; done; docker pause my-app")
     machine.run_ok("timeout 60 sh -c 'until docker inspect my-app | grep unhealthy; do sleep 0.2; done'")
     assert machine.run(check).returncode == 127
-    call("kill")
+    service("kill")
     assert not machine.is_running("app")
 
 
@@ -256,126 +255,127 @@ def test_data_that_would_not_move_is_reported(machine: EngineMachine, engine: st
         {engine} volume inspect nfs || {engine} volume create -o type=nfs -o o=addr=192.0.2.1 -o device=:/data nfs
         {engine} volume inspect bound || {engine} volume create -o type=none -o o=bind -o device=/srv bound
     """)
-    found = machine.call("check_recovery", SID, {"engine": engine, "image": "localhost/data", "options": options})
+    found = machine.open(SID, {"engine": engine, "image": "localhost/data", "options": options})("check_recovery")
     assert risk in found if risk else not found
 
 
-def test_start_is_refused_without_the_file_system_of_its_data(machine: EngineMachine, start: DriverCall) -> None:
+def test_start_is_refused_without_the_file_system_of_its_data(machine: EngineMachine, start: Start) -> None:
     machine.run_ok("mkdir -p /srv/files; echo 'files /srv/files/ tmpfs noauto' > /etc/fstab")
-    with pytest.raises(ServiceError, match="run `mount /srv/files`"):
-        start({"services": {"app": {**WORK, "volumes": ["/srv/files/app:/data"]}}})
+    project = {"services": {"app": {**WORK, "volumes": ["/srv/files/app:/data"]}}}
+    with fails("run `mount /srv/files`"):
+        start(project)
     machine.run_ok("mount /srv/files; mkdir /srv/files/app")
-    start({"services": {"app": {**WORK, "volumes": ["/srv/files/app:/data"]}}})("stop", 0)
+    start(project)("stop", 0)
     machine.run_ok("umount /srv/files; : > /etc/fstab")
 
 
 @pytest.mark.parametrize("source", ["./link", "bound"])
-def test_indirect_path_needs_its_file_system_too(machine: EngineMachine, start: DriverCall, source: str) -> None:
+def test_indirect_path_needs_its_file_system_too(machine: EngineMachine, start: Start, source: str) -> None:
     machine.run_ok("mkdir -p /srv/{app,files}; ln -sfn ../files /srv/app/link; echo 'a /srv/files tmpfs' > /etc/fstab")
     volumes = {"bound": {"driver_opts": {"type": "none", "o": "bind", "device": "/srv/files"}}}
     try:
-        with pytest.raises(ServiceError, match="run `mount /srv/files`"):
+        with fails("run `mount /srv/files`"):
             start({"services": {"app": {**WORK, "volumes": [f"{source}:/data"]}}, "volumes": volumes})
     finally:
         machine.run_ok(": > /etc/fstab")
 
 
-def test_health_is_known_after_a_job_was_removed(machine: EngineMachine, engine: str, start: DriverCall) -> None:
+def test_health_is_known_after_a_job_was_removed(machine: EngineMachine, engine: str, start: Start) -> None:
     app = {**WORK, "healthcheck": {"test": ["CMD", "false"], "interval": "1s", "retries": 1}}
     job = {**app, "command": "true"}
     app["depends_on"] = {"job": {"condition": "service_completed_successfully"}}
-    call = start({"services": {"app": app, "job": job}})
+    service = start({"services": {"app": app, "job": job}})
     machine.run_ok(f"{engine} rm my-app-job-1")
-    check = f"sh -c {shlex.quote(call('read_details').health_check['command'])}"
+    check = f"sh -c {shlex.quote(service('read_details').health_check['command'])}"
     assert machine.run(check).returncode == 1
     with without_engine(machine, engine):
         assert machine.run(check).returncode == 127
 
 
-def test_server_that_exits_with_0_has_failed(machine: EngineMachine, engine: str, start: DriverCall) -> None:
+def test_server_that_exits_with_0_has_failed(machine: EngineMachine, engine: str, start: Start) -> None:
     db = {**WORK, "command": "sh -c 'trap \"exit 0\" TERM; sleep 99d & wait'", "restart": "unless-stopped"}
-    call = start({"services": {"app": WORK, "db": db}})
+    service = start({"services": {"app": WORK, "db": db}})
     machine.run_ok(f"{engine} stop my-app-db-1")
-    with pytest.raises(ServiceError, match="my-app-db-1 has ended"):
-        call("probe")
+    with fails("my-app-db-1 has ended"):
+        service("probe")
 
 
-def test_container_from_outside_keeps_the_service(machine: EngineMachine, engine: str, start: DriverCall) -> None:
-    call = start({"services": {"app": WORK}})
+def test_container_from_outside_keeps_the_service(machine: EngineMachine, engine: str, start: Start) -> None:
+    service = start({"services": {"app": WORK}})
     machine.write("/srv/app/more.yaml", "{}")
     machine.run_ok(f"{engine} compose -f /srv/app/compose.yaml -f /srv/app/more.yaml up -d")
-    assert (call("find_lock", ()), call("probe")) == (None, True)
-    assert not call("check_containment").is_contained
-    with pytest.raises(ServiceError, match="app-app-1 was created outside hacore"):
-        call("stop", 0)
-    assert not call("check_containment").is_contained
-    with pytest.raises(ServiceError, match="only hacore may start it") as refusal:
-        call("start")
+    assert (service("find_lock", ()), service("probe")) == (None, True)
+    assert service.find_escape()
+    with fails("app-app-1 was created outside hacore"):
+        service("stop", 0)
+    assert service.find_escape()
+    with fails("only hacore may start it") as refusal:
+        service("start")
     machine.run_ok(str(refusal.value).split("`")[1])
-    assert not call("probe")
-    assert call("check_containment").is_contained
+    assert not service("probe")
+    assert not service.find_escape()
 
 
-def test_one_off_container_is_waited_for(machine: EngineMachine, engine: str, start: DriverCall) -> None:
-    call = start({"services": {"app": WORK}})
+def test_one_off_container_is_waited_for(machine: EngineMachine, engine: str, start: Start) -> None:
+    service = start({"services": {"app": WORK}})
     machine.run_ok(f"cd /srv/app; {engine} compose run -d --no-deps --name backup app work backup")
-    assert call("find_lock", ()).operation == "container backup"
+    assert service("find_lock", ()).operation == "container backup"
     if engine == "podman":  # the end of dockerd would end the backup
         with without_engine(machine, engine):
-            assert call("find_lock", ()).operation == "container backup"
-    call("unlock", True)
-    assert (call("find_lock", ()), machine.is_running("backup")) == (None, False)
-    call("stop", 0)
-    call("start")
+            assert service("find_lock", ()).operation == "container backup"
+    service("unlock", True)
+    assert (service("find_lock", ()), machine.is_running("backup")) == (None, False)
+    service("stop", 0)
+    service("start")
     machine.run_ok(f"{engine} rm backup")
 
 
-def test_probe_repeats_why_the_start_has_failed(machine: EngineMachine, engine: str, start: DriverCall) -> None:
-    with pytest.raises(ServiceError, match="unknown flag"):
+def test_probe_repeats_why_the_start_has_failed(machine: EngineMachine, engine: str, start: Start) -> None:
+    with fails("unknown flag"):
         start(options="--pubish 80:80")
-    with pytest.raises(ServiceError, match="unknown flag"):
-        machine.call("probe", SID, {"engine": engine})
+    with fails("unknown flag"):
+        machine.open(SID, {"engine": engine})("probe")
 
 
-def test_missing_image_is_reported_and_not_pulled(machine: EngineMachine, engine: str, start: DriverCall) -> None:
-    with pytest.raises(ServiceError, match=f"{engine} pull localhost/none"):
+def test_missing_image_is_reported_and_not_pulled(machine: EngineMachine, engine: str, start: Start) -> None:
+    with fails(f"{engine} pull localhost/none"):
         start(image="localhost/none")
-    assert machine.call("probe", SID, {"engine": engine}) is False
+    assert machine.open(SID, {"engine": engine})("probe") is False
 
 
-def test_secret_reaches_the_container_and_output_the_journal(machine: EngineMachine, start: DriverCall) -> None:
+def test_secret_reaches_the_container_and_output_the_journal(machine: EngineMachine, start: Start) -> None:
     machine.write("/run/password", "it's $ecret")
-    call = start(command="sh -c 'echo \"$WORD\"; work app'", environment={"WORD": {"file": "/run/password"}})
-    journal = call("read_details").output
+    service = start(command="sh -c 'echo \"$WORD\"; work app'", environment={"WORD": {"file": "/run/password"}})
+    journal = service("read_details").output
     machine.run_ok(f"timeout 60 sh -c 'until journalctl -n 1 {journal} | grep -F $0; do sleep 1; done' '$ecret'")
 
 
-@pytest.mark.parametrize("engine", ["docker"])
-def test_container_with_the_engines_socket_is_not_contained(start: DriverCall) -> None:
-    assert not start(options="-v /run/docker.sock:/sock")("check_containment").is_contained
+@only_docker
+def test_container_with_the_engines_socket_is_not_contained(start: Start) -> None:
+    assert start(options="-v /run/docker.sock:/sock").find_escape()
 
 
-@pytest.mark.parametrize("engine", ["docker"])
-def test_disk_of_a_volume_must_be_unmounted(machine: EngineMachine, start: DriverCall, disk: str) -> None:
+@only_docker
+def test_disk_of_a_volume_must_be_unmounted(machine: EngineMachine, start: Start, disk: str) -> None:
     volumes = {"data": {"driver_opts": {"type": "ext4", "device": disk}}, "cache": None}
-    call = start({"services": {"app": {**WORK, "volumes": ["data:/data", "cache:/cache"]}}, "volumes": volumes})
-    assert "its own volume my-app_cache" in call("check_recovery")
-    call("kill")
+    service = start({"services": {"app": {**WORK, "volumes": ["data:/data", "cache:/cache"]}}, "volumes": volumes})
+    assert "its own volume my-app_cache" in service("check_recovery")
+    service("kill")
     assert not machine.has(f"findmnt {disk}")
-    call("start")
-    with without_engine(machine, "docker"), pytest.raises(ServiceError, match="not available"):
-        call("kill")
-    with pytest.raises(ServiceError, match="still mounted") as failure:  # dockerd has forgotten it
-        call("kill")
+    service("start")
+    with without_engine(machine, "docker"), fails("not available"):
+        service("kill")
+    with fails("still mounted") as failure:  # dockerd has forgotten it
+        service("kill")
     machine.run_ok(str(failure.value).split("`")[1])
 
 
-@pytest.mark.parametrize("engine", ["docker"])
-def test_docker_without_systemds_groups_is_refused(machine: EngineMachine, start: DriverCall) -> None:
+@only_docker
+def test_docker_without_systemds_groups_is_refused(machine: EngineMachine, start: Start) -> None:
     restart = "/etc/docker/daemon.json; systemctl reset-failed; systemctl restart docker"
     machine.run_ok(f"""sed -i.old 's/{{/{{"exec-opts": ["native.cgroupdriver=cgroupfs"], /' {restart}""")
     try:
-        with pytest.raises(ServiceError, match="cgroupdriver=systemd"):
+        with fails("cgroupdriver=systemd"):
             start()
     finally:
         machine.run_ok(f"mv /etc/docker/daemon.json.old {restart}")

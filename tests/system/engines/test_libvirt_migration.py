@@ -17,6 +17,7 @@ from tests.system.engines.lab import EngineCluster, EngineMachine
 
 pytestmark = GUEST_MARKS
 
+KILL_VIRSH = "pkill -KILL -x virsh"
 KILL_QEMU = f"pkill -KILL -f '{QEMU}'"
 FULL_SPEED = "virsh migrate-setspeed web 10000"
 
@@ -31,23 +32,23 @@ class Move:
     target: EngineMachine
     boot: int
 
-    def begin(self, command: str = f"hacore move {SID} {{}} --no-wait") -> None:
+    def begin(self) -> None:
         """Return during the copy, which takes 24 s at this speed."""
-        self.source.run_ok(f"virsh migrate-setspeed web 1; {command.format(self.target.name)}")
-        self.wait_for("the copy", self.source, "virsh domjobinfo web | grep -E 'Data processed: .* MiB'")
+        self.source.run_ok(f"virsh migrate-setspeed web 1; hacore move {SID} {self.target.name} --no-wait")
+        self.wait_for("the copy", "virsh domjobinfo web | grep -E 'Data processed: .* MiB'")
 
     def hold_last_step(self) -> None:
-        """Let the copy finish while the target's libvirtd hangs."""
+        """Begin, and let the copy finish while the target's libvirtd hangs."""
+        self.begin()
         self.target.run_ok("pkill -STOP -x libvirtd")
         self.source.run_ok(FULL_SPEED)
-        self.wait_for(
-            "the end of the copy", self.source, "grep \"^<domstatus state='paused'\" /run/libvirt/qemu/web.xml"
-        )
+        self.wait_for("the end of the copy", "grep \"^<domstatus state='paused'\" /run/libvirt/qemu/web.xml")
 
-    def wait_for(self, what: str, machine: EngineMachine, test: str) -> None:
-        self.cluster.wait_for(what, lambda: machine.has(test))
+    def wait_for(self, what: str, test: str) -> None:
+        """Wait until the command succeeds on the source."""
+        self.cluster.wait_for(what, lambda: self.source.has(test))
 
-    def check_end(self, machine: EngineMachine, *, was_rebooted: bool) -> None:
+    def check_end(self, machine: EngineMachine, *, was_rebooted: bool = False) -> None:
         self.client.wait_for_answer(machine)
         found, _, boot = self.client.wait_until_settled()
         assert (found.name, boot != self.boot) == (machine.name, was_rebooted), self.cluster.describe()
@@ -65,53 +66,42 @@ def move(lab: tuple[EngineCluster, Client]) -> Move:
     return Move(cluster, client, *client.wait_until_settled())
 
 
-def test_killed_virsh_leaves_the_guest_on_the_source(move: Move) -> None:
-    """By itself, libvirt would continue."""
+@pytest.mark.parametrize(
+    ("interruption", "was_rebooted"),
+    [
+        (KILL_VIRSH, False),  # by itself, libvirt would continue
+        ("kill -KILL $(ps -o ppid= -C virsh)", False),
+        ("pkill -KILL -x libvirtd", False),
+        (KILL_QEMU, True),
+        (f"hacore stop {SID} --timeout {MAX_WAIT_S} && hacore start {SID} --no-wait", True),
+    ],
+    ids=["virsh", "lrm", "libvirtd", "qemu", "stop"],
+)
+def test_interrupted_copy_leaves_the_guest_on_the_source(move: Move, interruption: str, was_rebooted: bool) -> None:
     move.begin()
-    move.source.run_ok("pkill -KILL -x virsh")
-    move.check_end(move.source, was_rebooted=False)
+    move.source.run_ok(interruption)
+    move.check_end(move.source, was_rebooted=was_rebooted)
 
 
-def test_migration_that_succeeds_without_virsh_is_completed(move: Move) -> None:
-    move.begin()
+@pytest.mark.parametrize("interruption", [KILL_VIRSH, KILL_QEMU], ids=["virsh", "qemu"])
+def test_migration_that_is_interrupted_after_the_copy_is_completed(move: Move, interruption: str) -> None:
     move.hold_last_step()
-    move.source.run_ok("pkill -KILL -x virsh")
+    move.source.run_ok(interruption)
     move.target.run_ok("pkill -CONT -x libvirtd")
-    move.check_end(move.target, was_rebooted=False)
-
-
-def test_killed_lrm_leaves_the_guest_on_the_source(move: Move) -> None:
-    move.begin()
-    move.source.run_ok("kill -KILL $(ps -o ppid= -C virsh)")
-    move.check_end(move.source, was_rebooted=False)
-
-
-def test_source_killed_during_the_copy_boots_again(move: Move) -> None:
-    move.begin()
-    move.source.run_ok(KILL_QEMU)
-    move.check_end(move.source, was_rebooted=True)
-
-
-def test_source_killed_after_the_copy_continues_on_the_target(move: Move) -> None:
-    move.begin()
-    move.hold_last_step()
-    move.source.run_ok(KILL_QEMU)
-    move.target.run_ok("pkill -CONT -x libvirtd")
-    move.check_end(move.target, was_rebooted=False)
+    move.check_end(move.target)
 
 
 def test_target_whose_last_answer_is_lost_never_runs(move: Move) -> None:
     """Without --suspend, libvirt runs both."""
-    move.begin()
     move.hold_last_step()
-    move.wait_for("the last request", move.source, "grep perform3_done /run/libvirt/qemu/web.xml")
+    move.wait_for("the last request", "grep perform3_done /run/libvirt/qemu/web.xml")
     source = move.cluster.both.index(move.source)
     move.cluster.net.drop(source, [1 - source])
     move.target.run_ok("pkill -CONT -x libvirtd")
     move.client.wait_for_answer(move.source)
     assert move.target.has_process(QEMU)
     move.cluster.net.heal()
-    move.check_end(move.source, was_rebooted=False)
+    move.check_end(move.source)
 
 
 def test_isolated_source_is_reset_and_the_guest_boots_on_the_target(move: Move) -> None:
@@ -123,7 +113,6 @@ def test_isolated_source_is_reset_and_the_guest_boots_on_the_target(move: Move) 
 
 
 def test_outdated_memory_on_the_target_is_not_resumed_when_the_source_fails(move: Move) -> None:
-    move.begin()
     move.hold_last_step()
     move.client.wait_for_answer(move.source)
     with cut_power(move.cluster, move.source):
@@ -135,14 +124,8 @@ def test_outdated_memory_on_the_target_is_not_resumed_when_the_source_fails(move
 def test_failed_target_leaves_the_guest_on_the_source(move: Move) -> None:
     move.begin()
     with cut_power(move.cluster, move.target):
-        move.wait_for("the failure", move.source, f"hacore status --verbose | grep '^{SID}  *started'")
-    move.check_end(move.source, was_rebooted=False)
-
-
-def test_killed_libvirtd_leaves_the_guest_on_the_source(move: Move) -> None:
-    move.begin()
-    move.source.run_ok("pkill -KILL -x libvirtd")
-    move.check_end(move.source, was_rebooted=False)
+        move.wait_for("the failure", f"hacore status --verbose | grep '^{SID}  *started'")
+    move.check_end(move.source)
 
 
 def test_migration_that_takes_too_long_is_aborted(move: Move) -> None:
@@ -150,36 +133,29 @@ def test_migration_that_takes_too_long_is_aborted(move: Move) -> None:
     failure = move.source.run(f"hacore move {SID} {move.target.name} --timeout {MAX_WAIT_S}")
     move.source.run_ok(f"hacore set {SID} --set migrate_timeout= --no-wait")
     assert "timed out after 3 s" in failure.stderr
-    move.check_end(move.source, was_rebooted=False)
+    move.check_end(move.source)
 
 
 def test_cancelled_migration_leaves_the_guest_on_the_source(move: Move) -> None:
     move.begin()
     move.target.run_ok(f"hacore move {SID} --cancel --timeout {MAX_WAIT_S}")
-    move.check_end(move.source, was_rebooted=False)
+    move.check_end(move.source)
 
 
 def test_migration_that_is_cancelled_too_late_is_completed(move: Move) -> None:
-    move.begin()
     move.hold_last_step()
-    move.wait_for("the last request", move.source, "grep perform3_done /run/libvirt/qemu/web.xml")
+    move.wait_for("the last request", "grep perform3_done /run/libvirt/qemu/web.xml")
     move.source.run_ok(f"hacore move {SID} --cancel --no-wait")
     move.cluster.wait_for("the end of virsh", lambda: not move.source.has_process("^virsh .* migrate "))
     move.target.run_ok("pkill -CONT -x libvirtd")
-    move.check_end(move.target, was_rebooted=False)
-
-
-def test_stop_aborts_a_migration(move: Move) -> None:
-    move.begin()
-    move.source.run_ok(f"hacore stop {SID} --timeout {MAX_WAIT_S} && hacore start {SID} --no-wait")
-    move.check_end(move.source, was_rebooted=True)
+    move.check_end(move.target)
 
 
 def test_slow_migration_is_not_stalled(move: Move) -> None:
     move.source.run_ok(f"hacore set {SID} --set stall_timeout=12")
     move.begin()
     move.source.run_ok(f"hacore set {SID} --set stall_timeout= --no-wait")
-    move.check_end(move.target, was_rebooted=False)
+    move.check_end(move.target)
 
 
 @pytest.mark.parametrize("side", ["target", "source"])
@@ -187,12 +163,12 @@ def test_stalled_migration_is_aborted(move: Move, side: str) -> None:
     """A stopped QEMU answers libvirt as little as one that waits for its disk."""
     move.source.run_ok(f"hacore set {SID} --set stall_timeout=12")
     move.begin()
-    move.wait_for("progress", move.source, "virsh domjobinfo web | grep -E 'Data processed: +([6-9]|1[0-9]).* MiB'")
+    move.wait_for("progress", "virsh domjobinfo web | grep -E 'Data processed: +([6-9]|1[0-9]).* MiB'")
     getattr(move, side).run_ok(f"pkill -STOP -f '{QEMU}'; hacore set {SID} --set stall_timeout= --no-wait")
     move.cluster.wait_for("the end of virsh", lambda: not move.source.has_process("^virsh .* migrate "))
-    move.wait_for("the cause", move.source, "hacore status --json | grep 'interrupted it.*no progress for 12 s'")
+    move.wait_for("the cause", "hacore status --json | grep 'interrupted it.*no progress for 12 s'")
     move.source.run_ok(f"pkill -CONT -f '{QEMU}'")
-    move.check_end(move.source, was_rebooted=False)
+    move.check_end(move.source)
 
 
 def test_target_that_could_start_the_guest_by_itself_is_refused(move: Move) -> None:
@@ -201,12 +177,12 @@ def test_target_that_could_start_the_guest_by_itself_is_refused(move: Move) -> N
     failure = move.source.run(f"hacore move {SID} {move.target.name} --timeout {MAX_WAIT_S}")
     assert "could start it, too" in failure.stderr
     move.target.run_ok(failure.stderr.rpartition("could start it, too")[2].split("`")[1])
-    move.check_end(move.source, was_rebooted=False)
+    move.check_end(move.source)
 
 
 def test_guest_that_was_migrated_by_hand_is_not_started_a_second_time(move: Move) -> None:
     move.source.run_ok(f"{FULL_SPEED}; virsh migrate --live web qemu+ssh://{move.target.name}/system")
-    move.wait_for("the advice", move.source, "hacore status | grep 'migrated without hacore'")
+    move.wait_for("the advice", "hacore status | grep 'migrated without hacore'")
     move.cluster.wait_for("the end of the copy", lambda: not move.target.has_process(QEMU))
     assert not move.source.has_process(QEMU)
     move.source.run_ok("rm /var/lib/hacore/services/*.guest")

@@ -3,6 +3,7 @@
 import pytest
 
 from hacore.core.operations.driver import Config
+from tests.support.service_handle import fails
 from tests.system.engines.lab import IMAGE, LAB_MARKS, ONESHOT, EngineMachine
 
 pytestmark = LAB_MARKS
@@ -11,11 +12,8 @@ RUN = f"run --rm --network none --name it {IMAGE} work it"
 HOLDS: Config = {"holds": ["container:it"]}
 
 
-def is_contained(machine: EngineMachine, sid: str, config: Config) -> bool:
-    answer = machine.call_driver("check_containment", sid, config)
-    print(answer)
-    assert answer.startswith("Containment")
-    return "is_contained=True" in answer
+def wait_for_container(machine: EngineMachine, engine: str = "docker") -> None:
+    machine.run_ok(f"until {engine} top it; do sleep 0.2; done")
 
 
 @pytest.mark.parametrize(
@@ -30,31 +28,32 @@ def is_contained(machine: EngineMachine, sid: str, config: Config) -> bool:
 def test_container_that_survives_its_command_fails_the_stop(
     machine: EngineMachine, command: str, is_warned: bool
 ) -> None:
-    config = {"command": command}
     machine.run_ok("docker rm -f it; ln -sf /usr/bin/docker /run/renamed")
-    assert machine.call_driver("start", "proc:it", config) == "None"
+    service = machine.open("proc:it", {"command": command}).start()
+    wait_for_container(machine)
     if is_warned:
-        machine.run_ok("until docker top it; do sleep 0.2; done")
-        assert machine.call_driver("list_side_effects", "proc:it", config) == "['container:it']"
-    machine.run_ok("until docker top it; do sleep 0.2; done")
-    assert not is_contained(machine, "proc:it", config)
-    assert "it still holds container:it" in machine.call_driver("stop", "proc:it", {**config, **HOLDS}, 1)
+        assert service("list_side_effects") == ["container:it"]
+    assert service.find_escape()
+    with fails("it still holds container:it"):
+        service.with_settings(**HOLDS).stop(1)
     machine.run_ok("docker rm -f it")
-    assert machine.call_driver("stop", "proc:it", {**config, **HOLDS}, 30) == "None"
+    service.with_settings(**HOLDS).stop(30)
 
 
 def test_compose_project_is_one_side_effect_also_while_its_engine_is_down(machine: EngineMachine) -> None:
     machine.write_project("it")
     machine.write_unit("it", ONESHOT, "WorkingDirectory=/srv/it", "ExecStart=docker compose up -d")
-    assert machine.call_driver("start", "unit:it", {}) == "None"
+    service = machine.open("unit:it").start()
     machine.run_ok("systemctl start it")
-    assert machine.call_driver("list_side_effects", "unit:it", {}) == "['container:it']"
+    assert service("list_side_effects") == ["container:it"]
     machine.run_ok("systemctl stop docker.socket docker")
-    assert machine.call_driver("list_side_effects", "unit:it", {}) == "['container:it']"
-    assert "their engine does not answer" in machine.call_driver("stop", "unit:it", HOLDS, 1)
+    assert service("list_side_effects") == ["container:it"]
+    declared = service.with_settings(**HOLDS)
+    with fails("their engine does not answer"):
+        declared.stop(1)
     machine.run_ok("systemctl start docker; cd /srv/it; docker compose down")
-    assert machine.call_driver("stop", "unit:it", HOLDS, 30) == "None"
-    assert machine.call_driver("list_side_effects", "unit:it", {}) == "[]"
+    declared.stop(30)
+    assert service("list_side_effects") == []
 
 
 @pytest.mark.parametrize("engine", ["docker", "podman"])
@@ -62,31 +61,32 @@ def test_late_container_of_a_wrapper_script_fails_the_stop(machine: EngineMachin
     """The container ignores SIGTERM, because Podman's conmon stays in the unit and passes that signal on."""
     machine.write("/run/wrapper", f"sleep 4\n{engine} {RUN.replace('--rm', '--rm -d')} slow\nexec sleep 1000")
     machine.write_unit("wrapper", "ExecStart=/bin/sh /run/wrapper")
-    assert machine.call_driver("start", "unit:wrapper", HOLDS) == "None"
-    machine.run_ok(f"until {engine} top it; do sleep 0.2; done")
-    assert "it still holds container:it" in machine.call_driver("stop", "unit:wrapper", HOLDS, 5)
+    service = machine.open("unit:wrapper", HOLDS).start()
+    wait_for_container(machine, engine)
+    with fails("it still holds container:it"):
+        service.stop(5)
     assert machine.is_running("it")
     machine.run_ok(f"{engine} rm -f it || {engine} rm -f it")  # without conmon, Podman's first attempt fails
-    assert machine.call_driver("stop", "unit:wrapper", HOLDS, 30) == "None"
+    service.stop(30)
 
 
 @pytest.mark.parametrize("engine", ["docker", "podman"])
 def test_unrelated_container_does_not_fail_the_stop(machine: EngineMachine, engine: str) -> None:
     config = {"command": f"exec {engine} {RUN}", **HOLDS}
-    assert machine.call_driver("start", "proc:it", config) == "None"
-    machine.run_ok(f"until {engine} top it; do sleep 0.2; done")
-    assert not is_contained(machine, "proc:it", config)
+    service = machine.open("proc:it", config).start()
+    wait_for_container(machine, engine)
+    assert service.find_escape()
     machine.run_ok(f"{engine} run -d --network none --name other {IMAGE} work other")
-    assert machine.call_driver("stop", "proc:it", config, 60) == "None"
+    service.stop(60)
     assert (machine.is_running("it"), machine.is_running("other")) == (False, True)
     machine.run_ok(f"{engine} rm -f other")
 
 
 def test_podman_removes_a_container_that_is_killed_at_the_timeout(machine: EngineMachine) -> None:
     config = {"command": f"exec podman {RUN} slow", **HOLDS}
-    assert machine.call_driver("start", "proc:it", config) == "None"
-    machine.run_ok("until podman top it; do sleep 0.2; done")
-    assert machine.call_driver("stop", "proc:it", config, 1) == "None"
+    service = machine.open("proc:it", config).start()
+    wait_for_container(machine, "podman")
+    service.stop(1)
     assert not machine.has("podman container exists it")
 
 
@@ -95,35 +95,35 @@ def test_quadlet_and_its_neighbour_are_contained(machine: EngineMachine) -> None
     machine.write("/etc/containers/systemd/quad.container", f"[Container]\n{container}\nStopTimeout=1")
     machine.run_ok("systemctl daemon-reload")
     machine.run_ok('python3 -Pc \'from hacore.admin.api.holds import *; check_holds("unit:quad", Resource("a"))\'')
-    services: dict[str, Config] = {"proc:plain": {"command": "exec sleep 1000"}, "unit:quad": {}}
+    services = machine.open("proc:plain", {"command": "exec sleep 1000"}), machine.open("unit:quad")
     for _ in range(2):
-        for sid, config in services.items():
-            assert machine.call_driver("start", sid, config) == "None"
+        for service in services:
+            service.start()
         machine.run_ok("systemctl start quad")
-        for sid, config in services.items():
-            assert is_contained(machine, sid, config)
-            assert machine.call_driver("kill", sid, config) == "None"
-            assert is_contained(machine, sid, config)
+        for service in services:
+            assert not service.find_escape()
+            service("kill")
+            assert not service.find_escape()
         assert not machine.is_running("quad")
 
 
 def test_stop_succeeds_once_the_guest_has_ended(machine: EngineMachine) -> None:
     machine.define_guest("guest")
     machine.write_unit("vm", ONESHOT, "ExecStart=virsh start guest", "ExecStop=virsh shutdown guest")
-    assert machine.call_driver("start", "unit:vm", {}) == "None"
+    service = machine.open("unit:vm").start()
     machine.run_ok("systemctl start vm")
-    assert machine.call_driver("list_side_effects", "unit:vm", {}) == "['guest:guest']"
-    declared = {"holds": ["guest:guest"]}
-    assert "it still holds guest:guest" in machine.call_driver("stop", "unit:vm", declared, 3)
+    assert service("list_side_effects") == ["guest:guest"]
+    declared = service.with_settings(holds=["guest:guest"])
+    with fails("it still holds guest:guest"):
+        declared.stop(3)
     machine.run_ok("virsh destroy guest")
-    assert machine.call_driver("stop", "unit:vm", declared, 10) == "None"
+    declared.stop(10)
 
 
 @pytest.mark.parametrize("engine", ["docker", "podman"])
 def test_container_of_an_agent_is_monitored_and_stopped(machine: EngineMachine, engine: str) -> None:
     config = {"agent": f"heartbeat:{engine}", "parameters": {"image": IMAGE, "run_cmd": "work box"}}
-    assert machine.call_driver("start", "ocf:box", config) == "None"
-    assert machine.call_driver("probe", "ocf:box", config) == "True"
-    assert machine.call_driver("list_side_effects", "ocf:box", config) == "[]"
-    assert machine.call_driver("stop", "ocf:box", config, None) == "None"
-    assert machine.call_driver("probe", "ocf:box", config) == "False"
+    service = machine.open("ocf:box", config).start()
+    assert service.probe()
+    assert service("list_side_effects") == []
+    service.stop()

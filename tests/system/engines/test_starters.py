@@ -4,7 +4,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from hacore.core.operations.driver import Config
+from hacore.core.operations.driver import Config, StartRefusedError
+from tests.support.service_handle import ServiceHandle, fails
 from tests.system.engines.lab import IMAGE, LAB_MARKS, ONESHOT, EngineMachine
 
 pytestmark = LAB_MARKS
@@ -19,20 +20,27 @@ def _remove_app(machine: EngineMachine) -> Iterator[None]:
     yield
     machine.run("""set +e; systemctl stop app; systemctl reset-failed; systemctl start docker
         docker rm -f $(docker ps -aq); podman rm -af; virsh destroy app; virsh undefine --nvram app
-        rm -rf /srv/app /run/driver /etc/systemd/system/app.service /etc/containers/systemd/*; systemctl daemon-reload
+        rm -rf /srv/app /run/hacore /etc/systemd/system/app.service /etc/containers/systemd/*; systemctl daemon-reload
     """)
 
 
 def read_refusal(machine: EngineMachine, sid: str = "unit:app", config: Config = HOLDS) -> str:
-    answer = machine.call_driver("start", sid, config)
-    assert answer.startswith("StartRefusedError")
+    with pytest.raises(StartRefusedError) as refusal:
+        machine.open(sid, config).start()
     assert not machine.is_running("app")
-    return answer
+    return str(refusal.value)
 
 
-def check_start(machine: EngineMachine) -> None:
-    assert machine.call_driver("start", "unit:app", HOLDS) == "None"
+def check_start_is_undone(machine: EngineMachine, cause: str, sid: str = "unit:app", config: Config = HOLDS) -> None:
+    with fails(cause):
+        machine.open(sid, config).start()
+    assert not machine.is_running("app")
+
+
+def check_start(machine: EngineMachine) -> ServiceHandle:
+    service = machine.open("unit:app", HOLDS).start()
     assert machine.is_running("app")
+    return service
 
 
 @EACH_ENGINE
@@ -40,8 +48,7 @@ def test_restart_option_of_an_agent_stops_its_container(machine: EngineMachine, 
     """tests/unit/cli/test_holds.py has the option on a command line."""
     parameters = {"image": IMAGE, "run_cmd": "work app", "run_opts": "--restart=on-failure:3"}
     config = {"agent": f"heartbeat:{engine}", "parameters": parameters}
-    assert "restart policy on-failure" in machine.call_driver("start", "ocf:app", config)
-    assert not machine.is_running("app")
+    check_start_is_undone(machine, "restart policy on-failure", "ocf:app", config)
 
 
 @EACH_ENGINE
@@ -61,8 +68,7 @@ def test_compose_override_behind_a_script_stops_the_service(machine: EngineMachi
     machine.write("/srv/app/variables", "POLICY='always'")
     commands = "ExecStart=sh /srv/app/up", "ExecStop=docker compose -p app down"
     machine.write_unit("app", ONESHOT, "EnvironmentFile=/srv/app/variables", *commands)
-    assert "the container app-web-1 has the restart policy always" in machine.call_driver("start", "unit:app", HOLDS)
-    assert not machine.is_running("app")
+    check_start_is_undone(machine, "the container app-web-1 has the restart policy always")
 
 
 def test_compose_agent_is_refused(machine: EngineMachine) -> None:
@@ -82,20 +88,20 @@ def test_container_that_starts_with_the_engine_prevents_neither_start_nor_stop(m
     machine.write_project("app")
     machine.run_ok(f"""docker stop $(docker run -d --restart always {IMAGE} work other); systemctl stop docker.service
         printf '[Unit]\\nRequires=docker.service\\nAfter=docker.service' >> /etc/systemd/system/app.service""")
-    check_start(machine)
-    assert machine.call_driver("stop", "unit:app", HOLDS, 20) == "None"
+    check_start(machine).stop(20)
     assert machine.is_running("other")
 
 
 def test_stopped_engine_is_not_started_by_the_search(machine: EngineMachine) -> None:
     machine.run_ok(f"docker create --restart=always {APP}")
     machine.write_unit("app", "ExecStart=docker start -a app")
-    assert "the container app" in machine.call_driver("check_starters", "unit:app", HOLDS)
+    service = machine.open("unit:app", HOLDS)
+    assert "the container app" in str(service("check_starters").found)
     machine.run_ok("systemctl stop docker.service")
-    assert "container" not in machine.call_driver("check_starters", "unit:app", HOLDS)
+    assert "container" not in str(service("check_starters").found)
     machine.write_project("app")
     agent = {"agent": "heartbeat:docker-compose", "parameters": {"dirpath": "/srv/app"}}
-    assert "Starters(found=()" in machine.call_driver("check_starters", "ocf:app", agent)
+    assert not machine.open("ocf:app", agent)("check_starters").found
     assert not machine.has("pgrep dockerd")
 
 
@@ -111,7 +117,7 @@ def test_quadlet_unit_is_refused_until_its_install_section_is_removed(machine: E
     source = "/etc/containers/systemd/app.container"
     machine.write(source, f"[Container]\nImage={IMAGE}\nExec=work app\n[Install]\nWantedBy=multi-user.target")
     machine.run_ok("systemctl daemon-reload")
-    assert f"remove [Install] from {source}" in machine.call_driver("start", "unit:app", {})
+    assert f"remove [Install] from {source}" in read_refusal(machine, config={})
     machine.run_ok(f"sed -i '/Install/,$d' {source}; systemctl daemon-reload")
     check_start(machine)
 
@@ -120,5 +126,4 @@ def test_quadlet_unit_is_refused_until_its_install_section_is_removed(machine: E
 def test_policy_that_shows_only_after_the_start_stops_the_service(machine: EngineMachine, engine: str) -> None:
     machine.write("/srv/app/up.py", f"import os; os.system('{engine} run -d --restart always {APP}')")
     machine.write_unit("app", ONESHOT, "ExecStart=python3 /srv/app/up.py", f"ExecStop={engine} rm -f app")
-    assert "the container app has the restart policy always" in machine.call_driver("start", "unit:app", HOLDS)
-    assert not machine.is_running("app")
+    check_start_is_undone(machine, "the container app has the restart policy always")

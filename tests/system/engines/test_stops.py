@@ -94,7 +94,3 @@ def test_killed_podman_container_starts_again_on_its_node(cluster: EngineCluster
     cluster.a.run("hacore start proc:app")
     cluster.wait_for("the second start", lambda: any(machine.is_running("app") for machine in cluster.both))
     assert cluster.a.is_running("app"), cluster.describe()
-
-
-def test_mount_unit_is_refused(cluster: EngineCluster) -> None:
-    assert "must be the name of a systemd service" in cluster.a.run("hacore add unit:data.mount --node a").stderr

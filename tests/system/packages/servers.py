@@ -18,6 +18,7 @@ from tests.support.etcd.network import needs_namespaces
 from tests.support.etcd.releases import BUILD_DIR
 from tests.support.machine import needs_machines
 from tests.support.needs import require
+from tests.support.processes import run_in_background
 from tests.system.engines.lab import LabMachine
 
 SERVER_ROOT = BUILD_DIR.with_name("servers")
@@ -48,7 +49,7 @@ class ServerMachine(LabMachine):
     def list_programs(self) -> set[str]:
         """Return the names of all processes, as seen from outside the machine."""
         pids = ControlGroup(self._systemd.cgroup).pids()
-        return {(procfs.read_file(f"/proc/{pid}/comm") or b"").decode().strip() for pid in pids}
+        return {procfs.read_text(f"/proc/{pid}/comm").strip() for pid in pids}
 
     def list_running(self, programs: Mapping[str, Collection[str]]) -> set[str]:
         """Return the services of which any program has a process."""
@@ -67,12 +68,8 @@ def forbid_double_runs(machines: Sequence[ServerMachine], programs: Mapping[str,
             first, second, again = (machine.list_running(programs) for machine in (*machines, machines[0]))
             twice.update(first & second & again)
 
-    observer = threading.Thread(target=sample)
-    observer.start()
     try:
-        yield
-        assert observer.is_alive()
+        with run_in_background(has_ended, sample):
+            yield
     finally:
-        has_ended.set()
-        observer.join()
         assert not twice, f"{sorted(twice)} ran twice"

@@ -28,6 +28,7 @@ import pytest
 from hacore import Cluster
 from hacore.admin.api.status_reader import ClusterStatus
 from hacore.node.stores import StoreError
+from tests.support import waiting
 from tests.support.bmc import PowerSwitch, point_guide_to_bmcs, serve_bmcs
 from tests.support.doc_commands import read_sections
 from tests.support.etcd.member import EtcdMember, needs_etcd
@@ -71,10 +72,7 @@ RESET_SCRIPT = Path(__file__).with_name("reset_connection.py").read_text()
 
 def wait_for(what: str, condition: Callable[[], object]) -> None:
     """Wait until the condition is true. It is checked rarely, because commands on a server are expensive."""
-    until_s = time.monotonic() + MAX_WAIT_S
-    while not condition():
-        assert time.monotonic() < until_s, f"timed out waiting for {what}"
-        time.sleep(1)
+    waiting.wait_for(what, condition, MAX_WAIT_S, interval_s=1)
 
 
 class Server:
@@ -205,11 +203,8 @@ class Lab(ExitStack):
         """Boot the servers, and make them the nodes of a cluster without services."""
         self.members[WITNESS].start()
         self.callback(self.members[WITNESS].kill)
+        self._boot_servers()
         for server in self.servers:
-            server.power_on()
-            self.callback(server.power_off)
-        for server in self.servers:
-            server.wait_until_up()
             endpoints = list(
                 dict.fromkeys(member.url for member in (self.members[server.namespaces[1]], *self.members.values()))
             )
@@ -219,6 +214,13 @@ class Lab(ExitStack):
         self.alpha.run(f"hacore cluster create --node alpha --node beta {TIMING}")
         for server in self.servers:
             server.run("systemctl enable --now --no-block hacore")
+
+    def _boot_servers(self) -> None:
+        for server in self.servers:
+            server.power_on()
+            self.callback(server.power_off)
+        for server in self.servers:
+            server.wait_until_up()
 
     def read_status(self) -> ClusterStatus | None:
         """Return the status as on the witness, which costs the servers nothing; None while etcd has no leader."""
@@ -289,11 +291,7 @@ class PairLab(Lab):
     def start(self) -> None:
         switches = [PowerSwitch(server.power_off, partial(getattr, server, "is_on")) for server in self.servers]
         self.enter_context(serve_bmcs(*switches))
-        for server in self.servers:
-            server.power_on()
-            self.callback(server.power_off)
-        for server in self.servers:
-            server.wait_until_up()
+        self._boot_servers()
         (create,) = dict(read_sections(GUIDE.with_name("two-machines.md")))["2. The cluster, on alpha only"]
         self.alpha.run(f"{point_guide_to_bmcs(create, self.net.outside, switches).strip()} {TIMING}")
         invitation = self.alpha.run("hacore node invite beta 10.0.0.2")

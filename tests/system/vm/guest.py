@@ -22,6 +22,7 @@ import traceback
 from collections.abc import Callable
 from contextlib import redirect_stderr, redirect_stdout, suppress
 from pathlib import Path
+from typing import Any
 
 CLUSTER = Path("/root/cluster")
 TIMING = {"hardware_s": 6, "round_s": 2, "call_timeout_s": 1}
@@ -263,21 +264,25 @@ def survive() -> None:
 # -------------------------------------------------------------------------------------- the multiplexer without a node
 
 
-def run_multiplexer(fault: str) -> None:
-    """Guard a client that never moves its deadline, and inject a fault. Until the reset, report the time since the
-    fault or, if it is a pause between reading the clock and feeding, since the deadline."""
+def start_multiplexer(settings: dict[str, int]) -> tuple[Any, subprocess.Popen[bytes], Any]:
     from hacore.core.protocol.durations import Timing  # noqa: PLC0415
     from hacore.node.config.machine import state_path  # noqa: PLC0415
     from hacore.node.watchdogs.multiplexer_socket import WatchdogClient  # noqa: PLC0415 - as above
 
-    timing = Timing(**TIMING)
     command = [sys.executable, "-c", MULTIPLEXER_SOURCE, str(CLUSTER)]
-    environment = os.environ | {"HACORE_TIMING": json.dumps(TIMING)}
+    environment = os.environ | {"HACORE_TIMING": json.dumps(settings)}
     multiplexer = subprocess.Popen(command, stderr=subprocess.STDOUT, env=environment)
     socket = state_path(CLUSTER, "alpha") / "mux.sock"
     wait_until(socket.exists)
+    return Timing(**settings), multiplexer, WatchdogClient(socket, 5.0)
+
+
+def run_multiplexer(fault: str) -> None:
+    """Guard a client that never moves its deadline, and inject a fault. Until the reset, report the time since the
+    fault or, if it is a pause between reading the clock and feeding, since the deadline."""
+    timing, multiplexer, client = start_multiplexer(TIMING)
     deadline_s = now_s() + timing.watchdog_s
-    report("opened", WatchdogClient(socket, 5.0).open(deadline_s))
+    report("opened", client.open(deadline_s))
     if fault.startswith("pause"):
         fed_s = pause_before_last_feeding(multiplexer.pid, deadline_s - 1.02 * timing.feed_s)
         time.sleep(fed_s + 0.85 * timing.hardware_s - now_s())
@@ -300,17 +305,7 @@ def run_multiplexer(fault: str) -> None:
 
 def outlast_pause() -> None:
     """Pause the multiplexer for longer than ``hardware_s``. Then report the time since the deadline until the reset."""
-    from hacore.core.protocol.durations import Timing  # noqa: PLC0415
-    from hacore.node.config.machine import state_path  # noqa: PLC0415
-    from hacore.node.watchdogs.multiplexer_socket import WatchdogClient  # noqa: PLC0415 - as above
-
-    timing = Timing(**TOLERANT_TIMING)
-    command = [sys.executable, "-c", MULTIPLEXER_SOURCE, str(CLUSTER)]
-    environment = os.environ | {"HACORE_TIMING": json.dumps(TOLERANT_TIMING)}
-    multiplexer = subprocess.Popen(command, stderr=subprocess.STDOUT, env=environment)
-    socket = state_path(CLUSTER, "alpha") / "mux.sock"
-    wait_until(socket.exists)
-    client = WatchdogClient(socket, 5.0)
+    timing, multiplexer, client = start_multiplexer(TOLERANT_TIMING)
     report("opened", client.open(now_s() + 10 * timing.watchdog_s))
     time.sleep(2.1 * timing.feed_s)
     os.kill(multiplexer.pid, signal.SIGSTOP)

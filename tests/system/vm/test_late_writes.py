@@ -29,8 +29,7 @@ from tests.support.etcd.member import EtcdMember
 from tests.support.etcd.network import Network, needs_namespaces
 from tests.support.etcd.releases import ETCD
 from tests.support.needs import needs
-from tests.system.vm import shared_disks
-from tests.system.vm.image import ROOT, fetch_kernel, needs_qemu, write_initramfs
+from tests.system.vm.image import ROOT, fetch_kernel, needs_qemu
 from tests.system.vm.shared_disks import (
     CREATE_MAP,
     FAIL_PATH,
@@ -183,13 +182,6 @@ class GuestCluster:
             assert now_s() < until_s, self.alpha.format_events()
             time.sleep(1)
             self.alpha.run_qmp("cont")  # changes nothing, and collects the events so far
-
-
-@pytest.fixture(scope="module")
-def initramfs(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    path = tmp_path_factory.mktemp("image") / "initramfs"
-    write_initramfs(path, shared_disks.PROGRAMS)
-    return path
 
 
 @pytest.fixture

@@ -15,8 +15,8 @@ import pytest
 
 from tests.support.etcd.network import Network, needs_namespaces
 from tests.support.needs import needs
-from tests.system.vm import shared_disks
-from tests.system.vm.image import fetch_kernel, needs_qemu, write_initramfs
+from tests.support.processes import run_process
+from tests.system.vm.image import fetch_kernel, needs_qemu
 from tests.system.vm.shared_disks import (
     CREATE_MAP,
     FAIL_PATH,
@@ -67,30 +67,21 @@ class Lab:
     def start_writer(self, device: str, options: str) -> None:
         """Start qemu-io, and wait until it has opened the device."""
         self.run(f"mkfifo /tmp/in; qemu-io -f raw {options} {device} <>/tmp/in >/tmp/out & echo $! >/tmp/pid")
-        self._send_to_writer("length", "MiB")
+        self.run("echo length >/tmp/in; until grep -q MiB /tmp/out; do sleep 0.1; done")
 
-    def write(self, letter: str) -> None:
-        """Submit a write, without waiting for its completion."""
-        self.run(f"echo aio_{format_write(letter)} >/tmp/in; sleep 2")
+    def write(self) -> None:
+        """Submit a write of "a", without waiting for its completion."""
+        self.run(f"echo aio_{format_write('a')} >/tmp/in; sleep 2")
 
-    def _send_to_writer(self, command: str, answer: str) -> None:
-        self.run(f"echo {command} >/tmp/in; until grep -q {answer} /tmp/out; do sleep 0.1; done")
-
-    def kill_writer(self) -> None:
-        """Kill it, and wait until all its threads have ended."""
+    def write_and_kill(self) -> None:
+        """Submit the write, kill the writer, and wait until all its threads have ended."""
+        self.write()
         has_ended = "grep -q ') Z' /proc/$pid/stat && grep -q 'Threads:.1$' /proc/$pid/status"
         self.run(f"read pid </tmp/pid; kill -9 $pid; until {has_ended}; do sleep 0.1; done")
 
-    def observe(self, timeout_s: float) -> str:
+    def observe(self, timeout_s: float = MAX_WAIT_S / 2) -> str:
         self.machine.send_line(f"observe-storage {timeout_s}")
         return self.machine.wait_for("output").detail
-
-
-@pytest.fixture(scope="module")
-def initramfs(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    path = tmp_path_factory.mktemp("image") / "initramfs"
-    write_initramfs(path, shared_disks.PROGRAMS)
-    return path
 
 
 @pytest.fixture
@@ -111,7 +102,7 @@ def check_barrier(lab: Lab, reason: str, repair: str) -> None:
     assert reason in lab.observe(SHORT_WAIT_S)
     assert lab.disk.read_letter() != "a"
     lab.run(f"(sleep 2; {repair}) &")
-    assert lab.observe(MAX_WAIT_S / 2) == ""
+    assert lab.observe() == ""
     assert lab.disk.read_letter() == "a"
 
 
@@ -119,8 +110,7 @@ def test_write_in_a_map_without_paths_is_reported(lab: Lab) -> None:
     lab.run(CREATE_MAP)
     lab.start_writer(MAP, IO_URING)
     lab.run(format_reload(NO_PATH))
-    lab.write("a")
-    lab.kill_writer()
+    lab.write_and_kill()
     assert lab.run("grep -o '[0-9]*$' /sys/block/dm-0/inflight") == "0"
     check_barrier(lab, f"{MAP}, which does not answer", format_reload(ONE_PATH))
 
@@ -128,8 +118,7 @@ def test_write_in_a_map_without_paths_is_reported(lab: Lab) -> None:
 def test_write_that_reads_and_flushes_overtake_is_reported(lab: Lab) -> None:
     lab.run(format_delay("shared", "/dev/vdb"))
     lab.start_writer(MAP, IO_URING)
-    lab.write("a")
-    lab.kill_writer()
+    lab.write_and_kill()
     check_barrier(lab, f"process, possibly to /dev/vdb, {MAP}", "dmsetup suspend shared; dmsetup resume shared")
 
 
@@ -139,17 +128,15 @@ def test_cached_write_to_a_volume_that_stays_open_is_reported(lab: Lab) -> None:
     lab.run("dmsetup create user --table '0 8 linear /dev/mapper/volume 8'")
     lab.start_writer("/dev/mapper/volume", BUFFERED)
     lab.run(FAIL_PATH)
-    lab.write("a")
-    lab.kill_writer()
+    lab.write_and_kill()
     check_barrier(lab, "/dev/mapper/volume, which does not answer", REINSTATE_PATH)
 
 
 def test_cached_write_to_a_loop_device_is_written_back(lab: Lab) -> None:
     lab.run("losetup /dev/loop0 /dev/vdb; sleep 1000 </dev/loop0 &")
     lab.start_writer("/dev/loop0", BUFFERED)
-    lab.write("a")
-    lab.kill_writer()
-    assert lab.observe(MAX_WAIT_S / 2) == ""
+    lab.write_and_kill()
+    assert lab.observe() == ""
     assert lab.disk.read_letter() == "a"
 
 
@@ -157,11 +144,10 @@ def test_write_to_an_unreachable_nbd_server_is_reported(lab: Lab) -> None:
     lab.connect_nbd()
     lab.start_writer("/dev/nbd0", IO_URING)
     lab.network.drop(SERVER, [GUEST])
-    lab.write("a")
-    lab.kill_writer()
+    lab.write_and_kill()
     assert "/dev/nbd0, which does not answer" in lab.observe(SHORT_WAIT_S)
     lab.network.heal()
-    assert lab.observe(MAX_WAIT_S / 2) == ""
+    assert lab.observe() == ""
     assert lab.disk.read_letter() == "a"
 
 
@@ -171,10 +157,9 @@ def test_write_that_nbd_has_given_up_is_discarded(lab: Lab, *, is_observed: bool
     lab.connect_nbd("-timeout 3")
     lab.start_writer("/dev/nbd0", DIRECT)
     lab.network.drop(SERVER, [GUEST])
-    lab.write("a")
-    lab.kill_writer()
+    lab.write_and_kill()
     if is_observed:
-        assert lab.observe(MAX_WAIT_S / 2) == ""
+        assert lab.observe() == ""
     lab.disk.write_letter("b")
     lab.network.heal()
     lab.machine.await_connections(NBD_PORT, "closed")
@@ -188,9 +173,7 @@ def test_connection_that_a_driver_has_closed_is_aborted(lab: Lab) -> None:
     image = f"{lab.network.address(SERVER)}:{CEPH_PORT} name=admin,mount_timeout=2 pool image"
     # In FIN-WAIT-1, with more to send than the FIN.
     count_closing = f"grep ':{CEPH_PORT:04X} 04 ' /proc/net/tcp | grep -vc ' 04 00000001:' || true"
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as server:
-        assert server.stdout
-        server.stdout.readline()
+    with run_process(*command):
         lab.network.drop_data(SERVER)
         # An attempt may time out before the driver has sent anything.
         lab.run(f"while [ $({count_closing}) = 0 ]; do ! echo {image} >/sys/bus/rbd/add_single_major; sleep 2; done")
@@ -210,6 +193,6 @@ def test_harmless_disks_are_not_reported(lab: Lab) -> None:
     lab.run(format_delay("slow", MAP))
     lab.run(f"dmsetup create busy --table '0 {SECTORS} linear /dev/mapper/slow 0'")
     lab.start_writer("/dev/mapper/busy", IO_URING)
-    lab.write("a")
+    lab.write()
     assert lab.run("grep -o '[0-9]*$' /sys/block/dm-3/inflight") == "1"
-    assert lab.observe(MAX_WAIT_S / 2) == ""
+    assert lab.observe() == ""

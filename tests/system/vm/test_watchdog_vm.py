@@ -22,7 +22,7 @@ from tests.system.vm.virtual_machine import VirtualMachine, new_disk, run_machin
 
 T = Timing(**TIMING)
 SLACK_S = 1.0
-NODE_DRIVERS = ("i6300esb", "softdog")
+each_node_driver = pytest.mark.parametrize("driver", ["i6300esb", "softdog"])
 """Whole nodes run with these; the multiplexer alone runs with all drivers."""
 IDENTITIES = {driver.module: identity for identity, driver in DRIVERS.items()}
 USABLE_DRIVERS = [driver.module for driver in DRIVERS.values() if driver.shows_facts_in != IdentitySource.NONE]
@@ -75,6 +75,11 @@ def machines(tmp_path_factory: pytest.TempPathFactory) -> SavedMachines:
     return SavedMachines(tmp_path_factory.mktemp("machines"))
 
 
+def await_shutdown(vm: VirtualMachine) -> object:
+    """Return QEMU's reason for the end of the machine."""
+    return json.loads(vm.wait_for("SHUTDOWN").detail)["reason"]
+
+
 def reset_after_s(vm: VirtualMachine, event: str) -> float:
     """Return how long after the fault the machine was reset."""
     fault, reset = vm.wait_for(event), vm.wait_for("SHUTDOWN")
@@ -85,7 +90,7 @@ def reset_after_s(vm: VirtualMachine, event: str) -> float:
 
 def waited_s(vm: VirtualMachine) -> float:
     """Return how long the machine has waited until it was reset, as it reported last."""
-    assert json.loads(vm.wait_for("SHUTDOWN").detail)["reason"] == "guest-reset", vm.format_events()
+    assert await_shutdown(vm) == "guest-reset", vm.format_events()
     vm.wait_for("GONE")  # the guest's last lines may arrive after QEMU's event
     return float([event.detail for event in vm.events if event.name == "waited"][-1])
 
@@ -183,7 +188,7 @@ def test_reset_is_on_record_after_the_next_boot(machines: SavedMachines) -> None
 # --------------------------------------------------------------------------------------------------- whole nodes
 
 
-@pytest.mark.parametrize("driver", NODE_DRIVERS)
+@each_node_driver
 @pytest.mark.parametrize(("fault", "event"), [("kill-node", "killed"), ("stop-multiplexer", "stopped")])
 def test_reset_without_a_running_multiplexer(machines: SavedMachines, driver: str, fault: str, event: str) -> None:
     with machines.resume(driver, fault) as vm:
@@ -192,7 +197,7 @@ def test_reset_without_a_running_multiplexer(machines: SavedMachines, driver: st
         assert vm.has_event("WATCHDOG") == (driver == "i6300esb")
 
 
-@pytest.mark.parametrize("driver", NODE_DRIVERS)
+@each_node_driver
 def test_killed_multiplexer_is_replaced_on_a_real_driver(machines: SavedMachines, driver: str) -> None:
     """The service keeps running, and the new multiplexer can disarm the watchdog."""
     with machines.resume(driver, "kill-multiplexer", "end-in-order") as vm:
@@ -202,7 +207,7 @@ def test_killed_multiplexer_is_replaced_on_a_real_driver(machines: SavedMachines
         assert vm.wait_for("survived").detail == "inactive"
 
 
-@pytest.mark.parametrize("driver", NODE_DRIVERS)
+@each_node_driver
 def test_reset_after_an_expired_deadline(machines: SavedMachines, driver: str) -> None:
     with machines.resume(driver, "stop-lrm") as vm:
         after_s = reset_after_s(vm, "stopped")
@@ -210,7 +215,7 @@ def test_reset_after_an_expired_deadline(machines: SavedMachines, driver: str) -
         assert least_s - SLACK_S < after_s < T.watchdog_s + T.reset_s + SLACK_S
 
 
-@pytest.mark.parametrize("driver", NODE_DRIVERS)
+@each_node_driver
 def test_orderly_shutdown_does_not_reset(machines: SavedMachines, driver: str) -> None:
     with machines.resume(driver, "end-in-order") as vm:
         assert vm.wait_for("ended").detail == "0"
@@ -219,16 +224,16 @@ def test_orderly_shutdown_does_not_reset(machines: SavedMachines, driver: str) -
         print(tested)
         assert (tested["timeout_s"], tested["disarmed"]) == (T.hardware_s, True)
         assert vm.wait_for("survived").detail == "inactive"
-        assert json.loads(vm.wait_for("SHUTDOWN").detail)["reason"] == "guest-shutdown"
+        assert await_shutdown(vm) == "guest-shutdown"
 
 
 def test_setting_the_clock_changes_nothing(machines: SavedMachines) -> None:
     with machines.resume("softdog", "set-clock") as vm:
         assert [vm.wait_for("set").detail for _ in range(2)] == ["active, started 1 times"] * 2
-        assert json.loads(vm.wait_for("SHUTDOWN").detail)["reason"] == "guest-shutdown"
+        assert await_shutdown(vm) == "guest-shutdown"
 
 
-@pytest.mark.parametrize("driver", NODE_DRIVERS)
+@each_node_driver
 def test_watchdog_status(machines: SavedMachines, driver: str) -> None:
     story = {moment.name: moment.detail for moment in machines.ensure_serving(driver).events}
     assert "hacore uses /dev/watchdog0" in story["output"]
@@ -243,7 +248,7 @@ def test_machine_without_a_watchdog_names_the_modules(machines: SavedMachines) -
 def test_hardware_watchdog_resets_after_a_kernel_panic(machines: SavedMachines) -> None:
     with machines.resume("i6300esb", "panic") as vm:
         vm.wait_for("panicking")
-        assert json.loads(vm.wait_for("SHUTDOWN").detail)["reason"] == "guest-reset"
+        assert await_shutdown(vm) == "guest-reset"
         assert vm.has_event("WATCHDOG")
 
 

@@ -4,7 +4,6 @@ from pathlib import Path
 
 import pytest
 
-from hacore.admin.api.service_configs import validate
 from hacore.core.operations.driver import ServiceError, StartRefusedError
 from hacore.services import drbd
 from hacore.services.drbd import DrbdDriver
@@ -62,13 +61,18 @@ def files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path / "files"
 
 
-def test_configuration_of_the_guide_is_accepted(files: Path) -> None:
+@pytest.fixture
+def driver(files: Path) -> DrbdDriver:
+    return DrbdDriver(files.parent, "alpha")
+
+
+def test_configuration_of_the_guide_is_accepted(files: Path, driver: DrbdDriver) -> None:
     files.write_text(files.read_text().replace("on alpha", "on alpha.example.org"))
-    DrbdDriver(files.parent, "alpha").check_recovery(SID, {})
-    report = DrbdDriver(files.parent, "alpha").read_replica(SID, {})
+    driver.check_recovery(SID, {})
+    report = driver.read_replica(SID, {})
     assert report
     assert (report.nodes, report.link, report.is_current) == (("alpha", "beta"), "down", False)
-    DrbdDriver(files.parent, "alpha").check_prerequisites(SID, {})
+    driver.check_prerequisites(SID, {})
 
 
 @pytest.mark.parametrize(
@@ -85,15 +89,15 @@ def test_configuration_of_the_guide_is_accepted(files: Path) -> None:
         ("fence-peer ", "split-brain ", "set handlers { fence-peer"),
     ],
 )
-def test_unsafe_line_is_refused_with_its_fix(files: Path, old: str, new: str, fix: str) -> None:
+def test_unsafe_line_is_refused_with_its_fix(files: Path, driver: DrbdDriver, old: str, new: str, fix: str) -> None:
     files.write_text(files.read_text().replace(old, f'{new}\n shared-secret "s3cret";' if ";" in new else new, 1))
     with pytest.raises(ServiceError) as at_add:
-        DrbdDriver(files.parent, "alpha").check_recovery(SID, {})
+        driver.check_recovery(SID, {})
     with pytest.raises(StartRefusedError) as at_start:
-        DrbdDriver(files.parent, "alpha").start(SID, {})
+        driver.start(SID, {})
     assert fix in str(at_add.value)
     assert "s3cret" not in str(at_add.value)
-    report = DrbdDriver(files.parent, "alpha").read_replica(SID, {})
+    report = driver.read_replica(SID, {})
     assert str(at_add.value) == str(at_start.value) == f"{SID}: {report and report.risk}"
 
 
@@ -109,9 +113,3 @@ def test_without_the_module_nothing_runs_or_starts(files: Path) -> None:
     driver.stop(SID, {}, None)
     with pytest.raises(StartRefusedError, match="modprobe drbd"):
         driver.start(SID, {})
-
-
-@pytest.mark.parametrize("name", ["all", "0", "minor-0"])
-def test_name_that_means_something_else_to_drbdadm_is_refused(name: str) -> None:
-    with pytest.raises(ServiceError, match="rename it"):
-        validate(f"drbd:{name}", {})

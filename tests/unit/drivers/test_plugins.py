@@ -15,7 +15,7 @@ from hacore.admin.api.machine_checks import check_service_types
 from hacore.admin.api.service_configs import validate
 from hacore.admin.machine.first_documents import create
 from hacore.core.documents.schema import ADMITTED, RESOURCES, STATUS
-from hacore.core.operations.driver import DriverUnavailableError, ServiceError
+from hacore.core.operations.driver import DriverUnavailableError
 from hacore.core.operations.service import Service, find_survivor, kill_service
 from hacore.core.protocol.requests import (
     CollectOutcomes,
@@ -39,6 +39,7 @@ from hacore.services.local_host import LocalHost
 from hacore.services.registry import BUILT_IN_TYPES, SERVICE_TYPES, describe_service, find_driver
 from hacore_lab.testing.driver_contract import DriverCall, DriverContract, ExampleService
 from tests.support.plugins import write_metadata
+from tests.support.service_handle import fails
 from tests.unit.cli.conftest import cluster
 from tests.unit.cli.fake_cluster import NODES, FakeCluster
 
@@ -229,7 +230,7 @@ def test_type_that_cannot_be_killed_is_stopped_and_needs_a_reset(install: Instal
     kill_service(host, "disk:a", config)
     assert service.observe()[0].state == "stopped"
     assert "cannot kill" in str(find_survivor(host, Job("1", "disk:a", "started", config)))
-    with pytest.raises(ServiceError, match="interrupted start"):
+    with fails("interrupted start"):
         kill_service(host, "disk:a", config, Start("disk:a", config))
 
 

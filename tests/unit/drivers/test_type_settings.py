@@ -9,6 +9,7 @@ from hacore.admin.api.service_configs import validate
 from hacore.core.operations.driver import Config, ServiceError
 from hacore.services.registry import list_exclusive_uses
 from hacore.services.settings import Seconds, TypeSettings
+from tests.support.service_handle import fails
 
 
 class ExampleSettings(TypeSettings, frozen=True):
@@ -60,7 +61,7 @@ def test_one_setting_can_be_read_despite_mistakes_in_others() -> None:
     ],
 )
 def test_each_type_refuses_wrong_values(sid: str, config: Config, key: str) -> None:
-    with pytest.raises(ServiceError, match=f"'{key}' .*must be"):
+    with fails(f"'{key}' .*must be"):
         validate(sid, config)
 
 

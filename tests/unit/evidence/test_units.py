@@ -58,6 +58,10 @@ def find(*units: Unit) -> Judgement:
     return judge("unit:it", [Units(units)])
 
 
+def find_state(*units: Unit) -> str:
+    return find(*units).state
+
+
 def with_processes(
     unit: Unit, *, leaders: tuple[int, ...] = (), forked: tuple[int, ...] = (), others: tuple[int, ...] = ()
 ) -> Unit:
@@ -69,6 +73,9 @@ def with_processes(
     top = tuple(TopProcess(*item) for item in sessions.items())
     unit = replace(unit, memory=update_memory(unit), command_pids=frozenset({1}))
     return replace(unit, pids=frozenset(sessions), top_processes=top)
+
+
+DAEMON = with_processes(SCRIPT, leaders=(7,))
 
 
 def after_failed_stop(unit: Unit, command: FailedCommand = FAILED_STOP) -> Unit:
@@ -126,7 +133,7 @@ def test_unit_that_only_wants_the_service_is_not_needed_and_gets_its_own_stop() 
     wrapper = replace(WRAPPER, links=replace(WRAPPER_LINKS, pulls_in=("db@1.service", "archiver.service")))
     archiver = Unit("archiver.service", "activating", "auto-restart")
     units = (wrapper, INSTANCE, archiver, Unit("dump.timer", "active"), Unit("dump.service", "failed"))
-    assert find(*units).state == "running"
+    assert find_state(*units) == "running"
     assert PendingStart() not in find(*units).observations
     assert list_unbound(units) == ["archiver.service"]
 
@@ -147,11 +154,11 @@ def test_unit_that_only_wants_the_service_is_not_needed_and_gets_its_own_stop() 
     ],
 )
 def test_wrapper_works_only_with_its_instance(instance: Unit, state: str) -> None:
-    assert find(WRAPPER, instance).state == state
+    assert find_state(WRAPPER, instance) == state
 
 
 def test_part_that_the_unit_does_not_start_may_fail() -> None:
-    assert find(WRAPPER, INSTANCE, Unit("db@2.service", "failed")).state == "running"
+    assert find_state(WRAPPER, INSTANCE, Unit("db@2.service", "failed")) == "running"
 
 
 @pytest.mark.parametrize(
@@ -167,8 +174,8 @@ def test_part_that_the_unit_does_not_start_may_fail() -> None:
 )
 def test_service_has_not_ended_before_all_its_parts(part: Unit) -> None:
     wrapper = replace(WRAPPER, state="inactive")
-    assert find(wrapper, INACTIVE).state == "stopped"
-    assert (find(wrapper, part).state, find(wrapper, part).is_present) == ("broken", True)
+    assert find_state(wrapper, INACTIVE) == "stopped"
+    assert (find_state(wrapper, part), find(wrapper, part).is_present) == ("broken", True)
 
 
 def test_main_processes_and_pending_starts_are_passed_on() -> None:
@@ -197,30 +204,30 @@ def test_pending_start_does_not_hide_a_failed_stop() -> None:
 
 
 def test_only_a_unit_that_never_had_a_process_is_not_monitored() -> None:
-    assert (find(SCRIPT).state, Unmonitored() in find(SCRIPT).observations) == ("running", True)
+    assert (find_state(SCRIPT), Unmonitored() in find(SCRIPT).observations) == ("running", True)
     assert Unmonitored() not in find(WRAPPER, INSTANCE).observations
-    assert find(with_processes(with_processes(SCRIPT, others=(7, 8)))).state == "broken"
+    assert find_state(with_processes(with_processes(SCRIPT, others=(7, 8)))) == "broken"
 
 
-@pytest.mark.parametrize("daemon", [with_processes(SCRIPT, leaders=(7,)), with_processes(SCRIPT, others=(7,))])
+@pytest.mark.parametrize("daemon", [DAEMON, with_processes(SCRIPT, others=(7,))])
 def test_children_do_not_replace_their_daemon(daemon: Unit) -> None:
     assert MainProcess(is_alive=True, pid=7) in find(daemon).observations
     orphans = with_processes(daemon, leaders=(8,))
     assert find(orphans).explain() == "unit:it: it.service has lost its main process"
-    assert find(with_processes(orphans, leaders=(8,))).state == "broken"
+    assert find_state(with_processes(orphans, leaders=(8,))) == "broken"
 
 
 def test_each_daemon_is_needed_but_no_background_job() -> None:
     unit = with_processes(SCRIPT, leaders=(7, 8), others=(9,))
-    assert find(with_processes(unit, leaders=(7, 8))).state == "running"
-    assert find(with_processes(unit, leaders=(7,), others=(9,))).state == "broken"
+    assert find_state(with_processes(unit, leaders=(7, 8))) == "running"
+    assert find_state(with_processes(unit, leaders=(7,), others=(9,))) == "broken"
 
 
 @pytest.mark.parametrize("survivor", [7, 8])
 def test_daemons_that_fork_twice_are_needed(survivor: int) -> None:
     unit = with_processes(SCRIPT, forked=(7, 8), others=(9,))
-    assert find(with_processes(unit, forked=(7, 8))).state == "running"
-    assert find(with_processes(unit, forked=(survivor,), others=(9,))).state == "broken"
+    assert find_state(with_processes(unit, forked=(7, 8))) == "running"
+    assert find_state(with_processes(unit, forked=(survivor,), others=(9,))) == "broken"
 
 
 def test_orphans_in_the_session_of_a_daemon_or_its_worker_are_not_needed() -> None:
@@ -237,23 +244,23 @@ def test_reload_keeps_the_number_of_daemons(after: tuple[int, ...], needed: tupl
 
 
 def test_reload_may_replace_the_daemon() -> None:
-    reloaded = replace(with_processes(with_processes(SCRIPT, leaders=(7,)), leaders=(7, 20)), reload_pid=19)
-    assert find(with_processes(reloaded, leaders=(20,))).state == "running"
-    assert find(with_processes(reloaded, leaders=(7,))).state == "broken"
+    reloaded = replace(with_processes(DAEMON, leaders=(7, 20)), reload_pid=19)
+    assert find_state(with_processes(reloaded, leaders=(20,))) == "running"
+    assert find_state(with_processes(reloaded, leaders=(7,))) == "broken"
 
 
 @pytest.mark.parametrize(("kind", "state"), [("forking", "broken"), ("oneshot", "running")])
 def test_script_that_had_a_daemon_must_have_one_after_its_next_start(kind: str, state: str) -> None:
     crashed = with_processes(with_processes(replace(SCRIPT, type=kind), leaders=(7,)))
-    assert find(replace(crashed, invocation="2")).state == state
+    assert find_state(replace(crashed, invocation="2")) == state
 
 
 def test_failed_stop_command_counts_unless_the_daemon_had_crashed_or_was_killed() -> None:
-    daemon, killed = with_processes(SCRIPT, leaders=(7,)), replace(FAILED_STOP, was_killed=True)
-    assert find(after_failed_stop(daemon)).state == "broken"
-    assert find(after_failed_stop(with_processes(daemon))).state == "stopped"
-    assert find(after_failed_stop(daemon, killed)).state == "stopped"
-    assert find(after_failed_stop(SCRIPT, killed)).state == "broken"
+    killed = replace(FAILED_STOP, was_killed=True)
+    assert find_state(after_failed_stop(DAEMON)) == "broken"
+    assert find_state(after_failed_stop(with_processes(DAEMON))) == "stopped"
+    assert find_state(after_failed_stop(DAEMON, killed)) == "stopped"
+    assert find_state(after_failed_stop(SCRIPT, killed)) == "broken"
 
 
 @pytest.mark.parametrize(
@@ -269,7 +276,7 @@ def test_stop_command_may_give_up_on_a_slow_daemon(kind: str, waited_s: float, s
     unit = with_processes(replace(SCRIPT, type=kind), leaders=(7,))
     unit = replace(unit, state="deactivating", sub_state="stop", state_age_s=waited_s, memory=record_stop_request(unit))
     unit = replace(unit, memory=record_stop_progress(unit))
-    assert find(after_failed_stop(unit, replace(FAILED_STOP, setting=setting))).state == state
+    assert find_state(after_failed_stop(unit, replace(FAILED_STOP, setting=setting))) == state
 
 
 def test_failed_stop_lasts_until_the_unit_is_reset() -> None:
@@ -277,28 +284,27 @@ def test_failed_stop_lasts_until_the_unit_is_reset() -> None:
     reloaded = replace(failed, memory=record_stop_failure(failed), failed_stop_commands=())
     assert "systemctl reset-failed it.service" in find(reloaded).explain()
     assert not find(reloaded).is_present
-    assert find(replace(reloaded, state="inactive")).state == "stopped"
+    assert find_state(replace(reloaded, state="inactive")) == "stopped"
 
 
 def test_daemon_that_was_told_to_stop_may_finish() -> None:
-    daemon = with_processes(SCRIPT, leaders=(7,))
-    exiting = replace(daemon, state="inactive", memory=record_stop_request(daemon))
+    exiting = replace(DAEMON, state="inactive", memory=record_stop_request(DAEMON))
     assert not is_abandoned(exiting)
     assert is_abandoned(replace(exiting, pids=frozenset({8})))
     assert is_abandoned(replace(exiting, has_stop_command=False))
 
 
 def test_background_job_does_not_replace_a_daemon_that_has_outlived_its_reload() -> None:
-    reloaded = replace(with_processes(with_processes(SCRIPT, leaders=(7,)), leaders=(7,), others=(9,)), reload_pid=19)
-    assert find(with_processes(reloaded, leaders=(7,))).state == "running"
-    assert find(with_processes(reloaded, others=(9,))).state == "broken"
+    reloaded = replace(with_processes(DAEMON, leaders=(7,), others=(9,)), reload_pid=19)
+    assert find_state(with_processes(reloaded, leaders=(7,))) == "running"
+    assert find_state(with_processes(reloaded, others=(9,))) == "broken"
 
 
 @pytest.mark.parametrize(("sub_state", "state"), [("exited", "running"), ("running", "broken")])
 def test_helper_whose_script_has_succeeded_has_not_lost_its_main_process(sub_state: str, state: str) -> None:
     named = replace(INSTANCE, links=UnitLinks(required_by=("helper.service",), pulls_in=("helper.service",)))
     helper = Unit("helper.service", "active", sub_state, remains_after_exit=True, memory=UnitMemory(main_pids=(9,)))
-    assert find(named, helper).state == state
+    assert find_state(named, helper) == state
 
 
 def test_stopped_unit_does_not_hide_other_observations() -> None:
@@ -314,11 +320,11 @@ def test_parts_are_listed_before_their_links_are_known() -> None:
     [("oneshot", "activating", "broken"), ("simple", "activating", "stopped"), ("simple", "reloading", "broken")],
 )
 def test_failed_stop_counts_if_the_unit_has_worked_or_needs_no_process(kind: str, before: str, state: str) -> None:
-    assert find(after_failed_stop(Unit("it.service", before, type=kind))).state == state
+    assert find_state(after_failed_stop(Unit("it.service", before, type=kind))) == state
 
 
 def test_only_a_stop_command_that_waits_for_its_daemon_is_slow() -> None:
-    unit = replace(with_processes(with_processes(SCRIPT, leaders=(7,)), leaders=(7,)), sub_state="stop", state_age_s=3)
+    unit = replace(with_processes(DAEMON, leaders=(7,)), sub_state="stop", state_age_s=3)
     units = (unit, replace(unit, sub_state="stop-post"), with_processes(unit))
     assert [record_stop_progress(it).was_slow for it in units] == [True, False, False]
 
@@ -355,7 +361,7 @@ def test_job_counts_only_for_the_end_of_a_timer(job: Unit, without_timer: str) -
     found = find(timer, job)
     assert found.state == "running"
     assert not any(isinstance(it, PendingStart | Unmonitored | MainProcess) for it in found.observations)
-    assert find(replace(timer, state="inactive"), job).state == without_timer
+    assert find_state(replace(timer, state="inactive"), job) == without_timer
 
 
 def test_socket_is_a_part_if_its_instances_pull_the_unit_in() -> None:

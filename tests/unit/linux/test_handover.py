@@ -4,13 +4,12 @@ import os
 import signal
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
 from hacore.linux.own_process import SurvivingRecord
+from tests.support.systemd_machine import ROOT
 
-ROOT = Path(__file__).parents[3]
 WRITER = """
 import os, signal, sys
 from hacore.linux.own_process import SurvivingRecord

@@ -22,6 +22,7 @@ RUNS, ABSENT, BROKEN = [Report("running")], [Report("stopped")], [Report("failed
 ERROR, SILENT = [Report("error", "no idea")], [Report("silent", "timed out")]
 PLAIN, GROUP = "ocf:db", "group:shop"
 CHECK = {"command": "true", "retries": 1, "start_period_s": 0}
+WHOLE_CHECK, DISK_CHECK, APP_CHECK = {"": CHECK}, {"disk": CHECK}, {"app": CHECK}
 MAX_JOB_S = 300
 
 
@@ -112,6 +113,10 @@ class ScriptedNode:
             outcome = undetermined_outcome(job)
         self.failure = operations.failure
         return operations.finish(outcome)
+
+    def work(self, state: str, **more: Any) -> tuple[str, str]:
+        """Run a job, and return the code of its outcome and its :attr:`changes`."""
+        return self.run(state, **more).code, self.changes
 
     def launch(self, **more: Any) -> ScriptedNode:
         """Start the service, and return this node."""

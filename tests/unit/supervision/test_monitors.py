@@ -6,14 +6,20 @@ from hacore.core.daemons.assignments import NodeDuties
 from hacore.core.documents.schema import LrmStatus, ServiceRecord, Settings, Status
 from hacore.core.evidence.observations import MainProcess, Observations, PendingStart, Report, Unmonitored
 from hacore.core.protocol.requests import Health
-from tests.unit.supervision.scripted_node import ABSENT, BROKEN, CHECK, ERROR, RUNS, SILENT, ScriptedNode
+from tests.unit.supervision.scripted_node import (
+    ABSENT,
+    APP_CHECK,
+    BROKEN,
+    CHECK,
+    DISK_CHECK,
+    ERROR,
+    RUNS,
+    SILENT,
+    WHOLE_CHECK,
+    ScriptedNode,
+)
 
 REPAIR_OF_DB = "stop app, stop db, start db, start app"
-
-
-@pytest.fixture
-def shop() -> ScriptedNode:
-    return ScriptedNode("disk", "db", "app").launch()
 
 
 @pytest.mark.parametrize("is_new_lrm", [False, True])
@@ -74,12 +80,11 @@ def test_failure_of_the_first_part_ends_the_group(
 def test_failed_repair_is_tried_once(shop: ScriptedNode) -> None:
     shop.shown["app"] = ABSENT
     shop.effects["start app"] = bool
-    assert (shop.run("watch").code, shop.changes) == ("down", "stop app, start app, stop app, stop db, stop disk")
+    assert shop.work("watch") == ("down", "stop app, start app, stop app, stop db, stop disk")
 
 
 @pytest.mark.parametrize("follows_upgrade", [False, True])
-def test_end_after_an_upgrade_is_no_problem(follows_upgrade: bool) -> None:
-    node = ScriptedNode().launch()
+def test_end_after_an_upgrade_is_no_problem(node: ScriptedNode, follows_upgrade: bool) -> None:
     node.shown["db"] = ABSENT
     assert node.run("watch", follows_upgrade=follows_upgrade).code == "down"
     assert node.problems == ([] if follows_upgrade else ["ocf:db: it is not running"])
@@ -100,10 +105,9 @@ def test_part_without_a_clear_answer_is_unknown_and_left_running(shop: ScriptedN
     assert (shop.run("watch").code, shop.states) == ("success", {})
 
 
-def test_new_request_leaves_an_unknown_service_running() -> None:
-    node = ScriptedNode().launch()
+def test_new_request_leaves_an_unknown_service_running(node: ScriptedNode) -> None:
     node.shown["db"] = ERROR
-    assert (node.run("started").code, node.changes) == ("unknown", "")
+    assert node.work("started") == ("unknown", "")
 
 
 def test_only_three_timeouts_in_a_row_are_a_failure() -> None:
@@ -112,22 +116,20 @@ def test_only_three_timeouts_in_a_row_are_a_failure() -> None:
     assert (node.run("watch").code, node.changes, node.problems[0]) == ("unknown", "", "ocf:db: first")
 
 
-def test_pending_start_does_not_hide_a_failure() -> None:
-    node = ScriptedNode().launch()
+def test_pending_start_does_not_hide_a_failure(node: ScriptedNode) -> None:
     node.shown["db"] = [*BROKEN, PendingStart()]
     assert node.run("watch").code == "down"
 
 
-def test_exception_in_a_monitor_is_no_answer() -> None:
-    node = ScriptedNode().launch()
+def test_exception_in_a_monitor_is_no_answer(node: ScriptedNode) -> None:
     node.make_fail("monitor db", ZeroDivisionError)
-    assert (node.run("watch").code, node.changes) == ("unknown", "")
+    assert node.work("watch") == ("unknown", "")
 
 
 def test_silence_is_no_failure_of_a_service_that_was_not_started() -> None:
     node = ScriptedNode()
     node.shown["db"] = SILENT
-    assert (node.run("stopped").code, node.changes) == ("unknown", "")
+    assert node.work("stopped") == ("unknown", "")
 
 
 @pytest.mark.parametrize(
@@ -174,8 +176,7 @@ def test_each_failure_is_published_before_a_slow_stop(shop: ScriptedNode) -> Non
         assert shop.notices[0] == {"app": "failed"}
 
 
-def test_failure_is_published_before_a_quick_cleanup() -> None:
-    node = ScriptedNode().launch()
+def test_failure_is_published_before_a_quick_cleanup(node: ScriptedNode) -> None:
     node.shown["db"] = ABSENT
     assert (node.run("watch").health, node.notices) == ({}, [{"": "failed"}])
     assert (node.launch().run("watch", restart=True).code, node.notices) == ("down", [{"": "stopping"}])
@@ -207,47 +208,47 @@ def test_later_parts_wait_for_the_first_success_of_a_check() -> None:
     checks = {"disk": CHECK, "": CHECK}
     node = ScriptedNode("disk", "db").launch(checks=checks)
     assert (node.changes, node.states) == ("start disk", {"disk": "starting", "db": "waiting"})
-    assert (node.run("watch", checks=checks).code, node.changes) == ("success", "")
+    assert node.work("watch", checks=checks) == ("success", "")
     node.end_check("disk", "passed")
     assert (node.run("watch", checks=checks).failed_member, node.changes) == ("", "start db")
     assert node.states == {"disk": "healthy", "": "starting"}
 
 
 def test_unhealthy_part_is_restarted_with_a_new_check(shop: ScriptedNode) -> None:
-    shop.run("watch", checks={"app": CHECK})
+    shop.run("watch", checks=APP_CHECK)
     shop.end_check("app", "failed")
-    assert (shop.run("watch", checks={"app": CHECK}).failed_member, shop.changes) == ("ocf:app", "stop app, start app")
+    assert (shop.run("watch", checks=APP_CHECK).failed_member, shop.changes) == ("ocf:app", "stop app, start app")
     assert (shop.problems, shop.states) == (["ocf:app: health check failed: no page"], {"app": "starting"})
 
 
 def test_unhealthy_group_is_stopped(shop: ScriptedNode) -> None:
-    shop.run("watch", checks={"": CHECK})
+    shop.run("watch", checks=WHOLE_CHECK)
     shop.end_check("", "failed")
-    assert shop.run("watch", checks={"": CHECK}).code == "down"
+    assert shop.run("watch", checks=WHOLE_CHECK).code == "down"
     assert (shop.problems, shop.get_check("")) == (["group:shop: health check failed: no page"], None)
 
 
 def test_repair_begins_the_check_of_the_whole_group_again(shop: ScriptedNode) -> None:
-    shop.run("watch", checks={"": CHECK})
+    shop.run("watch", checks=WHOLE_CHECK)
     shop.end_check("", "failed")
     shop.shown["db"] = ABSENT
-    assert (shop.run("watch", checks={"": CHECK}).code, shop.changes) == ("success", REPAIR_OF_DB)
+    assert shop.work("watch", checks=WHOLE_CHECK) == ("success", REPAIR_OF_DB)
 
 
 def test_unhealthy_service_stays_so_if_its_stop_fails() -> None:
-    node = ScriptedNode().launch(checks={"": CHECK})
+    node = ScriptedNode().launch(checks=WHOLE_CHECK)
     node.end_check("", "failed")
     node.make_fail("stop db")
     for _ in range(2):
-        assert node.run("watch", checks={"": CHECK}).code == "unknown"
+        assert node.run("watch", checks=WHOLE_CHECK).code == "unknown"
         assert (node.changes, node.states) == ("stop db", {"": "unhealthy"})
 
 
 @pytest.mark.parametrize("state", ["watch", "request_stop"])
 def test_checks_end_before_a_stop(shop: ScriptedNode, state: str) -> None:
-    shop.run("watch", checks={"disk": CHECK})
+    shop.run("watch", checks=DISK_CHECK)
     shop.effects["stop app"] = lambda: shop.shown.update(app=RUNS if shop.get_check("disk") else ABSENT)
-    assert shop.run(state, restart=True, checks={"disk": CHECK}).code in {"down", "success"}
+    assert shop.run(state, restart=True, checks=DISK_CHECK).code in {"down", "success"}
 
 
 @pytest.mark.parametrize(
@@ -263,7 +264,7 @@ def test_checks_end_before_a_stop(shop: ScriptedNode, state: str) -> None:
 def test_only_the_services_of_this_node_are_remembered(
     record: ServiceRecord | None, is_working: bool, is_known: bool, is_checked: bool
 ) -> None:
-    node = ScriptedNode().launch(checks={"": CHECK})
+    node = ScriptedNode().launch(checks=WHOLE_CHECK)
     duties = NodeDuties("n1", Status(services={node.sid: record}), {}, LrmStatus(), Settings()) if record else None
     node.supervision.retain(duties, [node.sid] if is_working else [])
     assert (node.sid in node.supervision.services, bool(node.get_check(""))) == (is_known, is_checked)

@@ -9,14 +9,21 @@ from hacore.core.operations.driver import MoveFailedError, NotInstalledError, Se
 from hacore.core.protocol.requests import Busy, Job, Migrate, Probe, Start
 from hacore.core.supervision.jobs import JobOperations
 from hacore.core.supervision.parts import START_WAIT_S
-from tests.unit.supervision.scripted_node import ABSENT, BROKEN, CHECK, ERROR, RUNS, SILENT, ScriptedNode
+from tests.support.service_handle import fails
+from tests.unit.supervision.scripted_node import (
+    ABSENT,
+    BROKEN,
+    CHECK,
+    DISK_CHECK,
+    ERROR,
+    RUNS,
+    SILENT,
+    WHOLE_CHECK,
+    ScriptedNode,
+)
 
+HOLDS = ("container:db",)
 STOP_OF_ALL = "stop app, stop db, stop disk"
-
-
-@pytest.fixture
-def shop() -> ScriptedNode:
-    return ScriptedNode("disk", "db", "app").launch()
 
 
 # ------------------------------------------------------------------------------------------------------------ starts
@@ -50,7 +57,7 @@ def test_later_check_continues_a_start_that_stays_pending() -> None:
     node.effects["start db"] = lambda: node.shown.update(db=[PendingStart()])
     assert (node.launch().changes, node.states) == ("start db", {"db": "waiting", "app": "waiting"})
     assert START_WAIT_S < node.now_s < START_WAIT_S + 2
-    assert (node.run("watch").code, node.changes) == ("success", "")
+    assert node.work("watch") == ("success", "")
     node.shown["db"] = RUNS
     assert (node.run("watch").failed_member, node.changes, node.states) == ("", "start app", {})
 
@@ -58,33 +65,31 @@ def test_later_check_continues_a_start_that_stays_pending() -> None:
 def test_check_that_passes_right_after_a_start_does_not_make_it_fail(monkeypatch: pytest.MonkeyPatch) -> None:
     node = ScriptedNode("disk", "db")
     monkeypatch.setattr(node, "find_lock", lambda *_: node.end_check("disk", "passed") if node.changes else None)
-    assert node.launch(checks={"disk": CHECK}).changes == "start disk"
+    assert node.launch(checks=DISK_CHECK).changes == "start disk"
 
 
 def test_start_is_no_success_if_a_part_that_it_has_not_started_is_unknown() -> None:
     node = ScriptedNode("disk", "db")
-    node.launch(checks={"disk": CHECK})
+    node.launch(checks=DISK_CHECK)
     node.shown |= {"disk": ERROR, "db": ERROR}
     host: Any = node
-    operations = JobOperations(
-        host, node.supervision, Job("2", node.sid, "started", node.config, checks={"disk": CHECK})
-    )
+    operations = JobOperations(host, node.supervision, Job("2", node.sid, "started", node.config, checks=DISK_CHECK))
     node.finish(operations.start(Start(node.sid, node.config)))
-    with pytest.raises(ServiceError, match="no idea"):
+    with fails("no idea"):
         node.finish(operations.probe(Probe(node.sid, node.config)))
 
 
 def test_pending_start_is_stopped() -> None:
     node = ScriptedNode()
     node.shown["db"] = [PendingStart()]
-    assert (node.run("request_stop").code, node.changes) == ("success", "stop db")
+    assert node.work("request_stop") == ("success", "stop db")
 
 
 @pytest.mark.parametrize("kind", [ServiceError, ZeroDivisionError])
 def test_failed_start_is_undone_whatever_the_monitor_shows(kind: type[Exception]) -> None:
     node = ScriptedNode("disk", "db", "app")
     node.make_fail("start db", kind)
-    assert (node.run("started").code, node.changes) == ("failed", "start disk, start db, stop db, stop disk")
+    assert node.work("started") == ("failed", "start disk, start db, stop db, stop disk")
     (problem,) = node.problems
     assert (problem == "start db fails") == (kind is ServiceError)
     assert "start db fails" in problem
@@ -105,7 +110,7 @@ def test_refused_part_gets_no_stop(members: tuple[str, ...], call: str, kind: ty
 def test_start_that_no_monitor_confirms_has_failed() -> None:
     node = ScriptedNode()
     node.effects["start db"] = lambda: node.shown.update(db=ERROR)
-    assert (node.run("started").code, node.changes) == ("failed", "start db, stop db")
+    assert node.work("started") == ("failed", "start db, stop db")
 
 
 @pytest.mark.parametrize(
@@ -114,8 +119,8 @@ def test_start_that_no_monitor_confirms_has_failed() -> None:
 def test_unknown_part_is_stopped_before_its_start_if_its_agent_answers(shown: Observations, changes: str) -> None:
     node = ScriptedNode()
     node.shown["db"] = shown
-    assert (node.run("stopped").code, node.changes) == ("unknown", "")
-    assert (node.run("started").code, node.changes) == ("success" if changes else "unknown", changes)
+    assert node.work("stopped") == ("unknown", "")
+    assert node.work("started") == ("success" if changes else "unknown", changes)
 
 
 # ------------------------------------------------------------------------------------------------------------- stops
@@ -130,7 +135,7 @@ def test_parts_stop_in_reverse_order_before_the_flush(shop: ScriptedNode) -> Non
 
 def test_failed_stop_leaves_the_earlier_parts_running(shop: ScriptedNode) -> None:
     shop.make_fail("stop db")
-    assert (shop.run("request_stop").code, shop.changes) == ("stuck", "stop app, stop db")
+    assert shop.work("request_stop") == ("stuck", "stop app, stop db")
     assert (str(shop.failure), shop.problems) == ("stop db fails", ["stop db fails"])
     assert (shop.states, shop.started.has(shop.sid)) == ({"db": "stuck", "app": "waiting"}, True)
     assert (shop.run("started").code, shop.changes, shop.states) == ("success", "start app", {})
@@ -146,8 +151,7 @@ def test_failed_stop_leaves_the_earlier_parts_running(shop: ScriptedNode) -> Non
         (SILENT, "success"),
     ],
 )
-def test_only_a_sign_of_the_part_outweighs_its_stop(shown: Observations, code: str) -> None:
-    node = ScriptedNode().launch()
+def test_only_a_sign_of_the_part_outweighs_its_stop(node: ScriptedNode, shown: Observations, code: str) -> None:
     node.effects["stop db"] = lambda: node.shown.update(db=shown)
     assert node.run("request_stop").code == code
 
@@ -166,21 +170,21 @@ def test_part_that_fails_during_a_stop_is_stopped_too(shop: ScriptedNode) -> Non
 @pytest.mark.parametrize("state", ["request_stop", "relocate"])
 def test_stop_does_not_wait_for_a_slow_monitor(shop: ScriptedNode, state: str) -> None:
     shop.durations_s["monitor db"] = 100
-    assert (shop.run(state).code, shop.changes) == ("success", STOP_OF_ALL)
+    assert shop.work(state) == ("success", STOP_OF_ALL)
     assert 2 < shop.now_s < 3
 
 
 def test_stop_waits_for_the_monitor_of_a_part_without_a_record() -> None:
-    node = ScriptedNode("disk", "db").launch(checks={"disk": CHECK})
+    node = ScriptedNode("disk", "db").launch(checks=DISK_CHECK)
     node.restart_lrm()
     node.shown["db"], node.durations_s["monitor db"] = RUNS, 30
-    assert (node.run("request_stop").code, node.changes) == ("success", "stop db, stop disk")
+    assert node.work("request_stop") == ("success", "stop db, stop disk")
 
 
 def test_unknown_part_is_stopped_on_request(shop: ScriptedNode) -> None:
     shop.shown["db"] = [Unknown("no engine")]
     assert shop.run("watch").code == "unknown"
-    assert (shop.run("request_stop").code, shop.changes) == ("success", STOP_OF_ALL)
+    assert shop.work("request_stop") == ("success", STOP_OF_ALL)
 
 
 def test_errors_of_later_parts_do_not_count_while_the_first_is_stopped() -> None:
@@ -196,21 +200,19 @@ def test_errors_of_a_part_without_a_record_count_unless_an_earlier_one_is_absent
 ) -> None:
     node = ScriptedNode("ip", "db", "app").launch(checks={"db": CHECK})
     node.shown |= {"db": shown, "app": [*BROKEN, Processes("")]}
-    assert (node.run("request_stop").code, node.changes) == ("success", changes)
+    assert node.work("request_stop") == ("success", changes)
 
 
 @pytest.mark.parametrize("held", [Leftover("it still runs"), Unknown("no engine")])
-def test_service_has_not_ended_before_what_it_has_declared(held: Leftover | Unknown) -> None:
-    node = ScriptedNode().launch()
+def test_service_has_not_ended_before_what_it_has_declared(node: ScriptedNode, held: Leftover | Unknown) -> None:
     node.side_effects.held["container:db"] = held
-    assert node.run("request_stop", holds=("container:db",)).code != "success"
+    assert node.run("request_stop", holds=HOLDS).code != "success"
     node.started.remove(node.sid)
     node.restart_lrm()
-    assert node.run("request_stop", holds=("container:db",)).code == "stuck"
+    assert node.run("request_stop", holds=HOLDS).code == "stuck"
 
 
-def test_service_has_not_ended_before_its_writes() -> None:
-    node = ScriptedNode().launch()
+def test_service_has_not_ended_before_its_writes(node: ScriptedNode) -> None:
     node.pending_writes = "it may have pending writes"
     assert (node.run("relocate").code, node.started.has(node.sid)) == ("stuck", True)
     node.pending_writes = ""
@@ -218,8 +220,7 @@ def test_service_has_not_ended_before_its_writes() -> None:
 
 
 @pytest.mark.parametrize("state", ["relocate", "migrate"])
-def test_flush_that_a_restart_has_left_out_precedes_a_move(state: str) -> None:
-    node = ScriptedNode().launch()
+def test_flush_that_a_restart_has_left_out_precedes_a_move(node: ScriptedNode, state: str) -> None:
     assert (node.run("watch", restart=True).code, node.calls[-1]) == ("down", "barrier")
     if state == "migrate":
         node.launch()
@@ -245,20 +246,18 @@ def test_service_that_has_not_migrated_keeps_its_record(cause: str) -> None:
     assert (node.started.has(node.sid), bool(operations.failure)) == (True, cause in {"error", "writes"})
 
 
-def test_migration_needs_no_flush_unless_a_restart_has_left_it_out() -> None:
-    node = ScriptedNode().launch()
+def test_migration_needs_no_flush_unless_a_restart_has_left_it_out(node: ScriptedNode) -> None:
     assert (node.run("migrate", target="n2").code, "flush" in node.calls) == ("success", False)
 
 
-def test_stop_waits_for_what_the_service_has_declared() -> None:
-    node = ScriptedNode().launch()
+def test_stop_waits_for_what_the_service_has_declared(node: ScriptedNode) -> None:
     node.pause(100)
     node.side_effects.find_held = lambda _: {"container:db": Leftover("it still runs")} if node.now_s < 108 else {}
-    assert (node.run("watch", holds=("container:db",)).code, node.changes) == ("success", "")
-    assert node.run("request_stop", holds=("container:db",)).code == "success"
+    assert node.work("watch", holds=HOLDS) == ("success", "")
+    assert node.run("request_stop", holds=HOLDS).code == "success"
     node.side_effects.find_held = lambda _: {"container:db": Leftover("it still runs")} if node.changes else {}
     node.launch()
-    assert (node.run("relocate", holds=("container:db",)).code, "flush" in node.calls) == ("stuck", False)
+    assert (node.run("relocate", holds=HOLDS).code, "flush" in node.calls) == ("stuck", False)
 
 
 def test_stop_of_a_repair_has_the_current_timeout_of_its_part(shop: ScriptedNode) -> None:
@@ -278,7 +277,7 @@ def test_part_without_a_record_is_stopped_if_it_stays_unknown_during_a_stop(shop
     shop.started.parts.discard("ocf:db")
     shop.shown["db"], shop.durations_s["monitor db"] = [Unknown("no engine")], 5
     shop.make_fail("stop db")
-    assert (shop.run("request_stop").code, shop.changes) == ("stuck", "stop app, stop db")
+    assert shop.work("request_stop") == ("stuck", "stop app, stop db")
 
 
 def test_failed_stop_is_repeated_while_the_part_is_broken(shop: ScriptedNode) -> None:
@@ -301,9 +300,9 @@ def test_failed_stop_is_repeated_while_the_part_is_broken(shop: ScriptedNode) ->
     ("shown", "is_paused", "code"), [(RUNS, False, "success"), (RUNS, True, "busy"), (ABSENT, False, "busy")]
 )
 def test_locked_service_is_left_alone(shown: Observations, is_paused: bool, code: str) -> None:
-    node = ScriptedNode().launch(checks={"": CHECK})
+    node = ScriptedNode().launch(checks=WHOLE_CHECK)
     node.lock, node.shown["db"] = Busy("backup", is_paused=is_paused), shown
-    outcome = node.run("watch", checks={"": CHECK})
+    outcome = node.run("watch", checks=WHOLE_CHECK)
     assert (outcome.code, outcome.busy) == (code, Busy("backup", is_paused=code == "busy"))
     assert (node.changes, node.problems, node.get_check("")) == ("", [], None)
 
@@ -315,11 +314,10 @@ def test_locked_group_with_one_running_part_neither_runs_nor_has_ended() -> None
     assert (outcome.is_absent, outcome.busy, outcome.side_effects) == (False, Busy("backup", is_paused=True), ())
 
 
-def test_lock_that_begins_during_the_probe_is_found() -> None:
-    node = ScriptedNode().launch()
+def test_lock_that_begins_during_the_probe_is_found(node: ScriptedNode) -> None:
     node.shown["db"] = ABSENT
     node.effects["monitor db"] = lambda: setattr(node, "lock", Busy("backup"))
-    assert (node.run("watch").code, node.changes) == ("busy", "")
+    assert node.work("watch") == ("busy", "")
 
 
 @pytest.mark.parametrize(
@@ -333,8 +331,7 @@ def test_locked_service_has_ended_only_without_a_record(
     assert node.run("new").is_absent == is_absent
 
 
-def test_changed_service_keeps_the_configuration_of_its_start() -> None:
-    node = ScriptedNode().launch()
+def test_changed_service_keeps_the_configuration_of_its_start(node: ScriptedNode) -> None:
     node.config = {"name": "new"}
     assert (node.run("watch").side_effects, node.calls) == ((), ["monitor db"])
     node.shown["db"] = ABSENT
@@ -343,27 +340,25 @@ def test_changed_service_keeps_the_configuration_of_its_start() -> None:
 
 
 @pytest.mark.parametrize("shown", [RUNS, BROKEN])
-def test_stop_includes_the_instance_of_the_changed_configuration(shown: Observations) -> None:
-    node = ScriptedNode().launch()
+def test_stop_includes_the_instance_of_the_changed_configuration(node: ScriptedNode, shown: Observations) -> None:
     node.config, node.shown["new"] = {"name": "new"}, shown
-    assert (node.run("request_stop").code, node.changes) == ("success", "stop db, stop new")
+    assert node.work("request_stop") == ("success", "stop db, stop new")
 
 
-def test_service_that_was_restarted_by_hand_with_its_change_is_adopted() -> None:
-    node = ScriptedNode().launch()
+def test_service_that_was_restarted_by_hand_with_its_change_is_adopted(node: ScriptedNode) -> None:
     node.config, node.shown = {"name": "new"}, {"new": RUNS}
     assert (node.run("watch").code, node.changes, node.started.read(node.sid)) == ("success", "", node.config)
 
 
 def test_new_member_that_runs_is_stopped_in_its_place(shop: ScriptedNode) -> None:
     shop.config, shop.shown["cache"] = {"members": ["disk", "cache", "db", "app", "idle"]}, RUNS
-    assert (shop.run("watch").code, shop.changes) == ("success", "")
-    assert (shop.run("request_stop").code, shop.changes) == ("success", "stop app, stop db, stop cache, stop disk")
+    assert shop.work("watch") == ("success", "")
+    assert shop.work("request_stop") == ("success", "stop app, stop db, stop cache, stop disk")
 
 
 def test_failure_restarts_all_of_a_changed_group(shop: ScriptedNode) -> None:
     shop.config["app"], shop.shown["app"] = {"name": "new"}, ABSENT
-    assert (shop.run("watch").code, shop.changes) == ("down", STOP_OF_ALL)
+    assert shop.work("watch") == ("down", STOP_OF_ALL)
 
 
 @pytest.mark.parametrize(
@@ -371,7 +366,7 @@ def test_failure_restarts_all_of_a_changed_group(shop: ScriptedNode) -> None:
     [(["db"], "success", "start new db"), (["disk"], "success", "start db"), (["disk", "db"], "down", "stop disk")],
 )
 def test_waiting_member_never_starts_with_former_settings(changed: list[str], code: str, changes: str) -> None:
-    node = ScriptedNode("disk", "db").launch(checks={"disk": CHECK})
+    node = ScriptedNode("disk", "db").launch(checks=DISK_CHECK)
     node.config |= {name: {"name": f"new {name}"} for name in changed}
     node.end_check("disk", "passed")
-    assert (node.run("watch", checks={"disk": CHECK}).code, node.changes) == (code, changes)
+    assert node.work("watch", checks=DISK_CHECK) == (code, changes)
