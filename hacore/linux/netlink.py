@@ -168,13 +168,8 @@ def find_orphaned_connections(former_ports: Collection[tuple[bytes, int]] = ()) 
     is no write.
     """
     # Such a write of a storage client in user space once overwrote the successor's data after an ordinary move.
-    sockets = _list_sockets({_LISTEN, *_CLOSING_STATES})
-    listening = {
-        *former_ports,
-        *((sock.connection.source, sock.connection.source_port) for sock in sockets if sock.state == _LISTEN),
-    }
-    # The FIN counts as an unsent byte.
-    closing = (sock for sock in sockets if sock.state in _CLOSING_STATES and sock.unsent_bytes > 1)
+    closing = [sock for sock in _list_sockets(_CLOSING_STATES) if sock.unsent_bytes > 1]  # the FIN counts as a byte
+    listening = list_server_ports().union(former_ports) if closing else ()
     writers = [sock for sock in closing if not _is_accepted(sock.connection, listening) and _is_remote(sock.connection)]
     open_sockets = list_sockets(procfs.pids()) if any(sock.inode for sock in writers) else set()
     return {sock.connection for sock in writers if sock.inode not in open_sockets}

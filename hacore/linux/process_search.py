@@ -138,16 +138,13 @@ def is_from_trusted_user(process: Process) -> bool:
     return program is not None and not program.mode & stat.S_ISUID
 
 
-def with_open_files(processes: Iterable[Process], device: int) -> set[int]:
-    """Return the pids of the processes that have a file, or their working directory, on the block device."""
+def with_open_files(device: int) -> set[int]:
+    """Return the pids of the other processes that have a file, or their working directory, on the block device."""
     found = set()
-    for process in processes:
-        if process.pid == 1:
-            continue  # init uses no disk of a service
-        for path in (f"/proc/{process.pid}/cwd", *procfs.list_entries(process.pid, "fd")):
-            file = read_cached_status(path)
+    for pid in {*procfs.pids()} - {1, os.getpid()}:  # init uses no disk of a service
+        for file in map(read_cached_status, (f"/proc/{pid}/cwd", *procfs.list_entries(pid, "fd"))):
             if file and device in {file.file_system, file.device}:
-                found.add(process.pid)
+                found.add(pid)
     return found
 
 

@@ -149,8 +149,7 @@ def _find_disk(device: str) -> Path:
 def _open_exclusively(sid: str, disk: Path) -> int:
     """Return 0 or the number of the error. EBUSY: the disk is mounted in any namespace, even if only an open file keeps
     it so, or is used by the kernel."""
-    command = (sys.executable, "-I", "-S", "-c", _OPEN_EXCLUSIVELY, str(disk))
-    return run(sid, command, CALL_TIMEOUT_S).code
+    return run(sid, (sys.executable, "-ISc", _OPEN_EXCLUSIVELY, str(disk)), CALL_TIMEOUT_S).code
 
 
 def _find_disk_user(disk: Path) -> str:
@@ -160,7 +159,7 @@ def _find_disk_user(disk: Path) -> str:
     for mount, place in _list_all_mounts():
         if names & {mount.device, mount.source}:
             return f"{disk} is mounted on {place}"
-    pids = sorted(process_search.with_open_files(process_search.processes_newest_first(), number))
+    pids = sorted(process_search.with_open_files(number))
     users = ", ".join(map(process_search.describe, pids)) or "the kernel (see lsblk)"
     return f"{disk} is not mounted, but in use by {users}"
 

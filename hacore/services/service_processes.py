@@ -36,6 +36,7 @@ from hacore.linux.control_group import create_cgroup, find_linked_cgroup
 from hacore.linux.file_access import make_private_directory, replace_private
 from hacore.linux.procfs import Process
 from hacore.services.execution import pause
+from hacore.core.evidence.observations import abbreviate
 
 T = TypeVar("T")
 
@@ -91,11 +92,9 @@ class ServiceProcesses:
 
     def read_mark(self) -> dict[str, str]:
         """Return the environment variable that marks the service's processes; empty if there can be none."""
-        try:
-            word = procfs.read_bytes(self._mark_file).decode()
-        except (FileNotFoundError, NotADirectoryError):
-            return {}
-        return {MARK_VARIABLE: f"{self.home}/{self.sid}/{word}"}
+        with suppress(FileNotFoundError, NotADirectoryError):
+            return {MARK_VARIABLE: f"{self.home}/{self.sid}/{procfs.read_bytes(self._mark_file).decode()}"}
+        return {}
 
     def create_mark(self) -> dict[str, str]:
         """Return the environment variable for processes that are about to be started."""
@@ -290,13 +289,9 @@ class ServiceProcesses:
 
 
 def describe(processes: Collection[Process]) -> str:
-    """Return pids and commands, such as ``812 (postgres), 813 (postgres)``; at most five."""
-    if not processes:
-        return "unknown, not visible to this user"
-    names = [process_search.describe(process.pid) for process in sorted(processes)[:5]]
-    if len(processes) > len(names):
-        names.append("...")
-    return ", ".join(names)
+    """Return pids and commands, such as ``812 (postgres), 813 (postgres)``."""
+    names = [process_search.describe(process.pid) for process in sorted(processes)]
+    return abbreviate(names) or "unknown, not visible to this user"
 
 
 def _wait_for_exit(processes: list[Process], until_s: float) -> None:

@@ -14,6 +14,12 @@ from typing import Literal, TypeAlias
 from msgspec import Struct
 
 
+def abbreviate(names: Sequence[object], limit: int = 5) -> str:
+    """Return the first names for the text of an observation, and the number of the others."""
+    first = ", ".join(map(str, names[:limit]))
+    return f"{first} and {len(names) - limit} more" if len(names) > limit else first
+
+
 class Report(Struct, frozen=True):
     """The answer of the program that manages the service, such as a resource agent, systemd or libvirt.
 

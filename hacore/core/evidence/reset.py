@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from hacore.core.evidence.observations import Unknown
 from hacore.core.protocol.requests import Job
+from hacore.core.evidence.observations import abbreviate
 
 
 def find_reset_reasons(
@@ -48,12 +49,9 @@ def _explain(job: Job, survivor: str | Unknown, storage: Sequence[str] | Unknown
     # findings/nfs-write-arrives-after-its-process-was-killed.sh.
     if isinstance(storage, Unknown):
         return f"may have pending writes to {storage.text}"
-    return f"may have pending writes to {_abbreviate(storage)}" if storage else ""
+    return f"may have pending writes to {abbreviate(storage, 1)}" if storage else ""
 
 
-def _abbreviate(names: Sequence[str]) -> str:
-    """Return the first name, and the number of the others."""
-    return f"{names[0]} and {len(names) - 1} more" if len(names) > 1 else names[0]
 
 
 # ------------------------------------------------------------------------------------------------ power fencing
@@ -95,8 +93,9 @@ POWER_TIMEOUTS_S = {
     "fence_openstack": 60,
 }
 """The agents that have a default of their own for ``power_timeout``, as of 4.16.0."""
-AGENT_DELAYS_S = {"delay": 0, "login_timeout": 5, "power_wait": 0, "power_timeout": 20}
-"""The parameters for which an agent waits during ``off``, with their defaults in fence-agents' lib/fencing.py.py."""
+DEFAULT_POWER_TIMEOUT_S = 20
+AGENT_DELAYS_S = {"delay": 0, "login_timeout": 5, "power_wait": 0}
+"""The other parameters for which an agent waits during ``off``, with their defaults in fence-agents' lib/fencing.py.py."""
 QUERIES_S = 35.0
 """The time for starting an agent, and for the queries before and after it switches. Some BMCs need 14 s for each."""
 
@@ -165,9 +164,7 @@ def find_power_off_limit_s(levels: Levels) -> float:
 
 
 def _sum_delays_s(device: DeviceSettings) -> float:
-    delays_s = dict(AGENT_DELAYS_S)
-    if device["agent"] in POWER_TIMEOUTS_S:
-        delays_s["power_timeout"] = POWER_TIMEOUTS_S[device["agent"]]
+    delays_s = {**AGENT_DELAYS_S, "power_timeout": POWER_TIMEOUTS_S.get(device["agent"], DEFAULT_POWER_TIMEOUT_S)}
     for name, value in device.get("parameters", {}).items():
         if name in delays_s and str(value).isdecimal():
             delays_s[name] = int(value) or delays_s[name]  # to an agent, a timeout of 0 is endless

@@ -39,6 +39,7 @@ from hacore.core.evidence.observations import (
     Units,
     Unmonitored,
 )
+from hacore.core.evidence.observations import abbreviate
 
 STOPPED_STATES = frozenset({"inactive", "failed"})
 MACHINE_TARGET = re.compile(
@@ -391,10 +392,7 @@ def _explain_failure(unit: Unit) -> str:
 
 def _describe(unit: Unit) -> str:
     if unit.pids:
-        return f"{unit.name} has processes: {_join_pids(unit.pids)}"
+        return f"{unit.name} has processes: {abbreviate(sorted(unit.pids))}"
     return f"{unit.name} has a job" if unit.state in STOPPED_STATES else f"{unit.name} is still {unit.state}"
 
 
-def _join_pids(pids: Collection[int], limit: int = 5) -> str:
-    first = ", ".join(map(str, sorted(pids)[:limit]))
-    return f"{first} and {len(pids) - limit} more" if len(pids) > limit else first

@@ -98,11 +98,11 @@ def _list_paths(engine: Engine, source: str) -> list[str]:
 
 def require_mounts(engine: Engine, layouts: Sequence[Layout]) -> None:
     """Raise :class:`ServiceError` if a volume's file system is not mounted: the containers would find no data."""
-    sources = sorted({volume.source for layout in layouts for volume in layout.volumes})
-    for path in dict.fromkeys(path for source in sources for path in _list_paths(engine, source)):
-        with as_service_error(engine.sid):
-            if point := find_unmounted(path):
-                raise ServiceError(f"{engine.sid}: the file system of {path} is not mounted; run `mount {point}`")
+    with as_service_error(engine.sid):
+        for source in sorted({volume.source for layout in layouts for volume in layout.volumes}):
+            for path in _list_paths(engine, source):
+                if point := find_unmounted(path):
+                    raise ServiceError(f"{engine.sid}: the file system of {path} is not mounted; run `mount {point}`")
 
 
 def require_images(engine: Engine, layouts: Sequence[Layout]) -> None:

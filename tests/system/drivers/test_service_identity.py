@@ -141,9 +141,8 @@ def test_file_systems_of_other_processes_are_not_accessed(
         service.start()
         assert service.probe()
         service.stop(1)
-        everything = [*process_search.processes_newest_first()]
-        assert holder.pid in process_search.with_open_files(everything, device)
-        assert holder.pid not in process_search.with_open_files(everything, device + 1)
+        assert holder.pid in process_search.with_open_files(device)
+        assert holder.pid not in process_search.with_open_files(device + 1)
 
     device = point.stat().st_dev
     with running("/bin/sh", "-c", f"exec 3< {point}/file; cd {point}; echo; exec /bin/sleep 1000") as holder:
