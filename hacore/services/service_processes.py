@@ -28,7 +28,7 @@ from urllib.parse import quote
 
 import msgspec
 
-from hacore.core.evidence.observations import Processes
+from hacore.core.evidence.observations import Processes, abbreviate
 from hacore.core.operations.driver import Details
 from hacore.linux import process_search, procfs
 from hacore.linux.clock import boot_id, now_s
@@ -36,7 +36,6 @@ from hacore.linux.control_group import create_cgroup, find_linked_cgroup
 from hacore.linux.file_access import make_private_directory, replace_private
 from hacore.linux.procfs import Process
 from hacore.services.execution import pause
-from hacore.core.evidence.observations import abbreviate
 
 T = TypeVar("T")
 

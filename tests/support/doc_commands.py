@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 
@@ -13,6 +13,16 @@ def read_sections(page: Path) -> Iterator[tuple[str, list[str]]]:
         heading, _, text = section.partition("\n")
         blocks = re.findall(r"(?:^    .*\n|^\n(?=    ))+", text, re.MULTILINE)
         yield heading, [re.sub(r"^    ", "", block, flags=re.MULTILINE).strip() for block in blocks]
+
+
+def read_steps(guide: str, names: Mapping[str, str]) -> Iterator[tuple[str, str]]:
+    """Yield the place, such as "on each machine", and the script of each numbered section, with ``names`` replaced."""
+    for heading, blocks in read_sections(Path(__file__).parents[2] / "docs/howto" / guide):
+        if heading[0].isdigit():
+            script = "\n".join(blocks)
+            for name, own in names.items():
+                script = script.replace(name, own)
+            yield heading.rpartition(", ")[2], script
 
 
 def accept_import_differences(script: str) -> str:

@@ -14,9 +14,8 @@ from typing import Any, TypeAlias
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hacore.core.evidence.observations import Unknown
+from hacore.core.evidence.observations import Unknown, abbreviate
 from hacore.core.protocol.requests import Job
-from hacore.core.evidence.observations import abbreviate
 
 
 def find_reset_reasons(
@@ -50,8 +49,6 @@ def _explain(job: Job, survivor: str | Unknown, storage: Sequence[str] | Unknown
     if isinstance(storage, Unknown):
         return f"may have pending writes to {storage.text}"
     return f"may have pending writes to {abbreviate(storage, 1)}" if storage else ""
-
-
 
 
 # ------------------------------------------------------------------------------------------------ power fencing
@@ -95,7 +92,7 @@ POWER_TIMEOUTS_S = {
 """The agents that have a default of their own for ``power_timeout``, as of 4.16.0."""
 DEFAULT_POWER_TIMEOUT_S = 20
 AGENT_DELAYS_S = {"delay": 0, "login_timeout": 5, "power_wait": 0}
-"""The other parameters for which an agent waits during ``off``, with their defaults in fence-agents' lib/fencing.py.py."""
+"""The other parameters for which an agent waits during ``off``, with the defaults in fence-agents' fencing.py."""
 QUERIES_S = 35.0
 """The time for starting an agent, and for the queries before and after it switches. Some BMCs need 14 s for each."""
 

@@ -23,7 +23,7 @@ A timer works while it is active, whether its job is idle, runs or has failed: a
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -38,8 +38,8 @@ from hacore.core.evidence.observations import (
     UnitMemory,
     Units,
     Unmonitored,
+    abbreviate,
 )
-from hacore.core.evidence.observations import abbreviate
 
 STOPPED_STATES = frozenset({"inactive", "failed"})
 MACHINE_TARGET = re.compile(
@@ -394,5 +394,3 @@ def _describe(unit: Unit) -> str:
     if unit.pids:
         return f"{unit.name} has processes: {abbreviate(sorted(unit.pids))}"
     return f"{unit.name} has a job" if unit.state in STOPPED_STATES else f"{unit.name} is still {unit.state}"
-
-

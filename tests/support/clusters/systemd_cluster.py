@@ -50,6 +50,10 @@ class SystemdCluster(Generic[M]):
         """Return the first true value of the condition. It is checked rarely, because it usually runs commands."""
         return wait_for(what, condition, MAX_WAIT_S, interval_s=0.5, describe=self.describe)
 
+    def wait_for_success(self, machine: M, test: str) -> None:
+        """Wait until the shell command succeeds on the machine."""
+        self.wait_for(f"`{test}` on {machine.name}", lambda: machine.has(test))
+
     def describe(self) -> str:
         """Return the status and the latest logs, for the message of a failed test."""
         script = "hacore status || true; journalctl -u 'hacore*' -n 30; journalctl -u etcd -n 3 | cut -c -400"

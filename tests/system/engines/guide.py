@@ -11,9 +11,8 @@ from itertools import count
 from typing import TypeAlias
 
 from hacore.linux.clock import now_s
-from tests.support.doc_commands import read_sections
+from tests.support.doc_commands import read_steps
 from tests.support.processes import run_in_background
-from tests.support.systemd_machine import ROOT
 from tests.system.engines.lab import EngineCluster, EngineMachine
 
 ROUNDS = int(os.environ.get("HACORE_TEST_ROUNDS", "5"))
@@ -32,15 +31,11 @@ def follow(cluster: EngineCluster, page: str, names: Mapping[str, str] | None = 
     alpha and beta are the machines a and b, and 10.0.0.0/24 is their network.
     """
     places = {"on each machine": cluster.both, "on alpha only": [cluster.a], "on beta only": [cluster.b]}
-    output = ""
-    for heading, blocks in read_sections(ROOT / "docs/howto" / page):
-        if heading[0].isdigit():
-            script = "\n".join(blocks)
-            for name, own in {**(names or {}), "10.0.0.": f"{cluster.net.subnet}.", "alpha": "a", "beta": "b"}.items():
-                script = script.replace(name, own)
-            for machine in places[heading.rpartition(", ")[2]]:
-                output = machine.run_ok(_PREAMBLE + script)
-    return output
+    names = {**(names or {}), "10.0.0.": f"{cluster.net.subnet}.", "alpha": "a", "beta": "b"}
+    outputs = [
+        machine.run_ok(_PREAMBLE + script) for place, script in read_steps(page, names) for machine in places[place]
+    ]
+    return outputs[-1]
 
 
 @contextmanager

@@ -123,3 +123,13 @@ class EngineCluster(TwoNodeCluster[EngineMachine]):
 
     def __init__(self, path: Path, cleanup: ExitStack) -> None:
         super().__init__(path, cleanup, EngineMachine)
+
+    def write_project(self, name: str, restart: str = "no") -> None:
+        for machine in self.both:
+            machine.write_project(name, restart)
+
+    def wait_for_state(self, sid: str, state: str) -> None:
+        self.wait_for(f"{sid} to be {state}", lambda: state in self.read_state(sid))
+
+    def wait_until_on_b(self, name: str) -> None:
+        self.wait_for(f"{name} on b", lambda: self.b.is_running(name))

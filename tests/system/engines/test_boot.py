@@ -38,12 +38,12 @@ def test_guest_that_gets_autostart_later_is_stopped_after_the_boot(cluster: Engi
     for machine in cluster.both:
         machine.define_guest("app")
     cluster.add("ocf:app", GUEST)
-    cluster.wait_for("the start", lambda: "running" in cluster.read_state("ocf:app"))
+    cluster.wait_for_state("ocf:app", "running")
     cluster.a.run_ok("virsh autostart app")
     cluster.a.power_off()
-    cluster.wait_for("the recovery", lambda: cluster.b.is_running("app"))
+    cluster.wait_until_on_b("app")
     cluster.a.boot()
-    cluster.wait_for("the autostart", lambda: cluster.a.has("journalctl -b | grep 'New machine qemu-.*-app'"))
+    cluster.wait_for_success(cluster.a, "journalctl -b | grep 'New machine qemu-.*-app'")
     cluster.wait_for("the end of the second copy", lambda: not cluster.a.is_running("app"))
     assert cluster.b.is_running("app")
 
@@ -55,7 +55,7 @@ def test_guest_that_libvirt_starts_on_another_node_gets_no_time_to_write(cluster
     cluster.a.run_ok("virsh undefine --keep-nvram app")
     cluster.add("libvirt:app", "--set file=/srv/app.xml --stop-timeout 3600")
     cluster.b.run_ok("virsh start app")
-    cluster.wait_for("the report", lambda: cluster.a.has("hacore status | grep 'second copy .* was stopped on b'"))
+    cluster.wait_for_success(cluster.a, "hacore status | grep 'second copy .* was stopped on b'")
     assert [machine.is_running("app") for machine in cluster.both] == [True, False]
 
 
@@ -65,13 +65,13 @@ def test_container_and_guest_of_inactive_units_are_stopped_after_the_boot(cluste
         machine.define_guest("vm")
         machine.write_unit("vm", "Type=oneshot\nRemainAfterExit=yes\nExecStart=virsh start vm")
     cluster.add("group:both", "--members unit:app,unit:vm --holds container:app --holds guest:vm")
-    cluster.wait_for("the start", lambda: "running" in cluster.read_state("group:both"))
+    cluster.wait_for_state("group:both", "running")
     cluster.a.run_ok("docker update --restart=always app-web-1; virsh autostart vm")
     cluster.a.power_off()
-    cluster.wait_for("the recovery", lambda: cluster.b.is_running("vm"))
+    cluster.wait_until_on_b("vm")
     cluster.a.boot()
     cluster.a.run_ok("systemctl start docker")
-    cluster.wait_for("the report", lambda: cluster.a.has("journalctl -b | grep second_copy"))
+    cluster.wait_for_success(cluster.a, "journalctl -b | grep second_copy")
     cluster.wait_for("the end of both", lambda: not any(map(cluster.a.is_running, ("app", "vm"))))
     assert cluster.a.has("journalctl -b | grep 'New machine qemu-.*-vm' && journalctl -b | grep 'Started docker-'")
     assert all(map(cluster.b.is_running, ("app", "vm")))

@@ -32,9 +32,9 @@ def ask(address: str, order: str | None, timeout_s: float) -> set[int]:
 def stop_engine(cluster: EngineCluster, machine: EngineMachine) -> Iterator[EngineMachine]:
     server = machine.run_ok(FIND_SERVER)
     with stop_docker(cluster, machine):
-        cluster.wait_for("the warning", lambda: machine.has("hacore status | grep 'docker does not answer'"))
+        cluster.wait_for_success(machine, "hacore status | grep 'docker does not answer'")
         yield machine
-    cluster.wait_for("the health", lambda: machine.has("hacore status --json | grep 'health.: .healthy'"))
+    cluster.wait_for_success(machine, "hacore status --json | grep 'health.: .healthy'")
     assert machine.run_ok(FIND_SERVER) == server, "a healthy container was restarted"
 
 

@@ -30,7 +30,7 @@ def test_group_follows_the_health_of_its_container(cluster: EngineCluster, engin
         """,
     )
     a.run_ok("hacore apply /root/all.toml --no-wait")
-    cluster.wait_for("the first check", lambda: a.has("hacore status group:all | grep '^container:app .* starting'"))
+    cluster.wait_for_success(a, "hacore status group:all | grep '^container:app .* starting'")
     assert not a.has_process("^sleep 7777")
     ready.touch()
     cluster.wait_for("the next member", lambda: cluster.find_node("group:all") and a.has_process("^sleep 7777"))
@@ -40,16 +40,14 @@ def test_group_follows_the_health_of_its_container(cluster: EngineCluster, engin
     cluster.b.run_ok(f"{engine} rmi {IMAGE}")
     finding = f"hacore doctor --json | grep 'the start on b may fail: container:app.*{engine} pull {IMAGE}'"
     assert cluster.b.has(finding)
-    cluster.wait_for("the report of the other node", lambda: a.has(finding))
+    cluster.wait_for_success(a, finding)
     assert "the start on a may fail" not in a.run("hacore doctor").stdout
     assert f"{engine} pull {IMAGE}" in a.run("hacore node drain a --dry-run | grep 'cannot leave'").stdout
 
     ready.unlink()
-    cluster.wait_for("the restart", lambda: a.has("hacore status group:all | grep '^container:app .* 1  *starting'"))
+    cluster.wait_for_success(a, "hacore status group:all | grep '^container:app .* 1  *starting'")
     ready.touch()
-    cluster.wait_for(
-        "the next member", lambda: a.has("hacore status --json | tr -d ' \\n' | grep 'proc:next[^}]*running'")
-    )
+    cluster.wait_for_success(a, "hacore status --json | tr -d ' \\n' | grep 'proc:next[^}]*running'")
 
     a.run(": > /srv/shared/order; systemctl poweroff")
     cluster.wait_for("the shutdown", lambda: not a.is_on())
@@ -57,11 +55,10 @@ def test_group_follows_the_health_of_its_container(cluster: EngineCluster, engin
 
 
 def test_copy_that_was_started_by_hand_on_another_node_is_stopped(cluster: EngineCluster) -> None:
-    for machine in cluster.both:
-        machine.write_project("app", restart="always")
+    cluster.write_project("app", restart="always")
     cluster.add("container:shop", "--set compose=/srv/app/docker-compose.yml")
     cluster.b.run_ok("cd /srv/app; docker compose up -d")
-    cluster.wait_for("the report", lambda: cluster.a.has("hacore status | grep 'second copy .* was stopped on b'"))
+    cluster.wait_for_success(cluster.a, "hacore status | grep 'second copy .* was stopped on b'")
     assert [machine.is_running("app") for machine in cluster.both] == [True, False]
 
 
@@ -75,7 +72,7 @@ def test_restart_waits_for_a_one_off_container(cluster: EngineCluster) -> None:
     a.run_ok(
         "cd /srv/app; docker compose run -d --rm --name backup web work backup; hacore restart container:shop --no-wait"
     )
-    cluster.wait_for("the wait", lambda: a.has("hacore status | grep 'until its container backup has ended'"))
+    cluster.wait_for_success(a, "hacore status | grep 'until its container backup has ended'")
     assert a.run_ok(find) == before
     a.run_ok("docker stop backup")
     cluster.wait_for("the restart", lambda: a.run(find).stdout not in {"", before})

@@ -29,8 +29,7 @@ def test_guest_that_ignores_its_shutdown_ends_before_the_recovery(cluster: Engin
 
 
 def test_container_whose_stop_command_fails_ends_before_the_recovery(cluster: EngineCluster) -> None:
-    for machine in cluster.both:
-        machine.write_project("app")
+    cluster.write_project("app")
     check_failover(cluster, lambda machine: machine.is_running("app"), "rm /srv/app/docker-compose.yml")
 
 

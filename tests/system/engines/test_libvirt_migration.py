@@ -35,18 +35,18 @@ class Move:
     def begin(self) -> None:
         """Return during the copy, which takes 24 s at this speed."""
         self.source.run_ok(f"virsh migrate-setspeed web 1; hacore move {SID} {self.target.name} --no-wait")
-        self.wait_for("the copy", "virsh domjobinfo web | grep -E 'Data processed: .* MiB'")
+        self.wait_for("virsh domjobinfo web | grep -E 'Data processed: .* MiB'")
 
     def hold_last_step(self) -> None:
         """Begin, and let the copy finish while the target's libvirtd hangs."""
         self.begin()
         self.target.run_ok("pkill -STOP -x libvirtd")
         self.source.run_ok(FULL_SPEED)
-        self.wait_for("the end of the copy", "grep \"^<domstatus state='paused'\" /run/libvirt/qemu/web.xml")
+        self.wait_for("grep \"^<domstatus state='paused'\" /run/libvirt/qemu/web.xml")
 
-    def wait_for(self, what: str, test: str) -> None:
+    def wait_for(self, test: str) -> None:
         """Wait until the command succeeds on the source."""
-        self.cluster.wait_for(what, lambda: self.source.has(test))
+        self.cluster.wait_for_success(self.source, test)
 
     def check_end(self, machine: EngineMachine, *, was_rebooted: bool = False) -> None:
         self.client.wait_for_answer(machine)
@@ -94,7 +94,7 @@ def test_migration_that_is_interrupted_after_the_copy_is_completed(move: Move, i
 def test_target_whose_last_answer_is_lost_never_runs(move: Move) -> None:
     """Without --suspend, libvirt runs both."""
     move.hold_last_step()
-    move.wait_for("the last request", "grep perform3_done /run/libvirt/qemu/web.xml")
+    move.wait_for("grep perform3_done /run/libvirt/qemu/web.xml")
     source = move.cluster.both.index(move.source)
     move.cluster.net.drop(source, [1 - source])
     move.target.run_ok("pkill -CONT -x libvirtd")
@@ -124,7 +124,7 @@ def test_outdated_memory_on_the_target_is_not_resumed_when_the_source_fails(move
 def test_failed_target_leaves_the_guest_on_the_source(move: Move) -> None:
     move.begin()
     with cut_power(move.cluster, move.target):
-        move.wait_for("the failure", f"hacore status --verbose | grep '^{SID}  *started'")
+        move.wait_for(f"hacore status --verbose | grep '^{SID}  *started'")
     move.check_end(move.source)
 
 
@@ -144,7 +144,7 @@ def test_cancelled_migration_leaves_the_guest_on_the_source(move: Move) -> None:
 
 def test_migration_that_is_cancelled_too_late_is_completed(move: Move) -> None:
     move.hold_last_step()
-    move.wait_for("the last request", "grep perform3_done /run/libvirt/qemu/web.xml")
+    move.wait_for("grep perform3_done /run/libvirt/qemu/web.xml")
     move.source.run_ok(f"hacore move {SID} --cancel --no-wait")
     move.cluster.wait_for("the end of virsh", lambda: not move.source.has_process("^virsh .* migrate "))
     move.target.run_ok("pkill -CONT -x libvirtd")
@@ -163,10 +163,10 @@ def test_stalled_migration_is_aborted(move: Move, side: str) -> None:
     """A stopped QEMU answers libvirt as little as one that waits for its disk."""
     move.source.run_ok(f"hacore set {SID} --set stall_timeout=12")
     move.begin()
-    move.wait_for("progress", "virsh domjobinfo web | grep -E 'Data processed: +([6-9]|1[0-9]).* MiB'")
+    move.wait_for("virsh domjobinfo web | grep -E 'Data processed: +([6-9]|1[0-9]).* MiB'")
     getattr(move, side).run_ok(f"pkill -STOP -f '{QEMU}'; hacore set {SID} --set stall_timeout= --no-wait")
     move.cluster.wait_for("the end of virsh", lambda: not move.source.has_process("^virsh .* migrate "))
-    move.wait_for("the cause", "hacore status --json | grep 'interrupted it.*no progress for 12 s'")
+    move.wait_for("hacore status --json | grep 'interrupted it.*no progress for 12 s'")
     move.source.run_ok(f"pkill -CONT -f '{QEMU}'")
     move.check_end(move.source)
 
@@ -182,7 +182,7 @@ def test_target_that_could_start_the_guest_by_itself_is_refused(move: Move) -> N
 
 def test_guest_that_was_migrated_by_hand_is_not_started_a_second_time(move: Move) -> None:
     move.source.run_ok(f"{FULL_SPEED}; virsh migrate --live web qemu+ssh://{move.target.name}/system")
-    move.wait_for("the advice", "hacore status | grep 'migrated without hacore'")
+    move.wait_for("hacore status | grep 'migrated without hacore'")
     move.cluster.wait_for("the end of the copy", lambda: not move.target.has_process(QEMU))
     assert not move.source.has_process(QEMU)
     move.source.run_ok("rm /var/lib/hacore/services/*.guest")

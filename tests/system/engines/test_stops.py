@@ -29,8 +29,7 @@ def check_move(cluster: EngineCluster, sid: str) -> None:
 
 @pytest.mark.parametrize("agent", AGENT_OPTIONS)
 def test_container_of_a_stopped_engine_does_not_run_twice(cluster: EngineCluster, agent: str) -> None:
-    for machine in cluster.both:
-        machine.write_project("app")
+    cluster.write_project("app")
     start(cluster, "ocf:app", f"--set agent=heartbeat:{agent} {AGENT_OPTIONS[agent]}")
     cluster.a.run_ok("systemctl stop docker.socket docker")
     warning = "hacore status | grep 'cannot be monitored'"
@@ -49,8 +48,7 @@ def test_guest_that_ignores_its_shutdown_is_not_reported_as_stopped(cluster: Eng
 
 
 def test_container_whose_stop_command_fails_does_not_run_twice(cluster: EngineCluster) -> None:
-    for machine in cluster.both:
-        machine.write_project("app")
+    cluster.write_project("app")
     start(cluster, "unit:app", "--stop-timeout 3 --holds container:app")
     cluster.a.run_ok("rm /srv/app/docker-compose.yml")
     check_move(cluster, "unit:app")
@@ -67,11 +65,11 @@ def test_container_of_a_script_keeps_its_service_running_on_the_node(cluster: En
         machine.write("/srv/app/run", "cd /srv/app; docker compose $1")
         machine.write_unit("app", ONESHOT, "ExecStart=sh /srv/app/run 'up -d'", "ExecStop=sh /srv/app/run down")
     start(cluster, "unit:app")
-    cluster.wait_for("the warning", lambda: cluster.b.has("hacore status | grep 'hacore node dismiss container:app'"))
+    cluster.wait_for_success(cluster.b, "hacore status | grep 'hacore node dismiss container:app'")
     assert "may belong to it" in cluster.b.run("hacore move unit:app b").stderr
     assert cluster.a.is_running("app")
     cluster.b.run_ok("hacore set unit:app --holds container:app; hacore move unit:app b")
-    cluster.wait_for("the move", lambda: cluster.b.is_running("app"))
+    cluster.wait_until_on_b("app")
     assert not cluster.a.is_running("app")
 
 
@@ -82,14 +80,14 @@ def test_container_of_the_podman_agent_stays_in_its_scope(cluster: EngineCluster
     assert not cluster.a.run(failures).stdout
     assert "/libpod-" in cluster.a.run_ok("podman exec app true; cat /proc/$(pgrep -x work)/cgroup")
     cluster.a.run_ok("hacore move ocf:app b")
-    cluster.wait_for("the move", lambda: cluster.b.is_running("app"))
+    cluster.wait_until_on_b("app")
     assert not cluster.a.is_running("app")
 
 
 def test_killed_podman_container_starts_again_on_its_node(cluster: EngineCluster) -> None:
     start(cluster, "proc:app", f"{SLOW_STOP} --command 'exec podman run --rm --name app {IMAGE} work app slow'")
     cluster.a.run("hacore stop proc:app")
-    cluster.wait_for("the stop", lambda: "stopped" in cluster.read_state("proc:app"))
+    cluster.wait_for_state("proc:app", "stopped")
     assert not cluster.a.is_running("app")
     cluster.a.run("hacore start proc:app")
     cluster.wait_for("the second start", lambda: any(machine.is_running("app") for machine in cluster.both))

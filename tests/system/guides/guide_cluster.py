@@ -19,8 +19,8 @@ from hacore.core.documents.schema import lrm_of, resources_of, status_of
 from hacore.core.protocol.requests import Snapshot
 from hacore.linux import procfs
 from tests.support.clusters.namespace_cluster import NamespaceCluster
-from tests.support.clusters.process_cluster import MAX_WAIT_S, ROOT
-from tests.support.doc_commands import read_sections
+from tests.support.clusters.process_cluster import MAX_WAIT_S
+from tests.support.doc_commands import read_steps
 from tests.support.needs import SEARCH_PATH
 from tests.support.waiting import wait_for
 
@@ -79,12 +79,7 @@ class GuideCluster(NamespaceCluster):
     def follow(self, page: str) -> str:
         """Type the numbered sections of a guide, and return the output of the last one."""
         output = ""
-        for heading, blocks in read_sections(ROOT / "docs/howto" / page):
-            if not heading[0].isdigit():
-                continue
-            script, place = "\n".join(blocks), heading.rpartition(", ")[2]
-            for name, own in self._names.items():
-                script = script.replace(name, own)
+        for place, script in read_steps(page, self._names):
             if place == "on a client":
                 output = self.run_on_client(script)
             else:
@@ -184,7 +179,7 @@ class GuideCluster(NamespaceCluster):
         namespaces = set()
         for pid in procfs.pids():
             with suppress(OSError):
-                if procfs.read_file(f"/proc/{pid}/comm") == f"{name}\n".encode():
+                if procfs.read_text(f"/proc/{pid}/comm") == f"{name}\n":
                     namespaces.add(Path(f"/proc/{pid}/ns/net").stat().st_ino)
         nodes = zip(self.nodes, self.net.names, strict=True)
         return {node for node, namespace in nodes if Path("/run/netns", namespace).stat().st_ino in namespaces}

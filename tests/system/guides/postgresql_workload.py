@@ -10,11 +10,11 @@ import select
 import subprocess
 import threading
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from itertools import count, pairwise
 
 from hacore.linux.clock import now_s
+from tests.support.processes import run_in_background
 from tests.system.guides.guide_cluster import GuideCluster
 
 GROUP = "group:shop"
@@ -67,15 +67,9 @@ class Workload(Client):
     @contextmanager
     def run(self) -> Iterator[None]:
         """Write and observe in the background; errors of either are raised at the end."""
-        with ThreadPoolExecutor() as pool:
-            tasks = pool.submit(self.write), pool.submit(self._observe)
-            try:
-                self.wait_for_rows()
-                yield
-            finally:
-                self.stopped.set()
-                for task in tasks:
-                    task.result()
+        with run_in_background(self.stopped, self.write, self._observe):
+            self.wait_for_rows()
+            yield
 
     def _observe(self) -> None:
         cluster = self.cluster

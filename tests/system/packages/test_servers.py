@@ -129,7 +129,7 @@ def test_units_around_a_service(cluster: Cluster) -> None:
     assert "systemctl list-unit-files" in b.run("hacore add unit:nosuch").stderr
 
     a.run_ok("pg_ctlcluster 15 main start")
-    cluster.wait_for("the report of the second copy", lambda: b.has("hacore status | grep 'second copy'"))
+    cluster.wait_for_success(b, "hacore status | grep 'second copy'")
     cluster.wait_for("the end of the second copy", lambda: "postgres" not in a.list_programs())
 
     add_as_advised(cluster, "unit:nfs-server", "--state stopped")  # the kernel's server cannot run in a namespace
@@ -137,9 +137,9 @@ def test_units_around_a_service(cluster: Cluster) -> None:
     for machine in cluster.both:
         machine.write_unit("rules", "Type=oneshot", "RemainAfterExit=yes", "ExecStart=true")
     assert "not monitored" in b.run_ok("hacore add unit:rules --node b 2>&1")
-    cluster.wait_for("the status", lambda: b.has("hacore status | grep 'unit:rules .*running.*not monitored'"))
+    cluster.wait_for_success(b, "hacore status | grep 'unit:rules .*running.*not monitored'")
     b.run_ok("hacore set unit:rules --health-command true")
-    cluster.wait_for("the health check", lambda: b.has("hacore status unit:rules | grep 'Health: *healthy'"))
+    cluster.wait_for_success(b, "hacore status unit:rules | grep 'Health: *healthy'")
 
 
 @pytest.mark.parametrize("is_enabled_first", [False, True], ids=["enabled-after-add", "enabled-before-add"])

@@ -41,15 +41,15 @@ def hold_upgrade(cluster: Cluster, machine: ServerMachine, sid: str, command: st
     """Run the block between unpacking and configuring. MariaDB must be down, and be shown so."""
     machine.run_ok("rm -f /run/paused /run/upgraded; touch /run/pause")
     machine.run_ok(f"systemd-run --setenv DEBIAN_FRONTEND=noninteractive sh -c '{command} && touch /run/upgraded'")
-    cluster.wait_for("the postinst", lambda: machine.has("test -e /run/paused"))
-    cluster.wait_for("the warning", lambda: cluster.b.has("hacore status | grep 'until its package upgrade has ended'"))
+    cluster.wait_for_success(machine, "test -e /run/paused")
+    cluster.wait_for_success(cluster.b, "hacore status | grep 'until its package upgrade has ended'")
     assert not read_services(cluster)[sid]["running"]
     yield
     machine.run_ok("sleep 8")  # for a wrong start
     assert not any("mariadbd" in each.list_programs() for each in cluster.both)
     assert machine.watchdog.state() == "active"
     machine.run_ok("rm /run/pause")
-    cluster.wait_for("the end of the upgrade", lambda: machine.has("test -e /run/upgraded"))
+    cluster.wait_for_success(machine, "test -e /run/upgraded")
 
 
 @pytest.mark.parametrize(("sid", "options"), [("unit:mariadb", ""), ("group:db", GROUP)], ids=["unit", "group"])
@@ -86,7 +86,7 @@ def test_all_nodes_warn_of_a_fallback_to_softdog(cluster: Cluster) -> None:
     load = f"mkdir {sysfs}; echo 0 > {sysfs}/nowayout; echo Software Watchdog > {sysfs}/identity"
     a.write("/usr/local/sbin/modprobe", f"#!/bin/sh\n{load}")  # the kernel is shared
     a.run_ok("chmod +x /usr/local/sbin/modprobe; mount -t tmpfs tmpfs /sys/class/watchdog; systemctl restart hacore")
-    cluster.wait_for("the warning", lambda: b.has("hacore status | grep 'a lacks its hardware watchdog'"))
+    cluster.wait_for_success(b, "hacore status | grep 'a lacks its hardware watchdog'")
     b.run_ok("hacore doctor | grep 'a lacks its hardware watchdog'")
     a.run_ok("umount /sys/class/watchdog; systemctl reload hacore")
     cluster.wait_for("the end of the warning", lambda: "softdog" not in b.run_ok("hacore status"))

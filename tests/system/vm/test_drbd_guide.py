@@ -3,10 +3,10 @@
 import os
 import time
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from tests.support.processes import run_in_background
 from tests.system.guides.postgresql_workload import GROUP, Client
 from tests.system.vm.drbd_lab import LAB_MARKS, Lab, Server, wait_for
 
@@ -59,20 +59,16 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
 
 def open_shop(lab: Lab) -> Iterator[Shop]:
     """Type the guide, and yield while its client writes."""
-    with lab, ThreadPoolExecutor() as pool:
+    with lab:
         shop = Shop(lab)
         lab.start()
         for step in range(1, 7):
             lab.type_step(step)
-        writer = pool.submit(shop.write)
-        try:
+        with run_in_background(shop.stopped, shop.write):
             shop.settle()
             lab.type_step(7)
             assert "(1 row)" in lab.type_step(8)
             yield shop
-        finally:
-            shop.stopped.set()
-            writer.result()
 
 
 def boot(server: Server) -> None:

@@ -34,6 +34,7 @@ NO_ADDRESS, NO_MOUNT, UNKNOWN = HeldResource("", is_exact=True), HeldResource(""
 REMAINS = (ALIVE, CHILD, PendingStart(), HeldResource("mounted"), Leftover("a container"), PendingWrites("a disk"))
 EXAMPLES = (*REPORTS, *REMAINS, DEAD, EMPTY, NO_ADDRESS, NO_MOUNT, UNKNOWN, Unmonitored())
 CONTEXTS = [Context(*values) for values in product((False, True), repeat=2)]
+STARTED = Context()
 STANDBY = Context(was_started=False, lacks_prerequisites=True)
 
 
@@ -71,16 +72,16 @@ def test_examples_cover_the_basic_kinds_of_observations() -> None:
 @pytest.mark.parametrize(
     ("observations", "context", "state"),
     [
-        ([], Context(), "unknown"),
-        ([ALIVE], Context(), "running"),
-        ([DEAD, CHILD], Context(), "broken"),
-        ([DEAD, EMPTY], Context(), "stopped"),
-        ([STOPPED, EMPTY, UNKNOWN], Context(), "unknown"),
-        ([RUNNING, NO_ADDRESS, EMPTY], Context(), "stopped"),
-        ([RUNNING, NO_MOUNT], Context(), "running"),
-        ([SILENT, EMPTY], Context(), "unknown"),
+        ([], STARTED, "unknown"),
+        ([ALIVE], STARTED, "running"),
+        ([DEAD, CHILD], STARTED, "broken"),
+        ([DEAD, EMPTY], STARTED, "stopped"),
+        ([STOPPED, EMPTY, UNKNOWN], STARTED, "unknown"),
+        ([RUNNING, NO_ADDRESS, EMPTY], STARTED, "stopped"),
+        ([RUNNING, NO_MOUNT], STARTED, "running"),
+        ([SILENT, EMPTY], STARTED, "unknown"),
         ([SILENT, EMPTY], STANDBY, "unknown"),
-        ([MISSING, EMPTY], Context(), "unknown"),
+        ([MISSING, EMPTY], STARTED, "unknown"),
         ([MISSING, EMPTY], Context(was_started=False), "stopped"),
         ([ERROR, EMPTY], STANDBY, "stopped"),
         ([FAILED, EMPTY], STANDBY, "stopped"),
