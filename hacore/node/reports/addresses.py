@@ -22,7 +22,8 @@ def _list_own_addresses() -> list[str]:
     A later one may be a virtual address that an operator or Pacemaker has configured, and that hacore should adopt.
     """
     addresses, first = netlink.list_all_addresses(), dict[tuple[int, bool], str]()
-    for it in sorted(addresses, key=lambda it: it.created if ":" in it.ip else 0):
+    addresses.sort(key=lambda it: it.created if ":" in it.ip else 0)  # IPv4 addresses are in order already
+    for it in addresses:
         if not ip_address(it.ip).is_link_local:
             first.setdefault((it.interface, ":" in it.ip), it.ip)
     return [*(it.ip for it in addresses if it.can_expire), *first.values()]
