@@ -59,7 +59,7 @@ class Operator:
         self.queue_command(text)
 
     def queue_command(self, text: str) -> None:
-        queue = parse(self.sim.store[COMMANDS], Commands, COMMANDS, Commands())
+        queue = parse(self.sim.store[COMMANDS], Commands, COMMANDS)
         self.sim.write(COMMANDS, dump(commands.append(queue, text)))
 
     def confirm_off(self, node: str) -> None:
@@ -70,11 +70,11 @@ class Operator:
 
     @property
     def resources(self) -> dict[str, Resource]:
-        return parse(self.sim.store[RESOURCES], dict[str, Resource], RESOURCES, {})
+        return parse(self.sim.store[RESOURCES], dict[str, Resource], RESOURCES)
 
     @property
     def members(self) -> list[str]:
-        return parse(self.sim.store[MEMBERS], list[str], MEMBERS, [])
+        return parse(self.sim.store[MEMBERS], list[str], MEMBERS)
 
     def configure(self, sid: str, resource: Resource | None) -> None:
         """Add or change the configuration of a service; None removes it."""

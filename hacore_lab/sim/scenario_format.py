@@ -98,7 +98,7 @@ def initial_documents(scenario: Scenario) -> dict[str, JSON]:
         RESOURCES: {sid: dump(_to_resource(service)) for sid, service in scenario.services.items()},
         MEMBERS: sorted(scenario.nodes),
         SETTINGS: dump(_to_settings(scenario.settings)),
-        RULES: dump(parse_rules([*scenario.rules], RULES)),
+        RULES: dump(parse_rules(scenario.rules)),
     }
     return {**documents, STATUS: dump(_to_status(scenario.manager_status))} if scenario.manager_status else documents
 

@@ -141,7 +141,7 @@ BUGS = {
     ),
     "freeze acknowledges nothing": PlantedBug(
         services.ACTIONS[service_table.ACKNOWLEDGE],
-        "case.condition.lrm.generation",
+        "case.lrm.generation",
         "0",
         "service.NEW_RELEASE_REQUESTED is True",
         scenarios.update_lrm,

@@ -497,8 +497,8 @@ class LockstepSimulator:
         if not self.hardware.can_reach_documents(lrm.node):
             return
         store = self.hardware.store
-        settings = parse(store[SETTINGS], Settings, SETTINGS, Settings())
-        own = parse(store[lrm_key(lrm.node)], LrmStatus, lrm_key(lrm.node), LrmStatus())
+        settings = parse(store[SETTINGS], Settings, SETTINGS)
+        own = parse(store[lrm_key(lrm.node)], LrmStatus, lrm_key(lrm.node))
         duties = NodeDuties(lrm.node, Status(), {}, own, settings)
         if own.mode == "maintenance" or (signal != "restart" and settings.shutdown_policy == "migrate"):
             mode = "maintenance"

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
+from functools import cached_property
 from typing import Any, ClassVar, cast
 
 import msgspec
@@ -127,7 +128,7 @@ class PveRoundState(RoundState):
             decision, writes={**decision.writes, KEPT_COMMANDS: kept}, node_to_fence="", node_to_power_off=""
         )
 
-    @property
+    @cached_property
     def budget(self) -> Budget:
         """Proxmox VE HA overcommits memory without a limit, and has no priorities."""
         return NO_BUDGET
@@ -243,7 +244,9 @@ _SERVICE_ACTIONS: dict[Action, Callable[[ServiceStep], None]] = services.ACTIONS
 }
 _NODE_FACTS = nodes.FACTS | {substitution.NODES_ALREADY_STEPPED: lambda case: case.round_state.observations.repeated}
 _DISARM_FACTS = disarm_steps.FACTS | {
-    substitution.ALL_IN_MODE_DISARM: lambda state: all(state.lrm(node).mode == "disarm" for node in state.online()),
+    substitution.ALL_IN_MODE_DISARM: lambda state: all(
+        state.lrm(node).mode == "disarm" for node in state.status.online_nodes()
+    ),
     substitution.NODES_ALREADY_STEPPED: lambda state: state.observations.repeated,
     SERVICES_MAY_HAVE_MOVED: lambda state: state.status.is_handed_over(),
 }

@@ -48,7 +48,6 @@ from hacore.core.documents.schema import (
     settings_of,
     status_of,
 )
-from hacore.core.manager.node_checks import check_reports_of
 from hacore.core.manager.start_order import find_ordered_starts, start_orders_of
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import Lock, agent_lock_key, heartbeat_key
@@ -540,7 +539,7 @@ class Lrm(Daemon):
         yield from checks.collect_results(self.now_s, self.read_revision)
         yield from checks.begin_runs(self.node, self.snapshot, gate.list_unchecked(), self.now_s)
         reports = checks.make_reports(gate.list_held())
-        return CHECKS_REPORT.make_writes(self.node, reports, check_reports_of(self.snapshot, self.node))
+        return CHECKS_REPORT.make_writes(self.node, reports, CHECKS_REPORT.read_since_boot(self.snapshot, self.node))
 
     def _check_copies(self) -> RequestGenerator[dict[str, JSON]]:
         published = COPIES_REPORT.read(self.snapshot, self.node)

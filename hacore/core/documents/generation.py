@@ -7,10 +7,9 @@ and their power may return. So both commands raise the generation; nothing else 
 
 from __future__ import annotations
 
-import msgspec
 from msgspec import Struct
 
-from hacore.core.documents.schema import LISTENERS
+from hacore.core.documents.schema import LISTENERS, read_if_valid
 from hacore.core.protocol.locks import heartbeat_key, is_switched_off
 from hacore.core.protocol.requests import JSON, Snapshot
 
@@ -30,10 +29,7 @@ class Generation(Struct, frozen=True, omit_defaults=True):
 
 def generation_of(snapshot: Snapshot) -> Generation:
     """Return the store's generation; 0 if its document is absent or invalid."""
-    try:
-        return msgspec.convert(snapshot[GENERATION_KEY].value, Generation)
-    except msgspec.ValidationError:
-        return Generation()
+    return read_if_valid(snapshot, GENERATION_KEY, Generation) or Generation()
 
 
 def choose_generation(previous: int, time_of_day_s: float) -> int:

@@ -14,8 +14,7 @@ after the data, so it survives when the service is removed or regrouped.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from contextlib import suppress
-from typing import Annotated, Any, Generic, Literal, TypeAlias, TypeVar, get_origin
+from typing import Annotated, Any, Generic, Literal, TypeAlias, TypeVar, cast, get_origin
 
 import msgspec
 from msgspec import Struct
@@ -35,12 +34,14 @@ from hacore.core.documents.schema import (
     StaticStats,
     Status,
     Usage,
+    convert,
     dump,
     dynamic_stats_of,
+    is_from_this_boot,
     lrm_of,
     members_of,
-    parse,
     parse_memory,
+    read_if_valid,
     reason_entry,
     settings_of,
     static_stats_of,
@@ -55,7 +56,7 @@ class NodeReport(Struct, Generic[T], frozen=True):
     """A kind of document of which each node writes its own: the prefix of its key, and the type of its content."""
 
     prefix: str
-    content: Any
+    content: type[T]
 
     @property
     def has_entries(self) -> bool:
@@ -68,9 +69,13 @@ class NodeReport(Struct, Generic[T], frozen=True):
 
     def read(self, snapshot: Snapshot, node: str) -> T:
         """Return the node's report; without a document, an empty mapping or else None. Raises DocumentError."""
-        absent: Any = {} if self.has_entries else None
-        report: T = parse(snapshot[self.key(node)], self.content, self.key(node), absent)
-        return report
+        if (value := snapshot[self.key(node)].value) is None:
+            return cast(T, {} if self.has_entries else None)
+        return convert(value, self.content, self.key(node))
+
+    def read_since_boot(self, snapshot: Snapshot, node: str) -> T:
+        """The same, but a mapping from before the node's last boot counts as empty."""
+        return self.read(snapshot, node) if is_from_this_boot(snapshot, self.key(node), node) else self.content()
 
     def make_writes(self, node: str, report: T, published: T) -> dict[str, JSON]:
         """Return the write that publishes the node's report; none if it is published already."""
@@ -147,44 +152,42 @@ class Lack(Struct, frozen=True):
         return self.reason
 
 
-PRESENCE_REPORT: NodeReport[dict[str, str]] = NodeReport("presence/", dict[str, str])
+PRESENCE_REPORT = NodeReport("presence/", dict[str, str])
 """Whether new services of other nodes run on this one, by request id: ``running``, ``absent`` or ``unknown``.
 
 Only ``absent`` permits the start. The reason for ``unknown`` is in the entry that :func:`reason_entry` names.
 """
-COPIES_REPORT: NodeReport[dict[str, CopyReport]] = NodeReport("copies/", dict[str, CopyReport])
+COPIES_REPORT = NodeReport("copies/", dict[str, CopyReport])
 """The second copies of other nodes' services, by service. A search that fails shows no copy."""
-CHECKS_REPORT: NodeReport[Mapping[str, CheckReport]] = NodeReport("checks/", dict[str, CheckReport])
+CHECKS_REPORT = NodeReport[Mapping[str, CheckReport]]("checks/", dict[str, CheckReport])
 """The results of the node checks, by name."""
-DEFECTS_REPORT: NodeReport[dict[str, str]] = NodeReport("defects/", dict[str, str])
+DEFECTS_REPORT = NodeReport("defects/", dict[str, str])
 """Why the node cannot run services, by the part that fails. It outlasts a boot: only evidence of a repair ends it."""
 HANG = "hang"
 """The entry of that report for an overdue hang that concerns all services of the node."""
-HANGS_REPORT: NodeReport[dict[str, bool]] = NodeReport("hangs/", dict[str, bool])
+HANGS_REPORT = NodeReport("hangs/", dict[str, bool])
 """What hangs on the node now, a service's job or STATE_DISK, and whether that has lasted for ``hang_limit_s``."""
-DISK_REPORT: NodeReport[str | None] = NodeReport("disk/", str)
+DISK_REPORT = NodeReport[str | None]("disk/", str)
 """Why the disk with the node's state may refuse writes; "" if it has room."""
-MOUNTS_REPORT: NodeReport[list[str] | None] = NodeReport("mounts/", list[str])
+MOUNTS_REPORT = NodeReport[list[str] | None]("mounts/", list[str])
 """The mount points whose servers do not answer. That is only a warning: no node is fenced for it."""
-DEVICES_REPORT: NodeReport[dict[str, list[str]]] = NodeReport("devices/", dict[str, list[str]])
+DEVICES_REPORT = NodeReport("devices/", dict[str, list[str]])
 """By other node with a fence device that fails this node's queries: the errors of each level; "" if it has none."""
-SOFTDOG_REPORT: NodeReport[bool | None] = NodeReport("softdog/", bool)
+SOFTDOG_REPORT = NodeReport[bool | None]("softdog/", bool)
 """Whether the node has fallen back to softdog, because its hardware watchdog is missing."""
-AUTHORITY_REPORT: NodeReport[bool | None] = NodeReport("authority/", bool)
+AUTHORITY_REPORT = NodeReport[bool | None]("authority/", bool)
 """Whether the node has a copy of the certificate authority."""
 AddressRole: TypeAlias = Literal["own", "gateway"]
-ADDRESSES_REPORT: NodeReport[dict[str, AddressRole]] = NodeReport("addresses/", dict[str, AddressRole])
+ADDRESSES_REPORT = NodeReport("addresses/", dict[str, AddressRole])
 """The IP addresses that the node needs for itself, so that no service may take them."""
-PREREQUISITES_REPORT: NodeReport[dict[str, Lack | str]] = NodeReport("prerequisites/", dict[str, Lack | str])
+PREREQUISITES_REPORT = NodeReport("prerequisites/", dict[str, Lack | str])
 """By service: what the node lacks for a start, or why the check has had no result."""
-LOAD_REPORT: NodeReport[LoadReport | None] = NodeReport("stats/nodes/", LoadReport)
+LOAD_REPORT = NodeReport[LoadReport | None]("stats/nodes/", LoadReport)
 """The sizes and the usage of the node and its services. Figures that an operator wrote take precedence."""
-REPLICAS_REPORT: NodeReport[dict[str, ReplicaReport | str]] = NodeReport(
-    "replica/node/", dict[str, ReplicaReport | str]
-)
+REPLICAS_REPORT = NodeReport("replica/node/", dict[str, ReplicaReport | str])
 """For operators, by name: the node's view of a replica, or why it cannot inspect the device."""
 LostMachine: TypeAlias = Literal["powered", "serving"]
-LOST_MACHINES_REPORT: NodeReport[dict[str, LostMachine]] = NodeReport("lost/", dict[str, LostMachine])
+LOST_MACHINES_REPORT = NodeReport("lost/", dict[str, LostMachine])
 """Written by the CRM: the machines that `recover` or `restore` has left behind, and that have returned unjoined."""
 
 NODE_REPORTS: tuple[NodeReport[Any], ...] = (
@@ -293,10 +296,9 @@ def record_key(name: str) -> str:
 
 def read_current(snapshot: Snapshot, name: str) -> list[str] | None:
     """Return the nodes with a current replica: none if the record is damaged; None, meaning all, without a record."""
-    document = snapshot[record_key(name)]
-    with suppress(msgspec.ValidationError):
-        return sorted(msgspec.convert(document.value, ReplicaRecord).current) if document.revision else None
-    return []
+    if record := read_if_valid(snapshot, record_key(name), ReplicaRecord):
+        return sorted(record.current)
+    return [] if snapshot[record_key(name)].revision else None
 
 
 def describe_outdated_replica(name: str, current: list[str] | None, node: str) -> str:
@@ -317,14 +319,13 @@ def explain_foreign_use(snapshot: Snapshot, name: str, node: str) -> str:
 
     An invalid status must not suspend a healthy service. Nor must a new service, which may run on any node.
     """
-    with suppress(msgspec.ValidationError):
-        status = msgspec.convert(snapshot[STATUS].value, Status)
-        if status.disarm:
-            return ""
-        for sid, record in status.services.items():
-            is_foreign = record.state not in {*NOT_RUNNING_STATES, "new"} and record.node != node
-            if name in status.replicas.get(sid, ()) and (is_foreign or record.state in {"fence", "recovery"}):
-                return f"{sid} uses {name}, and is in state {record.state} on {record.node}; see `hacore status`"
+    status = read_if_valid(snapshot, STATUS, Status)
+    if not status or status.disarm:
+        return ""
+    for sid, record in status.services.items():
+        is_foreign = record.state not in {*NOT_RUNNING_STATES, "new"} and record.node != node
+        if name in status.replicas.get(sid, ()) and (is_foreign or record.state in {"fence", "recovery"}):
+            return f"{sid} uses {name}, and is in state {record.state} on {record.node}; see `hacore status`"
     return ""
 
 
@@ -348,16 +349,15 @@ def find_problem(
     if record.state != "started" and not (record.state == "relocate" and record.node in record.failed_nodes):
         return None
     problems = {node: lrm.problems[sid] for node, lrm in lrms.items() if sid in lrm.problems}
-    if record.node in problems and lrms[record.node].results.get(record.request_id) == "unknown":
-        return ServiceProblem(record.node, problems[record.node].reason, None, problems[record.node].is_cleanup)
-    has_failed = record.failed_nodes or record.failed_cycles or record.node in problems
-    if record.running or not (problems and has_failed):
+    own = problems.get(record.node)
+    if own and lrms[record.node].results.get(record.request_id) == "unknown":
+        return ServiceProblem(record.node, own.reason, None, own.is_cleanup)
+    if record.running or not (own or (problems and record.has_failed_starts)):
         return None
-    node = max(problems, key=lambda name: problems[name].at_s)
-    tries = problems[node].tries if node == record.node else 0
-    pause_s = start_pause_s(timing, record.failed_cycles + tries)
-    has_start_failed = bool(tries or record.failed_nodes or record.failed_cycles)
-    return ServiceProblem(node, problems[node].reason, problems[node].at_s + pause_s, has_start_failed=has_start_failed)
+    node, last = max(problems.items(), key=lambda item: item[1].at_s)
+    tries = last.tries if node == record.node else 0
+    next_attempt_at_s = last.at_s + start_pause_s(timing, record.failed_cycles + tries)
+    return ServiceProblem(node, last.reason, next_attempt_at_s, has_start_failed=tries > 0 or record.has_failed_starts)
 
 
 def describe_defects(snapshot: Snapshot, node: str) -> str:

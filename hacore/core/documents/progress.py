@@ -13,10 +13,9 @@ stops, too, the master notices that on its own clock.
 
 from __future__ import annotations
 
-import msgspec
 from msgspec import Struct
 
-from hacore.core.documents.schema import dump
+from hacore.core.documents.schema import dump, read_if_valid
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import heartbeat_key
 from hacore.core.protocol.requests import JSON, Snapshot
@@ -47,10 +46,7 @@ def mark_key(node: str) -> str:
 
 def read_progress(snapshot: Snapshot, key: str) -> LastRound | None:
     """Return a daemon's progress, or the time of a heartbeat; None if the document is absent or invalid."""
-    try:
-        return msgspec.convert(snapshot[key].value, LastRound)
-    except msgspec.ValidationError:
-        return None
+    return read_if_valid(snapshot, key, LastRound)
 
 
 def make_progress_writes(snapshot: Snapshot, key: str, progress: LastRound) -> dict[str, JSON]:

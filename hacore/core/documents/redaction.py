@@ -9,30 +9,47 @@ parts of the documents invalid.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import lru_cache
 from typing import Any, TypeAlias, TypeVar
 
 import msgspec
+from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from hacore.core.documents.checks import Check
 from hacore.core.documents.generation import GENERATION_KEY
 from hacore.core.documents.schema import ADMITTED, RESOURCES, RULES, SETTINGS, Admitted, Resource, Settings
 from hacore.core.documents.secret_detector import is_secret
-from hacore.core.documents.validation import type_of
+from hacore.core.documents.validation import list_parts, type_of
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.requests import JSON, Clock, Job, Request, RowFired, Snapshot, Transact
 
 MASK = "***"
 """Stands for a hidden text."""
 
-_CONFIG_FIELDS = {"config", "proposed_config", "earlier_configs", "health", "member_health"}
-_PUBLIC_SERVICE_FIELDS = {*Resource.__struct_fields__, *Admitted.__struct_fields__} - _CONFIG_FIELDS
-_PUBLIC_SETTINGS = {*Settings.__struct_fields__} - {"fencing"}
-_PUBLIC_DEVICE_FIELDS = {"agent"}
-_PUBLIC_CHECK_FIELDS = {*Check.__struct_fields__} - {"command", "http"}
+Outline: TypeAlias = "bool | list[Outline] | Mapping[str, Outline]"
+"""The public parts of a value: all or none, those of each item of a list, or those of each field ("*" is any other)."""
+
+
+def _list_public(struct: type[Struct], *secret: str) -> dict[str, Outline]:
+    return {name: name not in secret for name in struct.__struct_fields__}
+
+
+_CHECK = _list_public(Check, "command", "http")
+_CHECKS = {"*": _CHECK}
+_SERVICE = {
+    **_list_public(Resource, "config"),
+    **_list_public(Admitted, "config", "proposed_config", "earlier_configs"),
+    "health": _CHECK,
+    "member_health": _CHECKS,
+}
+_OUTLINES: dict[str, Outline] = {
+    RESOURCES: {"*": _SERVICE},
+    ADMITTED: {"*": _SERVICE},
+    SETTINGS: {**_list_public(Settings), "fencing": {"*": [[{"agent": True}]]}},
+}
 _FREQUENT_PUBLIC_REQUESTS = {Clock, RowFired}
 _DAEMONS_DOCUMENTS = ("lock/", "heartbeat/", "machine/")
 """Prefixes of documents whose content is public, although :func:`type_of` does not know them."""
@@ -40,29 +57,25 @@ _DAEMONS_DOCUMENTS = ("lock/", "heartbeat/", "machine/")
 R = TypeVar("R", bound=Request[Any])
 
 
-def hide(value: JSON) -> JSON:
-    """Return the value without its texts and numbers; the names in it remain."""
+def hide(value: JSON, public: Outline = False) -> JSON:
+    """Return the value without its texts and numbers, except the ``public`` ones. The names in it remain."""
+    if public is True or value is None or isinstance(value, bool):
+        return value
     if isinstance(value, dict):
-        return {name: hide(item) for name, item in value.items()}
+        fields: Mapping[str, Outline] = public if isinstance(public, dict) else {}
+        return {name: hide(item, fields.get(name, fields.get("*", False))) for name, item in value.items()}
     if isinstance(value, list):
-        return [hide(item) for item in value]
+        return [hide(item, public[0] if isinstance(public, list) else False) for item in value]
     if isinstance(value, str):
         return "\n".join(MASK if line else "" for line in value.split("\n"))
-    return value if value is None or isinstance(value, bool) else type(value)()
+    return type(value)()
 
 
 def hide_document(key: str, value: JSON) -> JSON:
     """Return the value of the document ``key`` without its secrets."""
-    if _is_public(key):
-        return value
-    if key in {RESOURCES, ADMITTED} and isinstance(value, dict):
-        return {sid: _hide_service(service) for sid, service in value.items()}
     if key == RULES and isinstance(value, dict):
         return {id_: _hide_check(rule) for id_, rule in value.items()}
-    if key == SETTINGS and isinstance(value, dict):
-        hidden = _hide_fields(value, _PUBLIC_SETTINGS)
-        return {**hidden, "fencing": _hide_fencing(value["fencing"])} if "fencing" in value else hidden
-    return hide(value)
+    return hide(value, _OUTLINES.get(key, _is_public(key)))
 
 
 def hide_request(request: R) -> R:
@@ -80,13 +93,9 @@ def _hide_jobs(value: object) -> object:
     if isinstance(value, tuple) and value and isinstance(value[0], Job):
         return tuple([_hide_jobs(item) for item in value])
     if isinstance(value, Job):
-        return replace(value, config=hide(value.config), checks=_hide_health_checks(value.checks))
+        # Jobs and documents must be hidden alike, because a replay makes the jobs from the hidden documents.
+        return replace(value, config=hide(value.config), checks=hide(dict(value.checks), _CHECKS))
     return value
-
-
-def _hide_health_checks(checks: Mapping[str, JSON]) -> dict[str, JSON]:
-    # Jobs and documents must be hidden alike, because a replay makes the jobs from the hidden documents.
-    return {name: _hide_fields(check, _PUBLIC_CHECK_FIELDS) for name, check in checks.items()}
 
 
 EncodedValue: TypeAlias = "msgspec.Raw | dict[str, EncodedValue]"
@@ -134,59 +143,26 @@ class DocumentHider:
         hidden: dict[str, EncodedValue] = {}
         for sid, service in services.items():
             text = _encode(service)
-            hidden[sid] = current[text] = known.get(text) or to_json_text(_hide_service(service))
+            hidden[sid] = current[text] = known.get(text) or to_json_text(hide(service, _SERVICE))
         self._services[key] = current
         return hidden
-
-
-def _hide_fencing(nodes: JSON) -> JSON:
-    """Hide everything but the devices' agents; they are in lists of levels, by node."""
-
-    def hide_level(devices: JSON) -> JSON:
-        return _hide_items(devices, lambda device: _hide_fields(device, _PUBLIC_DEVICE_FIELDS))
-
-    if not isinstance(nodes, dict):
-        return hide(nodes)
-    return {node: _hide_items(levels, hide_level) for node, levels in nodes.items()}
-
-
-def _hide_service(service: JSON) -> JSON:
-    """Hide a service's configuration, and what its health checks run."""
-    hidden = _hide_fields(service, _PUBLIC_SERVICE_FIELDS)
-    if isinstance(service, dict) and "health" in service:
-        hidden["health"] = _hide_fields(service["health"], _PUBLIC_CHECK_FIELDS)
-    if isinstance(service, dict) and isinstance(checks := service.get("member_health"), dict):
-        hidden["member_health"] = _hide_health_checks(checks)
-    return hidden
 
 
 def _hide_check(rule: JSON) -> JSON:
     """Hide what a rule's check runs. A valid URL is replaced by another, so that the rule stays valid."""
     if not isinstance(rule, dict) or "check" not in rule:
         return rule
-    hidden = _hide_fields(rule["check"], _PUBLIC_CHECK_FIELDS)
+    hidden = hide(rule["check"], _CHECK)
     with suppress(InvalidInputError, AttributeError, KeyError, TypeError):
         Check(http=rule["check"]["http"])
         hidden["http"] = "http://hidden"
     return {**rule, "check": hidden}
 
 
-def _hide_items(value: JSON, hide_item: Callable[[JSON], JSON]) -> JSON:
-    return [hide_item(item) for item in value] if isinstance(value, list) else hide(value)
-
-
-def _hide_fields(value: JSON, public: Collection[str]) -> JSON:
-    if not isinstance(value, dict):
-        return hide(value)
-    return {name: item if name in public else hide(item) for name, item in value.items()}
-
-
 @lru_cache(maxsize=1024)
 def _is_public(key: str) -> bool:
     """Whether a document contains no secrets. An unknown one may be a copy of another, made by an operator."""
-    return key not in {RESOURCES, ADMITTED, SETTINGS, RULES} and (
-        type_of(key) is not None or key.startswith(_DAEMONS_DOCUMENTS)
-    )
+    return key not in {*_OUTLINES, RULES} and (type_of(key) is not None or key.startswith(_DAEMONS_DOCUMENTS))
 
 
 # ---------------------------------------------------------------------------------------------- output for operators
@@ -203,13 +179,12 @@ def mask_secrets(value: JSON) -> JSON:
         return [mask_secrets(item) for item in value]
     if not isinstance(value, dict):
         return value
-    masked = {name: _mask_entry(name, item) for name, item in value.items()}
-    if "environment" in value:
-        masked["environment"] = _mask_variables(value["environment"])
-    return masked
+    return {name: _mask_entry(name, item) for name, item in value.items()}
 
 
 def _mask_entry(name: str, value: JSON) -> JSON:
+    if name == "environment":
+        return _mask_variables(value)
     if name == "nodes" and isinstance(value, dict) and all(isinstance(item, int) for item in value.values()):
         return value  # the priorities of a rule; a node may be named like a secret
     return MASK if not isinstance(value, list) and is_secret(name, value) else mask_secrets(value)
@@ -229,12 +204,8 @@ def find_masks(value: JSON, *place: str | int) -> Iterator[tuple[str | int, ...]
     """Yield the keys and indexes that lead to each masked value."""
     if value == MASK:
         yield place
-    elif isinstance(value, dict):
-        for key, item in value.items():
-            yield from find_masks(item, *place, key)
-    elif isinstance(value, list):
-        for index, item in enumerate(value):
-            yield from find_masks(item, *place, index)
+    for key, item in list_parts(value):
+        yield from find_masks(item, *place, key)
 
 
 def refuse_masks(value: JSON, *place: str) -> None:

@@ -19,23 +19,28 @@ Start-order rules affect placement only through ``needed_by``: see :mod:`hacore.
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from graphlib import CycleError, TopologicalSorter
-from itertools import pairwise, product
+from itertools import pairwise, permutations, product
 from math import inf
-from typing import Any, Literal, TypeAlias
+from typing import Literal, TypeAlias, TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.documents.checks import Check
-from hacore.core.documents.schema import RULES, DocumentError, check_node, check_sid, parse
+from hacore.core.documents.schema import RULES, DocumentError, check_node, check_sid, convert, make_reader
 from hacore.core.errors import InvalidInputError
-from hacore.core.protocol.requests import JSON, Document, Snapshot
+from hacore.core.protocol.requests import JSON
 
 
-class NodeAffinity(Struct, tag="node-affinity", tag_field="type", omit_defaults=True):
+class _BaseRule(Struct, kw_only=True, tag_field="type", omit_defaults=True):
+    disable: bool = False
+    comment: str = ""
+
+
+class NodeAffinity(_BaseRule, tag="node-affinity"):
     """Services belong on the nodes of the highest priority that can take them."""
 
     resources: list[str]
@@ -43,8 +48,6 @@ class NodeAffinity(Struct, tag="node-affinity", tag_field="type", omit_defaults=
     """Priority by node; the highest is preferred."""
     strict: bool = False
     """Whether the services may run on no other node, even if none of these can take them."""
-    disable: bool = False
-    comment: str = ""
 
     def __post_init__(self) -> None:
         _check_resources(self.resources)
@@ -56,15 +59,13 @@ class NodeAffinity(Struct, tag="node-affinity", tag_field="type", omit_defaults=
                 raise InvalidInputError(f"the priority of {node} must be at least 0")
 
 
-class NodeAvoidance(Struct, tag="node-avoidance", tag_field="type", omit_defaults=True):
+class NodeAvoidance(_BaseRule, tag="node-avoidance"):
     """Services run on these nodes only if no other one can take them."""
 
     resources: list[str]
     nodes: list[str]
     strict: bool = False
     """Whether the services never run there."""
-    disable: bool = False
-    comment: str = ""
 
     def __post_init__(self) -> None:
         _check_resources(self.resources)
@@ -74,13 +75,11 @@ class NodeAvoidance(Struct, tag="node-avoidance", tag_field="type", omit_default
             check_node(node)
 
 
-class ResourceAffinity(Struct, tag="resource-affinity", tag_field="type", omit_defaults=True):
+class ResourceAffinity(_BaseRule, tag="resource-affinity"):
     """Services belong together on one node (``positive``), or each on a different node (``negative``)."""
 
     resources: list[str]
     affinity: Literal["positive", "negative"]
-    disable: bool = False
-    comment: str = ""
     strict: bool = True
     """False lets the services of a negative rule share a node if no other one can take them."""
 
@@ -90,7 +89,7 @@ class ResourceAffinity(Struct, tag="resource-affinity", tag_field="type", omit_d
             raise InvalidInputError("a positive rule is always strict; remove `strict`")
 
 
-class StartOrder(Struct, tag="start-order", tag_field="type", omit_defaults=True):
+class StartOrder(_BaseRule, tag="start-order"):
     """Services start when those in ``after`` run, on whichever nodes."""
 
     resources: list[str]
@@ -99,8 +98,6 @@ class StartOrder(Struct, tag="start-order", tag_field="type", omit_defaults=True
     """After this wait the services start anyway. With ``restart``: how long a planned stop waits for theirs."""
     strict: bool = False
     """Whether they wait without a time limit."""
-    disable: bool = False
-    comment: str = ""
     restart: bool = False
     """Whether they also stop and restart with those in ``after``. Implies ``strict``."""
 
@@ -118,13 +115,11 @@ class CheckOfNode(Check, frozen=True):
     start_period_s: float = 0.0
 
 
-class NodeCheck(Struct, tag="node-check", tag_field="type", omit_defaults=True):
+class NodeCheck(_BaseRule, tag="node-check"):
     """Services run only on nodes on which the check passes. The rule's id is the name of the check."""
 
     resources: list[str]
     check: CheckOfNode
-    disable: bool = False
-    comment: str = ""
 
     def __post_init__(self) -> None:
         _check_resources(self.resources)
@@ -133,38 +128,24 @@ class NodeCheck(Struct, tag="node-check", tag_field="type", omit_defaults=True):
 Rule: TypeAlias = NodeAffinity | NodeAvoidance | ResourceAffinity | StartOrder | NodeCheck
 Rules: TypeAlias = Mapping[str, Rule]
 """Rules by their ids."""
+R = TypeVar("R", bound=_BaseRule)
 
 
-def rules_of(snapshot: Snapshot) -> dict[str, Rule]:
-    """The rules that operators have written, by id. Raises DocumentError."""
-    return parse(snapshot[RULES], dict[str, Rule], RULES, {})
+rules_of = make_reader(RULES, dict[str, Rule])
+"""Returns the rules that operators have written, by id."""
 
 
-def parse_rules(items: JSON, name: str) -> dict[str, Rule]:
-    """Parse rules from a mapping by id, or from a list in which each rule has an ``id`` and flags may be 0 or 1.
-
-    Raises DocumentError, which calls the document ``name``.
-    """
-    if isinstance(items, dict):
-        return _parse_strictly(items, name)
-    rules: dict[str, JSON] = {}
-    for item in parse(Document(items, 1), list[dict[str, Any]], name, []):
-        id_ = item.pop("id", None)
+def parse_rules(items: Iterable[dict[str, JSON]]) -> dict[str, Rule]:
+    """Parse the rules of a scenario, in which each has an ``id``, and flags may be 0 or 1. Raises DocumentError."""
+    rules: dict[str, Rule] = {}
+    for item in items:
+        id_ = item.get("id")
         if not isinstance(id_, str) or id_ in rules:
-            raise DocumentError(f"document '{name}': each rule needs a unique id, not {id_!r}")
-        for flag in ("strict", "disable"):
-            if item.get(flag) in (0, 1):
-                item[flag] = bool(item[flag])
-        rules[id_] = item
-    return _parse_strictly(rules, name)
-
-
-def _parse_strictly(items: dict[str, Any], name: str) -> dict[str, Rule]:
-    """Parse rules by id. Refuses unknown fields, which are typing errors in a new rule."""
-    rules = parse(Document(items, 1), dict[str, Rule], name, {})
-    for id_, rule in rules.items():
-        if unknown := items[id_].keys() - {"type", *rule.__struct_fields__}:
-            raise DocumentError(f"document '{name}': rule {id_} has an unknown field `{min(unknown)}`")
+            raise DocumentError(f"document '{RULES}': each rule needs a unique id, not {id_!r}")
+        flags = {name: bool(item[name]) for name in ("strict", "disable") if item.get(name) in (0, 1)}
+        rules |= convert({id_: item | flags}, dict[str, Rule], RULES)
+        if unknown := item.keys() - {"id", "type", *rules[id_].__struct_fields__}:
+            raise DocumentError(f"document '{RULES}': rule {id_} has an unknown field `{min(unknown)}`")
     return rules
 
 
@@ -178,16 +159,12 @@ def drop_services(rules: Rules, sids: Collection[str]) -> dict[str, Rule]:
     remaining: dict[str, Rule] = {}
     for id_, rule in rules.items():
         resources = [sid for sid in rule.resources if sid not in sids]
-        if not any(sid in sids for sid in list_named_services(rule)):
-            remaining[id_] = rule
-        elif isinstance(rule, StartOrder):
+        minimum = 2 if isinstance(rule, ResourceAffinity) else 1
+        if isinstance(rule, StartOrder):
             after = [sid for sid in rule.after if sid not in sids]
             if resources and after:
                 remaining[id_] = replace(rule, resources=resources, after=after)
-        elif isinstance(rule, ResourceAffinity):
-            if len(resources) > 1:
-                remaining[id_] = replace(rule, resources=resources)
-        elif resources:
+        elif len(resources) >= minimum or resources == rule.resources:
             remaining[id_] = replace(rule, resources=resources)
     return remaining
 
@@ -236,10 +213,8 @@ class CompiledRules(Struct, frozen=True):
     """By service: the first of its companions. A service not listed here is its own leader: see :meth:`leader_of`."""
     companions_by_leader: dict[str, tuple[str, ...]] = {}
     """By leader: itself and its companions, if it has any."""
-    separate_services: dict[str, frozenset[str]] = {}
-    """By leader: the services that its companions must be kept apart from."""
-    separate_leaders: dict[str, frozenset[str]] = {}
-    """By service: the leaders of the companions that it must be kept apart from because a rule names it."""
+    rivals: dict[str, set[str]] = {}
+    """By service: those that it must be kept apart from."""
     node_rules: dict[str, NodeAffinity] = {}
     """By leader: the one rule about the nodes of its companions."""
     needed_by: dict[str, set[str]] = {}
@@ -252,8 +227,10 @@ class CompiledRules(Struct, frozen=True):
     """The services that are named in a rule other than a start order."""
     infeasible: dict[str, list[str]] = {}
     """By id: the reasons why a rule was dropped."""
-    unwanted_nodes: dict[str, dict[str, bool]] = {}
-    """By leader: the nodes that its companions avoid, and whether strictly."""
+    unwanted_nodes: dict[str, set[str]] = {}
+    """By leader: the nodes that its companions avoid."""
+    forbidden_nodes: dict[str, set[str]] = {}
+    """The same, only by strict rules."""
     checks: dict[str, Check] = {}
     """The node checks, by name."""
     needed_checks: dict[str, list[str]] = {}
@@ -269,11 +246,14 @@ class CompiledRules(Struct, frozen=True):
         """The first by name of the service and its companions."""
         return self.leader.get(sid, sid)
 
-    def allows(self, sid: str, node: str) -> bool:
-        """Whether no strict rule forbids the node."""
+    def keep_allowed(self, sid: str, nodes: frozenset[str]) -> frozenset[str]:
+        """Keep those of the nodes that no strict rule forbids."""
         rule = self.node_rules.get(self.leader_of(sid))
-        is_forbidden = self.unwanted_nodes.get(self.leader_of(sid), {}).get(node)
-        return not is_forbidden and (rule is None or not rule.strict or node in rule.nodes)
+        nodes = nodes.intersection(rule.nodes) if rule and rule.strict else nodes
+        return nodes.difference(self.forbidden_nodes.get(self.leader_of(sid), ()))
+
+    def allows(self, sid: str, node: str) -> bool:
+        return bool(self.keep_allowed(sid, frozenset({node})))
 
     def find_forbidding(self, sid: str, nodes: Collection[str]) -> list[str]:
         """Return the ids of the rules that forbid one of the nodes, for the service or a companion."""
@@ -306,281 +286,24 @@ def compile_rules(rules: Rules, nodes: Iterable[str], *, like_pve: bool = False)
 
     ``like_pve``: also drop the rules that only Proxmox VE HA cannot follow.
     """
-    enabled = _EnabledRules({id_: rules[id_] for id_ in sorted(rules) if not rules[id_].disable}, set(nodes))
-    infeasible: dict[str, list[str]] = defaultdict(list)
+    enabled = _RuleIndex({id_: rule for id_, rule in sorted(rules.items()) if not rule.disable}, {*nodes})
+    infeasible: dict[str, list[str]] = {}
     checks = (*CHECKS, _find_several_priorities) if like_pve else CHECKS
     for check in checks:
-        for id_, reason in check(enabled):
-            if reason not in infeasible[id_]:
-                infeasible[id_].append(reason)
-    kept = _EnabledRules({id_: rule for id_, rule in enabled.rules.items() if id_ not in infeasible}, enabled.nodes)
-    return CompiledRules(
-        leader=kept.leader,
-        companions_by_leader=kept.companions_by_leader,
-        separate_services=_separate_services(kept),
-        separate_leaders=_separate_leaders(kept),
-        node_rules=_node_rules_by_leader(kept),
-        needed_by=_needed_by(kept),
-        prerequisites=close_transitively(_find_prerequisites(kept)),
-        direct_prerequisites=_find_prerequisites(kept),
-        affected_services=frozenset(
-            sid for rule in kept.rules.values() if not isinstance(rule, StartOrder) for sid in rule.resources
-        ),
-        infeasible=dict(infeasible),
-        unwanted_nodes=_unwanted_nodes(kept),
-        checks={id_: rule.check for id_, rule in kept.rules.items() if isinstance(rule, NodeCheck)},
-        needed_checks=_needed_checks(kept),
-        unwanted_neighbors=_find_unwanted_neighbors(kept),
-        required_by=index_requirements(kept.rules.values()),
-        strict_rules={
-            id_: rule
-            for id_, rule in kept.rules.items()
-            if isinstance(rule, NodeAffinity | NodeAvoidance)
-            if rule.strict
-        },
-    )
-
-
-class _EnabledRules:
-    """Rules, sorted by kind and indexed by what they name."""
-
-    def __init__(self, rules: Rules, nodes: set[str]) -> None:
-        self.rules = rules
-        self.nodes = nodes
-        self.node_rules: dict[str, NodeAffinity] = {}
-        self.positive: dict[str, ResourceAffinity] = {}
-        self.negative: dict[str, ResourceAffinity] = {}
-        self.preferably_apart: dict[str, ResourceAffinity] = {}
-        for id_, rule in rules.items():
-            if isinstance(rule, NodeAffinity):
-                self.node_rules[id_] = rule
-            elif isinstance(rule, ResourceAffinity) and not rule.strict:
-                self.preferably_apart[id_] = rule
-            elif isinstance(rule, ResourceAffinity):
-                (self.positive if rule.affinity == "positive" else self.negative)[id_] = rule
-        self.node_rules_by_service = _index_by_service(self.node_rules)
-        """Ids of the node-affinity rules that name a service."""
-        self.leader, self.companions_by_leader = _merge_companions([rule.resources for rule in self.positive.values()])
-        self.positive_by_leader: dict[str, list[str]] = defaultdict(list)
-        """Ids of the positive rules of companions, by leader."""
-        for id_, positive in self.positive.items():
-            self.positive_by_leader[self.leader_of(positive.resources[0])].append(id_)
-        self.avoidances: dict[str, dict[str, NodeAvoidance]] = defaultdict(dict)
-        """The node-avoidance rules of companions, by leader and id."""
-        for id_, rule in rules.items():
-            if isinstance(rule, NodeAvoidance):
-                for sid in rule.resources:
-                    self.avoidances[self.leader_of(sid)][id_] = rule
-
-    def leader_of(self, sid: str) -> str:
-        return self.leader.get(sid, sid)
-
-
-def _index_by_service(rules: Rules) -> dict[str, list[str]]:
-    named: dict[str, list[str]] = defaultdict(list)
-    for id_, rule in rules.items():
-        for sid in rule.resources:
-            named[sid].append(id_)
-    return dict(named)
-
-
-def _merge_companions(sets: Iterable[Iterable[str]]) -> tuple[dict[str, str], dict[str, tuple[str, ...]]]:
-    """Merge sets that share a service. Returns the leader of each service, and the set of each leader."""
-    parent: dict[str, str] = {}
-
-    def root(sid: str) -> str:
-        while parent[sid] != sid:
-            parent[sid] = sid = parent[parent[sid]]
-        return sid
-
-    for sids in sets:
-        first, *others = sids
-        parent.setdefault(first, first)
-        for sid in others:
-            parent[root(parent.setdefault(sid, sid))] = root(first)
-    merged: dict[str, list[str]] = defaultdict(list)
-    for sid in sorted(parent):
-        merged[root(sid)].append(sid)
-    companions = {sids[0]: tuple(sids) for sids in merged.values()}
-    return {sid: leader for leader, sids in companions.items() for sid in sids}, companions
-
-
-# --------------------------------------------------------------------------------------------------------- checks
-
-RuleProblem: TypeAlias = tuple[str, str]
-"""The id of a rule that cannot be followed, and why."""
-
-
-def _find_multiple_node_rules(rules: _EnabledRules) -> Iterator[RuleProblem]:
-    for sid, ids in rules.node_rules_by_service.items():
-        if len(ids) > 1:
+        for ids, reason in check(enabled):
             for id_ in ids:
-                yield id_, f"{sid} is in more than one rule that prefers nodes: {', '.join(ids)}"
+                if reason not in infeasible.setdefault(id_, []):
+                    infeasible[id_].append(reason)
+    kept = _RuleIndex({id_: rule for id_, rule in enabled.rules.items() if id_ not in infeasible}, enabled.nodes)
+    return kept.compile(infeasible)
 
 
-def _find_single_resource(rules: _EnabledRules) -> Iterator[RuleProblem]:
-    for id_, rule in (rules.positive | rules.negative | rules.preferably_apart).items():
-        if len(rule.resources) == 1:
-            yield id_, "it names only one service"
-
-
-def _find_more_than_nodes(rules: _EnabledRules) -> Iterator[RuleProblem]:
-    for id_, rule in rules.negative.items():
-        if len(rule.resources) > len(rules.nodes):
-            yield id_, f"it keeps {len(rule.resources)} services apart, but there are {len(rules.nodes)} nodes"
-
-
-def _find_contradictions(rules: _EnabledRules) -> Iterator[RuleProblem]:
-    for id_, rule in (rules.negative | rules.preferably_apart).items():
-        shared: dict[str, list[str]] = defaultdict(list)
-        for sid in rule.resources:
-            if sid in rules.leader:
-                shared[rules.leader[sid]].append(sid)
-        for leader, sids in shared.items():
-            if len(sids) > 1:
-                both = [*rules.positive_by_leader[leader], id_]
-                for each in both:
-                    yield each, f"{sids[0]} and {sids[1]} would be together and apart: {', '.join(both)}"
-
-
-def _find_several_priorities(rules: _EnabledRules) -> Iterator[RuleProblem]:
-    for id_, rule in (rules.positive | rules.negative).items():
-        for located in _sort_ids(each for sid in rule.resources for each in rules.node_rules_by_service.get(sid, ())):
-            if len(set(rules.node_rules[located].nodes.values())) > 1:
-                for each in (id_, located):
-                    yield each, f"{located} has several priorities, and {id_} is about a resource of it"
-
-
-def _find_split_companions(rules: _EnabledRules) -> Iterator[RuleProblem]:
-    for leader, sids in rules.companions_by_leader.items():
-        located = _sort_ids(each for sid in sids for each in rules.node_rules_by_service.get(sid, ()))
-        if len(located) > 1:
-            together = rules.positive_by_leader[leader]
-            for id_ in (*together, *located):
-                yield (
-                    id_,
-                    f"services of {', '.join(together)} are in several rules that prefer nodes: {', '.join(located)}",
-                )
-
-
-def _find_too_few_nodes(rules: _EnabledRules) -> Iterator[RuleProblem]:
-    for id_, rule in rules.negative.items():
-        sids = [sid for sid in rule.resources if sid in rules.node_rules_by_service]
-        located = _sort_ids(each for sid in sids for each in rules.node_rules_by_service[sid])
-        nodes = {node for each in located for node in rules.node_rules[each].nodes}
-        if len(sids) > len(nodes):
-            for each in (id_, *located):
-                yield (
-                    each,
-                    f"{id_} keeps {len(sids)} services apart that {', '.join(located)} places on {len(nodes)} nodes",
-                )
-
-
-def _find_all_nodes_avoided(rules: _EnabledRules) -> Iterator[RuleProblem]:
-    for leader, avoidances in rules.avoidances.items():
-        strict = {id_: rule for id_, rule in avoidances.items() if rule.strict}
-        sids = rules.companions_by_leader.get(leader, (leader,))
-        located = _sort_ids(each for sid in sids for each in rules.node_rules_by_service.get(sid, ()))
-        limiting = [id_ for id_ in located if rules.node_rules[id_].strict]
-        allowed = rules.nodes.intersection(*(rules.node_rules[id_].nodes for id_ in limiting))
-        if allowed and not allowed.difference(*(rule.nodes for rule in strict.values())):
-            for id_ in (ids := [*strict, *limiting]):
-                yield id_, f"no node is left for {leader}: {', '.join(ids)}"
-
-
-def _find_cyclic_orders(rules: _EnabledRules) -> Iterator[RuleProblem]:
-    return find_cycles(rules.rules)
-
-
-def find_cycles(rules: Rules) -> Iterator[RuleProblem]:
-    """Yield start-order rules by which a service would wait for itself, until the remaining ones have no cycle."""
-    orders = {id_: rule for id_, rule in sorted(rules.items()) if isinstance(rule, StartOrder) and not rule.disable}
-    graph = TopologicalSorter[str]()
-    for rule in orders.values():
-        for sid in rule.resources:
-            graph.add(sid, *rule.after)
-    try:
-        graph.prepare()
-    except CycleError as error:
-        cycle = error.args[1][::-1]
-        for id_, rule in list(orders.items()):
-            if any(later in rule.resources and earlier in rule.after for later, earlier in pairwise(cycle)):
-                del orders[id_]
-                yield id_, f"the start order has a cycle: {' after '.join(cycle)}"
-        yield from find_cycles(orders)
-
-
-def _sort_ids(ids: Iterable[str]) -> list[str]:
-    return sorted(set(ids))
-
-
-CHECKS: tuple[Callable[[_EnabledRules], Iterator[RuleProblem]], ...] = (
-    _find_multiple_node_rules,
-    _find_single_resource,
-    _find_more_than_nodes,
-    _find_contradictions,
-    _find_split_companions,
-    _find_too_few_nodes,
-    _find_all_nodes_avoided,
-    _find_cyclic_orders,
-)
-
-
-# ------------------------------------------------------------------------------------------------ transformations
-
-
-def _separate_services(rules: _EnabledRules) -> dict[str, frozenset[str]]:
-    apart: dict[str, set[str]] = defaultdict(set)
-    for rule in rules.negative.values():
-        for sid in rule.resources:
-            apart[rules.leader_of(sid)] |= set(rule.resources) - {sid}
-    return {leader: frozenset(others) for leader, others in apart.items()}
-
-
-def _separate_leaders(rules: _EnabledRules) -> dict[str, frozenset[str]]:
-    apart: dict[str, set[str]] = defaultdict(set)
-    for rule in rules.negative.values():
-        leaders = {rules.leader[sid] for sid in rule.resources if sid in rules.leader}
-        for sid in rule.resources:
-            apart[sid] |= leaders - {rules.leader_of(sid)}
-    return {sid: frozenset(leaders) for sid, leaders in apart.items() if leaders}
-
-
-def _find_unwanted_neighbors(rules: _EnabledRules) -> dict[str, set[str]]:
-    apart: dict[str, set[str]] = defaultdict(set)
-    for rule in rules.preferably_apart.values():
-        leaders = {*map(rules.leader_of, rule.resources)}
-        for leader in leaders:
-            apart[leader] |= leaders - {leader}
-    return dict(apart)
-
-
-def index_requirements(rules: Iterable[Rule]) -> dict[str, dict[str, float]]:
-    """Return for each service those that stop and restart with it, and how many seconds its stop waits for each."""
-    waits_s: dict[str, dict[str, float]] = defaultdict(dict)
-    for rule in rules:
-        if isinstance(rule, StartOrder) and rule.restart:
-            for required, sid in product(rule.after, rule.resources):
-                waits_s[required][sid] = max(waits_s[required].get(sid, 0.0), rule.timeout_s)
-    return dict(waits_s)
-
-
-def _needed_by(rules: _EnabledRules) -> dict[str, set[str]]:
-    later: dict[str, set[str]] = defaultdict(set)
-    for rule in rules.rules.values():
-        if isinstance(rule, StartOrder):
-            for earlier in rules.leader.keys() & rule.after:
-                later[earlier] |= {sid for sid in rule.resources if rules.leader_of(sid) == rules.leader_of(earlier)}
-    return dict(later)
-
-
-def _find_prerequisites(rules: _EnabledRules) -> dict[str, set[str]]:
-    earlier: dict[str, set[str]] = {}
-    for rule in rules.rules.values():
-        if isinstance(rule, StartOrder) and rule.strict:
-            for sid in rule.resources:
-                earlier.setdefault(sid, set()).update(rule.after)
-    return earlier
+def group_pairs(pairs: Iterable[tuple[str, str]]) -> dict[str, set[str]]:
+    """Return for each first name of a pair all its second names."""
+    groups: dict[str, set[str]] = {}
+    for first, second in pairs:
+        groups.setdefault(first, set()).add(second)
+    return groups
 
 
 def close_transitively(relation: dict[str, set[str]]) -> dict[str, set[str]]:
@@ -591,21 +314,204 @@ def close_transitively(relation: dict[str, set[str]]) -> dict[str, set[str]]:
     return relation
 
 
-def _unwanted_nodes(rules: _EnabledRules) -> dict[str, dict[str, bool]]:
-    return {
-        leader: dict(sorted((node, rule.strict) for rule in found.values() for node in rule.nodes))  # strict wins
-        for leader, found in rules.avoidances.items()
-    }
+def list_successions(rules: Iterable[StartOrder]) -> list[tuple[str, str]]:
+    """Return the pairs of a service and one after which it starts."""
+    return [pair for rule in rules for pair in product(rule.resources, rule.after)]
 
 
-def _needed_checks(rules: _EnabledRules) -> dict[str, list[str]]:
-    needed: dict[str, list[str]] = defaultdict(list)
-    for id_, rule in rules.rules.items():
-        if isinstance(rule, NodeCheck):
-            for leader in {*map(rules.leader_of, rule.resources)}:
-                needed[leader].append(id_)
-    return dict(needed)
+def index_requirements(rules: Iterable[StartOrder]) -> dict[str, dict[str, float]]:
+    """Return for each service those that stop and restart with it, and how many seconds its stop waits for each."""
+    waits_s: dict[str, dict[str, float]] = {}
+    for rule in rules:
+        if rule.restart:
+            for required, sid in product(rule.after, rule.resources):
+                known = waits_s.setdefault(required, {})
+                known[sid] = max(known.get(sid, 0.0), rule.timeout_s)
+    return waits_s
 
 
-def _node_rules_by_leader(rules: _EnabledRules) -> dict[str, NodeAffinity]:
-    return {rules.leader_of(sid): rule for rule in rules.node_rules.values() for sid in rule.resources}
+def select_rules(rules: Rules, kind: type[R]) -> dict[str, R]:
+    """Return the enabled rules of one kind, sorted by id."""
+    return {id_: rule for id_, rule in sorted(rules.items()) if isinstance(rule, kind) and not rule.disable}
+
+
+def _list_pairs(rules: Mapping[str, ResourceAffinity]) -> list[tuple[str, ...]]:
+    return [pair for rule in rules.values() for pair in permutations(rule.resources, 2)]
+
+
+def _merge_companions(sets: Collection[list[str]]) -> CompiledRules:
+    """Merge the sets that share a service, and return the tables of leaders and companions."""
+    parent = {sid: sid for sids in sets for sid in sids}
+
+    def find_root(sid: str) -> str:
+        while parent[sid] != sid:
+            parent[sid] = sid = parent[parent[sid]]
+        return sid
+
+    for sids in sets:
+        roots = {*map(find_root, sids)}
+        parent |= dict.fromkeys(roots, min(roots))
+    leaders = {sid: find_root(sid) for sid in sorted(parent)}
+    companions = group_pairs((leader, sid) for sid, leader in leaders.items())
+    return CompiledRules(leaders, {leader: tuple(sorted(sids)) for leader, sids in companions.items()})
+
+
+class _RuleIndex:
+    """Enabled rules, sorted by kind and indexed by what they name."""
+
+    def __init__(self, rules: Rules, nodes: set[str]) -> None:
+        self.rules, self.nodes = rules, nodes
+        self.node_rules = select_rules(rules, NodeAffinity)
+        self.affinities = select_rules(rules, ResourceAffinity)
+        self.positive = {id_: rule for id_, rule in self.affinities.items() if rule.affinity == "positive"}
+        self.separations = {id_: rule for id_, rule in self.affinities.items() if id_ not in self.positive}
+        self.negative = {id_: rule for id_, rule in self.separations.items() if rule.strict}
+        self.avoidances = select_rules(rules, NodeAvoidance)
+        self.together = _merge_companions([rule.resources for rule in self.positive.values()])
+        """Has only the tables of companions."""
+        self.leader_of = self.together.leader_of
+        self.node_rules_by_service = group_pairs(
+            (sid, id_) for id_, rule in self.node_rules.items() for sid in rule.resources
+        )
+        self.positive_by_leader = self.index_by_leader(self.positive)
+
+    def index_by_leader(self, rules: Rules) -> dict[str, list[str]]:
+        """Return for each leader the ids of those of the rules that name it or a companion."""
+        ids = group_pairs((self.leader_of(sid), id_) for id_, rule in rules.items() for sid in rule.resources)
+        return {leader: sorted(ids[leader]) for leader in ids}
+
+    def find_node_rules(self, sids: Iterable[str]) -> list[str]:
+        """Return the ids of the node-affinity rules that name any of the services."""
+        return sorted({id_ for sid in sids for id_ in self.node_rules_by_service.get(sid, ())})
+
+    def _index_avoided(self, rules: Iterable[NodeAvoidance]) -> dict[str, set[str]]:
+        return group_pairs(pair for rule in rules for pair in product(map(self.leader_of, rule.resources), rule.nodes))
+
+    def compile(self, infeasible: dict[str, list[str]]) -> CompiledRules:
+        """Return the lookup tables. All rules must have passed the checks."""
+        leader_of = self.leader_of
+        orders, checks = select_rules(self.rules, StartOrder), select_rules(self.rules, NodeCheck)
+        apart = [(it, other) for sid, other in _list_pairs(self.negative) for it in self.together.companions(sid)]
+        spread = _list_pairs({id_: rule for id_, rule in self.separations.items() if not rule.strict})
+        strict_successions = list_successions(rule for rule in orders.values() if rule.strict)
+        return replace(
+            self.together,
+            rivals=group_pairs([*apart, *((other, sid) for sid, other in apart)]),
+            node_rules={leader_of(sid): rule for rule in self.node_rules.values() for sid in rule.resources},
+            needed_by=group_pairs(
+                (earlier, later)
+                for later, earlier in list_successions(orders.values())
+                if leader_of(later) == leader_of(earlier)
+            ),
+            prerequisites=close_transitively(group_pairs(strict_successions)),
+            direct_prerequisites=group_pairs(strict_successions),
+            affected_services=frozenset(
+                sid for id_, rule in self.rules.items() if id_ not in orders for sid in rule.resources
+            ),
+            infeasible=infeasible,
+            unwanted_nodes=self._index_avoided(self.avoidances.values()),
+            forbidden_nodes=self._index_avoided(rule for rule in self.avoidances.values() if rule.strict),
+            checks={id_: rule.check for id_, rule in checks.items()},
+            needed_checks=self.index_by_leader(checks),
+            unwanted_neighbors=group_pairs((leader_of(sid), leader_of(other)) for sid, other in spread),
+            required_by=index_requirements(orders.values()),
+            strict_rules={
+                id_: rule for id_, rule in sorted((self.node_rules | self.avoidances).items()) if rule.strict
+            },
+        )
+
+
+# --------------------------------------------------------------------------------------------------------- checks
+
+Conflicts: TypeAlias = Iterator[tuple[list[str], str]]
+"""Each conflict: the ids of the rules that cannot be followed together, and why."""
+
+
+def _find_multiple_node_rules(rules: _RuleIndex) -> Conflicts:
+    for sid in rules.node_rules_by_service:
+        if len(ids := rules.find_node_rules([sid])) > 1:
+            yield ids, f"{sid} is in more than one rule that prefers nodes: {', '.join(ids)}"
+
+
+def _find_single_resource(rules: _RuleIndex) -> Conflicts:
+    yield [id_ for id_, rule in rules.affinities.items() if len(rule.resources) == 1], "it names only one service"
+
+
+def _find_more_than_nodes(rules: _RuleIndex) -> Conflicts:
+    for id_, rule in rules.negative.items():
+        if len(rule.resources) > len(rules.nodes):
+            yield [id_], f"it keeps {len(rule.resources)} services apart, but there are {len(rules.nodes)} nodes"
+
+
+def _find_contradictions(rules: _RuleIndex) -> Conflicts:
+    for id_, rule in (rules.negative | rules.separations).items():
+        for leader, sids in group_pairs((rules.leader_of(sid), sid) for sid in rule.resources).items():
+            if len(sids) > 1:
+                first, second, *_ = sorted(sids, key=rule.resources.index)
+                ids = [*rules.positive_by_leader[leader], id_]
+                yield ids, f"{first} and {second} would be together and apart: {', '.join(ids)}"
+
+
+def _find_several_priorities(rules: _RuleIndex) -> Conflicts:
+    for id_, rule in (rules.positive | rules.negative).items():
+        for located in rules.find_node_rules(rule.resources):
+            if len(set(rules.node_rules[located].nodes.values())) > 1:
+                yield [id_, located], f"{located} has several priorities, and {id_} is about a resource of it"
+
+
+def _find_split_companions(rules: _RuleIndex) -> Conflicts:
+    for leader, sids in rules.together.companions_by_leader.items():
+        together, located = rules.positive_by_leader[leader], rules.find_node_rules(sids)
+        if len(located) > 1:
+            reason = f"services of {', '.join(together)} are in several rules that prefer nodes: {', '.join(located)}"
+            yield together + located, reason
+
+
+def _find_too_few_nodes(rules: _RuleIndex) -> Conflicts:
+    for id_, rule in rules.negative.items():
+        sids = rules.node_rules_by_service.keys() & rule.resources
+        located = rules.find_node_rules(sids)
+        nodes = {node for each in located for node in rules.node_rules[each].nodes}
+        if len(sids) > len(nodes):
+            reason = f"{id_} keeps {len(sids)} services apart that {', '.join(located)} places on {len(nodes)} nodes"
+            yield [id_, *located], reason
+
+
+def _find_all_nodes_avoided(rules: _RuleIndex) -> Conflicts:
+    for leader, avoidances in rules.index_by_leader(rules.avoidances).items():
+        strict = [id_ for id_ in avoidances if rules.avoidances[id_].strict]
+        located = rules.find_node_rules(rules.together.companions(leader))
+        limiting = [id_ for id_ in located if rules.node_rules[id_].strict]
+        allowed = rules.nodes.intersection(*(rules.node_rules[id_].nodes for id_ in limiting))
+        if allowed and not allowed.difference(*(rules.avoidances[id_].nodes for id_ in strict)):
+            yield strict + limiting, f"no node is left for {leader}: {', '.join(strict + limiting)}"
+
+
+def _find_cyclic_orders(rules: _RuleIndex) -> Conflicts:
+    return find_cycles(select_rules(rules.rules, StartOrder))
+
+
+def find_cycles(orders: dict[str, StartOrder]) -> Conflicts:
+    """Yield the rules by which a service would wait for itself, until the remaining ones have no cycle."""
+    graph = TopologicalSorter[str]()
+    for pair in list_successions(orders.values()):
+        graph.add(*pair)
+    try:
+        graph.prepare()
+    except CycleError as error:
+        cycle = error.args[1][::-1]
+        ids = [id_ for id_, rule in orders.items() if {*pairwise(cycle)}.intersection(list_successions([rule]))]
+        yield ids, f"the start order has a cycle: {' after '.join(cycle)}"
+        yield from find_cycles({id_: rule for id_, rule in orders.items() if id_ not in ids})
+
+
+CHECKS = (
+    _find_multiple_node_rules,
+    _find_single_resource,
+    _find_more_than_nodes,
+    _find_contradictions,
+    _find_split_companions,
+    _find_too_few_nodes,
+    _find_all_nodes_avoided,
+    _find_cyclic_orders,
+)

@@ -31,7 +31,7 @@ from collections.abc import Callable, Collection, Mapping
 from functools import lru_cache
 from math import inf
 from operator import attrgetter
-from typing import Annotated, Any, TypeVar, get_args
+from typing import Annotated, Any, TypeVar, cast, get_args
 
 import msgspec
 from msgspec import Struct
@@ -39,6 +39,7 @@ from msgspec.structs import replace
 
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.durations import Timing, TimingError
+from hacore.core.protocol.locks import Lock, agent_lock_key
 from hacore.core.protocol.requests import JSON, Busy, Document, Health, Problem, Snapshot
 
 # --------------------------------------------------------------------------------------- names of services and nodes
@@ -351,6 +352,11 @@ class ServiceRecord(Struct, omit_defaults=True):
     """In freeze: operators may move the service, during a disarm in the mode ignore."""
 
     @property
+    def has_failed_starts(self) -> bool:
+        """Whether a start has failed on any node since the service last ran."""
+        return bool(self.failed_nodes or self.failed_cycles)
+
+    @property
     def needs_power_off(self) -> bool:
         """Whether the service may run unguarded, so that it is recovered when its lost node is verified to be off."""
         return self.state == "freeze" or (self.state == "new" and self.followed)
@@ -438,9 +444,18 @@ class Status(Struct, omit_defaults=True):
         """The nodes on which services may be placed."""
         return [node for node, state in self.nodes.items() if state == "online"]
 
+    def find_nodes_with(self, state: str) -> set[str]:
+        """Return the nodes that have a service in this state."""
+        return {record.node for record in self.services.values() if record.state == state}
+
+    @property
+    def disarm_state(self) -> str:
+        """The state in the disarm table."""
+        return self.disarm.state if self.disarm else "armed"
+
     def is_disarming(self) -> bool:
         """Whether services are being frozen, or have been frozen, for a disarm."""
-        return self.disarm is not None and self.disarm.state in {"disarming", "disarmed"}
+        return self.disarm_state in {"disarming", "disarmed"}
 
     def is_handed_over(self) -> bool:
         """Whether a disarm in the mode ignore is requested, during which operators manage the services."""
@@ -715,11 +730,6 @@ class Command(Struct, omit_defaults=True):
         """Whether the command stops a service."""
         return self.text.startswith("stop ")
 
-    def for_service(self, sid: str) -> "Command":
-        """Return the same command for another service."""
-        verb, _, *arguments = self.text.split()
-        return replace(self, text=" ".join((verb, sid, *arguments)))
-
 
 class Commands(Struct):
     """The queue of commands."""
@@ -750,43 +760,59 @@ class StatusSummary(Struct):
 T = TypeVar("T")
 
 
-def parse(document: Document, kind: type[T], name: str, absent: T) -> T:
-    """Decode the document's value as ``kind``; returns ``absent`` if there is no document. Raises DocumentError."""
-    if document.value is None:
-        return absent
+def convert(value: JSON, kind: type[T], key: str) -> T:
+    """Decode the document ``key``, or a part of it. Raises DocumentError."""
     try:
-        return msgspec.convert(document.value, kind)
+        return msgspec.convert(value, kind)
     except msgspec.ValidationError as problem:
-        raise DocumentError(f"document '{name}': {problem}") from None
+        raise DocumentError(f"document '{key}': {problem}") from None
+
+
+def parse(document: Document, kind: type[T], key: str) -> T:
+    """Decode the document as ``kind``. If it is absent, the result is empty, or has the defaults."""
+    return kind() if document.value is None else convert(document.value, kind, key)
+
+
+def read_if_valid(snapshot: Snapshot, key: str, kind: type[T]) -> T | None:
+    """Decode a document as ``kind``; returns None if it is absent or invalid."""
+    try:
+        return msgspec.convert(snapshot[key].value, kind)
+    except msgspec.ValidationError:
+        return None
+
+
+def make_reader(key: str, kind: type[T]) -> Callable[[Snapshot], T]:
+    """Return the function that decodes this document of a snapshot. That function raises DocumentError."""
+    return lambda snapshot: parse(snapshot[key], kind, key)
+
+
+status_of = make_reader(STATUS, Status)
+status_summary_of = make_reader(STATUS, StatusSummary)
+resources_of = make_reader(RESOURCES, dict[str, Resource])
+admitted_of = make_reader(ADMITTED, dict[str, Admitted])
+settings_of = make_reader(SETTINGS, Settings)
+static_stats_of = make_reader(STATIC_STATS, StaticStats)
+dynamic_stats_of = make_reader(DYNAMIC_STATS, DynamicStats)
+members_of = make_reader(MEMBERS, list[str])
+commands_of = make_reader(COMMANDS, Commands)
+update_of = make_reader(UPDATE, Update)
 
 
 class DocumentCache:
     """Decodes each revision of a document only once. The returned values must not be changed in place."""
 
     def __init__(self) -> None:
-        self._values: dict[str, tuple[int, Any]] = {}
-        self._entries: dict[str, tuple[Mapping[str, JSON], Mapping[str, Any]]] = {}
+        self._values: dict[str, tuple[object, Any]] = {}
+
+    def recall(self, name: str, basis: object, compute: Callable[[], T]) -> T:
+        """Return the result of ``compute``, which is called only if the basis of this name has changed."""
+        if name not in self._values or self._values[name][0] != basis:
+            self._values[name] = basis, compute()
+        return cast(T, self._values[name][1])
 
     def read(self, snapshot: Snapshot, key: str, load: Callable[[Snapshot], T]) -> T:
         """Return the result of ``load`` for this revision of the document. Raises DocumentError."""
-        revision = snapshot[key].revision
-        if key not in self._values or self._values[key][0] != revision:
-            self._values[key] = revision, load(snapshot)
-        value: T = self._values[key][1]
-        return value
-
-    def read_entries(self, key: str, raw: Mapping[str, JSON], kind: type[T]) -> dict[str, T]:
-        """Decode a document's entries, reusing the cached object of each entry that has not changed.
-
-        Raises msgspec.ValidationError if an entry is malformed, and TypeError or AttributeError if ``raw`` is not a
-        mapping.
-        """
-        cached_raw, cached = self._entries.get(key, ({}, {}))
-        changed = {name: entry for name, entry in raw.items() if name not in cached or entry != cached_raw[name]}
-        decoded = {**cached, **msgspec.convert(changed, dict[str, kind])}  # type: ignore[valid-type] # made at run time
-        current = {name: decoded[name] for name in raw}
-        self._entries[key] = raw, current
-        return dict(current)
+        return self.recall(key, snapshot[key].revision, lambda: load(snapshot))
 
 
 def working_copy(status: Status) -> Status:
@@ -825,26 +851,6 @@ def member_key(sid: str, member: str) -> str:
     return f"{sid}/{member}"
 
 
-def status_of(snapshot: Snapshot) -> Status:
-    return parse(snapshot[STATUS], Status, STATUS, Status())
-
-
-def status_summary_of(snapshot: Snapshot) -> StatusSummary:
-    return parse(snapshot[STATUS], StatusSummary, STATUS, StatusSummary())
-
-
-def resources_of(snapshot: Snapshot) -> dict[str, Resource]:
-    return parse(snapshot[RESOURCES], dict[str, Resource], RESOURCES, {})
-
-
-def admitted_of(snapshot: Snapshot) -> dict[str, Admitted]:
-    return parse(snapshot[ADMITTED], dict[str, Admitted], ADMITTED, {})
-
-
-def settings_of(snapshot: Snapshot) -> Settings:
-    return parse(snapshot[SETTINGS], Settings, SETTINGS, Settings())
-
-
 def timing_or_default(snapshot: Snapshot) -> Timing:
     """Return the cluster's timing, or the default if it is invalid: its state must be shown all the same."""
     try:
@@ -853,28 +859,12 @@ def timing_or_default(snapshot: Snapshot) -> Timing:
         return Timing()
 
 
-def static_stats_of(snapshot: Snapshot) -> StaticStats:
-    return parse(snapshot[STATIC_STATS], StaticStats, STATIC_STATS, StaticStats())
-
-
-def dynamic_stats_of(snapshot: Snapshot) -> DynamicStats:
-    return parse(snapshot[DYNAMIC_STATS], DynamicStats, DYNAMIC_STATS, DynamicStats())
-
-
-def members_of(snapshot: Snapshot) -> list[str]:
-    return parse(snapshot[MEMBERS], list[str], MEMBERS, [])
-
-
-def commands_of(snapshot: Snapshot) -> Commands:
-    return parse(snapshot[COMMANDS], Commands, COMMANDS, Commands())
-
-
-def update_of(snapshot: Snapshot) -> Update:
-    return parse(snapshot[UPDATE], Update, UPDATE, Update())
-
-
 def lrm_of(snapshot: Snapshot, node: str) -> LrmStatus:
-    return parse(snapshot[lrm_key(node)], LrmStatus, lrm_key(node), LrmStatus())
+    return parse(snapshot[lrm_key(node)], LrmStatus, lrm_key(node))
+
+
+def agent_lock_of(snapshot: Snapshot, node: str) -> Lock:
+    return Lock.from_document(snapshot[agent_lock_key(node)])
 
 
 def started_version(snapshot: Snapshot, sid: str, node: str) -> int:

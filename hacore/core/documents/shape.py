@@ -20,11 +20,8 @@ its barrier. The earlier ones are covered by the barrier of the read with which 
 from __future__ import annotations
 
 from collections.abc import Collection
-from contextlib import suppress
 
-import msgspec
-
-from hacore.core.documents.schema import PAIR_KEY, PAIR_SIZE, PEERS, members_of
+from hacore.core.documents.schema import PAIR_KEY, PAIR_SIZE, PEERS, members_of, read_if_valid
 from hacore.core.protocol.locks import is_switched_off
 from hacore.core.protocol.requests import JSON, Snapshot
 
@@ -37,9 +34,7 @@ WITHDRAWN = "withdrawn"
 
 def etcd_urls_of(snapshot: Snapshot) -> dict[str, str]:
     """Return the document ETCD_KEY; nothing if it is absent or invalid."""
-    with suppress(msgspec.ValidationError):
-        return msgspec.convert(snapshot[ETCD_KEY].value, dict[str, str])
-    return {}
+    return read_if_valid(snapshot, ETCD_KEY, dict[str, str]) or {}
 
 
 def endpoints_of(snapshot: Snapshot) -> list[str]:

@@ -11,12 +11,10 @@ because an operator can make up for a run, but cannot undo one. Its result is UN
 
 from __future__ import annotations
 
-from contextlib import suppress
-
-import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hacore.core.documents.schema import read_if_valid
 from hacore.core.protocol.requests import Snapshot
 
 SUCCESS, SKIPPED, UNKNOWN = "success", "skipped", "unknown"
@@ -69,9 +67,7 @@ def timer_key(part_id: str) -> str:
 
 def read_timer_record(snapshot: Snapshot, part_id: str) -> TimerRecord | None:
     """Return the record; None if it is missing or damaged."""
-    with suppress(msgspec.ValidationError):
-        return msgspec.convert(snapshot[timer_key(part_id)].value, TimerRecord)
-    return None
+    return read_if_valid(snapshot, timer_key(part_id), TimerRecord)
 
 
 def take_record(record: TimerRecord | None, node: str, seen: TimerObservation, now_s: float) -> TimerRecord:

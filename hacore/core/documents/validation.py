@@ -26,7 +26,6 @@ from msgspec.structs import replace
 
 from hacore.core.documents.node_reports import (
     NODE_REPORTS,
-    NodeReport,
     ReplicaRecord,
     record_key,
 )
@@ -59,7 +58,7 @@ from hacore.core.documents.schema import (
 )
 from hacore.core.documents.timer_records import TimerRecord, timer_key
 from hacore.core.protocol.locks import expiry_key
-from hacore.core.protocol.requests import JSON, Document, Snapshot
+from hacore.core.protocol.requests import ABSENT, JSON, Document, Snapshot
 from hacore.core.protocol.tables.disarm_table import DISARM
 from hacore.core.protocol.tables.node_table import NODE
 from hacore.core.protocol.tables.service_table import SERVICE
@@ -83,10 +82,10 @@ class InvalidPart(Struct, frozen=True):
 
 
 class DocumentType(Struct, frozen=True):
-    """The type of a document, and the parts that are left out by themselves, innermost first ("*" is any key)."""
+    """The type of a document, and the paths of the parts that are left out alone, innermost first. "*" is any key."""
 
     type: Any
-    parts: tuple[tuple[str, ...], ...] = ()
+    parts: tuple[str, ...] = ()
     find_unknown_state: Callable[[Any], str] = lambda _: ""
     """Return which state or outcome in the decoded document is unknown to this version; "" if there is none."""
     required: bool = False
@@ -114,15 +113,15 @@ def _find_unknown_outcome(lrm: LrmStatus) -> str:
     return ""
 
 
-_EACH_ENTRY = (("*",),)
-_NODES_AND_SERVICES = (("nodes", "*"), ("services", "*"), ("*",))
-DOCUMENT_TYPES: Mapping[str, DocumentType] = {
+_EACH_ENTRY = ("*",)
+_NODES_AND_SERVICES = ("nodes/*", "services/*", "*")
+DOCUMENT_TYPES = {
     RESOURCES: DocumentType(dict[str, Resource], _EACH_ENTRY, required=True),
     ADMITTED: DocumentType(dict[str, Admitted], _EACH_ENTRY),
     RULES: DocumentType(dict[str, Rule], _EACH_ENTRY),
-    SETTINGS: DocumentType(Settings, (("fencing", "*"), ("*",))),
+    SETTINGS: DocumentType(Settings, ("fencing/*", "*")),
     MEMBERS: DocumentType(list[str]),
-    COMMANDS: DocumentType(Commands, (("queue", "*"), ("*",))),
+    COMMANDS: DocumentType(Commands, ("queue/*", "*")),
     UPDATE: DocumentType(Update),
     STATIC_STATS: DocumentType(StaticStats, _NODES_AND_SERVICES),
     DYNAMIC_STATS: DocumentType(DynamicStats, _NODES_AND_SERVICES),
@@ -130,55 +129,48 @@ DOCUMENT_TYPES: Mapping[str, DocumentType] = {
     STATUS: DocumentType(
         Status,
         (
-            ("services", "*"),
-            ("nodes", "*"),
-            ("refusals", "*"),
-            ("refusals",),
-            ("maintenance",),
-            ("master",),
-            ("imbalanced_rounds",),
-            ("failures",),
-            ("held_back",),
-            ("required_runs",),
-            ("dependent_stops",),
-            ("replicas",),
-            ("crash_loops",),
-            ("spared",),
+            "services/*",
+            "nodes/*",
+            "refusals/*",
+            "refusals",
+            "maintenance",
+            "master",
+            "imbalanced_rounds",
+            "failures",
+            "held_back",
+            "required_runs",
+            "dependent_stops",
+            "replicas",
+            "crash_loops",
+            "spared",
         ),
         _find_unknown_state,
         required=True,
     ),
 }
-_LRM_STATUS = DocumentType(
-    LrmStatus,
-    (
-        ("results", "*"),
-        ("versions", "*"),
-        ("exits", "*"),
-        ("problems", "*"),
-        ("busy",),
-        ("cleared",),
-        ("start_ids",),
-        ("crash_loops",),
-        ("side_effects", "*"),
-        ("holders",),
-        ("not_running",),
-        ("health", "*"),
-        ("health",),
-        ("mode",),
-        ("is_stop_overdue",),
-    ),
-    _find_unknown_outcome,
-)
-
-
-def _describe_report(report: NodeReport[Any]) -> DocumentType:
-    return DocumentType(report.content, _EACH_ENTRY) if report.has_entries else DocumentType(report.content)
-
-
 _TYPES_BY_PREFIX = {
-    lrm_key(""): _LRM_STATUS,
-    **{report.prefix: _describe_report(report) for report in NODE_REPORTS},
+    lrm_key(""): DocumentType(
+        LrmStatus,
+        (
+            "results/*",
+            "versions/*",
+            "exits/*",
+            "problems/*",
+            "busy",
+            "cleared",
+            "start_ids",
+            "crash_loops",
+            "side_effects/*",
+            "holders",
+            "not_running",
+            "health/*",
+            "health",
+            "mode",
+            "is_stop_overdue",
+        ),
+        _find_unknown_outcome,
+    ),
+    **{it.prefix: DocumentType(it.content, _EACH_ENTRY if it.has_entries else ()) for it in NODE_REPORTS},
     record_key(""): DocumentType(ReplicaRecord),
     timer_key(""): DocumentType(TimerRecord),
     expiry_key(""): DocumentType(dict[str, int], _EACH_ENTRY),
@@ -211,13 +203,14 @@ class DocumentFilter:
             if document_type := type_of(key):
                 if key not in self._checked or self._checked[key][0].revision != document.revision:
                     self._checked[key] = _leave_out_invalid(key, document, document_type)
-                if invalid := self._checked[key][1]:
-                    documents[key] = self._checked[key][0]
+                valid, invalid = self._checked[key]
+                if invalid:
+                    documents[key] = valid
                     found += invalid
         self.invalid_parts = tuple(found)
         if not found:
             return snapshot
-        return Snapshot(_mark_unreadable(snapshot, documents, found), snapshot.revision)
+        return Snapshot(documents | _mark_unreadable(snapshot, documents, found), snapshot.revision)
 
 
 def leave_out_invalid(snapshot: Snapshot, documents: DocumentFilter | None = None) -> Snapshot:
@@ -268,26 +261,29 @@ def _leave_out_invalid(
     return Document(value, document.revision), tuple(found)
 
 
-def _prune(
-    value: JSON, pattern: tuple[str, ...], find_error: Callable[[JSON], str]
-) -> tuple[JSON, list[tuple[Path, str]]]:
+def list_parts(value: JSON) -> Iterable[tuple[str | int, JSON]]:
+    """Return the parts of an object or a list, each with its key or index. Other values have none."""
+    if isinstance(value, dict):
+        return value.items()
+    return enumerate(value) if isinstance(value, list) else ()
+
+
+def _prune(value: JSON, pattern: str, find_error: Callable[[JSON], str]) -> tuple[JSON, list[tuple[Path, str]]]:
     """Leave out the parts at ``pattern`` that are invalid even if the document contains nothing else."""
     if not isinstance(value, dict | list):
         return value, []
-    name, *deeper = pattern
+    name, _, deeper = pattern.partition("/")
     is_list, kept, errors = isinstance(value, list), dict[Any, JSON](), list[tuple[Path, str]]()
-    parts = value.items() if isinstance(value, dict) else enumerate(value)
-    for key, part in parts:
+    for key, part in list_parts(value):
 
         def find_part_error(found: JSON, key: Any = key) -> str:
             return find_error([found] if is_list else {key: found})
 
-        if name not in {"*", key}:
-            kept[key] = part
-        elif deeper:
-            kept[key], found = _prune(part, tuple(deeper), find_part_error)
+        is_selected = name in {"*", key}
+        if is_selected and deeper:
+            kept[key], found = _prune(part, deeper, find_part_error)
             errors += [((key, *path), error) for path, error in found]
-        elif error := find_part_error(part):
+        elif is_selected and (error := find_part_error(part)):
             errors.append(((key,), error))
         else:
             kept[key] = part
@@ -307,21 +303,22 @@ def _locate(key: str, path: Path, error: str) -> InvalidPart:
 
 def _mark_unreadable(
     snapshot: Snapshot, documents: Mapping[str, Document], found: Iterable[InvalidPart]
-) -> Mapping[str, Document]:
-    """Give the state ``unreadable`` to the records of services that are invalid in one of their two documents, and
-    replace invalid members by the nodes that the master knows."""
-    marked = dict(documents)
-    status, raw = documents.get(STATUS, Document(None, 0)), snapshot[STATUS].value
-    if isinstance(status.value, dict) and isinstance(raw.get("services", {}), dict):
-        in_status = {part.path[1] for part in found if part.key == STATUS and part.path[:1] == ("services",)}
-        in_resources = {part.path[0] for part in found if part.key == RESOURCES and part.path}
-        records = raw.get("services", {})
-        unreadable = {sid: _unreadable_record(records[sid]) for sid in in_status | in_resources if sid in records}
-        if unreadable:
-            value = {**status.value, "services": {**status.value.get("services", {}), **unreadable}}
-            marked[STATUS] = Document(value, status.revision)
-    if MEMBERS in documents and documents[MEMBERS].value is None and isinstance(status.value, dict):
-        marked[MEMBERS] = Document(sorted(status.value.get("nodes", ())), documents[MEMBERS].revision)
+) -> dict[str, Document]:
+    """Return the documents to replace, given the valid ones.
+
+    A service that is invalid in one of its two documents gets a record in the state ``unreadable``. Invalid members
+    become the nodes that the master knows.
+    """
+    status, marked = documents.get(STATUS, ABSENT).value, {}
+    if status is None:
+        return {}
+    records = snapshot[STATUS].value.get("services", {})
+    in_status = {part.path[1] for part in found if part.key == STATUS and part.path[:1] == ("services",)}
+    in_resources = {part.path[0] for part in found if part.key == RESOURCES and part.path}
+    if unreadable := {sid: _unreadable_record(records[sid]) for sid in in_status | in_resources if sid in records}:
+        marked[STATUS] = replace(snapshot[STATUS], value=status | {"services": status["services"] | unreadable})
+    if MEMBERS in documents and documents[MEMBERS].value is None:
+        marked[MEMBERS] = replace(snapshot[MEMBERS], value=sorted(status.get("nodes", ())))
     return marked
 
 

@@ -86,7 +86,7 @@ class _Admission:
 
     def __init__(self, round_state: RoundState) -> None:
         self.round_state, self.facts = round_state, round_state.facts
-        self.records, self.admitted = round_state.status.services, round_state.admitted
+        self.records, self.admitted = round_state.records, round_state.admitted
         self.held_back = {
             sid: reason
             for sid, reason in round_state.status.held_back.items()
@@ -201,6 +201,6 @@ class _Admission:
             self.admitted[sid] = replace(self.admitted[sid], earlier_configs=[])
 
     def _has_stopped(self, record: ServiceRecord) -> bool:
-        answer = self.round_state.lrm(record.node).results.get(record.request_id)
+        answer = self.round_state.get_answer(record)
         is_fenced = record.state == "fence" and record.node in self.round_state.fenced and not record.target
         return is_fenced or record.state in NOT_RUNNING_STATES or (record.state, answer) in _STOPPED_ANSWERS

@@ -10,12 +10,13 @@ source's LRM, which may still be a success. The protocol allows any move to fail
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from msgspec.structs import replace
 
 from hacore.core.documents.schema import (
     COMMANDS,
     Command,
     Commands,
+    Status,
     check_node,
     check_sid,
     commands_of,
@@ -41,17 +42,12 @@ def find_due_stops(round_state: RoundState) -> frozenset[str]:
 
     Afterwards a service waits for its node as long as after a reboot, because machines take different times to boot.
     """
-    records, observations = round_state.status.services, round_state.observations
+    records, observations = round_state.records, round_state.observations
     if not round_state.status.shutdown:
         awaited = observations.departed.intersection(round_state.status.awaited_nodes)
-        if not awaited:
-            return frozenset()
+        stopped = {sid for sid, record in records.items() if record.node in awaited and record.state == "stopped"}
         return frozenset(
-            sid
-            for sid, resource in round_state.resources.items()
-            if (record := records.get(sid))
-            and (resource.state, record.state) == ("started", "stopped")
-            and record.node in awaited
+            sid for sid in round_state.resources.keys() & stopped if round_state.resources[sid].state == "started"
         )
     dependents = find_dependents(start_orders_of(round_state.snapshot))
     pending = {
@@ -80,47 +76,38 @@ def end_shutdown(unchecked: Snapshot) -> Transact | None:
 
 
 COMMAND_ARGUMENTS = {
-    "migrate": ("SID", "NODE"),
-    "relocate": ("SID", "NODE"),
-    "stop": ("SID", "SECONDS"),
-    "cancel-move": ("SID",),
-    "enable-node-maintenance": ("NODE",),
-    "disable-node-maintenance": ("NODE",),
-    "fence": ("NODE",),
-    "confirm-off": ("NODE", "REVISION"),
-    "disarm-ha": ("MODE",),
-    "arm-ha": (),
-    "shutdown-cluster": (),
-    "resume-cluster": (),
+    "migrate": "SID NODE",
+    "relocate": "SID NODE",
+    "stop": "SID SECONDS",
+    "cancel-move": "SID",
+    "enable-node-maintenance": "NODE",
+    "disable-node-maintenance": "NODE",
+    "fence": "NODE",
+    "confirm-off": "NODE REVISION",
+    "disarm-ha": "MODE",
+    "arm-ha": "",
+    "shutdown-cluster": "",
+    "resume-cluster": "",
 }
+"""The usage of each command."""
 
 
 class CommandError(InvalidInputError):
     """A command that is malformed or cannot be carried out; the message gives the reason."""
 
 
-def _check_seconds(argument: str) -> None:
-    if not argument.isdecimal():
-        raise CommandError(f"bad timeout '{argument}': write whole seconds")
-
-
-def _check_revision(argument: str) -> None:
-    if not argument.isdecimal():
-        raise CommandError(f"bad revision '{argument}': write the revision of the node's lock")
-
-
-def _check_mode(argument: str) -> None:
-    if argument not in {"freeze", "ignore"}:
-        raise CommandError(f"bad mode '{argument}': write freeze or ignore")
-
-
-_ARGUMENT_CHECKS: dict[str, Callable[[str], object]] = {
-    "SID": check_sid,
-    "NODE": check_node,
-    "SECONDS": _check_seconds,
-    "REVISION": _check_revision,
-    "MODE": _check_mode,
-}
+def _check_argument(kind: str, argument: str) -> None:
+    match kind:
+        case "SID":
+            check_sid(argument)
+        case "NODE":
+            check_node(argument)
+        case "SECONDS" if not argument.isdecimal():
+            raise CommandError(f"bad timeout '{argument}': write whole seconds")
+        case "REVISION" if not argument.isdecimal():
+            raise CommandError(f"bad revision '{argument}': write the revision of the node's lock")
+        case "MODE" if argument not in {"freeze", "ignore"}:
+            raise CommandError(f"bad mode '{argument}': write freeze or ignore")
 
 
 def parse_command(text: str) -> list[str]:
@@ -128,11 +115,11 @@ def parse_command(text: str) -> list[str]:
     verb, *arguments = text.split() or [""]
     if verb not in COMMAND_ARGUMENTS:
         raise CommandError(f"unknown command '{verb}'; known commands: {', '.join(COMMAND_ARGUMENTS)}")
-    kinds = COMMAND_ARGUMENTS[verb]
+    kinds = COMMAND_ARGUMENTS[verb].split()
     if len(arguments) != len(kinds):
         raise CommandError(f"write: {' '.join((verb, *kinds))}")
     for kind, argument in zip(kinds, arguments, strict=True):
-        _ARGUMENT_CHECKS[kind](argument)
+        _check_argument(kind, argument)
     return [verb, *arguments]
 
 
@@ -157,8 +144,7 @@ def refuse_unhandled(round_state: RoundState) -> None:
     """Refuse the pending commands that no row has taken, because the state of the services does not allow them."""
     for sid, command in round_state.pending.items():
         round_state.leave_untaken(sid, command, _explain_refusal(round_state, sid, command))
-    round_state.pending.clear()
-    lost_nodes = {record.node for record in round_state.status.services.values() if record.state == "fence"}
+    lost_nodes = round_state.status.find_nodes_with("fence")
     for node, command in round_state.fence_commands.items():
         if node in lost_nodes:
             round_state.add_event("fencing_requested", node=node)
@@ -167,7 +153,7 @@ def refuse_unhandled(round_state: RoundState) -> None:
 
 
 def _explain_refusal(round_state: RoundState, sid: str, command: Command) -> str:
-    record = round_state.status.services.get(sid)
+    record = round_state.records.get(sid)
     if record is None:
         return f"{sid} is not managed"
     if command.is_move:
@@ -180,32 +166,98 @@ def _explain_refusal(round_state: RoundState, sid: str, command: Command) -> str
 
 
 def _handle(round_state: RoundState, command: Command) -> None:
-    verb, *arguments = parse_command(command.text)
-    if verb in {"migrate", "relocate", "stop"}:
-        _handle_service_command(round_state, command, verb, *arguments)
-    elif verb == "cancel-move":
-        _cancel_move(round_state, arguments[0])
-    elif verb == "enable-node-maintenance":
-        _enable_maintenance(round_state, arguments[0])
-    elif verb == "disable-node-maintenance":
-        round_state.status.maintenance = [node for node in round_state.status.maintenance if node != arguments[0]]
-        round_state.release_moves(arguments[0])
+    status = round_state.status
+    match parse_command(command.text):
+        case ["migrate" | "relocate" | "stop" | "cancel-move", sid, *_] if sid not in status.services:
+            round_state.leave_untaken(sid, command, f"{sid} is not managed")
+        case ["stop", sid, _]:
+            _set_pending(round_state, sid, command)
+        case ["migrate" | "relocate" as verb, sid, node]:
+            _check_move(round_state, sid, node, is_live=verb == "migrate" and round_state.can_move_live(sid))
+            request_move(round_state, command)
+        case ["cancel-move", sid]:
+            _cancel_move(round_state, sid)
+        case ["enable-node-maintenance", node]:
+            _enable_maintenance(round_state, node)
+        case ["disable-node-maintenance", node]:
+            status.maintenance = [other for other in status.maintenance if other != node]
+            round_state.release_moves(node)
+            round_state.invalidate_nodes()
+        case ["fence", node]:  # the node counts as lost in this round, even if it is online
+            if node not in status.nodes:
+                raise CommandError(f"{node} is not a node of this cluster")
+            _require_armed(status)
+            round_state.fence_commands[node] = command
+            round_state.invalidate_nodes()
+        case ["confirm-off", node, revision]:
+            _confirm_off(round_state, node, int(revision))
+        case ["shutdown-cluster" | "resume-cluster" as verb]:
+            _set_shutdown(round_state, command, is_requested=verb == "shutdown-cluster")
+        case _:
+            _disarm_or_arm(round_state, command)
+
+
+def _require_armed(status: Status) -> None:
+    if status.disarm:
+        raise CommandError("the cluster is paused")
+
+
+def _check_move(round_state: RoundState, sid: str, node: str, *, is_live: bool) -> None:
+    if round_state.node_state(node) != "online":
+        raise CommandError(f"{node} is not online")
+    if round_state.records[sid].node == node:
+        raise CommandError(f"{sid} is on {node} already")
+    if rejection := round_state.placement.find_certain_outage(sid, node, is_live=is_live):
+        raise CommandError(rejection.reason)
+
+
+def request_move(round_state: RoundState, command: Command) -> None:
+    """Make a move of the service and its companions pending.
+
+    Raises CommandError if a service that must be kept apart from this one uses the target.
+    """
+    verb, sid, node = command.text.split()
+    if reason := APART.explain(round_state.placement, sid, node):
+        raise CommandError(reason)
+    for companion in round_state.rules.companions(sid):
+        if companion in round_state.records and round_state.records[companion].node != node:
+            _set_pending(round_state, companion, replace(command, text=f"{verb} {companion} {node}"))
+
+
+def _set_pending(round_state: RoundState, sid: str, command: Command) -> None:
+    """Make this the pending command of the service; an earlier one is refused."""
+    if sid in round_state.pending:
+        round_state.leave_untaken(sid, round_state.pending[sid], f"another command to {sid} follows it")
+    round_state.pending[sid] = command
+
+
+def _enable_maintenance(round_state: RoundState, node: str) -> None:
+    if refusal := round_state.explain_no_maintenance(node):
+        raise CommandError(refusal)
+    round_state.release_moves(node)
+    if node not in round_state.status.maintenance:
+        _require_armed(round_state.status)
+        round_state.status.maintenance.append(node)
         round_state.invalidate_nodes()
-    elif verb == "fence":
-        _request_fencing(round_state, command, arguments[0])
-    elif verb == "confirm-off":
-        _confirm_off(round_state, *arguments)
-    elif verb in {"shutdown-cluster", "resume-cluster"}:
-        _set_shutdown(round_state, command, is_requested=verb == "shutdown-cluster")
-    else:
-        _handle_cluster_command(round_state, command)
+
+
+def _confirm_off(round_state: RoundState, node: str, revision: int) -> None:
+    """Accept an operator's confirmation that a node is off.
+
+    Like a device's answer, it is valid only while the node's lock is as it was when the operator confirmed.
+    """
+    if node not in round_state.observations.lost:
+        raise CommandError(f"{node} was online a moment ago")
+    if round_state.snapshot[agent_lock_key(node)].revision != revision:
+        raise CommandError(f"{node} has been running since it was confirmed to be off")
+    _require_armed(round_state.status)
+    round_state.powered_off.add(node)
+    round_state.invalidate_nodes()
 
 
 def _cancel_move(round_state: RoundState, sid: str) -> None:
     """Cancel the live moves of the service and its companions, and the moves that were queued for them."""
-    if sid not in round_state.status.services:
-        raise CommandError(f"{sid} is not managed")
-    if round_state.status.services[sid].state == "relocate":
+    if round_state.records[sid].state == "relocate":
         raise CommandError(f"{sid} is being stopped for its move, and only a live move can be cancelled")
     for companion in round_state.rules.companions(sid):
         if companion in round_state.pending and round_state.pending[companion].is_move:
@@ -215,7 +267,7 @@ def _cancel_move(round_state: RoundState, sid: str) -> None:
 
 def cancel_futile_moves(round_state: RoundState) -> None:
     """Cancel the live moves whose target is lost, or whose service must stop."""
-    for sid, record in round_state.status.services.items():
+    for sid, record in round_state.records.items():
         if record.state != "migrate" or not round_state.is_managed(sid):
             continue
         must_stop = round_state.status.shutdown or round_state.resources[sid].state != "started"
@@ -228,8 +280,8 @@ def cancel_futile_moves(round_state: RoundState) -> None:
 def _set_shutdown(round_state: RoundState, command: Command, *, is_requested: bool) -> None:
     """Begin or end a shutdown of the cluster."""
     # A shutdown arms the cluster, because frozen services would neither stop nor return.
-    if is_requested and round_state.status.disarm is not None:
-        _handle_cluster_command(round_state, Command(command.id, "arm-ha"))
+    if is_requested and round_state.status.disarm:
+        _disarm_or_arm(round_state, Command(command.id, "arm-ha"))
     if is_requested != round_state.status.shutdown:
         round_state.add_event("cluster_shutdown" if is_requested else "cluster_resumed")
         round_state.status.awaited_nodes = [] if is_requested else sorted(round_state.members)
@@ -243,86 +295,10 @@ def forget_awaited_nodes(round_state: RoundState) -> None:
     status.awaited_nodes = sorted(awaited - observations.online - observations.overdue)
 
 
-def _request_fencing(round_state: RoundState, command: Command, node: str) -> None:
-    """Consider the node lost in this round. Its services then wait until it is fenced, even if it is online."""
-    if node not in round_state.status.nodes:
-        raise CommandError(f"{node} is not a node of this cluster")
-    if round_state.status.disarm is not None:
-        raise CommandError("the cluster is paused")
-    round_state.fence_commands[node] = command
-    round_state.invalidate_nodes()
-
-
-def _confirm_off(round_state: RoundState, node: str, revision: str) -> None:
-    """Accept an operator's confirmation that a node is off.
-
-    Like a device's answer, it is valid only while the node's lock is as it was when the operator confirmed.
-    """
-    if node not in round_state.observations.lost:
-        raise CommandError(f"{node} was online a moment ago")
-    if round_state.snapshot[agent_lock_key(node)].revision != int(revision):
-        raise CommandError(f"{node} has been running since it was confirmed to be off")
-    if round_state.status.disarm is not None:
-        raise CommandError("the cluster is paused")
-    round_state.powered_off.add(node)
-    round_state.invalidate_nodes()
-
-
-def _handle_service_command(round_state: RoundState, command: Command, verb: str, sid: str, argument: str) -> None:
-    if sid not in round_state.status.services:
-        round_state.leave_untaken(sid, command, f"{sid} is not managed")
-    elif verb == "stop":
-        set_pending_command(round_state, sid, command)
-    elif round_state.node_state(argument) != "online":
-        raise CommandError(f"{argument} is not online")
-    elif round_state.status.services[sid].node == argument:
-        raise CommandError(f"{sid} is on {argument} already")
-    elif rejection := round_state.placement.find_certain_outage(
-        sid, argument, is_live=verb == "migrate" and round_state.can_move_live(sid)
-    ):
-        raise CommandError(rejection.reason)
-    else:
-        request_move(round_state, sid, command, argument)
-
-
-def _handle_cluster_command(round_state: RoundState, command: Command) -> None:
+def _disarm_or_arm(round_state: RoundState, command: Command) -> None:
     """Disarm or arm the cluster at once, so that later commands in the queue see the new state."""
     round_state.disarm_command = command
     disarm_steps.step(round_state)
     if round_state.disarm_command is command:
         round_state.disarm_command = None
-        state = round_state.status.disarm.state if round_state.status.disarm else "armed"
-        raise CommandError(f"the cluster is {state}")
-
-
-def set_pending_command(round_state: RoundState, sid: str, command: Command) -> None:
-    """Make this the pending command of the service; an earlier one is refused."""
-    if sid in round_state.pending:
-        round_state.leave_untaken(sid, round_state.pending[sid], f"another command to {sid} follows it")
-    round_state.pending[sid] = command
-
-
-def request_move(round_state: RoundState, sid: str, command: Command, node: str) -> None:
-    """Make a move of the service and its companions to a node pending.
-
-    Raises CommandError if a service that must be kept apart from this one uses the node.
-    """
-    if reason := APART.explain(round_state.placement, sid, node):
-        raise CommandError(reason)
-    for companion in round_state.placement.rules.companions(sid):
-        record = round_state.status.services.get(companion)
-        if record and record.node != node:
-            own_command = command if companion == sid else command.for_service(companion)
-            set_pending_command(round_state, companion, own_command)
-
-
-def _enable_maintenance(round_state: RoundState, node: str) -> None:
-    if refusal := round_state.explain_no_maintenance(node):
-        raise CommandError(refusal)
-    round_state.release_moves(node)
-    if node in round_state.status.maintenance:
-        return
-    if round_state.status.disarm is not None:
-        raise CommandError("the cluster is paused")
-    round_state.status.maintenance.append(node)
-    round_state.invalidate_nodes()
+        raise CommandError(f"the cluster is {round_state.status.disarm_state}")

@@ -62,13 +62,12 @@ def _follow_run(round_state: RoundState, required: str, known_start_ids: dict[st
 
 
 def _has_started(round_state: RoundState, record: ServiceRecord) -> bool:
-    return (record.state, round_state.lrm(record.node).results.get(record.request_id)) == ("started", "success")
+    return (record.state, round_state.get_answer(record)) == ("started", "success")
 
 
 def _has_ended(round_state: RoundState, record: ServiceRecord) -> bool:
     """Whether there is evidence that the service does not run, even if its record has not followed yet."""
-    lrm = round_state.lrm(record.node)
-    answer = lrm.results.get(record.request_id)
+    lrm, answer = round_state.lrm(record.node), round_state.get_answer(record)
     if record.request_id in lrm.holders:  # it may have been migrated live without hacore; if not, its next start shows
         return False
     if record.state == "started":
@@ -84,7 +83,7 @@ def _has_ended(round_state: RoundState, record: ServiceRecord) -> bool:
 
 def _is_stop_planned(round_state: RoundState, sid: str) -> bool:
     """Whether the service's LRM is about to stop or restart it."""
-    record = round_state.status.services[sid]
+    record = round_state.records[sid]
     lrm = round_state.lrm(record.node)
     if sid in lrm.busy:  # a lock delays the stop, perhaps for hours
         return False

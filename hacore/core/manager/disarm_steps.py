@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from hacore.core.documents.schema import Disarm
+from hacore.core.documents.schema import Disarm, agent_lock_of
 from hacore.core.manager.round_state import Event, RoundState
-from hacore.core.protocol.locks import Lock, agent_lock_key
 from hacore.core.protocol.table import Action, Fact
 from hacore.core.protocol.tables import disarm_table as table
 
@@ -18,17 +17,14 @@ def _command_verb(round_state: RoundState) -> str:
 
 
 def _has_released(round_state: RoundState, node: str) -> bool:
-    return (
-        round_state.lrm(node).mode == "disarm"
-        and not Lock.from_document(round_state.snapshot[agent_lock_key(node)]).owner
-    )
+    return round_state.lrm(node).mode == "disarm" and not agent_lock_of(round_state.snapshot, node).owner
 
 
 FACTS: dict[Fact, Callable[[RoundState], bool]] = {
     table.DISARM_COMMAND: lambda round_state: _command_verb(round_state) == "disarm-ha",
     table.ARM_COMMAND: lambda round_state: _command_verb(round_state) == "arm-ha",
     table.MOVE_OR_RECOVERY_PENDING: lambda round_state: any(
-        record.state in _UNSETTLED_STATES for record in round_state.status.services.values()
+        record.state in _UNSETTLED_STATES for record in round_state.records.values()
     ),
     table.ALL_RELEASED: lambda round_state: (
         bool(round_state.observations.online)
@@ -44,7 +40,7 @@ def _set_request(round_state: RoundState) -> None:
 
 
 def _drop_request(round_state: RoundState) -> None:
-    was_disarmed = round_state.status.disarm is not None and round_state.status.disarm.state == "disarmed"
+    was_disarmed = round_state.status.disarm_state == "disarmed"
     round_state.status.disarm = round_state.disarm_command = None
     round_state.events.append(Event("rearmed" if was_disarmed else "disarm_withdrawn", {}, after_round=True))
 
@@ -59,7 +55,7 @@ def step(round_state: RoundState) -> None:
     """Take steps through the disarm table until the state no longer changes."""
     compiled = round_state.tables["disarm"]
     while True:
-        old = round_state.status.disarm.state if round_state.status.disarm else "armed"
+        old = round_state.status.disarm_state
         match = compiled.find(old, round_state)
         row = match.row
         if row.target != old:

@@ -18,17 +18,16 @@ from msgspec.structs import replace
 
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, PRESENCE_REPORT, describe_doubtful_start
 from hacore.core.documents.progress import describe_stall, is_stalled
-from hacore.core.documents.rules import CompiledRules, compile_rules, find_newly_ignored, rules_of
+from hacore.core.documents.rules import compile_rules, find_newly_ignored, rules_of
 from hacore.core.documents.schema import (
     RESOURCES,
     SETTINGS,
     LrmStatus,
     Resource,
     ServiceRecord,
-    Status,
+    agent_lock_of,
     dump,
     lrm_key,
-    lrm_of,
     members_of,
     resources_of,
     settings_of,
@@ -40,6 +39,7 @@ from hacore.core.documents.unowned import unowned_of
 from hacore.core.errors import RefusedError
 from hacore.core.manager.decision_cache import DecisionCache
 from hacore.core.manager.node_checks import assume_passing
+from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES
 from hacore.core.manager.placement.filters import (
     ROOM,
     Rejection,
@@ -58,7 +58,7 @@ from hacore.core.manager.queries import (
 )
 from hacore.core.manager.round import decide
 from hacore.core.manager.round_state import Event, NodeObservations, RoundState
-from hacore.core.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
+from hacore.core.protocol.locks import FENCING_OWNER, agent_lock_key
 from hacore.core.protocol.requests import JSON, Document, Snapshot
 
 MAX_DECISIONS, MAX_ROUNDS = 200, 20
@@ -133,7 +133,7 @@ def plan(
     Raises DocumentError if a document is malformed, and the errors of ``change``.
     """
     before = read_state(settle(snapshot, describe))
-    on_failed_nodes = {sid for sid, record in before.status.services.items() if record.node in failed_nodes}
+    on_failed_nodes = {sid for sid, record in before.records.items() if record.node in failed_nodes}
     stranded_before = _find_stranded(before, find_blocked_services(before)).keys() - on_failed_nodes
     changed, events, converged = _run_until_idle(change(before.snapshot), failed_nodes, describe)
     if converged and status_of(changed).failures:
@@ -141,11 +141,11 @@ def plan(
         changed, later, converged = _run_until_idle(changed, failed_nodes, describe, after_delays=True)
         events += tuple(event for event in later if event.fields.get("sid") not in unrelated)
     after = read_state(changed)
-    records, blocked = sorted(after.status.services.items()), find_blocked_services(after)
+    records, blocked = sorted(after.records.items()), find_blocked_services(after)
     starts = sorted(_list_started(after) - _list_started(before))
     unplaced = {sid: record.node for sid, record in records if record.state in {"recovery", "fence"}}
     stranded = {sid: reason for sid, reason in _find_stranded(after, blocked).items() if sid not in stranded_before}
-    waiting, waiting_before = (_find_unmet_requirements(it.status, it.rules).items() for it in (after, before))
+    waiting, waiting_before = _find_unmet_requirements(after), _find_unmet_requirements(before)
     return Plan(
         events,
         unplaced,
@@ -154,7 +154,7 @@ def plan(
         after.rules.infeasible,
         converged,
         shortages=describe_shortages(blocked),
-        waiting=dict(sorted(waiting - waiting_before)),
+        waiting=dict(sorted(waiting.items() - waiting_before.items())),
         not_apart=dict(sorted(find_shared_nodes(after).items() - find_shared_nodes(before).items())),
         reasons={sid: describe_rejections(blocked.get(sid, ())) for sid in unplaced},
         doubtful_starts={
@@ -165,13 +165,13 @@ def plan(
     )
 
 
-def _find_unmet_requirements(status: Status, rules: CompiledRules) -> dict[str, str]:
+def _find_unmet_requirements(view: RoundState) -> dict[str, str]:
     """Return the dependents whose start waits, and for which service."""
-    records = status.services
+    records = view.records
     return {
         sid: f"requires {required}, which does not run"
-        for required, dependents in rules.required_by.items()
-        if not (required in status.required_runs and required in records and records[required].running)
+        for required, dependents in view.rules.required_by.items()
+        if not (required in view.status.required_runs and required in records and records[required].running)
         for sid in dependents
         if sid in records and records[sid].state == "started" and not records[sid].running
     }
@@ -197,13 +197,13 @@ def _find_unattended_starts(snapshot: Snapshot, starts: Collection[tuple[str, st
 
 
 def _list_started(view: RoundState) -> set[tuple[str, str]]:
-    return {(sid, record.node) for sid, record in view.status.services.items() if record.state == "started"}
+    return {(sid, record.node) for sid, record in view.records.items() if record.state == "started"}
 
 
 def _find_stranded(view: RoundState, blocked: Mapping[str, list[Rejection]]) -> dict[str, str]:
     """Find the services that stay on a node which they should leave, and explain why."""
     stranded = {}
-    for sid, record in sorted(view.status.services.items()):
+    for sid, record in sorted(view.records.items()):
         state = view.node_state(record.node)
         rejections = blocked.get(sid, [])
         lacks_room = bool(get_reason(rejections, ROOM))
@@ -213,7 +213,7 @@ def _find_stranded(view: RoundState, blocked: Mapping[str, list[Rejection]]) -> 
             stranded[sid] = f"cannot leave {record.node}: {describe_rejections(rejections)}"
         elif record.state == "error" and state == "maintenance":
             stranded[sid] = f"cannot leave {record.node}, because its state is error"
-        elif record.state in _UNRECOVERED_STATES and state not in {"online", "maintenance"}:
+        elif record.state in _UNRECOVERED_STATES and state not in HEALTHY_NODE_STATES:
             stranded[sid] = f"is not recovered from {record.node}, because its state is {record.state}"
     return stranded
 
@@ -236,9 +236,8 @@ def simulate_round(
     for _ in range(MAX_DECISIONS):
         decision = decide(own_node, snapshot, observations, cache=cache, facts=cache.facts(snapshot, describe))
         writes = dict(decision.writes)
-        if decision.node_to_fence:
-            key = agent_lock_key(decision.node_to_fence)
-            writes[key] = Lock.from_document(snapshot[key]).acquire(FENCING_OWNER, 0.0).to_document()
+        if node := decision.node_to_fence:
+            writes[agent_lock_key(node)] = agent_lock_of(snapshot, node).acquire(FENCING_OWNER, 0.0).to_document()
         if not writes:
             return snapshot, tuple(events)
         events += decision.events
@@ -255,21 +254,21 @@ def _run_until_idle(
     """
     events: list[Event] = []
     cache, snapshot = DecisionCache(), with_documents(snapshot, assume_passing(snapshot))
-    rules = cache.rules(snapshot, frozenset(members_of(snapshot)))
+    view = read_state(snapshot, cache)
     delayed: list[Event] = []
-    for _ in range(MAX_ROUNDS + 2 * len(rules.required_by)):  # each link of a chain stops, and starts
-        status = status_of(snapshot)
-        observations = _observe_nodes(snapshot, status, frozenset(failed_nodes))
+    for _ in range(MAX_ROUNDS + 2 * len(view.rules.required_by)):  # each link of a chain stops, and starts
+        observations = _observe_nodes(view, frozenset(failed_nodes))
         if after_delays:
-            observations = replace(observations, overcome_failures=status.node_failures())
+            observations = replace(observations, overcome_failures=view.status.node_failures())
         if not observations.online:
             return snapshot, tuple(events), True  # without a master nothing changes
-        master = status.master if status.master in observations.online else min(observations.online)
+        master = view.status.master if view.status.master in observations.online else min(observations.online)
         written, round_events = simulate_round(master, snapshot, observations, cache, describe=describe)
-        waiting = _find_unmet_requirements(cache.status(written), rules)
+        view = read_state(written, cache)
+        waiting = _find_unmet_requirements(view)
         due, delayed = _delay_starts(round_events, delayed, waiting)
         events += due
-        answered = _answer_requests(written, observations.online, rules, waiting)
+        answered = _answer_requests(view, observations.online, waiting)
         if answered is snapshot:
             return snapshot, tuple(events), True
         snapshot = answered
@@ -286,48 +285,38 @@ def _delay_starts(
     return [event for event in events if event not in starts], starts
 
 
-def _observe_nodes(snapshot: Snapshot, status: Status, failed_nodes: frozenset[str]) -> NodeObservations:
+def _observe_nodes(view: RoundState, failed_nodes: frozenset[str]) -> NodeObservations:
     """Keep online and offline nodes as they are, except for ``failed_nodes``; new members are assumed to be online."""
-    members = set(members_of(snapshot))
-    nodes = members | set(status.nodes)
-    online_before = {node for node in members if status.nodes.get(node, "online") in {"online", "maintenance"}}
-    online = frozenset(online_before - failed_nodes)
-    return NodeObservations(
-        online=online, lost=frozenset(nodes - online), overdue=failed_nodes, expired=frozenset(nodes - online)
-    )
+    offline = {node for node, state in view.status.nodes.items() if state not in HEALTHY_NODE_STATES}
+    online = view.members - offline - failed_nodes
+    lost = view.members.union(view.status.nodes) - online
+    return NodeObservations(online, lost=lost, overdue=failed_nodes, expired=lost)
 
 
-def _answer_requests(
-    snapshot: Snapshot, online: Collection[str], rules: CompiledRules, waiting: Collection[str]
-) -> Snapshot:
+def _answer_requests(view: RoundState, online: Collection[str], waiting: Collection[str]) -> Snapshot:
     """Publish what the LRMs of these nodes would: every request succeeds, their modes follow maintenance, and no new
     service runs, unless it was already found. The starts of ``waiting`` get no answer."""
-    status = status_of(snapshot)
-    resources = resources_of(snapshot) if rules.required_by else {}
-    versions = {sid: it.restart_version for sid, it in resources.items() if sid in rules.required_by}
+    snapshot, status = view.snapshot, view.status
+    versions = {sid: it.restart_version for sid, it in view.resources.items() if sid in view.rules.required_by}
     published: dict[str, JSON] = {}
-    unstarted = {
-        record.request_id for record in status.services.values() if record.state == "new" and not record.arrived
-    }
+    new_records = [record for record in view.records.values() if record.state == "new"]
+    unstarted = {record.request_id for record in new_records if not record.arrived}
     for node in online:
-        old = lrm_of(snapshot, node)
+        old = view.lrm(node)
         request_ids = {
             record.request_id
-            for sid, record in status.services.items()
+            for sid, record in view.records.items()
             if record.node == node and record.state in _ANSWERED_STATES and sid not in waiting
         }
         mode = old.mode if status.disarm else "maintenance" if node in status.maintenance else "active"
-        new = LrmStatus(mode, old.generation, {**dict.fromkeys(request_ids, "success"), **old.results}, versions)
+        new = LrmStatus(mode, old.generation, dict.fromkeys(request_ids, "success") | old.results, versions)
         new.not_running = sorted({*old.not_running, *(request_ids & unstarted - old.results.keys())})
         new.side_effects = old.side_effects
         if new != old:
             published[lrm_key(node)] = dump(new)
         found = PRESENCE_REPORT.read(snapshot, node)
-        new_services = {
-            record.request_id for record in status.services.values() if record.state == "new" and record.node != node
-        }
-        if not new_services <= found.keys():
-            published[PRESENCE_REPORT.key(node)] = {**dict.fromkeys(new_services, "absent"), **found}
+        absent = {record.request_id: "absent" for record in new_records if record.node != node}
+        published |= PRESENCE_REPORT.make_writes(node, absent | found, found)
     return with_documents(snapshot, published) if published else snapshot
 
 
@@ -346,7 +335,7 @@ def assign_first_nodes(snapshot: Snapshot, services: Mapping[str, Resource]) -> 
     rules = compile_rules(rules_of(snapshot), members)
     snapshot = with_documents(snapshot, {RESOURCES: dump(dict(services)), **assume_passing(snapshot)})
     cache = DecisionCache()
-    budget = cache.budget(snapshot, rules)
+    budget = cache.figures(snapshot, rules)[0]
     states = dict.fromkeys(services, "started") | dict.fromkeys(budget.memory.keys() - budget.wanted, "stopped")
     records = {sid: ServiceRecord(states[sid], node, "") for sid, node in nodes.items()}
     status = replace(status, nodes=dict.fromkeys(usable, "online"), services=records)
@@ -451,7 +440,7 @@ def check_node_can_leave(snapshot: Snapshot, node: str) -> None:
         else:
             advice = f"move {min(here)} NODE" if states == {"stopped"} else "status"
         raise RefusedError(f"{node} still has services: {', '.join(sorted(here))}; run `hacore {advice}`")
-    if Lock.from_document(snapshot[agent_lock_key(node)]).owner or state in {"online", "maintenance"}:
+    if agent_lock_of(snapshot, node).owner or state in HEALTHY_NODE_STATES:
         raise RefusedError(f"{node} is online; stop hacore on it and wait until `hacore status` shows that")
     rules, members = rules_of(snapshot), members_of(snapshot)
     ignored = find_newly_ignored(compile_rules(rules, members), compile_rules(rules, {*members} - {node}))

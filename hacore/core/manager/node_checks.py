@@ -44,12 +44,6 @@ from hacore.core.protocol.requests import JSON, Snapshot
 NO_REPORT = CheckReport("pending")
 
 
-def check_reports_of(snapshot: Snapshot, node: str) -> Mapping[str, CheckReport]:
-    """The node's reports by check, unless they are from before its last boot. Raises DocumentError."""
-    is_current = is_from_this_boot(snapshot, CHECKS_REPORT.key(node), node)
-    return CHECKS_REPORT.read(snapshot, node) if is_current else {}
-
-
 def failure_of_check(name: str) -> str:
     """Return what stands for a check in ``NodeFailure.sid``."""
     return f"check {name}"
@@ -142,18 +136,15 @@ def read_checks(snapshot: Snapshot, rules: CompiledRules | None = None) -> Check
         for sid in rules.companions(user):
             replicas.setdefault(sid, {}).update({name: read_current(snapshot, name) for name in names})
     defects = {node: text for node in members_of(snapshot) if (text := describe_defects(snapshot, node))}
-    failures = _read_expected_failures(snapshot, rules)
-    if not (rules.checks or replicas or defects or failures):
-        return NO_CHECKS
-    reports = {node: check_reports_of(snapshot, node) for node in members_of(snapshot)}
+    reports = {node: CHECKS_REPORT.read_since_boot(snapshot, node) for node in members_of(snapshot)}
     by_check = {name: {node: own[name] for node, own in reports.items() if name in own} for name in rules.checks}
-    return CheckReports(rules, by_check, replicas, defects, failures)
+    return CheckReports(rules, by_check, replicas, defects, _read_expected_failures(snapshot, rules))
 
 
 def assume_passing(snapshot: Snapshot) -> dict[str, JSON]:
     """Return the documents to replace in a preview, in which a check passes on each node that has not reported it."""
     passing = dict.fromkeys(read_checks(snapshot).by_check, CheckReport("passing"))
-    reports = {node: check_reports_of(snapshot, node) for node in members_of(snapshot)}
+    reports = {node: CHECKS_REPORT.read_since_boot(snapshot, node) for node in members_of(snapshot)}
     return {
         CHECKS_REPORT.key(node): dump({**passing, **own})
         for node, own in reports.items()

@@ -25,16 +25,17 @@ from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from types import SimpleNamespace
 
-import msgspec
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from hacore.core.documents.schema import (
+    agent_lock_of,
     dump,
     join_names,
     lrm_of,
     machine_key,
     members_of,
+    read_if_valid,
     resources_of,
     settings_of,
     status_of,
@@ -73,7 +74,7 @@ def _refusal_reasons(snapshot: Snapshot, node: str) -> Iterator[str]:
             f"{other} is being updated, and only one node may be updated at a time; "
             f"if that update was interrupted, check {other}, then run `hacore node update {other} --clear`"
         )
-    if status.disarm is not None:
+    if status.disarm:
         yield "the cluster is paused; run `hacore cluster resume`"
     if not Lock.from_document(snapshot[MANAGER_LOCK_KEY]).owner and (status.services or resources_of(snapshot)):
         yield "no node manages the cluster at present; see `hacore status`"
@@ -89,7 +90,7 @@ def _refusal_reasons(snapshot: Snapshot, node: str) -> Iterator[str]:
 
 def has_released_lock(snapshot: Snapshot, node: str) -> bool:
     """Whether an LRM that exited had released its node: it closes the watchdog first, and frees the lock last."""
-    return Lock.from_document(snapshot[agent_lock_key(node)]).owner != node
+    return agent_lock_of(snapshot, node).owner != node
 
 
 def may_run_services(snapshot: Snapshot, node: str) -> bool:
@@ -107,7 +108,8 @@ def first_difference(before: Snapshot, snapshot: Snapshot, node: str) -> str:
 
 
 def _differences(before: Snapshot, snapshot: Snapshot, node: str) -> Iterator[str]:
-    old, new = status_of(before).services, status_of(snapshot).services
+    status = status_of(snapshot)
+    old, new = status_of(before).services, status.services
     lrm, old_resources, resources = lrm_of(snapshot, node), resources_of(before), resources_of(snapshot)
     changed = {sid for sid in old_resources if sid in resources and resources[sid].state != old_resources[sid].state}
     for sid, old_record in sorted(old.items()):
@@ -121,16 +123,15 @@ def _differences(before: Snapshot, snapshot: Snapshot, node: str) -> Iterator[st
             yield f"{sid} is on {new[sid].node}"
         elif new[sid].state != old_record.state:
             yield f"{sid} is in state {new[sid].state}, and was {old_record.state}"
-        elif sid in lrm.busy:
-            continue  # its backup may have stopped it
-        elif old_record.running and not new[sid].running:  # one that was starting may have become healthy
+        # One that was starting may have become healthy, and a backup may have stopped one that was running.
+        elif old_record.running and not new[sid].running and sid not in lrm.busy:
             yield f"{sid} is not running"
-    if (mode := lrm.mode) == "restart":
+    if lrm.mode == "restart":
         yield "hacore has not yet reported that it is back"
-    has_services = any(record.node == node and record.state == "started" for record in new.values())
-    if has_services and (mode not in {"active", "maintenance"} or has_released_lock(snapshot, node)):
+    has_services = node in status.find_nodes_with("started")
+    if has_services and (lrm.mode not in {"active", "maintenance"} or has_released_lock(snapshot, node)):
         yield "hacore does not monitor its services yet"
-    if new and (state := status_of(snapshot).nodes.get(node, "unknown")) not in HEALTHY_NODE_STATES:
+    if new and (state := status.nodes.get(node, "unknown")) not in HEALTHY_NODE_STATES:
         yield f"its state is {state}"
 
 
@@ -145,14 +146,16 @@ def timing_key(node: str) -> str:
     return f"timing/{node}"
 
 
-def _find_slowest_rounds(timings: Collection[Timing]) -> dict[str, float]:
-    return {name: max(getattr(timing, name) for timing in timings) for name in ("round_s", "heartbeat_s")}
+def _with_slowest_rounds(own: Timing, timings: Collection[Timing]) -> SimpleNamespace:
+    """Return the values of ``own`` with the slowest rounds of these timings. They need not form a valid timing."""
+    slowest = {name: max(getattr(timing, name) for timing in timings) for name in ("round_s", "heartbeat_s")}
+    return SimpleNamespace(**asdict(own) | slowest)
 
 
 def can_coexist(one: Timing, other: Timing) -> bool:
     """Whether each of two timings meets all requirements with the rounds of the other."""
     return all(
-        holds(SimpleNamespace(**asdict(own) | _find_slowest_rounds([peer])))
+        holds(_with_slowest_rounds(own, [peer]))
         for own, peer in ((one, other), (other, one))
         for holds in REQUIREMENTS.values()
     )
@@ -164,7 +167,7 @@ def make_bridge(target: Timing, others: Collection[Timing]) -> Timing:
     It has the target's ``call_timeout_s``, because the old one may be too short to reach the store at all.
     """
     timings = (target, *others)
-    slowest = SimpleNamespace(**asdict(target) | _find_slowest_rounds(timings))
+    slowest = _with_slowest_rounds(target, timings)
     offline_s = max(min_offline_s(slowest), *(timing.offline_s for timing in timings))
     return replace(
         target,
@@ -186,7 +189,7 @@ class TimingChange:
         self._snapshot, self._status = snapshot, status_of(snapshot)
         self.target = Timing.from_settings(settings_of(snapshot).timing)
         self.in_use = _read_records(snapshot)
-        self._frozen = {record.node for record in self._status.services.values() if record.state == "freeze"}
+        self._frozen = self._status.find_nodes_with("freeze")
         online = {node for node, state in self._status.nodes.items() if state in HEALTHY_NODE_STATES}
         # Without services, no master updates the states of nodes, and no order is needed.
         self._active = sorted(self._frozen) + sorted(online - self._frozen) if self._status.services else []
@@ -195,11 +198,8 @@ class TimingChange:
     def next_timing(self, node: str) -> Timing:
         """Return the timing with which the node's daemons must start now."""
         others = {self.in_use[other] for other in self._active if other != node and other in self.in_use}
-        return (
-            self.target
-            if all(can_coexist(self.target, other) for other in others)
-            else make_bridge(self.target, others)
-        )
+        needs_bridge = not all(can_coexist(self.target, other) for other in others)
+        return make_bridge(self.target, others) if needs_bridge else self.target
 
     @property
     def pending(self) -> list[str]:
@@ -221,10 +221,8 @@ class TimingChange:
         """Return why the next node cannot restart now; "" if it can, or if the change is complete."""
         if not (node := self._find_next_node()):
             return ""
-        if unrecorded := self.unrecorded:
-            return (
-                f"{unrecorded[0]} has not recorded its timing; update or reload hacore there: hacore node update --help"
-            )
+        if others := self.unrecorded:
+            return f"{others[0]} has not recorded its timing; update or reload hacore there: hacore node update --help"
         if self._frozen and self._status.disarm is None and not update_of(self._snapshot).node:
             return "" if node in self._frozen else f"{min(self._frozen)} has not resumed its services yet"
         if self._status.shutdown:  # a restart would freeze the services that must stop
@@ -335,17 +333,11 @@ def explain_old_nodes(snapshot: Snapshot) -> str:
 
 def machine_of(snapshot: Snapshot, node: str) -> MachineBoot | None:
     """Return the registered machine; None if the document is absent or invalid."""
-    try:
-        return msgspec.convert(snapshot[machine_key(node)].value, MachineBoot)
-    except msgspec.ValidationError:
-        return None
+    return read_if_valid(snapshot, machine_key(node), MachineBoot)
 
 
 def refusals_of(snapshot: Snapshot, node: str) -> list[RefusedMachine]:
-    try:
-        return msgspec.convert(snapshot[refused_key(node)].value, list[RefusedMachine])
-    except msgspec.ValidationError:
-        return []
+    return read_if_valid(snapshot, refused_key(node), list[RefusedMachine]) or []
 
 
 def find_refused_machines(snapshot: Snapshot, node: str, time_of_day_s: float) -> list[str]:
@@ -430,7 +422,7 @@ class Registration:
 
     def _is_silent(self, snapshot: Snapshot, now_s: float) -> bool:
         """Whether the node counts as offline. If services may run there, that takes the lifetime of its lock."""
-        change, lock = TimingChange(snapshot), Lock.from_document(snapshot[agent_lock_key(self.node)])
+        change, lock = TimingChange(snapshot), agent_lock_of(snapshot, self.node)
         timing, may_run = change.in_use.get(self.node, change.target), may_run_services(snapshot, self.node)
         silent_s = min(self._tracker.unchanged_s(key(self.node), now_s) for key in (machine_key, heartbeat_key))
         return silent_s >= (max(lock.lifetime_s, timing.lock_ttl_s) if may_run else timing.offline_s)

@@ -44,7 +44,7 @@ def _nodes_to_fence(round_state: RoundState) -> list[str]:
     """
     waiting = sorted(
         (sid, record.node)
-        for sid, record in round_state.status.services.items()
+        for sid, record in round_state.records.items()
         if record.state == "fence" and sid in round_state.resources
     )
     return list(dict.fromkeys(node for _, node in waiting))
@@ -95,7 +95,7 @@ def _overdue_nodes(round_state: RoundState) -> list[str]:
     """The nodes that do not return, and whose unguarded services may still run."""
     if round_state.status.is_disarming():
         return []
-    unguarded = {record.node for record in round_state.status.services.values() if record.needs_power_off}
+    unguarded = {record.node for record in round_state.records.values() if record.needs_power_off}
     return sorted(unguarded & round_state.observations.overdue)
 
 

@@ -12,10 +12,11 @@ from hacore.core.documents.schema import (
     UNREADABLE,
     NodeFailure,
     Resource,
-    started_version,
 )
 from hacore.core.documents.service_facts import Describer, collect_named_facts
 from hacore.core.manager.admission import Holdings
+from hacore.core.manager.decision_cache import DecisionCache
+from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES
 from hacore.core.manager.placement.capacity import find_occupied
 from hacore.core.manager.placement.filters import (
     APART,
@@ -33,16 +34,21 @@ from hacore.core.manager.round_state import NodeObservations, RoundState
 from hacore.core.protocol.requests import Snapshot
 
 
-def read_state(snapshot: Snapshot) -> RoundState:
-    """Return the documents as a master would begin a round with them. Raises DocumentError."""
-    return RoundState.from_snapshot("", snapshot, NodeObservations())
+def read_state(
+    snapshot: Snapshot, cache: DecisionCache | None = None, overcome: frozenset[NodeFailure] = frozenset()
+) -> RoundState:
+    """Return the documents as a master would begin a round with them. Raises DocumentError.
+
+    ``overcome``: the failures that no longer keep services away.
+    """
+    return RoundState.from_snapshot("", snapshot, NodeObservations(overcome_failures=overcome), cache)
 
 
 def read_memory(view: RoundState) -> dict[str, tuple[int | None, int]]:
     """Return the limit of each node, and the memory of the started services on it."""
     budget, used = view.budget, Counter[str]()
-    for sid in budget.wanted & view.status.services.keys():
-        if (record := view.status.services[sid]).state != "request_stop":
+    for sid in budget.wanted & view.records.keys():
+        if (record := view.records[sid]).state != "request_stop":
             used.update(dict.fromkeys(find_occupied(record), budget.memory[sid]))
     return {node: (budget.limits.get(node), used[node]) for node in view.lrms}
 
@@ -53,11 +59,10 @@ def find_blocked_services(view: RoundState) -> dict[str, list[Rejection]]:
     Such a service waits for its start or its recovery, or should leave its node.
     """
     placement, blocked = view.placement, {}
-    for sid, record in sorted(view.status.services.items()):
-        is_reachable = view.node_state(record.node) in {"online", "maintenance"}
+    for sid, record in sorted(view.records.items()):
+        is_reachable = view.node_state(record.node) in HEALTHY_NODE_STATES
         must_leave = record.state == "started" and is_reachable and not placement.can_stay(sid, record.node)
-        needs_node = must_leave or record.state in {"recovery", "request_start"}
-        if not needs_node:
+        if not (must_leave or record.state in {"recovery", "request_start"}):
             continue
         rejections = placement.find_rejections(sid, placement.online, also=MOVE_FILTERS if must_leave else ())
         if placement.online.difference(*(rejection.nodes for rejection in rejections)):
@@ -91,14 +96,14 @@ def find_move_rejection(placement: Placement, sid: str, node: str, *, is_live: b
 def describe_held_starts(view: RoundState) -> dict[str, str]:
     """Return for each service that a check or its data keeps from starting or restarting why."""
     explain_wait = view.placement.checks.explain_replica_wait
-    texts = {sid: explain_wait(sid, view.status) or _describe_held_start(view, sid) for sid in view.status.services}
+    texts = {sid: explain_wait(sid, view.status) or _describe_held_start(view, sid) for sid in view.records}
     return {sid: text for sid, text in texts.items() if text}
 
 
 def _describe_held_start(view: RoundState, sid: str) -> str:
     if not view.rules.checks_of(sid):
         return ""
-    placement, record = view.placement, view.status.services[sid]
+    placement, record = view.placement, view.records[sid]
     if record.state == "recovery":
         failure = get_reason(placement.find_rejections(sid, placement.online), NODE_CHECK)
     else:
@@ -108,7 +113,7 @@ def _describe_held_start(view: RoundState, sid: str) -> str:
     is_held = any(sid in report.held for report in placement.checks.of_service(sid, record.node).values())
     if record.state == "recovery" or (record.state == "started" and is_held):
         return f"{sid} starts when a node passes its checks: {failure}; {NODE_CHECK.advice}"
-    if record.running and started_version(view.snapshot, sid, record.node) < placement.resource(sid).restart_version:
+    if record.running and view.lrm(record.node).versions.get(sid, 0) < placement.resource(sid).restart_version:
         return f"{sid} is restarted when {record.node} passes its checks: {failure}; {NODE_CHECK.advice}"
     return ""
 
@@ -117,7 +122,7 @@ def find_shared_nodes(view: RoundState) -> dict[str, str]:
     """Return the running services that have an unwanted neighbor, and which."""
     shared = {}
     for sid in filter(view.placement.is_running, view.rules.affected_services):
-        node = view.status.services[sid].node
+        node = view.records[sid].node
         leaders = view.placement.find_unwanted_neighbors(sid, node)
         if others := [
             it for leader in leaders for it in view.rules.companions(leader) if view.placement.is_running(it)
@@ -128,12 +133,12 @@ def find_shared_nodes(view: RoundState) -> dict[str, str]:
 
 def find_delayed_returns(view: RoundState) -> dict[str, str]:
     """Return the services that only a recent failure keeps from a better node, and that node."""
-    snapshot, status = view.snapshot, view.status
+    status = view.status
     if not status.failures:
         return {}
-    chosen = _choose_nodes(snapshot, status.node_failures(), status.services)
+    chosen = _choose_nodes(read_state(view.snapshot, overcome=status.node_failures()), status.services)
     later = {sid: node for sid, node in chosen.items() if node in status.failures and node != status.services[sid].node}
-    now = _choose_nodes(snapshot, frozenset(), later) if later else {}
+    now = _choose_nodes(read_state(view.snapshot), later) if later else {}
     return {
         sid: node
         for sid, node in later.items()
@@ -141,14 +146,13 @@ def find_delayed_returns(view: RoundState) -> dict[str, str]:
     }
 
 
-def _choose_nodes(snapshot: Snapshot, overcome: frozenset[NodeFailure], sids: Collection[str]) -> dict[str, str]:
-    """Return the master's choice of a node for each of the started ``sids``, if these failures no longer counted."""
-    view = RoundState.from_snapshot("", snapshot, NodeObservations(overcome_failures=overcome))
+def _choose_nodes(view: RoundState, sids: Collection[str]) -> dict[str, str]:
+    """Return the master's choice of a node for each of the started ``sids``."""
     returning = {sid for sid, it in view.resources.items() if it.failback and view.placement.can_start_again(sid)}
     returning -= view.placement.crashing
     return {
         sid: choose_node("stay", sid, record, view.placement, failback=sid in returning)
-        for sid, record in view.status.services.items()
+        for sid, record in view.records.items()
         if sid in sids and record.state == "started" and sid in view.resources and not view.is_move_held(sid)
     }
 

@@ -24,7 +24,6 @@ from hacore.core.documents.schema import (
     NodeFailure,
     Resource,
     Status,
-    is_from_this_boot,
     lrm_of,
     members_of,
     status_summary_of,
@@ -47,16 +46,16 @@ RECURRING_FAULTS = frozenset({FAULT_PREFIX + HANG, FAULT_PREFIX + name_stall("lr
 """The faults that may show only when the node has work again, so that a failback would have it fenced once more."""
 
 
-def _read_hangs(snapshot: Snapshot, node: str) -> Mapping[str, bool]:
-    is_current = is_from_this_boot(snapshot, HANGS_REPORT.key(node), node)
-    return HANGS_REPORT.read(snapshot, node) if is_current else {}
+def _list_overdue(snapshot: Snapshot, node: str) -> list[str]:
+    """Return what has been hanging on the node for ``hang_limit_s``."""
+    return [subject for subject, is_overdue in HANGS_REPORT.read_since_boot(snapshot, node).items() if is_overdue]
 
 
 def find_faults(snapshot: Snapshot, node: str) -> dict[str, str]:
     """Return the faults for which the node may be fenced, by their kind, each as a clause about the node."""
     faults = DEFECTS_REPORT.read(snapshot, node)
     faults.pop(HANG, None)  # that entry outlasts the hang, to keep services away for a while
-    if overdue := [subject for subject, is_overdue in _read_hangs(snapshot, node).items() if is_overdue]:
+    if overdue := _list_overdue(snapshot, node):
         faults[HANG] = " and ".join(map(describe_hang, overdue))
     return faults
 
@@ -68,10 +67,11 @@ def list_failures(snapshot: Snapshot, faults: Mapping[str, Collection[str]]) -> 
     node to recover would seem to be the only one that hangs.
     """
     found = [(node, kind) for node, kinds in faults.items() for kind in kinds]
-    if any(kind == HANG for _, kind in found):
-        found += [(node, HANG) for node in faults if _read_hangs(snapshot, node)]
+    found_kinds = {kind for _, kind in found}
+    if HANG in found_kinds:
+        found += [(node, HANG) for node in faults if HANGS_REPORT.read_since_boot(snapshot, node)]
     for daemon in ("lrm", "crm"):
-        if any(kind == name_stall(daemon) for _, kind in found):
+        if name_stall(daemon) in found_kinds:
             timing = timing_or_default(snapshot)
             found += [(node, name_stall(daemon)) for node in faults if is_stalled(snapshot, node, daemon, timing)]
     return [NodeFailure(node, FAULT_PREFIX + kind) for node, kind in found]
@@ -94,7 +94,7 @@ def explain_sparing(
         return reason
     if all(other == node or DEFECTS_REPORT.read(snapshot, other) for other in status.online_nodes()):
         return "no other node could take its services"
-    overdue = (subject for subject, is_overdue in _read_hangs(snapshot, node).items() if is_overdue)
+    overdue = _list_overdue(snapshot, node)
     if faults.keys() == {HANG} and not any(_is_worth_reset(it, status, resources, node) for it in overdue):
         return "a reset is not expected to bring a service back"
     if votes is None:
@@ -116,8 +116,7 @@ def explain_sparing_for_stop(
     """
     if reason := _explain_shared_cause(status, node, [HANG]) or explain_quorum_cost(snapshot, status, votes, node):
         return reason
-    has_waiting = any((record.node, record.state) == (node, "fence") for record in status.services.values())
-    is_fenced_anyway = has_waiting or status.nodes.get(node) == "fence"
+    is_fenced_anyway = node in status.find_nodes_with("fence") or status.nodes.get(node) == "fence"
     if is_fenced_anyway or NodeFailure(node, FAILED_STOP) not in status.node_failures().difference(overcome):
         return ""
     return "it has had the same fault recently, so each further fencing waits longer"
@@ -149,7 +148,7 @@ def explain_quorum_cost(snapshot: Snapshot, status: Status, votes: Votes | None,
     members = members_of(snapshot)
     votes = votes or Votes(len(members), dict.fromkeys(members, 1))
     absent = {node, *status.maintenance, *(name for name, state in status.nodes.items() if state != "online")}
-    absent.update(record.node for record in status.services.values() if record.state == "fence")
+    absent |= status.find_nodes_with("fence")
     absent.update(name for name in status.nodes if lrm_of(snapshot, name).mode in {"shutdown", "restart"})
     if node not in votes.working:  # its loss changes nothing, unless the count is wrong, so a majority must be seen
         absent.clear()

@@ -21,7 +21,9 @@ from hacore.core.documents.schema import (
     STATUS,
     UNREADABLE,
     Command,
+    ServiceRecord,
     admitted_of,
+    agent_lock_of,
     dump,
     status_summary_of,
 )
@@ -34,7 +36,7 @@ from hacore.core.manager.dependencies import note_dependent_stops
 from hacore.core.manager.placement.selection import rebalance
 from hacore.core.manager.remedies import collect_crash_loops
 from hacore.core.manager.round_state import Event, NodeObservations, RoundState
-from hacore.core.protocol.locks import Lock, agent_lock_key
+from hacore.core.protocol.locks import agent_lock_key
 from hacore.core.protocol.requests import JSON, UNKNOWN_USE, RowDecision, ServiceFacts, Snapshot
 from hacore.core.protocol.table import CompiledTable, Table
 from hacore.core.protocol.tables import disarm_table, node_table, service_table
@@ -74,8 +76,7 @@ def can_be_master(
     It may nevertheless if all other nodes are lost or marked, too, because then no CRM would complete that fencing.
     """
     round_state = RoundState.from_snapshot(own_node, snapshot, observations, cache=cache)
-    status = round_state.status
-    marked = {record.node for record in status.services.values() if record.state == "fence"}
+    marked = round_state.status.find_nodes_with("fence")
     is_last_choice = round_state.members <= observations.lost | marked
     return (own_node not in marked or is_last_choice) and has_work(round_state)
 
@@ -157,13 +158,15 @@ def _update_records(round_state: RoundState) -> None:
     if round_state.status.is_disarming() or round_state.observations.repeated:
         admit(round_state, ())
         return
-    records, table = round_state.status.services, round_state.tables["service"].table
+    records, table = round_state.records, round_state.tables["service"].table
     managed = {sid for sid, resource in round_state.resources.items() if resource.state != "ignored"}
     removed = sorted(sid for sid in records.keys() - managed if not round_state.must_keep(records[sid]))
     for sid in removed:
         del records[sid]
     for sid in admit(round_state, managed - records.keys()):
-        records[sid] = round_state.new_record(sid, table.initial, round_state.resources[sid].node)
+        node = round_state.resources[sid].node
+        round_state.add_event("service_added", sid=sid, node=node)
+        records[sid] = ServiceRecord(table.initial, node, round_state.new_request_id())
         if table.states_by_name[table.initial].parent:  # a phase: records must not stay there
             services.step(round_state, sid)
     for sid in removed:
@@ -184,30 +187,25 @@ def _note_replicas(round_state: RoundState) -> None:
 def _rebalance(round_state: RoundState) -> None:
     """Command the move that evens out the load, if the imbalance has lasted long enough. Happens once per round."""
     status = round_state.status
-    if not round_state.settings.rebalance or round_state.has_outdated_usage():
-        return
     # A service that keeps failing keeps changing its node, and each change would call for the move of a healthy one.
-    if round_state.has_failing_service():
+    if not round_state.settings.rebalance or round_state.has_outdated_usage() or round_state.has_failing_service():
         return
-    started = (record for record in status.services.values() if record.state == "started")
     # The cause of a failed stop may be the node: with a hanging mount, each further move would fail after its stop.
-    held_nodes = {record.node for record in started if record.is_move_held}
+    held_nodes = {
+        record.node for record in status.services.values() if record.state == "started" and record.is_move_held
+    }
     held = {sid for sid, record in status.services.items() if record.node in held_nodes}
-    imbalanced_rounds, move = rebalance(
-        round_state.settings,
-        status.services,
+    status.imbalanced_rounds, move = rebalance(
         round_state.placement,
         0 if round_state.observations.elected else status.imbalanced_rounds,
         move_pending=any(command.is_move for command in round_state.pending.values()),
         pinned=held | {sid for sid, resource in round_state.resources.items() if not resource.rebalance},
     )
-    status.imbalanced_rounds = imbalanced_rounds
     if move:
         how = "migrate" if round_state.facts[move.sid].can_migrate else "relocate"
         before, after = f"{move.before:.2f}", f"{move.after:.2f}"
         round_state.add_event("rebalance", how=how, sid=move.sid, target=move.target, before=before, after=after)
-        command = Command(0, f"{how} {move.sid} {move.target}")
-        commands.request_move(round_state, move.sid, command, move.target)
+        commands.request_move(round_state, Command(0, f"{how} {move.sid} {move.target}"))
 
 
 def _step_services(round_state: RoundState) -> None:
@@ -220,15 +218,15 @@ def _step_services(round_state: RoundState) -> None:
     note_dependent_stops(round_state)
     round_state.begin_steps()
     for sid in sorted(round_state.restarting):  # in one go, so that no other service takes its place
-        while _step_service(round_state, sid) and round_state.status.services[sid].state in NOT_RUNNING_STATES:
+        while _step_service(round_state, sid) and round_state.records[sid].state in NOT_RUNNING_STATES:
             pass
-    records = round_state.status.services
-    sids = sorted(records)
+    sids = sorted(round_state.records)
     if round_state.budget.ranks:
         sids.sort(key=round_state.budget.rank)
     if round_state.observations.repeated:
-        for sid in [sid for sid in sids if records[sid].state == "fence"]:
-            _step_service(round_state, sid)
+        for sid in sids:
+            if round_state.records[sid].state == "fence":
+                _step_service(round_state, sid)
         if nodes.mark_nodes(round_state):
             return
     while True:
@@ -239,26 +237,16 @@ def _step_services(round_state: RoundState) -> None:
 
 def _step_service(round_state: RoundState, sid: str) -> bool:
     """Take one step with a service. Returns whether its state has changed."""
-    before = round_state.status.services[sid].state
+    before = round_state.records[sid].state
     if before == UNREADABLE or sid not in round_state.resources or round_state.can_skip(sid):
         return False
     if before == "freeze" and not round_state.is_managed(sid) and not round_state.status.is_disarming():
         return False  # a thaw would stop it
     services.step(round_state, sid)
-    return round_state.status.services[sid].state != before
+    return round_state.records[sid].state != before
 
 
-def _dump_status(round_state: RoundState) -> JSON:
-    raw = round_state.snapshot[STATUS].value or {}
-    services = _dump_changed(round_state.status.services, round_state.original[0], raw.get("services", {}))
-    return {**dump(replace(round_state.status, services={})), **({"services": services} if services else {})}
-
-
-def _dump_resources(round_state: RoundState) -> JSON:
-    return _dump_changed(round_state.resources, round_state.original[1], round_state.snapshot[RESOURCES].value or {})
-
-
-def _dump_changed(values: Mapping[str, object], original: Mapping[str, object], raw: Mapping[str, JSON]) -> JSON:
+def _dump_changed(values: Mapping[str, object], original: Mapping[str, object], raw: JSON) -> JSON:
     """Encode the values for the store. Unchanged values are taken from the document as it was read."""
     return {key: raw[key] if value is original.get(key) else dump(value) for key, value in values.items()}
 
@@ -271,20 +259,23 @@ def _is_changed(key: str, stored: JSON, value: JSON) -> bool:
 
 
 def _build_decision(round_state: RoundState) -> Decision:
+    snapshot, (old_records, old_resources) = round_state.snapshot, round_state.original
+    status = dump(replace(round_state.status, services={}))
+    if round_state.records:
+        stored = snapshot[STATUS].value or {}
+        status["services"] = _dump_changed(round_state.records, old_records, stored.get("services"))
     written = {
-        STATUS: _dump_status(round_state),
-        RESOURCES: _dump_resources(round_state),
+        STATUS: status,
+        RESOURCES: _dump_changed(round_state.resources, old_resources, snapshot[RESOURCES].value),
         COMMANDS: dump(round_state.commands),
     }
-    writes = {key: value for key, value in written.items() if _is_changed(key, round_state.snapshot[key].value, value)}
-    if round_state.admitted != round_state.cache.read(round_state.snapshot, ADMITTED, admitted_of):
+    writes = {key: value for key, value in written.items() if _is_changed(key, snapshot[key].value, value)}
+    if round_state.admitted != round_state.cache.read(snapshot, ADMITTED, admitted_of):
         writes[ADMITTED] = dump(round_state.admitted)
     for node in round_state.released_nodes:
-        writes[agent_lock_key(node)] = (
-            Lock.from_document(round_state.snapshot[agent_lock_key(node)]).release().to_document()
-        )
+        writes[agent_lock_key(node)] = agent_lock_of(snapshot, node).release().to_document()
     nodes_down = sorted(round_state.fenced | round_state.powered_off)
-    basis = {key: round_state.snapshot[key].revision for key in (*writes, STATUS, *map(agent_lock_key, nodes_down))}
+    basis = {key: snapshot[key].revision for key in (*writes, STATUS, *map(agent_lock_key, nodes_down))}
     return Decision(
         writes=writes,
         basis=basis,

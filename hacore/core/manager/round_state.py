@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import cached_property
 from typing import Any, Self
 
 from msgspec import Struct
@@ -27,6 +28,7 @@ from hacore.core.documents.schema import (
     Settings,
     Status,
     admitted_of,
+    agent_lock_of,
     commands_of,
     members_of,
     settings_of,
@@ -36,8 +38,8 @@ from hacore.core.documents.unowned import Unowned
 from hacore.core.manager import remedies
 from hacore.core.manager.decision_cache import DecisionCache, NodeCondition, SkippedStep, VersionFunction
 from hacore.core.manager.placement.capacity import Budget
-from hacore.core.manager.placement.filters import Placement, may_be_evicted
-from hacore.core.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
+from hacore.core.manager.placement.filters import Placement
+from hacore.core.protocol.locks import FENCING_OWNER
 from hacore.core.protocol.requests import JSON, RowDecision, ServiceFacts, Snapshot, Votes
 from hacore.core.protocol.table import CompiledTable, Match
 from hacore.core.protocol.tables.lrm_table import INACTIVE_STATES
@@ -92,7 +94,7 @@ class Event(Struct, frozen=True):
     """Whether the event is reported at the end of the round."""
 
 
-class RoundState(Struct):
+class RoundState(Struct, dict=True):
     """The state of a round: the documents as read, and ``status`` and ``resources`` as a working copy."""
 
     own_node: str
@@ -146,7 +148,8 @@ class RoundState(Struct):
     row_decisions: list[RowDecision] = []
     """The rows that have changed something in this round so far."""
     _placement: Placement | None = None
-    _budget: Budget | None = None
+    _skipped_steps: dict[str, SkippedStep] = {}
+    """By service: the inputs of its last step, if that step changed nothing. The cache keeps it."""
     _conditions: dict[str, NodeCondition] = {}
 
     @classmethod
@@ -174,17 +177,17 @@ class RoundState(Struct):
             original=(status.services, resources),
             lrms={node: cache.lrm(snapshot, node) for node in nodes},
             powered_off=set(observations.powered_off),
-            fenced=frozenset(
-                node for node in nodes if Lock.from_document(snapshot[agent_lock_key(node)]).owner == FENCING_OWNER
-            ),
+            fenced=frozenset(node for node in nodes if agent_lock_of(snapshot, node).owner == FENCING_OWNER),
         )
 
     @property
+    def records(self) -> dict[str, ServiceRecord]:
+        return self.status.services
+
+    @cached_property
     def budget(self) -> Budget:
         """The sizes and priorities of the documents as read."""
-        if self._budget is None:
-            self._budget = self.cache.budget(self.snapshot, self.rules)
-        return self._budget
+        return self.cache.figures(self.snapshot, self.rules)[0]
 
     @property
     def placement(self) -> Placement:
@@ -223,18 +226,6 @@ class RoundState(Struct):
         status, seen = self.status_for_placement(), self.observations
         return not remedies.explain_sparing_for_stop(self.snapshot, status, seen.votes, node, seen.overcome_failures)
 
-    def can_stay(self, sid: str, record: ServiceRecord) -> bool:
-        """Whether :func:`placement.choose_node` would certainly let the service stay on its node.
-
-        A shortcut for most services: their node is online, and no rule, filter or maintenance calls for another one.
-        """
-        return (
-            self.node_condition(record.node).online
-            and not record.maintenance_node
-            and sid not in self.rules.affected_services
-            and not may_be_evicted(sid, self.resources[sid], self.rules)
-        )
-
     def node_condition(self, node: str) -> NodeCondition:
         """The current condition of a node."""
         if node not in self._conditions:
@@ -250,7 +241,7 @@ class RoundState(Struct):
                 powered_off=node in self.powered_off,
                 lrm=self.lrm(node),
             )
-            self._conditions[node] = self.cache.intern_condition(node, condition)
+            self._conditions[node] = self.cache.intern(f"condition of {node}", condition)
         return self._conditions[node]
 
     def begin_steps(self) -> None:
@@ -260,9 +251,9 @@ class RoundState(Struct):
         self.unowned = self.cache.find_unowned(self.snapshot, self.status)
         released = {node for node in {found.node for found in self.unowned.values()} if not self._is_guarded(node)}
         self.unguarded = frozenset(sid for sid, found in self.unowned.items() if found.node in released)
-        self.cache.set_skip_basis((*basis, self.unowned, self.unguarded))
-        for removed in self.cache.skipped_steps.keys() - self.status.services.keys():
-            del self.cache.skipped_steps[removed]
+        self._skipped_steps = self.cache.recall("skipped steps", (*basis, self.unowned, self.unguarded), dict)
+        for removed in self._skipped_steps.keys() - self.records.keys():
+            del self._skipped_steps[removed]
 
     def _is_guarded(self, node: str) -> bool:
         """Whether the node is reset before its lock ends.
@@ -270,14 +261,14 @@ class RoundState(Struct):
         The lock alone does not show that: an LRM closes its watchdog first, and may then fail to release the lock. But
         it does not close it while a service that it has answered for is active, unless it has published its exit.
         """
-        lrm, lock = self.lrm(node), Lock.from_document(self.snapshot[agent_lock_key(node)])
-        answered = (it for it in self.status.services.values() if it.node == node and it.request_id in lrm.results)
+        lrm, lock = self.lrm(node), agent_lock_of(self.snapshot, node)
+        answered = (it for it in self.records.values() if it.node == node and it.request_id in lrm.results)
         has_active = any(record.state not in INACTIVE_STATES for record in answered)
         return lock.owner == node and lrm.mode in {"active", "maintenance"} and has_active
 
     def can_skip(self, sid: str) -> bool:
         """Whether a step would change nothing, because the last one changed nothing and all its inputs are the same."""
-        last, record = self.cache.skipped_steps.get(sid), self.status.services[sid]
+        last, record = self._skipped_steps.get(sid), self.records[sid]
         return (
             last is not None
             and last.record is record
@@ -290,12 +281,10 @@ class RoundState(Struct):
 
     def add_skipped_step(self, sid: str, version_of: VersionFunction | None) -> None:
         """Record that a step changed nothing; ``version_of`` shows how far it depended on the placement."""
-        if sid in self.status.dependent_stops:
-            return
-        record = self.status.services[sid]
-        version = version_of(self.placement, sid) if version_of else ()
-        condition = self.node_condition(record.node)
-        self.cache.skipped_steps[sid] = SkippedStep(record, self.resources[sid], condition, version_of, version)
+        if sid not in self.status.dependent_stops:
+            record, version = self.records[sid], version_of and version_of(self.placement, sid)
+            condition = self.node_condition(record.node)
+            self._skipped_steps[sid] = SkippedStep(record, self.resources[sid], condition, version_of, version)
 
     def invalidate_nodes(self) -> None:
         """Discard the placement and the conditions of nodes, because the state of a node has changed."""
@@ -311,32 +300,32 @@ class RoundState(Struct):
 
     def set_record(self, sid: str, record: ServiceRecord) -> None:
         """Replace the service's record."""
-        self.status.services[sid] = record
+        self.records[sid] = record
         if self._placement is not None:
             self._placement.set_record(sid, record)
 
     def cancel_move(self, sid: str, reason: str) -> None:
         """Ask the service's LRM to abort its live move, if it has one."""
-        record = self.status.services.get(sid)
+        record = self.records.get(sid)
         if record and record.state == "migrate" and not record.cancellation:
             self.set_record(sid, replace(record, cancellation=reason))
             self.add_event("move_cancelled", sid=sid, target=record.target, reason=reason)
 
     def is_move_held(self, sid: str) -> bool:
         """Whether the service waits for an operator, because it or a companion could not be stopped for a move."""
-        records = self.status.services
-        own, companions = records[sid], (records[it] for it in self.rules.companions(sid) if it in records)
-        return any(it.is_move_held and it.node == own.node for it in companions) and not self.is_kept_down(sid)
+        companions = filter(None, map(self.records.get, self.rules.companions(sid)))
+        is_held = any(it.is_move_held and it.node == self.records[sid].node for it in companions)
+        return is_held and not self.is_kept_down(sid)
 
     def is_kept_down(self, sid: str) -> bool:
         """Whether the service is down, and would not be started on its node again, so a move cannot interrupt it."""
-        record = self.status.services[sid]
+        record = self.records[sid]
         fails_check = not record.running and bool(self.placement.checks.find_failed(sid, record.node))
         return fails_check or record.request_id in self.lrm(record.node).not_running
 
     def release_moves(self, node: str) -> None:
         """Let the master move those services of the node again whose stop has failed."""
-        for sid, record in self.status.services.items():
+        for sid, record in self.records.items():
             if record.node == node and record.is_move_held:
                 self.set_record(sid, replace(record, is_move_held=False, failed_target=""))
 
@@ -371,7 +360,11 @@ class RoundState(Struct):
         self.resources[sid] = replace(self.resources[sid], **changes)
 
     def lrm(self, node: str) -> LrmStatus:
-        return self.lrms.get(node) or NO_LRM
+        return self.lrms.get(node, NO_LRM)
+
+    def get_answer(self, record: ServiceRecord) -> str:
+        """Return the outcome of the record's request; "" if its LRM has published none."""
+        return self.lrm(record.node).results.get(record.request_id, "")
 
     def get_requested_state(self, sid: str) -> str:
         """Return the configured state, unless a shutdown of the cluster or a dependency stops the service."""
@@ -386,20 +379,20 @@ class RoundState(Struct):
     def note_moves(self) -> None:
         """Note the measured usage as outdated while a service moves: it would cause further moves, to and fro."""
         is_used = self.settings.rebalance and self.settings.scheduler == "dynamic"
-        if is_used and any(record.state in {"migrate", "relocate"} for record in self.status.services.values()):
+        if is_used and any(record.state in {"migrate", "relocate"} for record in self.records.values()):
             self.status.outdated_usage = self.snapshot[DYNAMIC_STATS].revision
 
     def has_failing_service(self) -> bool:
         """Whether a service is in a crash loop, or has not run since a start has failed."""
-        started = (record for record in self.status.services.values() if record.state == "started")
-        return bool(self.status.list_crashing()) or any(it.failed_nodes or it.failed_cycles for it in started)
+        is_failing = any(record.state == "started" and record.has_failed_starts for record in self.records.values())
+        return is_failing or bool(self.status.list_crashing())
 
     def has_outdated_usage(self) -> bool:
         """Whether the scheduler would use figures from before the end of the last move."""
         revision = self.snapshot[DYNAMIC_STATS].revision
         return self.settings.scheduler == "dynamic" and (
             0 < revision == self.status.outdated_usage
-            or has_outdated_report(self.snapshot, self.status.services, self.online())
+            or has_outdated_report(self.snapshot, self.records, self.status.online_nodes())
         )
 
     def must_keep(self, record: ServiceRecord) -> bool:
@@ -408,12 +401,12 @@ class RoundState(Struct):
         If the service is added again, the nodes search for it. That search would miss a service in the middle of a live
         move, and a frozen one on a lost node, because the lock of that node is free.
         """
-        lrm = self.lrm(record.node)
         if record.state == UNREADABLE:
             return True
-        if record.request_id in lrm.results:
+        if self.get_answer(record):
             return False
         if record.state == "freeze":
+            lrm = self.lrm(record.node)
             is_released = lrm.mode in RELEASE_MODES and lrm.generation == record.generation
             return is_released and record.node not in self.powered_off
         return record.state == "migrate" and record.node not in self.find_ended_nodes()
@@ -429,10 +422,6 @@ class RoundState(Struct):
 
     def node_state(self, node: str) -> str:
         return self.status.nodes.get(node, "unknown")
-
-    def online(self) -> list[str]:
-        """The nodes on which services may be placed."""
-        return self.status.online_nodes()
 
     def add_decision(self, match: Match, subject: str) -> None:
         """Record that a row has changed something."""
@@ -462,7 +451,3 @@ class RoundState(Struct):
             self.refuse(command, reason)
         elif self.resources[sid].state == "started":
             self.configure(sid, state="stopped")
-
-    def new_record(self, sid: str, state: str, node: str) -> ServiceRecord:
-        self.add_event("service_added", sid=sid, node=node)
-        return ServiceRecord(state, node, self.new_request_id())

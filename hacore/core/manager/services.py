@@ -8,57 +8,43 @@ from typing import TypeAlias
 from msgspec.structs import replace
 
 from hacore.core.documents.checks import is_ready
-from hacore.core.documents.schema import RELEASE_MODES, NodeFailure, Resource, ServiceRecord
+from hacore.core.documents.schema import RELEASE_MODES, NodeFailure, ServiceRecord
 from hacore.core.manager.decision_cache import VersionFunction
 from hacore.core.manager.placement.filters import APART, ROOM, START_ORDER, Placement, Strategy
 from hacore.core.manager.placement.selection import choose_node
 from hacore.core.manager.remedies import FAILED_STOP, may_fence_for_stop
 from hacore.core.manager.round_state import RoundState
-from hacore.core.protocol.table import Action, CompiledTable, Fact, Row
+from hacore.core.protocol.requests import Problem
+from hacore.core.protocol.table import Action, Fact, Row
 from hacore.core.protocol.tables import FENCED, MAINTENANCE_REQUESTED, SERVICES_MAY_HAVE_MOVED
 from hacore.core.protocol.tables import service_table as table
 
 NodeChooser: TypeAlias = Callable[..., str]
 """A function with the arguments of :func:`choose_node`."""
 
-_NO_COMMAND = [""]
 _LEAVING_STATES = frozenset({"migrate", "relocate", "fence", "recovery"})
 """States in which a service leaves the node to which it returns after maintenance."""
-_STRATEGY_BY_STATE: dict[str, Strategy] = {"new": "best", "request_start": "best", "recovery": "best"}
+_UNPLACED_STATES = frozenset({"new", "request_start", "recovery"})
+"""States in which a service gets the best node, because it does not run on its own."""
 
 
 class ServiceStep:
     """One step of a service: ``old`` is its record before the step, ``new`` the record after it."""
 
-    __slots__ = (
-        "_reports",
-        "answer",
-        "chosen_node",
-        "command",
-        "condition",
-        "may_fence",
-        "new",
-        "old",
-        "resource",
-        "round_state",
-        "sid",
-        "verb",
-        "version_of",
-    )
-
     def __init__(self, round_state: RoundState, sid: str) -> None:
         self.round_state, self.sid = round_state, sid
-        self.old = self.new = round_state.status.services[sid]
-        self.resource: Resource = round_state.resources[sid]
+        self.old = self.new = round_state.records[sid]
+        self.resource, self.facts = round_state.resources[sid], round_state.facts[sid]
         self.condition = round_state.node_condition(self.old.node)
-        self.answer = self.condition.lrm.results.get(self.old.request_id, "")
+        self.lrm = self.condition.lrm
+        self.answer = self.lrm.results.get(self.old.request_id, "")
         has_started = (self.old.state, self.answer) == ("started", "success")
-        if has_started and not is_ready(self.condition.lrm.health.get(self.old.request_id, {})):
+        if has_started and not is_ready(self.lrm.health.get(self.old.request_id, {})):
             self.answer = ""  # a start lasts until the service is healthy
         self.may_fence = may_fence_for_stop(self.resource, self.answer)
         if self.may_fence and round_state.observations.is_counting_votes:
             self.answer = ""  # a stop that has ended in the state error gets no second chance to fence
-        self.command = round_state.pending[sid].text.split() if sid in round_state.pending else _NO_COMMAND
+        self.command = round_state.pending[sid].text.split() if sid in round_state.pending else [""]
         self.verb = self.command[0]
         self.chosen_node: str | None = None
         """The node that placement has chosen, if that was needed."""
@@ -90,7 +76,7 @@ class ServiceStep:
         return bool(self.round_state.placement.keep_passing(self.sid, frozenset({self.command[2]}), without=(APART,)))
 
     def lacks_room(self) -> bool:
-        may_run = self.old.state == "new" and self.old.request_id not in self.condition.lrm.not_running
+        may_run = self.old.state == "new" and not self.is_found_stopped
         if may_run or self.requested_state != "started" or self.sid not in self.round_state.budget.wanted:
             return False
         if self.sid in self.round_state.restarting:
@@ -110,16 +96,18 @@ class ServiceStep:
         return self.chosen_node
 
     def _choose_node(self, choose: NodeChooser) -> str:
-        strategy, record = _STRATEGY_BY_STATE.get(self.old.state, "stay"), self.old
+        record = self.old
+        strategy: Strategy = "best" if record.state in _UNPLACED_STATES else "stay"
         if self.answer in {"failed", "wrong_node"}:
             strategy, record = "next", replace(record, failed_nodes=[*record.failed_nodes, record.node])
-        if strategy == "stay" and self.round_state.can_stay(self.sid, record):
-            return record.node  # for most services in most rounds
+        is_unbound = not record.maintenance_node and self.sid not in self.round_state.rules.affected_services
+        if strategy == "stay" and self.condition.online and is_unbound:
+            return record.node  # a shortcut for most services in most rounds
         placement = self.round_state.placement
         can_start = placement.can_start_again(self.sid)
         failback = self.resource.failback and can_start and self.sid not in placement.crashing
         node = choose(strategy, self.sid, record, placement, failback=failback)
-        if (strategy, node) == ("stay", "") and record.request_id in self.condition.lrm.not_running:
+        if (strategy, node) == ("stay", "") and self.is_found_stopped:
             node = choose("best", self.sid, record, placement)  # it was stopped for a shutdown, so no doubt may hold it
         would_stay_down = strategy == "stay" and not can_start and START_ORDER.explain(placement, self.sid, node)
         if would_stay_down and not self.round_state.can_move_live(self.sid):
@@ -136,16 +124,14 @@ class ServiceStep:
             self._reports = self.round_state.collect_reports(self.old.request_id, self.old.node)
             # A guest may have been migrated during a disarm. A start takes it only from a node that has released it,
             # and follows it to any other. So waiting for those others would only leave it unprotected.
-            if self.old.followed and self.round_state.facts[self.sid].is_registered:
+            if self.old.followed and self.facts.is_registered:
                 self._reports = {node: it for node, it in self._reports.items() if node in self.old.released_by}
         return self._reports
 
     @property
     def depends_on_other_nodes(self) -> bool:
         """Whether the step depended on what other nodes report, or on the return of one that has released it."""
-        return self._reports is not None or bool(
-            self.old.released_by and self.round_state.facts[self.sid].is_registered
-        )
+        return self._reports is not None or bool(self.old.released_by and self.facts.is_registered)
 
     def runs_nowhere_else(self) -> bool:
         return self.old.arrived or set(self.reports.values()) <= {"absent"}
@@ -155,9 +141,15 @@ class ServiceStep:
         reports = {} if self.old.arrived else self.reports
         return [node for node, report in reports.items() if report in {"running", "unknown"}]
 
-    def has_failed_cleanup(self) -> bool:
-        problem = self.condition.lrm.problems.get(self.sid)
-        return problem is not None and problem.is_cleanup
+    @property
+    def problem(self) -> Problem | None:
+        """The last operation on the service that has failed on its node."""
+        return self.lrm.problems.get(self.sid)
+
+    @property
+    def is_found_stopped(self) -> bool:
+        """Whether its LRM has found that the service does not run, although no stop was requested."""
+        return self.old.request_id in self.lrm.not_running
 
     def is_move_paused(self) -> bool:
         if self.round_state.is_move_held(self.sid):
@@ -173,6 +165,10 @@ class ServiceStep:
             return False
         return NodeFailure(self.find_node(), self.sid) in state.placement.recent_failures
 
+    def add_event(self, kind: str, **fields: str) -> None:
+        """Report something about the service on its node."""
+        self.round_state.add_event(kind, sid=self.sid, node=self.old.node, **fields)
+
     def should_move(self, choose: NodeChooser = choose_node) -> bool:
         return self.find_node(choose) not in {"", self.old.node}
 
@@ -187,42 +183,40 @@ FACTS: dict[Fact, Callable[[ServiceStep], bool]] = {
     table.UNDETERMINED: lambda case: case.answer == "unknown",
     table.RUNS_NOWHERE_ELSE: ServiceStep.runs_nowhere_else,
     table.FOUND_ELSEWHERE: lambda case: bool(case.find_elsewhere()),
-    table.HELD_ELSEWHERE: lambda case: case.old.request_id in case.condition.lrm.holders,
-    table.REGISTERED: lambda case: case.round_state.facts[case.sid].is_registered,
+    table.HELD_ELSEWHERE: lambda case: case.old.request_id in case.lrm.holders,
+    table.REGISTERED: lambda case: case.facts.is_registered,
     table.RELEASE_OUTDATED: lambda case: not case.round_state.observations.online.isdisjoint(case.old.released_by),
     table.ARRIVED: lambda case: case.old.arrived,
     table.FOLLOWED: lambda case: case.old.followed,
     table.HANDED_OVER: lambda case: case.old.handed_over,
     table.CHANGE_HELD_BACK: lambda case: case.sid in case.round_state.status.held_back,
     table.STOP_FAILED: lambda case: case.answer == "stuck",
-    table.CLEANUP_FAILED: ServiceStep.has_failed_cleanup,
+    table.CLEANUP_FAILED: lambda case: case.problem is not None and case.problem.is_cleanup,
     table.FENCE_IF_STUCK: lambda case: (
         case.resource.fence_if_stuck and case.round_state.can_fence_for_failed_stop(case.old.node)
     ),
     table.ANSWERED: lambda case: case.answer != "",
-    table.START_RECORDED: lambda case: (
-        case.old.running and not (case.old.failed_nodes or case.old.failed_cycles or case.old.released_by)
-    ),
+    table.START_RECORDED: lambda case: case.old.running and not (case.old.has_failed_starts or case.old.released_by),
     table.NODE_ONLINE: lambda case: case.condition.online,
     table.NODE_LOST: lambda case: case.condition.lost and not case.may_outlast_fencing,
     table.NODE_OVERDUE: lambda case: (
-        (case.condition.overdue or (case.condition.lost and case.condition.lrm.mode == "shutdown"))
+        (case.condition.overdue or (case.condition.lost and case.lrm.mode == "shutdown"))
         and not case.may_outlast_fencing
     ),
     table.NODE_OFF: lambda case: case.condition.powered_off,
     table.IN_MAINTENANCE: lambda case: case.condition.in_maintenance,
     MAINTENANCE_REQUESTED: lambda case: case.condition.is_maintenance_requested,
-    table.LRM_RESTARTING: lambda case: case.condition.lrm.mode == "restart",
-    table.LRM_ACTIVE: lambda case: case.condition.lrm.mode == "active",
+    table.LRM_RESTARTING: lambda case: case.lrm.mode == "restart",
+    table.LRM_ACTIVE: lambda case: case.lrm.mode == "active",
     table.NEW_RELEASE_REQUESTED: lambda case: (
-        case.condition.lrm.mode in RELEASE_MODES and case.condition.lrm.generation != case.old.generation
+        case.lrm.mode in RELEASE_MODES and case.lrm.generation != case.old.generation
     ),
     table.DISARMING: lambda case: case.round_state.status.is_disarming(),
     SERVICES_MAY_HAVE_MOVED: lambda case: case.round_state.status.is_handed_over(),
     table.REBALANCE: lambda case: case.round_state.settings.rebalance_on_start,
     table.BETTER_NODE_FOUND: ServiceStep.should_move,
     table.MOVE_PAUSED: ServiceStep.is_move_paused,
-    table.LIVE_MIGRATABLE: lambda case: case.round_state.facts[case.sid].can_migrate,
+    table.LIVE_MIGRATABLE: lambda case: case.facts.can_migrate,
     table.STOP_REQUESTED: lambda case: case.verb == "stop",
     table.MIGRATE_REQUESTED: lambda case: case.is_allowed_to("migrate"),
     table.RELOCATE_REQUESTED: lambda case: case.is_allowed_to("relocate"),
@@ -267,8 +261,8 @@ def _end_releases(case: ServiceStep) -> None:
 
 
 def _assign_holder(case: ServiceStep) -> None:
-    holder = case.condition.lrm.holders[case.old.request_id]
-    case.round_state.add_event("service_followed", sid=case.sid, node=case.old.node, target=holder)
+    holder = case.lrm.holders[case.old.request_id]
+    case.add_event("service_followed", target=holder)
     _move_to(case, holder)
     _record_followed(case)
 
@@ -284,8 +278,7 @@ def _set_new_request_id(case: ServiceStep) -> None:
 
 
 def _clear_failures(case: ServiceStep) -> None:
-    case.new.failed_nodes.clear()
-    case.new.failed_cycles = 0
+    case.new.failed_nodes, case.new.failed_cycles = [], 0
 
 
 def _record_running(case: ServiceStep) -> None:
@@ -294,7 +287,7 @@ def _record_running(case: ServiceStep) -> None:
 
 
 def _record_failed_cycle(case: ServiceStep) -> None:
-    case.new.failed_nodes.clear()
+    case.new.failed_nodes = []
     case.new.failed_cycles += 1
     state = case.round_state
     if state.placement.would_move_companions(case.sid, case.old):  # so these nodes stay avoided while it keeps failing
@@ -306,13 +299,11 @@ def _has_move_interrupted(case: ServiceStep) -> bool:
     """Whether the failed move may have ended or paused a dependent or a part of the service, as each stop may."""
     if case.old.state == "relocate":
         return case.answer in {"stuck", "unknown"} or case.sid in case.round_state.rules.required_by
-    problem = case.condition.lrm.problems.get(case.sid)
-    return case.old.request_id in case.condition.lrm.not_running or bool(problem and problem.has_interrupted)
+    return case.is_found_stopped or bool(case.problem and case.problem.has_interrupted)
 
 
 def _record_failed_move(case: ServiceStep) -> None:
-    problem = case.condition.lrm.problems.get(case.sid)
-    case.new.failed_target, case.new.move_problem = case.old.target, problem.reason if problem else ""
+    case.new.failed_target, case.new.move_problem = case.old.target, case.problem.reason if case.problem else ""
     if case.old.cancellation:
         case.new.cancellation = case.old.cancellation
         case.new.move_problem = f"it was cancelled, because {case.old.cancellation}"
@@ -321,7 +312,7 @@ def _record_failed_move(case: ServiceStep) -> None:
     failed_targets = {case.old.target}
     is_target_to_blame = case.old.state == "migrate" and not case.round_state.node_condition(case.old.target).online
     if (is_interrupted or case.old.cancellation) and not is_target_to_blame:  # another target would be no better
-        failed_targets |= {*case.round_state.online()} - {case.old.node}
+        failed_targets |= {*case.round_state.status.online_nodes()} - {case.old.node}
     for node in sorted(failed_targets):
         case.round_state.add_failure(node, case.sid)
     if case.old.node in case.old.failed_nodes:  # otherwise its cycle of failed starts would never end in a pause
@@ -343,7 +334,7 @@ def _set_target(case: ServiceStep) -> None:
 
 def _assign_found_node(case: ServiceStep) -> None:
     node = case.find_node()
-    case.round_state.add_event("service_recovered", sid=case.sid, node=case.old.node, target=node)
+    case.add_event("service_recovered", target=node)
     _move_to(case, node)
 
 
@@ -363,10 +354,10 @@ ACTIONS: dict[Action, Callable[[ServiceStep], None]] = {
     table.RECORD_FAILED_CYCLE: _record_failed_cycle,
     table.CLEAR_FAILURES: _clear_failures,
     table.NEW_REQUEST_ID: _set_new_request_id,
-    table.ACKNOWLEDGE: lambda case: setattr(case.new, "generation", case.condition.lrm.generation),
-    table.REPORT_BLOCKED: lambda case: case.round_state.add_event("recovery_blocked", sid=case.sid, node=case.old.node),
-    table.REPORT_FOUND_ELSEWHERE: lambda case: case.round_state.add_event(
-        "already_running", sid=case.sid, node=case.old.node, elsewhere=" ".join(case.find_elsewhere())
+    table.ACKNOWLEDGE: lambda case: setattr(case.new, "generation", case.lrm.generation),
+    table.REPORT_BLOCKED: lambda case: case.add_event("recovery_blocked"),
+    table.REPORT_FOUND_ELSEWHERE: lambda case: case.add_event(
+        "already_running", elsewhere=" ".join(case.find_elsewhere())
     ),
     table.RECORD_ARRIVAL: lambda case: setattr(case.new, "arrived", True),
     table.RECORD_RELEASE: _record_release,
@@ -382,15 +373,14 @@ ACTIONS: dict[Action, Callable[[ServiceStep], None]] = {
 
 def step(round_state: RoundState, sid: str) -> Row:
     """Take one step with one record, and continue through phases. Returns the last row that fired."""
-    compiled = round_state.tables["service"]
     while True:
-        row = _fire(round_state, compiled, sid)
-        if not compiled.table.states_by_name[row.target].parent:
+        row = _fire(round_state, sid)
+        if not round_state.tables["service"].table.states_by_name[row.target].parent:
             return row
 
 
-def _fire(round_state: RoundState, compiled: CompiledTable[ServiceStep], sid: str) -> Row:
-    case = ServiceStep(round_state, sid)
+def _fire(round_state: RoundState, sid: str) -> Row:
+    compiled, case = round_state.tables["service"], ServiceStep(round_state, sid)
     old = case.old
     match = compiled.find(old.state, case)
     row = match.row
@@ -402,7 +392,8 @@ def _fire(round_state: RoundState, compiled: CompiledTable[ServiceStep], sid: st
     if table.FENCE_IF_STUCK in row.guard.facts():
         round_state.add_failure(old.node, FAILED_STOP)
     before, after = (compiled.table.states_by_name[state].public_name for state in (row.state, row.target))
-    case.new = _next_record(round_state, old, row, changed=before != after)
+    kept = replace(old, state=row.target, failed_nodes=list(old.failed_nodes))
+    case.new = kept if before == after else _begin_request(kept, old.state, round_state.new_request_id())
     if old.state in {"started", "request_stop", "stopped"} and case.answer not in {"", "unknown"}:
         case.new.recovered = False  # its LRM has removed a stale lock, so any lock is a later one
     for action in row.do:
@@ -419,24 +410,21 @@ def _fire(round_state: RoundState, compiled: CompiledTable[ServiceStep], sid: st
     return row
 
 
-def _next_record(round_state: RoundState, old: ServiceRecord, row: Row, *, changed: bool) -> ServiceRecord:
-    """The new record before the row's actions: a change of state resets most fields, otherwise all are kept."""
-    failed_nodes = list(old.failed_nodes)
-    if changed:
-        is_move_held = old.is_move_held and row.target in {"started", "freeze"}
-        return ServiceRecord(
-            row.target,
-            old.node,
-            round_state.new_request_id(),
-            failed_nodes=failed_nodes,
-            failed_cycles=old.failed_cycles,
-            failed_target=old.failed_target if is_move_held or row.target in {"migrate", "relocate"} else "",
-            move_problem=old.move_problem if is_move_held else "",
-            is_move_held=is_move_held,
-            is_cold_move=(old.state, row.target) == ("stopped", "migrate"),
-            maintenance_node=old.maintenance_node,
-            has_moved=old.has_moved,
-            released_by=old.released_by,
-            recovered=old.recovered,
-        )
-    return replace(old, state=row.target, failed_nodes=failed_nodes)
+def _begin_request(kept: ServiceRecord, old_state: str, request_id: str) -> ServiceRecord:
+    """Return the record after a change of its state, before the row's actions. Most fields are reset."""
+    is_move_held = kept.is_move_held and kept.state in {"started", "freeze"}
+    return ServiceRecord(
+        kept.state,
+        kept.node,
+        request_id,
+        failed_nodes=kept.failed_nodes,
+        failed_cycles=kept.failed_cycles,
+        failed_target=kept.failed_target if is_move_held or kept.state in {"migrate", "relocate"} else "",
+        move_problem=kept.move_problem if is_move_held else "",
+        is_move_held=is_move_held,
+        is_cold_move=(old_state, kept.state) == ("stopped", "migrate"),
+        maintenance_node=kept.maintenance_node,
+        has_moved=kept.has_moved,
+        released_by=kept.released_by,
+        recovered=kept.recovered,
+    )

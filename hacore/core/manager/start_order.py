@@ -17,7 +17,15 @@ from math import inf
 
 from msgspec import Struct
 
-from hacore.core.documents.rules import StartOrder, close_transitively, find_cycles, rules_of
+from hacore.core.documents.rules import (
+    StartOrder,
+    close_transitively,
+    find_cycles,
+    group_pairs,
+    list_successions,
+    rules_of,
+    select_rules,
+)
 from hacore.core.documents.schema import Status, join_names, lrm_of, status_of
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES
 from hacore.core.protocol.requests import Snapshot
@@ -37,22 +45,14 @@ class OrderedStarts(Struct, frozen=True):
 
 def start_orders_of(snapshot: Snapshot) -> list[StartOrder]:
     """The start-order rules in force. Raises DocumentError."""
-    rules = rules_of(snapshot)
-    cyclic = dict(find_cycles(rules))
-    return [
-        rule
-        for id_, rule in sorted(rules.items())
-        if isinstance(rule, StartOrder) and not (rule.disable or id_ in cyclic)
-    ]
+    orders = select_rules(rules_of(snapshot), StartOrder)
+    cyclic = {id_ for ids, _ in find_cycles(orders) for id_ in ids}
+    return [rule for id_, rule in orders.items() if id_ not in cyclic]
 
 
 def find_dependents(rules: Sequence[StartOrder]) -> dict[str, set[str]]:
     """Return for each service those that start after it, also indirectly. A shutdown stops these first."""
-    dependents: dict[str, set[str]] = {}
-    for rule in rules:
-        for earlier in rule.after:
-            dependents.setdefault(earlier, set()).update(rule.resources)
-    return close_transitively(dependents)
+    return close_transitively(group_pairs((earlier, later) for later, earlier in list_successions(rules)))
 
 
 def find_ordered_starts(snapshot: Snapshot, status: Status, rules: Sequence[StartOrder]) -> OrderedStarts:

@@ -6,6 +6,8 @@ from dataclasses import dataclass, field
 from typing import Any
 from unittest.mock import patch
 
+from msgspec.structs import replace
+
 from hacore.core.documents.node_reports import PRESENCE_REPORT
 from hacore.core.documents.rules import Rule
 from hacore.core.documents.schema import (
@@ -25,10 +27,13 @@ from hacore.core.documents.schema import (
     Status,
     dump,
     lrm_key,
+    status_of,
 )
 from hacore.core.documents.service_facts import collect_facts
 from hacore.core.manager import round as master
 from hacore.core.manager.commands import append
+from hacore.core.manager.decision_cache import DecisionCache
+from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.round import Decision
 from hacore.core.manager.round_state import NodeObservations
 from hacore.core.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
@@ -41,6 +46,12 @@ MASTER_NODE = "n3"
 """The master's node."""
 WEB, VM = "proc:web", "vm:100"
 REQUEST_ID, LAST_REQUEST_ID = "7", 9
+_OBSERVED_AS = {
+    "away": [],
+    "overdue": ["lost", "overdue"],
+    "gone": ["lost", "overdue", "gone_long"],
+    "off": ["lost", "powered_off"],
+}
 
 
 @dataclass
@@ -69,19 +80,21 @@ class ClusterState:
         self.status.services[sid] = record
         self.resources[sid] = resource or Resource(record.node)
 
+    def add(self, sid: str, state: str, node: str = "n1", request_id: str = REQUEST_ID, **fields: Any) -> None:
+        self.add_service(sid, ServiceRecord(state, node, request_id, **fields))
+
+    def add_running(self, sid: str, node: str = "n1", request_id: str = REQUEST_ID) -> None:
+        self.add(sid, "started", node, request_id, running=True)
+
+    def observe(self, **observations: Any) -> None:
+        """Change what the master has observed."""
+        self.observations = replace(self.observations, **observations)
+
     def lose_nodes(self, *nodes: str, condition: str = "lost") -> None:
-        """These nodes are not online: ``away`` for short, ``lost``, ``overdue``, ``gone`` for long, or known to be
-        ``off``."""
-        gone = frozenset(nodes)
+        """These nodes are not online: ``away`` for short, ``lost``, ``overdue``, ``gone`` for long, or ``off``."""
         self.status.nodes.update(dict.fromkeys(nodes, "unknown"))
-        self.observations = NodeObservations(
-            online=self.observations.online - gone,
-            lost=self.observations.lost | (gone if condition != "away" else frozenset()),
-            overdue=self.observations.overdue | (gone if condition in {"overdue", "gone"} else frozenset()),
-            gone_long=self.observations.gone_long | (gone if condition == "gone" else frozenset()),
-            expired=self.observations.expired,
-            powered_off=self.observations.powered_off | (gone if condition == "off" else frozenset()),
-        )
+        added = {name: getattr(self.observations, name).union(nodes) for name in _OBSERVED_AS.get(condition, ["lost"])}
+        self.observe(online=self.observations.online.difference(nodes), **added)
 
     def fence(self, node: str) -> None:
         """The node is marked, and its lock is held for fencing."""
@@ -93,23 +106,41 @@ class ClusterState:
         self.commands = append(self.commands, text)
 
     def snapshot(self) -> Snapshot:
-        values: dict[str, Any] = {
-            STATUS: dump(self.status),
-            RESOURCES: dump(self.resources),
-            SETTINGS: dump(self.settings),
-            RULES: dump(self.rules),
-            STATIC_STATS: dump(self.static),
-            MEMBERS: list(self.members),
-            COMMANDS: dump(self.commands),
-            **{lrm_key(node): dump(lrm) for node, lrm in self.lrms.items()},
+        values = {
+            STATUS: self.status,
+            RESOURCES: self.resources,
+            SETTINGS: self.settings,
+            RULES: self.rules,
+            STATIC_STATS: self.static,
+            MEMBERS: self.members,
+            COMMANDS: self.commands,
+            **{lrm_key(node): lrm for node, lrm in self.lrms.items()},
             **{PRESENCE_REPORT.key(node): {REQUEST_ID: answer} for node, answer in self.presence.items() if answer},
             **{agent_lock_key(node): lock.to_document() for node, lock in self.locks.items()},
         }
-        documents = {key: Document(value, number) for number, (key, value) in enumerate(values.items(), 1)}
+        documents = {key: Document(dump(value), number) for number, (key, value) in enumerate(values.items(), 1)}
         return Snapshot(documents, len(documents))
 
-    def decide(self) -> Decision:
-        return decide(MASTER_NODE, self.snapshot(), self.observations)
+    def decide(self, snapshot: Snapshot | None = None, cache: DecisionCache | None = None) -> Decision:
+        """Return the master's decision, by default on this cluster's own documents."""
+        return decide(MASTER_NODE, snapshot or self.snapshot(), self.observations, cache=cache)
+
+    def apply(self, snapshot: Snapshot | None = None) -> Snapshot:
+        """Return the documents once that decision is written."""
+        return apply_decision(snapshot or self.snapshot(), self.decide(snapshot))
+
+    def decide_status(self, snapshot: Snapshot | None = None) -> Status:
+        return status_of(self.apply(snapshot))
+
+    def settle(self, snapshot: Snapshot | None = None, max_rounds: int = 10) -> Snapshot:
+        """Return the documents once the master has nothing more to write."""
+        snapshot = snapshot or self.snapshot()
+        for _ in range(max_rounds):
+            decision = self.decide(snapshot)
+            if not decision.writes:
+                return snapshot
+            snapshot = apply_decision(snapshot, decision)
+        raise AssertionError(f"still writes after {max_rounds} rounds: {decision.writes}")
 
 
 def decide(node: str, snapshot: Snapshot, *arguments: Any, **options: Any) -> Decision:
@@ -119,19 +150,11 @@ def decide(node: str, snapshot: Snapshot, *arguments: Any, **options: Any) -> De
 
 def apply_decision(snapshot: Snapshot, decision: Decision) -> Snapshot:
     """The documents once the decision is written."""
-    revision = snapshot.revision + 1
-    written = {key: Document(value, revision) for key, value in decision.writes.items()}
-    return Snapshot({**snapshot.documents, **written}, revision)
+    return with_documents(snapshot, decision.writes)
 
 
-def run_until_idle(snapshot: Snapshot, observations: NodeObservations, max_rounds: int = 10) -> Snapshot:
-    """The documents once the master has nothing more to write; fails if that takes more than ``max_rounds``."""
-    for _ in range(max_rounds):
-        decision = decide(MASTER_NODE, snapshot, observations)
-        if not decision.writes:
-            return snapshot
-        snapshot = apply_decision(snapshot, decision)
-    raise AssertionError(f"still writes after {max_rounds} rounds: {decision.writes}")
+def make_snapshot(values: Mapping[str, object]) -> Snapshot:
+    return with_documents(Snapshot({}, 0), dump(values))
 
 
 @contextmanager

@@ -1,10 +1,10 @@
 """Safety properties of every decision of the master, for any documents: each is a function that asserts it."""
 
-from collections.abc import Callable
 from copy import deepcopy
 from dataclasses import dataclass
-from typing import Any
 from unittest.mock import patch
+
+from msgspec.structs import replace
 
 from hacore.core.documents.schema import (
     COMMANDS,
@@ -17,6 +17,7 @@ from hacore.core.documents.schema import (
     status_of,
 )
 from hacore.core.manager import services
+from hacore.core.manager.queries import read_state
 from hacore.core.manager.round import Decision
 from hacore.core.manager.round_state import RoundState
 from hacore.core.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
@@ -27,12 +28,9 @@ from tests.unit.manager.cluster_state import (
     MASTER_NODE,
     ClusterState,
     apply_decision,
-    decide,
-    run_until_idle,
 )
 
 MOVING_STATES = {"migrate", "relocate", "request_start_balance"}
-UNSETTLED = {"fence", "recovery", "migrate", "relocate"}
 
 
 @dataclass(frozen=True)
@@ -53,8 +51,8 @@ class DecisionRun:
     before: Snapshot
     decision: Decision
     steps: tuple[RecordStep, ...]
-    status: Status
-    """As the decision leaves it."""
+    after: Snapshot
+    """The documents as the decision leaves them."""
 
     @classmethod
     def of(cls, cluster: ClusterState) -> "DecisionRun":
@@ -68,8 +66,12 @@ class DecisionRun:
             return row
 
         with patch.object(services, "step", recording):
-            decision = decide(MASTER_NODE, before, cluster.observations)
-        return cls(cluster, before, decision, tuple(taken), status_of(apply_decision(before, decision)))
+            decision = cluster.decide(before)
+        return cls(cluster, before, decision, tuple(taken), apply_decision(before, decision))
+
+    @property
+    def status(self) -> Status:
+        return status_of(self.after)
 
     def lrm(self, node: str) -> LrmStatus:
         return self.cluster.lrms.get(node, LrmStatus())
@@ -85,12 +87,12 @@ class DecisionRun:
 
 def check_deterministic(run: DecisionRun) -> None:
     kept = deepcopy(run.before)
-    assert decide(MASTER_NODE, run.before, run.cluster.observations) == run.decision
+    assert run.cluster.decide(run.before) == run.decision
     assert run.before == kept == run.cluster.snapshot()
 
 
 def check_converges(run: DecisionRun) -> None:
-    run_until_idle(apply_decision(run.before, run.decision), run.cluster.observations, max_rounds=4)
+    run.cluster.settle(run.after, max_rounds=4)
 
 
 def check_write_scope(run: DecisionRun) -> None:
@@ -105,23 +107,20 @@ def check_write_scope(run: DecisionRun) -> None:
 
 
 def check_written_documents(run: DecisionRun) -> None:
-    round_state = RoundState.from_snapshot(
-        MASTER_NODE, apply_decision(run.before, run.decision), run.cluster.observations
-    )
+    round_state = read_state(run.after)
     assert set(round_state.resources) == set(run.cluster.resources)
     assert round_state.status.master == MASTER_NODE or not run.decision.writes
 
 
 def check_operator_settings_kept(run: DecisionRun) -> None:
     """The master changes only the node of a service's configuration, and its requested state after a stop command."""
-    resources = resources_of(apply_decision(run.before, run.decision))
+    resources = resources_of(run.after)
     texts = [each.text.split() for each in run.cluster.commands.queue]
     stopped = {words[1] for words in texts if words[:1] == ["stop"]}
     for sid, before in run.cluster.resources.items():
         now = resources[sid]
         assert now.state == before.state or (now.state == "stopped" and sid in stopped)
-        now.state, now.node = before.state, before.node
-        assert now == before
+        assert replace(now, state=before.state, node=before.node) == before
 
 
 def check_records_kept(run: DecisionRun) -> None:
@@ -175,9 +174,7 @@ def check_frozen_untouched(run: DecisionRun) -> None:
 
 def _without_request_id(record: ServiceRecord) -> ServiceRecord:
     """The record but for what an acknowledgement or a handover changes."""
-    copy = deepcopy(record)
-    copy.request_id, copy.generation, copy.handed_over = "", 0, False
-    return copy
+    return replace(record, request_id="", generation=0, handed_over=False)
 
 
 def check_fence_needs_evidence(run: DecisionRun) -> None:
@@ -221,14 +218,14 @@ def check_power_off(run: DecisionRun) -> None:
     """Only a marked node with devices is powered off, once, while its lock cannot be taken and nothing is unwritten."""
     assert not (run.decision.node_to_power_off and run.decision.writes)
     observations = run.cluster.observations
-    settled = run_until_idle(apply_decision(run.before, run.decision), observations, max_rounds=4)
-    if node := decide(MASTER_NODE, settled, observations).node_to_power_off:
+    settled = run.cluster.settle(run.after, max_rounds=4)
+    if node := run.cluster.decide(settled).node_to_power_off:
         assert status_of(settled).nodes[node] == "fence"
         assert agent_lock_key(node) not in run.fencing_locks
         assert node in run.cluster.settings.fencing.keys() - observations.expired - observations.power_off_requested
 
 
-SAFETY_PROPERTIES: tuple[Callable[[DecisionRun], Any], ...] = (
+SAFETY_PROPERTIES = (
     check_deterministic,
     check_converges,
     check_write_scope,

@@ -2,10 +2,18 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from typing import Any
 
 from hacore.core.documents.rules import Rule, compile_rules
-from hacore.core.documents.schema import Capacity, DynamicStats, NodeFailure, ServiceRecord, StaticStats, Usage
-from hacore.core.manager.placement.capacity import Load
+from hacore.core.documents.schema import (
+    Capacity,
+    DynamicStats,
+    NodeFailure,
+    ServiceRecord,
+    Settings,
+    StaticStats,
+    Usage,
+)
 from hacore.core.manager.placement.filters import Placement
 
 NODES = ("n1", "n2", "n3")
@@ -35,11 +43,10 @@ class PlacementCase:
 
     recent_failures: frozenset[NodeFailure] = frozenset()
 
-    def load(self) -> Load:
-        return Load(self.scheduler, self.online, self.static, self.dynamic)
-
-    def placement(self) -> Placement:
-        return Placement(compile_rules(self.rules, NODES), self.load(), self.records, self.recent_failures)
+    def placement(self, **settings: Any) -> Placement:
+        rules, chosen = compile_rules(self.rules, NODES), Settings(scheduler=self.scheduler, **settings)
+        placement = Placement(rules, frozenset(self.online), chosen, self.static, self.dynamic, self.recent_failures)
+        return placement.update(self.records)
 
 
 def fill_nodes(counts: Mapping[str, int]) -> dict[str, ServiceRecord]:

@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from hacore.core.documents.rules import NodeAffinity
 from hacore.core.documents.schema import (
     COMMANDS,
-    RULES,
     STATUS,
     Command,
     Commands,
@@ -25,46 +25,24 @@ from hacore.core.documents.schema import (
 from hacore.core.manager.commands import COMMAND_ARGUMENTS, CommandError, append, parse_command
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.round_state import MAX_REFUSALS
-from hacore.core.protocol.requests import Document, Snapshot
+from hacore.core.protocol.requests import Snapshot
 from tests.unit.manager.cluster_state import (
     MASTER_NODE,
     VM,
     WEB,
     ClusterState,
-    apply_decision,
-    decide,
     event_kinds,
     only_event,
-    run_until_idle,
 )
 
 # ------------------------------------------------------------------------------------------- when it is written
 
 
-@pytest.mark.parametrize(
-    ("text", "words"),
-    [
-        ("migrate proc:web n2", ["migrate", "proc:web", "n2"]),
-        ("  relocate   vm:100 n2\n", ["relocate", "vm:100", "n2"]),
-        ("stop proc:web 0", ["stop", "proc:web", "0"]),
-        ("enable-node-maintenance n1", ["enable-node-maintenance", "n1"]),
-        ("disable-node-maintenance n1", ["disable-node-maintenance", "n1"]),
-        ("fence n1", ["fence", "n1"]),
-        ("confirm-off n1 17", ["confirm-off", "n1", "17"]),
-        ("disarm-ha ignore", ["disarm-ha", "ignore"]),
-        ("arm-ha", ["arm-ha"]),
-        ("shutdown-cluster", ["shutdown-cluster"]),
-        ("resume-cluster", ["resume-cluster"]),
-    ],
-)
-def test_command_is_split_into_verb_and_arguments(text: str, words: list[str]) -> None:
-    assert parse_command(text) == words
-
-
-def test_every_command_of_the_grammar_is_tested() -> None:
-    others = ["migrate", "relocate", "cancel-move", "stop", "fence", "confirm-off", "disarm-ha", "arm-ha"]
-    pairs = ["enable-node-maintenance", "disable-node-maintenance", "shutdown-cluster", "resume-cluster"]
-    assert set(COMMAND_ARGUMENTS) == {*others, *pairs}
+@pytest.mark.parametrize("verb", COMMAND_ARGUMENTS)
+def test_command_is_split_into_verb_and_arguments(verb: str) -> None:
+    examples = {"SID": "proc:web", "NODE": "n1", "SECONDS": "0", "REVISION": "17", "MODE": "ignore"}
+    words = [verb, *(examples[kind] for kind in COMMAND_ARGUMENTS[verb].split())]
+    assert parse_command(f"  {'   '.join(words)}\n") == words
 
 
 @pytest.mark.parametrize(
@@ -123,15 +101,14 @@ def idle_cluster(
     cluster.lose_nodes("n4")
     if disarm:
         cluster.status.disarm = Disarm("freeze", disarm)
-    return cluster, run_until_idle(cluster.snapshot(), cluster.observations)
+    return cluster, cluster.settle()
 
 
 def with_commands(snapshot: Snapshot, *texts: str) -> Snapshot:
     """The documents with these commands in the queue, unchecked: the queue may be written by other programs."""
     last = commands_of(snapshot).last_id
     queue = [Command(last + number, text) for number, text in enumerate(texts, 1)]
-    document = Document(dump(Commands(last + len(texts), queue)), snapshot.revision + 1)
-    return Snapshot({**snapshot.documents, COMMANDS: document}, snapshot.revision + 1)
+    return with_documents(snapshot, {COMMANDS: dump(Commands(last + len(texts), queue))})
 
 
 @pytest.mark.parametrize(
@@ -159,6 +136,9 @@ def with_commands(snapshot: Snapshot, *texts: str) -> Snapshot:
         ("fence n2", "no service is guarded on n2", {}),
         ("fence n1", "no service is guarded on n1", {"state": "stopped", "requested_state": "disabled"}),
         ("fence n1", "the cluster is paused", {"disarm": "disarming"}),
+        ("arm-ha", "the cluster is armed", {}),
+        ("disarm-ha freeze", "the cluster is disarming", {"disarm": "disarming"}),
+        ("disarm-ha ignore", "the cluster is disarming", {"disarm": "disarming"}),
         ("confirm-off n1 0", "n1 was online a moment ago", {}),
         ("confirm-off n2 0", "n2 was online a moment ago", {}),
         ("confirm-off n4 0", "the cluster is paused", {"disarm": "disarming"}),
@@ -168,7 +148,7 @@ def with_commands(snapshot: Snapshot, *texts: str) -> Snapshot:
 def test_impossible_command_is_refused_without_other_effects(text: str, reason: str, world: dict[str, Any]) -> None:
     cluster, before = idle_cluster(**world)
     asked = with_commands(before, text)
-    decision = decide(MASTER_NODE, asked, cluster.observations)
+    decision = cluster.decide(asked)
     assert event_kinds(decision) == ["command_refused"]
     refusal_fields = only_event(decision, "command_refused")
     assert (refusal_fields["id"], refusal_fields["command"]) == (1, text)
@@ -183,68 +163,65 @@ def test_impossible_command_is_refused_without_other_effects(text: str, reason: 
 def test_only_the_last_few_refusals_are_kept() -> None:
     cluster, before = idle_cluster()
     asked = with_commands(before, *(f"nonsense-{number}" for number in range(MAX_REFUSALS + 3)))
-    status = status_of(apply_decision(asked, decide(MASTER_NODE, asked, cluster.observations)))
+    status = cluster.decide_status(asked)
     assert [refusal.id for refusal in status.refusals] == [*range(4, MAX_REFUSALS + 4)]
 
 
 def test_refused_command_does_not_block_the_next() -> None:
     cluster, before = idle_cluster()
     asked = with_commands(before, "nonsense", "relocate proc:web n3", "stop proc:nope 1")
-    decision = decide(MASTER_NODE, asked, cluster.observations)
+    decision = cluster.decide(asked)
     assert [each.fields["id"] for each in decision.events if each.kind == "command_refused"] == [1, 3]
-    assert status_of(apply_decision(asked, decision)).services[WEB].target == "n3"
+    assert cluster.decide_status(asked).services[WEB].target == "n3"
 
 
 def test_command_is_pending_for_one_round() -> None:
     cluster, before = idle_cluster()
     asked = with_commands(before, "stop proc:web 5")
-    written = apply_decision(asked, decide(MASTER_NODE, asked, cluster.observations))
+    written = cluster.apply(asked)
     assert commands_of(written).queue == []
-    assert decide(MASTER_NODE, written, cluster.observations).events == ()
+    assert cluster.decide(written).events == ()
 
 
 def test_move_to_a_forbidden_node_is_refused() -> None:
     cluster = ClusterState()
-    cluster.add_service(WEB, ServiceRecord("started", "n1", "1", running=True))
+    cluster.add_running(WEB, "n1", "1")
     cluster.add_command(f"migrate {WEB} n2")
-    rule = {"type": "node-affinity", "resources": [WEB], "nodes": {"n1": 0}, "strict": True}
-    decision = decide(MASTER_NODE, with_documents(cluster.snapshot(), {RULES: {"home": rule}}), cluster.observations)
-    reason = only_event(decision, "command_refused")["reason"]
-    assert reason == f"the rule home does not allow {WEB} on n2"
+    cluster.rules["home"] = NodeAffinity([WEB], {"n1": 0}, strict=True)
+    assert only_event(cluster.decide(), "command_refused")["reason"] == f"the rule home does not allow {WEB} on n2"
 
 
 def test_service_that_could_not_leave_for_maintenance_stays_where_a_later_command_moves_it() -> None:
     """It has never left its node, so there is none to which it returns."""
     cluster = ClusterState()
-    cluster.add_service(WEB, ServiceRecord("relocate", "n1", "1", target="n2", maintenance_node="n1"))
+    cluster.add(WEB, "relocate", "n1", "1", target="n2", maintenance_node="n1")
     cluster.lrms["n1"].results["1"] = "failed"
     cluster.add_command("disable-node-maintenance n1")
-    snapshot = run_until_idle(cluster.snapshot(), cluster.observations)
-    command = {COMMANDS: dump(append(commands_of(snapshot), f"migrate {WEB} n2"))}
-    snapshot = run_until_idle(with_documents(snapshot, command), cluster.observations)
+    snapshot = cluster.settle()
+    snapshot = cluster.settle(with_commands(snapshot, f"migrate {WEB} n2"))
     moving = status_of(snapshot).services[WEB]
     assert (moving.state, moving.target) == ("relocate", "n2")
     done = {lrm_key("n1"): dump(LrmStatus("active", 0, {moving.request_id: "success"}))}
-    arrived = status_of(run_until_idle(with_documents(snapshot, done), cluster.observations)).services[WEB]
+    arrived = status_of(cluster.settle(with_documents(snapshot, done))).services[WEB]
     assert (arrived.state, arrived.node) == ("started", "n2")
 
 
 @pytest.mark.parametrize("sid", [WEB, VM])
 def test_command_takes_effect_in_the_same_round(sid: str) -> None:
     cluster = ClusterState()
-    cluster.add_service(sid, ServiceRecord("started", "n1", "7", running=True))
+    cluster.add_running(sid)
     cluster.add_command(f"migrate {sid} n2")
-    record = status_of(apply_decision(cluster.snapshot(), cluster.decide())).services[sid]
+    record = cluster.decide_status().services[sid]
     assert (record.state, record.target) == ("migrate" if sid == VM else "relocate", "n2")
 
 
 def test_maintenance_is_requested_once_and_withdrawn() -> None:
     cluster, before = idle_cluster()
     asked = with_commands(before, "enable-node-maintenance n1", "enable-node-maintenance n1")
-    written = apply_decision(asked, decide(MASTER_NODE, asked, cluster.observations))
+    written = cluster.apply(asked)
     assert status_of(written).maintenance == ["n1"]
     withdrawn = with_commands(written, "disable-node-maintenance n1", "disable-node-maintenance n3")
-    assert status_of(apply_decision(withdrawn, decide(MASTER_NODE, withdrawn, cluster.observations))).maintenance == []
+    assert cluster.decide_status(withdrawn).maintenance == []
 
 
 def test_master_whose_own_node_is_offline_leaves_commands_queued() -> None:
@@ -256,24 +233,11 @@ def test_master_whose_own_node_is_offline_leaves_commands_queued() -> None:
 
 def test_second_command_to_a_service_replaces_the_first_with_a_refusal() -> None:
     cluster, before = idle_cluster()
-    decision = decide(
-        MASTER_NODE, with_commands(before, "stop proc:web 5", "relocate proc:web n3"), cluster.observations
-    )
+    decision = cluster.decide(with_commands(before, "stop proc:web 5", "relocate proc:web n3"))
     assert "command_refused" in event_kinds(decision)
-
-
-@pytest.mark.parametrize(
-    ("disarm", "text"),
-    [("", "arm-ha"), ("disarming", "disarm-ha freeze"), ("disarming", "disarm-ha ignore")],
-)
-def test_redundant_disarm_or_arm_is_refused(disarm: str, text: str) -> None:
-    cluster, before = idle_cluster(disarm=disarm)
-    decision = decide(MASTER_NODE, with_commands(before, text), cluster.observations)
-    assert event_kinds(decision) == ["command_refused"]
 
 
 def test_command_to_an_unguarded_service_is_refused() -> None:
     cluster = ClusterState(resources={WEB: Resource("n1")})
     cluster.add_command("relocate proc:web n2")
-    refused = [event for event in cluster.decide().events if event.kind == "command_refused"]
-    assert [event.fields["reason"] for event in refused] == ["proc:web is in state new"]
+    assert only_event(cluster.decide(), "command_refused")["reason"] == "proc:web is in state new"

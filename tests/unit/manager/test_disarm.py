@@ -4,21 +4,16 @@ from dataclasses import dataclass
 
 import pytest
 
-from hacore.core.documents.schema import Disarm, LrmStatus, Resource, ServiceRecord, Status, status_of
-from hacore.core.manager.round_state import RoundState
+from hacore.core.documents.schema import Disarm, LrmStatus, Resource, ServiceRecord, status_of
 from hacore.core.protocol.locks import Lock
 from hacore.core.protocol.tables.disarm_table import DISARM
 from tests.unit.manager.cluster_state import (
-    MASTER_NODE,
     NODES,
     VM,
     WEB,
     ClusterState,
-    apply_decision,
-    decide,
     event_kinds,
     record_fired_rows,
-    run_until_idle,
 )
 
 
@@ -40,7 +35,7 @@ class DisarmCase:
         cluster = ClusterState()
         cluster.add_service(WEB, ServiceRecord("freeze", "n1", "7", generation=4), Resource("n2"))
         if self.busy:
-            cluster.add_service(VM, ServiceRecord("migrate", "n1", "8", target="n2"))
+            cluster.add(VM, "migrate", "n1", "8", target="n2")
         if self.state:
             cluster.status.disarm = Disarm(self.mode, self.state)
         if self.released:
@@ -51,6 +46,7 @@ class DisarmCase:
         return cluster
 
 
+ALL_RELEASED = DisarmCase("disarm.disarming.done", "disarming", "disarmed", released=True)
 CASES = [
     DisarmCase("disarm.armed.request", "", "disarming", "disarm-ha freeze"),
     DisarmCase("disarm.armed.stay", "", ""),
@@ -59,7 +55,7 @@ CASES = [
     DisarmCase("disarm.deferred.wait", "deferred", "deferred", busy=True),
     DisarmCase("disarm.disarming.arm", "disarming", "", "arm-ha"),
     DisarmCase("disarm.disarming.defer", "disarming", "deferred", busy=True),
-    DisarmCase("disarm.disarming.done", "disarming", "disarmed", released=True),
+    ALL_RELEASED,
     DisarmCase("disarm.disarming.wait", "disarming", "disarming"),
     DisarmCase("disarm.disarmed.arm", "disarmed", "", "arm-ha", released=True),
     DisarmCase("disarm.disarmed.stay", "disarmed", "disarmed", released=True),
@@ -69,10 +65,8 @@ CASES = [
 @pytest.mark.parametrize("case", CASES, ids=[case.row for case in CASES])
 def test_row_fires_with_the_expected_result(case: DisarmCase) -> None:
     cluster = case.build_cluster()
-    before = cluster.snapshot()
     with record_fired_rows() as rows:
-        decision = decide(MASTER_NODE, before, cluster.observations)
-    status = status_of(apply_decision(before, decision))
+        status = cluster.decide_status()
     assert case.row in rows
     assert (status.disarm.state if status.disarm else "") == case.expected
     assert status.disarm is None or status.disarm.mode == case.mode
@@ -87,29 +81,19 @@ def test_every_row_of_the_disarm_table_has_a_case() -> None:
 def test_command_carries_the_mode(mode: str) -> None:
     cluster = ClusterState()
     cluster.add_command(f"disarm-ha {mode}")
-    after_it = apply_decision(cluster.snapshot(), cluster.decide())
-    assert status_of(after_it).disarm == Disarm(mode, "disarming")
+    assert cluster.decide_status().disarm == Disarm(mode, "disarming")
 
 
-def test_one_lock_that_is_held_defers_the_end_of_disarming() -> None:
-    case = next(case for case in CASES if case.row == "disarm.disarming.done")
-    for node in NODES:
-        cluster = case.build_cluster()
-        cluster.locks[node] = Lock(node, 3, 0, 9.0)
-        assert "disarmed" not in event_kinds(cluster.decide())
-
-
-def test_one_lrm_that_has_not_answered_defers_the_end_of_disarming() -> None:
-    case = next(case for case in CASES if case.row == "disarm.disarming.done")
-    for node in NODES:
-        cluster = case.build_cluster()
-        cluster.lrms[node] = LrmStatus("active", 4)
-        assert "disarmed" not in event_kinds(cluster.decide())
+@pytest.mark.parametrize("node", NODES)
+def test_one_held_lock_or_one_missing_answer_defers_the_end_of_disarming(node: str) -> None:
+    locked, silent = ALL_RELEASED.build_cluster(), ALL_RELEASED.build_cluster()
+    locked.locks[node], silent.lrms[node] = Lock(node, 3, 0, 9.0), LrmStatus("active", 4)
+    assert "disarmed" not in event_kinds(locked.decide()) + event_kinds(silent.decide())
 
 
 def test_node_that_is_away_does_not_defer_the_end_of_disarming() -> None:
     """Its services are in freeze, or it is fenced first: that is what deferred is for."""
-    cluster = next(case for case in CASES if case.row == "disarm.disarming.done").build_cluster()
+    cluster = ALL_RELEASED.build_cluster()
     cluster.lose_nodes("n2", condition="away")
     cluster.locks["n2"] = Lock("n2", 3, 0, 9.0)
     assert "disarmed" in event_kinds(cluster.decide())
@@ -125,34 +109,30 @@ def test_services_freeze_with_the_generation_of_their_lrm_and_stay_until_armed()
         )
     cluster.lrms = {node: LrmStatus("disarm", 10 + number) for number, node in enumerate(NODES)}
     cluster.add_command("disarm-ha freeze")
-    settled = run_until_idle(cluster.snapshot(), cluster.observations)
+    settled = cluster.settle()
     records = status_of(settled).services.values()
     assert {(record.state, record.node, record.generation) for record in records} == {
         ("freeze", node, 10 + number) for number, node in enumerate(NODES)
     }
     cluster.lose_nodes("n1", "n2")
     assert {"fence", "recovery"}.isdisjoint(
-        record.state for record in status_of(run_until_idle(settled, cluster.observations)).services.values()
+        record.state for record in status_of(cluster.settle(settled)).services.values()
     )
 
 
 def test_records_are_kept_while_disarmed() -> None:
     cluster = ClusterState()
-    cluster.add_service(WEB, ServiceRecord("freeze", "n1", "7"))
+    cluster.add(WEB, "freeze")
     cluster.status.disarm = Disarm("freeze", "disarmed")
     cluster.resources = {VM: Resource("n1")}
-    round_state = RoundState.from_snapshot(
-        MASTER_NODE, apply_decision(cluster.snapshot(), cluster.decide()), cluster.observations
-    )
-    assert set(round_state.status.services) == {WEB}
+    assert set(cluster.decide_status().services) == {WEB}
 
 
 @pytest.mark.parametrize(("state", "event"), [("disarmed", "rearmed"), ("disarming", "disarm_withdrawn")])
 def test_arming_is_reported_after_its_effects(state: str, event: str) -> None:
-    cluster = ClusterState(
-        status=Status(MASTER_NODE, dict.fromkeys(NODES, "online"), disarm=Disarm("freeze", state), last_request_id=9)
-    )
-    cluster.add_service(WEB, ServiceRecord("freeze", "n1", "7"))
+    cluster = ClusterState()
+    cluster.status.disarm = Disarm("freeze", state)
+    cluster.add(WEB, "freeze")
     cluster.add_command("arm-ha")
     assert event_kinds(cluster.decide()) == ["service_state", event]
 

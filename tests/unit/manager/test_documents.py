@@ -36,22 +36,10 @@ from hacore.core.documents.schema import (
     lrm_key,
 )
 from hacore.core.documents.validation import leave_out_invalid
-from hacore.core.protocol.requests import Document, Snapshot
+from hacore.core.protocol.requests import Snapshot
+from tests.unit.manager.cluster_state import make_snapshot
 
 EMPTY = Snapshot({}, 0)
-
-
-def snapshot_with(key: str, value: Any) -> Snapshot:
-    return Snapshot({key: Document(value, 3)}, 3)
-
-
-def test_absent_documents_have_defaults() -> None:
-    assert schema.status_of(EMPTY) == Status()
-    assert schema.resources_of(EMPTY) == {}
-    assert schema.settings_of(EMPTY) == Settings()
-    assert schema.members_of(EMPTY) == []
-    assert schema.commands_of(EMPTY) == Commands()
-    assert schema.lrm_of(EMPTY, "n1") == LrmStatus()
 
 
 def test_absent_documents_do_not_share_their_defaults() -> None:
@@ -64,42 +52,39 @@ def test_absent_documents_do_not_share_their_defaults() -> None:
 
 @pytest.mark.parametrize("field", sorted({*LrmStatus.__struct_fields__} - {"generation"}))
 def test_invalid_entry_of_an_lrm_status_leaves_the_other_fields_valid(field: str) -> None:
-    seen = leave_out_invalid(snapshot_with(lrm_key("n1"), {"generation": 4, field: {"vm:1": 1.5}}))
+    seen = leave_out_invalid(make_snapshot({lrm_key("n1"): {"generation": 4, field: {"vm:1": 1.5}}}))
     assert schema.lrm_of(seen, "n1") == LrmStatus(generation=4)
 
 
+READERS: dict[str, Any] = {
+    STATUS: schema.status_of,
+    RESOURCES: schema.resources_of,
+    SETTINGS: schema.settings_of,
+    STATIC_STATS: schema.static_stats_of,
+    DYNAMIC_STATS: schema.dynamic_stats_of,
+    MEMBERS: schema.members_of,
+    COMMANDS: schema.commands_of,
+    lrm_key("n1"): lambda seen: schema.lrm_of(seen, "n1"),
+}
 RECORDS = {"vm:1": ServiceRecord("migrate", "n1", "4", target="n2")}
-ROUND_TRIPS: list[tuple[Any, Any]] = [
-    (
-        Status("n1", {"n1": "online"}, RECORDS, ["n2"], Disarm("freeze", "deferred"), 4),
-        schema.status_of,
-    ),
-    ({"proc:a": Resource("n1", config={"command": ["sleep", "9"], "deep": {"x": [1, None]}})}, schema.resources_of),
-    (Settings("migrate", rebalance_on_start=True, timing={"round_s": 0.2}), schema.settings_of),
-    (StaticStats({"n1": Capacity(8.0, 2**33)}, {"vm:1": Capacity(0.5, 2**31)}), schema.static_stats_of),
-    (DynamicStats({"n1": Usage(1.5, 2**31)}, {"vm:1": Usage(0.25, 2**30)}), schema.dynamic_stats_of),
-    (["n1", "n2"], schema.members_of),
-    (Commands(3, [Command(3, "arm-ha")]), schema.commands_of),
-    (LrmStatus("active", 2, {"4": "success"}), lambda seen: schema.lrm_of(seen, "n1")),
-]
+EXAMPLES = {
+    STATUS: Status("n1", {"n1": "online"}, RECORDS, ["n2"], Disarm("freeze", "deferred"), 4),
+    RESOURCES: {"proc:a": Resource("n1", config={"command": ["sleep", "9"], "deep": {"x": [1, None]}})},
+    SETTINGS: Settings("migrate", rebalance_on_start=True, timing={"round_s": 0.2}),
+    STATIC_STATS: StaticStats({"n1": Capacity(8.0, 2**33)}, {"vm:1": Capacity(0.5, 2**31)}),
+    DYNAMIC_STATS: DynamicStats({"n1": Usage(1.5, 2**31)}, {"vm:1": Usage(0.25, 2**30)}),
+    MEMBERS: ["n1", "n2"],
+    COMMANDS: Commands(3, [Command(3, "arm-ha")]),
+    lrm_key("n1"): LrmStatus("active", 2, {"4": "success"}),
+}
 
 
-@pytest.mark.parametrize(
-    ("key", "value", "read"),
-    [
-        (key, value, read)
-        for key, (value, read) in zip(
-            (STATUS, RESOURCES, SETTINGS, STATIC_STATS, DYNAMIC_STATS, MEMBERS, COMMANDS, lrm_key("n1")),
-            ROUND_TRIPS,
-            strict=True,
-        )
-    ],
-    ids=["status", "resources", "settings", "static", "dynamic", "members", "commands", "lrm"],
-)
-def test_documents_round_trip(key: str, value: Any, read: Any) -> None:
-    stored = msgspec.json.decode(msgspec.json.encode(dump(value)))
-    assert read(snapshot_with(key, stored)) == value
-    assert dump(read(snapshot_with(key, stored))) == stored
+@pytest.mark.parametrize("key", READERS)
+def test_documents_round_trip(key: str) -> None:
+    stored = msgspec.json.decode(msgspec.json.encode(dump(EXAMPLES[key])))
+    found = READERS[key](make_snapshot({key: stored}))
+    assert (found, dump(found)) == (EXAMPLES[key], stored)
+    assert READERS[key](EMPTY) == type(found)(), "an absent document has the defaults"
 
 
 @pytest.mark.parametrize(
@@ -122,17 +107,8 @@ def test_documents_round_trip(key: str, value: Any, read: Any) -> None:
     ],
 )
 def test_malformed_document_is_refused_with_its_name_and_field(key: str, value: Any, words: str) -> None:
-    read: Any = {
-        STATUS: schema.status_of,
-        RESOURCES: schema.resources_of,
-        SETTINGS: schema.settings_of,
-        STATIC_STATS: schema.static_stats_of,
-        DYNAMIC_STATS: schema.dynamic_stats_of,
-        MEMBERS: schema.members_of,
-        COMMANDS: schema.commands_of,
-    }[key]
     with pytest.raises(DocumentError) as refused:
-        read(snapshot_with(key, value))
+        READERS[key](make_snapshot({key: value}))
     assert str(refused.value).startswith(f"document '{key}': ")
     assert words in str(refused.value)
     assert "\n" not in str(refused.value)

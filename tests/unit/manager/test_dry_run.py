@@ -9,10 +9,10 @@ from unittest.mock import patch
 import pytest
 from hypothesis import given, settings
 
+from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, Rule
 from hacore.core.documents.schema import (
     COMMANDS,
     RULES,
-    Commands,
     Disarm,
     Resource,
     ServiceRecord,
@@ -31,18 +31,22 @@ from tests.unit.manager.cluster_strategies import clusters
 plan = partial(module.plan, describe=describe_service)
 simulate_round = partial(module.simulate_round, describe=describe_service)
 
-STRICT = {"type": "node-affinity", "resources": [WEB], "nodes": {"n1": 1}, "strict": True}
+APART, TOGETHER = ResourceAffinity([WEB, VM], "negative"), ResourceAffinity([WEB, VM], "positive")
 
 
 def running_cluster() -> ClusterState:
     cluster = ClusterState()
-    cluster.add_service(WEB, ServiceRecord("started", "n1", "1", running=True))
-    cluster.add_service(VM, ServiceRecord("started", "n2", "2", running=True))
+    cluster.add_running(WEB, "n1", "1")
+    cluster.add_running(VM, "n2", "2")
     return cluster
 
 
 def with_command(text: str) -> Callable[[Snapshot], Snapshot]:
     return lambda seen: with_documents(seen, {COMMANDS: dump(append(commands_of(seen), text))})
+
+
+def with_rules(**rules: Rule) -> Callable[[Snapshot], Snapshot]:
+    return lambda seen: with_documents(seen, {RULES: dump(rules)})
 
 
 def keep_documents(seen: Snapshot) -> Snapshot:
@@ -68,17 +72,14 @@ def test_failed_node_is_fenced_and_its_services_are_recovered() -> None:
 
 def test_node_that_has_failed_recently_is_avoided() -> None:
     cluster = running_cluster()
-    cluster.add_service(WEB, ServiceRecord("started", "n2", "1", running=True))
+    cluster.add_running(WEB, "n2", "1")
     cluster.status.failures["n1"] = {"": 1}
-    apart = {"apart": {"type": "resource-affinity", "resources": [WEB, VM], "affinity": "negative"}}
-    found = plan(cluster.snapshot(), lambda seen: with_documents(seen, {RULES: apart}))
+    found = plan(cluster.snapshot(), with_rules(apart=APART))
     assert set(found.nodes.values()) == {"n2", "n3"}
 
 
 def test_plan_includes_delayed_returns_only_if_the_change_causes_them() -> None:
-    def prefer_n3(seen: Snapshot) -> Snapshot:
-        return with_documents(seen, {RULES: {"there": {**STRICT, "nodes": {"n3": 2, "n1": 1}}}})
-
+    prefer_n3 = with_rules(there=NodeAffinity([WEB], {"n3": 2, "n1": 1}, strict=True))
     cluster = running_cluster()
     cluster.status.failures["n3"] = {"": 1}
     assert event_fields(plan(cluster.snapshot(), prefer_n3), "service_state")[-1]["node"] == "n3"
@@ -87,7 +88,7 @@ def test_plan_includes_delayed_returns_only_if_the_change_causes_them() -> None:
 
 def test_failed_master_is_replaced() -> None:
     cluster = running_cluster()
-    cluster.add_service("proc:c", ServiceRecord("started", MASTER_NODE, "3", running=True))
+    cluster.add_running("proc:c", MASTER_NODE, "3")
     assert (
         event_fields(plan(cluster.snapshot(), keep_documents, failed_nodes=[MASTER_NODE]), "service_recovered")[0][
             "node"
@@ -97,7 +98,7 @@ def test_failed_master_is_replaced() -> None:
 
 
 def test_service_bound_to_a_failed_node_is_unplaced() -> None:
-    before = with_documents(running_cluster().snapshot(), {RULES: {"here": STRICT}})
+    before = with_rules(here=NodeAffinity([WEB], {"n1": 1}, strict=True))(running_cluster().snapshot())
     found = plan(before, keep_documents, failed_nodes=["n1"])
     assert found.unplaced == {WEB: "n1"}
 
@@ -127,11 +128,9 @@ def test_maintenance_moves_services_away() -> None:
 
 
 def test_plan_reports_moves_and_infeasible_rules() -> None:
-    rules = {"together": {"type": "resource-affinity", "resources": [WEB, VM], "affinity": "positive"}}
-    found = plan(running_cluster().snapshot(), lambda seen: with_documents(seen, {RULES: rules}))
+    found = plan(running_cluster().snapshot(), with_rules(together=TOGETHER))
     assert {event["to"] for event in event_fields(found, "service_state")} & {"migrate", "relocate"}
-    rules["apart"] = {**rules["together"], "affinity": "negative"}
-    found = plan(running_cluster().snapshot(), lambda seen: with_documents(seen, {RULES: rules}))
+    found = plan(running_cluster().snapshot(), with_rules(together=TOGETHER, apart=APART))
     assert set(found.infeasible) == {"apart", "together"}
     assert not found.events
 
@@ -139,7 +138,7 @@ def test_plan_reports_moves_and_infeasible_rules() -> None:
 def test_plan_reports_only_effects_of_the_change() -> None:
     cluster = running_cluster()
     cluster.resources["proc:new"] = Resource("n2")
-    cluster.commands = append(Commands(), f"migrate {VM} n3")
+    cluster.add_command(f"migrate {VM} n3")
     found = plan(cluster.snapshot(), with_command(f"relocate {WEB} n2"))
     assert {event["sid"] for event in event_fields(found, "service_state")} == {WEB}
 
@@ -154,13 +153,11 @@ def test_round_without_end_is_reported() -> None:
     """The simulated lock has the wrong owner, so the master never sees the node as fenced."""
     cluster = running_cluster()
     cluster.lose_nodes("n1")
-    observations = type(cluster.observations)(
-        cluster.observations.online, lost=cluster.observations.lost, expired=frozenset({"n1"})
-    )
-    fenced = simulate_round(MASTER_NODE, cluster.snapshot(), observations)[0]
+    cluster.observe(expired=frozenset({"n1"}))
+    fenced = simulate_round(MASTER_NODE, cluster.snapshot(), cluster.observations)[0]
     assert fenced.revision > cluster.snapshot().revision
     with patch.object(module, "FENCING_OWNER", "unknown owner"), pytest.raises(RuntimeError, match="still writes"):
-        simulate_round(MASTER_NODE, cluster.snapshot(), observations)
+        simulate_round(MASTER_NODE, cluster.snapshot(), cluster.observations)
 
 
 def test_stale_record_in_fence_does_not_cause_fencing() -> None:
@@ -186,15 +183,15 @@ def test_any_plan_ends_and_leaves_the_documents_unchanged(cluster: ClusterState)
 
 def test_service_in_error_does_not_leave_for_a_maintenance() -> None:
     cluster = running_cluster()
-    cluster.add_service(WEB, ServiceRecord("error", "n1", "1"))
+    cluster.add(WEB, "error", "n1", "1")
     found = plan(cluster.snapshot(), with_command("enable-node-maintenance n1"))
     assert found.stranded == {WEB: "cannot leave n1, because its state is error"}
 
 
 def test_node_that_does_not_return_from_a_reboot() -> None:
     cluster = ClusterState()
-    cluster.add_service(WEB, ServiceRecord("freeze", "n1", "1"))
-    cluster.add_service(VM, ServiceRecord("freeze", "n1", "2"))
+    cluster.add(WEB, "freeze", "n1", "1")
+    cluster.add(VM, "freeze", "n1", "2")
     cluster.lrms["n1"].results["1"] = "success"
     cluster.lose_nodes("n1")
     found = plan(cluster.snapshot(), keep_documents, ["n1"])

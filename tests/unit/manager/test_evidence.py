@@ -25,14 +25,15 @@ from hacore.core.documents.schema import (
 from hacore.core.documents.service_facts import collect_facts
 from hacore.core.manager import nodes
 from hacore.core.manager.admission import admit, apply_admitted
+from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.round import _build_decision
 from hacore.core.manager.round_state import RoundState
 from hacore.core.manager.services import ACTIONS, FACTS, ServiceStep
 from hacore.core.protocol.locks import Lock, agent_lock_key
-from hacore.core.protocol.requests import Document, Health, ServiceDescription, Snapshot, Votes
+from hacore.core.protocol.requests import Health, ServiceDescription, Votes
 from hacore.core.protocol.table import CompiledTable, Fact
 from hacore.core.protocol.tables import MAINTENANCE_REQUESTED, SERVICES_MAY_HAVE_MOVED, node_table, service_table
-from tests.unit.manager.cluster_state import MASTER_NODE, NODES, WEB, ClusterState, apply_decision, only_event
+from tests.unit.manager.cluster_state import MASTER_NODE, NODES, WEB, ClusterState, only_event
 
 
 def describe(sid: str, config: Any) -> ServiceDescription:
@@ -42,8 +43,7 @@ def describe(sid: str, config: Any) -> ServiceDescription:
 
 
 def begin_round(cluster: ClusterState, more: dict[str, object] | None = None) -> RoundState:
-    documents = {key: Document(dump(value), 50) for key, value in (more or {}).items()}
-    snapshot = Snapshot({**cluster.snapshot().documents, **documents}, 50)
+    snapshot = with_documents(cluster.snapshot(), dump(more or {}))
     state = RoundState.from_snapshot(MASTER_NODE, snapshot, cluster.observations)
     state.facts = collect_facts(snapshot, describe)
     return state
@@ -53,7 +53,7 @@ def make_cluster(condition: str) -> ClusterState:
     """Return a cluster whose node n1 is in this condition."""
     cluster = ClusterState(locks={"n1": Lock("n1")})
     if condition in {"idle", "expired"}:
-        cluster.observations = replace(cluster.observations, expired=frozenset({"n1"}))
+        cluster.observe(expired=frozenset({"n1"}))
     if condition == "fenced":
         cluster.fence("n1")
     elif condition not in {"online", "idle"}:
@@ -75,7 +75,7 @@ def test_search_needs_each_node_whose_services_may_run(condition: str) -> None:
 @pytest.mark.parametrize("condition", ["fenced", "off"])
 def test_decision_depends_on_the_lock_of_a_node_that_is_down(condition: str) -> None:
     cluster = make_cluster(condition)
-    cluster.add_service(WEB, ServiceRecord("started", "n2", "7"))
+    cluster.add(WEB, "started", "n2")
     assert agent_lock_key("n1") in _build_decision(begin_round(cluster)).basis
     decision = cluster.decide()
     assert {STATUS, agent_lock_key("n1"), *decision.writes} == decision.basis.keys()
@@ -92,7 +92,7 @@ def test_confirmation_is_passed_on() -> None:
 def test_power_off_does_not_count_for_a_node_that_has_received_a_service() -> None:
     cluster = make_cluster("off")
     cluster.add_service("proc:a", ServiceRecord("stopped", "n1", "6"), Resource("n1", "disabled"))
-    cluster.add_service(WEB, ServiceRecord("started", "n2", "7"))
+    cluster.add(WEB, "started", "n2")
     cluster.lrms["n2"] = LrmStatus("active", results={"7": "down"}, holders={"7": "n1"})
     decision = cluster.decide()
     assert ({*decision.holders}, decision.writes[STATUS]["services"][WEB]["node"]) == ({"n1"}, "n1")
@@ -112,7 +112,7 @@ def test_node_with_a_defect_or_a_command_is_lost_but_not_fenced() -> None:
 def test_overdue_node_is_powered_off_for_a_frozen_service(obstacle: str) -> None:
     cluster = make_cluster("lost" if obstacle == "not overdue" else "overdue")
     cluster.settings = Settings(fencing={node: [[FenceDevice("fence_dummy")]] for node in NODES})
-    cluster.add_service(WEB, ServiceRecord("started" if obstacle == "guarded" else "freeze", "n1", "7"))
+    cluster.add(WEB, "started" if obstacle == "guarded" else "freeze")
     cluster.status.disarm = Disarm("freeze", "disarmed") if obstacle == "disarmed" else None
     state = begin_round(cluster)
     state.own_node = "n1" if obstacle == "master" else "n3"
@@ -139,16 +139,16 @@ def test_overdue_node_is_powered_off_for_a_frozen_service(obstacle: str) -> None
 def test_record_is_kept_while_a_search_would_miss_it(state: str, condition: str, lrm: LrmStatus, is_kept: bool) -> None:
     cluster = make_cluster(condition)
     cluster.status.services[WEB], cluster.lrms["n1"] = ServiceRecord(state, "n1", "7"), lrm
-    assert (WEB in status_of(apply_decision(cluster.snapshot(), cluster.decide())).services) == is_kept
+    assert (WEB in cluster.decide_status().services) == is_kept
 
 
 @pytest.mark.parametrize("is_disarmed", [False, True])
 def test_disarm_or_repeated_decision_admits_changes_but_no_records(is_disarmed: bool) -> None:
     cluster = ClusterState(resources={WEB: Resource("n1")})
-    cluster.add_service("unit:a", ServiceRecord("freeze", "n1", "7"))
+    cluster.add("unit:a", "freeze")
     cluster.status.disarm = Disarm("freeze", "disarmed") if is_disarmed else None
-    cluster.observations = replace(cluster.observations, repeated=not is_disarmed)
-    after = apply_decision(cluster.snapshot(), cluster.decide())
+    cluster.observe(repeated=not is_disarmed)
+    after = cluster.apply()
     assert [*status_of(after).services] == [*admitted_of(after)] == ["unit:a"]
 
 
@@ -343,7 +343,7 @@ def test_each_adopted_service_holds_its_disk(master: Admissions) -> None:
 
 
 def begin_step(cluster: ClusterState, state: str = "started", **fields: Any) -> ServiceStep:
-    cluster.add_service(WEB, ServiceRecord(state, "n1", "7", **fields))
+    cluster.add(WEB, state, **fields)
     return ServiceStep(begin_round(cluster), WEB)
 
 
@@ -387,9 +387,9 @@ def test_service_with_a_side_effect_is_lost_only_with_a_reset_or_a_power_off(
 ) -> None:
     cluster = ClusterState(locks={"n1": Lock(owner, 5)})
     cluster.lose_nodes("n1", condition="overdue")
-    cluster.observations = replace(cluster.observations, powered_off=frozenset({"n1"} if is_off else ()))
+    cluster.observe(powered_off=frozenset({"n1"} if is_off else ()))
     cluster.lrms["n1"] = LrmStatus("active", results={"7": "success"}, side_effects={WEB: ["mount:/srv"]})
-    cluster.add_service(WEB, ServiceRecord("started", "n1", "7"))
+    cluster.add(WEB, "started")
     assert has_fact(cluster, fact) == bool(owner or is_off)
 
 
@@ -422,7 +422,7 @@ def test_only_an_answer_that_may_fence_waits_for_the_votes(may_fence: bool, is_c
     cluster = ClusterState()
     cluster.add_service(WEB, ServiceRecord("request_stop", "n1", "7"), Resource("n1", fence_if_stuck=may_fence))
     cluster.lrms["n1"].results["7"] = "stuck"
-    cluster.observations = replace(cluster.observations, is_counting_votes=is_counting)
+    cluster.observe(is_counting_votes=is_counting)
     assert ServiceStep(begin_round(cluster), WEB).answer == answer
 
 
@@ -432,7 +432,7 @@ def test_only_a_followed_guest_waits_just_for_the_nodes_that_have_released_it(
     is_registered: bool, followed: bool
 ) -> None:
     step = begin_step(make_cluster("online"), "new", followed=followed, released_by=["n2"])
-    step.round_state.facts = {WEB: replace(step.round_state.facts[WEB], is_registered=is_registered)}
+    step.facts = replace(step.facts, is_registered=is_registered)
     assert [*step.reports] == (["n2"] if is_registered and followed else ["n2", "n3"])
 
 
@@ -488,7 +488,7 @@ def begin_node_steps(cluster: ClusterState) -> RoundState:
 def test_changes_of_nodes_are_recorded_online_ones_first(new: str, lost: str) -> None:
     cluster = ClusterState()
     del cluster.status.nodes[new]
-    cluster.observations = replace(cluster.observations, online=frozenset({new, "n3"}))
+    cluster.observe(online=frozenset({new, "n3"}))
     assert begin_round(cluster).lrm(new).mode == "active"
     decision = cluster.decide()
     assert [it.subject for it in decision.row_decisions] == [new, lost]
@@ -498,8 +498,8 @@ def test_changes_of_nodes_are_recorded_online_ones_first(new: str, lost: str) ->
 @pytest.mark.parametrize("condition", ["lost", "expired", "off", "fenced"])
 def test_marking_ends_at_a_node_that_can_be_fenced(condition: str) -> None:
     cluster = make_cluster(condition)
-    cluster.add_service("proc:a", ServiceRecord("fence", "n1", "7"))
-    cluster.add_service("proc:b", ServiceRecord("fence", "n2", "8"))
+    cluster.add("proc:a", "fence")
+    cluster.add("proc:b", "fence", "n2", "8")
     cluster.status.services["proc:removed"] = ServiceRecord("fence", "n3", "9")
     state = begin_node_steps(cluster)
     assert state.node_condition("n2").online
@@ -509,10 +509,10 @@ def test_marking_ends_at_a_node_that_can_be_fenced(condition: str) -> None:
 
 def test_node_with_waiting_services_is_fenced_first_and_once() -> None:
     cluster = ClusterState()
-    cluster.observations = replace(cluster.observations, expired=frozenset(NODES))
+    cluster.observe(expired=frozenset(NODES))
     cluster.status.nodes |= {"n1": "fence", "n2": "fence"}
     assert nodes.mark_nodes(begin_round(cluster))
-    cluster.add_service(WEB, ServiceRecord("fence", "n2", "7"))
+    cluster.add(WEB, "fence", "n2")
     assert nodes.next_to_fence(begin_round(cluster)) == "n2"
     cluster.fence("n2")
     assert nodes.next_to_fence(begin_round(cluster)) == "n1"
@@ -520,7 +520,7 @@ def test_node_with_waiting_services_is_fenced_first_and_once() -> None:
 
 def test_node_is_not_fenced_before_its_mark_is_written() -> None:
     cluster = make_cluster("expired")
-    cluster.add_service(WEB, ServiceRecord("fence", "n1", "7"))
+    cluster.add(WEB, "fence")
     assert (cluster.decide().writes[STATUS]["nodes"]["n1"], cluster.decide().node_to_fence) == ("fence", "")
 
 
@@ -538,7 +538,7 @@ def test_stuck_service_has_no_node_fenced_that_the_quorum_needs(
 ) -> None:
     cluster = ClusterState(resources={WEB: Resource("n1", fence_if_stuck=True)})
     cluster.status.nodes["n3"] = third_node
-    cluster.observations = replace(cluster.observations, votes=votes)
+    cluster.observe(votes=votes)
     state = begin_round(cluster)
     state.status.services[WEB] = ServiceRecord("request_stop", "n1", "7")
     assert FACTS[service_table.FENCE_IF_STUCK](ServiceStep(state, WEB)) == holds

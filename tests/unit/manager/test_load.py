@@ -7,10 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hacore.core.documents.rules import NO_RULES
 from hacore.core.documents.schema import Capacity, DynamicStats, ServiceRecord, StaticStats, Usage
 from hacore.core.manager.placement.capacity import FULL_LOAD, Load, Loads, topsis_scores
-from hacore.core.manager.placement.filters import Placement
 from hacore.core.manager.placement.selection import choose_node
 from tests.unit.manager.placement_case import GIB, NODES, PlacementCase, record, running_record
 
@@ -142,12 +140,12 @@ def test_dynamic_scheduler_counts_running_services_by_measured_usage() -> None:
 @pytest.mark.parametrize("scheduler", ["static", "dynamic"])
 def test_nodes_without_figures_are_compared_by_number(scheduler: str) -> None:
     cluster = PlacementCase(scheduler=scheduler, records={"vm:1": record("n1")})
-    assert cluster.load().scheduler == scheduler
+    assert cluster.placement().load.scheduler == scheduler
     del (cluster.static if scheduler == "static" else cluster.dynamic).nodes["n2"]
-    assert cluster.load().scheduler == "basic"
+    assert cluster.placement().load.scheduler == "basic"
     assert scores_of(cluster) == [1, 0, 0]
     cluster.online.remove("n2")
-    assert cluster.load().scheduler == scheduler
+    assert cluster.placement().load.scheduler == scheduler
 
 
 def test_service_without_figures_counts_as_a_small_load() -> None:
@@ -167,8 +165,7 @@ def place_services(
 ) -> dict[str, str]:
     """Where services are started, one after the other; those whose home ends in ``!`` are about to stop there."""
     static = StaticStats(nodes, {sid: size for sid, (_, size) in services.items()})
-    load = Load(scheduler, nodes, static, DynamicStats({node: Usage() for node in nodes}))
-    places = Placement(NO_RULES, load, {})
+    places = PlacementCase([*nodes], {}, {}, scheduler, static, DynamicStats(dict.fromkeys(nodes, Usage()))).placement()
     chosen = {}
     for sid, (home, _) in services.items():
         if home.endswith("!"):

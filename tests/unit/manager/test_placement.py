@@ -2,7 +2,6 @@
 
 from collections.abc import Callable
 
-import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -10,7 +9,7 @@ from msgspec.structs import replace
 
 from hacore.core.documents.rules import NodeAffinity, NodeAvoidance, ResourceAffinity, Rule, compile_rules
 from hacore.core.documents.schema import NodeFailure, ServiceRecord
-from hacore.core.manager.placement.filters import Strategy
+from hacore.core.manager.placement.filters import APART, Strategy
 from hacore.core.manager.placement.selection import choose_node
 from tests.pve.pve_daemons import choose_pve_node
 from tests.unit.manager.placement_case import NODES, PlacementCase, fill_nodes, record, running_record
@@ -225,7 +224,7 @@ def move_services(cluster: PlacementCase, choose: Callable[..., str] = choose_no
         node = choose("stay", sid, service, places)
         if service.state == "started" and node not in {"", service.node}:
             moves[sid] = node
-            places.set_record(sid, msgspec.structs.replace(service, state="migrate", target=node))
+            places.set_record(sid, replace(service, state="migrate", target=node))
     for sid, node in moves.items():
         home = cluster.records[sid].maintenance_node
         cluster.records[sid] = record(node, maintenance_node="" if home == node else home)
@@ -434,19 +433,9 @@ def test_updated_placement_equals_a_new_one(
 def test_excluded_nodes_are_those_with_blockers(cluster: PlacementCase) -> None:
     places = cluster.placement()
     for sid in SIDS:
-        assert places.excluded_nodes(sid) == {node for node in cluster.online if places.blockers(sid, node)}
-
-
-@given(strategies, clusters, st.booleans())
-def test_shortcut_gives_the_same_node(strategy: Strategy, cluster: PlacementCase, failback: bool) -> None:
-    places = cluster.placement()
-    short = {
-        sid: choose_node(strategy, sid, service, places, failback=failback) for sid, service in cluster.records.items()
-    }
-    places.rules = replace(places.rules, affected_services=frozenset(SIDS))
-    assert short == {
-        sid: choose_node(strategy, sid, service, places, failback=failback) for sid, service in cluster.records.items()
-    }
+        assert places.online - APART.keep(places, sid, places.online) == {
+            node for node in cluster.online if places.blockers(sid, node)
+        }
 
 
 @given(records, clusters, st.booleans())

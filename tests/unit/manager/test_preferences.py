@@ -7,10 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hacore.core.documents.rules import Rule, compile_rules
-from hacore.core.documents.schema import RULES, ServiceRecord, dump
-from hacore.core.manager.dry_run import Plan, with_documents
+from hacore.core.manager.dry_run import Plan
 from tests.unit.manager.cluster_state import NODES, ClusterState
-from tests.unit.manager.test_dry_run import plan
+from tests.unit.manager.test_dry_run import plan, with_rules
 from tests.unit.manager.test_rules import keep_apart, keep_on, keep_together
 
 SPREAD = keep_apart("ab", strict=False)
@@ -20,8 +19,8 @@ def plan_rules(places: str, rules: Mapping[str, Rule], failed: str = "") -> Plan
     """Add the rules while nodes fail. ``places`` has the nodes of vm:a, vm:b and so on."""
     cluster = ClusterState()
     for number, node in enumerate(places.split()):
-        cluster.add_service(f"vm:{'abcd'[number]}", ServiceRecord("started", node, str(number + 1), running=True))
-    return plan(cluster.snapshot(), lambda seen: with_documents(seen, {RULES: dump(rules)}), failed.split())
+        cluster.add_running(f"vm:{'abcd'[number]}", node, str(number + 1))
+    return plan(cluster.snapshot(), with_rules(**rules), failed.split())
 
 
 @pytest.mark.parametrize(

@@ -1,18 +1,17 @@
 """The move that evens out the load, and the conditions for it."""
 
 from statistics import mean, pstdev
+from typing import Any
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, Rule
-from hacore.core.documents.schema import Capacity, DynamicStats, ServiceRecord, Settings, StaticStats, Usage
+from hacore.core.documents.schema import Capacity, DynamicStats, StaticStats, Usage
 from hacore.core.manager.placement.capacity import Loads
 from hacore.core.manager.placement.selection import RebalanceMove, imbalance, rebalance
 from tests.unit.manager.placement_case import GIB, PlacementCase, record, running_record
-
-REBALANCE_NOW = Settings(scheduler="static", rebalance=True, rebalance_hold_rounds=0)
 
 
 def crowded_cluster(**rules: Rule) -> PlacementCase:
@@ -24,12 +23,12 @@ def crowded_cluster(**rules: Rule) -> PlacementCase:
     return cluster
 
 
-def run_rebalance(cluster: PlacementCase, settings: Settings = REBALANCE_NOW) -> RebalanceMove | None:
-    return rebalance(settings, cluster.records, cluster.placement(), 0, move_pending=False)[1]
+def run_rebalance(cluster: PlacementCase, **settings: Any) -> RebalanceMove | None:
+    return rebalance(cluster.placement(rebalance_hold_rounds=0, **settings), 0)[1]
 
 
-def describe_move(cluster: PlacementCase, settings: Settings = REBALANCE_NOW) -> str:
-    move = run_rebalance(cluster, settings)
+def describe_move(cluster: PlacementCase) -> str:
+    move = run_rebalance(cluster)
     return f"{move.sid} {move.target}" if move else ""
 
 
@@ -44,53 +43,42 @@ def test_imbalance_is_the_deviation_as_a_part_of_the_mean(loads: list[int]) -> N
 
 def test_node_that_was_fenced_for_a_fault_gets_nothing_while_that_is_remembered() -> None:
     cluster = crowded_cluster()
-    placement = cluster.placement()
+    placement = cluster.placement(rebalance_hold_rounds=0)
     placement.failures = {"n2": {"fault hang": 1}, "n3": {"": 1}}
-    move = rebalance(REBALANCE_NOW, cluster.records, placement, 0, move_pending=False)[1]
+    move = rebalance(placement, 0)[1]
     assert (describe_move(cluster)[-2:], move and move.target) == ("n2", "n3")
 
 
-def test_rebalancing_must_be_enabled() -> None:
-    assert run_rebalance(crowded_cluster())
-    assert not run_rebalance(crowded_cluster(), Settings(scheduler="static", rebalance_hold_rounds=0))
-    basic = crowded_cluster()
-    basic.scheduler = "basic"
-    assert not run_rebalance(basic)
+def test_scheduler_basic_does_not_rebalance() -> None:
+    cluster = crowded_cluster()
+    cluster.scheduler = "basic"
+    assert not run_rebalance(cluster)
 
 
 def test_imbalance_must_last() -> None:
-    cluster, settings, held, after = crowded_cluster(), Settings(scheduler="static", rebalance=True), 0, []
+    cluster, held, after = crowded_cluster(), 0, []
     for _ in range(7):
-        held, move = rebalance(settings, cluster.records, cluster.placement(), held, move_pending=False)
+        held, move = rebalance(cluster.placement(), held)
         after.append((held, move is not None))
     assert after == [(1, False), (2, False), (0, True)] * 2 + [(1, False)]
 
 
 def test_moves_pause_the_count_and_balance_resets_it() -> None:
-    cluster, settings = crowded_cluster(), Settings(scheduler="static", rebalance=True)
-    assert rebalance(settings, cluster.records, cluster.placement(), 2, move_pending=True) == (2, None)
+    cluster = crowded_cluster()
+    assert rebalance(cluster.placement(), 2, move_pending=True) == (2, None)
     for state in ("migrate", "relocate"):
-        moving = {**cluster.records, "vm:9": record("n1", state=state, to="n2")}
-        assert rebalance(settings, moving, cluster.placement(), 2, move_pending=False) == (2, None)
-    balanced = PlacementCase(scheduler="static")
-    assert rebalance(settings, balanced.records, balanced.placement(), 2, move_pending=False) == (0, None)
+        cluster.records["vm:9"] = record("n1", state=state, to="n2")
+        assert rebalance(cluster.placement(), 2) == (2, None)
+    assert rebalance(PlacementCase(scheduler="static").placement(), 2) == (0, None)
 
 
-def test_move_must_reduce_the_imbalance_by_the_margin() -> None:
+def test_imbalance_must_reach_the_threshold_and_its_reduction_the_margin() -> None:
     move = run_rebalance(crowded_cluster())
     assert move is not None
-    gain = (move.before - move.after) / move.before
-    for margin, worth in ((gain - 1e-9, True), (gain + 1e-9, False)):
-        settings = Settings(scheduler="static", rebalance=True, rebalance_hold_rounds=0, rebalance_margin=margin)
-        assert (run_rebalance(crowded_cluster(), settings) is not None) == worth
-
-
-def test_imbalance_below_the_threshold_is_ignored() -> None:
-    move = run_rebalance(crowded_cluster())
-    assert move is not None
-    for threshold, done in ((move.before - 1e-9, True), (move.before + 1e-9, False)):
-        settings = Settings(scheduler="static", rebalance=True, rebalance_hold_rounds=0, rebalance_threshold=threshold)
-        assert (run_rebalance(crowded_cluster(), settings) is not None) == done
+    limits = {"rebalance_threshold": move.before, "rebalance_margin": (move.before - move.after) / move.before}
+    for name, limit in limits.items():
+        assert run_rebalance(crowded_cluster(), **{name: limit - 1e-9})
+        assert not run_rebalance(crowded_cluster(), **{name: limit + 1e-9})
 
 
 # ------------------------------------------------------------------------------------------------------------ what
@@ -102,12 +90,6 @@ def test_best_move_is_chosen_and_ties_are_broken_by_name() -> None:
     for number in (1, 2):
         cluster.static.services[f"vm:{number}"] = Capacity(4, GIB)
     assert describe_move(cluster) == "vm:1 n2"
-
-
-def test_service_that_cannot_move_live_is_relocated() -> None:
-    cluster = crowded_cluster()
-    cluster.static.services["ct:9"], cluster.records["ct:9"] = Capacity(7, 4 * GIB), running_record("n1")
-    assert describe_move(cluster) == "ct:9 n2"
 
 
 def test_rules_are_kept() -> None:
@@ -125,11 +107,8 @@ def test_companions_move_together_or_not_at_all() -> None:
     cluster = crowded_cluster(pair=pair)
     cluster.static.services["vm:4"] = Capacity(0.5, 0)
     assert describe_move(cluster) == "vm:1 n2"
-    move = run_rebalance(cluster)
-    assert move is not None
     cluster.records.update({sid: running_record("n2") for sid in pair.resources})
-    before = rebalance(Settings(rebalance=True), cluster.records, cluster.placement(), 0, move_pending=False)
-    assert before[0] == 1
+    assert rebalance(cluster.placement(), 0) == (1, None)
     cluster.records["vm:1"] = running_record("n1")
     assert describe_move(cluster) == "vm:4 n3"
     cluster.records.update({"vm:1": running_record("n1"), "vm:2": record("n1", state="error")})
@@ -187,15 +166,14 @@ def test_two_moves_by_topsis() -> None:
         "n4": Capacity(32, 150 * gb),
     }
     homes = {"ct:101": "n2", "ct:102": "n1", "fa:200014": "n1", "fa:611011": "n1"}
-    records: dict[str, ServiceRecord] = {sid: running_record(node) for sid, node in homes.items()}
+    records = {sid: running_record(node) for sid, node in homes.items()}
     cluster = PlacementCase(
         [*nodes], records, {}, "static", StaticStats(nodes, dict.fromkeys(homes, Capacity(4, 4 * GIB)))
     )
-    settings = Settings(scheduler="static", rebalance=True, rebalance_hold_rounds=0, rebalance_method="topsis")
-    assert format_move(run_rebalance(cluster, settings)) == ("ct:102", "n4", "1.07", "0.67")
+    assert format_move(run_rebalance(cluster, rebalance_method="topsis")) == ("ct:102", "n4", "1.07", "0.67")
     records["ct:102"] = running_record("n4")
     records["fa:200014"] = record("n1", state="stopped")
-    assert format_move(run_rebalance(cluster, settings))[:2] == ("ct:101", "n3")
+    assert format_move(run_rebalance(cluster, rebalance_method="topsis"))[:2] == ("ct:101", "n3")
 
 
 def test_dynamic_rebalancing_matches_proxmox() -> None:

@@ -13,14 +13,14 @@ from hacore.core.documents.schema import (
     LrmStatus,
     Settings,
     Status,
-    dump,
 )
 from hacore.core.evidence.observations import EtcdMemberHealth
 from hacore.core.manager.remedies import add_crash, find_restart_pause_s, find_stable_run_s
 from hacore.core.manager.round_state import NodeObservations, RoundState
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import Document, Snapshot, Votes
+from hacore.core.protocol.requests import Votes
 from hacore.node.stores.etcd_admin import count_etcd_votes
+from tests.unit.manager.cluster_state import make_snapshot
 
 HANG = {"hangs/n1": {"disk": True}}
 PAIR = {PAIR_KEY: {"is_pair": True}}
@@ -34,8 +34,7 @@ def count(total: int, working: str) -> Votes:
 def judge(states: str, votes: Votes | None, more: dict[str, object], expired: str = "") -> RoundState:
     """Judge the faults of the nodes n1, n2 and so on, which are in these states."""
     nodes = {f"n{number}": state for number, state in enumerate(states.split(), 1)}
-    documents = {MEMBERS: [*nodes], STATUS: Status("n2", nodes), **more}
-    snapshot = Snapshot({key: Document(dump(value), 1) for key, value in documents.items()}, 1)
+    snapshot = make_snapshot({MEMBERS: [*nodes], STATUS: Status("n2", nodes), **more})
     state = RoundState.from_snapshot("n2", snapshot, NodeObservations(votes=votes, expired=frozenset(expired.split())))
     state.judge_faults()
     return state

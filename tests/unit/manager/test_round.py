@@ -12,14 +12,15 @@ from msgspec.structs import replace
 from hacore.core.documents.schema import (
     COMMANDS,
     RESOURCES,
-    STATIC_STATS,
     STATUS,
+    Capacity,
     DocumentError,
     FenceDevice,
     LrmStatus,
     Resource,
     ServiceRecord,
     Settings,
+    StaticStats,
     resources_of,
     status_of,
 )
@@ -27,7 +28,6 @@ from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.round import MASTER_TABLES, can_be_master, has_pending_work
 from hacore.core.manager.round_state import NodeObservations
 from hacore.core.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
-from hacore.core.protocol.requests import Document, Snapshot
 from hacore.core.protocol.table import ALWAYS
 from hacore.core.protocol.tables import service_table
 from hacore.core.protocol.tables.node_table import NODE
@@ -37,12 +37,11 @@ from tests.unit.manager.cluster_state import (
     VM,
     WEB,
     ClusterState,
-    apply_decision,
     decide,
     event_kinds,
+    make_snapshot,
     only_event,
     record_fired_rows,
-    run_until_idle,
 )
 from tests.unit.manager.cluster_strategies import clusters
 from tests.unit.manager.decision_properties import (
@@ -77,7 +76,8 @@ class NodeCase:
     """A service of it is in fence."""
     lock_fenced: bool = False
     """Its lock is held for fencing."""
-    expected_events: tuple[str, ...] = ("node_state",)
+    event: str = ""
+    """What is reported besides a change of the state."""
 
     def build_cluster(self) -> ClusterState:
         cluster = ClusterState()
@@ -89,21 +89,20 @@ class NodeCase:
         cluster.status.maintenance = ["n1"] if self.maintenance_requested else []
         cluster.locks["n1"] = Lock(FENCING_OWNER if self.lock_fenced else "n1", 5, 3, 9.0)
         if self.service_in_fence:
-            cluster.add_service(WEB, ServiceRecord("fence", "n1", "7"))
+            cluster.add(WEB, "fence")
         return cluster
 
 
-FENCE_EVENTS = ("node_state", "fence_started")
 CASES = [
-    NodeCase("node.unknown.fence", "unknown", "fence", "lost", service_in_fence=True, expected_events=FENCE_EVENTS),
+    NodeCase("node.unknown.fence", "unknown", "fence", "lost", service_in_fence=True, event="fence_started"),
     NodeCase("node.unknown.maintenance", "unknown", "maintenance", maintenance_requested=True),
     NodeCase("node.unknown.online", "unknown", "online"),
     NodeCase("node.unknown.gone", "unknown", "gone", "lost", member=False),
-    NodeCase("node.unknown.wait", "unknown", "unknown", "lost", expected_events=()),
-    NodeCase("node.online.fence", "online", "fence", "lost", service_in_fence=True, expected_events=FENCE_EVENTS),
+    NodeCase("node.unknown.wait", "unknown", "unknown", "lost"),
+    NodeCase("node.online.fence", "online", "fence", "lost", service_in_fence=True, event="fence_started"),
     NodeCase("node.online.maintenance", "online", "maintenance", mode="maintenance", maintenance_requested=True),
     NodeCase("node.online.lost", "online", "unknown", "away"),
-    NodeCase("node.online.stay", "online", "online", expected_events=()),
+    NodeCase("node.online.stay", "online", "online"),
     NodeCase(
         "node.maintenance.fence",
         "maintenance",
@@ -111,35 +110,31 @@ CASES = [
         "lost",
         mode="maintenance",
         service_in_fence=True,
-        expected_events=FENCE_EVENTS,
+        event="fence_started",
     ),
     NodeCase("node.maintenance.back", "maintenance", "online"),
     NodeCase("node.maintenance.lost", "maintenance", "unknown", "away", mode="maintenance"),
-    NodeCase("node.maintenance.stay", "maintenance", "maintenance", mode="shutdown", expected_events=()),
-    NodeCase("node.maintenance.stay", "maintenance", "maintenance", mode="maintenance", expected_events=()),
-    NodeCase("node.maintenance.stay", "maintenance", "maintenance", maintenance_requested=True, expected_events=()),
-    NodeCase(
-        "node.fence.done", "fence", "unknown", "lost", lock_fenced=True, expected_events=("node_state", "fence_done")
-    ),
-    NodeCase("node.fence.wait", "fence", "fence", service_in_fence=True, expected_events=()),
-    NodeCase(
-        "node.gone.fence", "gone", "fence", "lost", member=False, service_in_fence=True, expected_events=FENCE_EVENTS
-    ),
+    NodeCase("node.maintenance.stay", "maintenance", "maintenance", mode="shutdown"),
+    NodeCase("node.maintenance.stay", "maintenance", "maintenance", mode="maintenance"),
+    NodeCase("node.maintenance.stay", "maintenance", "maintenance", maintenance_requested=True),
+    NodeCase("node.fence.done", "fence", "unknown", "lost", lock_fenced=True, event="fence_done"),
+    NodeCase("node.fence.wait", "fence", "fence", service_in_fence=True),
+    NodeCase("node.gone.fence", "gone", "fence", "lost", member=False, service_in_fence=True, event="fence_started"),
     NodeCase("node.gone.online", "gone", "online"),
-    NodeCase("node.gone.forget", "gone", "", "gone", member=False, expected_events=("node_state", "node_removed")),
-    NodeCase("node.gone.stay", "gone", "gone", "lost", member=False, expected_events=()),
+    NodeCase("node.gone.forget", "gone", "", "gone", member=False, event="node_removed"),
+    NodeCase("node.gone.stay", "gone", "gone", "lost", member=False),
 ]
 
 
 @pytest.mark.parametrize("case", CASES, ids=[case.row for case in CASES])
 def test_row_fires_with_the_expected_result(case: NodeCase) -> None:
     cluster = case.build_cluster()
-    before = cluster.snapshot()
     with record_fired_rows() as rows:
-        decision = decide(MASTER_NODE, before, cluster.observations)
+        decision = cluster.decide()
     assert case.row in rows
-    assert status_of(apply_decision(before, decision)).nodes.get("n1", "") == case.expected
-    assert tuple(each.kind for each in decision.events if each.fields.get("node") == "n1") == case.expected_events
+    assert cluster.decide_status().nodes.get("n1", "") == case.expected
+    events = [each.kind for each in decision.events if each.fields.get("node") == "n1"]
+    assert events == ([] if case.state == case.expected else ["node_state", *case.event.split()])
     freed = decision.writes.get(agent_lock_key("n1"))
     assert freed == (Lock("", 5, 3, 9.0).to_document() if case.row == "node.fence.done" else None)
 
@@ -160,7 +155,7 @@ def test_records_follow_the_configured_services() -> None:
         "proc:d": ServiceRecord("started", "n1", "4"),
     }
     decision = cluster.decide()
-    made = status_of(apply_decision(cluster.snapshot(), decision)).services
+    made = cluster.decide_status().services
     assert {sid: (record.state, record.node) for sid, record in made.items()} == {
         "proc:a": ("new", "n1"),
         "proc:b": ("new", "n2"),
@@ -171,40 +166,38 @@ def test_records_follow_the_configured_services() -> None:
 
 def test_fenced_nodes_services_are_recovered_and_its_lock_freed_in_one_transaction() -> None:
     cluster = ClusterState()
-    cluster.add_service(WEB, ServiceRecord("fence", "n1", "7"))
+    cluster.add(WEB, "fence")
     cluster.fence("n1")
     before = cluster.snapshot()
     decision = cluster.decide()
     assert set(decision.writes) == {STATUS, RESOURCES, agent_lock_key("n1")}
     assert decision.basis == {key: before[key].revision for key in (STATUS, RESOURCES, agent_lock_key("n1"))}
-    assert resources_of(apply_decision(before, decision))[WEB].node == "n2"
+    assert resources_of(cluster.apply())[WEB].node == "n2"
     assert only_event(decision, "service_recovered") == {"sid": WEB, "node": "n1", "target": "n2"}
 
 
 def test_node_is_marked_before_its_expired_lock_is_taken() -> None:
     cluster = ClusterState(locks={"n1": Lock("n1", 4, 9, 9.0)})
-    cluster.add_service(WEB, ServiceRecord("started", "n1", "7", running=True))
+    cluster.add_running(WEB)
     cluster.lose_nodes("n1")
     marking = cluster.decide()
     assert (marking.node_to_fence, [*marking.writes]) == ("", [STATUS])
-    marked = apply_decision(cluster.snapshot(), marking)
-    assert decide(MASTER_NODE, marked, cluster.observations).node_to_fence == ""
-    observations = NodeObservations(
-        cluster.observations.online, cluster.observations.lost, expired=frozenset({"n1", "n2"})
-    )
-    decision = decide(MASTER_NODE, marked, observations)
+    marked = cluster.apply()
+    assert cluster.decide(marked).node_to_fence == ""
+    cluster.observe(expired=frozenset({"n1", "n2"}))
+    decision = cluster.decide(marked)
     assert (decision.node_to_fence, decision.writes) == ("n1", {})
 
 
 def test_marked_node_is_powered_off_once_while_its_lock_cannot_be_taken() -> None:
     cluster = ClusterState(locks={"n1": Lock("n1", 4, 9, 9.0), "n2": Lock("n2", 4, 9, 9.0)})
     cluster.settings = Settings(fencing={"n1": [[FenceDevice("fence_dummy")]]})
-    cluster.add_service(WEB, ServiceRecord("started", "n1", "7", running=True))
-    cluster.add_service(VM, ServiceRecord("started", "n2", "8", running=True))
+    cluster.add_running(WEB)
+    cluster.add_running(VM, "n2", "8")
     cluster.lose_nodes("n1", "n2")
     marking = cluster.decide()
     assert (marking.node_to_power_off, [*marking.writes]) == ("", [STATUS]), "the mark is written first"
-    marked = run_until_idle(cluster.snapshot(), cluster.observations)
+    marked = cluster.settle()
 
     def due(**observations: Any) -> tuple[str, str]:
         decision = decide(MASTER_NODE, marked, replace(cluster.observations, **observations))
@@ -220,7 +213,7 @@ def test_marked_node_is_powered_off_once_while_its_lock_cannot_be_taken() -> Non
 
 def test_lock_that_is_held_already_is_not_taken_again() -> None:
     cluster = ClusterState()
-    cluster.add_service(WEB, ServiceRecord("recovery", "n2", "7"))
+    cluster.add(WEB, "recovery", "n2")
     cluster.fence("n1")
     cluster.observations = NodeObservations(
         online=frozenset({MASTER_NODE}), lost=frozenset({"n1", "n2"}), expired=frozenset({"n1"})
@@ -230,20 +223,16 @@ def test_lock_that_is_held_already_is_not_taken_again() -> None:
 
 def test_unknown_node_of_a_service_is_fenced() -> None:
     cluster = ClusterState()
-    cluster.add_service(WEB, ServiceRecord("started", "n9", "7"))
-    settled = run_until_idle(cluster.snapshot(), cluster.observations)
+    cluster.add(WEB, "started", "n9")
+    settled = cluster.settle()
     assert status_of(settled).nodes["n9"] == "fence"
-    assert (
-        decide(
-            MASTER_NODE, settled, NodeObservations(cluster.observations.online, expired=frozenset({"n9"}))
-        ).node_to_fence
-        == "n9"
-    )
+    cluster.observe(expired=frozenset({"n9"}))
+    assert cluster.decide(settled).node_to_fence == "n9"
 
 
 def test_fencing_lock_is_kept_until_it_was_used() -> None:
     cluster = ClusterState()
-    cluster.add_service(WEB, ServiceRecord("fence", "n1", "7"))
+    cluster.add(WEB, "fence")
     cluster.fence("n1")
     cluster.lose_nodes(MASTER_NODE, condition="away")
     assert agent_lock_key("n1") not in cluster.decide().writes
@@ -251,7 +240,7 @@ def test_fencing_lock_is_kept_until_it_was_used() -> None:
 
 def test_unchanged_documents_are_not_written() -> None:
     cluster = ClusterState()
-    cluster.add_service(WEB, ServiceRecord("started", "n1", "7", running=True))
+    cluster.add_running(WEB)
     decision = cluster.decide()
     assert (decision.writes, decision.events, decision.node_to_fence) == ({}, (), "")
     assert decision.basis == {STATUS: cluster.snapshot()[STATUS].revision}
@@ -261,7 +250,7 @@ def test_absent_documents_are_not_created() -> None:
     """Operators write them; the master creates only the manager status."""
     decision = decide(
         MASTER_NODE,
-        Snapshot({"members": Document([MASTER_NODE], 1)}, 1),
+        make_snapshot({"members": [MASTER_NODE]}),
         NodeObservations(online=frozenset({MASTER_NODE})),
     )
     assert [*decision.writes] == [STATUS]
@@ -269,8 +258,7 @@ def test_absent_documents_are_not_created() -> None:
 
 @pytest.mark.parametrize("key", [STATUS, RESOURCES, COMMANDS, "settings", "members", "lrm/n1"])
 def test_malformed_document_is_named(key: str) -> None:
-    before = ClusterState().snapshot()
-    broken = Snapshot({**before.documents, key: Document(7, 99)}, 99)
+    broken = with_documents(ClusterState().snapshot(), {key: 7})
     with pytest.raises(DocumentError, match=f"document '{key}': "):
         decide(MASTER_NODE, broken, NodeObservations())
 
@@ -281,7 +269,7 @@ def test_node_with_work_that_is_not_being_fenced_can_be_master() -> None:
     busy = ClusterState(resources={WEB: Resource("n1")})
     assert can_be_master(MASTER_NODE, busy.snapshot(), busy.observations)
     fencing = ClusterState()
-    fencing.add_service(WEB, ServiceRecord("fence", "n1", "7"))
+    fencing.add(WEB, "fence")
     assert not can_be_master("n1", fencing.snapshot(), fencing.observations)
     assert can_be_master(MASTER_NODE, fencing.snapshot(), fencing.observations)
 
@@ -292,15 +280,10 @@ def test_master_clears_the_mark_of_its_own_node() -> None:
     cluster.status.nodes[MASTER_NODE] = "fence"
     cluster.settings = Settings(fencing={MASTER_NODE: [[FenceDevice("fence_dummy")]]})
     assert cluster.decide().node_to_power_off == "", "that would be the end of the master"
-    cluster.observations = replace(cluster.observations, expired=frozenset({MASTER_NODE}))
-    assert (
-        decide(
-            MASTER_NODE, run_until_idle(cluster.snapshot(), cluster.observations), cluster.observations
-        ).node_to_fence
-        == MASTER_NODE
-    )
+    cluster.observe(expired=frozenset({MASTER_NODE}))
+    assert cluster.decide(cluster.settle()).node_to_fence == MASTER_NODE
     cluster.locks[MASTER_NODE] = Lock(FENCING_OWNER, 5, 0, 9.0)
-    assert status_of(run_until_idle(cluster.snapshot(), cluster.observations)).nodes[MASTER_NODE] == "online"
+    assert status_of(cluster.settle()).nodes[MASTER_NODE] == "online"
 
 
 # --------------------------------------------------------------------------- whatever the documents hold: properties
@@ -346,8 +329,8 @@ def test_violation_by_a_broken_row_is_detected(
 @pytest.mark.parametrize("powered_off", [(), ("n9",)])
 def test_frozen_service_leaves_a_removed_node_only_if_that_is_off(powered_off: tuple[str, ...]) -> None:
     cluster = ClusterState()
-    cluster.add_service(WEB, ServiceRecord("freeze", "n9", "7"))
-    cluster.observations = replace(cluster.observations, powered_off=frozenset(powered_off))
+    cluster.add(WEB, "freeze", "n9")
+    cluster.observe(powered_off=frozenset(powered_off))
     run = DecisionRun.of(cluster)
     check_frozen_untouched(run)
     assert run.steps[0].new.state == ("recovery" if powered_off else "freeze")
@@ -363,7 +346,7 @@ def test_power_off_of_an_unmarked_node_is_detected() -> None:
 def test_master_records_its_own_name() -> None:
     cluster = ClusterState()
     cluster.status.master = "n1"
-    assert status_of(apply_decision(cluster.snapshot(), cluster.decide())).master == MASTER_NODE
+    assert cluster.decide_status().master == MASTER_NODE
     assert event_kinds(cluster.decide()) == []
 
 
@@ -387,24 +370,23 @@ def test_configured_services_are_pending_work_and_commands_are_not() -> None:
 def test_nodes_are_marked_and_fenced_one_at_a_time() -> None:
     """A node whose lock can be taken is fenced before the next one is marked, in the order of the services."""
     cluster = ClusterState()
-    cluster.add_service("proc:a", ServiceRecord("fence", "n2", "7"))
-    cluster.add_service("proc:b", ServiceRecord("fence", "n1", "8"))
+    cluster.add("proc:a", "fence", "n2")
+    cluster.add("proc:b", "fence", "n1", "8")
     cluster.lose_nodes("n1", "n2")
-    cluster.observations = replace(cluster.observations, expired=frozenset({"n1", "n2"}), repeated=True)
-    decision = cluster.decide()
-    status = status_of(apply_decision(cluster.snapshot(), decision))
+    cluster.observe(expired=frozenset({"n1", "n2"}), repeated=True)
+    status = cluster.decide_status()
     assert (status.nodes["n2"], status.nodes["n1"]) == ("fence", "unknown")
-    assert decide(MASTER_NODE, apply_decision(cluster.snapshot(), decision), cluster.observations).node_to_fence == "n2"
+    assert cluster.decide(cluster.apply()).node_to_fence == "n2"
 
 
 @pytest.mark.parametrize(("type_name", "how"), [("vm", "migrate"), ("ct", "relocate")])
-def test_rebalancing_migrates_only_services_that_can_move_live(type_name: str, how: str) -> None:
-    cluster = ClusterState(settings=Settings(scheduler="static", rebalance=True, rebalance_hold_rounds=0))
+def test_rebalancing_must_be_enabled_and_migrates_only_services_that_can_move_live(type_name: str, how: str) -> None:
+    cluster = ClusterState(settings=Settings(scheduler="static", rebalance_hold_rounds=0))
     for number in range(100, 104):
-        cluster.add_service(f"{type_name}:{number}", ServiceRecord("started", "n1", str(number), running=True))
-    sizes = {
-        "nodes": {node: {"maxcpu": 8, "maxmem": 8} for node in cluster.members},
-        "services": {sid: {"maxcpu": 1, "maxmem": 1} for sid in cluster.resources},
-    }
-    decision = decide(MASTER_NODE, with_documents(cluster.snapshot(), {STATIC_STATS: sizes}), cluster.observations)
-    assert only_event(decision, "rebalance")["how"] == how
+        cluster.add_running(f"{type_name}:{number}", "n1", str(number))
+    cluster.static = StaticStats(
+        dict.fromkeys(cluster.members, Capacity(8, 8)), dict.fromkeys(cluster.resources, Capacity(1, 1))
+    )
+    assert not cluster.decide().events
+    cluster.settings.rebalance = True
+    assert only_event(cluster.decide(), "rebalance")["how"] == how

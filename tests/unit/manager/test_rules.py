@@ -20,8 +20,9 @@ from hacore.core.documents.rules import (
     parse_rules,
     rules_of,
 )
-from hacore.core.documents.schema import RULES, DocumentError, dump
-from hacore.core.protocol.requests import Document, Snapshot
+from hacore.core.documents.schema import RULES, DocumentError
+from hacore.core.protocol.requests import Snapshot
+from tests.unit.manager.cluster_state import make_snapshot
 
 NODES = ["n1", "n2", "n3"]
 SIDS = [f"vm:{number}" for number in range(1, 8)]
@@ -110,31 +111,19 @@ def test_only_pve_drops_ranked_nodes_of_services_that_are_together_or_apart() ->
 
 
 def test_reasons_name_the_conflicting_rules() -> None:
-    rules: dict[str, Rule] = {
-        "home": keep_on("wx", "n1"),
-        "other": keep_on("x", "n1=1 n2=2"),
-        "pair": keep_together("xy"),
-        "single": keep_apart("z"),
-        "split": keep_apart("wxyz"),
-    }
-    assert compile_named(**rules).infeasible == {
-        "home": [
-            "vm:x is in more than one rule that prefers nodes: home, other",
-            "services of pair are in several rules that prefer nodes: home, other",
-        ],
-        "other": [
-            "vm:x is in more than one rule that prefers nodes: home, other",
-            "services of pair are in several rules that prefer nodes: home, other",
-        ],
-        "pair": [
-            "vm:x and vm:y would be together and apart: pair, split",
-            "services of pair are in several rules that prefer nodes: home, other",
-        ],
+    home, other = keep_on("wx", "n1"), keep_on("x", "n1=1 n2=2")
+    rules = compile_named(
+        home=home, other=other, pair=keep_together("xy"), single=keep_apart("z"), split=keep_apart("wxyz")
+    )
+    twice = "vm:x is in more than one rule that prefers nodes: home, other"
+    several = "services of pair are in several rules that prefer nodes: home, other"
+    contradiction = "vm:x and vm:y would be together and apart: pair, split"
+    assert rules.infeasible == {
+        "home": [twice, several],
+        "other": [twice, several],
+        "pair": [contradiction, several],
         "single": ["it names only one service"],
-        "split": [
-            "it keeps 4 services apart, but there are 3 nodes",
-            "vm:x and vm:y would be together and apart: pair, split",
-        ],
+        "split": ["it keeps 4 services apart, but there are 3 nodes", contradiction],
     }
 
 
@@ -172,32 +161,28 @@ def test_node_affinity_of_one_member_holds_for_all() -> None:
     assert {rules.node_rules[rules.leader_of(sid)].nodes["n2"] for sid in sids_of("xyz")} == {0}
 
 
-def sids_kept_apart(rules: CompiledRules, sid: str) -> set[str]:
-    groups = rules.separate_leaders.get(sid, ())
-    return set(rules.separate_services.get(rules.leader_of(sid), ())).union(
-        *(rules.companions_by_leader[group] for group in groups)
-    )
-
-
 @pytest.mark.parametrize(
     ("sid", "others"),
-    [("vm:a", "bxyz"), ("vm:x", "abc"), ("vm:y", "ab"), ("vm:z", "ab"), ("vm:b", "axyz"), ("vm:c", "ax"), ("vm:d", "")],
+    [
+        ("vm:a", "bcxyz"),
+        ("vm:x", "abc"),
+        ("vm:y", "ab"),
+        ("vm:z", "ab"),
+        ("vm:b", "axyz"),
+        ("vm:c", "ax"),
+        ("vm:d", ""),
+    ],
 )
 def test_negative_rule_about_one_member_holds_for_all_but_not_between_two_that_it_does_not_name(
     sid: str, others: str
 ) -> None:
     rules = compile_named(apart=keep_apart("abx"), left=keep_together("xyz"), right=keep_together("bc"))
-    assert sids_kept_apart(rules, sid) == set(sids_of(others if sid != "vm:a" else "bcxyz"))
+    assert rules.rivals.get(sid, set()) == set(sids_of(others))
 
 
 def test_dropped_rule_has_no_effect() -> None:
     rules = compile_named(a=keep_together("xy"), b=keep_together("yz"), c=keep_apart("xz"), d=keep_on("x", "n1"))
-    assert (rules.leader, rules.companions_by_leader, rules.separate_services, rules.separate_leaders) == (
-        {},
-        {},
-        {},
-        {},
-    )
+    assert not any((rules.leader, rules.companions_by_leader, rules.rivals))
     assert rules.node_rules == {"vm:x": keep_on("x", "n1")}
 
 
@@ -207,7 +192,7 @@ def test_dropped_rule_has_no_effect() -> None:
 sids = st.lists(st.sampled_from(SIDS), min_size=1, max_size=4, unique=True)
 any_rule = st.one_of(
     st.builds(NodeAffinity, sids, st.dictionaries(st.sampled_from(NODES), st.integers(0, 2), min_size=1)),
-    st.builds(ResourceAffinity, sids, st.sampled_from(["positive", "negative"]), st.booleans()),
+    st.builds(ResourceAffinity, sids, st.sampled_from(["positive", "negative"]), disable=st.booleans()),
 )
 any_rules = st.lists(any_rule, max_size=5).map(lambda rules: {f"r{number}": rule for number, rule in enumerate(rules)})
 
@@ -225,7 +210,7 @@ def test_kept_rules_are_followed_and_feasible_together(rules: dict[str, Rule]) -
             elif rule.affinity == "positive":
                 assert set(rule.resources) <= set(compiled.companions(sid))
             else:
-                assert set(rule.resources) - {sid} <= sids_kept_apart(compiled, sid)
+                assert set(rule.resources) - {sid} <= compiled.rivals.get(sid, set())
     assert (
         compile_rules({id_: rule for id_, rule in rules.items() if id_ not in compiled.infeasible}, NODES).infeasible
         == {}
@@ -236,9 +221,9 @@ def test_kept_rules_are_followed_and_feasible_together(rules: dict[str, Rule]) -
 def test_separation_is_mutual_and_excludes_companions(rules: dict[str, Rule]) -> None:
     compiled = compile_rules(rules, NODES)
     for sid in SIDS:
-        others = sids_kept_apart(compiled, sid)
+        others = compiled.rivals.get(sid, set())
         assert not others & set(compiled.companions(sid))
-        assert all(sid in sids_kept_apart(compiled, other) for other in others)
+        assert all(sid in compiled.rivals.get(other, set()) for other in others)
 
 
 @given(any_rules)
@@ -265,21 +250,17 @@ def test_compiling_rules_takes_linear_time() -> None:
 # ------------------------------------------------------------------------------------------------------- documents
 
 
-def snapshot_with(value: Any) -> Snapshot:
-    return Snapshot({RULES: Document(value, 3)}, 3)
-
-
 def test_rules_round_trip() -> None:
     rules: dict[str, Rule] = {
         "a": keep_on("xy", "n1=2 n2=1", strict=True),
         "b": keep_apart("xy", comment="see ticket 17"),
     }
-    assert rules_of(snapshot_with(dump(rules))) == rules
+    assert rules_of(make_snapshot({RULES: rules})) == rules
     assert rules_of(Snapshot({}, 0)) == {}
 
 
 def test_rules_may_be_listed() -> None:
-    items = [
+    items: list[Any] = [
         {"type": "node-affinity", "id": "a", "resources": ["vm:x"], "nodes": {"n1": 0}, "strict": 1},
         {
             "type": "resource-affinity",
@@ -289,7 +270,7 @@ def test_rules_may_be_listed() -> None:
             "disable": True,
         },
     ]
-    assert parse_rules(items, "it") == {"a": keep_on("x", "n1", strict=True), "b": keep_apart("xy", disable=True)}
+    assert parse_rules(items) == {"a": keep_on("x", "n1", strict=True), "b": keep_apart("xy", disable=True)}
     assert items[0]["id"] == "a"
 
 
@@ -317,12 +298,12 @@ PAIR = {"type": "resource-affinity", "resources": ["vm:x", "vm:y"], "affinity": 
 )
 def test_rule_that_does_not_fit_is_refused_with_document_and_field(rule: Any, words: str) -> None:
     with pytest.raises(DocumentError) as refused:
-        parse_rules({"it": rule}, "rules")
+        parse_rules([{"id": "it", **rule}])
     assert str(refused.value).startswith("document 'rules': ")
     assert words in str(refused.value)
 
 
 @pytest.mark.parametrize("items", [[PAIR], [{**PAIR, "id": "a"}, {**NODE_RULE, "id": "a"}], [{**PAIR, "id": 3}]])
 def test_each_listed_rule_needs_a_unique_id(items: Any) -> None:
-    with pytest.raises(DocumentError, match="document 'it': each rule needs a unique id"):
-        parse_rules(items, "it")
+    with pytest.raises(DocumentError, match="document 'rules': each rule needs a unique id"):
+        parse_rules(items)

@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from hacore.core.documents.schema import Capacity, Disarm, LrmStatus, Resource, ServiceRecord, dump, status_of
-from hacore.core.manager.round_state import RoundState
+from hacore.core.documents.schema import Capacity, Disarm, LrmStatus, Resource, ServiceRecord, dump
+from hacore.core.manager.queries import read_state
 from hacore.core.protocol.requests import Problem
 from hacore.core.protocol.tables.service_table import SERVICE
 from tests.unit.manager.cluster_state import (
@@ -15,8 +15,6 @@ from tests.unit.manager.cluster_state import (
     VM,
     WEB,
     ClusterState,
-    apply_decision,
-    decide,
     record_fired_rows,
 )
 
@@ -27,11 +25,14 @@ STALE_DOWN = {"generation": 3, "timeout_s": 9.0}
 
 @dataclass(frozen=True)
 class ServiceCase:
-    """A record in a situation, and the record after the decision (without defaults and request id)."""
+    """A record on n1 in a situation, and the record after the decision (without defaults, n1 and request id)."""
 
-    row: str
-    record: dict[str, Any]
-    expected: dict[str, Any]
+    name: str
+    """The id of the row that must fire, without the table's name."""
+    before: str | dict[str, Any]
+    """The fields of the record, or only its state."""
+    after: str | dict[str, Any] = ""
+    """Empty if the record stays as it is, with its request id."""
     can_migrate_live: bool = False
     """The service is of a type that can move while it runs, and that is registered with its node."""
     requested_state: str = "started"
@@ -47,8 +48,6 @@ class ServiceCase:
     rebalance: bool = False
     has_no_target: bool = False
     """No node is fit to run services."""
-    expected_node: str = ""
-    """Where the resources document places the service afterwards, if anywhere else than before."""
     expected_requested_state: str = ""
     """The requested state afterwards, if another than before."""
     keeps_request_id: bool = False
@@ -58,6 +57,10 @@ class ServiceCase:
     holder: str = ""
     small_nodes: tuple[str, ...] = ()
     """Nodes with 1 MiB of memory."""
+
+    @property
+    def row(self) -> str:
+        return f"service.{self.name}"
 
     @property
     def sid(self) -> str:
@@ -70,14 +73,14 @@ class ServiceCase:
             self.mode, self.generation, results, holders={REQUEST_ID: self.holder} if self.holder else {}
         )
         cluster.settings.rebalance_on_start = self.rebalance
-        record = ServiceRecord(**{"node": "n1", "request_id": REQUEST_ID, **self.record})
+        record = ServiceRecord(**{"node": "n1", "request_id": REQUEST_ID, **list_fields(self.before)})
         cluster.add_service(
             self.sid, record, Resource(**{"node": "n1", "state": self.requested_state, **self.resource})
         )
         cluster.presence["n2"] = self.presence
         cluster.static.nodes.update(dict.fromkeys(self.small_nodes, Capacity(1, 1 << 20)))
         if self.rebalance:
-            cluster.add_service("proc:other", ServiceRecord("started", "n1", "8", running=True))
+            cluster.add_running("proc:other", "n1", "8")
         if self.disarm:
             cluster.status.disarm = Disarm(self.disarm_mode, "disarming")
         if self.node == "maintenance":
@@ -101,34 +104,36 @@ def record(state: str, /, **more: Any) -> dict[str, Any]:
     return {"state": state, **more}
 
 
+def list_fields(found: str | dict[str, Any]) -> dict[str, Any]:
+    return record(found) if isinstance(found, str) else found
+
+
 def move_cases(state: str) -> list[ServiceCase]:
     """Cases of a service that moves from n1 to n2."""
-    row, before = f"service.{state}", record(state, target="n2", maintenance_node="n1", failed_nodes=["n3"])
-    kept = {"maintenance_node": "n1", "failed_nodes": ["n3"]}
-    stayed = {"node": "n1", "failed_nodes": ["n3"]}
+    stayed = {"failed_nodes": ["n3"]}
+    kept = {"maintenance_node": "n1", **stayed}
+    before = record(state, target="n2", **kept)
     failed = {} if state == "request_start_balance" else {"failed_target": "n2"}
     interrupted = {"was_stopped_for_move": True, "is_move_held": True} if state == "relocate" else {}
     moving = {"target": "n2"} if state == "migrate" else {}
     arrived = record("new", arrived=True) if state == "migrate" else record("started")
-    refused = record("migrate", node="n1", **kept, **moving) if state == "migrate" else record("error", **stayed)
+    refused = record("migrate", **kept, **moving) if state == "migrate" else record("error", **stayed)
     stopped = (
         []
         if state == "migrate"
         else [
             ServiceCase(
-                f"{row}.done_stop",
+                f"{state}.done_stop",
                 before,
                 record("request_stop", node="n2", **kept),
                 lrm_result="success",
                 requested_state="stopped",
-                expected_node="n2",
             ),
             ServiceCase(
-                f"{row}.registered",
+                f"{state}.registered",
                 before,
                 record("new", node="n2", arrived=True, **kept),
                 lrm_result="success",
-                expected_node="n2",
                 can_migrate_live=True,
             ),
         ]
@@ -136,555 +141,355 @@ def move_cases(state: str) -> list[ServiceCase]:
     return [
         *stopped,
         ServiceCase(
-            f"{row}.done",
-            before,
-            {**arrived, "node": "n2", **kept},
-            node="maintenance",
-            lrm_result="success",
-            expected_node="n2",
+            f"{state}.done", before, {**arrived, "node": "n2", **kept}, node="maintenance", lrm_result="success"
         ),
-        ServiceCase(f"{row}.wrong_node", before, refused, lrm_result="wrong_node"),
-        ServiceCase(f"{row}.failed", before, record("started", **stayed, **failed, **interrupted), lrm_result="stuck"),
+        ServiceCase(f"{state}.wrong_node", before, refused, lrm_result="wrong_node"),
         ServiceCase(
-            f"{row}.failed_stop",
+            f"{state}.failed", before, record("started", **stayed, **failed, **interrupted), lrm_result="stuck"
+        ),
+        ServiceCase(
+            f"{state}.failed_stop",
             before,
             record("request_stop", **stayed, **failed),
             lrm_result="ignored",
             requested_state="disabled",
         ),
+        ServiceCase(f"{state}.lost", before, record("fence", **kept, **moving), node="lost"),
+        ServiceCase(f"{state}.wait", before),
         ServiceCase(
-            f"{row}.lost",
-            before,
-            record("fence", node="n1", **kept, **moving),
-            node="lost",
-        ),
-        ServiceCase(f"{row}.wait", before, record(state, node="n1", target="n2", **kept), keeps_request_id=True),
-        ServiceCase(
-            f"{row}.done",
+            f"{state}.done",
             record(state, target="n2", maintenance_node="n2"),
             {**arrived, "node": "n2"},
             lrm_result="success",
-            expected_node="n2",
         ),
     ]
 
 
-FROZEN = record("freeze", node="n1", generation=4)
+FROZEN = record("freeze", generation=4)
 FOLLOWED = {"arrived": True, "followed": True}
 ARRIVED_AT_N2 = record("new", node="n2", arrived=True)
-GUEST_ARRIVALS: list[tuple[str, dict[str, Any], dict[str, Any]]] = [
-    ("recovery.registered", record("fence"), {"node": "fenced"}),
+GUEST_ARRIVALS: list[tuple[str, Any, dict[str, Any]]] = [
+    ("recovery.registered", "fence", {"node": "fenced"}),
     ("new.lost", record("new", arrived=True), {"node": "lost"}),
-    ("stopped.registered", record("stopped"), {"resource": {"node": "n2"}}),
+    ("stopped.registered", "stopped", {"resource": {"node": "n2"}}),
 ]
 WAS_STARTED = record("started", failed_nodes=["n2"], **STALE)
-AT_N1 = {"node": "n1", "failed_nodes": ["n2"]}
+KEPT = {"failed_nodes": ["n2"]}
 
 CASES = [
     *(
-        ServiceCase(
-            f"service.{state}.follow",
-            record(state),
-            record("new", node="n2", **FOLLOWED),
-            lrm_result="success",
-            holder="n2",
-            expected_node="n2",
-        )
+        ServiceCase(f"{state}.follow", state, record("new", node="n2", **FOLLOWED), lrm_result="success", holder="n2")
         for state in ("started", "request_stop", "stopped", "relocate", "request_start_balance")
     ),
-    ServiceCase(
-        "service.new.node_off", record("new", **FOLLOWED), record("started", node="n2"), node="off", expected_node="n2"
-    ),
+    ServiceCase("new.node_off", record("new", **FOLLOWED), record("started", node="n2"), node="off"),
     *(
-        ServiceCase(
-            "service.new.wait",
-            record("new", **notes),
-            record("new", node="n1", **notes),
-            node=node,
-            keeps_request_id=True,
-        )
+        ServiceCase("new.wait", record("new", **notes), node=node)
         for notes, node in ((FOLLOWED, "lost"), (FOLLOWED, "fenced"), ({}, "off"))
     ),
-    ServiceCase("service.new.start", record("new"), record("started", node="n1"), lrm_result="success"),
-    ServiceCase(
-        "service.new.start",
-        record("new", arrived=True),
-        record("started", node="n1"),
-        lrm_result="success",
-        rebalance=True,
-    ),
+    ServiceCase("new.start", "new", "started", lrm_result="success"),
+    ServiceCase("new.start", record("new", arrived=True), "started", lrm_result="success", rebalance=True),
     *(
-        ServiceCase(f"service.{row}", before, ARRIVED_AT_N2, can_migrate_live=True, expected_node="n2", **situation)
+        ServiceCase(row, before, ARRIVED_AT_N2, can_migrate_live=True, **situation)
         for row, before, situation in GUEST_ARRIVALS
     ),
     *(
-        ServiceCase(
-            "service.new.wait",
-            record("new", **notes),
-            record("new", node="n1", **notes),
-            can_migrate_live=is_guest,
-            node="lost",
-            keeps_request_id=True,
-        )
+        ServiceCase("new.wait", record("new", **notes), can_migrate_live=is_guest, node="lost")
         for notes, is_guest in ((FOLLOWED, True), ({}, True), ({"arrived": True}, False))
     ),
     ServiceCase(
-        "service.stopped.end_releases",
+        "stopped.end_releases",
         record("stopped", released_by=["n2"]),
-        record("stopped", node="n1"),
+        "stopped",
         can_migrate_live=True,
         requested_state="disabled",
         keeps_request_id=True,
     ),
     ServiceCase(
-        "service.new.balance",
-        record("new"),
-        record("request_start_balance", node="n1", target="n2"),
-        lrm_result="success",
-        rebalance=True,
+        "new.balance", "new", record("request_start_balance", target="n2"), lrm_result="success", rebalance=True
     ),
-    ServiceCase(
-        "service.new.stop",
-        record("new"),
-        record("request_stop", node="n1"),
-        lrm_result="success",
-        requested_state="stopped",
-    ),
+    ServiceCase("new.stop", "new", "request_stop", lrm_result="success", requested_state="stopped"),
     *(
         ServiceCase(
-            "service.new.found_elsewhere",
-            record("new"),
-            record("new", node="n1", blocked_reported=True),
+            "new.found_elsewhere",
+            "new",
+            record("new", blocked_reported=True),
             lrm_result="success",
             presence=presence,
             keeps_request_id=True,
         )
         for presence in ("running", "unknown")
     ),
-    ServiceCase(
-        "service.new.start",
-        record("new", arrived=True),
-        record("started", node="n1"),
-        lrm_result="success",
-        presence="unknown",
-    ),
-    ServiceCase("service.new.wait", record("new"), record("new", node="n1"), keeps_request_id=True),
-    ServiceCase(
-        "service.new.wait",
-        record("new"),
-        record("new", node="n1"),
-        lrm_result="success",
-        presence="",
-        keeps_request_id=True,
-    ),
+    ServiceCase("new.start", record("new", arrived=True), "started", lrm_result="success", presence="unknown"),
+    ServiceCase("new.wait", "new"),
+    ServiceCase("new.wait", "new", lrm_result="success", presence=""),
     # ------------------------------------------------------------------------------------------------- to be started
-    ServiceCase("service.request_start.disarm", record("request_start", **STALE), FROZEN, disarm=True, mode="disarm"),
+    ServiceCase("request_start.disarm", record("request_start", **STALE), FROZEN, disarm=True, mode="disarm"),
     ServiceCase(
-        "service.request_start.balance",
+        "request_start.balance",
         record("request_start", **STALE),
-        record("request_start_balance", node="n1", target="n2"),
+        record("request_start_balance", target="n2"),
         rebalance=True,
     ),
-    ServiceCase(
-        "service.request_start.no_room",
-        record("request_start"),
-        record("request_start", node="n1"),
-        resource={"memory": "1G"},
-        small_nodes=("n1", "n2", "n3"),
-        keeps_request_id=True,
-    ),
-    ServiceCase("service.request_start.start", record("request_start", **STALE), record("started", node="n1")),
-    ServiceCase(
-        "service.request_start_balance.disarm", record("request_start_balance", target="n2"), FROZEN, disarm=True
-    ),
+    ServiceCase("request_start.no_room", "request_start", resource={"memory": "1G"}, small_nodes=("n1", "n2", "n3")),
+    ServiceCase("request_start.start", record("request_start", **STALE), "started"),
+    ServiceCase("request_start_balance.disarm", record("request_start_balance", target="n2"), FROZEN, disarm=True),
     *move_cases("request_start_balance"),
     # ------------------------------------------------------------------------------------------------------- started
-    ServiceCase("service.started.lost", WAS_STARTED, record("fence", **AT_N1), node="lost"),
+    ServiceCase("started.lost", WAS_STARTED, record("fence", **KEPT), node="lost"),
+    ServiceCase("started.disarm", WAS_STARTED, record("freeze", **KEPT, generation=4), disarm=True, mode="disarm"),
+    ServiceCase("started.node_offline", WAS_STARTED, node="away", lrm_result="down"),
+    ServiceCase("started.stop", WAS_STARTED, record("request_stop", **KEPT), requested_state="disabled"),
     ServiceCase(
-        "service.started.disarm", WAS_STARTED, record("freeze", **AT_N1, generation=4), disarm=True, mode="disarm"
-    ),
-    ServiceCase(
-        "service.started.node_offline",
+        "started.migrate",
         WAS_STARTED,
-        record("started", **AT_N1, **STALE),
-        node="away",
-        keeps_request_id=True,
-        lrm_result="down",
-    ),
-    ServiceCase("service.started.stop", WAS_STARTED, record("request_stop", **AT_N1), requested_state="disabled"),
-    ServiceCase(
-        "service.started.migrate",
-        WAS_STARTED,
-        record("migrate", **AT_N1, target="n2"),
+        record("migrate", **KEPT, target="n2"),
         can_migrate_live=True,
         command="migrate {sid} n2",
     ),
     ServiceCase(
-        "service.started.relocate",
+        "started.relocate",
         WAS_STARTED,
-        record("relocate", **AT_N1, target="n2"),
+        record("relocate", **KEPT, target="n2"),
         can_migrate_live=True,
         command="relocate {sid} n2",
     ),
+    ServiceCase("started.relocate", WAS_STARTED, record("relocate", **KEPT, target="n2"), command="migrate {sid} n2"),
     ServiceCase(
-        "service.started.relocate", WAS_STARTED, record("relocate", **AT_N1, target="n2"), command="migrate {sid} n2"
-    ),
-    ServiceCase(
-        "service.started.command_stop",
+        "started.command_stop",
         WAS_STARTED,
-        record("request_stop", **AT_N1, timeout_s=30.0),
+        record("request_stop", **KEPT, timeout_s=30.0),
         command="stop {sid} 30",
         expected_requested_state="stopped",
     ),
-    ServiceCase("service.started.freeze", WAS_STARTED, record("freeze", **AT_N1, generation=4), mode="restart"),
+    ServiceCase("started.freeze", WAS_STARTED, record("freeze", **KEPT, generation=4), mode="restart"),
     ServiceCase(
-        "service.started.start_elsewhere",
+        "started.start_elsewhere",
         record("started", **STALE),
-        record("relocate", node="n1", target="n2", failed_nodes=["n1"]),
+        record("relocate", target="n2", failed_nodes=["n1"]),
         lrm_result="failed",
         can_migrate_live=True,
     ),
     ServiceCase(
-        "service.started.start_elsewhere",
+        "started.start_elsewhere",
         record("started", **STALE),
-        record("relocate", node="n1", target="n2", failed_nodes=["n1"]),
+        record("relocate", target="n2", failed_nodes=["n1"]),
         lrm_result="wrong_node",
     ),
     ServiceCase(
-        "service.started.retry",
+        "started.retry",
         record("started", failed_nodes=["n2", "n3"], failed_cycles=1, **STALE),
-        record("started", node="n1", failed_cycles=2, **STALE_DOWN),
+        record("started", failed_cycles=2, **STALE_DOWN),
         lrm_result="failed",
     ),
-    ServiceCase("service.started.found_down", WAS_STARTED, record("started", **AT_N1, **STALE_DOWN), lrm_result="down"),
+    ServiceCase("started.found_down", WAS_STARTED, record("started", **KEPT, **STALE_DOWN), lrm_result="down"),
     ServiceCase(
-        "service.started.fence",
-        WAS_STARTED,
-        record("fence", **AT_N1),
-        lrm_result="stuck",
-        resource={"fence_if_stuck": True},
+        "started.fence", WAS_STARTED, record("fence", **KEPT), lrm_result="stuck", resource={"fence_if_stuck": True}
     ),
-    ServiceCase("service.started.error", WAS_STARTED, record("error", **AT_N1), lrm_result="stuck"),
+    ServiceCase("started.error", WAS_STARTED, record("error", **KEPT), lrm_result="stuck"),
+    ServiceCase("started.stay", WAS_STARTED, lrm_result="unknown"),
     ServiceCase(
-        "service.started.stay",
-        WAS_STARTED,
-        record("started", **AT_N1, **STALE),
-        lrm_result="unknown",
-        keeps_request_id=True,
-    ),
-    ServiceCase(
-        "service.started.record_start",
+        "started.record_start",
         record("started", failed_nodes=["n2"], failed_cycles=3),
-        record("started", node="n1", running=True),
+        record("started", running=True),
         lrm_result="success",
         keeps_request_id=True,
     ),
     ServiceCase(
-        "service.started.pause_move",
+        "started.pause_move",
         record("migrate", target="n2"),
-        record("started", node="n1", failed_target="n2"),
+        record("started", failed_target="n2"),
         lrm_result="stuck",
         node="maintenance",
     ),
     ServiceCase(
-        "service.started.drain_live",
+        "started.drain_live",
         WAS_STARTED,
-        record("migrate", **AT_N1, target="n3", maintenance_node="n1"),
+        record("migrate", **KEPT, target="n3", maintenance_node="n1"),
         can_migrate_live=True,
         node="maintenance",
     ),
     ServiceCase(
-        "service.started.drain",
+        "started.drain",
         WAS_STARTED,
-        record("relocate", **AT_N1, target="n3", maintenance_node="n1"),  # its start has failed on n2
+        record("relocate", **KEPT, target="n3", maintenance_node="n1"),  # its start has failed on n2
         node="maintenance",
     ),
     ServiceCase(
-        "service.started.move_live",
+        "started.move_live",
         record("started", maintenance_node="n2", **STALE),
-        record("migrate", node="n1", target="n2", maintenance_node="n2"),
+        record("migrate", target="n2", maintenance_node="n2"),
         can_migrate_live=True,
     ),
     ServiceCase(
-        "service.started.move",
+        "started.move",
         record("started", maintenance_node="n2", **STALE),
-        record("relocate", node="n1", target="n2", maintenance_node="n2"),
+        record("relocate", target="n2", maintenance_node="n2"),
     ),
-    ServiceCase("service.started.stay", WAS_STARTED, record("started", **AT_N1, **STALE), keeps_request_id=True),
+    ServiceCase("started.stay", WAS_STARTED),
     # -------------------------------------------------------------------------------------------------- to be stopped
     ServiceCase(
-        "service.request_stop.done",
+        "request_stop.done",
         record("request_stop", **STALE),
-        record("stopped", node="n1"),
+        "stopped",
         lrm_result="success",
         requested_state="stopped",
     ),
     ServiceCase(
-        "service.request_stop.fence",
+        "request_stop.fence",
         record("request_stop", **STALE),
-        record("fence", node="n1"),
+        "fence",
         lrm_result="stuck",
         requested_state="stopped",
         resource={"fence_if_stuck": True},
     ),
     ServiceCase(
-        "service.relocate.fence",
+        "relocate.fence",
         record("relocate", target="n2"),
-        record("fence", node="n1"),
+        "fence",
         lrm_result="stuck",
         resource={"fence_if_stuck": True},
     ),
     ServiceCase(
-        "service.request_stop.stuck",
+        "request_stop.stuck",
         record("request_stop", **STALE),
-        record("error", node="n1", stop_tried=True),
+        record("error", stop_tried=True),
         lrm_result="stuck",
         requested_state="disabled",
     ),
     ServiceCase(
-        "service.request_stop.retry",
+        "request_stop.retry",
         record("request_stop", failed_stops=1),
-        record("request_stop", node="n1", failed_stops=2),
+        record("request_stop", failed_stops=2),
         lrm_result="stuck",
     ),
     ServiceCase(
-        "service.request_stop.failed",
+        "request_stop.failed",
         record("request_stop", **STALE),
-        record("error", node="n1"),
+        "error",
         lrm_result="stuck",
         requested_state="stopped",
     ),
-    ServiceCase(
-        "service.request_stop.lost",
-        record("request_stop", **STALE),
-        record("fence", node="n1"),
-        node="lost",
-        requested_state="stopped",
-    ),
-    ServiceCase(
-        "service.request_stop.freeze", record("request_stop"), FROZEN, mode="restart", requested_state="stopped"
-    ),
-    ServiceCase("service.request_stop.freeze", record("request_stop"), FROZEN, disarm=True, requested_state="stopped"),
-    ServiceCase(
-        "service.request_stop.wait",
-        record("request_stop", **STALE),
-        record("request_stop", node="n1", **STALE),
-        requested_state="stopped",
-        keeps_request_id=True,
-    ),
+    ServiceCase("request_stop.lost", record("request_stop", **STALE), "fence", node="lost", requested_state="stopped"),
+    ServiceCase("request_stop.freeze", "request_stop", FROZEN, mode="restart", requested_state="stopped"),
+    ServiceCase("request_stop.freeze", "request_stop", FROZEN, disarm=True, requested_state="stopped"),
+    ServiceCase("request_stop.wait", record("request_stop", **STALE), requested_state="stopped"),
     # ------------------------------------------------------------------------------------------------------- stopped
     ServiceCase(
-        "service.stopped.configured_elsewhere",
-        record("stopped"),
+        "stopped.configured_elsewhere",
+        "stopped",
         record("stopped", node="n2"),
         requested_state="stopped",
         resource={"node": "n2"},
     ),
+    ServiceCase("stopped.disarm_lost", "stopped", disarm=True, node="away"),
+    ServiceCase("stopped.disarm_lost", "stopped", disarm=True, requested_state="disabled", node="lost"),
+    ServiceCase("stopped.disarm", "stopped", FROZEN, disarm=True, requested_state="stopped"),
     ServiceCase(
-        "service.stopped.disarm_lost",
-        record("stopped"),
-        record("stopped", node="n1"),
-        disarm=True,
-        node="away",
-        keeps_request_id=True,
-    ),
-    ServiceCase(
-        "service.stopped.disarm_lost",
-        record("stopped"),
-        record("stopped", node="n1"),
-        disarm=True,
-        requested_state="disabled",
-        node="lost",
-        keeps_request_id=True,
-    ),
-    ServiceCase("service.stopped.disarm", record("stopped"), FROZEN, disarm=True, requested_state="stopped"),
-    ServiceCase(
-        "service.stopped.migrate",
-        record("stopped"),
-        record("migrate", node="n1", target="n2", is_cold_move=True),
+        "stopped.migrate",
+        "stopped",
+        record("migrate", target="n2", is_cold_move=True),
         can_migrate_live=True,
         requested_state="stopped",
         command="migrate {sid} n2",
     ),
     ServiceCase(
-        "service.stopped.relocate",
-        record("stopped"),
-        record("relocate", node="n1", target="n2"),
+        "stopped.relocate",
+        "stopped",
+        record("relocate", target="n2"),
         requested_state="stopped",
         command="migrate {sid} n2",
     ),
-    ServiceCase(
-        "service.stopped.disabled",
-        record("stopped"),
-        record("stopped", node="n1"),
-        requested_state="disabled",
-        node="lost",
-        keeps_request_id=True,
-    ),
-    ServiceCase(
-        "service.stopped.lost", record("stopped"), record("fence", node="n1"), requested_state="stopped", node="lost"
-    ),
-    ServiceCase(
-        "service.stopped.start",
-        record("stopped", failed_nodes=["n2"], failed_cycles=3),
-        record("started", node="n1"),
-    ),
-    ServiceCase("service.stopped.freeze", record("stopped"), FROZEN, requested_state="stopped", mode="restart"),
-    ServiceCase(
-        "service.stopped.stay",
-        record("stopped"),
-        record("stopped", node="n1"),
-        requested_state="stopped",
-        keeps_request_id=True,
-    ),
+    ServiceCase("stopped.disabled", "stopped", requested_state="disabled", node="lost"),
+    ServiceCase("stopped.lost", "stopped", "fence", requested_state="stopped", node="lost"),
+    ServiceCase("stopped.start", record("stopped", failed_nodes=["n2"], failed_cycles=3), "started"),
+    ServiceCase("stopped.freeze", "stopped", FROZEN, requested_state="stopped", mode="restart"),
+    ServiceCase("stopped.stay", "stopped", requested_state="stopped"),
     # -------------------------------------------------------------------------------------------------------- moving
     *move_cases("migrate"),
     *move_cases("relocate"),
     # -------------------------------------------------------------------------------------------------------- frozen
     ServiceCase(
-        "service.freeze.hand_over",
-        record("freeze", generation=4),
+        "freeze.hand_over",
+        FROZEN,
         FROZEN | {"handed_over": True},
         disarm=True,
         disarm_mode="ignore",
         keeps_request_id=True,
     ),
     ServiceCase(
-        "service.freeze.take_back",
+        "freeze.take_back",
         record("freeze", generation=4, handed_over=True),
         record("new", node="n2", followed=True),
         resource={"node": "n2"},
-        expected_node="n2",
     ),
     ServiceCase(
-        "service.freeze.take_back",
-        record("freeze", generation=4, handed_over=True),
-        record("new", node="n1", followed=True),
-        node="off",
+        "freeze.take_back", record("freeze", generation=4, handed_over=True), record("new", followed=True), node="off"
     ),
+    ServiceCase("freeze.node_off", FROZEN, record("started", node="n2"), mode="restart", node="off"),
     ServiceCase(
-        "service.freeze.node_off",
-        record("freeze", generation=4),
-        record("started", node="n2"),
-        mode="restart",
-        node="off",
-        expected_node="n2",
-    ),
-    ServiceCase(
-        "service.freeze.not_returned",
+        "freeze.not_returned",
         record("freeze", generation=3),
         record("started", node="n2"),
         mode="restart",
         node="overdue",
         lrm_result="success",
-        expected_node="n2",
     ),
-    ServiceCase("service.freeze.acknowledge", record("freeze", generation=3), FROZEN, mode="restart"),
-    ServiceCase("service.freeze.acknowledge", record("freeze", generation=3), FROZEN, mode="disarm", disarm=True),
-    ServiceCase("service.freeze.thaw", record("freeze", generation=3), record("started", node="n1")),
-    ServiceCase(
-        "service.freeze.thaw_stop",
-        record("freeze", generation=3),
-        record("request_stop", node="n1"),
-        requested_state="disabled",
-    ),
-    ServiceCase("service.freeze.stay", record("freeze", generation=4), FROZEN, mode="restart", keeps_request_id=True),
-    ServiceCase("service.freeze.stay", record("freeze", generation=4), FROZEN, disarm=True, keeps_request_id=True),
-    ServiceCase(
-        "service.freeze.stay", record("freeze", generation=4), FROZEN, mode="idle", node="lost", keeps_request_id=True
-    ),
+    ServiceCase("freeze.acknowledge", record("freeze", generation=3), FROZEN, mode="restart"),
+    ServiceCase("freeze.acknowledge", record("freeze", generation=3), FROZEN, mode="disarm", disarm=True),
+    ServiceCase("freeze.thaw", record("freeze", generation=3), "started"),
+    ServiceCase("freeze.thaw_stop", record("freeze", generation=3), "request_stop", requested_state="disabled"),
+    ServiceCase("freeze.stay", FROZEN, mode="restart"),
+    ServiceCase("freeze.stay", FROZEN, disarm=True),
+    ServiceCase("freeze.stay", FROZEN, mode="idle", node="lost"),
     # ------------------------------------------------------------------------------------------------------- fencing
     ServiceCase(
-        "service.fence.moved_live",
-        record("fence", target="n2"),
-        record("new", node="n2", arrived=True),
-        node="fenced",
-        expected_node="n2",
+        "fence.moved_live", record("fence", target="n2"), record("new", node="n2", arrived=True), node="fenced"
     ),
     ServiceCase(
-        "service.fence.fenced",
+        "fence.fenced",
         record("fence", **STALE),
-        record("recovery", node="n1", blocked_reported=True),
-        node="fenced",
-        has_no_target=True,
-    ),
-    ServiceCase("service.fence.wait", record("fence"), record("fence", node="n1"), node="lost", keeps_request_id=True),
-    ServiceCase(
-        "service.recovery.start",
-        record("fence", **STALE),
-        record("started", node="n2"),
-        node="fenced",
-        expected_node="n2",
-    ),
-    ServiceCase(
-        "service.recovery.stop",
-        record("recovery"),
-        record("request_stop", node="n2"),
-        node="lost",
-        requested_state="stopped",
-        expected_node="n2",
-    ),
-    ServiceCase(
-        "service.recovery.disabled",
-        record("recovery"),
-        record("stopped", node="n1"),
-        requested_state="disabled",
-        has_no_target=True,
-    ),
-    ServiceCase(
-        "service.recovery.blocked",
-        record("recovery"),
-        record("recovery", node="n1", blocked_reported=True),
-        has_no_target=True,
-        keeps_request_id=True,
-    ),
-    ServiceCase(
-        "service.recovery.wait",
         record("recovery", blocked_reported=True),
-        record("recovery", node="n1", blocked_reported=True),
+        node="fenced",
+        has_no_target=True,
+    ),
+    ServiceCase("fence.wait", "fence", node="lost"),
+    ServiceCase("recovery.start", record("fence", **STALE), record("started", node="n2"), node="fenced"),
+    ServiceCase("recovery.stop", "recovery", record("request_stop", node="n2"), node="lost", requested_state="stopped"),
+    ServiceCase("recovery.disabled", "recovery", "stopped", requested_state="disabled", has_no_target=True),
+    ServiceCase(
+        "recovery.blocked",
+        "recovery",
+        record("recovery", blocked_reported=True),
         has_no_target=True,
         keeps_request_id=True,
     ),
+    ServiceCase("recovery.wait", record("recovery", blocked_reported=True), has_no_target=True),
     # --------------------------------------------------------------------------------------------------------- error
     ServiceCase(
-        "service.error.disabled",
-        record("error", failed_nodes=["n1", "n2"]),
-        record("request_stop", node="n1"),
-        requested_state="disabled",
+        "error.disabled", record("error", failed_nodes=["n1", "n2"]), "request_stop", requested_state="disabled"
     ),
     ServiceCase(
-        "service.error.changed",
+        "error.changed",
         record("error", stop_tried=True),
-        record("error", node="n1"),
+        "error",
         requested_state="stopped",
         keeps_request_id=True,
     ),
-    ServiceCase(
-        "service.error.stay",
-        record("error", stop_tried=True),
-        record("error", node="n1", stop_tried=True),
-        requested_state="disabled",
-        keeps_request_id=True,
-    ),
-    ServiceCase(
-        "service.error.stay",
-        record("error", **STALE),
-        record("error", node="n1", **STALE),
-        lrm_result="success",
-        keeps_request_id=True,
-    ),
-    ServiceCase("service.error.lost", record("error", stop_tried=True), record("fence", node="n1"), node="lost"),
+    ServiceCase("error.stay", record("error", stop_tried=True), requested_state="disabled"),
+    ServiceCase("error.stay", record("error", **STALE), lrm_result="success"),
+    ServiceCase("error.lost", record("error", stop_tried=True), "fence", node="lost"),
 ]
 
 
-@pytest.mark.parametrize("case", CASES, ids=[case.row for case in CASES])
+each_case = pytest.mark.parametrize("case", CASES, ids=[case.row for case in CASES])
+
+
+@each_case
 def test_row_fires_with_the_expected_result(case: ServiceCase) -> None:
     cluster = case.build_cluster()
-    before = cluster.snapshot()
     with record_fired_rows() as rows:
-        decision = decide(MASTER_NODE, before, cluster.observations)
-    round_state = RoundState.from_snapshot(MASTER_NODE, apply_decision(before, decision), cluster.observations)
-    made = dump(round_state.status.services[case.sid])
+        after = read_state(cluster.apply())
+    made, resource = dump(after.records[case.sid]), after.resources[case.sid]
     request_id = made.pop("request_id")
     assert case.row in rows
     has_left = made["node"] != "n1"
@@ -692,40 +497,33 @@ def test_row_fires_with_the_expected_result(case: ServiceCase) -> None:
     assert made.pop("has_moved", False) == has_left
     assert made.pop("released_by", []) == (["n1"] if is_recovered else [])
     assert made.pop("recovered", False) == is_recovered
-    assert made == case.expected
-    assert (request_id == REQUEST_ID) == case.keeps_request_id
-    resource = cluster.resources[case.sid]
-    assert round_state.resources[case.sid].node == (case.expected_node or resource.node)
-    assert round_state.resources[case.sid].state == (case.expected_requested_state or case.requested_state)
+    assert made == {"node": "n1", **list_fields(case.after or case.before)}
+    assert (request_id == REQUEST_ID) == (case.keeps_request_id or not case.after)
+    assert (resource.node, resource.state) == (made["node"], case.expected_requested_state or case.requested_state)
 
 
 def test_every_row_of_the_service_table_has_a_case() -> None:
     assert sorted(set(SERVICE.by_id) - {case.row for case in CASES}) == []
 
 
-@pytest.mark.parametrize("case", CASES, ids=[case.row for case in CASES])
+@each_case
 def test_outcomes_of_other_requests_change_nothing(case: ServiceCase) -> None:
     """Outcomes of old requests do not change any decision."""
     cluster = case.build_cluster()
     decision = cluster.decide()
-    lrm_status = cluster.lrms["n1"]
     others = dict.fromkeys(("1", "6", f"{REQUEST_ID}0", "shutdown proc:web"), "success") | {"5": "failed", "4": "down"}
-    cluster.lrms["n1"] = LrmStatus(
-        lrm_status.mode,
-        lrm_status.generation,
-        {**others, **lrm_status.results},
-        holders={"6": "n2", **lrm_status.holders},
-    )
+    cluster.lrms["n1"].results |= others
+    cluster.lrms["n1"].holders["6"] = "n2"
     cluster.lrms["n2"].results = {REQUEST_ID: "failed", **others}
     assert cluster.decide() == decision
 
 
-@pytest.mark.parametrize("case", CASES, ids=[case.row for case in CASES])
+@each_case
 def test_change_of_state_is_reported(case: ServiceCase) -> None:
     changes = [each.fields for each in case.build_cluster().decide().events if each.kind == "service_state"]
-    path = [case.record["state"], *(fields["to"] for fields in changes if fields["sid"] == case.sid)]
+    path = [list_fields(case.before)["state"], *(fields["to"] for fields in changes if fields["sid"] == case.sid)]
     assert [fields["from"] for fields in changes if fields["sid"] == case.sid] == path[:-1]
-    assert path[-1] == case.expected["state"]
+    assert path[-1] == list_fields(case.after or case.before)["state"]
 
 
 def test_case_fails_without_its_row() -> None:
@@ -752,7 +550,7 @@ def test_releases_last_until_the_service_runs() -> None:
         cluster = ClusterState()
         cluster.add_service(WEB, before, Resource("n1"))
         cluster.lrms["n1"].results["1"] = "success"
-        return status_of(apply_decision(cluster.snapshot(), cluster.decide())).services[WEB]
+        return cluster.decide_status().services[WEB]
 
     assert step(ServiceRecord("relocate", "n1", "1", "n2", released_by=["n2", "n3"])).released_by == ["n3"]
     assert step(ServiceRecord("request_stop", "n1", "1", released_by=["n2"])).released_by == ["n2"]
@@ -764,5 +562,5 @@ def test_guests_that_are_recovered_together_are_spread() -> None:
     for number in range(100, 104):
         cluster.add_service(f"vm:{number}", ServiceRecord("fence", "n1", str(number)), Resource("n1"))
     cluster.fence("n1")
-    records = status_of(apply_decision(cluster.snapshot(), cluster.decide())).services.values()
+    records = cluster.decide_status().services.values()
     assert sorted((record.state, record.node) for record in records) == [("new", "n2")] * 2 + [("new", "n3")] * 2

@@ -6,11 +6,11 @@ import pytest
 from msgspec.structs import replace
 
 from hacore.core.documents.node_reports import LOAD_REPORT, LoadReport, sizes_of
-from hacore.core.documents.schema import Capacity, Resource, ServiceRecord, Usage, dump
+from hacore.core.documents.schema import Capacity, Resource, Usage, dump
 from hacore.core.documents.validation import leave_out_invalid
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.protocol.requests import Snapshot
-from tests.unit.manager.cluster_state import MASTER_NODE, ClusterState, decide
+from tests.unit.manager.cluster_state import ClusterState
 
 GIB = 1 << 30
 SIZE = Capacity(10, 100 * GIB)
@@ -70,14 +70,14 @@ def test_rebalancing_waits_for_reports_of_both_nodes_of_a_move(measured_again: s
     cluster.settings.scheduler, cluster.settings.rebalance = "dynamic", True
     cluster.settings.rebalance_hold_rounds = 0
     for sid in stayed:
-        cluster.add_service(sid, ServiceRecord("started", "n1", sid, running=True))
-    cluster.add_service("vm:104", ServiceRecord("started", "n2", "4", running=has_started, has_moved=not has_started))
+        cluster.add_running(sid, "n1", sid)
+    cluster.add("vm:104", "started", "n2", "4", running=has_started, has_moved=not has_started)
     snapshot = add_reports(
         cluster,
         n1=measure(*stayed) if "n1" in measured_again else measure(*stayed, "vm:104"),
         n2=measure("vm:104") if "n2" in measured_again and has_started else measure(),
         n3=measure(),
     )
-    events = decide(MASTER_NODE, snapshot, cluster.observations).events
+    events = cluster.decide(snapshot).events
     targets = [event.fields["target"] for event in events if event.kind == "rebalance"]
     assert targets == (["n3"] if has_started and measured_again == "n1 n2" else [])

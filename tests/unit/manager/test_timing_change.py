@@ -16,12 +16,11 @@ from hacore.core.documents.schema import (
     Settings,
     Status,
     Update,
-    dump,
 )
 from hacore.core.manager.node_lifecycle import TimingChange, can_coexist, timing_key
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
-from hacore.core.protocol.requests import Document, Snapshot
+from tests.unit.manager.cluster_state import make_snapshot
 
 NODES = ["n1", "n2", "n3"]
 SLOW = Timing(round_s=10.0)
@@ -44,13 +43,13 @@ class Cluster:
     def change(self) -> TimingChange:
         values = {
             MEMBERS: NODES,
-            UPDATE: dump(self.update),
-            STATUS: dump(self.status),
-            SETTINGS: dump(Settings(timing=self.target.settings())),
+            UPDATE: self.update,
+            STATUS: self.status,
+            SETTINGS: Settings(timing=self.target.settings()),
             MANAGER_LOCK_KEY: Lock("n1").to_document(),
             **{timing_key(node): timing.settings() for node, timing in self.in_use.items()},
         }
-        return TimingChange(Snapshot({key: Document(value, 1) for key, value in values.items()}, 1))
+        return TimingChange(make_snapshot(values))
 
     def restart_due_nodes(self) -> list[str]:
         change = self.change

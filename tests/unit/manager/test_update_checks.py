@@ -1,5 +1,6 @@
 """Conditions for updating a node, and the differences that are reported afterwards."""
 
+from collections.abc import Mapping
 from typing import Any
 
 import pytest
@@ -7,24 +8,26 @@ import pytest
 from hacore.core.documents.schema import MEMBERS, RESOURCES, STATUS, UPDATE, lrm_key
 from hacore.core.manager.node_lifecycle import first_difference, has_released_lock, refusal_reason
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock, agent_lock_key
-from hacore.core.protocol.requests import Document, Snapshot
+from hacore.core.protocol.requests import Snapshot
+from tests.unit.manager.cluster_state import make_snapshot
 
 
-def snapshot(**changed: Any) -> Snapshot:
+def snapshot(changed: Mapping[str, object] = {}) -> Snapshot:
     """A healthy cluster whose node1 runs a service; ``changed`` replaces documents."""
     services = {
         "proc:web": {"state": "started", "node": "node1", "request_id": "1", "running": True},
         "proc:far": {"state": "error", "node": "node2", "request_id": "2"},
     }
-    documents: dict[str, Any] = {
+    documents = {
         MEMBERS: ["node1", "node2"],
         RESOURCES: {"proc:web": {"node": "node1"}, "proc:far": {"node": "node2"}},
         STATUS: {"master": "node2", "nodes": {"node1": "online", "node2": "online"}, "services": services},
         MANAGER_LOCK_KEY: Lock("node2", 1, 1, 9.0).to_document(),
         agent_lock_key("node1"): Lock("node1", 1, 1, 9.0).to_document(),
         lrm_key("node1"): {"mode": "active", "generation": 0, "results": {}},
-    } | changed
-    return Snapshot({key: Document(value, 1) for key, value in documents.items()}, 9)
+        **changed,
+    }
+    return make_snapshot(documents)
 
 
 def web(**changed: Any) -> dict[str, Any]:
@@ -42,14 +45,14 @@ def test_healthy_node_may_be_updated_despite_problems_elsewhere() -> None:
 
 
 def test_service_that_waits_for_room_neither_prevents_an_update_nor_fails_it() -> None:
-    waiting = snapshot(**{STATUS: web(state="request_start", running=False)})
+    waiting = snapshot({STATUS: web(state="request_start", running=False)})
     assert refusal_reason(waiting, "node1") == ""
     assert first_difference(waiting, snapshot(), "node1") == ""
 
 
 def test_update_without_services_needs_no_master() -> None:
     empty: dict[str, Any] = {MEMBERS: ["node1"], RESOURCES: {}, STATUS: {}, MANAGER_LOCK_KEY: None}
-    assert refusal_reason(snapshot(**empty), "node1") == ""
+    assert refusal_reason(snapshot(empty), "node1") == ""
 
 
 REFUSALS: dict[str, tuple[dict[str, Any], str]] = {
@@ -69,12 +72,12 @@ REFUSALS: dict[str, tuple[dict[str, Any], str]] = {
 @pytest.mark.parametrize("how", REFUSALS)
 def test_update_is_refused(how: str) -> None:
     changed, expected = REFUSALS[how]
-    assert expected in refusal_reason(snapshot(**changed), "node1")
+    assert expected in refusal_reason(snapshot(changed), "node1")
 
 
 def test_lrm_has_released_its_node_when_it_no_longer_owns_the_lock() -> None:
     assert not has_released_lock(snapshot(), "node1")
-    assert has_released_lock(snapshot(**{agent_lock_key("node1"): Lock("", 1, 1, 9.0).to_document()}), "node1")
+    assert has_released_lock(snapshot({agent_lock_key("node1"): Lock("", 1, 1, 9.0).to_document()}), "node1")
 
 
 DIFFERENCES: dict[str, tuple[dict[str, Any], str]] = {
@@ -92,28 +95,28 @@ DIFFERENCES: dict[str, tuple[dict[str, Any], str]] = {
 @pytest.mark.parametrize("how", DIFFERENCES)
 def test_difference_after_the_update_is_reported(how: str) -> None:
     changed, expected = DIFFERENCES[how]
-    assert expected in first_difference(snapshot(), snapshot(**changed), "node1")
+    assert expected in first_difference(snapshot(), snapshot(changed), "node1")
 
 
 def test_draining_node_that_keeps_a_service_is_no_difference() -> None:
-    draining = snapshot(**{lrm_key("node1"): {"mode": "maintenance"}})
+    draining = snapshot({lrm_key("node1"): {"mode": "maintenance"}})
     assert first_difference(draining, draining, "node1") == ""
 
 
 def test_service_that_a_backup_has_stopped_is_no_difference() -> None:
     lrm = {"mode": "active", "busy": {"proc:web": {"operation": "backup"}}}
-    assert first_difference(snapshot(), snapshot(**{STATUS: web(running=False), lrm_key("node1"): lrm}), "node1") == ""
+    assert first_difference(snapshot(), snapshot({STATUS: web(running=False), lrm_key("node1"): lrm}), "node1") == ""
 
 
 def test_other_request_ids_are_no_difference() -> None:
-    assert first_difference(snapshot(), snapshot(**{STATUS: web(request_id="7")}), "node1") == ""
+    assert first_difference(snapshot(), snapshot({STATUS: web(request_id="7")}), "node1") == ""
 
 
 @pytest.mark.parametrize(("old", "new"), [("started", "stopped"), ("stopped", "started")])
 def test_request_during_the_update_is_no_difference_once_the_freeze_has_ended(old: str, new: str) -> None:
     def build(requested: str, state: str) -> Snapshot:
         resources = {"proc:web": {"node": "node1", "state": requested}}
-        return snapshot(**{RESOURCES: resources, STATUS: web(state=state, running=state == "started")})
+        return snapshot({RESOURCES: resources, STATUS: web(state=state, running=state == "started")})
 
     assert first_difference(build(old, old), build(new, new), "node1") == ""
     assert first_difference(build(old, old), build(new, "freeze"), "node1")

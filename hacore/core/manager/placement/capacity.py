@@ -29,7 +29,7 @@ from math import dist, fsum, inf, sqrt
 from typing import TypeAlias
 
 from msgspec import Struct
-from msgspec.structs import astuple, replace
+from msgspec.structs import astuple
 
 from hacore.core.documents.rules import CompiledRules
 from hacore.core.documents.schema import (
@@ -39,6 +39,7 @@ from hacore.core.documents.schema import (
     Resource,
     ServiceRecord,
     StaticStats,
+    Usage,
     format_memory,
 )
 
@@ -55,8 +56,6 @@ _CRITERIA_IMPORTANCE = (1.0, 2.0, 5.0, 10.0)
 """The weights of average and highest processor load, and of average and highest memory load."""
 WEIGHTS = tuple(importance / fsum(_CRITERIA_IMPORTANCE) for importance in _CRITERIA_IMPORTANCE)
 
-_LOAD_UNIT = 1.0 / FULL_LOAD
-
 
 class Loads:
     """The current loads of all nodes; computes the criteria that result if one or two of them change."""
@@ -65,20 +64,22 @@ class Loads:
         self.loads = list(loads)
         self.total = sum(self.loads)
         self.squares = sum(load * load for load in self.loads)
-        order = sorted(range(len(self.loads)), key=self.loads.__getitem__, reverse=True)
-        self._highest = [(index, self.loads[index]) for index in order[:3]]
+        self._highest_first = sorted(range(len(self.loads)), key=self.loads.__getitem__, reverse=True)
         self._root = FULL_LOAD * sqrt(len(self.loads))
+
+    def sum_squares(self, source: int, decrease: int, target: int, increase: int) -> int:
+        """The sum of the squared loads after a move."""
+        lost, gained = decrease * (2 * self.loads[source] - decrease), increase * (2 * self.loads[target] + increase)
+        return self.squares - lost + gained
 
     def criteria_after_move(self, source: int, decrease: int, target: int, increase: int) -> Criteria:
         """The criteria after a move that decreases the load of the source and increases that of the target."""
-        source_load, target_load = self.loads[source], self.loads[target]
-        squares = self.squares - decrease * (2 * source_load - decrease) + increase * (2 * target_load + increase)
-        highest = max(source_load - decrease, target_load + increase)
-        for index, load in self._highest:
+        highest = max(self.loads[source] - decrease, self.loads[target] + increase)
+        for index in self._highest_first:
             if index not in (source, target):
-                highest = max(highest, load)
+                highest = max(highest, self.loads[index])
                 break
-        return 1.0 + sqrt(squares) / self._root, 1.0 + highest * _LOAD_UNIT
+        return 1.0 + sqrt(self.sum_squares(source, decrease, target, increase)) / self._root, 1.0 + highest / FULL_LOAD
 
     def criteria_after_adding(self, increases: Iterable[int]) -> list[Criteria]:
         """For each node, the criteria if only that node's load increased, by the given amount."""
@@ -89,7 +90,7 @@ def topsis_scores(cpu: Sequence[Criteria], mem: Sequence[Criteria]) -> list[floa
     """The score of each placement relative to the others, from 0 (worst) to 1 (best); all 0 if they are equal."""
     columns = (*zip(*cpu, strict=True), *zip(*mem, strict=True))
     weighted = [_normalise(weight, column) for weight, column in zip(WEIGHTS, columns, strict=False)]
-    best, worst = [min(column) for column in weighted], [max(column) for column in weighted]
+    best, worst = [*map(min, weighted)], [*map(max, weighted)]
     if best == worst:
         return [0.0] * len(cpu)
     distances = [(dist(placement, worst), dist(placement, best)) for placement in zip(*weighted, strict=True)]
@@ -134,13 +135,11 @@ class Load:
         self.counts = dict.fromkeys(self.nodes, 0)
         """How many services are on each node."""
         self._static, self._dynamic = static, dynamic
-        self._capacity: dict[str, ResourceDemand] = {}
-        self._used: dict[str, ResourceDemand] = {}
+        self._measured = {node: _convert_usage(dynamic.nodes.get(node)) for node in self.nodes}
+        self._used = dict(self._measured) if self.scheduler == "dynamic" else dict.fromkeys(self.nodes, NO_DEMAND)
         """Resources of each node that are in use, or will be."""
-        if self.scheduler != "basic":
-            for node in self.nodes:
-                self._capacity[node] = ResourceDemand(_nano(static.nodes[node].maxcpu), static.nodes[node].maxmem)
-                self._used[node] = self._node_usage(node) if self.scheduler == "dynamic" else NO_DEMAND
+        sizes = [] if self.scheduler == "basic" else [static.nodes[node] for node in self.nodes]
+        self._capacities = [ResourceDemand(_nano(size.maxcpu), size.maxmem) for size in sizes]
 
     def add(self, sid: str, node: str, *, running: bool, times: int = 1) -> None:
         """Count the service on this node. If it is already running there, the measured usage includes it.
@@ -168,9 +167,7 @@ class Load:
 
     def loads_to_balance(self) -> tuple[Loads, Loads]:
         """The processor and memory loads that rebalancing evens out; with ``dynamic`` only the measured usage."""
-        if self.scheduler == "static":
-            return self._loads(self._used)
-        return self._loads({node: self._node_usage(node) for node in self.nodes})
+        return self._loads(self._used if self.scheduler == "static" else self._measured)
 
     def demand(self, sids: Iterable[str]) -> ResourceDemand:
         """The part of :meth:`loads_to_balance` that these services cause."""
@@ -180,14 +177,10 @@ class Load:
 
     def shares(self, demand: ResourceDemand) -> list[tuple[int, int]]:
         """The processor and memory load that this demand would be on each node, in the order of ``nodes``."""
-        by_capacity: dict[ResourceDemand, tuple[int, int]] = {}  # most nodes have the same
-        for capacity in self._capacity.values():
-            if capacity not in by_capacity:
-                by_capacity[capacity] = _load_share(demand, capacity)
-        return [by_capacity[capacity] for capacity in self._capacity.values()]
+        return [_load_share(demand, capacity) for capacity in self._capacities]
 
     def _loads(self, used: Mapping[str, ResourceDemand]) -> tuple[Loads, Loads]:
-        loads = [_load_share(used[node], capacity) for node, capacity in self._capacity.items()]
+        loads = [*map(_load_share, used.values(), self._capacities)]
         return Loads(cpu for cpu, _ in loads), Loads(mem for _, mem in loads)
 
     def _configured_demand(self, sid: str) -> ResourceDemand:
@@ -197,12 +190,11 @@ class Load:
         return NOMINAL_DEMAND if measured == NO_DEMAND else measured
 
     def _measured_demand(self, sid: str) -> ResourceDemand:
-        usage = self._dynamic.services.get(sid)
-        return ResourceDemand(_nano(usage.cpu), usage.mem) if usage else NO_DEMAND
+        return _convert_usage(self._dynamic.services.get(sid))
 
-    def _node_usage(self, node: str) -> ResourceDemand:
-        usage = self._dynamic.nodes[node]
-        return ResourceDemand(_nano(usage.cpu), usage.mem)
+
+def _convert_usage(usage: Usage | None) -> ResourceDemand:
+    return ResourceDemand(_nano(usage.cpu), usage.mem) if usage else NO_DEMAND
 
 
 def _nano(cpus: float) -> int:
@@ -239,9 +231,6 @@ class Budget(Struct, frozen=True):
     ranks: Mapping[str, Rank] = {}
     held_back: frozenset[str] = frozenset()
     """The services that stay stopped until a change of their configuration is admitted. No room is kept for them."""
-
-    def hold_back(self, sids: Iterable[str]) -> Budget:
-        return replace(self, held_back=frozenset(sids))
 
     def rank(self, sid: str) -> Rank:
         return self.ranks.get(sid) or Rank()
@@ -303,15 +292,15 @@ class Room:
         waiting = self._waiting[self.budget.rank(sid).negated_priority]
         old, waited_on = self._occupied.get(sid, ()), waiting.pop(sid, None)
         # A stopped guest is new on its next node for a moment, and must not take the room of a running one.
-        stays_stopped = record is not None and record.state == "new" and sid not in self.budget.wanted
-        new = self._occupied[sid] = find_occupied(record) if record and not stays_stopped else ()
+        is_wanted = sid in self.budget.wanted
+        new = self._occupied[sid] = find_occupied(record) if record and (is_wanted or record.state != "new") else ()
         self.used.subtract(dict.fromkeys(old, self.budget.memory[sid]))
         self.used.update(dict.fromkeys(new, self.budget.memory[sid]))
-        is_placed = record is None or record.state in _STATES_WITHOUT_RECOVERY or not self._online.isdisjoint(new)
-        awaits_own_node = record is not None and record.state == "new" and record.node not in self._online
-        awaits_admission = record is not None and record.state == "stopped" and sid in self.budget.held_back
-        if record and sid in self.budget.wanted and not (is_placed or awaits_own_node or awaits_admission):
-            waiting[sid] = "" if record.state == "recovery" else record.node
+        if record and is_wanted and self._online.isdisjoint(new):
+            awaits_own_node = record.state == "new" and record.node not in self._online
+            awaits_admission = record.state == "stopped" and sid in self.budget.held_back
+            if not (awaits_own_node or awaits_admission or record.state in _STATES_WITHOUT_RECOVERY):
+                waiting[sid] = "" if record.state == "recovery" else record.node
         return (old, waited_on) != (new, waiting.get(sid))
 
     def keep_fitting(self, sid: str, nodes: frozenset[str]) -> frozenset[str]:
@@ -323,9 +312,9 @@ class Room:
             return self._keep_fitting(sid, nodes, used)
         return fitting
 
-    def explain_shortage(self, sid: str, candidates: Iterable[str]) -> str:
-        """Return why none of these nodes has room for the service; "" if one has, or if there are none."""
-        if not (nodes := frozenset(candidates)) or self.keep_fitting(sid, nodes):
+    def explain_shortage(self, sid: str, nodes: frozenset[str]) -> str:
+        """Return why none of these nodes has room for the service; "" if one has."""
+        if self.keep_fitting(sid, nodes):
             return ""
         used = self._add_claims(sid)
         node = min(self._find_joined(sid, nodes) or nodes, key=lambda node: (-self._free(node, used), node))

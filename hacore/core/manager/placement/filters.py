@@ -10,15 +10,23 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import reduce
-from typing import Literal, TypeAlias
+from typing import Literal, Self, TypeAlias
 
 from msgspec import Struct
 
 from hacore.core.documents.node_reports import describe_doubtful_start, describe_outdated_replica
 from hacore.core.documents.rules import CompiledRules
-from hacore.core.documents.schema import UNREADABLE, NodeFailure, Resource, ServiceRecord, Settings
+from hacore.core.documents.schema import (
+    UNREADABLE,
+    DynamicStats,
+    NodeFailure,
+    Resource,
+    ServiceRecord,
+    Settings,
+    StaticStats,
+)
 from hacore.core.documents.unowned import FENCED_STATES, Unowned
 from hacore.core.manager.node_checks import NO_CHECKS, CheckReports, failure_of_check
 from hacore.core.manager.placement.capacity import NO_BUDGET, Budget, Load, Room
@@ -30,22 +38,18 @@ class NodeFilter(ABC):
 
     advice = "see `hacore status`"
     """What an operator can do if the filter refuses a command."""
-    evicts = False
-    """Whether a service leaves a node that the filter rejects. Otherwise the filter only keeps it from going there."""
-    depends_on_all_services = True
-    """False saves time, if the verdict changes only with the documents and with services that share a rule."""
 
     @abstractmethod
     def explain(self, placement: Placement, sid: str, node: str) -> str:
         """Return why the service must not go to the node, in a clause that names the node; "" if it may."""
 
-    def applies_to(self, sid: str, resource: Resource, rules: CompiledRules) -> bool:
-        """Whether the filter may reject any node for this service. False saves time."""
+    def applies_to(self, placement: Placement, sid: str) -> object:
+        """Return something false if the filter cannot reject any node for this service. That saves time."""
         return True
 
     def keep(self, placement: Placement, sid: str, nodes: frozenset[str]) -> frozenset[str]:
         """Return those of the nodes that pass."""
-        if not self.applies_to(sid, placement.resource(sid), placement.rules):
+        if not self.applies_to(placement, sid):
             return nodes
         return frozenset(node for node in nodes if not self.explain(placement, sid, node))
 
@@ -53,67 +57,51 @@ class NodeFilter(ABC):
         """Return the reasons against these rejected nodes, as one text."""
         return "; ".join(dict.fromkeys(self.explain(placement, sid, node) for node in sorted(nodes)))
 
-    def lets_stay(self, placement: Placement, sid: str, node: str) -> bool:
-        """Whether the service may stay on its node. Only called if ``evicts`` is set."""
-        return bool(self.keep(placement, sid, frozenset({node})))
-
 
 class _DefectFilter(NodeFilter):
     """Rejects the nodes that report that they cannot run services."""
 
     advice = "run `hacore doctor` there"
-    depends_on_all_services = False
 
     def explain(self, placement: Placement, sid: str, node: str) -> str:
         defect = placement.checks.defects.get(node)
         return f"{node} cannot run services, because {defect}" if defect else ""
 
-    def keep(self, placement: Placement, sid: str, nodes: frozenset[str]) -> frozenset[str]:
-        return nodes.difference(placement.checks.defects)
+    def applies_to(self, placement: Placement, sid: str) -> object:
+        return placement.checks.defects
 
 
 class _MaintenanceFilter(NodeFilter):
     """Rejects the nodes that are being drained. Their state follows only in a later decision."""
 
-    depends_on_all_services = False
-
     def explain(self, placement: Placement, sid: str, node: str) -> str:
         return f"{node} is being drained" if node in placement.draining else ""
 
-    def keep(self, placement: Placement, sid: str, nodes: frozenset[str]) -> frozenset[str]:
-        return nodes - placement.draining
+    def applies_to(self, placement: Placement, sid: str) -> object:
+        return placement.draining
 
 
 class _UnownedFilter(NodeFilter):
     """Keeps a service and its companions on a node with a side effect that no service owns, unless it is fenced."""
 
     advice = "or declare it, as `hacore status` shows"
-    depends_on_all_services = False
 
     def explain(self, placement: Placement, sid: str, node: str) -> str:
+        record = placement.records.get(sid)
         for companion in placement.rules.companions(sid):
             found = placement.unowned.get(companion)
-            if found and found.node != node and placement.is_unfenced_on(sid, found.node):
+            if found and record and record.node == found.node != node and record.state not in FENCED_STATES:
                 return f"{found.describe(companion)}; {found.advice}"
         return ""
 
-    def keep(self, placement: Placement, sid: str, nodes: frozenset[str]) -> frozenset[str]:
-        return super().keep(placement, sid, nodes) if placement.unowned else nodes
+    def applies_to(self, placement: Placement, sid: str) -> object:
+        return placement.unowned
 
 
-class _RuleFilter(NodeFilter):
-    """A filter that enforces one kind of rule."""
+class _StrictRuleFilter(NodeFilter):
+    """Rejects the nodes that a strict rule forbids."""
 
     advice = "see `hacore export`"
-    evicts = True
-    depends_on_all_services = False
-
-    def applies_to(self, sid: str, resource: Resource, rules: CompiledRules) -> bool:
-        return sid in rules.affected_services
-
-
-class _StrictRuleFilter(_RuleFilter):
-    """Rejects the nodes that a strict rule forbids."""
 
     def explain(self, placement: Placement, sid: str, node: str) -> str:
         return "" if placement.rules.allows(sid, node) else self.explain_all(placement, sid, frozenset({node}))
@@ -123,51 +111,45 @@ class _StrictRuleFilter(_RuleFilter):
         return f"the rule {rules} does not allow {sid} on {', '.join(sorted(nodes))}"
 
     def keep(self, placement: Placement, sid: str, nodes: frozenset[str]) -> frozenset[str]:
-        if not self.applies_to(sid, placement.resource(sid), placement.rules):
-            return nodes
-        return frozenset(node for node in nodes if placement.rules.allows(sid, node))  # a text would search all rules
+        return placement.rules.keep_allowed(sid, nodes)  # a text would search all rules
 
 
 class _ReplicaFilter(NodeFilter):
     """Rejects the nodes without a current replica of the data of the service or a companion."""
-
-    depends_on_all_services = False
 
     def explain(self, placement: Placement, sid: str, node: str) -> str:
         replicas = placement.checks.replicas.get(sid, {})
         reasons = (describe_outdated_replica(name, current, node) for name, current in replicas.items())
         return "; ".join(filter(None, reasons))
 
-    def keep(self, placement: Placement, sid: str, nodes: frozenset[str]) -> frozenset[str]:
-        return super().keep(placement, sid, nodes) if sid in placement.checks.replicas else nodes
+    def applies_to(self, placement: Placement, sid: str) -> object:
+        return sid in placement.checks.replicas
 
 
-class _NodeCheckFilter(_RuleFilter):
+class _NodeCheckFilter(NodeFilter):
     """Rejects the nodes on which a check that the service needs does not pass."""
+
+    advice = "see `hacore export`"
 
     def explain(self, placement: Placement, sid: str, node: str) -> str:
         reports = placement.checks.of_service(sid, node)
         return "; ".join(report.describe(name, node) for name, report in reports.items() if report.state != "passing")
 
-    def keep(self, placement: Placement, sid: str, nodes: frozenset[str]) -> frozenset[str]:
-        return super().keep(placement, sid, nodes) if placement.rules.checks_of(sid) else nodes
-
-    def lets_stay(self, placement: Placement, sid: str, node: str) -> bool:
-        return not placement.checks.find_failed(sid, node)
+    def applies_to(self, placement: Placement, sid: str) -> object:
+        return placement.rules.checks_of(sid)
 
 
-class _ApartFilter(_RuleFilter):
-    """Rejects the nodes of services that this one must be kept apart from. Of two on one node, only one leaves."""
+class _ApartFilter(NodeFilter):
+    """Rejects the nodes of services that this one must be kept apart from."""
+
+    advice = "see `hacore export`"
 
     def explain(self, placement: Placement, sid: str, node: str) -> str:
         blockers = placement.blockers(sid, node)
         return f"{sid} is kept apart from {', '.join(blockers)} on {node}" if blockers else ""
 
     def keep(self, placement: Placement, sid: str, nodes: frozenset[str]) -> frozenset[str]:
-        return nodes - placement.excluded_nodes(sid)
-
-    def lets_stay(self, placement: Placement, sid: str, node: str) -> bool:
-        return not placement.must_leave(sid, node)
+        return nodes - {node for node in placement.rival_nodes(sid) if placement.blockers(sid, node)}
 
 
 class _RoomFilter(NodeFilter):
@@ -176,7 +158,7 @@ class _RoomFilter(NodeFilter):
     advice = "stop or move another service first"
 
     def explain(self, placement: Placement, sid: str, node: str) -> str:
-        return placement.room.explain_shortage(sid, [node])
+        return placement.room.explain_shortage(sid, frozenset({node}))
 
     def keep(self, placement: Placement, sid: str, nodes: frozenset[str]) -> frozenset[str]:
         return placement.room.keep_fitting(sid, nodes)
@@ -196,7 +178,7 @@ class _LackFilter(NodeFilter):
     def explain(self, placement: Placement, sid: str, node: str) -> str:
         for companion in placement.rules.companions(sid):
             failure = placement.checks.expected_failures.get(companion, {}).get(node)
-            if not failure or node in placement.nodes_of(companion) or placement.resource(companion).state != "started":
+            if not failure or node in placement.nodes_of(companion) or not placement.is_wanted(companion):
                 continue
             if failure.is_certain:
                 return f"the start on {node} would fail: {failure.reason}"
@@ -204,8 +186,8 @@ class _LackFilter(NodeFilter):
                 return describe_doubtful_start(node, failure.reason)
         return ""
 
-    def keep(self, placement: Placement, sid: str, nodes: frozenset[str]) -> frozenset[str]:
-        return super().keep(placement, sid, nodes) if placement.checks.expected_failures else nodes
+    def applies_to(self, placement: Placement, sid: str) -> object:
+        return placement.checks.expected_failures
 
 
 class _StartOrderFilter(NodeFilter):
@@ -228,20 +210,21 @@ class _UpgradeFilter(NodeFilter):
                 return f"{held} and its companions wait for the end of its package upgrade"
         return ""
 
-    def keep(self, placement: Placement, sid: str, nodes: frozenset[str]) -> frozenset[str]:
-        return super().keep(placement, sid, nodes) if placement.busy else nodes
+    def applies_to(self, placement: Placement, sid: str) -> object:
+        return placement.busy
 
 
 STRICT_RULE = _StrictRuleFilter()
+MAINTENANCE = _MaintenanceFilter()
 REPLICA = _ReplicaFilter()
 NODE_CHECK = _NodeCheckFilter()
 APART = _ApartFilter()
 ROOM = _RoomFilter()
 
-FILTERS: tuple[NodeFilter, ...] = (
+FILTERS = (
     STRICT_RULE,
     _DefectFilter(),
-    _MaintenanceFilter(),
+    MAINTENANCE,
     _UnownedFilter(),
     REPLICA,
     NODE_CHECK,
@@ -254,13 +237,8 @@ START_ORDER = _StartOrderFilter()
 CERTAIN_LACK = _LackFilter(needs_certainty=True)
 LIKELY_LACK = _LackFilter(needs_certainty=False)
 UPGRADE = _UpgradeFilter()
-MOVE_FILTERS: tuple[NodeFilter, ...] = (LIKELY_LACK, UPGRADE, START_ORDER)
+MOVE_FILTERS = (LIKELY_LACK, UPGRADE, START_ORDER)
 """The further reasons against a move that the master would make by itself. Start order does not concern a live one."""
-
-
-def may_be_evicted(sid: str, resource: Resource, rules: CompiledRules) -> bool:
-    """Whether any filter may make the service leave an online node."""
-    return any(node_filter.evicts and node_filter.applies_to(sid, resource, rules) for node_filter in FILTERS)
 
 
 class Rejection(Struct, frozen=True):
@@ -307,145 +285,104 @@ class Occupancy(Struct, frozen=True):
 _NOWHERE = Occupancy()
 
 
-class Placement:
-    """The nodes that all services occupy, as a working copy: :meth:`set_record` follows every change of a record."""
+def _keep_lowest(nodes: frozenset[str], rate: Callable[[str], int]) -> frozenset[str]:
+    lowest = min(map(rate, nodes), default=0)
+    return frozenset(node for node in nodes if rate(node) == lowest)
 
-    def __init__(
-        self,
-        rules: CompiledRules,
-        load: Load,
-        records: Mapping[str, ServiceRecord],
-        recent_failures: frozenset[NodeFailure] = frozenset(),
-        *,
-        resources: Mapping[str, Resource] | None = None,
-        settings: Settings | None = None,
-        budget: Budget = NO_BUDGET,
-        checks: CheckReports = NO_CHECKS,
-        draining: frozenset[str] = frozenset(),
-        busy: Mapping[str, Busy] | None = None,
-        unowned: Mapping[str, Unowned] | None = None,
-        failures: Mapping[str, Mapping[str, int]] | None = None,
-        crashing: frozenset[str] = frozenset(),
-        version: int = 0,
-    ) -> None:
-        self.rules = rules
-        self.resources = resources or {}
-        """The settings of all services: see :meth:`resource`."""
-        self.settings = settings or Settings()
-        self.load = load
-        self.checks = checks
-        self.draining = draining
-        """The online nodes whose maintenance is requested, or whose shutdown is blocked by a stop."""
-        self.busy = busy or {}
-        """By service: the operation outside hacore that holds it on its node."""
-        self.unowned = unowned or {}
-        """By service: the side effects that keep it on its node."""
-        self.recent_failures = recent_failures
-        self.failures = failures or {}
-        """See ``Status.failures``. They include those after which services may return."""
-        self.crashing = crashing
-        """The services in a crash loop. A start that succeeds does not show that such a service works."""
-        self.version = self._first_version = version
-        """Changes whenever any service occupies other nodes than before."""
-        self._change_counts: Counter[str] = Counter()
-        """By service, and by the leader of companions: how often the nodes that it occupies have changed."""
-        self._records: dict[str, ServiceRecord] = {}
-        self.online = frozenset(load.nodes)
-        self.room = Room(budget, rules, self.online, self.available_nodes)
+
+class Placement(Struct, dict=True):
+    """The nodes that all services occupy, as a working copy: :meth:`set_record` follows every change of a record.
+
+    The fields are everything else on which placement depends. While they are equal, the master keeps its copy.
+    """
+
+    rules: CompiledRules
+    online: frozenset[str]
+    settings: Settings
+    sizes: StaticStats
+    usage: DynamicStats
+    recent_failures: frozenset[NodeFailure] = frozenset()
+    resources: Mapping[str, Resource] = {}
+    """The settings of all services: see :meth:`resource`."""
+    budget: Budget = NO_BUDGET
+    checks: CheckReports = NO_CHECKS
+    draining: frozenset[str] = frozenset()
+    """The online nodes whose maintenance is requested, or whose shutdown is blocked by a stop."""
+    busy: Mapping[str, Busy] = {}
+    """By service: the operation outside hacore that holds it on its node."""
+    unowned: Mapping[str, Unowned] = {}
+    """By service: the side effects that keep it on its node."""
+    failures: Mapping[str, Mapping[str, int]] = {}
+    """See ``Status.failures``. They include those after which services may return."""
+    crashing: frozenset[str] = frozenset()
+    """The services in a crash loop. A start that succeeds does not show that such a service works."""
+
+    def __post_init__(self) -> None:
+        self.load = Load(self.settings.scheduler, self.online, self.sizes, self.usage)
+        self.room = Room(self.budget, self.rules, self.online, self.available_nodes)
+        self.records: dict[str, ServiceRecord] = {}
         self._occupied: dict[str, Occupancy] = {}
-        self._companion_nodes: dict[str, Counter[str]] = {leader: Counter() for leader in rules.companions_by_leader}
-        """By leader: how many companions occupy each node, including those that are moving to or from it."""
-        self._companion_destinations: dict[str, Counter[str]] = {
-            leader: Counter() for leader in rules.companions_by_leader
-        }
-        """By leader: how many companions are on each node, or are moving there, except those that are trying."""
-        self.update(records)
+        self._version = self._first_version = object()
 
-    def update(self, records: Mapping[str, ServiceRecord]) -> None:
+    def update(self, records: Mapping[str, ServiceRecord]) -> Self:
         """Replace all records. The records must not be changed in place."""
-        for sid in self._records.keys() - records.keys():
+        for sid in self.records.keys() - records.keys():
             self.set_record(sid, None)
         for sid, record in records.items():
-            if self._records.get(sid) is not record:
+            if self.records.get(sid) is not record:
                 self.set_record(sid, record)
+        return self
 
     def set_record(self, sid: str, record: ServiceRecord | None) -> None:
         """Replace the record of a service, or remove it (None)."""
-        occupied = self._find_occupancy(sid, record) if record else None
+        self.records.pop(sid, None)
+        old, new = self._occupied.pop(sid, _NOWHERE), _NOWHERE
         if record:
-            self._records[sid] = record
-        else:
-            self._records.pop(sid, None)
-        if self.room.set_record(sid, record):
-            self.version += 1
-        if occupied == self._occupied.get(sid):
-            return
-        self.version += 1
-        if sid in self._occupied:
-            self._add_to_loads(sid, -1)
-            del self._occupied[sid]
-        if occupied:
-            self._occupied[sid] = occupied
-            self._add_to_loads(sid, 1)
+            self.records[sid] = record
+            self._occupied[sid] = new = self._find_occupancy(sid, record)
+        if self.room.set_record(sid, record) or new != old:
+            self._version = object()
+            for occupancy, times in (old, -1), (new, 1):
+                for node in occupancy.nodes:
+                    self.load.add(sid, node, running=node == occupancy.runs_on, times=times)
 
-    def _find_occupancy(self, sid: str, record: ServiceRecord) -> Occupancy | None:
+    def _find_occupancy(self, sid: str, record: ServiceRecord) -> Occupancy:
         state = record.state.partition(".")[0]  # a phase counts as its parent state
         if state == "new" and record.arrived:  # otherwise all guests of a fenced node would be recovered to one node
             state = "started"
         node = record.node if state in _STATES_USING_NODE and record.node in self.online else ""
         target = record.target if state in _STATES_USING_TARGET and record.target in self.online else ""
-        if not (node or target):
-            return None
+        if not (nodes := tuple(filter(None, (node, target)))):
+            return _NOWHERE
         runs_on = node if record.running or state != "started" else ""
-        nodes = (node, target) if node and target else (node or target,)
-        has_failed = record.failed_nodes or record.failed_cycles or (record.failed_target and record.target)
+        has_failed = record.has_failed_starts or (record.failed_target and record.target)
         # A service that crashed 2 s after each start once had the healthy services that avoid it moved 9 times in about
         # four minutes.
         is_trying = bool(has_failed) or sid in self.crashing
         return Occupancy(nodes, runs_on, state if sid in self.rules.affected_services else "", is_trying)
 
-    def _add_to_loads(self, sid: str, times: int) -> None:
-        occupied = self._occupied[sid]
-        nodes = occupied.nodes
-        for node in nodes:
-            self.load.add(sid, node, running=node == occupied.runs_on, times=times)
-        if sid in self.rules.affected_services:
-            self._change_counts[sid] += 1
-        if sid in self.rules.leader:
-            leader = self.rules.leader[sid]
-            self._change_counts[leader] += 1
-            if not occupied.is_trying:
-                self._companion_destinations[leader][nodes[-1]] += times
-            for node in nodes:
-                self._companion_nodes[leader][node] += times
-
-    def overall_version(self, sid: str) -> tuple[int, ...]:
+    def overall_version(self, sid: str) -> object:
         """A version that changes whenever any service occupies other nodes than before."""
-        return (self.version,)
+        return self._version
 
-    def related_version(self, sid: str) -> tuple[int, ...]:
+    def related_version(self, sid: str) -> object:
         """A version that changes with the nodes of all services that must be together with, or apart from, this one."""
-        leader = self.rules.leader_of(sid)
-        related = (
-            sid,
-            leader,
-            *self.rules.separate_services.get(leader, ()),
-            *self.rules.separate_leaders.get(sid, ()),
-        )
-        return self._first_version, sum(self._change_counts[name] for name in related)
+        related = (*self.rules.companions(sid), *self.rules.rivals.get(sid, ()))
+        return self._first_version, [*map(self._occupied.get, related)]
+
+    def get_occupancy(self, sid: str) -> Occupancy:
+        return self._occupied.get(sid, _NOWHERE)
 
     def nodes_of(self, sid: str) -> tuple[str, ...]:
         """The online nodes that the service occupies: first its node, then the target of its move."""
-        return self._occupied.get(sid, _NOWHERE).nodes
-
-    def is_unfenced_on(self, sid: str, node: str) -> bool:
-        """Whether the service is assigned to the node, and does not leave it by fencing."""
-        record = self._records.get(sid)
-        return record is not None and record.node == node and record.state not in FENCED_STATES
+        return self.get_occupancy(sid).nodes
 
     def resource(self, sid: str) -> Resource:
         """The settings of the service. Its ``node`` may be outdated: use :meth:`nodes_of`."""
         return self.resources.get(sid, _UNCONFIGURED)
+
+    def is_wanted(self, sid: str) -> bool:
+        return self.resource(sid).state == "started"
 
     def keep_passing(self, sid: str, nodes: frozenset[str], *, without: Collection[NodeFilter] = ()) -> frozenset[str]:
         """Return those of the nodes that no filter rejects for the service."""
@@ -484,25 +421,16 @@ class Placement:
         return self.keep_passing(sid, self.online, without=(APART, ROOM))
 
     def depends_on_all_services(self, sid: str) -> bool:
-        """Whether the move of a service that shares no rule with this one may open a node for it, or evict it."""
+        """Whether the move of a service that shares no rule with this one may open a node for it."""
         if self.rules.leader_of(sid) in self.rules.unwanted_neighbors:  # it depends on where these can go
             return True
-        for node_filter in FILTERS:
-            if not node_filter.depends_on_all_services:
-                continue
-            may_evict = node_filter.evicts and node_filter.applies_to(sid, self.resource(sid), self.rules)
-            if may_evict or node_filter.keep(self, sid, self.online) != self.online:
-                return True
-        return False
+        return self.keep_passing(sid, self.online, without=(STRICT_RULE, MAINTENANCE, APART)) != self.online
 
     def keep_preferred(self, sid: str, nodes: frozenset[str]) -> frozenset[str]:
         """Keep those of the nodes that have the highest priority. Nodes that a rule does not name have the lowest."""
         nodes = nodes.difference(self.rules.unwanted_nodes.get(self.rules.leader_of(sid), ())) or nodes
         rule = self.rules.node_rules.get(self.rules.leader_of(sid))
-        if rule is None:
-            return nodes
-        highest = max((rule.nodes.get(node, -1) for node in nodes), default=-1)
-        return frozenset(node for node in nodes if rule.nodes.get(node, -1) == highest)
+        return _keep_lowest(nodes, lambda node: -rule.nodes.get(node, -1)) if rule else nodes
 
     def find_unwanted_neighbors(self, sid: str, node: str) -> list[str]:
         """Return the leaders of the services on the node from which this one is kept apart if possible."""
@@ -511,8 +439,8 @@ class Placement:
 
     def _find_destination(self, leader: str) -> str:
         """Return the node on which companions are, or to which one is moving. A failing one drives no service away."""
-        occupants = (self._occupied.get(sid) for sid in self.rules.companions(leader))
-        routes = [it.nodes for it in occupants if it and not it.is_trying and it.state not in {"fence", "recovery"}]
+        occupants = map(self.get_occupancy, self.rules.companions(leader))
+        routes = [it.nodes for it in occupants if it.nodes and not it.is_trying and it.state not in FENCED_STATES]
         return max(routes, key=len)[-1] if routes else ""
 
     def keep_least_shared(self, sid: str, nodes: frozenset[str]) -> frozenset[str]:
@@ -520,22 +448,15 @@ class Placement:
         if not (leaders := self.rules.unwanted_neighbors.get(self.rules.leader_of(sid))):
             return nodes
         counts = Counter(map(self._find_destination, leaders))
-        fewest = min((counts[node] for node in nodes), default=0)
-        return frozenset(node for node in nodes if counts[node] == fewest)
+        return _keep_lowest(nodes, lambda node: counts[node])
 
     def is_in_transit(self, sid: str) -> bool:
         """Whether the service or a companion is being moved or stopped."""
-        states = (self._occupied.get(it, _NOWHERE).state for it in self.rules.companions(sid))
-        return any(state in {*_STATES_USING_TARGET, "request_stop"} for state in states)
-
-    def is_started(self, sid: str) -> bool:
-        """Whether a service that a rule names is in state started on an online node."""
-        return self._occupied.get(sid, _NOWHERE).state == "started"
+        states = {*_STATES_USING_TARGET, "request_stop"}
+        return any(self.get_occupancy(it).state in states for it in self.rules.companions(sid))
 
     def avoided_nodes(self, sid: str) -> frozenset[str]:
         """The nodes that have failed recently, or on which the service or a companion could not be started."""
-        if not self.recent_failures:
-            return frozenset()
         sids = ("", *self.rules.companions(sid), *map(failure_of_check, self.rules.checks_of(sid)))
         return frozenset(failure.node for failure in self.recent_failures if failure.sid in sids)
 
@@ -550,37 +471,27 @@ class Placement:
             for node, counts in self.failures.items()
             for other in pioneers.intersection(counts)
             if sid not in counts
-            if self.resource(other).state == "started" and not (self.is_running(other) and node in self.nodes_of(other))
+            if self.is_wanted(other) and not (self.is_running(other) and node in self.nodes_of(other))
         }
 
     def keep_least_failed(self, sid: str, nodes: frozenset[str]) -> frozenset[str]:
         """Keep those of the nodes on which the service has failed least often."""
-        counts = {node: self.failures.get(node, {}).get(sid, 0) for node in nodes}
-        return frozenset(node for node in nodes if counts[node] == min(counts.values()))
-
-    def excluded_nodes(self, sid: str) -> set[str]:
-        """The nodes on which the service has :meth:`blockers`."""
-        return {node for node in self.rival_nodes(sid) if self.blockers(sid, node)}
+        return _keep_lowest(nodes, lambda node: self.failures.get(node, {}).get(sid, 0))
 
     def rival_nodes(self, sid: str) -> set[str]:
         """The nodes occupied by services that this one must be kept apart from."""
-        services = self.rules.separate_services.get(self.rules.leader_of(sid), ())
-        leaders = self.rules.separate_leaders.get(sid, ())
-        nodes = {node for other in services for node in self.nodes_of(other)}
-        return nodes.union(node for leader in leaders for node, used in self._companion_nodes[leader].items() if used)
+        return {node for other in self.rules.rivals.get(sid, ()) for node in self.nodes_of(other)}
 
     def blockers(self, sid: str, node: str) -> list[str]:
         """The services on this node that this one must be kept apart from, and which therefore block a move there."""
-        others = set(self.rules.separate_services.get(self.rules.leader_of(sid), ()))
-        others.update(*(self.rules.companions_by_leader[leader] for leader in self.rules.separate_leaders.get(sid, ())))
-        present = (other for other in others if node in self.nodes_of(other))
+        present = (other for other in self.rules.rivals.get(sid, ()) if node in self.nodes_of(other))
         # Two services that have ended on the same node would otherwise keep each other from being recovered there.
         return sorted(other for other in present if self._occupied[other].state != "recovery")
 
     def can_stay(self, sid: str, node: str) -> bool:
-        """Whether the node is online, and no filter makes the service leave it."""
-        evicting = (node_filter for node_filter in FILTERS if node_filter.evicts)
-        return node in self.online and all(node_filter.lets_stay(self, sid, node) for node_filter in evicting)
+        """Whether the node is online, and no rule makes the service leave it. Other filters only keep services away."""
+        is_allowed = node in self.online and self.rules.allows(sid, node)
+        return is_allowed and not self.checks.find_failed(sid, node) and not self._must_leave(sid, node)
 
     def can_start_again(self, sid: str) -> bool:
         """Whether all services run without which those that a move of this one stops would not start again."""
@@ -597,9 +508,7 @@ class Placement:
 
     def is_running(self, sid: str) -> bool:
         """Whether the service is recorded as running, is not paused, and should go on running."""
-        if self._is_paused(sid):
-            return False
-        return sid in self._records and self._records[sid].running and self.resource(sid).state == "started"
+        return sid in self.records and self.records[sid].running and self.is_wanted(sid) and not self._is_paused(sid)
 
     def _is_paused(self, sid: str) -> bool:
         return sid in self.busy and self.busy[sid].is_paused
@@ -611,14 +520,14 @@ class Placement:
             for earlier in sorted(self.rules.direct_prerequisites.get(later, ())):
                 if self.is_running(earlier) or earlier in waiting:
                     continue
-                record = self._records.get(earlier)
+                record = self.records.get(earlier)
                 is_coming = record and record.state in _STATES_BEFORE_RUNNING and not record.failed_cycles
-                if not is_coming or self._is_paused(earlier) or self.resource(earlier).state != "started":
+                if not is_coming or self._is_paused(earlier) or not self.is_wanted(earlier):
                     return f"{sid} starts only after {earlier}, which does not run"
                 waiting.append(earlier)
         return ""
 
-    def must_leave(self, sid: str, node: str) -> bool:
+    def _must_leave(self, sid: str, node: str) -> bool:
         """Whether the service must leave its node, because another one stays from which it must be kept apart.
 
         Of two such services only one leaves, and neither leaves because of a service that is being moved or stopped.
@@ -656,25 +565,21 @@ class Placement:
 
     def get_home(self, sid: str) -> str:
         """Return the node that the service has left because of maintenance; "" if there is none."""
-        return self._records[sid].maintenance_node if sid in self._records else ""
+        return self.records[sid].maintenance_node if sid in self.records else ""
 
     def home_counts(self, sid: str, record: ServiceRecord) -> Counter[str]:
         """By node: how many of the service and its companions left it because of maintenance."""
         others = (self.get_home(companion) for companion in self.rules.companions(sid) if companion != sid)
         return Counter(filter(None, (record.maintenance_node, *others)))
 
-    def companion_counts(self, sid: str) -> dict[str, int]:
-        """By node: how many companions of the service are there, or are moving there."""
-        if sid not in self.rules.leader:
-            return {}
-        counts = Counter(self._companion_destinations[self.rules.leader[sid]])
-        if not self._is_trying(sid):
-            counts.subtract(self.nodes_of(sid)[-1:])  # the service itself does not count
-        counts.update(self.nodes_of(later)[-1] for later in self.rules.needed_by.get(sid, ()) if self._is_trying(later))
-        return {node: count for node, count in counts.items() if count}
+    def companion_counts(self, sid: str) -> Counter[str]:
+        """By node: how many companions of the service are there, or are moving there.
 
-    def _is_trying(self, sid: str) -> bool:
-        return self._occupied.get(sid, _NOWHERE).is_trying
+        One that is trying other nodes counts only if it starts after the service.
+        """
+        later = self.rules.needed_by.get(sid, ())
+        counted = (it for it in self.rules.companions(sid) if it in later or not self.get_occupancy(it).is_trying)
+        return Counter(node for it in counted if it != sid for node in self.nodes_of(it)[-1:])
 
     def would_move_companions(self, sid: str, record: ServiceRecord) -> bool:
         """Whether companions would follow a failing service: because it runs for a while, or starts after them."""
@@ -684,7 +589,7 @@ class Placement:
     def choose_best(self, strategy: Strategy, sid: str, current: str, nodes: Collection[str]) -> str:
         """Return the best node to start the service; with ``next`` the one after its current node, if there is one."""
         if len(nodes) <= 1:
-            return next(iter(nodes), "")
+            return min(nodes, default="")
         score = self.load.scores(sid)
         best_first = sorted(nodes, key=lambda node: (score[node], node))
         if strategy == "next" and current in best_first[:-1]:

@@ -35,13 +35,13 @@ for the first service; the others follow because they are companions.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Container, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence, Set
 from math import sqrt, trunc
-from typing import TypeAlias
+from operator import add
 
 from msgspec import Struct
 
-from hacore.core.documents.schema import NodeFailure, ServiceRecord, Settings
+from hacore.core.documents.schema import NodeFailure, ServiceRecord
 from hacore.core.manager.placement.capacity import Loads, topsis_scores
 from hacore.core.manager.placement.filters import APART, CERTAIN_LACK, LIKELY_LACK, ROOM, UPGRADE, Placement, Strategy
 from hacore.core.manager.remedies import select_faults
@@ -83,10 +83,8 @@ def choose_node(
     candidates = placement.keep_preferred(sid, least_shared)
     if strategy == "stay" and current in placement.online and placement.checks.lacks_evidence(sid, current, candidates):
         candidates = frozenset({current})
-    if home := most_frequent(placement.home_counts(sid, record), candidates):
-        return home
-    if together := most_frequent(companions, candidates):
-        return together
+    if node := most_frequent(placement.home_counts(sid, record), candidates) or most_frequent(companions, candidates):
+        return node
     if strategy == "stay" and current in candidates:
         return current
     return placement.choose_best(strategy, sid, current, candidates)
@@ -99,7 +97,7 @@ def _awaits_neighbor(sid: str, node: str, targets: frozenset[str], placement: Pl
         if placement.is_in_transit(leader):
             return True
         for other in placement.rules.companions(leader):
-            if not (placement.is_started(other) and placement.resource(other).failback):
+            if not (placement.get_occupancy(other).state == "started" and placement.resource(other).failback):
                 continue
             usable = _keep_without_outage(other, placement.candidates(other), placement)
             better = placement.keep_least_shared(other, usable - placement.avoided_nodes(other) | {node})
@@ -153,9 +151,6 @@ def most_frequent(counts: Mapping[str, int], nodes: Collection[str]) -> str:
 _ROUNDING_FACTOR = 1e15
 """Imbalances are compared to 15 decimal places; differences beyond that are rounding errors."""
 
-Bundles: TypeAlias = Iterator[tuple[str, Sequence[str], str]]
-"""Each bundle: its first service, all its services, and their node."""
-
 
 class RebalanceMove(Struct, frozen=True):
     """A move to command, and the imbalance before and after it."""
@@ -179,13 +174,7 @@ class Move(Struct, frozen=True, order=True):
 
 
 def rebalance(
-    settings: Settings,
-    records: Mapping[str, ServiceRecord],
-    placement: Placement,
-    imbalanced_rounds: int,
-    *,
-    move_pending: bool,
-    pinned: Container[str] = (),
+    placement: Placement, imbalanced_rounds: int, *, move_pending: bool = False, pinned: Set[str] = frozenset()
 ) -> tuple[int, RebalanceMove | None]:
     """Check the balance in one round.
 
@@ -193,41 +182,27 @@ def rebalance(
     ``imbalanced_rounds`` is the number returned by the previous round, 0 at first. ``move_pending``: a command to move
     a service is pending. ``pinned``: the services that must not be moved.
     """
-    if not settings.rebalance or placement.load.scheduler == "basic":
+    settings = placement.settings
+    if placement.load.scheduler == "basic":
         return 0, None
-    if move_pending or any(record.state in {"migrate", "relocate"} for record in records.values()):
+    if move_pending or any(record.state in {"migrate", "relocate"} for record in placement.records.values()):
         return imbalanced_rounds, None
-    before = imbalance(_node_loads(*placement.load.loads_to_balance()))
+    cpu, mem = placement.load.loads_to_balance()
+    loads = Loads(map(add, cpu.loads, mem.loads))  # only the proportions between nodes matter
+    before = imbalance(loads)
     if before < settings.rebalance_threshold or not before:
         return 0, None
     if imbalanced_rounds + 1 < settings.rebalance_hold_rounds:
         return imbalanced_rounds + 1, None
-    return 0, _find_worthwhile_move(settings, _bundles(records, placement, pinned), placement, before)
-
-
-def _find_worthwhile_move(
-    settings: Settings, bundles: Bundles, placement: Placement, before: float
-) -> RebalanceMove | None:
-    """The best move, if it reduces the imbalance by at least the margin."""
-    cpu, mem = placement.load.loads_to_balance()
-    moves = list(_possible_moves(bundles, placement, cpu, mem))
-    if not moves:
-        return None
-    loads = _node_loads(cpu, mem)
-    move = (
-        _choose_most_even(moves, loads)
-        if settings.rebalance_method == "bruteforce"
-        else _choose_by_topsis(moves, cpu, mem)
-    )
-    after = imbalance_after(move, loads)
-    if (before - after) / before < settings.rebalance_margin:
-        return None
-    return RebalanceMove(move.sid, placement.load.nodes[move.target], before, after)
-
-
-def _node_loads(cpu: Loads, mem: Loads) -> Loads:
-    """The load of each node: the sum of processor and memory load. Only the proportions between nodes matter."""
-    return Loads(map(int.__add__, cpu.loads, mem.loads))
+    if not (moves := sorted(_list_moves(placement, pinned, cpu, mem))):
+        return 0, None
+    if settings.rebalance_method == "bruteforce":
+        move = min(moves, key=lambda it: _find_imbalance_after(it, loads))
+    else:
+        move = _choose_by_topsis(moves, cpu, mem)
+    after = _find_imbalance_after(move, loads)
+    is_worthwhile = (before - after) / before >= settings.rebalance_margin
+    return 0, RebalanceMove(move.sid, placement.load.nodes[move.target], before, after) if is_worthwhile else None
 
 
 def imbalance(loads: Loads) -> float:
@@ -235,11 +210,10 @@ def imbalance(loads: Loads) -> float:
     return _relative_deviation(len(loads.loads), loads.total, loads.squares)
 
 
-def imbalance_after(move: Move, loads: Loads) -> float:
-    """The imbalance after a move, without digits that are rounding errors."""
-    source, target = loads.loads[move.source], loads.loads[move.target]
+def _find_imbalance_after(move: Move, loads: Loads) -> float:
+    """Return the imbalance after a move, without digits that are rounding errors."""
     decrease, increase = sum(move.source_decrease), sum(move.target_increase)
-    squares = loads.squares - decrease * (2 * source - decrease) + increase * (2 * target + increase)
+    squares = loads.sum_squares(move.source, decrease, move.target, increase)
     deviation = _relative_deviation(len(loads.loads), loads.total - decrease + increase, squares)
     return trunc(_ROUNDING_FACTOR * deviation) / _ROUNDING_FACTOR
 
@@ -248,51 +222,32 @@ def _relative_deviation(count: int, total: int, squares: int) -> float:
     return sqrt((count * squares - total * total) / (total * total)) if total else 0.0
 
 
-def _possible_moves(bundles: Bundles, placement: Placement, cpu: Loads, mem: Loads) -> Iterator[Move]:
+def _list_moves(placement: Placement, pinned: Set[str], cpu: Loads, mem: Loads) -> Iterator[Move]:
     """All moves of a bundle to a preferred node with room, and without services that it must be kept apart from."""
-    indices = {node: index for index, node in enumerate(placement.load.nodes)}
+    records, indices = placement.records, {node: index for index, node in enumerate(placement.load.nodes)}
     # A fault may show only when the node has work again. An even load is not worth finding that out.
     suspects = {fault.node for fault in select_faults(placement.failures)}
-    for sid, bundle, source in bundles:
+    for leader in {*map(placement.rules.leader_of, records)}:
+        bundle = [sid for sid in placement.rules.companions(leader) if sid in records]
+        sid, source = bundle[0], records[bundle[0]].node
+        is_settled = all((records[it].state, records[it].node) == ("started", source) for it in bundle)
+        if not (is_settled and source in indices and placement.can_start_again(sid) and pinned.isdisjoint(bundle)):
+            continue
         equipped = _keep_without_outage(sid, placement.allowed_nodes(sid), placement)
         preferred = placement.keep_preferred(sid, placement.keep_least_shared(sid, equipped | {source}))
         preferred = APART.keep(placement, sid, ROOM.keep(placement, sid, preferred))
-        shares = placement.load.shares(placement.load.demand(bundle))
-        source_index = indices[source]
-        cpu_share, mem_share = shares[source_index]
+        shares, index = placement.load.shares(placement.load.demand(bundle)), indices[source]
+        cpu_share, mem_share = shares[index]
         # The node's load cannot decrease by more than was measured on it.
-        decrease = min(cpu_share, cpu.loads[source_index]), min(mem_share, mem.loads[source_index])
-        for target in sorted(preferred - placement.avoided_nodes(sid) - suspects - {source}):
-            yield Move(sid, source_index, indices[target], decrease, shares[indices[target]])
-
-
-def _bundles(records: Mapping[str, ServiceRecord], placement: Placement, pinned: Container[str]) -> Bundles:
-    for leader in sorted(
-        {placement.rules.leader_of(sid) for sid, record in records.items() if record.state == "started"}
-    ):
-        bundle = [sid for sid in placement.rules.companions(leader) if sid in records]
-        source = records[bundle[0]].node
-        places = {(records[sid].state, records[sid].node) for sid in bundle}
-        can_move = placement.can_start_again(leader) and not any(sid in pinned for sid in bundle)
-        if source in placement.online and places == {("started", source)} and can_move:
-            yield bundle[0], bundle, source
-
-
-def _choose_most_even(moves: Sequence[Move], loads: Loads) -> Move:
-    """The move that results in the smallest imbalance."""
-    return min((imbalance_after(move, loads), move) for move in moves)[1]
+        decrease = min(cpu_share, cpu.loads[index]), min(mem_share, mem.loads[index])
+        for target in preferred - placement.avoided_nodes(sid) - suspects - {source}:
+            yield Move(sid, index, indices[target], decrease, shares[indices[target]])
 
 
 def _choose_by_topsis(moves: Sequence[Move], cpu: Loads, mem: Loads) -> Move:
-    """The move after which the nodes' loads have the best TOPSIS score."""
+    """The first of the moves after which the nodes' loads have the best TOPSIS score."""
     scores = topsis_scores(
-        [
-            cpu.criteria_after_move(move.source, move.source_decrease[0], move.target, move.target_increase[0])
-            for move in moves
-        ],
-        [
-            mem.criteria_after_move(move.source, move.source_decrease[1], move.target, move.target_increase[1])
-            for move in moves
-        ],
+        [cpu.criteria_after_move(it.source, it.source_decrease[0], it.target, it.target_increase[0]) for it in moves],
+        [mem.criteria_after_move(it.source, it.source_decrease[1], it.target, it.target_increase[1]) for it in moves],
     )
-    return min(zip((-score for score in scores), moves, strict=True))[1]
+    return moves[scores.index(max(scores))]
