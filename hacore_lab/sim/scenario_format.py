@@ -109,25 +109,23 @@ def _to_resource(service: ServiceAtStart) -> Resource:
     return Resource(**fields)
 
 
-_NUMBER_SETTINGS = {
-    "ha-auto-rebalance-threshold": ("rebalance_threshold", float),
-    "ha-auto-rebalance-hold-duration": ("rebalance_hold_rounds", int),
-    "ha-auto-rebalance-margin": ("rebalance_margin", float),
+_SETTING_NAMES = {
+    "ha": "scheduler",
+    "ha-rebalance-on-start": "rebalance_on_start",
+    "ha-auto-rebalance": "rebalance",
+    "ha-auto-rebalance-method": "rebalance_method",
+    "ha-auto-rebalance-threshold": "rebalance_threshold",
+    "ha-auto-rebalance-hold-duration": "rebalance_hold_rounds",
+    "ha-auto-rebalance-margin": "rebalance_margin",
 }
+"""By the key below ``crs``."""
 
 
 def _to_settings(settings: Mapping[str, Mapping[str, Any]]) -> Settings:
     """Convert settings from the format of Proxmox VE HA."""
-    crs, ha = settings.get("crs", {}), settings.get("ha", {})
-    numbers = {name: kind(crs[key]) for key, (name, kind) in _NUMBER_SETTINGS.items() if key in crs}
-    return Settings(
-        shutdown_policy=ha.get("shutdown_policy", "conditional"),
-        scheduler=crs.get("ha", "basic"),
-        rebalance_on_start=bool(int(crs.get("ha-rebalance-on-start", 0))),
-        rebalance=bool(int(crs.get("ha-auto-rebalance", 0))),
-        rebalance_method=crs.get("ha-auto-rebalance-method", "bruteforce"),
-        **numbers,
-    )
+    fields = {_SETTING_NAMES[key]: value for key, value in settings.get("crs", {}).items() if key in _SETTING_NAMES}
+    fields["shutdown_policy"] = settings.get("ha", {}).get("shutdown_policy", "conditional")
+    return msgspec.convert(fields, Settings, strict=False)
 
 
 def _to_status(status: Mapping[str, Any]) -> Status:

@@ -12,9 +12,9 @@ from hacore.core.documents.rules import CheckOfNode, NodeCheck
 from hacore.core.documents.schema import RULES, SETTINGS, SHUTDOWN_POLICIES, Resource, dump
 from hacore.core.protocol.requests import STATE_DISK
 from hacore_lab.sim.cluster_state import list_parts, name_part
+from hacore_lab.sim.faults.real_state import RealState
 from hacore_lab.sim.mirror import Mirror
 from hacore_lab.sim.node_state import Node, SimProcess
-from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.part_faults import ANY, SYMPTOMS, Operation, PartFaults, Symptom
 from hacore_lab.sim.simulator import Simulator
 
@@ -30,7 +30,7 @@ EXTRA_SIDS = ("ct:8", "unit:9.timer")
 QUICK_CHECK = {"tcp": "localhost:80", "interval_s": 1, "timeout_s": 1, "retries": 2, "start_period_s": 2}
 
 
-class FaultActions:
+class FaultActions(RealState):
     """Injects faults. Each action returns a description of the fault, or "" if it was not applicable."""
 
     writer_pause_s = 0.0
@@ -39,7 +39,7 @@ class FaultActions:
     """Whether a fault was injected that only :meth:`end_lasting_faults` ends."""
 
     def __init__(self, sim: Simulator) -> None:
-        self.sim, self.nodes, self.services, self.operator = sim, sim.nodes, sim.services, Operator(sim)
+        super().__init__(sim)
         self.rng = Random(f"{sim.seed}")
         self._left_running: set[str] = set()
         """Services that were removed from the configuration while running, and were not yet stopped manually."""
@@ -137,7 +137,7 @@ class FaultActions:
 
     def crash(self, sid: str, part: str, node: str = ANY) -> str:
         """Let a service, or a part of a group, exit by itself."""
-        for name in self.operator.find_nodes(sid):
+        for name in self.find_nodes(sid):
             if node in {name, ANY}:
                 self.services.crash(name, sid, part)
         return f"{part} crashes" if part == sid else f"{part} of {sid} crashes"
@@ -151,7 +151,7 @@ class FaultActions:
     def _pick_part(self) -> tuple[str, str, str]:
         """Return a service's node or all nodes, the service, and one of its parts."""
         sid = self._pick_sid()
-        nodes = self.operator.find_nodes(sid) or [self._pick_node()]
+        nodes = self.find_nodes(sid) or [self._pick_node()]
         return self.rng.choice([nodes[0], ANY]), sid, self.rng.choice(list_parts(sid))
 
     def _break_part(self, operation: Operation) -> str:
@@ -176,11 +176,11 @@ class FaultActions:
         self.nodes[name].side_effects.upcoming.append(mount)
         self.has_lasting_faults = True
         text = f"the unrelated {mount} appears during the next start on {name}"
-        resource = self.operator.resources.get(sid := self._pick_sid())
+        resource = self.resources.get(sid := self._pick_sid())
         if resource is None or self._flip_coin():
             return text
         resource.dismissed = [*resource.dismissed, mount]
-        self.operator.configure(sid, resource)
+        self.configure(sid, resource)
         return f"{text}; it is dismissed for {sid}"
 
     def _leak_container(self) -> str:
@@ -192,9 +192,9 @@ class FaultActions:
         self.services.leaking[sid], self.has_lasting_faults = container, True
         if self._flip_coin():
             return f"each start of {sid} leaves {container}"
-        resource = self.operator.resources[sid]
+        resource = self.resources[sid]
         resource.holds = [container]
-        self.operator.configure(sid, resource)
+        self.configure(sid, resource)
         return f"each start of {sid} leaves {container}, which it has declared"
 
     def _disable_node(self, inject: Callable[[str], str]) -> str:
@@ -266,14 +266,14 @@ class FaultActions:
     def _lock_service(self) -> str:
         sid, duration_s = self._pick_sid(), self._draw_duration_s()
         self.services.with_local_data.add(sid)
-        self.operator.change_service(sid, "lock")
-        self.sim.schedule(duration_s, self.operator.change_service, sid, "unlock")
+        self.change_service(sid, "lock")
+        self.sim.schedule(duration_s, self.change_service, sid, "unlock")
         return f"{sid} has local data, and is locked for {duration_s:.2f} s"
 
     def _upgrade_package(self) -> str:
         """Let a package's scripts stop a service, and perhaps start it again, wherever it belongs by then."""
         sid, duration_s, services = self._pick_sid(), self.rng.uniform(1, 30), self.services
-        names = self.operator.find_nodes(sid)
+        names = self.find_nodes(sid)
         if not names or sid.startswith(("vm:", "guest:")) or (names[0], sid) in services.upgrades:
             return ""
         node, part = self.nodes[names[0]], list_parts(sid)[-1]
@@ -281,7 +281,7 @@ class FaultActions:
 
         def finish() -> None:
             services.upgrades.remove((node.name, sid))
-            if restarts and sid in self.operator.resources:
+            if restarts and sid in self.resources:
                 services.start(node.name, sid, part)
             if sid in node.running:
                 self.sim.checker.on_service_running(node, sid)
@@ -299,9 +299,10 @@ class FaultActions:
         return f"{process} is paused for {duration_s:.2f} s"
 
     def _kill_process(self, process: SimProcess | None) -> str:
-        if process:
-            self.sim.kill(process)
-        return f"{process} is killed" if process else ""
+        if not process:
+            return ""
+        self.sim.kill(process)
+        return f"{process} is killed"
 
     def _draw_pause_s(self) -> float:
         return self.rng.choice([self.rng.uniform(0, limit_s) for limit_s in (1, 6, 20)])
@@ -316,7 +317,7 @@ class FaultActions:
         return self.nodes[self._pick_node()]
 
     def _pick_sid(self) -> str:
-        return self.rng.choice([*self.operator.resources, "vm:none"])
+        return self.rng.choice([*self.resources, "vm:none"])
 
     def _pick_process(self) -> SimProcess | None:
         return self._draw_node().daemons.get(self.rng.choice(DAEMON_KINDS))
@@ -337,10 +338,9 @@ class FaultActions:
     def _cut_off_peers(self) -> str:
         """Break the link between two nodes, in one direction or in both. Their links to the store still work."""
         name, duration_s = self._pick_node(), self.rng.uniform(1, 20)
-        others = [other for other in self.nodes if other != name]
-        if not others:
+        if not (others := self.list_others(name)):
             return ""
-        peer = self.rng.choice(others)
+        peer = self.rng.choice(others).name
         links = self.rng.sample([(name, peer), (peer, name)], self.rng.randint(1, 2))
         for source, target in links:
             unreachable = self.nodes[source].unreachable_peers
@@ -385,7 +385,7 @@ class FaultActions:
 
     def _confirm_off(self, name: str) -> None:
         if not self.nodes[name].powered:
-            self.operator.confirm_off(name)
+            self.confirm_off(name)
 
     def _shut_down_node(self) -> str:
         name, how = self._pick_node(), self.rng.choice(["shutdown", "reboot"])
@@ -425,16 +425,16 @@ class FaultActions:
     def _stop_answering(self) -> str:
         """Let a running service, or a part of a group, hang until it is stopped. It gets a health check, too."""
         node = self._draw_node()
-        if not (sids := sorted(node.running & self.operator.resources.keys())):
+        if not (sids := sorted(node.running & self.resources.keys())):
             return ""
         sid = self.rng.choice(sids)
         part = self.rng.choice(self.services.running_parts(node.name, sid))
-        resource = self.operator.resources[sid]
+        resource = self.resources[sid]
         if part == sid:
             resource.health = QUICK_CHECK
         else:
             resource.member_health = {**resource.member_health, part.partition(":")[2]: QUICK_CHECK}
-        self.operator.configure(sid, resource)
+        self.configure(sid, resource)
         self.services.hung.add((node.name, name_part(sid, part)))
         return f"{name_part(sid, part)} stops answering on {node.name}"
 
@@ -450,23 +450,23 @@ class FaultActions:
 
     def _fail_node_check(self) -> str:
         """Let all services need a check, and let it fail on some nodes."""
-        rule = NodeCheck([*self.operator.resources, "vm:none"], CheckOfNode("true", interval_s=1, timeout_s=3))
+        rule = NodeCheck([*self.resources, "vm:none"], CheckOfNode("true", interval_s=1, timeout_s=3))
         if "gateway" not in (rules := self.sim.store.get(RULES)):
             self.sim.write(RULES, {**rules, "gateway": dump(rule)})
         names = self.rng.sample(sorted(self.nodes), self.rng.randint(1, len(self.nodes)))
         fault, duration_s = self.rng.choice(["failed", "failed", "hangs", "unknown"]), self.rng.uniform(1, 30)
-        outcomes, keys = self.services.check_outcomes, [(name, "gateway") for name in names]
-        outcomes.update(dict.fromkeys(keys, fault))
-        self.sim.schedule(duration_s, lambda: outcomes.update(dict.fromkeys(keys, "passed")))
+        outcomes = {(name, "gateway"): fault for name in names}
+        self.services.check_outcomes |= outcomes
+        self.sim.schedule(duration_s, self.services.check_outcomes.update, dict.fromkeys(outcomes, "passed"))
         return f"a check on {', '.join(names)} has the fault '{fault}' for {duration_s:.2f} s"
 
     def _provide_mirror(self) -> Mirror | None:
         """Return the cluster's replicated device, if it has two nodes. The first call adds it, with a service."""
         mirrors = self.sim.replicas.mirrors
-        if not mirrors and len(self.operator.members) > 1:
-            first, second = self.rng.sample(sorted(self.operator.members), 2)
+        if not mirrors and len(self.members) > 1:
+            first, second = self.rng.sample(sorted(self.members), 2)
             self.sim.replicas.add_mirror(MIRROR_NAME, first, second)
-            self.operator.configure(MIRRORED_SID, Resource(first, config={"device": MIRROR_NAME}))
+            self.configure(MIRRORED_SID, Resource(first, config={"device": MIRROR_NAME}))
         return next(iter(mirrors.values()), None)
 
     def _cut_replica_link(self) -> str:
@@ -502,7 +502,7 @@ class FaultActions:
         return f"{names[0]} has no link and the fault {flag} for {duration_s:.2f} s, then no power for {off_s:.2f} s"
 
     def _give_command(self, text: str) -> str:
-        self.operator.give_command(text)
+        self.give_command(text)
         return f"an operator runs {text}"
 
     def _move_service(self, verb: str) -> str:
@@ -510,7 +510,7 @@ class FaultActions:
 
     def _request_state(self) -> str:
         sid, state = self._pick_sid(), self.rng.choice(["started", "started", "stopped", "disabled"])
-        self.operator.request(sid, state)
+        self.request(sid, state)
         return f"an operator requests {sid} {state}"
 
     def _toggle_maintenance(self) -> str:
@@ -527,20 +527,20 @@ class FaultActions:
     def _configure(self) -> str:
         """Add a service, which may already be running, or move or remove a stopped one."""
         sid, node, restarts = self._pick_extra_sid(), self._pick_node(), self.rng.randint(0, 2)
-        operator, rare = self.operator, self._flip_coin()
-        if node not in operator.members or operator.find_nodes(sid):
+        rare = self._flip_coin()
+        if node not in self.members or self.find_nodes(sid):
             return ""
-        state = operator.service_state(sid)
-        if sid in operator.resources:
+        state = self.service_state(sid)
+        if sid in self.resources:
             if state == "stopped":
-                operator.configure(sid, Resource(node, "stopped", max_restart=restarts) if rare else None)
+                self.configure(sid, Resource(node, "stopped", max_restart=restarts) if rare else None)
                 return f"an operator moves {sid} to {node} manually" if rare else f"an operator removes {sid}"
         elif not state and sid not in self._left_running:
             remark = ""
             if rare and self.nodes[node].powered:
                 self.nodes[node].running.add(sid)
                 remark = ", where it is already running"
-            operator.configure(sid, Resource(node, max_restart=restarts))
+            self.configure(sid, Resource(node, max_restart=restarts))
             return f"an operator adds {sid} on {node}{remark}"
         return ""
 

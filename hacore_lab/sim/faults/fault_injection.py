@@ -245,7 +245,7 @@ class FaultInjector(GuestFaults):
             return
         is_due = row == pair.row if pair.row else pair.rng.random() < (1 + self._row_counts[row]) ** -3
         if is_due:
-            record = self.operator.records.get(subject, {})
+            record = self.records.get(subject, {})
             nodes = self.nodes.keys() & {actor, subject, record.get("node"), record.get("target")}
             self._inject_paired(pair, row, sorted(nodes))
 
@@ -302,22 +302,20 @@ class FaultInjector(GuestFaults):
 
     def _check_move(self) -> None:
         """Check that a service moves on an operator's command."""
-        operator, sim = self.operator, self.sim
-        sids = sorted(operator.resources)
+        sim = self.sim
+        sids = sorted(self.resources)
         if not sids:
             return
         sid = sids[sim.seed % len(sids)]
-        [source] = operator.find_nodes(sid)
+        [source] = self.find_nodes(sid)
         mirror = sim.replicas.mirrors.get(sim.nodes[source].instances.get(sid, sid))
         nodes = list(mirror.replicas if mirror else sim.nodes)
         target = nodes[nodes.index(source) - 1]
-        operator.give_command(f"migrate {sid} {target}")
-        if not sim.run(
-            self.convergence_timeout_s(), lambda: operator.is_running(sid) and operator.find_nodes(sid) == [target]
-        ):
-            state = operator.service_state(sid)
+        self.give_command(f"migrate {sid} {target}")
+        if not sim.run(self.convergence_timeout_s(), lambda: self.is_running(sid) and self.find_nodes(sid) == [target]):
+            state = self.service_state(sid)
             raise ConvergenceError(
-                f"{sid} should have moved to {target}: it is {state}, on {operator.find_nodes(sid)} (seed {sim.seed})"
+                f"{sid} should have moved to {target}: it is {state}, on {self.find_nodes(sid)} (seed {sim.seed})"
             )
 
     def await_convergence(self) -> None:
@@ -334,39 +332,37 @@ class FaultInjector(GuestFaults):
 
     def _repair(self) -> None:
         """Power on nodes, arm, dismiss warnings, end maintenance, and start all services, also those in error."""
-        operator = self.operator
         for name in self.nodes:
             self.sim.boot(name)
-        if operator.status.get("disarm"):
-            operator.give_command("arm-ha")
-        if operator.status.get("shutdown"):
-            operator.give_command("resume-cluster")
+        if self.status.get("disarm"):
+            self.give_command("arm-ha")
+        if self.status.get("shutdown"):
+            self.give_command("resume-cluster")
         for found in unowned_of(self.sim.store.read()).values():
-            operator.dismiss(*found.names)
-        held = {it["node"] for it in operator.records.values() if it.get("is_move_held")}
-        for name in sorted({*operator.status.get("maintenance", []), *held}):
-            operator.give_command(f"disable-node-maintenance {name}")
-        for sid, resource in operator.resources.items():
-            state = operator.service_state(sid)
+            self.dismiss(*found.names)
+        held = {it["node"] for it in self.records.values() if it.get("is_move_held")}
+        for name in sorted({*self.status.get("maintenance", []), *held}):
+            self.give_command(f"disable-node-maintenance {name}")
+        for sid, resource in self.resources.items():
+            state = self.service_state(sid)
             wanted = "started" if state != "error" else "stopped" if resource.state == "disabled" else "disabled"
             is_disabling = resource.state == "disabled" and state != "stopped" and wanted == "started"
             if resource.state != wanted and not is_disabling:
-                operator.request(sid, wanted)
+                self.request(sid, wanted)
 
     def find_problem(self) -> str:
         """Return why the cluster has not converged, or ""."""
-        operator = self.operator
-        for sid, resource in operator.resources.items():
+        for sid, resource in self.resources.items():
             if resource.state != "started":
                 return f"{sid} has the requested state {resource.state}"
-            if not operator.is_running(sid):
-                state = operator.service_state(sid) or "unknown"
-                return f"{sid} is {state} and runs on {operator.find_nodes(sid)}"
+            if not self.is_running(sid):
+                state = self.service_state(sid) or "unknown"
+                return f"{sid} is {state} and runs on {self.find_nodes(sid)}"
             if copies := [name for name, node in self.nodes.items() if sid in node.copies]:
                 return f"{sid} has a second copy on {copies}"
         if outdated := self.sim.list_outdated_timings():
             return f"{outdated} use an old timing"
-        states = {name: it for name, it in operator.status.get("nodes", {}).items() if name in operator.members}
+        states = {name: it for name, it in self.status.get("nodes", {}).items() if name in self.members}
         unexpected = {name: state for name, state in states.items() if state != "online"}
         problem = self.sim.replicas.find_problem() or self.sim.find_store_problem()
         return f"node states {unexpected}" if unexpected or not states else problem

@@ -40,12 +40,12 @@ class GuestFaults(Workload):
 
         Returns the guest, or "". The first call adds a guest to a cluster that has none.
         """
-        sim, services = self.sim, self.services
-        if not (guests := [sid for sid in self.operator.resources if sid.startswith("guest:")]):
-            self.operator.configure(GUEST_SID, Resource(self.rng.choice(self.operator.members)))
+        services = self.services
+        if not (guests := [sid for sid in self.resources if sid.startswith("guest:")]):
+            self.configure(GUEST_SID, Resource(self.rng.choice(self.members)))
             return ""
         sid = self.rng.choice(guests)
-        record, source = self.operator.records.get(sid), sim.nodes.get(services.owners.get(sid, ""))
+        record, source = self.records.get(sid), self.nodes.get(services.owners.get(sid, ""))
         if not (record and source and source.powered and target.powered and source.can_reach(target)):
             return ""
         is_excluded = target.name in {record["node"], *record.get("released_by", ())}
@@ -54,7 +54,7 @@ class GuestFaults(Workload):
             return ""
         services.owners[sid] = target.name
         target.running.add(sid)
-        sim.checker.on_service_running(target, sid)
+        self.sim.checker.on_service_running(target, sid)
         return sid
 
     def _move_guest(self) -> str:
@@ -73,7 +73,7 @@ class GuestFaults(Workload):
         if not (sid := self._run_guest_on(node)):
             return ""
         self.row_hooks["service.fence.fenced"] = lambda _: self._set_fault("cut_off", duration_s, node)
-        failure = self._switch_off(self.operator.records[sid]["node"], self.rng.uniform(10, 20))
+        failure = self._switch_off(self.records[sid]["node"], self.rng.uniform(10, 20))
         return f"{sid} is moved to {node.name} without hacore; {failure}; {node.name} is cut off at the next recovery"
 
     def _remove_during_move(self) -> str:
@@ -81,15 +81,15 @@ class GuestFaults(Workload):
 
         def remove(worker: SimProcess) -> None:
             sid = worker.machine.job.sid
-            if (resource := self.operator.resources.get(sid)) is None:
+            if (resource := self.resources.get(sid)) is None:
                 return
 
             def add_again(*_: SimProcess) -> None:
-                if sid not in self.operator.resources:
-                    self.operator.configure(sid, resource)
+                if sid not in self.resources:
+                    self.configure(sid, resource)
 
             self.sim.schedule(0.0, self.sim.kill, worker.root)
-            self.operator.configure(sid, None)
+            self.configure(sid, None)
             self.row_hooks[REFUSAL_ROW] = add_again
             self.sim.schedule(MAX_REMOVAL_S, add_again)
 

@@ -88,7 +88,7 @@ class LocalFaults(FaultInjector):
 
     def prepare(self, kind: str, rng: Random) -> None:
         """Choose the subject of the fault, and configure what its kind needs, and some other features."""
-        self.rng, resources = rng, self.operator.resources
+        self.rng, resources = rng, self.resources
         self.sid = rng.choice(sorted(resources))
         self.home = resources[self.sid].node
         if preparation := self.preparations.get(kind):
@@ -99,7 +99,7 @@ class LocalFaults(FaultInjector):
 
     def strike(self, kind: str, rng: Random) -> None:
         """Inject the fault."""
-        self.home, self.sick = self.operator.resources[self.sid].node, {self.sid}
+        self.home, self.sick = self.resources[self.sid].node, {self.sid}
         self.part = rng.choice(list_parts(self.sid))
         self.inject(kind, rng, self.local_kinds[kind])
 
@@ -107,21 +107,21 @@ class LocalFaults(FaultInjector):
 
     def _relate(self, make_rule: Callable[[list[str]], Rule]) -> None:
         """Add a rule. ``make_rule`` gets the sick service, and up to two others."""
-        others = sorted(self.operator.resources.keys() - {self.sid})
+        others = sorted(self.resources.keys() - {self.sid})
         rules = {"local": make_rule([self.sid, *self.rng.sample(others, min(2, len(others)))])}
-        if others and not compile_rules(rules, self.operator.members).infeasible:
+        if others and not compile_rules(rules, self.members).infeasible:
             self._write(RULES, dump(rules))
 
     def _add_companion(self) -> None:
         """Add a group, and make a service that must share its node the subject."""
         self.sid = "ct:exporter"
-        self.operator.configure(GROUP_SID, Resource(self.home, config={"members": [*GROUP_PARTS]}))
-        self.operator.configure(self.sid, Resource(self.home))
+        self.configure(GROUP_SID, Resource(self.home, config={"members": [*GROUP_PARTS]}))
+        self.configure(self.sid, Resource(self.home))
         self._write(RULES, dump({"local": ResourceAffinity([self.sid, GROUP_SID], "positive")}))
 
     def _add_crowd(self) -> None:
         for number in range(CROWD):
-            self.operator.configure(f"ct:sick{number}", Resource(self.home))
+            self.configure(f"ct:sick{number}", Resource(self.home))
 
     # ------------------------------------------------------------------------------------------- faults of services
 
@@ -182,7 +182,7 @@ class LocalFaults(FaultInjector):
         return f"{text}; {self.crash(self.sid, self.part)}" if operation == "start" else text
 
     def _fail_crowd(self) -> str:
-        self.sick = {sid for sid in self.operator.resources if sid.startswith("ct:sick")}
+        self.sick = {sid for sid in self.resources if sid.startswith("ct:sick")}
         operation = self.rng.choice(OPERATIONS)
         for sid in sorted(self.sick):
             self.break_operation((ANY, sid, sid, operation), "times_out")
@@ -202,7 +202,7 @@ class LocalFaults(FaultInjector):
 
     def _hang_everywhere(self) -> str:
         """Let a file server stall for all nodes. It has the programs of two services, or the nodes' own state."""
-        sids, self.watch_s = sorted(self.operator.resources), LONG_WATCH_S
+        sids, self.watch_s = sorted(self.resources), LONG_WATCH_S
         if not self.rng.randrange(4):
             self.sick = {*sids}
             return "; ".join([*map(self._hang_disk, self.nodes), self.crash(self.sid, self.part)])
@@ -220,7 +220,7 @@ class LocalFaults(FaultInjector):
         if not (others := sorted(self.nodes.keys() - {self.home})):
             return ""
         text = self._destroy_node(self.rng.choice(others))
-        self.sick = {*self.operator.resources}
+        self.sick = {*self.resources}
         return f"{text}; {self._hang_home()}"
 
     def _hang_mount(self) -> str:
@@ -249,7 +249,7 @@ class LocalFaults(FaultInjector):
         return f"{self._interrupt_power(self.home)}; {self._break_lrm(self.home)}"
 
     def _interrupt_power(self, *names: str) -> str:
-        self.sick = {*self.operator.resources}
+        self.sick = {*self.resources}
         for name in names:
             self.sim.power_off(name)
             self.sim.schedule(1.0, self.sim.boot, name)

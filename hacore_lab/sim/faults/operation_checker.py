@@ -73,9 +73,9 @@ from hacore.node.history.cluster_history import ClusterHistory, Entry
 from hacore.node.history.observer import MasterTransaction
 from hacore_lab.sim.cluster_state import GROUP_PARTS
 from hacore_lab.sim.faults.disturbance_counter import DisturbanceCounter
-from hacore_lab.sim.faults.real_state import RealState
 from hacore_lab.sim.faults.truth_checker import TruthChecker, list_warnings
 from hacore_lab.sim.node_state import Node, SimProcess
+from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.part_faults import AGENT_TIMEOUT_S, OPERATIONS
 from hacore_lab.sim.simulator import Simulator
 from hacore_lab.sim.skip_idle import state_fingerprint
@@ -181,7 +181,8 @@ class WrittenRules:
 class DependencyWatch(Struct):
     """Follows the real starts and ends of services, to show when a dependent may stop, and when it must."""
 
-    real: RealState
+    sim: Simulator
+    operator: Operator
     _started_s: dict[str, float] = {}
     _interrupted_s: dict[str, float] = {}
     """By service: when it was last started, repaired, seen down, or about to be stopped."""
@@ -191,9 +192,9 @@ class DependencyWatch(Struct):
     """By dependent and required service: since when both have been recorded as running under the rule."""
 
     def record_start(self, request: Start | RestartMembers) -> None:
-        self._interrupted_s[request.sid] = self.real.sim.now
+        self._interrupted_s[request.sid] = self.sim.now
         if isinstance(request, Start):
-            self._started_s[request.sid] = self.real.sim.now
+            self._started_s[request.sid] = self.sim.now
             self._bound_s = {pair: at_s for pair, at_s in self._bound_s.items() if pair[0] != request.sid}
 
     def excuse_starts(self, node: Node) -> None:
@@ -213,14 +214,14 @@ class DependencyWatch(Struct):
             sid, required = pair
             record = records[required]
             is_restart_due = started_version(before, required, record.node) < resources[required].restart_version
-            if is_restart_due or record.state in {"request_stop", "relocate"} or not self.real.find_nodes(required):
-                self._interrupted_s[required] = self.real.sim.now
-            if pair in bound_s or (record.running and records[sid].running and self.real.is_running(*pair)):
-                self._bound_s[pair] = bound_s.get(pair, self.real.sim.now)
+            if is_restart_due or record.state in {"request_stop", "relocate"} or not self.operator.find_nodes(required):
+                self._interrupted_s[required] = self.sim.now
+            if pair in bound_s or (record.running and records[sid].running and self.operator.is_running(*pair)):
+                self._bound_s[pair] = bound_s.get(pair, self.sim.now)
 
     def explain_stop(self, before: Snapshot, sid: str) -> list[str]:
         """Return the reasons for the stop of a dependent, in the words of the history. Each justifies one stop."""
-        since_s, self._stopped_s[sid] = self._stopped_s.get(sid, 0.0), self.real.sim.now
+        since_s, self._stopped_s[sid] = self._stopped_s.get(sid, 0.0), self.sim.now
         return [
             f"it stops and restarts with {required}"
             for dependent, required in WrittenRules(before).list_dependencies()
@@ -243,7 +244,11 @@ class OperationChecker(TruthChecker):
 
     def __init__(self, sim: Simulator, limit_s: float) -> None:
         super().__init__(sim)
-        self.limit_s, self._dependencies, self.disturbances = limit_s, DependencyWatch(self), DisturbanceCounter(sim)
+        self.limit_s, self._dependencies, self.disturbances = (
+            limit_s,
+            DependencyWatch(sim, self),
+            DisturbanceCounter(sim),
+        )
         self._rows: dict[Node, Sequence[RowDecision]] = {}
         """The rows of the last decision of each node's CRM."""
         self._forbidden_stops: dict[tuple[str, str], dict[str, int]] = {}
@@ -310,7 +315,7 @@ class OperationChecker(TruthChecker):
     def _find_delay_s(self, view: ClusterView, sid: str, warnings: Collection[Condition]) -> float:
         """Return for how long a fault may delay the service; 0 if none does."""
         places = [(view.services[it].node, it) for it in view.manager.dependent_stops.keys() & view.services]
-        is_held = any(not self.sim.nodes[node].can_work or self.cannot_end(node, it) for node, it in places)
+        is_held = any(not self.nodes[node].can_work or self.cannot_end(node, it) for node, it in places)
         if is_held and any(it.code is WarningCode.WAITS_FOR_DEPENDENTS for it in warnings):
             # The rules let its stop wait for a dependent that cannot stop.
             return max(rule.timeout_s for rule in rules_of(view.snapshot).values() if isinstance(rule, StartOrder))
@@ -321,7 +326,7 @@ class OperationChecker(TruthChecker):
     def _is_excuse(self, view: ClusterView, sid: str, code: WarningCode) -> bool:
         """Whether the cause of a warning really exists, and leaves hacore no safe way to run the service."""
         name = view.services[sid].node
-        node, others = self.sim.nodes[name], self.list_others(name)
+        node, others = self.nodes[name], self.list_others(name)
         is_unsearched = any(not self.is_healthy(it) or self.cannot_end(it.name, sid) for it in others)
         is_spared = self._must_spare(view, sid, others)
         is_held = self.cannot_end(name, sid)
@@ -355,7 +360,7 @@ class OperationChecker(TruthChecker):
         record = view.manager.services.get(sid)
         staying = [it for it in others if it.name not in view.manager.maintenance and self.is_healthy(it)]
         voters = [it for it in staying if lrm_of(view.snapshot, it.name).mode != "restart"]
-        costs_quorum = self.sim.needs_majority and 2 * len(voters) <= len(self.sim.nodes)
+        costs_quorum = self.sim.needs_majority and 2 * len(voters) <= len(self.nodes)
         is_shared = any(it.name in self._hung_nodes or it.failing_requests for it in others)
         may_not_help = record is None or record.recovered or record.state in {"new", "migrate"}
         return costs_quorum or is_shared or may_not_help
@@ -378,7 +383,7 @@ class OperationChecker(TruthChecker):
             # A start order needs evidence that the earlier service runs, which only its monitor can give.
             if not self.is_running(earlier) or self.find_symptoms(view.services[earlier].node, earlier, "monitor"):
                 return False
-        return not _is_in_conflict(view, sid) and any(self._could_run(view, sid, it) for it in self.sim.nodes.values())
+        return not _is_in_conflict(view, sid) and any(self._could_run(view, sid, it) for it in self.nodes.values())
 
     def _could_run(self, view: ClusterView, sid: str, node: Node) -> bool:
         """Whether the service and its companions could run on the node, if no other service makes way."""
@@ -397,7 +402,7 @@ class OperationChecker(TruthChecker):
 
     def _can_bring_data(self, view: ClusterView, sid: str, node: str) -> bool:
         """Whether the service needs no local data that a fault keeps on another node, which is healthy."""
-        services, home = self.sim.services, self.sim.nodes[view.services[sid].node]
+        services, home = self.services, self.nodes[view.services[sid].node]
         is_held = sid in services.with_local_data & services.stuck and self.is_healthy(home)
         return node == home.name or not is_held
 
@@ -418,17 +423,18 @@ class OperationChecker(TruthChecker):
 
     def _fix_cause(self, view: ClusterView, sid: str, conditions: Collection[Condition]) -> bool:
         """End the fault that a warning has named without a command, as when a fencing would cost the quorum."""
-        codes, node = {it.code for it in conditions}, self.sim.nodes[view.services[sid].node]
-        if codes.isdisjoint(FIXED_BY_HAND | AWAITING_OTHER_NODES):
+        codes = {it.code for it in conditions}
+        if not codes & (FIXED_BY_HAND | AWAITING_OTHER_NODES):
             return False
-        nodes = [node] if codes.isdisjoint(AWAITING_OTHER_NODES) else list(self.sim.nodes.values())
-        return any([self._repair_service(sid), *map(self._repair_node, nodes)])
+        names = self.nodes if codes & AWAITING_OTHER_NODES else [view.services[sid].node]
+        return any([self._repair_service(sid), *map(self._repair_node, names)])
 
-    def _repair_node(self, node: Node) -> bool:
+    def _repair_node(self, name: str) -> bool:
         """End the faults of the node's disks and daemons, and return whether it had any."""
+        node = self.nodes[name]
         has_fault = bool(node.hanging or node.failing_requests) or node.has_hanging_mount or not node.can_start_lrm
         node.repair()
-        self.sim.enable_daemon(node.name, "lrm")
+        self.sim.enable_daemon(name, "lrm")
         return has_fault
 
     def _type_command(self, *words: str) -> bool:
@@ -472,7 +478,7 @@ class OperationChecker(TruthChecker):
 
     def _repair_service(self, sid: str) -> bool:
         """End the faults of the service's operations, and return whether it had any."""
-        services = self.sim.services
+        services = self.services
         keys = [key for key in services.faults.operations if key[1] == sid]
         has_fault = bool(keys) or sid in services.stuck or sid in services.leaking
         for key in keys:
@@ -487,7 +493,7 @@ class OperationChecker(TruthChecker):
         self.sim.power_off(resource.node, "an operator makes sure that it is off")
         self.configure(sid, None)
         self._await_loss()
-        candidates = (name for name, node in self.sim.nodes.items() if self._could_run(view, sid, node))
+        candidates = (name for name, node in self.nodes.items() if self._could_run(view, sid, node))
         resource.node = next(candidates, resource.node)  # the node that was switched off may have been the only one
         self.configure(sid, resource)
 
@@ -515,7 +521,7 @@ class OperationChecker(TruthChecker):
 
     def _follow_worker(self, worker: SimProcess, request: Probe | Start | Stop) -> None:
         """Check that a worker stops no member of a group that works."""
-        node, sid, calls = worker.node.name, request.sid, self.sim.services.driver_calls
+        node, sid, calls = worker.node.name, request.sid, self.services.driver_calls
         stops = {part: calls["stop", node, sid, part] for part in GROUP_PARTS}
         if isinstance(request, Probe):
             self._forbidden_stops[node, sid] = stops if self._is_group_working(worker) else {}
@@ -526,7 +532,7 @@ class OperationChecker(TruthChecker):
     def _is_group_working(self, worker: SimProcess) -> bool:
         job, node = worker.machine.job, worker.node.name
         is_silent = self.find_symptoms(node, job.sid, "monitor") - {"fails"}  # that counts as a failure
-        if job.state != "watch" or job.restart or job.sid in self.sim.services.hidden or is_silent:
+        if job.state != "watch" or job.restart or job.sid in self.services.hidden or is_silent:
             return False
         checks = worker.root.supervision.health.report(job.sid).values()
         return not self.list_missing_parts(node, job.sid) and all(check.state != "unhealthy" for check in checks)

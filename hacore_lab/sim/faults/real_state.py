@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import product
+
 from hacore.core.protocol.properties import PropertyDeclaration
 from hacore_lab.sim.cluster_state import list_parts, name_part
 from hacore_lab.sim.node_state import Node
@@ -15,11 +17,15 @@ class RealState(Operator):
 
     sim: Simulator
 
+    def __init__(self, sim: Simulator) -> None:
+        super().__init__(sim)
+        self.nodes, self.services = sim.nodes, sim.services
+
     def fail(self, broken: PropertyDeclaration, text: str) -> None:
         self.sim.checker.fail(broken, text)
 
     def list_others(self, name: str) -> list[Node]:
-        return [node for node in self.sim.nodes.values() if node.name != name]
+        return [node for node in self.nodes.values() if node.name != name]
 
     # -------------------------------------------------------------------------------------------------------- nodes
 
@@ -30,13 +36,13 @@ class RealState(Operator):
         return self.is_connected(node) and node.can_work and not node.shutdown_kind
 
     def passes(self, node: str, check: str) -> bool:
-        return self.sim.services.check_outcomes.get((node, check), "passed") == "passed"
+        return self.services.check_outcomes.get((node, check), "passed") == "passed"
 
     # ----------------------------------------------------------------------------------------------------- services
 
     def list_missing_parts(self, node: str, sid: str) -> list[str]:
         """Return the parts that do not run on the node."""
-        running = self.sim.services.running_parts(node, sid)
+        running = self.services.running_parts(node, sid)
         return [part for part in list_parts(sid) if part not in running]
 
     def is_up(self, sid: str) -> bool:
@@ -45,13 +51,12 @@ class RealState(Operator):
 
     def find_symptoms(self, node: str, sid: str, *operations: Operation) -> set[Symptom]:
         """Return how these operations go wrong on the node, for any part of the service."""
-        faults, parts = self.sim.services.faults, list_parts(sid)
-        found = (faults.find_symptom(node, sid, part, operation) for part in parts for operation in operations)
+        found = (self.services.faults.find_symptom(node, sid, *it) for it in product(list_parts(sid), operations))
         return set(filter(None, found))
 
     def can_run(self, node: str, sid: str) -> bool:
         """Whether no fault keeps the service from starting and staying up there."""
-        services, parts = self.sim.services, list_parts(sid)
+        services, parts = self.services, list_parts(sid)
         crashes = any(services.faults.find_uptime_s(node, sid, part) is not None for part in parts)
         is_missing = (node, sid) in services.missing_images
         is_unhealthy = any((node, name_part(sid, part)) in services.never_healthy for part in parts)
@@ -59,16 +64,15 @@ class RealState(Operator):
 
     def cannot_end(self, node: str, sid: str) -> bool:
         """Whether a fault keeps hacore from verifying the end of the service."""
-        services = self.sim.services
-        is_held = sid in services.stuck or sid in services.leaking or self.sim.nodes[node].has_hanging_mount
+        is_held = sid in self.services.stuck or sid in self.services.leaking or self.nodes[node].has_hanging_mount
         return is_held or bool(self.find_symptoms(node, sid, "monitor", "stop"))
 
     def runs_undisturbed(self, sid: str) -> bool:
         """Whether the service runs on a healthy node, and nothing keeps its monitor from confirming that."""
         if not self.is_running(sid):
             return False
-        services, [name] = self.sim.services, self.find_nodes(sid)
-        node = self.sim.nodes[name]
+        services, [name] = self.services, self.find_nodes(sid)
+        node = self.nodes[name]
         is_busy = services.is_locked(sid) or (name, sid) in services.upgrades or (name, sid) in services.stopped_timers
         is_obscured = sid in services.hidden | services.unresponsive | services.hanging | node.hanging
         has_fault = bool(self.find_symptoms(name, sid, "monitor", "start", "stop"))
@@ -76,5 +80,5 @@ class RealState(Operator):
 
     def count_calls(self, verb: str, sid: str, part: str = "") -> int:
         """Return how often hacore has tried to ``start`` or ``stop`` the part, or any part, on any node."""
-        calls, parts = self.sim.services.driver_calls, [part] if part else list_parts(sid)
-        return sum(calls[verb, node, sid, it] for node in self.sim.nodes for it in parts)
+        calls, parts = self.services.driver_calls, [part] if part else list_parts(sid)
+        return sum(calls[verb, node, sid, it] for node in self.nodes for it in parts)

@@ -92,7 +92,7 @@ class TruthChecker(RealState):
 
     def read_view(self) -> ClusterView:
         """Return what a command would show on a machine that reaches the store."""
-        node = self.sim.nodes.get(self.find_master())
+        node = self.nodes.get(self.find_master())
         crm = node.daemons.get("crm") if node else None
         has_master = crm is not None and crm.machine.public_state == "master" and self.sim.can_reach_store(crm.node)
         snapshot, votes = self.sim.store.read(), self.sim.count_votes()
@@ -125,7 +125,7 @@ class TruthChecker(RealState):
         """Return a value that changes whenever a statement may have been right between two samples."""
         if (service := view.services.get(subject)) is None:
             return self.sim.store[heartbeat_key(subject)].revision
-        node = self.sim.nodes.get(service.node)
+        node = self.nodes.get(service.node)
         disturbances = node and (node.boot_number, node.failed_call_s, len(node.kills_s))
         return service.request_id, self.count_calls("start", subject), disturbances
 
@@ -145,7 +145,7 @@ class TruthChecker(RealState):
                 yield f"the metric {metric}{labels} is {value:g}"
 
     def _find_wrong_states(self, view: ClusterView) -> Iterator[Untruth]:
-        for name, node in self.sim.nodes.items():
+        for name, node in self.nodes.items():
             state = view.get_node_state(name)
             if view.is_online(name) and not self.is_connected(node):
                 yield Untruth(name, f"{name} is shown as {state}, but is off or cut off")
@@ -166,10 +166,8 @@ class TruthChecker(RealState):
     def _check_running(self, view: ClusterView, sid: str) -> Iterator[Untruth]:
         service = view.services[sid]
         name = service.node
-        has_registered = (
-            name in self.sim.clones.registering and self.sim.nodes[name].daemons
-        )  # its boot is in the store
-        running = self.sim.services.running_parts(name, sid)
+        has_registered = name in self.sim.clones.registering and self.nodes[name].daemons  # its boot is in the store
+        running = self.services.running_parts(name, sid)
         if not view.is_online(name):
             yield Untruth(sid, f"{sid} is shown as running on {name}, which is not online", patience=0)
         elif not running and has_registered and (name, sid) in self._lost_at_boot:
@@ -193,7 +191,7 @@ class TruthChecker(RealState):
     def _is_true_sample(self, metric: str, labels: Sequence[str], value: float) -> bool:
         match metric, *labels:
             case "hacore_node_state", node, ("online" | "draining" | "drained" | "faulty" | "stopping"):
-                return self.is_connected(self.sim.nodes[node])
+                return self.is_connected(self.nodes[node])
             case "hacore_node_check_passing", node, check:
                 return not value or self.passes(node, check)
             case "hacore_service_state", sid, node, "running":

@@ -124,9 +124,9 @@ class Workload(FaultActions):
         sim.write(MEMBERS, list(sim.nodes))
         sim.write(STATIC_STATS, {})
         sim.write(RULES, {id_: rule for id_, rule in sim.store.get(RULES).items() if id_ not in RULE_IDS})
-        for sid, resource in self.operator.resources.items():
+        for sid, resource in self.resources.items():
             config = {"device": sid} if sid in DISK_SIDS else resource.config
-            self.operator.configure(sid, replace(resource, shared_storage=True, config=config))
+            self.configure(sid, replace(resource, shared_storage=True, config=config))
 
     def reset_settings(self, **settings: JSON) -> None:
         """Replace the cluster's settings, except its timing and the required ones."""
@@ -158,12 +158,12 @@ class Workload(FaultActions):
 
     def _set_rule(self, draw: Callable[[list[str]], Rule]) -> str:
         """Add or replace a rule. ``draw`` gets two services."""
-        if len(sids := sorted(self.operator.resources.keys() - EXTRA_SIDS)) <= 1:
+        if len(sids := sorted(self.resources.keys() - EXTRA_SIDS)) <= 1:
             return ""
         id_, rule = self.rng.choice(RULE_IDS), draw(self.rng.sample(sids, 2))
         rule.disable = self.rng.randrange(10) == 0
         rules = {**rules_of(self.sim.store.read()), id_: rule}
-        if compile_rules(rules, self.operator.members).infeasible:
+        if compile_rules(rules, self.members).infeasible:
             return ""
         self._write(RULES, dump(rules))
         verb = "disables" if rule.disable else "sets"
@@ -181,7 +181,7 @@ class Workload(FaultActions):
         return self.rng.sample(names, self.rng.randint(1, len(names)))
 
     def _draw_preference(self, sids: list[str]) -> Rule:
-        nodes = {node: self.rng.randint(1, 2) for node in self._draw_some(self.operator.members)}
+        nodes = {node: self.rng.randint(1, 2) for node in self._draw_some(self.members)}
         return NodeAffinity(self._draw_some(sids), nodes, strict=self._flip_coin())
 
     def _draw_avoidance(self, sids: list[str]) -> Rule:
@@ -203,7 +203,7 @@ class Workload(FaultActions):
         return {name: self.rng.choice(values)}
 
     def _change_service(self, sid: str, **changes: Any) -> str:
-        resources = self.operator.resources
+        resources = self.resources
         if sid not in resources:
             return ""
         resources[sid] = replace(resources[sid], **changes)
@@ -221,7 +221,7 @@ class Workload(FaultActions):
             self._change_service(
                 sid, **{name: self.rng.choice(SETTING_VALUES[name]) for name in ("memory", "priority")}
             )
-            for sid in self.operator.resources
+            for sid in self.resources
         ]
         return "; ".join([f"the nodes have {sizes} GiB", *texts])
 
@@ -230,28 +230,28 @@ class Workload(FaultActions):
         sim = self.sim
         if not sim.store[STATIC_STATS].value:
             sim.write(STATIC_STATS, dump(StaticStats(dict.fromkeys(sim.nodes, Capacity(8, 64 * GIB)))))
-        sim.write(DYNAMIC_STATS, dump(sim.stats.dynamic_stats(self.operator.resources, sim.services.running)))
+        sim.write(DYNAMIC_STATS, dump(sim.stats.dynamic_stats(self.resources, sim.services.running)))
         return self._change_cluster(rebalance=True, scheduler=self.rng.choice(["static", "dynamic"]))
 
     # ---------------------------------------------------------------------------------------------------- services
 
     def _restart_service(self) -> str:
-        if (resource := self.operator.resources.get(sid := self._pick_sid())) is None:
+        if (resource := self.resources.get(sid := self._pick_sid())) is None:
             return ""
         return self._change_service(sid, version=resource.version + 1, restart_version=resource.version + 1)
 
     def _crash_member(self) -> str:
         """Let a member of the group crash. The first time, add the group."""
-        if GROUP_SID not in (resources := self.operator.resources):
-            resources[GROUP_SID] = Resource(self.rng.choice(self.operator.members), config={"members": [*GROUP_PARTS]})
+        if GROUP_SID not in (resources := self.resources):
+            resources[GROUP_SID] = Resource(self.rng.choice(self.members), config={"members": [*GROUP_PARTS]})
             self._write(RESOURCES, dump(resources))
             return f"an operator adds {GROUP_SID}"
         return self.crash(GROUP_SID, self.rng.choice(GROUP_PARTS))
 
     def _assign_device(self) -> str:
         """Add a service that uses a device, or give it another one. The other such service may have that device."""
-        sid, device, resources = self.rng.choice(DISK_SIDS), self.rng.choice(DEVICES), self.operator.resources
-        resource = resources.setdefault(sid, Resource(self.rng.choice(self.operator.members)))
+        sid, device, resources = self.rng.choice(DISK_SIDS), self.rng.choice(DEVICES), self.resources
+        resource = resources.setdefault(sid, Resource(self.rng.choice(self.members)))
         resource.config, resource.version = {"device": device}, resource.version + 1
         if self._flip_coin():
             resource.restart_version = resource.version
@@ -275,7 +275,7 @@ class Workload(FaultActions):
 
     def _change_members(self) -> str:
         """Add a node that was removed, or else retire one."""
-        members = self.operator.members
+        members = self.members
         for name in sorted(self.nodes.keys() - members):
             self._write(MEMBERS, [*members, name])
             self.nodes[name].is_defective = False
@@ -287,7 +287,7 @@ class Workload(FaultActions):
         node = self.nodes[name]
 
         def remove() -> None:
-            others = [member for member in self.operator.members if member != name]
+            others = [member for member in self.members if member != name]
             is_due = node.is_defective and self.sim.now < self.phase_end_s
             if is_due and (node.powered or not self._try_to_write(MEMBERS, others)):
                 self.sim.schedule(REMOVAL_RETRY_S, remove)

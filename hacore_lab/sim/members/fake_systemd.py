@@ -16,6 +16,7 @@ from hacore.core.documents.schema import PAIR_KEY, members_of
 from hacore.core.evidence.observations import EtcdMember
 from hacore.core.evidence.reset import PowerHistory
 from hacore.core.membership.etcd_member import (
+    CURRENT_FILE,
     DATA_DIRECTORY,
     DATA_PARENT,
     SETTINGS_FILE,
@@ -27,7 +28,7 @@ from hacore.core.membership.generation_guards import NoticeReceiver
 from hacore.core.membership.machine_requests import CLIENT_PORT, MachineConfig
 from hacore.core.protocol.locks import is_switched_off
 from hacore.core.protocol.properties import FORCED_IN_PRIVATE, TRUE_CONFIRMATION
-from hacore.core.protocol.requests import STATE_DISK
+from hacore.core.protocol.requests import STATE_DISK, WORKED_FILE
 from hacore_lab.sim.cluster_state import MemoryStore
 from hacore_lab.sim.members.fake_disk import FakeDisk
 from hacore_lab.sim.members.fake_etcd import EtcdServer, FakeEtcd, MemberData, RaftLog, RaftState, change_members
@@ -113,6 +114,11 @@ class SimMachine(Struct, eq=False):
     def end_processes(self, *kinds: str) -> None:
         for kind in self.processes.keys() & kinds:
             self.processes.pop(kind).alive = False
+
+    def stop_takeover(self) -> None:
+        """Stop hacore-takeover.service, whose directory ends with it."""
+        self.end_processes("takeover")
+        self.disk.change({CURRENT_FILE: None, WORKED_FILE: None})
 
     def reload_units(self) -> None:
         self.etcd_drop_in = self.disk.read(UNIT_FILE)

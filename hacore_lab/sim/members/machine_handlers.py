@@ -57,6 +57,7 @@ from hacore.core.membership.machine_requests import (
 )
 from hacore.core.membership.takeover_steps import ROUND_S
 from hacore.core.protocol.locks import has_departed, heartbeat_key
+from hacore.core.protocol.properties import CALM
 from hacore.core.protocol.requests import (
     WORKED_FILE,
     Clock,
@@ -72,7 +73,7 @@ from hacore.core.protocol.requests import (
 from hacore_lab.sim.members.fake_disk import VOLATILE
 from hacore_lab.sim.members.fake_etcd import FakeEtcd, MemberData, change_members
 from hacore_lab.sim.members.fake_systemd import EtcdUnits, SimMachine, list_members
-from hacore_lab.sim.node_links import MAX_LATE_S, MAX_STATUS_S
+from hacore_lab.sim.node_links import MAX_LATE_S, MAX_STATUS_S, MAX_SWITCH_S
 from hacore_lab.sim.node_state import STORE_TIMEOUT
 from hacore_lab.sim.simulator import Simulator
 
@@ -97,26 +98,40 @@ class MachineControl(Simulator, ABC):
     machines: dict[str, SimMachine]
     etcd: FakeEtcd
     etcd_units: EtcdUnits
-    are_devices_cut: bool
+    are_devices_cut = False
     """Whether the network of the fence devices is down."""
-    power_lag_s: tuple[float, float]
+    power_lag_s = 0.0, MAX_SWITCH_S
     """The shortest and the longest time from a device's command to the loss of power."""
 
     @abstractmethod
     def start_unit(self, machine: SimMachine, unit: str) -> None:
         """Begin the start of a unit, unless it is active."""
 
-    @abstractmethod
-    def stop_takeover(self, machine: SimMachine) -> None:
-        """Stop hacore-takeover.service."""
-
-    @abstractmethod
     def stop_daemons(self, machine: SimMachine) -> bool:
         """Continue the stop of hacore.service, and return whether it has ended."""
+        node = machine.node
+        machine.end_processes("node")
+        for kind in ("lrm", "crm"):
+            if kind in node.daemons:
+                if kind not in node.disabled_daemons:
+                    self.disable_daemon(node.name, kind)
+                return False
+        if mux := node.daemons.get("mux"):
+            if mux.machine.deadlines:
+                return False
+            self._remove_process(mux)
+        machine.log, machine.daemon_endpoints = None, ()
+        return True
 
-    @abstractmethod
     def switch_off(self, machine: SimMachine) -> None:
         """Cut the power, as a fence device does."""
+        if machine.is_on:
+            self.log(machine.name, "is switched off by its device")
+            self.power_off(machine.name, "fencing device")
+            machine.is_switched_off = True
+            if all(it.is_switched_off for it in self.machines.values()):
+                self.checker.fail(CALM, "the machines have switched each other off")
+            self.power_on_later(machine.name)
 
     @abstractmethod
     def write_through(self, group: list[MemberData], request: Transact) -> Committed | Conflict:
@@ -205,7 +220,7 @@ class MachineHandlers:
             yield Wait(ROUND_S / 20)
         machine.lock_owner = machine.processes[self._kind]
         try:
-            yield from self.run(steps)
+            yield from steps
         except (HacoreError, OSError):
             machine.lock_owner = None
             raise
@@ -214,7 +229,7 @@ class MachineHandlers:
     def _try_lock(self, request: RunLocked) -> RequestGenerator[None]:
         if self.machine.lock_owner and self.machine.lock_owner.alive:
             raise BlockingIOError("the member is locked")
-        return self.run_locked(request.steps)
+        return self.run(self.run_locked(request.steps))
 
     def wait_for(self, find: Callable[[], A], timeout_s: float = inf) -> RequestGenerator[A]:
         """Return the first result that is true; after the timeout, the last one."""
@@ -273,7 +288,7 @@ class MachineHandlers:
                 machine.enabled_units.add(unit)
             case ["disable", "--now", "hacore-takeover" as unit]:
                 machine.enabled_units.discard(unit)
-                sim.stop_takeover(machine)
+                machine.stop_takeover()
             case ["stop", "hacore"]:
                 return (yield from self.wait_for(partial(sim.stop_daemons, machine)))
             case ["stop", "etcd"]:
@@ -462,7 +477,7 @@ class MachineHandlers:
             yield from self.wait_for(lambda: self._is_device_reached(target) and not target.is_on, request.timeout_s)
         ):
             raise OperationFailedError("switched off, but the status is on")
-        yield Wait(sim.rng.uniform(0, MAX_STATUS_S))
+        yield Wait(self._sim.rng.uniform(0, MAX_STATUS_S))
         return "its device reported off"
 
 

@@ -60,10 +60,9 @@ from hacore.core.membership.manual_takeover import ManualTakeover, take_over_fro
 from hacore.core.membership.takeover_steps import ROUND_S, TakeoverSteps
 from hacore.core.membership.unit_control import start_unit
 from hacore.core.protocol.locks import SWITCHED_OFF, heartbeat_key
-from hacore.core.protocol.properties import CALM, NO_LOST_WRITE, ONE_STORE, TRUE_CONFIRMATION
+from hacore.core.protocol.properties import NO_LOST_WRITE, ONE_STORE, TRUE_CONFIRMATION
 from hacore.core.protocol.requests import (
     JSON,
-    WORKED_FILE,
     Committed,
     Conflict,
     Read,
@@ -77,7 +76,6 @@ from hacore_lab.sim.members.fake_disk import FakeDisk
 from hacore_lab.sim.members.fake_etcd import EtcdServer, FakeEtcd, MemberData, RaftLog, RaftState, change_members
 from hacore_lab.sim.members.fake_systemd import NO_CONFIG, EtcdUnits, SimMachine
 from hacore_lab.sim.members.machine_handlers import MachineControl, MachineHandlers, Wait
-from hacore_lab.sim.node_links import MAX_SWITCH_S
 from hacore_lab.sim.node_state import Node, SimProcess
 from hacore_lab.sim.simulated_host import describe_service
 from hacore_lab.sim.simulator import RESTART_DELAY_S
@@ -108,7 +106,6 @@ class SimBackup(Struct):
 class MachineSimulator(MachineControl):
     """A simulator whose nodes hold the store. Two nodes, the default, are a pair with fence devices."""
 
-    are_devices_cut, power_lag_s = False, (0.0, MAX_SWITCH_S)
     unsynced_loss_probability = 0.7
     accepts_old_stores = False
     """Whether a superseded store may serve again, while no other one does. That can follow a pair's recovery."""
@@ -297,12 +294,8 @@ class MachineSimulator(MachineControl):
         """Stop the units. That of the takeover daemon waits for no other, and its directory ends with it."""
         machine = self.machines[name]
         machine.end_processes("command", "node")
-        self.stop_takeover(machine)
+        machine.stop_takeover()
         super().shut_down(name, how)
-
-    def stop_takeover(self, machine: SimMachine) -> None:
-        machine.end_processes("takeover")
-        machine.disk.change({CURRENT_FILE: None, WORKED_FILE: None})
 
     def _end_shutdown(self, node: Node) -> None:
         """Run `hacore daemon takeover --leave`, whose end continues the shutdown."""
@@ -311,15 +304,6 @@ class MachineSimulator(MachineControl):
             self._spawn(machine, "departure", lambda host: host.run_locked(steps))
         else:
             super()._end_shutdown(node)
-
-    def switch_off(self, machine: SimMachine) -> None:
-        if machine.is_on:
-            self.log(machine.name, "is switched off by its device")
-            self.power_off(machine.name, "fencing device")
-            machine.is_switched_off = True
-            if all(it.is_switched_off for it in self.machines.values()):
-                self.checker.fail(CALM, "the machines have switched each other off")
-            self.power_on_later(machine.name)
 
     def cut_switch(self, duration_s: float) -> None:
         """Cut all machines off from each other and from the fence devices, for this time."""
@@ -355,21 +339,6 @@ class MachineSimulator(MachineControl):
         if "hacore" in machine.enabled_units:
             self.start_unit(machine, "hacore")
 
-    def stop_daemons(self, machine: SimMachine) -> bool:
-        node = machine.node
-        machine.end_processes("node")
-        for kind in ("lrm", "crm"):
-            if kind in node.daemons:
-                if kind not in node.disabled_daemons:
-                    self.disable_daemon(node.name, kind)
-                return False
-        if mux := node.daemons.get("mux"):
-            if mux.machine.deadlines:
-                return False
-            self._remove_process(mux)
-        machine.log, machine.daemon_endpoints = None, ()
-        return True
-
     # --------------------------------------------------------------------------------------------------- processes
 
     def _spawn(self, machine: SimMachine, kind: str, program: Program) -> None:
@@ -381,7 +350,7 @@ class MachineSimulator(MachineControl):
                 RunInBackground: partial(self._run_in_background, handlers),
             }
             process = machine.processes[kind] = SimProcess(self.next_number(), kind, machine.node, None)
-            process.generator = program(handlers)
+            process.generator = handlers.run(program(handlers))
             self.schedule(self.latency_s, self.answer, process)
 
     def kill(self, process: SimProcess) -> None:
@@ -428,7 +397,7 @@ class MachineSimulator(MachineControl):
         machine.notices.clear()
         while True:
             notices, machine.notices = machine.notices, set()
-            problem = yield from host.run(guard.explain_wait(notices))
+            problem = yield from guard.explain_wait(notices)
             group = self._find_group(machine.node)
             if problem or not group or machine.name not in members_of(group[0].state.store.read()):
                 ready_s = self.unskipped_s + REGISTRATION_S
@@ -447,7 +416,7 @@ class MachineSimulator(MachineControl):
     def _reload_node(self, host: MachineHandlers) -> RequestGenerator[None]:
         while True:
             with suppress(StoreError):
-                if not (yield from host.run(guards.explain_reload_wait())):
+                if not (yield from guards.explain_reload_wait()):
                     break
             yield Wait(RETRY_INTERVAL_S)
         super()._end_reload(host.machine.node)
@@ -468,18 +437,18 @@ class MachineSimulator(MachineControl):
         """Run the steps that a CRM has in its background."""
         machine = host.machine
         crm, snapshot, saved_revision = machine.node.daemons["crm"], Snapshot({}, 0), 0
-        yield from host.run(machine.receiver.load())
+        yield from machine.receiver.load()
         while True:
             if not crm.paused:
                 snapshot = crm.machine.snapshot if crm.machine.snapshot.revision else snapshot
                 if snapshot[GENERATION_KEY].revision:
-                    change = yield from host.run(guards.watch_lost_machines(snapshot, machine.name, ()))
+                    change = yield from guards.watch_lost_machines(snapshot, machine.name, ())
                     if change and (group := self._find_group(machine.node)):
                         self.write_through(group, change)
-                yield from host.run(_follow_shape(snapshot))
+                yield from _follow_shape(snapshot)
                 if snapshot[SETTINGS].revision != saved_revision:
                     with suppress(OSError):
-                        yield from host.run(generations.save_devices(leave_out_invalid(snapshot)))
+                        yield from generations.save_devices(leave_out_invalid(snapshot))
                         saved_revision = snapshot[SETTINGS].revision
             yield Wait(NOTICE_INTERVAL_S)
 
@@ -489,7 +458,7 @@ class MachineSimulator(MachineControl):
         return group[0].state.store.read((prefix,))
 
     def _run_in_background(self, host: MachineHandlers, request: RunInBackground) -> RequestGenerator[bool]:
-        self._spawn(host.machine, "generation", lambda thread: thread.run(request.steps))
+        self._spawn(host.machine, "generation", lambda _: request.steps)
         return (yield from host.wait_for(lambda: "generation" not in host.machine.processes, request.timeout_s))
 
     def _send_notices(self, host: MachineHandlers, snapshot: Snapshot) -> list[str]:
@@ -503,7 +472,7 @@ class MachineSimulator(MachineControl):
         crm = machine.node.daemons.get("crm")
         if not crm or crm.paused or not machine.receiver.accept(number):
             return False
-        self._spawn(machine, "outdated", lambda host: host.run(machine.receiver.leave()))
+        self._spawn(machine, "outdated", lambda _: machine.receiver.leave())
         return True
 
     # ----------------------------------------------------------------------------------------- operators' commands
@@ -517,7 +486,7 @@ class MachineSimulator(MachineControl):
             try:
                 yield from program(host)
                 for unit in _list_own_units(machine):
-                    yield from host.run(start_unit(unit))
+                    yield from start_unit(unit)
             except (HacoreError, OSError) as problem:
                 if isinstance(problem, AssertionError):  # a violation
                     raise
@@ -543,8 +512,8 @@ class MachineSimulator(MachineControl):
         def run(host: MachineHandlers) -> RequestGenerator[None]:
             yield from host.run_locked(recover_member())
             self._announce_address(machine)
-            yield from host.run(shape_changes.enter_voter(name, address))
-            yield from _settle_shape(host)
+            yield from shape_changes.enter_voter(name, address)
+            yield from _settle_shape(machine)
 
         if machine.config.is_pair:
             self.start_unit(machine, "hacore-takeover")
@@ -587,8 +556,8 @@ class MachineSimulator(MachineControl):
                 **backup.documents,
                 GENERATION_KEY: dump(Generation(choose_generation(backup.generation, self.now))),
             }
-            yield from host.run(recovery.restore_store(addresses, documents, "restore", is_repeated=is_repeated))
-            yield from _settle_shape(host)
+            yield from recovery.restore_store(addresses, documents, "restore", is_repeated=is_repeated)
+            yield from _settle_shape(machine)
 
         return self._run_command(name, "restore", run)
 
@@ -598,7 +567,7 @@ class MachineSimulator(MachineControl):
 
         def run(host: MachineHandlers) -> RequestGenerator[None]:
             machine.server.authority = other.authority
-            members = yield from host.run(iter(ListMembers([other.client_url])))
+            members = yield from ListMembers([other.client_url])
             endpoints = [member.client_url for member in members if member.client_url and not member.is_learner]
             machine.config = MachineConfig("" if is_witness else name, endpoints, machine.config.is_pair)
             if is_witness:
@@ -609,8 +578,8 @@ class MachineSimulator(MachineControl):
                 steps = shape_changes.join_member(endpoints, name, machine.server.address, replaces=True)
             yield from host.run_locked(steps)
             if not is_witness:
-                yield from host.run(_change_nodes(lambda nodes: nodes | {name}))
-            yield from _settle_shape(host)
+                yield from _change_nodes(lambda nodes: nodes | {name})
+            yield from _settle_shape(machine)
 
         return self._run_command(name, "join --witness" if is_witness else "join", run)
 
@@ -618,20 +587,20 @@ class MachineSimulator(MachineControl):
         """Run `hacore node remove REMOVED`."""
         machine = self.machines[name]
 
-        def run(host: MachineHandlers) -> RequestGenerator[None]:
-            yield from host.run(_change_nodes(lambda nodes: nodes - {removed}))
-            yield from _settle_shape(host)
-            if not (yield from host.run(iter(FindListening([self.machines[removed].server.address])))):
-                yield from host.run(shape_changes.remove_voter(machine.config.endpoints, removed))
-                yield from _settle_shape(host)
+        def run(_: MachineHandlers) -> RequestGenerator[None]:
+            yield from _change_nodes(lambda nodes: nodes - {removed})
+            yield from _settle_shape(machine)
+            if not (yield from FindListening([self.machines[removed].server.address])):
+                yield from shape_changes.remove_voter(machine.config.endpoints, removed)
+                yield from _settle_shape(machine)
 
         return self._run_command(name, f"node remove {removed}", run)
 
 
-def _settle_shape(host: MachineHandlers) -> RequestGenerator[None]:
-    yield from host.run(shape_changes.settle_pair(host.machine.config.endpoints))
-    snapshot = yield from host.run(_read_store())
-    yield from host.run(_follow_shape(snapshot))
+def _settle_shape(machine: SimMachine) -> RequestGenerator[None]:
+    yield from shape_changes.settle_pair(machine.config.endpoints)
+    snapshot = yield from _read_store()
+    yield from _follow_shape(snapshot)
 
 
 def _follow_shape(snapshot: Snapshot) -> RequestGenerator[None]:

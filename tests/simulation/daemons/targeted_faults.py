@@ -196,7 +196,7 @@ class TargetedFaultInjector(FaultInjector):
     def _pick_node(self) -> str:
         if not self._hits_target():
             return super()._pick_node()
-        record = self.operator.status.get("services", {}).get(self.target.subject, {})
+        record = self.status.get("services", {}).get(self.target.subject, {})
         related = {self.target.subject, record.get("node"), record.get("target")}
         return self.rng.choice(
             [name for name in self.sim.nodes if name in related] or [self.target.actor.split("/")[0]]
@@ -204,11 +204,11 @@ class TargetedFaultInjector(FaultInjector):
 
     def _pick_sid(self) -> str:
         subject = self.target.subject
-        return subject if subject in self.operator.resources and self._hits_target() else super()._pick_sid()
+        return subject if subject in self.resources and self._hits_target() else super()._pick_sid()
 
     def _pick_extra_sid(self) -> str:
         sids = [self.target.subject, *sorted(self.sim.nodes[self.target.actor.split("/")[0]].running)]
-        known = [sid for sid in sids if sid in self.operator.resources]
+        known = [sid for sid in sids if sid in self.resources]
         return self.rng.choice(known) if known and self._hits_target() else super()._pick_extra_sid()
 
     # -------------------------------------------------------------------------------------------- additional faults
@@ -253,9 +253,9 @@ class TargetedFaultInjector(FaultInjector):
     def _remove_service(self) -> str:
         """Remove a service from the configuration. If it is running, the operator has to stop it manually."""
         sid = self._pick_extra_sid()
-        if sid not in self.operator.resources:
+        if sid not in self.resources:
             return ""
-        self.operator.configure(sid, None)
+        self.configure(sid, None)
         self._left_running.add(sid)
         self.sim.schedule(self.rng.uniform(15, 25), partial(self._stop_manually, sid))
         return f"an operator removes {sid}, and stops it manually later"

@@ -172,9 +172,9 @@ class RestartInjector(FaultInjector):
 
     def _request_restart(self) -> str:
         sid = self._pick_sid()
-        if resource := self.operator.resources.get(sid):
+        if resource := self.resources.get(sid):
             version = resource.version + 1
-            self.operator.configure(sid, replace(resource, version=version, restart_version=version))
+            self.configure(sid, replace(resource, version=version, restart_version=version))
         return f"an operator restarts {sid}"
 
 
@@ -183,7 +183,7 @@ class RestartInjector(FaultInjector):
 def test_restarts_among_faults(seed: int) -> None:
     run = FaultRun(seed, fault_kinds=("crash", "kill", "stuck", "relocate"), make_injector=RestartInjector)
     run.run()
-    operator = run.injector.operator
+    operator = run.injector
     requested = {
         sid: resource.restart_version for sid, resource in operator.resources.items() if resource.restart_version
     }

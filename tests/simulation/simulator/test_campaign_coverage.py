@@ -62,7 +62,7 @@ def inject_without_daemons(seed: int) -> Snapshot:
         run.sim.nodes[node].running.add(sid)
     run.injector.start_faults(run.duration_s)
     run.sim.run(run.duration_s)
-    return run.sim.store.read(("",))
+    return run.sim.store.read()
 
 
 @pytest.mark.thorough
@@ -82,7 +82,7 @@ def test_nodes_reach_each_new_timing_without_touching_a_service() -> None:
     sim.start_cluster(SERVICES)
     sim.run(5)
     sim.change_timing(slow := Timing(round_s=2.5))
-    assert not sim.run(120, lambda: not all(map(run.injector.operator.find_nodes, SERVICES)))
+    assert not sim.run(120, lambda: not all(map(run.injector.find_nodes, SERVICES)))
     assert {daemon.machine.timing for node in sim.nodes.values() for daemon in node.daemons.values()} == {slow}
 
 
@@ -101,5 +101,5 @@ def test_retired_node_is_removed() -> None:
     run.sim.run(5)
     run.injector.phase_end_s = 60.0
     run.injector.actions["member"]()
-    assert run.sim.run(60, lambda: "gone" in run.injector.operator.status["nodes"].values())
+    assert run.sim.run(60, lambda: "gone" in run.injector.status["nodes"].values())
     run.injector.check_convergence()
