@@ -1,7 +1,5 @@
 """Simulated nodes never run more than their memory allows, and use room as soon as it appears."""
 
-from pathlib import Path
-
 import pytest
 
 from hacore.admin.explain.cluster_view import ClusterView
@@ -102,10 +100,9 @@ def test_node_starts_services_of_higher_priority_first() -> None:
 
 
 @pytest.mark.slow
-def test_scenario_in_which_only_the_guest_of_higher_priority_fits(tmp_path: Path) -> None:
+def test_scenario_in_which_only_the_guest_of_higher_priority_fits() -> None:
     guests = {"vm:1": ("node1", 0), "vm:2": ("node1", 1), "vm:3": ("node2", 0), "vm:4": ("node3", 0)}
     scenario = make_scenario(
-        tmp_path,
         ("power node1 off",),
         nodes={f"node{number}": {"maxmem": size * GIB} for number, size in ((1, 64), (2, 64), (3, 48))},
         settings={"crs": {"ha": "static"}},

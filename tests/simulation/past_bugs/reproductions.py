@@ -12,7 +12,6 @@ from typing import Any
 from hacore.core.daemons.crm import Crm
 from hacore.core.documents.schema import SETTINGS, Resource
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import Request, RowFired
 from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.state_checker import ConvergenceError
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster, delay_renewal_answer, pause_former_master
@@ -39,9 +38,9 @@ def cut_off_node(*, seed: int = 1, **options: Any) -> None:
     """A node with a service that cannot be killed is cut off from the store."""
     cluster = SimulatedCluster(seed=seed, **options)
     sid, name = cluster.find_service_off_master()
-    cluster.sim.services.stuck.add(sid)
-    cluster.sim.cut(name)
-    wait_for("FailedIsRecovered", cluster, 60, lambda: cluster.find_nodes(sid) not in ([], [name]))
+    cluster.services.stuck.add(sid)
+    cluster.cut(name)
+    wait_for("FailedIsRecovered", cluster, 60, lambda: cluster.has_left(sid, name))
 
 
 def reconfigure_crms(*, crm: type[Crm] = ReconfiguredCrm, **options: Any) -> None:
@@ -53,15 +52,15 @@ def shut_down_with_a_stuck_service(**options: Any) -> None:
     """A node shuts down, but its service does not stop."""
     cluster = SimulatedCluster(**options)
     cluster.sim.write(SETTINGS, {"shutdown_policy": "failover"})
-    cluster.sim.services.stuck.add("ct:2")
+    cluster.services.stuck.add("ct:2")
     cluster.sim.shut_down("n2", "shutdown")
-    wait_for("FailedIsRecovered", cluster, 120, lambda: cluster.find_nodes("ct:2") not in ([], ["n2"]))
+    wait_for("FailedIsRecovered", cluster, 120, lambda: cluster.has_left("ct:2", "n2"))
 
 
 def update_without_master(**options: Any) -> None:
     """All CRMs are paused; a package update stops an LRM; later the CRMs continue, and the LRM is started."""
     cluster = SimulatedCluster(**options)
-    sim, node = cluster.sim, cluster.sim.nodes["n2"]
+    sim, node = cluster.sim, cluster.nodes["n2"]
     for name in sim.nodes:
         sim.disable_daemon(name, "crm")
     sim.run(5)
@@ -83,9 +82,9 @@ def update_without_master(**options: Any) -> None:
 def update_during_move(**options: Any) -> None:
     """A service is moving to a node whose LRM must restart."""
     cluster = SimulatedCluster("vm:1", "ct:2", **options)
-    node, old = cluster.sim.nodes["n2"], cluster.get_daemon("n2", "lrm")
-    for name in cluster.sim.nodes:
-        cluster.sim.pause(cluster.get_daemon(name, "crm"), 2.0)
+    node, old = cluster.nodes["n2"], cluster.get_daemon("n2", "lrm")
+    for name in cluster.nodes:
+        cluster.pause(name, "crm", 2.0)
     cluster.give_command("migrate vm:1 n2")
     cluster.sim.send_signal(node, "lrm", "restart")
     wait_for("UpdateCompletes", cluster, 60, lambda: node.daemons.get("lrm") is not old)
@@ -100,47 +99,45 @@ def pause_before_lock_request(**options: Any) -> None:
     wait_for("Converges", cluster, 20, lambda: cluster.service_state(sid) == "stopped")
     cluster.request(sid, "started")  # the node fails before its LRM executes this
     wait_for("Converges", cluster, 20, lambda: cluster.service_state(sid) == "started")
-    cluster.sim.power_off(name, "power")
+    cluster.power_off(name)
 
-    def interfere(process: SimProcess, request: Request[Any]) -> None:
-        if isinstance(request, RowFired) and request.row == "lrm.wait.arm" and process.node.name == name:
-            cluster.sim.before_request = lambda _, __: None
-            for daemon in (process, cluster.get_daemon(name, "crm")):
-                cluster.sim.pause(daemon, 30)
+    def pause_daemons(_: SimProcess) -> None:
+        for kind in ("lrm", "crm"):
+            cluster.pause(name, kind, 30)
 
-    cluster.sim.before_request = interfere
-    cluster.sim.boot(name)
-    wait_for("FailedIsRecovered", cluster, 29, lambda: cluster.find_nodes(sid) not in ([], [name]))
-    cluster.sim.run(60)
+    cluster.on_row(f"{name}/lrm", "lrm.wait.arm", pause_daemons)
+    cluster.boot(name)
+    wait_for("FailedIsRecovered", cluster, 29, lambda: cluster.has_left(sid, name))
+    cluster.run(60)
 
 
 def readd_service_while_fenced(**options: Any) -> None:
     """A node is marked for fencing. An operator deletes its service and adds it again, and the node returns."""
     cluster = SimulatedCluster(**options)
     sid, name = cluster.find_service_off_master()
-    cluster.sim.power_off(name, "power")
+    cluster.power_off(name)
     wait_for("FailedIsRecovered", cluster, 30, lambda: cluster.status["nodes"][name] == "fence")
     cluster.configure(sid, None)
     cluster.wait_until(5, lambda: not cluster.service_state(sid))
     cluster.configure(sid, Resource(name))
-    cluster.sim.boot(name)
+    cluster.boot(name)
     wait_for("FailedIsRecovered", cluster, 60, lambda: cluster.status["nodes"][name] == "online")
 
 
 def boot_without_watchdog(**options: Any) -> None:
     """A node returns, but its watchdog multiplexer does not answer."""
     cluster = SimulatedCluster(**options)
-    cluster.sim.power_off("n2", "power")
-    cluster.sim.boot("n2")
-    cluster.sim.pause(cluster.get_daemon("n2", "mux"), 120)
-    cluster.sim.run(60)
+    cluster.power_off("n2")
+    cluster.boot("n2")
+    cluster.pause("n2", "mux", 120)
+    cluster.run(60)
 
 
 def fail_start_everywhere(**options: Any) -> None:
     """A service cannot be started on any node."""
     cluster = SimulatedCluster(**options)
-    cluster.sim.services.failing.add("ct:2")
-    cluster.sim.nodes["n2"].running.discard("ct:2")
+    cluster.services.failing.add("ct:2")
+    cluster.nodes["n2"].running.discard("ct:2")
     wait_for("MovesPause", cluster, 60, lambda: "failed_cycles" in cluster.status["services"]["ct:2"])
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
 from hacore_lab.sim.scenario_format import Scenario, read_scenario
@@ -20,5 +21,7 @@ def write_scenario(directory: Path, *commands: tuple[str, ...], **overrides: Any
     return path
 
 
-def make_scenario(directory: Path, *commands: tuple[str, ...], **overrides: Any) -> Scenario:
-    return read_scenario(write_scenario(directory, *commands, **overrides))
+def make_scenario(*commands: tuple[str, ...], **overrides: Any) -> Scenario:
+    """Return such a scenario, which has passed the checks of a file."""
+    with TemporaryDirectory() as directory:
+        return read_scenario(write_scenario(Path(directory), *commands, **overrides))

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
-
 import pytest
 
 from hacore.admin.explain import service_conditions
@@ -26,59 +24,87 @@ SEEDS = range(900_000, 900_030)
 OUTDATED_NODES = vars(ClusterView)["_outdated_nodes"].func
 
 
-class OperationBug(NamedTuple):
-    function: Any
-    old: str
-    new: str
-    violated: str
-
-
 BUGS = {
-    "any old report counts": OperationBug(
-        OUTDATED_NODES, "return reasons", 'return dict.fromkeys(reasons, "")', "Truth"
+    "any old report counts": (
+        OUTDATED_NODES,
+        "return reasons",
+        'return dict.fromkeys(reasons, "")',
+        "Truth",
+        "quick_boot",
     ),
-    "evidence never expires": OperationBug(JobQueue.list_unconfirmed, "< now_s", "< -inf", "Truth"),
-    "a stalled daemon is not noticed": OperationBug(progress.is_stalled, "> timing.overdue_s", "< 0", "Availability"),
-    "a crash loop has no warning": OperationBug(
-        service_conditions.check_service, "view.is_crashing(sid)", "False", "Truth"
+    "evidence never expires": (JobQueue.list_unconfirmed, "< now_s", "< -inf", "Truth", "blocked_worker"),
+    "a stalled daemon is not noticed": (progress.is_stalled, "> timing.overdue_s", "< 0", "Availability", "exception"),
+    "a crash loop has no warning": (
+        service_conditions.check_service,
+        "view.is_crashing(sid)",
+        "False",
+        "Truth",
+        "crash_loop_apart",
     ),
-    "a crash is noticed after a minute": OperationBug(JobQueue._is_check_due, ">= interval_s", ">= 60", "Availability"),
-    "a hanging node is never fenced": OperationBug(DefectReporter.make_reports, "= 0 < ", "= 0 > ", "Availability"),
-    "a service that fails tries no other node": OperationBug(
-        services.ServiceStep._choose_node, 'strategy, record = "next",', 'return "";_ =', "Availability"
+    "a crash is noticed after a minute": (JobQueue._is_check_due, ">= interval_s", ">= 60", "Availability", ""),
+    "a hanging node is never fenced": (DefectReporter.make_reports, "= 0 < ", "= 0 > ", "Availability", "hang"),
+    "a service that fails tries no other node": (
+        services.ServiceStep._choose_node,
+        'strategy, record = "next",',
+        'return "";_ =',
+        "Availability",
+        "start_here",
     ),
-    "a chosen stop is not retried": OperationBug(services.FACTS[STOP_CHOSEN], '== "started"', '== ""', "Availability"),
-    "a restart waits for mounts": OperationBug(
-        Worker._stop, "action == protocol.STOP_FOR_RESTART", "False", "Availability"
+    "a chosen stop is not retried": (
+        services.FACTS[STOP_CHOSEN],
+        '== "started"',
+        '== ""',
+        "Availability",
+        "dependent_stop",
     ),
-    "a fencing costs the quorum": OperationBug(remedies.explain_quorum_cost, "2 * left >", "3 * left >=", "Calm"),
-    "a shared hang resets each node": OperationBug(
-        remedies._explain_shared_cause, "if other != node and", "if False and", "Calm"
+    "a restart waits for mounts": (
+        Worker._stop,
+        "action == protocol.STOP_FOR_RESTART",
+        "False",
+        "Availability",
+        "hanging_mount",
     ),
-    "a crash loop never slows down": OperationBug(remedies.find_restart_pause_s, "loop.crashes - 1", "0", "Calm"),
-    "failed starts never slow down": OperationBug(durations.start_pause_s, "2.0 **", "1.0 **", "Calm"),
-    "a crash loop moves its neighbors": OperationBug(Placement._find_occupancy, " or sid in self.crashing", "", "Calm"),
-    "a failed drain is repeated": OperationBug(
-        services._record_failed_move, "held = case", "held = False and case", "Calm"
+    "a fencing costs the quorum": (
+        remedies.explain_quorum_cost,
+        "2 * left >",
+        "3 * left >=",
+        "Calm",
+        "hang_without_spare",
+    ),
+    "a shared hang resets each node": (
+        remedies._explain_shared_cause,
+        "if other != node and",
+        "if False and",
+        "Calm",
+        "shared_hang",
+    ),
+    "a crash loop never slows down": (
+        remedies.find_restart_pause_s,
+        "loop.crashes - 1",
+        "0",
+        "Calm",
+        "crash_loop_apart",
+    ),
+    "failed starts never slow down": (durations.start_pause_s, "2.0 **", "1.0 **", "Calm", "start_everywhere"),
+    "a crash loop moves its neighbors": (
+        Placement._find_occupancy,
+        " or sid in self.crashing",
+        "",
+        "Calm",
+        "crash_loop_apart",
+    ),
+    "a failed drain is repeated": (
+        services._record_failed_move,
+        "held = case",
+        "held = False and case",
+        "Calm",
+        "drain",
     ),
 }
-LIKELY_KINDS = {
-    "any old report counts": "quick_boot",
-    "evidence never expires": "blocked_worker",
-    "a stalled daemon is not noticed": "exception",
-    "a crash loop has no warning": "crash_loop_apart",
-    "a hanging node is never fenced": "hang",
-    "a service that fails tries no other node": "start_here",
-    "a chosen stop is not retried": "dependent_stop",
-    "a restart waits for mounts": "hanging_mount",
-    "a fencing costs the quorum": "hang_without_spare",
-    "a shared hang resets each node": "shared_hang",
-    "a crash loop never slows down": "crash_loop_apart",
-    "failed starts never slow down": "start_everywhere",
-    "a crash loop moves its neighbors": "crash_loop_apart",
-    "a failed drain is repeated": "drain",
-}
-"""By bug: the seeds with this local fault run first, because all seeds together take minutes."""
+"""By name: the function, its old and new text, the violated property, and the local fault whose seeds run first.
+
+All seeds together take minutes.
+"""
 
 
 def list_local_kinds(seed: int) -> list[str]:
@@ -87,17 +113,17 @@ def list_local_kinds(seed: int) -> list[str]:
 
 @pytest.mark.thorough
 def test_each_bug_can_be_planted() -> None:
-    for bug in BUGS.values():
-        compile_changed(bug.function, bug.old, bug.new)
+    for function, old, new, *_ in BUGS.values():
+        compile_changed(function, old, new)
 
 
 @pytest.mark.slow
 @untraced
 @pytest.mark.parametrize("name", BUGS)
 def test_campaign_finds_the_bug(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    function, old, new, violated = BUGS[name]
+    function, old, new, violated, kind = BUGS[name]
     monkeypatch.setattr(function, "__code__", compile_changed(function, old, new))
     campaign = Campaign(nodes=3, services=4, minutes=1.0, kinds=[ALL_KINDS])
-    seeds = sorted(SEEDS, key=lambda seed: LIKELY_KINDS.get(name) not in list_local_kinds(seed))
+    seeds = sorted(SEEDS, key=lambda seed: kind not in list_local_kinds(seed))
     failures = (campaign._run_seed(seed).failure for seed in seeds)
     assert violated in (failure.name for failure in failures if failure)

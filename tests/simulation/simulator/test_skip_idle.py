@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from hacore_lab.sim import skip_idle
 from hacore_lab.sim.faults.fault_injection import TIMING, FaultRun
 from hacore_lab.sim.simulator import Simulator
+from hacore_lab.sim.skip_idle import advance
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
 from tests.simulation.tracing import traced_in_long_tests
 
@@ -35,13 +36,12 @@ def test_simulated_idle_time_changes_nothing(seed: int, monkeypatch: pytest.Monk
 def test_failover_after_idle_time_takes_as_long_as_ever() -> None:
     """The cluster was idle for more than a week, which is skipped."""
     cluster = SimulatedCluster(timing=TIMING)
-    skip_idle.advance(cluster.sim, 1e6)
+    advance(cluster.sim, 1e6)
     assert cluster.sim.skipped_s > 1e6 - 30
     assert cluster.boot_numbers() == [1, 1, 1]
     sid, name = cluster.find_service_off_master()
-    cluster.sim.power_off(name, "power")
-    timing = cluster.sim.timing
-    assert timing.lock_ttl_s < cluster.wait_until(60, lambda: cluster.is_running(sid)) <= timing.failover_s + 0.5
+    cluster.power_off(name)
+    assert TIMING.lock_ttl_s < cluster.wait_for_running(sid, within_s=60) <= TIMING.failover_s + 0.5
     assert cluster.is_running(*SIDS)
 
 
@@ -51,16 +51,16 @@ def test_time_with_pending_events_is_not_skipped(event: str) -> None:
     cluster = SimulatedCluster(timing=TIMING)
     sid, name = cluster.find_service_off_master()
     if event == "cut":
-        cluster.sim.cut(name)
-        cluster.sim.schedule(300, lambda: cluster.sim.heal(name))
+        cluster.cut(name)
+        cluster.sim.schedule(300, cluster.heal, name)
     elif event == "failover":
-        cluster.sim.power_off(name, "power")
+        cluster.power_off(name)
     else:
-        cluster.sim.services.hanging.add(sid)
+        cluster.services.hanging.add(sid)
         cluster.give_command(f"relocate {sid} {cluster.find_master()}")
-    skip_idle.advance(cluster.sim, 24.0)
+    advance(cluster.sim, 24.0)
     assert cluster.sim.skipped_s == 0
-    skip_idle.advance(cluster.sim, 1000.0)
+    advance(cluster.sim, 1000.0)
     assert cluster.sim.skipped_s > 500
 
 
@@ -68,15 +68,15 @@ def test_time_with_pending_events_is_not_skipped(event: str) -> None:
 def test_isolation_is_not_skipped_while_peers_extend_the_lease() -> None:
     cluster = SimulatedCluster(timing=replace(TIMING, isolation_s=30.0))
     sid, name = cluster.find_service_off_master()
-    cluster.sim.nodes[name].store_refuses = True
-    skip_idle.advance(cluster.sim, 50.0)
+    cluster.nodes[name].store_refuses = True
+    advance(cluster.sim, 50.0)
     assert cluster.find_nodes(sid) not in ([], [name])
 
 
 def test_outage_of_the_store_is_skipped() -> None:
     cluster = SimulatedCluster(timing=TIMING)
-    for node in cluster.sim.nodes.values():
+    for node in cluster.nodes.values():
         node.store_refuses = True
-    skip_idle.advance(cluster.sim, 1000.0)
+    advance(cluster.sim, 1000.0)
     assert cluster.sim.skipped_s > 900
-    cluster.assert_never(10, lambda: not cluster.is_running(*SIDS))
+    cluster.assert_running(10, *SIDS)

@@ -57,23 +57,23 @@ def list_functions(prefixes: tuple[str, ...], *classes: type) -> Iterator[tuple[
 
 def run_each_operation() -> None:
     cluster = SimulatedCluster("group:1", "vm:2", "guest:3")
-    sim, operator, services = cluster.sim, cluster, cluster.sim.services
+    sim, services = cluster.sim, cluster.services
 
     def settle() -> None:
         sim.run(sim.timing.search_s + sim.timing.monitor_s)
 
     sim.nodes["n1"].side_effects.upcoming.append("mount:/backup")
-    operator.configure("ct:4", Resource("n1", health=QUICK_CHECK))
+    cluster.configure("ct:4", Resource("n1", health=QUICK_CHECK))
     services.crash("n1", "group:1", GROUP_PARTS[-1])
     sim.nodes["n1"].copies.add("guest:3")
-    operator.give_command("migrate vm:2 n3")
+    cluster.give_command("migrate vm:2 n3")
     settle()
     sim.nodes["n1"].side_effects.present.clear()
     settle()
     services.hidden.add("ct:4")
     services.upgrades.add(("n1", "unrelated"))
-    operator.give_command("relocate group:1 n2")
-    operator.change_service("vm:2", "lock", "backup")
+    cluster.give_command("relocate group:1 n2")
+    cluster.change_service("vm:2", "lock", "backup")
     services.on_shared_storage.add("guest:3")
     sim.cut("n3")
     settle()

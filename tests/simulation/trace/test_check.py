@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from click.testing import CliRunner, Result
+from click.testing import CliRunner
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -18,7 +18,6 @@ from hacore.admin.cli import main
 from hacore_lab.sim.faults.fault_injection import FaultRun, assign_round_robin
 from hacore_lab.sim.scenario_runner import ScenarioRun
 from hacore_lab.sim.simulator import Simulator
-from hacore_lab.sim.trace_writer import write_traces
 from hacore_lab.trace_check.checker import check, find_problems
 from hacore_lab.trace_check.conformance import check_steps
 from hacore_lab.trace_check.reader import Traces, merge_traces, read_traces
@@ -27,12 +26,12 @@ from tests.simulation.daemons.simulated_cluster import ALL_PROPERTIES
 from tests.simulation.daemons.weakened_variants import VARIANTS, BlindFencingCrm, WeakenedVariant, order_seeds
 from tests.simulation.memory_traces import record_in_memory
 from tests.simulation.simulator.make_scenario import make_scenario
-from tests.simulation.trace.forgeries import FORGERIES, TraceFiles, TraceLine, find_checked_lines, load, simulate, write
+from tests.simulation.trace.forgeries import FORGERIES, Lines, TraceFiles, find_checked_lines, load, record, write
 from tests.simulation.tracing import untraced
 
 
-def list_problems(*paths: Path) -> list[str]:
-    return [str(problem) for problem in check(paths).problems]
+def list_problems(path: Path) -> list[str]:
+    return [*map(str, check([path]).problems)]
 
 
 # ---------------------------------------------------------------------------------------------------- valid traces
@@ -42,7 +41,7 @@ def list_problems(*paths: Path) -> list[str]:
 @untraced
 @pytest.mark.parametrize("seed", [1, pytest.param(4, marks=pytest.mark.slow), pytest.param(11, marks=pytest.mark.slow)])
 def test_simulated_run_has_no_problems(tmp_path: Path, seed: int) -> None:
-    report = check([simulate(tmp_path, seed, 15.0)])
+    report = check([record(FaultRun(seed, duration_s=15.0), tmp_path)])
     assert report.problems == ()
     assert (report.nodes, report.partial) == (3, 0)
     assert report.rows > 1000
@@ -74,17 +73,13 @@ def test_one_row_may_spawn_many_jobs_but_no_live_moves() -> None:
     ids=lambda commands: commands[0][0],
 )
 def test_scenario_has_no_problems(tmp_path: Path, commands: tuple[tuple[str, ...], ...]) -> None:
-    run = ScenarioRun(make_scenario(tmp_path, *commands))
-    with write_traces(run.sim, tmp_path / "t"):
-        run.run()
-    assert list_problems(tmp_path / "t") == []
+    assert list_problems(record(ScenarioRun(make_scenario(*commands)), tmp_path)) == []
 
 
 @untraced
 def test_tracing_does_not_change_a_run(tmp_path: Path) -> None:
     run, same = FaultRun(5, duration_s=10.0), FaultRun(5, duration_s=10.0)
-    with write_traces(run.sim, tmp_path):
-        run.run(converge=False)
+    record(run, tmp_path, converge=False)
     same.run(converge=False)
     assert run.sim.format_log(600) == same.sim.format_log(600)
 
@@ -92,15 +87,12 @@ def test_tracing_does_not_change_a_run(tmp_path: Path) -> None:
 @untraced
 def test_clocks_are_aligned_by_the_store(tmp_path: Path) -> None:
     run = FaultRun(0, duration_s=0.0)
-    with write_traces(run.sim, tmp_path):
-        run.run()
-    lines = merge_traces(read_traces([tmp_path])).lines
+    lines = merge_traces(read_traces([record(run, tmp_path)])).lines
     nodes, drift_s = run.sim.nodes, run.sim.timing.drift * run.sim.now
     apart = [line.at - (line.t - (at := nodes[line.node]).clock_offset_s) / at.clock_rate for line in lines]
     assert max(apart) - min(apart) < 0.1 + 2 * drift_s
-    assert [line.commit_revision for line in lines if line.commit_revision] == sorted(
-        line.commit_revision for line in lines if line.commit_revision
-    )
+    revisions = [line.commit_revision for line in lines if line.commit_revision]
+    assert revisions == sorted(revisions)
 
 
 @pytest.mark.thorough
@@ -126,9 +118,7 @@ def test_boots_of_a_node_do_not_overlap(seed: int, traces_of_simulated_runs: lis
 
 @pytest.fixture(scope="module")
 def valid_traces(tmp_path_factory: pytest.TempPathFactory) -> TraceFiles:
-    run, directory = FaultRun(3, duration_s=2.0), tmp_path_factory.mktemp("valid")
-    with write_traces(run.sim, directory):
-        run.run(converge=False)
+    directory = record(FaultRun(3, duration_s=2.0), tmp_path_factory.mktemp("valid"), converge=False)
     assert list_problems(directory) == []
     return load(directory)
 
@@ -138,8 +128,12 @@ def places(valid_traces: TraceFiles) -> dict[str, list[tuple[Path, int]]]:
     """Return the lines that each kind of forgery can alter."""
     lines = [(path, at) for path, lines in valid_traces.items() for at in find_checked_lines(lines)]
     return {
-        kind: [(path, at) for path, at in lines if forge(deepcopy(valid_traces[path][at : at + 2]), 0)]
-        for kind, forge in FORGERIES.items()
+        kind: [
+            (path, at)
+            for path, at in lines
+            if key in valid_traces[path][at] and forge(deepcopy(valid_traces[path][at : at + 2]), 0)
+        ]
+        for kind, (forge, key) in FORGERIES.items()
     }
 
 
@@ -156,7 +150,7 @@ def test_forgery_is_detected(
     """
     path, at = places[kind][number % len(places[kind])]
     lines = json.loads(json.dumps(valid_traces[path]))  # much faster than deepcopy
-    FORGERIES[kind](lines, at)
+    FORGERIES[kind][0](lines, at)
     forged = tmp_path / lines[0]["node"] / path.name
     forged.parent.mkdir(exist_ok=True)
     write(forged, lines)
@@ -204,26 +198,31 @@ def test_weakened_protocol_violates_a_safety_property(variant: WeakenedVariant, 
     pytest.fail(f"no seed violates {violated}")
 
 
-def find_line(lines: list[TraceLine], **wanted: Any) -> int:
+def find_line(lines: Lines, **wanted: Any) -> int:
     return next(n for n, line in enumerate(lines) if all(line.get(key) == value for key, value in wanted.items()))
 
 
-def change_read_state(lines: list[TraceLine], state: str) -> None:
+def find_last_read(lines: Lines, before: int) -> int:
+    return max(at for at in range(before) if lines[at].get("request") == "Read")
+
+
+def change_read_state(lines: Lines, state: str) -> None:
     """Change the service's state in the status that the LRM read last before it started a worker."""
     at = find_line(lines, request="Spawn")
     sid = lines[at]["job"]["sid"]
-    read_at = max(n for n in range(at) if lines[n].get("request") == "Read")
-    lines[read_at]["answer"]["Snapshot"]["documents"]["manager/status"]["value"]["services"][sid]["state"] = state
+    lines[find_last_read(lines, at)]["answer"]["Snapshot"]["documents"]["manager/status"]["value"]["services"][sid][
+        "state"
+    ] = state
 
 
-def repeat_job(lines: list[TraceLine]) -> None:
+def repeat_job(lines: Lines) -> None:
     at = next(n for n, line in enumerate(lines) if line.get("request") == "CollectOutcomes" and line["answer"])
     spawn = lines[find_line(lines, request="Spawn")]
     lines[at]["answer"][0].update(request_id=spawn["job"]["request_id"], sid=spawn["job"]["sid"])
     lines.insert(at + 1, spawn)
 
 
-def contradict_reads(lines: list[TraceLine]) -> None:
+def contradict_reads(lines: Lines) -> None:
     """Show one revision of a document with two values."""
     reads = [line for line in lines if line.get("request") == "Read" and "Snapshot" in line["answer"]]
     reads[-1]["answer"]["Snapshot"]["documents"]["members"] = {"value": ["n9"], "revision": 1}
@@ -240,17 +239,12 @@ def contradict_reads(lines: list[TraceLine]) -> None:
     ],
 )
 def test_forged_violation_is_detected(
-    change: Callable[[list[TraceLine]], None], violated: str, valid_traces: TraceFiles, tmp_path: Path
+    change: Callable[[Lines], None], violated: str, valid_traces: TraceFiles, tmp_path: Path
 ) -> None:
-    path = next(
-        path
-        for path, lines in valid_traces.items()
-        if path.name == "lrm.jsonl" and any(line.get("request") == "Spawn" for line in lines)
-    )
-    lines = deepcopy(valid_traces[path])
+    lines = deepcopy(next(lines for lines in valid_traces.values() if any("job" in line for line in lines)))
     change(lines)
-    write(tmp_path / path.name, lines)
-    assert violated in {problem.name for problem in check([tmp_path / path.name]).problems}
+    write(path := tmp_path / "lrm.jsonl", lines)
+    assert violated in {problem.name for problem in check([path]).problems}
 
 
 @pytest.mark.thorough
@@ -258,17 +252,13 @@ def test_forged_violation_is_detected(
 @pytest.mark.parametrize("loses_write", [True, False])
 def test_stop_that_was_published_counts_only_if_the_write_is_lost_with_it(tmp_path: Path, loses_write: bool) -> None:
     """The lines of a worker that stops a service are lost, with or without the rest of its LRM's trace."""
-    run = ScenarioRun(make_scenario(tmp_path, ("service vm:1 relocate node2",)))
-    with write_traces(run.sim, tmp_path / "all"):
-        run.run()
-    traces = load(tmp_path / "all")
+    traces = load(record(ScenarioRun(make_scenario(("service vm:1 relocate node2",))), tmp_path))
     for lines in traces.values():
         if (lines[0]["node"], lines[0]["daemon"]) == ("node1", "lrm"):
             at = find_line(lines, request="Stop")
             lines[at:] = [] if loses_write else [line for line in lines[at:] if "worker" not in line]
-    save(traces, tmp_path / "rest")
-    violated = {problem.name for problem in check([tmp_path / "rest"]).problems}
-    assert ("SingleOwner" in violated) != loses_write
+    save(traces, tmp_path)
+    assert ("SingleOwner: " in " ".join(list_problems(tmp_path))) != loses_write
 
 
 @pytest.mark.thorough
@@ -297,18 +287,20 @@ def test_process_keeps_its_tokens_after_lost_lines(valid_traces: TraceFiles, tmp
 # ------------------------------------------------------------------------------------------------ files and commands
 
 
-def run_check(*arguments: object) -> Result:
-    return CliRunner().invoke(main, ["protocol", "trace", *map(str, arguments)])
+def run_check(directory: Path, exit_code: int = 0) -> str:
+    """Run the command, expect this exit code, and return its error message, or else its output."""
+    result = CliRunner().invoke(main, ["protocol", "trace", str(directory)])
+    assert result.exit_code == exit_code, result.output
+    return result.stderr if exit_code == 2 else result.stdout
 
 
 def save(valid_traces: TraceFiles, directory: Path) -> dict[str, Path]:
     """Write all files below a directory, and return their paths by NODE/DAEMON."""
     saved = {}
     for path, lines in valid_traces.items():
-        node = lines[0]["node"]
-        saved[f"{node}/{path.stem}"] = directory / "nodes" / node / "trace" / path.name
-        saved[f"{node}/{path.stem}"].parent.mkdir(parents=True, exist_ok=True)
-        write(saved[f"{node}/{path.stem}"], lines)
+        copy = saved[f"{lines[0]['node']}/{path.stem}"] = directory.joinpath(*path.parts[-4:])
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        write(copy, lines)
     return saved
 
 
@@ -317,10 +309,9 @@ def test_line_truncated_by_a_kill_is_accepted(valid_traces: TraceFiles, tmp_path
     path = save(valid_traces, tmp_path)["n1/lrm"]
     text = path.read_text()
     path.write_text(text[:-40])
-    assert run_check(tmp_path).exit_code == 0
+    run_check(tmp_path)
     path.write_text(f"{text}{text[:40]}\n{text.splitlines()[0]}\n")
-    answer = run_check(tmp_path)
-    assert answer.exit_code == 0, answer.output
+    run_check(tmp_path)
 
 
 def test_line_truncated_otherwise_is_a_problem(valid_traces: TraceFiles, tmp_path: Path) -> None:
@@ -328,44 +319,35 @@ def test_line_truncated_otherwise_is_a_problem(valid_traces: TraceFiles, tmp_pat
     lines = path.read_text().splitlines()
     lines[20] = lines[20][:30]
     path.write_text("\n".join(lines))
-    answer = run_check(tmp_path)
-    assert answer.exit_code == 12
-    assert f"{path}:21" in answer.output
+    assert f"{path}:21" in run_check(tmp_path, 12)
 
 
 @pytest.mark.parametrize(("missing", "text"), [("facts", "without facts"), ("node", "without node"), ("row", "one of")])
 def test_line_without_a_required_key_is_a_problem(
     missing: str, text: str, valid_traces: TraceFiles, tmp_path: Path
 ) -> None:
-    path, lines = next((path, deepcopy(lines)) for path, lines in valid_traces.items())
-    at = next(number for number in find_checked_lines(lines) if "row" in lines[number])
-    del lines[at][missing]
-    write(tmp_path / path.name, lines)
-    problems = check([tmp_path / path.name]).problems
-    assert any(text in problem.text for problem in problems if problem.name == "WellFormed")
+    lines = deepcopy(next(iter(valid_traces.values())))
+    del next(line for line in lines if "row" in line)[missing]
+    write(path := tmp_path / "crm.jsonl", lines)
+    assert any(text in problem.text for problem in check([path]).problems if problem.name == "WellFormed")
 
 
 def test_rotated_file_is_read_with_its_successor(valid_traces: TraceFiles, tmp_path: Path) -> None:
     path = save(valid_traces, tmp_path)["n2/crm"]
-    head, *lines = path.read_text().splitlines(keepends=True)
-    again = json.dumps({**json.loads(head), "again": True}) + "\n"
-    path.with_name("crm.jsonl.1").write_text("".join([head, *lines[:30]]))
-    path.write_text("".join([again, *lines[30:]]))
-    assert run_check(tmp_path).exit_code == 0
-    path.with_name("crm.jsonl.1").unlink()
-    answer = run_check(tmp_path)
-    assert answer.exit_code == 0, answer.output
-    assert "1 without their start" in answer.output
+    head, *lines = load(tmp_path)[path]
+    write(rotated := path.with_name("crm.jsonl.1"), [head, *lines[:30]])
+    write(path, [{**head, "again": True}, *lines[30:]])
+    run_check(tmp_path)
+    rotated.unlink()
+    assert "1 without their start" in run_check(tmp_path)
 
 
 def test_trace_of_a_master_may_begin_with_a_decision(valid_traces: TraceFiles, tmp_path: Path) -> None:
     path = next(path for path in save(valid_traces, tmp_path).values() if '"crm.master.write"' in path.read_text())
-    head, *lines = path.read_text().splitlines(keepends=True)
-    decision = next(at for at, line in enumerate(lines) if '"crm.master.write"' in line)
-    read = max(at for at, line in enumerate(lines[:decision]) if '"Snapshot"' in line)
-    path.write_text("".join([json.dumps({**json.loads(head), "again": True}) + "\n", *lines[read:]]))
-    answer = run_check(tmp_path)
-    assert answer.exit_code == 0, answer.output
+    lines = load(tmp_path)[path]
+    read = find_last_read(lines, find_line(lines, row="crm.master.write"))
+    write(path, [{**lines[0], "again": True}, *lines[read:]])
+    run_check(tmp_path)
 
 
 def test_traces_of_other_tables_are_refused(valid_traces: TraceFiles, tmp_path: Path) -> None:
@@ -373,16 +355,14 @@ def test_traces_of_other_tables_are_refused(valid_traces: TraceFiles, tmp_path: 
     for lines in changed.values():
         lines[0]["begin"]["tables"] = "0123456789abcdef"
     save(changed, tmp_path)
-    answer = run_check(tmp_path)
-    assert answer.exit_code == 2
-    assert "was written with other tables (0123456789abcdef)" in answer.stderr
+    assert "was written with other tables (0123456789abcdef)" in run_check(tmp_path, 2)
 
 
 @pytest.mark.parametrize("text", ["", "no line\n"])
 def test_files_without_traces_are_refused(tmp_path: Path, text: str) -> None:
     (tmp_path / "trace").mkdir()
     (tmp_path / "trace" / "lrm.jsonl").write_text(text)
-    assert run_check(tmp_path).exit_code == 2
+    run_check(tmp_path, 2)
 
 
 @pytest.mark.thorough
@@ -390,4 +370,4 @@ def test_files_without_traces_are_refused(tmp_path: Path, text: str) -> None:
 def test_simulations_write_traces(tmp_path: Path) -> None:
     command = ["sim", "faults", "--seeds", "1", "--minutes", "0.05", "--trace", str(tmp_path)]
     assert CliRunner().invoke(main, command).exit_code == 0
-    assert run_check(tmp_path / "seed-0").exit_code == 0
+    run_check(tmp_path / "seed-0")

@@ -28,7 +28,7 @@ def simulate(directory: Path, seconds: float, update_s: float = 0.0) -> None:
     with write_traces(sim, directory):
         sim.start_cluster({"ct:1": "n1"})
         if update_s:
-            sim.schedule(update_s, lambda: sim.send_signal(sim.nodes["n1"], "lrm", "restart"))
+            sim.schedule(update_s, sim.send_signal, sim.nodes["n1"], "lrm", "restart")
         sim.run(seconds)
 
 
@@ -37,10 +37,6 @@ def require_tlc() -> None:
         tlc.find_java(), tlc.find_jar()
     except tlc.TlcError as problem:
         report_missing(str(problem))
-
-
-def find_step(trace: SpecTrace, action: str) -> int:
-    return next(n for n, step in enumerate(trace.steps) if step.action == action)
 
 
 @pytest.mark.slow
@@ -59,7 +55,11 @@ def test_runs_with_faults_follow_the_specification(traces_of_simulated_runs: lis
     assert sum(reached) > 400 * len(seeds)
 
 
-def read_spec_trace(directory: Path, sid: str) -> SpecTrace:
+def list_actions(trace: SpecTrace) -> list[str]:
+    return [step.action for step in trace.steps]
+
+
+def read_spec_trace(directory: Path, sid: str = "ct:1") -> SpecTrace:
     traces = read_traces([directory])
     return to_spec_trace(traces, merge_traces(traces), sid)
 
@@ -71,11 +71,11 @@ def test_kills_until_a_needed_reset_follow_the_specification(tmp_path: Path) -> 
     sim.services.on_shared_storage.add("ct:1")
     with write_traces(sim, tmp_path):
         sim.start_cluster({"ct:1": "n1"})
-        sim.schedule(4.0, lambda: sim.cut("n1"))
+        sim.schedule(4.0, sim.cut, "n1")
         sim.run(20.0)
     assert check([tmp_path]).problems == ()
-    trace = read_spec_trace(tmp_path, "ct:1")
-    assert [step.action for step in trace.steps].count("kill") > 1
+    trace = read_spec_trace(tmp_path)
+    assert list_actions(trace).count("kill") > 1
     [matched] = count_matched_events(trace.nodes, [(trace.home, [step.fields() for step in trace.steps])])
     assert (matched, trace.end) == (len(trace.steps), "")
 
@@ -93,14 +93,14 @@ def test_start_and_outage_follow_the_specification(tmp_path: Path) -> None:
         sim.schedule(4.0, lambda: sim.kill(sim.nodes["n1"].daemons["lrm"]))
         sim.run(8.0)
         sim.nodes["n1"].store_fails = True
-        sim.schedule(4.0, lambda: sim.cut("n1"))
+        sim.schedule(4.0, sim.cut, "n1")
         sim.run(16.0)
-    trace = read_spec_trace(tmp_path, "ct:1")
-    actions = {step.action for step in trace.steps}
-    assert {"arm", "take", "feed", "active", "report", "spawn", "work", "write", "master"} <= actions
-    assert {"resume", "extend", "close_killed", "fence"} <= actions
+    trace = read_spec_trace(tmp_path)
+    actions = list_actions(trace)
+    assert {"arm", "take", "feed", "active", "report", "spawn", "work", "write", "master"} <= {*actions}
+    assert {"resume", "extend", "close_killed", "fence"} <= {*actions}
     events = [step.fields() for step in trace.steps]
-    left_out = [find_step(trace, action) for action in ("arm", "write", "end_orphans", "agree", "kill")]
+    left_out = [*map(actions.index, ("arm", "write", "end_orphans", "agree", "kill"))]
     variants = [events, *(events[:at] + events[at + 1 :] for at in left_out)]
     complete, *forged = count_matched_events(trace.nodes, [(trace.home, variant) for variant in variants])
     assert (complete, trace.end) == (len(events), "")
@@ -110,7 +110,7 @@ def test_start_and_outage_follow_the_specification(tmp_path: Path) -> None:
 def test_first_line_of_a_worker_may_come_before_its_start(tmp_path: Path) -> None:
     """Real workers are threads, so their first line may be written before the LRM's line that records their start."""
     simulate(tmp_path, 3.0)
-    before = [step.action for step in read_spec_trace(tmp_path, "ct:1").steps]
+    before = list_actions(read_spec_trace(tmp_path))
     path = tmp_path / "nodes" / "n1" / "trace" / "lrm.jsonl"
     lines = load(tmp_path)[path]
     started = next(
@@ -120,31 +120,31 @@ def test_first_line_of_a_worker_may_come_before_its_start(tmp_path: Path) -> Non
     assert started < begins
     lines.insert(begins, lines.pop(started))
     write(path, lines)
-    assert [step.action for step in read_spec_trace(tmp_path, "ct:1").steps] == before
+    assert list_actions(read_spec_trace(tmp_path)) == before
     assert "spawn" in before
 
 
 def test_write_of_a_master_that_takes_effect_without_an_answer_is_not_covered(tmp_path: Path) -> None:
     simulate(tmp_path, 3.0)
-    assert read_spec_trace(tmp_path, "ct:1").end == ""
+    assert read_spec_trace(tmp_path).end == ""
     for path, lines in load(tmp_path).items():
         for line in [line for line in lines if STATUS in line.get("writes", ())][1:]:
             line["answer"] = {"Unavailable": {"reason": "timed out"}}
         write(path, lines)
-    trace = read_spec_trace(tmp_path, "ct:1")
+    trace = read_spec_trace(tmp_path)
     assert "a decision that its master did not record" in trace.end
-    assert "spawn" not in [step.action for step in trace.steps]
+    assert "spawn" not in list_actions(trace)
 
 
 def test_lrm_that_leaves_before_the_service_has_a_record_is_not_covered(tmp_path: Path) -> None:
     sim = Simulator(1, nodes=2)
     with write_traces(sim, tmp_path):
         sim.start_cluster({"ct:1": "n1"})
-        sim.schedule(5.0, lambda: sim.send_signal(sim.nodes["n1"], "lrm", "restart"))
-        sim.schedule(15.0, lambda: Operator(sim).configure("ct:2", Resource("n1")))
+        sim.schedule(5.0, sim.send_signal, sim.nodes["n1"], "lrm", "restart")
+        sim.schedule(15.0, Operator(sim).configure, "ct:2", Resource("n1"))
         sim.run(20.0)
     assert "an LRM that leaves before the service has a record" in read_spec_trace(tmp_path, "ct:2").end
-    assert read_spec_trace(tmp_path, "ct:1").end == ""
+    assert read_spec_trace(tmp_path).end == ""
 
 
 @pytest.mark.slow

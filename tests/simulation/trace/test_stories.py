@@ -1,7 +1,5 @@
 """The stories in diagrams/ are true: simulated daemons fire their rows, in their order."""
 
-from pathlib import Path
-
 import pytest
 
 from hacore_lab.diagrams.dot import STORIES, Story
@@ -22,8 +20,8 @@ COMMANDS = {
 @pytest.mark.thorough
 @untraced
 @pytest.mark.parametrize("story", STORIES, ids=lambda story: story.name)
-def test_rows_of_a_story_fire_in_its_order(story: Story, tmp_path: Path) -> None:
-    run = ScenarioRun(make_scenario(tmp_path, (COMMANDS[story.name],)))
+def test_rows_of_a_story_fire_in_its_order(story: Story) -> None:
+    run = ScenarioRun(make_scenario((COMMANDS[story.name],)))
     traces = record_in_memory(run.sim)
     run.run()
     fired = (

@@ -116,9 +116,7 @@ def test_restart_policy_cannot_undo_a_kill(machine: EngineMachine, engine: str, 
 
 
 @pytest.mark.parametrize("method", [("kill",), ("stop", 5)], ids=["kill", "stop"])
-def test_address_ends_without_the_engine(
-    machine: EngineMachine, engine: str, start: Start, method: tuple[str]
-) -> None:
+def test_address_ends_without_the_engine(machine: EngineMachine, engine: str, start: Start, method: tuple[str]) -> None:
     machine.run_ok(f"{engine} network inspect lan || {engine} network create --internal --subnet 192.0.2.0/24 lan")
     service = start(options="--network lan --ip 192.0.2.9")
     ping = "busybox ping -c 1 -W 2 192.0.2.9"
