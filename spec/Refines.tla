@@ -10,6 +10,7 @@
 EXTENDS Model, Tables
 
 CONSTANT Features  \* of HACluster: those for which Model's configuration has events
+CONSTANTS W, R, L  \* of HACluster: the durations of Model's configuration
 
 Phase(n) ==
   CASE lrm[n] = "wait.watchdog_answered" ->
@@ -101,7 +102,7 @@ View == [node |-> Nodes, runs |-> Runs, lock |-> Locks, mode |-> Modes, record |
 MappedSpec == Init /\ mapped = View /\ [][Next /\ HasOnlyLiveMoves' /\ mapped' = View']_<<vars, mapped>>
 
 Abstract == INSTANCE HACluster WITH  \* with every possible fault
-  Crm <- Manager, NoCrm <- None, W <- watchdog_s, R <- reset_s, L <- lock_ttl_s,
+  Crm <- Manager, NoCrm <- None,
   Failing <- Node, Updated <- Node, OperatorsAct <- TRUE, Survivors <- {},
   node <- mapped.node, runs <- mapped.runs, lock <- mapped.lock, mode <- mapped.mode, record <- mapped.record,
   plan <- mapped.plan, master <- mapped.master, stable <- FALSE

@@ -132,7 +132,6 @@ def check(
     chosen = Level(level or "default")
     begin = time.monotonic()
     done = []
-    steps_shown: dict[str, str] = {}
     ending = ""
     with progress_bar() as advance, ExitStack() as stack:
         run = CheckRun(chosen, tables, old, ResultCache(not no_cache, filter(None, (path, before))), advance)
@@ -141,7 +140,7 @@ def check(
             done.append(result)
             if not as_json and (result.verdict or not quiet):
                 shown = replace(result, violations=tuple(map(abridge, result.violations)))
-                print_fitted(f"{formats.format_check(result)}\n{formats.format_problem(shown, steps_shown)}".strip())
+                print_fitted(f"{formats.format_check(result)}\n{formats.format_problem(shown)}".strip())
             if ending := formats.describe_early_end(result):
                 break
     about = {"this run": {"level": chosen.value, "tables": str(path) if path else "hacore's own"}}

@@ -14,7 +14,7 @@ from model_check.cache import ResultCache, digest, digest_program
 from model_check.explore.c_source import generate_source
 from model_check.language.expr import Expr
 from model_check.language.ground import GroundModel
-from model_check.report.outcome import Check, Verdict
+from model_check.report.outcome import Check, Verdict, measure
 
 
 def explore_once(
@@ -31,7 +31,7 @@ def explore_once(
     key = digest(program, generate_source(ground, formulas), ground.pack(ground.initial), rows, about)
     if known := results.load(key, Check):
         return replace(known, is_cached=True)
-    check = run()
+    check = measure(run)
     if check.verdict is Verdict.PASSED:
         results.store(key, check)
     return check

@@ -2,23 +2,21 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
-from functools import partial
 
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import Table
 from model_check.cache import ResultCache
 from model_check.checks.known_explorations import explore_once
-from model_check.checks.safety import build_checked_model, config_figures, counterexamples
+from model_check.checks.safety import build_checked_model, config_figures, expect_broken, expect_violation
 from model_check.explore import explore
-from model_check.explore.fair_cycles import Lasso, find_lasso
+from model_check.explore.fair_cycles import find_lasso
+from model_check.explore.result import Exploration
 from model_check.language.ground import GroundModel
-from model_check.language.model import Model
 from model_check.models import build_cluster_model
 from model_check.models.configs import QUICK_CONFIGS
-from model_check.models.fields import Dimensions
+from model_check.models.fields import ClusterModel
 from model_check.models.liveness import (
     DEFECTIVE_IS_RECOVERED,
     FAILED_IS_RECOVERED,
@@ -36,52 +34,25 @@ from model_check.report.steps import format_steps
 
 def check_liveness(prop: LivenessProperty, tables: Mapping[str, Table], results: ResultCache | None = None) -> Check:
     """Check a liveness property. A violation is a fair run that ends in a cycle without the goal."""
-    search = StallSearch(prop, tables)
+    search, sentence = StallSearch(prop, tables), describe_liveness(prop)
+
+    def run() -> Check:
+        exploration, stall = search.run()
+        figures = {"distinct states": exploration.distinct, "fair groups": len(search.fairness)}
+        check = Check("liveness", prop.name, sentence, figures={**figures, **config_figures(prop.config)})
+        if not stall:
+            return check.judge(Verdict.BROKEN, "" if all(exploration.seen) else "its precondition never holds")
+        ends = "" if stall.cycle else ": the run ends in a state in which nothing happens"
+        return check.judge(Verdict.LIVENESS, f"{prop.name} does not hold{ends}", narrate(stall, search.ground, tables))
+
     fair_steps = [(group.strong, [*map(group.instances, search.ground.instances)]) for group in search.fairness]
-    about = fair_steps, prop.name, describe_liveness(prop)
-    run = partial(_judge, search, prop, tables)
-    return explore_once(run, results, search.ground, (search.given, search.goal), *about)
-
-
-def _judge(search: StallSearch, prop: LivenessProperty, tables: Mapping[str, Table]) -> Check:
-    begin = time.perf_counter()
-    result = search.run()
-    problem, verdict = "", Verdict.PASSED
-    if not result.triggered:
-        problem, verdict = "its precondition never holds", Verdict.BROKEN
-    elif result.lasso:
-        ends = "" if result.lasso.cycle else ": the run ends in a state in which nothing happens"
-        problem, verdict = f"{prop.name} does not hold{ends}", Verdict.LIVENESS
-    violations = [lasso_counterexample(prop, result.ground, result.lasso)] if result.lasso else []
-    return Check(
-        group="liveness",
-        name=prop.name,
-        sentence=describe_liveness(prop),
-        verdict=verdict,
-        seconds=time.perf_counter() - begin,
-        figures={"distinct states": result.states, "fair groups": len(search.fairness), **config_figures(prop.config)},
-        problem=problem,
-        violations=tuple(narrate(violation, result.ground, tables) for violation in violations),
-    )
+    return explore_once(run, results, search.ground, (search.given, search.goal), fair_steps, prop.name, sentence)
 
 
 def describe_liveness(prop: LivenessProperty) -> str:
     """Return the property, the configuration, and the fairness that is assumed."""
     assumed = (assumption.sentence for assumption in prop.assumptions)
     return " ".join((prop.sentence, prop.config.sentence, "Assumed:", *assumed))
-
-
-@dataclass(frozen=True)
-class SearchResult:
-    """Result of a search for a fair run that never reaches the goal.
-
-    ``triggered``: whether the property's precondition ever held without the goal; otherwise the search proves nothing.
-    """
-
-    ground: GroundModel
-    lasso: Lasso | None
-    triggered: bool
-    states: int
 
 
 class StallSearch:
@@ -91,23 +62,25 @@ class StallSearch:
         self,
         prop: LivenessProperty,
         tables: Mapping[str, Table],
-        build_model: Callable[..., Model] = build_cluster_model,
+        build_model: Callable[..., ClusterModel] = build_cluster_model,
     ) -> None:
-        model, dims = build_model(prop.config, tables), Dimensions.of(prop.config)
-        self.ground = GroundModel(model)
-        self.given = self.ground.encode_expr(prop.given(model.state(), dims))
-        self.goal = self.ground.encode_expr(prop.goal(model.state(), dims))
+        model = build_model(prop.config, tables)
+        self.prop, self.ground = prop, GroundModel(model)
+        self.given, self.goal = (self.ground.encode_expr(holds(model.state())) for holds in (prop.given, prop.goal))
         self.fairness = [group for assumption in prop.assumptions for group in assumption.groups(self.ground, tables)]
 
-    def run(self) -> SearchResult:
-        explored = explore(self.ground, invariants=(), sometimes={"triggered": self.given & ~self.goal})
-        lasso = find_lasso(self.ground, self.given, self.goal, self.fairness, exploration=explored)
-        return SearchResult(self.ground, lasso, explored.seen["triggered"], explored.distinct)
+    def run(self) -> tuple[Exploration, Violation | None]:
+        """Return the exploration, and such a run if there is one.
 
-
-def lasso_counterexample(prop: LivenessProperty, ground: GroundModel, lasso: Lasso) -> Violation:
-    prefix, cycle = format_steps(ground, lasso.prefix), format_steps(ground, lasso.cycle)
-    return Violation(prop.name, prop.sentence, prefix, cycle, consequence=LIVENESS_CONSEQUENCE)
+        The search proves nothing unless the exploration has seen the precondition without the goal.
+        """
+        explored = explore(self.ground, invariants=(), sometimes=[self.given & ~self.goal])
+        lasso = find_lasso(explored, self.given, self.goal, self.fairness)
+        if not lasso:
+            return explored, None
+        prefix = format_steps(self.ground, lasso.prefix)
+        cycle = format_steps(self.ground, lasso.cycle, len(prefix) + 1)
+        return explored, Violation(self.prop.name, self.prop.sentence, prefix, cycle, consequence=LIVENESS_CONSEQUENCE)
 
 
 # -------------------------------------------------------------------------------------------------------- must fail
@@ -202,34 +175,14 @@ SLOW_MISSING_ASSUMPTIONS = (
 
 def check_assumption_needed(missing: MissingAssumption) -> Check:
     """Check that the property fails without the missing part."""
-    begin = time.perf_counter()
-    prop, tables = missing.remove()
-    result = StallSearch(prop, tables).run()
-    steps, cycle = (len(result.lasso.prefix), len(result.lasso.cycle)) if result.lasso else (0, 0)
-    return Check(
-        group="must fail",
-        name=missing.name,
-        sentence=missing.sentence,
-        verdict=Verdict.PASSED if result.lasso else Verdict.BROKEN,
-        seconds=time.perf_counter() - begin,
-        figures={"breaks": prop.name, "steps": steps, "cycle": cycle, "distinct states": result.states},
-        problem="" if result.lasso else f"{prop.name} should be broken, and is not",
-    )
+    exploration, stall = StallSearch(*missing.remove()).run()
+    steps, cycle = (len(stall.steps), len(stall.cycle)) if stall else (0, 0)
+    figures = {"steps": steps, "cycle": cycle, "distinct states": exploration.distinct}
+    return expect_broken(Check("must fail", missing.name, missing.sentence), missing.prop.name, stall, figures)
 
 
 def check_short_watchdog() -> Check:
-    """A watchdog that expires before the next renewal resets nodes that are connected and on time."""
-    begin = time.perf_counter()
+    sentence = "A watchdog that expires before the next renewal resets nodes that are connected and on time."
     steady = next(config for config in QUICK_CONFIGS if config.name == "steady")
-    ground = GroundModel(build_checked_model(replace(steady, watchdog=2, lock=3), TABLES))
-    exploration = explore(ground, invariants=[NO_NEEDLESS_RESET.name])
-    steps = len(next(iter(counterexamples(ground, exploration))).steps) if exploration.violated else 0
-    return Check(
-        group="must fail",
-        name="short watchdog",
-        sentence=check_short_watchdog.__doc__ or "",
-        verdict=Verdict.PASSED if exploration.violated else Verdict.BROKEN,
-        seconds=time.perf_counter() - begin,
-        figures={"breaks": NO_NEEDLESS_RESET.name, "steps": steps, "distinct states": exploration.distinct},
-        problem="" if exploration.violated else f"{NO_NEEDLESS_RESET.name} should be broken, and is not",
-    )
+    model = build_checked_model(replace(steady, watchdog=2, lock=3), TABLES)
+    return expect_violation(Check("must fail", "short watchdog", sentence), model, (), NO_NEEDLESS_RESET.name)

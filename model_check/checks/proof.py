@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from multiprocessing.connection import Connection
 
 from hacore.core.protocol.table import Table
-from model_check.checks.safety import build_checked_model, counterexamples
+from model_check.checks.safety import build_checked_model, find_counterexample
 from model_check.explore import explore
 from model_check.language.ground import GroundModel
 from model_check.models.properties import SAFETY_PROPERTIES
@@ -77,10 +76,9 @@ def search_violation(
     for number, config in enumerate(configs, 1):
         on_progress(f"not proved; searching for a violation in configuration {number} of {len(configs)}")
         ground = GroundModel(build_checked_model(config.model, tables))
-        for violation in counterexamples(ground, explore(ground, limit=MAX_STATES, invariants=PROPERTIES)):
+        if violation := find_counterexample(explore(ground, limit=MAX_STATES, invariants=PROPERTIES)):
             problem = f"{headline(failed)}\nThe configuration '{config.model.name}' has a run with a violation."
-            violations = (narrate(violation, ground, tables),)
-            return replace(failed, verdict=Verdict.SAFETY, problem=problem, violations=violations)
+            return failed.judge(Verdict.SAFETY, problem, narrate(violation, ground, tables))
     return replace(
         failed,
         problem=f"{failed.problem}\nNo run with a violation was found in {len(configs)} small configurations. If the "
@@ -96,7 +94,6 @@ def summarise_proof(
     on_obligation: ObligationCallback | None = None,
 ) -> Check:
     """Run a proof to its end, and return the result. ``figures`` describe its invariant."""
-    begin = time.perf_counter()
     obligations: list[Obligation] = []
     for obligation in proof:
         obligations.append(obligation)
@@ -105,12 +102,7 @@ def summarise_proof(
     unmet = [obligation for obligation in obligations if obligation.verdict is not Proof.PROVED]
     cached = {"cached proofs": count} if (count := sum(obligation.is_cached for obligation in obligations)) else {}
     refuted = any(obligation.verdict is Proof.REFUTED for obligation in unmet)
-    return Check(
-        group="prove",
-        name=name,
-        sentence=sentence,
-        verdict=Verdict.NOT_PROVED if refuted else Verdict.BROKEN if unmet else Verdict.PASSED,
-        seconds=time.perf_counter() - begin,
-        figures={"obligations": len(obligations), "proved": len(obligations) - len(unmet), **cached, **figures},
-        problem="\n".join(map(describe_obligation, unmet[:MAX_OBLIGATIONS_SHOWN])),
-    )
+    counts = {"obligations": len(obligations), "proved": len(obligations) - len(unmet)}
+    problem = "\n".join(map(describe_obligation, unmet[:MAX_OBLIGATIONS_SHOWN]))
+    check = Check("prove", name, sentence, figures={**counts, **cached, **figures})
+    return check.judge(Verdict.NOT_PROVED if refuted else Verdict.BROKEN, problem)

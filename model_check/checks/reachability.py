@@ -36,11 +36,10 @@ def check_reachability(configs: Sequence[ModelConfig], checks: Sequence[Check], 
     mislisted = [f"{row} fires, but is listed as unreachable" for row in sorted(fired & UNREACHABLE_ROWS.keys())]
     unknown = [f"not known, because these did not finish: {', '.join(unfinished)}"] if unfinished else []
     return Check(
-        group="reachability",
-        name="rows and events",
-        sentence="Every event that must be possible happens; every row fires, except those listed with a reason.",
-        verdict=Verdict.LIVENESS if missing else Verdict.BROKEN if mislisted or unknown else Verdict.PASSED,
-        seconds=0.0,
+        "reachability",
+        "rows and events",
+        "Every event that must be possible happens; every row fires, except those listed with a reason.",
+        Verdict.LIVENESS if missing else Verdict.BROKEN if mislisted or unknown else Verdict.PASSED,
         figures={
             "rows": len(fired),
             "states": len({state for row in fired & rows.keys() for state in _reached_states(rows[row])}),

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -24,22 +23,15 @@ from model_check.checks.liveness import (
     check_liveness,
     check_short_watchdog,
 )
-from model_check.checks.pmxcfs import explore_pmxcfs, explore_pmxcfs_processes, prove_pmxcfs
 from model_check.checks.proof import check_proof, search_violation
 from model_check.checks.pve_deviations import check_deviation
 from model_check.checks.reachability import check_reachability
-from model_check.checks.safety import (
-    explore_config,
-    explore_parts,
-    explore_second_copy,
-    explore_watchdog_mux,
-    find_violation,
-)
+from model_check.checks.safety import expect_violation, explore_config
 from model_check.checks.table_loader import load_tables
-from model_check.checks.table_models import TABLE_MODELS
+from model_check.checks.table_models import PMXCFS_MODEL, RESTARTS_MODEL, TABLE_MODELS, WATCHDOG_MODEL, SeparateModel
 from model_check.checks.tla_spec import check_refinement, check_spec, check_state_count, spec_configs
 from model_check.checks.unmodelled_rows import check_unmodelled_rows
-from model_check.explore import Progress
+from model_check.explore.result import Progress
 from model_check.models import liveness, rolling_upgrade
 from model_check.models.configs import (
     BENCHMARK_CONFIG,
@@ -57,7 +49,7 @@ from model_check.proof.known_proofs import KnownProofs
 from model_check.proof.lint import lint
 from model_check.proof.theorem import make_prover
 from model_check.pve.deviations import DEVIATIONS, ProvedHarmless
-from model_check.report.outcome import Check, Verdict
+from model_check.report.outcome import Check, Verdict, measure
 from model_check.tla.tlc import TlcError, find_jar
 
 PROOF = "prove", "invariants"
@@ -123,16 +115,15 @@ class CheckRun:
             for job in jobs:
                 if (job.group, job.name) == PROOF and not self._load(job):
                     proved = KnownProofs(make_prover(tables=self.tables), self.results)
-                    prove = partial(check_proof, self.tables, abort=abort, proved=proved)
+                    prove = partial(measure, partial(check_proof, self.tables, abort=abort, proved=proved))
                     # A small proof runs in this process, where only one thread may build formulas.
                     self._started[self._get_key(job)] = prove if proved.are_few_missing else prover.submit(prove).result
                 elif job.group in TLC_GROUPS and not self._load(job):
-                    self._started[self._get_key(job)] = pool.submit(job.run).result
+                    self._started[self._get_key(job)] = pool.submit(measure, job.run).result
             yield from map(self._finish, jobs)
 
     def _get_key(self, job: Job) -> str:
-        config = vars(job.config) | {"events": sorted(job.config.events)} if job.config else None
-        return digest(self._inputs, job.group, job.name, config)
+        return digest(self._inputs, job.group, job.name, job.config)
 
     def _load(self, job: Job) -> Check | None:
         return self.results.load(self._get_key(job), Check)
@@ -142,7 +133,7 @@ class CheckRun:
         if key not in self._started and (known := self._load(job)):
             return replace(known, is_cached=True)
         self.on_progress(f"{job.group}: {job.name}")
-        check = self._started.get(key, job.run)()
+        check = self._started[key]() if key in self._started else measure(job.run)
         if (job.group, job.name) == PROOF and check.verdict is Verdict.NOT_PROVED:
             check = search_violation(check, self._loaded, SMALL_CONFIGS, self.on_progress)
         self._started[key] = lambda: check
@@ -159,10 +150,7 @@ class CheckRun:
         yield Job(
             "reachability", level, lambda: check_reachability(configs, [*map(self._finish, explorations)], loaded)
         )
-        yield Job("explore", "watchdog", partial(explore_watchdog_mux, loaded, self.results))
-        yield Job("explore", "parts", partial(explore_parts, loaded, self.results))
-        yield Job("explore", "second copy", partial(explore_second_copy, loaded))
-        yield from (Job("explore", it.name, partial(it.explore, loaded, self.results)) for it in TABLE_MODELS)
+        yield from map(self._explore_separate, TABLE_MODELS)
         for prop in liveness.QUICK_PROPERTIES if level is Level.QUICK else liveness.DEFAULT_PROPERTIES:
             yield Job("liveness", prop.name, partial(check_liveness, prop, loaded, self.results))
         if is_own and level is not Level.QUICK:
@@ -172,17 +160,16 @@ class CheckRun:
         yield Job("prove", "rows left out", partial(check_unmodelled_rows, loaded))
         yield Job(*PROOF, partial(check_proof, self.tables))
         if level is not Level.QUICK:
-            yield from (Job("prove", it.name, partial(it.prove, loaded)) for it in TABLE_MODELS)
+            yield from (Job("prove", it.name, partial(it.prove, loaded)) for it in TABLE_MODELS if it.proved_size)
             yield from self._list_own_jobs() if is_own else self._list_tlc_comparisons()
 
     def _list_own_jobs(self) -> Iterator[Job]:
         """Yield the slower jobs, most of which apply only to hacore's own tables."""
         is_long = self.level is Level.LONG
-        yield Job("explore", "pmxcfs", explore_pmxcfs)
-        yield Job("explore", "pmxcfs restarts", explore_pmxcfs_processes)
-        yield Job("prove", "pmxcfs", prove_pmxcfs)
+        yield from map(self._explore_separate, (PMXCFS_MODEL, RESTARTS_MODEL))
+        yield Job("prove", "pmxcfs", partial(PMXCFS_MODEL.prove, TABLES))
         for protocol in WEAKENED_PROTOCOLS:
-            yield Job("must fail", protocol.name, partial(expect_violation, protocol))
+            yield Job("must fail", protocol.name, partial(check_weakened, protocol))
         for deviation in DEVIATIONS:
             if is_long or not isinstance(deviation, ProvedHarmless):
                 yield Job("pve", deviation.name, partial(check_deviation, deviation.name))
@@ -206,17 +193,17 @@ class CheckRun:
             Level.LONG: rolling_upgrade.LONG_UPGRADES,
         }[self.level]
 
-        def explore_mux(name: str, tables: Mapping[str, Table]) -> Check:
-            return replace(explore_watchdog_mux(tables, self.results), name=name)
-
         def report(_: object, count: int) -> None:
             self.on_progress(f"proving: {count:,} obligations")
 
         yield Job("upgrade", "rows", partial(compare_tables, old(), self._loaded))
         yield from self._list_explorations(configs, old())
         for name, tables in (("watchdog old", old()), ("watchdog new", self._loaded)):
-            yield Job("explore", name, partial(explore_mux, name, tables))
+            yield Job("explore", name, partial(replace(WATCHDOG_MODEL, name=name).explore, tables, self.results))
         yield Job("upgrade", "invariants", partial(check_proof, self.tables, report, old))
+
+    def _explore_separate(self, model: SeparateModel) -> Job:
+        return Job("explore", model.name, partial(model.explore, self._loaded, self.results))
 
     def _list_explorations(self, configs: Iterable[ModelConfig], old: Mapping[str, Table] | None = None) -> list[Job]:
         def report(name: str, progress: Progress) -> None:
@@ -226,8 +213,9 @@ class CheckRun:
             )
 
         def make_job(config: ModelConfig) -> Job:
-            on_progress = partial(report, config.name)
-            run = partial(explore_config, config, self._loaded, on_progress, old=old, results=self.results)
+            run = partial(
+                explore_config, config, self._loaded, old, self.results, progress=partial(report, config.name)
+            )
             return Job("upgrade" if old else "explore", config.name, run, config)
 
         return [*map(make_job, configs)]
@@ -243,54 +231,26 @@ def digest_inputs(*versions: Mapping[str, Table]) -> str:
 
 def lint_tables(tables: Mapping[str, Table]) -> Check:
     """Check the rows of each state together, with a solver."""
-    begin = time.perf_counter()
     findings = lint(tables.values(), declared_names() if tables is TABLES else ())
-    return Check(
-        group="lint",
-        name="tables",
-        sentence="No row is shadowed, no state unreachable, no fact redundant.",
-        verdict=Verdict.BROKEN if findings else Verdict.PASSED,
-        seconds=time.perf_counter() - begin,
-        figures={"rows": sum(len(table.rows) for table in tables.values()), "tables": len(tables)},
-        problem="\n".join(map(str, findings)),
-    )
+    check = Check("lint", "tables", "No row is shadowed, no state unreachable, no fact redundant.")
+    check.figures.update(rows=sum(len(table.rows) for table in tables.values()), tables=len(tables))
+    return check.judge(Verdict.BROKEN, "\n".join(findings))
 
 
 def compare_tables(old: Mapping[str, Table], new: Mapping[str, Table]) -> Check:
     """List the rows that were added, changed or removed in the new version."""
-    begin = time.perf_counter()
     before, after = ({row.id: row for table in tables.values() for row in table.rows} for tables in (old, new))
+    differing = sorted(row for row in before | after if before.get(row) != after.get(row))
+    added, removed = len(after.keys() - before), len(before.keys() - after)
     return Check(
-        group="upgrade",
-        name="rows",
-        sentence="What differs between the versions: "
-        + (", ".join(sorted(row for row in {**before, **after} if before.get(row) != after.get(row))) or "nothing"),
-        verdict=Verdict.PASSED,
-        seconds=time.perf_counter() - begin,
-        figures={
-            "new rows": sum(row not in before for row in after),
-            "changed rows": sum(row in before and before[row] != after[row] for row in after),
-            "removed rows": sum(row not in after for row in before),
-        },
+        "upgrade",
+        "rows",
+        f"What differs between the versions: {', '.join(differing) or 'nothing'}",
+        figures={"new rows": added, "changed rows": len(differing) - added - removed, "removed rows": removed},
     )
 
 
-def expect_violation(protocol: WeakenedProtocol) -> Check:
-    """Explore a weakened protocol, which must break its property. If it does not, the check cannot find such faults."""
-    begin = time.perf_counter()
-    violation, distinct = find_violation(
-        protocol.model(), protocol.script[: protocol.prefix_length], protocol.broken_property
-    )
-    return Check(
-        group="must fail",
-        name=protocol.name,
-        sentence=protocol.sentence,
-        verdict=Verdict.PASSED if violation else Verdict.BROKEN,
-        seconds=time.perf_counter() - begin,
-        figures={
-            "breaks": protocol.broken_property,
-            "steps": (len(violation.steps) if violation else 0) + protocol.prefix_length,
-            "distinct states": distinct,
-        },
-        problem="" if violation else f"{protocol.broken_property} should be broken, and is not",
-    )
+def check_weakened(protocol: WeakenedProtocol) -> Check:
+    """Explore a weakened protocol, which must break its property."""
+    check, prefix = Check("must fail", protocol.name, protocol.sentence), protocol.script[: protocol.prefix_length]
+    return expect_violation(check, protocol.model(), prefix, protocol.broken_property)

@@ -1,4 +1,4 @@
-"""Explore and prove the tables that have a model of their own: replica and takeover."""
+"""Explore and prove the models other than the cluster's: those of single tables, and of the store on pmxcfs."""
 
 from __future__ import annotations
 
@@ -9,31 +9,32 @@ from hacore.core.protocol.table import Table
 from model_check.cache import ResultCache
 from model_check.checks.proof import summarise_proof
 from model_check.checks.safety import explore_model
-from model_check.language.model import Context, Expr, Model
-from model_check.models import replica, takeover
+from model_check.language.expr import Expr
+from model_check.language.model import Context, Model
+from model_check.models import multiplexer, parts, pmxcfs, pmxcfs_processes, replica, second_copy, takeover
 from model_check.proof.induction import Prover
-from model_check.report.outcome import Check
+from model_check.report.outcome import Check, Figure
 
 
 @dataclass(frozen=True)
-class TableModel:
-    """The model of the table ``name``, and the texts of its checks."""
+class SeparateModel:
+    """A model, given all tables, and the texts of its checks. The last two fields are for its proof, if it has one."""
 
     name: str
-    build: Callable[[Table], Model]
-    list_auxiliary_invariants: Callable[[Context], dict[str, Expr]]
+    build: Callable[[Mapping[str, Table]], Model]
     claim: str
-    explored_size: Mapping[str, int]
-    proved_size: str
+    explored_size: dict[str, Figure]
+    list_auxiliary_invariants: Callable[[Context], dict[str, Expr]] = lambda _: {}
+    proved_size: str = ""
 
     def explore(self, tables: Mapping[str, Table], results: ResultCache | None = None) -> Check:
         """Check the properties in every state."""
-        model, sentence = self.build(tables[self.name]), f"{self.claim}."
-        return explore_model(model, "explore", self.name, sentence, self.explored_size, tables=tables, results=results)
+        check = Check("explore", self.name, f"{self.claim}.", figures=self.explored_size)
+        return explore_model(check, self.build(tables), tables, None, results)
 
     def prove(self, tables: Mapping[str, Table]) -> Check:
         """Prove the properties by induction."""
-        model = self.build(tables[self.name])
+        model = self.build(tables)
         auxiliary = self.list_auxiliary_invariants(model.state())
         return summarise_proof(
             Prover(model, model.invariants | auxiliary).prove(),
@@ -43,20 +44,61 @@ class TableModel:
         )
 
 
-REPLICA_MODEL = TableModel(
+WATCHDOG_MODEL = SeparateModel(
+    "watchdog",
+    multiplexer.build_multiplexer_model,
+    "The watchdog multiplexer: clients open, move, close, vanish; it is killed, or paused between reading the clock "
+    "and acting on it. Everything that the other configurations assume of it holds",
+    {
+        "clients": multiplexer.SMALL_CONFIG.clients,
+        "ticks": ", ".join(
+            f"{name} {getattr(multiplexer.SMALL_CONFIG, name)}"
+            for name in ("watchdog_s", "hardware_s", "long_hardware_s", "reset_s")
+        ),
+    },
+)
+PART_MODEL = SeparateModel(
+    "parts",
+    lambda tables: parts.build_part_model(tables["part"]),
+    "A service has ended only if all its parts have, despite actions that fail, and monitors that err",
+    {"parts": parts.PART.size},
+)
+COPY_MODEL = SeparateModel(
+    "second copy",
+    lambda tables: second_copy.build_copy_model(tables["copy"]),
+    "The stop of a second copy spares a service that belongs on the node, or is being assigned to it",
+    {},
+)
+REPLICA_MODEL = SeparateModel(
     "replica",
-    replica.build_replica_model,
-    replica.auxiliary_invariants,
+    lambda tables: replica.build_replica_model(tables["replica"]),
     "An outdated copy is never promoted, despite stale views, late transactions, lost answers and crashes",
     {"runs": replica.RUN.size},
+    replica.auxiliary_invariants,
     "two replicas, and any number of simultaneous starts, claims and checks",
 )
-TAKEOVER_MODEL = TableModel(
+TAKEOVER_MODEL = SeparateModel(
     "takeover",
-    takeover.build_takeover_model,
-    takeover.auxiliary_invariants,
+    lambda tables: takeover.build_takeover_model(tables["takeover"]),
     "A pair has one store and loses no confirmed write, despite power failures, pauses, crashes and half-done steps",
     {"nodes": replica.NODE.size},
+    takeover.auxiliary_invariants,
     "any number of takeovers and returns",
 )
-TABLE_MODELS = (REPLICA_MODEL, TAKEOVER_MODEL)
+TABLE_MODELS = (WATCHDOG_MODEL, PART_MODEL, COPY_MODEL, REPLICA_MODEL, TAKEOVER_MODEL)
+
+_PMXCFS_SIZE: dict[str, Figure] = {"clients": pmxcfs.CLIENT.size, "writes": pmxcfs.HEAD.size - 1}
+PMXCFS_MODEL = SeparateModel(
+    "pmxcfs",
+    lambda _: pmxcfs.build_pmxcfs_model(),
+    "Clients of pmxcfs see a linearizable store, although the last writes of a minority are lost or return late",
+    {"nodes": pmxcfs.NODE.size, **_PMXCFS_SIZE},
+    pmxcfs.auxiliary_invariants,
+    "any number of nodes, clients and writes, and dense time",
+)
+RESTARTS_MODEL = SeparateModel(
+    "pmxcfs restarts",
+    lambda _: pmxcfs_processes.build_process_model(),
+    "Clients of pmxcfs see one history, although its three processes stop, write alone and start in any order",
+    _PMXCFS_SIZE,
+)

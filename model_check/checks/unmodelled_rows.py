@@ -15,10 +15,10 @@ from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import Fact, Table
 from model_check.cache import digest
 from model_check.checks.reachability import UNREACHABLE_ROWS
-from model_check.language.model import FALSE, TRUE
-from model_check.models import MODELLED_TABLES, declare_cluster
+from model_check.language.expr import FALSE, TRUE
+from model_check.models import MODELLED_TABLES, build_semantics
 from model_check.models.configs import SHUTDOWN_POLICIES
-from model_check.models.rows import ThreeValued
+from model_check.models.fields import ClusterModel
 from model_check.proof.theorem import PROOF_CONFIG
 from model_check.report.outcome import Check, Verdict
 
@@ -34,10 +34,10 @@ def find_constant_facts() -> dict[str, set[Fact]]:
     """Return by table the facts whose formula in the proof is a constant, so that it covers their rows only in part."""
     can_hold, can_fail = defaultdict[str, set[Fact]](set), defaultdict[str, set[Fact]](set)
     for policy in SHUTDOWN_POLICIES:
-        model, _, by_table = declare_cluster(replace(PROOF_CONFIG, policy=policy))
-        for name, semantics in by_table.items():
+        model = ClusterModel(replace(PROOF_CONFIG, policy=policy))
+        for name, semantics in build_semantics(model.state()).items():
             for fact in semantics.facts:
-                truth = ThreeValued.of(semantics.truth_of(fact, model.state()))
+                truth = semantics.truth_of(fact)
                 if truth.may is not FALSE:
                     can_hold[name].add(fact)
                 if truth.must is not TRUE:
@@ -62,15 +62,9 @@ def check_unmodelled_rows(tables: Mapping[str, Table]) -> Check:
     reviewed, found = set(REVIEWED_PATH.read_text().splitlines()), set(describe_unmodelled_rows(tables))
     changes = [f"reviewed: {line}" for line in sorted(reviewed - found)]
     changes += [f"now:      {line}" for line in sorted(found - reviewed)]
-    return Check(
-        group="prove",
-        name="rows left out",
-        sentence="The rows that the model leaves out, wholly or in part, are unchanged.",
-        verdict=Verdict.NOT_PROVED if changes else Verdict.PASSED,
-        seconds=0.0,
-        figures={"rows": len(found)},
-        problem="\n".join([ADVICE, *changes]) if changes else "",
-    )
+    sentence = "The rows that the model leaves out, wholly or in part, are unchanged."
+    check = Check("prove", "rows left out", sentence, figures={"rows": len(found)})
+    return check.judge(Verdict.NOT_PROVED, "\n".join([ADVICE, *changes]) if changes else "")
 
 
 if __name__ == "__main__":

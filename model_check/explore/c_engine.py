@@ -7,7 +7,6 @@ their source, so a model is compiled once, whatever the initial states, limits a
 from __future__ import annotations
 
 import ctypes
-import hashlib
 import os
 import shlex
 import shutil
@@ -15,22 +14,20 @@ import subprocess
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
+from functools import cached_property
 from pathlib import Path
 
 import numpy as np
 
-from model_check.cache import cache_dir
+from model_check.cache import cache_dir, digest
 from model_check.explore.c_source import generate_source
-from model_check.explore.result import EngineResult, EngineTask, Progress, State, Words
-from model_check.language.expr import Expr
-from model_check.language.ground import GroundModel
+from model_check.explore.result import PROGRESS_INTERVAL_S, Engine, EngineTask, Exploration, Progress, Words
+from model_check.language.ground import State
 
 FLAGS = ("-std=gnu11", "-O1", "-shared", "-fPIC", "-pthread")
 """Compiler flags. -O2 takes twice as long to compile, and the result is not faster."""
 MAX_THREADS = 64
-PROGRESS_INTERVAL_S = 1.0
-"""Interval between progress reports."""
 U64, U8 = ctypes.c_uint64, ctypes.c_uint8
 U64_POINTER, U8_POINTER = ctypes.POINTER(U64), ctypes.POINTER(U8)
 NO_NUMBER = (1 << 64) - 1
@@ -38,13 +35,13 @@ NO_NUMBER = (1 << 64) - 1
 
 
 class CompilerError(RuntimeError):
-    """The C compiler is missing or failed."""
+    """The C compiler failed."""
 
 
-def compiler_command() -> list[str] | None:
-    """Return the command of the C compiler, or None if there is none."""
+def compiler_command() -> list[str]:
+    """Return the command of the C compiler; empty if there is none."""
     command = shlex.split(os.environ.get("CC", "cc"))
-    return command if command and shutil.which(command[0]) else None
+    return command if command and shutil.which(command[0]) else []
 
 
 class SearchStruct(ctypes.Structure):
@@ -74,54 +71,52 @@ class SearchStruct(ctypes.Structure):
     ]
 
 
-class CEngine:
+class CEngine(Engine):
     """A ground model's library, loaded."""
 
     name = "c"
 
-    def __init__(self, ground: GroundModel, sometimes: Sequence[Expr]) -> None:
-        self.library = ctypes.CDLL(str(compile_library(generate_source(ground, sometimes))))
-        self.library.predecessor.restype = U64_POINTER
-        self.words = ground.word_count
-        self.result_sizes = len(ground.instances), len(sometimes)
+    @cached_property
+    def library(self) -> ctypes.CDLL:
+        library = ctypes.CDLL(str(compile_library(generate_source(self.ground, self.sometimes))))
+        library.predecessor.restype = U64_POINTER
+        return library
 
-    def run(self, task: EngineTask) -> EngineResult:
-        threads = min(max(task.threads, 1), MAX_THREADS)
-        instances, sometimes = self.result_sizes
+    def run(self, task: EngineTask) -> Exploration:
+        ground, threads = self.ground, task.threads
+        broken, stuck = ((U64 * (1 + ground.word_count))(NO_NUMBER) for _ in range(2))
+        fired, seen = (U64 * len(ground.instances))(), (U8 * len(self.sometimes))()
         run = SearchStruct(
             starts=task.starts.ctypes.data_as(U64_POINTER),
             start_count=len(task.starts),
-            limit=NO_NUMBER if task.limit is None else task.limit,
+            limit=task.limit,
             wanted=(U8 * len(task.wanted))(*task.wanted),
             threads=threads,
             deadlock=task.deadlock,
-            broken=(U64 * (1 + self.words))(NO_NUMBER),
-            stuck=(U64 * (1 + self.words))(NO_NUMBER),
-            fired=(U64 * instances)(),
-            seen=(U8 * sometimes)(),
+            broken=broken,
+            stuck=stuck,
+            fired=fired,
+            seen=seen,
             found=(U64 * threads)(),
             expanded=(U64 * threads)(),
         )
         try:
             self._search(run, task.progress)
-            distinct = sum(run.found[:threads])
             if run.failed:
-                raise MemoryError(f"no memory for more than {distinct:,} states; set a limit")
-            (invariant, *violating), (none, *stuck) = run.broken[: 1 + self.words], run.stuck[: 1 + self.words]
-            return EngineResult(
-                levels=self._read_levels(run) if task.keep else (),
-                distinct=distinct,
-                depth=run.depth,
-                fired=tuple(run.fired[:instances]),
-                violated=None if invariant == NO_NUMBER else (invariant, tuple(violating)),
-                deadlocked=None if none == NO_NUMBER else tuple(stuck),
-                seen=tuple(map(bool, run.seen[:sometimes])),
-                complete=bool(run.complete),
+                raise MemoryError(f"no memory for more than {sum(run.found[:threads]):,} states; set a limit")
+            return Exploration(
+                self,
+                [*fired],
+                [*map(bool, seen)],
+                self._read_levels(run),
+                None if broken[0] == NO_NUMBER else ([*ground.invariants][broken[0]], tuple(broken[1:])),
+                None if stuck[0] == NO_NUMBER else tuple(stuck[1:]),
+                bool(run.complete),
             )
         finally:
             self.library.release(ctypes.byref(run))
 
-    def _search(self, run: SearchStruct, progress: Callable[[Progress], None] | None) -> None:
+    def _search(self, run: SearchStruct, progress: Callable[[Progress], None]) -> None:
         """Search in a thread, so that progress can be reported and an interrupt stops the search."""
         search = threading.Thread(target=self.library.search, args=(ctypes.byref(run),))
         begin = time.perf_counter()
@@ -129,31 +124,25 @@ class CEngine:
         try:
             while search.is_alive():
                 search.join(PROGRESS_INTERVAL_S)
-                if progress is not None and search.is_alive():
+                if search.is_alive():
                     found, expanded = sum(run.found[: run.threads]), sum(run.expanded[: run.threads])
                     progress(Progress(found, found / (time.perf_counter() - begin), run.depth, found - expanded))
         finally:
             run.stop = 1
             search.join()
 
-    def _read_levels(self, run: SearchStruct) -> tuple[Words, ...]:
-        shape = (run.depth, run.threads)
-        bounds = np.ctypeslib.as_array(run.bounds, shape)
-        arrays = [
-            np.ctypeslib.as_array(run.arrays[thread], (int(bounds[-1, thread]), self.words))
-            for thread in range(run.threads)
-        ]
-        begins = np.vstack((np.zeros(run.threads, np.uint64), bounds[:-1]))
-        return tuple(
-            np.concatenate([array[a:b] for array, a, b in zip(arrays, begin, end, strict=True)])
-            for begin, end in zip(begins, bounds, strict=True)
-        )
+    def _read_levels(self, run: SearchStruct) -> list[Words]:
+        """Copy the levels. Each thread has a part of each level in its own array."""
+        by_thread = []
+        for thread, ends in enumerate(np.ctypeslib.as_array(run.bounds, (run.depth, run.threads)).T.tolist()):
+            states = np.ctypeslib.as_array(run.arrays[thread], (ends[-1], self.ground.word_count))
+            by_thread.append(np.split(states, ends[:-1]))
+        return [*map(np.concatenate, zip(*by_thread, strict=True))]
 
-    def predecessor(self, states: Words, target: State) -> State | None:
-        states = np.ascontiguousarray(states)
+    def predecessor(self, states: Words, target: State) -> State:
         goal = (U64 * len(target))(*target)
         found = self.library.predecessor(states.ctypes.data_as(U64_POINTER), U64(len(states)), goal)
-        return tuple(found[: self.words]) if found else None
+        return tuple(found[: len(target)])
 
 
 # ------------------------------------------------------------------------------------------------------- libraries
@@ -162,16 +151,13 @@ class CEngine:
 def compile_library(text: str) -> Path:
     """Return the compiled library of a source text. Concurrent processes may compile the same file; the last one
     wins."""
-    command = compiler_command()
-    if command is None:
-        raise CompilerError("no C compiler: install one, name one in $CC, or explore with engine='numpy'")
-    name = hashlib.sha256("\0".join((*command, *FLAGS, text)).encode()).hexdigest()[:32]
-    kept = cache_dir() / f"{name}.so"
+    command = [*compiler_command(), *FLAGS]
+    kept = cache_dir() / f"{digest(command, text)}.so"
     if not kept.exists():
         with tempfile.TemporaryDirectory(dir=kept.parent) as scratch:
             made, written = Path(scratch, "model.so"), Path(scratch, "model.c")
             written.write_text(text)
-            done = subprocess.run([*command, *FLAGS, "-o", made, written], capture_output=True, text=True, check=False)
+            done = subprocess.run([*command, "-o", made, written], capture_output=True, text=True, check=False)
             if done.returncode:
                 raise CompilerError(f"{shlex.join(command)} failed: {done.stderr[:2000]}")
             made.replace(kept)

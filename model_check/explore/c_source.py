@@ -1,184 +1,130 @@
 """Generate C source for a ground model: straight-line functions over packed states, included in ``search.c.in``.
 
-Guards are evaluated in the order of :mod:`model_check.explore.decision_tree`. Compile time grows faster than the length
-of a function, while expressions shared by several functions are computed in each, so functions are of medium length.
+A model may have a thousand instances, and most of their guards begin alike: *the daemon of node 1 is in this state*. So
+guards are split into tests, and the expression that most instances test is evaluated first, in one switch for all of
+them. The same is then done inside and beside it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from pathlib import Path as File
+import re
+from collections import Counter, defaultdict
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TypeAlias
 
-from model_check.explore.decision_tree import (
-    Block,
-    Fire,
-    Node,
-    Path,
-    Switch,
-    Test,
-    build_decision_tree,
-    find_uses,
-    place_shared,
-    split,
-)
-from model_check.language.expr import Expr
+from model_check.language.expr import FALSE, Expr
 from model_check.language.ground import GroundModel
 from model_check.language.state_encoding import Instance
 
 MAX_INSTANCES = 150
-"""Instances per function, at most."""
-ALL_ONES = (1 << 64) - 1
-TEMPLATE = File(__file__).with_name("search.c.in")
+"""Instances per function, at most. Compile time grows faster than the length of a function."""
+TEMPLATE = Path(__file__).with_name("search.c.in")
+FORMATS = {
+    "const": "{}",
+    "var": "s[{0.word}] >> {0.shift} & {0.mask}",
+    "plus": "{} + {}",
+    "not": "!{}",
+    "and": "{} & {}",
+    "or": "{} | {}",
+    "equal": "{} == {}",
+    "less": "{} < {}",
+    "ite": "{} ? {} : {}",
+}
+EXPANDER_HEAD = "static __attribute__((noinline)) u64 *expand{}(const u64 *restrict s, u64 *out, u64 *fired) {{"
+Tests: TypeAlias = dict[Expr, int]
+"""The value that each expression must have."""
+Variables: TypeAlias = dict[Expr, str]
+"""The expressions that have been computed in a block of C, or around it."""
 
 
 def generate_source(ground: GroundModel, sometimes: Sequence[Expr] = ()) -> str:
     """Return the program that explores the model, and notes which of the formulas ``sometimes`` hold in some state."""
-    text = FunctionWriter(ground)
-    model = "\n".join(
-        (
-            *text.write_expand(),
-            *text.write_checks("static int broken(const u64 *s, const uint8_t *wanted)", *_invariant_checks(ground)),
-            *text.write_checks("static void witness(const u64 *s, uint8_t *seen)", *_sometimes_checks(sometimes)),
-        )
-    )
-    numbers = {
+    writer = _FunctionWriter(ground)
+    writer.write_expand()
+    writer.write_checks(sometimes)
+    values = {
         "WORDS": ground.word_count,
         "INSTANCES": len(ground.instances),
-        "INVARIANTS": len(ground.invariants),
         "SOMETIMES": len(sometimes),
+        "MODEL": "\n".join(writer.lines),
     }
-    program = TEMPLATE.read_text()
-    for name, number in numbers.items():
-        program = program.replace(f"@{name}@", str(number))
-    return program.replace("@MODEL@", model)
+    return re.sub(r"@(\w+)@", lambda found: str(values[found[1]]), TEMPLATE.read_text())
 
 
-def _invariant_checks(ground: GroundModel) -> tuple[list[tuple[str, Expr, str]], str]:
-    rows = [
-        (f"wanted[{number}] && !", expr, f"return {number};") for number, expr in enumerate(ground.invariants.values())
-    ]
-    return rows, "return -1;"
+def _split_guard(guard: Expr) -> Tests:
+    tests: Tests = {}
+    for part in guard.flatten("and"):
+        if part.op == "equal" and part.args[1].op == "const":
+            tested, value = part.args[0], part.args[1].args[0]
+        else:
+            tested, value = (~part, 0) if part.op == "not" else (part, 1)
+        if tests.setdefault(tested, value) != value:
+            return {FALSE: 1}
+    return tests
 
 
-def _sometimes_checks(sometimes: Sequence[Expr]) -> tuple[list[tuple[str, Expr, str]], str]:
-    return [(f"!seen[{number}] && ", expr, f"seen[{number}] = 1;") for number, expr in enumerate(sometimes)], ""
-
-
-class ExpressionWriter:
-    """Writes expressions. Those that have been computed before are written as variables."""
-
-    def __init__(self, ground: GroundModel) -> None:
-        self.ground = ground
-        self.variables: dict[Expr, str] = {}
-
-    def declare(self, exprs: Iterable[Expr]) -> Iterator[str]:
-        for expr in exprs:
-            text = self.to_c(expr)
-            self.variables[expr] = f"t{len(self.variables)}"
-            yield f"const int {self.variables[expr]} = {text};"
-
-    def to_c(self, expr: Expr) -> str:  # noqa: PLR0911 - one case per operator
-        args = expr.args
-        if expr in self.variables:
-            return self.variables[expr]
-        match expr.op:
-            case "const":
-                return str(args[0])
-            case "var":
-                return self._slot(args[0])
-            case "plus":
-                return f"({self.to_c(args[0])} + {args[1]})"
-            case "not":
-                return f"!{self.to_c(args[0])}"
-            case "ite":
-                return f"({self.to_c(args[0])} ? {self.to_c(args[1])} : {self.to_c(args[2])})"
-        sign = {"and": "&", "or": "|", "equal": "==", "less": "<"}[expr.op]
-        return f"({self.to_c(args[0])} {sign} {self.to_c(args[1])})"
-
-    def _slot(self, number: int) -> str:
-        slot = self.ground.slots[number]
-        return f"(int)(w{slot.word} >> {slot.shift} & {(1 << slot.bits) - 1})" if slot.bits else "0"
-
-
-class FunctionWriter:
+class _FunctionWriter:
     """Writes the C functions of one model."""
 
     def __init__(self, ground: GroundModel) -> None:
         self.ground = ground
+        self.lines: list[str] = []
+        self._write = self.lines.append
 
-    def write_expand(self) -> Iterator[str]:
+    def write_expand(self) -> None:
         """Write the function that appends all successors of a state to ``out`` and returns its new end."""
-        blocks = list(split(build_decision_tree(self.ground), MAX_INSTANCES))
-        for number, block in enumerate(blocks):
-            body = self._write_block(block, (), place_shared(find_uses(block)), ExpressionWriter(self.ground))
-            yield from self._write_expander(f"expand_{number}", body)
-        calls = (f"out = expand_{number}(s, out, fired);" for number in range(len(blocks)))
-        yield from self._write_expander("expand", calls)
+        steps = [(instance, _split_guard(instance.guard)) for instance in self.ground.instances]
+        parts = range(0, len(steps), MAX_INSTANCES)
+        for first in parts:
+            self._write(EXPANDER_HEAD.format(first))
+            self._write_steps(steps[first : first + MAX_INSTANCES], {})
+            self._write("return out; }")
+        self._write(EXPANDER_HEAD.format(""))
+        self.lines += (f"out = expand{first}(s, out, fired);" for first in parts)
+        self._write("return out; }")
 
-    def write_checks(self, head: str, rows: list[tuple[str, Expr, str]], last: str) -> Iterator[str]:
-        """Write a function that tests one formula after the other."""
-        names = ExpressionWriter(self.ground)
-        yield f"{head} {{"
-        if rows:
-            yield self._declare_words()
-            yield from (f"  {line}" for line in names.declare(place_shared((expr, ()) for _, expr, _ in rows)[()]))
-        yield from (f"  if ({before}{names.to_c(expr)}) {then}" for before, expr, then in rows)
-        yield f"  {last}"
-        yield "}"
+    def write_checks(self, sometimes: Sequence[Expr]) -> None:
+        """Write the function that notes which formulas hold, and returns the number of a violated invariant or -1."""
+        known: Variables = {}
+        self._write("static int inspect(const u64 *restrict s, const uint8_t *wanted, uint8_t *seen) {")
+        for number, formula in enumerate(sometimes):
+            self._write(f"seen[{number}] |= {self._compute(formula, known)};")
+        for number, formula in enumerate(self.ground.invariants.values()):
+            self._write(f"if (wanted[{number}] && !{self._compute(formula, known)}) return {number};")
+        self._write("return -1; }")
 
-    def _declare_words(self) -> str:
-        return f"  const u64 {', '.join(f'w{word} = s[{word}]' for word in range(self.ground.word_count))};"
+    def _write_steps(self, steps: list[tuple[Instance, Tests]], known: Variables) -> None:
+        while common := Counter(tested for _, tests in steps for tested in tests).most_common(1):
+            tested, _ = common[0]
+            cases = defaultdict(list)
+            for instance, tests in steps:
+                cases[tests.pop(tested, None)].append((instance, tests))
+            steps = cases.pop(None, [])
+            self._write(f"switch ({self._compute(tested, known)}) {{")
+            for value, inner in cases.items():
+                self._write(f"case {value}: {{")
+                self._write_steps(inner, known.copy())
+                self._write("} break;")
+            self._write("}")
+        for instance, _ in steps:
+            self._write_successor(instance, known)
 
-    def _write_expander(self, name: str, body: Iterable[str]) -> Iterator[str]:
-        yield f"static __attribute__((noinline)) u64 *{name}(const u64 *s, u64 *out, u64 *fired) {{"
-        yield self._declare_words()
-        yield from body
-        yield "  return out;"
-        yield "}"
+    def _write_successor(self, instance: Instance, known: Variables) -> None:
+        words = [f"s[{word}]" for word in range(self.ground.word_count)]
+        for number, value in instance.updates.items():
+            slot = self.ground.slots[number]
+            kept = f"{words[slot.word]} & ~((u64){slot.mask} << {slot.shift})"
+            words[slot.word] = f"({kept} | (u64){self._compute(value, known)} << {slot.shift})"
+        self.lines += (f"*out++ = {word};" for word in words)
+        self._write(f"fired[{instance.number}]++; /* {instance.name} */")
 
-    # ---------------------------------------------------------------------------------------------------- blocks
-
-    def _write_block(
-        self, block: Block, path: Path, found: Mapping[Path, list[Expr]], names: ExpressionWriter
-    ) -> Iterator[str]:
-        yield from names.declare(found.get(path, ()))
-        for at, node in enumerate(block):
-            yield from self._write_node(node, (*path, (at,)), found, names)
-
-    def _write_node(
-        self, node: Node, path: Path, found: Mapping[Path, list[Expr]], names: ExpressionWriter
-    ) -> Iterator[str]:
-        match node:
-            case Fire(instance=instance, guards=rest):
-                yield f"{_if_clause(names, rest)}{{ /* {instance.name} */"
-                yield from names.declare(found.get(path, ()))
-                yield from self._write_fire(instance, names)
-                yield "}"
-            case Test(condition=condition, body=body):
-                yield f"if ({names.to_c(condition)}) {{"
-                yield from self._write_block(body, path, found, names)
-                yield "}"
-            case Switch(var=var, cases=cases):
-                yield f"switch ({names.to_c(var)}) {{"
-                for code, body in cases.items():
-                    yield f"case {code}: {{"
-                    yield from self._write_block(body, (*path[:-1], (*path[-1], code)), found, names)
-                    yield "} break;"
-                yield "}"
-
-    def _write_fire(self, instance: Instance, names: ExpressionWriter) -> Iterator[str]:
-        yield f"fired[{instance.number}]++;"
-        for word in range(self.ground.word_count):
-            kept, terms = ALL_ONES, list[str]()
-            for number, value in instance.updates.items():
-                slot = self.ground.slots[number]
-                if slot.word == word:
-                    kept &= ~(((1 << slot.bits) - 1) << slot.shift)
-                    terms.append(f" | (u64)({names.to_c(value)}) << {slot.shift}")
-            mask = "" if kept == ALL_ONES else f" & {kept:#x}u"
-            yield f"out[{word}] = w{word}{mask}{''.join(terms)};"
-        yield f"out += {self.ground.word_count};"
-
-
-def _if_clause(names: ExpressionWriter, rest: tuple[Expr, ...]) -> str:
-    return f"if ({' && '.join(names.to_c(part) for part in rest)}) " if rest else ""
+    def _compute(self, expr: Expr, known: Variables) -> str:
+        """Return the variable that holds an expression's value, after declaring it if necessary."""
+        if expr not in known:
+            args = expr.map_parts(lambda part: self._compute(part, known))
+            if expr.op == "var":
+                args = (self.ground.slots[args[0]],)
+            known[expr] = f"t{len(self.lines)}"
+            self._write(f"const int {known[expr]} = {FORMATS[expr.op].format(*args)};")
+        return known[expr]

@@ -13,15 +13,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
 import numpy as np
 
-from model_check.explore.batch_eval import CHUNK_SIZE, Batch, Rows, to_columns
-from model_check.explore.explorer import explore
-from model_check.explore.graph import UNREACHED, Graph, Mask, Numbers
-from model_check.explore.result import Exploration, RunStep, State, Words
-from model_check.explore.shortest_path import make_step, shortest_run
-from model_check.explore.state_set import retry_with_salt
+from model_check.explore.batch_eval import Mask, Rows, evaluate_all
+from model_check.explore.graph import UNREACHED, Graph, Numbers
+from model_check.explore.result import Exploration, RunStep
 from model_check.language.expr import Expr
 from model_check.language.ground import GroundModel
 from model_check.language.state_encoding import Instance
@@ -35,57 +33,31 @@ class Fairness:
     from some point on can never act.
     """
 
-    name: str
     instances: Callable[[Instance], bool]
     strong: bool = False
 
 
-@dataclass(frozen=True)
-class Lasso:
+class Lasso(NamedTuple):
     """A fair run that never reaches the goal: a prefix, then a cycle. An empty cycle means that nothing happens any
     more."""
 
     prefix: list[RunStep]
-    given_step: int
-    """The number of steps after which the precondition held; from then on the goal does not hold."""
-    state: State
     cycle: list[RunStep]
 
-    def __str__(self) -> str:
-        for_ever = ["then for ever:", *map(str, self.cycle)] if self.cycle else ["then nothing happens any more"]
-        return "\n".join((*map(str, self.prefix), *for_ever))
 
-
-def find_lasso(
-    ground: GroundModel,
-    given: Expr,
-    goal: Expr,
-    fairness: Sequence[Fairness] = (),
-    *,
-    exploration: Exploration | None = None,
-    engine: str = "auto",
-    threads: int = 2,
-) -> Lasso | None:
+def find_lasso(exploration: Exploration, given: Expr, goal: Expr, fairness: Sequence[Fairness]) -> Lasso | None:
     """Search for a fair run that reaches ``given`` and never ``goal``, then or later. Return None if there is none.
 
-    Both are ground formulas: see :meth:`GroundModel.encode_expr`. ``exploration``: a previous one of all states, with
-    its levels. ``engine``, ``threads``: see :func:`explore`.
+    Both are ground formulas: see :meth:`GroundModel.encode_expr`. The exploration must be complete.
     """
-    exploration = exploration or explore(ground, engine=engine, threads=threads, invariants=())
-    states = np.concatenate(exploration.levels)
-    depth = np.repeat(np.arange(exploration.depth, dtype=np.int32), [len(level) for level in exploration.levels])
-    without_goal = np.flatnonzero(~_evaluate(ground, goal, states))
+    ground, states = exploration.engine.ground, np.concatenate(exploration.levels)
+    depth = np.repeat(np.arange(exploration.depth), [*map(len, exploration.levels)])
+    without_goal = ~evaluate_all(ground, goal, states)
     states, depth = states[without_goal], depth[without_goal]
-    begin = np.where(_evaluate(ground, given, states), depth, np.int32(UNREACHED))
-    if not len(begin) or begin.max() == UNREACHED:
+    begin = np.append(np.where(evaluate_all(ground, given, states), depth, UNREACHED), UNREACHED).astype(np.int32)
+    if begin.max() == UNREACHED:
         return None
-    graph = retry_with_salt(lambda salt: Graph.of(ground, states, salt, threads))
-    return _Search(ground, exploration, graph, np.append(begin, np.int32(UNREACHED)), fairness).lasso()
-
-
-def _evaluate(ground: GroundModel, truth: Expr, states: Words) -> Mask:
-    chunks = (to_columns(states[begin : begin + CHUNK_SIZE]) for begin in range(0, len(states), CHUNK_SIZE))
-    return np.concatenate([np.zeros(0, np.bool_), *(Batch.of(ground, chunk).truth(truth) for chunk in chunks)])
+    return _Search(exploration, Graph.of(ground, states), fairness).find_lasso(begin)
 
 
 class FairGroup:
@@ -99,8 +71,7 @@ class FairGroup:
         self.can_act[graph.source[self.edges]] = True
 
 
-@dataclass(frozen=True)
-class FairnessTarget:
+class FairnessTarget(NamedTuple):
     """What a cycle must visit to be fair to one group: one of ``states``, and there one of ``instances``, if any."""
 
     states: Mask
@@ -108,26 +79,23 @@ class FairnessTarget:
 
 
 class _Search:
-    def __init__(
-        self, ground: GroundModel, exploration: Exploration, graph: Graph, begin: Numbers, fairness: Sequence[Fairness]
-    ) -> None:
-        self.ground, self.exploration, self.graph = ground, exploration, graph
-        self.groups = [FairGroup(ground, graph, each) for each in fairness]
-        inside = np.arange(graph.size + 1) < graph.size
-        self.distance, self.via = graph.shortest_distances(begin, inside)
+    def __init__(self, exploration: Exploration, graph: Graph, fairness: Sequence[Fairness]) -> None:
+        self.ground, self.exploration, self.graph = exploration.engine.ground, exploration, graph
+        self.groups = [FairGroup(self.ground, graph, each) for each in fairness]
 
-    def lasso(self) -> Lasso | None:
-        fair, component = self._fair_components(self.distance != UNREACHED)
+    def find_lasso(self, begin: Numbers) -> Lasso | None:
+        """``begin``: the depth of each state in which the precondition holds, and UNREACHED for all others."""
+        graph = self.graph
+        distance, via = graph.shortest_distances(begin, np.arange(graph.size + 1) < graph.size)
+        fair, component = self._fair_components(distance != UNREACHED)
         candidates = np.flatnonzero(fair)
         if not len(candidates):
             return None
-        entry = int(candidates[np.argmin(self.distance[candidates])])
-        path = self.graph.path(self.via, entry)
-        first = int(self.graph.source[path[0]]) if path else entry
-        before = shortest_run(self.ground, self.exploration, self._state(first))
-        prefix = [*before, *self._steps(path, len(before))]
+        entry = int(candidates[np.argmin(distance[candidates])])
+        path = graph.path(via, entry)
+        before = self.exploration.shortest_run(tuple(graph.states[graph.source[path[0]] if path else entry].tolist()))
         cycle = self._cycle(entry, fair & (component == component[entry]))
-        return Lasso(prefix, len(before), self._state(entry), self._steps(cycle, len(prefix)))
+        return Lasso([*before, *map(self._make_step, path)], [*map(self._make_step, cycle)])
 
     def _fair_components(self, live: Mask) -> tuple[Mask, Numbers]:
         """Return the states of components in which a fair run may stay for ever, and the components."""
@@ -202,17 +170,7 @@ class _Search:
         (reached,) = np.nonzero(to & (distance == distance.max()))
         return self.graph.path(via, int(reached[0]))
 
-    def _steps(self, edges: list[int], before: int) -> list[RunStep]:
-        return [
-            make_step(
-                self.ground,
-                number,
-                self.ground.instances[self.graph.instance[edge]],
-                self._state(self.graph.source[edge]),
-                self._state(self.graph.target[edge]),
-            )
-            for number, edge in enumerate(edges, before + 1)
-        ]
-
-    def _state(self, number: int) -> State:
-        return self.ground.unpack(tuple(map(int, self.graph.states[number])))
+    def _make_step(self, edge: int) -> RunStep:
+        graph = self.graph
+        ends = graph.states[[graph.source[edge], graph.target[edge]]].tolist()
+        return RunStep(self.ground.instances[graph.instance[edge]], *map(self.ground.unpack, ends))

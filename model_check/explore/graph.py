@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import cached_property
 from typing import TypeAlias
@@ -12,14 +11,12 @@ import numpy.typing as npt
 from scipy.sparse import csr_array
 from scipy.sparse.csgraph import connected_components
 
-from model_check.explore.batch_eval import CHUNK_SIZE, Expander, Rows, to_columns
+from model_check.explore.batch_eval import Batch, Mask, Rows, map_chunks
 from model_check.explore.result import Words
-from model_check.explore.state_set import States, find_positions
+from model_check.explore.state_set import StateSet
 from model_check.language.ground import GroundModel
 
-Mask: TypeAlias = npt.NDArray[np.bool_]
 Numbers: TypeAlias = npt.NDArray[np.int32]
-Edges: TypeAlias = tuple[Numbers, Numbers, Numbers]
 UNREACHED, BEGIN = -2, -1
 
 
@@ -36,24 +33,17 @@ class Graph:
     instance: Numbers
 
     @classmethod
-    def of(cls, ground: GroundModel, states: Words, salt: int, threads: int) -> Graph:
-        expander, given = Expander(ground), States.of(to_columns(states), salt)
-        order = np.argsort(given.key, kind="stable")
-        among = given.take(order)
+    def of(cls, ground: GroundModel, states: Words) -> Graph:
+        among = StateSet(states)
 
-        def edges(begin: int) -> Edges:
-            found = []
-            for instance, batch, after in expander.steps(given[begin : begin + CHUNK_SIZE].columns):
-                at, there = find_positions(States.of(after, salt), among)
-                source, target = begin + batch.rows, np.where(there, order[at], len(given))
-                moved = np.flatnonzero(source != target)
-                number = np.full(len(moved), instance.number)
-                found.append((source[moved], target[moved], number))
-            return _sort_edges(found)
+        def list_edges(rows: Rows) -> Numbers:
+            source, instance, after = Batch(ground, states[rows]).expand()
+            at, there = among.find(after)
+            edges = np.array([rows[source], np.where(there, among.origins[at], len(states)), instance], np.int32)
+            order = np.argsort(source, kind="stable")
+            return edges[:, order[(edges[0] != edges[1])[order]]]
 
-        with ThreadPoolExecutor(max(threads, 1)) as pool:
-            columns = zip(*pool.map(edges, range(0, len(given), CHUNK_SIZE)), strict=True)
-            return cls(states, *(np.concatenate(parts) for parts in columns))
+        return cls(states, *np.concatenate(map_chunks(list_edges, np.arange(len(states))), axis=1))
 
     @property
     def size(self) -> int:
@@ -62,8 +52,7 @@ class Graph:
     @cached_property
     def first_edges(self) -> Rows:
         """For each state, the number of its first outgoing edge; the next state's number ends the range."""
-        first: Rows = np.searchsorted(self.source, np.arange(self.size + 2))
-        return first
+        return np.searchsorted(self.source, np.arange(self.size + 2))
 
     def outgoing_edges(self, states: Rows) -> Rows:
         """Return the edges that leave some states."""
@@ -111,11 +100,3 @@ class Graph:
             edges.append(edge)
             state = int(self.source[edge])
         return edges[::-1]
-
-
-def _sort_edges(found: list[tuple[Rows, Rows, Rows]]) -> Edges:
-    if not found:
-        return (np.zeros(0, np.int32),) * 3
-    source, target, instance = (np.concatenate(part).astype(np.int32) for part in zip(*found, strict=True))
-    order = np.argsort(source, kind="stable")
-    return source[order], target[order], instance[order]

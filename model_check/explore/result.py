@@ -2,23 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
-from typing import Protocol, TypeAlias
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import ClassVar, NamedTuple, TypeAlias
 
 import numpy as np
 import numpy.typing as npt
 
+from model_check.language.expr import Expr
+from model_check.language.ground import GroundModel, State
 from model_check.language.state_encoding import Instance
 
-State: TypeAlias = tuple[int, ...]
-"""A code for each slot; :meth:`GroundModel.decode` returns the values."""
 Words: TypeAlias = npt.NDArray[np.uint64]
 """Packed states, one per row."""
+PROGRESS_INTERVAL_S = 1.0
 
 
-@dataclass(frozen=True)
-class Progress:
+class Progress(NamedTuple):
     """Progress of a long run. ``queue``: states found but not yet expanded."""
 
     states: int
@@ -27,86 +28,92 @@ class Progress:
     queue: int
 
 
-@dataclass(frozen=True)
-class Exploration:
-    """Result of an exploration. It is the same for every engine."""
+class Counts(NamedTuple):
+    """Numbers of states, of steps that lead to them (including initial states), and of levels."""
 
-    engine: str
     distinct: int
     generated: int
-    """The number of initial states, plus for each expanded state the number of instances enabled in it."""
     depth: int
-    """The number of levels, including that of the initial states."""
-    violated: tuple[str, State] | None
-    """A violated invariant and a state that violates it, from the shallowest level that has any."""
-    deadlocked: State | None
-    """A state without successors, from the shallowest level that has any; only searched for on request."""
-    fired: tuple[int, ...] = field(repr=False)
-    """For each instance, the number of expanded states in which its guard held."""
-    seen: Mapping[str, bool]
-    """For each of ``sometimes``, whether it holds in some state."""
-    complete: bool
-    """Whether all reachable states were visited: no limit, violation or interruption stopped the search."""
-    levels: Sequence[Words] = field(repr=False)
-    """The packed states by distance from the initial ones; empty if they were not kept."""
-    predecessor: Callable[[Words, State], State | None] = field(repr=False)
-    """Return the least of some packed states from which one step leads to another."""
 
 
-@dataclass(frozen=True)
-class RunStep:
-    """One step of a run: the instance that fired, and the old and new value of each slot that changed."""
+class RunStep(NamedTuple):
+    """One step of a run."""
 
-    number: int
     instance: Instance
     before: State
     after: State
-    changes: Mapping[str, tuple[object, object]]
-
-    def __str__(self) -> str:
-        changes = ", ".join(f"{name}: {old} -> {new}" for name, (old, new) in self.changes.items())
-        return f"{self.number:3} {self.instance.name}  {changes}"
 
 
-# ------------------------------------------------------------------------------------------ between engine and user
-
-
-@dataclass(frozen=True)
-class EngineTask:
-    """Input of an engine."""
+class EngineTask(NamedTuple):
+    """Input of an engine; see :func:`model_check.explore.explore`."""
 
     starts: Words
-    wanted: tuple[bool, ...]
+    wanted: list[bool]
     """For each invariant, whether to check it."""
-    limit: int | None
+    limit: int
     deadlock: bool
     threads: int
-    keep: bool
-    progress: Callable[[Progress], None] | None
+    progress: Callable[[Progress], None]
 
 
-@dataclass(frozen=True)
-class EngineResult:
-    """Output of an engine. States are packed; invariants and ``seen`` are in the order of the model."""
+@dataclass
+class Engine(ABC):
+    """Explores one ground model, any number of times."""
 
-    levels: Sequence[Words]
-    """All levels if the search keeps them, otherwise none."""
-    distinct: int
-    depth: int
-    fired: tuple[int, ...]
-    violated: tuple[int, State] | None
-    deadlocked: State | None
-    seen: tuple[bool, ...]
-    complete: bool
+    name: ClassVar[str]
+    ground: GroundModel
+    sometimes: Sequence[Expr]
 
+    @abstractmethod
+    def run(self, task: EngineTask) -> Exploration: ...
 
-class Engine(Protocol):
-    """An engine that has been prepared for one ground model."""
-
-    name: str
-
-    def run(self, task: EngineTask) -> EngineResult: ...
-
-    def predecessor(self, states: Words, target: State) -> State | None:
+    @abstractmethod
+    def predecessor(self, states: Words, target: State) -> State:
         """Return the least of the states from which one step leads to the target; all are packed."""
-        ...
+
+
+@dataclass
+class Exploration:
+    """Result of an exploration. It is the same for every engine. States are packed."""
+
+    engine: Engine
+    fired: list[int]
+    """For each instance, the number of expanded states in which its guard held."""
+    seen: list[bool]
+    """For each of ``sometimes``, whether it holds in some state."""
+    levels: list[Words]
+    """The states by distance from the initial ones."""
+    violated: tuple[str, State] | None = None
+    """A violated invariant and a state that violates it, from the shallowest level that has any."""
+    deadlocked: State | None = None
+    """A state without successors, from the shallowest level that has any; only searched for on request."""
+    complete: bool = False
+    """Whether all reachable states were visited: no limit or violation stopped the search."""
+
+    @property
+    def distinct(self) -> int:
+        return sum(map(len, self.levels))
+
+    @property
+    def depth(self) -> int:
+        return len(self.levels)
+
+    @property
+    def counts(self) -> Counts:
+        return Counts(self.distinct, len(self.levels[0]) + sum(self.fired), self.depth)
+
+    def shortest_run(self, state: State) -> list[RunStep]:
+        """Return the steps of a shortest run to a state that was visited, by walking back over the levels."""
+        ground, steps = self.engine.ground, []
+        depth = next(depth for depth, level in enumerate(self.levels) if len(find_rows(level, state)))
+        for level in reversed(self.levels[:depth]):
+            after, state = ground.unpack(state), self.engine.predecessor(level, state)
+            before = ground.unpack(state)
+            instance = next(instance for instance, reached in ground.successors(before) if reached == after)
+            steps.append(RunStep(instance, before, after))
+        return steps[::-1]
+
+
+def find_rows(states: Words, state: State) -> npt.NDArray[np.intp]:
+    """Return the positions of a state among some; all are packed."""
+    return np.flatnonzero((states == np.array(state, np.uint64)).all(axis=1))

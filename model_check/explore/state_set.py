@@ -1,139 +1,68 @@
-"""Sets of packed states in numpy arrays, sorted by a 64-bit key.
+"""Sets of packed states in numpy arrays, sorted by a 64-bit hash.
 
-The key of a state of one word is the state itself. The key of a longer state is a hash, so two states may have the same
-key. This is detected, because states with equal keys are compared: :class:`KeyCollisionError` is raised, and the work
-is repeated with another ``salt``. So states are never confused.
+Two states may have the same hash. This is detected, because states with equal hashes are compared, so states are never
+confused. Among ten million states, it happens in fewer than one of 100,000 runs.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from contextlib import suppress
-from dataclasses import dataclass
-from itertools import count
-from typing import Literal, TypeVar
+from random import getrandbits
 
 import numpy as np
-import numpy.typing as npt
 
-from model_check.explore.batch_eval import Column, Columns, Rows
+from model_check.explore.batch_eval import Mask, Rows
+from model_check.explore.result import Words
 
-Result = TypeVar("Result")
-MULTIPLIER = 0xD6E8FEB86659FD93
+MULTIPLIER = getrandbits(64) | 1
+"""Differs between processes, so that a collision does not recur."""
 MERGE_RATIO = 3
-"""Two sorted runs are merged if the earlier one is less than this many times as long as the later one."""
+"""Two sets of visited states are merged if the earlier one is less than this many times as large as the later one."""
 
 
-class KeyCollisionError(Exception):
-    """Two different states have the same key."""
+def hash_states(states: Words) -> Words:
+    key = np.zeros(len(states), np.uint64)
+    for column in states.T:
+        key = (key ^ column) * MULTIPLIER
+        key ^= key >> 32
+    return key
 
 
-def retry_with_salt(work: Callable[[int], Result]) -> Result:
-    """Call ``work`` with increasing salts until no two states have the same key."""
-    for salt in count():
-        with suppress(KeyCollisionError):
-            return work(salt)
-    raise AssertionError
+def _require_equal(one: Words, other: Words) -> None:
+    if not np.array_equal(one, other):
+        raise RuntimeError("two states have the same hash, by a rare chance; run the check again")
 
 
-def keys_of(columns: Columns, salt: int) -> Column:
-    """Return the keys of states."""
-    if len(columns) == 1:
-        return columns[0]
-    multiplier = np.uint64((MULTIPLIER + 2 * salt) % (1 << 64))
-    key = np.zeros_like(columns[0])
-    for column in columns:
-        key = (key ^ column) * multiplier
-        key ^= key >> np.uint64(32)
-    return key * multiplier
+class StateSet:
+    """The distinct states among some, and for each its position in them (``origins``)."""
 
+    def __init__(self, *parts: Words) -> None:
+        given = np.concatenate(parts)
+        self.keys, self.origins, places = np.unique(hash_states(given), return_index=True, return_inverse=True)
+        self.states = given[self.origins]
+        _require_equal(self.states[places], given)
 
-@dataclass(frozen=True)
-class States:
-    """Packed states with their keys. The key of a state of one word is the state itself."""
-
-    key: Column
-    columns: Columns
-
-    @classmethod
-    def of(cls, columns: Columns, salt: int) -> States:
-        return cls(keys_of(columns, salt), columns)
-
-    def __len__(self) -> int:
-        return len(self.key)
-
-    def __getitem__(self, part: slice) -> States:
-        key = self.key[part]
-        return States(key, (key,) if len(self.columns) == 1 else tuple(column[part] for column in self.columns))
-
-    def take(self, rows: Rows) -> States:
-        key = self.key.take(rows)
-        return States(key, (key,) if len(self.columns) == 1 else tuple(column.take(rows) for column in self.columns))
-
-    def distinct(self, presorted: bool = False) -> States:
-        """Return the distinct states, sorted.
-
-        ``presorted``: the states consist of long sorted runs, which a stable sort merges quickly.
-        """
-        kind: Literal["stable", "quicksort"] = "stable" if presorted else "quicksort"
-        if len(self.columns) == 1:
-            key = np.sort(self.key, kind=kind)
-            return States(key, (key,)).take(np.flatnonzero(_is_first(key)))
-        order = np.argsort(self.key, kind=kind)
-        first = _is_first(self.key.take(order))
-        repeated = np.flatnonzero(~first)
-        _check_equal(self, order.take(repeated), self, order.take(repeated - 1))
-        return self.take(order.take(np.flatnonzero(first)))
-
-
-def _is_first(ordered: Column) -> npt.NDArray[np.bool_]:
-    """Mark the entries that differ from the one before."""
-    first = np.ones(len(ordered), np.bool_)
-    np.not_equal(ordered[1:], ordered[:-1], out=first[1:])
-    return first
-
-
-def concatenate(parts: Sequence[States]) -> States:
-    key = np.concatenate([part.key for part in parts])
-    words = range(len(parts[0].columns))
-    if len(words) == 1:
-        return States(key, (key,))
-    return States(key, tuple(np.concatenate([part.columns[word] for part in parts]) for word in words))
-
-
-def _check_equal(one: States, rows: Rows, other: States, others: Rows) -> None:
-    """Raise :class:`KeyCollisionError` unless states with equal keys are equal."""
-    if len(one.columns) > 1:
-        for column, against in zip(one.columns, other.columns, strict=True):
-            if not np.array_equal(column.take(rows), against.take(others)):
-                raise KeyCollisionError
-
-
-def find_positions(states: States, among: States) -> tuple[Rows, npt.NDArray[np.bool_]]:
-    """Return the position of each state among sorted ones, and whether it is there at all."""
-    at = np.searchsorted(among.key, states.key)
-    at[at == len(among)] = 0
-    there = among.key.take(at) == states.key if len(among) else np.zeros(len(states), np.bool_)
-    rows = np.flatnonzero(there)
-    _check_equal(states, rows, among, at.take(rows))
-    return at, there
+    def find(self, states: Words) -> tuple[Rows, Mask]:
+        """Return the position of each state in the set, which is not empty, and whether it is there at all."""
+        keys = hash_states(states)
+        at = np.searchsorted(self.keys, keys) % len(self.keys)
+        there = self.keys[at] == keys
+        _require_equal(self.states[at[there]], states[there])
+        return at, there
 
 
 class VisitedStates:
-    """The states visited so far, as sorted runs, each much longer than the next."""
+    """The states visited so far, as several sets, each much larger than the next."""
 
     def __init__(self) -> None:
-        self._runs: list[States] = []
+        self._sets: list[StateSet] = []
 
-    def filter_new(self, states: States) -> States:
-        """Return those of some sorted states that have not been visited."""
-        for run in self._runs:
-            states = states.take(np.flatnonzero(~find_positions(states, run)[1]))
-        return states
-
-    def add(self, states: States) -> None:
-        """Add sorted states, none of which has been visited."""
-        self._runs.append(states)
-        while len(self._runs) > 1 and len(self._runs[-2]) < MERGE_RATIO * len(self._runs[-1]):
-            last, before = self._runs.pop(), self._runs.pop()
-            self._runs.append(concatenate([before, last]).distinct(presorted=True))
+    def add(self, *parts: Words) -> Words:
+        """Add states, and return those that are new."""
+        new = StateSet(*parts).states
+        for known in self._sets:
+            new = new[~known.find(new)[1]]
+        merged = new
+        while self._sets and len(self._sets[-1].keys) < MERGE_RATIO * len(merged):
+            merged = np.concatenate((self._sets.pop().states, merged))
+        self._sets.append(StateSet(merged))
+        return new

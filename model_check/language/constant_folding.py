@@ -5,24 +5,18 @@ The result has the same value in every reachable state.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
+from functools import cache
 
 from model_check.language.expr import (
+    BOOL,
+    BUILDERS,
     FALSE,
-    TRUE,
-    Enum,
     Expr,
-    Ref,
-    conjunction,
-    disjunction,
     free_params,
-    ite,
-    less,
     lift,
-    negation,
     value_of,
 )
-from model_check.language.unroll import equal_numbers
 
 
 class ConstantFolder:
@@ -30,57 +24,19 @@ class ConstantFolder:
 
     def __init__(self, values: Mapping[str, Sequence[int]]) -> None:
         self.values = values
-        self._memo: dict[Expr, Expr] = {}
+        self.fold = cache(self._fold)
 
-    def fold(self, expr: Expr) -> Expr:
-        known = self._memo.get(expr)
-        if known is None:
-            known = self._memo[expr] = self._fold(expr)
-        return known
-
-    def _fold(self, expr: Expr) -> Expr:  # noqa: PLR0911 - one case per operator
-        args = tuple(self.fold(arg) if isinstance(arg, Expr) else arg for arg in expr.args)
+    def _fold(self, expr: Expr) -> Expr:
+        args = expr.map_parts(self.fold)
         match expr.op:
-            case "get" if len(numbers := self.values[expr.args[0].name]) == 1:
+            case "get" if len(numbers := self.values[args[0].name]) == 1:
                 return lift(value_of(expr.type, numbers[0]), expr.type)
-            case "and":
-                return conjunction(*args)
-            case "or":
-                return disjunction(*args)
-            case "not":
-                return negation(*args)
-            case "ite":
-                return ite(*args)
-            case "equal":
-                return FALSE if self._must_differ(*args) else equal_numbers(*args)
-            case "less":
-                return less(*args)
+            case "equal" if any(self._is_excluded(*sides) for sides in (args, args[::-1])):
+                return FALSE
             case "some" | "every" if args[0] not in free_params(args[1]):
-                return args[1]
-            case "ahead" if args[0].op == "const":
-                return TRUE if args[0].args[0] > (args[1].ticks if args[1] else 0) else FALSE
-            case "passed" if args[0].op == "const":
-                return TRUE if args[0].args[0] == 0 else FALSE
-            case "next" if args[0].op == "const":
-                return args[0].next()
-        return Expr(expr.op, args, expr.type)
+                return lift(args[1], BOOL)
+        return BUILDERS[expr.op](*args) if expr.op in BUILDERS else Expr(expr.op, args, expr.type)
 
-    def _must_differ(self, *sides: Expr) -> bool:
-        left, right = map(self._possible_numbers, sides)
-        return bool(left and right) and not left & right
-
-    def _possible_numbers(self, expr: Expr) -> set[int]:
-        """Return the possible values of an enumeration or reference; empty if unknown."""
-        found: Iterable[int] = ()
-        match expr.op, expr.type:
-            case "const", Enum() | Ref():
-                found = expr.args
-            case "none", Ref(domain=domain):
-                found = [domain.size]
-            case "param", Ref(domain=domain):
-                found = range(domain.size)
-            case "get", Enum() | Ref():
-                found = self.values[expr.args[0].name]
-            case "ite", Enum() | Ref():
-                found = self._possible_numbers(expr.args[1]) | self._possible_numbers(expr.args[2])
-        return set(found)
+    def _is_excluded(self, read: Expr, value: Expr) -> bool:
+        """Whether one side reads a field that never has the constant of the other side."""
+        return read.op == "get" and value.op == "const" and value.args[0] not in self.values[read.args[0].name]

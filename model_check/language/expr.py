@@ -8,8 +8,8 @@ raises an error that suggests what to write instead.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
-from functools import cache
+from dataclasses import dataclass, field
+from functools import cache, reduce
 from itertools import count as _numbers
 from typing import Any, NoReturn, TypeAlias
 
@@ -32,6 +32,8 @@ class Domain:
 
     name: str
     size: int
+    letters: str = field(default="", compare=False)
+    """The first letters of parameters that stand for its elements, besides the first letter of its name."""
 
 
 @dataclass(frozen=True)
@@ -115,7 +117,7 @@ class Expr:
     id: int
 
     def __new__(cls, op: str, args: tuple[Any, ...], type_: Type) -> Expr:
-        key = (op, type_, *[(arg.id, Expr) if isinstance(arg, Expr) else arg for arg in args])
+        key = op, type_, args
         known = cls._interned.get(key)
         if known is None:
             known = object.__new__(cls)
@@ -135,13 +137,13 @@ class Expr:
         return equal(self, lift(other, self.type))
 
     def __ne__(self, other: object) -> Expr:  # type: ignore[override]
-        return ~equal(self, lift(other, self.type))
+        return ~(self == other)
 
     def __lt__(self, other: object) -> Expr:
-        return less(self, lift(other, self.type))
+        return less(_require_counter(self), lift(other, self.type))
 
     def __gt__(self, other: object) -> Expr:
-        return less(lift(other, self.type), self)
+        return less(lift(other, self.type), _require_counter(self))
 
     def __and__(self, other: object) -> Expr:
         return conjunction(self, lift(other, BOOL))
@@ -166,15 +168,36 @@ class Expr:
         """Return a counter's next value."""
         if not isinstance(self.type, Count):
             raise LangError(f"only a Count has a next value, not {self.type}")
-        if self.op == "const":
-            return Expr("const", (self.args[0] + 1,), self.type)
-        return Expr("next", (self,), self.type)
+        return constant(self.args[0] + 1, self.type) if self.op == "const" else Expr("next", (self,), self.type)
+
+    @property
+    def parts(self) -> list[Expr]:
+        """The arguments that are expressions."""
+        return [arg for arg in self.args if isinstance(arg, Expr)]
+
+    @property
+    def domain(self) -> Domain:
+        """The domain of a reference."""
+        assert isinstance(self.type, Ref)
+        return self.type.domain
+
+    def map_parts(self, convert: Callable[[Expr], Any]) -> tuple[Any, ...]:
+        """Return the arguments, after converting those that are expressions."""
+        return tuple(convert(arg) if isinstance(arg, Expr) else arg for arg in self.args)
+
+    def flatten(self, op: str) -> list[Expr]:
+        """Return the parts of a chain such as ``a & b & c``; the expression itself if it has another operator."""
+        return [leaf for part in self.args for leaf in part.flatten(op)] if self.op == op else [self]
 
     def __repr__(self) -> str:
         return f"{self.op}({', '.join(map(repr, self.args))})" if self.op != "const" else str(self.args[0])
 
 
-TRUE, FALSE = Expr("const", (1,), BOOL), Expr("const", (0,), BOOL)
+def constant(number: int, type_: Type) -> Expr:
+    return Expr("const", (number,), type_)
+
+
+TRUE, FALSE = constant(1, BOOL), constant(0, BOOL)
 
 
 def value_of(type_: Type, number: int) -> object:
@@ -211,7 +234,7 @@ def lift(value: object, type_: Type) -> Expr:
         return value
     if value is None and isinstance(type_, Ref):
         return Expr("none", (), Ref(type_.domain, none=True))
-    return Expr("const", (number_of(type_, value),), type_)
+    return constant(number_of(type_, value), type_)
 
 
 def require_truths(*parts: Expr) -> None:
@@ -246,11 +269,15 @@ def _sort_key(expr: Expr) -> tuple[bool, str, str, int]:
     return expr.op in {"const", "none"}, expr.op, name, expr.id
 
 
-def less(left: Expr, right: Expr) -> Expr:
-    if not isinstance(left.type, Count) or not isinstance(right.type, Count):
+def _require_counter(value: Expr) -> Expr:
+    if not isinstance(value.type, Count):
         raise LangError("only counters are compared with < and >; timers with is_ahead(), has_passed(), is_no_later()")
+    return value
+
+
+def less(left: Expr, right: Expr) -> Expr:
     if left.op == right.op == "const":
-        return TRUE if left.args[0] < right.args[0] else FALSE
+        return lift(left.args[0] < right.args[0], BOOL)
     return FALSE if left is right else Expr("less", (left, right), BOOL)
 
 
@@ -284,17 +311,11 @@ def negation(part: Expr) -> Expr:
 
 
 def all_of(parts: Iterable[Expr]) -> Expr:
-    result = TRUE
-    for part in parts:
-        result = conjunction(result, part)
-    return result
+    return reduce(conjunction, parts, TRUE)
 
 
 def any_of(parts: Iterable[Expr]) -> Expr:
-    result = FALSE
-    for part in parts:
-        result = disjunction(result, part)
-    return result
+    return reduce(disjunction, parts, FALSE)
 
 
 def implies(one: Expr, other: Expr) -> Expr:
@@ -317,15 +338,25 @@ def ite(condition: Expr, then: object, otherwise: object) -> Expr:
     return Expr("ite", (condition, one, other), wider)
 
 
-def _quantify(kind: str, domain: Domain, body: Callable[..., Expr]) -> Expr:
+BUILDERS: Mapping[str, Callable[..., Expr]] = {
+    "and": conjunction,
+    "or": disjunction,
+    "not": negation,
+    "ite": ite,
+    "equal": equal,
+    "less": less,
+}
+"""By operator: the function that builds and simplifies such an expression."""
+
+
+def quantify(kind: str, name: str, domain: Domain, body: Callable[[Expr], Expr]) -> Expr:
     """Build a quantified expression. The bound variable is named after the nesting depth of quantifiers in the body, so
     that equal bodies are the same object, and inner variables never capture outer ones.
     """
-    name = body.__code__.co_varnames[0].rstrip("0123456789")
     symbol = Expr("param", (f"{name}{next(_fresh_numbers)}?",), Ref(domain))
     inside = body(symbol)
     parameter = Expr("param", (f"{name}{_nesting_depth(inside) + 1}",), Ref(domain))
-    return Expr(kind, (parameter, _rename(inside, symbol, parameter, {})), BOOL)
+    return Expr(kind, (parameter, _rename(inside, symbol, parameter)), BOOL)
 
 
 _fresh_numbers = _numbers()
@@ -333,18 +364,15 @@ _fresh_numbers = _numbers()
 
 @cache
 def _nesting_depth(expr: Expr) -> int:
-    deepest = max((_nesting_depth(arg) for arg in expr.args if isinstance(arg, Expr)), default=0)
+    deepest = max(map(_nesting_depth, expr.parts), default=0)
     return deepest + (expr.op in {"some", "every"})
 
 
-def _rename(expr: Expr, old: Expr, new: Expr, memo: dict[int, Expr]) -> Expr:
-    if expr is old:
-        return new
-    known = memo.get(expr.id)
-    if known is None:
-        args = tuple(_rename(arg, old, new, memo) if isinstance(arg, Expr) else arg for arg in expr.args)
-        known = memo[expr.id] = Expr(expr.op, args, expr.type)
-    return known
+@cache
+def _rename(expr: Expr, old: Expr, new: Expr) -> Expr:
+    if old not in free_params(expr):
+        return expr
+    return new if expr is old else Expr(expr.op, expr.map_parts(lambda part: _rename(part, old, new)), expr.type)
 
 
 @cache
@@ -352,20 +380,31 @@ def free_params(expr: Expr) -> Mapping[Expr, None]:
     """Return the free parameters of an expression, in order."""
     if expr.op == "param":
         return {expr: None}
-    found = {param: None for arg in expr.args if isinstance(arg, Expr) for param in free_params(arg)}
+    found = {param: None for part in expr.parts for param in free_params(part)}
     if expr.op in {"some", "every"}:
         found.pop(expr.args[0], None)
     return found
 
 
+NOW = "now"
+"""A pseudo-field for the clock: read by comparisons of points in time, written by the passing of time."""
+
+
+@cache
+def fields_read(expr: Expr) -> frozenset[str]:
+    """Return the fields on which a formula depends, and ``NOW``."""
+    own = {expr.args[0].name} if expr.op == "get" else {NOW} if expr.op in ("after", "ahead", "passed") else set()
+    return frozenset(own.union(*map(fields_read, expr.parts)))
+
+
 def some(domain: Domain, body: Callable[[Expr], Expr]) -> Expr:
     """Return whether ``body`` holds for some element."""
-    return _quantify("some", domain, body)
+    return quantify("some", body.__code__.co_varnames[0][0], domain, body)
 
 
 def every(domain: Domain, body: Callable[[Expr], Expr]) -> Expr:
     """Return whether ``body`` holds for all elements."""
-    return _quantify("every", domain, body)
+    return quantify("every", body.__code__.co_varnames[0][0], domain, body)
 
 
 # --------------------------------------------------------------------------------------------------------- time

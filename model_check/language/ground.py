@@ -10,12 +10,17 @@ Values are encoded by :mod:`model_check.language.state_encoding`: a packed state
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from functools import cached_property
+from typing import TypeAlias
 
-from model_check.language.expr import Expr, LangError, number_of
+from model_check.language.expr import FALSE, Expr
 from model_check.language.model import Model
-from model_check.language.state_encoding import Instance, Slot, StateEncoder, ValueSets
+from model_check.language.state_encoding import Instance, Slot, StateEncoder
 from model_check.language.unroll import UnrolledModel
+
+State: TypeAlias = tuple[int, ...]
+"""A code for each slot, or these codes packed into words."""
 
 
 class GroundModel:
@@ -24,17 +29,17 @@ class GroundModel:
     def __init__(self, model: Model) -> None:
         self.model = model
         raw = UnrolledModel(model)
-        coder, alive = StateEncoder(raw, ValueSets(raw)), len(raw.instances) + 1
-        while len(raw.instances) < alive:  # instances that can never fire write nothing
-            alive = len(raw.instances)
-            raw.instances = coder.possible_instances()
-            coder = StateEncoder(raw, ValueSets(raw))
+        coder = StateEncoder(raw)
+        # Instances that can never fire write nothing, so further ones may turn out never to fire.
+        while any(coder.encode(instance.guard) is FALSE for instance in raw.instances):
+            raw.instances = [instance for instance in raw.instances if coder.encode(instance.guard) is not FALSE]
+            coder = StateEncoder(raw)
+        self._raw, self._coder = raw, coder
         self.slots = coder.slots
         self.word_count = max((slot.word for slot in self.slots if slot.bits), default=0) + 1
         self.instances = tuple(coder.instances())
-        self.invariants = {name: coder.encode(raw.ground(expr, {})) for name, expr in model.invariants.items()}
-        self.initial = tuple(slot.values.index(raw.initial[slot.number]) for slot in self.slots)
-        self._raw, self._coder = raw, coder
+        self.invariants = {name: self.encode_expr(expr) for name, expr in model.invariants.items()}
+        self.initial = self.initial_state()
 
     @cached_property
     def variable_slots(self) -> tuple[Slot, ...]:
@@ -45,31 +50,25 @@ class GroundModel:
         """Convert a formula over the state to a ground expression over codes."""
         return self._coder.encode(self._raw.ground(expr, {}))
 
-    def initial_state(self, **chosen: object) -> tuple[int, ...]:
+    def initial_state(self, **chosen: object) -> State:
         """Return the initial state, with values for the fields that are chosen per run."""
-        unknown = chosen.keys() - {name for name, field_ in self.model.fields.items() if field_.chosen}
-        if unknown:
-            raise LangError(f"fields that cannot be chosen for a run: {', '.join(sorted(unknown))}")
-        state = list(self.initial)
-        for slot in self.slots:
-            if slot.field.name in chosen:
-                state[slot.number] = slot.values.index(number_of(slot.field.type, chosen[slot.field.name]))
-        return tuple(state)
+        fields = (replace(slot.field, initial=chosen.get(slot.field.name, slot.field.initial)) for slot in self.slots)
+        return tuple(slot.values.index(field_.initial_number) for slot, field_ in zip(self.slots, fields, strict=True))
 
-    def pack(self, state: tuple[int, ...]) -> tuple[int, ...]:
+    def pack(self, state: State) -> State:
         words = [0] * self.word_count
         for slot, code in zip(self.slots, state, strict=True):
             words[slot.word] |= code << slot.shift
         return tuple(words)
 
-    def unpack(self, words: tuple[int, ...]) -> tuple[int, ...]:
-        return tuple(words[slot.word] >> slot.shift & ((1 << slot.bits) - 1) for slot in self.slots)
+    def unpack(self, words: State) -> State:
+        return tuple(words[slot.word] >> slot.shift & slot.mask for slot in self.slots)
 
-    def decode(self, state: tuple[int, ...]) -> dict[str, object]:
+    def decode(self, state: State) -> dict[str, object]:
         """Return the values of a state by slot name, without constants."""
         return {slot.name: slot.decode(state[slot.number]) for slot in self.variable_slots}
 
-    def successors(self, state: tuple[int, ...]) -> Iterator[tuple[Instance, tuple[int, ...]]]:
+    def successors(self, state: State) -> Iterator[tuple[Instance, State]]:
         """Yield the steps from one state. Slow and simple: for counterexamples, and to test the engines against."""
         for instance in self.instances:
             if evaluate(instance.guard, state):
@@ -79,36 +78,26 @@ class GroundModel:
                 yield instance, tuple(after)
 
 
-def evaluate(expr: Expr, state: tuple[int, ...]) -> int:
+def evaluate(expr: Expr, state: State) -> int:
     """Evaluate a ground expression in a state."""
-    args = expr.args
-    match expr.op:
-        case "const":
-            value: int = args[0]
-        case "var":
-            value = state[args[0]]
-        case "plus":
-            value = evaluate(args[0], state) + args[1]
-        case "not":
-            value = 1 - evaluate(args[0], state)
-        case "and":
-            value = evaluate(args[0], state) and evaluate(args[1], state)
-        case "or":
-            value = evaluate(args[0], state) or evaluate(args[1], state)
-        case "ite":
-            value = evaluate(args[1] if evaluate(args[0], state) else args[2], state)
-        case "equal":
-            value = int(evaluate(args[0], state) == evaluate(args[1], state))
-        case "less":
-            value = int(evaluate(args[0], state) < evaluate(args[1], state))
-        case other:
-            raise LangError(f"{other} is not ground")
-    return value
-
-
-def conjuncts(expr: Expr) -> Iterator[Expr]:
-    if expr.op == "and":
-        yield from conjuncts(expr.args[0])
-        yield from conjuncts(expr.args[1])
-    else:
-        yield expr
+    value: int
+    match (expr.op, *expr.args):
+        case "const", value:
+            pass
+        case "var", slot:
+            value = state[slot]
+        case "plus", part, by:
+            value = evaluate(part, state) + by
+        case "not", part:
+            value = not evaluate(part, state)
+        case "and", left, right:
+            value = evaluate(left, state) and evaluate(right, state)
+        case "or", left, right:
+            value = evaluate(left, state) or evaluate(right, state)
+        case "ite", condition, then, otherwise:
+            value = evaluate(then if evaluate(condition, state) else otherwise, state)
+        case "equal", left, right:
+            value = evaluate(left, state) == evaluate(right, state)
+        case "less", left, right:
+            value = evaluate(left, state) < evaluate(right, state)
+    return int(value)

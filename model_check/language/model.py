@@ -4,15 +4,16 @@ A model is declared by plain Python functions that run once, over symbolic value
 expression graph, from which the explorer generates native code, the prover Z3 terms, and
 :mod:`model_check.tla.module_writer` a module for TLC. So there is one declaration, and no second model::
 
-    NODE = Domain("Node", 2)
+    NODE = Domain("Node", 2, "k")
     model = Model("example", [Field("lock", Ref(NODE, none=True), (), None), Field("runs", BOOL, (NODE,))])
 
-    @model.action(n=NODE)
+    @model.action
     def take(c, n):
-        c.when(c.lock.is_none(), ~some(NODE, lambda m: c.runs[m]))
+        c.when(c.lock.is_none(), ~c.some(lambda k: c.runs[k]))
         c.lock = n
         c.runs[n] = True
 
+The first letter of a parameter tells its domain: here ``n`` and ``k`` are nodes (see :class:`Domain`).
 Reads see the state before the step, writes make the state after it, and an action writes a place at most once.
 
 Time has two interpretations. A :class:`Timer` is a point in time, set with :func:`now_plus`. The explorer and TLC count
@@ -23,89 +24,43 @@ agree.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, field
-from functools import cached_property
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, field, replace
+from functools import cached_property, partial
+from inspect import signature
+from itertools import product
 from operator import is_
 from typing import Any, TypeAlias
 
 from model_check.language.expr import (
     BOOL,
     FALSE,
-    TIMER_OFF,
-    TRUE,
-    Bool,
-    Count,
     Domain,
     Duration,
-    Enum,
     Expr,
     LangError,
     Ref,
-    Timer,
     Type,
     all_of,
-    any_of,
-    every,
-    has_passed,
-    implies,
-    is_ahead,
-    is_no_later,
-    ite,
     lift,
-    now_plus,
-    outlasts,
-    postpone,
+    number_of,
+    quantify,
     require_truths,
-    some,
     type_family,
 )
-
-__all__ = [
-    "BOOL",
-    "FALSE",
-    "TIMER_OFF",
-    "TRUE",
-    "Action",
-    "Bool",
-    "Context",
-    "Count",
-    "Domain",
-    "Duration",
-    "Enum",
-    "Expr",
-    "Field",
-    "LangError",
-    "Model",
-    "Premise",
-    "Ref",
-    "Timer",
-    "Type",
-    "Update",
-    "all_of",
-    "any_of",
-    "every",
-    "has_passed",
-    "implies",
-    "is_ahead",
-    "is_no_later",
-    "ite",
-    "lift",
-    "now_plus",
-    "outlasts",
-    "postpone",
-    "some",
-]
 
 
 @dataclass(frozen=True)
 class Field:
-    """A variable of the model, or one per element of its domains. ``initial`` is written as in actions."""
+    """A variable of the model, or one per element of its domains.
+
+    ``initial`` is written as in actions. The default is None if the type has it, and otherwise the first value.
+    """
 
     name: str
     type: Type
     domains: tuple[Domain, ...] = ()
-    initial: Any = field(default=0, compare=False)
+    initial: Any = field(default=None, compare=False)
     sentence: str = field(default="", compare=False)
     chosen: bool = field(default=False, compare=False)
     """Never written by an action, and may have any value: each run chooses one (see
@@ -113,6 +68,36 @@ class Field:
 
     def __hash__(self) -> int:
         return hash(self.name)
+
+    @property
+    def initial_number(self) -> int:
+        has_none = isinstance(self.type, Ref) and self.type.none
+        return 0 if self.initial is None and not has_none else number_of(self.type, self.initial)
+
+    @property
+    def indices(self) -> Iterable[tuple[int, ...]]:
+        return product(*(range(domain.size) for domain in self.domains))
+
+
+def variable(name: str, type_: Type, sentence: str, *domains: Domain, initial: object = None) -> Field:
+    """Return a field with the sentence that explains it in counterexamples."""
+    return Field(name, type_, domains, initial, sentence)
+
+
+def flag(name: str, sentence: str, *domains: Domain, initial: bool = False) -> Field:
+    """Return such a field for a truth value."""
+    return Field(name, BOOL, domains, initial, sentence)
+
+
+def format_place(name: str, index: Sequence[object]) -> str:
+    """Return the name of a field at one index."""
+    return f"{name}[{','.join(map(str, index))}]" if index else name
+
+
+def list_bindings(params: Sequence[Expr]) -> list[dict[str, int]]:
+    """Return each way to give the parameters elements, by their names."""
+    choices = ([(param.args[0], number) for number in range(param.type.size)] for param in params)
+    return [*map(dict, product(*choices))]
 
 
 @dataclass(frozen=True)
@@ -123,11 +108,6 @@ class Update:
     index: tuple[Expr, ...]
     free: tuple[Expr, ...]
     value: Expr
-
-    @property
-    def identity(self) -> tuple[object, ...]:
-        """Equal for two writes of the same value to the same place."""
-        return self.field.name, tuple(at.id for at in self.index), tuple(at.id for at in self.free), self.value.id
 
 
 @dataclass(frozen=True)
@@ -147,11 +127,14 @@ class Action:
     def guard(self) -> Expr:
         return all_of(self.guards)
 
+    def restrict(self, *guards: Expr) -> Action:
+        """Return a copy with further guards."""
+        return replace(self, guards=(*self.guards, *guards))
+
     @cached_property
     def identity(self) -> tuple[object, ...]:
         """Equal for two actions with the same name and effect: equal expressions are the same object."""
-        writes = tuple(update.identity for update in self.updates)
-        return self.name, tuple(param.id for param in self.params), tuple(guard.id for guard in self.guards), writes
+        return self.name, self.params, self.guards, self.updates
 
 
 @dataclass(frozen=True)
@@ -161,90 +144,111 @@ class Premise:
     longer: tuple[Duration, ...]
     shorter: tuple[Duration, ...]
 
-    def holds(self) -> bool:
-        """Return whether it holds for the ticks with which the model is enumerated."""
-        return sum(duration.ticks for duration in self.longer) >= sum(duration.ticks for duration in self.shorter)
 
-
+@dataclass(frozen=True)
 class _Place:
-    def __init__(self, context: Context, field_: Field) -> None:
-        self._context, self._field = context, field_
+    context: Context
+    name: str
 
     def __getitem__(self, index: Any) -> Expr:
-        return self._context.read(self._field, index if isinstance(index, tuple) else (index,))
+        return self.context.read(self.name, index if isinstance(index, tuple) else (index,))
 
     def __setitem__(self, index: Any, value: object) -> None:
-        self._context.write(self._field, index if isinstance(index, tuple) else (index,), value)
+        self.context.write(self.name, index if isinstance(index, tuple) else (index,), value)
+
+
+ActionBody: TypeAlias = Callable[..., None]
+"""Is called with a context, and with a symbol for each further parameter that has no default."""
 
 
 class Context:
     """The context of a declaring function: fields as attributes, ``when`` for guards. A slice writes all elements at
     once."""
 
-    def __init__(self, fields: Mapping[str, Field]) -> None:
-        self.__dict__.update(_fields=fields, guards=[], updates=[])
+    model: Model
+    params: dict[str, Expr]
+    guards: list[Expr]
+    updates: list[Update]
+
+    def __init__(self, model: Model) -> None:
+        vars(self).update(model=model, params={}, guards=[], updates=[])
 
     def __getattr__(self, name: str) -> Any:
-        field_ = self._find_field(name)
-        return _Place(self, field_) if field_.domains else self.read(field_, ())
+        return _Place(self, name) if self._find_field(name).domains else self.read(name, ())
 
     def __setattr__(self, name: str, value: object) -> None:
-        self.write(self._find_field(name), (), value)
+        self.write(name, (), value)
 
     def _find_field(self, name: str) -> Field:
-        if name not in self.__dict__["_fields"]:
+        if name not in self.model.fields:
             raise LangError(f"the model has no field {name}")
-        found: Field = self.__dict__["_fields"][name]
-        return found
+        return self.model.fields[name]
 
-    def when(self, *guards: Expr) -> None:
-        require_truths(*guards)
-        self.__dict__["guards"].extend(guards)
+    def symbol(self, name: str) -> Expr:
+        """Return the action's parameter of this name."""
+        return self.params.setdefault(name, Expr("param", (name,), Ref(self.model.domains[name[0]])))
 
-    def read(self, field_: Field, index: tuple[Any, ...]) -> Expr:
-        return Expr("get", (field_, *self._lift_index(field_, index)), field_.type)
+    def apply(self, body: ActionBody) -> None:
+        """Add the parameters, guards and writes of a function to the action."""
+        body(self, *map(self.symbol, _parameter_names(body)[1:]))
 
-    def write(self, field_: Field, index: tuple[Any, ...], value: Any) -> None:
+    def some(self, body: Callable[..., Expr]) -> Expr:
+        """Return whether ``body`` holds for some elements, one for each of its parameters."""
+        return self._quantify("some", body, *_parameter_names(body))
+
+    def every(self, body: Callable[..., Expr]) -> Expr:
+        """Return whether ``body`` holds for all elements, one for each of its parameters."""
+        return self._quantify("every", body, *_parameter_names(body))
+
+    def _quantify(self, kind: str, body: Callable[..., Expr], *names: str) -> Expr:
+        if not names:
+            return body()
+        letter, others = names[0][0], names[1:]
+        domain = self.model.domains[letter]
+        return quantify(kind, letter, domain, lambda element: self._quantify(kind, partial(body, element), *others))
+
+    def when(self, *guards: Expr | bool) -> None:
+        lifted = [lift(guard, BOOL) for guard in guards]
+        require_truths(*lifted)
+        self.guards.extend(lifted)
+
+    def read(self, name: str, index: Sequence[Any]) -> Expr:
+        field_ = self._find_field(name)
+        return Expr("get", (field_, *_lift_index(field_, index)), field_.type)
+
+    def write(self, name: str, index: Sequence[Any], value: Any) -> None:
+        field_ = self._find_field(name)
         free = {
-            at: Expr("param", (f"{field_.name}_{at}",), Ref(domain))
-            for at, (given, domain) in enumerate(zip(index, field_.domains, strict=True))
+            at: Expr("param", (f"{name}_{at}",), Ref(field_.domains[at]))
+            for at, given in enumerate(index)
             if isinstance(given, slice)
         }
-        place = self._lift_index(field_, tuple(free.get(at, given) for at, given in enumerate(index)))
-        if callable(value) and not isinstance(value, Expr):
-            value = value(*free.values())
-        lifted = lift(value, field_.type)
-        if type_family(lifted.type) != type_family(field_.type):
-            raise LangError(f"{lifted!r} ({lifted.type}) is written to {field_.name} ({field_.type})")
+        place = _lift_index(field_, [free.get(at, given) for at, given in enumerate(index)])
+        lifted = lift(value(*free.values()) if callable(value) else value, field_.type)
         _refuse_impossible(field_, lifted)
-        written = [update.index for update in self.__dict__["updates"] if update.field is field_]
-        if any(all(map(is_, index, place)) for index in written):
-            raise LangError(f"{field_.name} is written twice at the same place in one action")
-        self.__dict__["updates"].append(Update(field_, place, tuple(free.values()), lifted))
+        if any(update.field is field_ and all(map(is_, update.index, place)) for update in self.updates):
+            raise LangError(f"{name} is written twice at the same place in one action")
+        self.updates.append(Update(field_, place, tuple(free.values()), lifted))
 
-    @staticmethod
-    def _lift_index(field_: Field, index: tuple[Any, ...]) -> tuple[Expr, ...]:
-        if len(index) != len(field_.domains):
-            raise LangError(f"{field_.name} is indexed by {len(field_.domains)} element(s), not {len(index)}")
-        return tuple(lift(given, Ref(domain)) for given, domain in zip(index, field_.domains, strict=True))
+
+def _parameter_names(function: Callable[..., object]) -> list[str]:
+    return [name for name, parameter in signature(function).parameters.items() if parameter.default is parameter.empty]
+
+
+def _lift_index(field_: Field, index: Sequence[Any]) -> tuple[Expr, ...]:
+    if len(index) != len(field_.domains):
+        raise LangError(f"{field_.name} is indexed by {len(field_.domains)} element(s), not {len(index)}")
+    return tuple(map(lift, index, map(Ref, field_.domains)))
 
 
 def _refuse_impossible(field_: Field, value: Expr) -> None:
-    """Reject values that the field cannot hold: None, or a point in time further ahead than the timer reaches."""
-    if value.op == "none" and isinstance(field_.type, Ref) and not field_.type.none:
+    """Reject values that the field cannot hold: another type, None, or a point in time beyond the timer's reach."""
+    if type_family(value.type) != type_family(field_.type):
+        raise LangError(f"{value!r} ({value.type}) is written to {field_.name} ({field_.type})")
+    if value.op == "none" and value.type != field_.type:
         raise LangError(f"{field_.name} is never None: declare it as Ref(..., none=True)")
-    if value.op == "after" and isinstance(field_.type, Timer) and value.type.size > field_.type.size:
-        raise LangError(
-            f"{field_.name} reaches {field_.type.max_ticks} ticks ahead, and {value!r} may be further ahead"
-        )
-
-
-def symbols(params: Mapping[str, Domain]) -> dict[str, Expr]:
-    """Return the symbols of an action's parameters."""
-    return {name: Expr("param", (name,), Ref(domain)) for name, domain in params.items()}
-
-
-ActionBody: TypeAlias = Callable[..., None]
+    if value.op == "after" and value.type.size > field_.type.size:
+        raise LangError(f"{field_.name} reaches {field_.type.size - 1} ticks ahead, and {value!r} may be further ahead")
 
 
 class Model:
@@ -257,37 +261,33 @@ class Model:
         self.invariants: dict[str, Expr] = {}
         self.premises: list[Premise] = []
 
-    @property
-    def domains(self) -> tuple[Domain, ...]:
-        return tuple(dict.fromkeys(domain for field_ in self.fields.values() for domain in field_.domains))
+    @cached_property
+    def domains(self) -> dict[str, Domain]:
+        """The domains of the fields and of their references, by the first letters of their parameters."""
+        found = [domain for field_ in self.fields.values() for domain in field_.domains]
+        found += [field_.type.domain for field_ in self.fields.values() if isinstance(field_.type, Ref)]
+        return {letter: domain for domain in found for letter in domain.name[0].lower() + domain.letters}
 
     def state(self) -> Context:
         """Return a context for expressions over the state, outside any action."""
-        return Context(self.fields)
+        return Context(self)
 
     def add_action(
-        self,
-        name: str,
-        body: ActionBody,
-        params: Mapping[str, Domain],
-        *,
-        row: str = "",
-        passes_time: bool = False,
-        tags: Iterable[str] = (),
+        self, name: str, body: ActionBody, *, row: str = "", passes_time: bool = False, tags: Iterable[str] = ()
     ) -> None:
-        """Run ``body`` once, with a context and a symbol for each parameter, and record it as an action."""
-        context, given = self.state(), symbols(params)
-        body(context, **given)
-        guards, updates = context.__dict__["guards"], context.__dict__["updates"]
-        action = Action(name, tuple(given.values()), tuple(guards), tuple(updates), row, passes_time, frozenset(tags))
+        """Run ``body`` once, and record it as an action, unless its guard is false."""
+        c = self.state()
+        c.apply(body)
+        params = tuple(c.params.values())
+        action = Action(name, params, tuple(c.guards), tuple(c.updates), row, passes_time, frozenset(tags))
         if action.guard is not FALSE:
             self.actions.append(action)
 
-    def action(self, **params: Domain) -> Callable[[ActionBody], ActionBody]:
+    def action(self, body: ActionBody) -> ActionBody:
         """Declare the decorated function as an action with the function's name."""
+        self.add_action(body.__name__, body)
+        return body
 
-        def declare(body: ActionBody) -> ActionBody:
-            self.add_action(body.__name__, body, params)
-            return body
-
-        return declare
+    def event(self, body: ActionBody) -> None:
+        """Declare the decorated function as a step of the environment, in a model whose other steps are rows."""
+        self.add_action(f"world.{body.__name__}", body)

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable
 from typing import TypeAlias
 
-from model_check.language.ground import GroundModel
+from model_check.language.ground import GroundModel, State
 
 Script: TypeAlias = tuple[str, ...]
 
@@ -18,7 +18,7 @@ def parse_line(line: str) -> tuple[str, dict[str, int]]:
     return name, {parameter: int(number) for parameter, number in given}
 
 
-def run_script(ground: GroundModel, script: Iterable[str]) -> tuple[int, ...]:
+def run_script(ground: GroundModel, script: Iterable[str]) -> State:
     """Return the packed state after a script, without passing time. Raises LookupError for an impossible step."""
     state = ground.initial
     for line in script:
@@ -26,7 +26,7 @@ def run_script(ground: GroundModel, script: Iterable[str]) -> tuple[int, ...]:
         steps = (
             successor
             for instance, successor in ground.successors(state)
-            if instance.action.name == name and dict(instance.binding) == given
+            if instance.action.name == name and instance.binding == given
         )
         successor = next(steps, None)
         if successor is None:

@@ -11,25 +11,27 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from functools import cache
 
 from model_check.language.expr import (
     BOOL,
+    BUILDERS,
     FALSE,
     TRUE,
     Bool,
     Count,
     Expr,
-    LangError,
     Timer,
     any_of,
-    conjunction,
-    disjunction,
+    constant,
+    equal,
     ite,
-    negation,
+    less,
+    lift,
     value_of,
 )
-from model_check.language.model import Action, Field
-from model_check.language.unroll import UnrolledModel, constant, equal_numbers, less, plus
+from model_check.language.model import Action, Field, format_place
+from model_check.language.unroll import UnrolledModel, plus
 
 WORD_BITS = 64
 
@@ -51,8 +53,12 @@ class Slot:
         return (len(self.values) - 1).bit_length()
 
     @property
+    def mask(self) -> int:
+        return (1 << self.bits) - 1
+
+    @property
     def name(self) -> str:
-        return f"{self.field.name}[{','.join(map(str, self.index))}]" if self.index else self.field.name
+        return format_place(self.field.name, self.index)
 
     def decode(self, code: int) -> object:
         """Return the value for a code."""
@@ -65,13 +71,13 @@ class Instance:
 
     number: int
     action: Action
-    binding: tuple[tuple[str, int], ...]
+    binding: Mapping[str, int]
     guard: Expr
     updates: Mapping[int, Expr]
 
     @property
     def name(self) -> str:
-        given = ", ".join(f"{name}={value}" for name, value in self.binding)
+        given = ", ".join(f"{name}={value}" for name, value in self.binding.items())
         return f"{self.action.name}({given})" if given else self.action.name
 
 
@@ -80,10 +86,11 @@ class ValueSets:
 
     def __init__(self, unrolled: UnrolledModel) -> None:
         self.unrolled = unrolled
-        self._memo: dict[int, frozenset[int]] = {}
-        self.by_field: dict[str, set[int]] = {field_.name: set() for field_ in unrolled.model.fields.values()}
-        for (field_, _), number in zip(unrolled.places, unrolled.initial, strict=True):
-            self.by_field[field_.name] |= set(range(field_.type.size)) if field_.chosen else {number}
+        self.possible_values = cache(lambda expr: frozenset(self._possible_values(expr)))
+        self.by_field = {
+            name: set(range(field_.type.size)) if field_.chosen else {field_.initial_number}
+            for name, field_ in unrolled.model.fields.items()
+        }
         self._close()
         for field_ in unrolled.model.fields.values():
             if isinstance(field_.type, Count | Timer):
@@ -105,19 +112,13 @@ class ValueSets:
                 found = self._clip(field_, set().union(*map(self.possible_values, exprs)))
                 grown |= not found <= self.by_field[field_.name]
                 self.by_field[field_.name] |= found
-            self._memo.clear()
+            self.possible_values.cache_clear()
 
     @staticmethod
     def _clip(field_: Field, numbers: Iterable[int]) -> set[int]:
         """Return what a field holds when these are written: counters and timers saturate."""
         last, stays = field_.type.size - 1, isinstance(field_.type, Count | Timer)
         return {min(number, last) for number in numbers if number >= 0 and (stays or number <= last)}
-
-    def possible_values(self, expr: Expr) -> frozenset[int]:
-        known = self._memo.get(expr.id)
-        if known is None:
-            known = self._memo[expr.id] = frozenset(self._possible_values(expr))
-        return known
 
     def _possible_values(self, expr: Expr) -> Iterator[int]:  # noqa: PLR0912 - one case per operator
         args = expr.args
@@ -156,11 +157,11 @@ class ValueSets:
 class StateEncoder:
     """Converts expressions over values to expressions over codes."""
 
-    def __init__(self, unrolled: UnrolledModel, values: ValueSets) -> None:
-        self.unrolled, self.values = unrolled, values
-        self.codes = {name: tuple(sorted(numbers)) for name, numbers in values.by_field.items()}
+    def __init__(self, unrolled: UnrolledModel) -> None:
+        self.unrolled, self.values = unrolled, ValueSets(unrolled)
+        self.codes = {name: tuple(sorted(numbers)) for name, numbers in self.values.by_field.items()}
         self.slots = tuple(self._layout())
-        self._memo: dict[int, Expr] = {}
+        self.encode = cache(self._encode)
 
     def _layout(self) -> Iterator[Slot]:
         word = shift = 0
@@ -169,49 +170,32 @@ class StateEncoder:
             bits = (len(values) - 1).bit_length()
             if shift + bits > WORD_BITS:
                 word, shift = word + 1, 0
-            yield Slot(number, field_, index, values, word, shift)
+            yield Slot(number, field_, index, values, word, shift if bits else 0)
             shift += bits
 
-    def possible_instances(self) -> list[tuple[Action, dict[str, int], Expr, dict[int, Expr]]]:
-        """Return the instances of the unrolled model whose guards are not constantly false."""
-        return [instance for instance in self.unrolled.instances if self.encode(instance[2]) is not FALSE]
-
     def instances(self) -> Iterator[Instance]:
-        number = 0
-        for action, binding, guard, updates in self.unrolled.instances:
-            coded = self.encode(guard)
-            if coded is not FALSE:
-                new = {slot: self._encode_value(expr, self.unrolled.places[slot][0]) for slot, expr in updates.items()}
-                changes = {slot: expr for slot, expr in new.items() if expr is not self.unrolled.var(slot)}
-                moving = {slot: expr for slot, expr in changes.items() if self.slots[slot].bits}
-                yield Instance(number, action, tuple(binding.items()), coded, moving)
-                number += 1
-
-    def encode(self, expr: Expr) -> Expr:
-        """Convert a formula."""
-        known = self._memo.get(expr.id)
-        if known is None:
-            possible = self.values.possible_values(expr)
-            known = self._encode(expr) if len(possible) > 1 else TRUE if 1 in possible else FALSE
-            self._memo[expr.id] = known
-        return known
+        for number, (action, binding, guard, updates) in enumerate(self.unrolled.instances):
+            new = {slot: self._encode_value(expr, self.slots[slot].field) for slot, expr in updates.items()}
+            changes = {
+                slot: expr
+                for slot, expr in new.items()
+                if self.slots[slot].bits and expr is not self.unrolled.variables[slot]
+            }
+            yield Instance(number, action, binding, self.encode(guard), changes)
 
     def _encode(self, expr: Expr) -> Expr:
-        args = expr.args
+        """Convert a formula."""
+        possible = self.values.possible_values(expr)
+        if len(possible) == 1:
+            return lift(1 in possible, BOOL)
         match expr.op:
             case "var":
                 return expr
-            case "not":
-                return negation(self.encode(args[0]))
-            case "and":
-                return conjunction(self.encode(args[0]), self.encode(args[1]))
-            case "or":
-                return disjunction(self.encode(args[0]), self.encode(args[1]))
             case "less":
-                return Expr("less", (self._encode_number(args[0]), self._encode_number(args[1])), BOOL)
+                return less(*map(self._encode_number, expr.args))
             case "equal":
-                return self._encode_equality(args[0], args[1])
-        raise LangError(f"{expr!r} is not a formula")
+                return self._encode_equality(*expr.args)
+        return BUILDERS[expr.op](*map(self.encode, expr.args))
 
     def _encode_number(self, expr: Expr) -> Expr:
         """Convert a timer or counter, whose codes are its values."""
@@ -222,11 +206,11 @@ class StateEncoder:
     def _encode_equality(self, left: Expr, right: Expr) -> Expr:
         for one, other in ((left, right), (right, left)):
             if one.op == "ite":
-                then, otherwise = (equal_numbers(part, other) for part in one.args[1:])
+                then, otherwise = (equal(part, other) for part in one.args[1:])
                 condition = self.encode(one.args[0])
                 return (condition & self.encode(then)) | (~condition & self.encode(otherwise))
         if isinstance(left.type, Count | Timer):
-            return Expr("equal", (self._encode_number(left), self._encode_number(right)), BOOL)
+            return equal(self._encode_number(left), self._encode_number(right))
         if isinstance(left.type, Bool):
             one, other = self.encode(left), self.encode(right)
             return (one & other) | (~one & ~other)
@@ -236,12 +220,10 @@ class StateEncoder:
     def _equals_number(self, expr: Expr, number: int) -> Expr:
         if expr.op == "const":
             return TRUE if expr.args[0] == number else FALSE
-        codes = self.codes[self.unrolled.places[expr.args[0]][0].name]
+        codes = self.slots[expr.args[0]].values
         if len(codes) == 1:
             return TRUE
-        if isinstance(expr.type, Bool):
-            return expr if number else negation(expr)
-        return Expr("equal", (expr, constant(codes.index(number), expr.type)), BOOL)
+        return equal(expr, constant(codes.index(number), expr.type))
 
     def _encode_value(self, expr: Expr, field_: Field) -> Expr:
         """Convert a value to its code in ``field_``."""
@@ -256,11 +238,9 @@ class StateEncoder:
             case "ite":
                 condition = self.encode(expr.args[0])
                 return ite(condition, *(self._encode_value(part, field_) for part in expr.args[1:]))
-            case "var" if self.codes[self.unrolled.places[expr.args[0]][0].name] == codes:
+            case "var" if self.slots[expr.args[0]].values == codes:
                 return expr if len(codes) > 1 else constant(0, field_.type)
-            case "var":
-                return self._recode(expr, field_)
-        raise LangError(f"{expr!r} cannot be written to {field_.name}")
+        return self._recode(expr, field_)
 
     def _recode(self, var: Expr, field_: Field) -> Expr:
         codes = self.codes[field_.name]

@@ -6,11 +6,12 @@ fields that only they would change become constants. Each configuration's senten
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from hacore.core.protocol.table import Fact
 from hacore.core.protocol.tables import SERVICES_MAY_HAVE_MOVED, crm_table, lrm_table, service_table, worker_table
+from model_check.language.expr import Domain
 
 EVENTS = {
     "crash": "a node loses power at any moment, and boots again",
@@ -82,7 +83,8 @@ class ModelConfig:
 
     name: str
     sentence: str
-    events: frozenset[str]
+    events: str
+    """Names of :data:`EVENTS`, separated by spaces."""
     nodes: int = 2
     faulty_nodes: int = 9
     """How many nodes may be hit by faults and requests: crashes, unanswered calls, suspicion, restarts. The other nodes
@@ -107,24 +109,38 @@ class ModelConfig:
     """Whether all services initially run on node 0, guarded; otherwise they have just been configured."""
 
     def __post_init__(self) -> None:
-        unknown = self.events - set(EVENTS)
-        if unknown:
+        if unknown := self.events.split() - EVENTS.keys():
             raise ValueError(f"configuration {self.name}: unknown events {', '.join(sorted(unknown))}")
 
     def has(self, event: str) -> bool:
-        return event in self.events
+        return event in self.events.split()
+
+    def adding(self, events: str, **changes: Any) -> ModelConfig:
+        """Return a copy with further events."""
+        return replace(self, events=f"{self.events} {events}", **changes)
+
+    @property
+    def domains(self) -> tuple[Domain, Domain, Domain]:
+        """Nodes, whose parameters are n, k, and d for a destination; services, s and t; and CRMs, m and j."""
+        return (
+            Domain("Node", self.nodes, "kd"),
+            Domain("Service", self.services, "t"),
+            Domain("Manager", self.managers, "j"),
+        )
 
     @property
     def false_facts(self) -> frozenset[Fact]:
         return frozenset(fact for fact, event in EVENT_BY_FACT.items() if not self.has(event))
 
 
-def _config(name: str, sentence: str, events: str, **more: Any) -> ModelConfig:
-    return ModelConfig(name, sentence, frozenset(events.split()), **more)
+def guarded_config(name: str, events: str, **more: Any) -> ModelConfig:
+    """Return a configuration whose services run at first, so that violations are only a few steps away."""
+    settings = {"faulty_nodes": 1, "services_running": True, "generations": 1, **more}
+    return ModelConfig(name, f"May happen: {events.replace(' ', ', ').replace('_', ' ')}.", events, **settings)
 
 
 QUICK_CONFIGS = (
-    _config(
+    ModelConfig(
         "failover",
         "A node crashes, is cut off or presumed lost; its service is recovered on the other node. One master, no "
         "operators; the other node's calls are all answered.",
@@ -132,7 +148,7 @@ QUICK_CONFIGS = (
         faulty_nodes=1,
         reaches=("recovery",),
     ),
-    _config(
+    ModelConfig(
         "renewals",
         "One node, which is cut off, presumed lost or in maintenance. Its watchdog and lock outlive several rounds, so "
         "it matters whether a renewal was confirmed.",
@@ -142,7 +158,7 @@ QUICK_CONFIGS = (
         watchdog=2,
         lock=3,
     ),
-    _config(
+    ModelConfig(
         "outage",
         "One node, which cannot reach the store or is presumed lost. A CRM extends its lease, or does not.",
         "time_passes suspect lease_extension",
@@ -151,7 +167,7 @@ QUICK_CONFIGS = (
         watchdog=2,
         lock=3,
     ),
-    _config(
+    ModelConfig(
         "killed",
         "One node, whose LRM is killed and takes over its own deadline. Its service cannot always be killed, or "
         "leaves writes pending.",
@@ -159,14 +175,14 @@ QUICK_CONFIGS = (
         nodes=1,
         services_running=True,
     ),
-    _config(
+    ModelConfig(
         "power fencing",
         "A master presumes a node lost and powers it off; it boots again at any moment. No timeouts.",
         "suspect power_fencing",
         faulty_nodes=1,
         reaches=("recovery",),
     ),
-    _config(
+    ModelConfig(
         "restart",
         "The LRM of one node is restarted once, while the node may be presumed lost. No timeouts, no crashes.",
         "suspect restart",
@@ -174,7 +190,7 @@ QUICK_CONFIGS = (
         generations=1,
         reaches=("update", "thaw"),
     ),
-    _config(
+    ModelConfig(
         "disarm one",
         "One node, which is disarmed and armed again while it is presumed lost. No timeouts, no crashes.",
         "suspect disarm",
@@ -182,7 +198,7 @@ QUICK_CONFIGS = (
         generations=1,
         reaches=("disarm", "thaw"),
     ),
-    _config(
+    ModelConfig(
         "move",
         "A service is moved, stopped and started; it dies, and starts, stops and checks fail. Nodes and master keep "
         "running.",
@@ -190,14 +206,14 @@ QUICK_CONFIGS = (
         faulty_nodes=0,
         reaches=("move",),
     ),
-    _config(
+    ModelConfig(
         "maintenance",
         "One node enters and leaves maintenance. Nodes do not fail.",
         "maintenance move",
         faulty_nodes=1,
         reaches=("maintenance",),
     ),
-    _config(
+    ModelConfig(
         "election",
         "One node and two CRMs, each of which may take the manager lock at any moment. No timeouts, no crashes.",
         "suspect",
@@ -205,13 +221,13 @@ QUICK_CONFIGS = (
         managers=2,
         reaches=("new master",),
     ),
-    _config(
+    ModelConfig(
         "new",
         "A service is configured while it is already running; an idle LRM releases its lock. One node fails.",
         "lrm_idle suspect time_passes crash already_running",
         faulty_nodes=1,
     ),
-    _config(
+    ModelConfig(
         "batch",
         "One node with two services, whose jobs are also chosen together. The node is cut off or presumed lost.",
         "batches suspect time_passes",
@@ -219,7 +235,7 @@ QUICK_CONFIGS = (
         services=2,
         reaches=("batch",),
     ),
-    _config(
+    ModelConfig(
         "steady",
         "One node, connected except during fault episodes, for NoNeedlessReset. Its LRM is restarted once.",
         "time_passes suspect restart",
@@ -234,7 +250,7 @@ QUICK_CONFIGS = (
 )
 DEFAULT_CONFIGS = (
     *QUICK_CONFIGS,
-    _config(
+    ModelConfig(
         "update",
         "The LRM of one node is restarted once, as for a package update, while the node may be cut off. One master. "
         "The node does not lose power.",
@@ -243,7 +259,7 @@ DEFAULT_CONFIGS = (
         generations=1,
         reaches=("update", "thaw"),
     ),
-    _config(
+    ModelConfig(
         "disarm",
         "The cluster is disarmed and armed again while a node is presumed lost. No timeouts, no crashes.",
         "suspect disarm",
@@ -251,7 +267,7 @@ DEFAULT_CONFIGS = (
         generations=1,
         reaches=("disarm", "thaw"),
     ),
-    _config(
+    ModelConfig(
         "masters",
         "Two CRMs, each of which may take the manager lock at any moment, decide and write. No timeouts, no crashes.",
         "suspect",
@@ -259,21 +275,21 @@ DEFAULT_CONFIGS = (
         managers=2,
         reaches=("new master",),
     ),
-    _config(
+    ModelConfig(
         "power fencing late",
         "One node, which may fail. Its power-off may be verified long after its watchdog has fenced it.",
         "time_passes suspect power_fencing crash unanswered",
         nodes=1,
         faulty_nodes=1,
     ),
-    _config(
+    ModelConfig(
         "joining",
         "As outage, with shorter timeouts; the CRM's node joins and leaves, and answers of the store are lost.",
         "time_passes suspect lease_extension joining unanswered",
         nodes=1,
         services_running=True,
     ),
-    _config(
+    ModelConfig(
         "timing",
         "One node, which restarts with a shorter or a longer timing, and may be presumed lost.",
         "time_passes suspect restart timing_change",
@@ -283,20 +299,20 @@ DEFAULT_CONFIGS = (
         watchdog=2,
         lock=3,
     ),
-    _config(
+    ModelConfig(
         "unanswered",
         "As failover, with lost answers of the store.",
         "crash time_passes suspect unanswered",
         faulty_nodes=1,
     ),
-    _config(
+    ModelConfig(
         "updates",
         "As update, but a second restart may be requested before the first is complete.",
         "time_passes suspect restart",
         faulty_nodes=1,
         generations=2,
     ),
-    _config(
+    ModelConfig(
         "moves",
         "As move, without service failures, while one node fails.",
         "move crash suspect time_passes",
@@ -304,7 +320,7 @@ DEFAULT_CONFIGS = (
         reaches=("move",),
         new_rows=("service.relocate.lost", "service.request_start_balance.lost"),
     ),
-    _config(
+    ModelConfig(
         "emptied",
         "As maintenance; the node may be cut off or presumed lost.",
         "maintenance suspect time_passes",
@@ -317,7 +333,7 @@ DEFAULT_CONFIGS = (
             "node.maintenance.lost",
         ),
     ),
-    _config(
+    ModelConfig(
         "shutdown",
         "A node is shut down, or fails.",
         "shutdown crash suspect time_passes",
@@ -328,7 +344,7 @@ DEFAULT_CONFIGS = (
             *("lrm.lost.stop", "lrm.lost.spawn_stop", "lrm.lost.stopped"),
         ),
     ),
-    _config(
+    ModelConfig(
         "lost in an update",
         "A node fails while its LRM is restarted; a device or an operator confirms that it is off. No timeouts.",
         "restart crash suspect power_fencing confirmed_off",
@@ -336,7 +352,7 @@ DEFAULT_CONFIGS = (
         generations=1,
         new_rows=("service.freeze.node_off",),
     ),
-    _config(
+    ModelConfig(
         "reboot",
         "One node is rebooted, or presumed lost; its services stay frozen until it is back or overdue. No timeouts.",
         "shutdown suspect",
@@ -344,7 +360,7 @@ DEFAULT_CONFIGS = (
         policy="freeze",
         new_rows=("lrm.active.exit_stopped_and_frozen", "service.freeze.not_returned"),
     ),
-    _config(
+    ModelConfig(
         "shutdown while frozen",
         "One node is shut down, also during a restart of its LRM, or presumed lost. No timeouts.",
         "shutdown restart suspect",
@@ -353,7 +369,7 @@ DEFAULT_CONFIGS = (
         services_running=True,
         new_rows=tuple(row.id for row in lrm_table.UNGUARDED_SHUTDOWN_ROWS),
     ),
-    _config(
+    ModelConfig(
         "stops",
         "One node, lost and back, while its service is stopped, started and disabled.",
         "stop suspect time_passes crash",
@@ -365,14 +381,14 @@ DEFAULT_CONFIGS = (
             "service.stopped.lost",
         ),
     ),
-    _config(
+    ModelConfig(
         "stops failing",
         "One node, lost and back, whose service cannot always be stopped.",
         "stop stop_fails suspect",
         nodes=1,
         new_rows=("service.error.lost",),
     ),
-    _config(
+    ModelConfig(
         "stops frozen",
         "One node; the cluster is disarmed while its service is stopped, started and disabled. Nothing fails.",
         "stop disarm",
@@ -386,7 +402,7 @@ DEFAULT_CONFIGS = (
             "service.stopped.disarm",
         ),
     ),
-    _config(
+    ModelConfig(
         "stops emptied",
         "One node in maintenance, its LRM restarted, while its service is stopped, started and disabled.",
         "stop restart maintenance",
@@ -394,14 +410,14 @@ DEFAULT_CONFIGS = (
         generations=1,
         new_rows=("lrm.empty.quit", "service.stopped.freeze"),
     ),
-    _config(
+    ModelConfig(
         "idle",
         "One node; its idle LRM and the idle master release their locks. Nothing fails.",
         "lrm_idle master_idle",
         nodes=1,
         new_rows=("crm.master.nothing_to_manage", "crm.master.retire"),
     ),
-    _config(
+    ModelConfig(
         "balanced",
         "A service is rebalanced before its start, is already running, or is stopped. Nothing fails.",
         "move already_running stop",
@@ -413,7 +429,7 @@ DEFAULT_CONFIGS = (
             "worker.begin.ignore",
         ),
     ),
-    _config(
+    ModelConfig(
         "live",
         "A service is moved while it runs; moves and stops may fail. Nodes do not fail.",
         "move live_migration stop stop_fails",
@@ -432,7 +448,7 @@ DEFAULT_CONFIGS = (
             "worker.moving.stuck",
         ),
     ),
-    _config(
+    ModelConfig(
         "broken",
         "A service dies or is found broken, and is moved; starts and stops may fail. Nodes do not fail.",
         "move live_migration service_dies service_breaks start_fails stop_fails",
@@ -453,7 +469,7 @@ DEFAULT_CONFIGS = (
             ),
         ),
     ),
-    _config(
+    ModelConfig(
         "locked",
         "A service is locked or broken, or has local data, while it is moved. Nodes do not fail.",
         "move live_migration service_locked service_breaks",
@@ -466,21 +482,21 @@ DEFAULT_CONFIGS = (
             *(f"worker.{row}" for row in ("begin.unlock", "begin.busy", "starting.busy", "stopping.busy")),
         ),
     ),
-    _config(
+    ModelConfig(
         "locked at shutdown",
         "One node, which is shut down while its service is locked.",
         "service_locked shutdown",
         nodes=1,
         new_rows=("worker.begin.abort",),
     ),
-    _config(
+    ModelConfig(
         "live among failures",
         "A service is moved while it runs; a node crashes, is presumed lost, or is in maintenance.",
         "move live_migration crash suspect maintenance",
         faulty_nodes=1,
         new_rows=("service.fence.moved_live", "service.migrate.lost", "service.started.drain_live"),
     ),
-    _config(
+    ModelConfig(
         "followed",
         "A service is moved without hacore. One node may be presumed lost, and confirmed to be off. No timeouts.",
         "outside_move suspect confirmed_off",
@@ -488,7 +504,7 @@ DEFAULT_CONFIGS = (
         services_running=True,
         new_rows=("service.started.follow", "service.new.node_off", "service.new.lost", "service.recovery.registered"),
     ),
-    _config(
+    ModelConfig(
         "moved outside",
         "A service is moved by hacore, and also without it. Nothing fails.",
         "outside_move move",
@@ -499,7 +515,7 @@ DEFAULT_CONFIGS = (
             *(f"service.{state}.registered" for state in ("request_start_balance", "stopped", "relocate")),
         ),
     ),
-    _config(
+    ModelConfig(
         "removed",
         "A service is removed during a live move, and added again. The source's LRM may die, and repeat the move.",
         "node_edited move live_migration lrm_dies",
@@ -507,7 +523,7 @@ DEFAULT_CONFIGS = (
         services_running=True,
         new_rows=("service.migrate.wrong_node",),
     ),
-    _config(
+    ModelConfig(
         "moved by hand",
         "The cluster is disarmed in mode ignore, and an operator moves its service. Nothing fails.",
         "disarm moves_by_hand",
@@ -516,7 +532,7 @@ DEFAULT_CONFIGS = (
         services_running=True,
         new_rows=("service.freeze.hand_over", "service.freeze.take_back"),
     ),
-    _config(
+    ModelConfig(
         "edited",
         "A service is moved while its configuration names another node, and ends in state error. Nothing fails.",
         "node_edited error_jobs move",
@@ -528,7 +544,7 @@ DEFAULT_CONFIGS = (
             "worker.begin.wrong_node",
         ),
     ),
-    _config(
+    ModelConfig(
         "leaving",
         "One node, which is presumed lost, leaves the cluster and returns. The CRM exits, and starts again.",
         "leaving suspect crm_exits crm_dies",
@@ -538,7 +554,7 @@ DEFAULT_CONFIGS = (
             *(f"crm.{state}.{way}" for state in ("wait", "standby", "master") for way in ("quit", "depart")),
         ),
     ),
-    _config(
+    ModelConfig(
         "steadier",
         "As steady; the node crashes, its LRM is killed or idle, and answers are lost.",
         "time_passes suspect restart crash lrm_dies unanswered lrm_idle",
@@ -552,18 +568,18 @@ DEFAULT_CONFIGS = (
 )
 LONG_CONFIGS = (
     *DEFAULT_CONFIGS,
-    _config(
+    ModelConfig(
         "all failures",
         "As unanswered; services die, starts and stops fail, and operators stop and start services.",
         "crash time_passes suspect unanswered service_dies start_fails stop_fails stop",
         faulty_nodes=1,
     ),
-    _config(
+    ModelConfig(
         "everywhere",
         "As failover, but both nodes fail.",
         "crash time_passes suspect",
     ),
-    _config(
+    ModelConfig(
         "disarmed early",
         "The cluster is disarmed while a service is being placed. Nothing fails.",
         "move disarm",
@@ -571,28 +587,28 @@ LONG_CONFIGS = (
         generations=1,
         new_rows=("service.request_start_balance.disarm",),
     ),
-    _config(
+    ModelConfig(
         "grace",
         "As joining, with all answers; most nodes shut down and return, so that the lock gets a grace period.",
         "time_passes suspect lease_extension joining grace_period",
         nodes=1,
         services_running=True,
     ),
-    _config(
+    ModelConfig(
         "taken over",
         "One node, whose lock need not list the master. It is switched off, and a takeover reports that.",
         "time_passes suspect lease_extension joining confirmed_off takeover",
         nodes=1,
         services_running=True,
     ),
-    _config(
+    ModelConfig(
         "late calls",
         "As outage, with shorter timeouts; the LRM is killed, and its calls to the multiplexer take effect late.",
         "time_passes suspect lease_extension lrm_dies late_watchdog_calls",
         nodes=1,
         services_running=True,
     ),
-    _config(
+    ModelConfig(
         "steady beside",
         "As steady, with a second node that is always connected.",
         "time_passes suspect restart",
@@ -604,19 +620,19 @@ LONG_CONFIGS = (
     ),
 )
 TLC_CONFIGS = (
-    _config("failover", "No suspicion: the service starts on its node.", "crash time_passes", faulty_nodes=1),
-    _config("update", "A restart, no timeouts.", "restart", faulty_nodes=1, generations=1, nodes=1),
-    _config("disarm", "One node.", "disarm", nodes=1, generations=1),
-    _config("move", "A service moves; nothing fails.", "move", faulty_nodes=0),
-    _config("masters", "One node, two CRMs.", "crm_dies", nodes=1, managers=2),
-    _config("power fencing", "One node, which is powered off.", "suspect power_fencing", nodes=1),
-    _config("outage", "One node, whose lease is extended.", "lease_extension", nodes=1, services_running=True),
-    _config("new", "One node fails.", "lrm_idle crash already_running", nodes=1),
+    ModelConfig("failover", "No suspicion: the service starts on its node.", "crash time_passes", faulty_nodes=1),
+    ModelConfig("update", "A restart, no timeouts.", "restart", faulty_nodes=1, generations=1, nodes=1),
+    ModelConfig("disarm", "One node.", "disarm", nodes=1, generations=1),
+    ModelConfig("move", "A service moves; nothing fails.", "move", faulty_nodes=0),
+    ModelConfig("masters", "One node, two CRMs.", "crm_dies", nodes=1, managers=2),
+    ModelConfig("power fencing", "One node, which is powered off.", "suspect power_fencing", nodes=1),
+    ModelConfig("outage", "One node, whose lease is extended.", "lease_extension", nodes=1, services_running=True),
+    ModelConfig("new", "One node fails.", "lrm_idle crash already_running", nodes=1),
 )
 """Small enough for TLC to enumerate in seconds. The explorer and TLC must count the same states."""
 BENCHMARK_CONFIG = next(config for config in DEFAULT_CONFIGS if config.name == "masters")
 """For comparing results and speed of the explorer and TLC: about ten million states."""
-SINGLE_FAILOVER_CONFIG = _config(
+SINGLE_FAILOVER_CONFIG = ModelConfig(
     "failover",
     "A node crashes, is cut off or presumed lost; its lock expires, and its service starts on the other node. The "
     "master's calls succeed, and only the LRM that has the service takes steps.",
@@ -627,39 +643,39 @@ SINGLE_FAILOVER_CONFIG = _config(
 """The comparison with the specification restricts its runs: see :mod:`model_check.models.single_failover`."""
 REFINEMENT_CONFIGS = (
     SINGLE_FAILOVER_CONFIG,
-    _config("update", "One node, whose LRM is restarted.", "restart", nodes=1, generations=1),
-    _config("batch", "One node starts two services together.", "batches", nodes=1, services=2, reaches=("batch",)),
+    ModelConfig("update", "One node, whose LRM is restarted.", "restart", nodes=1, generations=1),
+    ModelConfig("batch", "One node starts two services together.", "batches", nodes=1, services=2, reaches=("batch",)),
 )
 """TLC checks each step of these against the specification in spec/HACluster.tla."""
 LONG_REFINEMENT_CONFIGS = (
     *REFINEMENT_CONFIGS,
-    _config(
+    ModelConfig(
         "fenced",
         "One node, which crashes, is cut off or presumed lost, and is fenced.",
         "crash time_passes suspect",
         nodes=1,
     ),
-    _config(
+    ModelConfig(
         "recovery",
         "A node crashes; its service is recovered on the other. No timeouts.",
         "crash suspect",
         faulty_nodes=1,
     ),
-    _config("updated", "As update, and the node may be fenced.", "suspect restart", nodes=1, generations=1),
-    _config("outage", "One node, whose lease is extended, or ends.", "time_passes lease_extension", nodes=1),
-    _config(
+    ModelConfig("updated", "As update, and the node may be fenced.", "suspect restart", nodes=1, generations=1),
+    ModelConfig("outage", "One node, whose lease is extended, or ends.", "time_passes lease_extension", nodes=1),
+    ModelConfig(
         "killed",
         "One node, whose LRM is killed, and resumes or kills its service, which may leave writes pending.",
         "time_passes lrm_dies pending_writes",
         nodes=1,
     ),
-    _config("power fencing", "One node, which is presumed lost and powered off.", "suspect power_fencing", nodes=1),
-    _config(
+    ModelConfig("power fencing", "One node, which is presumed lost and powered off.", "suspect power_fencing", nodes=1),
+    ModelConfig(
         "lost in an update",
         "As power fencing, and the node's LRM is restarted.",
         "suspect power_fencing restart",
         nodes=1,
         generations=1,
     ),
-    _config("live", "A service is moved while it runs. Nothing fails.", "move live_migration", faulty_nodes=0),
+    ModelConfig("live", "A service is moved while it runs. Nothing fails.", "move live_migration", faulty_nodes=0),
 )

@@ -6,333 +6,288 @@ node is cut off when its calls fail, and any call may fail at any time.
 
 from __future__ import annotations
 
-from model_check.language.model import TIMER_OFF, TRUE, Context, Expr, Model, every, ite, outlasts, some
-from model_check.models.configs import ModelConfig
-from model_check.models.fault_episodes import FaultEpisodes
-from model_check.models.fields import RELEASE_MODES, STARTING_JOBS, Dimensions, faults_allowed
-from model_check.models.late_calls import LateCalls
-from model_check.models.leases import Leases
-from model_check.models.lrm import JOB_KIND_BY_STATE, end_workers, forget_jobs, invalidate_lock_reads
-from model_check.models.master_plans import relies_on_lock
+from functools import partial
+
+from model_check.language.expr import TIMER_OFF, Expr, ite, outlasts
+from model_check.models import fault_episodes, late_calls, leases
+from model_check.models.crm import end_plan
+from model_check.models.fields import STARTING_JOBS, Cluster, ClusterModel, faults_allowed
+from model_check.models.lrm import (
+    JOB_KIND_BY_STATE,
+    end_workers,
+    forget_jobs,
+    free_lock,
+    invalidate_lock_reads,
+    publish_mode,
+)
 from model_check.models.worker import end_worker
 
 
-class Environment:
-    """Adds the environment's actions to a model: the events that its configuration names."""
+def add_environment(model: ClusterModel) -> None:
+    """Add the events that the model's configuration names."""
+    add_time(model)
+    add_power(model)
+    add_processes(model)
+    add_timing_changes(model)
+    add_services(model)
+    add_outside_moves(model)
+    add_moves_by_hand(model)
+    add_operators(model)
+    add_messages(model)
+    leases.add_actions(model)
+    late_calls.add_actions(model)
+    fault_episodes.add_actions(model)
 
-    def __init__(self, model: Model, dims: Dimensions, config: ModelConfig, episodes: FaultEpisodes) -> None:
-        self.model, self.dims, self.config, self.episodes = model, dims, config, episodes
-        self.leases, self.late_calls = Leases(dims, config), LateCalls(dims, config)
 
-    def add_all(self) -> None:
-        self.add_time()
-        self.add_power()
-        self.add_processes()
-        self.add_timing_changes()
-        self.add_services()
-        self.add_outside_moves()
-        self.add_moves_by_hand()
-        self.add_operators()
-        self.add_messages()
-        self.leases.add_actions(self.model)
-        self.late_calls.add_actions(self.model)
-        self.episodes.add_actions(self.model)
+def add_time(model: ClusterModel) -> None:
+    def pass_time(c: Cluster) -> None:
+        c.when(c.every(lambda n: ~c.armed[n] | outlasts(c.reset_at[n])))
+        fault_episodes.on_tick(c)
 
-    def add_time(self) -> None:
-        def pass_time(c: Context) -> None:
-            c.when(every(self.dims.node, lambda n: ~c.armed[n] | outlasts(c.reset_at[n])))
-            self.episodes.on_tick(c)
+    if model.config.has("time_passes"):
+        model.add_action("world.time_passes", pass_time, passes_time=True)
 
-        def watchdog_resets(c: Context, n: Expr) -> None:
-            c.when(c.armed[n], ~self.dims.is_deadline_ahead(c, n))
-            self.end_node(c, n)
+    @model.event_if("time_passes")
+    def watchdog_resets(c: Cluster, n: Expr) -> None:
+        c.when(c.armed[n], ~c.is_deadline_ahead(n))
+        end_node(c, n)
 
-        if self.config.has("time_passes"):
-            self.model.add_action("world.time_passes", pass_time, {}, passes_time=True)
-            self.model.add_action("world.watchdog_resets", watchdog_resets, {"n": self.dims.node})
 
-    def add_power(self) -> None:
-        def crashes(c: Context, n: Expr) -> None:
-            c.when(self.episodes.fault_possible(c, n))
-            self.end_node(c, n)
+def add_power(model: ClusterModel) -> None:
+    @model.event_if("confirmed_off")
+    def operator_confirms_node_off(c: Cluster, m: Expr, n: Expr) -> None:
+        end_node(c, n)
+        c.power_off[m, n] = "verified"
+        c.lock_untouched[m, n] = True
 
-        def verified_off(c: Context, m: Expr, n: Expr) -> None:
-            c.when(c.power_off[m, n] == "requested")
-            self.end_node(c, n)
-            c.power_off[m, n] = "verified"
+    @model.event_if("crash")
+    def node_crashes(c: Cluster, n: Expr) -> None:
+        c.when(fault_episodes.fault_possible(c, n))
+        end_node(c, n)
 
-        def confirmed_off(c: Context, m: Expr, n: Expr) -> None:
-            self.end_node(c, n)
-            c.power_off[m, n] = "verified"
-            c.lock_untouched[m, n] = True
+    @model.event_if("power_fencing")
+    def node_is_verified_off(c: Cluster, m: Expr, n: Expr) -> None:
+        c.when(c.power_off[m, n] == "requested")
+        end_node(c, n)
+        c.power_off[m, n] = "verified"
 
-        if self.config.has("confirmed_off"):
-            self.model.add_action(
-                "world.operator_confirms_node_off", confirmed_off, {"m": self.dims.manager, "n": self.dims.node}
-            )
-        if self.config.has("crash"):
-            self.model.add_action("world.node_crashes", crashes, {"n": self.dims.node})
-        if self.config.has("power_fencing"):
-            self.model.add_action(
-                "world.node_is_verified_off", verified_off, {"m": self.dims.manager, "n": self.dims.node}
-            )
 
-    def end_node(self, c: Context, n: Expr) -> None:
-        """End everything on the node. Requests that it has sent may still take effect. It may boot later, or never."""
-        c.runs[n, :] = False
-        c.pending_write[n, :] = False
-        c.reset_needed[n] = False
-        c.stray_start[n, :] = False
-        end_workers(c, n)
-        c.outcome[n, :] = "none"
-        c.stopped_for_shutdown[n, :] = False
-        c.armed[n] = False
-        c.orphaned[n] = False
-        c.reset_at[n] = TIMER_OFF
-        self.late_calls.forget(c, n)
+def end_node(c: Cluster, n: Expr) -> None:
+    """End everything on the node. Requests that it has sent may still take effect. It may boot later, or never."""
+    c.runs[n, :] = False
+    c.pending_write[n, :] = False
+    c.reset_needed[n] = False
+    c.stray_start[n, :] = False
+    end_workers(c, n)
+    c.outcome[n, :] = "none"
+    c.stopped_for_shutdown[n, :] = False
+    c.armed[n] = False
+    c.orphaned[n] = False
+    c.reset_at[n] = TIMER_OFF
+    late_calls.forget(c, n)
+    c.requested_exit[n] = "none"
+    c.startable_by_hand[:] = lambda s: c.startable_by_hand[s] & (c.node_of[s] != n)
+    _restart_lrm(c, n)
+
+
+def _restart_lrm(c: Cluster, n: Expr) -> None:
+    """Reset the LRM to the state of a new process."""
+    c.lrm[n] = "wait_for_agent_lock"
+    c.store_answer[n] = "none"
+    c.watchdog_accepted[n] = False
+    c.next_deadline[n] = TIMER_OFF
+    c.lock_unchanged[n] = False
+    c.mode_to_publish[n] = "same"
+    c.release_published[n] = False
+    forget_jobs(c, n)
+    c.nothing_left[n] = False
+    leases.forget(c, n)
+
+
+def add_processes(model: ClusterModel) -> None:
+
+    @model.event
+    def lrm_starts(c: Cluster, n: Expr) -> None:
+        c.when(c.lrm[n] == "exited", c.requested_exit[n] != "shutdown")
+        _restart_lrm(c, n)
+        c.orphaned[n] = c.armed[n]
         c.requested_exit[n] = "none"
-        c.startable_by_hand[:] = lambda s: c.startable_by_hand[s] & ~(c.node_of[s] == n)
-        self._restart_lrm(c, n)
 
-    def _restart_lrm(self, c: Context, n: Expr) -> None:
-        """Reset the LRM to the state of a new process."""
-        c.lrm[n] = "wait_for_agent_lock"
-        c.store_answer[n] = "none"
-        c.watchdog_accepted[n] = False
+    @model.event_if("untracked")
+    def batch_changes(c: Cluster, n: Expr, s: Expr) -> None:
+        c.passed_over[n, s] = ~c.passed_over[n, s]
+
+    @model.event_if("lrm_dies")
+    def lrm_dies(c: Cluster, n: Expr) -> None:
+        c.when(c.lrm[n] != "exited", fault_episodes.fault_possible(c, n))
+        _restart_lrm(c, n)
+        c.orphaned[n] = c.armed[n]
+        c.outcome[n, :] = "none"
+        c.worker_current[n, :] = False
+
+    @model.event_if("lrm_dies")
+    def stray_command_starts(c: Cluster, n: Expr, s: Expr) -> None:
+        c.when(c.stray_start[n, s])
+        c.runs[n, s] = True
+
+    @model.event_if("crm_dies")
+    def crm_dies(c: Cluster, m: Expr) -> None:
+        c.when(fault_episodes.fault_possible_anywhere(c))
+        c.crm[m] = "wait_for_quorum"
+        c.granted[m] = False
+        c.token_current[m] = False
+        end_plan(c, m)
+        c.power_off[m, :] = "none"
+        c.lock_untouched[m, :] = False
+
+
+def add_timing_changes(model: ClusterModel) -> None:
+    """Let a node start its daemons with the other timing: at boot, or after all have exited.
+
+    Two unrelated timings stand for any number, because no step or invariant relates the durations of two nodes.
+    """
+
+    @model.event_if("timing_change")
+    def timing_changes(c: Cluster, n: Expr) -> None:
+        c.when(~c.armed[n], c.lrm[n] == "wait_for_agent_lock")
+        c.other_timing[n] = ~c.other_timing[n]
         c.next_deadline[n] = TIMER_OFF
         c.lock_unchanged[n] = False
-        c.mode_to_publish[n] = "same"
-        c.release_published[n] = False
-        forget_jobs(c, n)
-        c.nothing_left[n] = False
-        self.leases.forget(c, n)
 
-    def add_processes(self) -> None:
-        node, manager = {"n": self.dims.node}, {"m": self.dims.manager}
 
-        def lrm_dies(c: Context, n: Expr) -> None:
-            c.when(~(c.lrm[n] == "exited"), self.episodes.fault_possible(c, n))
-            self._restart_lrm(c, n)
-            c.orphaned[n] = c.armed[n]
-            c.outcome[n, :] = "none"
-            c.worker_current[n, :] = False
+def add_services(model: ClusterModel) -> None:
+    @model.event_if("pending_writes")
+    def write_arrives(c: Cluster, n: Expr, s: Expr) -> None:
+        c.when(c.pending_write[n, s])
+        c.pending_write[n, s] = False
 
-        def lrm_starts(c: Context, n: Expr) -> None:
-            c.when(c.lrm[n] == "exited", ~(c.requested_exit[n] == "shutdown"))
-            self._restart_lrm(c, n)
-            c.orphaned[n] = c.armed[n]
-            c.requested_exit[n] = "none"
+    @model.event_if("check_fails")
+    def check_fails(c: Cluster, n: Expr, s: Expr) -> None:
+        c.when(c.worker[n, s] != "none")
+        c.worker[n, s] = end_worker(c, "unknown", n, s)
 
-        def stray_starts(c: Context, n: Expr, s: Expr) -> None:
-            c.when(c.stray_start[n, s])
-            c.runs[n, s] = True
+    @model.event_if("service_dies")
+    def service_ends(c: Cluster, n: Expr, s: Expr) -> None:
+        c.when(c.runs[n, s])
+        c.runs[n, s] = False
 
-        def manager_dies(c: Context, m: Expr) -> None:
-            c.when(self.episodes.fault_possible_anywhere(c))
-            c.crm[m] = "wait_for_quorum"
-            c.granted[m] = False
-            c.token_current[m] = False
-            c.documents_unchanged[m] = False
-            c.seen_lock_unchanged[m] = False
-            c.plan[m] = "none"
-            c.plan_node[m] = None
-            c.plan_service[m] = None
-            c.plan_destination[m] = None
-            c.read_generation[m] = 0
-            c.power_off[m, :] = "none"
-            c.lock_untouched[m, :] = False
+    @model.event_if("already_running")
+    def service_runs_already(c: Cluster, s: Expr) -> None:
+        c.when(c.state[s] == "new", c.startable_by_hand[s], ~c.some(lambda n: c.runs[n, s]))
+        c.runs[c.node_of[s], s] = True
 
-        def batch_changes(c: Context, n: Expr, s: Expr) -> None:
-            c.passed_over[n, s] = ~c.passed_over[n, s]
 
-        self.model.add_action("world.lrm_starts", lrm_starts, node)
-        if self.config.has("untracked"):
-            self.model.add_action("world.batch_changes", batch_changes, {**node, "s": self.dims.service})
-        if self.config.has("lrm_dies"):
-            self.model.add_action("world.lrm_dies", lrm_dies, node)
-            self.model.add_action("world.stray_command_starts", stray_starts, {**node, "s": self.dims.service})
-        if self.config.has("crm_dies"):
-            self.model.add_action("world.crm_dies", manager_dies, manager)
+def add_outside_moves(model: ClusterModel) -> None:
+    """Let registered services move and start without hacore, as far as the assumption *Outside moves* allows."""
 
-    def add_timing_changes(self) -> None:
-        """Let a node start its daemons with the other timing: at boot, or after all have exited.
+    @model.event_if("outside_move")
+    def service_is_moved_outside(c: Cluster, n: Expr, s: Expr) -> None:
+        """Move the service and run it on the node, or start it there again."""
+        is_unanswered = (c.published_outcome[s] == "none") & (c.outcome[n, s] == "none")
+        c.when(c.registered[s], (c.node_of[s] != n) | ((c.state[s] == "new") & ~c.followed[s] & is_unanswered))
+        c.when(c.every(lambda k: ~c.pending_write[k, s]), c.moved_to[s].is_none())
+        c.holder[s] = ite(c.node_of[s] == n, None, n)
+        c.runs[:, s] = lambda k: k == n
+        c.startable_by_hand[s] = False
 
-        Two unrelated timings stand for any number, because no step or invariant relates the durations of two nodes.
-        """
+    @model.event_if("outside_move")
+    def holder_is_published(c: Cluster, n: Expr, s: Expr) -> None:
+        """Add the holder to the outcome of a worker that has ended. The search may fail, so it is a step."""
+        c.when(c.node_of[s] == n, ~c.holder[s].is_none(), c.state[s].isin(*JOB_KIND_BY_STATE))
+        c.when(c.published_outcome[s].isin("success", "failed", "down"))
+        c.when((c.worker[n, s] == "none") | ~c.worker_job[n, s].isin(*STARTING_JOBS))
+        c.when(~c.job_pending[n, s])
+        c.named_holder[s] = c.holder[s]
+        c.kept[n, s] = False  # a real LRM may try further starts, which the driver refuses
 
-        def changes(c: Context, n: Expr) -> None:
-            c.when(~c.armed[n], c.lrm[n] == "wait_for_agent_lock")
-            c.other_timing[n] = ~c.other_timing[n]
-            c.next_deadline[n] = TIMER_OFF
-            c.lock_unchanged[n] = False
+    @model.event_if("outside_move")
+    def service_is_not_registered(c: Cluster, s: Expr) -> None:
+        c.when(c.has("mixed_types"), c.startable_by_hand[s], c.every(lambda m: c.plan_service[m] != s))
+        c.registered[s] = False
 
-        if self.config.has("timing_change"):
-            self.model.add_action("world.timing_changes", changes, {"n": self.dims.node})
 
-    def add_services(self) -> None:
-        def ends(c: Context, n: Expr, s: Expr) -> None:
-            c.when(c.runs[n, s])
-            c.runs[n, s] = False
+def add_moves_by_hand(model: ClusterModel) -> None:
+    """Let operators move the services that were handed over, as far as the assumption *Moves by hand* allows."""
 
-        def runs_already(c: Context, s: Expr) -> None:
-            c.when(c.state[s] == "new", c.startable_by_hand[s], ~some(self.dims.node, lambda n: c.runs[n, s]))
-            c.runs[c.node_of[s], s] = True
+    @model.event_if("moves_by_hand")
+    def service_is_moved_by_hand(c: Cluster, n: Expr, s: Expr) -> None:
+        """End the service wherever it runs, and start and configure it on the node, which may be its own."""
 
-        def check_fails(c: Context, n: Expr, s: Expr) -> None:
-            c.when(~(c.worker[n, s] == "none"))
-            c.worker[n, s] = end_worker(c, "unknown", n, s)
+        def is_left_alone(k: Expr) -> Expr:
+            is_idle = (c.worker[k, s] == "none") & ~c.job_pending[k, s] & ~c.kept[k, s]
+            return is_idle & ~c.pending_write[k, s]
 
-        def write_arrives(c: Context, n: Expr, s: Expr) -> None:
-            c.when(c.pending_write[n, s])
-            c.pending_write[n, s] = False
+        c.when(c.handed_over[s], c.disarm.isin("disarming", "disarmed"), c.every(is_left_alone))
+        c.moved_to[s] = n
+        c.holder[s] = None
+        c.runs[:, s] = lambda k: k == n
 
-        if self.config.has("pending_writes"):
-            self.model.add_action("world.write_arrives", write_arrives, {"n": self.dims.node, "s": self.dims.service})
-        if self.config.has("check_fails"):
-            self.model.add_action("world.check_fails", check_fails, {"n": self.dims.node, "s": self.dims.service})
-        if self.config.has("service_dies"):
-            self.model.add_action("world.service_ends", ends, {"n": self.dims.node, "s": self.dims.service})
-        if self.config.has("already_running"):
-            self.model.add_action("world.service_runs_already", runs_already, {"s": self.dims.service})
 
-    def add_outside_moves(self) -> None:
-        """Let registered services move and start without hacore, as far as the assumption *Outside moves* allows."""
+def add_operators(model: ClusterModel) -> None:
 
-        def moves(c: Context, n: Expr, s: Expr) -> None:
-            """Move the service and run it on the node, or start it there again."""
-            is_unanswered = (c.published_outcome[s] == "none") & (c.outcome[n, s] == "none")
-            c.when(c.registered[s], (c.node_of[s] != n) | ((c.state[s] == "new") & ~c.followed[s] & is_unanswered))
-            c.when(every(self.dims.node, lambda k: ~c.pending_write[k, s]), c.moved_to[s].is_none())
-            c.holder[s] = ite(c.node_of[s] == n, None, n)
-            c.runs[:, s] = lambda k: k == n
-            c.startable_by_hand[s] = False
+    def request_exit(c: Cluster, n: Expr, reason: str, *earlier: str) -> None:
+        c.when(c.requested_exit[n].isin("none", *earlier), c.lrm[n] != "exited", faults_allowed(c, n))
+        c.requested_exit[n] = reason
 
-        def has_other_type(c: Context, s: Expr) -> None:
-            c.when(c.startable_by_hand[s], every(self.dims.manager, lambda m: c.plan_service[m] != s))
-            c.registered[s] = False
+    @model.event_if("restart")
+    def restart_requested(c: Cluster, n: Expr) -> None:
+        request_exit(c, n, "restart")
 
-        def is_published(c: Context, n: Expr, s: Expr) -> None:
-            """Add the holder to the outcome of a worker that has ended. The search may fail, so it is a step."""
-            c.when(c.node_of[s] == n, ~c.holder[s].is_none(), c.state[s].isin(*JOB_KIND_BY_STATE))
-            c.when(c.published_outcome[s].isin("success", "failed", "down"))
-            c.when((c.worker[n, s] == "none") | ~c.worker_job[n, s].isin(*STARTING_JOBS))
-            c.when(~c.job_pending[n, s])
-            c.named_holder[s] = c.holder[s]
-            c.kept[n, s] = False  # a real LRM may try further starts, which the driver refuses
+    @model.event_if("shutdown")
+    def shutdown_requested(c: Cluster, n: Expr) -> None:
+        request_exit(c, n, "shutdown", "restart")
 
-        if self.config.has("outside_move"):
-            both = {"n": self.dims.node, "s": self.dims.service}
-            self.model.add_action("world.service_is_moved_outside", moves, both)
-            self.model.add_action("world.holder_is_published", is_published, both)
-        if self.config.has("outside_move") and self.config.has("mixed_types"):
-            self.model.add_action("world.service_is_not_registered", has_other_type, {"s": self.dims.service})
+    @model.event_if("shutdown")
+    def node_shuts_down(c: Cluster, n: Expr) -> None:
+        c.when(c.requested_exit[n] == "shutdown", c.lrm[n] == "exited")
+        end_node(c, n)
 
-    def add_moves_by_hand(self) -> None:
-        """Let operators move the services that were handed over, as far as the assumption *Moves by hand* allows."""
+    @model.event_if("maintenance")
+    def maintenance_toggled(c: Cluster, n: Expr) -> None:
+        c.when(faults_allowed(c, n))
+        c.maintenance_requested[n] = ~c.maintenance_requested[n]
 
-        def moves(c: Context, n: Expr, s: Expr) -> None:
-            """End the service wherever it runs, and start and configure it on the node, which may be its own."""
+    def request_state(state: str, c: Cluster, s: Expr) -> None:
+        c.when(c.has("stop"), c.requested_state[s] != state)
+        c.requested_state[s] = state
 
-            def is_left_alone(k: Expr) -> Expr:
-                is_idle: Expr = (c.worker[k, s] == "none") & ~c.job_pending[k, s] & ~c.kept[k, s]
-                return is_idle & ~c.pending_write[k, s]
+    for state in ("started", "stopped", "disabled"):
+        model.add_action(f"world.state_requested_{state}", partial(request_state, state))
 
-            c.when(c.handed_over[s], c.disarm.isin("disarming", "disarmed"), every(self.dims.node, is_left_alone))
-            c.moved_to[s] = n
-            c.holder[s] = None
-            c.runs[:, s] = lambda k: k == n
 
-        if self.config.has("moves_by_hand"):
-            self.model.add_action(
-                "world.service_is_moved_by_hand", moves, {"n": self.dims.node, "s": self.dims.service}
-            )
+def add_messages(model: ClusterModel) -> None:
+    """Let the store carry out requests after their senders gave up waiting, if their conditions still hold."""
+    if not model.config.has("late_requests"):
+        return
 
-    def add_operators(self) -> None:
-        node, service = {"n": self.dims.node}, {"s": self.dims.service}
+    @model.event_if("lease_extension")
+    def late_renewal_arrives(c: Cluster, n: Expr) -> None:
+        owners = ("lrm", "free") if c.has("untracked") else ("lrm",)  # a request to take it is late, too
+        c.when(c.late_renewal[n], c.lock[n].isin(*owners))
+        c.lock[n] = "lrm"
+        c.lock_unchanged[n] = False
+        invalidate_lock_reads(c, n)
+        leases.on_lock_written(c, n, late=True)
 
-        def request_exit(reason: str):  # type: ignore[no-untyped-def]
-            def request(c: Context, n: Expr) -> None:
-                earlier = ("none", "restart") if reason == "shutdown" else ("none",)
-                c.when(
-                    c.requested_exit[n].isin(*earlier),
-                    ~(c.lrm[n] == "exited"),
-                    faults_allowed(self.dims, self.config, n),
-                )
-                c.requested_exit[n] = reason
+    @model.event
+    def late_release_arrives(c: Cluster, n: Expr) -> None:
+        c.when(c.late_request[n] == "release", c.late_valid[n] | ~c.late_checked[n])
+        free_lock(c, n)
+        _clear_late_request(c, n)
 
-            return request
+    @model.event
+    def late_publication_arrives(c: Cluster, n: Expr) -> None:
+        c.when(~c.late_request[n].isin("none", "release"), c.late_valid[n] | ~c.late_checked[n])
+        publish_mode(c, n, c.late_request[n])
+        _clear_late_request(c, n)
 
-        def boots(c: Context, n: Expr) -> None:
-            c.when(c.requested_exit[n] == "shutdown", c.lrm[n] == "exited")
-            self.end_node(c, n)
+    @model.event
+    def late_request_is_lost(c: Cluster, n: Expr) -> None:
+        c.when(c.late_request[n] != "none")
+        _clear_late_request(c, n)
 
-        def toggle_maintenance(c: Context, n: Expr) -> None:
-            c.when(faults_allowed(self.dims, self.config, n))
-            c.maintenance_requested[n] = ~c.maintenance_requested[n]
 
-        def request_state(state: str):  # type: ignore[no-untyped-def]
-            def request(c: Context, s: Expr) -> None:
-                c.when(~(c.requested_state[s] == state))
-                c.requested_state[s] = state
-
-            return request
-
-        if self.config.has("restart"):
-            self.model.add_action("world.restart_requested", request_exit("restart"), node)
-        if self.config.has("shutdown"):
-            self.model.add_action("world.shutdown_requested", request_exit("shutdown"), node)
-            self.model.add_action("world.node_shuts_down", boots, node)
-        if self.config.has("maintenance"):
-            self.model.add_action("world.maintenance_toggled", toggle_maintenance, node)
-        if self.config.has("stop"):
-            for state in ("started", "stopped", "disabled"):
-                self.model.add_action(f"world.state_requested_{state}", request_state(state), service)
-
-    def add_messages(self) -> None:
-        """Let the store carry out requests after their senders gave up waiting, if their conditions still hold."""
-        if not self.config.has("late_requests"):
-            return
-
-        def release_arrives(c: Context, n: Expr) -> None:
-            c.when(c.late_request[n] == "release", c.late_valid[n] | ~c.late_checked[n])
-            c.lock[n] = "free"
-            c.lock_expiry[n] = TIMER_OFF
-            c.lock_unchanged[n] = False
-            c.seen_lock_unchanged[:] = lambda m: c.seen_lock_unchanged[m] & ~relies_on_lock(c, m, n)
-            c.lock_untouched[:, n] = False
-            self._clear_late_request(c, n)
-
-        def publication_arrives(c: Context, n: Expr) -> None:
-            c.when(~c.late_request[n].isin("none", "release"), c.late_valid[n] | ~c.late_checked[n])
-            requests_release = c.late_request[n].isin(*RELEASE_MODES)
-            c.when(~requests_release | (c.generation[n] < self.config.generations))
-            mode: Expr = c.mode[n]
-            for value in ("idle", "active", "restart", "shutdown", "maintenance", "disarm"):
-                mode = ite(c.late_request[n] == value, value, mode)
-            c.mode[n] = mode
-            c.generation[n] = ite(requests_release, c.generation[n].next(), c.generation[n])
-            self._clear_late_request(c, n)
-
-        def renewal_arrives(c: Context, n: Expr) -> None:
-            owners = ("lrm", "free") if self.config.has("untracked") else ("lrm",)  # a request to take it is late, too
-            c.when(c.late_renewal[n], c.lock[n].isin(*owners))
-            c.lock[n] = "lrm"
-            c.lock_unchanged[n] = False
-            invalidate_lock_reads(c, n)
-            self.leases.on_lock_written(c, n, late=True)
-
-        def is_lost(c: Context, n: Expr) -> None:
-            c.when(~(c.late_request[n] == "none"))
-            self._clear_late_request(c, n)
-
-        if self.leases.is_enabled:
-            self.model.add_action("world.late_renewal_arrives", renewal_arrives, {"n": self.dims.node})
-        self.model.add_action("world.late_release_arrives", release_arrives, {"n": self.dims.node})
-        self.model.add_action("world.late_publication_arrives", publication_arrives, {"n": self.dims.node})
-        self.model.add_action("world.late_request_is_lost", is_lost, {"n": self.dims.node})
-
-    @staticmethod
-    def _clear_late_request(c: Context, n: Expr) -> None:
-        c.late_request[n] = "none"
-        c.late_valid[n] = False
-        c.late_checked[n] = TRUE
+def _clear_late_request(c: Cluster, n: Expr) -> None:
+    c.late_request[n] = "none"
+    c.late_valid[n] = False
+    c.late_checked[n] = True

@@ -6,309 +6,372 @@ the moment has passed or that none is set.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, NamedTuple
 
+from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import Table
-from model_check.language.expr import TRUE, Expr, Type, any_of
-from model_check.language.model import (
-    BOOL,
-    Context,
+from model_check.language.expr import (
+    TRUE,
     Count,
     Domain,
     Duration,
     Enum,
-    Field,
+    Expr,
     Ref,
     Timer,
     is_ahead,
     ite,
     now_plus,
     postpone,
-    some,
 )
+from model_check.language.model import ActionBody, Context, Field, Model, Premise, flag, variable
 from model_check.models.configs import ModelConfig
 
 MODES = ("idle", "active", "restart", "shutdown", "maintenance", "disarm")
 RELEASE_MODES = ("restart", "disarm")
 """Modes by which an LRM requests its release. Each such request increments the generation."""
-JOBS = ("start", "guard", "stop", "watch", "balance", "relocate", "migrate", "halt", "skip")
+JOB = Enum("job", ("start", "guard", "stop", "watch", "balance", "relocate", "migrate", "halt", "skip"))
 STARTING_JOBS = ("start", "migrate")
 """Jobs that may start a service on a node."""
 OUTCOMES = ("success", "failed", "wrong_node", "down", "stuck", "ignored", "unknown")
+OUTCOME = Enum("outcome", ("none", *OUTCOMES))
 PLANNED_TABLES = ("service", "node", "disarm")
 """Tables whose rows a master first decides and later writes."""
 
 
-@dataclass(frozen=True)
-class Dimensions:
-    """The domains and durations of a cluster model."""
+class Durations(NamedTuple):
+    """The durations of one timing."""
 
-    node: Domain
-    service: Domain
-    manager: Domain
     watchdog: Duration
     reset: Duration
     lock: Duration
     grace: Duration
-    other: Dimensions | None = None
-    """The same with the durations of a second timing, if nodes may change theirs."""
 
     @classmethod
-    def of(cls, config: ModelConfig) -> Dimensions:
-        first = cls(
-            Domain("Node", config.nodes),
-            Domain("Service", config.services),
-            Domain("Manager", config.managers),
-            Duration("watchdog_s", config.watchdog),
-            Duration("reset_s", config.reset),
-            Duration("lock_ttl_s", config.lock),
-            Duration("reboot_s", 1),
+    def of(cls, prefix: str, *ticks: int) -> Durations:
+        return cls(
+            *map(Duration, (prefix + name for name in ("watchdog_s", "reset_s", "lock_ttl_s", "reboot_s")), ticks)
         )
-        other = replace(
-            first,
-            watchdog=Duration("other_watchdog_s", 1),
-            reset=Duration("other_reset_s", 1),
-            lock=Duration("other_lock_ttl_s", 2),
-            grace=Duration("other_reboot_s", 1),
-        )
-        return replace(first, other=other) if config.has("timing_change") else first
 
-    def in_timing(self, is_other: Expr, formula: Callable[[Dimensions], Expr]) -> Expr:
+
+OTHER_DURATIONS = Durations.of("other_", 1, 1, 2, 1)
+"""The second timing, if nodes may change theirs."""
+
+
+class ClusterModel(Model):
+    """The model of a configuration. Its types cover the states and rows of all ``versions`` of the tables.
+
+    With ``only_rows``, it keeps only the actions of these rows.
+    """
+
+    def __init__(
+        self,
+        config: ModelConfig,
+        tables: Mapping[str, Table] = TABLES,
+        versions: Sequence[Mapping[str, Table]] = (),
+        only_rows: frozenset[str] = frozenset(),
+    ) -> None:
+        self.config, self.tables, self._versions, self._only_rows = config, tables, versions or [tables], only_rows
+        self.durations = Durations.of("", config.watchdog, config.reset, config.lock, 1)
+        groups = (
+            _lrm_fields,
+            _job_fields,
+            _store_fields,
+            _holder_fields,
+            _manager_fields,
+            _lease_fields,
+            _episode_fields,
+        )
+        super().__init__(config.name, (field for group in groups for field in group(self, *config.domains)))
+        timings = [self.durations, OTHER_DURATIONS] if config.has("timing_change") else [self.durations]
+        self.premises = [Premise((timing.lock,), (timing.watchdog, timing.reset)) for timing in timings]
+
+    def list_states(self, table: str, *others: str) -> Enum:
+        known = dict.fromkeys(state for tables in self._versions for state in tables[table].by_state)
+        return Enum(f"state of {table}", (*others, *known))
+
+    def list_plans(self) -> Enum:
+        rows = (row for tables in self._versions for name in PLANNED_TABLES for row in tables[name].by_id)
+        return Enum("plan", ("none", *dict.fromkeys(rows)))
+
+    def state(self) -> Cluster:
+        return Cluster(self)
+
+    def add_action(self, name: str, body: ActionBody, **more: Any) -> None:
+        if not self._only_rows or not self._only_rows.isdisjoint(name.split()):
+            super().add_action(name, body, **more)
+
+    def event_if(self, event: str) -> Callable[[ActionBody], None]:
+        """Like :meth:`event`, but only if the configuration has this event."""
+        return self.event if self.config.has(event) else lambda _: None
+
+
+class Cluster(Context):
+    """The state of a cluster model, with its configuration and its durations."""
+
+    model: ClusterModel
+
+    @property
+    def config(self) -> ModelConfig:
+        return self.model.config
+
+    def has(self, event: str) -> bool:
+        return self.config.has(event)
+
+    def _in_timing(self, is_other: Expr, formula: Callable[[Durations], Expr]) -> Expr:
         """Return the formula with the durations of the first or the other timing."""
-        return ite(~is_other, formula(self), formula(self.other)) if self.other else formula(self)
+        first = formula(self.model.durations)
+        return ite(~is_other, first, formula(OTHER_DURATIONS)) if self.has("timing_change") else first
 
-    def new_deadline(self, c: Context, n: Expr) -> Expr:
+    def new_deadline(self, n: Expr) -> Expr:
         """The node's watchdog_s from now."""
-        return self.in_timing(c.other_timing[n], lambda timing: now_plus(timing.watchdog))
+        return self._in_timing(self.other_timing[n], lambda timing: now_plus(timing.watchdog))
 
-    def reset_after(self, c: Context, n: Expr, deadline: Expr) -> Expr:
+    def reset_after(self, n: Expr, deadline: Expr) -> Expr:
         """The node's reset_s after a deadline."""
-        return self.in_timing(c.other_timing[n], lambda timing: postpone(deadline, timing.reset))
+        return self._in_timing(self.other_timing[n], lambda timing: postpone(deadline, timing.reset))
 
-    def is_deadline_ahead(self, c: Context, n: Expr) -> Expr:
+    def is_deadline_ahead(self, n: Expr) -> Expr:
         """Whether the deadline of the node's watchdog has not been reached."""
-        return self.in_timing(c.other_timing[n], lambda timing: is_ahead(c.reset_at[n], timing.reset))
+        return self._in_timing(self.other_timing[n], lambda timing: is_ahead(self.reset_at[n], timing.reset))
 
     def new_expiry(self, is_other: Expr) -> Expr:
         """The lock_ttl_s of the first or the other timing from now."""
-        return self.in_timing(is_other, lambda timing: now_plus(timing.lock))
+        return self._in_timing(is_other, lambda timing: now_plus(timing.lock))
 
     def add_grace(self, is_other: Expr, moment: Expr) -> Expr:
         """The grace period of the first or the other timing after a moment."""
-        return self.in_timing(is_other, lambda timing: postpone(moment, timing.grace))
+        return self._in_timing(is_other, lambda timing: postpone(moment, timing.grace))
 
 
-def faults_allowed(dims: Dimensions, config: ModelConfig, n: Expr) -> Expr:
+def faults_allowed(c: Cluster, n: Expr) -> Expr:
     """Whether faults and operators' requests may hit this node."""
-    if config.faulty_nodes >= dims.node.size:
-        return TRUE
-    return any_of(n == number for number in range(config.faulty_nodes))
+    return TRUE if c.config.faulty_nodes >= c.config.nodes else n.isin(*range(c.config.faulty_nodes))
 
 
-def service_in_fence(c: Context, dims: Dimensions, n: Expr) -> Expr:
+def service_in_fence(c: Cluster, n: Expr) -> Expr:
     """Whether a service of this node is in state fence."""
-    return some(dims.service, lambda s: (c.node_of[s] == n) & (c.state[s] == "fence"))
+    return c.some(lambda s: (c.node_of[s] == n) & (c.state[s] == "fence"))
 
 
-def build_fields(dims: Dimensions, config: ModelConfig, *versions: Mapping[str, Table]) -> list[Field]:
-    """Return every field. Its type covers the states and rows of all given versions of the tables."""
+def is_marked(c: Cluster, n: Expr) -> Expr:
+    """Whether a master has marked the node, or a service there, for fencing."""
+    return (c.node_state[n] == "fence") | service_in_fence(c, n)
 
-    def states(name: str, *others: str) -> Enum:
-        known = dict.fromkeys(state for tables in versions for state in tables[name].by_state)
-        return Enum(f"state of {name}", (*others, *known))
 
-    plans = dict.fromkeys(row.id for tables in versions for name in PLANNED_TABLES for row in tables[name].rows)
+def _lrm_fields(model: ClusterModel, node: Domain, service: Domain, _: Domain) -> list[Field]:
+    deadline, far = Timer(model.config.watchdog), Timer(model.config.watchdog + model.config.reset)
     return [
-        *_lrm_fields(dims, states("lrm")),
-        *_job_fields(dims, states("worker", "none")),
-        *_store_fields(dims, config, states("service"), states("node"), states("disarm")),
-        *_holder_fields(dims, config),
-        *_handover_fields(dims),
-        *_manager_fields(dims, config, states("crm"), Enum("plan", ("none", *plans))),
-    ]
-
-
-def _lrm_fields(dims: Dimensions, lrm: Type) -> list[Field]:
-    node, both = (dims.node,), (dims.node, dims.service)
-    far = Timer(dims.watchdog.ticks + dims.reset.ticks)
-    return [
-        Field("runs", BOOL, both, False, "The service is running on this node."),
-        Field("pending_write", BOOL, both, False, "The node's kernel may still deliver a write of the killed service."),
-        Field("reset_needed", BOOL, node, False, "The node has recorded that a kill may have left writes pending."),
-        Field("armed", BOOL, node, False, "The watchdog multiplexer has a deadline of this node's LRM."),
-        Field("orphaned", BOOL, node, False, "The client that set this deadline has ended or disconnected."),
-        Field("late_deadline", Timer(dims.watchdog.ticks), node, 0, "The deadline of a call that has timed out."),
-        Field("late_close", BOOL, node, False, "A call that has timed out may still close the watchdog."),
-        Field("nothing_left", BOOL, node, False, "The LRM has verified the end of what it has just killed."),
-        Field("stray_start", BOOL, both, False, "A command unknown to the LRM may still start the service."),
-        Field("reset_at", far, node, 0, "When everything on this node has ended at the latest: deadline + reset_s."),
-        Field("other_timing", BOOL, node, False, "The node's daemons use the second of two timings."),
-        Field("lrm", lrm, node, "wait_for_agent_lock", "The state of the LRM."),
-        Field(
+        flag("runs", "The service is running on this node.", node, service),
+        flag("pending_write", "The node's kernel may still deliver a write of the killed service.", node, service),
+        flag("reset_needed", "The node has recorded that a kill may have left writes pending.", node),
+        flag("armed", "The watchdog multiplexer has a deadline of this node's LRM.", node),
+        flag("orphaned", "The client that set this deadline has ended or disconnected.", node),
+        variable("late_deadline", deadline, "The deadline of a call that has timed out.", node),
+        flag("late_close", "A call that has timed out may still close the watchdog.", node),
+        flag("nothing_left", "The LRM has verified the end of what it has just killed.", node),
+        flag("stray_start", "A command unknown to the LRM may still start the service.", node, service),
+        variable("reset_at", far, "When everything on this node has ended at the latest: deadline + reset_s.", node),
+        flag("other_timing", "The node's daemons use the second of two timings.", node),
+        variable("lrm", model.list_states("lrm"), "The state of the LRM.", node),
+        variable(
             "store_answer",
             Enum("answer", ("none", "granted", "refused")),
-            node,
-            "none",
             "The LRM's last answer from the store.",
+            node,
         ),
-        Field("watchdog_accepted", BOOL, node, False, "The multiplexer accepted the LRM's last request."),
-        Field(
+        flag("watchdog_accepted", "The multiplexer accepted the LRM's last request.", node),
+        variable(
             "next_deadline",
-            Timer(dims.watchdog.ticks),
-            node,
-            0,
+            deadline,
             "The deadline that the LRM may set if its renewal is granted: watchdog_s after it sent the request.",
-        ),
-        Field("lock_unchanged", BOOL, node, False, "The node's lock is as this LRM last wrote it."),
-        Field(
-            "mode_to_publish",
-            Enum("mode to publish", ("same", *MODES)),
             node,
-            "same",
-            "The mode that the LRM publishes next.",
         ),
-        Field("release_published", BOOL, node, False, "This LRM's request for release is confirmed as published."),
-        Field(
+        flag("lock_unchanged", "The node's lock is as this LRM last wrote it.", node),
+        variable(
+            "mode_to_publish", Enum("mode to publish", ("same", *MODES)), "The mode that the LRM publishes next.", node
+        ),
+        flag("release_published", "This LRM's request for release is confirmed as published.", node),
+        variable(
             "requested_exit",
             Enum("requested exit", ("none", "restart", "shutdown")),
-            node,
-            "none",
             "Why the init system is stopping the LRM.",
+            node,
         ),
     ]
 
 
-def _job_fields(dims: Dimensions, worker: Type) -> list[Field]:
-    node, both = (dims.node,), (dims.node, dims.service)
+def _job_fields(model: ClusterModel, node: Domain, service: Domain, _: Domain) -> list[Field]:
     return [
-        Field("job_pending", BOOL, both, False, "The LRM has chosen a job for the service, and has not spawned it."),
-        Field("job_kind", Enum("job", JOBS), both, "start", "What the worker of that job will do."),
-        Field("job_current", BOOL, both, False, "That job's request id is still the one in the service's record."),
-        Field("passed_over", BOOL, both, False, "The LRM's next batch leaves the service out, as for lack of workers."),
-        Field("worker", worker, both, "none", "The state of the service's worker on this node."),
-        Field("worker_job", Enum("job", JOBS), both, "start", "What the worker does."),
-        Field("worker_current", BOOL, both, False, "The worker's request id is still the one in the service's record."),
-        Field(
-            "outcome",
-            Enum("outcome", ("none", *OUTCOMES)),
-            both,
-            "none",
-            "A worker's outcome for the current request id, not yet published.",
+        flag("job_pending", "The LRM has chosen a job for the service, and has not spawned it.", node, service),
+        variable("job_kind", JOB, "What the worker of that job will do.", node, service),
+        flag("job_current", "That job's request id is still the one in the service's record.", node, service),
+        flag("passed_over", "The LRM's next batch leaves the service out, as for lack of workers.", node, service),
+        variable(
+            "worker",
+            model.list_states("worker", "none"),
+            "The state of the service's worker on this node.",
+            node,
+            service,
         ),
-        Field(
-            "stopped_for_shutdown", BOOL, both, False, "The LRM has stopped the service because the node shuts down."
+        variable("worker_job", JOB, "What the worker does.", node, service),
+        flag("worker_current", "The worker's request id is still the one in the service's record.", node, service),
+        variable(
+            "outcome", OUTCOME, "A worker's outcome for the current request id, not yet published.", node, service
         ),
-        Field(
+        flag("stopped_for_shutdown", "The LRM has stopped the service because the node shuts down.", node, service),
+        variable(
             "late_request",
             Enum("late request", ("none", "release", *MODES)),
-            node,
-            "none",
             "A release or publication that the LRM gave up waiting for, and that may still take effect.",
+            node,
         ),
-        Field("late_valid", BOOL, node, False, "The document that the late request writes is as the LRM read it."),
-        Field("late_checked", BOOL, node, True, "The store rejects the late request unless late_valid."),
+        flag("late_valid", "The document that the late request writes is as the LRM read it.", node),
+        flag("late_checked", "The store rejects the late request unless late_valid.", node, initial=True),
     ]
 
 
-def _store_fields(dims: Dimensions, config: ModelConfig, service: Type, node_state: Type, disarm: Type) -> list[Field]:
-    node, one = (dims.node,), (dims.service,)
-    generation = Count(config.generations)
+def _store_fields(model: ClusterModel, node: Domain, service: Domain, manager: Domain) -> list[Field]:
+    generation = Count(model.config.generations)
     return [
-        Field("lock", Enum("lock", ("free", "lrm", "fencing")), node, "free", "The owner of the node's lock."),
-        Field("lock_expiry", Timer(dims.lock.ticks), node, 0, "When others may take the lock, if it is not renewed."),
-        Field("other_lifetime", BOOL, node, False, "The lock names the lifetime of the second timing."),
-        Field("mode", Enum("mode", ("none", *MODES)), node, "none", "The mode that the LRM has published."),
-        Field("generation", generation, node, 0, "The number of the LRM's last published request for release."),
-        Field(
+        variable("lock", Enum("lock", ("free", "lrm", "fencing")), "The owner of the node's lock.", node),
+        variable("lock_expiry", Timer(model.config.lock), "When others may take the lock, if it is not renewed.", node),
+        flag("other_lifetime", "The lock names the lifetime of the second timing.", node),
+        variable("mode", Enum("mode", ("none", *MODES)), "The mode that the LRM has published.", node),
+        variable("generation", generation, "The number of the LRM's last published request for release.", node),
+        variable(
             "node_state",
-            node_state,
-            node,
-            "online" if config.services_running else "unknown",
+            model.list_states("node"),
             "The node's state in the manager status.",
+            node,
+            initial="online" if model.config.services_running else "unknown",
         ),
-        Field("maintenance_requested", BOOL, node, False, "An operator has requested maintenance."),
-        Field("disarm", disarm, (), "armed", "The state of the disarm request."),
-        Field(
-            "state", service, one, "started" if config.services_running else "new", "The service's state in its record."
+        flag("maintenance_requested", "An operator has requested maintenance.", node),
+        variable("disarm", model.list_states("disarm"), "The state of the disarm request."),
+        variable(
+            "state",
+            model.list_states("service"),
+            "The service's state in its record.",
+            service,
+            initial="started" if model.config.services_running else "new",
         ),
-        Field("node_of", Ref(dims.node), one, 0, "The node in the service's record."),
-        Field("target", Ref(dims.node, none=True), one, None, "The node to which the service is being moved."),
-        Field("acknowledged", generation, one, 0, "The generation of the request for release that a freeze answers."),
-        Field(
+        variable("node_of", Ref(node), "The node in the service's record.", service),
+        variable("target", Ref(node, none=True), "The node to which the service is being moved.", service),
+        variable(
+            "acknowledged", generation, "The generation of the request for release that a freeze answers.", service
+        ),
+        variable(
             "requested_state",
             Enum("requested state", ("started", "stopped", "disabled")),
-            one,
-            "started",
             "The state that operators request for the service.",
+            service,
         ),
-        Field(
+        variable(
             "published_outcome",
-            Enum("outcome", ("none", *OUTCOMES)),
-            one,
-            "none",
+            OUTCOME,
             "The outcome that the service's node has published for the current request id.",
+            service,
         ),
-        Field(
+        flag(
             "startable_by_hand",
-            BOOL,
-            one,
-            True,
             "The service has just been configured, so it may already be running without hacore.",
+            service,
+            initial=True,
         ),
-        Field("manager_lock_owner", Ref(dims.manager, none=True), (), None, "The owner of the manager lock."),
+        variable("manager_lock_owner", Ref(manager, none=True), "The owner of the manager lock."),
     ]
 
 
-def _holder_fields(dims: Dimensions, config: ModelConfig) -> list[Field]:
-    one, both, node = (dims.service,), (dims.node, dims.service), Ref(dims.node, none=True)
+def _holder_fields(model: ClusterModel, node: Domain, service: Domain, _: Domain) -> list[Field]:
+    any_node = Ref(node, none=True)
     return [
-        Field("registered", BOOL, one, config.has("outside_move"), "The service is registered with one node."),
-        Field("holder", node, one, None, "The node that has the registration, if the record names another one."),
-        Field("named_holder", node, one, None, "The holder that the published outcome names."),
-        Field("released_early", BOOL, both, False, "The node has released the service without being fenced."),
-        Field("followed", BOOL, one, False, "The record notes that the service was moved to its node without hacore."),
+        flag(
+            "registered", "The service is registered with one node.", service, initial=model.config.has("outside_move")
+        ),
+        variable("holder", any_node, "The node that has the registration, if the record names another one.", service),
+        variable("named_holder", any_node, "The holder that the published outcome names.", service),
+        flag("released_early", "The node has released the service without being fenced.", node, service),
+        flag("followed", "The record notes that the service was moved to its node without hacore.", service),
+        flag("handed_over", "The record notes that operators may move the frozen service.", service),
+        variable("moved_to", any_node, "Where an operator has last started and configured such a service.", service),
     ]
 
 
-def _handover_fields(dims: Dimensions) -> list[Field]:
-    one, node = (dims.service,), Ref(dims.node, none=True)
+def _manager_fields(model: ClusterModel, node: Domain, service: Domain, manager: Domain) -> list[Field]:
     return [
-        Field("handed_over", BOOL, one, False, "The record notes that operators may move the frozen service."),
-        Field("moved_to", node, one, None, "Where an operator has last started and configured such a service."),
-    ]
-
-
-def _manager_fields(dims: Dimensions, config: ModelConfig, crm: Type, plan: Type) -> list[Field]:
-    one, both = (dims.manager,), (dims.manager, dims.node)
-    return [
-        Field("crm", crm, one, "wait_for_quorum", "The state of the CRM."),
-        Field("granted", BOOL, one, False, "The store has granted the CRM's last request."),
-        Field("token_current", BOOL, one, False, "The manager lock is as this CRM last read or wrote it."),
-        Field(
-            "documents_unchanged",
-            BOOL,
-            one,
-            False,
-            "The documents on which the CRM's plan is based are as it read them.",
-        ),
-        Field(
-            "seen_lock_unchanged", BOOL, one, False, "The node lock on which the CRM's plan is based is as it read it."
-        ),
-        Field(
+        variable("crm", model.list_states("crm"), "The state of the CRM.", manager),
+        flag("granted", "The store has granted the CRM's last request.", manager),
+        flag("token_current", "The manager lock is as this CRM last read or wrote it.", manager),
+        flag("documents_unchanged", "The documents on which the CRM's plan is based are as it read them.", manager),
+        flag("seen_lock_unchanged", "The node lock on which the CRM's plan is based is as it read it.", manager),
+        variable(
             "power_off",
             Enum("power-off", ("none", "requested", "verified")),
-            both,
-            "none",
             "What became of this CRM's request to power the node off.",
+            manager,
+            node,
         ),
-        Field("lock_untouched", BOOL, both, False, "The node's lock has not been written since before that request."),
-        Field("plan", plan, one, "none", "The row that the CRM has decided and not yet written."),
-        Field("plan_node", Ref(dims.node, none=True), one, None, "The node that the plan concerns."),
-        Field("plan_service", Ref(dims.service, none=True), one, None, "The service that the plan concerns."),
-        Field("plan_destination", Ref(dims.node, none=True), one, None, "The node that placement has chosen."),
-        Field(
-            "read_generation", Count(config.generations), one, 0, "The node's generation when the CRM decided the plan."
+        flag("lock_untouched", "The node's lock has not been written since before that request.", manager, node),
+        variable("plan", model.list_plans(), "The row that the CRM has decided and not yet written.", manager),
+        variable("plan_node", Ref(node, none=True), "The node that the plan concerns.", manager),
+        variable("plan_service", Ref(service, none=True), "The service that the plan concerns.", manager),
+        variable("plan_destination", Ref(node, none=True), "The node that placement has chosen.", manager),
+        variable(
+            "read_generation",
+            Count(model.config.generations),
+            "The node's generation when the CRM decided the plan.",
+            manager,
         ),
-        Field("stale_write", BOOL, (), False, "A write of a CRM that was no longer master took effect."),
+        flag("stale_write", "A write of a CRM that was no longer master took effect."),
+    ]
+
+
+def _lease_fields(model: ClusterModel, node: Domain, service: Domain, manager: Domain) -> list[Field]:
+    """Return the fields of :mod:`model_check.models.leases`."""
+    lock, watchdog, grace = model.config.lock, model.config.watchdog, model.durations.grace.ticks
+    return [
+        flag("joined", "LRMs list the node of this CRM in their next lock request.", manager, initial=True),
+        flag("listed", "The node's lock lists this CRM as a peer.", node, manager),
+        variable("count_end", Timer(lock), "When the node's lock expires on this CRM's clock.", node, manager),
+        flag("expiry_reported", "A listed CRM or a takeover has reported this lock's expiry.", node),
+        flag("peers_known", "The LRM has set a deadline for a confirmed lock.", node),
+        flag("needed", "The LRM needs this CRM's agreement to extend its lease.", node, manager),
+        flag("asked", "The LRM has an open request to extend its lease.", node),
+        variable("asked_deadline", Timer(watchdog), "The deadline that this request allows.", node),
+        flag("agreed", "This CRM has agreed to the LRM's open request.", node, manager),
+        variable("requester", Ref(node, none=True), "The node whose request the CRM answers.", manager),
+        flag("late_renewal", "A lock request without an answer may still take effect.", node),
+        flag("late_other_lifetime", "That request names the lifetime of the second timing.", node),
+        flag("late_listed", "That request lists this CRM.", node, manager),
+        flag("kept", "The LRM may restart the service without a request.", node, service),
+        flag("grace_due", "LRMs name a grace period in their next lock request."),
+        flag("late_grace", "The lock request without an answer names a grace period.", node),
+        flag("has_grace", "The node's lock names a grace period.", node),
+        variable("grace_end", Timer(lock + grace), "When such a lock expires on every clock.", node),
+        flag("limited", "The LRM has sent a grace period in or since its confirmed lock.", node),
+        variable("last_deadline", Timer(watchdog + grace), "The latest deadline to which such an LRM extends.", node),
+    ]
+
+
+def _episode_fields(model: ClusterModel, node: Domain, *_: Domain) -> list[Field]:
+    """Return the fields of :mod:`model_check.models.fault_episodes`."""
+    if not model.config.fault_episodes:
+        return []
+    return [
+        variable(
+            "fault",
+            Enum("fault", ("none", "cut_off", "presumed_lost")),
+            "The node's fault episode: none; the node is cut off; or masters presume it lost as well.",
+            node,
+        ),
+        flag("round_due", "Time has passed since the LRM last ended a round.", node),
+        variable(
+            "reset_justified",
+            Enum("reset justified", ("no", "until_deadline_moves", "yes")),
+            "Whether a watchdog reset would be justified. Yes: since the LRM sent the renewal on which its deadline "
+            "rests, the node was cut off or a master marked it. Until_deadline_moves: a later renewal has been "
+            "granted, but the watchdog's deadline does not reflect it yet.",
+            node,
+        ),
     ]

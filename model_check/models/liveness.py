@@ -11,21 +11,21 @@ lists the results.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass
 from functools import partial
 from itertools import combinations
+from typing import Any
 
 from hacore.core.protocol import properties
 from hacore.core.protocol.table import ALWAYS, Fact, Row, Table
 from hacore.core.protocol.tables import crm_table, disarm_table, lrm_table, service_table
 from model_check.explore.fair_cycles import Fairness
+from model_check.language.expr import TRUE, Expr
 from model_check.language.ground import GroundModel
-from model_check.language.model import TRUE, Context, Expr, every, some
 from model_check.language.state_encoding import Instance
 from model_check.models.configs import ModelConfig
-from model_check.models.fields import RELEASE_MODES, Dimensions
-from model_check.models.properties import Formula
+from model_check.models.fields import RELEASE_MODES, Cluster
 
 OPERATOR_CHOICES = frozenset[Fact](
     {
@@ -43,7 +43,7 @@ OPERATOR_CHOICES = frozenset[Fact](
 UNMODELLED_FACTS = frozenset[Fact]({crm_table.ELIGIBLE, crm_table.CHANGES_NEEDED, crm_table.FENCE_LOCK_DUE})
 """Facts whose value the model does not determine. Rows that need one are subject to strong fairness."""
 
-FairnessGroups = Callable[[GroundModel, Mapping[str, Table]], Iterator[Fairness]]
+Formula = Callable[[Cluster], Expr]
 
 
 @dataclass(frozen=True)
@@ -52,7 +52,7 @@ class Assumption:
 
     name: str
     sentence: str
-    groups: FairnessGroups
+    groups: Callable[[GroundModel, Mapping[str, Table]], Iterable[Fairness]]
 
 
 @dataclass(frozen=True)
@@ -70,29 +70,27 @@ class LivenessProperty:
 # ------------------------------------------------------------------------------------------------------- assumptions
 
 
-def is_world_step(instance: Instance, name: str, n: int | None = None) -> bool:
-    return instance.action.name == name and (n is None or ("n", n) in instance.binding)
+def _is_named(name: str, binding: Mapping[str, int], instance: Instance) -> bool:
+    """Whether the instance has these parameters, and the name is that of its action or its table."""
+    action = instance.action
+    return name in (action.name, action.row.partition(".")[0]) and binding.items() <= instance.binding.items()
 
 
-def is_daemon_step(instance: Instance, table: str, key: str, number: int) -> bool:
-    return instance.action.row.startswith(f"{table}.") and (key, number) in instance.binding
+def _is_of_row(row: Row, n: int, instance: Instance) -> bool:
+    return instance.action.row == row.id and instance.binding["n"] == n
 
 
-def is_row_step(instance: Instance, name: str, key: str, number: int) -> bool:
-    return name in (instance.action.name, instance.action.row) and (key, number) in instance.binding
+def _assume_weak(name: str, sentence: str, steps: str, **binding: int) -> Assumption:
+    return Assumption(name, sentence, lambda *_: [Fairness(partial(_is_named, steps, binding))])
 
 
-def _time_fairness(*_: object) -> Iterator[Fairness]:
-    yield Fairness("time", partial(is_world_step, name="world.time_passes"))
+def _make_strong(steps: str, **binding: int) -> Fairness:
+    return Fairness(partial(_is_named, steps, binding), strong=True)
 
 
 def _node_event_fairness(event: str, ground: GroundModel, _: object) -> Iterator[Fairness]:
-    for n in _element_numbers(ground, "Node"):
-        yield Fairness(f"{event} {n}", partial(is_world_step, name=event, n=n))
-
-
-def _daemon_fairness(table: str, key: str, number: int, *_: object) -> Iterator[Fairness]:
-    yield Fairness(f"{table} {number}", partial(is_daemon_step, table=table, key=key, number=number))
+    for n in range(ground.model.domains["n"].size):
+        yield Fairness(partial(_is_named, event, {"n": n}))
 
 
 def _round_fairness(n: int, _: object, tables: Mapping[str, Table]) -> Iterator[Fairness]:
@@ -100,19 +98,15 @@ def _round_fairness(n: int, _: object, tables: Mapping[str, Table]) -> Iterator[
         late_row = next((at for at, row in enumerate(rows) if lrm_table.ROUND_LATE in row.guard.facts()), len(rows))
         for row in rows[late_row + 1 :]:
             if row.guard is not ALWAYS:
-                yield Fairness(f"{row.id} {n}", partial(is_row_step, name=row.id, key="n", number=n), strong=True)
+                yield Fairness(partial(_is_of_row, row, n), strong=True)
 
 
 def _decision_fairness(m: int, ground: GroundModel, tables: Mapping[str, Table]) -> Iterator[Fairness]:
     rows = {row.id: row for table in tables.values() for row in table.rows}
-
-    def is_assumed(name: str) -> bool:
+    for name in dict.fromkeys(step.action.name for step in ground.instances if _is_named("crm", {"m": m}, step)):
         row, *planned = (rows[word] for word in name.split() if word in rows)
-        return _reads_any(row, UNMODELLED_FACTS) and not any(map(_needs_choice, planned))
-
-    names = (step.action.name for step in ground.instances if is_daemon_step(step, "crm", "m", m))
-    for name in dict.fromkeys(filter(is_assumed, names)):
-        yield Fairness(f"{name} {m}", partial(is_row_step, name=name, key="m", number=m), strong=True)
+        if not UNMODELLED_FACTS.isdisjoint(row.guard.facts()) and not any(map(_needs_choice, planned)):
+            yield _make_strong(name, m=m)
 
 
 def _needs_choice(row: Row) -> bool:
@@ -122,16 +116,8 @@ def _needs_choice(row: Row) -> bool:
     return not any(row.guard.holds(true_facts.__contains__) for true_facts in cases)
 
 
-def _reads_any(row: Row, facts: frozenset[Fact]) -> bool:
-    return not facts.isdisjoint(row.guard.facts())
-
-
-def _element_numbers(ground: GroundModel, domain: str) -> range:
-    return range(next(each.size for each in ground.model.domains if each.name == domain))
-
-
-TIME_PASSES = Assumption(
-    "time", "Time passes, unless the LRM of a connected node must end a round first.", _time_fairness
+TIME_PASSES = _assume_weak(
+    "time", "Time passes, unless the LRM of a connected node must end a round first.", "world.time_passes"
 )
 WATCHDOG_RESETS = Assumption(
     "watchdog",
@@ -146,17 +132,15 @@ LRM_RESTARTS = Assumption(
 STARTS_SUCCEED = Assumption(
     "starts",
     "A start that is tried again and again eventually succeeds.",
-    lambda *_: iter([Fairness("starts", partial(is_world_step, name="worker.begin.start"), strong=True)]),
+    lambda *_: [_make_strong("worker.begin.start")],
 )
 
 
 def lrm_assumptions(n: int) -> tuple[Assumption, ...]:
     """Return the assumptions for a running LRM on node ``n``."""
     return (
-        Assumption(f"LRM {n}", f"The LRM of node {n} takes its steps.", partial(_daemon_fairness, "lrm", "n", n)),
-        Assumption(
-            f"workers {n}", f"The workers of node {n} take their steps.", partial(_daemon_fairness, "worker", "n", n)
-        ),
+        _assume_weak(f"LRM {n}", f"The LRM of node {n} takes its steps.", "lrm", n=n),
+        _assume_weak(f"workers {n}", f"The workers of node {n} take their steps.", "worker", n=n),
         Assumption(
             f"rounds {n}",
             f"Not every round of node {n}'s LRM is late: it eventually does what it could do again and again (strong "
@@ -169,7 +153,7 @@ def lrm_assumptions(n: int) -> tuple[Assumption, ...]:
 def crm_assumptions(m: int) -> tuple[Assumption, ...]:
     """Return the assumptions for a running CRM ``m``."""
     return (
-        Assumption(f"CRM {m}", f"CRM {m} takes its steps.", partial(_daemon_fairness, "crm", "m", m)),
+        _assume_weak(f"CRM {m}", f"CRM {m} takes its steps.", "crm", m=m),
         Assumption(
             f"decisions {m}",
             f"CRM {m} eventually decides what it could decide again and again, except operators' commands and better "
@@ -182,101 +166,85 @@ def crm_assumptions(m: int) -> tuple[Assumption, ...]:
 # -------------------------------------------------------------------------------------------------------- properties
 
 
-def has_faulty_node(c: Context, dims: Dimensions) -> Expr:
-    return some(dims.node, lambda n: c.fault[n] != "none")
+def has_faulty_node(c: Cluster) -> Expr:
+    return c.some(lambda n: c.fault[n] != "none")
 
 
-def exceeds_release_bound(c: Context, config: ModelConfig) -> Expr:
+def exceeds_release_bound(c: Cluster) -> Expr:
     """Whether the LRM of node 0 is about to exceed the limit of release requests, where the model ends."""
     publishing = c.lrm[0].isin("active.publishing", "wait.publishing") & c.mode_to_publish[0].isin(*RELEASE_MODES)
-    ends: Expr = publishing & (c.generation[0] == config.generations)
-    return ends
+    return publishing & (c.generation[0] == c.config.generations)
 
 
-def end_of(given: Formula, config: ModelConfig) -> Formula:
+def end_of(given: Formula) -> Formula:
     """Return the formula: ``given`` no longer holds, a fault episode has begun, or the model has ended."""
-    return lambda c, dims: ~given(c, dims) | has_faulty_node(c, dims) | exceeds_release_bound(c, config)
+    return lambda c: ~given(c) | has_faulty_node(c) | exceeds_release_bound(c)
 
 
-def is_updating(c: Context, dims: Dimensions) -> Expr:
-    return some(dims.node, lambda n: c.requested_exit[n] == "restart")
+def is_updating(c: Cluster) -> Expr:
+    return c.some(lambda n: c.requested_exit[n] == "restart")
 
 
-def is_disarming(c: Context, _: Dimensions) -> Expr:
-    wanted: Expr = c.disarm.isin("deferred", "disarming")
-    return wanted
+def is_disarming(c: Cluster) -> Expr:
+    return c.disarm.isin("deferred", "disarming")
 
 
-def has_master(c: Context, dims: Dimensions) -> Expr:
-    return has_faulty_node(c, dims) | some(dims.manager, lambda m: c.token_current[m] & (c.crm[m] == "master.deciding"))
+def has_master(c: Cluster) -> Expr:
+    return has_faulty_node(c) | c.some(lambda m: c.token_current[m] & (c.crm[m] == "master.deciding"))
 
 
-def has_frozen_service(c: Context, dims: Dimensions) -> Expr:
-    asked: Expr = (c.requested_exit[0] != "none") | (c.disarm != "armed")
-    return ~asked & some(dims.service, lambda s: c.state[s] == "freeze")
+def has_frozen_service(c: Cluster) -> Expr:
+    asked = (c.requested_exit[0] != "none") | (c.disarm != "armed")
+    return ~asked & c.some(lambda s: c.state[s] == "freeze")
 
 
-def has_lost_service(c: Context, dims: Dimensions) -> Expr:
+def has_lost_service(c: Cluster) -> Expr:
     """Whether node 0 is presumed lost, and one of its services was guarded."""
 
     def is_lost(s: Expr) -> Expr:
         guarded = c.state[s].isin("started", "request_stop", "fence", "recovery")
-        lost: Expr = guarded & (c.node_of[s] == 0) & (c.fault[0] == "presumed_lost")
-        return lost
+        return guarded & (c.node_of[s] == 0) & (c.fault[0] == "presumed_lost")
 
-    return some(dims.service, is_lost)
+    return c.some(is_lost)
 
 
-def has_stopped_service(c: Context, dims: Dimensions) -> Expr:
+def has_stopped_service(c: Cluster) -> Expr:
     """Whether node 0 is presumed lost after an orderly end of its LRM, which had stopped a service for the reboot."""
-
-    def is_stopped(s: Expr) -> Expr:
-        reported = (c.state[s] == "freeze") & (c.published_outcome[s] == "success")
-        stopped: Expr = reported & (c.node_of[s] == 0)
-        return stopped
-
-    has_exited: Expr = (c.fault[0] == "presumed_lost") & (c.lock[0] == "free")
-    return has_exited & some(dims.service, is_stopped)
+    has_exited = (c.fault[0] == "presumed_lost") & (c.lock[0] == "free")
+    return has_exited & c.some(
+        lambda s: (c.state[s] == "freeze") & (c.published_outcome[s] == "success") & (c.node_of[s] == 0)
+    )
 
 
-def is_started_elsewhere(c: Context, dims: Dimensions) -> Expr:
+def is_started_elsewhere(c: Cluster) -> Expr:
     """Whether each service runs on another node, or node 0 is back."""
-    return every(dims.service, lambda s: (c.fault[0] != "presumed_lost") | some(dims.node, lambda n: c.runs[n, s]))
+    return c.every(lambda s: (c.fault[0] != "presumed_lost") | c.some(lambda n: c.runs[n, s]))
 
 
-def is_recovered(c: Context, dims: Dimensions) -> Expr:
+def is_recovered(c: Cluster) -> Expr:
     """Whether each service runs on another node or is no longer recoverable, or node 0 is back."""
 
     def settled(s: Expr) -> Expr:
-        exempt: Expr = (c.fault[0] != "presumed_lost") | c.state[s].isin("new", "freeze", "error")
-        return exempt | some(dims.node, lambda n: (n != 0) & c.runs[n, s])
+        exempt = (c.fault[0] != "presumed_lost") | c.state[s].isin("new", "freeze", "error")
+        return exempt | c.some(lambda n: (n != 0) & c.runs[n, s])
 
-    return every(dims.service, settled)
+    return c.every(settled)
 
 
-def should_run(c: Context, dims: Dimensions) -> Expr:
+def should_run(c: Cluster) -> Expr:
     """Whether a service that should run does not, and no operator or failed stop prevents its start."""
-    return some(dims.service, lambda s: (c.requested_state[s] == "started") & ~c.runs[0, s])
+    return c.some(lambda s: (c.requested_state[s] == "started") & ~c.runs[0, s])
 
 
-def has_lost_error(c: Context, dims: Dimensions) -> Expr:
-    lost: Expr = c.fault[0] == "presumed_lost"
-    return lost & some(dims.service, lambda s: c.state[s] == "error")
+def has_lost_error(c: Cluster) -> Expr:
+    lost = c.fault[0] == "presumed_lost"
+    return lost & c.some(lambda s: c.state[s] == "error")
 
 
-def fault_episode_config(name: str, sentence: str, events: str, nodes: int = 1, managers: int = 1) -> ModelConfig:
+def fault_episode_config(name: str, sentence: str, events: str, nodes: int = 1, **more: Any) -> ModelConfig:
     """Return a configuration with fault episodes, and a watchdog that outlives a round of a connected LRM."""
     return ModelConfig(
-        name,
-        sentence,
-        frozenset(events.split()),
-        nodes=nodes,
-        managers=managers,
-        faulty_nodes=1,
-        generations=1,
-        watchdog=3,
-        lock=4,
-        fault_episodes=True,
+        name, sentence, events, nodes, faulty_nodes=1, generations=1, watchdog=3, lock=4, fault_episodes=True, **more
     )
 
 
@@ -297,22 +265,18 @@ FAILOVER_CONFIG = fault_episode_config(
     "time_passes suspect crash",
     nodes=2,
 )
-DEFECT_CONFIG = replace(
-    fault_episode_config(
-        "defect",
-        "Two nodes; the first has defects, during which its workers and its LRM may hang for ever.",
-        "time_passes suspect",
-        nodes=2,
-    ),
+DEFECT_CONFIG = fault_episode_config(
+    "defect",
+    "Two nodes; the first has defects, during which its workers and its LRM may hang for ever.",
+    "time_passes suspect",
+    nodes=2,
     defects=True,
 )
-REBOOT_CONFIG = replace(
-    fault_episode_config(
-        "reboot",
-        "Two nodes; the first is rebooted, and may not return. Time does not pass.",
-        "suspect shutdown",
-        nodes=2,
-    ),
+REBOOT_CONFIG = fault_episode_config(
+    "reboot",
+    "Two nodes; the first is rebooted, and may not return. Time does not pass.",
+    "suspect shutdown",
+    nodes=2,
     policy="freeze",
 )
 
@@ -325,7 +289,7 @@ BASE_ASSUMPTIONS = (TIME_PASSES, WATCHDOG_RESETS, *lrm_assumptions(0), *crm_assu
 MASTER_EMERGES = LivenessProperty(
     *properties.MASTER_EMERGES,
     MASTERS_CONFIG,
-    lambda *_: TRUE,
+    lambda _: TRUE,
     has_master,
     (*crm_assumptions(0), *crm_assumptions(1)),
 )
@@ -333,14 +297,14 @@ FROZEN_IS_THAWED = LivenessProperty(
     *properties.FROZEN_IS_THAWED,
     UPDATE_CONFIG,
     has_frozen_service,
-    end_of(has_frozen_service, UPDATE_CONFIG),
+    end_of(has_frozen_service),
     (*BASE_ASSUMPTIONS, LRM_RESTARTS),
 )
 UPDATE_COMPLETES = LivenessProperty(
     *properties.UPDATE_COMPLETES,
     UPDATE_CONFIG,
     is_updating,
-    end_of(is_updating, UPDATE_CONFIG),
+    end_of(is_updating),
     (*BASE_ASSUMPTIONS, LRM_RESTARTS),
 )
 FAILED_IS_RECOVERED = LivenessProperty(
@@ -364,28 +328,28 @@ STARTABLE_RUNS = LivenessProperty(
     *properties.STARTABLE_RUNS,
     START_CONFIG,
     should_run,
-    end_of(should_run, START_CONFIG),
+    end_of(should_run),
     (*lrm_assumptions(0), *crm_assumptions(0), STARTS_SUCCEED),
 )
 ERROR_ENDS_WITH_NODE = LivenessProperty(
     *properties.ERROR_ENDS_WITH_NODE,
     ERROR_CONFIG,
     has_lost_error,
-    lambda c, dims: ~has_lost_error(c, dims),
+    lambda c: ~has_lost_error(c),
     crm_assumptions(0),
 )
 DISARM_COMPLETES = LivenessProperty(
     *properties.DISARM_COMPLETES,
     DISARM_CONFIG,
     is_disarming,
-    end_of(is_disarming, DISARM_CONFIG),
+    end_of(is_disarming),
     BASE_ASSUMPTIONS,
 )
 ARMED_IS_THAWED = LivenessProperty(
     *properties.ARMED_IS_THAWED,
     DISARM_CONFIG,
     has_frozen_service,
-    end_of(has_frozen_service, DISARM_CONFIG),
+    end_of(has_frozen_service),
     BASE_ASSUMPTIONS,
 )
 QUICK_PROPERTIES = (FROZEN_IS_THAWED, STOPPED_IS_RECOVERED, STARTABLE_RUNS, ERROR_ENDS_WITH_NODE)

@@ -8,10 +8,10 @@ guarantees it: a node's fencing lock is freed only after the services that depen
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
-from itertools import filterfalse
+from collections.abc import Iterable, Iterator, Mapping
+from functools import partial
 
-from hacore.core.protocol.table import Action, Fact, Row, Table
+from hacore.core.protocol.table import Action, Fact, Row
 from hacore.core.protocol.tables import (
     FENCED,
     MAINTENANCE_REQUESTED,
@@ -20,279 +20,245 @@ from hacore.core.protocol.tables import (
     node_table,
     service_table,
 )
-from model_check.language.model import FALSE, TRUE, Context, Domain, Expr, every, ite, some
-from model_check.models.configs import ModelConfig
-from model_check.models.fault_episodes import FaultEpisodes
-from model_check.models.fields import OUTCOMES, RELEASE_MODES, Dimensions, service_in_fence
-from model_check.models.rows import UNKNOWN, Effect, TableSemantics, Truth, row_conditions, state_expr
+from model_check.language.expr import FALSE, TRUE, Expr, ite
+from model_check.language.model import ActionBody
+from model_check.models import fault_episodes
+from model_check.models.fields import OUTCOMES, RELEASE_MODES, Cluster, service_in_fence
+from model_check.models.rows import UNKNOWN, TableSemantics, Truth, row_conditions, unknown_if
 
-PLACEMENT_ACTIONS = (
-    service_table.SET_TARGET,
-    service_table.TAKE_COMMAND,
-    service_table.ASSIGN_FOUND_NODE,
-    service_table.ADOPT_CONFIGURED_NODE,
-)
+PLACING_ACTIONS = frozenset({service_table.ASSIGN_FOUND_NODE, service_table.ADOPT_CONFIGURED_NODE})
+"""Actions that assign a service to the node that the plan names."""
+NODE_CHANGING_ACTIONS = PLACING_ACTIONS | {service_table.ASSIGN_TARGET_NODE}
+PLACEMENT_ACTIONS = PLACING_ACTIONS | {service_table.SET_TARGET, service_table.TAKE_COMMAND}
 """Actions that need a node chosen by placement or by a command to move."""
 NODE_OFF_ROWS = tuple(row.id for row in service_table.SERVICE.rows if service_table.NODE_OFF in row.guard.facts())
-_ASSIGNING_ACTIONS = {
-    service_table.ASSIGN_TARGET_NODE,
-    service_table.ASSIGN_FOUND_NODE,
-    service_table.ADOPT_CONFIGURED_NODE,
-}
 UNGUARDED_ARRIVAL_ROWS = tuple(
-    row.id for row in service_table.SERVICE.rows if row.target != "new" and not _ASSIGNING_ACTIONS.isdisjoint(row.do)
+    row.id for row in service_table.SERVICE.rows if row.target != "new" and not NODE_CHANGING_ACTIONS.isdisjoint(row.do)
 )
 """Rows that assign a service to a node without waiting for the answer of that node's LRM."""
 
 
-class MasterPlans:
-    """The decisions and writes of masters."""
+def build_semantics(c: Cluster) -> dict[str, TableSemantics]:
+    """Return the meaning of each table whose rows a master decides."""
+    after_reads = TRUE, FALSE  # a master decides only after its reads have succeeded
+    service = _service_facts(c, c.symbol("s"))
+    return {
+        "service": TableSemantics("state", "s", service, call_conditions=after_reads, false_facts=c.config.false_facts),
+        "node": TableSemantics("node_state", "n", _node_facts(c, c.symbol("n")), call_conditions=after_reads),
+        "disarm": TableSemantics("disarm", "", _disarm_facts(c), call_conditions=after_reads),
+    }
 
-    def __init__(
-        self, dims: Dimensions, config: ModelConfig, episodes: FaultEpisodes, tables: Mapping[str, Table]
-    ) -> None:
-        self.dims, self.config, self.episodes, self.tables = dims, config, episodes, tables
-        self.semantics = {
-            "service": TableSemantics(
-                "service",
-                "state",
-                {"s": dims.service},
-                self._service_facts(),
-                call_conditions=_always_answered,
-                false_facts=config.false_facts,
-            ),
-            "node": TableSemantics(
-                "node", "node_state", {"n": dims.node}, self._node_facts(), call_conditions=_always_answered
-            ),
-            "disarm": TableSemantics("disarm", "disarm", {}, self._disarm_facts(), call_conditions=_always_answered),
-        }
 
-    # ------------------------------------------------------------------------------------------------------ facts
+def _service_facts(c: Cluster, s: Expr) -> dict[Fact, Truth]:
+    node, outcome = c.node_of[s], c.published_outcome[s]
+    may_move, may_fail_to_stop = unknown_if(c.has("move")), unknown_if(c.has("stop_fails"))
+    can_move_live = UNKNOWN if c.has("mixed_types") else TRUE
+    return {
+        service_table.WANT_STARTED: c.requested_state[s] == "started",
+        service_table.WANT_DISABLED: c.requested_state[s] == "disabled",
+        service_table.SUCCEEDED: outcome.isin("success"),
+        service_table.START_FAILED: outcome.isin("failed", "wrong_node"),
+        service_table.WRONG_NODE: outcome.isin("wrong_node"),
+        service_table.FOUND_DOWN: outcome.isin("down"),
+        service_table.UNDETERMINED: outcome.isin("unknown"),
+        service_table.HELD_ELSEWHERE: ~c.named_holder[s].is_none(),
+        service_table.REGISTERED: c.registered[s],
+        service_table.RELEASE_OUTDATED: UNKNOWN,
+        service_table.ARRIVED: UNKNOWN,
+        service_table.FOLLOWED: c.followed[s],
+        # The model has no search for new services on other nodes, so these facts may have any value.
+        service_table.RUNS_NOWHERE_ELSE: UNKNOWN,
+        service_table.FOUND_ELSEWHERE: UNKNOWN,
+        service_table.CHANGE_HELD_BACK: UNKNOWN,
+        service_table.STOP_FAILED: outcome.isin("stuck"),
+        service_table.CLEANUP_FAILED: may_fail_to_stop,
+        service_table.FENCE_IF_STUCK: may_fail_to_stop,
+        service_table.ANSWERED: outcome.isin(*OUTCOMES),
+        service_table.START_RECORDED: UNKNOWN,
+        service_table.NODE_ONLINE: fault_episodes.seen_online(c, node),
+        service_table.NODE_LOST: fault_episodes.presumed_lost(c, node),
+        service_table.NODE_OVERDUE: fault_episodes.presumed_lost(c, node),
+        service_table.NODE_OFF: c.some(lambda m: verified_off(c, m, node)),
+        service_table.IN_MAINTENANCE: c.node_state[node] == "maintenance",
+        MAINTENANCE_REQUESTED: c.maintenance_requested[node],
+        service_table.LRM_RESTARTING: c.mode[node] == "restart",
+        service_table.LRM_ACTIVE: c.mode[node] == "active",
+        service_table.NEW_RELEASE_REQUESTED: c.mode[node].isin(*RELEASE_MODES)
+        & (c.generation[node] != c.acknowledged[s]),
+        service_table.DISARMING: c.disarm.isin("disarming", "disarmed"),
+        SERVICES_MAY_HAVE_MOVED: UNKNOWN,
+        service_table.HANDED_OVER: c.handed_over[s],
+        service_table.REBALANCE: may_move,
+        service_table.BETTER_NODE_FOUND: may_move,
+        service_table.MOVE_PAUSED: may_fail_to_stop,
+        service_table.LIVE_MIGRATABLE: c.has("live_migration") and can_move_live,
+        service_table.STOP_REQUESTED: unknown_if(c.has("stop")),
+        service_table.MIGRATE_REQUESTED: may_move,
+        service_table.RELOCATE_REQUESTED: may_move,
+        service_table.CONFIGURED_ELSEWHERE: may_move,
+        FENCED: c.lock[node] == "fencing",
+        service_table.MAY_RUN_AT_TARGET: ~c.target[s].is_none(),
+        service_table.NODE_FOUND: UNKNOWN,
+        service_table.LACKS_ROOM: may_move,
+        service_table.BLOCKED_REPORTED: UNKNOWN,
+        service_table.STOP_CHOSEN: UNKNOWN,
+        service_table.STOP_TRIED: UNKNOWN,
+    }
 
-    def _if_allowed(self, event: str, truth: Truth = UNKNOWN) -> Callable[..., Truth]:
-        return lambda *_, **__: truth if self.config.has(event) else FALSE
 
-    def _service_facts(self) -> dict[Fact, Callable[..., Truth]]:
-        def mode(c: Context, s: Expr, *modes: str) -> Expr:
-            return c.mode[c.node_of[s]].isin(*modes)
+def _node_facts(c: Cluster, n: Expr) -> dict[Fact, Truth]:
+    return {
+        node_table.ONLINE: fault_episodes.seen_online(c, n),
+        node_table.MEMBER: UNKNOWN if c.has("leaving") else TRUE,
+        node_table.ABSENCE_TIMEOUT: unknown_if(c.has("leaving")),
+        node_table.LRM_MAINTENANCE: c.mode[n] == "maintenance",
+        node_table.LRM_LEAVING: c.mode[n].isin("shutdown", "restart"),
+        MAINTENANCE_REQUESTED: c.maintenance_requested[n],
+        node_table.SERVICES_IN_FENCE: service_in_fence(c, n),
+        FENCED: c.lock[n] == "fencing",
+    }
 
-        def requests_release_again(c: Context, s: Expr) -> Expr:
-            return mode(c, s, *RELEASE_MODES) & ~(c.generation[c.node_of[s]] == c.acknowledged[s])
 
-        can_move_live = UNKNOWN if self.config.has("mixed_types") else TRUE
-        return {
-            service_table.WANT_STARTED: lambda c, s: c.requested_state[s] == "started",
-            service_table.WANT_DISABLED: lambda c, s: c.requested_state[s] == "disabled",
-            service_table.SUCCEEDED: _is_answered_with("success"),
-            service_table.START_FAILED: _is_answered_with("failed", "wrong_node"),
-            service_table.WRONG_NODE: _is_answered_with("wrong_node"),
-            service_table.FOUND_DOWN: _is_answered_with("down"),
-            service_table.UNDETERMINED: _is_answered_with("unknown"),
-            service_table.HELD_ELSEWHERE: lambda c, s: ~c.named_holder[s].is_none(),
-            service_table.REGISTERED: lambda c, s: c.registered[s],
-            service_table.RELEASE_OUTDATED: lambda c, s: UNKNOWN,
-            service_table.ARRIVED: lambda c, s: UNKNOWN,
-            service_table.FOLLOWED: lambda c, s: c.followed[s],
-            # The model has no search for new services on other nodes, so these facts may have any value.
-            service_table.RUNS_NOWHERE_ELSE: lambda c, s: UNKNOWN,
-            service_table.FOUND_ELSEWHERE: lambda c, s: UNKNOWN,
-            service_table.CHANGE_HELD_BACK: lambda c, s: UNKNOWN,
-            service_table.STOP_FAILED: _is_answered_with("stuck"),
-            service_table.CLEANUP_FAILED: self._if_allowed("stop_fails"),
-            service_table.FENCE_IF_STUCK: self._if_allowed("stop_fails"),
-            service_table.ANSWERED: _is_answered_with(*OUTCOMES),
-            service_table.START_RECORDED: lambda c, s: UNKNOWN,
-            service_table.NODE_ONLINE: lambda c, s: self.episodes.seen_online(c, c.node_of[s]),
-            service_table.NODE_LOST: lambda c, s: self.episodes.presumed_lost(c, c.node_of[s]),
-            service_table.NODE_OVERDUE: lambda c, s: self.episodes.presumed_lost(c, c.node_of[s]),
-            service_table.NODE_OFF: lambda c, s: some(self.dims.manager, lambda m: verified_off(c, m, c.node_of[s])),
-            service_table.IN_MAINTENANCE: lambda c, s: c.node_state[c.node_of[s]] == "maintenance",
-            MAINTENANCE_REQUESTED: lambda c, s: c.maintenance_requested[c.node_of[s]],
-            service_table.LRM_RESTARTING: lambda c, s: mode(c, s, "restart"),
-            service_table.LRM_ACTIVE: lambda c, s: mode(c, s, "active"),
-            service_table.NEW_RELEASE_REQUESTED: requests_release_again,
-            service_table.DISARMING: lambda c, s: c.disarm.isin("disarming", "disarmed"),
-            SERVICES_MAY_HAVE_MOVED: lambda c, s: UNKNOWN,
-            service_table.HANDED_OVER: lambda c, s: c.handed_over[s],
-            service_table.REBALANCE: self._if_allowed("move"),
-            service_table.BETTER_NODE_FOUND: self._if_allowed("move"),
-            service_table.MOVE_PAUSED: self._if_allowed("stop_fails"),
-            service_table.LIVE_MIGRATABLE: self._if_allowed("live_migration", can_move_live),
-            service_table.STOP_REQUESTED: self._if_allowed("stop"),
-            service_table.MIGRATE_REQUESTED: self._if_allowed("move"),
-            service_table.RELOCATE_REQUESTED: self._if_allowed("move"),
-            service_table.CONFIGURED_ELSEWHERE: self._if_allowed("move"),
-            FENCED: lambda c, s: c.lock[c.node_of[s]] == "fencing",
-            service_table.MAY_RUN_AT_TARGET: lambda c, s: ~c.target[s].is_none(),
-            service_table.NODE_FOUND: lambda c, s: UNKNOWN,
-            service_table.LACKS_ROOM: self._if_allowed("move"),
-            service_table.BLOCKED_REPORTED: lambda c, s: UNKNOWN,
-            service_table.STOP_CHOSEN: lambda c, s: UNKNOWN,
-            service_table.STOP_TRIED: lambda c, s: UNKNOWN,
-        }
+def _disarm_facts(c: Cluster) -> dict[Fact, Truth]:
+    return {
+        disarm_table.DISARM_COMMAND: unknown_if(c.has("disarm")),
+        disarm_table.ARM_COMMAND: unknown_if(c.has("disarm")),
+        disarm_table.MOVE_OR_RECOVERY_PENDING: c.some(
+            lambda s: c.state[s].isin("fence", "recovery", "migrate", "relocate")
+        ),
+        disarm_table.ALL_RELEASED: c.every(lambda n: (c.mode[n] == "disarm") & (c.lock[n] == "free")),
+    }
 
-    def _node_facts(self) -> dict[Fact, Callable[..., Truth]]:
-        return {
-            node_table.ONLINE: self.episodes.seen_online,
-            node_table.MEMBER: lambda c, n: UNKNOWN if self.config.has("leaving") else TRUE,
-            node_table.ABSENCE_TIMEOUT: self._if_allowed("leaving"),
-            node_table.LRM_MAINTENANCE: lambda c, n: c.mode[n] == "maintenance",
-            node_table.LRM_LEAVING: lambda c, n: c.mode[n].isin("shutdown", "restart"),
-            MAINTENANCE_REQUESTED: lambda c, n: c.maintenance_requested[n],
-            node_table.SERVICES_IN_FENCE: lambda c, n: service_in_fence(c, self.dims, n),
-            FENCED: lambda c, n: c.lock[n] == "fencing",
-        }
 
-    def _disarm_facts(self) -> dict[Fact, Callable[..., Truth]]:
-        def is_pending(c: Context) -> Expr:
-            return some(self.dims.service, lambda s: c.state[s].isin("fence", "recovery", "migrate", "relocate"))
+# -------------------------------------------------------------------------------------------------------- planning
 
-        return {
-            disarm_table.DISARM_COMMAND: self._if_allowed("disarm"),
-            disarm_table.ARM_COMMAND: self._if_allowed("disarm"),
-            disarm_table.MOVE_OR_RECOVERY_PENDING: is_pending,
-            disarm_table.ALL_RELEASED: lambda c: every(
-                self.dims.node, lambda n: (c.mode[n] == "disarm") & (c.lock[n] == "free")
-            ),
-        }
 
-    # ---------------------------------------------------------------------------------------------------- planning
+def list_planned_rows(semantics: TableSemantics, rows: Iterable[Row]) -> list[Row]:
+    return [row for row in rows if changes_record(row) and not semantics.is_disabled(row)]
 
-    def iter_plans(self, c: Context) -> Iterator[tuple[str, Mapping[str, Domain], Effect]]:
-        """Yield name, parameters and effect of deciding each row that changes a record. ``m`` is the master."""
-        for semantics in self.semantics.values():
-            for rows in self.tables[semantics.table].by_state.values():
-                fires = row_conditions(semantics, rows, c)
-                for row in filterfalse(semantics.is_disabled, filter(changes_record, rows)):
-                    extra = {"d": self.dims.node} if needs_placement(row) else {}
-                    yield row.id, {**semantics.params, **extra}, self._build_plan(semantics, row, fires[row.id])
 
-    def _build_plan(self, semantics: TableSemantics, row: Row, fires: Expr) -> Effect:
-        def decide(c: Context, m: Expr, **given: Expr) -> None:
-            c.when(state_expr(c, semantics, {key: given[key] for key in semantics.params}) == row.state, fires)
-            c.plan[m] = row.id
-            c.documents_unchanged[m] = True
-            c.seen_lock_unchanged[m] = True
-            self._note_plan(c, m, row, given)
+def list_decisions(c: Cluster, plans: Mapping[str, TableSemantics]) -> Iterator[tuple[str, ActionBody]]:
+    """Yield name and effect of deciding each row that changes a record."""
+    for name, semantics in plans.items():
+        for rows in c.model.tables[name].by_state.values():
+            fires = row_conditions(semantics, rows)
+            for row in list_planned_rows(semantics, rows):
+                yield row.id, partial(_decide, semantics, row, fires[row.id])
 
-        return decide
 
-    def _note_plan(self, c: Context, m: Expr, row: Row, given: Mapping[str, Expr]) -> None:
-        concerned = given.get("n", c.node_of[given["s"]] if "s" in given else None)
-        if concerned is not None:
-            c.plan_node[m] = concerned
-        if "s" in given:
-            c.plan_service[m] = given["s"]
-        if "d" in given:
-            c.when(self._is_valid_destination(c, row, given))
-            c.plan_destination[m] = given["d"]
-        if service_table.ACKNOWLEDGE in row.do:
-            c.read_generation[m] = c.generation[c.node_of[given["s"]]]
+def _decide(semantics: TableSemantics, row: Row, fires: Expr, c: Cluster, m: Expr) -> None:
+    over = semantics.require_state(c, row.state)
+    c.when(fires)
+    c.plan[m] = row.id
+    c.documents_unchanged[m] = c.seen_lock_unchanged[m] = True
+    match semantics.params, over:
+        case "n", [n]:
+            c.plan_node[m] = n
+            if node_table.FREE_LOCK in row.do:
+                c.when(~service_in_fence(c, n))
+        case "s", [s]:
+            c.plan_node[m], c.plan_service[m] = c.node_of[s], s
+            if service_table.ACKNOWLEDGE in row.do:
+                c.read_generation[m] = c.generation[c.node_of[s]]
+            if needs_placement(row):
+                c.plan_destination[m] = d = c.symbol("d")
+                c.when(_is_valid_destination(c, row, s, d))
+
+
+def _is_valid_destination(c: Cluster, row: Row, s: Expr, d: Expr) -> Expr:
+    if service_table.ASSIGN_FOUND_NODE in row.do:
+        return c.node_state[d] == "online"
+    if service_table.ADOPT_CONFIGURED_NODE in row.do:
+        return is_configured_on(c, s, d) if row.state == "freeze" else TRUE
+    return (c.node_state[d] == "online") & (c.node_of[s] != d)
+
+
+# --------------------------------------------------------------------------------------------------------- writing
+
+
+def write_plan(c: Cluster, m: Expr, row: Row) -> None:
+    c.when(c.plan[m] == row.id)
+    if row.id.startswith("service."):
+        _write_service(c, row, c.plan_service[m], m)
+    elif row.id.startswith("node."):
+        n = c.plan_node[m]
+        # A node without an entry in the manager status counts as unknown.
+        c.node_state[n] = "unknown" if row.target == "removed" else row.target
         if node_table.FREE_LOCK in row.do:
-            c.when(~service_in_fence(c, self.dims, given["n"]))
-
-    def _is_valid_destination(self, c: Context, row: Row, given: Mapping[str, Expr]) -> Expr:
-        if service_table.ASSIGN_FOUND_NODE in row.do:
-            return c.node_state[given["d"]] == "online"
-        if service_table.ADOPT_CONFIGURED_NODE in row.do:
-            return is_configured_on(c, given["s"], given["d"]) if row.state == "freeze" else TRUE
-        return (c.node_state[given["d"]] == "online") & ~(c.node_of[given["s"]] == given["d"])
-
-    # ----------------------------------------------------------------------------------------------------- writing
-
-    def iter_writes(self) -> Iterator[tuple[str, Effect]]:
-        """Yield name and effect of writing each row that may be planned. ``m`` is the master."""
-        for name, semantics in self.semantics.items():
-            for row in filterfalse(semantics.is_disabled, filter(changes_record, self.tables[name].rows)):
-                yield row.id, self._build_write(name, row)
-
-    def _build_write(self, table: str, row: Row) -> Effect:
-        def write(c: Context, m: Expr) -> None:
-            c.when(c.plan[m] == row.id)
-            if table == "service":
-                self._write_service(c, row, c.plan_service[m], m)
-            elif table == "node":
-                # A node without an entry in the manager status counts as unknown.
-                c.node_state[c.plan_node[m]] = "unknown" if row.target == "removed" else row.target
-                if node_table.FREE_LOCK in row.do:
-                    self._free_lock(c, m)
-            else:
-                c.disarm = row.target
-
-        return write
-
-    def _write_service(self, c: Context, row: Row, s: Expr, m: Expr) -> None:
-        changes_state = row.target != row.state
-        c.state[s] = row.target
-        if changes_state or service_table.NEW_REQUEST_ID in row.do:
-            self._renew_request_id(c, s)
-        if service_table.ACKNOWLEDGE in row.do:
-            c.acknowledged[s] = c.read_generation[m]
-        elif changes_state:
-            c.acknowledged[s] = 0
-        self._write_place(c, row, s, m)
-        if self.config.has("outside_move"):
-            self._write_holder(c, row, s, m)
-        if self.config.has("moves_by_hand"):
-            _write_handover(c, row, s)
-        if service_table.WANT_STOP in row.do:
-            c.requested_state[s] = "stopped"
-
-    def _write_place(self, c: Context, row: Row, s: Expr, m: Expr) -> None:
-        if needs_placement(row) and not set(row.do) & {
-            service_table.ASSIGN_FOUND_NODE,
-            service_table.ADOPT_CONFIGURED_NODE,
-        }:
-            c.target[s] = c.plan_destination[m]
-        elif row.target != row.state and service_table.KEEP_TARGET not in row.do:
-            c.target[s] = None
-        if (node := _assigned_node(c, row, s, c.plan_destination[m])) is not None:
-            c.node_of[s] = node
-
-    def _write_holder(self, c: Context, row: Row, s: Expr, m: Expr) -> None:
-        old, node = c.node_of[s], _assigned_node(c, row, s, c.plan_destination[m])
-        if node is not None:
-            holder = c.holder[s]
-            if row.state == "new":  # a registered service runs only where it is registered
-                holder = ite(c.registered[s] & (c.runs[old, s] | c.pending_write[old, s]), old, holder)
-                c.startable_by_hand[s] = False
-            c.holder[s] = ite(holder == node, None, holder)
-        if service_table.RECORD_RELEASE in row.do and row.state not in {"fence", "recovery"}:
-            c.released_early[old, s] = c.registered[s]
-        if service_table.ASSIGN_HOLDER in row.do or service_table.RECORD_FOLLOWED in row.do:
-            c.followed[s] = True
-            # The master forgets the holder's power-off now, and any other CRM before it becomes master.
-            found = c.named_holder[s] if service_table.ASSIGN_HOLDER in row.do else c.plan_destination[m]
-            c.lock_untouched[:, :] = lambda k, n: c.lock_untouched[k, n] & (found != n)
-        elif row.target != row.state or node is not None:
-            c.followed[s] = False
-
-    def _renew_request_id(self, c: Context, s: Expr) -> None:
-        """Give the record a new request id: earlier jobs, workers and outcomes are no longer current."""
-        c.published_outcome[s] = "none"
-        if self.config.has("outside_move"):
-            c.named_holder[s] = None
-        c.worker_current[:, s] = False
-        c.outcome[:, s] = "none"
-        c.job_current[:, s] = False
-
-    def _free_lock(self, c: Context, m: Expr) -> None:
-        c.lock[c.plan_node[m]] = "free"
-        c.lock_unchanged[c.plan_node[m]] = False
-        c.lock_untouched[:, c.plan_node[m]] = False
-        c.late_valid[c.plan_node[m]] = c.late_valid[c.plan_node[m]] & (c.late_request[c.plan_node[m]] != "release")
+            c.lock[n] = "free"
+            c.lock_unchanged[n] = c.lock_untouched[:, n] = False
+            invalidate_late_release(c, n)
+    else:
+        c.disarm = row.target
 
 
-def _is_answered_with(*outcomes: str) -> Callable[..., Truth]:
-    return lambda c, s: c.published_outcome[s].isin(*outcomes)
+def _write_service(c: Cluster, row: Row, s: Expr, m: Expr) -> None:
+    changes_state = row.target != row.state
+    c.state[s] = row.target
+    if changes_state or service_table.NEW_REQUEST_ID in row.do:
+        _renew_request_id(c, s)
+    if service_table.ACKNOWLEDGE in row.do:
+        c.acknowledged[s] = c.read_generation[m]
+    elif changes_state:
+        c.acknowledged[s] = 0
+    _write_place(c, row, s, m)
+    if c.has("outside_move"):
+        _write_holder(c, row, s, m)
+    if c.has("moves_by_hand"):
+        _write_handover(c, row, s)
+    if service_table.WANT_STOP in row.do:
+        c.requested_state[s] = "stopped"
 
 
-def is_configured_on(c: Context, s: Expr, n: Expr) -> Expr:
+def _write_place(c: Cluster, row: Row, s: Expr, m: Expr) -> None:
+    if needs_placement(row) and PLACING_ACTIONS.isdisjoint(row.do):
+        c.target[s] = c.plan_destination[m]
+    elif row.target != row.state and service_table.KEEP_TARGET not in row.do:
+        c.target[s] = None
+    if (node := _assigned_node(c, row, s, m)) is not None:
+        c.node_of[s] = node
+
+
+def _write_holder(c: Cluster, row: Row, s: Expr, m: Expr) -> None:
+    old, node = c.node_of[s], _assigned_node(c, row, s, m)
+    if node is not None:
+        holder = c.holder[s]
+        if row.state == "new":  # a registered service runs only where it is registered
+            holder = ite(c.registered[s] & (c.runs[old, s] | c.pending_write[old, s]), old, holder)
+            c.startable_by_hand[s] = False
+        c.holder[s] = ite(holder == node, None, holder)
+    if service_table.RECORD_RELEASE in row.do and row.state not in {"fence", "recovery"}:
+        c.released_early[old, s] = c.registered[s]
+    if service_table.ASSIGN_HOLDER in row.do or service_table.RECORD_FOLLOWED in row.do:
+        c.followed[s] = True
+        # The master forgets the holder's power-off now, and any other CRM before it becomes master.
+        found = c.named_holder[s] if service_table.ASSIGN_HOLDER in row.do else c.plan_destination[m]
+        c.lock_untouched[:, :] = lambda k, n: c.lock_untouched[k, n] & (found != n)
+    elif row.target != row.state or node is not None:
+        c.followed[s] = False
+
+
+def _renew_request_id(c: Cluster, s: Expr) -> None:
+    """Give the record a new request id: earlier jobs, workers and outcomes are no longer current."""
+    c.published_outcome[s] = "none"
+    if c.has("outside_move"):
+        c.named_holder[s] = None
+    c.worker_current[:, s] = False
+    c.outcome[:, s] = "none"
+    c.job_current[:, s] = False
+
+
+def invalidate_late_release(c: Cluster, n: Expr) -> None:
+    """Note that the node's lock is no longer as a late request to release it expects."""
+    c.late_valid[n] = c.late_valid[n] & (c.late_request[n] != "release")
+
+
+def is_configured_on(c: Cluster, s: Expr, n: Expr) -> Expr:
     """Whether the configuration of a service that was handed over names this node."""
     return ite(c.moved_to[s].is_none(), c.node_of[s] == n, c.moved_to[s] == n)
 
 
-def _write_handover(c: Context, row: Row, s: Expr) -> None:
+def _write_handover(c: Cluster, row: Row, s: Expr) -> None:
     if service_table.RECORD_HANDOVER in row.do:
         c.handed_over[s] = True
     elif row.state == "freeze" and row.target != "freeze":
@@ -300,36 +266,29 @@ def _write_handover(c: Context, row: Row, s: Expr) -> None:
         c.moved_to[s] = None
 
 
-def _assigned_node(c: Context, row: Row, s: Expr, destination: Expr | None) -> Expr | None:
+def _assigned_node(c: Cluster, row: Row, s: Expr, m: Expr) -> Expr | None:
     """Return the node to which the row assigns the service; None if the row has no such action."""
     if service_table.ASSIGN_TARGET_NODE in row.do:
         return ite(c.target[s].is_none(), c.node_of[s], c.target[s])
     if service_table.ASSIGN_HOLDER in row.do:
         return ite(c.named_holder[s].is_none(), c.node_of[s], c.named_holder[s])
-    if service_table.ASSIGN_FOUND_NODE in row.do or service_table.ADOPT_CONFIGURED_NODE in row.do:
-        return destination
-    return None
+    return None if PLACING_ACTIONS.isdisjoint(row.do) else c.plan_destination[m]
 
 
-def relies_on_lock(c: Context, m: Expr, n: Expr) -> Expr:
+def relies_on_lock(c: Cluster, m: Expr, n: Expr) -> Expr:
     """Whether a master's plan depends on a node's lock as it was read: to take it, or as evidence of the node's end."""
     ended = (c.lock[n] == "fencing") | c.plan[m].isin(*NODE_OFF_ROWS)
     return (c.plan_node[m] == n) & ((c.crm[m] == "master.fencing") | ended)
 
 
-def verified_off(c: Context, m: Expr, n: Expr) -> Expr:
+def verified_off(c: Cluster, m: Expr, n: Expr) -> Expr:
     """Whether a master has verified that the node is off, and the node's lock has not been written since."""
     return (c.power_off[m, n] == "verified") & c.lock_untouched[m, n]
 
 
-def _always_answered(*_: object, **__: object) -> tuple[Expr, Expr]:
-    """A master decides only after its reads have succeeded."""
-    return TRUE, FALSE
-
-
 def needs_placement(row: Row) -> bool:
     """Whether this row needs a node chosen by placement or by a command to move."""
-    return bool(set(row.do) & set(PLACEMENT_ACTIONS)) and service_table.WANT_STOP not in row.do
+    return not PLACEMENT_ACTIONS.isdisjoint(row.do) and service_table.WANT_STOP not in row.do
 
 
 def changes_record(row: Row) -> bool:
@@ -340,10 +299,8 @@ def changes_record(row: Row) -> bool:
 WRITING_ACTIONS = frozenset[Action](
     {
         service_table.SET_TARGET,
-        service_table.ASSIGN_TARGET_NODE,
+        *NODE_CHANGING_ACTIONS,
         service_table.ASSIGN_HOLDER,
-        service_table.ASSIGN_FOUND_NODE,
-        service_table.ADOPT_CONFIGURED_NODE,
         service_table.NEW_REQUEST_ID,
         service_table.ACKNOWLEDGE,
         service_table.RECORD_HANDOVER,

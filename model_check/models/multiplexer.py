@@ -16,29 +16,23 @@ that a pause has made late. Left out is the margin in ``reset_s``, which allows 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
+from functools import partial
 
 from hacore.core.protocol import durations, properties
 from hacore.core.protocol.catalog import TABLES
-from hacore.core.protocol.properties import PropertyDeclaration
 from hacore.core.protocol.table import Action, Fact, Row, Table
 from hacore.core.protocol.tables import watchdog_table as protocol
-from model_check.language.model import (
-    BOOL,
+from model_check.language.expr import (
     FALSE,
     TIMER_OFF,
-    TRUE,
-    Context,
     Domain,
     Duration,
     Enum,
     Expr,
-    Field,
-    Model,
     Ref,
     Timer,
-    every,
     has_passed,
     implies,
     is_ahead,
@@ -47,9 +41,9 @@ from model_check.language.model import (
     lift,
     now_plus,
     postpone,
-    some,
 )
-from model_check.models.rows import enabling_conditions
+from model_check.language.model import ActionBody, Context, Field, Model, flag, variable
+from model_check.models.rows import do_nothing, enabling_conditions
 
 VERBS = ("none", "open", "resume", "keepalive", "close", "gone")
 TIMEOUTS = ("ordinary", "long", "shortest")
@@ -87,7 +81,7 @@ class MultiplexerModel:
     """Builds the model of one multiplexer."""
 
     def __init__(self, config: MultiplexerConfig, table: Table) -> None:
-        self.client = Domain("Client", config.clients)
+        self.client = Domain("Client", config.clients, "k")
         self.watchdog, self.hardware, self.shortest, self.feed, self.reset = (
             Duration(name, getattr(config, name))
             for name in ("watchdog_s", "hardware_s", "shortest_s", "feed_s", "reset_s")
@@ -99,80 +93,49 @@ class MultiplexerModel:
         self._add_rows()
         self._add_clients()
         self._add_environment()
-        for declaration, formula in MULTIPLEXER_PROPERTIES.items():
-            self.model.invariants[declaration.name] = formula(self.model.state(), self)
+        self._add_invariants(self.model.state())
 
     def _fields(self) -> list[Field]:
-        one, until = (self.client,), Timer(self.watchdog.ticks)
+        until, until_reset = Timer(self.watchdog.ticks), Timer(self.watchdog.ticks + self.reset.ticks)
         chosen = Enum("row", ("none", *(row.id for row in self.table.rows if row.effect)))
         return [
-            Field(
-                "watchdog",
-                Enum("state of watchdog", tuple(self.table.by_state)),
-                (),
-                self.table.initial,
-                "The state of the multiplexer.",
+            variable(
+                "watchdog", Enum("state of watchdog", tuple(self.table.by_state)), "The state of the multiplexer."
             ),
-            Field("listening", BOOL, (), True, "The multiplexer is waiting for a message."),
-            Field("message_from", Ref(self.client, none=True), (), None, "The client whose message is being handled."),
-            Field("pending_row", chosen, (), "none", "The chosen row whose effect is still to come."),
-            Field("hardware_opened", BOOL, (), False, "The multiplexer has opened the hardware."),
-            Field("fed_in_round", BOOL, (), False, "The multiplexer has fed the hardware in this round."),
-            Field("chose_long", BOOL, (), False, "The last feeding of this multiplexer has set the long timeout."),
-            Field("next_feed", Timer(self.feed.ticks), (), 0, "When the hardware must be fed next."),
-            Field("admitted", BOOL, one, False, "The multiplexer has the client on its list."),
-            Field("deadline", until, one, 0, "The client's deadline on that list."),
-            Field("vanished", BOOL, one, False, "The client's connection ended without a close."),
-            Field("request", Enum("verb", VERBS), one, "none", "The client's message that is not answered yet."),
-            Field("requested_deadline", until, one, 0, "The deadline in that message."),
-            Field("knows_admission", BOOL, one, False, "The client has received the answer that admits it."),
-            Field(
+            flag("listening", "The multiplexer is waiting for a message.", initial=True),
+            variable("message_from", Ref(self.client, none=True), "The client whose message is being handled."),
+            variable("pending_row", chosen, "The chosen row whose effect is still to come."),
+            flag("hardware_opened", "The multiplexer has opened the hardware."),
+            flag("fed_in_round", "The multiplexer has fed the hardware in this round."),
+            flag("chose_long", "The last feeding of this multiplexer has set the long timeout."),
+            variable("next_feed", Timer(self.feed.ticks), "When the hardware must be fed next."),
+            flag("admitted", "The multiplexer has the client on its list.", self.client),
+            variable("deadline", until, "The client's deadline on that list.", self.client),
+            flag("vanished", "The client's connection ended without a close.", self.client),
+            variable("request", Enum("verb", VERBS), "The client's message that is not answered yet.", self.client),
+            variable("requested_deadline", until, "The deadline in that message.", self.client),
+            flag("knows_admission", "The client has received the answer that admits it.", self.client),
+            flag(
                 "guaranteed",
-                BOOL,
-                one,
-                False,
                 "The client relies on the node's reset: it was admitted and has not closed in time.",
+                self.client,
             ),
-            Field(
+            variable(
                 "guaranteed_end",
-                Timer(self.watchdog.ticks + self.reset.ticks),
-                one,
-                0,
+                until_reset,
                 "When the node must have ended: the accepted deadline plus reset_s.",
+                self.client,
             ),
-            Field("was_guaranteed", BOOL, (), False, "The value of guaranteed before the chosen row changed it."),
-            Field(
-                "earlier_end",
-                Timer(self.watchdog.ticks + self.reset.ticks),
-                (),
-                0,
-                "The value of guaranteed_end before the chosen row changed it.",
-            ),
-            *self._hardware_fields(),
-        ]
-
-    def _hardware_fields(self) -> list[Field]:
-        return [
-            Field("hardware_armed", BOOL, (), False, "The hardware watchdog is running."),
-            Field("hardware_expiry", Timer(self.long_hardware.ticks), (), 0, "When the hardware resets the node."),
-            Field("hardware_held", BOOL, (), False, "A process has the hardware open."),
-            Field("timeout", Enum("timeout", TIMEOUTS), (), "ordinary", "The timeout that the hardware has."),
-            Field("fed_long_late", BOOL, (), False, "The last feeding was too near a deadline for its long timeout."),
-            Field(
-                "fed_late",
-                BOOL,
-                (),
-                False,
-                "The hardware was fed after a deadline, and that process has taken no step since.",
-            ),
-            Field("round_completed", BOOL, (), False, "The multiplexer has ended a round since the last tick."),
-            Field(
-                "was_late",
-                BOOL,
-                (),
-                False,
-                "Since the hardware was armed, the multiplexer once completed no round within a tick.",
-            ),
+            flag("was_guaranteed", "The value of guaranteed before the chosen row changed it."),
+            variable("earlier_end", until_reset, "The value of guaranteed_end before the chosen row changed it."),
+            flag("hardware_armed", "The hardware watchdog is running."),
+            variable("hardware_expiry", Timer(self.long_hardware.ticks), "When the hardware resets the node."),
+            flag("hardware_held", "A process has the hardware open."),
+            variable("timeout", Enum("timeout", TIMEOUTS), "The timeout that the hardware has."),
+            flag("fed_long_late", "The last feeding was too near a deadline for its long timeout."),
+            flag("fed_late", "The hardware was fed after a deadline, and that process has taken no step since."),
+            flag("round_completed", "The multiplexer has ended a round since the last tick."),
+            flag("was_late", "Since the hardware was armed, the multiplexer once completed no round within a tick."),
         ]
 
     # ------------------------------------------------------------------------------------------------------- rows
@@ -188,14 +151,14 @@ class MultiplexerModel:
             protocol.MOVE_REQUESTED: is_requested("keepalive", admitted=True),
             protocol.CLOSE_REQUESTED: is_requested("close", admitted=True),
             protocol.CLIENT_VANISHED: is_requested("gone", admitted=True),
-            protocol.MESSAGE_WAITING: ~c.message_from.is_none() & ~(c.request[c.message_from] == "gone"),
-            protocol.CLIENT_LOST: some(self.client, lambda k: c.vanished[k]),
+            protocol.MESSAGE_WAITING: ~c.message_from.is_none() & (c.request[c.message_from] != "gone"),
+            protocol.CLIENT_LOST: c.some(lambda k: c.vanished[k]),
             protocol.LAST_CLIENT: c.admitted[c.message_from]
-            & every(self.client, lambda k: ~c.admitted[k] | (c.message_from == k)),
-            protocol.CLIENTS_LEFT: some(self.client, lambda k: c.admitted[k]),
+            & c.every(lambda k: ~c.admitted[k] | (c.message_from == k)),
+            protocol.CLIENTS_LEFT: c.some(lambda k: c.admitted[k]),
             protocol.HARDWARE_OPEN: c.hardware_opened,
             protocol.DEADLINE_AHEAD: is_ahead(c.requested_deadline[c.message_from]),
-            protocol.ALL_DEADLINES_AHEAD: every(self.client, lambda k: ~c.admitted[k] | is_ahead(c.deadline[k])),
+            protocol.ALL_DEADLINES_AHEAD: c.every(lambda k: ~c.admitted[k] | is_ahead(c.deadline[k])),
             protocol.ALL_DEADLINES_FAR: self._are_deadlines_far(c),
             protocol.TIMEOUT_LONG: c.chose_long,
             protocol.FEED_DUE: has_passed(c.next_feed),
@@ -212,13 +175,12 @@ class MultiplexerModel:
                 is_requested, is_ahead(c.requested_deadline[k], self.long_lead)
             )
 
-        return every(self.client, is_far)
+        return c.every(is_far)
 
     def _add_rows(self) -> None:
-        c = self.model.state()
-        facts = self.facts(c)
+        facts = self.facts(self.model.state())
         for rows in self.table.by_state.values():
-            fires = enabling_conditions(rows, lambda fact: facts[fact])
+            fires = enabling_conditions(rows, facts.__getitem__)
             for row in rows:
                 self._add_row(row, fires[row.id])
 
@@ -240,9 +202,9 @@ class MultiplexerModel:
             c.earlier_end = TIMER_OFF
             self._perform(c, row)
 
-        self.model.add_action(row.id, choose, {}, row=row.id)
+        self.model.add_action(row.id, choose, row=row.id)
         if row.effect is not None:
-            self.model.add_action(f"{row.id} (done)", effect, {}, row=row.id)
+            self.model.add_action(f"{row.id} (done)", effect, row=row.id)
 
     def _update_guarantee(self, c: Context, row: Row) -> None:
         """Record what the client may rely on from now on, if this row accepts its request."""
@@ -260,7 +222,7 @@ class MultiplexerModel:
 
     def _perform(self, c: Context, row: Row) -> None:
         for action in row.do:
-            self._effects[action](self, c)
+            self._apply(c, action)
         if {*FEED_ACTIONS, protocol.CLOSE_HARDWARE}.isdisjoint(row.do):
             c.fed_late = c.fed_late & ~c.fed_in_round
         if row.target != row.state:
@@ -290,7 +252,7 @@ class MultiplexerModel:
     def _feed_long(self, c: Context) -> None:
         c.hardware_expiry = now_plus(self.long_hardware)
         c.timeout, c.chose_long = "long", True
-        c.fed_long_late = some(self.client, lambda k: c.admitted[k] & ~is_ahead(c.deadline[k], self.long_lead))
+        c.fed_long_late = c.some(lambda k: c.admitted[k] & ~is_ahead(c.deadline[k], self.long_lead))
         c.fed_in_round = True
         c.fed_late = self.has_passed_deadline(c)
 
@@ -303,21 +265,17 @@ class MultiplexerModel:
         c.hardware_opened, c.chose_long = False, False
 
     def _disarm(self, c: Context) -> None:
-        for field in ("hardware_armed", "hardware_held", "fed_long_late", "fed_late", "was_late"):
-            setattr(c, field, False)
+        c.hardware_armed = c.hardware_held = c.fed_long_late = c.fed_late = c.was_late = False
         c.timeout = "ordinary"
         c.hardware_expiry = TIMER_OFF
 
     def has_passed_deadline(self, c: Context) -> Expr:
-        return some(self.client, lambda k: c.guaranteed[k] & ~is_ahead(c.guaranteed_end[k], self.reset))
+        return c.some(lambda k: c.guaranteed[k] & ~is_ahead(c.guaranteed_end[k], self.reset))
 
     def _accept(self, c: Context) -> None:
         k = c.message_from
-        c.knows_admission[k] = ~(c.request[k] == "close")
+        c.knows_admission[k] = c.request[k] != "close"
         c.request[k] = "none"
-
-    def _refuse(self, c: Context) -> None:
-        c.request[c.message_from] = "none"
 
     def _admit(self, c: Context) -> None:
         c.admitted[c.message_from] = True
@@ -343,63 +301,51 @@ class MultiplexerModel:
         c.admitted[c.message_from] = False
         c.deadline[c.message_from] = TIMER_OFF
 
-    def _block_renewal(self, c: Context) -> None:
-        c.vanished[c.message_from] = True
-
-    def _report_clients(self, c: Context) -> None:
-        """Change nothing."""
-
-    _effects: Mapping[Action, Callable[[MultiplexerModel, Context], None]] = {
-        protocol.REPORT_CLIENTS: _report_clients,
-        protocol.OPEN_HARDWARE: _open,
-        protocol.FEED_HARDWARE: _feed,
-        protocol.FEED_LONG: _feed_long,
-        protocol.SHORTEN_TIMEOUT: _shorten,
-        protocol.CLOSE_HARDWARE: _close,
-        protocol.ACCEPT: _accept,
-        protocol.REFUSE: _refuse,
-        protocol.ADMIT_CLIENT: _admit,
-        protocol.REPLACE_CLIENT: _replace,
-        protocol.MOVE_DEADLINE: _move,
-        protocol.REMOVE_CLIENT: _remove,
-        protocol.BLOCK_RENEWAL: _block_renewal,
-    }
+    def _apply(self, c: Context, action: Action) -> None:
+        effects: dict[Action, ActionBody] = {
+            protocol.OPEN_HARDWARE: self._open,
+            protocol.FEED_HARDWARE: self._feed,
+            protocol.FEED_LONG: self._feed_long,
+            protocol.SHORTEN_TIMEOUT: self._shorten,
+            protocol.CLOSE_HARDWARE: self._close,
+            protocol.ACCEPT: self._accept,
+            protocol.REFUSE: lambda c: c.write("request", [c.message_from], "none"),
+            protocol.ADMIT_CLIENT: self._admit,
+            protocol.REPLACE_CLIENT: self._replace,
+            protocol.MOVE_DEADLINE: self._move,
+            protocol.REMOVE_CLIENT: self._remove,
+            protocol.BLOCK_RENEWAL: lambda c: c.write("vanished", [c.message_from], True),
+            protocol.REPORT_CLIENTS: do_nothing,
+        }
+        effects[action](c)
 
     # ------------------------------------------------------------------------------------------ clients and environment
 
     def _add_clients(self) -> None:
-        one = {"k": self.client}
+        def send(verb: str, c: Context, k: Expr) -> None:
+            c.when(c.request[k] == "none", c.knows_admission[k] == (verb in {"keepalive", "close"}))
+            c.request[k] = verb
+            c.requested_deadline[k] = TIMER_OFF if verb == "resume" else now_plus(self.watchdog)
 
-        def send(verb: str, admitted: bool) -> Callable[..., None]:
-            def send_request(c: Context, k: Expr) -> None:
-                c.when(c.request[k] == "none", c.knows_admission[k] == (TRUE if admitted else FALSE))
-                c.request[k] = verb
-                c.requested_deadline[k] = TIMER_OFF if verb == "resume" else now_plus(self.watchdog)
+        for name, verb in {"opens": "open", "resumes": "resume", "moves": "keepalive", "closes": "close"}.items():
+            self.model.add_action(f"world.client_{name}", partial(send, verb))
 
-            return send_request
-
-        def vanishes(c: Context, k: Expr) -> None:
+        @self.model.event
+        def client_vanishes(c: Context, k: Expr) -> None:
             c.when(c.request[k] == "none", c.knows_admission[k])
             c.request[k] = "gone"
             c.knows_admission[k] = False
 
-        self.model.add_action("world.client_opens", send("open", admitted=False), one)
-        self.model.add_action("world.client_resumes", send("resume", admitted=False), one)
-        self.model.add_action("world.client_moves", send("keepalive", admitted=True), one)
-        self.model.add_action("world.client_closes", send("close", admitted=True), one)
-        self.model.add_action("world.client_vanishes", vanishes, one)
-
-        def receive(c: Context, k: Expr) -> None:
-            c.when(c.listening, ~(c.watchdog == "expired"), ~(c.request[k] == "none"))
+        @self.model.event
+        def message_arrives(c: Context, k: Expr) -> None:
+            c.when(c.listening, c.watchdog != "expired", c.request[k] != "none")
             c.listening = False
             c.message_from = k
 
-        def time_out(c: Context) -> None:
-            c.when(c.listening, ~(c.watchdog == "expired"))
+        @self.model.event
+        def no_message_arrives(c: Context) -> None:
+            c.when(c.listening, c.watchdog != "expired")
             c.listening = False
-
-        self.model.add_action("world.message_arrives", receive, one)
-        self.model.add_action("world.no_message_arrives", time_out, {})
 
     def _add_environment(self) -> None:
         def time_passes(c: Context) -> None:
@@ -407,7 +353,10 @@ class MultiplexerModel:
             c.was_late = c.hardware_armed & (c.was_late | ~c.round_completed | ~c.listening)
             c.round_completed = False
 
-        def ends(c: Context) -> None:
+        self.model.add_action("world.time_passes", time_passes, passes_time=True)
+
+        @self.model.event
+        def hardware_resets(c: Context) -> None:
             c.when(c.hardware_armed, has_passed(c.hardware_expiry))
             self._restart(c)
             self._forget_clients(c)
@@ -415,14 +364,16 @@ class MultiplexerModel:
             c.guaranteed_end[:] = TIMER_OFF
             self._disarm(c)
 
-        def dies(c: Context) -> None:
+        @self.model.event
+        def watchdog_dies(c: Context) -> None:
             """Kill the multiplexer: what it had saved is left to the next one, if the hardware is still armed."""
             self._restart(c)
             self._withdraw_answer(c)
             self._leave_clients(c)
-            c.was_late = c.was_late | (c.hardware_armed & ~some(self.client, lambda k: c.admitted[k]))
+            c.was_late = c.was_late | (c.hardware_armed & ~c.some(lambda k: c.admitted[k]))
 
-        def all_die(c: Context) -> None:
+        @self.model.event
+        def node_dies(c: Context) -> None:
             """Kill all processes of the node: the kernel closes the hardware, and feeds it once more."""
             c.when(c.hardware_held, ~c.fed_late, ~c.fed_long_late)
             self._restart(c)
@@ -432,11 +383,6 @@ class MultiplexerModel:
             c.hardware_held = False
             unless_shortest = ite(c.timeout == "long", now_plus(self.long_hardware), now_plus(self.hardware))
             c.hardware_expiry = ite(c.timeout == "shortest", now_plus(self.shortest), unless_shortest)
-
-        self.model.add_action("world.time_passes", time_passes, {}, passes_time=True)
-        self.model.add_action("world.hardware_resets", ends, {})
-        self.model.add_action("world.watchdog_dies", dies, {})
-        self.model.add_action("world.node_dies", all_die, {})
 
     def _restart(self, c: Context) -> None:
         """Restart the multiplexer's process."""
@@ -476,48 +422,27 @@ class MultiplexerModel:
         c.knows_admission[:] = lambda k: is_left(k) & c.knows_admission[k]
         c.deadline[:] = lambda k: ite(is_left(k), c.deadline[k], TIMER_OFF)
         c.requested_deadline[:] = lambda k: ite(is_left(k), c.requested_deadline[k], TIMER_OFF)
-        c.request[:] = lambda k: ite(is_gone(k), "gone", ite(is_left(k) & ~(c.message_from == k), c.request[k], "none"))
+        c.request[:] = lambda k: ite(is_gone(k), "gone", ite(is_left(k) & (c.message_from != k), c.request[k], "none"))
         c.vanished[:] = False
 
     def _forget_clients(self, c: Context) -> None:
-        for field in ("admitted", "vanished", "knows_admission"):
-            getattr(c, field)[:] = False
+        c.admitted[:] = c.vanished[:] = c.knows_admission[:] = False
         c.request[:] = "none"
-        c.deadline[:] = TIMER_OFF
-        c.requested_deadline[:] = TIMER_OFF
+        c.deadline[:] = c.requested_deadline[:] = TIMER_OFF
 
+    def _add_invariants(self, c: Context) -> None:
+        def keeps_last_deadline(k: Expr) -> Expr:
+            noted = postpone(c.deadline[k], self.reset)
+            is_kept = is_no_later(noted, c.guaranteed_end[k]) & is_no_later(c.guaranteed_end[k], noted)
+            return implies((c.pending_row == "none") & c.admitted[k] & is_ahead(c.deadline[k]), is_kept)
 
-# ----------------------------------------------------------------------------------------------------------- properties
-
-
-def resets_in_time(c: Context, mux: MultiplexerModel) -> Expr:
-    return every(mux.client, lambda k: ~c.guaranteed[k] | ~has_passed(c.guaranteed_end[k]))
-
-
-def stays_armed(c: Context, mux: MultiplexerModel) -> Expr:
-    return every(mux.client, lambda k: implies(c.guaranteed[k], c.hardware_armed))
-
-
-def no_early_reset(c: Context, mux: MultiplexerModel) -> Expr:
-    return implies(c.hardware_armed & has_passed(c.hardware_expiry), c.was_late | mux.has_passed_deadline(c))
-
-
-def deadline_is_last_accepted(c: Context, mux: MultiplexerModel) -> Expr:
-    def kept(k: Expr) -> Expr:
-        noted = postpone(c.deadline[k], mux.reset)
-        return is_no_later(noted, c.guaranteed_end[k]) & is_no_later(c.guaranteed_end[k], noted)
-
-    settled = c.pending_row == "none"
-    return every(mux.client, lambda k: implies(settled & c.admitted[k] & is_ahead(c.deadline[k]), kept(k)))
-
-
-MULTIPLEXER_PROPERTIES: dict[PropertyDeclaration, Callable[[Context, MultiplexerModel], Expr]] = {
-    properties.RESET_IN_TIME: resets_in_time,
-    properties.STAYS_ARMED: stays_armed,
-    properties.NO_EARLY_RESET: no_early_reset,
-    properties.LAST_DEADLINE_COUNTS: deadline_is_last_accepted,
-}
-"""Their formulas."""
+        resets = c.hardware_armed & has_passed(c.hardware_expiry)
+        self.model.invariants = {
+            properties.RESET_IN_TIME.name: c.every(lambda k: ~c.guaranteed[k] | ~has_passed(c.guaranteed_end[k])),
+            properties.STAYS_ARMED.name: c.every(lambda k: implies(c.guaranteed[k], c.hardware_armed)),
+            properties.NO_EARLY_RESET.name: implies(resets, c.was_late | self.has_passed_deadline(c)),
+            properties.LAST_DEADLINE_COUNTS.name: c.every(keeps_last_deadline),
+        }
 
 
 def build_multiplexer_model(tables: Mapping[str, Table] = TABLES, config: MultiplexerConfig = SMALL_CONFIG) -> Model:

@@ -17,46 +17,43 @@ from functools import partial
 from hacore.core.protocol.properties import ENDED_ONLY_IF_ALL_PARTS, PARTS_KEEP_ORDER
 from hacore.core.protocol.table import Table
 from hacore.core.protocol.tables import part_table as protocol
-from model_check.language.expr import any_of, every, implies, ite, some
-from model_check.language.model import BOOL, TRUE, Context, Domain, Enum, Expr, Field, Model
-from model_check.models.rows import UNKNOWN, ActionOutcome, TableSemantics, add_rows, unknown_if
+from model_check.language.expr import TRUE, Domain, Enum, Expr, any_of, implies, ite, some
+from model_check.language.model import Context, Model, flag, variable
+from model_check.models.rows import UNKNOWN, TableSemantics, build_table_model, unknown_if
 
-PART = Domain("Part", 3)
+PART = Domain("Part", 3, "q")
 EVENT = Enum("event", ("none", "running", "starting", "absent", "broken", "unclear", "done", "failed", "refused"))
 
 FIELDS = (
-    Field("request", Enum("request", ("none", "run", "end")), (), "none", "The request on which the worker waits."),
-    Field("runs", BOOL, (PART,), False, "Something of the part runs."),
-    Field("record", BOOL, (PART,), False, "The part has a start record."),
-    Field("task", Enum("task", ("none", "start", "stop")), (PART,), "none", "The action that is in progress."),
-    Field("event", EVENT, (PART,), "none", "The result of a task, until the part's next step."),
-    Field("wrong_order", BOOL, (), False, "An action has begun without a request, or too early."),
+    variable("request", Enum("request", ("none", "run", "end")), "The request on which the worker waits."),
+    flag("runs", "Something of the part runs.", PART),
+    flag("record", "The part has a start record.", PART),
+    variable("task", Enum("task", ("none", "start", "stop")), "The action that is in progress.", PART),
+    variable("event", EVENT, "The result of a task, until the part's next step.", PART),
+    flag("wrong_order", "An action has begun without a request, or too early."),
 )
 
 
 def build_part_model(table: Table = protocol.PART) -> Model:
     """Build the model, with its properties as invariants."""
-    state = Field("part", Enum("part", tuple(table.by_state)), (PART,), table.initial, "The state in the table.")
-    model = Model("parts", (*FIELDS, state))
-    add_rows(model, _build_semantics(), table)
+    state = variable("part", Enum("part", tuple(table.by_state)), "The state in the table.", PART)
+    model = build_table_model("parts", (*FIELDS, state), table, _build_semantics)
     _add_environment(model)
     c = model.state()
-    is_reported_ended = _is_idle(c) & every(PART, lambda p: _has_ended(c, p))
+    is_reported_ended = _is_idle(c) & c.every(lambda p: _has_ended(c, p))
     model.invariants = {
-        ENDED_ONLY_IF_ALL_PARTS.name: implies(is_reported_ended, ~some(PART, lambda p: _may_run(c, p))),
+        ENDED_ONLY_IF_ALL_PARTS.name: implies(is_reported_ended, ~c.some(lambda p: _may_run(c, p))),
         PARTS_KEEP_ORDER.name: ~c.wrong_order,
     }
     return model
 
 
 def _has_ended(c: Context, p: Expr) -> Expr:
-    has_ended: Expr = c.part[p] == "stopped"
-    return has_ended
+    return c.part[p] == "stopped"
 
 
 def _may_run(c: Context, p: Expr) -> Expr:
-    may_run: Expr = c.runs[p] | (c.task[p] == "start")
-    return may_run
+    return c.runs[p] | (c.task[p] == "start")
 
 
 def _precedes(first: Expr, second: Expr) -> Expr:
@@ -72,13 +69,12 @@ def _any_earlier(p: Expr, holds: Callable[[Expr], Expr]) -> Expr:
 
 
 def _is_up(c: Context, p: Expr) -> Expr:
-    is_up: Expr = (c.part[p] == "running") | ((c.part[p] == "unknown") & c.record[p])
-    return is_up
+    return (c.part[p] == "running") | ((c.part[p] == "unknown") & c.record[p])
 
 
-def _build_semantics() -> TableSemantics:
-    def event(*names: str) -> Callable[..., Expr]:
-        return lambda c, p: c.event[p].isin(*names)
+def _build_semantics(c: Context) -> TableSemantics:
+    p = c.symbol("p")
+    event = c.event[p].isin
 
     def start(c: Context, p: Expr) -> None:
         c.when(c.task[p] == "none")
@@ -96,31 +92,28 @@ def _build_semantics() -> TableSemantics:
         return target
 
     return TableSemantics(
-        table="part",
         state_field="part",
-        params={"p": PART},
+        params="p",
         facts={
             protocol.SEEN_RUNNING: event("running"),
             protocol.SEEN_STARTING: event("starting"),
             protocol.SEEN_ABSENT: event("absent"),
             protocol.SEEN_BROKEN: event("broken"),
             protocol.NO_ANSWER: event("unclear"),
-            protocol.MONITOR_FAILING: lambda c, p: UNKNOWN,
-            protocol.UNHEALTHY: lambda c, p: unknown_if(c.record[p]),
-            protocol.RECORDED: lambda c, p: c.record[p],
+            protocol.MONITOR_FAILING: UNKNOWN,
+            protocol.UNHEALTHY: unknown_if(c.record[p]),
+            protocol.RECORDED: c.record[p],
             protocol.ACTION_DONE: event("done"),
             protocol.ACTION_FAILED: event("failed"),
             protocol.START_REFUSED: event("refused"),
-            protocol.RUN_REQUESTED: lambda c, p: c.request == "run",
-            protocol.END_REQUESTED: lambda c, p: c.request == "end",
-            protocol.EARLIER_READY: lambda c, p: unknown_if(~_any_earlier(p, lambda q: ~_is_up(c, q))),
-            protocol.EARLIER_DOWN: lambda c, p: _any_earlier(
-                p, lambda q: c.part[q].isin(*sorted(protocol.DOWN_STATES))
-            ),
-            protocol.LATER_ENDED: lambda c, p: ~_any_later(p, lambda q: ~_has_ended(c, q)),
-            protocol.TRIED: lambda c, p: UNKNOWN,
+            protocol.RUN_REQUESTED: c.request == "run",
+            protocol.END_REQUESTED: c.request == "end",
+            protocol.EARLIER_READY: unknown_if(~_any_earlier(p, lambda q: ~_is_up(c, q))),
+            protocol.EARLIER_DOWN: _any_earlier(p, lambda q: c.part[q].isin(*sorted(protocol.DOWN_STATES))),
+            protocol.LATER_ENDED: ~_any_later(p, lambda q: ~_has_ended(c, q)),
+            protocol.TRIED: UNKNOWN,
         },
-        effects={protocol.START_PART: [ActionOutcome("", start)], protocol.STOP_PART: [ActionOutcome("", stop)]},
+        effects={protocol.START_PART: start, protocol.STOP_PART: stop},
         on_enter=take_event,
     )
 
@@ -144,7 +137,7 @@ def _add_environment(model: Model) -> None:
         c.runs[p] = False
 
     def lrm_forgets(c: Context) -> None:
-        c.part[:], c.event[:] = (lambda _: "unknown"), (lambda _: "none")
+        c.part[:], c.event[:] = "unknown", "none"
 
     def worker_requests(request: str, c: Context) -> None:
         c.when(_is_idle(c))
@@ -159,7 +152,7 @@ def _add_environment(model: Model) -> None:
         c.record[p], c.event[p] = False, "absent"
 
     for answer in ("running", "starting", "absent", "broken", "unclear"):
-        model.add_action(f"world.monitor_{answer}", partial(monitor_answers, answer), {"p": PART})
+        model.add_action(f"world.monitor_{answer}", partial(monitor_answers, answer))
     for task, result, runs in (
         ("start", "done", True),
         ("start", "failed", True),
@@ -167,16 +160,16 @@ def _add_environment(model: Model) -> None:
         ("stop", "done", False),
         ("stop", "failed", None),
     ):
-        model.add_action(f"world.{task}_{result}", partial(task_ends, task, result, runs), {"p": PART})
+        model.add_action(f"world.{task}_{result}", partial(task_ends, task, result, runs))
     for request in ("none", "run", "end"):
-        model.add_action(f"world.request_{request}", partial(worker_requests, request), {})
+        model.add_action(f"world.request_{request}", partial(worker_requests, request))
     for answer in ("running", "starting"):
-        model.add_action(f"world.found_{answer}", partial(part_is_adopted, answer), {"p": PART})
-    model.add_action("world.operator_deletes_record", operator_deletes_record, {"p": PART})
-    model.add_action("world.part_crashes", part_crashes, {"p": PART})
-    model.add_action("world.lrm_forgets", lrm_forgets, {})
+        model.add_action(f"world.found_{answer}", partial(part_is_adopted, answer))
+    model.event(operator_deletes_record)
+    model.event(part_crashes)
+    model.event(lrm_forgets)
 
 
 def _is_idle(c: Context) -> Expr:
     """Whether no result waits for a step. The worker takes one result at a time, so the others are still to come."""
-    return every(PART, lambda p: c.event[p] == "none")
+    return c.every(lambda p: c.event[p] == "none")

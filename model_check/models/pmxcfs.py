@@ -23,20 +23,15 @@ from enum import StrEnum
 from functools import partial
 
 from hacore.core.protocol.properties import CONFIRMED_IS_DURABLE, FRESH_ANSWERS, ONE_HISTORY
-from model_check.language.model import (
-    BOOL,
+from model_check.language.expr import (
     TIMER_OFF,
-    Context,
     Count,
     Domain,
     Duration,
     Enum,
     Expr,
-    Field,
-    Model,
     Ref,
     Timer,
-    every,
     has_passed,
     implies,
     is_ahead,
@@ -44,10 +39,11 @@ from model_check.language.model import (
     ite,
     lift,
     now_plus,
-    some,
 )
+from model_check.language.model import Context, Model, flag, variable
+from model_check.models.rows import do_nothing
 
-NODE, CLIENT, HEAD = Domain("Node", 2), Domain("Client", 2), Domain("Head", 3)
+NODE, CLIENT, HEAD = Domain("Node", 2), Domain("Client", 2, "k"), Domain("Head", 3, "g")
 """The majority may have further nodes without clients. Head 0 is that of the new store."""
 MIN_REJOIN = Duration("min_rejoin_s", 1)
 REVISION = Count(HEAD.size - 1)
@@ -57,26 +53,25 @@ PHASE = Enum("phase", ("idle", *SENDING, "check", "answered"))
 FATE = Enum("fate", ("unused", "private", "durable", "lost"))
 
 FIELDS = (
-    Field("head", Ref(HEAD), (), 0, "The majority's head: the state of the store that the cluster model assumes."),
-    Field("fate", FATE, (HEAD,), "unused", "What has become of the rename to this head."),
-    Field("parent", Ref(HEAD), (HEAD,), 0, "The head that was renamed to this one."),
-    Field("revision", REVISION, (HEAD,), 0, "The number of renames that led to this head."),
-    Field("local_head", Ref(HEAD), (NODE,), 0, "The head that a read on this node returns."),
-    Field("partitioned", BOOL, (), False, "The minority is cut off."),
-    Field("in_minority", BOOL, (NODE,), False, "The node is in the minority of this partition, or of the next one."),
-    Field("had_last_turn", BOOL, (NODE,), False, "The node has had the token since the partition began."),
-    Field("fork", Ref(HEAD), (), 0, "The head when the partition began."),
-    Field("minority_head", Ref(HEAD), (), 0, "The minority's head."),
-    Field("earliest_rejoin", Timer(MIN_REJOIN.ticks), (), 0, "The partition lasts at least until then."),
-    Field("phase", PHASE, (CLIENT,), "idle", "The client's next step."),
-    Field("node_of", Ref(NODE), (CLIENT,), 0, "The node of the client's call."),
-    Field("in_last_turn", BOOL, (CLIENT,), False, "The client's message was waiting at its node's last turn."),
-    Field("quick_until", Timer(MIN_REJOIN.ticks), (CLIENT,), 0, "min_rejoin_s after the client read the clock."),
-    Field("candidate", Ref(HEAD), (CLIENT,), 0, "The head that the client has read or written, and is confirming."),
-    Field("confirmed", Ref(HEAD), (CLIENT,), 0, "The head of the client's last answer."),
-    Field("revision_at_call", REVISION, (CLIENT,), 0, "The majority's revision when the call began."),
+    variable("head", Ref(HEAD), "The majority's head: the state of the store that the cluster model assumes."),
+    variable("fate", FATE, "What has become of the rename to this head.", HEAD),
+    variable("parent", Ref(HEAD), "The head that was renamed to this one.", HEAD),
+    variable("revision", REVISION, "The number of renames that led to this head.", HEAD),
+    variable("local_head", Ref(HEAD), "The head that a read on this node returns.", NODE),
+    flag("partitioned", "The minority is cut off."),
+    flag("in_minority", "The node is in the minority of this partition, or of the next one.", NODE),
+    flag("had_last_turn", "The node has had the token since the partition began.", NODE),
+    variable("fork", Ref(HEAD), "The head when the partition began."),
+    variable("minority_head", Ref(HEAD), "The minority's head."),
+    variable("earliest_rejoin", Timer(MIN_REJOIN.ticks), "The partition lasts at least until then."),
+    variable("phase", PHASE, "The client's next step.", CLIENT),
+    variable("node_of", Ref(NODE), "The node of the client's call.", CLIENT),
+    flag("in_last_turn", "The client's message was waiting at its node's last turn.", CLIENT),
+    variable("quick_until", Timer(MIN_REJOIN.ticks), "min_rejoin_s after the client read the clock.", CLIENT),
+    variable("candidate", Ref(HEAD), "The head that the client has read or written, and is confirming.", CLIENT),
+    variable("confirmed", Ref(HEAD), "The head of the client's last answer.", CLIENT),
+    variable("revision_at_call", REVISION, "The majority's revision when the call began.", CLIENT),
 )
-PMXCFS_PROPERTIES = (CONFIRMED_IS_DURABLE, FRESH_ANSWERS, ONE_HISTORY)
 
 
 class Weakness(StrEnum):
@@ -99,13 +94,11 @@ def is_durable(c: Context, h: Expr) -> Expr:
 
 
 def is_private(c: Context, h: Expr) -> Expr:
-    private: Expr = c.fate[h] == "private"
-    return private
+    return c.fate[h] == "private"
 
 
 def is_cut_off(c: Context, n: Expr) -> Expr:
-    cut_off: Expr = c.partitioned & c.in_minority[n]
-    return cut_off
+    return c.partitioned & c.in_minority[n]
 
 
 def newest_head(c: Context, n: Expr) -> Expr:
@@ -121,32 +114,32 @@ def build_pmxcfs_model(weakness: Weakness | None = None) -> Model:
     _add_accesses(model, weakness)
     c = model.state()
     model.invariants = {
-        CONFIRMED_IS_DURABLE.name: every(CLIENT, lambda k: is_durable(c, c.confirmed[k])),
-        FRESH_ANSWERS.name: every(CLIENT, lambda k: implies(c.phase[k] == "answered", _is_fresh(c, k, c.confirmed[k]))),
+        CONFIRMED_IS_DURABLE.name: c.every(lambda k: is_durable(c, c.confirmed[k])),
+        FRESH_ANSWERS.name: c.every(lambda k: implies(c.phase[k] == "answered", _is_fresh(c, k, c.confirmed[k]))),
         ONE_HISTORY.name: _is_chain(c),
     }
     return model
 
 
 def _add_environment(model: Model, weakness: Weakness | None) -> None:
-    @model.action(n=NODE)
+    @model.action
     def catch_up(c: Context, n: Expr) -> None:
         c.local_head[n] = newest_head(c, n)
 
-    @model.action(n=NODE)
+    @model.action
     def choose_minority(c: Context, n: Expr) -> None:
         c.when(~c.partitioned)
         c.in_minority[n] = True
 
-    @model.action()
+    @model.action
     def partition(c: Context) -> None:
-        c.when(~c.partitioned, some(NODE, lambda n: c.in_minority[n]))
+        c.when(~c.partitioned, c.some(lambda n: c.in_minority[n]))
         c.partitioned = True
         c.fork = c.minority_head = c.head
         if weakness is not Weakness.QUICK_REJOIN:
             c.earliest_rejoin = now_plus(MIN_REJOIN)
 
-    @model.action(n=NODE)
+    @model.action
     def take_last_turn(c: Context, n: Expr) -> None:
         c.when(is_cut_off(c, n), ~c.had_last_turn[n])
         c.had_last_turn[n] = weakness is not Weakness.LOST_PACKET
@@ -160,17 +153,17 @@ def _add_environment(model: Model, weakness: Weakness | None) -> None:
         c.partitioned = c.in_minority[:] = c.had_last_turn[:] = c.in_last_turn[:] = False
         c.fork = c.minority_head = 0
 
-    @model.action()
+    @model.action
     def majority_wins(c: Context) -> None:
         rejoin(c, c.head, "lost")
 
-    @model.action()
+    @model.action
     def minority_wins(c: Context) -> None:
         if weakness is not Weakness.MINORITY_OVERWRITES:
             c.when(c.head == c.fork)
         rejoin(c, c.minority_head, "durable")
 
-    model.add_action("time_passes", lambda c: None, {}, passes_time=True)
+    model.add_action("time_passes", do_nothing, passes_time=True)
 
 
 def _deliver(c: Context, k: Expr) -> None:
@@ -180,7 +173,7 @@ def _deliver(c: Context, k: Expr) -> None:
 
 
 def _add_calls(model: Model, weakness: Weakness | None) -> None:
-    @model.action(k=CLIENT, n=NODE)
+    @model.action
     def begin_call(c: Context, k: Expr, n: Expr) -> None:
         c.when(c.phase[k] == "idle")
         c.phase[k] = "before_1"
@@ -200,9 +193,9 @@ def _add_calls(model: Model, weakness: Weakness | None) -> None:
         "after_1": "check" if weakness is Weakness.SHORT_SECOND_BARRIER else "after_2",
         "after_2": "check",
     }.items():
-        model.add_action(f"barrier_{phase}", partial(pass_message, phase=phase, target=target), {"k": CLIENT})
+        model.add_action(f"barrier_{phase}", partial(pass_message, phase=phase, target=target))
 
-    @model.action(k=CLIENT)
+    @model.action
     def confirm(c: Context, k: Expr) -> None:
         c.when(c.phase[k] == "check")
         if weakness is not Weakness.NO_CHECK:
@@ -210,7 +203,7 @@ def _add_calls(model: Model, weakness: Weakness | None) -> None:
         c.phase[k] = "answered"
         c.confirmed[k] = c.candidate[k]
 
-    @model.action(k=CLIENT)
+    @model.action
     def end_call(c: Context, k: Expr) -> None:
         """Return the answer, or fail at any earlier step."""
         c.phase[k] = "idle"
@@ -220,7 +213,7 @@ def _add_calls(model: Model, weakness: Weakness | None) -> None:
 
 
 def _add_accesses(model: Model, weakness: Weakness | None) -> None:
-    @model.action(k=CLIENT)
+    @model.action
     def read(c: Context, k: Expr) -> None:
         c.when(c.phase[k] == "access")
         c.candidate[k] = head = c.local_head[c.node_of[k]]
@@ -230,7 +223,7 @@ def _add_accesses(model: Model, weakness: Weakness | None) -> None:
         if weakness is Weakness.LATE_CLOCK:
             c.quick_until[k] = now_plus(MIN_REJOIN)
 
-    @model.action(k=CLIENT, h=HEAD)
+    @model.action
     def rename(c: Context, k: Expr, h: Expr) -> None:
         n, old = c.node_of[k], c.confirmed[k]
         c.when(c.phase[k] == ("before_1" if weakness is Weakness.RENAME_FIRST else "access"))
@@ -249,7 +242,7 @@ def _add_accesses(model: Model, weakness: Weakness | None) -> None:
 
 
 def _is_fresh(c: Context, k: Expr, h: Expr) -> Expr:
-    is_older: Expr = c.revision[h] < c.revision_at_call[k]
+    is_older = c.revision[h] < c.revision_at_call[k]
     return ~is_older
 
 
@@ -258,10 +251,10 @@ def _is_chain(c: Context) -> Expr:
 
     def is_link(h: Expr) -> Expr:
         follows = is_durable(c, c.parent[h]) & (c.revision[h] == c.revision[c.parent[h]].next()) & (c.revision[h] > 0)
-        is_alone = every(HEAD, lambda g: implies(is_durable(c, g) & (c.revision[g] == c.revision[h]), g == h))
+        is_alone = c.every(lambda g: implies(is_durable(c, g) & (c.revision[g] == c.revision[h]), g == h))
         return ite(h == 0, c.revision[h] == 0, follows) & is_alone & ~(c.revision[h] > c.revision[c.head])
 
-    return is_durable(c, c.head) & every(HEAD, lambda h: implies(is_durable(c, h), is_link(h)))
+    return is_durable(c, c.head) & c.every(lambda h: implies(is_durable(c, h), is_link(h)))
 
 
 def auxiliary_invariants(c: Context) -> dict[str, Expr]:
@@ -293,12 +286,12 @@ def auxiliary_invariants(c: Context) -> dict[str, Expr]:
         }
 
     def for_all_clients(name: str) -> Expr:
-        return every(CLIENT, lambda k: of_client(k)[name])
+        return c.every(lambda k: of_client(k)[name])
 
     return {
         "FirstHeadIsNotWritten": c.fate[0] == "unused",
         "ForkIsDurable": is_durable(c, c.fork) & ((c.minority_head == c.fork) | is_private(c, c.minority_head)),
-        "OnePrivateHead": every(HEAD, lambda h: implies(is_private(c, h), c.partitioned & follows_fork(h))),
-        "LocalHeadIsNotLost": every(NODE, lambda n: is_visible(c.local_head[n], n)),
+        "OnePrivateHead": c.every(lambda h: implies(is_private(c, h), c.partitioned & follows_fork(h))),
+        "LocalHeadIsNotLost": c.every(lambda n: is_visible(c.local_head[n], n)),
         **{name: for_all_clients(name) for name in of_client(lift(0, Ref(CLIENT)))},
     }

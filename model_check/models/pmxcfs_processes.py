@@ -19,41 +19,28 @@ from collections.abc import Callable
 from enum import StrEnum
 
 from hacore.core.protocol.properties import FRESH_ANSWERS, ONE_HISTORY
-from model_check.language.model import (
-    BOOL,
-    Context,
-    Count,
-    Domain,
-    Enum,
-    Expr,
-    Field,
-    Model,
-    Ref,
-    every,
-    implies,
-    ite,
-    some,
-)
+from model_check.language.expr import Count, Domain, Enum, Expr, Ref, implies, ite
+from model_check.language.model import Context, Model, flag, variable
 from model_check.models.pmxcfs import CLIENT, HEAD, REVISION
 
-NODE = Domain("Node", 3)
+NODE = Domain("Node", 3, "mpl")
 VERSION = Count(3)
 PHASE = Enum("phase", ("idle", "access", "check"))
 
 FIELDS = (
-    Field("running", BOOL, (NODE,), True, "The node's pmxcfs runs."),
-    Field("stored_head", Ref(HEAD), (NODE,), 0, "The head in the node's database."),
-    Field("version", VERSION, (NODE,), 0, "The number of changes in the node's database."),
-    Field("records", BOOL, (NODE, NODE), True, "The first node's database records the second node's current process."),
-    Field("revision", REVISION, (HEAD,), 0, "The number of renames that led to this head; 0 if it is unused."),
-    Field("was_answered", BOOL, (HEAD,), False, "A call has returned this head."),
-    Field("was_undone", BOOL, (), False, "A database has replaced one with a newer head since the last recovery."),
-    Field("was_stale", BOOL, (), False, "A call has returned an older revision than a call that ended before it."),
-    Field("phase", PHASE, (CLIENT,), "idle", "The client's next step."),
-    Field("group_changed", BOOL, (CLIENT,), False, "A process has started or stopped during the client's call."),
-    Field("candidate", Ref(HEAD), (CLIENT,), 0, "The head that the client has read or written."),
-    Field("is_outdated", BOOL, (CLIENT,), False, "A later revision had been returned before that access."),
-    Field("confirmed", Ref(HEAD), (CLIENT,), 0, "The head of the client's last answer."),
+    flag("running", "The node's pmxcfs runs.", NODE, initial=True),
+    variable("stored_head", Ref(HEAD), "The head in the node's database.", NODE),
+    variable("version", VERSION, "The number of changes in the node's database.", NODE),
+    flag("records", "The first node's database records the second node's current process.", NODE, NODE, initial=True),
+    variable("revision", REVISION, "The number of renames that led to this head; 0 if it is unused.", HEAD),
+    flag("was_answered", "A call has returned this head.", HEAD),
+    flag("was_undone", "A database has replaced one with a newer head since the last recovery."),
+    flag("was_stale", "A call has returned an older revision than a call that ended before it."),
+    variable("phase", PHASE, "The client's next step.", CLIENT),
+    flag("group_changed", "A process has started or stopped during the client's call.", CLIENT),
+    variable("candidate", Ref(HEAD), "The head that the client has read or written.", CLIENT),
+    flag("is_outdated", "A later revision had been returned before that access.", CLIENT),
+    variable("confirmed", Ref(HEAD), "The head of the client's last answer.", CLIENT),
 )
 
 
@@ -67,18 +54,17 @@ class ProcessWeakness(StrEnum):
     HANGING_MEMBER = "a member of the group ends without having stored what it received"
 
 
-def _is_majority(holds: Callable[[Expr], Expr]) -> Expr:
-    return some(NODE, lambda n: some(NODE, lambda m: (n != m) & holds(n) & holds(m)))
+def _is_majority(c: Context, holds: Callable[[Expr], Expr]) -> Expr:
+    return c.some(lambda n, m: (n != m) & holds(n) & holds(m))
 
 
 def _is_trusted(c: Context, n: Expr) -> Expr:
-    return _is_majority(lambda m: c.records[n, m])
+    return _is_majority(c, lambda m: c.records[n, m])
 
 
 def _lacks(c: Context, head: Expr, other: Expr) -> Expr:
     """Whether ``head`` cannot include ``other``, by their revisions."""
-    lacks: Expr = (head != other) & ~(c.revision[head] > c.revision[other])
-    return lacks
+    return (head != other) & ~(c.revision[head] > c.revision[other])
 
 
 def _write(c: Context, n: Expr, head: Expr) -> None:
@@ -97,18 +83,17 @@ def build_process_model(weakness: ProcessWeakness | None = None) -> Model:
     c = model.state()
 
     def is_fork(h: Expr, g: Expr) -> Expr:
-        forked: Expr = c.was_answered[h] & c.was_answered[g] & (h != g) & (c.revision[h] == c.revision[g])
-        return forked
+        return c.was_answered[h] & c.was_answered[g] & (h != g) & (c.revision[h] == c.revision[g])
 
     model.invariants = {
         FRESH_ANSWERS.name: ~c.was_stale,
-        ONE_HISTORY.name: ~some(HEAD, lambda h: some(HEAD, lambda g: is_fork(h, g))),
+        ONE_HISTORY.name: ~c.some(is_fork),
     }
     return model
 
 
 def _add_processes(model: Model, weakness: ProcessWeakness | None) -> None:
-    @model.action(n=NODE)
+    @model.action
     def stop(c: Context, n: Expr) -> None:
         c.when(c.running[n])
         c.running[n] = c.records[:, n] = False
@@ -116,32 +101,32 @@ def _add_processes(model: Model, weakness: ProcessWeakness | None) -> None:
         if weakness is ProcessWeakness.HANGING_MEMBER:
             c.stored_head[n] = c.version[n] = 0
 
-    @model.action(n=NODE, leader=NODE)
+    @model.action
     def start(c: Context, n: Expr, leader: Expr) -> None:
         def is_member(m: Expr) -> Expr:
             return (m == n) | c.running[m]
 
         c.when(~c.running[n], is_member(leader))
-        c.when(~some(NODE, lambda m: is_member(m) & (c.version[m] > c.version[leader])))
+        c.when(~c.some(lambda m: is_member(m) & (c.version[m] > c.version[leader])))
         head = c.stored_head[leader]
         c.running[n] = True
         c.stored_head[:] = lambda m: ite(is_member(m), head, c.stored_head[m])
         c.version[:] = lambda m: ite(is_member(m), c.version[leader], c.version[m])
         c.records[:, :] = lambda m, p: ite(is_member(m), c.records[leader, p], c.records[m, p])
-        c.was_undone = c.was_undone | some(NODE, lambda m: is_member(m) & _lacks(c, head, c.stored_head[m]))
+        c.was_undone = c.was_undone | c.some(lambda m: is_member(m) & _lacks(c, head, c.stored_head[m]))
         c.group_changed[:] = lambda k: c.phase[k] != "idle"
 
-    @model.action(n=NODE)
+    @model.action
     def write_other_file(c: Context, n: Expr) -> None:
         _write(c, n, c.stored_head[n])
 
 
 def _add_calls(model: Model, weakness: ProcessWeakness | None) -> None:
-    @model.action(k=CLIENT, n=NODE)
+    @model.action
     def begin_call(c: Context, k: Expr, n: Expr) -> None:
         c.when(c.phase[k] == "idle", c.running[n])
         if weakness is not ProcessWeakness.QUORUM_ONLY:
-            c.when(_is_majority(lambda m: c.running[m]))
+            c.when(_is_majority(c, lambda m: c.running[m]))
         if weakness not in {ProcessWeakness.QUORUM_ONLY, ProcessWeakness.NO_RECOVERY}:
             c.when(_is_trusted(c, n))
         c.phase[k] = "access"
@@ -150,26 +135,26 @@ def _add_calls(model: Model, weakness: ProcessWeakness | None) -> None:
         c.when(c.phase[k] == "access", c.running[n])
         c.phase[k] = "check"
         c.candidate[k] = head
-        c.is_outdated[k] = some(HEAD, lambda h: c.was_answered[h] & (c.revision[h] > c.revision[c.stored_head[n]]))
+        c.is_outdated[k] = c.some(lambda h: c.was_answered[h] & (c.revision[h] > c.revision[c.stored_head[n]]))
 
-    @model.action(k=CLIENT, n=NODE)
+    @model.action
     def read(c: Context, k: Expr, n: Expr) -> None:
         access(c, k, n, c.stored_head[n])
 
-    @model.action(k=CLIENT, n=NODE, h=HEAD)
+    @model.action
     def rename(c: Context, k: Expr, n: Expr, h: Expr) -> None:
         c.when(c.stored_head[n] == c.confirmed[k], h != 0, c.revision[h] == 0)
         c.revision[h] = c.revision[c.confirmed[k]].next()
         _write(c, n, h)
         access(c, k, n, h)
 
-    @model.action(k=CLIENT)
+    @model.action
     def end_call(c: Context, k: Expr) -> None:
         c.phase[k] = "idle"
         c.group_changed[k] = c.is_outdated[k] = False
         c.candidate[k] = 0
 
-    @model.action(k=CLIENT)
+    @model.action
     def answer(c: Context, k: Expr) -> None:
         c.when(c.phase[k] == "check")
         if weakness not in {ProcessWeakness.QUORUM_ONLY, ProcessWeakness.NO_SECOND_CHECK}:
@@ -181,17 +166,17 @@ def _add_calls(model: Model, weakness: ProcessWeakness | None) -> None:
 
 
 def _add_recovery(model: Model, weakness: ProcessWeakness | None) -> None:
-    @model.action(k=CLIENT, n=NODE)
+    @model.action
     def restore(c: Context, k: Expr, n: Expr) -> None:
-        c.when(_is_majority(lambda m: c.running[m]), ~_is_trusted(c, n), _lacks(c, c.stored_head[n], c.confirmed[k]))
+        c.when(_is_majority(c, lambda m: c.running[m]), ~_is_trusted(c, n), _lacks(c, c.stored_head[n], c.confirmed[k]))
         _write(c, n, c.confirmed[k])
 
-    @model.action(n=NODE)
+    @model.action
     def record_members(c: Context, n: Expr) -> None:
         """End the recovery, if there is one. Clients are needed for it only if pmxcfs has undone a head."""
-        c.when(c.running[n], _is_majority(lambda m: c.running[m]))
+        c.when(c.running[n], _is_majority(c, lambda m: c.running[m]))
         if weakness is not ProcessWeakness.NO_WITNESS:
-            is_restored = every(CLIENT, lambda k: ~_lacks(c, c.stored_head[n], c.confirmed[k]))
+            is_restored = c.every(lambda k: ~_lacks(c, c.stored_head[n], c.confirmed[k]))
             c.when(implies(c.was_undone & ~_is_trusted(c, n), is_restored))
         c.records[:, :] = lambda m, p: ite(c.running[m], c.running[p], c.records[m, p])
         c.was_undone = False

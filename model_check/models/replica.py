@@ -17,51 +17,45 @@ without it, has booted without its disk.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from hacore.core.protocol.properties import NO_OUTDATED_PROMOTION, NO_SPLIT_BRAIN
 from hacore.core.protocol.table import Table
 from hacore.core.protocol.tables import GRANTED
 from hacore.core.protocol.tables import replica_table as protocol
-from model_check.language.model import (
-    BOOL,
-    TRUE,
-    Context,
-    Domain,
-    Enum,
-    Expr,
-    Field,
-    Model,
-    Ref,
-    any_of,
-    every,
-    implies,
-    ite,
-    lift,
-    some,
+from model_check.language.expr import TRUE, Domain, Enum, Expr, Ref, implies, ite, lift
+from model_check.language.model import ActionBody, Context, Model, flag, variable
+from model_check.models.rows import (
+    UNKNOWN,
+    Outcomes,
+    TableSemantics,
+    ThreeValued,
+    assign,
+    build_table_model,
+    do_nothing,
 )
-from model_check.models.rows import UNKNOWN, ActionOutcome, CallOutcome, Effect, TableSemantics, ThreeValued, add_rows
 
-NODE, RUN = Domain("Node", 2), Domain("Run", 2)
+NODE, RUN = Domain("Node", 2), Domain("Run", 2, "p")
 PAIR = lift(0, Ref(NODE)), lift(1, Ref(NODE))
 """The nodes that have a replica. A proof allows further nodes, which do nothing."""
 VIEW = Enum("view", ("disconnected", "peer_lags", "peer_up_to_date"))
 PURPOSE = Enum("purpose", ("check", "start", "claim"))
 
 FIELDS = (
-    Field("current", BOOL, (NODE,), True, "The record names the node. A damaged record names none."),
-    Field("link", BOOL, (), True, "The devices are connected."),
-    Field("view", VIEW, (NODE,), "peer_up_to_date", "What the node's device has noticed of its peer."),
-    Field("primary", BOOL, (NODE,), False, "The node is primary."),
-    Field("up_to_date", BOOL, (NODE,), True, "The device regards its own disk as up to date."),
-    Field("alone", BOOL, (NODE,), False, "The device may continue without its peer. This outlasts a reboot."),
-    Field("lacks", BOOL, (NODE,), False, "The replica lacks a confirmed write. No node can observe that."),
-    Field("wrong_promotion", BOOL, (), False, "A replica that lacked a confirmed write was promoted."),
-    Field("host", Ref(NODE), (RUN,), 0, "The node of the run."),
-    Field("purpose", PURPOSE, (RUN,), "check", "What the run is for."),
-    Field("awaited", BOOL, (RUN,), False, "A worker or the device waits for the run's result."),
-    Field("unchanged", BOOL, (RUN,), False, "The record is as the run has remembered it."),
-    Field("own_disk", BOOL, (RUN,), False, "The run has noted its own disk as up to date, not only the peer's."),
-    Field("granted", BOOL, (RUN,), False, "The store has confirmed the run's transaction."),
+    flag("current", "The record names the node. A damaged record names none.", NODE, initial=True),
+    flag("link", "The devices are connected.", initial=True),
+    variable("view", VIEW, "What the node's device has noticed of its peer.", NODE, initial="peer_up_to_date"),
+    flag("primary", "The node is primary.", NODE),
+    flag("up_to_date", "The device regards its own disk as up to date.", NODE, initial=True),
+    flag("alone", "The device may continue without its peer. This outlasts a reboot.", NODE),
+    flag("lacks", "The replica lacks a confirmed write. No node can observe that.", NODE),
+    flag("wrong_promotion", "A replica that lacked a confirmed write was promoted."),
+    variable("host", Ref(NODE), "The node of the run.", RUN),
+    variable("purpose", PURPOSE, "What the run is for.", RUN),
+    flag("awaited", "A worker or the device waits for the run's result.", RUN),
+    flag("unchanged", "The record is as the run has remembered it.", RUN),
+    flag("own_disk", "The run has noted its own disk as up to date, not only the peer's.", RUN),
+    flag("granted", "The store has confirmed the run's transaction.", RUN),
 )
 
 
@@ -69,12 +63,12 @@ def peer_of(n: Expr) -> Expr:
     return ite(n == PAIR[0], PAIR[1], PAIR[0])
 
 
+def of_both(holds: Callable[[Expr, Expr], Expr]) -> Expr:
+    return holds(*PAIR) & holds(*reversed(PAIR))
+
+
 def is_in_pair(n: Expr) -> Expr:
     return (n == PAIR[0]) | (n == PAIR[1])
-
-
-def _is_in(c: Context, p: Expr, *states: str) -> Expr:
-    return any_of(c.replica[p] == state for state in states)
 
 
 def _is_granted(c: Context, p: Expr, purpose: str, n: Expr) -> Expr:
@@ -83,19 +77,20 @@ def _is_granted(c: Context, p: Expr, purpose: str, n: Expr) -> Expr:
 
 
 def _is_in_use(c: Context, n: Expr) -> Expr:
-    return c.primary[n] | some(RUN, lambda p: _is_granted(c, p, "start", n))
+    return c.primary[n] | c.some(lambda p: _is_granted(c, p, "start", n))
 
 
-def _write_record(c: Context, names: Callable[[Expr], object]) -> None:
+def _write_record(c: Context, names: Callable[[Expr], object] | bool) -> None:
     c.current[:] = names
     c.unchanged[:] = False
 
 
 def build_replica_model(table: Table = protocol.REPLICA) -> Model:
     """Build the model, with its properties as invariants."""
-    state = Field("replica", Enum("replica", tuple(table.by_state)), (RUN,), "done", "The run's state in the table.")
-    model = Model("replica", (*FIELDS, state))
-    add_rows(model, _build_semantics(), table)
+    state = variable(
+        "replica", Enum("replica", tuple(table.by_state)), "The run's state in the table.", RUN, initial="done"
+    )
+    model = build_table_model("replica", (*FIELDS, state), table, _build_semantics)
     _add_runs(model)
     _add_link(model)
     _add_faults(model)
@@ -107,7 +102,7 @@ def build_replica_model(table: Table = protocol.REPLICA) -> Model:
     return model
 
 
-def _list_outcomes(names: Callable[[Context, Expr, Expr], Expr]) -> list[ActionOutcome]:
+def _list_outcomes(names: Callable[[Context, Expr, Expr], Expr]) -> Outcomes:
     """Return the outcomes of a transaction. ``names``: whether a run writes a node into the record."""
 
     def write(c: Context, p: Expr) -> None:
@@ -117,82 +112,66 @@ def _list_outcomes(names: Callable[[Context, Expr, Expr], Expr]) -> list[ActionO
         write(c, p)
         c.granted[p] = True
 
-    return [
-        ActionOutcome("", confirm),
-        ActionOutcome(" (unanswered)", write, CallOutcome.UNANSWERED),
-        ActionOutcome(" (refused)", lambda c, p: None, CallOutcome.REFUSED),
-    ]
+    return {"": confirm, "(unanswered)": write, "(refused)": do_nothing}
 
 
-def _build_semantics() -> TableSemantics:
-    def sees_peer(c: Context, p: Expr) -> Expr:
-        return c.view[c.host[p]] == "peer_up_to_date"
+def _build_semantics(c: Context) -> TableSemantics:
+    p = c.symbol("p")
+    n = c.host[p]
+    sees_peer = c.view[n] == "peer_up_to_date"
 
-    def is_accurate(c: Context, p: Expr) -> ThreeValued:
-        n = c.host[p]
-        matches = (c.current[n] == c.up_to_date[n]) & (c.current[peer_of(n)] == sees_peer(c, p))
-        return ThreeValued(matches | ~c.unchanged[p], matches & c.unchanged[p])
-
-    def is_peer_recorded(c: Context, p: Expr) -> ThreeValued:
-        is_named = c.current[peer_of(c.host[p])]
-        return ThreeValued(is_named | ~c.unchanged[p], is_named & c.unchanged[p])
-
-    def remember(c: Context, p: Expr) -> None:
-        c.unchanged[p] = True
-
-    def note_disks(c: Context, p: Expr) -> None:
-        c.own_disk[p] = c.up_to_date[c.host[p]]
+    def as_remembered(holds: Expr) -> ThreeValued:
+        return ThreeValued(holds | ~c.unchanged[p], holds & c.unchanged[p])
 
     def forget_answer(c: Context, p: Expr) -> None:
         c.granted[p] = c.own_disk[p] = False
 
     return TableSemantics(
-        table="replica",
         state_field="replica",
-        params={"p": RUN},
+        params="p",
         facts={
-            protocol.FOR_START: lambda c, p: c.purpose[p] == "start",
-            protocol.FOR_CLAIM: lambda c, p: c.purpose[p] == "claim",
-            protocol.RECORD_DAMAGED: lambda c, p: ~c.current[0] & ~c.current[1],
-            protocol.RECORDED_CURRENT: lambda c, p: c.current[c.host[p]],
-            protocol.NEEDED_ELSEWHERE: lambda c, p: UNKNOWN,
-            protocol.RECORD_ACCURATE: is_accurate,
+            protocol.FOR_START: c.purpose[p] == "start",
+            protocol.FOR_CLAIM: c.purpose[p] == "claim",
+            protocol.RECORD_DAMAGED: ~c.current[0] & ~c.current[1],
+            protocol.RECORDED_CURRENT: c.current[n],
+            protocol.NEEDED_ELSEWHERE: UNKNOWN,
+            protocol.RECORD_ACCURATE: as_remembered(
+                (c.current[n] == c.up_to_date[n]) & (c.current[peer_of(n)] == sees_peer)
+            ),
             protocol.PEER_UP_TO_DATE: sees_peer,
-            protocol.PEER_RECORDED: is_peer_recorded,
-            protocol.DETECTS_LAG: lambda c, p: c.primary[c.host[p]] | c.up_to_date[c.host[p]],
-            protocol.WRITES_HERE: lambda c, p: c.primary[c.host[p]] & c.up_to_date[c.host[p]],
-            GRANTED: lambda c, p: c.granted[p],
+            protocol.PEER_RECORDED: as_remembered(c.current[peer_of(n)]),
+            protocol.DETECTS_LAG: c.primary[n] | c.up_to_date[n],
+            protocol.WRITES_HERE: c.primary[n] & c.up_to_date[n],
+            GRANTED: c.granted[p],
+            protocol.RECORD_UNCHANGED: c.unchanged[p],
+            protocol.ASSIGNMENT_UNCHANGED: TRUE,  # any transaction may be refused anyway
         },
-        local_effects={protocol.REMEMBER_RECORD: remember, protocol.NOTE_DISKS: note_disks},
         effects={
+            protocol.REMEMBER_RECORD: assign("unchanged", True, "p"),
+            protocol.NOTE_DISKS: assign("own_disk", c.up_to_date[n], "p"),
             protocol.RECORD_DISKS: _list_outcomes(lambda c, p, n: (n != c.host[p]) | c.own_disk[p]),
             protocol.CLAIM: _list_outcomes(lambda c, p, n: n == c.host[p]),
-        },
-        store_checks={
-            protocol.RECORD_UNCHANGED: lambda c, p: c.unchanged[p],
-            protocol.ASSIGNMENT_UNCHANGED: lambda c, p: TRUE,  # any transaction may be refused anyway
         },
         answer_resets={GRANTED: forget_answer},
     )
 
 
 def _add_runs(model: Model) -> None:
-    def make_beginning(purpose: str) -> Effect:
-        def begin(c: Context, p: Expr, n: Expr) -> None:
-            c.when(is_in_pair(n), _is_in(c, p, "done", "refused", "again"))
-            c.replica[p], c.host[p], c.purpose[p], c.unchanged[p] = "begin", n, purpose, False
-            is_requested = (c.view[n] == "disconnected") & c.up_to_date[n]
-            c.awaited[p] = is_requested if purpose == "claim" else purpose == "start"
-
-        return begin
+    def begin(purpose: str, c: Context, p: Expr, n: Expr) -> None:
+        c.when(is_in_pair(n), c.replica[p].isin("done", "refused", "again"))
+        c.replica[p], c.host[p], c.purpose[p], c.unchanged[p] = "begin", n, purpose, False
+        is_requested = (c.view[n] == "disconnected") & c.up_to_date[n]
+        c.awaited[p] = is_requested if purpose == "claim" else purpose == "start"
 
     for purpose in PURPOSE.values:
-        model.add_action(f"world.{purpose}_begins", make_beginning(purpose), {"p": RUN, "n": NODE})
+        model.add_action(f"world.{purpose}_begins", partial(begin, purpose))
 
+    @model.event
     def device_gets_claim(c: Context, p: Expr, n: Expr) -> None:
         c.when(_is_granted(c, p, "claim", n), c.replica[p] == "done")
         c.alone[n], c.awaited[p] = True, False
 
+    @model.event
     def node_is_promoted(c: Context, p: Expr, n: Expr) -> None:
         c.when(_is_granted(c, p, "start", n), c.up_to_date[n], c.alone[n] | (c.link & ~c.primary[peer_of(n)]))
         c.primary[n], c.awaited[p], c.wrong_promotion = True, False, c.lacks[n]
@@ -204,22 +183,21 @@ def _add_runs(model: Model) -> None:
         c.when(c.primary[n], c.alone[n])
         c.lacks[peer_of(n)] = True
 
-    for action in (device_gets_claim, node_is_promoted):
-        model.add_action(f"world.{action.__name__}", action, {"p": RUN, "n": NODE})
     add_node_actions(model, node_is_demoted, write_is_confirmed_alone)
 
 
-def add_node_actions(model: Model, *actions: Effect) -> None:
+def add_node_actions(model: Model, *actions: ActionBody) -> None:
     for action in actions:
 
-        def body(c: Context, n: Expr, action: Effect = action) -> None:
+        def body(c: Context, n: Expr, action: ActionBody = action) -> None:
             c.when(is_in_pair(n))
             action(c, n)
 
-        model.add_action(f"world.{action.__name__}", body, {"n": NODE})
+        model.add_action(f"world.{action.__name__}", body)
 
 
 def _add_link(model: Model) -> None:
+    @model.event
     def link_breaks(c: Context) -> None:
         c.link = False
 
@@ -229,6 +207,7 @@ def _add_link(model: Model) -> None:
         c.view[:], c.alone[:] = "peer_lags", False
         c.awaited[:] = lambda p: c.awaited[p] & (c.purpose[p] != "claim")
 
+    @model.event
     def link_returns(c: Context) -> None:
         connect(c)
         c.up_to_date[:] = lambda n: c.up_to_date[n] & ~c.lacks[n]
@@ -238,21 +217,20 @@ def _add_link(model: Model) -> None:
         connect(c)
         c.up_to_date[n], c.lacks[n] = False, ~c.lacks[peer_of(n)]
 
+    @model.event
     def resynchronisation_ends(c: Context) -> None:
         c.when(c.link)
         c.up_to_date[:], c.lacks[:] = True, False
 
     def device_notices_link(c: Context, n: Expr) -> None:
-        seen = ite(c.up_to_date[peer_of(n)], lift("peer_up_to_date", VIEW), lift("peer_lags", VIEW))
-        c.view[n] = ite(c.link, seen, lift("disconnected", VIEW))
+        seen = ite(c.up_to_date[peer_of(n)], lift("peer_up_to_date", VIEW), "peer_lags")
+        c.view[n] = ite(c.link, seen, "disconnected")
 
     def peer_leaves_in_order(c: Context, n: Expr) -> None:
         c.when(c.link, c.primary[n], c.up_to_date[n])
         c.link = c.up_to_date[peer_of(n)] = False
         c.view[:], c.alone[n] = "disconnected", True
 
-    for action in (link_breaks, link_returns, resynchronisation_ends):
-        model.add_action(f"world.{action.__name__}", action, {})
     add_node_actions(model, device_notices_link, peer_leaves_in_order, node_connects_without_disk)
 
 
@@ -272,25 +250,22 @@ def _add_faults(model: Model) -> None:
         _write_record(c, lambda m: m == n)
         c.lacks[:], c.up_to_date[n] = lambda m: m != n, True
 
-    model.add_action("world.record_is_damaged", lambda c: _write_record(c, lambda _: False), {})
+    model.add_action("world.record_is_damaged", lambda c: _write_record(c, False))
     add_node_actions(model, node_crashes_and_boots, disk_fails, operator_accepts_loss)
 
 
 def auxiliary_invariants(c: Context) -> dict[str, Expr]:
     """Return what makes the properties inductive."""
 
-    def of_both(holds: Callable[[Expr, Expr], Expr]) -> Expr:
-        return holds(*PAIR) & holds(*reversed(PAIR))
-
     def of_runs(holds: Callable[[Expr, Expr], Expr]) -> Expr:
-        return every(RUN, lambda p: holds(p, c.host[p]))
+        return c.every(lambda p: holds(p, c.host[p]))
 
     def may_go_alone(n: Expr) -> Expr:
-        return c.alone[n] | some(RUN, lambda p: _is_granted(c, p, "claim", n))
+        return c.alone[n] | c.some(lambda p: _is_granted(c, p, "claim", n))
 
     def is_excluded(n: Expr, peer: Expr) -> Expr:
         """Whether the replica can neither be claimed nor recorded as current before the link returns."""
-        is_being_added = some(RUN, lambda p: (c.replica[p] == "recording") & c.unchanged[p])
+        is_being_added = c.some(lambda p: (c.replica[p] == "recording") & c.unchanged[p])
         is_unseen = ~c.link & (c.view[peer] != "peer_up_to_date")
         is_ignored = ~c.up_to_date[peer] & ~c.primary[peer] & ~_is_in_use(c, n)
         return ~c.up_to_date[n] | (~c.current[n] & ~is_being_added & (is_unseen | is_ignored))
@@ -304,10 +279,10 @@ def auxiliary_invariants(c: Context) -> dict[str, Expr]:
     return {
         "RunsHaveReplica": of_runs(lambda _, n: is_in_pair(n)),
         "OnlyChecksInspect": of_runs(
-            lambda p, _: implies(_is_in(c, p, "inspecting", "recording"), c.purpose[p] == "check")
+            lambda p, _: implies(c.replica[p].isin("inspecting", "recording"), c.purpose[p] == "check")
         ),
         "StartsWriteNothing": of_runs(
-            lambda p, _: implies(_is_in(c, p, "claiming", "answered"), c.purpose[p] != "start")
+            lambda p, _: implies(c.replica[p].isin("claiming", "answered"), c.purpose[p] != "start")
         ),
         "GrantIsAnswer": of_runs(lambda p, _: implies(c.granted[p], c.replica[p] == "answered")),
         "WritersAreCurrent": of_runs(lambda p, n: implies(c.unchanged[p], c.current[n])),

@@ -18,11 +18,12 @@ from dataclasses import replace
 
 from hacore.core.protocol.table import Table
 from hacore.core.protocol.tables.service_table import REGISTERED
-from model_check.language.model import Action, Context, Enum, Expr, Field, Model, Update, lift
-from model_check.models import build_cluster_model
+from model_check.language.expr import Enum, Expr, lift
+from model_check.language.model import Action, Context, Model, Update, variable
+from model_check.models import build_cluster_model, extra_actions
 from model_check.models.configs import DEFAULT_CONFIGS as ORDINARY
 from model_check.models.configs import ModelConfig
-from model_check.models.fields import Dimensions
+from model_check.models.fields import ClusterModel
 from model_check.models.master_plans import UNGUARDED_ARRIVAL_ROWS
 
 OLD, NEW = "old", "new"
@@ -31,19 +32,22 @@ VERSION_FIELDS = {"lrm": ("version", "n"), "worker": ("version", "n"), "crm": ("
 """By table: the field that holds its daemon's version, and the parameter that identifies the daemon."""
 
 
-def mixed_version_model(config: ModelConfig, old: Mapping[str, Table], new: Mapping[str, Table]) -> Model:
+def mixed_version_model(config: ModelConfig, old: Mapping[str, Table], new: Mapping[str, Table]) -> ClusterModel:
     """Build the model of one configuration, in which every daemon initially has the old version.
 
     A version is not tracked for daemons that behave the same in both versions.
     """
-    dims = Dimensions.of(config)
     model, old_model = (build_cluster_model(config, tables, (new, old)) for tables in (new, old))
-    for name, domain in (("version", dims.node), ("crm_version", dims.manager)):
-        model.fields[name] = Field(name, VERSION, (domain,), OLD, "The version of the tables that the daemon runs.")
-    new_only, old_only = extra_actions(model, old_model), extra_actions(old_model, model)
-    known = {action.identity for action in new_only}
+    for name, by in VERSION_FIELDS.values():
+        model.fields[name] = variable(
+            name, VERSION, "The version of the tables that the daemon runs.", model.domains[by]
+        )
+    new_only, old_only = (
+        extra_actions(model.actions, old_model.actions),
+        extra_actions(old_model.actions, model.actions),
+    )
     model.actions = [
-        *(action for action in model.actions if action.identity not in known),
+        *extra_actions(model.actions, new_only),
         *(_restrict_to_version(model, action, NEW) for action in new_only),
         *(_restrict_to_version(model, action, OLD) for action in old_only),
     ]
@@ -52,14 +56,8 @@ def mixed_version_model(config: ModelConfig, old: Mapping[str, Table], new: Mapp
         if VERSION_FIELDS[daemon] in tracked:
             model.actions += [copy for action in model.actions for copy in _restart_as_version(model, action, daemon)]
     if VERSION_FIELDS["lrm"] in tracked:
-        model.add_action("world.lrm_is_new", _join_as_new, {"n": dims.node})
+        model.event(lrm_is_new)
     return model
-
-
-def extra_actions(model: Model, *others: Model) -> list[Action]:
-    """Return the actions of one model that none of the others has."""
-    known = {action.identity for other in others for action in other.actions}
-    return [action for action in model.actions if action.identity not in known]
 
 
 def exclude_known_faults(model: Model, old: Mapping[str, Table]) -> None:
@@ -74,9 +72,9 @@ def exclude_known_faults(model: Model, old: Mapping[str, Table]) -> None:
     def restrict(action: Action) -> Action:
         c, row = model.state(), action.name.removeprefix("crm.master.choose_changes ")
         if row in UNGUARDED_ARRIVAL_ROWS:
-            return replace(action, guards=(*action.guards, ~c.registered[_param(action, "s")]))
+            return action.restrict(~c.registered[c.symbol("s")])
         if row.startswith("service.freeze."):
-            return replace(action, guards=(*action.guards, ~c.handed_over[_param(action, "s")]))
+            return action.restrict(~c.handed_over[c.symbol("s")])
         return action
 
     model.actions = [restrict(action) for action in model.actions if "service.migrate.wrong_node" not in action.name]
@@ -86,10 +84,10 @@ def _restrict_to_version(model: Model, action: Action, version: str) -> Action:
     """Return the action, available only to daemons of this version."""
     c = model.state()
     field, by = VERSION_FIELDS[_table_name(action)]
-    runs = getattr(c, field)[_param(action, by)] == version
+    runs = getattr(c, field)[c.symbol(by)] == version
     if _table_name(action) == "worker":
-        runs = runs | c.orphaned[_param(action, by)]
-    return replace(action, guards=(*action.guards, runs))
+        runs = runs | c.orphaned[c.symbol(by)]
+    return action.restrict(runs)
 
 
 def _restart_as_version(model: Model, action: Action, daemon: str) -> Iterator[Action]:
@@ -97,7 +95,7 @@ def _restart_as_version(model: Model, action: Action, daemon: str) -> Iterator[A
     if action.row or all(update.field.name != daemon for update in action.updates):
         return
     field, by = VERSION_FIELDS[daemon]
-    which = _param(action, by)
+    which = model.state().symbol(by)
     for version in (OLD, NEW):
         other = getattr(model.state(), field)[which] != version
         becomes = Update(model.fields[field], (which,), (), lift(version, VERSION))
@@ -105,7 +103,7 @@ def _restart_as_version(model: Model, action: Action, daemon: str) -> Iterator[A
         yield replace(action, name=f"{action.name} as {version}", guards=guards, updates=updates)
 
 
-def _join_as_new(c: Context, n: Expr) -> None:
+def lrm_is_new(c: Context, n: Expr) -> None:
     """Let a node that has not taken part so far join with the new version."""
     c.when(c.version[n] == OLD, c.lrm[n] == "wait_for_agent_lock", c.mode[n] == "none")
     c.when(c.lock[n] == "free", ~c.armed[n])
@@ -114,10 +112,6 @@ def _join_as_new(c: Context, n: Expr) -> None:
 
 def _table_name(action: Action) -> str:
     return action.row.partition(".")[0]
-
-
-def _param(action: Action, name: str) -> Expr:
-    return next(param for param in action.params if param.args[0] == name)
 
 
 def acting_version(action: Action, binding: Mapping[str, int], state: Mapping[str, object]) -> str:
@@ -133,8 +127,7 @@ def acting_version(action: Action, binding: Mapping[str, int], state: Mapping[st
 
 
 def _config(name: str, sentence: str, events: str, managers: int = 1) -> ModelConfig:
-    all_events = frozenset(events.split()) | {"crm_dies"}
-    return ModelConfig(name, sentence, all_events, faulty_nodes=1, generations=1, managers=managers)
+    return ModelConfig(name, sentence, f"{events} crm_dies", faulty_nodes=1, generations=1, managers=managers)
 
 
 QUICK_UPGRADES = (
@@ -168,11 +161,10 @@ DEFAULT_UPGRADES = (
 LONG_UPGRADES = (
     *DEFAULT_UPGRADES,
     *(
-        replace(
-            config,
+        config.adding(
+            "crm_dies",
             name=f"mixed {config.name}",
             sentence=f"{config.sentence} Nodes and master have either version.",
-            events=config.events | {"crm_dies"},
         )
         for config in ORDINARY
         if config.name in {"update", "updates", "moves", "maintenance", "emptied", "shutdown", "new"}

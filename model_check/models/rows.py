@@ -5,23 +5,28 @@ model's state. A fact that the model does not track is :data:`UNKNOWN`: it may b
 three-valued logic). So are facts whose documents could not be read. A row may fire if its guard may hold and no guard
 above it must hold, so whatever the model leaves out can only add behaviour.
 
-A row that writes to the store becomes several actions, one for each outcome of the call: answered, done but the answer
-lost, or not done. The store checks the row's ``given`` facts at the moment of the write.
+A row that writes to the store becomes several actions, one for each outcome of the call. The end of the outcome's name
+determines when it is possible:
+
+- none of the following: the call is answered, and the row's ``given`` facts hold at that moment;
+- ``(unanswered)``: the call is carried out, but its answer is lost. Possible only where calls may fail;
+- ``(refused)``, ``(lost)``, ``(delayed)``: it is not carried out now, because a ``given`` fact is false, or it fails;
+- ``(late)``: it may still be carried out later. The effect gets ``checked``: whether the row has ``given`` facts.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from enum import Enum, auto
 from functools import lru_cache, partial
-from itertools import filterfalse
+from inspect import signature
+from itertools import filterfalse, product
 from typing import TypeAlias
 
 from hacore.core.protocol.table import ALWAYS, Action, And, Fact, FactSource, Guard, Not, Or, Row, Scope, Table
 from hacore.core.protocol.tables import QUORATE
-from model_check.language.expr import conjunction, disjunction, negation
-from model_check.language.model import FALSE, TRUE, Context, Domain, Expr, Model, all_of, symbols
+from model_check.language.expr import BOOL, FALSE, TRUE, Expr, all_of, conjunction, disjunction, lift
+from model_check.language.model import ActionBody, Context, Field, Model
 
 
 @dataclass(frozen=True)
@@ -33,150 +38,105 @@ class ThreeValued:
 
     @classmethod
     def of(cls, truth: Truth) -> ThreeValued:
-        return truth if isinstance(truth, ThreeValued) else cls(truth, truth)
+        return truth if isinstance(truth, ThreeValued) else cls(lift(truth, BOOL), lift(truth, BOOL))
 
     def combine(self, operator: Callable[[Expr, Expr], Expr], other: ThreeValued) -> ThreeValued:
-        """Apply a monotone operator. Most values are fully known, and then one application is enough."""
-        may, is_known = operator(self.may, other.may), self.may is self.must and other.may is other.must
-        return ThreeValued(may, may if is_known else operator(self.must, other.must))
+        """Apply a monotone operator."""
+        return ThreeValued(operator(self.may, other.may), operator(self.must, other.must))
 
 
-Truth: TypeAlias = Expr | ThreeValued
+Truth: TypeAlias = Expr | ThreeValued | bool
 UNKNOWN = ThreeValued(TRUE, FALSE)
-Effect: TypeAlias = Callable[..., None]
+Outcomes: TypeAlias = Mapping[str, ActionBody]
+"""The ways in which an action may go, by the words that they add to the name of the row."""
 
 
-def unknown_if(condition: Expr) -> ThreeValued:
+def unknown_if(condition: Expr | bool) -> ThreeValued:
     """Possibly true where the condition holds, otherwise false."""
-    return ThreeValued(condition, FALSE)
+    return ThreeValued(lift(condition, BOOL), FALSE)
+
+
+def do_nothing(_: Context) -> None:
+    pass
+
+
+def assign(name: str, value: object, over: str = "") -> ActionBody:
+    """Return the effect that sets a field, at the parameters with the letters ``over``."""
+    return lambda c: c.write(name, [*map(c.symbol, over)], value)
 
 
 MAX_CASES = 256
 """Beyond this many combinations of unknown facts, a fact may be taken as both true and false in one guard."""
 
 
-class CallOutcome(Enum):
-    """The outcome of a call to the store, which determines when it is possible."""
-
-    DONE = auto()
-    """The call is answered, and the row's ``given`` facts hold at that moment."""
-    UNANSWERED = auto()
-    """The call is carried out, but its answer is lost. Possible only where calls may fail."""
-    REFUSED = auto()
-    """The call is not carried out: a ``given`` fact does not hold, or the call fails."""
-    LATE = auto()
-    """The request may still be carried out later. The effect gets ``checked``: whether the row has ``given`` facts."""
-
-
-@dataclass(frozen=True)
-class ActionOutcome:
-    """One possible outcome of an action."""
-
-    name: str
-    effect: Effect
-    call: CallOutcome = CallOutcome.DONE
-
-
-@dataclass(frozen=True)
-class Choice:
-    """A local effect with several alternatives, each of which becomes an action of the model."""
-
-    alternatives: Callable[[Context], Iterator[tuple[str, Mapping[str, Domain], Effect]]]
-    """Yields name, further parameters and effect of each alternative, given the model's state."""
-
-
 @dataclass
 class TableSemantics:
     """The meaning of one table in the model: the field that holds its state, its facts and its actions."""
 
-    table: str
     state_field: str
-    params: Mapping[str, Domain]
-    """The parameters that identify the daemon or record, for example ``n`` for a node."""
-    facts: Mapping[Fact, Callable[..., Truth]]
-    local_effects: Mapping[Action, Effect | Choice] = field(default_factory=dict)
-    effects: Mapping[Action, Sequence[ActionOutcome]] = field(default_factory=dict)
-    store_checks: Mapping[Fact, Callable[..., Expr]] = field(default_factory=dict)
-    """Facts that the store checks at the moment of a write."""
-    call_conditions: Callable[..., tuple[Expr, Expr]] = lambda *_, **__: (TRUE, TRUE)
+    params: str
+    """The letters of the parameters that identify the daemon or record, for example ``n`` for a node."""
+    facts: dict[Fact, Truth]
+    """Formulas over these parameters, also for the facts that the store checks at the moment of a write."""
+    effects: dict[Action, ActionBody | Outcomes] = field(default_factory=dict)
+    call_conditions: tuple[Expr, Expr] = TRUE, TRUE
     """When a call to the store may be answered, and when it may fail."""
-    answer_resets: Mapping[Fact, Effect] = field(default_factory=dict)
+    answer_resets: Mapping[Fact, ActionBody] = field(default_factory=dict)
     """How to forget an answer after the state whose rows depend on it."""
-    on_enter: Callable[..., str] = lambda _, target, **__: target
+    on_enter: Callable[..., str] = lambda _, target, *__: target
     """Further effects of entering a state, such as the end of a worker. Returns the state that is actually entered."""
-    on_round_end: Effect = lambda *_, **__: None
+    on_round_end: ActionBody = do_nothing
     """Further effects of a row that ends a round."""
     false_facts: frozenset[Fact] = frozenset()
     """Facts that never hold in this configuration, whatever ``facts`` has for them."""
 
-    def truth_of(self, fact: Fact, c: Context) -> Truth:
-        return FALSE if fact in self.false_facts else self.facts[fact](c, **symbols(self.params))
+    def truth_of(self, fact: Fact) -> ThreeValued:
+        return ThreeValued.of(fact not in self.false_facts and self.facts[fact])
 
     def is_disabled(self, row: Row) -> bool:
         """Whether the row cannot fire because of ``false_facts``."""
-        values = {fact: ThreeValued.of(FALSE) if fact in self.false_facts else UNKNOWN for fact in row.guard.facts()}
+        values = {fact: unknown_if(fact not in self.false_facts) for fact in row.guard.facts()}
         return not self.false_facts.isdisjoint(values) and evaluate_guard(row.guard, values).may is FALSE
 
+    def list_outcomes(self, action: Action) -> Outcomes:
+        effect = self.effects.get(action, do_nothing)
+        return {"": effect} if callable(effect) else effect
 
-def evaluate_guard(guard: Guard, values: Mapping[Fact, ThreeValued]) -> ThreeValued:  # noqa: PLR0911 - one case per operator
+    def require_state(self, c: Context, state: str) -> list[Expr]:
+        """Add the guard that the daemon or record is in a state, and return its parameters."""
+        over = [*map(c.symbol, self.params)]
+        c.when(c.read(self.state_field, over) == state)
+        return over
+
+
+def evaluate_guard(guard: Guard, values: Mapping[Fact, ThreeValued]) -> ThreeValued:
     """Return a guard's value, given the values of its facts."""
     match guard:
         case Fact():
             return values[guard]
-        case Not(inner=inner):
-            part = evaluate_guard(inner, values)
-            may = negation(part.must)
-            return ThreeValued(may, may if part.may is part.must else negation(part.may))
-        case And(left=left, right=right):
-            one = evaluate_guard(left, values)
-            if one.may is FALSE:
-                return one
-            return one.combine(conjunction, evaluate_guard(right, values))
-        case Or(left=left, right=right):
-            one = evaluate_guard(left, values)
-            if one.must is TRUE:
-                return one
-            return one.combine(disjunction, evaluate_guard(right, values))
-    if guard is ALWAYS:
-        return ThreeValued(TRUE, TRUE)
-    raise TypeError(f"unknown guard {guard!r}")
+        case Not():
+            part = evaluate_guard(guard.inner, values)
+            return ThreeValued(~part.must, ~part.may)
+        case And() | Or():
+            operator = conjunction if isinstance(guard, And) else disjunction
+            return evaluate_guard(guard.left, values).combine(operator, evaluate_guard(guard.right, values))
+    return ThreeValued(TRUE, TRUE)
 
 
 def enabling_conditions(rows: Sequence[Row], truth_of: Callable[[Fact], Truth]) -> dict[str, Expr]:
     """Return, by row id, when each row of a state may fire. The first row whose guard holds fires."""
-    facts = dict.fromkeys(fact for row in rows for fact in row.guard.facts())
-    values = {fact: ThreeValued.of(truth_of(fact)) for fact in facts}
-    return dict(
-        zip(
-            (row.id for row in rows),
-            _enabling_conditions(tuple(row.guard for row in rows), _HashableValues(values)),
-            strict=True,
-        )
-    )
-
-
-class _HashableValues(dict[Fact, ThreeValued]):
-    """Hashable values of facts. Expressions cannot be compared, but equal ones are the same object."""
-
-    def _key(self) -> frozenset[tuple[str, int, int]]:
-        return frozenset((fact.name, value.may.id, value.must.id) for fact, value in self.items())
-
-    def __hash__(self) -> int:  # type: ignore[override]
-        return hash(self._key())
-
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, _HashableValues) and self._key() == other._key()
+    values = {fact: ThreeValued.of(truth_of(fact)) for row in rows for fact in row.guard.facts()}
+    return _enabling_conditions(tuple(rows), tuple(values.items()))
 
 
 @lru_cache(10_000)
-def _enabling_conditions(guards: tuple[Guard, ...], values: _HashableValues) -> tuple[Expr, ...]:
+def _enabling_conditions(rows: tuple[Row, ...], values: tuple[tuple[Fact, ThreeValued], ...]) -> dict[str, Expr]:
     """Cached, because similar models, such as those of a table's mutants, have most states in common."""
-    found: list[Expr] = []
-    above: Guard | None = None
-    for guard in guards:
-        found.append(_may_hold(guard if above is None else above & guard, values, MAX_CASES))
-        above = ~guard if above is None else above & ~guard
-    return tuple(found)
+    found, above = {}, ALWAYS
+    for row in rows:
+        found[row.id] = _may_hold(above & row.guard, dict(values), MAX_CASES)
+        above &= ~row.guard
+    return found
 
 
 def _may_hold(guard: Guard, values: Mapping[Fact, ThreeValued], cases: int) -> Expr:
@@ -202,29 +162,27 @@ def _list_literals(guard: Guard, *, is_negated: bool = False) -> Iterator[tuple[
     match guard:
         case Fact():
             yield guard, is_negated
-        case Not(inner=inner):
-            yield from _list_literals(inner, is_negated=not is_negated)
-        case And(left=left, right=right) | Or(left=left, right=right):
-            yield from _list_literals(left, is_negated=is_negated)
-            yield from _list_literals(right, is_negated=is_negated)
+        case Not():
+            yield from _list_literals(guard.inner, is_negated=not is_negated)
+        case And() | Or():
+            yield from _list_literals(guard.left, is_negated=is_negated)
+            yield from _list_literals(guard.right, is_negated=is_negated)
 
 
-def row_conditions(semantics: TableSemantics, rows: Sequence[Row], c: Context) -> dict[str, Expr]:
+def row_conditions(semantics: TableSemantics, rows: Sequence[Row]) -> dict[str, Expr]:
     """Return when each row of a state may fire, whether or not the documents for its facts could be read."""
-    over = symbols(semantics.params)
 
     def when_read(fact: Fact) -> Truth:
-        return TRUE if fact == QUORATE else semantics.truth_of(fact, c)
+        return TRUE if fact == QUORATE else semantics.truth_of(fact)
 
     def when_unread(fact: Fact) -> Truth:
         if fact == QUORATE:
             return FALSE
-        return UNKNOWN if fact.source is FactSource.READ else semantics.truth_of(fact, c)
+        return UNKNOWN if fact.source is FactSource.READ else semantics.truth_of(fact)
 
-    facts = [fact for row in rows for fact in row.guard.facts()]
-    if QUORATE not in facts and not any(fact.source is FactSource.READ for fact in facts):
+    if not any(fact.source is FactSource.READ for row in rows for fact in row.guard.facts()):
         return enabling_conditions(rows, when_read)
-    answered, fails = semantics.call_conditions(c, **over)
+    answered, fails = semantics.call_conditions
     reading, failing = enabling_conditions(rows, when_read), enabling_conditions(rows, when_unread)
     return {row.id: (answered & reading[row.id]) | (fails & failing[row.id]) for row in rows}
 
@@ -236,9 +194,8 @@ def skip_internal_states(semantics: TableSemantics, table: Table, state: str) ->
     """
     passed: list[str] = []
     while (row := next(filterfalse(semantics.is_disabled, table.by_state[state]), None)) and row.guard is ALWAYS:
-        if any(action in semantics.local_effects or action in semantics.effects for action in row.do):
-            break
-        if row.target == row.state or row.id in passed:  # a loop
+        is_loop = row.target == row.state or row.id in passed
+        if is_loop or not semantics.effects.keys().isdisjoint(row.do):
             break
         passed.append(row.id)
         state = row.target
@@ -248,83 +205,48 @@ def skip_internal_states(semantics: TableSemantics, table: Table, state: str) ->
 def add_rows(model: Model, semantics: TableSemantics, table: Table) -> None:
     """Add the actions of a table's rows to the model, in the order of states and rows."""
     for rows in table.by_state.values():
-        fires = row_conditions(semantics, rows, model.state())
+        fires = row_conditions(semantics, rows)
         for row in rows:
             _add_row(model, semantics, table, row, fires[row.id])
 
 
 def _add_row(model: Model, semantics: TableSemantics, table: Table, row: Row, fires: Expr) -> None:
-    _, along = skip_internal_states(semantics, table, row.target)
-    ends = row.ends_round or any(table.by_id[passed].ends_round for passed in along)
-    for name, extra, call, perform in _row_outcomes(semantics, row, model.state()):
+    target, along = skip_internal_states(semantics, table, row.target)
 
-        def body(c: Context, call: CallOutcome | None = call, perform: Effect = perform, **given: Expr) -> None:
-            over = {key: given[key] for key in semantics.params}
-            c.when(state_expr(c, semantics, over) == row.state, fires, *_call_guards(semantics, row, call, c, over))
-            perform(c, **given)
-            _enter_state(c, semantics, table, row, over)
-            if ends:
-                semantics.on_round_end(c, **over)
-
-        model.add_action(name, body, {**semantics.params, **extra}, row=row.id, tags=along)
-
-
-def _call_guards(
-    semantics: TableSemantics, row: Row, call: CallOutcome | None, c: Context, over: Mapping[str, Expr]
-) -> Iterator[Expr]:
-    """Yield the conditions under which a call to the store has this outcome."""
-    answered, fails = semantics.call_conditions(c, **over)
-    given = [semantics.store_checks[fact](c, **over) for fact in row.given] if call is not None else []
-    match call:
-        case CallOutcome.DONE:
-            yield from (answered, *given)
-        case CallOutcome.UNANSWERED:
-            yield from (fails, *given)
-        case CallOutcome.REFUSED:
-            yield fails | ~all_of(given)
-
-
-def _row_outcomes(
-    semantics: TableSemantics, row: Row, c: Context
-) -> Iterator[tuple[str, Mapping[str, Domain], CallOutcome | None, Effect]]:
-    """Yield name, further parameters, outcome of the call to the store if any, and effect of each way a row may go."""
-    choice = next((found for a in row.do if isinstance(found := semantics.local_effects.get(a), Choice)), None)
-    local = [
-        found for a in row.do if (found := semantics.local_effects.get(a)) is not None and not isinstance(found, Choice)
-    ]
-    effect = row.effect
-    if effect is not None and effect in semantics.effects:
-        for outcome in semantics.effects[effect]:
-            call = outcome.call if effect.scope is Scope.STORE else None
-            perform = partial(outcome.effect, checked=bool(row.given)) if call is CallOutcome.LATE else outcome.effect
-            yield row.id + outcome.name, {}, call, _compose_effects(*local, perform)
-    elif choice is not None:
-        for name, extra, perform in choice.alternatives(c):
-            yield f"{row.id} {name}".strip(), extra, None, _compose_effects(*local, perform)
-    else:
-        yield row.id, {}, None, _compose_effects(*local)
-
-
-def _compose_effects(*effects: Effect) -> Effect:
-    def perform(c: Context, **given: Expr) -> None:
+    def fire(name: str, effects: Iterable[ActionBody], c: Context) -> None:
+        over = semantics.require_state(c, row.state)
+        c.when(fires, *_call_guards(semantics, row, name))
         for effect in effects:
-            effect(c, **given)
+            c.apply(partial(effect, checked=bool(row.given)) if "checked" in signature(effect).parameters else effect)
+        entered = semantics.on_enter(c, target, *over)
+        if entered != row.state:
+            c.write(semantics.state_field, over, entered)
+        for fact in table.facts_of(row.state):
+            if fact in semantics.answer_resets:
+                c.apply(semantics.answer_resets[fact])
+        if any(table.by_id[passed].ends_round for passed in (row.id, *along)):
+            c.apply(semantics.on_round_end)
 
-    return perform
+    for chosen in product(*(semantics.list_outcomes(action).items() for action in row.do)):
+        name = " ".join([row.id, *(words for words, _ in chosen if words)])
+        model.add_action(name, partial(fire, name, [effect for _, effect in chosen]), row=row.id, tags=along)
 
 
-def _enter_state(c: Context, semantics: TableSemantics, table: Table, row: Row, over: Mapping[str, Expr]) -> None:
-    """Enter the row's target state, and forget the answers on which the rows of its old state depended."""
-    target = semantics.on_enter(c, skip_internal_states(semantics, table, row.target)[0], **over)
-    if target != row.state:
-        getattr(c, semantics.state_field)[tuple(over.values())] = target
-    for fact in table.facts_of(row.state):
-        if fact in semantics.answer_resets:
-            semantics.answer_resets[fact](c, **over)
+def _call_guards(semantics: TableSemantics, row: Row, name: str) -> list[Expr]:
+    """Return the conditions under which the row's call to the store, if it has one, has the outcome of this name."""
+    if row.effect not in semantics.effects or row.effect.scope is not Scope.STORE or name.endswith("(late)"):
+        return []
+    answered, fails = semantics.call_conditions
+    given = [semantics.truth_of(fact).must for fact in row.given]
+    if name.endswith(("(refused)", "(lost)", "(delayed)")):
+        return [fails | ~all_of(given)]
+    return [fails if name.endswith("(unanswered)") else answered, *given]
 
 
-def state_expr(c: Context, semantics: TableSemantics, over: Mapping[str, Expr]) -> Expr:
-    """Return the field that holds the daemon's or record's state."""
-    field_ = getattr(c, semantics.state_field)
-    state: Expr = field_[tuple(over.values())] if over else field_
-    return state
+def build_table_model(
+    name: str, fields: Iterable[Field], table: Table, build: Callable[[Context], TableSemantics]
+) -> Model:
+    """Return a model with the rows of one table, given the function that builds their meaning."""
+    model = Model(name, fields)
+    add_rows(model, build(model.state()), table)
+    return model

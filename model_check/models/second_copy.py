@@ -10,32 +10,31 @@ from __future__ import annotations
 from hacore.core.protocol.properties import ONLY_COPIES_STOPPED, STOP_EXCLUDES_WORKERS
 from hacore.core.protocol.table import Table
 from hacore.core.protocol.tables import copy_table as protocol
-from model_check.language.model import BOOL, FALSE, TRUE, Context, Domain, Enum, Expr, Field, Model
-from model_check.models.rows import ActionOutcome, Effect, TableSemantics, add_rows
+from model_check.language.expr import FALSE, TRUE, Domain, Enum, Expr
+from model_check.language.model import Context, Model, flag, variable
+from model_check.models.rows import TableSemantics, assign, build_table_model
 
 SERVICE = Domain("Service", 1)
-PLACES = ("elsewhere", "here", "unmanaged")
-PLACE = Enum("place", PLACES)
+PLACE = Enum("place", ("elsewhere", "here", "unmanaged"))
 STOP = Enum("stop", ("none", "running", "success", "stuck"))
 
 FIELDS = (
-    Field("place", PLACE, (), "elsewhere", "Where the documents place the service."),
-    Field("read_place", PLACE, (), "elsewhere", "The same, when the LRM has read them last."),
-    Field("fresh", BOOL, (), False, "The LRM has read the documents since the table's last step."),
-    Field("runs", BOOL, (), False, "The service runs on this node."),
-    Field("was_misplaced", BOOL, (), False, "The service has belonged elsewhere at some time since it was found."),
-    Field("has_worker", BOOL, (), False, "A worker is busy with the service."),
-    Field("blocked", BOOL, (), False, "The LRM starts no worker for the service."),
-    Field("stop", STOP, (), "none", "The last stop of a copy."),
-    Field("wrong_stop", BOOL, (), False, "A stop has begun, although the service was not misplaced."),
+    variable("place", PLACE, "Where the documents place the service."),
+    variable("read_place", PLACE, "The same, when the LRM has read them last."),
+    flag("fresh", "The LRM has read the documents since the table's last step."),
+    flag("runs", "The service runs on this node."),
+    flag("was_misplaced", "The service has belonged elsewhere at some time since it was found."),
+    flag("has_worker", "A worker is busy with the service."),
+    flag("blocked", "The LRM starts no worker for the service."),
+    variable("stop", STOP, "The last stop of a copy."),
+    flag("wrong_stop", "A stop has begun, although the service was not misplaced."),
 )
 
 
 def build_copy_model(table: Table = protocol.COPY) -> Model:
     """Build the model, with its properties as invariants."""
-    state = Field("copy", Enum("copy", tuple(table.by_state)), (SERVICE,), table.initial, "The state in the table.")
-    model = Model("second copy", (*FIELDS, state))
-    add_rows(model, _build_semantics(), table)
+    state = variable("copy", Enum("copy", tuple(table.by_state)), "The state in the table.", SERVICE)
+    model = build_table_model("second copy", (*FIELDS, state), table, _build_semantics)
     _add_environment(model)
     c = model.state()
     model.invariants = {
@@ -45,12 +44,8 @@ def build_copy_model(table: Table = protocol.COPY) -> Model:
     return model
 
 
-def _assign(field: str, value: object) -> Effect:
-    return lambda c, **_: setattr(c, field, value)
-
-
-def _build_semantics() -> TableSemantics:
-    def stop(c: Context, **_: Expr) -> None:
+def _build_semantics(c: Context) -> TableSemantics:
+    def stop(c: Context) -> None:
         c.stop = "running"
         c.wrong_stop = ~c.was_misplaced
 
@@ -60,51 +55,53 @@ def _build_semantics() -> TableSemantics:
         return target
 
     return TableSemantics(
-        table="copy",
         state_field="copy",
-        params={"s": SERVICE},
+        params="s",
         facts={
-            protocol.COPY_RUNS: lambda c, s: c.runs,
-            protocol.DOCUMENTS_FRESH: lambda c, s: c.fresh,
-            protocol.MANAGED: lambda c, s: c.read_place != "unmanaged",
-            protocol.BELONGS_HERE: lambda c, s: c.read_place == "here",
-            protocol.HAS_WORKER: lambda c, s: c.has_worker,
-            protocol.COPY_STOPPED: lambda c, s: c.stop == "success",
-            protocol.COPY_STUCK: lambda c, s: c.stop == "stuck",
+            protocol.COPY_RUNS: c.runs,
+            protocol.DOCUMENTS_FRESH: c.fresh,
+            protocol.MANAGED: c.read_place != "unmanaged",
+            protocol.BELONGS_HERE: c.read_place == "here",
+            protocol.HAS_WORKER: c.has_worker,
+            protocol.COPY_STOPPED: c.stop == "success",
+            protocol.COPY_STUCK: c.stop == "stuck",
         },
-        local_effects={
-            protocol.BLOCK_WORKERS: _assign("blocked", TRUE),
-            protocol.ALLOW_WORKERS: _assign("blocked", FALSE),
+        effects={
+            protocol.BLOCK_WORKERS: assign("blocked", TRUE),
+            protocol.ALLOW_WORKERS: assign("blocked", FALSE),
+            protocol.STOP_COPY: stop,
         },
-        effects={protocol.STOP_COPY: [ActionOutcome("", stop)]},
-        call_conditions=lambda c, s: (TRUE, FALSE),  # a read that fails leaves ``fresh`` false
+        call_conditions=(TRUE, FALSE),  # a read that fails leaves ``fresh`` false
         on_enter=end_round,
     )
 
 
 def _add_environment(model: Model) -> None:
+    @model.event
     def lrm_reads(c: Context) -> None:
         c.read_place, c.fresh = c.place, True
 
+    @model.event
     def service_leaves(c: Context) -> None:
         c.place, c.was_misplaced = "elsewhere", True
 
+    @model.event
     def worker_begins(c: Context) -> None:
         c.when(c.read_place == "here", ~c.blocked)
         c.has_worker = True
 
+    @model.event
     def stop_succeeds(c: Context) -> None:
         c.when(c.stop == "running")
         c.stop, c.runs = "success", False
 
+    @model.event
     def stop_fails(c: Context) -> None:
         c.when(c.stop == "running")
         c.stop = "stuck"
 
-    for action in (lrm_reads, service_leaves, worker_begins, stop_succeeds, stop_fails):
-        model.add_action(f"world.{action.__name__}", action, {})
-    model.add_action("world.service_is_assigned", _assign("place", "here"), {})
-    model.add_action("world.service_is_unmanaged", _assign("place", "unmanaged"), {})
-    model.add_action("world.service_starts", _assign("runs", TRUE), {})
-    model.add_action("world.service_ends", _assign("runs", FALSE), {})
-    model.add_action("world.worker_ends", _assign("has_worker", FALSE), {})
+    model.add_action("world.service_is_assigned", assign("place", "here"))
+    model.add_action("world.service_is_unmanaged", assign("place", "unmanaged"))
+    model.add_action("world.service_starts", assign("runs", TRUE))
+    model.add_action("world.service_ends", assign("runs", FALSE))
+    model.add_action("world.worker_ends", assign("has_worker", FALSE))

@@ -2,26 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection
 from dataclasses import replace
 
 from hacore.core.protocol.tables import crm_table, lrm_table
-from model_check.language.model import (
+from model_check.language.expr import (
     BOOL,
     TRUE,
-    Context,
     Duration,
     Expr,
-    Field,
-    Model,
     Timer,
-    Update,
+    Type,
+    fields_read,
     has_passed,
     ite,
     now_plus,
     postpone,
 )
-from model_check.models.fields import Dimensions
+from model_check.language.model import Action, ActionBody, Context, Field, Model, Update
+from model_check.models.fields import ClusterModel
+from model_check.models.rows import assign
 
 PAUSE = Duration("pause_s", 2)
 MANAGER_WATCHDOG = Duration("manager_watchdog_s", 2)
@@ -29,25 +29,34 @@ MANAGER_LOCK_TTL = Duration("manager_lock_ttl_s", 3)
 WRITE_DELAY = Duration("write_delay_s", 1)
 
 
-def add_effects(model: Model, effects: Mapping[str, Callable[..., None]]) -> None:
-    """Add effects to the successful actions of these rows. They replace the actions' own updates of the same fields."""
-    for position, action in enumerate(model.actions):
-        if action.row in effects and not action.name.endswith("(refused)"):
-            context = model.state()
-            effects[action.row](context, **{param.args[0]: param for param in action.params})
-            guards, updates = context.__dict__["guards"], context.__dict__["updates"]
-            fields = {update.field for update in updates}
-            kept = (update for update in action.updates if update.field not in fields)
-            model.actions[position] = replace(action, guards=(*action.guards, *guards), updates=(*kept, *updates))
+def _change_rows(model: Model, rows: Collection[str], change: Callable[[Action], Action]) -> None:
+    """Change the successful actions of these rows."""
+    model.actions = [
+        change(action) if action.row in rows and not action.name.endswith("(refused)") else action
+        for action in model.actions
+    ]
 
 
-def forget_guards(model: Model, rows: Mapping[str, object], field: str) -> None:
+def add_effect(model: Model, effect: ActionBody, *rows: str) -> None:
+    """Add an effect to the successful actions of these rows. It replaces their own updates of the same fields."""
+    c = model.state()
+    c.apply(effect)
+    fields = {update.field for update in c.updates}
+
+    def extend(action: Action) -> Action:
+        kept = (update for update in action.updates if update.field not in fields)
+        return replace(action.restrict(*c.guards), updates=(*kept, *c.updates))
+
+    _change_rows(model, rows, extend)
+
+
+def forget_guards(model: Model, field: str, *rows: str) -> None:
     """Remove the guards that read a field from the successful actions of these rows."""
-    for position, action in enumerate(model.actions):
-        if action.row in rows and not action.name.endswith("(refused)"):
-            model.actions[position] = replace(
-                action, guards=tuple(guard for guard in action.guards if not mentions(guard, field))
-            )
+
+    def forget(action: Action) -> Action:
+        return replace(action, guards=tuple(guard for guard in action.guards if field not in fields_read(guard)))
+
+    _change_rows(model, rows, forget)
 
 
 def drop_updates(model: Model, field: str, rows: Collection[str]) -> None:
@@ -58,31 +67,26 @@ def drop_updates(model: Model, field: str, rows: Collection[str]) -> None:
             model.actions[position] = replace(action, updates=kept)
 
 
-def mentions(expr: Expr, field: str) -> bool:
-    if expr.op == "get" and expr.args[0].name == field:
-        return True
-    return any(mentions(arg, field) for arg in expr.args if isinstance(arg, Expr))
+def _add_field(model: Model, name: str, type_: Type, letters: str = "") -> None:
+    model.fields[name] = Field(name, type_, tuple(model.domains[letter] for letter in letters))
 
 
-def deadline_from_keepalive(model: Model, dims: Dimensions) -> None:
+def deadline_from_keepalive(model: ClusterModel) -> None:
     """Count the watchdog's deadline from the keep-alive instead of the renewal before it."""
-
-    def keep_alive(c: Context, n: Expr) -> None:
-        c.reset_at[n] = postpone(now_plus(dims.watchdog), dims.reset)
-
-    rows = {row.id: keep_alive for row in lrm_table.LRM.rows if lrm_table.KEEP_ALIVE in row.do}
-    forget_guards(model, rows, "next_deadline")
-    add_effects(model, rows)
+    durations = model.durations
+    rows = [row.id for row in lrm_table.LRM.rows if lrm_table.KEEP_ALIVE in row.do]
+    forget_guards(model, "next_deadline", *rows)
+    add_effect(model, assign("reset_at", postpone(now_plus(durations.watchdog), durations.reset), "n"), *rows)
 
 
-def lose_renewals(model: Model, dims: Dimensions) -> None:
+def lose_renewals(model: ClusterModel) -> None:
     """Let the store acknowledge a renewal that no other node receives, so that the lock expires as before.
 
     This happens once per node, and the active LRM's later renewals are refused.
     """
-    model.fields["renewal_lost"] = Field("renewal_lost", BOOL, (dims.node,), False)
+    _add_field(model, "renewal_lost", BOOL, "n")
     row = "lrm.active.renew_lock"
-    add_effects(model, {row: lambda c, n: c.when(~c.renewal_lost[n])})
+    add_effect(model, lambda c, n: c.when(~c.renewal_lost[n]), row)
     granted = next(action for action in model.actions if action.name == row)
     local = {"lrm", "store_answer", "lock_unchanged", "next_deadline"}
     updates = [update for update in granted.updates if update.field.name in local]
@@ -90,20 +94,14 @@ def lose_renewals(model: Model, dims: Dimensions) -> None:
     model.actions.append(replace(granted, name=f"{row} (lost)", updates=tuple(updates)))
 
 
-def bound_pauses(model: Model, dims: Dimensions) -> None:
+def bound_pauses(model: ClusterModel) -> None:
     """Bound the pause of an LRM between its lock and its watchdog by pause_s."""
-    model.fields["arm_deadline"] = Field("arm_deadline", Timer(PAUSE.ticks), (dims.node,))
-
-    def take_lock(c: Context, n: Expr) -> None:
-        c.arm_deadline[n] = now_plus(PAUSE)
-
-    def arm(c: Context, n: Expr) -> None:
-        c.when(~has_passed(c.arm_deadline[n]))
-
-    add_effects(model, {"lrm.wait.take_lock": take_lock, "lrm.wait.arm": arm})
+    _add_field(model, "arm_deadline", Timer(PAUSE.ticks), "n")
+    add_effect(model, assign("arm_deadline", now_plus(PAUSE), "n"), "lrm.wait.take_lock")
+    add_effect(model, lambda c, n: c.when(~has_passed(c.arm_deadline[n])), "lrm.wait.arm")
 
 
-def trust_agent_report(model: Model, dims: Dimensions) -> None:
+def trust_agent_report(model: ClusterModel) -> None:
     """Let a master rely on a fence agent's report of success, although the node may still be on."""
     model.actions = [action for action in model.actions if action.name != "world.node_is_verified_off"]
 
@@ -111,56 +109,49 @@ def trust_agent_report(model: Model, dims: Dimensions) -> None:
         c.when(c.power_off[m, n] == "requested")
         c.power_off[m, n] = "verified"
 
-    model.add_action("world.agent_reports_success", agent_reports_success, {"m": dims.manager, "n": dims.node})
+    model.event(agent_reports_success)
 
 
-def take_lock_unmarked(model: Model, _: Dimensions) -> None:
+def take_lock_unmarked(model: ClusterModel) -> None:
     """Let a master take a node's lock without having marked the node."""
-    forget_guards(
-        model, {row.id: row for row in crm_table.CRM.rows if crm_table.CHOOSE_NODE_TO_FENCE in row.do}, "node_state"
-    )
+    forget_guards(model, "node_state", "crm.master.fence")
 
 
-def ignore_missing_agreements(model: Model, _: Dimensions) -> None:
+def ignore_missing_agreements(model: ClusterModel) -> None:
     """Let an LRM move its deadline although a peer has not agreed."""
-    forget_guards(model, {"lrm.lost.extend": None}, "agreed")
+    forget_guards(model, "agreed", "lrm.lost.extend")
 
 
-def ignore_peer_list(model: Model, _: Dimensions) -> None:
+def ignore_peer_list(model: ClusterModel) -> None:
     """Let a master take a lock that has expired on its own clock, whether or not the lock lists it."""
 
     def fence(c: Context, m: Expr, n: Expr) -> None:
         c.when((c.lock[n] == "free") | has_passed(c.count_end[n, m]))
 
-    rows = {"crm.master.fence": fence}
-    forget_guards(model, rows, "listed")
-    add_effects(model, rows)
+    forget_guards(model, "listed", "crm.master.fence")
+    add_effect(model, fence, "crm.master.fence")
 
 
-def forget_unanswered_peers(model: Model, _: Dimensions) -> None:
+def forget_unanswered_peers(model: ClusterModel) -> None:
     """Let an LRM ask only the peers of its last confirmed lock."""
 
     def renew(c: Context, n: Expr) -> None:
         c.needed[n, :] = lambda m: c.needed[n, m]
 
-    add_effects(model, {"lrm.active.renew_lock": renew})
+    add_effect(model, renew, "lrm.active.renew_lock")
 
 
-def count_old_agreements(model: Model, dims: Dimensions) -> None:
+def count_old_agreements(model: ClusterModel) -> None:
     """Let an LRM count its deadline from the last repetition of its request, which the peers may not have received."""
-
-    def ask(c: Context, n: Expr) -> None:
-        c.asked_deadline[n] = now_plus(dims.watchdog)
-
-    add_effects(model, {"lrm.lost.ask_peers": ask})
+    add_effect(model, assign("asked_deadline", now_plus(model.durations.watchdog), "n"), "lrm.lost.ask_peers")
 
 
-def ignore_grace_period(model: Model, _: Dimensions) -> None:
+def ignore_grace_period(model: ClusterModel) -> None:
     """Let an LRM extend its lease beyond the grace period of its lock."""
     drop_updates(model, "limited", lrm_table.LRM.by_id)
 
 
-def report_without_power_off(model: Model, _: Dimensions) -> None:
+def report_without_power_off(model: ClusterModel) -> None:
     """Let a takeover report the expiry of a lock, although its node may be on."""
     model.actions = [
         replace(action, guards=()) if action.name == "world.takeover_reports_expiry" else action
@@ -168,12 +159,12 @@ def report_without_power_off(model: Model, _: Dimensions) -> None:
     ]
 
 
-def close_for_any_client(model: Model, _: Dimensions) -> None:
+def close_for_any_client(model: ClusterModel) -> None:
     """Let a close that has timed out remove the deadline of a later connection."""
     drop_updates(model, "late_close", {row.id for row in lrm_table.LRM.rows if lrm_table.CLOSE_WATCHDOG not in row.do})
 
 
-def keep_rest_of_batch(model: Model, dims: Dimensions) -> None:
+def keep_rest_of_batch(model: ClusterModel) -> None:
     """Let an LRM forget only the job whose worker it could not start, and spawn the rest with its next choice."""
 
     def spawn_fails(c: Context, n: Expr, s: Expr) -> None:
@@ -187,48 +178,28 @@ def keep_rest_of_batch(model: Model, dims: Dimensions) -> None:
         if update.field.name not in {"job_pending", "job_kind"}:
             return update
         c = model.state()
-        return replace(update, value=ite(c.job_pending[update.index], c.read(update.field, update.index), update.value))
+        return replace(
+            update, value=ite(c.job_pending[update.index], c.read(update.field.name, update.index), update.value)
+        )
 
-    for position, action in enumerate(model.actions):
-        if action.row == "lrm.active.job":
-            model.actions[position] = replace(action, updates=tuple(map(keep_if_pending, action.updates)))
-    model.add_action("world.spawn_fails", spawn_fails, {"n": dims.node, "s": dims.service})
+    _change_rows(model, ["lrm.active.job"], lambda job: replace(job, updates=tuple(map(keep_if_pending, job.updates))))
+    model.event(spawn_fails)
 
 
-def add_master_watchdog(model: Model, dims: Dimensions) -> None:
+def add_master_watchdog(model: ClusterModel) -> None:
     """Replace the token by timing: the manager lock expires, the master has a watchdog, and its writes may be late."""
-    model.fields["manager_lock_expiry"] = Field("manager_lock_expiry", Timer(MANAGER_LOCK_TTL.ticks))
-    model.fields["manager_reset_at"] = Field("manager_reset_at", Timer(MANAGER_WATCHDOG.ticks), (dims.manager,))
-    model.fields["write_deadline"] = Field(
-        "write_deadline", Timer(MANAGER_WATCHDOG.ticks + WRITE_DELAY.ticks), (dims.manager,)
-    )
+    _add_field(model, "manager_lock_expiry", Timer(MANAGER_LOCK_TTL.ticks))
+    _add_field(model, "manager_reset_at", Timer(MANAGER_WATCHDOG.ticks), "m")
+    _add_field(model, "write_deadline", Timer(MANAGER_WATCHDOG.ticks + WRITE_DELAY.ticks), "m")
 
-    def arm(c: Context, m: Expr, **_: Expr) -> None:
+    def arm(c: Context, m: Expr) -> None:
         c.manager_reset_at[m] = now_plus(MANAGER_WATCHDOG)
         c.write_deadline[m] = postpone(now_plus(MANAGER_WATCHDOG), WRITE_DELAY)
 
-    def campaign(c: Context, **_: Expr) -> None:
-        c.when(c.manager_lock_owner.is_none() | has_passed(c.manager_lock_expiry))
-        c.manager_lock_expiry = now_plus(MANAGER_LOCK_TTL)
-
-    def renew(c: Context, **_: Expr) -> None:
-        c.manager_lock_expiry = now_plus(MANAGER_LOCK_TTL)
-
-    def check_watchdog(c: Context, m: Expr, **_: Expr) -> None:
-        c.when(~has_passed(c.manager_reset_at[m]))
-
-    def write(c: Context, m: Expr) -> None:
-        c.when(~has_passed(c.write_deadline[m]))
-
-    add_effects(
-        model,
-        {
-            row.id: check_watchdog
-            for row in crm_table.CRM.rows
-            if row.state.startswith("master") and row.id != "crm.master.write"
-        },
-    )
-    add_effects(model, {"crm.wait.elected": check_watchdog, "crm.standby.elected": check_watchdog})
-    add_effects(model, {"crm.wait.elected": arm, "crm.standby.elected": arm, "crm.master.confirmed": arm})
-    add_effects(model, {"crm.wait.eligible": arm, "crm.standby.eligible": arm, "crm.master.write": write})
-    add_effects(model, {"crm.wait.campaign": campaign, "crm.standby.campaign": campaign, "crm.master.renew": renew})
+    elected, campaigns = ("crm.wait.elected", "crm.standby.elected"), ("crm.wait.campaign", "crm.standby.campaign")
+    watched = [row.id for row in crm_table.CRM.rows if row.state.startswith("master") and row.id != "crm.master.write"]
+    add_effect(model, lambda c, m: c.when(~has_passed(c.manager_reset_at[m])), *watched, *elected)
+    add_effect(model, arm, *elected, "crm.master.confirmed", "crm.wait.eligible", "crm.standby.eligible")
+    add_effect(model, lambda c, m: c.when(~has_passed(c.write_deadline[m])), "crm.master.write")
+    add_effect(model, lambda c: c.when(c.manager_lock_owner.is_none() | has_passed(c.manager_lock_expiry)), *campaigns)
+    add_effect(model, assign("manager_lock_expiry", now_plus(MANAGER_LOCK_TTL)), *campaigns, "crm.master.renew")

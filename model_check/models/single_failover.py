@@ -5,9 +5,9 @@ of daemons that have nothing to do. The restriction only adds guards, so each re
 """
 
 from collections.abc import Iterator
-from dataclasses import replace
 
-from model_check.language.model import Action, Context, Expr, Model
+from model_check.language.expr import Expr
+from model_check.language.model import Action, Context, Model
 
 MASTER_DETOURS = ("(refused)", "crm.master.no_quorum", "crm.master.done", "crm.wait.follow", "node.online.lost")
 """Ends of the names of those actions of a CRM that a failover does not need."""
@@ -19,7 +19,7 @@ def restrict_to_single_failover(model: Model) -> None:
     Time, crashes, pauses and the failed calls of the LRM are not restricted.
     """
     model.actions = [
-        replace(action, guards=(*action.guards, *_list_guards(model.state(), action)))
+        action.restrict(*_list_guards(model.state(), action))
         for action in model.actions
         if not (action.row.startswith("crm.") and action.name.endswith(MASTER_DETOURS))
     ]

@@ -26,9 +26,10 @@ from functools import partial
 from hacore.core.protocol.properties import FORCED_IN_PRIVATE, NO_LOST_WRITE, ONE_STORE, TRUE_CONFIRMATION
 from hacore.core.protocol.table import Action, Table
 from hacore.core.protocol.tables import takeover_table as protocol
-from model_check.language.model import BOOL, Context, Enum, Expr, Field, Model, every, implies, ite, lift
-from model_check.models.replica import NODE, PAIR, add_node_actions, is_in_pair, peer_of
-from model_check.models.rows import UNKNOWN, ActionOutcome, Effect, TableSemantics, add_rows, unknown_if
+from model_check.language.expr import Enum, Expr, implies, ite, lift
+from model_check.language.model import ActionBody, Context, Model, flag, variable
+from model_check.models.replica import NODE, add_node_actions, is_in_pair, of_both, peer_of
+from model_check.models.rows import UNKNOWN, Outcomes, TableSemantics, assign, build_table_model, do_nothing, unknown_if
 
 MEMBER = Enum("member", ("stopped", "serving", "private"))
 LISTING = Enum("listing", ("voter", "half_removed", "removed", "learner"))
@@ -37,22 +38,22 @@ ENTRY = Enum("entry", ("absent", "unmarked", "marked"))
 CALL = Enum("call", ("unsent", "committed", "unanswered", "confirmed"))
 
 FIELDS = (
-    Field("member", MEMBER, (NODE,), "stopped", "The member's process. A private one was forced, and is out of reach."),
-    Field("lists_peer", LISTING, (NODE,), "voter", "What the peer is according to the member's data."),
-    Field("held", BOOL, (NODE,), False, "The member cannot start."),
-    Field("decided", BOOL, (NODE,), False, "The disk has the decision, so each start forces the member."),
-    Field("saw_confirmation", BOOL, (NODE,), False, "The member has confirmed the daemon's call, any time ago."),
-    Field("saw_alone", BOOL, (NODE,), False, "It was the only voter then."),
-    Field("found_off", BOOL, (NODE,), False, "A device or an operator has told the daemon that the peer is off."),
-    Field("superseded", BOOL, (NODE,), False, "The member's data has a lower generation than the peer's."),
-    Field("noted", BOOL, (NODE,), False, "The member is noted as current, so the machine may serve."),
-    Field("step_done", BOOL, (NODE,), False, "The daemon's last action has succeeded."),
-    Field("rejoin", REJOIN, (NODE,), "idle", "The next step of the member's return."),
-    Field("removal", BOOL, (NODE,), False, "The member has requested its removal, which may still take effect."),
-    Field("call", CALL, (), "unsent", "The call with the write that the model follows."),
-    Field("entry", ENTRY, (NODE,), "absent", "Whether the member's log has that write, and marks it as committed."),
-    Field("used_store", BOOL, (NODE,), False, "The machine has reached its peer's store since it was last off."),
-    Field("false_confirmation", BOOL, (), False, "Such a machine was confirmed to be off."),
+    variable("member", MEMBER, "The member's process. A private one was forced, and is out of reach.", NODE),
+    variable("lists_peer", LISTING, "What the peer is according to the member's data.", NODE),
+    flag("held", "The member cannot start.", NODE),
+    flag("decided", "The disk has the decision, so each start forces the member.", NODE),
+    flag("saw_confirmation", "The member has confirmed the daemon's call, any time ago.", NODE),
+    flag("saw_alone", "It was the only voter then.", NODE),
+    flag("found_off", "A device or an operator has told the daemon that the peer is off.", NODE),
+    flag("superseded", "The member's data has a lower generation than the peer's.", NODE),
+    flag("noted", "The member is noted as current, so the machine may serve.", NODE),
+    flag("step_done", "The daemon's last action has succeeded.", NODE),
+    variable("rejoin", REJOIN, "The next step of the member's return.", NODE),
+    flag("removal", "The member has requested its removal, which may still take effect.", NODE),
+    variable("call", CALL, "The call with the write that the model follows."),
+    variable("entry", ENTRY, "Whether the member's log has that write, and marks it as committed.", NODE),
+    flag("used_store", "The machine has reached its peer's store since it was last off.", NODE),
+    flag("false_confirmation", "Such a machine was confirmed to be off."),
 )
 
 
@@ -61,29 +62,28 @@ def build_takeover_model(
 ) -> Model:
     """Build the model, with its properties as invariants. The flags: whether a barrier follows these calls."""
     states = Enum("takeover", ("off", *table.by_state))
-    model = Model("takeover", (*FIELDS, Field("takeover", states, (NODE,), "off", "The daemon's state in the table.")))
-    add_rows(model, _build_semantics(table), table)
+    model = build_table_model(
+        "takeover",
+        (*FIELDS, variable("takeover", states, "The daemon's state in the table.", NODE)),
+        table,
+        partial(_build_semantics, table),
+    )
     _add_machines(model, table.initial)
     _add_calls(model, has_write_barrier=has_write_barrier, has_probe_barrier=has_probe_barrier)
     _add_rejoin(model)
     c = model.state()
     model.invariants = {
-        ONE_STORE.name: _of_both(lambda n, peer: implies(_is_alone(c, n) & c.noted[n], ~c.noted[peer])),
+        ONE_STORE.name: of_both(lambda n, peer: implies(_is_alone(c, n) & c.noted[n], ~c.noted[peer])),
         NO_LOST_WRITE.name: implies(c.call == "confirmed", _is_write_stored(c)),
-        FORCED_IN_PRIVATE.name: _of_both(lambda n, _: (c.lists_peer[n] != "half_removed") | (c.member[n] != "serving")),
+        FORCED_IN_PRIVATE.name: of_both(lambda n, _: (c.lists_peer[n] != "half_removed") | (c.member[n] != "serving")),
         TRUE_CONFIRMATION.name: ~c.false_confirmation,
     }
     return model
 
 
-def _of_both(holds: Callable[[Expr, Expr], Expr]) -> Expr:
-    return holds(*PAIR) & holds(*reversed(PAIR))
-
-
 def _is_alone(c: Context, n: Expr) -> Expr:
     """Whether the member needs no other one for a quorum."""
-    is_alone: Expr = c.lists_peer[n] != "voter"
-    return is_alone
+    return c.lists_peer[n] != "voter"
 
 
 def _can_confirm(c: Context, n: Expr) -> Expr:
@@ -97,7 +97,7 @@ def _is_write_stored(c: Context) -> Expr:
     def is_stored(n: Expr, peer: Expr) -> Expr:
         return c.superseded[n] | (c.entry[n] != "absent") | (~_is_alone(c, n) & (c.entry[peer] != "absent"))
 
-    return _of_both(is_stored)
+    return of_both(is_stored)
 
 
 def _end_daemon(c: Context, n: Expr, state: str) -> None:
@@ -123,7 +123,7 @@ def _hold(c: Context, n: Expr) -> None:
 def _record_recovery(c: Context, n: Expr) -> None:
     """Decide, with a new generation. The operator gives up the write, unless the member is known to have it."""
     is_given_up = (c.call != "unsent") & (~c.noted[n] | c.superseded[n])
-    c.call = ite(is_given_up, lift("unanswered", CALL), c.call)
+    c.call = ite(is_given_up, "unanswered", c.call)
     has_rejoined = (c.rejoin[peer_of(n)] == "adding") | (c.lists_peer[n] == "learner")  # so it has no store of its own
     c.superseded[:] = lambda m: (m == peer_of(n)) & ~has_rejoined
     c.decided[n], c.rejoin[n], c.removal[n] = True, "idle", False
@@ -132,15 +132,15 @@ def _record_recovery(c: Context, n: Expr) -> None:
 def _start_member(c: Context, n: Expr) -> None:
     """Start the member. The decision forces it, which drops an unmarked entry and changes the leader's term."""
     is_forced = c.decided[n]
-    c.member[n] = ite(is_forced, lift("private", MEMBER), lift("serving", MEMBER))
-    c.lists_peer[n] = ite(is_forced & (c.lists_peer[n] != "removed"), lift("half_removed", LISTING), c.lists_peer[n])
-    c.entry[n] = ite(is_forced & (c.entry[n] == "unmarked"), lift("absent", ENTRY), c.entry[n])
-    c.call = ite(is_forced & (c.call == "committed"), lift("unanswered", CALL), c.call)
+    c.member[n] = ite(is_forced, lift("private", MEMBER), "serving")
+    c.lists_peer[n] = ite(is_forced & (c.lists_peer[n] != "removed"), "half_removed", c.lists_peer[n])
+    c.entry[n] = ite(is_forced & (c.entry[n] == "unmarked"), "absent", c.entry[n])
+    c.call = ite(is_forced & (c.call == "committed"), "unanswered", c.call)
 
 
 def _write_barrier(c: Context, n: Expr) -> None:
     has_entry = (c.entry[n] != "absent") | (~_is_alone(c, n) & (c.entry[peer_of(n)] != "absent"))
-    c.entry[:] = lambda m: ite(has_entry & ((m == n) | ~_is_alone(c, n)), lift("marked", ENTRY), c.entry[m])
+    c.entry[:] = lambda m: ite(has_entry & ((m == n) | ~_is_alone(c, n)), "marked", c.entry[m])
 
 
 def _request_removal(c: Context, n: Expr) -> None:
@@ -153,34 +153,25 @@ def _remove_member(c: Context, n: Expr) -> None:
     c.when(~_is_alone(c, peer_of(n)), _can_confirm(c, peer_of(n)))
     _write_barrier(c, peer_of(n))
     c.lists_peer[peer_of(n)] = "removed"
-    c.removal[:] = lambda _: lift(False, BOOL)
+    c.removal[:] = False
 
 
-def _assign(field: str, value: object) -> Effect:
-    def assign(c: Context, n: Expr) -> None:
-        getattr(c, field)[n] = value
+def _list_outcomes(is_noted: bool, effect: ActionBody, first_part: ActionBody | None = None) -> Outcomes:
+    """Return the outcomes of an action. One that fails has no effect, all of it, or its first part.
 
-    return assign
+    ``is_noted``: whether they set ``step_done``, because a row may read it afterwards.
+    """
+
+    def perform(part: ActionBody, is_done: bool, c: Context, n: Expr) -> None:
+        c.apply(part)
+        if is_noted:
+            c.step_done[n] = is_done
+
+    parts = {"": effect, "(unanswered)": effect, "(half done)": first_part, "(fails)": do_nothing}
+    return {name: partial(perform, part, not name) for name, part in parts.items() if part}
 
 
-def _list_outcomes(effect: Effect, first_part: Effect | None = None) -> list[ActionOutcome]:
-    """Return the outcomes of an action. One that fails has no effect, all of it, or its first part."""
-    parts = {"": effect, " (unanswered)": effect, " (half done)": first_part, " (fails)": lambda c, n: None}
-    return [ActionOutcome(name, part) for name, part in parts.items() if part]
-
-
-def _note_success(table: Table, effects: dict[Action, list[ActionOutcome]]) -> dict[Action, list[ActionOutcome]]:
-    """Return the effects, of which those set ``step_done`` after which a row may read it."""
-
-    def extend(outcome: ActionOutcome) -> ActionOutcome:
-        def perform(c: Context, n: Expr) -> None:
-            outcome.effect(c, n)
-            c.step_done[n] = not outcome.name
-
-        return ActionOutcome(outcome.name, perform)
-
-    followed = {action for row in table.rows if row.target != table.initial for action in row.do}
-    return effects | {action: [*map(extend, effects[action])] for action in followed}
+_assign = partial(assign, over="n")
 
 
 def _enter_state(c: Context, state: str, n: Expr) -> str:
@@ -197,61 +188,70 @@ def _force(c: Context, n: Expr) -> None:
     _start_member(c, n)
 
 
-def _build_semantics(table: Table) -> TableSemantics:
+def _build_semantics(table: Table, c: Context) -> TableSemantics:
     def confirm_off(c: Context, n: Expr) -> None:
         c.when(c.member[n] == "private")
         c.lists_peer[n], c.false_confirmation = "removed", c.used_store[peer_of(n)]
 
-    effects = {
-        protocol.NOTE_CURRENT: _list_outcomes(_assign("noted", True)),
-        protocol.HOLD_MEMBER: _list_outcomes(_hold, _assign("held", True)),
-        protocol.RELEASE_MEMBER: _list_outcomes(_assign("held", False)),
-        protocol.SWITCH_PEER_OFF: _list_outcomes(lambda c, n: _switch_off(c, peer_of(n))),
-        protocol.RECORD_DECISION: _list_outcomes(_assign("decided", True)),
-        protocol.RECORD_RECOVERY: _list_outcomes(_record_recovery),
-        protocol.STOP_NODE: _list_outcomes(lambda c, n: None),
-        protocol.MARK_OUTDATED: _list_outcomes(_assign("member", "stopped")),
-        protocol.RESET_MACHINE: _list_outcomes(lambda c, n: None),  # a machine may lose its power anyway
-        protocol.FORCE_MEMBER: _list_outcomes(_force, _assign("held", False)),
-        protocol.CONFIRM_OTHERS_OFF: _list_outcomes(confirm_off),
-        protocol.CLEAR_DECISION: _list_outcomes(_assign("decided", False)),
-        protocol.FORGET_CURRENT: _list_outcomes(_assign("noted", False)),
-        protocol.WITHDRAW: _list_outcomes(_assign("noted", False)),
-        protocol.COPY_DATA: _list_outcomes(lambda c, n: None),
-        protocol.MOVE_LEADER: _list_outcomes(lambda c, n: None),
-        protocol.REMOVE_MEMBER: _list_outcomes(_remove_member, _request_removal),
-        protocol.END_CLAIM: _list_outcomes(lambda c, n: None),
-        protocol.RESTORE_COPY: _list_outcomes(_assign("entry", "absent")),
-        protocol.REJOIN_STORE: _list_outcomes(_assign("rejoin", "listing")),
+    effects: dict[Action, ActionBody] = {
+        protocol.NOTE_CURRENT: _assign("noted", True),
+        protocol.HOLD_MEMBER: _hold,
+        protocol.RELEASE_MEMBER: _assign("held", False),
+        protocol.SWITCH_PEER_OFF: lambda c, n: _switch_off(c, peer_of(n)),
+        protocol.RECORD_DECISION: _assign("decided", True),
+        protocol.RECORD_RECOVERY: _record_recovery,
+        protocol.STOP_NODE: do_nothing,
+        protocol.MARK_OUTDATED: _assign("member", "stopped"),
+        protocol.RESET_MACHINE: do_nothing,  # a machine may lose its power anyway
+        protocol.FORCE_MEMBER: _force,
+        protocol.CONFIRM_OTHERS_OFF: confirm_off,
+        protocol.CLEAR_DECISION: _assign("decided", False),
+        protocol.FORGET_CURRENT: _assign("noted", False),
+        protocol.WITHDRAW: _assign("noted", False),
+        protocol.COPY_DATA: do_nothing,
+        protocol.MOVE_LEADER: do_nothing,
+        protocol.REMOVE_MEMBER: _remove_member,
+        protocol.END_CLAIM: do_nothing,
+        protocol.RESTORE_COPY: _assign("entry", "absent"),
+        protocol.REJOIN_STORE: _assign("rejoin", "listing"),
     }
+    first_parts = {
+        protocol.HOLD_MEMBER: _assign("held", True),
+        protocol.FORCE_MEMBER: _assign("held", False),
+        protocol.REMOVE_MEMBER: _request_removal,
+    }
+    followed = {action for row in table.rows if row.target != table.initial for action in row.do}
+    n = c.symbol("n")
     return TableSemantics(
-        table="takeover",
         state_field="takeover",
-        params={"n": NODE},
+        params="n",
         facts={
-            protocol.PAIR_ENDS: lambda c, n: UNKNOWN,
-            protocol.MEMBER_EXCLUDED: lambda c, n: UNKNOWN,
-            protocol.MEMBER_WORKS: lambda c, n: UNKNOWN,
-            protocol.TAKEOVER_ARMED: lambda c, n: UNKNOWN,
-            protocol.PEER_FAILED: lambda c, n: UNKNOWN,
-            protocol.RETRY_TOO_EARLY: lambda c, n: UNKNOWN,
-            protocol.PEER_OVERDUE: lambda c, n: UNKNOWN,
-            protocol.DEVICE_ANSWERS: lambda c, n: UNKNOWN,
-            protocol.DEVICE_REPORTS_OFF: lambda c, n: UNKNOWN,
-            protocol.MEMBER_OUTDATED: lambda c, n: UNKNOWN,
-            protocol.NEWER_STORE: lambda c, n: UNKNOWN,
-            protocol.RECOVERY_REQUESTED: lambda c, n: unknown_if(c.lists_peer[peer_of(n)] != "learner"),
-            protocol.OTHERS_OFF: lambda c, n: unknown_if(c.found_off[n]),
-            protocol.MEMBER_ALONE: lambda c, n: c.saw_alone[n],
-            protocol.DECISION_RECORDED: lambda c, n: c.decided[n],
-            protocol.MEMBER_HELD: lambda c, n: c.held[n],
-            protocol.MEMBER_CONFIRMS: lambda c, n: c.saw_confirmation[n],
-            protocol.MEMBER_CURRENT: lambda c, n: unknown_if(c.noted[n]),  # the note may get lost
-            protocol.LEAVING: lambda c, n: UNKNOWN,
-            protocol.VOTE_SPARE: lambda c, n: unknown_if(~_has_left(c, n)),
-            protocol.STEP_DONE: lambda c, n: c.step_done[n],
+            protocol.PAIR_ENDS: UNKNOWN,
+            protocol.MEMBER_EXCLUDED: UNKNOWN,
+            protocol.MEMBER_WORKS: UNKNOWN,
+            protocol.TAKEOVER_ARMED: UNKNOWN,
+            protocol.PEER_FAILED: UNKNOWN,
+            protocol.RETRY_TOO_EARLY: UNKNOWN,
+            protocol.PEER_OVERDUE: UNKNOWN,
+            protocol.DEVICE_ANSWERS: UNKNOWN,
+            protocol.DEVICE_REPORTS_OFF: UNKNOWN,
+            protocol.MEMBER_OUTDATED: UNKNOWN,
+            protocol.NEWER_STORE: UNKNOWN,
+            protocol.RECOVERY_REQUESTED: unknown_if(c.lists_peer[peer_of(n)] != "learner"),
+            protocol.OTHERS_OFF: unknown_if(c.found_off[n]),
+            protocol.MEMBER_ALONE: c.saw_alone[n],
+            protocol.DECISION_RECORDED: c.decided[n],
+            protocol.MEMBER_HELD: c.held[n],
+            protocol.MEMBER_CONFIRMS: c.saw_confirmation[n],
+            protocol.MEMBER_CURRENT: unknown_if(c.noted[n]),  # the note may get lost
+            protocol.LEAVING: UNKNOWN,
+            protocol.VOTE_SPARE: unknown_if(~_has_left(c, n)),
+            protocol.STEP_DONE: c.step_done[n],
         },
-        effects=_note_success(table, effects),
+        effects={
+            action: _list_outcomes(action in followed, effect, first_parts.get(action))
+            for action, effect in effects.items()
+        },
         on_enter=_enter_state,
         answer_resets={protocol.MEMBER_CONFIRMS: _forget_probe, protocol.OTHERS_OFF: _assign("found_off", False)},
     )
@@ -289,7 +289,7 @@ def _add_calls(model: Model, *, has_write_barrier: bool, has_probe_barrier: bool
     def write_is_committed(c: Context, n: Expr) -> None:
         c.when(c.call == "unsent", _can_confirm(c, n), ~c.superseded[n])
         c.call = "committed"
-        c.entry[:] = lambda m: ite((m == n) | ~_is_alone(c, n), lift("unmarked", ENTRY), c.entry[m])
+        c.entry[:] = lambda m: ite((m == n) | ~_is_alone(c, n), "unmarked", c.entry[m])
 
     def write_is_confirmed(c: Context, n: Expr) -> None:
         c.when(c.call == "committed", _can_confirm(c, n), ~c.superseded[n])
@@ -339,7 +339,7 @@ def _add_rejoin(model: Model) -> None:
         c.rejoin[n], c.lists_peer[peer_of(n)] = "idle", "learner"
 
     def member_catches_up(c: Context, n: Expr) -> None:
-        c.when(c.lists_peer[peer_of(n)].isin("learner", "voter"), _of_both(lambda m, _: c.member[m] == "serving"))
+        c.when(c.lists_peer[peer_of(n)].isin("learner", "voter"), of_both(lambda m, _: c.member[m] == "serving"))
         c.when(~_is_alone(c, n), c.entry[n] == "absent", c.entry[peer_of(n)] != "absent")
         c.entry[n] = "unmarked"
 
@@ -363,13 +363,11 @@ def _is_current(c: Context, n: Expr) -> Expr:
 
 
 def _may_go_alone(c: Context, n: Expr) -> Expr:
-    may_go_alone: Expr = _has_left(c, n) | _is_current(c, n) | c.saw_confirmation[n] | (c.takeover[n] == "alone")
-    return may_go_alone
+    return _has_left(c, n) | _is_current(c, n) | c.saw_confirmation[n] | (c.takeover[n] == "alone")
 
 
 def _has_done(c: Context, n: Expr, *states: str) -> Expr:
-    is_done: Expr = c.takeover[n].isin(*states) & c.step_done[n]
-    return is_done
+    return c.takeover[n].isin(*states) & c.step_done[n]
 
 
 def _list_departure_implications(c: Context) -> dict[str, Callable[[Expr, Expr], Expr]]:
@@ -397,7 +395,7 @@ def auxiliary_invariants(c: Context) -> dict[str, Expr]:
         return is_current(n) | (c.found_off[n] & ((c.takeover[n] == "alone") | c.step_done[n]))
 
     def is_forcing(n: Expr) -> Expr:
-        is_in_rows: Expr = c.takeover[n].isin("forced", "confirmed", "closing")
+        is_in_rows = c.takeover[n].isin("forced", "confirmed", "closing")
         return is_in_rows | (c.lists_peer[n] == "half_removed")
 
     implications: dict[str, Callable[[Expr, Expr], Expr]] = {
@@ -439,7 +437,7 @@ def auxiliary_invariants(c: Context) -> dict[str, Expr]:
         ),
     }
     return {
-        "OnlyPairRuns": every(NODE, lambda n: is_in_pair(n) | (c.takeover[n] == "off")),
+        "OnlyPairRuns": c.every(lambda n: is_in_pair(n) | (c.takeover[n] == "off")),
         "CommittedIsStored": implies(c.call == "committed", _is_write_stored(c)),
-        **{name: _of_both(holds) for name, holds in implications.items()},
+        **{name: of_both(holds) for name, holds in implications.items()},
     }

@@ -6,55 +6,37 @@ plain formulas, for fewer states, and because liveness needs them. tests/conform
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from functools import partial
+from collections.abc import Iterable
 
-from hacore.core.protocol.table import Fact
 from hacore.core.protocol.tables import disarm_table, lrm_table, service_table, worker_table
-from model_check.language.model import TRUE, Context, Expr, Ref, some
-from model_check.models.rows import UNKNOWN, TableSemantics, ThreeValued, Truth, unknown_if
+from model_check.language.expr import FALSE, TRUE
+from model_check.models.fields import Cluster
+from model_check.models.rows import TableSemantics, ThreeValued
+
+MAY_ALSO_HOLD = (
+    lrm_table.RESULTS_NEW,  # problems, health and outdated outcomes are published, too
+    lrm_table.JOB_READY,  # before an outcome is published; CHOOSE_JOB keeps its own condition
+    lrm_table.RESUME_DUE,  # only the attempt shows whether a deadline was left
+    worker_table.URGENT,  # during a shutdown, the master's requests are urgent, too
+    worker_table.RECOVERED,
+    disarm_table.ALL_RELEASED,  # nodes that are not online do not count
+)
 
 
-def _may_also_hold(truth: ThreeValued, *_: Context, **__: Expr) -> ThreeValued:
-    return ThreeValued(TRUE, truth.must)
-
-
-def _may_also_fail(truth: ThreeValued, *_: Context, **__: Expr) -> ThreeValued:
-    return unknown_if(truth.may)
-
-
-def _may_await_health(truth: ThreeValued, c: Context, s: Expr) -> ThreeValued:
-    has_started = (c.state[s] == "started") & (c.published_outcome[s] == "success")
-    return ThreeValued(truth.may, truth.must & ~has_started)
-
-
-def _may_fail_unless_arrived(truth: ThreeValued, c: Context, n: Expr, s: Expr) -> ThreeValued:
-    assert isinstance(n.type, Ref)
-    return ThreeValued(truth.may, truth.must & some(n.type.domain, lambda k: c.runs[k, s]))
-
-
-WIDENINGS: Mapping[Fact, Callable[..., ThreeValued]] = {
-    lrm_table.RESULTS_NEW: _may_also_hold,  # problems, health and outdated outcomes are published, too
-    lrm_table.NOTHING_GUARDED: _may_also_fail,  # for the same reason
-    lrm_table.JOB_READY: _may_also_hold,  # before an outcome is published; CHOOSE_JOB keeps its own condition
-    lrm_table.RESUME_DUE: _may_also_hold,  # only the attempt shows whether a deadline was left
-    lrm_table.ALL_STOPPED: _may_also_fail,  # an arriving service is stopped, too
-    lrm_table.RELEASE_PUBLISHED: _may_also_fail,  # an exception clears it
-    worker_table.MOVE_DONE: _may_fail_unless_arrived,  # the service may have ended instead
-    worker_table.URGENT: _may_also_hold,  # during a shutdown, the master's requests are urgent, too
-    worker_table.RECOVERED: lambda *_, **__: UNKNOWN,
-    service_table.SUCCEEDED: _may_await_health,
-    service_table.ANSWERED: _may_await_health,
-    service_table.NODE_OFF: _may_also_fail,  # a master has only its own evidence, and may discard that
-    disarm_table.ALL_RELEASED: _may_also_hold,  # nodes that are not online do not count
-}
-
-
-def widen_facts(semantics: TableSemantics) -> None:
-    """Apply :data:`WIDENINGS` to the facts of one table."""
-    plain = semantics.facts
-
-    def widen(fact: Fact, c: Context, **over: Expr) -> Truth:
-        return WIDENINGS[fact](ThreeValued.of(plain[fact](c, **over)), c, **over)
-
-    semantics.facts = {**plain, **{fact: partial(widen, fact) for fact in WIDENINGS if fact in plain}}
+def widen_facts(c: Cluster, tables: Iterable[TableSemantics]) -> None:
+    s = c.symbol("s")
+    awaits_health = (c.state[s] == "started") & (c.published_outcome[s] == "success")
+    may_also_fail_if = {
+        lrm_table.NOTHING_GUARDED: TRUE,  # as for RESULTS_NEW
+        lrm_table.ALL_STOPPED: TRUE,  # an arriving service is stopped, too
+        lrm_table.RELEASE_PUBLISHED: TRUE,  # an exception clears it
+        worker_table.MOVE_DONE: ~c.some(lambda k: c.runs[k, s]),  # the service may have ended instead
+        worker_table.RECOVERED: TRUE,
+        service_table.SUCCEEDED: awaits_health,
+        service_table.ANSWERED: awaits_health,
+        service_table.NODE_OFF: TRUE,  # a master has only its own evidence, and may discard that
+    }
+    for semantics in tables:
+        for fact in semantics.facts:
+            truth, may_fail = semantics.truth_of(fact), may_also_fail_if.get(fact, FALSE)
+            semantics.facts[fact] = ThreeValued(truth.may | (fact in MAY_ALSO_HOLD), truth.must & ~may_fail)

@@ -12,16 +12,13 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 
-from msgspec import structs
-
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import ALWAYS, Row, State, Table
 from hacore.core.protocol.tables import FENCED, RESTART_REQUESTED, crm_table, lrm_table, service_table
-from model_check.language.model import Model
 from model_check.language.script import Script
 from model_check.models import build_cluster_model
 from model_check.models.configs import ModelConfig
-from model_check.models.fields import Dimensions
+from model_check.models.fields import ClusterModel
 from model_check.models.properties import add_safety
 from model_check.models.semantic_variants import (
     add_master_watchdog,
@@ -59,24 +56,23 @@ class WeakenedProtocol:
     """A configuration in which the explorer finds a violation."""
     tables: Mapping[str, Table] = field(default_factory=dict)
     """The changed tables, by name."""
-    change_model: Callable[[Model, Dimensions], None] | None = None
+    change_model: Callable[[ClusterModel], None] | None = None
     """Changes the meaning of facts and actions, for weaknesses that no row expresses."""
     broken_property: str = "SingleOwner"
     """The first property that fails. At the end of the script two nodes can write the service's data."""
     prefix_length: int = 0
     """How many steps of the script the explorer may skip, to find the rest quickly."""
 
-    def model(self) -> Model:
+    def model(self) -> ClusterModel:
         """Build the cluster model of the weakened protocol, with the safety properties."""
-        model, dims = build_cluster_model(self.config, {**TABLES, **self.tables}), Dimensions.of(self.config)
+        model = build_cluster_model(self.config, {**TABLES, **self.tables})
         if self.change_model:
-            self.change_model(model, dims)
-        add_safety(model, dims)
-        return model
+            self.change_model(model)
+        return add_safety(model)
 
     def with_time(self) -> WeakenedProtocol:
         """Return the same weakened protocol with passing time in its configuration."""
-        return replace(self, config=replace(self.config, events=self.config.events | {"time_passes"}))
+        return replace(self, config=self.config.adding("time_passes"))
 
 
 # ------------------------------------------------------------------------------------------------------ substitutions
@@ -102,9 +98,9 @@ LOCK_FIRST = pve_tables("lock before watchdog")
 NO_RECHECK = substitute_rows(
     LRM,
     {
-        "lrm.wait.needed": structs.replace(LRM.by_id["lrm.wait.needed"], do=(lrm_table.CHOOSE_JOB,)),
+        "lrm.wait.needed": LRM.copy_row("lrm.wait.needed", do=(lrm_table.CHOOSE_JOB,)),
         "lrm.wait.granted": (
-            structs.replace(LRM.by_id["lrm.wait.granted"], target="wait.fed"),
+            LRM.copy_row("lrm.wait.granted", target="wait.fed"),
             Row("lrm.wait.guarded", "wait.fed", lrm_table.ACCEPTED, "active.spawning"),
             Row("lrm.wait.too_late", "wait.fed", ALWAYS, "lost.round_done"),
         ),
@@ -172,21 +168,18 @@ def guard_steps(n: int) -> Script:
     return (*acquire, *lrm_steps(n, "active", "guarded", "set_mode_active", "publish", "published"))
 
 
-def lock_first_steps(n: int) -> Script:
-    acquire = lrm_steps(n, "wait", "needed", "take_lock", "arm", "armed")
-    return (*acquire, *lrm_steps(n, "active", "set_mode_active", "publish", "published"))
-
-
-def choose_steps(n: int) -> Script:
-    return (f"lrm.active.job start n={n} s=0",)
-
-
 def spawn_steps(n: int) -> Script:
-    return (f"lrm.active.spawn n={n}", f"worker.begin.start n={n} s=0")
+    """An LRM chooses to start the service and spawns a worker, which starts it."""
+    return f"lrm.active.job start n={n} s=0", f"lrm.active.spawn n={n}", f"worker.begin.start n={n} s=0"
 
 
 def start_steps(n: int) -> Script:
-    return (*guard_steps(n), *choose_steps(n), *spawn_steps(n))
+    return guard_steps(n) + spawn_steps(n)
+
+
+def lock_first_steps(n: int) -> Script:
+    acquire = lrm_steps(n, "wait", "needed", "take_lock", "arm", "armed")
+    return acquire + lrm_steps(n, "active", "set_mode_active", "publish", "published") + spawn_steps(n)
 
 
 def election_steps(m: int) -> Script:
@@ -206,87 +199,98 @@ def write_steps(row: str, m: int = 0) -> Script:
     return (f"crm.master.write {row} m={m}", f"crm.master.written m={m}")
 
 
-NODE_MARKED: Script = (*decide_and_write("service.started.lost"), *decide_and_write("node.online.fence", "n=0"))
-LOCK_TAKEN: Script = ("crm.master.fence m=0 n=0", "crm.master.take_agent_lock m=0", "crm.master.agent_lock_taken m=0")
-NODE_FENCED: Script = (*NODE_MARKED, *LOCK_TAKEN, *decide_and_write("service.fence.fenced"))
-FENCED_AND_RECOVERED: Script = (*NODE_FENCED, *decide_and_write("service.recovery.start", "s=0 d=1"))
+ELECTED = election_steps(0)
+NODE_MARKED = (*decide_and_write("service.started.lost"), *decide_and_write("node.online.fence", "n=0"))
+LOCK_TAKEN = ("crm.master.fence m=0 n=0", "crm.master.take_agent_lock m=0", "crm.master.agent_lock_taken m=0")
+NODE_FENCED = (*NODE_MARKED, *LOCK_TAKEN, *decide_and_write("service.fence.fenced"))
+FENCED_AND_RECOVERED = (*NODE_FENCED, *decide_and_write("service.recovery.start", "s=0 d=1"))
 """Node 0 is presumed lost and fenced, and the service is recovered on node 1."""
-NODE_BACK_ONLINE: Script = (
+NODE_BACK_ONLINE = (
     *decide_and_write("node.fence.done", "n=0"),
     *decide_and_write("node.unknown.online", "n=0"),
 )
-POWER_OFF: Script = ("crm.master.choose_power_off m=0 n=0", "crm.master.power_off m=0")
-POWER_OFF_AFTER_START: Script = (*start_steps(0), *election_steps(0), *NODE_MARKED, *POWER_OFF)
-LOCK_OF_OFF_NODE_TAKEN: Script = (
+POWER_OFF = ("crm.master.choose_power_off m=0 n=0", "crm.master.power_off m=0")
+POWER_OFF_AFTER_START = (*start_steps(0), *ELECTED, *NODE_MARKED, *POWER_OFF)
+LOCK_OF_OFF_NODE_TAKEN = (
     "crm.master.fence_powered_off m=0 n=0",
     "crm.master.take_powered_off_lock m=0",
     "crm.master.agent_lock_taken m=0",
 )
-RECOVERED_ELSEWHERE: Script = (
+STARTED_ELSEWHERE = (
     *decide_and_write("service.fence.fenced"),
     *decide_and_write("service.recovery.start", "s=0 d=1"),
+    *start_steps(1),
 )
-RELEASE_REQUESTED: Script = (
+FAILOVER = FENCED_AND_RECOVERED + start_steps(1)
+LOCK_FIRST_RUN = (*lock_first_steps(0), *ELECTED, *FENCED_AND_RECOVERED, *lock_first_steps(1))
+RELEASE_REQUESTED = (
     "world.restart_requested n=0",
     *lrm_steps(0, "active", "set_mode_restart", "publish", "published"),
 )
-LRM_EXITS_FROZEN: Script = lrm_steps(0, "active", "exit_frozen", "close_to_exit")
-UPDATE_STARTED: Script = (
-    *(*start_steps(0), "worker.starting.up n=0 s=0", *RELEASE_REQUESTED),
-    *(*election_steps(0), *decide_and_write("service.started.freeze"), *LRM_EXITS_FROZEN),
+LRM_EXITS_FROZEN = lrm_steps(0, "active", "exit_frozen", "close_to_exit")
+UPDATE_STARTED = (
+    *start_steps(0),
+    "worker.starting.up n=0 s=0",
+    *RELEASE_REQUESTED,
+    *ELECTED,
+    *decide_and_write("service.started.freeze"),
+    *LRM_EXITS_FROZEN,
 )
 """The LRM of node 0 is restarted while the service runs; the service is frozen, and the LRM closes its watchdog."""
-LRM_RESTARTED: Script = ("lrm.active.exit n=0", "world.lrm_starts n=0")
-STALE_DECISION: Script = (
-    *election_steps(0),
+LRM_RESTARTED = ("lrm.active.exit n=0", "world.lrm_starts n=0")
+STALE_DECISION = (
+    *ELECTED,
     *NODE_FENCED,
     *NODE_BACK_ONLINE,
     *decision_steps("service.recovery.start", "s=0 d=0"),
 )
-TWO_MASTERS: Script = (
-    *(
-        *STALE_DECISION,
-        *election_steps(1),
-        *decide_and_write("service.recovery.start", "s=0 d=1", m=1),
-        *start_steps(1),
-    ),
-    *(write_steps("service.recovery.start")[0], *start_steps(0)),
+TWO_MASTERS = (
+    *STALE_DECISION,
+    *election_steps(1),
+    *decide_and_write("service.recovery.start", "s=0 d=1", m=1),
+    *start_steps(1),
+    write_steps("service.recovery.start")[0],
+    *start_steps(0),
 )
 """A master pauses before it writes a decision; the next master decides otherwise; then the first one writes."""
-BATCH_OUTDATED: Script = (
-    *(*guard_steps(0), "lrm.active.job batch n=0", "world.spawn_fails n=0 s=1"),
-    *(*election_steps(0), *NODE_MARKED, "lrm.active.marked n=0", *lrm_steps(0, "lost", "fenced", "kill", "killed")),
-    *(*lrm_steps(0, "lost", "release"), *LOCK_TAKEN, *RECOVERED_ELSEWHERE, *start_steps(1), *NODE_BACK_ONLINE),
+BATCH_OUTDATED = (
+    *guard_steps(0),
+    "lrm.active.job batch n=0",
+    "world.spawn_fails n=0 s=1",
+    *ELECTED,
+    *NODE_MARKED,
+    "lrm.active.marked n=0",
+    *lrm_steps(0, "lost", "fenced", "kill", "killed"),
+    *lrm_steps(0, "lost", "release"),
+    *LOCK_TAKEN,
+    *STARTED_ELSEWHERE,
+    *NODE_BACK_ONLINE,
 )
 """Node 0 chooses to start two services, and spawns neither. It is fenced, and service 0 starts on node 1."""
 
 # ---------------------------------------------------------------------------------------------------------- catalogue
 
-PAUSE_CONFIG = ModelConfig(
-    "paused", "A node may be paused or cut off.", frozenset({"time_passes", "suspect"}), services_running=True
-)
-SUSPICION_CONFIG = replace(
-    PAUSE_CONFIG, name="suspected", sentence="A node is presumed lost.", events=frozenset({"suspect"})
-)
+PAUSE_CONFIG = ModelConfig("paused", "A node may be paused or cut off.", "time_passes suspect", services_running=True)
+SUSPICION_CONFIG = replace(PAUSE_CONFIG, name="suspected", sentence="A node is presumed lost.", events="suspect")
 LRM_UPDATE_CONFIG = replace(
     SUSPICION_CONFIG,
     name="updated",
     sentence="An LRM is restarted, and its node is presumed lost.",
-    events=frozenset({"suspect", "restart"}),
+    events="suspect restart",
     generations=1,
 )
 POWER_OFF_CONFIG = replace(
     SUSPICION_CONFIG,
     name="powered off",
     sentence="A node is presumed lost and powered off.",
-    events=frozenset({"suspect", "power_fencing"}),
+    events="suspect power_fencing",
 )
 TWO_MASTERS_CONFIG = replace(
     SUSPICION_CONFIG, name="two masters", sentence="Two CRMs; a node is presumed lost.", managers=2
 )
 
-LEASE_CONFIG = replace(PAUSE_CONFIG, events=PAUSE_CONFIG.events | {"lease_extension"}, watchdog=2, lock=3)
-JOINING_CONFIG = replace(LEASE_CONFIG, events=LEASE_CONFIG.events | {"joining", "unanswered"})
+LEASE_CONFIG = PAUSE_CONFIG.adding("lease_extension", watchdog=2, lock=3)
+JOINING_CONFIG = LEASE_CONFIG.adding("joining unanswered")
 PEER_JOINS_OR_LEAVES = "world.peer_joins_or_leaves m=0"
 MOST_NODES_DEPART = "world.most_nodes_depart_or_return"
 ASK_PEERS = lrm_steps(0, "lost", "ask_peers", "no_quorum")
@@ -294,19 +298,20 @@ ASK_PEERS = lrm_steps(0, "lost", "ask_peers", "no_quorum")
 
 def lease_protocol(
     name: str,
-    texts: tuple[str, str],
+    sentence: str,
+    safeguard: str,
     outage: Script,
     config: ModelConfig,
-    change_model: Callable[[Model, Dimensions], None],
+    *,
+    change_model: Callable[[ClusterModel], None],
 ) -> WeakenedProtocol:
     """Return a protocol in which node 0 extends its lease after ``outage``, and its lock is taken nevertheless."""
-    sentence, safeguard = texts
-    prefix = (*outage, *election_steps(0), *NODE_MARKED)
+    prefix = (*outage, *ELECTED, *NODE_MARKED)
     return WeakenedProtocol(
         name,
         f"{sentence} The run shown has one extension; more of them outlast any lock.",
         safeguard,
-        (*prefix, *ASK_PEERS, "lrm.lost.extend n=0", *LOCK_TAKEN, *RECOVERED_ELSEWHERE, *start_steps(1)),
+        (*prefix, *ASK_PEERS, "lrm.lost.extend n=0", *LOCK_TAKEN, *STARTED_ELSEWHERE),
         "lock_ttl_s < 2 * watchdog_s + reset_s",
         config,
         change_model=change_model,
@@ -318,28 +323,17 @@ def failed_renewal_steps(how: str) -> Script:
     return lrm_steps(0, "active", "done", "begin_round", f"renew_lock ({how})", "unconfirmed")
 
 
-ALONE_IN_LOCK: Script = (
-    *(PEER_JOINS_OR_LEAVES, *start_steps(0), *failed_renewal_steps("refused")),
-    *(*election_steps(0), *NODE_MARKED),
-)
+STORE_LOST = start_steps(0) + failed_renewal_steps("refused")
+ALONE_IN_LOCK = (PEER_JOINS_OR_LEAVES, *STORE_LOST, *ELECTED, *NODE_MARKED)
 """The lock of node 0 does not list the master, as in a pair. The node loses the store, and is marked."""
 
-WEAKENED_PROTOCOLS: tuple[WeakenedProtocol, ...] = (
+WEAKENED_PROTOCOLS = (
     WeakenedProtocol(
         "start.late_watchdog",
         "An LRM takes its lock before it opens its watchdog. If it pauses in between, the lock expires before the node "
         "is reset.",
         "opens the watchdog first, and counts its deadline from when the lock was requested, so a pause is harmless",
-        (
-            *lock_first_steps(0),
-            *choose_steps(0),
-            *spawn_steps(0),
-            *election_steps(0),
-            *FENCED_AND_RECOVERED,
-            *lock_first_steps(1),
-            *choose_steps(1),
-            *spawn_steps(1),
-        ),
+        LOCK_FIRST_RUN,
         "always",
         PAUSE_CONFIG,
         LOCK_FIRST,
@@ -348,16 +342,7 @@ WEAKENED_PROTOCOLS: tuple[WeakenedProtocol, ...] = (
         "start.bounded_pause",
         "As start.late_watchdog, but an LRM never pauses for longer than pause_s between lock and watchdog.",
         "needs no bound on pauses",
-        (
-            *lock_first_steps(0),
-            *choose_steps(0),
-            *spawn_steps(0),
-            *election_steps(0),
-            *FENCED_AND_RECOVERED,
-            *lock_first_steps(1),
-            *choose_steps(1),
-            *spawn_steps(1),
-        ),
+        LOCK_FIRST_RUN,
         "lock_ttl_s < watchdog_s + reset_s + pause_s",
         PAUSE_CONFIG,
         LOCK_FIRST,
@@ -369,13 +354,15 @@ WEAKENED_PROTOCOLS: tuple[WeakenedProtocol, ...] = (
         "reads the status again once it holds lock and watchdog, and the store grants the lock only if the status is "
         "unchanged",
         (
-            *("lrm.wait.needed start n=0 s=0", *election_steps(0), *FENCED_AND_RECOVERED, *NODE_BACK_ONLINE),
-            *(
-                "lrm.wait.needed start n=1 s=0",
-                *lrm_steps(1, "wait", "arm", "take_lock", "granted", "guarded"),
-                *spawn_steps(1),
-            ),
-            *(*lrm_steps(0, "wait", "arm", "take_lock", "granted", "guarded"), *spawn_steps(0)),
+            "lrm.wait.needed start n=0 s=0",
+            *ELECTED,
+            *FENCED_AND_RECOVERED,
+            *NODE_BACK_ONLINE,
+            "lrm.wait.needed start n=1 s=0",
+            *lrm_steps(1, "wait", "arm", "take_lock", "granted", "guarded"),
+            *spawn_steps(1)[1:],
+            *lrm_steps(0, "wait", "arm", "take_lock", "granted", "guarded"),
+            *spawn_steps(0)[1:],
         ),
         "always",
         SUSPICION_CONFIG,
@@ -386,9 +373,9 @@ WEAKENED_PROTOCOLS: tuple[WeakenedProtocol, ...] = (
         "An LRM chooses several starts after one read. If a spawn fails, it keeps the other jobs, and spawns them with "
         "its next choice, even after its node was fenced.",
         "spawns the jobs of a batch in the step after their choice, or forgets them all",
-        (*BATCH_OUTDATED, *guard_steps(0)[:5], "lrm.active.job start n=0 s=1", *spawn_steps(0)),
+        (*BATCH_OUTDATED, *guard_steps(0)[:5], "lrm.active.job start n=0 s=1", *spawn_steps(0)[1:]),
         "always",
-        replace(SUSPICION_CONFIG, name="batch", events=SUSPICION_CONFIG.events | {"batches"}, services=2),
+        SUSPICION_CONFIG.adding("batches", name="batch", services=2),
         change_model=keep_rest_of_batch,
         prefix_length=len(BATCH_OUTDATED),
     ),
@@ -398,13 +385,11 @@ WEAKENED_PROTOCOLS: tuple[WeakenedProtocol, ...] = (
         "service.",
         "publishes active only with lock and watchdog, and takes its lock for frozen services too",
         (
-            *(
-                *UPDATE_STARTED,
-                *LRM_RESTARTED,
-                *lrm_steps(0, "wait", "set_mode_active", "publish"),
-                *decide_and_write("service.freeze.thaw"),
-            ),
-            *(*FENCED_AND_RECOVERED, *start_steps(1)),
+            *UPDATE_STARTED,
+            *LRM_RESTARTED,
+            *lrm_steps(0, "wait", "set_mode_active", "publish"),
+            *decide_and_write("service.freeze.thaw"),
+            *FAILOVER,
         ),
         "always",
         LRM_UPDATE_CONFIG,
@@ -416,15 +401,15 @@ WEAKENED_PROTOCOLS: tuple[WeakenedProtocol, ...] = (
         "restart is written after it has released its lock.",
         "numbers the requests for release, and an LRM exits only if the freeze has the number of its last request",
         (
-            *(
-                *UPDATE_STARTED,
-                *LRM_RESTARTED,
-                *guard_steps(0),
-                *decision_steps("service.freeze.thaw"),
-                *RELEASE_REQUESTED,
-                *LRM_EXITS_FROZEN,
-            ),
-            *(*write_steps("service.freeze.thaw"), LRM_RESTARTED[0], *FENCED_AND_RECOVERED, *start_steps(1)),
+            *UPDATE_STARTED,
+            *LRM_RESTARTED,
+            *guard_steps(0),
+            *decision_steps("service.freeze.thaw"),
+            *RELEASE_REQUESTED,
+            *LRM_EXITS_FROZEN,
+            *write_steps("service.freeze.thaw"),
+            LRM_RESTARTED[0],
+            *FAILOVER,
         ),
         "always",
         replace(LRM_UPDATE_CONFIG, generations=2),
@@ -438,18 +423,14 @@ WEAKENED_PROTOCOLS: tuple[WeakenedProtocol, ...] = (
         "writes the mark first, so the LRM cannot take its lock; releases a lock held for fencing only by a master's "
         "write; and has the store check that lock when recovery is written. Each of the three would suffice",
         (
-            *(
-                *lrm_steps(0, "wait", "needed", "arm"),
-                *election_steps(0),
-                *LOCK_TAKEN,
-                *decision_steps("service.started.lost"),
-            ),
-            *(
-                *lrm_steps(0, "wait", "take_lock", "granted"),
-                *lrm_steps(0, "active", "guarded", "set_mode_active", "publish", "published"),
-            ),
-            *(*choose_steps(0), *spawn_steps(0), *write_steps("service.started.lost")),
-            *(*decide_and_write("service.recovery.start", "s=0 d=1"), *start_steps(1)),
+            *start_steps(0)[:2],
+            *ELECTED,
+            *LOCK_TAKEN,
+            *decision_steps("service.started.lost"),
+            *start_steps(0)[2:],
+            *write_steps("service.started.lost"),
+            *decide_and_write("service.recovery.start", "s=0 d=1"),
+            *start_steps(1),
         ),
         "always",
         SUSPICION_CONFIG,
@@ -461,17 +442,16 @@ WEAKENED_PROTOCOLS: tuple[WeakenedProtocol, ...] = (
         "The store frees a lock on any request, so the late release of an exited LRM frees the lock of its successor.",
         "checks owner and token in the transaction that frees the lock",
         (
-            *(
-                *UPDATE_STARTED,
-                "lrm.active.exit (late) n=0",
-                LRM_RESTARTED[1],
-                *guard_steps(0),
-                *decide_and_write("service.freeze.thaw"),
-            ),
-            *("world.late_release_arrives n=0", *FENCED_AND_RECOVERED, *start_steps(1)),
+            *UPDATE_STARTED,
+            "lrm.active.exit (late) n=0",
+            LRM_RESTARTED[1],
+            *guard_steps(0),
+            *decide_and_write("service.freeze.thaw"),
+            "world.late_release_arrives n=0",
+            *FAILOVER,
         ),
         "always",
-        replace(LRM_UPDATE_CONFIG, name="late", events=LRM_UPDATE_CONFIG.events | {"late_requests"}),
+        LRM_UPDATE_CONFIG.adding("late_requests", name="late"),
         BLIND_RELEASE,
         prefix_length=len(UPDATE_STARTED) + 1,
     ),
@@ -491,7 +471,7 @@ WEAKENED_PROTOCOLS: tuple[WeakenedProtocol, ...] = (
         "checks the token, so no timing is needed",
         TWO_MASTERS,
         "manager_lock_ttl_s < 2 * manager_watchdog_s + write_delay_s",
-        replace(TWO_MASTERS_CONFIG, events=frozenset({"suspect", "time_passes"})),
+        replace(TWO_MASTERS_CONFIG, events="suspect time_passes"),
         NO_TOKEN,
         add_master_watchdog,
         broken_property="OneMaster",
@@ -504,8 +484,7 @@ WEAKENED_PROTOCOLS: tuple[WeakenedProtocol, ...] = (
             *POWER_OFF_AFTER_START,
             "world.agent_reports_success m=0 n=0",
             *LOCK_OF_OFF_NODE_TAKEN,
-            *RECOVERED_ELSEWHERE,
-            *start_steps(1),
+            *STARTED_ELSEWHERE,
         ),
         "always",
         POWER_OFF_CONFIG,
@@ -517,24 +496,21 @@ WEAKENED_PROTOCOLS: tuple[WeakenedProtocol, ...] = (
         "and has returned since.",
         "takes the lock only if it has not been written since before the power-off was requested",
         (
-            *(*POWER_OFF_AFTER_START, "world.watchdog_resets n=0", *LOCK_TAKEN, "world.node_is_verified_off m=0 n=0"),
-            *(
-                *decide_and_write("service.fence.fenced"),
-                *NODE_BACK_ONLINE,
-                *decide_and_write("service.recovery.start", "s=0 d=0"),
-            ),
-            *(*lrm_steps(0, "wait", "needed", "arm", "take_lock", "granted"), *lrm_steps(0, "active", "guarded")),
-            *(
-                *choose_steps(0),
-                *spawn_steps(0),
-                *NODE_MARKED,
-                *LOCK_OF_OFF_NODE_TAKEN,
-                *RECOVERED_ELSEWHERE,
-                *start_steps(1),
-            ),
+            *POWER_OFF_AFTER_START,
+            "world.watchdog_resets n=0",
+            *LOCK_TAKEN,
+            "world.node_is_verified_off m=0 n=0",
+            *decide_and_write("service.fence.fenced"),
+            *NODE_BACK_ONLINE,
+            *decide_and_write("service.recovery.start", "s=0 d=0"),
+            *guard_steps(0)[:5],
+            *spawn_steps(0),
+            *NODE_MARKED,
+            *LOCK_OF_OFF_NODE_TAKEN,
+            *STARTED_ELSEWHERE,
         ),
         "always",
-        replace(POWER_OFF_CONFIG, events=POWER_OFF_CONFIG.events | {"time_passes"}),
+        POWER_OFF_CONFIG.adding("time_passes"),
         ANY_POWER_OFF,
         prefix_length=len(POWER_OFF_AFTER_START),
     ),
@@ -542,7 +518,7 @@ WEAKENED_PROTOCOLS: tuple[WeakenedProtocol, ...] = (
         "deadline_from_keepalive",
         "The watchdog's deadline counts from the keep-alive, as is usual, not from the lock renewal before it.",
         "sets the deadline to watchdog_s after the renewal was sent",
-        (*start_steps(0), *election_steps(0), *FENCED_AND_RECOVERED, *start_steps(1)),
+        (*start_steps(0), *ELECTED, *FAILOVER),
         "lock_ttl_s < 2 * watchdog_s + reset_s",
         replace(PAUSE_CONFIG, watchdog=2, lock=3),
         change_model=deadline_from_keepalive,
@@ -553,8 +529,10 @@ WEAKENED_PROTOCOLS: tuple[WeakenedProtocol, ...] = (
         "watchdog's deadline moves, but the lock's expiry does not.",
         "counts a write to pmxcfs only after a later barrier has shown that the other nodes have it",
         (
-            *(*start_steps(0), *lrm_steps(0, "active", "done", "begin_round", "renew_lock (lost)", "confirmed")),
-            *(*election_steps(0), *FENCED_AND_RECOVERED, *start_steps(1)),
+            *start_steps(0),
+            *lrm_steps(0, "active", "done", "begin_round", "renew_lock (lost)", "confirmed"),
+            *ELECTED,
+            *FAILOVER,
         ),
         "lock_ttl_s < 2 * watchdog_s + reset_s",
         replace(PAUSE_CONFIG, watchdog=2, lock=3),
@@ -563,54 +541,51 @@ WEAKENED_PROTOCOLS: tuple[WeakenedProtocol, ...] = (
     ),
     lease_protocol(
         "lease.not_all",
-        ("An LRM extends its lease although one peer has not agreed.", "waits until every peer has agreed"),
-        (*start_steps(0), *failed_renewal_steps("refused")),
+        "An LRM extends its lease although one peer has not agreed.",
+        "waits until every peer has agreed",
+        STORE_LOST,
         LEASE_CONFIG,
-        ignore_missing_agreements,
+        change_model=ignore_missing_agreements,
     ),
     lease_protocol(
         "lease.unlisted",
-        (
-            "A master that has just joined takes a lock by its own clock, although the LRM has never asked it.",
-            "lists the peers in the lock, and lets the lock expire only on their clocks",
-        ),
-        (PEER_JOINS_OR_LEAVES, *start_steps(0), *failed_renewal_steps("refused")),
+        "A master that has just joined takes a lock by its own clock, although the LRM has never asked it.",
+        "lists the peers in the lock, and lets the lock expire only on their clocks",
+        (PEER_JOINS_OR_LEAVES, *STORE_LOST),
         JOINING_CONFIG,
-        ignore_peer_list,
+        change_model=ignore_peer_list,
     ),
     lease_protocol(
         "lease.unanswered",
-        (
-            "An LRM does not ask a new peer, because the answer to the renewal that lists it was lost.",
-            "needs the agreement of the peers of every renewal that may have been written",
-        ),
+        "An LRM does not ask a new peer, because the answer to the renewal that lists it was lost.",
+        "needs the agreement of the peers of every renewal that may have been written",
         (PEER_JOINS_OR_LEAVES, *start_steps(0), PEER_JOINS_OR_LEAVES, *failed_renewal_steps("unanswered")),
         JOINING_CONFIG,
-        forget_unanswered_peers,
+        change_model=forget_unanswered_peers,
     ),
     lease_protocol(
         "lease.old_agreement",
+        "An LRM takes the agreement to an earlier request for the answer to its last one.",
+        "numbers its requests, and counts the deadline from the first time that a request was sent",
         (
-            "An LRM takes the agreement to an earlier request for the answer to its last one.",
-            "numbers its requests, and counts the deadline from the first time that a request was sent",
-        ),
-        (
-            *(*start_steps(0), *failed_renewal_steps("refused"), *ASK_PEERS, "crm.wait.no_quorum m=0"),
-            *("world.lease_request_arrives m=0 n=0", "crm.wait.extend_lease m=0", "crm.wait.end_round m=0"),
+            *STORE_LOST,
+            *ASK_PEERS,
+            "crm.wait.no_quorum m=0",
+            "world.lease_request_arrives m=0 n=0",
+            "crm.wait.extend_lease m=0",
+            "crm.wait.end_round m=0",
         ),
         LEASE_CONFIG,
-        count_old_agreements,
+        change_model=count_old_agreements,
     ),
     replace(
         lease_protocol(
             "lease.beyond_grace",
-            (
-                "An LRM extends its lease beyond the grace period, after which its lock expires on every clock.",
-                "relies on no request that was sent later than the grace period after the last confirmed renewal",
-            ),
-            (PEER_JOINS_OR_LEAVES, MOST_NODES_DEPART, *start_steps(0), *failed_renewal_steps("refused")),
-            replace(LEASE_CONFIG, events=LEASE_CONFIG.events | {"joining", "grace_period"}),
-            ignore_grace_period,
+            "An LRM extends its lease beyond the grace period, after which its lock expires on every clock.",
+            "relies on no request that was sent later than the grace period after the last confirmed renewal",
+            (PEER_JOINS_OR_LEAVES, MOST_NODES_DEPART, *STORE_LOST),
+            LEASE_CONFIG.adding("joining grace_period"),
+            change_model=ignore_grace_period,
         ),
         possible_if="lock_ttl_s + reboot_s < 2 * watchdog_s + reset_s",
     ),
@@ -619,11 +594,15 @@ WEAKENED_PROTOCOLS: tuple[WeakenedProtocol, ...] = (
         "A takeover reports that the lock of a silent node has expired, although that node extends its lease.",
         "writes that report only for a revision of the lock after which the node was verified to be off",
         (
-            *(*ALONE_IN_LOCK, *ASK_PEERS, "lrm.lost.extend n=0", "world.takeover_reports_expiry m=0 n=0"),
-            *(*LOCK_TAKEN, *RECOVERED_ELSEWHERE, *start_steps(1)),
+            *ALONE_IN_LOCK,
+            *ASK_PEERS,
+            "lrm.lost.extend n=0",
+            "world.takeover_reports_expiry m=0 n=0",
+            *LOCK_TAKEN,
+            *STARTED_ELSEWHERE,
         ),
         "lock_ttl_s < 2 * watchdog_s + reset_s",
-        replace(LEASE_CONFIG, events=LEASE_CONFIG.events | {"joining", "takeover"}),
+        LEASE_CONFIG.adding("joining takeover"),
         change_model=report_without_power_off,
         prefix_length=len(ALONE_IN_LOCK),
     ),
@@ -633,11 +612,13 @@ WEAKENED_PROTOCOLS: tuple[WeakenedProtocol, ...] = (
         "opens the watchdog with a new connection, and a close removes only the deadline of its own connection",
         (
             *lrm_steps(0, "wait", "needed", "arm", "take_lock (refused)", "refused (timed out)"),
-            *(*start_steps(0), "world.late_close_arrives n=0"),
-            *(*election_steps(0), *FENCED_AND_RECOVERED, *start_steps(1)),
+            *start_steps(0),
+            "world.late_close_arrives n=0",
+            *ELECTED,
+            *FAILOVER,
         ),
         "always",
-        replace(PAUSE_CONFIG, events=PAUSE_CONFIG.events | {"late_watchdog_calls"}),
+        PAUSE_CONFIG.adding("late_watchdog_calls"),
         change_model=close_for_any_client,
         broken_property="NodeGuarded",
     ),
@@ -647,12 +628,16 @@ WEAKENED_PROTOCOLS: tuple[WeakenedProtocol, ...] = (
         "can arrive after the service has started on another node.",
         "lets the watchdog reset the node, unless no write to shared storage can be pending",
         (
-            *(*start_steps(0), *election_steps(0), *NODE_MARKED, "lrm.active.marked n=0"),
+            *start_steps(0),
+            *ELECTED,
+            *NODE_MARKED,
+            "lrm.active.marked n=0",
             *lrm_steps(0, "lost", "fenced", "kill (leaves writes)", "killed"),
-            *(*LOCK_TAKEN, *RECOVERED_ELSEWHERE, *start_steps(1)),
+            *LOCK_TAKEN,
+            *STARTED_ELSEWHERE,
         ),
         "always",
-        replace(PAUSE_CONFIG, events=PAUSE_CONFIG.events | {"pending_writes"}),
+        PAUSE_CONFIG.adding("pending_writes"),
         substitute_rows(LRM, {"lrm.lost.reset_needed": ()}),
         broken_property="NoLateWrite",
         prefix_length=len(start_steps(0)),
@@ -661,14 +646,14 @@ WEAKENED_PROTOCOLS: tuple[WeakenedProtocol, ...] = (
         "short_lock",
         "With hacore's own tables, the lock's lifetime is shorter than watchdog_s + reset_s.",
         "refuses such durations; with safe ones the protocol is proved correct",
-        (*start_steps(0), *election_steps(0), *FENCED_AND_RECOVERED, *start_steps(1)),
+        (*start_steps(0), *ELECTED, *FAILOVER),
         "lock_ttl_s < watchdog_s + reset_s",
         replace(PAUSE_CONFIG, lock=1),
     ),
 )
 """In the order of the argument in docs/protocol.md. Each fails in its own configuration."""
 
-IMPOSSIBLE_RUNS: tuple[WeakenedProtocol, ...] = (
+IMPOSSIBLE_RUNS = (
     replace(
         next(protocol for protocol in WEAKENED_PROTOCOLS if protocol.name == "master.no_token"),
         name="master.token",

@@ -10,102 +10,80 @@ modelled. A worker behaves for an urgent move as for one that is not locked, and
 
 from __future__ import annotations
 
-from hacore.core.protocol.table import Action
+from hacore.core.protocol.table import Action, Fact
 from hacore.core.protocol.tables import worker_table as protocol
-from model_check.language.model import FALSE, TRUE, Context, Expr, ite, some
-from model_check.models.configs import ModelConfig
-from model_check.models.fields import OUTCOMES, Dimensions
-from model_check.models.rows import UNKNOWN, ActionOutcome, TableSemantics, ThreeValued, unknown_if
-
-MOVE_JOBS = ("relocate", "migrate", "balance")
+from model_check.language.expr import BOOL, FALSE, TRUE, Expr, ite, lift
+from model_check.language.model import ActionBody
+from model_check.models.fields import OUTCOMES, Cluster
+from model_check.models.rows import UNKNOWN, Outcomes, TableSemantics, ThreeValued, Truth, assign, unknown_if
 
 
-def build_semantics(dims: Dimensions, config: ModelConfig) -> TableSemantics:
-    def kind(*kinds: str):  # type: ignore[no-untyped-def]
-        return lambda c, n, s: c.worker_job[n, s].isin(*kinds)
-
-    may_break = TRUE if config.has("service_breaks") else FALSE
-    may_be_locked = TRUE if config.has("service_locked") else FALSE
-
-    def has_data(c: Context, n: Expr, s: Expr) -> ThreeValued:
-        return unknown_if(may_be_locked & c.worker_job[n, s].isin(*MOVE_JOBS))
-
-    def is_urgent(c: Context, n: Expr, s: Expr) -> ThreeValued:
-        halts = c.worker_job[n, s] == "halt"
-        return ThreeValued(halts, halts & ~may_be_locked)  # any lock may be a package upgrade
-
-    def running(c: Context, n: Expr, s: Expr) -> ThreeValued:
-        # For a live move, BROKEN alone stands for that answer, because its row precedes all that test RUNNING.
-        return ThreeValued(c.runs[n, s] | (may_break & (c.worker_job[n, s] != "migrate")), c.runs[n, s])
-
+def build_semantics(c: Cluster) -> TableSemantics:
+    n, s = map(c.symbol, "ns")
+    stop = {"": _stop, "(fails)": _fail_if("stop_fails")}
+    effects: dict[Action, ActionBody | Outcomes] = {
+        protocol.START_SERVICE: {"": _start, "(fails)": _fail_if("start_fails")},
+        protocol.RESTART_MEMBERS: _start,
+        protocol.STOP_SERVICE: stop,
+        protocol.STOP_FOR_RESTART: stop,
+        protocol.MOVE_SERVICE: stop | {"": _move},
+    }
     return TableSemantics(
-        table="worker",
-        state_field="worker",
-        params={"n": dims.node, "s": dims.service},
-        facts={
-            protocol.ASSIGNED_HERE: lambda c, n, s: UNKNOWN if config.has("node_edited") else TRUE,
-            protocol.IN_ERROR: kind("skip"),
-            protocol.WANT_RUNNING: kind("start"),
-            protocol.WANT_STOPPED: kind("stop", "halt"),
-            protocol.WANT_MOVED: kind("migrate"),
-            protocol.WANT_BALANCED: kind("balance"),
-            protocol.WANT_MONITORED: kind("watch"),
-            protocol.WANT_GUARDED: kind("guard"),
-            protocol.AT_TARGET: lambda c, n, s: FALSE,
-            protocol.TARGET_OVERDUE: lambda c, n, s: unknown_if(TRUE if config.has("stop_fails") else FALSE),
-            protocol.MOVE_DONE: lambda c, n, s: ~c.runs[n, s],
-            protocol.RETRIES_LEFT: lambda c, n, s: UNKNOWN if config.has("start_fails") else unknown_if(FALSE),
-            protocol.RESTART_DUE: lambda c, n, s: unknown_if(TRUE if config.has("service_dies") else FALSE),
-            protocol.CRASH_LOOPING: lambda c, n, s: unknown_if(TRUE if config.has("service_dies") else FALSE),
-            protocol.RUNNING: running,
-            protocol.BROKEN: lambda c, n, s: unknown_if(may_break),
-            protocol.UNFLUSHED: lambda c, n, s: unknown_if(may_break),
-            protocol.REPAIRABLE: lambda c, n, s: unknown_if(may_break & c.runs[n, s]),
-            protocol.BUSY: lambda c, n, s: unknown_if(may_be_locked),
-            protocol.OPERATION_RUNS: lambda c, n, s: unknown_if(may_be_locked),
-            protocol.URGENT: is_urgent,
-            protocol.RECOVERED: kind("start"),
-            protocol.DATA_TO_SEND: has_data,
-            protocol.PINNED: has_data,
-            protocol.STOP_DONE: lambda c, n, s: ThreeValued(~c.runs[n, s], ~c.runs[n, s] & ~may_break),
-        },
-        effects=build_effects(dims, config),
-        on_enter=end_worker,
+        "worker", "ns", _list_facts(c, c.worker_job[n, s], c.runs[n, s]), effects, on_enter=end_worker
     )
 
 
-def build_effects(dims: Dimensions, config: ModelConfig) -> dict[Action, list[ActionOutcome]]:
-    def start(c: Context, n: Expr, s: Expr) -> None:
-        def refuses(k: Expr) -> Expr:
-            is_holder: Expr = (c.holder[s] == k) & (k != n)
-            return is_holder & ~c.released_early[k, s]
-
-        c.runs[n, s] = c.runs[n, s] | ~(some(dims.node, refuses) if config.has("outside_move") else FALSE)
-
-    def stop(c: Context, n: Expr, s: Expr) -> None:
-        c.runs[n, s] = False
-
-    def move(c: Context, n: Expr, s: Expr) -> None:
-        c.when(~c.target[s].is_none())
-        c.runs[:, s] = lambda m: ite(c.target[s] == m, True, c.runs[m, s] & ~(m == n))
-
-    def do_nothing(c: Context, n: Expr, s: Expr) -> None:
-        pass
-
-    failures = {
-        "start": [ActionOutcome(" (fails)", do_nothing)] if config.has("start_fails") else [],
-        "stop": [ActionOutcome(" (fails)", do_nothing)] if config.has("stop_fails") else [],
-    }
+def _list_facts(c: Cluster, job: Expr, runs: Expr) -> dict[Fact, Truth]:
+    may_break, may_be_locked = lift(c.has("service_breaks"), BOOL), lift(c.has("service_locked"), BOOL)
+    halts, has_data = job == "halt", unknown_if(may_be_locked & job.isin("relocate", "migrate", "balance"))
     return {
-        protocol.START_SERVICE: [ActionOutcome("", start), *failures["start"]],
-        protocol.RESTART_MEMBERS: [ActionOutcome("", start)],
-        protocol.STOP_SERVICE: [ActionOutcome("", stop), *failures["stop"]],
-        protocol.STOP_FOR_RESTART: [ActionOutcome("", stop), *failures["stop"]],
-        protocol.MOVE_SERVICE: [ActionOutcome("", move), *failures["stop"]],
+        protocol.ASSIGNED_HERE: UNKNOWN if c.has("node_edited") else TRUE,
+        protocol.IN_ERROR: job.isin("skip"),
+        protocol.WANT_RUNNING: job.isin("start"),
+        protocol.WANT_STOPPED: job.isin("stop", "halt"),
+        protocol.WANT_MOVED: job.isin("migrate"),
+        protocol.WANT_BALANCED: job.isin("balance"),
+        protocol.WANT_MONITORED: job.isin("watch"),
+        protocol.WANT_GUARDED: job.isin("guard"),
+        protocol.AT_TARGET: FALSE,
+        protocol.TARGET_OVERDUE: unknown_if(c.has("stop_fails")),
+        protocol.MOVE_DONE: ~runs,
+        protocol.RETRIES_LEFT: unknown_if(c.has("start_fails")),
+        protocol.RESTART_DUE: unknown_if(c.has("service_dies")),
+        protocol.CRASH_LOOPING: unknown_if(c.has("service_dies")),
+        # For a live move, BROKEN alone stands for that answer, because its row precedes all that test RUNNING.
+        protocol.RUNNING: ThreeValued(runs | (may_break & (job != "migrate")), runs),
+        protocol.BROKEN: unknown_if(may_break),
+        protocol.UNFLUSHED: unknown_if(may_break),
+        protocol.REPAIRABLE: unknown_if(may_break & runs),
+        protocol.BUSY: unknown_if(may_be_locked),
+        protocol.OPERATION_RUNS: unknown_if(may_be_locked),
+        protocol.URGENT: ThreeValued(halts, halts & ~may_be_locked),  # any lock may be a package upgrade
+        protocol.RECOVERED: job.isin("start"),
+        protocol.DATA_TO_SEND: has_data,
+        protocol.PINNED: has_data,
+        protocol.STOP_DONE: ThreeValued(~runs, ~runs & ~may_break),
     }
 
 
-def end_worker(c: Context, target: str, n: Expr, s: Expr) -> str:
+def _fail_if(event: str) -> ActionBody:
+    return lambda c: c.when(c.has(event))
+
+
+def _start(c: Cluster, n: Expr, s: Expr) -> None:
+    is_refused = c.some(lambda k: (c.holder[s] == k) & (k != n) & ~c.released_early[k, s]) & c.has("outside_move")
+    c.runs[n, s] = c.runs[n, s] | ~is_refused
+
+
+_stop = assign("runs", False, "ns")
+
+
+def _move(c: Cluster, n: Expr, s: Expr) -> None:
+    c.when(~c.target[s].is_none())
+    c.runs[:, s] = lambda k: ite(c.target[s] == k, True, c.runs[k, s] & (k != n))
+
+
+def end_worker(c: Cluster, target: str, n: Expr, s: Expr) -> str:
     """End a worker that has reached a final state, and keep its outcome if the request is still current.
 
     Returns the worker's next state.

@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import Any
 
-from model_check.models.configs import ANY_POLICY, ModelConfig
+from model_check.models.configs import ANY_POLICY, ModelConfig, guarded_config
 
 
 @dataclass(frozen=True)
@@ -25,12 +25,7 @@ ALL_TABLES = "lrm crm service node disarm worker"
 
 
 def _config(name: str, events: str, tables: str = ALL_TABLES, **more: Any) -> MutantConfig:
-    faults = events.replace(" ", ", ").replace("_", " ")
-    settings = {"faulty_nodes": 1, "services_running": True, "generations": 1, **more}
-    return MutantConfig(
-        ModelConfig(name, f"May happen: {faults}.", frozenset(events.split()), **settings),
-        frozenset(tables.split()),
-    )
+    return MutantConfig(guarded_config(name, events, **more), frozenset(tables.split()))
 
 
 LONG_TIMEOUTS: dict[str, Any] = {"watchdog": 2, "lock": 3}

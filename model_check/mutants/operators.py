@@ -10,7 +10,7 @@ from operator import and_
 from msgspec.structs import replace
 
 from hacore.core.protocol.catalog import TABLES, flatten
-from hacore.core.protocol.table import ALWAYS, And, Guard, Row, Table, TableError
+from hacore.core.protocol.table import ALWAYS, And, Row, Table, TableError
 from hacore.core.protocol.tables.service_table import ASSIGN_HOLDER, HANDED_OVER
 from model_check.models import MODELLED_TABLES
 
@@ -67,15 +67,11 @@ def _changed_rows(table: Table, row: Row) -> Iterator[tuple[str, str, Row]]:
         parts = flatten(row.guard, And)
         for part in parts:
             others = [other for other in parts if other is not part]
-            yield "without", str(part), replace(row, guard=_conjunction(others) if others else ALWAYS)
-            yield "with the opposite of", str(part), replace(row, guard=_conjunction([~part, *others]))
+            yield "without", str(part), replace(row, guard=reduce(and_, others) if others else ALWAYS)
+            yield "with the opposite of", str(part), replace(row, guard=reduce(and_, others, ~part))
     # The rows for moves without hacore come first, so most of these mutants would otherwise lead to the same state.
     rows = table.by_state[row.state]
     ordinary = (other for other in rows if ASSIGN_HOLDER not in other.do and HANDED_OVER not in other.guard.facts())
     targets = (other.target for other in ordinary if other.target != row.target)
     for target in list(targets)[:1]:
         yield "leads to", target, replace(row, target=target)
-
-
-def _conjunction(parts: list[Guard]) -> Guard:
-    return reduce(and_, parts)

@@ -7,12 +7,13 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from hacore.core.protocol.catalog import TABLES
-from model_check.explore import Exploration, explore, prepare_engine
-from model_check.explore.result import State
+from model_check.explore import explore
+from model_check.explore.result import Exploration
+from model_check.language.ground import State
 from model_check.models.properties import SAFETY_PROPERTIES
 from model_check.mutants.configs import CONFIGS_BY_NAME, MutantConfig
 from model_check.mutants.operators import Mutant, builtin_mutants
@@ -20,7 +21,7 @@ from model_check.mutants.required import RequiredKill
 from model_check.mutants.schemata import MUTANT_FIELD, MutantModels
 from model_check.proof.invariants import INVARIANTS
 from model_check.report.outcome import Step
-from model_check.report.steps import steps_to
+from model_check.report.steps import format_steps
 
 MAX_STATES = 2_500_000
 """Maximum number of states per run."""
@@ -99,12 +100,11 @@ class MutantExplorer:
     def __init__(self, config: MutantConfig, mutants: Sequence[Mutant]) -> None:
         self._config = config
         models = MutantModels(config.model, TABLES)
-        deltas = {mutant.name: delta for mutant in mutants if (delta := models.delta(mutant))}
+        deltas = {mutant.name: delta for mutant in mutants if any(delta := models.delta(mutant))}
         self._numbers = {name: str(number) for number, name in enumerate(deltas)}
         """The value of the mutant field, for each mutant that differs from the tables in this configuration."""
         if deltas:
             self._ground = models.combine(list(deltas.values()), INVARIANTS if config.is_deep else ())
-            self._engine = prepare_engine(self._ground)
 
     def find_kill(self, mutant: str, properties: Sequence[str]) -> Kill | None:
         """Return a run of the mutant that violates one of the properties, if one is found."""
@@ -117,9 +117,7 @@ class MutantExplorer:
         return self._join([run]) if run.violated else None
 
     def _explore(self, start: State, wanted: Sequence[str], max_states: int) -> Exploration:
-        return explore(
-            self._ground, start=[start], prepared_engine=self._engine, threads=1, limit=max_states, invariants=wanted
-        )
+        return explore(self._ground, start=[start], threads=1, limit=max_states, invariants=wanted)
 
     def _search_guided(self, initial: State, properties: Sequence[str]) -> Kill | None:
         """Search for a violation via states in which conjuncts of the invariant fail.
@@ -142,14 +140,13 @@ class MutantExplorer:
                 return self._join([*found, run])
             if run.depth > 1:
                 found.append(run)
-                start = self._ground.pack(state)
+                start = state
             left.remove(name)
         return None
 
     def _join(self, runs: Sequence[Exploration]) -> Kill:
         """Join partial runs, each of which begins with the violation that ends the previous one."""
         violations = [(run, *run.violated) for run in runs if run.violated]
-        steps = (step for run, _, state in violations for step in steps_to(self._ground, run, state))
-        numbered = tuple(replace(step, number=number) for number, step in enumerate(steps, 1))
+        steps = (step for run, _, state in violations for step in run.shortest_run(state))
         _, violated, _ = violations[-1]
-        return Kill(violated, self._config.model.name, numbered)
+        return Kill(violated, self._config.model.name, format_steps(self._ground, steps))

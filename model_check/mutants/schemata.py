@@ -6,35 +6,24 @@ it lacks are enabled in all other runs.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections import ChainMap
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from copy import copy
-from dataclasses import dataclass, replace
-from functools import cached_property, partial
-from typing import Any
+from functools import cached_property
+from typing import NamedTuple
 
 from hacore.core.protocol.table import ALWAYS, Row, Table
+from model_check.language.expr import Enum
 from model_check.language.ground import GroundModel
-from model_check.language.model import Action, Enum, Field, Model, any_of
+from model_check.language.model import Action, Field
 from model_check.models import build_cluster_model
 from model_check.models.configs import EVENT_BY_FACT, ModelConfig
-from model_check.models.fields import PLANNED_TABLES, Dimensions
-from model_check.models.properties import Property, add_safety
+from model_check.models.fields import PLANNED_TABLES, ClusterModel
+from model_check.models.properties import Property, add_safety, list_formulas
 from model_check.mutants.operators import Mutant
 
 MUTANT_FIELD = "mutant"
 ORIGINAL = "none"
-
-
-class _PartialModel(Model):
-    """A model that keeps only the actions of the given rows."""
-
-    def __init__(self, name: str, fields: Iterable[Field], rows: frozenset[str]) -> None:
-        super().__init__(name, fields)
-        self._rows = rows
-
-    def add_action(self, name: str, *given: Any, **more: Any) -> None:
-        if not self._rows.isdisjoint(name.split()):
-            super().add_action(name, *given, **more)
 
 
 def _passing_rows(table: Table, state: str) -> list[Row]:
@@ -70,15 +59,11 @@ def _restrict_table(table: Table, rows: Collection[str]) -> Table:
     return view
 
 
-@dataclass(frozen=True)
-class MutantDelta:
-    """The actions that a mutant has and the original tables have not, and the other way round."""
+class MutantDelta(NamedTuple):
+    """The actions that a mutant has and the original tables have not, and the other way round; by identity."""
 
-    new: tuple[Action, ...]
-    removed: frozenset[tuple[object, ...]]
-
-    def __bool__(self) -> bool:
-        return bool(self.new or self.removed)
+    new: dict[object, Action]
+    removed: set[object]
 
 
 class MutantModels:
@@ -88,19 +73,15 @@ class MutantModels:
         self.config, self.tables = config, tables
 
     @cached_property
-    def original(self) -> Model:
+    def original(self) -> ClusterModel:
         return build_cluster_model(self.config, self.tables)
 
     def delta(self, mutant: Mutant) -> MutantDelta:
         rows = affected_rows(mutant)
-        part = build_cluster_model(
-            self.config, self._relevant_tables(mutant, rows), model_type=partial(_PartialModel, rows=rows)
-        )
+        part = build_cluster_model(self.config, self._relevant_tables(mutant, rows), only_rows=rows)
         known = {action.identity for action in self.original.actions if not rows.isdisjoint(action.name.split())}
         new = {action.identity: action for action in part.actions}
-        return MutantDelta(
-            tuple(action for key, action in new.items() if key not in known), frozenset(known - set(new))
-        )
+        return MutantDelta({key: new[key] for key in new if key not in known}, {*known.difference(new)})
 
     def _relevant_tables(self, mutant: Mutant, rows: frozenset[str]) -> dict[str, Table]:
         """Return the tables without rows that are irrelevant to the given ones, which makes building the model much
@@ -117,30 +98,15 @@ class MutantModels:
 
         ``invariants``: checked in addition to the safety properties.
         """
+        model = ClusterModel(self.config, self.tables)
         number = Enum(MUTANT_FIELD, (ORIGINAL, *map(str, range(len(deltas)))))
-        original = self.original
-        model = Model(
-            original.name, [*original.fields.values(), Field(MUTANT_FIELD, number, (), ORIGINAL, chosen=True)]
-        )
-        chosen = getattr(model.state(), MUTANT_FIELD)
-        for action in original.actions:
-            lacking = [str(k) for k, delta in enumerate(deltas) if action.identity in delta.removed]
-            unless = [~any_of(chosen == name for name in lacking)] if lacking else []
-            model.actions.append(replace(action, guards=(*unless, *action.guards)))
-        for action, having in _group_actions(deltas):
-            only = any_of(chosen == name for name in having)
-            model.actions.append(replace(action, guards=(only, *action.guards)))
-        add_safety(model, Dimensions.of(self.config))
-        model.invariants |= {prop.name: prop.formula(model.state(), Dimensions.of(self.config)) for prop in invariants}
+        model.fields = self.original.fields | {MUTANT_FIELD: Field(MUTANT_FIELD, number, chosen=True)}
+        chosen = model.state().read(MUTANT_FIELD, ())
+        for action in self.original.actions:
+            lacking = (str(k) for k, delta in enumerate(deltas) if action.identity in delta.removed)
+            model.actions.append(action.restrict(~chosen.isin(*lacking)))
+        for key, action in ChainMap(*(delta.new for delta in deltas)).items():
+            having = (str(k) for k, delta in enumerate(deltas) if key in delta.new)
+            model.actions.append(action.restrict(chosen.isin(*having)))
+        add_safety(model).invariants |= list_formulas(model, invariants)
         return GroundModel(model)
-
-
-def _group_actions(deltas: Sequence[MutantDelta]) -> Iterator[tuple[Action, list[str]]]:
-    """Return every new action with the mutants that have it."""
-    actions: dict[tuple[object, ...], Action] = {}
-    having: dict[tuple[object, ...], list[str]] = {}
-    for k, difference in enumerate(deltas):
-        for action in difference.new:
-            actions[action.identity] = action
-            having.setdefault(action.identity, []).append(str(k))
-    yield from ((action, having[key]) for key, action in actions.items())

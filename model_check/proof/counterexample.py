@@ -6,7 +6,7 @@ the remaining differences are relevant to the failure.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import product
 from textwrap import TextWrapper
@@ -15,8 +15,8 @@ from typing import TypeAlias
 import z3
 
 from model_check.language.expr import Expr, Timer, value_of
-from model_check.language.model import Action, Field
-from model_check.proof.smt import Change, SmtEncoder, Term, domain_of
+from model_check.language.model import Action, Field, format_place
+from model_check.proof.smt import Change, SmtEncoder, Term
 
 Env: TypeAlias = Mapping[Expr, Term]
 """The element bound to each parameter."""
@@ -75,7 +75,7 @@ class CounterexampleBuilder:
         self.encoder, self.action, self.change = encoder, action, encoder.change(action)
         self.params = action.params if action else ()
         self.places = {
-            _format_place(field.name, index): (field, encoder.functions[field.name](*index))
+            format_place(field.name, index): (field, encoder.functions[field.name](*index))
             for field in encoder.model.fields.values()
             for index in product(*map(encoder.elements, field.domains))
         }
@@ -87,7 +87,7 @@ class CounterexampleBuilder:
         logic = self.encoder
         preferred = [logic.now == 0, logic.expired == -1]
         preferred += [term == duration.ticks for duration, term in logic.durations.items()]
-        preferred += [logic.term(param) == logic.elements(domain_of(param))[0] for param in self.params]
+        preferred += [logic.term(param) == logic.elements(param.domain)[0] for param in self.params]
         preferred += [term == logic.initial_value(field) for field, term in self.places.values()]
         while solver.check(*preferred) == z3.unsat:
             conflicting = {term.get_id() for term in solver.unsat_core()}
@@ -147,11 +147,10 @@ class CounterexampleBuilder:
     def _places_read(self, expr: Expr, env: Env, change: Change) -> Iterator[str]:
         """Return the places that an expression reads, except below quantifiers."""
         if expr.op == "get":
-            yield _format_place(expr.args[0].name, [self._value(at, env, change) for at in expr.args[1:]])
+            yield format_place(expr.args[0].name, [self._value(at, env, change) for at in expr.args[1:]])
         if expr.op not in ("some", "every"):
-            for arg in expr.args:
-                if isinstance(arg, Expr):
-                    yield from self._places_read(arg, env, change)
+            for part in expr.parts:
+                yield from self._places_read(part, env, change)
 
     # ---------------------------------------------------------------------------------------------------- failure
 
@@ -166,7 +165,7 @@ class CounterexampleBuilder:
             yield from self._reasons(next(arg for arg in expr.args if self._evaluates_to(arg, env, truth)), env, truth)
         elif (expr.op, truth) in (("every", False), ("some", True)):
             param, body = expr.args
-            bindings = ({**env, param: element} for element in self.encoder.elements(domain_of(param)))
+            bindings = ({**env, param: element} for element in self.encoder.elements(param.domain))
             yield from self._reasons(
                 body, next(binding for binding in bindings if self._evaluates_to(body, binding, truth)), truth
             )
@@ -184,56 +183,46 @@ class CounterexampleBuilder:
         return format_expr(expr, env) if truth else format_negation(expr, env)
 
 
-def _format_place(name: str, index: Sequence[object]) -> str:
-    return f"{name}[{','.join(map(str, index))}]" if index else name
-
-
 def _format_number(term: Term, sign: str = "") -> str:
     return f"{float(term.as_fraction()):{sign}g}"
 
 
 # --------------------------------------------------------------------------------------------------------- writing
 
-_BINARY_SYMBOLS = {"equal": "==", "less": "<", "no_later": "<=", "and": "&", "or": "|"}
+_FORMATS = {
+    "none": "none",
+    "off": "off()",
+    "after": "now + {.name}",
+    "later": "{} + {.name}",
+    "next": "{} + 1",
+    "passed": "{} < now",
+    "outlasts": "outlasts({})",
+    "ite": "({1} if {0} else {2})",
+    "equal": "{} == {}",
+    "less": "{} < {}",
+    "no_later": "{} <= {}",
+}
+_LOGICAL_FORMATS = {"not": "~{}", "and": "{} & {}", "or": "{} | {}", "some": "some {}: {}", "every": "every {}: {}"}
+"""Their operands need parentheses."""
 
 
-def format_expr(expr: Expr, env: Env) -> str:  # noqa: PLR0911, PLR0912 - one case per operator
+def format_expr(expr: Expr, env: Env) -> str:
     """Format an expression in Python-like notation; points in time as numbers on the clock."""
-
-    def go(part: Expr) -> str:
-        return format_expr(part, env)
-
-    args = expr.args
-    match expr.op:
-        case "const":
-            return str(value_of(expr.type, args[0]))
-        case "param":
-            return str(env[expr]) if expr in env else args[0].rstrip("0123456789")
-        case "get":
-            return _format_place(args[0].name, [go(at) for at in args[1:]])
-        case "none":
-            return "none"
-        case "after":
-            return f"now + {args[0].name}"
-        case "later":
-            return f"{go(args[0])} + {args[1].name}"
-        case "next":
-            return f"{go(args[0])} + 1"
-        case "ahead":
-            return f"now + {args[1].name} < {go(args[0])}" if args[1] else f"now < {go(args[0])}"
-        case "passed":
-            return f"{go(args[0])} < now"
-        case "not":
-            return f"~{_parenthesize(args[0], env)}"
-        case "ite":
-            return f"({go(args[1])} if {go(args[0])} else {go(args[2])})"
-        case "some" | "every":
-            return f"{expr.op} {go(args[0])}: {_parenthesize(args[1], env)}"
-        case op if op in _BINARY_SYMBOLS:
-            args = args[::-1] if op == "equal" and args[1].op == "get" else args
-            one, other = (_parenthesize(arg, env) if op in ("and", "or") else go(arg) for arg in args)
-            return f"{one} {_BINARY_SYMBOLS[op]} {other}"
-    return f"{expr.op}({', '.join(map(go, args))})"
+    if expr.op in _LOGICAL_FORMATS:
+        return _LOGICAL_FORMATS[expr.op].format(*(_parenthesize(part, env) for part in expr.args))
+    args = expr.map_parts(lambda part: format_expr(part, env))
+    match (expr.op, *args):
+        case "const", number:
+            return str(value_of(expr.type, number))
+        case "param", name:
+            return str(env.get(expr, name.rstrip("0123456789")))
+        case "get", field, *index:
+            return format_place(field.name, index)
+        case "ahead", moment, by:
+            return f"now + {by.name} < {moment}" if by else f"now < {moment}"
+        case "equal", _, _ if expr.args[1].op == "get":
+            args = args[::-1]
+    return _FORMATS[expr.op].format(*args)
 
 
 def format_negation(expr: Expr, env: Env) -> str:
@@ -247,4 +236,4 @@ def format_negation(expr: Expr, env: Env) -> str:
 
 
 def _parenthesize(expr: Expr, env: Env) -> str:
-    return format_expr(expr, env) if expr.op in ("get", "not") else f"({format_expr(expr, env)})"
+    return format_expr(expr, env) if expr.op in ("get", "not", "param") else f"({format_expr(expr, env)})"

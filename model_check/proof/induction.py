@@ -25,7 +25,7 @@ from time import perf_counter
 import z3
 
 from model_check.background import run_in_background
-from model_check.language.expr import Domain, Expr, Ref
+from model_check.language.expr import NOW, Domain, Expr, Ref, fields_read
 from model_check.language.model import Action, Model
 from model_check.proof.counterexample import Counterexample, render
 from model_check.proof.smt import Term, type_invariants
@@ -114,7 +114,7 @@ class Prover:
         if action is None:
             yield from self.invariants
             return
-        written = fields_written(action)
+        written = {update.field.name for update in action.updates} | ({NOW} if action.passes_time else set())
         nullable = {update.field.name for update in action.updates if may_be_none(update.value)}
         yield from (name for name, goal in self.invariants.items() if fields_read(goal) & written)
         yield from (name for name, goal in self.type_invariants.items() if fields_read(goal) & nullable)
@@ -232,26 +232,11 @@ def may_be_none(expr: Expr) -> bool:
     return isinstance(expr.type, Ref) and expr.type.none
 
 
-NOW = "now"
-"""A pseudo-field for the clock: read by comparisons of points in time, written by the passing of time."""
-
-
-@cache
-def fields_read(expr: Expr) -> frozenset[str]:
-    """Return the fields on which a formula depends, and ``NOW``."""
-    own = {expr.args[0].name} if expr.op == "get" else {NOW} if expr.op in ("after", "ahead", "passed") else set()
-    return frozenset(own.union(*(fields_read(arg) for arg in expr.args if isinstance(arg, Expr))))
-
-
-def fields_written(action: Action) -> frozenset[str]:
-    return frozenset(update.field.name for update in action.updates) | ({NOW} if action.passes_time else set())
-
-
 def identify_effect(action: Action | None, goal: Expr) -> tuple[object, ...]:
     """Return a value that is equal for steps that change the fields of a goal alike."""
     if action is None:
         return ()
-    updates = (update.identity for update in action.updates if update.field.name in fields_read(goal))
+    updates = (update for update in action.updates if update.field.name in fields_read(goal))
     return action.passes_time, *updates
 
 

@@ -17,50 +17,30 @@ always hold. Each question about a row is one satisfiability check over the fact
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
-from enum import StrEnum
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator
 from functools import cache
 from typing import TypeAlias
 
 import z3
 
-from hacore.core.protocol.table import ALWAYS, Action, And, Fact, Guard, Not, Or, Row, Table
+from hacore.core.protocol.table import Action, And, Fact, Guard, Not, Or, Row, Table
 
 FactOrAction: TypeAlias = Fact | Action
 
 
-class FindingKind(StrEnum):
-    SHADOWED = "shadowed"
-    REDUNDANT_FACT = "redundant fact"
-    UNREACHABLE = "unreachable"
-    NEVER_ENTERED = "never entered"
-    NEVER_LEFT = "never left"
-    UNUSED = "unused"
-    TWO_MEANINGS = "two meanings"
-    CONTRADICTION = "contradiction"
-
-
-@dataclass(frozen=True, slots=True)
-class LintFinding:
-    """One mistake. ``where`` is the id of a row, or the name of a state, a fact or an action."""
-
-    table: str
-    where: str
-    kind: FindingKind
-    sentence: str
-
-    def __str__(self) -> str:
-        return f"{self.table or 'tables'}: {self.where}: {self.kind}: {self.sentence}"
-
-
-def lint(tables: Iterable[Table], declared: Iterable[FactOrAction] = ()) -> list[LintFinding]:
-    """Return all findings: table by table in the order of the rows, then those about the ``declared`` facts and
-    actions."""
-    tables, declared = tuple(tables), tuple(declared)
-    findings = [finding for table in tables for finding in _lint_table(table)]
-    used = [name for table in tables for row in table.rows for name in _names_in(row)]
-    return [*findings, *_find_unused(used, declared), *_find_two_meanings((*used, *declared))]
+def lint(tables: Collection[Table], declared: Collection[FactOrAction] = ()) -> list[str]:
+    """Return a line for each finding: table by table in the order of the rows, then those about the ``declared`` facts
+    and actions. It names the table, the row, state, fact or action, the kind of the finding, and the reason."""
+    findings = [f"{table.name}: {finding}" for table in tables for finding in _lint_table(table)]
+    rows = [row for table in tables for row in table.rows]
+    used: list[FactOrAction] = [fact for row in rows for fact in (*row.guard.facts(), *row.given)]
+    used += (action for row in rows for action in row.do)
+    unused = (name for name in dict.fromkeys(declared) if name not in used)
+    findings += (
+        f"tables: {name}: unused: no row of any table uses this {type(name).__name__.lower()}" for name in unused
+    )
+    return [*findings, *_find_two_meanings((*used, *declared))]
 
 
 # ------------------------------------------------------------------------------------------------------ the rows
@@ -68,13 +48,13 @@ def lint(tables: Iterable[Table], declared: Iterable[FactOrAction] = ()) -> list
 
 def shadowed_rows(table: Table) -> Iterator[tuple[Row, tuple[str, ...]]]:
     """Return the rows that never fire, each with the ids of rows above that together cover all its cases."""
-    for state in table.by_state:
+    for rows in table.by_state.values():
         solver = _make_solver(table)
-        for row in table.by_state[state]:
+        for row in rows:
             solver.push()
             solver.add(guard_to_z3(row.guard))
             if solver.check() == z3.unsat:
-                yield row, tuple(sorted((str(each) for each in solver.unsat_core()), key=list(table.by_id).index))
+                yield row, tuple(sorted(map(str, solver.unsat_core()), key=list(table.by_id).index))
             solver.pop()
             solver.assert_and_track(z3.Not(guard_to_z3(row.guard)), row.id)
 
@@ -86,9 +66,9 @@ def redundant_facts(table: Table) -> Iterator[tuple[Row, Fact, bool]]:
     rows above have already decided. But a mutant with that constant is equivalent to the row. If both constants would
     do, the fact is redundant.
     """
-    for state in table.by_state:
+    for rows in table.by_state.values():
         solver = _make_solver(table)
-        for row in table.by_state[state]:
+        for row in rows:
             guard = guard_to_z3(row.guard)
             for fact in dict.fromkeys(row.guard.facts()):
                 for value in (True, False):
@@ -114,91 +94,62 @@ def reachable_states(table: Table, dead: Iterable[Row]) -> set[str]:
 def guard_to_z3(guard: Guard) -> z3.BoolRef:
     """Convert a guard to a Z3 term; a fact becomes the Boolean constant of its name."""
     match guard:
-        case Fact(name=name):
-            return z3.Bool(name)
-        case Not(inner=inner):
-            return z3.Not(guard_to_z3(inner))
-        case And(left=left, right=right):
-            return z3.And(guard_to_z3(left), guard_to_z3(right))
-        case Or(left=left, right=right):
-            return z3.Or(guard_to_z3(left), guard_to_z3(right))
-    if guard is ALWAYS:
-        return z3.BoolVal(True)
-    raise TypeError(f"unknown guard {guard!r}")
+        case Fact():
+            return z3.Bool(guard.name)
+        case Not():
+            return z3.Not(guard_to_z3(guard.inner))
+        case And() | Or():
+            join = z3.And if isinstance(guard, And) else z3.Or
+            return join(guard_to_z3(guard.left), guard_to_z3(guard.right))
+    return z3.BoolVal(True)
 
 
 def _make_solver(table: Table) -> z3.Solver:
     solver = z3.Solver()
     solver.set("core.minimize", True)
-    solver.add(*(guard_to_z3(guard) for guard in table.assumptions))
+    solver.add(*map(guard_to_z3, table.assumptions))
     return solver
 
 
 # -------------------------------------------------------------------------------------------------- the sentences
 
 
-def _lint_table(table: Table) -> Iterator[LintFinding]:
+def _lint_table(table: Table) -> Iterator[str]:
     if _make_solver(table).check() == z3.unsat:
-        sentence = f"these cannot hold together: {', '.join(map(str, table.assumptions))}"
-        yield LintFinding(table.name, table.name, FindingKind.CONTRADICTION, sentence)
+        yield f"{table.name}: contradiction: these cannot hold together: {', '.join(map(str, table.assumptions))}"
         return
-    dead = list(shadowed_rows(table))
-    for row, above in dead:
-        yield LintFinding(table.name, row.id, FindingKind.SHADOWED, _explain_shadowed(row, above))
-    dead_rows = [row for row, _ in dead]
-    redundant = [(row, fact) for row, fact, _ in redundant_facts(table) if row not in dead_rows]
-    for row, fact in dict.fromkeys(redundant):
-        if redundant.count((row, fact)) > 1:
-            sentence = (
-                f"the value of {fact} makes no difference to '{row.guard}' in the cases that the rows above leave"
-            )
-            yield LintFinding(table.name, row.id, FindingKind.REDUNDANT_FACT, sentence)
-    yield from _lint_states(table, reachable_states(table, dead_rows))
+    dead = []
+    for row, above in shadowed_rows(table):
+        dead.append(row)
+        if above:
+            yield f"{row.id}: shadowed: whenever '{row.guard}' holds, a row above fires: {', '.join(above)}"
+        else:
+            yield f"{row.id}: shadowed: its guard '{row.guard}' can never hold"
+    for (row, fact), constants in Counter((row, fact) for row, fact, _ in redundant_facts(table)).items():
+        if constants > 1 and row not in dead:
+            reason = f"the value of {fact} makes no difference to '{row.guard}' in the cases that the rows above leave"
+            yield f"{row.id}: redundant fact: {reason}"
+    yield from _lint_states(table, reachable_states(table, dead))
 
 
-def _explain_shadowed(row: Row, above: tuple[str, ...]) -> str:
-    if not above:
-        return f"its guard '{row.guard}' can never hold"
-    return f"whenever '{row.guard}' holds, a row above fires: {', '.join(above)}"
-
-
-def _lint_states(table: Table, reached: set[str]) -> Iterator[LintFinding]:
+def _lint_states(table: Table, reached: set[str]) -> Iterator[str]:
     for state in table.states:
-        entered = any(row.target == state.name != row.state for row in table.rows)
-        rows = table.by_state[state.name]
-        if state.name not in reached:
+        name, rows = state.name, table.by_state[state.name]
+        if name not in reached:
             lost = f", so these never fire: {', '.join(row.id for row in rows)}" if rows else ""
-            if entered:
-                sentence = f"no rows that can fire lead here from {table.initial}{lost}"
-                yield LintFinding(table.name, state.name, FindingKind.UNREACHABLE, sentence)
+            if any(row.target == name != row.state for row in table.rows):
+                yield f"{name}: unreachable: no rows that can fire lead here from {table.initial}{lost}"
             else:
-                yield LintFinding(
-                    table.name, state.name, FindingKind.NEVER_ENTERED, f"no row of another state leads here{lost}"
-                )
-        if not state.final and all(row.target == state.name for row in rows):
-            sentence = "no row leads out: declare the state final, or add a row"
-            yield LintFinding(table.name, state.name, FindingKind.NEVER_LEFT, sentence)
+                yield f"{name}: never entered: no row of another state leads here{lost}"
+        if not state.final and all(row.target == name for row in rows):
+            yield f"{name}: never left: no row leads out: declare the state final, or add a row"
 
 
-def _names_in(row: Row) -> Iterator[FactOrAction]:
-    yield from row.guard.facts()
-    yield from row.given
-    yield from row.do
-
-
-def _find_unused(used: Iterable[FactOrAction], declared: Iterable[FactOrAction]) -> Iterator[LintFinding]:
-    known = set(used)
-    for name in dict.fromkeys(declared):
-        if name not in known:
-            kind = "fact" if isinstance(name, Fact) else "action"
-            yield LintFinding("", name.name, FindingKind.UNUSED, f"no row of any table uses this {kind}")
-
-
-def _find_two_meanings(names: Iterable[FactOrAction]) -> Iterator[LintFinding]:
+def _find_two_meanings(names: Iterable[FactOrAction]) -> Iterator[str]:
     meanings: dict[FactOrAction, dict[str, None]] = {}
     for name in names:
         origin = name.source if isinstance(name, Fact) else name.scope
         meanings.setdefault(name, {})[f"{name.sentence} ({origin})"] = None
     for name, several in meanings.items():
         if len(several) > 1:
-            yield LintFinding("", name.name, FindingKind.TWO_MEANINGS, " / ".join(several))
+            yield f"tables: {name}: two meanings: {' / '.join(several)}"

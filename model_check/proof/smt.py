@@ -13,8 +13,9 @@ decide every question, and its models are small enough to read.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
-from functools import reduce
+import operator
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import cache, reduce
 from itertools import product
 from typing import Any, TypeAlias
 
@@ -33,8 +34,6 @@ from model_check.language.expr import (
     Type,
     every,
     free_params,
-    lift,
-    number_of,
 )
 from model_check.language.model import Action, Field, Model, Update
 
@@ -42,6 +41,16 @@ Term: TypeAlias = Any
 """Z3 has no type annotations."""
 Change: TypeAlias = list[tuple[Any, Term]]
 """The new value of each changed function: a term over its arguments, which are Z3's numbered variables."""
+OPERATORS: Mapping[str, Callable[..., Term]] = {
+    "no_later": operator.le,
+    "next": lambda number: number + 1,
+    "less": operator.lt,
+    "equal": operator.eq,
+    "and": z3.And,
+    "or": z3.Or,
+    "not": z3.Not,
+    "ite": z3.If,
+}
 
 
 class SmtEncoder:
@@ -57,8 +66,8 @@ class SmtEncoder:
         self.context = z3.Context()
         # Only fields keep their names; all other symbols begin with "?".
         self.now, self.delta, self.expired = (z3.Real(f"?{name}", self.context) for name in ("now", "delta", "over"))
-        self._terms: dict[int, Term] = {}
-        self._updated: dict[tuple[object, ...], Term] = {}
+        self.term = cache(self._term)
+        self._get_updated = cache(self._apply_updates)  # most actions share some updates
         self.durations: dict[Duration, Term] = {}
         self.domains: dict[Domain, dict[int, Term]] = {}
         """The domains that occur, each with the elements that the model refers to by number."""
@@ -135,24 +144,19 @@ class SmtEncoder:
 
     # ------------------------------------------------------------------------------------------------------ terms
 
-    def term(self, expr: Expr) -> Term:
-        known = self._terms.get(expr.id)
-        if known is None:
-            known = self._terms[expr.id] = self._term(expr)
-        return known
-
-    def _term(self, expr: Expr) -> Term:  # noqa: PLR0911, PLR0912 - one case per operator
+    def _term(self, expr: Expr) -> Term:  # noqa: PLR0911 - one case per operator
         if expr.op in ("some", "every"):
             return self._quantify(expr)
-        if expr.op == "const":
-            return self.value(expr.type, expr.args[0])
-        if expr.op == "get":
-            return self.functions[expr.args[0].name](*map(self.term, expr.args[1:]))
-        match (expr.op, *(self.term(arg) if isinstance(arg, Expr) else arg for arg in expr.args)):
+        args = expr.map_parts(self.term)
+        match (expr.op, *args):
+            case "const", number:
+                return self.value(expr.type, number)
+            case "get", field, *index:
+                return self.functions[field.name](*index)
             case "param", name:
                 return z3.Const(f"?{name}", self._sort(expr.type))
             case ("none",):
-                return self.none(domain_of(expr))
+                return self.none(expr.domain)
             case ("off",):
                 return self.expired
             case "after", duration:
@@ -167,23 +171,7 @@ class SmtEncoder:
                 return self.now > moment
             case "outlasts", moment:
                 return self.now + self.delta <= moment
-            case "no_later", one, other:
-                return one <= other
-            case "next", number:
-                return number + 1
-            case "less", one, other:
-                return one < other
-            case "equal", one, other:
-                return one == other
-            case "and", one, other:
-                return z3.And(one, other)
-            case "or", one, other:
-                return z3.Or(one, other)
-            case "not", part:
-                return z3.Not(part)
-            case "ite", condition, then, otherwise:
-                return z3.If(condition, then, otherwise)
-        raise LangError(f"unknown operator {expr.op}")
+        return OPERATORS[expr.op](*args)
 
     def _quantify(self, expr: Expr) -> Term:
         """Translate a quantifier. Nested ones of the same kind become one, without unused variables, over one
@@ -196,7 +184,7 @@ class SmtEncoder:
         params = [param for param in params if param in free_params(expr)]
         symbols = [self.term(param) for param in params]
         if self.sizes is not None or not params:
-            ranges = (self.elements(domain_of(param)) for param in params)
+            ranges = (self.elements(param.domain) for param in params)
             chosen = (list(zip(symbols, elements, strict=True)) for elements in product(*ranges))
             join = z3.And if kind == "every" else z3.Or
             return join([z3.substitute(self.term(expr), *pairs) for pairs in chosen])
@@ -215,7 +203,7 @@ class SmtEncoder:
             yield self.term(expr) if sign else z3.Not(self.term(expr))
 
     def not_none(self, params: Iterable[Expr]) -> Iterator[Term]:
-        yield from (self.term(param) != self.none(domain_of(param)) for param in params)
+        yield from (self.term(param) != self.none(param.domain) for param in params)
 
     # ------------------------------------------------------------------------------------------------------ steps
 
@@ -226,25 +214,23 @@ class SmtEncoder:
         written: dict[str, list[Update]] = {}
         for update in action.updates:
             written.setdefault(update.field.name, []).append(update)
-        changes = [(self.functions[name], self._apply_updates(updates)) for name, updates in written.items()]
+        changes = [(self.functions[name], self._get_updated(*updates)) for name, updates in written.items()]
         return [*changes, (self.now.decl(), self.now + self.delta)] if action.passes_time else changes
 
     def initial_value(self, field: Field) -> Term:
         """Return the initial value of a field; timers have passed."""
         if isinstance(field.type, Timer):
             return self.expired
-        return self.value(field.type, number_of(field.type, field.initial))
+        return self.value(field.type, field.initial_number)
 
     def _initial_changes(self) -> Iterator[tuple[Any, Term]]:
         for field in self.model.fields.values():
             if not field.chosen and not (isinstance(field.type, Timer) and field.initial):
                 yield self.functions[field.name], self.initial_value(field)  # other fields may have any value
 
-    def _apply_updates(self, updates: list[Update]) -> Term:
-        """Return a field's value after its updates in one action. Cached, because most actions share some updates."""
-        field, key = updates[0].field, tuple(update.identity for update in updates)
-        if key in self._updated:
-            return self._updated[key]
+    def _apply_updates(self, *updates: Update) -> Term:
+        """Return a field's value after its updates in one action."""
+        field = updates[0].field
         variables = [z3.Var(number, self._domain(domain)) for number, domain in enumerate(field.domains)]
 
         def written(before: Term, update: Update) -> Term:
@@ -256,7 +242,7 @@ class SmtEncoder:
                     hit.append(variable == self.term(at))
             return z3.If(z3.And(hit), value, before) if hit else value
 
-        return self._updated.setdefault(key, reduce(written, updates, self.functions[field.name](*variables)))
+        return reduce(written, updates, self.functions[field.name](*variables))
 
     @staticmethod
     def apply_change(term: Term, change: Change) -> Term:
@@ -283,11 +269,6 @@ class SmtEncoder:
         return sum(map(self.duration, durations), z3.RealVal(0, self.context))
 
 
-def domain_of(expr: Expr) -> Domain:
-    assert isinstance(expr.type, Ref)
-    return expr.type.domain
-
-
 def type_invariants(model: Model) -> dict[str, Expr]:
     """Return for each field whose references may not be None the invariant that none of them is. They are proved,
     too."""
@@ -295,7 +276,7 @@ def type_invariants(model: Model) -> dict[str, Expr]:
     def never_none(field: Field, *index: Expr) -> Expr:
         if len(index) < len(field.domains):
             return every(field.domains[len(index)], lambda x: never_none(field, *index, x))
-        return ~(model.state().read(field, index) == lift(None, field.type))
+        return ~model.state().read(field.name, index).is_none()
 
     return {
         f"{field.name} is set": never_none(field)

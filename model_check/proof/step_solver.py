@@ -9,7 +9,6 @@ from typing import NamedTuple
 import z3
 
 from model_check.language.expr import Domain, Duration, Expr
-from model_check.language.ground import conjuncts
 from model_check.language.model import Action, Model
 from model_check.proof.counterexample import Counterexample, CounterexampleBuilder
 from model_check.proof.smt import Change, SmtEncoder, Term
@@ -41,7 +40,7 @@ class Assumption(NamedTuple):
 
 def split_guards(action: Action | None) -> list[Expr]:
     """Return the conjuncts of a step's guard. The initial state, None, has none."""
-    return [part for guard in (action.guards if action else ()) for part in conjuncts(guard)]
+    return [part for guard in (action.guards if action else ()) for part in guard.flatten("and")]
 
 
 class StepFormulas:

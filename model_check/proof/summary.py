@@ -11,7 +11,6 @@ from model_check.proof.theorem import ASSUMPTIONS
 from model_check.report.outcome import Verdict
 
 CLAIMED = {prop.name: prop.sentence for prop in SAFETY_PROPERTIES}
-ASSUMED = {assumption.name: assumption.sentence for assumption in ASSUMPTIONS}
 SENTENCES = CLAIMED | {invariant.name: invariant.sentence for invariant in INVARIANTS}
 
 
@@ -54,7 +53,7 @@ class ProofSummary:
             return line
         return (
             f"\n{line}\n\nSo the following always holds, with any number of nodes, services and masters:\n"
-            f"{_format_list(CLAIMED)}\n\nThe proof assumes:\n{_format_list(ASSUMED)}"
+            f"{_format_list(CLAIMED)}\n\nThe proof assumes:\n{_format_list(ASSUMPTIONS)}"
         )
 
     def as_json(self) -> dict[str, object]:
@@ -64,7 +63,7 @@ class ProofSummary:
             **self.counts,
             "uncovered": self.uncovered,
             "safety": CLAIMED,
-            "assumptions": ASSUMED,
+            "assumptions": ASSUMPTIONS,
             "obligations": list(map(_obligation_as_json, self.obligations)),
         }
 

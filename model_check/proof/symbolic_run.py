@@ -8,14 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import product
+from functools import reduce
 from typing import Any, TypeAlias
 
 import z3
 
-from model_check.language.expr import Bool, Duration, Expr, LangError, Timer, number_of, value_of
-from model_check.language.model import Action, Field, Model
+from model_check.language.expr import Bool, Duration, Expr, LangError, Timer, value_of
+from model_check.language.model import Action, Field, Model, format_place, list_bindings
 from model_check.language.script import parse_line
+from model_check.proof.smt import OPERATORS
 
 Value: TypeAlias = Any
 """A value's number in its type; True or False; for timers and conditions on time a term of Z3."""
@@ -29,7 +30,6 @@ class SymbolicStep:
     """One step of a run: its line in the script, its time, and the fields that it changed."""
 
     line: str
-    action: Action
     time: Value
     changes: Mapping[str, tuple[Value, Value]]
     """Old and new value by field, decoded. Times are terms."""
@@ -54,7 +54,7 @@ class SymbolicRun:
         self.values: dict[Place, Value] = {
             (field_.name, index): _initial_value(field_)
             for field_ in self.model.fields.values()
-            for index in product(*(range(domain.size) for domain in field_.domains))
+            for index in field_.indices
         }
         for line in self.script:
             self._run_step(line)
@@ -75,15 +75,12 @@ class SymbolicRun:
             return
         after = self._compute_updates(action, env)
         changes = {
-            f"{name}[{','.join(map(str, index))}]" if index else name: (
-                self.format_value(name, old),
-                self.format_value(name, new),
-            )
+            format_place(name, index): (self.format_value(name, old), self.format_value(name, new))
             for (name, index), new in after.items()
             if not _is_same(old := self.values[name, index], new)
         }
         self.values |= after
-        self.steps.append(SymbolicStep(line, action, self._now, changes))
+        self.steps.append(SymbolicStep(line, self._now, changes))
 
     def _parse(self, line: str) -> tuple[Action, dict[str, int]]:
         name, given = parse_line(line)
@@ -111,8 +108,8 @@ class SymbolicRun:
         written: dict[Place, Value] = {}
         for update in action.updates:
             evaluate = self._evaluate if isinstance(update.field.type, Timer) else self._evaluate_discrete
-            for numbers in product(*(range(param.type.size) for param in update.free)):
-                inner = {**env, **{param.args[0]: number for param, number in zip(update.free, numbers, strict=True)}}
+            for free in list_bindings(update.free):
+                inner = {**env, **free}
                 place = update.field.name, tuple(self._evaluate_discrete(expr, inner) for expr in update.index)
                 if place in self.values:  # else it is indexed by None
                     written[place] = evaluate(update.value, inner)
@@ -134,11 +131,12 @@ class SymbolicRun:
     def _evaluate(self, expr: Expr, env: Mapping[str, int]) -> Value:  # noqa: PLR0911, PLR0912 - one case per operator
         if expr.op in ("some", "every"):
             param, body = expr.args
-            parts = (self._evaluate(body, {**env, param.args[0]: number}) for number in range(param.type.size))
-            return _disjoin(parts) if expr.op == "some" else _conjoin(parts)
+            parts = (self._evaluate(body, {**env, **binding}) for binding in list_bindings([param]))
+            return _join(expr.op == "some", *parts)
         if expr.op == "ite":
             return self._evaluate(expr.args[1 if self._evaluate_discrete(expr.args[0], env) else 2], env)
-        match (expr.op, *(self._evaluate(arg, env) if isinstance(arg, Expr) else arg for arg in expr.args)):
+        args = expr.map_parts(lambda part: self._evaluate(part, env))
+        match (expr.op, *args):
             case "const", number:
                 return bool(number) if isinstance(expr.type, Bool) else number
             case "param", name:
@@ -162,19 +160,11 @@ class SymbolicRun:
                 return moment is not EXPIRED and self._until <= moment
             case "no_later", one, other:
                 return one is EXPIRED or (other is not EXPIRED and one <= other)
-            case "next", number:
-                return number + 1
-            case "less", one, other:
-                return one < other
-            case "equal", one, other:
-                return one == other
-            case "and", one, other:
-                return _conjoin((one, other))
-            case "or", one, other:
-                return _disjoin((one, other))
+            case "and" | "or" as op, one, other:
+                return _join(op == "or", one, other)
             case "not", part:
                 return z3.Not(part) if z3.is_expr(part) else not part
-        raise LangError(f"unknown operator {expr.op}")
+        return OPERATORS[expr.op](*args)
 
     def duration_symbol(self, duration: Duration) -> Value:
         """Return the Z3 symbol of a duration."""
@@ -184,7 +174,7 @@ class SymbolicRun:
 def _initial_value(field_: Field) -> Value:
     if isinstance(field_.type, Timer):
         return EXPIRED
-    number = number_of(field_.type, field_.initial)
+    number = field_.initial_number
     return bool(number) if isinstance(field_.type, Bool) else number
 
 
@@ -192,31 +182,9 @@ def _is_same(one: Value, other: Value) -> bool:
     return bool(one.eq(other)) if z3.is_expr(one) and z3.is_expr(other) else one is other or one == other
 
 
-def _conjoin(parts: Iterable[Value]) -> Value:
-    parts = [part for part in parts if part is not True]
-    return (
-        False
-        if False in map(_constant_or_none, parts)
-        else z3.And(*parts)
-        if len(parts) > 1
-        else parts[0]
-        if parts
-        else True
-    )
-
-
-def _disjoin(parts: Iterable[Value]) -> Value:
-    parts = [part for part in parts if part is not False]
-    return (
-        True
-        if True in map(_constant_or_none, parts)
-        else z3.Or(*parts)
-        if len(parts) > 1
-        else parts[0]
-        if parts
-        else False
-    )
-
-
-def _constant_or_none(part: Value) -> Value:
-    return None if z3.is_expr(part) else part
+def _join(deciding: bool, *parts: Value) -> Value:
+    """Return the disjunction of truth values and terms if True is the deciding value, else their conjunction."""
+    if any(part is deciding for part in parts):
+        return deciding
+    terms = [*filter(z3.is_expr, parts)]
+    return reduce(z3.Or if deciding else z3.And, terms) if terms else not deciding

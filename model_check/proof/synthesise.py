@@ -8,13 +8,14 @@ a run in which the lock is taken too early. Such a run exists exactly when the s
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 from fractions import Fraction
 from types import SimpleNamespace
 from typing import Any
 
 import z3
+from z3 import RealVal
 
 from hacore.core.protocol import durations
 from hacore.core.protocol.durations import REQUIREMENTS, TimingError
@@ -33,16 +34,8 @@ SHORTENING_FACTOR = Fraction(999, 1000)
 
 
 def to_fraction(number: object) -> Fraction:
-    """Convert a number exactly as written: 0.3 becomes 3/10."""
+    """Convert a number, also one of Z3, exactly as written: 0.3 becomes 3/10."""
     return Fraction(str(number))
-
-
-def _to_z3(number: Fraction) -> Any:
-    return z3.Q(number.numerator, number.denominator)
-
-
-def _from_z3(term: Any) -> Fraction:
-    return Fraction(term.numerator_as_long(), term.denominator_as_long())
 
 
 # ------------------------------------------------------------------------------------------------------ minimum values
@@ -79,7 +72,8 @@ def synthesise(settings: Mapping[str, object]) -> Synthesis:
     system = _Requirements(given, fixed)
     system.refuse_contradiction()
     minimum = {name: system.minimise(name) for name in (*MINIMISED_SETTINGS, *FAILOVER_BOUNDS)}
-    assert system.is_feasible(**minimum), "the minima cannot be reached together"
+    at_minima = (system.terms[name] == RealVal(value) for name, value in minimum.items())
+    assert system.is_feasible(*at_minima), "the minima cannot be reached together"
     needed = _Requirements(given, {"watchdog_s": minimum["watchdog_s"]}).minimise("lock_ttl_s")
     clocks = minimum["watchdog_s"], Fraction(system.settings.reset_s)
     assert find_early_takeover(*clocks, needed, given["drift"]) is None, "the safety inequality is not sufficient"
@@ -96,20 +90,19 @@ class _Requirements:
         settings = self.settings = SimpleNamespace(**given, **{name: self.terms[name] for name in MINIMISED_SETTINGS})
         # Fractions and terms do not mix, so numbers become terms after reset_s has been computed from them.
         settings.reset_s = durations.reset_s(settings)
-        terms = SimpleNamespace(**{name: _lift(value) for name, value in vars(settings).items()})
+        terms = SimpleNamespace(
+            **{name: value if z3.is_expr(value) else RealVal(value) for name, value in vars(settings).items()}
+        )
         wait = self.terms["wait_s"]
         self.required = {text: holds(terms) for text, holds in REQUIREMENTS.items()}
-        self.fixed = {f"{name} = {float(value):g}": self.terms[name] == _to_z3(value) for name, value in fixed.items()}
-        self.definitions = [
+        self.fixed = {f"{name} = {float(value):g}": self.terms[name] == RealVal(value) for name, value in fixed.items()}
+        self.constraints = [
+            *self.required.values(),
+            *self.fixed.values(),
             *(wait >= each for each in durations.failover_waits_s(terms)),
             self.terms["failover_s"] >= durations.failover_s(terms, wait),
             self.terms["failover_with_master_s"] >= durations.failover_with_master_s(terms, wait),
         ]
-
-    def _constraints(self) -> Iterator[Any]:
-        yield from self.required.values()
-        yield from self.fixed.values()
-        yield from self.definitions
 
     def refuse_contradiction(self) -> None:
         solver, named = z3.Solver(), self.required | self.fixed
@@ -122,24 +115,16 @@ class _Requirements:
     def minimise(self, name: str) -> Fraction:
         """Return the minimum of a setting, after checking that no smaller value fulfils the requirements."""
         optimize = z3.Optimize()
-        optimize.add(*self._constraints())
+        optimize.add(*self.constraints)
         optimize.minimize(self.terms[name])
         assert optimize.check() == z3.sat
-        found = _from_z3(optimize.model().eval(self.terms[name]))
-        solver = z3.Solver()
-        solver.add(*self._constraints(), self.terms[name] < _to_z3(found))
-        assert solver.check() == z3.unsat, f"there is a smaller {name}"
+        found = to_fraction(optimize.model().eval(self.terms[name]))
+        assert not self.is_feasible(self.terms[name] < RealVal(found)), f"there is a smaller {name}"
         return found
 
-    def is_feasible(self, **values: Fraction) -> bool:
-        """Whether the requirements allow all these values together."""
-        solver = z3.Solver()
-        solver.add(*self._constraints(), *(self.terms[name] == _to_z3(value) for name, value in values.items()))
-        return bool(solver.check() == z3.sat)
-
-
-def _lift(value: Any) -> Any:
-    return _to_z3(value) if isinstance(value, Fraction) else value
+    def is_feasible(self, *conditions: Any) -> bool:
+        """Whether the requirements allow all these conditions together."""
+        return bool(z3.Solver().check(*self.constraints, *conditions) == z3.sat)
 
 
 # ------------------------------------------------------------------------------------------- failures below the minimum
@@ -186,17 +171,17 @@ def find_early_takeover(
     renewal to taking the lock."""
 
     def runs(clock: Any, real: Any) -> list[Any]:
-        return [clock >= (1 - _to_z3(drift)) * real, clock <= (1 + _to_z3(drift)) * real]
+        return [clock >= (1 - RealVal(drift)) * real, clock <= (1 + RealVal(drift)) * real]
 
     optimize = z3.Optimize()
     optimize.add(
         *(sent == 0, seen >= sent, taken >= seen, deadline >= sent, ended >= deadline),
-        *runs(_to_z3(watchdog_s), deadline - sent),
+        *runs(RealVal(watchdog_s), deadline - sent),
         *runs(owner_ends, ended - sent),
-        *runs(owner_ends - _to_z3(watchdog_s), ended - deadline),
+        *runs(owner_ends - RealVal(watchdog_s), ended - deadline),
         *runs(watched, taken - seen),
-        owner_ends <= _to_z3(watchdog_s + reset_s),
-        watched >= _to_z3(lock_ttl_s),
+        owner_ends <= RealVal(watchdog_s + reset_s),
+        watched >= RealVal(lock_ttl_s),
         taken < ended,
     )
     optimize.maximize(ended - taken)
@@ -204,5 +189,5 @@ def find_early_takeover(
         return None
     model = optimize.model()
     return EarlyTakeover(
-        lock_ttl_s, *(_from_z3(model.eval(time, True)) for time in (sent, seen, deadline, taken, ended))
+        lock_ttl_s, *(to_fraction(model.eval(time, True)) for time in (sent, seen, deadline, taken, ended))
     )

@@ -3,99 +3,72 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
 
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import Table
-from model_check.language.model import Model
-from model_check.models import build_cluster_model
+from model_check.models import build_cluster_model, extra_actions
 from model_check.models.configs import ANY_POLICY, EVENTS, ModelConfig
-from model_check.models.fields import Dimensions
-from model_check.models.properties import SAFETY_PROPERTIES
-from model_check.models.rolling_upgrade import exclude_known_faults, extra_actions
+from model_check.models.fields import ClusterModel
+from model_check.models.properties import SAFETY_PROPERTIES, list_formulas
+from model_check.models.rolling_upgrade import exclude_known_faults
 from model_check.proof.induction import Prover
 from model_check.proof.invariants import INVARIANTS
 
-PROOF_CONFIG = ModelConfig(
-    "everything",
-    "All events.",
-    frozenset(EVENTS),
-    generations=10**9,
-    policy=ANY_POLICY,
-)
+PROOF_CONFIG = ModelConfig("everything", "All events.", " ".join(EVENTS), generations=10**9, policy=ANY_POLICY)
 """The configuration of the proof, which holds for any number of nodes, services and managers."""
 
 
-@dataclass(frozen=True)
-class Assumption:
-    """A condition under which the theorem holds. docs/assumptions.md explains how it fails, and what guards it."""
-
-    name: str
-    sentence: str
-
-
-ASSUMPTIONS = (
-    Assumption("Clocks", "Each node's CLOCK_BOOTTIME never stops, and runs fast or slow by at most drift."),
-    Assumption("Timing", "The durations are safe: lock_ttl_s * (1 - drift) >= (watchdog_s + reset_s) * (1 + drift)."),
-    Assumption(
-        "Watchdog",
+ASSUMPTIONS = {
+    "Clocks": "Each node's CLOCK_BOOTTIME never stops, and runs fast or slow by at most drift.",
+    "Timing": "The durations are safe: lock_ttl_s * (1 - drift) >= (watchdog_s + reset_s) * (1 + drift).",
+    "Watchdog": (
         "Everything on a node has ended reset_s after a deadline of its LRM has passed. A separate model checks the "
-        "watchdog multiplexer's table for this.",
+        "watchdog multiplexer's table for this."
     ),
-    Assumption(
-        "Power fencing",
+    "Power fencing": (
         "If a fence device reports after a power-off that its node is off, everything on the node has ended at that "
-        "moment.",
+        "moment."
     ),
-    Assumption(
-        "Confirmations",
-        "If an operator confirms that a node is off, everything on the node has ended at that moment.",
-    ),
-    Assumption("Store", "Transactions are atomic and linearizable, and check their conditions."),
-    Assumption("Peers", "Agreements to extend a lease are authentic, and every CRM respects the peers of a lock."),
-    Assumption("Stopped services", "If an LRM finds a service stopped or killed, nothing of the service is left."),
-    Assumption(
-        "Pending writes",
+    "Confirmations": "If an operator confirms that a node is off, everything on the node has ended at that moment.",
+    "Store": "Transactions are atomic and linearizable, and check their conditions.",
+    "Peers": "Agreements to extend a lease are authentic, and every CRM respects the peers of a lock.",
+    "Stopped services": "If an LRM finds a service stopped or killed, nothing of the service is left.",
+    "Pending writes": (
         "A kill leaves writes to shared storage pending only if the node has recorded a reason for a reset. A reset "
-        "discards them, and a service that an LRM reports as stopped or moved leaves none.",
+        "discards them, and a service that an LRM reports as stopped or moved leaves none."
     ),
-    Assumption(
-        "Other starters",
+    "Other starters": (
         "Only hacore starts services, except that a newly configured service may already be running on its record's "
-        "node, and for outside moves and moves by hand.",
+        "node, and for outside moves and moves by hand."
     ),
-    Assumption(
-        "Outside moves",
+    "Outside moves": (
         "A registered service, such as a guest, runs only on the node that has its registration, and a move leaves "
         "nothing behind. Without hacore, it may be moved to and started on any node but two: one from which it was "
         "recovered and whose release still counts, and its record's node, unless hacore has just chosen that. Until "
-        "its record follows, it is exempt from FenceBeforeRecover, NodeGuarded and OnePlace.",
+        "its record follows, it is exempt from FenceBeforeRecover, NodeGuarded and OnePlace."
     ),
-    Assumption(
-        "Moves by hand",
+    "Moves by hand": (
         "Once the cluster is disarmed in mode ignore, an operator starts a frozen service only after it has ended "
         "everywhere and its LRM has left it alone, and configures that node before arming. Until its record follows, "
-        "it is exempt from NodeGuarded and OnePlace.",
+        "it is exempt from NodeGuarded and OnePlace."
     ),
-    Assumption(
-        "Daemons",
-        "Each daemon runs at most once per node: machines that run at the same time have different hardware ids.",
+    "Daemons": (
+        "Each daemon runs at most once per node: machines that run at the same time have different hardware ids."
     ),
-    Assumption(
-        "Facts and actions",
-        "Facts and actions have the meaning that model_check/models gives them. The rows are read from the tables.",
+    "Facts and actions": (
+        "Facts and actions have the meaning that model_check/models gives them. The rows are read from the tables."
     ),
-    Assumption("Release requests", "No LRM requests its release more than a billion times."),
-    Assumption(
-        "Transactions in steps",
+    "Release requests": "No LRM requests its release more than a billion times.",
+    "Transactions in steps": (
         "A master's transaction is modelled as several transactions, one per record and step, so that more may happen "
-        "in between. In a chain of steps of one record, each step is decided on documents that are read again.",
+        "in between. In a chain of steps of one record, each step is decided on documents that are read again."
     ),
-)
-"""What the proof assumes. Everything else may happen: any number of pauses, lost calls and crashes."""
+}
+"""What the proof assumes; docs/assumptions.md explains how each condition fails, and what guards it. Everything else
+may happen: any number of pauses, lost calls and crashes."""
 
 
-def build_model(tables: Mapping[str, Table] = TABLES, versions: Sequence[Mapping[str, Table]] = ()) -> Model:
+def build_model(tables: Mapping[str, Table] = TABLES, versions: Sequence[Mapping[str, Table]] = ()) -> ClusterModel:
     """Build the cluster model with all events. For ``versions`` see :func:`model_check.models.build_cluster_model`."""
     return build_cluster_model(PROOF_CONFIG, tables, versions)
 
@@ -112,14 +85,14 @@ def make_prover(
     hacore's own. With ``old``, the prover covers only actions that a cluster of both versions has in addition to a
     cluster of ``tables`` alone, because an action that preserves the invariants does so in any cluster.
     """
-    new, dims = tables() if tables else TABLES, Dimensions.of(PROOF_CONFIG)
+    new = tables() if tables else TABLES
     proved = build_model(new)
     if old:
         versions = (new, old())
         alone, ours, proved = proved, *(build_model(version, versions) for version in versions)
         exclude_known_faults(proved, versions[1])
-        proved.actions = [*extra_actions(proved, alone), *extra_actions(ours, proved, alone)]
-    invariants = {prop.name: prop.formula(proved.state(), dims) for prop in (*SAFETY_PROPERTIES, *INVARIANTS)}
+        proved.actions = extra_actions(proved.actions + extra_actions(ours.actions, proved.actions), alone.actions)
+    invariants = list_formulas(proved, (*SAFETY_PROPERTIES, *INVARIANTS))
     if prefixes:
         proved.actions = [action for action in proved.actions if action.name.startswith(tuple(prefixes))]
     return Prover(proved, invariants, timeout_s)

@@ -14,22 +14,24 @@ from functools import cache
 from typing import TypeAlias
 
 import z3
+from z3 import RealVal
 
 from hacore.core.protocol.durations import Timing
 from model_check.language.model import Premise
 from model_check.models import build_cluster_model
 from model_check.models.weakened_protocols import WeakenedProtocol
 from model_check.proof.symbolic_run import SymbolicRun, SymbolicStep, Value
+from model_check.proof.synthesise import to_fraction
 
 ALWAYS, IMPOSSIBLE = "always", "impossible"
 DEFAULT_TIMING = Timing()
 PREFERRED_DURATIONS = {
-    name: Fraction(str(getattr(DEFAULT_TIMING, name))) for name in ("watchdog_s", "reset_s", "lock_ttl_s", "reboot_s")
+    name: to_fraction(getattr(DEFAULT_TIMING, name)) for name in ("watchdog_s", "reset_s", "lock_ttl_s", "reboot_s")
 }
 PREFERRED_DURATIONS |= {f"manager_{name}": PREFERRED_DURATIONS[name] for name in ("watchdog_s", "lock_ttl_s")}
 PREFERRED_DURATIONS |= {
-    "pause_s": Fraction(str(DEFAULT_TIMING.round_s)),
-    "write_delay_s": Fraction(str(DEFAULT_TIMING.call_timeout_s)),
+    "pause_s": to_fraction(DEFAULT_TIMING.round_s),
+    "write_delay_s": to_fraction(DEFAULT_TIMING.call_timeout_s),
 }
 """Examples use hacore's default durations if possible. Sums list durations in this order."""
 MIN_DIFFERENCE = Fraction(1, 100)
@@ -49,7 +51,7 @@ def timing_condition(run: SymbolicRun, premises: Iterable[Premise] = ()) -> str:
     goal = z3.Goal()
     goal.add(z3.Exists([step.time for step in run.steps], z3.And(*run.constraints, *known)))
     reduced = z3.Then("simplify", "qe2", "simplify", "ctx-solver-simplify")(goal).as_expr()
-    cases = list(reduced.children()) if z3.is_or(reduced) else [reduced]
+    cases = reduced.children() if z3.is_or(reduced) else [reduced]
     return " or ".join(dict.fromkeys(_format_condition(case, known) for case in cases))
 
 
@@ -60,7 +62,7 @@ def _premise_term(run: SymbolicRun, premise: Premise) -> Value:
 
 def _format_condition(case: Value, known: Sequence[Value]) -> str:
     """Format a conjunction without the parts that follow from its other parts or from what is known."""
-    parts = list(case.children()) if z3.is_and(case) else [case]
+    parts = case.children() if z3.is_and(case) else [case]
     if _is_implied(z3.BoolVal(False), [*parts, *known]):
         return IMPOSSIBLE
     for part in tuple(parts):
@@ -71,9 +73,7 @@ def _format_condition(case: Value, known: Sequence[Value]) -> str:
 
 
 def _is_implied(part: Value, others: Sequence[Value]) -> bool:
-    solver = z3.Solver()
-    solver.add(*others, z3.Not(part))
-    return bool(solver.check() == z3.unsat)
+    return _solve([*others, z3.Not(part)]) is None
 
 
 def _format_inequality(part: Value) -> str:
@@ -137,12 +137,12 @@ def find_example(run: SymbolicRun) -> ExampleRun:
     """Return one example of a possible run, with preferred durations and each step as early as possible."""
     known = [*run.constraints, *(length > 0 for length in run.durations.values())]
     for duration, length in run.durations.items():
-        known.append(length == _to_z3(_find_nearest(known, length, PREFERRED_DURATIONS[duration.name])))
+        known.append(length == RealVal(_find_nearest(known, length, PREFERRED_DURATIONS[duration.name])))
     for step in run.steps:
-        known.append(step.time == _to_z3(_find_nearest(known, step.time, Fraction())))
+        known.append(step.time == RealVal(_find_nearest(known, step.time, Fraction())))
     model = _solve(known)
     assert model is not None
-    lengths = {duration.name: _from_z3(model.eval(length)) for duration, length in run.durations.items()}
+    lengths = {duration.name: to_fraction(model.eval(length)) for duration, length in run.durations.items()}
     return ExampleRun(
         dict(sorted(lengths.items(), key=lambda pair: list(PREFERRED_DURATIONS).index(pair[0]))),
         tuple(_timed_step(model, step) for step in run.steps),
@@ -152,38 +152,32 @@ def find_example(run: SymbolicRun) -> ExampleRun:
 def _find_nearest(known: Sequence[Value], term: Value, preferred: Fraction) -> Fraction:
     """Return the possible value nearest to the preferred one; if there is only a limit, a value close to it."""
     distance, optimize = z3.Real("distance"), z3.Optimize()
-    optimize.add(*known, distance >= term - _to_z3(preferred), distance >= _to_z3(preferred) - term)
+    optimize.add(*known, distance >= term - RealVal(preferred), distance >= RealVal(preferred) - term)
     bound = optimize.minimize(distance)
     assert optimize.check() == z3.sat, "the run is not possible"
-    _, minimum, epsilon = map(_from_z3, optimize.lower_values(bound))
+    _, minimum, epsilon = map(to_fraction, optimize.lower_values(bound))
     away = minimum + MIN_DIFFERENCE if epsilon else minimum
     near = (
-        value for value in (preferred + away, preferred - away) if _solve([*known, term == _to_z3(value)]) is not None
+        value for value in (preferred + away, preferred - away) if _solve([*known, term == RealVal(value)]) is not None
     )
-    return next(near, _from_z3(optimize.model().eval(term)))
+    return next(near, to_fraction(optimize.model().eval(term)))
 
 
 def _solve(known: Sequence[Value]) -> Value:
     solver = z3.Solver()
     solver.add(*known)
-    return solver.model() if solver.check() == z3.sat else None
-
-
-def _to_z3(number: Fraction) -> Value:
-    return z3.Q(number.numerator, number.denominator)
-
-
-def _from_z3(term: Value) -> Fraction:
-    return Fraction(str(term))
+    return None if solver.check() == z3.unsat else solver.model()
 
 
 def _timed_step(model: Value, step: SymbolicStep) -> TimedStep:
     def format_value(value: Value) -> str:
-        return format_seconds(_from_z3(model.eval(value))) if z3.is_expr(value) else str(value)
+        return format_seconds(to_fraction(model.eval(value))) if z3.is_expr(value) else str(value)
 
     changes = {name: (format_value(old), format_value(new)) for name, (old, new) in step.changes.items()}
     return TimedStep(
-        _from_z3(model.eval(step.time)), step.line, {name: both for name, both in changes.items() if both[0] != both[1]}
+        to_fraction(model.eval(step.time)),
+        step.line,
+        {name: both for name, both in changes.items() if both[0] != both[1]},
     )
 
 

@@ -7,12 +7,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from hacore.core.protocol.table import ALWAYS, Row, Table
-from hacore.core.protocol.tables import service_table
-
-NODE_CHANGING_ACTIONS = frozenset(
-    {service_table.ASSIGN_TARGET_NODE, service_table.ASSIGN_FOUND_NODE, service_table.ADOPT_CONFIGURED_NODE}
-)
-"""Actions that put a record on another node. Facts about its node then refer to the new one."""
+from model_check.models.master_plans import NODE_CHANGING_ACTIONS
 
 
 def collapse_phases(table: Table) -> Table:

@@ -11,15 +11,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Any
 
 from hacore.core.protocol import properties
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import Table
-from model_check.language.model import Context, Expr
+from model_check.language.expr import BOOL, Expr, lift
 from model_check.language.script import Script
-from model_check.models.configs import ModelConfig
-from model_check.models.fields import Dimensions
+from model_check.models.configs import ModelConfig, guarded_config
+from model_check.models.fields import Cluster
 from model_check.models.liveness import (
     BASE_ASSUMPTIONS,
     DISARM_COMPLETES,
@@ -31,13 +30,13 @@ from model_check.models.liveness import (
     fault_episode_config,
 )
 from model_check.models.weakened_protocols import (
+    RELEASE_REQUESTED,
     WEAKENED_PROTOCOLS,
-    choose_steps,
-    decision_steps,
+    decide_and_write,
     election_steps,
+    failed_renewal_steps,
     guard_steps,
-    lrm_steps,
-    write_steps,
+    spawn_steps,
 )
 from model_check.pve.collapse_phases import collapse_phases
 from model_check.pve.semantics import with_modelled_actions
@@ -98,14 +97,8 @@ class ExploredHarmless(Deviation):
 # ------------------------------------------------------------------------------------------------------- configurations
 
 
-def _config(name: str, events: str, **more: Any) -> ModelConfig:
-    settings = {"faulty_nodes": 1, "services_running": True, "generations": 1, **more}
-    return ModelConfig(name, f"May happen: {events.replace('_', ' ')}.", frozenset(events.split()), **settings)
-
-
-def is_fenced(c: Context, _: Dimensions) -> Expr:
-    fenced: Expr = c.lock[0] == "fencing"
-    return fenced
+def is_fenced(c: Cluster) -> Expr:
+    return lift(c.lock[0] == "fencing", BOOL)
 
 
 FENCED_CONFIG = fault_episode_config("fenced", "One node with fault episodes.", "time_passes suspect")
@@ -113,21 +106,17 @@ FENCED_RETURNS = LivenessProperty(
     *properties.FENCED_RETURNS,
     FENCED_CONFIG,
     is_fenced,
-    end_of(is_fenced, FENCED_CONFIG),
+    end_of(is_fenced),
     BASE_ASSUMPTIONS,
 )
 LATE_RELEASE = next(protocol for protocol in WEAKENED_PROTOCOLS if protocol.name == "unchecked_release")
-UNCONFIRMED_RENEWAL: Script = (
-    *(
-        *guard_steps(0),
-        "world.restart_requested n=0",
-        *lrm_steps(0, "active", "set_mode_restart", "publish", "published"),
-    ),
-    *(*choose_steps(0), "lrm.active.spawn n=0", *election_steps(0), *decision_steps("service.started.freeze")),
-    *(
-        write_steps("service.started.freeze")[0],
-        *lrm_steps(0, "active", "done", "begin_round", "renew_lock (refused)", "unconfirmed"),
-    ),
+UNCONFIRMED_RENEWAL = (
+    *guard_steps(0),
+    *RELEASE_REQUESTED,
+    *spawn_steps(0)[:2],
+    *election_steps(0),
+    *decide_and_write("service.started.freeze")[:2],
+    *failed_renewal_steps("refused"),
 )
 """A restarting LRM has started a worker and read that the service is frozen; then its lock renewal fails."""
 
@@ -141,7 +130,7 @@ DEVIATIONS: tuple[Deviation, ...] = (
         "If the LRM pauses between lock and watchdog, the lock expires before the node is reset, and its services keep "
         "running while they are recovered elsewhere.",
         "FenceBeforeRecover",
-        _config("one renewing", "time_passes suspect", nodes=1, watchdog=2, lock=3),
+        guarded_config("one renewing", "time_passes suspect", nodes=1, watchdog=2, lock=3),
     ),
     UnsafeDeviation(
         "unconditional release",
@@ -154,26 +143,26 @@ DEVIATIONS: tuple[Deviation, ...] = (
         "active before locked",
         "The master thaws an unguarded service.",
         "NodeGuarded",
-        _config("one restart", "restart", nodes=1),
+        guarded_config("one restart", "restart", nodes=1),
     ),
     UnsafeDeviation(
         "any freeze accepted",
         "A thaw that was decided before the LRM's second restart is written after the LRM has released its lock.",
         "NodeGuarded",
-        _config("two restarts", "restart", nodes=1, generations=2),
+        guarded_config("two restarts", "restart", nodes=1, generations=2),
     ),
     UnsafeDeviation(
         "exit after lock loss",
         "The LRM closes its watchdog while a worker from before the freeze may still start the service.",
         "NodeGuarded",
-        _config("one cut off", "restart suspect", nodes=1),
+        guarded_config("one cut off", "restart suspect", nodes=1),
         UNCONFIRMED_RENEWAL,
     ),
     UnsafeDeviation(
         "disarm before freeze",
         "Services keep running unguarded without being frozen, so they may be recovered while they run.",
         "NodeGuarded",
-        _config("one disarm", "disarm", nodes=1),
+        guarded_config("one disarm", "disarm", nodes=1),
     ),
     ProvedHarmless(
         "silent idle release",
@@ -183,7 +172,7 @@ DEVIATIONS: tuple[Deviation, ...] = (
         "early maintenance release",
         "The LRM releases frozen services while its published mode is active, so the master thaws unguarded services.",
         "NodeGuarded",
-        _config("one emptied, disarm", "maintenance disarm", nodes=1),
+        guarded_config("one emptied, disarm", "maintenance disarm", nodes=1),
     ),
     ProvedHarmless("unguarded migration target", "The service is new there until an LRM guards it."),
     ProvedHarmless(
@@ -193,13 +182,13 @@ DEVIATIONS: tuple[Deviation, ...] = (
         "single-call move",
         "The service is started on its target at once, where it may be unguarded.",
         "NodeGuarded",
-        _config("move", "move", faulty_nodes=0),
+        guarded_config("move", "move", faulty_nodes=0),
     ),
     UnsafeDeviation(
         "no fencing token",
         "Decisions of a deposed master still take effect.",
         "OneMaster",
-        _config("two masters", "suspect", nodes=1, managers=2),
+        guarded_config("two masters", "suspect", nodes=1, managers=2),
     ),
     ProvedHarmless("offline timers restarted", "A failover takes longer if the master fails as well."),
     ProvedHarmless("late CRM shutdown check", "The daemon exits at another time."),
@@ -217,15 +206,15 @@ DEVIATIONS: tuple[Deviation, ...] = (
         "new assumed stopped",
         "If the service is already running, it is unguarded, and may be started or recovered elsewhere while it runs.",
         "NodeGuarded",
-        _config("one new", "already_running", nodes=1, services_running=False),
+        guarded_config("one new", "already_running", nodes=1, services_running=False),
     ),
     ExploredHarmless(
         "immediate freeze",
         "The service is frozen in one step instead of two, or one step later.",
         (
-            _config("new, restart", "lrm_idle already_running restart stop", nodes=1),
-            _config("update", "suspect restart"),
-            _config("shut down, freeze", "shutdown suspect", policy="freeze"),
+            guarded_config("new, restart", "lrm_idle already_running restart stop", nodes=1),
+            guarded_config("update", "suspect restart"),
+            guarded_config("shut down, freeze", "shutdown suspect", policy="freeze"),
         ),
     ),
     StallingDeviation(
@@ -255,19 +244,19 @@ DEVIATIONS: tuple[Deviation, ...] = (
         "migration target ignored",
         "The source moved the service before it was lost, so the service runs on the target while it is recovered.",
         "FenceBeforeRecover",
-        _config("live, lost", "live_migration move suspect power_fencing"),
+        guarded_config("live, lost", "live_migration move suspect power_fencing"),
     ),
     UnsafeDeviation(
         "migrated assumed guarded",
         "The target may have crashed and rebooted during the move, so the service is unguarded there.",
         "NodeGuarded",
-        _config("live, crash", "live_migration move crash", faulty_nodes=2),
+        guarded_config("live, crash", "live_migration move crash", faulty_nodes=2),
     ),
     UnsafeDeviation(
         "error assumed stopped",
         "The LRM may exit while the service runs.",
         "NodeGuarded",
-        _config("not stopped", "stop stop_fails restart", nodes=1),
+        guarded_config("not stopped", "stop stop_fails restart", nodes=1),
     ),
     StallingDeviation(
         "failed starts given up",

@@ -2,77 +2,53 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import partial
 
 from msgspec.structs import replace
 
-from hacore.core.protocol.table import Action, Fact, Table
+from hacore.core.protocol.table import Table
 from hacore.core.protocol.tables import SERVICES_MAY_HAVE_MOVED, lrm_table
 from hacore.core.protocol.tables.service_table import NEW_REQUEST_ID
-from model_check.language.model import FALSE, TRUE, Context, Expr, every, some
-from model_check.models import build_cluster_model
-from model_check.models.lrm import LrmSemantics, involves_node
-from model_check.models.master_plans import MasterPlans
-from model_check.models.rows import UNKNOWN, Choice, Truth, unknown_if
+from model_check.models import build_cluster_model, build_semantics, master_plans
+from model_check.models.fields import Cluster
+from model_check.models.lrm import involves_node, job_ready, list_job_choices
+from model_check.models.rows import UNKNOWN, TableSemantics, unknown_if
 from model_check.pve_rows import substitution
 
 
-class _UnguardedTargets(LrmSemantics):
-    """An LRM that begins a live move whether or not the target guards its node."""
-
-    def guards(self, c: Context, m: Expr) -> Expr:
-        return TRUE
-
-
-class PveLrmSemantics(LrmSemantics):
-    """Adds the facts and actions of the LRM."""
-
-    def facts(self) -> dict[Fact, Callable[..., Truth]]:
-        own = super().facts()
-        return own | {
-            substitution.RECORDS_ACTIVE: lambda c, n: some(
-                self.dims.service, lambda s: involves_node(c, n, s) & ~c.state[s].isin(*substitution.UNCOUNTED_STATES)
-            ),
-            substitution.DISARM_WANTED: lambda c, n: c.disarm != "armed",
-            substitution.ANY_JOB_READY: self._unguarded().facts()[lrm_table.JOB_READY],
-            substitution.STOP_UNTRIED: own[lrm_table.STOP_READY],
-        }
-
-    def _choices(self) -> dict[Action, Choice]:
-        return super()._choices() | {substitution.CHOOSE_ANY_JOB: self._unguarded()._choices()[lrm_table.CHOOSE_JOB]}
-
-    def _unguarded(self) -> LrmSemantics:
-        return _UnguardedTargets(self.dims, self.config, self.episodes)
-
-
-class PveMasterPlans(MasterPlans):
-    """Adds the facts of the service, node and disarm tables."""
-
-    def _service_facts(self) -> dict[Fact, Callable[..., Truth]]:
-        return super()._service_facts() | {
-            substitution.RELOCATIONS_EXHAUSTED: lambda c, s: UNKNOWN,
-            substitution.MIGRATE_ANYWHERE_REQUESTED: self._if_allowed("move"),
-            substitution.RELOCATE_ANYWHERE_REQUESTED: self._if_allowed("move"),
-            substitution.BETTER_PREFERRED_NODE_FOUND: self._if_allowed("move"),
-            substitution.PREFERRED_NODE_FOUND: lambda c, s: UNKNOWN,
-            substitution.JUST_FENCED: lambda c, s: unknown_if(c.lock[c.node_of[s]] == "fencing"),
-            substitution.DEFERRED: lambda c, s: c.disarm == "deferred",
-            substitution.IGNORING: lambda c, s: c.disarm.isin("disarming", "disarmed"),  # the model has only this mode
-        }
-
-    def _node_facts(self) -> dict[Fact, Callable[..., Truth]]:
-        return super()._node_facts() | {substitution.NODES_ALREADY_STEPPED: lambda c, n: UNKNOWN}
-
-    def _disarm_facts(self) -> dict[Fact, Callable[..., Truth]]:
-        return super()._disarm_facts() | {
-            substitution.NODES_ALREADY_STEPPED: lambda c: UNKNOWN,
-            SERVICES_MAY_HAVE_MOVED: lambda c: FALSE,  # no configuration of these tables has moves by hand
-            substitution.ALL_IN_MODE_DISARM: lambda c: every(self.dims.node, lambda n: c.mode[n] == "disarm"),
-        }
+def build_pve_semantics(c: Cluster) -> dict[str, TableSemantics]:
+    """Return the meaning of each table, with these further facts and actions."""
+    n, s = map(c.symbol, "ns")
+    may_move, plans = unknown_if(c.has("move")), master_plans.build_semantics(c)
+    plans["service"].facts |= {
+        substitution.RELOCATIONS_EXHAUSTED: UNKNOWN,
+        substitution.MIGRATE_ANYWHERE_REQUESTED: may_move,
+        substitution.RELOCATE_ANYWHERE_REQUESTED: may_move,
+        substitution.BETTER_PREFERRED_NODE_FOUND: may_move,
+        substitution.PREFERRED_NODE_FOUND: UNKNOWN,
+        substitution.JUST_FENCED: unknown_if(c.lock[c.node_of[s]] == "fencing"),
+        substitution.DEFERRED: c.disarm == "deferred",
+        substitution.IGNORING: c.disarm.isin("disarming", "disarmed"),  # the model has only this mode
+    }
+    plans["node"].facts[substitution.NODES_ALREADY_STEPPED] = UNKNOWN
+    plans["disarm"].facts |= {
+        substitution.NODES_ALREADY_STEPPED: UNKNOWN,
+        SERVICES_MAY_HAVE_MOVED: False,  # no configuration of these tables has moves by hand
+        substitution.ALL_IN_MODE_DISARM: c.every(lambda n: c.mode[n] == "disarm"),
+    }
+    by_table = build_semantics(c, plans)
+    lrm, uncounted = by_table["lrm"], substitution.UNCOUNTED_STATES
+    lrm.facts |= {
+        substitution.RECORDS_ACTIVE: c.some(lambda s: involves_node(c, n, s) & ~c.state[s].isin(*uncounted)),
+        substitution.DISARM_WANTED: c.disarm != "armed",
+        substitution.ANY_JOB_READY: unknown_if(c.some(partial(job_ready, c, n, any_target=True))),
+        substitution.STOP_UNTRIED: lrm.facts[lrm_table.STOP_READY],
+    }
+    lrm.effects[substitution.CHOOSE_ANY_JOB] = list_job_choices(any_target=True)
+    return by_table
 
 
-build_pve_model = partial(build_cluster_model, semantics_types=(PveLrmSemantics, PveMasterPlans))
+build_pve_model = partial(build_cluster_model, meaning=build_pve_semantics)
 
 
 def with_modelled_actions(table: Table) -> Table:

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import ast
-import json
 import re
-from collections.abc import Iterable, Iterator, Mapping, MutableMapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict
 from functools import cache
 from importlib.resources import files
+from itertools import chain
 from textwrap import wrap
 from typing import TypeAlias
 from xml.etree.ElementTree import Element, SubElement, indent, tostring
@@ -99,40 +99,23 @@ def format_number(value: Figure) -> str:
     return f"{value:,}" if isinstance(value, int) else value
 
 
-def format_problem(check: Check, steps_shown: MutableMapping[str, str] | None = None) -> str:
-    """Describe what failed, with its counterexamples; empty if the check passed.
-
-    ``steps_shown``: by property, the check whose counterexample has been printed. One wrong guard often violates a
-    property in many configurations, so further steps are left out, and new ones are added to the mapping.
-    """
+def format_problem(check: Check) -> str:
+    """Describe what failed, with its counterexample; empty if the check passed."""
     if check.verdict is Verdict.PASSED:
         return ""
     head = f"{VERDICT_LABELS[check.verdict]} {check.group} {check.name}: {VERDICT_KINDS[check.verdict]}"
     problem = [f"  {line}".rstrip() for line in check.problem.splitlines()]
-    return "\n".join((head, *problem, *format_violations(check, steps_shown)))
+    return "\n".join((head, *problem, *format_violations(check)))
 
 
-def format_violations(check: Check, steps_shown: MutableMapping[str, str] | None = None) -> Iterator[str]:
-    """Format the counterexamples of a check, line by line. ``steps_shown``: see :func:`format_problem`."""
-    for violation in check.violations:
-        if steps_shown is not None and violation.property in steps_shown:
-            count = len(violation.steps) + len(violation.cycle)
-            yield from ("", f"  {summarise_violation(violation)}")
-            yield f"  {count} steps, not shown: see the counterexample of {steps_shown[violation.property]}"
-            continue
-        if steps_shown is not None:
-            steps_shown[violation.property] = f"{check.group} {check.name}"
-        yield from _format_violation(violation)
+def format_violations(check: Check) -> Iterator[str]:
+    """Format the counterexamples of a check, line by line."""
+    return chain.from_iterable(map(_format_violation, check.violations))
 
 
 def step_title(step: Step) -> str:
     """Return the row's id, or the name of the environment's step, with parameters if known."""
     return step.name if step.row in step.name else f"{step.row} {step.name}".strip()
-
-
-def rows_of(step: Step) -> list[str]:
-    """Return the step's row and any others in its name: a master's write carries out rows of other tables."""
-    return [row for row in dict.fromkeys((step.row, *re.findall(ROW_ID_PATTERN, step.name))) if row]
 
 
 def _format_violation(violation: Violation) -> Iterator[str]:
@@ -161,11 +144,7 @@ def _wrap(head: str, text: str) -> list[str]:
 
 def summarise_violation(violation: Violation) -> str:
     """Return the property and its sentence."""
-    return (
-        f"{violation.property} is broken: {violation.sentence}"
-        if violation.sentence
-        else f"{violation.property} is broken"
-    )
+    return f"{violation.property} is broken: {violation.sentence}".removesuffix(": ")
 
 
 def _format_step(step: Step, bar: str, width: int) -> Iterator[str]:
@@ -179,24 +158,17 @@ def _format_step(step: Step, bar: str, width: int) -> Iterator[str]:
 # ------------------------------------------------------------------------------------------------------------ JSON
 
 
-def as_json(checks: Iterable[Check], metadata: Metadata | None = None) -> dict[str, object]:
+def as_json(checks: Sequence[Check], metadata: Metadata) -> dict[str, object]:
     """Return all results as data for ``json``."""
-    checks = tuple(checks)
     verdict = worst_verdict(checks)
     return {
         "schema": SCHEMA_VERSION,
         "verdict": verdict.name.lower(),
         "exit": int(verdict),
         "seconds": sum(check.seconds for check in checks),
-        "about": {name: dict(section) for name, section in (metadata or {}).items()},
-        "checks": [_check_to_dict(check) for check in checks],
+        "about": metadata,
+        "checks": [asdict(check) | {"verdict": check.verdict.name.lower()} for check in checks],
     }
-
-
-def _check_to_dict(check: Check) -> dict[str, object]:
-    """Convert a check field by field; verdicts by name."""
-    record: dict[str, object] = json.loads(json.dumps(asdict(check)))
-    return record | {"verdict": check.verdict.name.lower()}
 
 
 # ----------------------------------------------------------------------------------------------------------- JUnit
@@ -204,24 +176,16 @@ def _check_to_dict(check: Check) -> dict[str, object]:
 _INVALID_XML = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 
 
-def as_junit(checks: Iterable[Check]) -> str:
+def as_junit(checks: Sequence[Check]) -> str:
     """Write JUnit XML: one test suite per group, one test case per check."""
-    checks = tuple(checks)
     root = Element("testsuites", {"name": "hacore protocol check", **_counts(checks)})
-    for group, members in group_checks(checks).items():
+    for group in dict.fromkeys(check.group for check in checks):
+        members = [check for check in checks if check.group == group]
         suite = SubElement(root, "testsuite", {"name": clean_xml(group), **_counts(members)})
         for check in members:
             _add_test_case(suite, check)
     indent(root)
     return f'<?xml version="1.0" encoding="UTF-8"?>\n{tostring(root, "unicode")}\n'
-
-
-def group_checks(checks: Iterable[Check]) -> dict[str, list[Check]]:
-    """Return the checks by group, in order."""
-    groups: dict[str, list[Check]] = {}
-    for check in checks:
-        groups.setdefault(check.group, []).append(check)
-    return groups
 
 
 def clean_xml(text: str) -> str:
@@ -233,7 +197,7 @@ def headline(check: Check) -> str:
     """Return the problem in one line."""
     lines = (
         *check.problem.strip().splitlines(),
-        *(summarise_violation(violation) for violation in check.violations),
+        *map(summarise_violation, check.violations),
         VERDICT_KINDS[check.verdict],
     )
     return lines[0]
@@ -267,23 +231,16 @@ def _add_test_case(suite: Element, check: Check) -> None:
 
 
 def as_github(checks: Iterable[Check]) -> list[str]:
-    """Return a workflow command per failed check, or one per counterexample if it has any."""
-    return [command for check in checks if check.verdict is not Verdict.PASSED for command in _annotations(check)]
+    """Return a workflow command per failed check."""
+    return [_annotate(check) for check in checks if check.verdict]
 
 
-def _annotations(check: Check) -> Iterator[str]:
-    lines = format_problem(check).splitlines()
-    head = lines[: 1 + len(check.problem.splitlines())]
-    for violation in check.violations or (None,):
-        text = lines if violation is None else [*head, *_format_violation(violation)]
-        properties = {
-            "title": f"{check.group} {check.name}: {violation.property if violation else VERDICT_KINDS[check.verdict]}"
-        }
-        source = next((source for row in _suspect_rows(check, violation) if (source := find_row_source(row))), None)
-        if source:
-            properties |= {"file": source[0], "line": str(source[1])}
-        arguments = ",".join(f"{key}={_escape(value, ':,')}" for key, value in properties.items())
-        yield f"::error {arguments}::{_escape(chr(10).join(text))}"
+def _annotate(check: Check) -> str:
+    broken = check.violations[0].property if check.violations else VERDICT_KINDS[check.verdict]
+    title = _escape(f"{check.group} {check.name}: {broken}", ":,")
+    sources = filter(None, map(find_row_source, _suspect_rows(check)))
+    place = next((f",file={file},line={line}" for file, line in sources), "")
+    return f"::error title={title}{place}::{_escape(format_problem(check))}"
 
 
 def _escape(text: str, signs: str = "") -> str:
@@ -291,11 +248,14 @@ def _escape(text: str, signs: str = "") -> str:
     return "".join(f"%{ord(sign):02X}" if sign in f"%\r\n{signs}" else sign for sign in text)
 
 
-def _suspect_rows(check: Check, violation: Violation | None) -> Iterator[str]:
-    """Return the rows that may be at fault: those of the counterexample, last first, then those in the problem text."""
-    for step in reversed((*violation.steps, *violation.cycle) if violation else ()):
-        yield from reversed(rows_of(step))
-    yield from re.findall(ROW_ID_PATTERN, check.problem)
+def _suspect_rows(check: Check) -> list[str]:
+    """Return the rows that may be at fault: those of the counterexample, last first, then those in the problem text.
+
+    A master's write carries out rows of other tables, which are in its name.
+    """
+    steps = (step for violation in check.violations for step in (*violation.steps, *violation.cycle))
+    fired = re.findall(ROW_ID_PATTERN, " ".join(map(step_title, steps)))
+    return [*reversed(fired), *re.findall(ROW_ID_PATTERN, check.problem)]
 
 
 def find_row_source(row: str) -> tuple[str, int] | None:

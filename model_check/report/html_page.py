@@ -16,7 +16,7 @@ TEMPLATES = Environment(loader=PackageLoader("model_check", "report"), autoescap
 
 def as_html(
     checks: Sequence[Check],
-    metadata: formats.Metadata | None = None,
+    metadata: formats.Metadata,
     tables: Mapping[str, Table] = TABLES,
 ) -> str:
     """Return the page."""
@@ -26,7 +26,7 @@ def as_html(
         checks=checks,
         failed=[check for check in checks if check.verdict],
         verdict=worst_verdict(checks),
-        metadata=metadata or {},
+        metadata=metadata,
         tables=tables.values(),
         fired={row: [check.fired[row] for check in checks if check.fired.get(row)] for row in rows},
         unknown_rows=sorted(rows.difference(*(table.by_id for table in tables.values()))),

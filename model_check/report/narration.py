@@ -80,7 +80,7 @@ CALL_FAULTS = {
     "(refused)": "The request is refused, or does not arrive.",
     "(unanswered)": "The request takes effect, but its answer is lost.",
     "(lost)": "The request is lost.",
-    "(late)": "The request is delayed, and may still take effect.",
+    **dict.fromkeys(("(late)", "(delayed)"), "The request is delayed, and may still take effect."),
     "(timed out)": "The call times out, and may still take effect.",
     "(too late)": "The deadline has already passed.",
     "(half done)": "The attempt fails halfway.",
@@ -173,7 +173,7 @@ def _legend_key(field: Field) -> str:
 
 def _describe_step(step: Step, instance: Instance, tables: Mapping[str, Table], state: Mapping[str, str]) -> Step:
     """Return the step with its sentence. ``state``: the values after the step."""
-    action, binding = instance.action, dict(instance.binding)
+    action, binding = instance.action, instance.binding
     rows = {row.id: row for table in tables.values() for row in table.rows}
     if step.row not in rows:
         return replace(step, sentence=f"{_describe_event(action.name, binding)}.")

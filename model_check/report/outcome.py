@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from dataclasses import dataclass, field
+import time
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field, replace
 from enum import IntEnum
 from typing import TypeAlias
 
@@ -60,8 +61,8 @@ class Check:
     name: str
     sentence: str
     """What was checked. For a configuration: what it contains and what it leaves out."""
-    verdict: Verdict
-    seconds: float
+    verdict: Verdict = Verdict.PASSED
+    seconds: float = 0.0
     figures: dict[str, Figure] = field(default_factory=dict)
     """Distinct states, obligations, constants ..., in the order in which they are shown."""
     problem: str = ""
@@ -73,6 +74,18 @@ class Check:
     """For each reachability property that the configuration must show: whether some state satisfied it."""
     is_cached: bool = False
     """Whether this is the result of an earlier run with the same inputs. ``seconds`` is the time of that run."""
+
+    def judge(self, verdict: Verdict, problem: str, violation: Violation | None = None) -> Check:
+        """Return the check with this verdict if there is a problem, and otherwise as it is."""
+        violations = (violation,) if violation else ()
+        return replace(self, verdict=verdict, problem=problem, violations=violations) if problem else self
+
+
+def measure(run: Callable[[], Check]) -> Check:
+    """Run a check, and add how long it took."""
+    begin = time.perf_counter()
+    check = run()
+    return check if check.is_cached else replace(check, seconds=time.perf_counter() - begin)
 
 
 def worst_verdict(checks: Iterable[Check]) -> Verdict:

@@ -14,10 +14,9 @@ from pathlib import Path
 
 from hacore_lab.trace_check.reader import merge_traces, read_traces
 from hacore_lab.trace_check.refinement import find_services, to_spec_trace
-from model_check.tla.spec import run_spec
+from model_check.tla.tlc import run_tlc
 
 STEPS_MODULE = "TraceSteps"
-WIDTH = 80
 REACHED_PATTERN = re.compile(r'<<"event", (\d+), (\d+)>>')
 
 CONFIG_TEMPLATE = """
@@ -91,7 +90,7 @@ def count_matched_events(nodes: Sequence[str], traces: Sequence[ServiceTrace]) -
     if not traces:
         return []
     config = CONFIG_TEMPLATE.format(nodes=", ".join(f'"{node}"' for node in nodes))
-    answer = run_spec("TraceHACluster", config, {STEPS_MODULE: steps_module_text(traces)}, workers=1)
+    answer = run_tlc("TraceHACluster", config, {STEPS_MODULE: steps_module_text(traces)}, workers=1)
     reached = [0] * len(traces)
     for number, next_event in REACHED_PATTERN.findall(answer.text):
         reached[int(number) - 1] = int(next_event) - 1
@@ -110,7 +109,7 @@ def steps_module_text(traces: Sequence[ServiceTrace]) -> str:
         steps = ", ".join(str(numbers.setdefault(text, len(numbers) + 1)) for text in texts)
         records.append(f'[home |-> "{home}", events |-> <<{steps}>>]')
     definitions = [_define_sequence("DistinctEvents", numbers), _define_sequence("Traces", records)]
-    return "\n".join([f" MODULE {STEPS_MODULE} ".center(WIDTH, "-"), *definitions, "=" * WIDTH, ""])
+    return "\n".join([f"---- MODULE {STEPS_MODULE} ----", *definitions, "====\n"])
 
 
 def _define_sequence(name: str, items: Iterable[str]) -> str:

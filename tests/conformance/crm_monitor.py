@@ -24,7 +24,7 @@ from hacore.core.protocol.table import CompiledTable, DecisionNode, Match, build
 from hacore.core.protocol.tables import GRANTED, HEARTBEAT, node_table
 from hacore.core.protocol.tables import crm_table as protocol
 from hacore_lab.sim.node_state import SimProcess
-from model_check.language.model import Action, symbols
+from model_check.language.model import Action
 from model_check.models.master_plans import changes_record, relies_on_lock
 from tests.conformance.documents import Documents, is_listed
 from tests.conformance.formulas import Binding, Index, State, Values, place
@@ -244,8 +244,8 @@ class CrmMonitor(Monitor):
         """Whether the locks on which the write relies, according to the model, are as they were read."""
         if step.row.effect not in {protocol.WRITE_CHANGES, protocol.TAKE_AGENT_LOCK}:
             return True
-        params = symbols({**self.formulas.semantics["crm"].params, **self.formulas.semantics["lrm"].params})
-        relies = relies_on_lock(self.formulas.context, **params)
+        c = self.formulas.context
+        relies = relies_on_lock(c, c.symbol("m"), c.symbol("n"))
         plans = step.payload[1] if step.row.effect == protocol.WRITE_CHANGES else [{}]
         changed = [n for n in self.run.sim.nodes if store.get_lock_revision(n) != step.read.get_lock_revision(n)]
         return not any(

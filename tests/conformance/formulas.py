@@ -11,13 +11,13 @@ from math import inf
 from typing import Any, TypeAlias
 
 from hacore.core.protocol.catalog import TABLES
-from hacore.core.protocol.table import Fact, FactSource
 from hacore.core.protocol.tables import QUORATE
 from model_check.language.expr import Expr, Timer, all_of, any_of, value_of
-from model_check.language.model import Action, Field, Model, symbols
-from model_check.models import build_cluster_model, declare_cluster
+from model_check.language.model import Action, Field, Model
+from model_check.models import build_cluster_model, build_semantics
 from model_check.models.configs import SHUTDOWN_POLICIES
-from model_check.models.rows import UNKNOWN, TableSemantics, ThreeValued
+from model_check.models.fields import ClusterModel
+from model_check.models.rows import UNKNOWN, ThreeValued
 from model_check.proof.theorem import PROOF_CONFIG
 
 Index: TypeAlias = tuple[str, ...]
@@ -51,7 +51,7 @@ class State:
             return self.values[name][index]
         except KeyError:
             field = load_formulas().fields[name]
-            return NO_TIME if isinstance(field.type, Timer) else field.initial
+            return NO_TIME if isinstance(field.type, Timer) else value_of(field.type, field.initial_number)
 
     def change(self, changes: Values) -> State:
         return State(merge(self.values, changes), self.domains, self.now_s, self.durations_s)
@@ -61,7 +61,7 @@ class State:
 
     def bind_each(self, param: Expr, binding: Binding) -> Iterator[Binding]:
         """Yield the binding with each value of a further parameter."""
-        for element in self.domains[param.type.domain.name]:  # type: ignore[union-attr] # parameters are references
+        for element in self.domains[param.domain.name]:
             yield {**binding, param.args[0]: element}
 
     def find_changes(self, action: Action, binding: Binding) -> Values:
@@ -88,7 +88,7 @@ class State:
 @cache
 def list_fields(formula: Expr) -> tuple[Field, ...]:
     """Return the fields that a formula reads, sorted by name."""
-    fields = {field for part in formula.args if isinstance(part, Expr) for field in list_fields(part)}
+    fields = {field for part in formula.parts for field in list_fields(part)}
     if formula.op == "get":
         fields.add(formula.args[0])
     return tuple(sorted(fields, key=lambda field: field.name))
@@ -100,7 +100,7 @@ _Function: TypeAlias = Callable[[State, Binding], Any]
 @cache
 def _compile(formula: Expr) -> _Function:
     args = formula.args
-    parts = [_compile(arg) for arg in args if isinstance(arg, Expr)]
+    parts = [*map(_compile, formula.parts)]
     constant = value_of(formula.type, args[0]) if formula.op == "const" else None
 
     def get_duration_s(state: State) -> float:
@@ -136,12 +136,13 @@ class Formulas:
     def __init__(self) -> None:
         model = build_cluster_model(PROOF_CONFIG)
         self.fields, self.context = model.fields, model.state()
-        by_policy = [declare_cluster(replace(PROOF_CONFIG, policy=policy))[2] for policy in SHUTDOWN_POLICIES]
+        configs = (replace(PROOF_CONFIG, policy=policy) for policy in SHUTDOWN_POLICIES)
+        by_policy = [build_semantics(ClusterModel(config).state()) for config in configs]
         self.semantics = by_policy[0]
         self.facts: dict[str, ThreeValued] = {}
         for table in self.semantics:
             for fact in TABLES[table].facts:
-                truths = [self._find_truth(semantics[table], fact) for semantics in by_policy]
+                truths = [UNKNOWN if fact == QUORATE else semantics[table].truth_of(fact) for semantics in by_policy]
                 may, must = any_of(it.may for it in truths), all_of(it.must for it in truths)
                 self.facts[f"{table}.{fact}"] = ThreeValued(may, must)
         self._add_worker_ends(model)
@@ -150,20 +151,15 @@ class Formulas:
         for action in model.actions:
             self.by_row[action.row].append(action)
 
-    def _find_truth(self, semantics: TableSemantics, fact: Fact) -> ThreeValued:
-        if fact.source is FactSource.STORE:
-            return ThreeValued.of(semantics.store_checks[fact](self.context, **symbols(semantics.params)))
-        return UNKNOWN if fact == QUORATE else ThreeValued.of(semantics.truth_of(fact, self.context))
-
     def _add_worker_ends(self, model: Model) -> None:
         """Add the part of a worker's last step that its LRM carries out later, when it collects the outcome."""
         semantics = self.semantics["worker"]
         for code in [state.name for state in TABLES["worker"].states if state.final]:
 
             def collect(c: Any, n: Expr, s: Expr, code: str = code) -> None:
-                c.worker[n, s] = semantics.on_enter(c, code, n=n, s=s)
+                c.worker[n, s] = semantics.on_enter(c, code, n, s)
 
-            model.add_action(f"collect {code}", collect, semantics.params)
+            model.add_action(f"collect {code}", collect)
 
 
 load_formulas = cache(Formulas)

@@ -1,14 +1,21 @@
-"""All of hacore's tables, with one row changed."""
+"""All of hacore's tables, with some rows of one changed."""
 
 from collections.abc import Mapping
 from typing import Any
 
-from msgspec.structs import replace
-
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import Table
+from model_check.pve_rows.substitution import RowReplacements
 
 
-def change_row(row_id: str, **changes: Any) -> Mapping[str, Table]:
-    table = TABLES[row_id.partition(".")[0]]
-    return {**TABLES, table.name: table.replace_rows({row_id: replace(table.by_id[row_id], **changes)})}
+def replace_rows(rows: RowReplacements) -> Mapping[str, Table]:
+    (name,) = {row.partition(".")[0] for row in rows}
+    return {**TABLES, name: TABLES[name].replace_rows(rows)}
+
+
+def change_row(row: str, **changes: Any) -> Mapping[str, Table]:
+    return replace_rows({row: TABLES[row.partition(".")[0]].copy_row(row, **changes)})
+
+
+def remove_rows(*rows: str) -> Mapping[str, Table]:
+    return replace_rows(dict.fromkeys(rows, ()))

@@ -8,18 +8,15 @@ from typing import Any
 
 from hypothesis import strategies as st
 
-from model_check.language.model import (
+from model_check.language.expr import (
     BOOL,
     TIMER_OFF,
     Bool,
-    Context,
     Count,
     Domain,
     Duration,
     Enum,
     Expr,
-    Field,
-    Model,
     Ref,
     Timer,
     Type,
@@ -33,6 +30,8 @@ from model_check.language.model import (
     postpone,
     some,
 )
+from model_check.language.ground import GroundModel, State
+from model_check.language.model import Context, Field, Model
 
 THING = Domain("Thing", 2)
 COLOUR = Enum("Colour", ("red", "green", "blue"))
@@ -45,30 +44,28 @@ class ModelGenerator:
 
     def __init__(self, random: Random) -> None:
         self.random = random
-        self.fields = [self.field(f"f{number}") for number in range(random.randint(2, 4))]
+        self.fields = [self.field("f0", (THING,))]
+        self.fields += (self.field(f"f{number}", (), (THING,)) for number in range(1, random.randint(2, 4)))
 
     def pick(self, among: Any) -> Any:
         return self.random.choice(among)
 
-    def field(self, name: str) -> Field:
-        type_ = self.pick(TYPES)
-        initial = "red" if type_ == COLOUR else 0
-        return Field(name, type_, self.pick(((), (THING,))), initial, chosen=self.random.random() < 0.1)
+    def field(self, name: str, *domains: tuple[Domain, ...]) -> Field:
+        return Field(name, self.pick(TYPES), self.pick(domains), chosen=self.random.random() < 0.1)
 
     def model(self) -> Model:
         model = Model("random", self.fields)
         for number in range(self.random.randint(1, 4)):
-            params = self.pick(({}, {"n": THING}))
             ticks = self.random.random() < 0.2
-            model.add_action(f"a{number}", self.body(ticks), params, passes_time=ticks)
+            model.add_action(f"a{number}", self.body(ticks), passes_time=ticks)
         state = model.state()
         for number in range(2):
             model.invariants[f"i{number}"] = self.truth(state, [], 2) | self.truth(state, [], 1)
         return model
 
     def body(self, ticks: bool) -> Callable[..., None]:
-        def declare(c: Context, **params: Expr) -> None:
-            symbols = list(params.values())
+        def declare(c: Context) -> None:
+            symbols = [*map(c.symbol, self.pick(("", "t")))]
             c.when(*(self.truth(c, symbols, 2) for _ in range(self.random.randint(0, 2))))
             for field in self.fields:
                 lapses = ticks and isinstance(field.type, Timer)
@@ -80,12 +77,8 @@ class ModelGenerator:
     # -------------------------------------------------------------------------------------------------------- values
 
     def write(self, c: Context, field: Field, symbols: list[Expr]) -> None:
-        if not field.domains:
-            setattr(c, field.name, self.new_value(c, field, symbols))
-        elif self.random.random() < 0.3:
-            getattr(c, field.name)[:] = lambda each: self.new_value(c, field, [*symbols, each])
-        else:
-            getattr(c, field.name)[self.element(c, symbols)] = self.new_value(c, field, symbols)
+        index = [slice(None) if self.random.random() < 0.3 else self.index(c, symbols) for _ in field.domains]
+        c.write(field.name, index, lambda *each: self.new_value(c, field, [*symbols, *each]))
 
     def new_value(self, c: Context, field: Field, symbols: list[Expr]) -> Any:
         """Return a value for a field, or a choice of two."""
@@ -109,9 +102,12 @@ class ModelGenerator:
         return self.pick((TIMER_OFF, other, again, now_plus(self.pick(DURATIONS))))
 
     def read(self, c: Context, field: Field, symbols: list[Expr]) -> Expr:
-        place = getattr(c, field.name)
-        found: Expr = place[self.element(c, symbols)] if field.domains else place
-        return found
+        return c.read(field.name, [self.index(c, symbols) for _ in field.domains])
+
+    def index(self, c: Context, symbols: list[Expr]) -> Any:
+        """Return an element, or a reference that may be None."""
+        refers = [c.read(it.name, [1] * len(it.domains)) for it in self.fields if it.type == Ref(THING, none=True)]
+        return self.pick((self.element(c, symbols), self.element(c, symbols), *refers))
 
     def element(self, c: Context, symbols: list[Expr]) -> Any:
         """Return a symbol, a constant, or the element to which a field refers."""
@@ -157,3 +153,12 @@ class ModelGenerator:
 
 def model_strategy() -> st.SearchStrategy[Model]:
     return st.randoms(use_true_random=False).map(lambda chance: ModelGenerator(chance).model())
+
+
+def reachable_states(ground: GroundModel) -> set[State]:
+    """Return all reachable states as codes, by a simple search."""
+    known = ahead = {ground.initial}
+    while ahead:
+        ahead = {after for state in ahead for _, after in ground.successors(state)} - known
+        known = known | ahead
+    return known

@@ -22,16 +22,16 @@ from model_check.checks.known_explorations import explore_once
 from model_check.checks.liveness import check_liveness
 from model_check.checks.runner import CheckRun, Level, TableSource, digest_inputs
 from model_check.explore import explore
+from model_check.language.expr import BOOL, TRUE
 from model_check.language.ground import GroundModel
-from model_check.language.model import BOOL, TRUE, Context, Field, Model
+from model_check.language.model import Context, Field, Model
 from model_check.models.liveness import STARTABLE_RUNS, LivenessProperty
-from model_check.models.weakened_protocols import substitute_rows
 from model_check.proof.induction import Obligation, ProofVerdict, Prover
 from model_check.proof.known_proofs import KnownProofs
 from model_check.proof.lint import lint
 from model_check.proof.theorem import make_prover
 from model_check.report.outcome import Check, Verdict
-from tests.model_check.changed_tables import change_row
+from tests.model_check.changed_tables import change_row, remove_rows
 
 ROW = "lrm.wait.take_lock"
 
@@ -39,7 +39,7 @@ ROW = "lrm.wait.take_lock"
 @pytest.fixture
 def small_lint(monkeypatch: pytest.MonkeyPatch) -> None:
     """Lint only the table ``copy``, because these tests lint six times."""
-    monkeypatch.setattr(runner, "lint", lambda tables, _: lint(table for table in tables if table.name == "copy"))
+    monkeypatch.setattr(runner, "lint", lambda tables, _: lint([table for table in tables if table.name == "copy"]))
 
 
 def run_lint(*options: object) -> tuple[int, bool]:
@@ -122,9 +122,9 @@ def test_hash_of_a_program_follows_its_content_and_not_its_place(tmp_path: Path)
 
 def explore_latch(*, is_set: bool = False, can_be_set: bool = False, is_checked: bool = True) -> tuple[Verdict, bool]:
     """Explore a model whose latch must never be set. Return the verdict, and whether it was from the cache."""
-    model = Model("latch", [Field("latch", BOOL, (), is_set), Field("clock", BOOL, (), False)])
+    model = Model("latch", [Field("latch", BOOL, (), is_set), Field("clock", BOOL)])
 
-    @model.action()
+    @model.action
     def tick(c: Context) -> None:
         c.clock = ~c.clock
         c.latch = c.clock & (c.latch | can_be_set)
@@ -134,7 +134,7 @@ def explore_latch(*, is_set: bool = False, can_be_set: bool = False, is_checked:
 
     def run() -> Check:
         is_violated = explore(ground).violated is not None
-        return Check("explore", "latch", "", Verdict.SAFETY if is_violated else Verdict.PASSED, 0.0)
+        return Check("explore", "latch", "", Verdict.SAFETY if is_violated else Verdict.PASSED)
 
     check = explore_once(run, ResultCache(), ground, ())
     return check.verdict, check.is_cached
@@ -151,8 +151,7 @@ def test_exploration_is_reused_until_a_step_the_initial_state_or_an_invariant_ch
 @pytest.mark.thorough
 def test_liveness_is_reused_unless_a_row_that_fires_or_the_fairness_changes() -> None:
     def check(prop: LivenessProperty = STARTABLE_RUNS, without: str = "") -> tuple[Verdict, bool]:
-        changed = substitute_rows(TABLES["service"], {without: ()}) if without else {}
-        found = check_liveness(prop, {**TABLES, **changed}, ResultCache())
+        found = check_liveness(prop, remove_rows(without) if without else TABLES, ResultCache())
         return found.verdict, found.is_cached
 
     assert check() == (Verdict.PASSED, False)

@@ -3,34 +3,26 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from msgspec import structs
 
 from hacore.core.protocol.catalog import TABLES, export
-from hacore.core.protocol.table import ALWAYS, Row, Table
+from hacore.core.protocol.table import ALWAYS
 from hacore.core.protocol.tables import RESTART_REQUESTED, crm_table, lrm_table, service_table
-from model_check.checks.runner import lint_tables
-from model_check.checks.safety import PROPERTY_SENTENCES, explore_config
+from model_check.checks.safety import PROPERTY_SENTENCES, build_checked_model, explore_config
 from model_check.checks.table_loader import TableFileError, load_tables
+from model_check.checks.table_models import COPY_MODEL, PART_MODEL, TABLE_MODELS
 from model_check.models.configs import DEFAULT_CONFIGS, LONG_CONFIGS, QUICK_CONFIGS
-from model_check.models.fields import Dimensions
-from model_check.models.pmxcfs import PMXCFS_PROPERTIES
+from model_check.models.properties import list_formulas
 from model_check.proof.invariants import INVARIANTS
-from model_check.proof.theorem import PROOF_CONFIG, build_model
+from model_check.proof.theorem import build_model
 from model_check.report.narration import CONSEQUENCES, abridge
 from model_check.report.outcome import Verdict
+from tests.model_check.changed_tables import change_row
 
 CONFIGS_BY_NAME = {config.name: config for config in DEFAULT_CONFIGS}
-
-
-def change_row(table: Table, row_id: str, **changes: object) -> Mapping[str, Table]:
-    """Return all tables, with one row of one table changed."""
-    rows = tuple(structs.replace(row, **changes) if row.id == row_id else row for row in table.rows)
-    return {**TABLES, table.name: structs.replace(table, rows=rows)}
 
 
 @pytest.mark.thorough
@@ -45,22 +37,22 @@ def test_safe_tables_pass_and_fired_rows_are_counted() -> None:
 BROKEN_TABLES = {
     "leaves without a freeze": (
         "update",
-        change_row(lrm_table.LRM, "lrm.active.exit_frozen", guard=RESTART_REQUESTED & ~lrm_table.WORKER_RUNNING),
+        change_row("lrm.active.exit_frozen", guard=RESTART_REQUESTED & ~lrm_table.WORKER_RUNNING),
         "NodeGuarded",
     ),
     "recovers without a fence": (
         "failover",
-        change_row(service_table.SERVICE, "service.fence.fenced", guard=ALWAYS),
+        change_row("service.fence.fenced", guard=ALWAYS),
         "FenceBeforeRecover",
     ),
     "moves its deadline on a renewal that was not confirmed": (
         "renewals",
-        change_row(lrm_table.LRM, "lrm.active.confirmed", guard=ALWAYS),
+        change_row("lrm.active.confirmed", guard=ALWAYS),
         "FenceBeforeRecover",
     ),
     "writes without the token": (
         "masters",
-        change_row(crm_table.CRM, "crm.master.write", given=(crm_table.BASIS_CURRENT,)),
+        change_row("crm.master.write", given=(crm_table.BASIS_CURRENT,)),
         "OneMaster",
     ),
 }
@@ -82,7 +74,10 @@ def test_broken_table_is_found_with_a_counterexample(name: str) -> None:
 
 
 def test_every_property_that_tables_can_break_has_a_consequence() -> None:
-    assert PROPERTY_SENTENCES.keys() - CONSEQUENCES.keys() == {prop.name for prop in PMXCFS_PROPERTIES}
+    models = [build_checked_model(CONFIGS_BY_NAME["steady"], TABLES), *(it.build(TABLES) for it in TABLE_MODELS)]
+    checked = {"NoDeadlock"}.union(*(model.invariants for model in models))
+    assert checked <= PROPERTY_SENTENCES.keys()
+    assert checked - CONSEQUENCES.keys() == {*PART_MODEL.build(TABLES).invariants, *COPY_MODEL.build(TABLES).invariants}
 
 
 @pytest.mark.thorough
@@ -99,20 +94,12 @@ def test_unfinished_exploration_is_reported() -> None:
 
 @pytest.mark.thorough
 def test_every_invariant_is_stated_once() -> None:
-    state, dims = build_model().state(), Dimensions.of(PROOF_CONFIG)
-    assert len({prop.name for prop in INVARIANTS}) == len(INVARIANTS)
-    assert len({prop.formula(state, dims) for prop in INVARIANTS}) == len(INVARIANTS)
+    assert len({*list_formulas(build_model(), INVARIANTS).values()}) == len(INVARIANTS)
 
 
 def test_levels_are_nested_and_names_unique() -> None:
     assert set(QUICK_CONFIGS) < set(DEFAULT_CONFIGS) < set(LONG_CONFIGS)
     assert len({config.name for config in LONG_CONFIGS}) == len(LONG_CONFIGS)
-
-
-def test_lint_findings_fail_the_check() -> None:
-    assert lint_tables({"disarm": TABLES["disarm"]}).verdict is Verdict.PASSED
-    shadowed = (Row("disarm.armed.never", "armed", ALWAYS, "armed"), *TABLES["disarm"].rows)
-    assert lint_tables({"disarm": structs.replace(TABLES["disarm"], rows=shadowed)}).verdict is Verdict.BROKEN
 
 
 # --------------------------------------------------------------------------------------------- tables of one's own

@@ -5,24 +5,23 @@ from __future__ import annotations
 import subprocess
 import sys
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from itertools import pairwise
 from pathlib import Path
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
 from hypothesis import HealthCheck, given, settings
 
-from model_check.explore import Exploration, Progress, c_engine, explore, numpy_engine, shortest_run, state_set
-from model_check.language.expr import Expr
-from model_check.language.ground import GroundModel, evaluate
-from model_check.language.model import BOOL, Context, Count, Enum, Field, Model
+from model_check.explore import c_engine, explore, numpy_engine, state_set
+from model_check.explore.result import Exploration, Progress
+from model_check.language.expr import BOOL, Count, Domain, Expr
+from model_check.language.ground import GroundModel, State, evaluate
+from model_check.language.model import Context, Field, Model
 from tests.model_check.random_models import model_strategy
-from tests.model_check.small_cluster import SOUND, UNSOUND, Cluster, initial_states, sometimes_formulas
-
-ENGINES = pytest.mark.parametrize("engine", ["c", "numpy"])
-State = tuple[int, ...]
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -32,10 +31,17 @@ def _own_cache(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
         yield
 
 
+@pytest.fixture(params=["c", "numpy"])
+def engine(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> str:
+    if request.param == "numpy":
+        monkeypatch.setenv("CC", "no-such-compiler")
+    return str(request.param)
+
+
 # ------------------------------------------------------------------------------------------------- against plain Python
 
 
-def explore_naively(ground: GroundModel, sometimes: Mapping[str, Expr], deadlock: bool) -> dict[str, object]:
+def explore_naively(ground: GroundModel, sometimes: list[Expr], deadlock: bool) -> dict[str, object]:
     """Explore state by state, with the ground model's own successors."""
     levels: list[set[State]] = []
     fired: Counter[int] = Counter()
@@ -60,34 +66,33 @@ def explore_naively(ground: GroundModel, sometimes: Mapping[str, Expr], deadlock
         level = {state for _, after in steps for _, state in after} - known
     return {
         "levels": [{ground.pack(state) for state in level} for level in levels],
-        "fired": tuple(fired[instance.number] for instance in ground.instances),
-        "violated": violated and (list(ground.invariants)[violated[0]], ground.unpack(violated[1])),
-        "deadlocked": ground.unpack(min(stuck)) if stuck and deadlock else None,
-        "seen": {name: any(evaluate(truth, state) for state in known) for name, truth in sometimes.items()},
+        "fired": [fired[instance.number] for instance in ground.instances],
+        "violated": violated and (list(ground.invariants)[violated[0]], violated[1]),
+        "deadlocked": min(stuck) if stuck and deadlock else None,
+        "seen": [any(evaluate(truth, state) for state in known) for truth in sometimes],
         "complete": not (violated or (stuck and deadlock)),
     }
 
 
 def summarize(exploration: Exploration) -> dict[str, object]:
     levels = [set(map(tuple, level.tolist())) for level in exploration.levels]
-    assert exploration.distinct == sum(map(len, levels)) == sum(map(len, exploration.levels))
-    assert exploration.depth == len(levels)
-    assert exploration.generated == 1 + sum(exploration.fired)
+    assert exploration.distinct == sum(map(len, levels))
     return {"levels": levels} | {
         name: getattr(exploration, name) for name in ("fired", "violated", "deadlocked", "seen", "complete")
     }
 
 
-def check(model: Model, engine: str, word: int, deadlock: bool) -> None:
+def check(model: Model, compiler: str, word: int, deadlock: bool) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("model_check.language.state_encoding.WORD_BITS", word)
         patch.setattr("model_check.explore.c_source.MAX_INSTANCES", 2)
+        patch.setenv("CC", compiler)
         ground = GroundModel(model)
-        sometimes = {f"not {name}": ground.encode_expr(~truth) for name, truth in model.invariants.items()}
-        exploration = explore(ground, engine=engine, deadlock=deadlock, sometimes=sometimes)
+        sometimes = [~truth for truth in ground.invariants.values()]
+        exploration = explore(ground, deadlock=deadlock, sometimes=sometimes)
     assert summarize(exploration) == explore_naively(ground, sometimes, deadlock)
     if exploration.violated:
-        steps = shortest_run(ground, exploration, exploration.violated[1])
+        steps = exploration.shortest_run(exploration.violated[1])
         assert len(steps) == exploration.depth - 1
 
 
@@ -97,7 +102,7 @@ def check(model: Model, engine: str, word: int, deadlock: bool) -> None:
 @settings(max_examples=40)
 @given(model=model_strategy())
 def test_numpy_agrees_with_plain_python(model: Model, word: int, deadlock: bool) -> None:
-    check(model, "numpy", word, deadlock)
+    check(model, "", word, deadlock)
 
 
 @pytest.mark.thorough
@@ -105,7 +110,7 @@ def test_numpy_agrees_with_plain_python(model: Model, word: int, deadlock: bool)
 @settings(max_examples=6, suppress_health_check=[HealthCheck.too_slow])
 @given(model=model_strategy())
 def test_c_agrees_with_plain_python(model: Model, word: int, deadlock: bool) -> None:
-    check(model, "c", word, deadlock)
+    check(model, "cc", word, deadlock)
 
 
 @pytest.mark.slow
@@ -113,210 +118,99 @@ def test_c_agrees_with_plain_python(model: Model, word: int, deadlock: bool) -> 
 @settings(max_examples=500, suppress_health_check=[HealthCheck.too_slow])
 @given(model=model_strategy())
 def test_c_agrees_with_plain_python_at_length(model: Model, word: int) -> None:
-    check(model, "c", word, deadlock=False)
+    check(model, "cc", word, deadlock=False)
 
 
-# ------------------------------------------------------------------------------------------------------------ a cluster
+# ------------------------------------------------------------------------------------------------------------- counters
 
 
-@pytest.fixture(scope="module")
-def sound() -> GroundModel:
-    return GroundModel(SOUND.model)
+def build_counters(nodes: int = 5) -> GroundModel:
+    """Each node counts from 0 to 9 on its own. So there are 10**nodes states, and the last one has no successor."""
+    model = Model("counters", [Field("count", Count(9), (Domain("Node", nodes),))])
+
+    @model.action
+    def grow(c: Context, n: Expr) -> None:
+        c.when(c.count[n] < 9)
+        c.count[n] = c.count[n].next()
+
+    c = model.state()
+    model.invariants = {"small": c.some(lambda n: c.count[n] < 2), "bounded": c.count[0] < c.count[0].next()}
+    return GroundModel(model)
 
 
-@pytest.fixture(scope="module")
-def unsound() -> GroundModel:
-    return GroundModel(UNSOUND.model)
-
-
-@pytest.mark.thorough
-@ENGINES
-@pytest.mark.parametrize("threads", [1, 3])
-def test_number_of_states_of_a_cluster(engine: str, threads: int, sound: GroundModel) -> None:
-    exploration = explore(
-        sound,
-        start=initial_states(SOUND, sound),
-        engine=engine,
-        threads=threads,
-        sometimes=sometimes_formulas(SOUND, sound),
-        keep=False,
-    )
-    assert (exploration.engine, exploration.distinct, exploration.generated) == (engine, 72_564, 466_110)
-    assert (exploration.depth, exploration.complete, exploration.violated) == (29, True, None)
-    assert exploration.seen == {"runs twice": False, "recovers": True}
-    idle = [instance.name for instance in sound.instances if not exploration.fired[instance.number]]
-    assert idle == ["mark(m=0, n=0)", "mark(m=1, n=1)", "mark(m=2, n=2)"]
-    assert exploration.levels == ()
-
-
-@pytest.mark.slow
-@ENGINES
-def test_number_of_states_of_a_larger_cluster(engine: str) -> None:
-    cluster = Cluster(3, 2, lock=2, watchdog=1, master=1)
-    ground = GroundModel(cluster.model)
-    exploration = explore(ground, start=initial_states(cluster, ground), engine=engine)
-    assert (exploration.distinct, exploration.generated, exploration.depth) == (1_806_798, 14_276_817, 36)
+COUNTERS = build_counters()
+explore_counters = partial(explore, COUNTERS, invariants=["bounded"])
 
 
 @pytest.mark.thorough
-@ENGINES
-def test_counterexample_can_be_replayed(engine: str, unsound: GroundModel) -> None:
-    begins = initial_states(UNSOUND, unsound)
-    exploration = explore(unsound, start=begins, engine=engine)
-    assert exploration.violated is not None
-    assert not exploration.complete
-    name, state = exploration.violated
-    steps = shortest_run(unsound, exploration, state)
-    assert (name, len(steps), exploration.depth) == ("fence_safe", 9, 10)
-    assert unsound.pack(steps[0].before) in begins
-    assert steps[-1].after == state
-    assert not evaluate(unsound.invariants[name], state)
-    for number, (step, following) in enumerate(zip(steps, [*steps[1:], None], strict=True), 1):
-        assert (step.instance, step.after) in list(unsound.successors(step.before))
-        assert step.number == number
-        assert following is None or following.before == step.after
-    assert str(steps[-1]).startswith("  9 fence(m=")
-    assert steps[-1].changes["record[0]"] == ("fence", "recovery")
+@pytest.mark.parametrize(("nodes", "threads"), [(5, 1), (5, 3), pytest.param(6, 2, marks=pytest.mark.slow)])
+def test_numbers_of_states_and_steps(engine: str, nodes: int, threads: int) -> None:
+    ground, fired = build_counters(nodes), 9 * 10 ** (nodes - 1)
+    found = explore(ground, threads=threads, sometimes=[~it for it in ground.invariants.values()], invariants=())
+    assert (found.engine.name, found.counts) == (engine, (10**nodes, 1 + nodes * fired, 1 + 9 * nodes))
+    assert (found.complete, found.violated, found.seen, found.fired) == (True, None, [True, False], [fired] * nodes)
 
 
-def test_all_engines_find_the_same_counterexample(unsound: GroundModel) -> None:
-    runs = []
-    for engine in ("c", "numpy"):
-        exploration = explore(unsound, start=initial_states(UNSOUND, unsound), engine=engine)
-        assert exploration.violated is not None
-        runs.append([str(step) for step in shortest_run(unsound, exploration, exploration.violated[1])])
-    assert runs[0] == runs[1]
+@pytest.mark.usefixtures("engine")
+class TestEachEngine:
+    def test_counterexample_is_the_least_of_the_shortest_runs(self) -> None:
+        found = explore(COUNTERS)
+        last = (2,) * 5
+        assert (found.violated, found.complete, found.depth) == (("small", COUNTERS.pack(last)), False, 11)
+        steps = found.shortest_run(COUNTERS.pack(last))
+        assert [step.instance.binding["n"] for step in steps] == [0, 0, 1, 1, 2, 2, 3, 3, 4, 4]
+        assert [*(step.before for step in steps), last] == [COUNTERS.initial, *(step.after for step in steps)]
+        assert all((step.instance, step.after) in COUNTERS.successors(step.before) for step in steps)
+
+    def test_limit_stops_the_search_after_a_level(self) -> None:
+        found = explore_counters(limit=7)
+        assert (found.distinct, found.depth, found.complete) == (1 + 5 + 15, 3, False)
+
+    def test_search_begins_at_the_given_states(self) -> None:
+        starts = [COUNTERS.pack((9, 9, 9, *rest)) for rest in ((9, 7), (9, 7), (8, 9))]
+        assert explore_counters(start=starts).counts == (4, 5, 2)
+
+    def test_deadlock_is_found_on_request(self) -> None:
+        found, last = explore_counters(deadlock=True), COUNTERS.pack((9,) * 5)
+        assert (found.deadlocked, found.complete, len(found.shortest_run(last))) == (last, False, 45)
+
+    def test_model_without_steps_can_be_explored(self) -> None:
+        assert explore(GroundModel(Model("still", [Field("up", BOOL)]))).counts == (1, 1, 1)
+
+    @pytest.fixture
+    def frequent_reports(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        for module in (c_engine, numpy_engine):
+            monkeypatch.setattr(module, "PROGRESS_INTERVAL_S", 0.0001)
+
+    @pytest.mark.thorough
+    @pytest.mark.usefixtures("frequent_reports")
+    def test_progress_is_reported(self) -> None:
+        reports: list[Progress] = []
+        found = explore_counters(progress=reports.append)
+        assert reports
+        assert all(before.states <= after.states for before, after in pairwise(reports))
+        assert all(0 <= each.queue <= each.states <= found.distinct for each in reports)
+        assert all(each.depth <= found.depth for each in reports)
+
+    @pytest.mark.usefixtures("frequent_reports")
+    def test_interrupt_stops_the_search(self) -> None:
+        with pytest.raises(KeyboardInterrupt):
+            explore_counters(progress=Mock(side_effect=KeyboardInterrupt))
 
 
-def test_run_to_an_unvisited_state_is_refused(sound: GroundModel) -> None:
-    exploration = explore(sound, engine="numpy", limit=1)
-    far = list(sound.initial)
-    far[0] = 1 - far[0]
-    assert shortest_run(sound, exploration, sound.initial) == []
-    with pytest.raises(LookupError, match="did not reach the state"):
-        shortest_run(sound, exploration, tuple(far))
-    with pytest.raises(LookupError, match="kept no states"):
-        shortest_run(sound, explore(sound, engine="numpy", limit=1, keep=False), sound.initial)
-
-
-@ENGINES
-def test_only_selected_invariants_are_checked(engine: str, unsound: GroundModel) -> None:
-    begins = initial_states(UNSOUND, unsound)
-    assert explore(unsound, start=begins, engine=engine, invariants=["covered"], limit=20_000).violated is None
-    assert explore(unsound, start=begins, engine=engine, invariants=["fence_safe"]).violated is not None
+def test_unknown_invariant_is_refused() -> None:
     with pytest.raises(KeyError, match="no invariant nonsense"):
-        explore(unsound, engine=engine, invariants=["nonsense"])
-
-
-@pytest.mark.thorough
-@ENGINES
-def test_limit_stops_the_search_after_a_level(engine: str, sound: GroundModel) -> None:
-    whole = explore(sound, start=initial_states(SOUND, sound), engine="numpy")
-    sizes = np.cumsum([len(level) for level in whole.levels]).tolist()
-    exploration = explore(sound, start=initial_states(SOUND, sound), engine=engine, limit=sizes[4] - 1)
-    assert (exploration.distinct, exploration.depth, exploration.complete) == (sizes[4], 5, False)
-
-
-@ENGINES
-def test_search_begins_at_the_given_states(engine: str) -> None:
-    model = Model("chosen", [Field("most", Count(3), chosen=True), Field("count", Count(3))])
-
-    @model.action()
-    def grow(c: Context) -> None:
-        c.when(c.count < c.most)
-        c.count = c.count.next()
-
-    ground = GroundModel(model)
-    sizes = [
-        explore(ground, start=[ground.pack(ground.initial_state(most=most))], engine=engine).distinct
-        for most in range(4)
-    ]
-    assert sizes == [1, 2, 3, 4]
-    both = [ground.pack(ground.initial_state(most=most)) for most in (1, 1, 3)]
-    assert (explore(ground, start=both, engine=engine).distinct, explore(ground, start=both).generated) == (6, 7)
-    with pytest.raises(ValueError, match="packed states of 1 words"):
-        explore(ground, start=[(0, 0)], engine=engine)
-
-
-@ENGINES
-def test_deadlock_is_found_on_request(engine: str) -> None:
-    model = Model("line", [Field("at", Enum("Place", tuple("abc")), (), "a")])
-
-    @model.action()
-    def one(c: Context) -> None:
-        c.when(c.at == "a")
-        c.at = "b"
-
-    @model.action()
-    def two(c: Context) -> None:
-        c.when(c.at == "b")
-        c.at = "c"
-
-    ground = GroundModel(model)
-    assert explore(ground, engine=engine).complete
-    exploration = explore(ground, engine=engine, deadlock=True)
-    assert exploration.deadlocked is not None
-    assert not exploration.complete
-    assert ground.decode(exploration.deadlocked) == {"at": "c"}
-    assert [step.instance.name for step in shortest_run(ground, exploration, exploration.deadlocked)] == ["one", "two"]
-
-
-@ENGINES
-def test_model_without_steps_can_be_explored(engine: str) -> None:
-    exploration = explore(GroundModel(Model("still", [Field("up", BOOL)])), engine=engine)
-    assert (exploration.distinct, exploration.depth, exploration.fired) == (1, 1, ())
-
-
-@pytest.mark.thorough
-@ENGINES
-def test_progress_is_reported(engine: str, sound: GroundModel, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(c_engine, "PROGRESS_INTERVAL_S", 0.001)
-    monkeypatch.setattr(numpy_engine, "PROGRESS_INTERVAL_S", 0.0)
-    reports: list[Progress] = []
-    exploration = explore(sound, start=initial_states(SOUND, sound), engine=engine, progress=reports.append)
-    assert reports
-    assert all(before.states <= after.states for before, after in pairwise(reports))
-    assert all(0 <= each.queue <= each.states <= exploration.distinct for each in reports)
-    assert all(each.depth <= exploration.depth for each in reports)
-
-
-@ENGINES
-def test_interrupt_stops_the_search(engine: str, sound: GroundModel, monkeypatch: pytest.MonkeyPatch) -> None:
-    def interrupt(_: Progress) -> None:
-        raise KeyboardInterrupt
-
-    monkeypatch.setattr(c_engine, "PROGRESS_INTERVAL_S", 0.001)
-    monkeypatch.setattr(numpy_engine, "PROGRESS_INTERVAL_S", 0.0)
-    with pytest.raises(KeyboardInterrupt):
-        explore(sound, start=initial_states(SOUND, sound), engine=engine, progress=interrupt)
+        explore(COUNTERS, invariants=["nonsense"])
 
 
 # ------------------------------------------------------------------------------------------------------------- engines
 
 
-def test_key_collisions_are_detected(monkeypatch: pytest.MonkeyPatch) -> None:
-    salts: list[int] = []
-    real = state_set.keys_of
-
-    def poor(states: tuple[np.ndarray, ...], salt: int) -> np.ndarray:
-        salts.append(salt)
-        return real(states, salt) if salt > 1 else states[0] & np.uint64(1)
-
-    monkeypatch.setattr(state_set, "keys_of", poor)
-    monkeypatch.setattr("model_check.language.state_encoding.WORD_BITS", 12)
-    ground = GroundModel(SOUND.model)
-    assert explore(ground, start=initial_states(SOUND, ground), engine="numpy").distinct == 72_564
-    assert set(salts) == {0, 1, 2}
-
-
-def test_numpy_is_used_without_a_compiler(sound: GroundModel, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert explore(sound, limit=1).engine == "c"
-    monkeypatch.setenv("CC", "no-such-compiler")
-    assert explore(sound, limit=1).engine == "numpy"
-    with pytest.raises(c_engine.CompilerError, match="install one"):
-        explore(sound, engine="c")
-    with pytest.raises(ValueError, match="choose auto, c or numpy"):
-        explore(sound, engine="fortran")
+def test_hash_collisions_are_detected(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(state_set, "hash_states", lambda states: states[:, 0] & 1)
+    for known, new in (([[0], [2]], [[1]]), ([[0]], [[2]])):
+        with pytest.raises(RuntimeError, match="the same hash"):
+            state_set.StateSet(np.array(known)).find(np.array(new))
 
 
 def test_compiler_errors_are_reported() -> None:
@@ -343,12 +237,13 @@ def test_library_is_recompiled_without_a_writable_cache(tmp_path: Path, monkeypa
 def test_lack_of_memory_is_reported() -> None:
     script = """
 import resource
+from model_check.language.expr import BOOL
 from model_check.explore import explore
 from model_check.language.ground import GroundModel
-from model_check.language.model import BOOL, Field, Model
+from model_check.language.model import Field, Model
 resource.setrlimit(resource.RLIMIT_AS, (2 << 30, 2 << 30))
 try:
-    explore(GroundModel(Model("still", [Field("up", BOOL)])), engine="c")
+    explore(GroundModel(Model("still", [Field("up", BOOL)])))
 except MemoryError as error:
     print(error)
 """

@@ -2,145 +2,115 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
+from functools import partial
 from itertools import chain, combinations
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from model_check.explore import RunStep
+from model_check.explore import explore
 from model_check.explore.fair_cycles import Fairness, Lasso, find_lasso
+from model_check.language.expr import Enum
 from model_check.language.ground import GroundModel
-from model_check.language.model import Context, Enum, Field, Model
-from model_check.language.state_encoding import Instance
+from model_check.language.model import Context, Field, Model
 
 Edge = tuple[str, str, str]
 """Source, label, target."""
 
 
-def graph(*edges: Edge, begin: str = "0") -> GroundModel:
-    """Make a model whose states are single letters, and whose instances are edges, each an action named after its
-    label."""
-    places = Enum("Place", tuple(sorted({begin, *(place for a, _, b in edges for place in (a, b))})))
-    model = Model("graph", [Field("at", places, (), begin)])
-    for source, label, target in edges:
+@pytest.fixture(autouse=True)
+def _without_compiler(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("CC", "")
 
-        def move(c: Context, source: str = source, target: str = target) -> None:
-            c.when(c.at == source)
-            c.at = target
 
-        model.add_action(label, move, {})
+def graph(*edges: str) -> GroundModel:
+    """Make a model whose states are digits, beginning at 0. Each edge, "SOURCE LABEL TARGET", is an action."""
+    model = Model("graph", [Field("at", Enum("Place", tuple("0123456789")))])
+
+    def move(source: str, target: str, c: Context) -> None:
+        c.when(c.at == source)
+        c.at = target
+
+    for source, label, target in map(str.split, edges):
+        model.add_action(label, partial(move, source, target))
     return GroundModel(model)
 
 
-def weak(label: str) -> Fairness:
-    return Fairness(label, with_label(label))
+def weak(label: str, strong: bool = False) -> Fairness:
+    return Fairness(lambda instance: instance.action.name == label, strong)
 
 
-def strong(label: str) -> Fairness:
-    return Fairness(label, with_label(label), strong=True)
-
-
-def with_label(label: str):  # type: ignore[no-untyped-def]
-    def selected(instance: Instance) -> bool:
-        return instance.action.name == label
-
-    return selected
+strong = partial(weak, strong=True)
 
 
 def find_counterexample(ground: GroundModel, given: str, goal: str, *fairness: Fairness) -> Lasso | None:
-    c = ground.model.state()
+    at = ground.model.state().at
     return find_lasso(
-        ground,
-        ground.encode_expr(c.at.isin(*given)),
-        ground.encode_expr(c.at.isin(*goal)),
-        fairness,
-        engine="numpy",
+        explore(ground), ground.encode_expr(at.isin(*given)), ground.encode_expr(at.isin(*goal)), fairness
     )
 
 
-def visited_places(steps: list[RunStep]) -> str:
-    """Return the states that a run visits."""
-    return "".join(str(step.changes["at"][1]) for step in steps)
+def find_places(ground: GroundModel, given: str, goal: str, *fairness: Fairness) -> list[str] | None:
+    """Return the states that the prefix and the cycle of a counterexample visit."""
+    lasso = find_counterexample(ground, given, goal, *fairness)
+    return lasso and ["".join(place(ground, step.after) for step in steps) for steps in lasso]
 
 
 # ---------------------------------------------------------------------------------------------------- readable graphs
 
 
 def test_without_fairness_nothing_has_to_happen() -> None:
-    ground = graph(("0", "go", "1"))
-    lasso = find_counterexample(ground, "0", "1")
-    assert lasso is not None
-    assert (lasso.prefix, lasso.given_step, lasso.state, lasso.cycle) == ([], 0, ground.initial, [])
-    assert str(lasso) == "then nothing happens any more"
-    assert find_counterexample(ground, "0", "1", weak("go")) is None
+    ground = graph("0 go 1")
+    assert find_places(ground, "0", "1") == ["", ""]
+    assert find_places(ground, "0", "1", weak("go")) is None
 
 
 def test_run_may_end_in_a_deadlock() -> None:
-    lasso = find_counterexample(graph(("0", "go", "1"), ("0", "astray", "2")), "0", "1", weak("go"), weak("astray"))
-    assert lasso is not None
-    assert (visited_places(lasso.prefix), lasso.given_step, lasso.cycle) == ("2", 0, [])
+    assert find_places(graph("0 go 1", "0 astray 2"), "0", "1", weak("go"), weak("astray")) == ["2", ""]
 
 
 def test_repeatedly_enabled_action_must_happen_only_with_strong_fairness() -> None:
-    ground = graph(("0", "turn", "1"), ("1", "turn", "0"), ("0", "leave", "2"))
-    assert visited_places(require(find_counterexample(ground, "0", "2", weak("leave"), weak("turn"))).cycle) == "10"
-    assert find_counterexample(ground, "0", "2", strong("leave"), weak("turn")) is None
+    ground = graph("0 turn 1", "1 turn 0", "0 leave 2")
+    assert find_places(ground, "0", "2", weak("leave"), weak("turn")) == ["", "10"]
+    assert find_places(ground, "0", "2", strong("leave"), weak("turn")) is None
 
 
 def test_continuously_enabled_action_must_happen_with_weak_fairness() -> None:
-    ground = graph(("0", "turn", "1"), ("1", "turn", "0"), ("0", "leave", "2"), ("1", "leave", "2"))
-    assert visited_places(require(find_counterexample(ground, "0", "2", weak("turn"))).cycle) == "10"
-    assert find_counterexample(ground, "0", "2", weak("leave")) is None
+    ground = graph("0 turn 1", "1 turn 0", "0 leave 2", "1 leave 2")
+    assert find_places(ground, "0", "2", weak("turn")) == ["", "10"]
+    assert find_places(ground, "0", "2", weak("leave")) is None
 
 
 def test_cycle_is_fair_to_every_group() -> None:
-    ring = [(str(at), "turn", str((at + 1) % 6)) for at in range(6)]
-    ground = graph(*ring, ("2", "left", "0"), ("4", "right", "0"), ("0", "out", "9"))
-    lasso = require(find_counterexample(ground, "0", "9", *map(strong, ("left", "right", "turn"))))
-    names = [step.instance.action.name for step in lasso.cycle]
-    assert {"left", "right", "turn"} <= set(names)
-    assert visited_places(lasso.cycle).endswith("0")
+    ground = graph(*(f"{at} turn {(at + 1) % 6}" for at in range(6)), "2 left 0", "4 right 0", "0 out 9")
+    lasso = find_counterexample(ground, "0", "9", *map(strong, ("left", "right", "turn")))
+    assert lasso
+    assert {"left", "right", "turn"} <= {step.instance.name for step in lasso.cycle}
+    assert lasso.cycle[-1].after == ground.initial
 
 
 def test_strong_fairness_excludes_states_repeatedly() -> None:
     """Fairness excludes staying in 0 and 1; then the action enabled only in 1 excludes staying in 1 and 2."""
-    ground = graph(("0", "turn", "1"), ("1", "turn", "0"), ("1", "spin", "2"), ("2", "spin", "1"), ("0", "out", "9"))
-    fair = [strong("out"), weak("turn")]
-    lasso = require(find_counterexample(ground, "0", "9", *fair))
-    assert (visited_places(lasso.prefix), visited_places(lasso.cycle)) == ("1", "21")
-    assert require(find_counterexample(ground, "0", "9", strong("out"), strong("turn"))).cycle == []
-    assert find_counterexample(ground, "0", "9", strong("out"), strong("turn"), weak("spin")) is None
+    ground = graph("0 turn 1", "1 turn 0", "1 spin 2", "2 spin 1", "0 out 9")
+    assert find_places(ground, "0", "9", strong("out"), weak("turn")) == ["1", "21"]
+    assert find_places(ground, "0", "9", strong("out"), strong("turn")) == ["12", ""]
+    assert find_places(ground, "0", "9", strong("out"), strong("turn"), weak("spin")) is None
 
 
 def test_self_loops_are_ignored() -> None:
-    ground = graph(("0", "stay", "0"), ("0", "go", "1"))
-    assert require(find_counterexample(ground, "0", "1", strong("stay"))).cycle == []
+    assert find_places(graph("0 stay 0", "0 go 1"), "0", "1", strong("stay")) == ["", ""]
 
 
-def test_property_holds_if_its_precondition_never_does() -> None:
-    ground = graph(("0", "go", "1"), ("1", "go", "2"))
-    assert find_counterexample(ground, "2", "2") is None
-    assert find_counterexample(ground, "", "1") is None
-    assert find_counterexample(ground, "0", "012") is None
+@pytest.mark.parametrize(("given", "goal"), [("2", "2"), ("", "1"), ("0", "012")])
+def test_property_holds_if_its_precondition_never_does(given: str, goal: str) -> None:
+    assert find_places(graph("0 go 1", "1 go 2"), given, goal) is None
 
 
 def test_prefix_is_a_shortest_one() -> None:
-    ground = graph(("0", "a", "1"), ("1", "a", "2"), ("2", "a", "3"), ("0", "b", "3"), ("3", "c", "4"), ("4", "d", "3"))
-    lasso = require(find_counterexample(ground, "3", "", weak("c"), weak("d"), weak("a"), weak("b")))
-    assert (visited_places(lasso.prefix), lasso.given_step, visited_places(lasso.cycle)) == ("3", 1, "43")
-    assert str(lasso).splitlines() == [
-        "  1 b  at: 0 -> 3",
-        "then for ever:",
-        "  2 c  at: 3 -> 4",
-        "  3 d  at: 4 -> 3",
-    ]
-
-
-def require(lasso: Lasso | None) -> Lasso:
-    assert lasso is not None
-    return lasso
+    ground = graph("0 a 1", "1 a 2", "2 a 3", "0 b 3", "3 c 4", "4 d 3")
+    assert find_places(ground, "3", "", *map(weak, "cdab")) == ["3", "43"]
 
 
 # ----------------------------------------------------------------------------------------------------- random graphs
@@ -208,17 +178,17 @@ def nearest_fair_run(moves: set[Edge], goal: str, given: str, fairness: list[tup
 def test_result_agrees_with_brute_force(
     drawn: list[Edge], fairness: list[tuple[str, bool]], given: set[str], goal: set[str]
 ) -> None:
-    ground = graph(*drawn, *((place, "never", place) for place in PLACES))
-    assumptions = [Fairness(label, with_label(label), is_strong) for label, is_strong in fairness]
+    ground = graph(*map(" ".join, drawn))
+    assumptions = [weak(label, is_strong) for label, is_strong in fairness]
     lasso = find_counterexample(ground, "".join(given), "".join(goal), *assumptions)
     moves = {(a, by, b) for a, by, b in drawn if a != b}
     least = nearest_fair_run(moves, "".join(goal), "".join(given), fairness)
     assert (lasso is None) == (least is None)
     if lasso is not None:
         assert len(lasso.prefix) == least
-        check_lasso(ground, lasso, given, goal)
-        taken = set(edges_of(lasso.cycle))
-        states = {place(ground, lasso.state), *(target for _, _, target in taken)}
+        entry = check_lasso(ground, lasso, given, goal)
+        taken = {(place(ground, old), instance.name, place(ground, new)) for instance, old, new in lasso.cycle}
+        states = {entry, *(target for _, _, target in taken)}
         assert is_fair(states, taken, moves, fairness)
 
 
@@ -226,19 +196,14 @@ def place(ground: GroundModel, state: tuple[int, ...]) -> str:
     return str(ground.slots[0].decode(state[0]))
 
 
-def edges_of(steps: list[RunStep]) -> Iterator[Edge]:
-    for step in steps:
-        old, new = step.changes["at"]
-        yield str(old), step.instance.action.name, str(new)
-
-
-def check_lasso(ground: GroundModel, lasso: Lasso, given: set[str], goal: set[str]) -> None:
+def check_lasso(ground: GroundModel, lasso: Lasso, given: set[str], goal: set[str]) -> str:
+    """Return the state in which the cycle begins."""
     states = [ground.initial]
-    for number, step in enumerate((*lasso.prefix, *lasso.cycle), 1):
-        assert (step.number, step.before) == (number, states[-1])
-        assert (step.instance, step.after) in list(ground.successors(states[-1]))
+    for step in (*lasso.prefix, *lasso.cycle):
+        assert step.before == states[-1]
+        assert (step.instance, step.after) in ground.successors(step.before)
         states.append(step.after)
-    at = [place(ground, state) for state in states]
-    assert states[len(lasso.prefix)] == states[-1] == lasso.state
-    assert at[lasso.given_step] in given
-    assert not goal & set(at[lasso.given_step :])
+    at, entry = [place(ground, state) for state in states], len(lasso.prefix)
+    assert at[entry] == at[-1]
+    assert any(at[step] in given and goal.isdisjoint(at[step:]) for step in range(entry + 1))
+    return at[entry]

@@ -7,38 +7,27 @@ from collections.abc import Iterator
 import pytest
 from hypothesis import given, settings
 
-from model_check.language.expr import FALSE
-from model_check.language.ground import GroundModel, evaluate
-from model_check.language.model import (
+from model_check.language.expr import (
     BOOL,
-    Context,
+    FALSE,
     Count,
     Domain,
     Duration,
     Enum,
     Expr,
-    Field,
     LangError,
-    Model,
     Ref,
     Timer,
     ite,
     postpone,
 )
+from model_check.language.ground import GroundModel, evaluate
+from model_check.language.model import Context, Field, Model
 from model_check.language.unroll import UnrolledModel
-from tests.model_check.random_models import model_strategy
+from tests.model_check.random_models import model_strategy, reachable_states
 
-NODE = Domain("Node", 3)
+NODE = Domain("Node", 3, "m")
 PHASE = Enum("Phase", tuple("abcdefgh"))
-
-
-def reachable_states(ground: GroundModel) -> set[tuple[int, ...]]:
-    """Return all reachable states as codes, by a simple search."""
-    known = ahead = {ground.initial}
-    while ahead:
-        ahead = {after for state in ahead for _, after in ground.successors(state)} - known
-        known = known | ahead
-    return known
 
 
 def reachable_raw_states(raw: UnrolledModel) -> set[tuple[int, ...]]:
@@ -81,7 +70,7 @@ def test_packing_loses_nothing(model: Model) -> None:
 
 def test_state_uses_as_few_words_as_possible(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("model_check.language.state_encoding.WORD_BITS", 8)
-    model = Model("phases", [Field("phase", PHASE, (NODE,), "a", chosen=True), Field("up", BOOL, chosen=True)])
+    model = Model("phases", [Field("phase", PHASE, (NODE,), chosen=True), Field("up", BOOL, chosen=True)])
     ground = GroundModel(model)
     assert [(slot.word, slot.shift) for slot in ground.slots] == [(0, 0), (0, 3), (1, 0), (1, 3)]
     state = ground.initial_state(phase="h", up=True)
@@ -95,9 +84,9 @@ def walk(c: Context, n: Expr) -> None:
 
 
 def test_codes_are_few() -> None:
-    model = Model("walk", [Field("phase", PHASE, (NODE,), "a"), Field("never", PHASE, (), "h")])
-    model.add_action("walk", walk, {"n": NODE})
-    model.add_action("never", lambda c: c.when(c.never == "g"), {})
+    model = Model("walk", [Field("phase", PHASE, (NODE,)), Field("never", PHASE, (), "h")])
+    model.add_action("walk", walk)
+    model.add_action("never", lambda c: c.when(c.never == "g"))
     ground = GroundModel(model)
     assert [slot.bits for slot in ground.slots] == [1, 1, 1, 0]
     assert [instance.name for instance in ground.instances] == ["walk(n=0)", "walk(n=1)", "walk(n=2)"]
@@ -106,7 +95,7 @@ def test_codes_are_few() -> None:
 
 
 def test_initial_state_has_the_chosen_values() -> None:
-    model = Model("chosen", [Field("who", Ref(NODE, none=True), (), None, chosen=True), Field("up", BOOL)])
+    model = Model("chosen", [Field("who", Ref(NODE, none=True), chosen=True), Field("up", BOOL)])
     ground = GroundModel(model)
     assert ground.decode(ground.initial_state()) == {"who": None}
     assert ground.decode(ground.initial_state(who=2)) == {"who": 2}
@@ -122,7 +111,7 @@ def test_counters_and_timers_saturate() -> None:
         c.timer = ite(c.first, postpone(c.timer, short), c.timer)
         c.first, c.count = True, c.count.next()
 
-    model.add_action("step", step, {})
+    model.add_action("step", step)
     ground = GroundModel(model)
     (last,) = [
         state for state in reachable_states(ground) if all(after == state for _, after in ground.successors(state))
@@ -136,6 +125,6 @@ def test_writing_one_place_twice_is_refused() -> None:
     def twice(c: Context, n: Expr, m: Expr) -> None:
         c.up[n], c.up[m] = True, False
 
-    model.add_action("twice", twice, {"n": NODE, "m": NODE})
+    model.add_action("twice", twice)
     with pytest.raises(LangError, match=r"twice may write up\[0\] twice"):
         GroundModel(model)

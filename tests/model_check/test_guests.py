@@ -1,7 +1,6 @@
 """The rows with which version 0.2.0 ran a guest twice are refuted by a run of the model."""
 
 from collections.abc import Mapping
-from dataclasses import replace
 
 import pytest
 
@@ -29,7 +28,6 @@ def release_source(row: str) -> Mapping[str, Table]:
     ],
 )
 def test_old_row_is_refuted(tables: Mapping[str, Table], config: str, events: str, broken: str) -> None:
-    model = CONFIGS_BY_NAME[config].model
-    check = explore_config(replace(model, events=model.events | set(events.split())), tables)
+    check = explore_config(CONFIGS_BY_NAME[config].model.adding(events), tables)
     assert check.verdict is Verdict.SAFETY
     assert broken in check.problem

@@ -7,21 +7,18 @@ from typing import Any
 
 import pytest
 
-from model_check.language.expr import ADVICE, FALSE, TRUE
-from model_check.language.ground import GroundModel, evaluate
-from model_check.language.model import (
+from model_check.language.expr import (
+    ADVICE,
     BOOL,
+    FALSE,
     TIMER_OFF,
-    Context,
+    TRUE,
     Count,
     Domain,
     Duration,
     Enum,
     Expr,
-    Field,
     LangError,
-    Model,
-    Premise,
     Ref,
     Timer,
     all_of,
@@ -33,21 +30,24 @@ from model_check.language.model import (
     is_no_later,
     ite,
     now_plus,
+    number_of,
     outlasts,
     postpone,
     some,
 )
+from model_check.language.ground import GroundModel, evaluate
+from model_check.language.model import Context, Field, Model
 
-NODE = Domain("Node", 3)
+NODE = Domain("Node", 3, "m")
 PHASE = Enum("Phase", ("off", "on", "lost"))
 SHORT, LONG = Duration("SHORT", 1), Duration("LONG", 3)
 
 FIELDS = (
     Field("up", BOOL, (NODE,), chosen=True),
     Field("idle", BOOL, chosen=True),
-    Field("phase", PHASE, (), "off", chosen=True),
-    Field("other", PHASE, (), "off", chosen=True),
-    Field("who", Ref(NODE, none=True), (), None, chosen=True),
+    Field("phase", PHASE, chosen=True),
+    Field("other", PHASE, chosen=True),
+    Field("who", Ref(NODE, none=True), chosen=True),
     Field("at", Ref(NODE), chosen=True),
     Field("count", Count(3), chosen=True),
     Field("most", Count(3), chosen=True),
@@ -132,15 +132,13 @@ def test_constants_fold() -> None:
 # --------------------------------------------------------------------------------------------------------------- steps
 
 
-def fired_changes(
-    body: Callable[..., None], *, ticks: bool = False, params: dict[str, Domain] | None = None, **initial: Any
-) -> Any:
+def fired_changes(body: Callable[..., None], *, ticks: bool = False, **initial: Any) -> Any:
     """Return the changes of each instance of an action that may fire in a state with these values."""
     model = Model(
         "steps",
-        [Field(field.name, field.type, field.domains, initial.get(field.name, field.initial)) for field in FIELDS],
+        [Field(field.name, field.type, field.domains, initial.get(field.name)) for field in FIELDS],
     )
-    model.add_action("step", body, params or {}, passes_time=ticks)
+    model.add_action("step", body, passes_time=ticks)
     ground = GroundModel(model)
     return [
         {
@@ -158,9 +156,9 @@ def test_guard_restricts_an_action() -> None:
         c.when(c.phase == "off")
         c.up[n] = True
 
-    assert fired_changes(step, params={"n": NODE}, idle=True) == [{"up[0]": True}, {"up[2]": True}]
-    assert fired_changes(step, params={"n": NODE}, idle=False) == []
-    assert fired_changes(step, params={"n": NODE}, idle=True, phase="on") == []
+    assert fired_changes(step, idle=True) == [{"up[0]": True}, {"up[2]": True}]
+    assert fired_changes(step, idle=False) == []
+    assert fired_changes(step, idle=True, phase="on") == []
 
 
 def test_reads_see_the_state_before() -> None:
@@ -243,27 +241,22 @@ def test_two_places_of_a_field_can_be_written() -> None:
         c.when(n != m)
         c.up[n], c.up[m] = True, False
 
-    assert fired_changes(step, params={"n": NODE, "m": NODE})[0] == {"up[0]": True}
+    assert fired_changes(step)[0] == {"up[0]": True}
 
 
 def test_action_is_named_after_its_function() -> None:
     model = Model("named", FIELDS)
 
-    @model.action(n=NODE)
+    @model.action
     def rise(c: Context, n: Expr) -> None:
         c.up[n] = True
 
-    @model.action()
+    @model.action
     def never(c: Context) -> None:
         c.when(FALSE)
 
     assert [action.name for action in model.actions] == ["rise"]
     assert [instance.name for instance in GroundModel(model).instances] == ["rise(n=0)", "rise(n=1)", "rise(n=2)"]
-
-
-def test_premise_is_checked_on_ticks() -> None:
-    assert Premise(longer=(LONG,), shorter=(SHORT, SHORT)).holds()
-    assert not Premise(longer=(SHORT,), shorter=(LONG,)).holds()
 
 
 # --------------------------------------------------------------------------------------------------------- wrong uses
@@ -272,37 +265,10 @@ C = CHOSEN.state()
 NO_TRUTH = "a symbolic value has no truth value: write & | ~ ite()"
 
 
-def both_places(c: Context) -> None:
-    c.up[1], c.up[1] = True, False
-
-
-def twice(c: Context) -> None:
-    c.phase = "on"
-    c.phase = "off"
-
-
-def unknown_write(c: Context) -> None:
-    c.colour = "red"
-
-
-def wrong_value(c: Context) -> None:
-    c.phase = "asleep"
-
-
-def wrong_type(c: Context) -> None:
-    c.phase = c.idle
-
-
-def wrong_none(c: Context) -> None:
-    c.at = None
-
-
-def wrong_moment(c: Context) -> None:
-    c.lease = now_plus(Duration("FAR", 9))
-
-
-def wrong_guard(c: Context) -> None:
-    c.when(c.phase)
+def write(name: str, *values: object, at: tuple[int, ...] = ()) -> None:
+    c = CHOSEN.state()
+    for value in values:
+        c.write(name, at, value)
 
 
 WRONG_USES: dict[str, tuple[Callable[[], object], str]] = {
@@ -319,7 +285,7 @@ WRONG_USES: dict[str, tuple[Callable[[], object], str]] = {
     "a condition that is none": (lambda: ite(C.phase, C.idle, C.idle), "need truth values"),
     "a field that is none": (lambda: C.colour, "the model has no field colour"),
     "a value that is none": (lambda: C.phase == "asleep", "'asleep' is not a value of Enum"),
-    "None where there is none": (lambda: GROUND.initial_state(at=None), "None is not a value of Ref"),
+    "None where there is none": (lambda: number_of(Ref(NODE), None), "None is not a value of Ref"),
     "an element that is none": (lambda: C.up[3], "3 is not a value of Ref"),
     "unlike things": (lambda: C.phase == C.count, "cannot be equal"),
     "two indices": (lambda: C.up[0, 1], r"up is indexed by 1 element\(s\), not 2"),
@@ -328,16 +294,16 @@ WRONG_USES: dict[str, tuple[Callable[[], object], str]] = {
     "the next name": (C.phase.next, "only a Count has a next value"),
     "a timer that is none": (lambda: is_ahead(C.count), "is not a timer"),
     "a place written twice": (
-        lambda: fired_changes(both_places),
+        lambda: write("up", True, False, at=(1,)),
         "up is written twice at the same place in one action",
     ),
-    "a field written twice": (lambda: fired_changes(twice), "phase is written twice"),
-    "a field that cannot be written": (lambda: fired_changes(unknown_write), "the model has no field colour"),
-    "a value that cannot be written": (lambda: fired_changes(wrong_value), "'asleep' is not a value of Enum"),
-    "a type that cannot be written": (lambda: fired_changes(wrong_type), "is written to phase"),
-    "None that cannot be written": (lambda: fired_changes(wrong_none), "at is never None"),
-    "a moment too far ahead": (lambda: fired_changes(wrong_moment), "lease reaches 4 ticks ahead"),
-    "a guard that is none": (lambda: fired_changes(wrong_guard), "need truth values"),
+    "a field written twice": (lambda: write("phase", "on", "off"), "phase is written twice"),
+    "a field that cannot be written": (lambda: write("colour", "red"), "the model has no field colour"),
+    "a value that cannot be written": (lambda: write("phase", "asleep"), "'asleep' is not a value of Enum"),
+    "a type that cannot be written": (lambda: write("phase", C.idle), "is written to phase"),
+    "None that cannot be written": (lambda: write("at", None), "at is never None"),
+    "a moment too far ahead": (lambda: write("lease", now_plus(Duration("FAR", 9))), "lease reaches 4 ticks ahead"),
+    "a guard that is none": (lambda: C.when(C.phase), "need truth values"),
 }
 
 

@@ -14,7 +14,7 @@ from hacore.admin.cli import main
 from hacore.core.protocol.catalog import TABLES, declared_names
 from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Guard, Row, Scope, State, Table
 from model_check.checks.runner import lint_tables
-from model_check.proof.lint import FindingKind, LintFinding, lint, reachable_states, redundant_facts, shadowed_rows
+from model_check.proof.lint import lint, reachable_states, redundant_facts, shadowed_rows
 from model_check.report.outcome import Verdict
 from tests.model_check.truth_tables import MAX_FACTS, analyse_table, fact_columns, satisfying_cases
 from tests.pve.pve_variant import PVE_TABLES
@@ -35,11 +35,6 @@ def table(*rows: tuple[str, Guard, str], assumptions: Iterable[Guard] = (), fina
     return Table("t", "", states, (*made, *stay), tuple(assumptions))
 
 
-def single_finding(findings: list[LintFinding]) -> tuple[str, FindingKind, str]:
-    (finding,) = findings
-    return finding.where, finding.kind, finding.sentence
-
-
 SOUND = table(("off", A & B, "on"), ("off", A, "gone"), ("on", ~A, "off"))
 
 
@@ -54,97 +49,80 @@ def test_tables_have_no_findings(name: str) -> None:
 
 @pytest.mark.thorough
 def test_declared_names_are_used_and_have_one_meaning() -> None:
-    assert [finding for finding in lint(TABLES.values(), declared_names()) if finding.table == ""] == []
+    assert [finding for finding in lint(TABLES.values(), declared_names()) if finding.startswith("tables: ")] == []
 
 
 # ------------------------------------------------------------------------------------------------- kinds of findings
 
 
-def test_row_below_a_weaker_guard_is_shadowed() -> None:
-    broken = table(("off", A, "gone"), ("off", A & B, "on"), ("on", C, "gone"), ("off", D, "on"))
-    where, kind, sentence = single_finding(lint([broken]))
-    assert (where, kind) == ("t.2", FindingKind.SHADOWED)
-    assert sentence == "whenever 'A & B' holds, a row above fires: t.1"
+NO_ROW = "no rows that can fire lead here from off, so these never fire:"
+REDUNDANT = "redundant fact: the value of {} makes no difference to '{}' in the cases that the rows above leave"
+EXCLUSIVE = table(("off", A & B, "gone"), ("off", ~A & B | C, "gone"))
+RESTATED = table(("off", A, "gone"), ("off", ~A & B, "gone"))
+FINDINGS = {
+    "weaker guard above": (
+        table(("off", A, "gone"), ("off", A & B, "on"), ("on", C, "gone"), ("off", D, "on")),
+        ["t.2: shadowed: whenever 'A & B' holds, a row above fires: t.1"],
+    ),
+    "several rows above": (
+        table(("off", C, "gone"), ("off", A & B, "gone"), ("off", A & ~B, "gone"), ("off", A, "gone")),
+        ["t.4: shadowed: whenever 'A' holds, a row above fires: t.2, t.3"],
+    ),
+    "contradictory guard": (
+        table(("off", A & ~A, "gone"), ("off", B, "gone")),
+        ["t.1: shadowed: its guard 'A & ~A' can never hold"],
+    ),
+    "without assumptions": (EXCLUSIVE, []),
+    "excluded by an assumption": (
+        replace(EXCLUSIVE, assumptions=(~(A & B), ~C | D)),
+        ["t.1: shadowed: its guard 'A & B' can never hold"],
+    ),
+    "contradictory assumptions": (
+        replace(SOUND, assumptions=(A | B, ~A, ~B)),
+        ["t: contradiction: these cannot hold together: A | B, ~A, ~B"],
+    ),
+    **{
+        str(guard): (table(("off", guard, "gone")), [f"t.1: {REDUNDANT.format(B, guard)}"])
+        for guard in (A & (B | ~B), A | B & ~B, (A | B) & (A | ~B))
+    },
+    "redundant below a row": (replace(EXCLUSIVE, assumptions=(A | ~B,)), [f"t.2: {REDUNDANT.format(A, ~A & B | C)}"]),
+    "decided by a row above": (RESTATED, []),
+    "behind a shadowed row": (
+        table(("off", A, "gone"), ("off", A, "on"), ("on", B, "gone")),
+        ["t.2: shadowed: whenever 'A' holds, a row above fires: t.1", f"on: unreachable: {NO_ROW} t.3, t.on"],
+    ),
+    "island": (
+        table(("off", A, "gone"), ("one", A, "two"), ("two", A, "one")),
+        [f"one: unreachable: {NO_ROW} t.2, t.one", f"two: unreachable: {NO_ROW} t.3, t.two"],
+    ),
+    "no way in": (
+        table(("off", A, "gone"), ("on", B, "gone")),
+        ["on: never entered: no row of another state leads here, so these never fire: t.2, t.on"],
+    ),
+    "no way out": (
+        table(("off", A, "on"), ("on", B, "on")),
+        ["on: never left: no row leads out: declare the state final, or add a row"],
+    ),
+}
 
 
-def test_row_may_be_shadowed_by_several_rows() -> None:
-    broken = table(("off", C, "gone"), ("off", A & B, "gone"), ("off", A & ~B, "gone"), ("off", A, "gone"))
-    where, kind, sentence = single_finding(lint([broken]))
-    assert (where, kind) == ("t.4", FindingKind.SHADOWED)
-    assert sentence.endswith(": t.2, t.3")
+@pytest.mark.parametrize("name", FINDINGS)
+def test_check_lists_the_findings(name: str) -> None:
+    checked, findings = FINDINGS[name]
+    check = lint_tables({"t": checked})
+    assert check.problem.splitlines() == [f"t: {finding}" for finding in findings]
+    assert check.verdict is (Verdict.BROKEN if findings else Verdict.PASSED)
 
 
-def test_contradictory_guard_never_holds() -> None:
-    where, kind, sentence = single_finding(lint([table(("off", A & ~A, "gone"), ("off", B, "gone"))]))
-    assert (where, kind, sentence) == ("t.1", FindingKind.SHADOWED, "its guard 'A & ~A' can never hold")
-
-
-def test_assumptions_are_used() -> None:
-    sound = table(("off", A & B, "on"), ("off", B, "gone"), ("on", C, "gone"))
-    assert lint([sound]) == []
-    where, kind, sentence = single_finding(lint([replace(sound, assumptions=(~(A & B), ~C | A))])[:1])
-    assert (where, kind, sentence) == ("t.1", FindingKind.SHADOWED, "its guard 'A & B' can never hold")
-
-
-def test_contradictory_assumptions_are_the_only_finding() -> None:
-    where, kind, sentence = single_finding(lint([replace(SOUND, assumptions=(A | B, ~A, ~B))]))
-    assert (where, kind) == ("t", FindingKind.CONTRADICTION)
-    assert sentence == "these cannot hold together: A | B, ~A, ~B"
-
-
-@pytest.mark.parametrize("guard", [A & (B | ~B), A | B & ~B, (A | B) & (A | ~B)], ids=str)
-def test_fact_without_effect_is_redundant(guard: Guard) -> None:
-    where, kind, sentence = single_finding(lint([table(("off", guard, "gone"))]))
-    assert (where, kind) == ("t.1", FindingKind.REDUNDANT_FACT)
-    assert "the value of B makes no difference" in sentence
-
-
-def test_fact_may_be_redundant_because_of_rows_above() -> None:
-    broken = table(("off", A & B, "gone"), ("off", ~A & B | C, "gone"))
-    assert lint([broken]) == []
-    assert single_finding(lint([replace(broken, assumptions=(A | ~B,))])) == (
-        "t.2",
-        FindingKind.REDUNDANT_FACT,
-        "the value of A makes no difference to '~A & B | C' in the cases that the rows above leave",
-    )
-
-
-def test_fact_decided_by_rows_above_is_no_finding() -> None:
-    restated = table(("off", A, "gone"), ("off", ~A & B, "gone"))
-    assert lint([restated]) == []
-    assert [(row.id, fact, value) for row, fact, value in redundant_facts(restated)] == [("t.2", A, False)]
-
-
-def test_state_behind_shadowed_rows_is_unreachable() -> None:
-    broken = table(("off", A, "gone"), ("off", A, "on"), ("on", B, "gone"))
-    shadow, island = lint([broken])
-    assert (shadow.where, shadow.kind) == ("t.2", FindingKind.SHADOWED)
-    assert (island.where, island.kind) == ("on", FindingKind.UNREACHABLE)
-    assert island.sentence == "no rows that can fire lead here from off, so these never fire: t.3, t.on"
-
-
-def test_states_that_only_lead_to_each_other_are_unreachable() -> None:
-    broken = table(("off", A, "gone"), ("one", A, "two"), ("two", A, "one"))
-    assert [(each.where, each.kind) for each in lint([broken])] == [
-        ("one", FindingKind.UNREACHABLE),
-        ("two", FindingKind.UNREACHABLE),
-    ]
-
-
-def test_state_without_entering_rows_is_reported() -> None:
-    where, kind, sentence = single_finding(lint([table(("off", A, "gone"), ("on", B, "gone"))]))
-    assert (where, kind) == ("on", FindingKind.NEVER_ENTERED)
-    assert sentence == "no row of another state leads here, so these never fire: t.2, t.on"
-
-
-def test_state_without_leaving_rows_is_reported() -> None:
-    assert single_finding(lint([table(("off", A, "on"), ("on", B, "on"))]))[:2] == ("on", FindingKind.NEVER_LEFT)
+def test_one_constant_may_replace_a_fact_that_rows_above_have_decided() -> None:
+    assert [(row.id, fact, value) for row, fact, value in redundant_facts(RESTATED)] == [("t.2", A, False)]
 
 
 def test_declared_name_without_use_is_reported() -> None:
-    fact, action = lint([SOUND], [A, C, RING])
-    assert (fact.where, fact.kind, fact.sentence) == ("C", FindingKind.UNUSED, "no row of any table uses this fact")
-    assert (action.where, action.kind) == ("RING", FindingKind.UNUSED)
+    assert lint([SOUND], [A, C, RING]) == [
+        "tables: C: unused: no row of any table uses this fact",
+        "tables: RING: unused: no row of any table uses this action",
+    ]
 
 
 def test_fact_checked_only_by_the_store_is_used() -> None:
@@ -163,30 +141,17 @@ def test_fact_checked_only_by_the_store_is_used() -> None:
     ],
 )
 def test_name_with_two_meanings_is_reported(declared: Fact | Action, other: Fact | Action) -> None:
-    findings = [each for each in lint([SOUND], [declared, other, declared]) if each.kind is not FindingKind.UNUSED]
-    assert single_finding(findings)[:2] == (declared.name, FindingKind.TWO_MEANINGS)
+    (finding,) = (each for each in lint([SOUND], [declared, other, declared]) if ": unused: " not in each)
+    assert finding.startswith(f"tables: {declared}: two meanings: ")
 
 
 def test_name_with_two_meanings_in_rows_is_reported() -> None:
     other = Fact("A", FactSource.LOCAL, "Something else.")
     twin = Table("u", "", SOUND.states[:1], (Row("u.1", "off", other, "off"), Row("u.2", "off", ALWAYS, "off")))
-    assert ("A", FindingKind.TWO_MEANINGS) in {(each.where, each.kind) for each in lint([SOUND, twin])}
-
-
-def test_finding_is_formatted_as_one_line() -> None:
-    assert str(LintFinding("t", "on", FindingKind.NEVER_LEFT, "no way")) == "t: on: never left: no way"
-    assert str(LintFinding("", "A", FindingKind.UNUSED, "not used")) == "tables: A: unused: not used"
+    assert lint([SOUND, twin])[-1].startswith("tables: A: two meanings: ")
 
 
 # ------------------------------------------------------------------------------------------------- the command
-
-
-def test_check_lists_the_findings() -> None:
-    check = lint_tables({"t": table(("off", A, "gone"), ("off", A, "on"), ("on", C, "gone"))})
-    assert check.verdict is Verdict.BROKEN
-    shadowed, unreachable = check.problem.splitlines()
-    assert shadowed == "t: t.2: shadowed: whenever 'A' holds, a row above fires: t.1"
-    assert ": unreachable: " in unreachable
 
 
 def test_check_reports_success() -> None:
@@ -245,7 +210,7 @@ def test_truth_tables_agree_about_any_table(checked: Table) -> None:
     possible = ALL_ROWS
     for guard in checked.assumptions:
         possible &= satisfying_cases(guard, truth, ALL_ROWS)
-    assert any(finding.kind is FindingKind.CONTRADICTION for finding in lint([checked])) == (possible == 0)
+    assert any(": contradiction: " in finding for finding in lint([checked])) == (possible == 0)
     if possible:
         assert_agreement(checked)
 

@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-
 import pytest
-from msgspec.structs import replace
 
 from hacore.core.protocol.catalog import TABLES
-from hacore.core.protocol.table import ALWAYS, Table
-from hacore.core.protocol.tables import lrm_table, service_table
+from hacore.core.protocol.table import ALWAYS
 from model_check.checks.liveness import (
     MISSING_ASSUMPTIONS,
     SLOW_MISSING_ASSUMPTIONS,
@@ -30,19 +26,12 @@ from model_check.models.liveness import (
     MASTER_EMERGES,
     QUICK_PROPERTIES,
 )
-from model_check.models.weakened_protocols import substitute_rows
-from model_check.pve_rows.substitution import RowReplacements
 from model_check.report.outcome import Check, Verdict
+from tests.model_check.changed_tables import change_row, remove_rows
 
 CONFIGS_BY_NAME = {config.name: config for config in QUICK_CONFIGS}
 STEADY = CONFIGS_BY_NAME["steady"]
 MISSING_BY_NAME = {missing.name: missing for missing in (*MISSING_ASSUMPTIONS, *SLOW_MISSING_ASSUMPTIONS)}
-
-
-def change_rows(rows: RowReplacements) -> Mapping[str, Table]:
-    """Return all tables, with some rows of one replaced or removed."""
-    (name,) = {row.partition(".")[0] for row in rows}
-    return {**TABLES, **substitute_rows(TABLES[name], rows)}
 
 
 # ---------------------------------------------------------------------------------------------------------- liveness
@@ -61,7 +50,7 @@ def test_description_lists_the_assumptions() -> None:
 
 
 def test_property_whose_precondition_never_holds_fails_the_check() -> None:
-    check = check_liveness(FAILED_IS_RECOVERED, change_rows({"lrm.wait.needed": ()}))
+    check = check_liveness(FAILED_IS_RECOVERED, remove_rows("lrm.wait.needed"))
     assert (check.verdict, check.problem) == (Verdict.BROKEN, "its precondition never holds")
 
 
@@ -152,21 +141,17 @@ def test_connected_nodes_are_not_reset() -> None:
     assert check.fired["lrm.active.deadline_passed"] > 0, "fault episodes do lead to resets"
 
 
-RESETTING_CHANGES: dict[str, RowReplacements] = {
-    "marks a node that is online": {
-        "service.started.lost": replace(service_table.SERVICE.by_id["service.started.lost"], guard=ALWAYS)
-    },
-    "does not move the deadline": {"lrm.active.confirmed": ()},
-    "leaves with the watchdog armed": {
-        "lrm.active.close_to_exit": replace(lrm_table.LRM.by_id["lrm.active.close_to_exit"], do=())
-    },
+RESETTING_CHANGES = {
+    "marks a node that is online": change_row("service.started.lost", guard=ALWAYS),
+    "does not move the deadline": remove_rows("lrm.active.confirmed"),
+    "leaves with the watchdog armed": change_row("lrm.active.close_to_exit", do=()),
 }
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", RESETTING_CHANGES)
 def test_tables_that_reset_connected_nodes_fail(name: str) -> None:
-    check = explore_config(STEADY, change_rows(RESETTING_CHANGES[name]))
+    check = explore_config(STEADY, RESETTING_CHANGES[name])
     assert [violation.property for violation in check.violations] == ["NoNeedlessReset"]
     justified = [
         step.changes["reset_justified[0]"][1]

@@ -3,25 +3,20 @@
 from __future__ import annotations
 
 from dataclasses import asdict, replace
+from functools import partial
 
 import pytest
-from msgspec import structs
 
 from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.properties import RESET_IN_TIME
 from hacore.core.protocol.table import ALWAYS, Row, Table
 from hacore.core.protocol.tables import watchdog_table
-from model_check.checks.safety import explore_watchdog_mux
+from model_check.checks.table_models import WATCHDOG_MODEL
 from model_check.explore import explore
 from model_check.language.ground import GroundModel
-from model_check.models.multiplexer import (
-    MULTIPLEXER_PROPERTIES,
-    SMALL_CONFIG,
-    MultiplexerConfig,
-    build_multiplexer_model,
-)
-from model_check.models.weakened_protocols import substitute_rows
-from model_check.report.outcome import Verdict
-from model_check.tla.cross_check import compare_with_tlc
+from model_check.models.multiplexer import SMALL_CONFIG, MultiplexerConfig, build_multiplexer_model
+from model_check.report.outcome import Check, Verdict
+from model_check.tla.cross_check import count_with_tlc
 
 TABLE = watchdog_table.WATCHDOG
 ROWS = TABLE.by_id
@@ -33,22 +28,26 @@ LOOK_AFTER_FEEDING = "watchdog.armed.fed_late"
 
 
 def change_row(row: str, table: Table = TABLE, **changes: object) -> Table:
-    return substitute_rows(table, {row: structs.replace(ROWS[row], **changes)})[TABLE.name]
+    return table.replace_rows({row: TABLE.copy_row(row, **changes)})
 
 
 def without_rows(*rows: str) -> Table:
-    return substitute_rows(TABLE, dict.fromkeys(rows, ()))[TABLE.name]
+    return TABLE.replace_rows(dict.fromkeys(rows, ()))
 
 
 def before_deadline_check(row: str, table: Table = TABLE) -> Table:
     """Move a row above the checks of the clients' deadlines."""
     expire = ROWS["watchdog.armed.expire"]
-    return substitute_rows(table, {expire.id: (ROWS[row], expire), row: ()})[TABLE.name]
+    return table.replace_rows({expire.id: (ROWS[row], expire), row: ()})
+
+
+def explore_mux(table: Table = TABLE, config: MultiplexerConfig = SMALL_CONFIG) -> Check:
+    return replace(WATCHDOG_MODEL, build=partial(build_multiplexer_model, config=config)).explore({TABLE.name: table})
 
 
 @pytest.mark.slow  # `make check` explores the same model
 def test_table_is_safe_and_each_row_fires() -> None:
-    check = explore_watchdog_mux(TABLES)
+    check = WATCHDOG_MODEL.explore(TABLES)
     assert (check.verdict, check.problem) == (Verdict.PASSED, "")
     assert set(check.fired) == set(ROWS)
     assert all(check.fired.values())
@@ -84,8 +83,7 @@ WEAKENED_TABLES = {
     ),
     "never expires": (without_rows("watchdog.armed.expire", LOOK_AFTER_FEEDING), "ResetInTime"),
     "admits without the hardware": (
-        substitute_rows(
-            TABLE,
+        TABLE.replace_rows(
             {
                 "watchdog.opening.admit": Row(
                     "watchdog.opening.admit",
@@ -97,8 +95,8 @@ WEAKENED_TABLES = {
                 ),
                 "watchdog.opening.late": (),
                 "watchdog.opening.fail": (),
-            },
-        )[TABLE.name],
+            }
+        ),
         "StaysArmed",
     ),
     "moves a deadline and refuses to": (
@@ -142,25 +140,25 @@ class ShortLeadConfig(MultiplexerConfig):
     ids=["keeps it until the next feeding", "always uses it", "uses it for a tick longer"],
 )
 def test_long_timeout_too_near_a_deadline_is_found(table: Table, config: MultiplexerConfig) -> None:
-    check = explore_watchdog_mux({TABLE.name: table}, config=config)
+    check = explore_mux(table, config=config)
     assert [violation.property for violation in check.violations] == ["ResetInTime"]
 
 
 @pytest.mark.thorough
 def test_violation_comes_with_a_counterexample() -> None:
     table, _ = WEAKENED_TABLES["feeds without a look at the deadlines"]
-    check = explore_watchdog_mux({TABLE.name: table})
+    check = explore_mux(table)
     assert check.verdict is Verdict.SAFETY
     (violation,) = check.violations
-    assert (violation.property, violation.sentence) in MULTIPLEXER_PROPERTIES
+    assert (violation.property, violation.sentence) == RESET_IN_TIME
     assert "watchdog.armed.feed" in {step.row for step in violation.steps}
 
 
 @pytest.mark.slow
 def test_bound_on_the_time_to_reset_is_tight() -> None:
     """The bound is tight: twice the hardware's timeout, and not a tick less."""
-    assert explore_watchdog_mux(TABLES, config=TINY_CONFIG).verdict is Verdict.PASSED
-    check = explore_watchdog_mux(TABLES, config=replace(TINY_CONFIG, margin_s=-1))
+    assert explore_mux(config=TINY_CONFIG).verdict is Verdict.PASSED
+    check = explore_mux(config=replace(TINY_CONFIG, margin_s=-1))
     assert [violation.property for violation in check.violations] == ["ResetInTime"]
 
 
@@ -168,4 +166,4 @@ def test_bound_on_the_time_to_reset_is_tight() -> None:
 def test_explorer_and_tlc_agree() -> None:
     model = build_multiplexer_model(config=replace(TINY_CONFIG, clients=1))
     ground = GroundModel(model)
-    assert compare_with_tlc(model, ground, explore(ground, keep=False)).is_equal
+    assert count_with_tlc(ground) == explore(ground).counts

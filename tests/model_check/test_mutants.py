@@ -6,18 +6,17 @@ import pytest
 
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import ALWAYS
-from model_check.checks.safety import find_violation
-from model_check.language.model import TRUE, Context, Expr
+from model_check.checks.safety import build_checked_model
+from model_check.explore import explore
+from model_check.language.expr import TRUE
+from model_check.language.ground import GroundModel
 from model_check.models import MODELLED_TABLES, build_cluster_model
-from model_check.models.fields import Dimensions
-from model_check.models.lrm import LrmSemantics
-from model_check.models.master_plans import MasterPlans
-from model_check.models.properties import add_safety
 from model_check.mutants.configs import CONFIGS_BY_NAME
 from model_check.mutants.operators import builtin_mutants
 from model_check.mutants.required import REQUIRED_KILLS
 from model_check.mutants.runner import PROPERTIES, try_mutants
 from model_check.mutants.schemata import MutantModels
+from tests.model_check.changed_tables import change_row
 
 ALL_MUTANTS = builtin_mutants()
 SUSPECT = CONFIGS_BY_NAME["suspect"]
@@ -30,9 +29,10 @@ def models() -> MutantModels:
 
 def test_table_with_an_endless_loop_makes_a_model() -> None:
     """An LRM that has lost its lock may wait for ever, round after round."""
-    lrm = TABLES["lrm"]
-    endless = lrm.replace_rows({"lrm.lost.no_quorum": lrm.copy_row("lrm.lost.no_quorum", guard=ALWAYS)})
-    rows = {action.row for action in build_cluster_model(SUSPECT.model, {**TABLES, "lrm": endless}).actions}
+    rows = {
+        action.row
+        for action in build_cluster_model(SUSPECT.model, change_row("lrm.lost.no_quorum", guard=ALWAYS)).actions
+    }
     assert "lrm.active.fenced" in rows
 
 
@@ -82,7 +82,7 @@ def test_delta_matches_that_of_complete_models(name: str, models: MutantModels) 
         ).actions
     }
     found = models.delta(ALL_MUTANTS[name])
-    assert {action.identity for action in found.new} == theirs - ours
+    assert found.new.keys() == theirs - ours
     assert found.removed == ours - theirs
 
 
@@ -103,18 +103,11 @@ def test_only_the_unsafe_mutant_is_killed() -> None:
 
 
 @pytest.mark.thorough
-def test_lrm_that_ignores_its_published_outcomes_violates_ack_once() -> None:
+def test_lrm_that_ignores_its_published_outcomes_violates_ack_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """The choice of jobs keeps this property, and is in no table."""
-
-    class ForgetfulLrm(LrmSemantics):
-        def is_request_open(self, c: Context, s: Expr) -> Expr:
-            return TRUE
-
-    config = CONFIGS_BY_NAME["one restart"].model
-    model = build_cluster_model(config, semantics_types=(ForgetfulLrm, MasterPlans))
-    add_safety(model, Dimensions.of(config))
-    violation, _ = find_violation(model, (), "AckOnce")
-    assert violation is not None
+    monkeypatch.setattr("model_check.models.lrm.is_request_open", lambda *_: TRUE)
+    model = build_checked_model(CONFIGS_BY_NAME["one restart"].model, TABLES)
+    assert explore(GroundModel(model), invariants=["AckOnce"]).violated
 
 
 def test_required_kills_name_what_exists() -> None:

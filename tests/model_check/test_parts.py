@@ -5,16 +5,18 @@ import pytest
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import ALWAYS
 from hacore.core.protocol.tables import part_table as protocol
-from model_check.checks.safety import explore_model, explore_parts
-from model_check.models.parts import build_part_model
+from model_check.checks.table_models import PART_MODEL
+from model_check.explore import explore
+from model_check.language.ground import GroundModel
 from model_check.report.outcome import Verdict
+from tests.model_check.changed_tables import change_row
 
 PART, ENDED, ORDER = protocol.PART, "EndedOnlyIfAllParts", "PartsKeepOrder"
 pytestmark = pytest.mark.thorough
 
 
 def test_properties_hold_and_every_row_fires() -> None:
-    check = explore_parts(TABLES)
+    check = PART_MODEL.explore(TABLES)
     assert check.verdict is Verdict.PASSED
     assert {row for row, count in check.fired.items() if count} >= PART.by_id.keys()
 
@@ -35,6 +37,5 @@ def test_properties_hold_and_every_row_fires() -> None:
     ],
 )
 def test_each_precaution_is_needed(row: str, change: dict[str, object], broken: str) -> None:
-    model = build_part_model(PART.replace_rows({row: PART.copy_row(row, **change)}))
-    model.invariants = {broken: model.invariants[broken]}
-    assert [found.property for found in explore_model(model, "explore", "parts", "", {}).violations] == [broken]
+    model = PART_MODEL.build(change_row(row, **change))
+    assert explore(GroundModel(model), invariants=[broken]).violated

@@ -15,21 +15,17 @@ import z3
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from model_check.language.ground import GroundModel, evaluate
-from model_check.language.model import (
+from hacore.core.protocol.catalog import TABLES
+from model_check.language.expr import (
     BOOL,
     TIMER_OFF,
-    Action,
     Bool,
-    Context,
     Count,
     Domain,
     Duration,
     Enum,
     Expr,
-    Field,
     LangError,
-    Model,
     Ref,
     Timer,
     Type,
@@ -42,16 +38,18 @@ from model_check.language.model import (
     now_plus,
     some,
 )
+from model_check.language.ground import GroundModel, evaluate
+from model_check.language.model import Action, Context, Field, Model
 from model_check.language.unroll import UnrolledModel
+from model_check.models.weakened_protocols import EARLY_ACTIVE
 from model_check.proof.counterexample import Counterexample, render
 from model_check.proof.induction import Obligation, ProofVerdict, Prover, prove_all
 from model_check.proof.smt import type_invariants
 from model_check.proof.step_solver import StepFormulas, StepSolver
 from model_check.proof.theorem import make_prover
-from tests.model_check import lock_protocol
 from tests.model_check.prover_models import guarded_model, move_model, owner_model
 
-NODE, SERVICE = Domain("Node", 2), Domain("Service", 2)
+NODE, SERVICE = Domain("Node", 2, "ko"), Domain("Service", 2, "t")
 
 
 def failures(model: Model) -> dict[tuple[str, str], Obligation]:
@@ -95,7 +93,7 @@ def test_proof_lists_the_invariants_it_used() -> None:
 def test_proof_is_reused_for_a_step_with_the_same_effect_and_the_guard_that_it_needed() -> None:
     model = owner_model()
 
-    @model.action(n=NODE)
+    @model.action
     def own_carefully(c: Context, n: Expr) -> None:
         c.when(~c.owns[n] & (c.key == n))
         c.owns[n] = True
@@ -109,12 +107,12 @@ def test_proof_is_reused_for_a_step_with_the_same_effect_and_the_guard_that_it_n
 def test_proof_is_not_reused_without_its_guard_its_effect_or_its_invariants() -> None:
     model = owner_model()
 
-    @model.action(n=NODE)
+    @model.action
     def own_without_the_key(c: Context, n: Expr) -> None:
         c.when(~c.owns[n])
         c.owns[n] = True
 
-    @model.action(n=NODE)
+    @model.action
     def own_and_drop_the_key(c: Context, n: Expr) -> None:
         c.when(c.key == n)
         c.owns[n] = True
@@ -132,17 +130,18 @@ def test_proof_is_not_reused_without_its_guard_its_effect_or_its_invariants() ->
 def test_write_to_one_element_and_to_all_are_different_effects() -> None:
     model = Model("slices", [Field("allowed", BOOL, (NODE,), chosen=True), Field("on", BOOL, (NODE,))])
 
-    @model.action(on_0=NODE)  # the name of the variable in the slice below
+    @model.action  # the name of the variable in the slice below
     def one(c: Context, on_0: Expr) -> None:
         c.when(c.allowed[on_0])
         c.on[on_0] = True
 
-    @model.action(on_0=NODE)
+    @model.action
     def each(c: Context, on_0: Expr) -> None:
         c.when(c.allowed[on_0])
         c.on[:] = True
 
-    model.invariants["only"] = every(NODE, lambda n: implies(model.state().on[n], model.state().allowed[n]))
+    c = model.state()
+    model.invariants["only"] = c.every(lambda n: implies(c.on[n], c.allowed[n]))
     assert failures(model).keys() == {("each", "only")}
 
 
@@ -207,22 +206,22 @@ def test_initial_state_must_satisfy_the_invariants() -> None:
 def test_chosen_fields_may_have_any_value() -> None:
     model = Model("chosen", [Field("wild", BOOL, (NODE,), chosen=True), Field("tame", BOOL, (NODE,))])
     c = model.state()
-    model.invariants["tame"] = every(NODE, lambda n: ~c.tame[n])
-    model.invariants["wild"] = every(NODE, lambda n: ~c.wild[n])
+    model.invariants["tame"] = c.every(lambda n: ~c.tame[n])
+    model.invariants["wild"] = c.every(lambda n: ~c.wild[n])
     assert failures(model).keys() == {("", "wild")}
 
 
 def test_unknown_result_has_a_reason() -> None:
     model = Model("endless", [Field("rank", Count(3), (NODE,)), Field("over", BOOL)])
 
-    @model.action()
+    @model.action
     def end(c: Context) -> None:
         c.over = True
 
     c = model.state()
     # Only in an infinite universe does each node have one of higher rank: Z3 neither proves nor refutes that.
-    model.invariants["endless"] = every(NODE, lambda n: some(NODE, lambda k: c.rank[n] < c.rank[k]))
-    model.invariants["node_exists"] = some(NODE, lambda n: c.rank[n] == c.rank[n])
+    model.invariants["endless"] = c.every(lambda n: c.some(lambda k: c.rank[n] < c.rank[k]))
+    model.invariants["node_exists"] = c.some(lambda n: c.rank[n] == c.rank[n])
     model.invariants["going"] = ~c.over
     (found,) = Prover(model, timeout_s=0.1).prove(["end"], ["going"])
     assert (found.verdict, found.counterexample) == (ProofVerdict.UNKNOWN, None)
@@ -236,47 +235,47 @@ def test_unknown_result_has_a_reason() -> None:
 def test_quantifiers_in_guards_and_updates() -> None:
     model = Model("crowd", [Field("here", BOOL, (NODE,)), Field("empty", BOOL, (), True), Field("full", BOOL)])
 
-    @model.action(n=NODE)
+    @model.action
     def come(c: Context, n: Expr) -> None:
         c.here[n], c.empty = True, False
-        c.full = every(NODE, lambda k: c.here[k] | (k == n))
+        c.full = c.every(lambda k: c.here[k] | (k == n))
 
-    @model.action(n=NODE)
+    @model.action
     def go(c: Context, n: Expr) -> None:
         c.here[n], c.full = False, False
-        c.empty = ~some(NODE, lambda k: c.here[k] & (k != n))
+        c.empty = ~c.some(lambda k: c.here[k] & (k != n))
 
-    @model.action()
+    @model.action
     def swap(c: Context) -> None:
-        c.when(c.full | ~some(NODE, lambda k: c.here[k]))
+        c.when(c.full | ~c.some(lambda k: c.here[k]))
         c.here[:] = lambda k: ~c.here[k]
         c.full, c.empty = c.empty, c.full
 
     c = model.state()
-    model.invariants["empty"] = implies(c.empty, every(NODE, lambda n: ~c.here[n]))
-    model.invariants["full"] = implies(c.full, every(NODE, lambda n: c.here[n]))
+    model.invariants["empty"] = implies(c.empty, c.every(lambda n: ~c.here[n]))
+    model.invariants["full"] = implies(c.full, c.every(lambda n: c.here[n]))
     assert failures(model) == {}
-    model.invariants["known"] = c.empty | some(NODE, lambda n: c.here[n])
+    model.invariants["known"] = c.empty | c.some(lambda n: c.here[n])
     assert failures(model) == {}
-    model.invariants["unknown"] = ~c.empty | every(NODE, lambda n: c.here[n])
+    model.invariants["unknown"] = ~c.empty | c.every(lambda n: c.here[n])
     assert failures(model).keys() == {("", "unknown"), ("go", "unknown"), ("swap", "unknown")}
 
 
 def place_model(*, careful: bool) -> Model:
-    model = Model("places", [Field("at", Ref(NODE), (SERVICE,)), Field("goal", Ref(NODE, none=True), (SERVICE,), None)])
+    model = Model("places", [Field("at", Ref(NODE), (SERVICE,)), Field("goal", Ref(NODE, none=True), (SERVICE,))])
 
-    @model.action(s=SERVICE, n=NODE)
+    @model.action
     def decide(c: Context, s: Expr, n: Expr) -> None:
         c.goal[s] = n
 
-    @model.action(s=SERVICE)
+    @model.action
     def move(c: Context, s: Expr) -> None:
         if careful:
             c.when(c.goal[s] != None)  # noqa: E711 - symbolic
         c.at[s], c.goal[s] = c.goal[s], None
 
     c = model.state()
-    model.invariants["somewhere"] = every(SERVICE, lambda s: some(NODE, lambda n: c.at[s] == n))
+    model.invariants["somewhere"] = c.every(lambda s: c.some(lambda n: c.at[s] == n))
     return model
 
 
@@ -290,11 +289,11 @@ def test_references_keep_their_type() -> None:
 def test_none_is_checked_only_where_it_is_possible() -> None:
     model = place_model(careful=True)
 
-    @model.action(s=SERVICE, t=SERVICE)
+    @model.action
     def follow(c: Context, s: Expr, t: Expr) -> None:
         c.at[s] = ite(c.goal[s] == None, c.at[t], c.at[s])  # noqa: E711 - symbolic
 
-    @model.action(s=SERVICE)
+    @model.action
     def jump(c: Context, s: Expr) -> None:
         c.at[s] = ite(c.goal[s] == None, c.at[s], c.goal[s])  # noqa: E711 - symbolic
 
@@ -325,12 +324,12 @@ def test_slices_are_written_at_once() -> None:
         ],
     )
 
-    @model.action(n=NODE)
+    @model.action
     def view(c: Context, n: Expr) -> None:
         c.mine[n, :] = lambda s: c.at[s] == n
         c.seen[n, :] = lambda s: c.version[s]
 
-    @model.action(s=SERVICE, n=NODE)
+    @model.action
     def move(c: Context, s: Expr, n: Expr) -> None:
         c.at[s], c.version[s] = n, c.version[s].next()
 
@@ -339,16 +338,16 @@ def test_slices_are_written_at_once() -> None:
     def current(n: Expr, s: Expr) -> Expr:
         return implies(c.mine[n, s] & (c.seen[n, s] == c.version[s]), c.at[s] == n)
 
-    model.invariants["current"] = every(NODE, lambda n: every(SERVICE, lambda s: current(n, s)))
+    model.invariants["current"] = c.every(current)
     assert failures(model).keys() == {("move", "current")}
-    model.invariants["past"] = every(NODE, lambda n: every(SERVICE, lambda s: ~(c.version[s] < c.seen[n, s])))
+    model.invariants["past"] = c.every(lambda n, s: ~(c.version[s] < c.seen[n, s]))
     assert failures(model) == {}
 
 
 def test_elements_can_be_named_by_number() -> None:
     model = Model("first", [Field("at", Ref(NODE)), Field("used", BOOL, (NODE,))])
 
-    @model.action()
+    @model.action
     def use(c: Context) -> None:
         c.used[c.at] = True
 
@@ -366,7 +365,7 @@ def test_names_may_collide() -> None:
     fields = [Field("n", values, (), "n"), Field("now", Timer(2)), Field("m", others, (), "n0"), Field("k", BOOL, (n,))]
     model = Model("n", fields)
 
-    @model.action(n=n)
+    @model.action
     def step(c: Context, n: Expr) -> None:
         c.when(c.n == "n", c.m == "n0")
         c.k[n], c.now, c.m = True, now_plus(lock), "n"
@@ -379,18 +378,17 @@ def test_names_may_collide() -> None:
 
 
 def test_domains_with_the_same_initial_are_distinguished() -> None:
-    store = Domain("Store", 2)
-    model = Model("both", [Field("at", Ref(store, none=True), (SERVICE,), None)])
+    model = Model("both", [Field("at", Ref(Domain("Store", 2, "o"), none=True), (SERVICE,))])
 
-    @model.action(service=SERVICE, store=store)
-    def put(c: Context, service: Expr, store: Expr) -> None:
-        c.at[service] = store
+    @model.action
+    def put(c: Context, t: Expr, o: Expr) -> None:
+        c.at[t] = o
 
     c = model.state()
-    model.invariants["nowhere"] = every(SERVICE, lambda s: c.at[s] == None)  # noqa: E711 - symbolic
+    model.invariants["nowhere"] = c.every(lambda t: c.at[t].is_none())
     (found,) = failures(model).values()
     assert example(found).universe == ("s0", "store0")
-    assert example(found).step == "put(service=s0, store=store0)"
+    assert example(found).step == "put(t=s0, o=store0)"
 
 
 # --------------------------------------------------------------------------------------------------------------- time
@@ -434,16 +432,16 @@ def bell_model(*, lapses: bool) -> Model:
     short, long = Duration("SHORT", 1), Duration("LONG", 3)
     model = Model("bell", [Field("bell", Timer(3)), Field("set", BOOL), Field("new", BOOL), Field("early", BOOL)])
 
-    @model.action()
+    @model.action
     def wind(c: Context) -> None:
         c.bell, c.set, c.new, c.early = now_plus(long), True, True, False
 
-    @model.action()
+    @model.action
     def look(c: Context) -> None:
         c.when(c.set)
         c.early = is_ahead(c.bell, short)
 
-    @model.action()
+    @model.action
     def hush(c: Context) -> None:
         c.bell, c.set, c.new, c.early = TIMER_OFF, False, False, False
 
@@ -451,7 +449,7 @@ def bell_model(*, lapses: bool) -> Model:
         pass
 
     if lapses:
-        model.add_action("tick", tick, {}, passes_time=True)
+        model.add_action("tick", tick, passes_time=True)
     c = model.state()
     model.invariants["silent"] = c.set | (has_passed(c.bell) & ~is_ahead(c.bell))
     model.invariants["new"] = implies(c.new, is_no_later(now_plus(long), c.bell))
@@ -470,7 +468,7 @@ def test_clock_is_read_like_a_field() -> None:
 def test_point_in_time_has_no_number() -> None:
     model = Model("bell", [Field("bell", Timer(3))])
 
-    @model.action()
+    @model.action
     def wind(c: Context) -> None:
         c.bell = 3
 
@@ -481,30 +479,23 @@ def test_point_in_time_has_no_number() -> None:
 # -------------------------------------------------------------------------------------------------------- a protocol
 
 
+def make_guarded_prover() -> Prover:
+    return Prover(guarded_model())
+
+
 @pytest.mark.slow
 def test_protocol_is_proved_by_several_processes() -> None:
-    prover = lock_protocol.prover()
-    found = list(prove_all(lock_protocol.prover))
-    assert {(proof.step, proof.invariant) for proof in found} == {
-        (number, name) for number in range(len(prover.steps)) for name in prover.affected_invariants(number)
-    }
-    assert {proof.verdict for proof in found} == {ProofVerdict.PROVED}
+    expected = {(proof.step, proof.invariant, ProofVerdict.PROVED) for proof in make_guarded_prover().prove()}
+    assert {(proof.step, proof.invariant, proof.verdict) for proof in prove_all(make_guarded_prover)} == expected
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("model", "broken"),
-    [
-        (
-            lock_protocol.model(premise=False),
-            {(act, name) for act in ("take", "renew") for name in ("shield", "renewed")},
-        ),
-        (lock_protocol.model(early=True), {("come_back", "run_protected")}),
-    ],
-    ids=["lifetime", "early"],
-)
-def test_mistake_in_the_protocol_is_found(model: Model, broken: set[tuple[str, str]]) -> None:
-    assert failures(model).keys() == broken
+def test_theorem_is_refuted_with_any_lifetime_of_the_lock_or_an_early_mode_active() -> None:
+    any_lifetime = make_prover(["lrm.active.renew_lock"])
+    any_lifetime.model.premises.clear()
+    early = make_prover(["lrm.wait.publish", "lrm.wait.set_mode_active"], tables=lambda: {**TABLES, **EARLY_ACTIVE})
+    for prover in (any_lifetime, early):
+        assert any(proof.verdict is ProofVerdict.REFUTED for proof in prover.prove())
 
 
 def broken_factory() -> Prover:
@@ -575,7 +566,7 @@ def check_counterexample(model: Model, found: Obligation) -> None:
 
 
 def letter(action: Action, name: str) -> str:
-    (domain,) = (param.type.domain for param in action.params if param.args[0] == name and isinstance(param.type, Ref))
+    (domain,) = (param.domain for param in action.params if param.args[0] == name)
     return domain.name[0].lower()
 
 
@@ -633,9 +624,7 @@ def test_refuting_step_can_be_repeated_by_the_explorer(mutation: tuple[Builder, 
             )
 
 
-@pytest.mark.parametrize(
-    "model", [*(build() for build in BUILDERS), lock_protocol.model()], ids=lambda model: str(model.name)
-)
+@pytest.mark.parametrize("model", [build() for build in BUILDERS], ids=lambda model: str(model.name))
 def test_invariants_that_a_step_does_not_affect_are_preserved(model: Model) -> None:
     prover = Prover(model)
     for number in range(1, len(prover.steps)):
@@ -647,4 +636,4 @@ def test_proof_ends_when_its_pipe_is_closed() -> None:
     abort, running = Pipe(duplex=False)
     running.close()
     with abort, pytest.raises(BrokenProcessPool):
-        list(prove_all(lock_protocol.prover, abort=abort))
+        list(prove_all(make_guarded_prover, abort=abort))

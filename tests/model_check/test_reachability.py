@@ -12,8 +12,8 @@ from model_check.checks.safety import explore_config
 from model_check.models import MODELLED_TABLES
 from model_check.models.configs import DEFAULT_CONFIGS, LONG_CONFIGS, QUICK_CONFIGS
 from model_check.models.properties import REACHABILITY_PROPERTIES
-from model_check.models.weakened_protocols import substitute_rows
 from model_check.report.outcome import Check, Verdict
+from tests.model_check.changed_tables import remove_rows
 
 ROWS = {row for name in MODELLED_TABLES for row in TABLES[name].by_id}
 CONFIGS_BY_NAME = {config.name: config for config in LONG_CONFIGS}
@@ -28,8 +28,6 @@ def fake_checks(level: tuple[object, ...] = LONG_CONFIGS, *without: str) -> list
             "explore",
             config.name,
             "",
-            Verdict.PASSED,
-            0.0,
             fired=dict(fired),
             reached=dict.fromkeys(config.reaches, True),
         )
@@ -100,5 +98,5 @@ def test_configuration_fires_its_new_rows() -> None:
 
 @pytest.mark.thorough
 def test_tables_that_prevent_updates_reach_none() -> None:
-    rows = substitute_rows(TABLES["lrm"], {"lrm.active.exit_frozen": (), "lrm.lost.quit": ()})
-    assert explore_config(CONFIGS_BY_NAME["steady"], {**TABLES, **rows}).reached == {"update": False, "thaw": True}
+    tables = remove_rows("lrm.active.exit_frozen", "lrm.lost.quit")
+    assert explore_config(CONFIGS_BY_NAME["steady"], tables).reached == {"update": False, "thaw": True}

@@ -8,7 +8,6 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from msgspec import structs
 
 from hacore.core.protocol.catalog import TABLES, export
 from hacore.core.protocol.table import State, Table
@@ -31,18 +30,15 @@ from model_check.models.rolling_upgrade import (
 from model_check.models.weakened_protocols import ANY_FREEZE, EARLY_ACTIVE, substitute_rows
 from model_check.proof.theorem import make_prover
 from model_check.report.outcome import Check, Verdict
-from model_check.tla.cross_check import compare_with_tlc
+from model_check.tla.cross_check import count_with_tlc
+from tests.model_check.changed_tables import change_row
 
 UPDATE, FAILOVER = QUICK_UPGRADES
 EXAMPLE_FILE = Path(__file__).parents[2] / "docs" / "examples" / "early_active.py"
-NEEDED_ROW, START_ROW = lrm_table.LRM.by_id["lrm.wait.needed"], service_table.SERVICE.by_id["service.stopped.start"]
-HARMLESS_TABLES: Mapping[str, Table] = {
-    **TABLES,
-    **substitute_rows(lrm_table.LRM, {NEEDED_ROW.id: structs.replace(NEEDED_ROW, id="lrm.wait.wanted")}),
-    **substitute_rows(
-        service_table.SERVICE,
-        {START_ROW.id: structs.replace(START_ROW, guard=START_ROW.guard & ~service_table.NODE_LOST)},
-    ),
+START_ROW = service_table.SERVICE.by_id["service.stopped.start"]
+HARMLESS_TABLES = {
+    **change_row("lrm.wait.needed", id="lrm.wait.wanted"),
+    "service": change_row(START_ROW.id, guard=START_ROW.guard & ~service_table.NODE_LOST)["service"],
 }
 """A previous version: one LRM row has another name, and a master does not start stopped services on a lost node."""
 
@@ -111,7 +107,7 @@ def test_violation_by_the_old_version_is_found(old: Mapping[str, Table], generat
 
 def test_daemon_changes_its_version_only_at_a_restart() -> None:
     model = mixed_version_model(
-        replace(UPDATE, events=UPDATE.events | {"crash", "time_passes", "lrm_dies", "shutdown"}),
+        UPDATE.adding("crash time_passes lrm_dies shutdown"),
         HARMLESS_TABLES,
         TABLES,
     )
@@ -128,10 +124,7 @@ def test_daemon_changes_its_version_only_at_a_restart() -> None:
 
 def test_orphaned_worker_may_have_either_version() -> None:
     """Its steps are reported as "left behind", without a version."""
-    renamed = structs.replace(TABLES["worker"].by_id["worker.begin.idle"], id="worker.begin.pause")
-    model = mixed_version_model(
-        UPDATE, {**TABLES, **substitute_rows(TABLES["worker"], {"worker.begin.idle": renamed})}, TABLES
-    )
+    model = mixed_version_model(UPDATE, change_row("worker.begin.idle", id="worker.begin.pause"), TABLES)
     (step,) = (action for action in model.actions if action.name == "worker.begin.pause")
     assert any("orphaned" in repr(guard) for guard in step.guards)
     assert acting_version(step, {"n": 1}, {"version[1]": "new", "orphaned[1]": False}) == "new"
@@ -161,20 +154,17 @@ def test_cluster_of_new_daemons_reaches_the_ordinary_states() -> None:
         for action in model.actions
         if all(update.field.name not in {"version", "crm_version"} for update in action.updates)
     ]
-    alone, together = (
-        explore(GroundModel(variant), keep=False) for variant in (build_checked_model(UPDATE, TABLES), model)
-    )
+    alone, together = (explore(GroundModel(variant)) for variant in (build_checked_model(UPDATE, TABLES), model))
     assert together.distinct == alone.distinct
 
 
 @pytest.mark.slow
 def test_explorer_and_tlc_agree_on_a_mixed_version_model() -> None:
     small = next(config for config in TLC_CONFIGS if config.name == "new")
-    model = build_checked_model(replace(small, events=small.events | {"crm_dies"}), TABLES, HARMLESS_TABLES)
+    model = build_checked_model(small.adding("crm_dies"), TABLES, HARMLESS_TABLES)
     assert {"version", "crm_version"} & {update.field.name for action in model.actions for update in action.updates}
     ground = GroundModel(model)
-    both = compare_with_tlc(model, ground, explore(ground, keep=False))
-    assert both.is_equal
+    assert count_with_tlc(ground) == explore(ground).counts
 
 
 @pytest.mark.slow

@@ -5,12 +5,13 @@ import pytest
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import ALWAYS
 from hacore.core.protocol.tables.copy_table import BELONGS_HERE, COPY, HAS_WORKER, STOP_COPY
-from model_check.checks.safety import explore_second_copy
+from model_check.checks.table_models import COPY_MODEL
 from model_check.report.outcome import Verdict
+from tests.model_check.changed_tables import change_row
 
 
 def test_properties_hold_and_every_row_fires() -> None:
-    check = explore_second_copy(TABLES)
+    check = COPY_MODEL.explore(TABLES)
     assert check.verdict is Verdict.PASSED
     assert {row for row, count in check.fired.items() if count} >= COPY.by_id.keys()
 
@@ -28,5 +29,4 @@ def test_properties_hold_and_every_row_fires() -> None:
     ],
 )
 def test_each_precaution_is_needed(row: str, change: dict[str, object], broken: str) -> None:
-    weakened = COPY.replace_rows({row: COPY.copy_row(row, **change)})
-    assert [found.property for found in explore_second_copy({**TABLES, "copy": weakened}).violations] == [broken]
+    assert [found.property for found in COPY_MODEL.explore(change_row(row, **change)).violations] == [broken]

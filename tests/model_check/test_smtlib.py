@@ -10,13 +10,12 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
-from msgspec import structs
 
 from hacore.admin.cli import main
-from hacore.core.protocol.catalog import TABLES
 from model_check.proof.induction import ProofVerdict
 from model_check.proof.smtlib import SmtLibWriter
 from model_check.proof.theorem import make_prover
+from tests.model_check.changed_tables import change_row
 from tools import confirm_proof
 
 
@@ -36,8 +35,7 @@ def test_each_obligation_of_a_row_is_confirmed(tmp_path: Path) -> None:
 
 @pytest.mark.thorough
 def test_broken_table_is_refuted_although_its_proof_is_claimed(tmp_path: Path) -> None:
-    row = structs.replace(TABLES["lrm"].by_id["lrm.lost.release"], given=())
-    prover = make_prover([row.id], tables=lambda: {**TABLES, "lrm": TABLES["lrm"].replace_rows({row.id: row})})
+    prover = make_prover(["lrm.lost.release"], tables=lambda: change_row("lrm.lost.release", given=()))
     refuted = next(each for each in prover.prove(invariants=["LateRequestsChecked"]) if each.counterexample)
     SmtLibWriter(prover, tmp_path).write(replace(refuted, verdict=ProofVerdict.PROVED, used=(refuted.invariant,)))
     done = confirm(tmp_path)

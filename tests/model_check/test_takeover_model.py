@@ -15,8 +15,8 @@ from hacore.core.protocol.tables.takeover_table import (
     SWITCH_PEER_OFF,
     TAKEOVER,
 )
-from model_check.checks.safety import find_violation
 from model_check.checks.table_models import TAKEOVER_MODEL
+from model_check.explore import explore
 from model_check.language.ground import GroundModel
 from model_check.language.script import run_script
 from model_check.models.takeover import build_takeover_model
@@ -130,13 +130,12 @@ WEAKENED = {
 @pytest.mark.parametrize("name", WEAKENED)
 def test_each_safeguard_is_needed(name: str) -> None:
     table, broken = WEAKENED[name]
-    violation, _ = find_violation(build_takeover_model(table), (), broken.name)
-    assert violation
+    assert explore(GroundModel(build_takeover_model(table)), invariants=[broken.name]).violated
     assert TAKEOVER_MODEL.prove({"takeover": table}).verdict is Verdict.NOT_PROVED
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("barrier", ["has_write_barrier", "has_probe_barrier"])
 def test_each_barrier_is_needed(barrier: str) -> None:
-    weakened = replace(TAKEOVER_MODEL, build=lambda table: build_takeover_model(table, **{barrier: False}))
+    weakened = replace(TAKEOVER_MODEL, build=lambda _: build_takeover_model(TAKEOVER, **{barrier: False}))
     assert [violation.property for violation in weakened.explore(TABLES).violations] == [NO_LOST_WRITE.name]

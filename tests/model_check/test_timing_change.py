@@ -7,19 +7,17 @@ import pytest
 from model_check.explore import explore
 from model_check.language.expr import TRUE
 from model_check.language.ground import GroundModel
-from model_check.language.model import Model
 from model_check.models import build_cluster_model
 from model_check.models.configs import ModelConfig
-from model_check.models.fields import Dimensions
-from model_check.models.properties import SAFETY_PROPERTIES
+from model_check.models.fields import Cluster, ClusterModel
+from model_check.models.properties import add_safety
 
 pytestmark = pytest.mark.slow
-CONFIG = ModelConfig("timing", "", frozenset({"time_passes", "suspect", "timing_change"}), nodes=1, watchdog=2, lock=3)
+CONFIG = ModelConfig("timing", "", "time_passes suspect timing_change", nodes=1, watchdog=2, lock=3)
 
 
-def find_violation(model: Model) -> str | None:
-    model.invariants = {prop.name: prop.formula(model.state(), Dimensions.of(CONFIG)) for prop in SAFETY_PROPERTIES}
-    violated = explore(GroundModel(model), keep=False).violated
+def find_violation(model: ClusterModel) -> str | None:
+    violated = explore(GroundModel(add_safety(model))).violated
     return violated[0] if violated else None
 
 
@@ -36,6 +34,6 @@ def test_change_with_an_open_watchdog_is_unsafe() -> None:
 
 
 def test_master_that_waits_for_its_own_shorter_lifetime_is_unsafe(monkeypatch: pytest.MonkeyPatch) -> None:
-    new_expiry = Dimensions.new_expiry
-    monkeypatch.setattr(Dimensions, "new_expiry", lambda dims, _: new_expiry(dims, TRUE))
+    new_expiry = Cluster.new_expiry
+    monkeypatch.setattr(Cluster, "new_expiry", lambda c, _: new_expiry(c, TRUE))
     assert find_violation(build_cluster_model(CONFIG)) == "FenceBeforeRecover"

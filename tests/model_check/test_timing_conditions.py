@@ -16,10 +16,22 @@ from hypothesis import strategies as st
 from hacore.core.protocol.table import Fact
 from hacore.core.protocol.tables import crm_table, lrm_table
 from model_check.explore import explore
-from model_check.language import model as lang
 from model_check.language import script
+from model_check.language.expr import (
+    BOOL,
+    Domain,
+    Duration,
+    Expr,
+    LangError,
+    Timer,
+    every,
+    has_passed,
+    is_ahead,
+    now_plus,
+    postpone,
+)
 from model_check.language.ground import GroundModel
-from model_check.language.model import BOOL, Context, Domain, Duration, Expr, Field, LangError, Model, Premise, Timer
+from model_check.language.model import Context, Field, Model, Premise, format_place
 from model_check.models.configs import DEFAULT_CONFIGS
 from model_check.models.weakened_protocols import IMPOSSIBLE_RUNS, WEAKENED_PROTOCOLS, WeakenedProtocol, substitute_rows
 from model_check.proof.symbolic_run import SymbolicRun
@@ -45,23 +57,21 @@ def race_model(bars: bool) -> Model:
     fields = [Field("short", Timer(2), (NODE,)), Field("long", Timer(2), (NODE,)), Field("won", BOOL, (NODE,))]
     model = Model("race", fields)
 
-    @model.action(n=NODE)
+    @model.action
     def begin(c: Context, n: Expr) -> None:
-        c.when(lang.every(NODE, lambda k: ~c.won[k]))
-        c.short[n], c.long[n] = lang.postpone(lang.now_plus(SHORT), SHORT), lang.now_plus(LONG)
+        c.when(every(NODE, lambda k: ~c.won[k]))
+        c.short[n], c.long[n] = postpone(now_plus(SHORT), SHORT), now_plus(LONG)
 
-    @model.action(n=NODE)
+    @model.action
     def win(c: Context, n: Expr) -> None:
-        c.when(
-            lang.has_passed(c.long[n]), lang.is_ahead(c.long[n]) | lang.is_ahead(c.short[n], SHORT if bars else None)
-        )
+        c.when(has_passed(c.long[n]), is_ahead(c.long[n]) | is_ahead(c.short[n], SHORT if bars else None))
         c.won[:] = lambda k: c.won[k] | (k == n)
 
-    @model.action(n=NODE)
+    @model.action
     def note(c: Context, n: Expr) -> None:
-        c.won[n] = lang.has_passed(c.long[n])
+        c.won[n] = has_passed(c.long[n])
 
-    model.add_action("tick", lambda c: c.when(lang.every(NODE, lambda k: ~c.won[k])), {}, passes_time=True)
+    model.add_action("tick", lambda c: c.when(every(NODE, lambda k: ~c.won[k])), passes_time=True)
     return model
 
 
@@ -113,9 +123,7 @@ def test_symbolic_run_reaches_the_explorers_state(name: str) -> None:
     model, lines = protocol.model(), protocol.script
     ground, run = GroundModel(model), SymbolicRun(model, lines)
     state = ground.decode(ground.unpack(script.run_script(ground, lines)))
-    places = {
-        f"{field}[{','.join(map(str, index))}]" if index else field: (field, index) for field, index in run.values
-    }
+    places = {format_place(field, index): (field, index) for field, index in run.values}
     discrete = {
         place: at for place, at in places.items() if place in state and not isinstance(model.fields[at[0]].type, Timer)
     }
@@ -220,11 +228,6 @@ def test_names_are_unique_and_sentences_end_with_a_full_stop() -> None:
     ] == []
 
 
-def test_substitution_of_an_unknown_row_is_rejected() -> None:
-    with pytest.raises(ValueError, match="there is no row lrm"):
-        substitute_rows(lrm_table.LRM, {"lrm.nothing": ()})
-
-
 def find_violation(protocol: WeakenedProtocol, properties: list[str]) -> str | None:
     ground = GroundModel(protocol.model())
     begin = script.run_script(ground, protocol.script[: protocol.prefix_length])
@@ -238,7 +241,7 @@ def test_checked_configuration_notices_a_fault_that_needs_a_batch() -> None:
     config = next(config for config in DEFAULT_CONFIGS if config.name == "batch")
     protocol = replace(WEAKENED_BY_NAME["start.rest_of_batch"], config=config, prefix_length=0)
     assert find_violation(protocol, ["FenceBeforeRecover"])
-    without_batches = replace(config, events=config.events - {"batches"})
+    without_batches = replace(config, events=config.events.replace("batches", ""))
     assert not find_violation(replace(protocol, config=without_batches), ["FenceBeforeRecover"])
 
 

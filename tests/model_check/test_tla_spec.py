@@ -22,12 +22,10 @@ from model_check.explore import explore
 from model_check.language.ground import GroundModel
 from model_check.models import build_cluster_model
 from model_check.models.configs import SINGLE_FAILOVER_CONFIG
-from model_check.models.fields import Dimensions
 from model_check.models.properties import is_elsewhere
 from model_check.models.single_failover import restrict_to_single_failover
 from model_check.report.outcome import Verdict
-from model_check.tla.spec import SPEC_DIR
-from model_check.tla.tlc import TlcVerdict, run_tlc
+from model_check.tla.tlc import SPEC_DIR, TlcVerdict, run_tlc
 from tests.model_check.tlc_coverage import COUNT_ACTIONS, count_actions
 
 COVERING_CONFIGS = [SPEC_DIR / f"models/MC{name}.cfg" for name in ("Outage", "Writes", "PowerFencing", "Migration")]
@@ -122,7 +120,7 @@ def test_short_lock_contradicts_the_assumptions() -> None:
 def test_every_step_is_taken_and_keeps_the_properties() -> None:
     taken = Counter[str]()
     for config in COVERING_CONFIGS:
-        answer = run_tlc(SPEC_DIR / "MC.tla", config.read_text() + COUNT_ACTIONS)
+        answer = run_tlc("MC", config.read_text() + COUNT_ACTIONS, deadlock=True, short_run=False)
         assert (answer.verdict, answer.violated_property) == (TlcVerdict.OK, "")
         taken.update(count_actions(answer))
     assert {"Tick", "Feed", "TakeAgentLock"} < set(taken)
@@ -155,8 +153,8 @@ def test_compared_runs_include_a_failover_by_reset_and_expiry(has_watchdog: bool
     if not has_watchdog:
         del actions["world.watchdog_resets"]
     mark = actions["crm.master.write service.started.lost"]
-    actions[mark.name] = replace(mark, guards=(*mark.guards, c.runs[0, 0]))
+    actions[mark.name] = mark.restrict(c.runs[0, 0])
     model.actions = list(actions.values())
     ground = GroundModel(model)
-    goal = ground.encode_expr(is_elsewhere(c, Dimensions.of(SINGLE_FAILOVER_CONFIG)))
-    assert explore(ground, keep=False, sometimes={"recovery": goal}).seen == {"recovery": has_watchdog}
+    goal = ground.encode_expr(is_elsewhere(c))
+    assert explore(ground, sometimes=[goal]).seen == [has_watchdog]

@@ -6,7 +6,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from hacore.core.protocol.table import ALWAYS, And, Fact, FactSource, Guard, Not, Or, Row
-from model_check.language.model import FALSE, TRUE
+from model_check.language.expr import FALSE, TRUE
 from model_check.models.rows import ThreeValued, enabling_conditions
 
 FACTS = A, B, C = [Fact(name, FactSource.READ, "") for name in "ABC"]

@@ -21,9 +21,9 @@ from model_check.mutants.configs import CONFIGS_BY_NAME
 from model_check.proof.invariants import INVARIANTS
 from model_check.proof.theorem import make_prover
 from model_check.report.outcome import Verdict
-from tests.model_check.changed_tables import change_row
+from tests.model_check.changed_tables import change_row, remove_rows
 
-SERVICE, WORKER = TABLES["service"], TABLES["worker"]
+SERVICE = TABLES["service"]
 LEFT_OUT = "worker.begin.arrived"
 
 
@@ -38,8 +38,8 @@ def write_tables(tables: Mapping[str, Table], directory: Path) -> Path:
     [
         (change_row(LEFT_OUT, target="stuck"), LEFT_OUT),
         (change_row("worker.begin.start", guard=WANT_RUNNING | AT_TARGET), "worker.begin.start"),
-        ({**TABLES, "worker": WORKER.replace_rows({"worker.begin.error": ()})}, LEFT_OUT),
-        ({**TABLES, "worker": WORKER.replace_rows({LEFT_OUT: ()})}, LEFT_OUT),
+        (remove_rows("worker.begin.error"), LEFT_OUT),
+        (remove_rows(LEFT_OUT), LEFT_OUT),
     ],
 )
 def test_change_outside_the_model_is_not_proved(tables: Mapping[str, Table], named: str) -> None:

@@ -11,7 +11,7 @@ SECTIONS = re.findall(r"^## (.+)\n\n((?:> .+\n)+)", PAGE, re.MULTILINE)
 
 def test_page_has_a_section_for_each_assumption() -> None:
     sections = {name: " ".join(quote.replace("> ", "").split()) for name, quote in SECTIONS}
-    assert sections == {assumption.name: assumption.sentence for assumption in ASSUMPTIONS}
+    assert sections == ASSUMPTIONS
 
 
 def test_page_names_only_tests_that_exist() -> None:

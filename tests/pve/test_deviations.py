@@ -69,8 +69,8 @@ def test_hacores_tables_keep_the_property_that_the_deviation_violates(deviation:
 
 @pytest.mark.slow
 def test_hacore_frees_the_lock_of_a_fenced_node() -> None:
-    found = StallSearch(FENCED_RETURNS, TABLES).run()
-    assert (found.lasso, found.triggered) == (None, True)
+    exploration, stall = StallSearch(FENCED_RETURNS, TABLES).run()
+    assert (stall, exploration.seen) == (None, [True])
 
 
 @pytest.mark.slow

@@ -11,5 +11,3 @@ from model_check.proof.invariants.plans import PLAN_INVARIANTS
 from model_check.proof.invariants.records import RECORD_INVARIANTS
 
 INVARIANTS = (*NODE_INVARIANTS, *RECORD_INVARIANTS, *PLAN_INVARIANTS, *LEASE_INVARIANTS)
-
-__all__ = ["INVARIANTS"]

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from hacore.core.protocol import properties
-from model_check.language.model import every, has_passed, implies, is_ahead, is_no_later
+from model_check.language.expr import has_passed, implies, is_ahead, is_no_later
 from model_check.models.fields import STARTING_JOBS
-from model_check.models.properties import Property, halts_without_shutdown
+from model_check.models.properties import Property, arriving, halts_without_shutdown, has_current_worker
 from model_check.proof.invariants.predicates import (
     about_to_start,
     active_in_flight,
-    arriving,
     can_write,
     frozen_here,
     guarding,
@@ -18,11 +17,9 @@ from model_check.proof.invariants.predicates import (
     job_chosen,
     job_matches_state,
     lock_not_held,
+    may_run,
     not_taken_on,
     owns_lock,
-    per_node,
-    per_node_service,
-    per_service,
     releasing,
     renewal_granted,
     runs_nowhere,
@@ -35,297 +32,243 @@ NODE_INVARIANTS = (
     # ---------------------------------------------------------------------------------------- watchdog and lock
     Property(
         *properties.RESET_IN_TIME,
-        per_node(lambda c, d, n: implies(c.armed[n], ~has_passed(c.reset_at[n]))),
+        lambda c, n: implies(c.armed[n], ~has_passed(c.reset_at[n])),
     ),
     Property(
         "OrphanHasDeadline",
         "Only a client that had a deadline leaves an orphaned one. A late close removes no other deadline.",
-        per_node(lambda c, d, n: implies(c.orphaned[n], c.armed[n]) & implies(c.late_close[n], c.orphaned[n])),
+        lambda c, n: implies(c.orphaned[n], c.armed[n]) & implies(c.late_close[n], c.orphaned[n]),
     ),
     Property(
         "WatchdogOpen",
         "An LRM that relies on its watchdog has opened it itself.",
-        per_node(lambda c, d, n: implies(guarding(c, n), c.armed[n] & ~c.orphaned[n])),
+        lambda c, n: implies(guarding(c, n), c.armed[n] & ~c.orphaned[n]),
     ),
     Property(
         "Shield",
         "An LRM that relies on its lock is shielded: its node is reset before others can take the lock.",
-        per_node(lambda c, d, n: implies(guarding(c, n), shielded(c, n))),
+        lambda c, n: implies(guarding(c, n), shielded(c, n)),
     ),
     Property(
         "DeadlineBounded",
         "No deadline is more than watchdog_s ahead.",
-        per_node(
-            lambda c, d, n: (
-                implies(c.armed[n], is_no_later(c.reset_at[n], d.reset_after(c, n, d.new_deadline(c, n))))
-                & is_no_later(c.next_deadline[n], d.new_deadline(c, n))
-            )
+        lambda c, n: (
+            implies(c.armed[n], is_no_later(c.reset_at[n], c.reset_after(n, c.new_deadline(n))))
+            & is_no_later(c.next_deadline[n], c.new_deadline(n))
         ),
     ),
     Property(
         "RenewalOutlivesDeadline",
         "An LRM whose renewal was granted owns the lock until its node would be reset after the new deadline.",
-        per_node(
-            lambda c, d, n: implies(
-                renewal_granted(c, n),
-                owns_lock(c, n) & is_no_later(d.reset_after(c, n, c.next_deadline[n]), c.lock_expiry[n]),
-            )
+        lambda c, n: implies(
+            renewal_granted(c, n),
+            owns_lock(c, n) & is_no_later(c.reset_after(n, c.next_deadline[n]), c.lock_expiry[n]),
         ),
     ),
     Property(
         "LateDeadlineCovered",
         "A lock that outlives the node's deadline also outlives the deadline of a call that has timed out.",
-        per_node(
-            lambda c, d, n: implies(
-                is_ahead(c.late_deadline[n]),
-                c.armed[n]
-                & is_no_later(c.late_deadline[n], d.new_deadline(c, n))
-                & implies(
-                    (c.lock[n] == "lrm")
-                    & (c.other_lifetime[n] == c.other_timing[n])
-                    & is_no_later(c.reset_at[n], c.lock_expiry[n]),
-                    is_no_later(d.reset_after(c, n, c.late_deadline[n]), c.lock_expiry[n]),
-                ),
-            )
+        lambda c, n: implies(
+            is_ahead(c.late_deadline[n]),
+            c.armed[n]
+            & is_no_later(c.late_deadline[n], c.new_deadline(n))
+            & implies(
+                (c.lock[n] == "lrm")
+                & (c.other_lifetime[n] == c.other_timing[n])
+                & is_no_later(c.reset_at[n], c.lock_expiry[n]),
+                is_no_later(c.reset_after(n, c.late_deadline[n]), c.lock_expiry[n]),
+            ),
         ),
     ),
     # ------------------------------------------------------------------------------------------- what runs where
     Property(
         "RunsAtItsNode",
         "A service is started only on its record's node, and runs only there or on its target.",
-        per_node_service(
-            lambda c, d, n, s: (
-                implies(can_write(c, n, s), (c.node_of[s] == n) | arriving(c, n, s))
-                & implies(about_to_start(c, n, s), c.node_of[s] == n)
-            )
+        lambda c, n, s: (
+            implies(can_write(c, n, s), (c.node_of[s] == n) | arriving(c, n, s))
+            & implies(about_to_start(c, n, s), c.node_of[s] == n)
         ),
     ),
     Property(
         "MoveRecorded",
         "A worker moves a service only while its record has a target and is in a state that allows the move.",
-        per_node_service(
-            lambda c, d, n, s: implies(
-                has_job(c, n, s, "migrate"), c.state[s].isin("migrate", "fence") & ~c.target[s].is_none()
-            )
+        lambda c, n, s: implies(
+            has_job(c, n, s, "migrate"), c.state[s].isin("migrate", "fence") & ~c.target[s].is_none()
         ),
     ),
     Property(
         "StartedNowhereElse",
         "A service that already runs on its target is started nowhere else.",
-        per_node_service(
-            lambda c, d, n, s: implies(
-                can_write(c, n, s) & ~(c.node_of[s] == n), every(d.node, lambda k: ~has_job(c, k, s, "start"))
-            )
+        lambda c, n, s: implies(
+            can_write(c, n, s) & (c.node_of[s] != n), c.every(lambda k: ~has_job(c, k, s, "start"))
         ),
     ),
     Property(
         "JobAtItsNode",
         "Only the record's node handles its current request, unless the service is stopped.",
-        per_node_service(
-            lambda c, d, n, s: implies(
-                (c.outcome[n, s] != "none")
-                | ((c.worker[n, s] != "none") & c.worker_current[n, s])
-                | c.job_current[n, s],
-                (c.node_of[s] == n) | (c.state[s] == "stopped"),
-            )
+        lambda c, n, s: implies(
+            (c.outcome[n, s] != "none") | has_current_worker(c, n, s) | c.job_current[n, s],
+            (c.node_of[s] == n) | (c.state[s] == "stopped"),
         ),
     ),
     Property(
         "JobMatchesState",
         "A worker with the current request does what the record's state needs.",
-        per_node_service(
-            lambda c, d, n, s: (
-                implies(
-                    (c.worker[n, s] != "none") & c.worker_current[n, s],
-                    job_matches_state(c.worker_job[n, s], c.state[s]),
-                )
-                & implies(c.job_current[n, s], job_matches_state(c.job_kind[n, s], c.state[s]))
+        lambda c, n, s: (
+            implies(
+                has_current_worker(c, n, s),
+                job_matches_state(c.worker_job[n, s], c.state[s]),
             )
+            & implies(c.job_current[n, s], job_matches_state(c.job_kind[n, s], c.state[s]))
         ),
     ),
     Property(
         "StartingMatchesJob",
         "Only a worker whose job is a start starts a service; one that monitors a group may also restart members.",
-        per_node_service(
-            lambda c, d, n, s: (
-                implies(c.worker[n, s].isin("starting", "undoing"), c.worker_job[n, s] == "start")
-                & implies(c.worker[n, s] == "repairing", c.worker_job[n, s].isin("start", "watch"))
-            )
+        lambda c, n, s: (
+            implies(c.worker[n, s].isin("starting", "undoing"), c.worker_job[n, s] == "start")
+            & implies(c.worker[n, s] == "repairing", c.worker_job[n, s].isin("start", "watch"))
         ),
     ),
     Property(
         "MovingMatchesJob",
         "Only a worker whose job is a live move moves a service, and it stops the service only in a cleanup.",
-        per_node_service(
-            lambda c, d, n, s: (
-                implies(c.worker[n, s] == "moving", c.worker_job[n, s] == "migrate")
-                & implies(c.worker[n, s] == "stopping", ~(c.worker_job[n, s] == "migrate"))
-            )
+        lambda c, n, s: (
+            implies(c.worker[n, s] == "moving", c.worker_job[n, s] == "migrate")
+            & implies(c.worker[n, s] == "stopping", c.worker_job[n, s] != "migrate")
         ),
     ),
     Property(
         "OrphansIgnored",
         "The outcome of a worker that outlives its LRM is ignored; the next LRM or the watchdog ends it.",
-        per_node_service(
-            lambda c, d, n, s: implies(c.orphaned[n], (c.worker[n, s] == "none") | ~c.worker_current[n, s])
-        ),
+        lambda c, n, s: implies(c.orphaned[n], (c.worker[n, s] == "none") | ~c.worker_current[n, s]),
     ),
     Property(
         "ResumesWithoutOrphans",
         "An LRM takes over the deadline of a killed one only after the workers of that one have ended.",
-        per_node_service(
-            lambda c, d, n, s: (
-                ~c.stray_start[n, s]
-                & implies((c.lrm[n] == "wait.orphans_answered") & c.nothing_left[n], c.worker[n, s] == "none")
-            )
+        lambda c, n, s: (
+            ~c.stray_start[n, s]
+            & implies((c.lrm[n] == "wait.orphans_answered") & c.nothing_left[n], c.worker[n, s] == "none")
         ),
     ),
     Property(
         "ArmedUntilClosed",
         "The watchdog is armed from before an LRM takes its lock until that LRM closes it, so also during a kill.",
-        per_node(lambda c, d, n: implies(has_opened_watchdog(c, n), c.armed[n])),
+        lambda c, n: implies(has_opened_watchdog(c, n), c.armed[n]),
     ),
     Property(
         "OwnWatchdog",
         "During that time the deadline is the LRM's own, and not that of a killed one.",
-        per_node(lambda c, d, n: implies(has_opened_watchdog(c, n), ~c.orphaned[n])),
+        lambda c, n: implies(has_opened_watchdog(c, n), ~c.orphaned[n]),
     ),
     Property(
         "WritesAwaitReset",
         "Where a write is pending, no worker runs, and the deadline is orphaned or its LRM only repeats the kill.",
-        per_node_service(
-            lambda c, d, n, s: implies(
-                c.pending_write[n, s],
-                c.reset_needed[n]
-                & ~c.late_close[n]
-                & (c.worker[n, s] == "none")
-                & (c.orphaned[n] | c.lrm[n].isin("lost.killing", "lost.kill_answered")),
-            )
+        lambda c, n, s: implies(
+            c.pending_write[n, s],
+            c.reset_needed[n]
+            & ~c.late_close[n]
+            & (c.worker[n, s] == "none")
+            & (c.orphaned[n] | c.lrm[n].isin("lost.killing", "lost.kill_answered")),
         ),
     ),
     Property(
         "WorkersGuarded",
         "Where a worker runs, the watchdog is open. A current request, or a start that is no orphan, is shielded.",
-        per_node_service(
-            lambda c, d, n, s: implies(
-                c.worker[n, s] != "none",
-                c.armed[n]
-                & implies(
-                    c.worker_current[n, s] | (c.worker_job[n, s].isin(*STARTING_JOBS) & ~c.orphaned[n]),
-                    securely_shielded(c, n),
-                ),
-            )
+        lambda c, n, s: implies(
+            c.worker[n, s] != "none",
+            c.armed[n]
+            & implies(
+                c.worker_current[n, s] | (c.worker_job[n, s].isin(*STARTING_JOBS) & ~c.orphaned[n]),
+                securely_shielded(c, n),
+            ),
         ),
     ),
     Property(
         "OneWorkerPerService",
         "An LRM starts a worker only for a service without a worker or an outcome on that node.",
-        per_node_service(
-            lambda c, d, n, s: (
-                implies(job_chosen(c, n, s), c.worker[n, s] == "none")
-                & implies(
-                    job_chosen(c, n, s)
-                    & c.job_current[n, s]
-                    & ~(c.job_kind[n, s] == "watch")
-                    & ~(c.state[s] == "stopped"),
-                    (c.outcome[n, s] == "none") & (c.published_outcome[s] == "none"),
-                )
+        lambda c, n, s: (
+            implies(job_chosen(c, n, s), c.worker[n, s] == "none")
+            & implies(
+                job_chosen(c, n, s) & c.job_current[n, s] & (c.job_kind[n, s] != "watch") & (c.state[s] != "stopped"),
+                (c.outcome[n, s] == "none") & (c.published_outcome[s] == "none"),
             )
         ),
     ),
     Property(
         "RunsProtected",
         "A service that runs without a shield is frozen or new there, and no published mode claims that it is guarded.",
-        per_node_service(
-            lambda c, d, n, s: implies(
-                can_write(c, n, s) | about_to_start(c, n, s),
-                securely_shielded(c, n)
-                | frozen_here(c, n, s)
-                | (not_taken_on(c, n, s) & (c.orphaned[n] | ~about_to_start(c, n, s))),
-            )
+        lambda c, n, s: implies(
+            may_run(c, n, s),
+            securely_shielded(c, n)
+            | frozen_here(c, n, s)
+            | (not_taken_on(c, n, s) & (c.orphaned[n] | ~about_to_start(c, n, s))),
         ),
     ),
     Property(
         *properties.STOPPED_RUNS_NOWHERE,
-        per_service(
-            lambda c, d, s: implies(c.state[s].isin("stopped", "request_start", "recovery"), runs_nowhere(c, d, s))
-        ),
+        lambda c, s: implies(c.state[s].isin("stopped", "request_start", "recovery"), runs_nowhere(c, s)),
     ),
     # ------------------------------------------------------------------------------------------------- release
     Property(
         "SafeRelease",
         "An LRM about to close its watchdog or free its lock has no worker, and its running services stay frozen.",
-        per_node_service(
-            lambda c, d, n, s: implies(
-                releasing(c, n),
-                ((c.worker[n, s] == "none") | ((c.lrm[n] == "wait.releasing") & c.orphaned[n]))
-                & (
-                    ~(can_write(c, n, s) | about_to_start(c, n, s))
-                    | (frozen_here(c, n, s) & ~thaw_planned(c, d, s))
-                    | not_taken_on(c, n, s)
-                ),
-            )
+        lambda c, n, s: implies(
+            releasing(c, n),
+            ((c.worker[n, s] == "none") | ((c.lrm[n] == "wait.releasing") & c.orphaned[n]))
+            & (~may_run(c, n, s) | (frozen_here(c, n, s) & ~thaw_planned(c, s)) | not_taken_on(c, n, s)),
         ),
     ),
     Property(
         "NoWorkerWithoutLock",
         "An LRM that does not hold its lock has no worker.",
-        per_node_service(lambda c, d, n, s: implies(lock_not_held(c, n), c.worker[n, s] == "none")),
+        lambda c, n, s: implies(lock_not_held(c, n), c.worker[n, s] == "none"),
     ),
     Property(
         "ReleaseEndsActive",
         "After an LRM's request for release is published, its mode is not active, and no late request can make it so.",
-        per_node(lambda c, d, n: implies(c.release_published[n], ~(c.mode[n] == "active") & ~active_in_flight(c, n))),
+        lambda c, n: implies(c.release_published[n], (c.mode[n] != "active") & ~active_in_flight(c, n)),
     ),
     Property(
         "ActiveOnlyGuarded",
         "Only an LRM that holds its lock and watchdog publishes mode active.",
-        per_node(lambda c, d, n: implies(c.mode_to_publish[n] == "active", c.lrm[n] == "active.publishing")),
+        lambda c, n: implies(c.mode_to_publish[n] == "active", c.lrm[n] == "active.publishing"),
     ),
     Property(
         "LateRequestsChecked",
         "The store checks the conditions of late releases and of late publications of mode active.",
-        per_node(lambda c, d, n: implies(c.late_request[n].isin("release", "active"), c.late_checked[n])),
+        lambda c, n: implies(c.late_request[n].isin("release", "active"), c.late_checked[n]),
     ),
     Property(
         "StaysStopped",
         "A service that was stopped for a shutdown stays stopped, unless it is new or arriving.",
-        per_node_service(
-            lambda c, d, n, s: implies(
-                c.stopped_for_shutdown[n, s],
-                (~can_write(c, n, s) | not_taken_on(c, n, s))
-                & (c.worker[n, s] == "none")
-                & implies(c.node_of[s] == n, ~c.startable_by_hand[s]),
-            )
+        lambda c, n, s: implies(
+            c.stopped_for_shutdown[n, s],
+            (~can_write(c, n, s) | not_taken_on(c, n, s))
+            & (c.worker[n, s] == "none")
+            & implies(c.node_of[s] == n, ~c.startable_by_hand[s]),
         ),
     ),
     Property(
         "OnlyStopsWhileLost",
         "A job that an LRM without a confirmed lock has chosen for a shutdown is a stop that answers no request.",
-        per_node_service(
-            lambda c, d, n, s: implies(
-                job_chosen(c, n, s) & (c.lrm[n] == "lost.stopping"), (c.job_kind[n, s] == "halt") & ~c.job_current[n, s]
-            )
+        lambda c, n, s: implies(
+            job_chosen(c, n, s) & (c.lrm[n] == "lost.stopping"), (c.job_kind[n, s] == "halt") & ~c.job_current[n, s]
         ),
     ),
     Property(
         "HaltsOnlyAtShutdown",
         "An LRM stops a service without a request only while its node shuts down.",
-        per_node_service(
-            lambda c, d, n, s: (
-                ~halts_without_shutdown(c, n, s)
-                & implies(c.job_kind[n, s] == "halt", c.requested_exit[n] == "shutdown")
-            )
+        lambda c, n, s: (
+            ~halts_without_shutdown(c, n, s) & implies(c.job_kind[n, s] == "halt", c.requested_exit[n] == "shutdown")
         ),
     ),
     Property(
         "ActiveIsGuarded",
         "Where the published mode is active, or may become so, every running service is shielded, new or arriving.",
-        per_node_service(
-            lambda c, d, n, s: implies(
-                (can_write(c, n, s) | about_to_start(c, n, s)) & ((c.mode[n] == "active") | active_in_flight(c, n)),
-                securely_shielded(c, n) | not_taken_on(c, n, s),
-            )
+        lambda c, n, s: implies(
+            may_run(c, n, s) & ((c.mode[n] == "active") | active_in_flight(c, n)),
+            securely_shielded(c, n) | not_taken_on(c, n, s),
         ),
     ),
 )

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from hacore.core.protocol.tables.lrm_table import LRM
-from model_check.language.model import FALSE, Context, Expr, any_of, every, is_ahead, is_no_later, some
-from model_check.models.fields import RELEASE_MODES, STARTING_JOBS, Dimensions
+from model_check.language.expr import Expr, any_of, is_ahead, is_no_later
+from model_check.models.fields import RELEASE_MODES, STARTING_JOBS, Cluster
 from model_check.models.lrm import JOB_KIND_BY_STATE
-from model_check.models.properties import Formula, runs_managed
+from model_check.models.properties import arriving, runs_managed
 
 HOLDING_STATES = tuple(
     state.name
@@ -51,135 +49,128 @@ THAW_ROWS = ("service.freeze.thaw", "service.freeze.thaw_stop")
 # ------------------------------------------------------------------------------------------------------- predicates
 
 
-def can_write(c: Context, n: Expr, s: Expr) -> Expr:
+def can_write(c: Cluster, n: Expr, s: Expr) -> Expr:
     """Whether the service runs on the node, or has left a write there. In the invariants, both count as running."""
     return runs_managed(c, n, s) | (c.pending_write[n, s] & (c.holder[s] != n) & (c.moved_to[s] != n))
 
 
-def shielded(c: Context, n: Expr) -> Expr:
+def shielded(c: Cluster, n: Expr) -> Expr:
     """Whether the watchdog resets the node before its lock can be taken."""
     return c.armed[n] & owns_lock(c, n) & is_no_later(c.reset_at[n], c.lock_expiry[n])
 
 
-def owns_lock(c: Context, n: Expr) -> Expr:
+def owns_lock(c: Cluster, n: Expr) -> Expr:
     """Whether the node's LRM has the lock with the lifetime of its own timing, which no late request can change."""
     late_is_own = ~c.late_renewal[n] | (c.late_other_lifetime[n] == c.other_timing[n])
     return (c.lock[n] == "lrm") & (c.other_lifetime[n] == c.other_timing[n]) & late_is_own
 
 
-def guarding(c: Context, n: Expr) -> Expr:
+def guarding(c: Cluster, n: Expr) -> Expr:
     """Whether the LRM relies on its lock and watchdog, now or after its next step."""
     return c.lrm[n].isin(*GUARDING_STATES) | (c.lrm[n].isin(*DEADLINE_ANSWERED_STATES) & c.watchdog_accepted[n])
 
 
-def has_opened_watchdog(c: Context, n: Expr) -> Expr:
+def has_opened_watchdog(c: Cluster, n: Expr) -> Expr:
     """Whether the LRM has opened or resumed its watchdog, and has not closed it."""
     is_accepted = c.lrm[n].isin("wait.watchdog_answered", "wait.resume_answered") & c.watchdog_accepted[n]
     return c.lrm[n].isin(*HOLDING_STATES, "wait.lock_answered") | is_accepted
 
 
-def renewal_granted(c: Context, n: Expr) -> Expr:
+def renewal_granted(c: Cluster, n: Expr) -> Expr:
     """Whether the store has granted the lock, and the LRM is about to move the watchdog's deadline accordingly."""
     return c.lrm[n].isin(*LOCK_ANSWERED_STATES) & (c.store_answer[n] == "granted") & is_ahead(c.next_deadline[n])
 
 
-def lock_not_held(c: Context, n: Expr) -> Expr:
+def lock_not_held(c: Cluster, n: Expr) -> Expr:
     """Whether the LRM does not hold its lock, and an open watchdog may be closed: by the LRM, or by a late call."""
     has_resumed = (c.lrm[n] == "wait.resume_answered") & c.watchdog_accepted[n]
     return ~c.lrm[n].isin(*HOLDING_STATES) & ~has_resumed & (~c.orphaned[n] | c.late_close[n])
 
 
-def releasing(c: Context, n: Expr) -> Expr:
+def releasing(c: Cluster, n: Expr) -> Expr:
     """Whether the LRM is about to close its watchdog, or to release its lock afterwards."""
     has_ended_all = (c.lrm[n] == "lost.kill_answered") & c.nothing_left[n] & ~c.reset_needed[n]
     return c.lrm[n].isin(*RELEASING_STATES) | has_ended_all
 
 
-def securely_shielded(c: Context, n: Expr) -> Expr:
+def securely_shielded(c: Cluster, n: Expr) -> Expr:
     """Whether the node is shielded and stays so: its LRM holds the lock, and no late release can free that."""
     return shielded(c, n) & ~lock_not_held(c, n) & ~release_in_flight(c, n)
 
 
-def release_in_flight(c: Context, n: Expr) -> Expr:
+def release_in_flight(c: Cluster, n: Expr) -> Expr:
     """Whether a late release may still free this node's lock."""
     return (c.late_request[n] == "release") & (c.late_valid[n] | ~c.late_checked[n])
 
 
-def active_in_flight(c: Context, n: Expr) -> Expr:
+def active_in_flight(c: Cluster, n: Expr) -> Expr:
     """Whether a late request may still publish mode ``active`` for this LRM."""
     return (c.late_request[n] == "active") & (c.late_valid[n] | ~c.late_checked[n])
 
 
-def about_to_start(c: Context, n: Expr, s: Expr) -> Expr:
+def about_to_start(c: Cluster, n: Expr, s: Expr) -> Expr:
     """Whether a worker on this node may start the service."""
     return has_job(c, n, s, *STARTING_JOBS)
 
 
-def has_job(c: Context, n: Expr, s: Expr, *jobs: str) -> Expr:
+def has_job(c: Cluster, n: Expr, s: Expr, *jobs: str) -> Expr:
     """Whether a worker on this node has such a job, or the LRM may start one that has without reading anything."""
     worker = (c.worker[n, s] != "none") & c.worker_job[n, s].isin(*jobs)
-    return worker | (job_chosen(c, n, s) & c.job_kind[n, s].isin(*jobs)) | (c.kept[n, s] if "start" in jobs else FALSE)
+    return worker | (job_chosen(c, n, s) & c.job_kind[n, s].isin(*jobs)) | (c.kept[n, s] & ("start" in jobs))
 
 
-def job_chosen(c: Context, n: Expr, s: Expr) -> Expr:
+def job_chosen(c: Cluster, n: Expr, s: Expr) -> Expr:
     """Whether the LRM is about to start a worker for the service."""
-    chosen: Expr = c.job_pending[n, s] & c.lrm[n].isin(*SPAWNING_STATES)
-    return chosen
+    return c.job_pending[n, s] & c.lrm[n].isin(*SPAWNING_STATES)
 
 
-def runs_nowhere(c: Context, dims: Dimensions, s: Expr) -> Expr:
+def runs_nowhere(c: Cluster, s: Expr) -> Expr:
     """Whether the service runs nowhere, and no worker may start it."""
-    return every(dims.node, lambda n: ~can_write(c, n, s) & ~about_to_start(c, n, s))
+    return c.every(lambda n: ~can_write(c, n, s) & ~about_to_start(c, n, s))
 
 
-def frozen_here(c: Context, n: Expr, s: Expr) -> Expr:
+def frozen_here(c: Cluster, n: Expr, s: Expr) -> Expr:
     """Whether the service is frozen on this node, and no published mode claims that it is guarded."""
-    return (c.node_of[s] == n) & (c.state[s] == "freeze") & ~(c.mode[n] == "active") & ~active_in_flight(c, n)
+    return (c.node_of[s] == n) & (c.state[s] == "freeze") & (c.mode[n] != "active") & ~active_in_flight(c, n)
 
 
-def newly_configured_here(c: Context, n: Expr, s: Expr) -> Expr:
+def newly_configured_here(c: Cluster, n: Expr, s: Expr) -> Expr:
     """Whether the service has just been configured here, and no LRM guards it yet."""
     adopted = (c.published_outcome[s] == "success") | (c.outcome[n, s] == "success")
     return (c.node_of[s] == n) & (c.state[s] == "new") & ~adopted
 
 
-def arriving(c: Context, n: Expr, s: Expr) -> Expr:
-    """Whether the service is being moved here while it runs, or has been and the master does not know it yet."""
-    return (c.target[s] == n) & c.state[s].isin("migrate", "fence")
-
-
-def not_taken_on(c: Context, n: Expr, s: Expr) -> Expr:
+def not_taken_on(c: Cluster, n: Expr, s: Expr) -> Expr:
     """Whether the service may run here although no LRM guards it yet."""
     return newly_configured_here(c, n, s) | arriving(c, n, s)
 
 
-def runs_only_at_target(c: Context, dims: Dimensions, s: Expr) -> Expr:
-    """Whether the service runs at most on its target, and no worker may start or move it."""
-    return every(dims.node, lambda n: ~about_to_start(c, n, s) & (~can_write(c, n, s) | (c.target[s] == n)))
+def runs_only_at(c: Cluster, s: Expr, node: Expr) -> Expr:
+    """Whether the service runs at most on this node, and no worker may start or move it."""
+    return c.every(lambda n: ~about_to_start(c, n, s) & (~can_write(c, n, s) | (node == n)))
 
 
-def runs_only_at_source(c: Context, dims: Dimensions, s: Expr) -> Expr:
-    """Whether the service runs at most on its node, and no worker may start or move it."""
-    return every(dims.node, lambda n: ~about_to_start(c, n, s) & (~can_write(c, n, s) | (c.node_of[s] == n)))
+def may_run(c: Cluster, n: Expr, s: Expr) -> Expr:
+    return can_write(c, n, s) | about_to_start(c, n, s)
 
 
-def freeze_acknowledged(c: Context, n: Expr, s: Expr) -> Expr:
+def freeze_acknowledged(c: Cluster, n: Expr, s: Expr) -> Expr:
     """Whether the service is frozen in answer to this LRM's last request for release."""
     frozen = (c.node_of[s] == n) & (c.state[s] == "freeze")
     return frozen & (c.release_published[n] | c.mode[n].isin(*RELEASE_MODES)) & (c.acknowledged[s] == c.generation[n])
 
 
-def row_planned(c: Context, m: Expr, s: Expr, *rows: str) -> Expr:
+def row_planned(c: Cluster, m: Expr, s: Expr, *rows: str) -> Expr:
     """Whether a master has decided one of these rows for the service, and its write would take effect."""
     return about_to_write(c, m) & (c.plan_service[m] == s) & c.plan[m].isin(*rows)
 
 
-def thaw_planned(c: Context, dims: Dimensions, s: Expr) -> Expr:
+def thaw_planned(c: Cluster, s: Expr) -> Expr:
     """Whether a master is about to thaw the service."""
-    return some(dims.manager, lambda m: row_planned(c, m, s, *THAW_ROWS))
+    return c.some(lambda m: row_planned(c, m, s, *THAW_ROWS))
 
 
-def about_to_write(c: Context, m: Expr) -> Expr:
+def about_to_write(c: Cluster, m: Expr) -> Expr:
     """Whether a master is about to write its plan, and the documents are as it read them."""
     return (c.crm[m] == "master.writing") & c.token_current[m] & c.documents_unchanged[m]
 
@@ -190,29 +181,3 @@ def job_matches_state(kind: Expr, state: Expr) -> Expr:
         (kind == job) & state.isin(*(name for name, needed in JOB_KIND_BY_STATE.items() if needed == job))
         for job in dict.fromkeys(JOB_KIND_BY_STATE.values())
     ) | ((kind == "watch") & (state == "started"))
-
-
-# --------------------------------------------------------------------------------------------------- quantifiers
-
-
-def per_node(body: Callable[..., Expr]) -> Formula:
-    return lambda c, dims: every(dims.node, lambda n: body(c, dims, n))
-
-
-def per_service(body: Callable[..., Expr]) -> Formula:
-    return lambda c, dims: every(dims.service, lambda s: body(c, dims, s))
-
-
-def per_node_service(body: Callable[..., Expr]) -> Formula:
-    return lambda c, dims: every(dims.node, lambda n: every(dims.service, lambda s: body(c, dims, n, s)))
-
-
-def per_plan(body: Callable[..., Expr]) -> Formula:
-    return lambda c, dims: every(
-        dims.manager,
-        lambda m: every(dims.node, lambda n: every(dims.service, lambda s: body(c, dims, m, n, s))),
-    )
-
-
-def per_manager_node(body: Callable[..., Expr]) -> Formula:
-    return lambda c, dims: every(dims.manager, lambda m: every(dims.node, lambda n: body(c, dims, m, n)))

@@ -4,30 +4,26 @@ from __future__ import annotations
 
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.tables.service_table import ACKNOWLEDGE
-from model_check.language.model import Context, Expr, implies
-from model_check.models.fields import Dimensions
+from model_check.language.expr import Expr, implies
+from model_check.models.fields import Cluster
 from model_check.models.lrm import JOB_KIND_BY_STATE
 from model_check.models.properties import Property
 from model_check.proof.invariants.predicates import (
     STOPPING_STATES,
     about_to_start,
     can_write,
-    per_node_service,
-    per_plan,
-    per_service,
     row_planned,
     runs_nowhere,
-    runs_only_at_source,
-    runs_only_at_target,
+    runs_only_at,
 )
 
 ACKNOWLEDGING_ROWS = tuple(row.id for row in TABLES["service"].rows if ACKNOWLEDGE in row.do)
 
 
-def location_matches_outcome(c: Context, dims: Dimensions, s: Expr, outcome: Expr) -> Expr:
+def location_matches_outcome(c: Cluster, s: Expr, outcome: Expr) -> Expr:
     """Whether the service runs at most on the node that follows from the outcome of its live move, if one does."""
-    return implies(outcome == "success", runs_only_at_target(c, dims, s)) & implies(
-        ~outcome.isin("success", "wrong_node"), runs_only_at_source(c, dims, s)
+    return implies(outcome == "success", runs_only_at(c, s, c.target[s])) & implies(
+        ~outcome.isin("success", "wrong_node"), runs_only_at(c, s, c.node_of[s])
     )
 
 
@@ -36,151 +32,121 @@ RECORD_INVARIANTS = (
     Property(
         "AcknowledgementBounded",
         "A freeze acknowledges only a request for release that was published.",
-        per_node_service(
-            lambda c, d, n, s: (
-                implies((c.node_of[s] == n) & (c.state[s] == "freeze"), ~(c.generation[n] < c.acknowledged[s]))
-                & ~(c.generation[n] < 0)
-            )
+        lambda c, n, s: (
+            implies((c.node_of[s] == n) & (c.state[s] == "freeze"), ~(c.generation[n] < c.acknowledged[s]))
+            & ~(c.generation[n] < 0)
         ),
     ),
     Property(
         "ReadGenerationBounded",
         "A generation that a master has read is not newer than the published one, nor older than the acknowledged one.",
-        per_plan(
-            lambda c, d, m, n, s: implies(
-                row_planned(c, m, s, *ACKNOWLEDGING_ROWS) & (c.node_of[s] == n),
-                ~(c.generation[n] < c.read_generation[m])
-                & implies(
-                    c.state[s] == "freeze",
-                    (c.acknowledged[s] < c.generation[n]) | ~(c.read_generation[m] < c.acknowledged[s]),
-                ),
-            )
+        lambda c, m, n, s: implies(
+            row_planned(c, m, s, *ACKNOWLEDGING_ROWS) & (c.node_of[s] == n),
+            ~(c.generation[n] < c.read_generation[m])
+            & implies(
+                c.state[s] == "freeze",
+                (c.acknowledged[s] < c.generation[n]) | ~(c.read_generation[m] < c.acknowledged[s]),
+            ),
         ),
     ),
     # ---------------------------------------------------------------------------------------------------- outcomes
     Property(
         "OutcomeTrue",
         "After a successful stop, the service runs nowhere.",
-        per_node_service(
-            lambda c, d, n, s: implies(
-                (c.outcome[n, s] == "success") & c.state[s].isin(*STOPPING_STATES), runs_nowhere(c, d, s)
-            )
-        ),
+        lambda c, n, s: implies((c.outcome[n, s] == "success") & c.state[s].isin(*STOPPING_STATES), runs_nowhere(c, s)),
     ),
     Property(
         "PublishedOutcomeTrue",
         "OutcomeTrue also holds for the published outcome.",
-        per_service(
-            lambda c, d, s: implies(
-                (c.published_outcome[s] == "success") & c.state[s].isin(*STOPPING_STATES), runs_nowhere(c, d, s)
-            )
+        lambda c, s: implies(
+            (c.published_outcome[s] == "success") & c.state[s].isin(*STOPPING_STATES), runs_nowhere(c, s)
         ),
     ),
     Property(
         "MoveOutcomeTrue",
         "After a live move, the service runs at most on its target; after a failed one, at most on its node.",
-        per_node_service(
-            lambda c, d, n, s: implies(
-                (c.state[s] == "migrate") & (c.outcome[n, s] != "none"),
-                location_matches_outcome(c, d, s, c.outcome[n, s]),
-            )
+        lambda c, n, s: implies(
+            (c.state[s] == "migrate") & (c.outcome[n, s] != "none"),
+            location_matches_outcome(c, s, c.outcome[n, s]),
         ),
     ),
     Property(
         "PublishedMoveTrue",
         "MoveOutcomeTrue also holds for the published outcome.",
-        per_service(
-            lambda c, d, s: implies(
-                (c.state[s] == "migrate") & (c.published_outcome[s] != "none"),
-                location_matches_outcome(c, d, s, c.published_outcome[s]),
-            )
+        lambda c, s: implies(
+            (c.state[s] == "migrate") & (c.published_outcome[s] != "none"),
+            location_matches_outcome(c, s, c.published_outcome[s]),
         ),
     ),
     Property(
         "TargetElsewhere",
         "The target of a move differs from the service's node.",
-        per_service(
-            lambda c, d, s: implies(c.state[s].isin("migrate", "fence", "error"), ~(c.target[s] == c.node_of[s]))
-        ),
+        lambda c, s: implies(c.state[s].isin("migrate", "fence", "error"), c.target[s] != c.node_of[s]),
     ),
     Property(
         "OutcomePublishedOnce",
         "The outcome of a request is published once. Only monitoring of started services reports again.",
-        per_node_service(
-            lambda c, d, n, s: implies(
-                ~c.state[s].isin("started", "stopped")
-                & (c.published_outcome[s] != "none")
-                & (c.outcome[n, s] != "none"),
-                c.published_outcome[s] == c.outcome[n, s],
-            )
+        lambda c, n, s: implies(
+            ~c.state[s].isin("started", "stopped") & (c.published_outcome[s] != "none") & (c.outcome[n, s] != "none"),
+            c.published_outcome[s] == c.outcome[n, s],
         ),
     ),
     Property(
         "NotStartedByHand",
         "A service that an LRM has handled is not started by hand.",
-        per_node_service(
-            lambda c, d, n, s: implies(
-                (c.published_outcome[s] != "none")
-                | (c.outcome[n, s] != "none")
-                | (c.worker[n, s] != "none")
-                | c.stopped_for_shutdown[n, s]
-                | ~(c.state[s] == "new"),
-                ~c.startable_by_hand[s],
-            )
+        lambda c, n, s: implies(
+            (c.published_outcome[s] != "none")
+            | (c.outcome[n, s] != "none")
+            | (c.worker[n, s] != "none")
+            | c.stopped_for_shutdown[n, s]
+            | (c.state[s] != "new"),
+            ~c.startable_by_hand[s],
         ),
     ),
     Property(
         "HandedOverIsFrozen",
         "A service that was handed over is frozen. Once it was moved by hand, it runs nowhere else and is not started.",
-        per_service(
-            lambda c, d, s: (
-                implies(c.handed_over[s], c.state[s] == "freeze")
-                & implies(~c.moved_to[s].is_none(), c.handed_over[s] & c.holder[s].is_none() & runs_nowhere(c, d, s))
-            )
+        lambda c, s: (
+            implies(c.handed_over[s], c.state[s] == "freeze")
+            & implies(~c.moved_to[s].is_none(), c.handed_over[s] & c.holder[s].is_none() & runs_nowhere(c, s))
         ),
     ),
     # ----------------------------------------------------------------------------------------------------- holders
     Property(
         "HolderElsewhere",
         "A service with a holder is registered, is assigned to another node, and is not started there by hand.",
-        per_service(
-            lambda c, d, s: implies(
-                ~c.holder[s].is_none(), c.registered[s] & (c.holder[s] != c.node_of[s]) & ~c.startable_by_hand[s]
-            )
+        lambda c, s: implies(
+            ~c.holder[s].is_none(), c.registered[s] & (c.holder[s] != c.node_of[s]) & ~c.startable_by_hand[s]
         ),
     ),
     Property(
         "RunsOnlyAtHolder",
         "A service with a holder runs on no other node.",
-        per_node_service(lambda c, d, n, s: implies(can_write(c, n, s), c.holder[s].is_none())),
+        lambda c, n, s: implies(can_write(c, n, s), c.holder[s].is_none()),
     ),
     Property(
         "ReleasedOnlyWhenFenced",
         "A registration is taken only from a node from which the service was recovered.",
-        per_node_service(lambda c, d, n, s: ~c.released_early[n, s]),
+        lambda c, n, s: ~c.released_early[n, s],
     ),
     Property(
         "PublishedHolderTrue",
         "A holder is published as part of the answer to a job. The service still has a holder then.",
-        per_service(
-            lambda c, d, s: implies(
-                ~c.named_holder[s].is_none(),
-                ~c.holder[s].is_none() & (c.published_outcome[s] != "none") & c.state[s].isin(*JOB_KIND_BY_STATE),
-            )
+        lambda c, s: implies(
+            ~c.named_holder[s].is_none(),
+            ~c.holder[s].is_none() & (c.published_outcome[s] != "none") & c.state[s].isin(*JOB_KIND_BY_STATE),
         ),
     ),
     Property(
         "NoStartAfterHolder",
         "No worker starts a service that is new and was not followed, or whose holder is published.",
-        per_node_service(
-            lambda c, d, n, s: implies(
-                ((c.state[s] == "new") & ~c.followed[s]) | ~c.named_holder[s].is_none(), ~about_to_start(c, n, s)
-            )
+        lambda c, n, s: implies(
+            ((c.state[s] == "new") & ~c.followed[s]) | ~c.named_holder[s].is_none(), ~about_to_start(c, n, s)
         ),
     ),
     Property(
         "FollowedIsNew",
         "A service that was followed is new, and is not started by hand.",
-        per_service(lambda c, d, s: implies(c.followed[s], (c.state[s] == "new") & ~c.startable_by_hand[s])),
+        lambda c, s: implies(c.followed[s], (c.state[s] == "new") & ~c.startable_by_hand[s]),
     ),
 )

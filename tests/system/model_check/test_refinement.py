@@ -7,29 +7,22 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from msgspec import structs
 
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import Table
 from hacore.core.protocol.tables import RESTART_REQUESTED
-from hacore.core.protocol.tables.lrm_table import LRM, WORKER_RUNNING
+from hacore.core.protocol.tables.lrm_table import WORKER_RUNNING
 from model_check.checks.runner import TableSource
 from model_check.checks.tla_spec import check_refinement
 from model_check.models.configs import REFINEMENT_CONFIGS, SINGLE_FAILOVER_CONFIG, ModelConfig
-from model_check.models.weakened_protocols import EARLY_ACTIVE, LOCK_FIRST, substitute_rows
+from model_check.models.weakened_protocols import EARLY_ACTIVE, LOCK_FIRST
 from model_check.report.outcome import Verdict
+from tests.model_check.changed_tables import change_row
 
 CONFIGS_BY_NAME = {config.name: config for config in REFINEMENT_CONFIGS}
-IDLE_CONFIG = replace(SINGLE_FAILOVER_CONFIG, name="no events", events=frozenset(), nodes=1)
+IDLE_CONFIG = replace(SINGLE_FAILOVER_CONFIG, name="no events", events="", nodes=1)
 NO_FENCING = Path(__file__).parents[3] / "docs/examples/no_fencing.py"
-NO_FREEZE = substitute_rows(
-    LRM,
-    {
-        "lrm.active.exit_frozen": structs.replace(
-            LRM.by_id["lrm.active.exit_frozen"], guard=RESTART_REQUESTED & ~WORKER_RUNNING
-        )
-    },
-)
+NO_FREEZE = change_row("lrm.active.exit_frozen", guard=RESTART_REQUESTED & ~WORKER_RUNNING)
 
 
 @pytest.mark.parametrize(
@@ -61,7 +54,7 @@ def test_step_outside_the_specification_is_shown(
     assert check.verdict is Verdict.NOT_PROVED
     (violation,) = check.violations
     assert violation.property == "RefinesNext"
-    assert tuple(text.split('"')[1] for text in violation.steps[-1].changes[field]) == change
+    assert tuple(text.split('"')[-2] for text in violation.steps[-1].changes[field]) == change
 
 
 @pytest.mark.slow

@@ -10,7 +10,8 @@ from click.testing import CliRunner, Result
 from hacore.admin.cli import main
 from hacore.core.protocol.catalog import TABLES
 from model_check.checks import unmodelled_rows
-from model_check.language.model import BOOL, TRUE, Context, Count, Domain, Field, Model, every, some
+from model_check.language.expr import BOOL, TRUE, Count, Domain, every, some
+from model_check.language.model import Context, Field, Model
 from model_check.models.properties import SAFETY_PROPERTIES
 from model_check.models.weakened_protocols import IMPOSSIBLE_RUNS, WEAKENED_PROTOCOLS
 from model_check.proof import theorem, timing_conditions
@@ -53,7 +54,7 @@ def test_json_from_several_processes_lists_all_obligations() -> None:
     assert answer["proved"] == len(answer["obligations"])
     assert {obligation["action"] for obligation in answer["obligations"]} == {"start", "world.lrm_starts"}
     assert answer["safety"] == {prop.name: prop.sentence for prop in SAFETY_PROPERTIES}
-    assert answer["assumptions"] == {assumption.name: assumption.sentence for assumption in theorem.ASSUMPTIONS}
+    assert answer["assumptions"] == theorem.ASSUMPTIONS
     outcomes = {(it["action"], it["invariant"], it["verdict"], it["counterexample"]) for it in answer["obligations"]}
     assert ("world.lrm_starts", "Shield", "proved", "") in outcomes
 
@@ -74,7 +75,7 @@ def test_changed_row_outside_the_model_is_not_proved(monkeypatch: pytest.MonkeyP
 def switch_model() -> Model:
     model = Model("switch", [Field("on", BOOL)])
 
-    @model.action()
+    @model.action
     def turn(c: Context) -> None:
         c.on = ~c.on
 
@@ -87,7 +88,7 @@ def infinite_model() -> Model:
     node = Domain("Node", 2)
     model = Model("endless", [Field("rank", Count(3), (node,)), Field("over", BOOL)])
 
-    @model.action()
+    @model.action
     def end(c: Context) -> None:
         c.over = True
 
@@ -122,12 +123,12 @@ def test_undecided_obligation_exits_with_3(monkeypatch: pytest.MonkeyPatch) -> N
 def test_summary_of_a_whole_proof_lists_properties_and_assumptions(monkeypatch: pytest.MonkeyPatch) -> None:
     model = switch_model()
     model.actions.clear()
-    model.add_action("idle", lambda c: setattr(c, "on", False), {})
+    model.add_action("idle", lambda c: setattr(c, "on", False))
     use_model(monkeypatch, model)
     text = run_ok()
     assert "2 proved, 0 refuted, 0 unknown" in text
     assert [prop.sentence for prop in SAFETY_PROPERTIES if prop.sentence not in text] == []
-    assert [assumption for assumption in theorem.ASSUMPTIONS if assumption.sentence not in text] == []
+    assert [sentence for sentence in theorem.ASSUMPTIONS.values() if sentence not in text] == []
 
 
 def test_every_row_of_a_daemon_is_in_the_proof() -> None:

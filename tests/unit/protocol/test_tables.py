@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import force_setattr, replace
 
 from hacore.core.protocol.catalog import TABLES, declared_names
-from hacore.core.protocol.table import ALWAYS, Action, Scope, Table, TableError
+from hacore.core.protocol.table import ALWAYS, Action, Scope, Table
 from hacore.core.protocol.tables import RESTART_REQUESTED, crm_table, lrm_table
 from hacore.core.protocol.tables.crm_table import CRM
 from hacore.core.protocol.tables.lrm_table import LRM
@@ -99,8 +99,9 @@ def test_every_effect_is_declared_with_its_sentence() -> None:
 # ------------------------------------------------------------------------------------------- broken copies are found
 
 
-def change_row(table: Table, row: str, **changes: Any) -> Table:
+def change_row(row: str, **changes: Any) -> Table:
     """The table with one row changed, without the checks that a table makes itself."""
+    table = TABLES[row.partition(".")[0]]
     rows = tuple(replace(each, **changes) if each.id == row else each for each in table.rows)
     assert row in table.by_id
     changed = copy(table)
@@ -118,54 +119,54 @@ UNDOCUMENTED_ACTION = replace(lrm_table.OPEN_WATCHDOG, sentence="")
 BROKEN_TABLES: list[tuple[Callable[[Table], Problems], Table, str]] = [
     (
         find_effects_on_read_facts,
-        change_row(LRM, "lrm.active.job", do=(lrm_table.CHOOSE_JOB, lrm_table.SPAWN_WORKER)),
+        change_row("lrm.active.job", do=(lrm_table.CHOOSE_JOB, lrm_table.SPAWN_WORKER)),
         "lrm.active.job",
     ),
     (
         find_double_effects,
-        change_row(LRM, "lrm.active.close", do=(lrm_table.CLOSE_WATCHDOG, lrm_table.RELEASE_LOCK)),
+        change_row("lrm.active.close", do=(lrm_table.CLOSE_WATCHDOG, lrm_table.RELEASE_LOCK)),
         "lrm.active.close",
     ),
-    (find_unreachable_states, change_row(LRM, "lrm.lost.quit", target="lost.round_done"), "lost.closing_to_exit"),
+    (find_unreachable_states, change_row("lrm.lost.quit", target="lost.round_done"), "lost.closing_to_exit"),
     (
         find_endless_rounds,
-        change_row(CRM, "crm.master.end_round", target="master.round_done", ends_round=False),
+        change_row("crm.master.end_round", target="master.round_done", ends_round=False),
         "master.round_done",
     ),
-    (find_undocumented_names, change_row(LRM, "lrm.wait.arm", do=(UNDOCUMENTED_ACTION,)), "OPEN_WATCHDOG"),
-    (find_feeds_without_lock, change_row(LRM, "lrm.active.confirmed", guard=ALWAYS), "lrm.active.confirmed"),
+    (find_undocumented_names, change_row("lrm.wait.arm", do=(UNDOCUMENTED_ACTION,)), "OPEN_WATCHDOG"),
+    (find_feeds_without_lock, change_row("lrm.active.confirmed", guard=ALWAYS), "lrm.active.confirmed"),
     (
         find_feeds_without_lock,
-        change_row(LRM, "lrm.wait.refused", target="active.deadline_answered"),
+        change_row("lrm.wait.refused", target="active.deadline_answered"),
         "lrm.wait.refused",
     ),
-    (find_unguarded_spawns, change_row(LRM, "lrm.active.guarded", guard=~lrm_table.ACCEPTED), "lrm.active.spawn"),
-    (find_unguarded_spawns, change_row(LRM, "lrm.active.unconfirmed", target="active.working"), "lrm.active.spawn"),
+    (find_unguarded_spawns, change_row("lrm.active.guarded", guard=~lrm_table.ACCEPTED), "lrm.active.spawn"),
+    (find_unguarded_spawns, change_row("lrm.active.unconfirmed", target="active.working"), "lrm.active.spawn"),
     (
         find_unguarded_spawns,
-        change_row(LRM, "lrm.wait.granted", target="active.working", do=()),
+        change_row("lrm.wait.granted", target="active.working", do=()),
         "lrm.maintenance.spawn",
     ),
-    (find_unguarded_spawns, change_row(LRM, "lrm.active.end_round", target="active.working"), "lrm.active.spawn"),
+    (find_unguarded_spawns, change_row("lrm.active.end_round", target="active.working"), "lrm.active.spawn"),
     (
         find_unguarded_active,
-        change_row(LRM, "lrm.active.deadline_passed", target="active.working"),
+        change_row("lrm.active.deadline_passed", target="active.working"),
         "lrm.active.set_mode_active",
     ),
     (
         find_unguarded_active,
-        change_row(LRM, "lrm.wait.set_mode_idle", do=(lrm_table.SET_MODE_ACTIVE,)),
+        change_row("lrm.wait.set_mode_idle", do=(lrm_table.SET_MODE_ACTIVE,)),
         "lrm.wait.set_mode_idle",
     ),
     (
         find_spawns_on_stale_read,
-        change_row(LRM, "lrm.active.spawn", state="active.publish_answered"),
+        change_row("lrm.active.spawn", state="active.publish_answered"),
         "lrm.active.publish",
     ),
-    (find_spawns_on_stale_read, change_row(LRM, "lrm.active.guarded", target="active.spawning"), "lrm.active.guarded"),
+    (find_spawns_on_stale_read, change_row("lrm.active.guarded", target="active.spawning"), "lrm.active.guarded"),
     (
         find_work_before_mark_check,
-        change_row(LRM, "lrm.active.marked", guard=lrm_table.WORKER_RUNNING),
+        change_row("lrm.active.marked", guard=lrm_table.WORKER_RUNNING),
         "active.working",
     ),
     (
@@ -175,65 +176,65 @@ BROKEN_TABLES: list[tuple[Callable[[Table], Problems], Table, str]] = [
     ),
     (
         find_work_before_mark_check,
-        change_row(LRM, "lrm.lost.no_quorum", target="lost.retaking_lock"),
+        change_row("lrm.lost.no_quorum", target="lost.retaking_lock"),
         "lrm.lost.no_quorum",
     ),
     (
         find_active_published_elsewhere,
-        change_row(LRM, "lrm.wait.set_mode_disarm", do=(lrm_table.SET_MODE_ACTIVE,)),
+        change_row("lrm.wait.set_mode_disarm", do=(lrm_table.SET_MODE_ACTIVE,)),
         "lrm.wait.set_mode_disarm",
     ),
     (
         find_unjustified_closes,
-        change_row(LRM, "lrm.active.exit_frozen", guard=RESTART_REQUESTED & ~lrm_table.WORKER_RUNNING),
+        change_row("lrm.active.exit_frozen", guard=RESTART_REQUESTED & ~lrm_table.WORKER_RUNNING),
         "lrm.active.exit_frozen",
     ),
     (
         find_unjustified_closes,
-        change_row(LRM, "lrm.active.disarm", guard=lrm_table.DISARM_DUE & lrm_table.RELEASABLE),
+        change_row("lrm.active.disarm", guard=lrm_table.DISARM_DUE & lrm_table.RELEASABLE),
         "lrm.active.disarm",
     ),
-    (find_unjustified_closes, change_row(LRM, "lrm.active.idle", guard=~lrm_table.EXIT_REQUESTED), "lrm.active.idle"),
+    (find_unjustified_closes, change_row("lrm.active.idle", guard=~lrm_table.EXIT_REQUESTED), "lrm.active.idle"),
     (
         find_unjustified_closes,
-        change_row(LRM, "lrm.lost.not_regained", do=(lrm_table.CLOSE_WATCHDOG,)),
+        change_row("lrm.lost.not_regained", do=(lrm_table.CLOSE_WATCHDOG,)),
         "lrm.lost.take_lock",
     ),
-    (find_unjustified_closes, change_row(LRM, "lrm.lost.retry", target="lost.closing_to_exit"), "lrm.lost.retry"),
+    (find_unjustified_closes, change_row("lrm.lost.retry", target="lost.closing_to_exit"), "lrm.lost.retry"),
     (
         find_exits_while_active,
-        change_row(LRM, "lrm.active.set_mode_restart", guard=lrm_table.MODE_RESTART),
+        change_row("lrm.active.set_mode_restart", guard=lrm_table.MODE_RESTART),
         "lrm.active.exit_frozen",
     ),
     (
         find_exits_while_active,
-        change_row(LRM, "lrm.active.set_mode_disarm", guard=lrm_table.MODE_DISARM),
+        change_row("lrm.active.set_mode_disarm", guard=lrm_table.MODE_DISARM),
         "lrm.active.disarm",
     ),
-    (find_releases_before_close, change_row(LRM, "lrm.active.disarm", target="active.releasing"), "lrm.active.release"),
+    (find_releases_before_close, change_row("lrm.active.disarm", target="active.releasing"), "lrm.active.release"),
     (
         find_unconditional_lock_requests,
-        change_row(LRM, "lrm.lost.take_lock", given=(lrm_table.LOCK_AVAILABLE,)),
+        change_row("lrm.lost.take_lock", given=(lrm_table.LOCK_AVAILABLE,)),
         "lrm.lost.take_lock",
     ),
-    (find_unconditional_lock_requests, change_row(LRM, "lrm.active.exit", given=()), "lrm.active.exit"),
-    (find_unconditional_lock_requests, change_row(LRM, "lrm.active.publish", given=()), "lrm.active.publish"),
-    (find_unarmed_lock_requests, change_row(LRM, "lrm.wait.take_lock", guard=ALWAYS), "lrm.wait.take_lock"),
-    (find_unarmed_lock_requests, change_row(LRM, "lrm.wait.arm", do=()), "lrm.wait.take_lock"),
+    (find_unconditional_lock_requests, change_row("lrm.active.exit", given=()), "lrm.active.exit"),
+    (find_unconditional_lock_requests, change_row("lrm.active.publish", given=()), "lrm.active.publish"),
+    (find_unarmed_lock_requests, change_row("lrm.wait.take_lock", guard=ALWAYS), "lrm.wait.take_lock"),
+    (find_unarmed_lock_requests, change_row("lrm.wait.arm", do=()), "lrm.wait.take_lock"),
     (
         find_writes_without_token,
-        change_row(CRM, "crm.master.write", given=(crm_table.BASIS_CURRENT,)),
+        change_row("crm.master.write", given=(crm_table.BASIS_CURRENT,)),
         "crm.master.write",
     ),
-    (find_writes_without_token, change_row(CRM, "crm.master.retire", given=()), "crm.master.retire"),
+    (find_writes_without_token, change_row("crm.master.retire", given=()), "crm.master.retire"),
     (
         find_fences_without_mark,
-        change_row(CRM, "crm.master.take_agent_lock", given=(crm_table.TOKEN_CURRENT, crm_table.AGENT_LOCK_SEEN)),
+        change_row("crm.master.take_agent_lock", given=(crm_table.TOKEN_CURRENT, crm_table.AGENT_LOCK_SEEN)),
         "crm.master.take_agent_lock",
     ),
     (
         find_fences_without_mark,
-        change_row(CRM, "crm.master.take_powered_off_lock", given=(crm_table.TOKEN_CURRENT, crm_table.MARK_WRITTEN)),
+        change_row("crm.master.take_powered_off_lock", given=(crm_table.TOKEN_CURRENT, crm_table.MARK_WRITTEN)),
         "crm.master.take_powered_off_lock",
     ),
     (find_fences_before_write, swap_rows(CRM, "crm.master.choose_changes", "crm.master.fence"), "master.deciding"),
@@ -244,20 +245,20 @@ BROKEN_TABLES: list[tuple[Callable[[Table], Problems], Table, str]] = [
     ),
     (
         find_undecided_power_offs,
-        change_row(CRM, "crm.master.choose_power_off", guard=ALWAYS),
+        change_row("crm.master.choose_power_off", guard=ALWAYS),
         "crm.master.choose_power_off",
     ),
     (
         find_masters_without_lock,
-        change_row(CRM, "crm.standby.lost_election", target="master"),
+        change_row("crm.standby.lost_election", target="master"),
         "crm.standby.lost_election",
     ),
-    (find_masters_without_lock, change_row(CRM, "crm.lost.forget", target="master"), "crm.lost.forget"),
-    (find_premature_campaigns, change_row(CRM, "crm.wait.campaign", guard=ALWAYS), "crm.wait.campaign"),
-    (find_premature_campaigns, change_row(CRM, "crm.standby.campaign", given=()), "crm.standby.campaign"),
+    (find_masters_without_lock, change_row("crm.lost.forget", target="master"), "crm.lost.forget"),
+    (find_premature_campaigns, change_row("crm.wait.campaign", guard=ALWAYS), "crm.wait.campaign"),
+    (find_premature_campaigns, change_row("crm.standby.campaign", given=()), "crm.standby.campaign"),
     (
         find_unconfirmed_masters,
-        change_row(CRM, "crm.master.unconfirmed", target="master.deciding"),
+        change_row("crm.master.unconfirmed", target="master.deciding"),
         "master.deciding",
     ),
 ]
@@ -274,18 +275,3 @@ def test_violation_is_detected(check: Callable[[Table], Problems], table: Table,
 
 def test_every_property_has_a_table_that_violates_it() -> None:
     assert {check for check, _ in PROPERTIES} | {find_exits_while_active} == {check for check, _, _ in BROKEN_TABLES}
-
-
-@pytest.mark.parametrize(
-    ("row", "changes", "words"),
-    [
-        ("lrm.active.job", {"do": (lrm_table.SPAWN_WORKER,)}, "was merely read: decide on it in a separate row"),
-        ("lrm.active.close", {"do": (lrm_table.CLOSE_WATCHDOG, lrm_table.RELEASE_LOCK)}, "two effects"),
-        ("lrm.active.begin_round", {"given": (lrm_table.LOCK_OWNED,)}, "needs an effect on the store"),
-        ("lrm.active.renew_lock", {"given": (lrm_table.RELEASABLE,)}, "is for facts that the store checks"),
-    ],
-)
-def test_table_itself_refuses_what_breaks_its_rules(row: str, changes: dict[str, Any], words: str) -> None:
-    rows = tuple(replace(each, **changes) if each.id == row else each for each in LRM.rows)
-    with pytest.raises(TableError, match=words):
-        replace(LRM, rows=rows)
