@@ -275,7 +275,8 @@ class LrmMonitor(Monitor):
         if effect in LATE_ARRIVALS and step is not self.step:
             key = lrm_key(self.n) if effect == protocol.PUBLISH else self.lock_key
             is_valid = before.snapshot[key].revision in {step.read.snapshot[key].revision, step.lock_revision}
-            delay = self.compare([self.formulas.actions[f"{step.row.id} (late)"]], step.state, self.binding, {})
+            outcome = "(delayed)" if effect in LOCK_REQUESTS else "(late)"
+            delay = self.compare([self.formulas.actions[f"{step.row.id} {outcome}"]], step.state, self.binding, {})
             state = step.state.change(delay | place((self.n,), late_valid=is_valid))
             self.compare([self.formulas.actions[LATE_ARRIVALS[effect]]], state, self.binding, real)
 
