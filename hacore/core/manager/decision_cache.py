@@ -156,7 +156,7 @@ class DecisionCache(DocumentCache):
             sizes,
             usage,
             status.node_failures() - overcome_failures,
-            self.resources(snapshot),
+            self.recall("service settings", snapshot[RESOURCES].revision, lambda: self._drop_nodes(snapshot)),
             replace(budget, held_back=frozenset(status.held_back)),
             read_checks(snapshot, rules),
             online.intersection(status.maintenance).union(leaving),
@@ -166,6 +166,10 @@ class DecisionCache(DocumentCache):
             status.list_crashing(),
         )
         return self.intern("placement", placement).update(status.services)
+
+    def _drop_nodes(self, snapshot: Snapshot) -> dict[str, Resource]:
+        """Return the resources without their nodes, so that a move does not replace the placement."""
+        return self.intern("no nodes", {sid: replace(it, node="") for sid, it in self.resources(snapshot).items()})
 
     def find_unowned(self, snapshot: Snapshot, status: Status) -> dict[str, Unowned]:
         """The services that side effects keep on their node."""

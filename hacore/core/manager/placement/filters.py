@@ -378,7 +378,7 @@ class Placement(Struct, dict=True):
         return self.get_occupancy(sid).nodes
 
     def resource(self, sid: str) -> Resource:
-        """The settings of the service. Its ``node`` may be outdated: use :meth:`nodes_of`."""
+        """The settings of the service, without its ``node``: use :meth:`nodes_of`."""
         return self.resources.get(sid, _UNCONFIGURED)
 
     def is_wanted(self, sid: str) -> bool:
