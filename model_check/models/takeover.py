@@ -24,12 +24,21 @@ from collections.abc import Callable
 from functools import partial
 
 from hacore.core.protocol.properties import FORCED_IN_PRIVATE, NO_LOST_WRITE, ONE_STORE, TRUE_CONFIRMATION
-from hacore.core.protocol.table import Action, Table
+from hacore.core.protocol.table import Action, Fact, Table
 from hacore.core.protocol.tables import takeover_table as protocol
 from model_check.language.expr import Enum, Expr, implies, ite, lift
 from model_check.language.model import ActionBody, Context, Model, flag, variable
 from model_check.models.replica import NODE, add_node_actions, is_in_pair, of_both, peer_of
-from model_check.models.rows import UNKNOWN, Outcomes, TableSemantics, assign, build_table_model, do_nothing, unknown_if
+from model_check.models.rows import (
+    UNKNOWN,
+    Outcomes,
+    TableSemantics,
+    Truth,
+    assign,
+    build_table_model,
+    do_nothing,
+    unknown_if,
+)
 
 MEMBER = Enum("member", ("stopped", "serving", "private"))
 LISTING = Enum("listing", ("voter", "half_removed", "removed", "learner"))
@@ -188,6 +197,32 @@ def _force(c: Context, n: Expr) -> None:
     _start_member(c, n)
 
 
+def _list_facts(c: Context, n: Expr) -> dict[Fact, Truth]:
+    return {
+        protocol.PAIR_ENDS: UNKNOWN,
+        protocol.MEMBER_EXCLUDED: UNKNOWN,
+        protocol.MEMBER_WORKS: UNKNOWN,
+        protocol.TAKEOVER_ARMED: UNKNOWN,
+        protocol.PEER_FAILED: UNKNOWN,
+        protocol.RETRY_TOO_EARLY: UNKNOWN,
+        protocol.PEER_OVERDUE: UNKNOWN,
+        protocol.DEVICE_ANSWERS: UNKNOWN,
+        protocol.DEVICE_REPORTS_OFF: UNKNOWN,
+        protocol.MEMBER_OUTDATED: UNKNOWN,
+        protocol.NEWER_STORE: UNKNOWN,
+        protocol.RECOVERY_REQUESTED: unknown_if(c.lists_peer[peer_of(n)] != "learner"),
+        protocol.OTHERS_OFF: unknown_if(c.found_off[n]),
+        protocol.MEMBER_ALONE: c.saw_alone[n],
+        protocol.DECISION_RECORDED: c.decided[n],
+        protocol.MEMBER_HELD: c.held[n],
+        protocol.MEMBER_CONFIRMS: c.saw_confirmation[n],
+        protocol.MEMBER_CURRENT: unknown_if(c.noted[n]),  # the note may get lost
+        protocol.LEAVING: UNKNOWN,
+        protocol.VOTE_SPARE: unknown_if(~_has_left(c, n)),
+        protocol.STEP_DONE: c.step_done[n],
+    }
+
+
 def _build_semantics(table: Table, c: Context) -> TableSemantics:
     def confirm_off(c: Context, n: Expr) -> None:
         c.when(c.member[n] == "private")
@@ -221,33 +256,10 @@ def _build_semantics(table: Table, c: Context) -> TableSemantics:
         protocol.REMOVE_MEMBER: _request_removal,
     }
     followed = {action for row in table.rows if row.target != table.initial for action in row.do}
-    n = c.symbol("n")
     return TableSemantics(
         state_field="takeover",
         params="n",
-        facts={
-            protocol.PAIR_ENDS: UNKNOWN,
-            protocol.MEMBER_EXCLUDED: UNKNOWN,
-            protocol.MEMBER_WORKS: UNKNOWN,
-            protocol.TAKEOVER_ARMED: UNKNOWN,
-            protocol.PEER_FAILED: UNKNOWN,
-            protocol.RETRY_TOO_EARLY: UNKNOWN,
-            protocol.PEER_OVERDUE: UNKNOWN,
-            protocol.DEVICE_ANSWERS: UNKNOWN,
-            protocol.DEVICE_REPORTS_OFF: UNKNOWN,
-            protocol.MEMBER_OUTDATED: UNKNOWN,
-            protocol.NEWER_STORE: UNKNOWN,
-            protocol.RECOVERY_REQUESTED: unknown_if(c.lists_peer[peer_of(n)] != "learner"),
-            protocol.OTHERS_OFF: unknown_if(c.found_off[n]),
-            protocol.MEMBER_ALONE: c.saw_alone[n],
-            protocol.DECISION_RECORDED: c.decided[n],
-            protocol.MEMBER_HELD: c.held[n],
-            protocol.MEMBER_CONFIRMS: c.saw_confirmation[n],
-            protocol.MEMBER_CURRENT: unknown_if(c.noted[n]),  # the note may get lost
-            protocol.LEAVING: UNKNOWN,
-            protocol.VOTE_SPARE: unknown_if(~_has_left(c, n)),
-            protocol.STEP_DONE: c.step_done[n],
-        },
+        facts=_list_facts(c, c.symbol("n")),
         effects={
             action: _list_outcomes(action in followed, effect, first_parts.get(action))
             for action, effect in effects.items()
