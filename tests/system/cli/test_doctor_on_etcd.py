@@ -9,7 +9,7 @@ from hacore.admin.machine import etcd_health
 from hacore.admin.machine.etcd_health import read_version
 from hacore.node.stores.etcd import EtcdStore
 from tests.support.etcd.member import MAX_WAIT_S, needs_etcd, one_member, wait_for_answer
-from tests.unit.cli.healthy_host import HealthyHost, findings_at
+from tests.unit.cli.healthy_host import HealthyHost
 
 TRIAL = 'accepted_risks = ["plain-http", "no-authentication"]\n'
 
@@ -23,7 +23,8 @@ def test_unreachable_etcd_member_is_a_warning(host: HealthyHost, tmp_path_factor
             wait_for_answer(store)
         host.cluster.run_ok("cluster", "create", "--node", "node1", "--set", "timing.store_timeout=2s")
         result = host.run_doctor("--json")
-    assert findings_at(result, "warn") == {"unit_inactive", "etcd_member_down"}
+        warnings = host.list_codes("warn")
+    assert warnings == {"unit_inactive", "etcd_member_down"}
     assert "http://127.0.0.1:9" in result.stdout
 
 

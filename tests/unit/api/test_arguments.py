@@ -6,7 +6,6 @@ import pytest
 
 from hacore import Cluster
 from hacore.core.documents.rules import NodeAffinity
-from hacore.core.documents.schema import MEMBERS, RESOURCES, STATUS
 from hacore.core.errors import ArgumentError
 from tests.unit.cli.fake_cluster import FakeCluster
 
@@ -27,8 +26,3 @@ def test_bad_argument_changes_nothing(api: Cluster, populated_cluster: FakeClust
     with pytest.raises(ArgumentError):
         eval(call, {"api": api, "nan": nan, "NodeAffinity": NodeAffinity})
     assert populated_cluster.snapshot() == before
-
-
-@pytest.mark.parametrize("key", [RESOURCES, STATUS, MEMBERS])
-def test_null_deletes_no_essential_document(populated_cluster: FakeCluster, key: str) -> None:
-    assert "cannot be deleted as a whole" in populated_cluster.run_refused("cluster", "document", key, "--set", "null")

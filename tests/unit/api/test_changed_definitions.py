@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -20,22 +21,21 @@ NEW = {SID: {"node": "node1", "config": OTHER, "version": 1}}
 
 def run_round(cluster: FakeCluster, answers: dict[str, str], sid: str = SID) -> None:
     """Run a round of the master, and let these nodes report on the definition that it searches for."""
-    cluster.run_round({}, frozenset(NODES))
+    cluster.run_round()
     proposal_id = cluster.value(ADMITTED).get(sid, {}).get("proposal_id")
     for node, answer in answers.items():
         if proposal_id and answer:
             cluster.put(PRESENCE_REPORT.key(node), {proposal_id: answer})
 
 
-@pytest.fixture
-def reports(populated_cluster: FakeCluster) -> Iterator[dict[str, str]]:
+@pytest.fixture(autouse=True)
+def reports(populated_cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[dict[str, str]]:
     """By node: the report that its LRM writes while the caller waits."""
     cluster, answers = populated_cluster, {"node2": "absent", "node3": "absent"}
     cluster.put(RESOURCES, OLD)
-    for _ in range(5):
-        run_round(cluster, {})
-    with cluster.replace_sleep(lambda: run_round(cluster, answers)), pytest.MonkeyPatch.context() as patch:
-        patch.setattr("hacore.admin.api.service_edits.ADMISSION_TIMEOUT_S", 0.5)
+    cluster.settle()
+    monkeypatch.setattr("hacore.admin.api.service_edits.ADMISSION_TIMEOUT_S", 0.5)
+    with cluster.replace_sleep(lambda: run_round(cluster, answers)):
         yield answers
 
 
@@ -48,14 +48,13 @@ def test_change_needs_the_report_of_each_node(
     reports["node3"] = answer
     with pytest.raises(RefusedError, match=f"{problem} on node3.*--no-check"):
         api.change(SID, settings=OTHER, state="stopped", restart=True)
-    assert cluster.run("set", SID, "--set", "unit=other.service").exit_code == 1
+    assert cluster.run(f"set {SID} --set unit=other.service").exit_code == 1
     assert cluster.value(RESOURCES) == OLD
     assert cluster.value(ADMITTED)[SID]["config"] == {}
-    cluster.run_ok("set", SID, "--set", "unit=other.service", "--no-check")
+    cluster.run_ok(f"set {SID} --set unit=other.service --no-check")
     assert cluster.value(RESOURCES) == {SID: {**NEW[SID], "searched_version": 1}}
 
 
-@pytest.mark.usefixtures("reports")
 def test_other_options_follow_the_admission(api: Cluster, cluster: FakeCluster) -> None:
     api.change(SID, settings=OTHER, comment="new")
     assert cluster.value(RESOURCES) == {SID: {**NEW[SID], "comment": "new"}}
@@ -65,10 +64,9 @@ def test_other_options_follow_the_admission(api: Cluster, cluster: FakeCluster) 
 def test_new_member_is_declared_in_the_same_change(api: Cluster, cluster: FakeCluster, reports: dict[str, str]) -> None:
     group, old = "group:shop", {"node": "node1", "config": {"members": ["unit:db"]}, "holds": ["mount:/old"]}
     cluster.put(RESOURCES, {group: old})
-    for _ in range(5):
-        run_round(cluster, {})
+    cluster.settle()
     options: dict[str, Any] = {"members": ["unit:db", "proc:app"], "settings": {"app.command": "docker start -a app"}}
-    with pytest.raises(RefusedError, match="not yet checked"), cluster.replace_sleep(lambda: run_round(cluster, {})):
+    with pytest.raises(RefusedError, match="not yet checked"), cluster.replace_sleep(cluster.run_round):
         api.change(group, holds=["container:app"], **options)
     assert cluster.value(RESOURCES) == {group: old}
     with cluster.replace_sleep(lambda: run_round(cluster, reports, group)):
@@ -84,7 +82,6 @@ def test_reports_on_an_earlier_change_do_not_count(api: Cluster, cluster: FakeCl
     assert cluster.value(RESOURCES) == NEW
 
 
-@pytest.mark.usefixtures("reports")
 def test_change_is_undone_without_a_master(api: Cluster, cluster: FakeCluster) -> None:
     with (
         cluster.replace_sleep(lambda: None),
@@ -94,17 +91,12 @@ def test_change_is_undone_without_a_master(api: Cluster, cluster: FakeCluster) -
     assert cluster.value(RESOURCES) == OLD
 
 
-@pytest.mark.usefixtures("reports")
 def test_change_is_undone_after_an_interrupt(api: Cluster, cluster: FakeCluster) -> None:
-    def interrupt() -> None:
-        raise KeyboardInterrupt
-
-    with cluster.replace_sleep(interrupt), pytest.raises(KeyboardInterrupt):
+    with cluster.replace_sleep(Mock(side_effect=KeyboardInterrupt)), pytest.raises(KeyboardInterrupt):
         api.change(SID, settings=OTHER)
     assert cluster.value(RESOURCES) == OLD
 
 
-@pytest.mark.usefixtures("reports")
 def test_admission_just_before_the_undo_counts(
     api: Cluster, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -122,17 +114,12 @@ def test_admission_just_before_the_undo_counts(
     assert cluster.value(RESOURCES) == NEW
 
 
-@pytest.mark.usefixtures("reports")
 def test_undo_keeps_the_changes_of_other_writers(api: Cluster, cluster: FakeCluster) -> None:
-    def write_meanwhile() -> None:
-        api.change(SID, comment="kept")
-
-    with cluster.replace_sleep(write_meanwhile), pytest.raises(RefusedError):
+    with cluster.replace_sleep(lambda: api.change(SID, comment="kept")), pytest.raises(RefusedError):
         api.change(SID, settings=OTHER)
     assert cluster.value(RESOURCES) == {SID: {"node": "node1", "comment": "kept"}}
 
 
-@pytest.mark.usefixtures("reports")
 def test_definition_of_another_writer_is_not_undone(api: Cluster, cluster: FakeCluster) -> None:
     other = {SID: {"node": "node1", "config": THIRD, "version": 2}}
     with (
@@ -143,7 +130,6 @@ def test_definition_of_another_writer_is_not_undone(api: Cluster, cluster: FakeC
     assert cluster.value(RESOURCES) == other
 
 
-@pytest.mark.usefixtures("reports")
 def test_offline_node_is_named(api: Cluster, cluster: FakeCluster) -> None:
     cluster.run_round({}, frozenset(NODES[:2]))
     _, warning = api.change(SID, settings=OTHER).warnings

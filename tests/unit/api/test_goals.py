@@ -13,13 +13,17 @@ from hacore.core.protocol.requests import WHOLE, Health, Problem
 from tests.unit.manager.cluster_state import WEB, ClusterState
 
 
+def make_view(cluster: ClusterState) -> ClusterView:
+    return ClusterView(cluster.snapshot(), 0.0)
+
+
 @pytest.mark.parametrize("node", ["n1", "n2"])
 def test_failed_move_has_the_reason_of_source_or_target(node: str) -> None:
     cluster = ClusterState()
     cluster.add_service(WEB, ServiceRecord("started", "n1", "1"))
     cluster.lrms[node].problems[WEB] = Problem("no route", 1.0)
     text = f"the move of proc:web to n2 failed on {node}: no route. proc:web is assigned to n1."
-    assert check_goal(partial(arrive, WEB, "n2"), ClusterView(cluster.snapshot(), 0.0)) == Progress(text, done=False)
+    assert check_goal(partial(arrive, WEB, "n2"), make_view(cluster)) == Progress(text, done=False)
 
 
 def test_move_names_the_health_check_that_it_waits_for() -> None:
@@ -37,18 +41,18 @@ def test_command_is_not_blamed_for_a_service_that_has_left_after_a_failure(failu
     cluster = ClusterState()
     cluster.add_service(WEB, ServiceRecord("started", "n1", "1", running=True))
     cluster.status.failures = {"n1": {WEB: 1}}
-    goal = partial(run_after_moves, ClusterView(cluster.snapshot(), 0.0))
+    goal = partial(run_after_moves, make_view(cluster))
     cluster.add_service(WEB, ServiceRecord("started", "n2", "2"))
     cluster.status.failures = {"n1": {WEB: failures}}
     cluster.lrms["n2"].problems[WEB] = Problem("exit code 1", 1.0)
-    assert check_goal(goal, ClusterView(cluster.snapshot(), 0.0)).done is done
+    assert check_goal(goal, make_view(cluster)).done is done
 
 
 def test_failed_stop_has_a_reason() -> None:
     cluster = ClusterState()
     cluster.add_service(WEB, ServiceRecord("error", "n1", "1"), Resource("n1", "stopped"))
     cluster.lrms["n1"].problems[WEB] = Problem("no route", 1.0)
-    view = ClusterView(cluster.snapshot(), 0.0)
+    view = make_view(cluster)
     progress = check_goal(partial(reach_states, view, {WEB: "stopped"}), view)
     assert (progress.done, "no route" in progress.text) == (False, True)
 
@@ -57,9 +61,9 @@ def test_failed_stop_has_a_reason() -> None:
 def test_move_from_a_lost_node_waits_for_the_recovery(node: str, done: bool) -> None:
     cluster, goal = ClusterState(), partial(arrive, WEB, "n2")
     cluster.add_service(WEB, ServiceRecord("fence", "n1", "1"))
-    assert check_goal(goal, ClusterView(cluster.snapshot(), 0.0)).done is None
+    assert check_goal(goal, make_view(cluster)).done is None
     cluster.add_service(WEB, ServiceRecord("stopped", node, "2"))
-    progress = check_goal(goal, ClusterView(cluster.snapshot(), 0.0))
+    progress = check_goal(goal, make_view(cluster))
     assert (progress.done, "gave way to a recovery" in progress.text) == (done, not done)
 
 
@@ -77,6 +81,6 @@ def test_move_from_a_lost_node_waits_for_the_recovery(node: str, done: bool) -> 
 def test_shutdown_fails_only_if_a_service_cannot_be_stopped(record: ServiceRecord, done: bool | None) -> None:
     cluster = ClusterState()
     cluster.add_service(WEB, record)
-    assert check_goal(stop_all_services, ClusterView(cluster.snapshot(), 0.0)).done is False, "it was cancelled"
+    assert check_goal(stop_all_services, make_view(cluster)).done is False, "it was cancelled"
     cluster.status.shutdown = True
-    assert check_goal(stop_all_services, ClusterView(cluster.snapshot(), 0.0)).done is done
+    assert check_goal(stop_all_services, make_view(cluster)).done is done

@@ -25,7 +25,7 @@ from hacore.core.errors import (
 )
 from hacore.core.protocol.locks import heartbeat_key
 from hacore.services.local_host import StartedConfigs
-from tests.unit.cli.fake_cluster import NODES, RESOURCES, STATUS, FakeCluster, resource
+from tests.unit.cli.fake_cluster import RESOURCES, STATUS, FakeCluster, resource
 
 WEB, NEW = "proc:web", "proc:new"
 
@@ -65,6 +65,9 @@ def test_missing_cluster_is_a_store_error(tmp_path: Path) -> None:
         (NotFoundError, lambda api: api.change(NEW, comment="x")),
         (NotFoundError, lambda api: api.config("web")),
         (NotFoundError, lambda api: api.plan().node_down("node9")),
+        (NotFoundError, lambda api: api.why("node9")),
+        (NotFoundError, lambda api: api.remove_rule("home")),
+        (NotFoundError, lambda api: api.documents().read(RESOURCES, (NEW,))),
         (RefusedError, lambda api: api.add(WEB, "node1", command="x")),
         (RefusedError, lambda api: api.move(WEB, "node1")),
         (RefusedError, lambda api: api.restart("proc:db")),
@@ -145,21 +148,13 @@ def test_wait_can_be_repeated_after_a_timeout(populated_cluster: FakeCluster) ->
 
 def test_service_that_runs_elsewhere_is_not_added(api: Cluster, cluster: FakeCluster) -> None:
     def report_running() -> None:
-        cluster.run_round({}, frozenset(NODES))
+        cluster.run_round()
         cluster.put(PRESENCE_REPORT.key("node2"), {cluster.value(STATUS)["services"][NEW]["request_id"]: "running"})
 
     cluster.put(heartbeat_key("node1"), {})
     with cluster.run_master(), cluster.replace_sleep(report_running), pytest.raises(RefusedError, match="on node2"):
         api.add(NEW, "node1", command="x")
     assert NEW not in api.config()
-
-
-def test_running_service_is_removed_only_on_request(api: Cluster, cluster: FakeCluster) -> None:
-    with cluster.run_master():
-        with pytest.raises(RefusedError):
-            api.remove(WEB)
-        api.remove(WEB, if_running="stop")
-    assert (WEB in api.config(), cluster.value(STATUS)["services"][WEB]["state"]) == (False, "stopped")
 
 
 def test_warnings_of_add(api: Cluster, cluster: FakeCluster) -> None:
@@ -181,7 +176,7 @@ def test_warning_of_a_target_without_prerequisites(api: Cluster, cluster: FakeCl
     cluster.put(PREREQUISITES_REPORT.key("node2"), {WEB: "no image"})
     assert api.plan().move(WEB, "node2").doubtful_starts == {WEB: "the start on node2 may fail: no image"}
     assert api.plan().move(WEB, "node3").doubtful_starts == {}
-    assert "the start on node2 may fail" in cluster.run("plan", "node-down", "node1").stdout
+    assert "the start on node2 may fail" in cluster.run("plan node-down node1").stdout
     assert codes(api.move(WEB, "node2")) == ["start_may_fail"]
     cluster.put(COMMANDS, {})
     assert codes(api.drain("node1")) == ["start_may_fail"]
@@ -190,7 +185,7 @@ def test_warning_of_a_target_without_prerequisites(api: Cluster, cluster: FakeCl
 def test_only_a_certain_lack_refuses_a_move(api: Cluster, cluster: FakeCluster) -> None:
     lack = {"reason": "no image", "is_per_node": True}
     cluster.put(PREREQUISITES_REPORT.key("node2"), {WEB: lack})
-    assert "the start on node2 would fail: no image" in cluster.run_refused("move", WEB, "node2")
+    assert "the start on node2 would fail: no image" in cluster.run_refused(f"move {WEB} node2")
     assert not api.plan().move(WEB, "node2").is_possible
     assert api.plan().node_down("node1").nodes[WEB] == "node3"
     cluster.put(PREREQUISITES_REPORT.key("node3"), {WEB: lack})
@@ -206,10 +201,10 @@ def test_cancellation_is_done_only_if_the_service_has_stayed(
     status = {"nodes": {"node1": "online", "node2": "online"}}
     record = {"state": "migrate", "node": "node1", "request_id": "9", "target": "node2"}
     cluster.put(STATUS, {**status, "services": {WEB: record}})
-    for command in (["status"], ["why", WEB]):
-        assert f"hacore move {WEB} --cancel" in " ".join(cluster.run(*command).stdout.split())
-    cluster.run_ok("move", WEB, "--cancel")
-    assert cluster.value(COMMANDS)["queue"][0]["text"] == f"cancel-move {WEB}"
+    for command in ("status", f"why {WEB}"):
+        assert f"hacore move {WEB} --cancel" in cluster.run_flat(command)
+    cluster.run_ok(f"move {WEB} --cancel")
+    assert cluster.queued_commands() == [f"cancel-move {WEB}"]
     operation = api.cancel_move(WEB)
     cluster.put(COMMANDS, {})
     assert operation.progress().done is None

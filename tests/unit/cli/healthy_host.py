@@ -5,14 +5,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from click.testing import CliRunner, Result
+from click.testing import Result
 from msgspec.structs import replace
 
 from hacore.admin.api import machine_checks
 from hacore.admin.api.status_reader import StatusReader
 from hacore.admin.api.store_access import read_unchecked
 from hacore.admin.api.watchdog_checks import WatchdogStatus
-from hacore.admin.cli import main
 from hacore.core.documents.schema import RESOURCES, SETTINGS, STATUS
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.services.unit import unit_reader
@@ -66,7 +65,14 @@ class HealthyHost:
     def run_doctor(self, *words: str) -> Result:
         for name, text in self.program_outputs.items():
             (self.path / name).write_text(text + "\n")
-        return CliRunner().invoke(main, ["-C", str(self.directory), "doctor", *words])
+        return self.cluster.run("doctor", *words)
+
+    def list_codes(self, level: str) -> set[str]:
+        """Run the doctor, and return the codes of the conditions that it prints with this level."""
+        result = self.run_doctor("--json")
+        conditions = json.loads(result.stdout)
+        assert result.exit_code == any(condition["level"] == "fail" for condition in conditions)
+        return {condition["code"] for condition in conditions if condition["level"] == level}
 
     def enable_service(self) -> None:
         (self.path / "multi-user.target.wants").mkdir()
@@ -78,11 +84,3 @@ class HealthyHost:
 
     def change_watchdog(self, **changes: Any) -> None:
         self.watchdog = replace(self.watchdog, **changes)
-
-    def set_write_latency(self, latency_s: float) -> None:
-        self.patch.setattr("hacore.admin.api.doctor._measure_write_s", lambda *_: latency_s)
-
-
-def findings_at(result: Result, level: str) -> set[str]:
-    """Return the codes of the conditions that the doctor has printed with this level."""
-    return {condition["code"] for condition in json.loads(result.stdout) if condition["level"] == level}

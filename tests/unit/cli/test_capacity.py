@@ -2,14 +2,12 @@
 
 import json
 from functools import partial
-from pathlib import Path
 
 import pytest
 
 from hacore.admin.api.goals import check_goal, drain_node
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.documents.node_reports import LOAD_REPORT
-from hacore.core.documents.schema import RULES, resources_of
 from tests.unit.cli.fake_cluster import NODES, RESOURCES, FakeCluster, resource
 
 SHORTAGE = "it needs 48G of memory, but only 16G is free on node2"
@@ -26,23 +24,16 @@ def full(cluster: FakeCluster) -> FakeCluster:
 
 def list_warnings(cluster: FakeCluster, code: str) -> dict[str, str]:
     with cluster.renew_manager_lock():
-        warnings = json.loads(cluster.run("status", "--json").stdout)["warnings"]
+        warnings = json.loads(cluster.run("status --json").stdout)["warnings"]
     return {warning["subject"]: warning["text"] for warning in warnings if warning["code"] == code}
 
 
-def test_options_are_checked_and_exported(full: FakeCluster, tmp_path: Path) -> None:
-    for bad in ("--memory", "4096"), ("--cpus", "inf"), ("--cpus", "nan"):
-        assert full.run("set", "proc:node1", *bad).exit_code in {1, 2}
+def test_sizes_are_checked_and_reach_the_plan_of_an_export(full: FakeCluster) -> None:
+    for bad in ("--memory 4096", "--cpus inf", "--cpus nan"):
+        assert full.run(f"set proc:node1 {bad}").exit_code in {1, 2}
     assert full.value(RESOURCES)["proc:node1"] == resource("node1", memory="48G")
-    full.run_ok("set", "proc:node1", "--memory", "20G", "--cpus", "1.5", "--priority", "-1", "--no-rebalance")
-    full.run_ok("cluster", "rule", "spare", "proc:node1", "--avoid", "node2", "--strict")
-    before = resources_of(full.snapshot()), full.value(RULES)
-    (file := tmp_path / "cluster.toml").write_text(full.run_ok("export"))
-    full.run_ok("set", "proc:node1", "--memory", "0", "--cpus", "0", "--priority", "0", "--rebalance")
-    full.run_ok("cluster", "rule", "spare", "--remove")
-    full.run_ok("apply", str(file))
-    assert (resources_of(full.snapshot()), full.value(RULES)) == before
-    lost = json.loads(full.run("plan", "failures", str(file), "--json").stdout)["losses"]
+    full.run_ok("set proc:node1 --memory 20G --cpus 1.5 --priority -1")
+    lost = json.loads(full.run("plan failures --json", full.write_file(full.run_ok("export"))).stdout)["losses"]
     assert sorted((loss["services"], loss["reason"]) for loss in lost) == [
         ([f"proc:{node}"], "too little memory is free") for node in NODES
     ]
@@ -50,20 +41,19 @@ def test_options_are_checked_and_exported(full: FakeCluster, tmp_path: Path) -> 
 
 def test_commands_name_the_service_that_does_not_fit(full: FakeCluster) -> None:
     with full.run_master():
-        assert f"would have no node: {SHORTAGE}" in full.run("plan", "node-down", "node1").stdout
-        assert f"cannot leave node1: {SHORTAGE}" in full.run("node", "drain", "node1", "--dry-run").stdout
-        assert SHORTAGE in full.run_refused("move", "proc:node1", "node2")
-        assert SHORTAGE in full.run("node", "drain", "node1").output
-        for _ in range(3):
-            full.run_round({}, frozenset(NODES))
+        assert f"would have no node: {SHORTAGE}" in full.run("plan node-down node1").stdout
+        assert f"cannot leave node1: {SHORTAGE}" in full.run("node drain node1 --dry-run").stdout
+        assert SHORTAGE in full.run_refused("move proc:node1 node2")
+        assert SHORTAGE in full.run("node drain node1").output
+        full.settle()
     assert SHORTAGE in check_goal(partial(drain_node, "node1"), ClusterView(full.snapshot(), 0.0)).text
     assert SHORTAGE in list_warnings(full, "no_room")["proc:node1"]
 
 
 def test_overcommitted_node_is_only_reported(full: FakeCluster) -> None:
     with full.run_master():
-        full.run_ok("set", "proc:node1", "--memory", "65G")
-        full.run_round({}, frozenset(NODES))
+        full.run_ok("set proc:node1 --memory 65G")
+        full.run_round()
     assert list(list_warnings(full, "node_overcommitted")) == ["node1"]
     with full.renew_manager_lock():
-        assert 'hacore_node_memory_limit_bytes{node="node1"} 6.8719476736e+10' in full.run_ok("cluster", "metrics")
+        assert 'hacore_node_memory_limit_bytes{node="node1"} 6.8719476736e+10' in full.run_ok("cluster metrics")

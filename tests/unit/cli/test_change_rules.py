@@ -13,15 +13,10 @@ SERVICES = {"unit:web": {"node": "node1"}, "unit:db": {"node": "node2"}}
 GROUP = {"node": "node3", "config": {"members": ["unit:a"], "a": {"unit": "web.service"}}}
 
 
-def settle(cluster: FakeCluster) -> None:
-    for _ in range(6):
-        cluster.run_round({}, frozenset(NODES))
-
-
 @pytest.fixture(autouse=True)
 def running_services(cluster: FakeCluster) -> None:
     cluster.put(RESOURCES, SERVICES)
-    settle(cluster)
+    cluster.settle()
 
 
 @pytest.mark.parametrize(
@@ -42,19 +37,16 @@ def running_services(cluster: FakeCluster) -> None:
     ],
 )
 def test_unsafe_change_of_a_document_is_refused(cluster: FakeCluster, command: str, problem: str) -> None:
-    assert problem in cluster.run_refused("cluster", "document", *command.split())
+    assert problem in cluster.run_refused("cluster document", *command.split())
 
 
 def test_node_can_change_only_once_the_service_is_handed_over(cluster: FakeCluster) -> None:
     """A disarm that is still deferred can be withdrawn without any record following its configuration."""
-    change, status = (
-        ["cluster", "document", "resources", "unit:db", "node", "--set", "node3"],
-        cluster.value("manager/status"),
-    )
-    cluster.put("manager/status", status | {"disarm": {"mode": "ignore", "state": "deferred"}})
-    assert "unit:db may be running on node2" in cluster.run_refused(*change)
-    settle(cluster)
-    cluster.run_ok(*change)
+    change, status = "cluster document resources unit:db node --set node3", cluster.value(STATUS)
+    cluster.put(STATUS, status | {"disarm": {"mode": "ignore", "state": "deferred"}})
+    assert "unit:db may be running on node2" in cluster.run_refused(change)
+    cluster.settle()
+    cluster.run_ok(change)
 
 
 @pytest.mark.parametrize("is_readable", [True, False])
@@ -68,24 +60,24 @@ def test_guest_cannot_get_the_disk_of_another(cluster: FakeCluster, tmp_path: Pa
     guests["libvirt:b"]["state"] = "started" if is_readable else "on"
     cluster.put(RESOURCES, SERVICES | guests)
     (other := tmp_path / "other").mkdir()
-    words = ["config", "file", "--set", write_guest(other, "b", RBD)]
+    change = f"config file --set {write_guest(other, 'b', RBD)}"
     if not is_readable:
-        cluster.run_ok("cluster", "document", RESOURCES, "libvirt:b", *words)
-        words = ["state", "--set", "started"]
-    assert "would destroy its data" in cluster.run_refused("cluster", "document", RESOURCES, "libvirt:b", *words)
+        cluster.run_ok(f"cluster document resources libvirt:b {change}")
+        change = "state --set started"
+    assert "would destroy its data" in cluster.run_refused(f"cluster document resources libvirt:b {change}")
 
 
 def test_pair_gets_no_third_node_without_a_vote(cluster: FakeCluster) -> None:
     cluster.write(**{MEMBERS: NODES[:2], PAIR_KEY: True})
-    assert "needs a vote" in cluster.run_refused("cluster", "document", MEMBERS, "--set", json.dumps(NODES))
-    assert "cannot be changed" in cluster.run_refused("cluster", "document", "--delete", PAIR_KEY)
+    assert "needs a vote" in cluster.run_refused("cluster document members --set", json.dumps(NODES))
+    assert "cannot be changed" in cluster.run_refused("cluster document --delete", PAIR_KEY)
 
 
 def test_documents_are_repaired_one_after_the_other(cluster: FakeCluster) -> None:
     cluster.write(**{RESOURCES: "damaged", MEMBERS: 7, SETTINGS: {"timing": {"lock_ttl_s": 1}}})
-    cluster.run_ok("cluster", "document", RESOURCES, "--set", json.dumps(SERVICES))
-    cluster.run_ok("cluster", "document", MEMBERS, "--set", json.dumps(NODES))
-    cluster.run_ok("cluster", "document", "--delete", SETTINGS, "timing")
+    cluster.run_ok("cluster document resources --set", json.dumps(SERVICES))
+    cluster.run_ok("cluster document members --set", json.dumps(NODES))
+    cluster.run_ok("cluster document --delete settings timing")
     assert cluster.run_json("status")["invalid"] == []
 
 
@@ -93,28 +85,28 @@ def test_service_is_not_deleted_during_fencing(cluster: FakeCluster) -> None:
     status = cluster.value(STATUS)
     status["services"]["unit:db"]["state"] = "fence"
     cluster.put(STATUS, status)
-    assert "is between two states" in cluster.run_refused("cluster", "document", "--delete", "resources", "unit:db")
+    assert "is between two states" in cluster.run_refused("cluster document --delete resources unit:db")
 
 
 def test_old_unit_is_refused_until_its_service_has_stopped(cluster: FakeCluster) -> None:
-    add = ("add", "unit:other", "--node", "node1", "--set", "unit=web.service")
-    cluster.run_ok("set", "unit:web", "--set", "unit=new.service", "--no-check")
-    settle(cluster)
-    assert "run `hacore restart unit:web`" in cluster.run_refused(*add)
-    cluster.run_ok("set", "unit:web", "--state", "stopped")
-    settle(cluster)
-    cluster.run_ok(*add)
+    add = "add unit:other --node node1 --set unit=web.service"
+    cluster.run_ok("set unit:web --set unit=new.service --no-check")
+    cluster.settle()
+    assert "run `hacore restart unit:web`" in cluster.run_refused(add)
+    cluster.run_ok("set unit:web --state stopped")
+    cluster.settle()
+    cluster.run_ok(add)
 
 
 def test_conflict_is_explained_and_blocks_only_the_newcomer(cluster: FakeCluster) -> None:
     cluster.put(RESOURCES, {**SERVICES, "group:a": GROUP})
-    settle(cluster)
+    cluster.settle()
     problem = "group:a is held back: unit:web manages web.service already"
     assert problem in cluster.run("status").stdout
     (cluster.directory / "events.jsonl").touch()
-    findings = json.loads(cluster.run("doctor", "--json").stdout)
+    findings = json.loads(cluster.run("doctor --json").stdout)
     assert [problem in finding["text"] for finding in findings if finding["code"] == "service_conflict"] == [True]
-    cluster.run_ok("set", "unit:web", "--stop-timeout", "5")
-    cluster.run_ok("set", "group:a", "--set", "a.unit=free.service")
-    settle(cluster)
+    cluster.run_ok("set unit:web --stop-timeout 5")
+    cluster.run_ok("set group:a --set a.unit=free.service")
+    cluster.settle()
     assert cluster.value(STATUS)["services"]["group:a"]["state"] == "started"

@@ -14,42 +14,37 @@ from tests.unit.cli.fake_cluster import STATUS, FakeCluster
 DISARMED = {"disarm": {"mode": "freeze", "state": "disarmed"}}
 
 
-@pytest.mark.parametrize(
-    ("words", "queued"),
-    [
-        (("node", "drain", "node2"), "enable-node-maintenance node2"),
-        (("node", "resume", "node2"), "disable-node-maintenance node2"),
-        (("cluster", "pause"), "disarm-ha freeze"),
-        (("cluster", "pause", "--mode", "ignore"), "disarm-ha ignore"),
-    ],
-)
-def test_commands_are_queued(cluster: FakeCluster, words: tuple[str, ...], queued: str) -> None:
-    cluster.run_ok(*words)
-    assert cluster.queued_commands() == [queued]
+def test_commands_are_queued_but_not_twice_in_a_row(cluster: FakeCluster) -> None:
+    for command in ("node drain node2", "node drain node2", "node resume node2", "cluster pause --mode ignore"):
+        cluster.run_ok(command)
+    assert cluster.queued_commands() == [
+        "enable-node-maintenance node2",
+        "disable-node-maintenance node2",
+        "disarm-ha ignore",
+    ]
 
 
 def test_arm_queues_nothing_in_an_armed_cluster(cluster: FakeCluster) -> None:
-    cluster.run_ok("cluster", "resume", "--timeout", "1")
-    cluster.run_ok("cluster", "pause")
-    cluster.run_ok("cluster", "resume")
+    cluster.run_ok("cluster resume --timeout 1")
+    cluster.run_ok("cluster pause")
+    cluster.run_ok("cluster resume")
     assert cluster.queued_commands() == ["disarm-ha freeze", "arm-ha"]
 
 
 def test_commands_in_a_disarmed_cluster(cluster: FakeCluster) -> None:
     cluster.put(STATUS, DISARMED)
-    cluster.run_ok("cluster", "pause", "--timeout", "1")
-    assert "no service can move; run `hacore cluster resume`" in cluster.run_refused("node", "drain", "node1")
-    cluster.run_ok("cluster", "resume")
-    cluster.run_ok("node", "drain", "node1")
-    cluster.run_ok("cluster", "pause")
+    cluster.run_ok("cluster pause --timeout 1")
+    assert "no service can move; run `hacore cluster resume`" in cluster.run_refused("node drain node1")
+    cluster.run_ok("cluster resume")
+    cluster.run_ok("node drain node1")
+    cluster.run_ok("cluster pause")
     assert cluster.queued_commands() == ["arm-ha", "enable-node-maintenance node1", "disarm-ha freeze"]
 
 
 def test_maintenance_of_an_offline_node_can_be_requested_repeatedly(cluster: FakeCluster) -> None:
     with cluster.run_master(online=frozenset({"node1", "node2"})):
         for _ in range(2):
-            result = cluster.run("node", "drain", "node3", "--timeout", "10")
-            assert result.exit_code == 0, result.output
+            cluster.run_ok("node drain node3 --timeout 10")
 
 
 @pytest.mark.parametrize(("results", "is_done"), [({}, None), ({"1": "success"}, True)])
@@ -69,7 +64,7 @@ def test_disarm_names_the_service_in_error_that_it_waits_for() -> None:
     assert "proc:a could not be stopped" in progress.text
 
 
-# ------------------------------------------------------------------------------------------------------- settings
+# ------------------------------------------------------------------------------------------------------- shutdown
 
 
 OUTAGE = Unavailable("no leader")
@@ -82,14 +77,13 @@ def test_shutdown_outlasts_an_outage_of_the_store(cluster: FakeCluster, monkeypa
 
     with cluster.run_master(), cluster.replace_sleep(end_outage):
         monkeypatch.setattr(SqliteStore, "read", lambda *_: OUTAGE)
-        result = cluster.run("cluster", "shutdown", "--timeout", "60")
-    assert result.exit_code == 0, result.output
+        cluster.run_ok("cluster shutdown --timeout 60")
     assert cluster.value(STATUS)["shutdown"]
 
 
-@pytest.mark.parametrize(("words", "text"), [((), "shutdown-cluster"), (("--cancel",), "resume-cluster")])
+@pytest.mark.parametrize(("option", "text"), [("", "shutdown-cluster"), ("--cancel", "resume-cluster")])
 def test_shutdown_is_queued_once_if_the_answer_is_lost(
-    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, words: tuple[str, ...], text: str
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, option: str, text: str
 ) -> None:
     transact = SqliteStore.transact
 
@@ -99,7 +93,7 @@ def test_shutdown_is_queued_once_if_the_answer_is_lost(
 
     monkeypatch.setattr(SqliteStore, "transact", lose_answer)
     with cluster.replace_sleep(monkeypatch.undo):
-        result = cluster.run("cluster", "shutdown", "--timeout", "2", *words)
+        result = cluster.run(f"cluster shutdown --timeout 2 {option}")
     assert "has not taken up the request" in result.stderr
     assert cluster.queued_commands() == [text]
 
@@ -112,5 +106,5 @@ def test_shutdown_gives_up_at_its_timeout(
 ) -> None:
     monkeypatch.setattr(SqliteStore, call, lambda *_: OUTAGE)
     with cluster.replace_sleep(lambda: None):
-        result = cluster.run("cluster", "shutdown", "--timeout", "3")
+        result = cluster.run("cluster shutdown --timeout 3")
     assert (result.exit_code, text in result.stderr.splitlines()[-1]) == (code, True)

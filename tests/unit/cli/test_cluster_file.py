@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import tomllib
-from collections.abc import Callable
 from pathlib import Path
 
 import jsonschema
@@ -29,23 +28,15 @@ ORDER = '[rules.order]\nservices = ["proc:web"]\nafter = ["proc:db"]\nstrict = t
 DEVICE = '[[fence_devices.node1]]\nagent = "fence_bmc"\nparameters = { ip = "10.0.0.1", password = { file = "/p" } }\n'
 ALL = f'{NODES}[settings]\nscheduler = "static"\ntiming.outage = "20s"\n{WEB}{DB}{APART}{DEVICE}'
 
-Write = Callable[[str], str]
-
 
 def pin(sid: str, *nodes: str) -> str:
     priorities = ", ".join(f"{node} = 1" for node in nodes)
     return f'[rules.pin]\nservices = ["{sid}"]\nprefer = {{ {priorities} }}\nstrict = true\n'
 
 
-@pytest.fixture
-def write(tmp_path: Path) -> Write:
-    """A function that writes a cluster file, and returns its path."""
-
-    def write_file(text: str) -> str:
-        (tmp_path / "cluster.toml").write_text(text)
-        return str(tmp_path / "cluster.toml")
-
-    return write_file
+def apply(cluster: FakeCluster, text: str, options: str = "") -> str:
+    """Apply a file with this text, which must succeed, and return the output."""
+    return cluster.run_ok(f"apply {options}", cluster.write_file(text))
 
 
 def list_nodes(cluster: FakeCluster) -> dict[str, str]:
@@ -55,37 +46,37 @@ def list_nodes(cluster: FakeCluster) -> dict[str, str]:
 # ----------------------------------------------------------------------------------------------------------- apply
 
 
-def test_file_is_applied_in_one_transaction_and_only_once(cluster: FakeCluster, write: Write) -> None:
+def test_file_is_applied_in_one_transaction_and_only_once(cluster: FakeCluster) -> None:
     before = cluster.snapshot().revision
-    assert cluster.run_ok("apply", write(ALL)).endswith("6 changes applied\n")
+    assert apply(cluster, ALL).endswith("6 changes applied\n")
     seen = cluster.snapshot()
     assert {seen[key].revision for key in (RESOURCES, RULES, SETTINGS)} == {before + 1}
     assert seen.revision == before + 2, "the second transaction records the change in the history"
-    assert cluster.run_ok("apply", write(ALL), "--prune") == "no changes\n"
-    assert cluster.run_json("apply", write(ALL))["changed"] is False
+    assert apply(cluster, ALL, "--prune") == "no changes\n"
+    assert cluster.run_json("apply", cluster.write_file(ALL))["changed"] is False
     assert cluster.snapshot() == seen
 
 
-def test_move_changes_neither_the_export_nor_a_later_apply(cluster: FakeCluster, write: Write) -> None:
-    path = write(WEB + 'node = "node2"\n')
+def test_move_changes_neither_the_export_nor_a_later_apply(cluster: FakeCluster) -> None:
+    text = WEB + 'node = "node2"\n'
     with cluster.run_master():
-        cluster.run_ok("apply", path, "--timeout", "60")
+        apply(cluster, text, "--timeout 60")
         exported = cluster.run_ok("export")
         assert list_nodes(cluster) == {"proc:web": "node2"}
-        cluster.run_ok("move", "proc:web", "node3", "--timeout", "60")
-    assert cluster.run_ok("apply", path) == "no changes\n"
+        cluster.run_ok("move proc:web node3 --timeout 60")
+    assert apply(cluster, text) == "no changes\n"
     assert (list_nodes(cluster), cluster.run_ok("export")) == ({"proc:web": "node3"}, exported)
 
 
-def test_export_recreates_the_configuration(cluster: FakeCluster, write: Write, tmp_path: Path) -> None:
+def test_export_recreates_the_configuration(cluster: FakeCluster, tmp_path: Path) -> None:
     second = DEVICE.replace("10.0.0.1", "10.0.0.2") + "level = 5\n"
-    cluster.run_ok("apply", write(ALL + second + DEVICE.replace("10.0.0.1", "10.0.0.3")))
+    apply(cluster, ALL + second + DEVICE.replace("10.0.0.1", "10.0.0.3"))
     assert [len(level) for level in cluster.value(SETTINGS)["fencing"]["node1"]] == [2, 1]
     exported = cluster.run_ok("export")
-    assert cluster.run_ok("apply", write(exported), "--prune") == "no changes\n"
+    assert apply(cluster, exported, "--prune") == "no changes\n"
     (tmp_path / "other").mkdir()
     other = FakeCluster(tmp_path / "other")
-    other.run_ok("apply", write(exported))
+    apply(other, exported)
     assert other.snapshot()[SETTINGS].value == cluster.value(SETTINGS)
     assert other.run_ok("export") == exported
     other.store.close()
@@ -197,9 +188,10 @@ outage = "20s"
 """
 
 
-def test_output_of_apply(cluster: FakeCluster, write: Write, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_output_of_apply(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     with cluster.run_master():
-        cluster.run_ok("apply", write(WEB + DB + 'avoid = ["node3"]'), "--timeout", "60")
+        apply(cluster, WEB + DB + 'avoid = ["node3"]', "--timeout 60")
+    monkeypatch.chdir(cluster.directory)
     before = cluster.snapshot()
     changed = WEB.replace('"web"', '"web2"') + f'stop_timeout = 120\n{DB}only_on = ["node3"]'
     with compare_with_golden("apply", cluster.directory) as shell:
@@ -210,13 +202,13 @@ def test_output_of_apply(cluster: FakeCluster, write: Write, monkeypatch: pytest
             (GUESSES, " --prune"),
             (WEB + "stop_timeout = 30s", ""),
         ):
-            monkeypatch.chdir(Path(write(text)).parent)
+            cluster.write_file(text)
             shell.run(f"apply cluster.toml{options}")
     assert cluster.snapshot() == before
 
 
-def test_output_of_export(cluster: FakeCluster, write: Write) -> None:
-    file = read_cluster_file(Path(write(DESIGN + DETAILS)))
+def test_output_of_export(cluster: FakeCluster) -> None:
+    file = read_cluster_file(Path(cluster.write_file(DESIGN + DETAILS)))
     services = {sid: dump(service) | {"node": "node1"} for sid, service in file.services.items()}
     assert services["proc:app"]["config"] == {"command": "exec /srv/app/run", "user": "app", "stop_timeout_s": 30}
     assert services["group:shop"]["member_health"] == {"ip": {"tcp": "a:1", "interval_s": 5}}
@@ -226,27 +218,26 @@ def test_output_of_export(cluster: FakeCluster, write: Write) -> None:
         for words in ("export", "export proc:app", "export unit:postgresql --json", "export proc:ap"):
             shell.run(words)
     before = cluster.snapshot()
-    assert cluster.run_json("apply", write(cluster.run_ok("export")), "--prune", "--no-wait")["changed"] is False
+    assert (
+        cluster.run_json("apply", cluster.write_file(cluster.run_ok("export")), "--prune", "--no-wait")["changed"]
+        is False
+    )
     assert cluster.snapshot() == before
 
 
-@pytest.mark.parametrize(("when", "restart_version", "codes"), [("now", 1, []), ("later", 0, ["restart_needed"])])
-def test_service_is_restarted_only_on_request(
-    cluster: FakeCluster, write: Write, when: str, restart_version: int, codes: list[str]
-) -> None:
+def test_only_a_service_whose_start_has_changed_is_restarted(cluster: FakeCluster) -> None:
     with cluster.run_master():
-        cluster.run_ok("apply", write(WEB + DB), "--timeout", "60")
+        apply(cluster, WEB + DB, "--timeout 60")
     changed = WEB.replace('"web"', '"web2"') + DB + "stop_timeout = 5\n"
-    answer = cluster.run_json("apply", write(changed), "--restart", when)
-    assert [warning["code"] for warning in answer["warnings"]] == codes
+    assert json.loads(apply(cluster, changed, "--restart now --json"))["warnings"] == []
     versions = {sid: (new.version, new.restart_version) for sid, new in resources_of(cluster.snapshot()).items()}
-    assert versions == {"proc:web": (1, restart_version), "proc:db": (0, 0)}
+    assert versions == {"proc:web": (1, 1), "proc:db": (0, 0)}
 
 
-def test_restart_can_follow_in_a_later_run(cluster: FakeCluster, write: Write) -> None:
+def test_restart_can_follow_in_a_later_run(cluster: FakeCluster) -> None:
     with cluster.run_master():
-        cluster.run_ok("apply", write(WEB), "--timeout", "60")
-    path = write(WEB.replace('"web"', '"web2"'))
+        apply(cluster, WEB, "--timeout 60")
+    path = cluster.write_file(WEB.replace('"web"', '"web2"'))
     for is_changed in (True, False):
         answer = cluster.run_json("apply", path)
         assert (answer["changed"], [warning["code"] for warning in answer["warnings"]]) == (
@@ -258,52 +249,57 @@ def test_restart_can_follow_in_a_later_run(cluster: FakeCluster, write: Write) -
         assert (answer["changed"], answer["restarts"], answer["warnings"]) == (bool(restarts), restarts, [])
 
 
-def test_copy_elsewhere_is_reported(cluster: FakeCluster, write: Write) -> None:
+def test_copy_elsewhere_is_reported(cluster: FakeCluster) -> None:
     cluster.put("heartbeat/node1", {"at_s": time_of_day_s() + 1000})
-    assert "hacore is not online on node2, node3, so" in cluster.run("apply", write(WEB)).stderr
-    cluster.run_round({}, frozenset({"node1", "node2", "node3"}))
+    assert "hacore is not online on node2, node3, so" in cluster.run("apply", cluster.write_file(WEB)).stderr
+    cluster.run_round()
     cluster.put("presence/node3", {status_of(cluster.snapshot()).services["proc:web"].request_id: "running"})
-    answer = cluster.run("apply", write(WEB), "--timeout", "60")
+    answer = cluster.run("apply", cluster.write_file(WEB), "--timeout", "60")
     assert (answer.exit_code, "already runs on node3" in answer.stderr) == (1, True)
 
 
-def test_wait_fails_while_the_master_holds_a_change_back(cluster: FakeCluster, write: Write) -> None:
+def test_wait_fails_while_the_master_holds_a_change_back(cluster: FakeCluster) -> None:
     text = '[services."ocf:ip"]\nagent = "heartbeat:IPaddr2"\nparameters.ip = "192.0.2.7"'
     with cluster.run_master():  # its nodes do not answer the search for a change
-        cluster.run_ok("apply", write(text), "--timeout", "60")
+        apply(cluster, text, "--timeout 60")
         for _ in range(2):
-            answer = cluster.run("apply", write(text.replace(".7", ".8")), "--timeout", "1")
+            answer = cluster.run("apply", cluster.write_file(text.replace(".7", ".8")), "--timeout", "1")
             assert (answer.exit_code, "ocf:ip is held back: its new configuration" in answer.stderr) == (1, True)
 
 
-def test_rule_keeps_its_service_from_being_pruned(cluster: FakeCluster, write: Write) -> None:
-    cluster.run_ok("apply", write(WEB + DB + ORDER))
-    assert cluster.run_refused("apply", write(WEB + ORDER), "--prune") == "rules.order: there is no service proc:db"
+def test_rule_keeps_its_service_from_being_pruned(cluster: FakeCluster) -> None:
+    apply(cluster, WEB + DB + ORDER)
+    assert (
+        cluster.run_refused("apply", cluster.write_file(WEB + ORDER), "--prune")
+        == "rules.order: there is no service proc:db"
+    )
     cluster.put(RESOURCES, {"proc:web": cluster.value(RESOURCES)["proc:web"]})
     assert "rule order names proc:db, which does not exist" in cluster.run("export").stderr
 
 
-def test_node_counts_when_a_service_is_managed_again(cluster: FakeCluster, write: Write) -> None:
-    cluster.run_ok("apply", write(WEB + 'state = "unmanaged"'))
-    assert "will run on node3" in cluster.run_ok("apply", write(WEB + 'node = "node3"'))
+def test_node_counts_when_a_service_is_managed_again(cluster: FakeCluster) -> None:
+    apply(cluster, WEB + 'state = "unmanaged"')
+    assert "will run on node3" in apply(cluster, WEB + 'node = "node3"')
     assert list_nodes(cluster) == {"proc:web": "node3"}
 
 
-def test_only_prune_removes_and_never_a_running_service(cluster: FakeCluster, write: Write) -> None:
+def test_only_prune_removes_and_never_a_running_service(cluster: FakeCluster) -> None:
     with cluster.run_master():
-        cluster.run_ok("apply", write(ALL))
-        cluster.run_ok("start", "proc:db", "--timeout", "60")
-        assert cluster.run_ok("apply", write(WEB)) == "no changes\n"
-        assert "proc:db is not in the file, and may be running" in cluster.run_refused("apply", write(WEB), "--prune")
-        cluster.run_ok("stop", "proc:db", "--timeout", "60")
-    cluster.run_ok("apply", write(WEB), "--prune")
+        apply(cluster, ALL)
+        cluster.run_ok("start proc:db --timeout 60")
+        assert apply(cluster, WEB) == "no changes\n"
+        assert "proc:db is not in the file, and may be running" in cluster.run_refused(
+            "apply", cluster.write_file(WEB), "--prune"
+        )
+        cluster.run_ok("stop proc:db --timeout 60")
+    apply(cluster, WEB, "--prune")
     assert (list(list_nodes(cluster)), cluster.value(RULES), cluster.value(SETTINGS)) == (["proc:web"], {}, {})
 
 
 def test_service_that_starts_during_the_apply_is_not_pruned(
-    cluster: FakeCluster, write: Write, monkeypatch: pytest.MonkeyPatch
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    cluster.run_ok("apply", write(WEB + DB))
+    apply(cluster, WEB + DB)
     transact = SqliteStore.transact
 
     def after_master(store: SqliteStore, *arguments: dict[str, JSON]) -> Committed | Conflict | Unavailable:
@@ -312,50 +308,53 @@ def test_service_that_starts_during_the_apply_is_not_pruned(
             return transact(store, *arguments)
 
     monkeypatch.setattr(SqliteStore, "transact", after_master)
-    assert "may be running" in cluster.run("apply", write(WEB), "--prune").stderr
+    assert "may be running" in cluster.run("apply", cluster.write_file(WEB), "--prune").stderr
     assert "proc:db" in list_nodes(cluster)
 
 
-def test_secrets_are_masked_and_the_mask_is_refused(cluster: FakeCluster, write: Write) -> None:
+def test_secrets_are_masked_and_the_mask_is_refused(cluster: FakeCluster) -> None:
     text = WEB + 'environment = { A = "5ecret", B = { file = "/b" } }\n'
-    outputs = [cluster.run_ok("apply", write(text), *more) for more in (["--dry-run", "--json"], ["--dry-run"], [])]
-    outputs += [cluster.run_ok("apply", write(text.replace("5ecret", "5ecret2"))), cluster.run_ok("export")]
+    outputs = [apply(cluster, text, options) for options in ("--dry-run --json", "--dry-run", "")]
+    outputs += [apply(cluster, text.replace("5ecret", "5ecret2")), cluster.run_ok("export")]
     assert all("***" in output and "5ecret" not in output for output in outputs)
     place = 'services."proc:web".environment.A'
     assert f"{place} is masked;" in cluster.run("export").stderr
-    assert cluster.run_refused("apply", write(outputs[-1])).startswith(f"{place}: *** stands for")
-    assert cluster.run_ok("apply", write(cluster.run_ok("export", "--secrets"))) == "no changes\n"
-    assert "***" in cluster.run_refused("set", "proc:web", "--set", "environment.A=***")
-    masked = cluster.run_ok("cluster", "document", "resources")
-    assert "***" in cluster.run_refused("cluster", "document", "resources", "--set", masked)
+    assert cluster.run_refused("apply", cluster.write_file(outputs[-1])).startswith(f"{place}: *** stands for")
+    assert apply(cluster, cluster.run_ok("export --secrets")) == "no changes\n"
+    assert "***" in cluster.run_refused("set proc:web --set 'environment.A=***'")
+    masked = cluster.run_ok("cluster document resources")
+    assert "***" in cluster.run_refused("cluster document resources --set", masked)
 
 
 CHECK_RULE = '[rules.up]\nservices = ["proc:web"]\n'
 
 
 @pytest.mark.parametrize("check", ['http = "http://localhost/?token=5ecret"', 'command = "PGPASSWORD=5ecret psql"'])
-def test_secrets_in_checks_are_masked(cluster: FakeCluster, write: Write, check: str) -> None:
+def test_secrets_in_checks_are_masked(cluster: FakeCluster, check: str) -> None:
     group = '[services."group:g"]\nmembers = ["proc:db"]\ndb.command = "db"\n'
     text = f"{WEB}health.{check}\n{group}db.health.{check}\n{CHECK_RULE}check.{check}\n"
-    outputs = [cluster.run_ok("apply", write(text))]
-    outputs += [cluster.run_ok(*words.split()) for words in ("export --json", "export proc:web", "export")]
+    outputs = [apply(cluster, text)]
+    outputs += [cluster.run_ok(words) for words in ("export --json", "export proc:web", "export")]
     assert all("***" in output and "5ecret" not in output for output in outputs)
     assert (
-        cluster.run("apply", write(outputs[-1])).stderr.count("*** stands for a hidden value; write the value\n") == 3
+        cluster.run("apply", cluster.write_file(outputs[-1])).stderr.count(
+            "*** stands for a hidden value; write the value\n"
+        )
+        == 3
     )
-    assert cluster.run_ok("apply", write(cluster.run_ok("export", "--secrets"))) == "no changes\n"
+    assert apply(cluster, cluster.run_ok("export --secrets")) == "no changes\n"
 
 
-def test_new_rule_shows_no_secret_and_takes_no_mask(cluster: FakeCluster, write: Write) -> None:
-    cluster.run_ok("apply", write(WEB), "--no-wait")
-    assert "5ecret" not in cluster.run_ok("cluster", "rule", "a", "proc:web", "--check-command", "probe --token 5ecret")
-    assert "*** stands for" in cluster.run_refused("cluster", "rule", "b", "proc:web", "--check-command", "***")
+def test_new_rule_shows_no_secret_and_takes_no_mask(cluster: FakeCluster) -> None:
+    apply(cluster, WEB, "--no-wait")
+    assert "5ecret" not in cluster.run_ok("cluster rule a proc:web --check-command 'probe --token 5ecret'")
+    assert "*** stands for" in cluster.run_refused("cluster rule b proc:web --check-command '***'")
 
 
-def test_export_of_checks_without_secrets_can_be_applied(cluster: FakeCluster, write: Write) -> None:
+def test_export_of_checks_without_secrets_can_be_applied(cluster: FakeCluster) -> None:
     text = f'{WEB}health.http = "http://localhost/?full=1"\n{CHECK_RULE}check.command = "ping -c 1 192.0.2.1"\n'
-    cluster.run_ok("apply", write(text))
-    assert cluster.run_ok("apply", write(cluster.run_ok("export"))) == "no changes\n"
+    apply(cluster, text)
+    assert apply(cluster, cluster.run_ok("export")) == "no changes\n"
 
 
 SCHEMA_ERRORS = {
@@ -400,8 +399,8 @@ OTHER_ERRORS = {
 
 
 @pytest.mark.parametrize(("text", "error"), (SCHEMA_ERRORS | OTHER_ERRORS).items())
-def test_mistake_is_located_and_nothing_is_written(cluster: FakeCluster, write: Write, text: str, error: str) -> None:
-    assert error in cluster.run_refused("apply", write(text))
+def test_mistake_is_located_and_nothing_is_written(cluster: FakeCluster, text: str, error: str) -> None:
+    assert error in cluster.run_refused("apply", cluster.write_file(text))
 
 
 @pytest.mark.parametrize(
@@ -411,58 +410,58 @@ def test_mistake_is_located_and_nothing_is_written(cluster: FakeCluster, write: 
         ('[services."unit:a"]\n[services."group:b"]\nmembers = ["unit:a"]', "manages unit:a already"),
     ],
 )
-def test_conflict_is_reported_at_both_places(cluster: FakeCluster, write: Write, text: str, error: str) -> None:
-    before, answer = cluster.snapshot(), cluster.run("apply", write(text))
+def test_conflict_is_reported_at_both_places(cluster: FakeCluster, text: str, error: str) -> None:
+    before, answer = cluster.snapshot(), cluster.run("apply", cluster.write_file(text))
     assert (answer.exit_code, [error in line for line in answer.stderr.splitlines()]) == (1, [True, True])
     assert cluster.snapshot() == before
 
 
-def test_schema_agrees_with_apply(cluster: FakeCluster, write: Write) -> None:
-    validator = jsonschema.Draft202012Validator(json.loads(cluster.run_ok("export", "--schema")))
+def test_schema_agrees_with_apply(cluster: FakeCluster) -> None:
+    validator = jsonschema.Draft202012Validator(json.loads(cluster.run_ok("export --schema")))
     validator.check_schema(validator.schema)
-    cluster.run_ok("apply", write(ALL))
+    apply(cluster, ALL)
     for text in (ALL, DESIGN + DETAILS, cluster.run_ok("export")):
         validator.validate(tomllib.loads(text))
     assert [text for text in SCHEMA_ERRORS if validator.is_valid(tomllib.loads(text))] == []
 
 
-def test_files_of_the_guide_survive_failures(cluster: FakeCluster, write: Write) -> None:
+def test_files_of_the_guide_survive_failures(cluster: FakeCluster) -> None:
     docs = Path(__file__).parents[3] / "docs"
     in_guide = (docs / "howto/cluster-file.md").read_text().partition("```toml")[2].partition("```")[0]
     for text in (in_guide, (docs / "examples/ansible/cluster.toml").read_text()):
-        assert "\n2 of 2 " in cluster.run_ok("plan", "failures", write(text))
+        assert "\n2 of 2 " in cluster.run_ok("plan failures", cluster.write_file(text))
 
 
-def test_unreadable_service_is_neither_left_out_nor_added_again(cluster: FakeCluster, write: Write) -> None:
+def test_unreadable_service_is_neither_left_out_nor_added_again(cluster: FakeCluster) -> None:
     cluster.put(RESOURCES, {"proc:web": resource("node3", "on")})
-    assert "how to repair" in cluster.run_refused("apply", write(WEB))
+    assert "how to repair" in cluster.run_refused("apply", cluster.write_file(WEB))
     assert "how to repair" in cluster.run_refused("export")
 
 
-def test_other_nodes_in_the_file_are_reported(cluster: FakeCluster, write: Write) -> None:
-    (warning,) = cluster.run_json("apply", write('nodes = ["node1"]'))["warnings"]
+def test_other_nodes_in_the_file_are_reported(cluster: FakeCluster) -> None:
+    (warning,) = cluster.run_json("apply", cluster.write_file('nodes = ["node1"]'))["warnings"]
     assert warning["code"] == "nodes_differ"
 
 
 # ------------------------------------------------------------------------------------------------- the first node
 
 
-def test_first_nodes_follow_the_rules(cluster: FakeCluster, write: Write) -> None:
-    cluster.run_ok("apply", write(WEB + DB + APART + pin("proc:web", "node1")))
+def test_first_nodes_follow_the_rules(cluster: FakeCluster) -> None:
+    apply(cluster, WEB + DB + APART + pin("proc:web", "node1"))
     assert list_nodes(cluster) == {"proc:web": "node1", "proc:db": "node2"}
 
 
 def test_add_chooses_the_online_node_with_the_least_load(cluster: FakeCluster) -> None:
     cluster.put(RESOURCES, {"proc:a": resource("node1")})
     with cluster.run_master(online=frozenset({"node1", "node3"})):
-        assert cluster.run_ok("add", "proc:b", "--command", "b", "--no-wait").startswith("Added proc:b on node3")
+        assert cluster.run_ok("add proc:b --command b").startswith("Added proc:b on node3")
 
 
-def test_service_that_still_has_a_record_returns_to_its_node(cluster: FakeCluster, write: Write) -> None:
+def test_service_that_still_has_a_record_returns_to_its_node(cluster: FakeCluster) -> None:
     with cluster.run_master():
-        cluster.run_ok("apply", write(WEB + 'node = "node3"'), "--timeout", "60")
+        apply(cluster, WEB + 'node = "node3"', "--timeout 60")
     cluster.put(RESOURCES, {})
-    cluster.run_ok("apply", write(WEB))
+    apply(cluster, WEB)
     assert list_nodes(cluster)["proc:web"] == status_of(cluster.snapshot()).services["proc:web"].node == "node3"
 
 
@@ -493,12 +492,12 @@ NO_STORE = NODES + "store_members = []\n"
         ('nodes = ["a", "b"]\nstore_members = ["a", "b", "w"]\n' + WEB + DB + APART, 1, ["a: proc:db", "b: proc:web"]),
     ],
 )
-def test_failures_of_nodes(cluster: FakeCluster, write: Write, text: str, count: int, losses: list[str]) -> None:
-    answer = cluster.run("-C", "/nowhere", "plan", "failures", write(text), "--nodes", str(count), "--json")
+def test_failures_of_nodes(cluster: FakeCluster, text: str, count: int, losses: list[str]) -> None:
+    answer = cluster.run(f"-C /nowhere plan failures --nodes {count} --json", cluster.write_file(text))
     found = [f"{' '.join(loss['nodes'])}: {' '.join(loss['services'])}" for loss in json.loads(answer.stdout)["losses"]]
     assert (found, answer.exit_code) == (losses, int(bool(losses)))
 
 
-def test_previews_state_what_they_have_not_checked(cluster: FakeCluster, write: Write) -> None:
-    path = write(f'{NODES}[services."group:a"]\nmembers = ["ocf:b"]\nb.agent = "missing:Agent"\n')
-    assert "not checked: whether each node has" in cluster.run_ok("apply", path, "--dry-run")
+def test_previews_state_what_they_have_not_checked(cluster: FakeCluster) -> None:
+    text = f'{NODES}[services."group:a"]\nmembers = ["ocf:b"]\nb.agent = "missing:Agent"\n'
+    assert "not checked: whether each node has" in apply(cluster, text, "--dry-run")

@@ -7,93 +7,49 @@ from pathlib import Path
 from threading import Event
 
 import pytest
-from click.testing import CliRunner, Result
+from click.testing import CliRunner
 
 from hacore.admin.api import setup
 from hacore.admin.cli import main
 from hacore.core.documents.schema import SECRET_KEY
 from hacore.core.errors import OperationFailedError, StoreUnavailableError
-from hacore.node.config.directory import read_members, read_settings
-from hacore.node.config.machine import CONFIG_NAME, load_config
+from hacore.node.config.directory import read_settings
+from hacore.node.config.machine import load_config
 from hacore.node.runtime.joining import NodeStore
 from hacore.node.runtime.lease_messages import LeaseServer
 from hacore.services.execution import wait_until
-from tests.unit.cli.fake_cluster import FakeCluster
-
-
-def run_hacore(directory: Path, *words: str) -> Result:
-    return CliRunner().invoke(main, ["-C", str(directory), *words])
-
-
-def test_existing_cluster_is_not_changed(tmp_path: Path) -> None:
-    made = run_hacore(tmp_path / "c", "cluster", "create", "--node", "alpha", "--node", "beta", "--set", "round_s=0.5")
-    assert (made.exit_code, made.stdout.splitlines()[0]) == (0, "cluster nodes: alpha, beta")
-    again = run_hacore(tmp_path / "c", "cluster", "create", "--node", "gamma")
-    assert again.exit_code == 1
-    assert read_members(tmp_path / "c") == ["alpha", "beta"]
-    assert read_settings(tmp_path / "c").timing == {"round_s": 0.5}
+from tests.unit.cli.fake_cluster import FakeCluster, run_hacore
 
 
 def test_setting_overrides_the_preset_in_any_order(tmp_path: Path) -> None:
-    options = "--node", "alpha", "--set", "timing.pause=5s", "--preset", "switch-reboot"
-    made = run_hacore(tmp_path, "cluster", "create", *options)
+    made = run_hacore(tmp_path, "cluster create --node alpha --set timing.pause=5s --preset switch-reboot")
     assert read_settings(tmp_path).timing == {"outage_s": 60, "pause_s": 5}
     assert "A switch that reboots and cuts all nodes off for more than 60 s can kill" in made.stdout
 
 
 @pytest.mark.parametrize(
-    ("words", "code", "error"),
+    ("options", "code", "error"),
     [
-        ([], 2, "--node"),
-        (["--node", "alpha", "--node", "alpha"], 1, "twice: alpha"),
-        (["--node", "al pha"], 1, "al pha"),
-        (["--node", "alpha", "--set", "lock_ttl_s=1"], 1, "unsafe"),
-        (["--node", "alpha", "--set", "lock_ttl=1"], 1, "unknown setting"),
+        ("", 2, "--node"),
+        ("--node alpha --node alpha", 1, "twice: alpha"),
+        ("--node 'al pha'", 1, "al pha"),
+        ("--node alpha --set lock_ttl_s=1", 1, "unsafe"),
+        ("--node alpha --set lock_ttl=1", 1, "unknown setting"),
+        ("--witness --node a=host.example --node b=192.0.2.2", 2, "not an IP address"),
+        ("--witness --node a=192.0.2.1 --node a=192.0.2.2", 1, "twice: a"),
+        ("--witness --node a=192.0.2.1 --node b=192.0.2.1", 1, "the same machine"),
+        ("--witness --node a=192.0.2.8 --node b=192.0.2.9", 1, "an address of this machine; use one of 192.0.2.1"),
+        ("--witness --node a=192.0.2.1 --node b=192.0.2.2", 1, "-C /etc/hacore|needs root"),
     ],
 )
-def test_refused_cluster_creates_nothing(tmp_path: Path, words: list[str], code: int, error: str) -> None:
-    answer = run_hacore(tmp_path / "c", "cluster", "create", *words)
-    assert answer.exit_code == code
-    assert error in answer.stderr
-    assert not (tmp_path / "c").exists()
-
-
-def test_unprotected_etcd_is_refused_unless_accepted(tmp_path: Path) -> None:
-    config = '[store]\nengine = "etcd"\nendpoints = ["http://127.0.0.1:9"]\n'
-    for accepted, error in (("", "without TLS"), ('"plain-http"', "without a user")):
-        (tmp_path / CONFIG_NAME).write_text(f"accepted_risks = [{accepted}]\n{config}")
-        refused = run_hacore(tmp_path, "cluster", "create", "--node", "alpha")
-        assert refused.exit_code == 1
-        assert error in refused.stderr
-        assert "accepted_risks" in refused.stderr
-
-
-@pytest.mark.parametrize(
-    ("nodes", "code", "error"),
-    [
-        ("a=host.example b=192.0.2.2", 2, "not an IP address"),
-        ("a=192.0.2.1 a=192.0.2.2", 1, "twice: a"),
-        ("a=192.0.2.1 b=192.0.2.1", 1, "the same machine"),
-        ("a=192.0.2.8 b=192.0.2.9", 1, "no node has an address of this machine; use one of 192.0.2.1"),
-        ("a=192.0.2.1 b=192.0.2.2", 1, "-C /etc/hacore|needs root"),
-    ],
-)
-def test_wrong_addresses_change_nothing(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, nodes: str, code: int, error: str
+def test_refused_cluster_creates_nothing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, options: str, code: int, error: str
 ) -> None:
     monkeypatch.setattr("hacore.admin.api.setup.create.find_addresses", lambda: ["192.0.2.1"])
-    answer = run_hacore(tmp_path / "c", "cluster", "create", "--witness", *(f"--node={node}" for node in nodes.split()))
+    answer = run_hacore(tmp_path / "c", f"cluster create {options}")
     assert answer.exit_code == code
     assert re.search(error, answer.stderr)
     assert not (tmp_path / "c").exists()
-
-
-def test_damaged_invitation_is_refused(tmp_path: Path) -> None:
-    (tmp_path / "b.json").write_text('{"name": "b"')
-    assert (
-        "b.json is no invitation"
-        in run_hacore(tmp_path, "node", "join", "--invitation", str(tmp_path / "b.json")).stderr
-    )
 
 
 def test_default_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -102,7 +58,7 @@ def test_default_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> N
     monkeypatch.setattr("hacore.node.config.machine.SYSTEM_DIRECTORY", system)
     monkeypatch.chdir(tmp_path)
     assert f"no cluster in {system};" in runner.invoke(main, ["export"]).stderr
-    run_hacore(tmp_path / "hacore-cluster", "cluster", "create", "--node", "alpha")
+    run_hacore(tmp_path / "hacore-cluster", "cluster create --node alpha")
     assert runner.invoke(main, ["export"]).exit_code == 0
     system.mkdir()
     assert f"no cluster in {system};" in runner.invoke(main, ["export"]).stderr

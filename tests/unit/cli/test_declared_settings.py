@@ -1,7 +1,5 @@
 """Each declared setting of a service works as an option, in the cluster file, in its schema and in scenarios."""
 
-from pathlib import Path
-
 import msgspec
 import pytest
 
@@ -21,21 +19,21 @@ def choose_other_value(declared: SettingField) -> JSON:
     return min(declared.default + 1, declared.setting.maximum)
 
 
-def spell_option(name: str, value: JSON) -> list[str]:
+def spell_option(name: str, value: JSON) -> str:
     flag = name.replace("_", "-")
     if isinstance(value, bool):
-        return [f"--{flag}"] if value else [f"--no-{flag}"]
-    return [f"--{flag}", str(value)]
+        return f"--{flag}" if value else f"--no-{flag}"
+    return f"--{flag} {value}"
 
 
 @pytest.mark.parametrize("name", SERVICE_SETTINGS)
-def test_option_is_exported_and_applied(cluster: FakeCluster, tmp_path: Path, name: str) -> None:
-    value, file = choose_other_value(SERVICE_SETTINGS[name]), tmp_path / "cluster.toml"
+def test_option_is_exported_and_applied(cluster: FakeCluster, name: str) -> None:
+    value = choose_other_value(SERVICE_SETTINGS[name])
     cluster.put(RESOURCES, {"proc:a": resource("node1")})
-    cluster.run_ok("set", "proc:a", *spell_option(name, value))
-    file.write_text(cluster.run_ok("export"))
+    cluster.run_ok(f"set proc:a {spell_option(name, value)}")
+    file = cluster.write_file(cluster.run_ok("export"))
     cluster.put(RESOURCES, {"proc:a": resource("node1")})
-    cluster.run_ok("apply", str(file))
+    cluster.run_ok("apply", file)
     assert cluster.value(RESOURCES)["proc:a"][name] == value
 
 

@@ -3,10 +3,9 @@
 import json
 import time
 from collections.abc import Callable
-from datetime import UTC, datetime, timedelta
 from functools import partial
 from types import SimpleNamespace
-from typing import NoReturn
+from unittest.mock import Mock
 
 import pytest
 
@@ -14,7 +13,6 @@ from hacore.admin.api import doctor, machine_checks, store_checks
 from hacore.admin.api.node_queries import PeerStatus
 from hacore.admin.explain.codes import Subject, WarningCode
 from hacore.admin.machine import relay
-from hacore.admin.machine.credentials import CertificateAuthority
 from hacore.admin.machine.etcd_health import EtcdMemberSpace, SpaceReport, find_version_risk
 from hacore.core.documents.schema import MEMBERS, PAIR_KEY, RESOURCES, SETTINGS
 from hacore.core.evidence.observations import EtcdHealth
@@ -28,17 +26,28 @@ from hacore.proxmox.pmxcfs_worker import ProcessGroup
 from hacore.services.registry import SERVICE_TYPES
 from hacore.services.unit import SystemdDriver
 from hacore_lab.local.sqlite import SqliteBackend, SqliteStore
+from tests.support.etcd.stand_in import TLS_FILES, write_certificates
 from tests.unit.api.test_disk_conflicts import RBD, write_guest
 from tests.unit.cli.fake_cluster import FakeCluster
-from tests.unit.cli.healthy_host import HealthyHost, findings_at
+from tests.unit.cli.healthy_host import HealthyHost
 from tests.unit.explain.test_conditions import ETCD_EXAMPLES, make_etcd
+
+Change = Callable[[HealthyHost], object]
+
+
+def answering(owner: object, name: str, answer: object) -> Change:
+    """Return the change by which a function always returns this answer, or raises it if it is an exception."""
+    function = Mock(side_effect=answer) if isinstance(answer, Exception) else Mock(return_value=answer)
+    return lambda host: host.patch.setattr(owner, name, function)
+
+
+def printing(**outputs: str) -> Change:
+    """Return the change by which the stand-ins for programs print other texts."""
+    return lambda host: host.program_outputs.update(outputs)
 
 
 def test_healthy_machine_passes(host: HealthyHost) -> None:
-    result = host.run_doctor("--json")
-    assert result.exit_code == 0, result.output
-    assert findings_at(result, "fail") == set()
-    assert findings_at(result, "warn") == {"unit_inactive"}
+    assert (host.list_codes("fail"), host.list_codes("warn")) == (set(), {"unit_inactive"})
     assert not host.cluster.value("doctor/node1"), "the latency measurement must remove its key"
 
 
@@ -48,7 +57,7 @@ def add_guests_with_one_disk(host: HealthyHost) -> None:
     host.cluster.put(RESOURCES, guests)
 
 
-ERROR_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {
+ERROR_CASES: dict[str, tuple[str, Change]] = {
     "invalid config": ("config_invalid", lambda host: host.write("nod = 1\n")),
     "two guests with one disk": ("service_disk_conflict", add_guests_with_one_disk),
     "no node name": ("config_invalid", lambda host: host.write("")),
@@ -57,7 +66,7 @@ ERROR_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {
     "not a member": ("node_not_registered", lambda host: host.cluster.put(MEMBERS, ["node2"])),
     "no cluster": ("node_not_registered", lambda host: host.cluster.put(MEMBERS, None)),
     "unsafe timing": ("invalid_document", lambda host: host.cluster.put(SETTINGS, {"timing": {"lock_ttl_s": 1}})),
-    "slow store": ("store_too_slow", lambda host: host.set_write_latency(0.31)),
+    "slow store": ("store_too_slow", answering(doctor, "_measure_write_s", 0.31)),
     "no watchdog": ("watchdog_unusable", lambda host: host.change_watchdog(problem="there is no watchdog")),
     "emulated watchdog": ("watchdog_unusable", lambda host: host.change_watchdog(uses=None)),
     "coarse clock": ("clock_coarse", lambda host: (host.path / "clock").write_text("jiffies\n")),
@@ -67,17 +76,16 @@ ERROR_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {
         lambda host: host.cluster.put("resources", {"group:a": {"node": "node1"}}),
     ),
     "world-writable config": ("file_exposed", lambda host: (host.directory / CONFIG_NAME).chmod(0o666)),
-    "fence device without status": ("fence_device_failed", lambda host: host.program_outputs.update(power="?")),
+    "fence device without status": ("fence_device_failed", printing(power="?")),
 }
 
 
 @pytest.mark.parametrize("case", ERROR_CASES)
 def test_each_problem_is_an_error(host: HealthyHost, case: str) -> None:
     code, apply = ERROR_CASES[case]
-    host.set_write_latency(0.0)  # independent of the load on this machine
+    host.patch.setattr(doctor, "_measure_write_s", lambda *_: 0.0)  # independent of the load on this machine
     apply(host)
-    result = host.run_doctor("--json")
-    assert (result.exit_code, findings_at(result, "fail")) == (1, {code})
+    assert host.list_codes("fail") == {code}
 
 
 INSECURE_ETCD = """
@@ -105,26 +113,14 @@ def test_insecure_settings_fail_unless_accepted(host: HealthyHost, login: str, r
     risks = {"plain-http", "no-authentication", "readable-files"}
     for accepted, failures in ((risks - {risk}, {code, "store_unavailable"}), (risks, {"store_unavailable"})):
         host.write(INSECURE_ETCD.format(accepted=", ".join(f'"{name}"' for name in accepted), login=login))
-        result = host.run_doctor("--json")
-        assert findings_at(result, "fail") == failures, "and no store answers"
+        assert host.list_codes("fail") == failures, "and no store answers"
 
 
 @pytest.mark.parametrize(("age_days", "is_valid"), [(100, True), (800, False)])
 def test_certificate_expiry(host: HealthyHost, age_days: int, is_valid: bool) -> None:
-    then = datetime.now(UTC) - timedelta(days=age_days)
-    authority = CertificateAuthority.create(then)
-    pair = authority.issue([], then)
-    for name, content in {
-        "ca.pem": authority.trusted(),
-        "client.pem": pair.certificate,
-        "client.key": pair.key,
-    }.items():
-        (host.directory / name).write_bytes(content)
-        (host.directory / name).chmod(0o600)
-    settings = 'ca = "ca.pem"\ncert = "client.pem"\nkey = "client.key"'
-    host.write(f'node = "node1"\n[store]\nengine = "etcd"\nendpoints = ["https://127.0.0.1:9"]\n{settings}\n')
-    result = host.run_doctor("--json")
-    assert ("certificate_invalid" not in findings_at(result, "fail")) == is_valid
+    write_certificates(host.directory, client=-age_days)
+    host.write(f'node = "node1"\n[store]\nengine = "etcd"\nendpoints = ["https://127.0.0.1:9"]\n{TLS_FILES}\n')
+    assert ("certificate_invalid" not in host.list_codes("fail")) == is_valid
 
 
 def add_disk(host: HealthyHost, device: str) -> None:
@@ -139,35 +135,29 @@ def break_lvm(host: HealthyHost) -> None:
     (host.path / "lvm").symlink_to("/bin/false")
 
 
-WARNING_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {
+WARNING_CASES: dict[str, tuple[str, Change]] = {
     "untested watchdog": ("watchdog_untested", lambda host: host.change_watchdog(tested=None)),
     "virtual machine": ("watchdog_pauses", HealthyHost.become_virtual),
     "array that udev assembles": ("autostart_found", lambda host: add_disk(host, "/dev/md0")),
     "LVM that does not answer": ("autostart_found", break_lvm),
     "softdog": ("watchdog_softdog", lambda host: host.change_watchdog(warning="softdog is not a hardware watchdog")),
-    "unit disabled": ("unit_inactive", lambda host: host.program_outputs.update(hacore="UnitFileState=disabled")),
-    "no unit": ("unit_inactive", lambda host: host.program_outputs.update(hacore="UnitFileState=")),
-    "unit without delegation": (
-        "groups_unavailable",
-        lambda host: host.program_outputs.update(hacore="UnitFileState=enabled\nDelegate=no"),
-    ),
+    "unit disabled": ("unit_inactive", printing(hacore="UnitFileState=disabled")),
+    "no unit": ("unit_inactive", printing(hacore="UnitFileState=")),
+    "unit without delegation": ("groups_unavailable", printing(hacore="UnitFileState=enabled\nDelegate=no")),
     "chronyd changes the clock's rate": (
         "clock_rate",
         lambda host: (host.path / "chrony.conf").write_text("makestep 1 3\n"),
     ),
-    "no control groups": (
-        "groups_unavailable",
-        lambda host: host.patch.setattr(machine_checks, "unavailable_reason", lambda _: "not mounted"),
-    ),
+    "no control groups": ("groups_unavailable", answering(machine_checks, "unavailable_reason", "not mounted")),
     "kernel that aborts no connections": (
         "kernel_no_tcp_abort",
-        lambda host: host.patch.setattr(machine_checks, "can_abort_connections", lambda: False),
+        answering(machine_checks, "can_abort_connections", False),
     ),
-    "Pacemaker runs": ("autostart_found", lambda host: host.program_outputs.update(pacemaker="active")),
-    "Pacemaker starts at boot": ("autostart_found", lambda host: host.program_outputs.update(pacemaker="enabled")),
+    "Pacemaker runs": ("autostart_found", printing(pacemaker="active")),
+    "Pacemaker starts at boot": ("autostart_found", printing(pacemaker="enabled")),
     "old version running": (
         "version_differs",
-        lambda host: host.program_outputs.update(hacore="UnitFileState=enabled\nStatusText=hacore 0.0 runs it."),
+        printing(hacore="UnitFileState=enabled\nStatusText=hacore 0.0 runs it."),
     ),
 }
 
@@ -175,7 +165,7 @@ WARNING_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {
 @pytest.mark.parametrize("case", WARNING_CASES)
 def test_each_risk_is_a_warning(host: HealthyHost, case: str) -> None:
     code, apply = WARNING_CASES[case]
-    host.set_write_latency(0.0)  # independent of the load on this machine
+    host.patch.setattr(doctor, "_measure_write_s", lambda *_: 0.0)  # independent of the load on this machine
     apply(host)
     result = host.run_doctor("--json")
     codes = sorted(condition["code"] for condition in json.loads(result.stdout))
@@ -185,14 +175,14 @@ def test_each_risk_is_a_warning(host: HealthyHost, case: str) -> None:
 def test_virtual_machine_is_accepted_by_a_declaration(host: HealthyHost) -> None:
     host.become_virtual()
     host.write(INSECURE_ETCD.format(accepted='"paused-vm"', login=""))
-    assert "watchdog_pauses" not in findings_at(host.run_doctor("--json"), "warn")
+    assert "watchdog_pauses" not in host.list_codes("warn")
 
 
 def test_limited_clock_rate_is_accepted(host: HealthyHost) -> None:
     (host.path / "chrony.conf").write_text("maxslewrate 1000\n")
     (host.path / "conf.d").mkdir()
     (host.path / "conf.d" / "hacore.conf").write_text("MaxSlewRate 400\n")
-    assert "clock_rate" not in findings_at(host.run_doctor("--json"), "warn")
+    assert "clock_rate" not in host.list_codes("warn")
 
 
 @pytest.mark.parametrize(
@@ -206,17 +196,10 @@ def test_versions_of_etcd_with_known_bugs(version: str, is_risky: bool) -> None:
 def test_local_cluster_is_checked(cluster: FakeCluster) -> None:
     (cluster.directory / "events.jsonl").touch()
     cluster.put(RESOURCES, "damaged")
-    result = cluster.run("doctor", "--json")
-    assert result.exit_code == 1
-    assert findings_at(result, "fail") - {"store_too_slow"} == {"invalid_document"}
-    assert "local_cluster_stopped" in findings_at(result, "warn")
-
-
-def raise_on_call(error: Exception) -> Callable[..., NoReturn]:
-    def fail(*_: object) -> NoReturn:
-        raise error
-
-    return fail
+    result = cluster.run("doctor --json")
+    levels = {it["code"]: it["level"] for it in json.loads(result.stdout) if it["code"] != "store_too_slow"}
+    assert [code for code in levels if levels[code] == "fail"] == ["invalid_document"]
+    assert (result.exit_code, levels["local_cluster_stopped"]) == (1, "warn")
 
 
 def pretend_pmxcfs(host: HealthyHost, *, token_s: float = 0.1, running: int = 3) -> None:
@@ -232,8 +215,8 @@ def pretend_pmxcfs(host: HealthyHost, *, token_s: float = 0.1, running: int = 3)
 
 def break_pmxcfs(host: HealthyHost) -> None:
     pretend_pmxcfs(host)
-    host.patch.setattr(store_checks, "read_timeouts", raise_on_call(CorosyncError("corosync does not run")))
-    host.patch.setattr(PmxcfsStore, "read_process_group", raise_on_call(StoreError("no answer")))
+    host.patch.setattr(store_checks, "read_timeouts", Mock(side_effect=CorosyncError("corosync does not run")))
+    host.patch.setattr(PmxcfsStore, "read_process_group", Mock(side_effect=StoreError("no answer")))
 
 
 def run_pmxcfs_on_two_nodes(host: HealthyHost) -> None:
@@ -262,7 +245,7 @@ def use_old_etcd(host: HealthyHost, health: EtcdHealth | None = None) -> None:
     host.patch.setattr(etcd.EtcdStore, "read", read)
     host.patch.setattr(etcd.EtcdStore, "transact", lambda _, *request: host.cluster.store.transact(*request))
     host.patch.setattr(store_checks, "read_version", lambda _: "3.5.5")
-    host.patch.setattr(store_checks, "read_space", raise_on_call(StoreError("no answer")))
+    host.patch.setattr(store_checks, "read_space", Mock(side_effect=StoreError("no answer")))
     host.patch.setattr(relay, "read_member_health", lambda _: health or make_etcd())
     host.patch.setattr(store_checks, "LARGE_DOCUMENT_MIB", 0.0)
 
@@ -287,13 +270,11 @@ def test_pair_is_warned_if_its_devices_cover_no_crash(host: HealthyHost) -> None
 
 def test_pair_without_a_store_is_referred_to_its_takeover(host: HealthyHost) -> None:
     make_pair(host, "active")
-    result = host.run_doctor("--json")
-    assert findings_at(result, "warn") == {"unit_inactive", "etcd_member_down", "etcd_no_majority"}
-    assert "systemctl status hacore-takeover" in result.stdout
+    assert host.list_codes("warn") == {"unit_inactive", "etcd_member_down", "etcd_no_majority"}
+    assert "systemctl status hacore-takeover" in host.run_doctor().stdout
 
 
-def ping_node2_in_vain(host: HealthyHost) -> None:
-    host.patch.setattr(doctor, "ask_peers", lambda *_: {"node2": PeerStatus(2378, [], [])})
+ping_node2_in_vain = answering(doctor, "ask_peers", {"node2": PeerStatus(2378, [], [])})
 
 
 def test_pair_is_not_told_that_an_outage_stops_its_services(host: HealthyHost) -> None:
@@ -303,26 +284,18 @@ def test_pair_is_not_told_that_an_outage_stops_its_services(host: HealthyHost) -
     assert ("node2 does not answer" in output, "stops the services" in output) == (True, False)
 
 
-def test_repaired_device_passes_before_the_next_query_of_the_daemons(host: HealthyHost) -> None:
-    host.cluster.put("devices/node1", {"node2": ["fence_stand_in status timed out"]})
-    assert "fence_device_failed" not in findings_at(host.run_doctor("--json"), "fail")
+@pytest.mark.parametrize(("node", "fails"), [("node1", False), ("node3", True)])
+def test_failed_query_of_a_device_counts_unless_the_doctor_repeats_it(
+    host: HealthyHost, node: str, fails: bool
+) -> None:
+    host.cluster.put(f"devices/{node}", {"node2": ["fence_stand_in status timed out"]})
+    assert ("fence_device_failed" in host.list_codes("fail")) == fails
 
 
-def test_device_that_fails_only_on_another_node_is_a_failure(host: HealthyHost) -> None:
-    host.cluster.put("devices/node3", {"node2": ["fence_stand_in status timed out"]})
-    assert "fence_device_failed" in findings_at(host.run_doctor("--json"), "fail")
-
-
-OTHER_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {
-    "config_invalid without access": (
-        "fail",
-        lambda host: host.patch.setattr(machine_checks, "lock_holder_pid", raise_on_call(PermissionError(13, "no"))),
-    ),
-    "autostart_found": (
-        "warn",
-        lambda host: host.patch.setattr(doctor, "check_starters", lambda: SimpleNamespace(found=["a guest starts"])),
-    ),
-    "store_filling compaction_off": ("warn", fill_etcd),
+OTHER_CASES: dict[str, tuple[str, Change]] = {
+    "config_invalid without access": ("fail", answering(machine_checks, "lock_holder_pid", PermissionError(13, "no"))),
+    "autostart_found": ("warn", answering(doctor, "check_starters", SimpleNamespace(found=["a guest starts"]))),
+    "store_filling on a full etcd": ("warn", fill_etcd),
     "store_fragile corosync_little_headroom": ("warn", pretend_pmxcfs),
     "store_too_slow corosync_too_slow": ("fail", lambda host: pretend_pmxcfs(host, token_s=100.0)),
     "store_unchecked on pmxcfs": ("warn", break_pmxcfs),
@@ -330,29 +303,22 @@ OTHER_CASES: dict[str, tuple[str, Callable[[HealthyHost], object]]] = {
     **{code.value: ("warn", partial(use_old_etcd, health=health)) for code, health in ETCD_EXAMPLES.items()},
     "etcd_member_down": ("warn", use_old_etcd),
     "etcd_unsafe_version": ("fail", use_old_etcd),
-    "node_not_registered": (
-        "fail",
-        lambda host: host.patch.setattr(Registration, "explain_refusal", lambda *_: "a clone"),
-    ),
+    "node_not_registered": ("fail", answering(Registration, "explain_refusal", "a clone")),
     "peer_unreachable": ("warn", ping_node2_in_vain),
     "service_unchecked plugin_broken": (
         "fail",
-        lambda host: host.patch.setattr(SERVICE_TYPES, "load_all", lambda: ({}, ["x is broken; uninstall it"])),
+        answering(SERVICE_TYPES, "load_all", ({}, ["x is broken; uninstall it"])),
     ),
     "store_fragile pmxcfs_no_redundancy without a member": ("warn", lambda host: pretend_pmxcfs(host, running=2)),
     "store_fragile pmxcfs_no_redundancy": ("warn", run_pmxcfs_on_two_nodes),
-    "store_filling quota_near": ("warn", fill_etcd),
     "store_unchecked on etcd": ("warn", fill_etcd),
     "config_invalid without a secret": (
         "fail",
         lambda host: host.write(INSECURE_ETCD.format(accepted="", login=LOGIN)),
     ),
-    "local_data": ("warn", lambda host: host.patch.setattr(SystemdDriver, "check_recovery", lambda *_: "a disk")),
+    "local_data": ("warn", answering(SystemdDriver, "check_recovery", "a disk")),
     "start_may_fail": ("warn", lambda host: host.cluster.put("prerequisites/node2", {"unit:web": "no unit"})),
-    "store_unavailable": (
-        "fail",
-        lambda host: host.patch.setattr(doctor, "_measure_write_s", raise_on_call(StoreError("no answer"))),
-    ),
+    "store_unavailable": ("fail", answering(doctor, "_measure_write_s", StoreError("no answer"))),
     "unit_inactive in a pair": ("warn", make_pair),
     "unit_inactive without systemd": (
         "warn",

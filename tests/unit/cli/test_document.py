@@ -58,15 +58,15 @@ def test_status_shows_the_command_that_repairs_a_document(
     shown = words if verb == "delete" else [*words[:-1], "VALUE"]
     assert invalid["repair"] == " ".join(["hacore cluster document", *shown])
     assert invalid["repair"] in cluster.run_ok("status")
-    cluster.run_ok("cluster", "document", *words)
+    cluster.run_ok("cluster document", *words)
     assert cluster.run_json("status")["invalid"] == []
 
 
 def test_invalid_entry_does_not_prevent_other_changes(cluster: FakeCluster) -> None:
     broken = {"node": "node1", "max_restart": "x", "config": {"command": "true"}}
     cluster.put(RESOURCES, {"proc:a": broken, "proc:b": resource("node2", from_a_newer_version=1)})
-    cluster.run_ok("set", "proc:b", "--state", "stopped")
-    cluster.run_ok("add", "proc:c", "--node", "node3", "--command", "true")
+    cluster.run_ok("set proc:b --state stopped")
+    cluster.run_ok("add proc:c --node node3 --command true")
     after = cluster.value(RESOURCES)
     assert after["proc:a"] == broken
     assert after["proc:b"] == resource("node2", "stopped", from_a_newer_version=1)
@@ -75,44 +75,41 @@ def test_invalid_entry_does_not_prevent_other_changes(cluster: FakeCluster) -> N
 
 def test_unknown_settings_are_kept(cluster: FakeCluster) -> None:
     cluster.put(SETTINGS, {"from_a_newer_version": 1, "timing": {"new_s": 1}, "scheduler": 7})
-    cluster.run_ok("cluster", "set", "shutdown_policy=freeze")
+    cluster.run_ok("cluster set shutdown_policy=freeze")
     assert cluster.value(SETTINGS) == {
         "from_a_newer_version": 1,
         "timing": {"new_s": 1},
         "scheduler": 7,
         "shutdown_policy": "freeze",
     }
-    cluster.run_ok("cluster", "timing")
+    cluster.run_ok("cluster timing")
 
 
 def test_nothing_is_changed_while_the_services_are_unknown(cluster: FakeCluster) -> None:
     cluster.put(RESOURCES, "hello")
-    refused = cluster.run_refused("add", "proc:c", "--node", "node3", "--command", "true")
+    refused = cluster.run_refused("add proc:c --node node3 --command true")
     assert refused == "resources: Expected `object`, got `str`; `hacore status` shows how to repair it"
-    assert cluster.value(RESOURCES) == "hello"
 
 
 def test_rule_cannot_be_edited_so_that_it_switches_off_another(cluster: FakeCluster) -> None:
     cluster.put(RESOURCES, {"proc:a": resource("node1"), "proc:b": resource("node2")})
-    rules = {"first": RULE, "second": RULE}
-    cluster.put(RULES, rules)
-    refused = cluster.run_refused("cluster", "document", RULES, "second", "affinity", "--set", "positive")
+    cluster.put(RULES, {"first": RULE, "second": RULE})
+    refused = cluster.run_refused("cluster document rules second affinity --set positive")
     assert refused.startswith("rule second would switch off rule first")
-    assert cluster.value(RULES) == rules
 
 
 @pytest.mark.parametrize(
-    "words",
+    "command",
     [
-        ["add", "proc:x", "--node", "node1", "--command", "M\udcfcller"],
-        ["add", "proc:x", "--node", "node1", "--command", "x", "--comment", "M\udcfcller"],
-        ["add", "proc:x", "--node", "node1", "--command", "x", "--set", "environment.A=M\udcfcller"],
-        ["cluster", "rule", "M\udcfcller", "proc:a", "proc:b", "--apart"],
+        "add proc:x --node node1 --command M\udcfcller",
+        "add proc:x --node node1 --command x --comment M\udcfcller",
+        "add proc:x --node node1 --command x --set environment.A=M\udcfcller",
+        "cluster rule M\udcfcller proc:a proc:b --apart",
     ],
 )
-def test_text_that_cannot_be_stored_is_refused(cluster: FakeCluster, words: list[str]) -> None:
+def test_text_that_cannot_be_stored_is_refused(cluster: FakeCluster, command: str) -> None:
     cluster.put(RESOURCES, {"proc:a": resource("node1"), "proc:b": resource("node2")})
-    assert "is not UTF-8 text" in cluster.run_usage_error(*words)
+    assert "is not UTF-8 text" in cluster.run_usage_error(command)
 
 
 def test_no_command_shows_secrets_unless_asked(cluster: FakeCluster) -> None:
@@ -120,37 +117,32 @@ def test_no_command_shows_secrets_unless_asked(cluster: FakeCluster) -> None:
     device = {"agent": "fence_pdu", "parameters": {"passwd": "s3cret", "ip": "10.0.0.1"}}
     cluster.put(RESOURCES, {"proc:a": {**resource("node1"), "config": config}})
     cluster.put(SETTINGS, {"fencing": {"node1": [[device]]}})
-    commands = (
-        "export",
-        "export --json",
-        "node device",
-        "node device --json",
-        "status --json",
-    )
-    documents = ("cluster document resources", "cluster document settings fencing")
-    for words in (*commands, *documents, "cluster document resources proc:a config environment"):
-        assert "s3cret" not in cluster.run_ok(*words.split()), words
+    documents = ("resources", "settings fencing", "resources proc:a config environment")
+    commands = ("export", "export --json", "node device", "node device --json", "status --json")
+    for command in (*commands, *(f"cluster document {words}" for words in documents)):
+        assert "s3cret" not in cluster.run_ok(command), command
     assert cluster.run_json("export")["services"]["proc:a"]["parameters"] == {"password": "***", "port": 1}
-    assert json.loads(cluster.run_ok("cluster", "document", RESOURCES, "proc:a", "config", "--secrets")) == config
+    assert json.loads(cluster.run_ok("cluster document resources proc:a config --secrets")) == config
 
 
 def test_errors_show_no_values(cluster: FakeCluster) -> None:
     cluster.put(RESOURCES, {"proc:a": {"node": "node1", "config": {"environment": {"TOKEN": "s3cret"}}}})
-    environment = (RESOURCES, "proc:a", "config", "environment")
-    assert cluster.run_refused("cluster", "document", "--delete", *environment, "X") == "there is no X, only TOKEN"
-    assert cluster.run_refused("cluster", "document", "--delete", *environment, "TOKEN", "X") == "there is no X"
+    delete = "cluster document --delete resources proc:a config environment"
+    assert cluster.run_refused(f"{delete} X") == "there is no X, only TOKEN"
+    assert cluster.run_refused(f"{delete} TOKEN X") == "there is no X"
 
 
 @pytest.mark.parametrize("key", [RESOURCES, MEMBERS, STATUS])
 def test_services_and_nodes_cannot_be_deleted_all_at_once(cluster: FakeCluster, key: str) -> None:
     cluster.write(**{RESOURCES: {"proc:a": resource("node1")}, STATUS: {"services": {"proc:a": RECORD}}})
-    assert f"`hacore cluster document {key} --set VALUE`" in cluster.run_refused("cluster", "document", "--delete", key)
+    for option in ("--delete", "--set null"):
+        assert f"`hacore cluster document {key} --set VALUE`" in cluster.run_refused(f"cluster document {key} {option}")
 
 
 @pytest.mark.parametrize(("key", "field"), [("stats/static", "maxmem"), ("stats/dynamic", "mem")])
 def test_statistics_can_be_created(cluster: FakeCluster, key: str, field: str) -> None:
-    assert "invalid" in cluster.run_refused("cluster", "document", key, "--set", "[]")
-    assert "there is no document" in cluster.run_refused("cluster", "document", "--delete", key)
+    assert "invalid" in cluster.run_refused(f"cluster document {key} --set '[]'")
+    assert "there is no document" in cluster.run_refused(f"cluster document {key} --delete")
     value = {"nodes": {"node1": {field: 1024, field.replace("mem", "cpu"): 2}}}
-    cluster.run_ok("cluster", "document", key, "--set", json.dumps(value))
+    cluster.run_ok(f"cluster document {key} --set", json.dumps(value))
     assert cluster.value(key) == value

@@ -1,7 +1,6 @@
 """Stores that are missing, damaged, busy or not writable; conflicting changes."""
 
 import os
-import shutil
 import sqlite3
 import tempfile
 from collections.abc import Iterator, Mapping
@@ -9,38 +8,36 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner
 
 from hacore.admin.api.store_access import MAX_ATTEMPTS, read, update
-from hacore.admin.cli import main
 from hacore.core.protocol.requests import HISTORY, JSON, Committed, Conflict, Document, Snapshot, Unavailable
 from hacore.node.stores import StoreError
 from tests.support.other_user import needs_root
-from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster, resource
+from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster, resource, run_hacore
 
 COMMANDS = (
-    ("status",),
-    ("export",),
-    ("cluster", "set", "shutdown_policy=freeze"),
-    ("cluster", "set", "timing.outage=2"),
-    ("cluster", "rule", "x", "proc:x", "--prefer", "node1"),
-    ("cluster", "rule", "x", "--remove"),
-    ("add", "proc:x", "--node", "node1", "--command", "x"),
-    ("set", "proc:x", "--state", "stopped"),
-    ("remove", "proc:x"),
-    ("move", "proc:x", "node2"),
-    ("restart", "proc:x"),
-    ("stop", "proc:x"),
-    ("node", "drain", "node1"),
-    ("node", "resume", "node1"),
-    ("cluster", "pause"),
-    ("cluster", "resume"),
+    "status",
+    "export",
+    "cluster set shutdown_policy=freeze",
+    "cluster set timing.outage=2",
+    "cluster rule x proc:x --prefer node1",
+    "cluster rule x --remove",
+    "add proc:x --node node1 --command x",
+    "set proc:x --state stopped",
+    "remove proc:x",
+    "move proc:x node2",
+    "restart proc:x",
+    "stop proc:x",
+    "node drain node1",
+    "node resume node1",
+    "cluster pause",
+    "cluster resume",
 )
-EACH_COMMAND = pytest.mark.parametrize("words", COMMANDS, ids=" ".join)
+EACH_COMMAND = pytest.mark.parametrize("command", COMMANDS)
 
 
-def run_failing(directory: Path, *words: str) -> str:
-    result = CliRunner().invoke(main, ["-C", str(directory), *words])
+def run_failing(directory: Path, command: str) -> str:
+    result = run_hacore(directory, command)
     assert (result.exit_code, result.stdout) == (1, ""), result.output
     assert result.stderr.startswith("hacore: ")
     assert result.stderr.count("\n") == 1
@@ -48,17 +45,17 @@ def run_failing(directory: Path, *words: str) -> str:
 
 
 @EACH_COMMAND
-def test_no_store(tmp_path: Path, words: tuple[str, ...]) -> None:
-    error = run_failing(tmp_path / "none", *words)
+def test_no_store(tmp_path: Path, command: str) -> None:
+    error = run_failing(tmp_path / "none", command)
     assert f"no cluster in {tmp_path}/none" in error
     assert "up" in error
     assert list(tmp_path.iterdir()) == []
 
 
 @EACH_COMMAND
-def test_file_that_is_not_a_store(tmp_path: Path, words: tuple[str, ...]) -> None:
+def test_file_that_is_not_a_store(tmp_path: Path, command: str) -> None:
     (tmp_path / "store.db").write_bytes(b"not a store at all" * 1000)
-    assert "is not a hacore store" in run_failing(tmp_path, *words)
+    assert "is not a hacore store" in run_failing(tmp_path, command)
     assert (tmp_path / "store.db").read_bytes() == b"not a store at all" * 1000
 
 
@@ -82,38 +79,33 @@ def test_damaged_store(cluster: FakeCluster) -> None:
     assert "is damaged" in run_failing(cluster.directory, "status")
 
 
+def run_as_other_user(directory: Path, command: str) -> str:
+    os.seteuid(65534)
+    try:
+        return run_failing(directory, command)
+    finally:
+        os.seteuid(0)
+
+
 @pytest.fixture
 def read_only_directory() -> Iterator[Path]:
     """The directory of a cluster that other users may read, but not change."""
-    directory = Path(tempfile.mkdtemp())
-    try:
-        FakeCluster(directory).store.close()
+    with tempfile.TemporaryDirectory() as name:
+        FakeCluster(directory := Path(name)).store.close()
         directory.chmod(0o755)
         yield directory
-    finally:
-        shutil.rmtree(directory)
 
 
 @needs_root
 @EACH_COMMAND
-def test_store_of_another_user(read_only_directory: Path, words: tuple[str, ...]) -> None:
-    os.seteuid(65534)
-    try:
-        error = run_failing(read_only_directory, *words)
-    finally:
-        os.seteuid(0)
-    assert "this user cannot read and write the store" in error
+def test_store_of_another_user(read_only_directory: Path, command: str) -> None:
+    assert "this user cannot read and write the store" in run_as_other_user(read_only_directory, command)
 
 
 @needs_root
 def test_directory_without_permission(cluster: FakeCluster) -> None:
     cluster.directory.chmod(0o700)
-    os.seteuid(65534)
-    try:
-        error = run_failing(cluster.directory, "status")
-    finally:
-        os.seteuid(0)
-    assert "Permission denied" in error
+    assert "Permission denied" in run_as_other_user(cluster.directory, "status")
 
 
 def test_busy_store(populated_cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -122,10 +114,10 @@ def test_busy_store(populated_cluster: FakeCluster, monkeypatch: pytest.MonkeyPa
     with closing(sqlite3.connect(populated_cluster.directory / "store.db", isolation_level=None)) as db:
         db.execute("BEGIN IMMEDIATE")
         assert "'resources' may or may not have been changed" in run_failing(
-            populated_cluster.directory, "set", "proc:web", "--state", "stopped"
+            populated_cluster.directory, "set proc:web --state stopped"
         )
         assert "'commands' may or may not have been changed" in run_failing(
-            populated_cluster.directory, "move", "proc:web", "node2"
+            populated_cluster.directory, "move proc:web node2"
         )
         populated_cluster.run_ok("status")
     assert populated_cluster.snapshot() == before

@@ -6,14 +6,14 @@ from typing import Any
 import pytest
 
 from hacore.core.documents.schema import STATIC_STATS, lrm_key, resources_of, status_of
-from tests.unit.cli.fake_cluster import NODES, RESOURCES, FakeCluster, resource
+from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster, resource
 
 WEB = "proc:web"
 
 
-def run_failing_drill(cluster: FakeCluster, sid: str = WEB) -> Any:
+def run_failing_drill(cluster: FakeCluster) -> Any:
     """Return the report of a drill that must move nothing."""
-    result = cluster.run("drill", sid, "--yes", "--json")
+    result = cluster.run(f"drill {WEB} --yes --json")
     assert result.stdout, result.output
     [report] = json.loads(result.stdout)
     assert (result.exit_code, report["passed"], report["moves"]) == (1, False, [])
@@ -23,11 +23,11 @@ def run_failing_drill(cluster: FakeCluster, sid: str = WEB) -> Any:
 def test_all_started_services_are_drilled_once_and_keep_their_settings(cluster: FakeCluster) -> None:
     services = {WEB: resource("node1"), "proc:db": resource("node1"), "proc:mail": resource("node2")}
     cluster.put(RESOURCES, {**services, "proc:off": resource("node3", "stopped")})
-    cluster.run_ok("cluster", "rule", "pair", WEB, "proc:db", "--together")
-    cluster.run_ok("cluster", "rule", "home", "proc:mail", "--prefer", "node2")
+    cluster.run_ok(f"cluster rule pair {WEB} proc:db --together")
+    cluster.run_ok("cluster rule home proc:mail --prefer node2")
     with cluster.run_master():
-        cluster.run_ok("start", WEB, "--timeout", "9")
-        reports = cluster.run_json("drill", "--yes")
+        cluster.run_ok(f"start {WEB} --timeout 9")
+        reports = cluster.run_json("drill --yes")
     assert [(report["services"], [move["node"] for move in report["moves"]]) for report in reports] == [
         (["proc:db", WEB], ["node2", "node3", "node1"]),
         (["proc:mail"], ["node1", "node3", "node2"]),
@@ -38,9 +38,9 @@ def test_all_started_services_are_drilled_once_and_keep_their_settings(cluster: 
 def test_offline_standby_fails_the_drill(cluster: FakeCluster) -> None:
     cluster.put(RESOURCES, {WEB: resource("node1")})
     with cluster.run_master():
-        cluster.run_ok("start", WEB, "--timeout", "9")
+        cluster.run_ok(f"start {WEB} --timeout 9")
     with cluster.run_master(online=frozenset({"node1", "node2"})):
-        result = cluster.run("drill", WEB, "--yes")
+        result = cluster.run(f"drill {WEB} --yes")
     assert result.exit_code == 1
     assert "node3 cannot be tried: node3 is not online" in result.stdout
     assert "move to node2: running" in result.stdout
@@ -58,8 +58,8 @@ def test_excluded_nodes_are_named_with_the_reason(cluster: FakeCluster, command:
     cluster.put(RESOURCES, {WEB: resource("node1", memory="2G"), "proc:db": resource("node2")})
     cluster.put(STATIC_STATS, {"nodes": {"node3": {"maxcpu": 1, "maxmem": 2**30}}})
     with cluster.run_master():
-        cluster.run_ok("start", WEB, "--timeout", "9")
-        cluster.run_ok(*command.split())
+        cluster.run_ok(f"start {WEB} --timeout 9")
+        cluster.run_ok(command)
         report = run_failing_drill(cluster)
     assert report["excluded"]["node2"] == reason
     assert "2G" in report["excluded"]["node3"]
@@ -76,7 +76,7 @@ def drill_with_dependents(cluster: FakeCluster, health: str) -> Any:
     """Drill the first service of a chain. Its last running one has this health while the first is on node2."""
 
     def run_round() -> None:
-        cluster.run_round({}, frozenset(NODES))
+        cluster.run_round()
         records, key = status_of(cluster.snapshot()).services, lrm_key("node3")
         if records[WEB].node == "node2":
             report = {records["proc:proxy"].request_id: {"": {"state": health}}}
@@ -85,10 +85,10 @@ def drill_with_dependents(cluster: FakeCluster, health: str) -> Any:
     others = {"proc:app": resource("node2"), "proc:proxy": resource("node3"), "proc:off": resource("node3", "stopped")}
     cluster.put(RESOURCES, {WEB: resource("node1"), **others})
     for name, required in (("app", WEB), ("proxy", "proc:app"), ("off", WEB)):
-        cluster.run_ok("cluster", "rule", name, f"proc:{name}", "--requires", required)
+        cluster.run_ok("cluster rule", name, f"proc:{name}", "--requires", required)
     with cluster.run_master(), cluster.replace_sleep(run_round):
-        cluster.run_ok("start", "proc:proxy", "--timeout", "9")
-        return json.loads(cluster.run("drill", WEB, "--yes", "--timeout", "5", "--json").stdout)[0]
+        cluster.run_ok("start proc:proxy --timeout 9")
+        return json.loads(cluster.run(f"drill {WEB} --yes --timeout 5 --json").stdout)[0]
 
 
 def test_drill_ends_when_the_dependents_run_again(cluster: FakeCluster) -> None:

@@ -33,7 +33,7 @@ def configured(cluster: FakeCluster) -> FakeCluster:
 )
 def test_dry_run_lists_the_change_and_writes_nothing(configured: FakeCluster, words: str, expected: str) -> None:
     before = configured.snapshot()
-    output = configured.run_ok(words, "--dry-run")
+    output = configured.run_ok(f"{words} --dry-run")
     assert expected in output
     assert output.endswith("; nothing was written\n")
     assert "s3cret" not in output
@@ -53,7 +53,16 @@ def test_dry_run_lists_the_change_and_writes_nothing(configured: FakeCluster, wo
     ],
 )
 def test_dry_run_is_refused_like_the_command(configured: FakeCluster, words: str) -> None:
-    assert configured.run_refused(words, "--dry-run") == configured.run_refused(words)
+    assert configured.run_refused(f"{words} --dry-run") == configured.run_refused(words)
+
+
+@pytest.mark.parametrize(
+    "command", ["plan node-down node1", "node drain node1 --dry-run", "move proc:web node3 --dry-run"]
+)
+def test_plan_changes_nothing(configured: FakeCluster, command: str) -> None:
+    before = configured.snapshot()
+    configured.run_ok(command)
+    assert configured.snapshot() == before
 
 
 def test_removed_service_leaves_its_rules(configured: FakeCluster) -> None:
@@ -73,7 +82,6 @@ def test_broken_drbd_file_blocks_only_a_new_drbd_service(
     cluster.put(RESOURCES, {"group:db": {"node": "node1", "config": {"members": ["drbd:r0"]}}})
     cluster.run_ok("set group:db --state stopped")
     cluster.run_ok("set group:db --set r0.start_timeout=90")
-    (tmp_path / "cluster.toml").write_text(cluster.run_ok("export"))
-    cluster.run_ok("apply", str(tmp_path / "cluster.toml"))
+    cluster.run_ok("apply", cluster.write_file(cluster.run_ok("export")))
     refusal = cluster.run_refused("add group:other --members drbd:r1")
     assert refusal.endswith("Parse error")

@@ -8,12 +8,11 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner, Result
+from click.testing import Result
 
 from hacore.admin.api.file_edits import merge_tables
-from hacore.admin.cli import main
 from hacore.core.protocol.requests import JSON
-from tests.unit.cli.fake_cluster import RESOURCES, SETTINGS, FakeCluster
+from tests.unit.cli.fake_cluster import RESOURCES, SETTINGS, FakeCluster, run_hacore
 from tests.unit.cli.transcript import compare_with_golden
 
 WEB, DB, SECRET = "proc:web", "proc:db", "s3cret"
@@ -30,11 +29,8 @@ def edit(cluster: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
     cluster.put(RESOURCES, {WEB: web, DB: {"node": "node2", "config": {"command": "query"}}})
 
     def run(script: str, answers: str, *options: str) -> Result:
-        words, variables = (
-            ["-C", str(cluster.directory), "edit", "--no-wait", *options],
-            {"VISUAL": f"sed -i {shlex.quote(script)}"},
-        )
-        result = CliRunner().invoke(main, words, input="".join(f"{answer}\n" for answer in answers), env=variables)
+        typed, variables = "".join(f"{answer}\n" for answer in answers), {"VISUAL": f"sed -i {shlex.quote(script)}"}
+        result = run_hacore(cluster.directory, "edit --no-wait", *options, input=typed, env=variables)
         assert SECRET not in result.output
         return result
 
@@ -88,13 +84,13 @@ def test_editor_gets_the_same_text_after_an_error(cluster: FakeCluster, edit: Ed
 
 def test_changes_of_other_commands_remain(cluster: FakeCluster, edit: Edit) -> None:
     kept = find_kept(edit(CHANGE, "nn"))
-    cluster.run_ok("set", WEB, "--state", "stopped", "--set", "environment.TOKEN=rotated")
-    cluster.run_ok("remove", DB)
-    cluster.run_ok("add", "proc:new", "--command", "new", "--no-wait")
-    cluster.run_ok("cluster", "set", "scheduler=static")
-    expected = cluster.run_ok("export", "--secrets").replace('"serve"', '"serve2"')
+    cluster.run_ok(f"set {WEB} --state stopped --set environment.TOKEN=rotated")
+    cluster.run_ok(f"remove {DB}")
+    cluster.run_ok("add proc:new --command new")
+    cluster.run_ok("cluster set scheduler=static")
+    expected = cluster.run_ok("export --secrets").replace('"serve"', '"serve2"')
     assert edit("", "y", "--resume", kept).exit_code == 0
-    assert cluster.run_ok("export", "--secrets") == expected
+    assert cluster.run_ok("export --secrets") == expected
 
 
 @pytest.mark.parametrize(
@@ -107,23 +103,23 @@ def test_changes_of_other_commands_remain(cluster: FakeCluster, edit: Edit) -> N
 )
 def test_conflict_changes_nothing(cluster: FakeCluster, edit: Edit, script: str, command: str, message: str) -> None:
     kept = find_kept(edit(script, "nn"))
-    cluster.run_ok(*command.split())
+    cluster.run_ok(command)
     before = cluster.snapshot()
     assert message in edit("", "n", "--resume", kept).stderr
     assert cluster.snapshot() == before
 
 
 def test_deleted_entries_are_removed_unless_they_may_run(cluster: FakeCluster, edit: Edit) -> None:
-    cluster.run_ok("cluster", "set", "scheduler=static")
+    cluster.run_ok("cluster set scheduler=static")
     with cluster.run_master():
         assert "may be running on node2" in edit(DELETE_DB, "n").stderr
-        cluster.run_ok("stop", DB, "--timeout", "60")
+        cluster.run_ok(f"stop {DB} --timeout 60")
     assert edit(f"{DELETE_DB}; /stopped/d; /scheduler/d", "y").exit_code == 0
     assert ([*cluster.value(RESOURCES)], cluster.value(SETTINGS)) == ([WEB], {})
 
 
 def test_rules_of_services_stay_unless_their_keys_are_deleted(cluster: FakeCluster, edit: Edit) -> None:
-    cluster.run_ok("set", WEB, "--requires", DB, "--avoid", "node3", "--no-wait")
+    cluster.run_ok(f"set {WEB} --requires {DB} --avoid node3")
     assert (
         'services."proc:web".requires: there is no service proc:db'
         in edit('/"proc:db"]$/{/services/d}; /query/d', "n").stderr
@@ -145,7 +141,7 @@ def test_output_of_edit(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -
 
 def test_only_edited_services_are_restarted(cluster: FakeCluster, edit: Edit) -> None:
     with cluster.run_master():
-        cluster.run_ok("set", DB, "--command", "later")
+        cluster.run_ok(f"set {DB} --command later")
         assert edit(CHANGE, "y", "--restart", "now").exit_code == 0
     assert [sid for sid, service in cluster.value(RESOURCES).items() if "restart_version" in service] == [WEB]
 

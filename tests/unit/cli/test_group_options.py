@@ -19,7 +19,7 @@ def without_agents(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
 
 
 def add(cluster: FakeCluster, words: str) -> str:
-    return cluster.run_ok("add", *words.split(), "--node", "node1", "--no-wait")
+    return cluster.run_ok(f"add {words} --node node1")
 
 
 def make_disk(path: Path, program: str) -> Path:
@@ -55,7 +55,7 @@ def test_service_becomes_the_last_member_with_its_own_settings(cluster: FakeClus
 @needs("/sbin/mkswap", "/sbin/blkid")
 def test_disk_with_other_content_is_refused(cluster: FakeCluster, tmp_path: Path) -> None:
     disk = make_disk(tmp_path / "disk", "/sbin/mkswap")
-    assert "finds no file system" in cluster.run_refused("add", "unit:a", "--disk", f"{disk}:/srv")
+    assert "finds no file system" in cluster.run_refused(f"add unit:a --disk {disk}:/srv")
 
 
 @pytest.mark.parametrize(
@@ -76,13 +76,13 @@ def test_order_of_members(cluster: FakeCluster, words: str, members: str) -> Non
 
 
 def test_address_and_disk_are_compared_with_this_machine(cluster: FakeCluster) -> None:
-    assert "is an address of this machine" in cluster.run_refused("add", "unit:a", "--ip", "127.0.0.1/8")
-    assert "--set a-ip.parameters.nic=INTERFACE" in cluster.run_refused("add", "unit:a", "--ip", "203.0.113.50/24")
-    assert "--set a-disk.parameters.fstype=TYPE" in cluster.run_refused("add", "unit:a", "--disk", "/dev/missing:/srv")
+    assert "is an address of this machine" in cluster.run_refused("add unit:a --ip 127.0.0.1/8")
+    assert "--set a-ip.parameters.nic=INTERFACE" in cluster.run_refused("add unit:a --ip 203.0.113.50/24")
+    assert "--set a-disk.parameters.fstype=TYPE" in cluster.run_refused("add unit:a --disk /dev/missing:/srv")
 
 
 @pytest.mark.parametrize("other", ["unit:job", "unit:job.timer", "unit:b.timer --set job=job.service"])
 def test_job_of_a_timer_is_used_exclusively(cluster: FakeCluster, other: str) -> None:
     add(cluster, "group:a --members unit:a.timer")
-    cluster.run_ok("set", "group:a", "--set", "a.timer.job=job.service")
-    assert "group:a manages job.service already" in cluster.run_refused("add", *other.split())
+    cluster.run_ok("set group:a --set a.timer.job=job.service")
+    assert "group:a manages job.service already" in cluster.run_refused(f"add {other}")

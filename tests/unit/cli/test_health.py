@@ -1,6 +1,5 @@
 """The options for health checks, and health in the output."""
 
-from pathlib import Path
 
 from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster
 
@@ -10,20 +9,18 @@ ADD_GROUP = "add group:new --node node1 --members unit:db,unit:app"
 
 def test_check_is_changed_and_removed_without_a_restart(cluster: FakeCluster) -> None:
     cluster.run_ok(f"{ADD} --health-command true --health-retries 5")
-    cluster.run_ok("set proc:new --health-tcp", "[::1]:80")
+    cluster.run_ok("set proc:new --health-tcp '[::1]:80'")
     assert "version" not in cluster.value(RESOURCES)["proc:new"], "it needs no restart"
     assert cluster.value(RESOURCES)["proc:new"]["health"] == {"tcp": "[::1]:80", "retries": 5}
     cluster.run_ok("set proc:new --no-healthcheck")
     assert cluster.value(RESOURCES)["proc:new"] == {"node": "node1", "config": {"command": "exec ./new"}}
 
 
-def test_check_of_a_member_is_exported_and_leaves_with_the_member(cluster: FakeCluster, tmp_path: Path) -> None:
+def test_check_of_a_member_is_exported_and_leaves_with_the_member(cluster: FakeCluster) -> None:
     cluster.run_ok(f"{ADD_GROUP} --health-member unit:db --health-tcp localhost:5432")
-    file = tmp_path / "cluster.toml"
-    file.write_text(cluster.run_ok("export").replace("5432", "5433"))
-    cluster.run_ok("apply", str(file))
+    text = cluster.run_ok("export").replace("5432", "5433")
+    cluster.run_ok("apply", cluster.write_file(text))
     assert cluster.value(RESOURCES)["group:new"]["member_health"] == {"db": {"tcp": "localhost:5433"}}
-    file.write_text(file.read_text().replace("tcp", "tpc"))
-    assert "db.health.tpc: unknown key" in cluster.run("apply", str(file)).output
+    assert "db.health.tpc: unknown key" in cluster.run("apply", cluster.write_file(text.replace("tcp", "tpc"))).output
     cluster.run_ok("set group:new --members unit:app --no-check")
     assert "member_health" not in cluster.value(RESOURCES)["group:new"]

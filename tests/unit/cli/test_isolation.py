@@ -1,7 +1,5 @@
 """The declaration that a service is safe to kill."""
 
-from pathlib import Path
-
 import pytest
 
 from hacore.core.documents.schema import resources_of, settings_of
@@ -22,20 +20,17 @@ def is_declared(cluster: FakeCluster) -> bool:
 )
 def test_service_outranks_the_setting(cluster: FakeCluster, service: str, setting: str, expected: bool) -> None:
     cluster.put(RESOURCES, {WEB: resource("node1", if_isolated="reset")})
-    cluster.run_ok("cluster", "set", f"if_isolated={setting}")
+    cluster.run_ok(f"cluster set if_isolated={setting}")
     assert not is_declared(cluster)
-    cluster.run_ok("set", WEB, "--if-isolated", service)
+    cluster.run_ok(f"set {WEB} --if-isolated", service)
     assert is_declared(cluster) == expected
 
 
-def test_cluster_file_declares_only_with_if_isolated(cluster: FakeCluster, tmp_path: Path) -> None:
-    file = tmp_path / "cluster.toml"
-    file.write_text(f'[services."{WEB}"]\ncommand = "web"\nshared_storage = false\n')
-    cluster.run_ok("apply", str(file))
+def test_cluster_file_declares_only_with_if_isolated(cluster: FakeCluster) -> None:
+    cluster.run_ok("apply", cluster.write_file(f'[services."{WEB}"]\ncommand = "web"\nshared_storage = false\n'))
     assert not is_declared(cluster)
 
-    file.write_text(f'[services."{WEB}"]\ncommand = "web"\nif_isolated = "kill"\n')
-    cluster.run_ok("apply", str(file))
+    cluster.run_ok("apply", cluster.write_file(f'[services."{WEB}"]\ncommand = "web"\nif_isolated = "kill"\n'))
     assert is_declared(cluster)
     assert 'if_isolated = "kill"' in cluster.run_ok("export")
 

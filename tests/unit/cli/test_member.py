@@ -20,13 +20,13 @@ REMOVAL_OBSTACLES = {
 @pytest.mark.parametrize("obstacle", REMOVAL_OBSTACLES)
 def test_node_in_use_cannot_be_removed(cluster: FakeCluster, obstacle: str) -> None:
     cluster.put(*REMOVAL_OBSTACLES[obstacle])
-    assert cluster.run_refused("node", "remove", "node1")
+    assert cluster.run_refused("node remove node1")
 
 
 def test_removal_that_would_switch_off_a_rule_is_refused(cluster: FakeCluster) -> None:
     spread = {"type": "resource-affinity", "resources": ["proc:a", "proc:b", "proc:c"], "affinity": "negative"}
     cluster.put("rules", {"spread": spread})
-    assert "would switch off rule spread" in cluster.run_refused("node", "remove", "node3")
+    assert "would switch off rule spread" in cluster.run_refused("node remove node3")
     assert cluster.value(MEMBERS) == NODES
-    cluster.run_ok("node", "add", "node4")
-    cluster.run_ok("node", "remove", "node3")
+    cluster.run_ok("node add node4")
+    cluster.run_ok("node remove node3")

@@ -22,7 +22,7 @@ def failing(cluster: FakeCluster) -> FakeCluster:
 
 
 def test_move_is_refused_at_once(failing: FakeCluster) -> None:
-    assert FAILURE in failing.run_refused("move", "proc:web", "node2")
+    assert FAILURE in failing.run_refused("move proc:web node2")
 
 
 @pytest.mark.parametrize(
@@ -35,9 +35,9 @@ def test_move_is_refused_at_once(failing: FakeCluster) -> None:
     ],
 )
 def test_check_is_named(failing: FakeCluster, command: str, text: str) -> None:
-    assert text in failing.run(*command.split()).output
+    assert text in failing.run(command).output
 
 
 def test_why_names_the_check_that_delays_a_restart(failing: FakeCluster) -> None:
-    failing.run_ok("restart", "proc:web")
-    assert "is restarted when node1 passes" in " ".join(failing.run("why", "proc:web").output.split())
+    failing.run_ok("restart proc:web")
+    assert "is restarted when node1 passes" in failing.run_flat("why proc:web")

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 
 from hacore.admin.api.status_reader import RELAY_VARIABLE, ClusterMonitor, StatusReader, run_relay
-from hacore.admin.api.store_access import connect_store, open_as_operator
+from hacore.admin.api.store_access import open_as_operator
 from hacore.admin.machine.relay import RelayedStore, read_etcd_space, serve_client
 from hacore.core.documents.schema import SECRET_KEY
 from hacore.core.protocol.requests import Snapshot
@@ -20,7 +20,7 @@ from hacore.node.history.history_store import read_history
 from hacore.node.runtime.lease_messages import PeerDirectory
 from hacore.node.stores import StoreError
 from tests.support.damaged_input import damage_json
-from tests.unit.cli.fake_cluster import NODES, FakeCluster
+from tests.unit.cli.fake_cluster import FakeCluster
 
 
 @pytest.fixture
@@ -34,7 +34,7 @@ def relay(cluster: FakeCluster) -> Iterator[Path]:
 def test_monitor_without_a_store_sees_the_cluster(
     cluster: FakeCluster, relay: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    cluster.run_ok("add", "proc:web", "--command", "true")
+    cluster.run_ok("add proc:web --command true")
     monkeypatch.setenv(RELAY_VARIABLE, str(relay))
     with closing(ClusterMonitor(tmp_path / "empty")) as monitor:
         assert list(monitor.read(lambda reader: reader.read(with_power=False)).services) == ["proc:web"]
@@ -72,15 +72,15 @@ def test_relay_ends_an_invalid_request_and_passes_errors_on(cluster: FakeCluster
 
 def test_no_output_has_a_secret_and_the_relayed_status_stays_true(cluster: FakeCluster, relay: Path) -> None:
     url = "http://host/?token=CANARY"
-    options = "--health-http", url, "--comment", "password=CANARY", "--set", "environment.A=CANARY"
-    cluster.run_ok("add", "proc:web", "--command", "PGPASSWORD=CANARY true", *options)
+    options = f"--health-http {url} --comment password=CANARY --set environment.A=CANARY"
+    cluster.run_ok(f"add proc:web --command 'PGPASSWORD=CANARY true' {options}")
     check = {"type": "node-check", "resources": ["proc:web"], "check": {"http": url}}
     affinity = {"type": "node-affinity", "resources": ["proc:web"], "nodes": {"node1": 1}, "comment": "pw: CANARY"}
     cluster.put("rules", {"up": check, "home": affinity})
-    cluster.run_round({}, frozenset(NODES))
+    cluster.run_round()
     for command in ("export", "export proc:web --json", "history", "cluster document resources"):
-        assert "CANARY" not in cluster.run_ok(*command.split())
-    assert "CANARY" not in cluster.run("status", "--json").output
+        assert "CANARY" not in cluster.run_ok(command)
+    assert "CANARY" not in cluster.run("status --json").output
     with closing(RelayedStore(relay)) as store:
         assert "CANARY" not in repr(store.read(("",)))
         relayed = StatusReader(cluster.directory, store).read(with_power=False)
@@ -88,16 +88,15 @@ def test_no_output_has_a_secret_and_the_relayed_status_stays_true(cluster: FakeC
 
 
 def test_each_request_is_answered_or_dropped(cluster: FakeCluster) -> None:
-    with connect_store(cluster.directory) as store:
-        before = store.read(("",))
+    before = cluster.snapshot()
 
-        @given(damage_json(["", "history/"]) | damage_json("health"))
-        def send(request: bytes) -> None:
-            client, server = socket.socketpair()
-            with client:
-                client.sendall(request)
-                client.shutdown(socket.SHUT_WR)
-                serve_client(server, lambda: open_as_operator(cluster.directory), PeerDirectory)
+    @given(damage_json(["", "history/"]) | damage_json("health"))
+    def send(request: bytes) -> None:
+        client, server = socket.socketpair()
+        with client:
+            client.sendall(request)
+            client.shutdown(socket.SHUT_WR)
+            serve_client(server, lambda: open_as_operator(cluster.directory), PeerDirectory)
 
-        send()
-        assert store.read(("",)) == before
+    send()
+    assert cluster.snapshot() == before

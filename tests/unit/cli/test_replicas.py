@@ -10,7 +10,7 @@ from tests.unit.cli.transcript import compare_with_golden
 SID, NAME = "mirror:db", "mirror:r0"
 KEY = record_key(NAME)
 OUTDATED = f"node2 has no current replica of {NAME}, which is on node1"
-ACCEPT = ("node", "accept-loss", NAME)
+ACCEPT = f"node accept-loss {NAME}"
 
 
 def place(cluster: FakeCluster, state: str, node1: str = "online") -> None:
@@ -51,7 +51,7 @@ def degraded(cluster: FakeCluster) -> FakeCluster:
     ],
 )
 def test_outdated_replica_is_named(degraded: FakeCluster, command: str, text: str) -> None:
-    assert text in " ".join(degraded.run(*command.split()).output.split())
+    assert text in degraded.run_flat(command)
 
 
 @pytest.mark.parametrize(
@@ -82,10 +82,10 @@ def test_waiting_recovery_names_the_way_out(degraded: FakeCluster) -> None:
     advice = f"hacore node accept-loss {NAME} NODE"
     assert list_warnings(degraded).keys() == {"replica_outdated", "no_suitable_node"}
     assert advice in list_warnings(degraded)["no_suitable_node"]
-    assert advice in " ".join(degraded.run("why", SID).output.split())
-    degraded.run_ok(*ACCEPT, "node2", "--yes")
+    assert advice in degraded.run_flat(f"why {SID}")
+    degraded.run_ok(f"{ACCEPT} node2 --yes")
     assert degraded.value(KEY) == {"current": ["node2"]}
-    assert f"ran `hacore node accept-loss {NAME} node2`" in " ".join(degraded.run_ok("history").split())
+    assert f"ran `hacore node accept-loss {NAME} node2`" in degraded.run_flat("history")
 
 
 def test_damaged_record_is_repaired_by_naming_a_node(degraded: FakeCluster) -> None:
@@ -93,29 +93,28 @@ def test_damaged_record_is_repaired_by_naming_a_node(degraded: FakeCluster) -> N
     status = degraded.run_json("status")
     assert [part["repair"] for part in status["invalid"]] == [f"hacore node accept-loss {NAME} NODE"]
     assert not any(replica["is_current"] for replica in status["replicas"])
-    degraded.run_ok(*ACCEPT, "node1", "--yes")
+    degraded.run_ok(f"{ACCEPT} node1 --yes")
     assert degraded.value(KEY) == {"current": ["node1"]}
 
 
 def test_accept_loss_and_claim(degraded: FakeCluster) -> None:
-    accept = f"node accept-loss {NAME}"
     with compare_with_golden("node accept-loss", degraded.directory) as shell:
         for state in ("started", "fence"):
             place(degraded, state)
-            shell.run(f"{accept} node2 --yes")
+            shell.run(f"{ACCEPT} node2 --yes")
         shell.note(f"{SID} is stopped.")
         place(degraded, "stopped")
         for node in ("node2", "node1", "node3", "node9"):
-            shell.run(f"{accept} {node} --yes")
+            shell.run(f"{ACCEPT} {node} --yes")
         shell.run("node accept-loss mirror:r node2 --yes")
         shell.note("node1 is lost.")
         place(degraded, "recovery", node1="unknown")
-        shell.run(f"{accept} node2", stdin="n\n")
+        shell.run(f"{ACCEPT} node2", stdin="n\n")
         assert degraded.value(KEY) == {"current": ["node1"]}
-        shell.run(f"{accept} node2", stdin="y\n")
+        shell.run(f"{ACCEPT} node2", stdin="y\n")
         shell.note("The service was removed.")
         degraded.write(**{RESOURCES: {}, STATUS: {}})
-        shell.run(f"{accept} node1 --yes")
+        shell.run(f"{ACCEPT} node1 --yes")
     with compare_with_golden("node claim", degraded.directory) as shell:
         for node in ("node1", "node2"):
             shell.run(f"node claim {NAME} --node {node}")

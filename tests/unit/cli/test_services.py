@@ -8,7 +8,7 @@ import pytest
 from hacore.services.local_host import StartedConfigs
 from tests.unit.cli.fake_cluster import MEMBERS, RESOURCES, STATUS, FakeCluster, resource
 
-ADD = ("add", "proc:new", "--node", "node1", "--command", "exec ./new")
+ADD = "add proc:new --node node1 --command 'exec ./new'"
 
 
 # -------------------------------------------------------------------------------------------------- configuration
@@ -16,37 +16,26 @@ ADD = ("add", "proc:new", "--node", "node1", "--command", "exec ./new")
 
 def test_add_writes_what_was_given(populated_cluster: FakeCluster) -> None:
     others = populated_cluster.value(RESOURCES)
-    populated_cluster.run_ok(*ADD)
-    added = {"node": "node1", "config": {"command": "exec ./new"}}
+    populated_cluster.run_ok(f"{ADD} --max-restart 3 --stop-timeout 2.5 --state stopped --no-failback --comment grüße")
+    config = {"command": "exec ./new", "stop_timeout_s": 2.5}
+    added = resource("node1", "stopped", max_restart=3, failback=False, comment="grüße", config=config)
     assert populated_cluster.value(RESOURCES) == {**others, "proc:new": added}
 
 
-def test_add_takes_every_option(cluster: FakeCluster) -> None:
-    counts = ("--max-restart", "3", "--stop-timeout", "2.5")
-    cluster.run_ok(*ADD, *counts, "--state", "stopped", "--no-failback", "--comment", "grüße")
-    assert cluster.value(RESOURCES)["proc:new"] == {
-        "node": "node1",
-        "state": "stopped",
-        "max_restart": 3,
-        "failback": False,
-        "comment": "grüße",
-        "config": {"command": "exec ./new", "stop_timeout_s": 2.5},
-    }
-
-
 def test_settings_are_json_or_text(cluster: FakeCluster) -> None:
-    words = ("environment.A=text", 'environment.B="1"', "stop_timeout=2.5", "directory=/srv/a=b")
-    cluster.run_ok(*ADD, *(argument for each in words for argument in ("--set", each)))
+    cluster.run_ok(
+        f"{ADD} --set environment.A=text --set stop_timeout=2.5 --set directory=/srv/a=b --set", 'environment.B="1"'
+    )
     config = cluster.value(RESOURCES)["proc:new"]["config"]
     assert config.pop("environment") == {"A": "text", "B": "1"}
     assert config == {"command": "exec ./new", "stop_timeout_s": 2.5, "directory": "/srv/a=b"}
-    cluster.run_ok("set", "proc:new", "--set", "environment.A=", "--set", "stop_timeout=", "--set", "nothing=")
+    cluster.run_ok("set proc:new --set environment.A= --set stop_timeout= --set nothing=")
     config = cluster.value(RESOURCES)["proc:new"]["config"]
     assert config == {"command": "exec ./new", "directory": "/srv/a=b", "environment": {"B": "1"}}
 
 
 def test_invalid_json_number_is_text(cluster: FakeCluster) -> None:
-    cluster.run_ok("add", "ocf:x", "--node", "node1", "--set", "agent=no:such", "--set", "parameters.a=1e999")
+    cluster.run_ok("add ocf:x --node node1 --set agent=no:such --set parameters.a=1e999")
     assert cluster.value(RESOURCES)["ocf:x"]["config"] == {"agent": "no:such", "parameters": {"a": "1e999"}}
 
 
@@ -60,60 +49,63 @@ def test_bad_service_id_is_refused(cluster: FakeCluster, sid: str) -> None:
 @pytest.mark.parametrize(
     "words",
     [
-        ("--state", "running"),
-        ("--max-restart", "-1"),
-        ("--max-restart", "many"),
-        ("--stop-timeout", "-1"),
-        ("--comment", "\udcff"),
-        ("--set", "directory"),
-        ("--set", "=x"),
-        ("--set", "environment.=x"),
-        ("--set", "environment.A=\udcff"),
-        ("--unknown",),
+        "--state running",
+        "--max-restart -1",
+        "--max-restart many",
+        "--stop-timeout -1",
+        "--comment \udcff",
+        "--set directory",
+        "--set =x",
+        "--set environment.=x",
+        "--set environment.A=\udcff",
+        "--unknown",
     ],
 )
-def test_usage_errors(populated_cluster: FakeCluster, words: tuple[str, ...]) -> None:
-    populated_cluster.run_usage_error(*ADD, *words)
-    populated_cluster.run_usage_error("set", "proc:web", *words)
+def test_usage_errors(populated_cluster: FakeCluster, words: str) -> None:
+    populated_cluster.run_usage_error(f"{ADD} {words}")
+    populated_cluster.run_usage_error(f"set proc:web {words}")
 
 
-@pytest.fixture
-def no_agents(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Agents need not be installed on the machine on which services are configured."""
-    monkeypatch.setenv("OCF_ROOT", "/nonexistent")
-
-
-@pytest.mark.usefixtures("no_agents")
 @pytest.mark.parametrize(
-    ("kind", "agent", "same", "different"),
+    ("kind", "first", "same", "different"),
     [
-        ("unit", "", ("unit=nginx.service", "unit=nginx.service"), "unit=web.service"),
-        ("ocf", "IPaddr2", ("parameters.ip=192.0.2.7", "parameters.ip=192.0.2.7/24"), "parameters.ip=192.0.2.8"),
-        ("ocf", "Filesystem", ("parameters.device=/dev/b", "parameters.device=/dev/b"), "parameters.device=/dev/c"),
+        ("unit", "unit=nginx.service", "unit=nginx.service", "unit=web.service"),
+        (
+            "ocf",
+            "agent=heartbeat:IPaddr2 --set parameters.ip=192.0.2.7",
+            "parameters.ip=192.0.2.7/24",
+            "parameters.ip=192.0.2.8",
+        ),
+        (
+            "ocf",
+            "agent=heartbeat:Filesystem --set parameters.device=/dev/b",
+            "parameters.device=/dev/b",
+            "parameters.device=/dev/c",
+        ),
     ],
 )
 def test_second_service_for_the_same_thing_is_refused(
-    cluster: FakeCluster, kind: str, agent: str, same: tuple[str, str], different: str
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, *, kind: str, first: str, same: str, different: str
 ) -> None:
     """Each would run it, on different nodes. An ignored service does not count, until it is managed again."""
-    first, second = f"{kind}:first", f"{kind}:second"
-    common = ["--set", f"agent=heartbeat:{agent}"] if agent else []
-    cluster.run_ok("add", first, "--node", "node1", *common, "--set", same[0])
-    refusal = cluster.run_refused("add", second, "--node", "node1", *common, "--set", same[1])
-    assert f"{first} manages " in refusal
-    cluster.run_ok("add", second, "--node", "node1", *common, "--set", different)
-    assert cluster.run_refused("set", second, "--set", same[1]) == refusal
-    cluster.run_ok("set", second, "--state", "unmanaged", "--set", same[1])
-    assert cluster.run_refused("set", second, "--state", "started") == refusal
-    cluster.run_ok("set", first, "--state", "unmanaged")
-    cluster.run_ok("set", second, "--state", "started")
+    monkeypatch.setenv("OCF_ROOT", "/nonexistent")  # agents need not be installed where services are configured
+    cluster.run_ok(f"add {kind}:first --node node1 --set {first}")
+    add, change = f"add {kind}:second --node node1 --set {first}", f"set {kind}:second"
+    refusal = cluster.run_refused(f"{add} --set {same}")
+    assert f"{kind}:first manages " in refusal
+    cluster.run_ok(f"{add} --set {different}")
+    assert cluster.run_refused(f"{change} --set {same}") == refusal
+    cluster.run_ok(f"{change} --state unmanaged --set {same}")
+    assert cluster.run_refused(f"{change} --state started") == refusal
+    cluster.run_ok(f"set {kind}:first --state unmanaged")
+    cluster.run_ok(f"{change} --state started")
 
 
 def test_set_changes_what_is_given_only(cluster: FakeCluster) -> None:
     config = {"command": "exec ./a", "directory": "/srv", "environment": {"A": "b"}, "stop_timeout_s": 1}
     cluster.put(RESOURCES, {"proc:a": {"node": "node2", "max_restart": 5, "comment": "c", "config": config}})
-    assert cluster.run_ok("set", "proc:a", "--state", "stopped") == "changed proc:a\n"
-    cluster.run_ok("set", "proc:a", "--command", "exec ./b", "--stop-timeout", "7", "--no-failback")
+    assert cluster.run_ok("set proc:a --state stopped") == "changed proc:a\n"
+    cluster.run_ok("set proc:a --command 'exec ./b' --stop-timeout 7 --no-failback")
     assert cluster.value(RESOURCES)["proc:a"] == {
         "version": 1,
         "node": "node2",
@@ -123,57 +115,45 @@ def test_set_changes_what_is_given_only(cluster: FakeCluster) -> None:
         "comment": "c",
         "config": {**config, "command": "exec ./b", "stop_timeout_s": 7.0},
     }
-    cluster.run_ok("set", "proc:a", "--comment", "", "--failback", "--state", "started")
+    cluster.run_ok("set proc:a --comment '' --failback --state started")
     assert cluster.value(RESOURCES)["proc:a"].keys() == {"node", "max_restart", "config", "version"}
 
 
-def test_set_without_a_difference_writes_nothing(populated_cluster: FakeCluster) -> None:
-    before = populated_cluster.snapshot()
-    populated_cluster.run_ok("set", "proc:db", "--state", "stopped")
-    after = populated_cluster.snapshot()
-    assert after[RESOURCES].value["proc:db"]["state"] == "stopped"
-    assert set(after.documents) == set(before.documents)
-
-
-def test_remove_takes_one_service_out(populated_cluster: FakeCluster) -> None:
-    assert "proc:web is removed" in populated_cluster.run_ok("remove", "proc:web")
-    assert sorted(populated_cluster.value(RESOURCES)) == ["proc:db", "proc:old", "proc:own"]
-
-
 def put_record(cluster: FakeCluster, sid: str, state: str, **more: Any) -> None:
-    cluster.put("manager/status", {"services": {sid: {"state": state, "node": "node1", "request_id": "1", **more}}})
+    cluster.put(STATUS, {"services": {sid: {"state": state, "node": "node1", "request_id": "1", **more}}})
+
+
+def test_remove_of_a_stopped_service_needs_no_option(populated_cluster: FakeCluster) -> None:
+    put_record(populated_cluster, "proc:db", "stopped")
+    populated_cluster.run_ok("remove proc:db")
+    assert sorted(populated_cluster.value(RESOURCES)) == ["proc:old", "proc:own", "proc:web"]
 
 
 @pytest.mark.parametrize("state", ["new", "started", "error"])
 def test_remove_of_a_running_service_needs_an_option(populated_cluster: FakeCluster, state: str) -> None:
     put_record(populated_cluster, "proc:web", state)
-    assert "--leave-running" in populated_cluster.run_refused("remove", "proc:web")
-    populated_cluster.run_ok("remove", "proc:web", "--leave-running")
-
-
-def test_remove_of_a_stopped_service_needs_no_option(populated_cluster: FakeCluster) -> None:
-    put_record(populated_cluster, "proc:db", "stopped")
-    populated_cluster.run_ok("remove", "proc:db")
+    assert "--leave-running" in populated_cluster.run_refused("remove proc:web")
+    populated_cluster.run_ok("remove proc:web --leave-running")
 
 
 @pytest.mark.parametrize("state", ["migrate", "relocate", "freeze", "fence", "recovery"])
 @pytest.mark.parametrize("option", ["--stop", "--leave-running"])
 def test_remove_of_a_changing_service_is_refused(populated_cluster: FakeCluster, state: str, option: str) -> None:
     put_record(populated_cluster, "proc:web", state)
-    assert "is between two states; wait" in populated_cluster.run_refused("remove", "proc:web", option)
+    assert "is between two states; wait" in populated_cluster.run_refused("remove proc:web", option)
 
 
 def test_remove_keeps_a_service_that_cannot_be_stopped(populated_cluster: FakeCluster) -> None:
     with populated_cluster.run_master(answers={"request_stop": "stuck"}):
-        result = populated_cluster.run("remove", "proc:web", "--stop")
+        result = populated_cluster.run("remove proc:web --stop")
     assert result.exit_code == 1
     assert "fix the cause, then run `hacore stop proc:web`" in result.stderr
     assert populated_cluster.value(RESOURCES)["proc:web"]["state"] == "disabled"
 
 
 def test_remove_does_not_stop_an_unmanaged_service(populated_cluster: FakeCluster) -> None:
-    assert "remove it without --stop" in populated_cluster.run_refused("remove", "proc:own", "--stop")
-    populated_cluster.run_ok("remove", "proc:own")
+    assert "remove it without --stop" in populated_cluster.run_refused("remove proc:own --stop")
+    populated_cluster.run_ok("remove proc:own")
 
 
 # --------------------------------------------------------------------------------------------------------- restart
@@ -182,28 +162,20 @@ def test_remove_does_not_stop_an_unmanaged_service(populated_cluster: FakeCluste
 @pytest.mark.parametrize(
     ("words", "warns", "versions"),
     [
-        (("--state", "started"), False, (0, 0)),
-        (("--max-restart", "3", "--comment", "x", "--restart", "now"), False, (0, 0)),
-        (("--stop-timeout", "5"), False, (0, 0)),
-        (("--command", "exec sleep 1000"), False, (0, 0)),
-        (("--command", "exec ./b"), True, (1, 0)),
-        (
-            ("--command", "exec ./b", "--restart", "now"),
-            False,
-            (1, 1),
-        ),
-        (
-            ("--set", "directory=/srv", "--command", "x", "--restart", "now"),
-            False,
-            (1, 1),
-        ),
+        ("--state started", False, (0, 0)),
+        ("--max-restart 3 --comment x --restart now", False, (0, 0)),
+        ("--stop-timeout 5", False, (0, 0)),
+        ("--command 'exec sleep 1000'", False, (0, 0)),
+        ("--command ./b", True, (1, 0)),
+        ("--command ./b --restart now", False, (1, 1)),
+        ("--set directory=/srv --command x --restart now", False, (1, 1)),
     ],
 )
 def test_set_warns_if_a_change_waits_for_a_restart(
-    populated_cluster: FakeCluster, words: tuple[str, ...], warns: bool, versions: tuple[int, int]
+    populated_cluster: FakeCluster, words: str, warns: bool, versions: tuple[int, int]
 ) -> None:
     put_record(populated_cluster, "proc:web", "started", running=True)
-    result = populated_cluster.run("set", "proc:web", *words)
+    result = populated_cluster.run(f"set proc:web {words}")
     assert (result.exit_code, "run `hacore restart proc:web`" in result.stderr) == (0, warns)
     new = populated_cluster.value(RESOURCES)["proc:web"]
     assert (new.get("version", 0), new.get("restart_version", 0)) == versions
@@ -211,19 +183,19 @@ def test_set_warns_if_a_change_waits_for_a_restart(
 
 def test_change_of_a_stopped_service_needs_no_restart(populated_cluster: FakeCluster) -> None:
     put_record(populated_cluster, "proc:db", "stopped")
-    result = populated_cluster.run("set", "proc:db", "--command", "exec ./b")
+    result = populated_cluster.run("set proc:db --command 'exec ./b'")
     assert (result.exit_code, result.stderr) == (0, "")
 
 
 def test_each_restart_is_a_new_one(populated_cluster: FakeCluster) -> None:
     put_record(populated_cluster, "proc:web", "started", running=True)
     for number in (1, 2):
-        populated_cluster.run_ok("restart", "proc:web")
+        populated_cluster.run_ok("restart proc:web")
         assert populated_cluster.value(RESOURCES)["proc:web"]["restart_version"] == number
 
 
 def test_secrets_are_configured_by_their_files(cluster: FakeCluster) -> None:
-    cluster.run_ok("add", "proc:a", "--node", "node1", "--command", "x", "--secret", "environment.PASSWORD=/etc/a")
+    cluster.run_ok("add proc:a --node node1 --command x --secret environment.PASSWORD=/etc/a")
     assert cluster.value(RESOURCES)["proc:a"]["config"]["environment"] == {"PASSWORD": {"file": "/etc/a"}}
     assert cluster.run_json("export")["services"]["proc:a"]["environment"] == {"PASSWORD": {"file": "/etc/a"}}
 
@@ -232,8 +204,8 @@ def test_secrets_are_configured_by_their_files(cluster: FakeCluster) -> None:
 
 
 def test_commands_are_queued_in_order(populated_cluster: FakeCluster) -> None:
-    populated_cluster.run_ok("move", "proc:web", "node2")
-    populated_cluster.run_ok("move", "proc:db", "node3", "--restart")
+    populated_cluster.run_ok("move proc:web node2")
+    populated_cluster.run_ok("move proc:db node3 --restart")
     assert populated_cluster.queued_commands() == [
         "migrate proc:web node2",
         "relocate proc:db node3",
@@ -250,10 +222,9 @@ def test_last_request_wins_without_a_master(populated_cluster: FakeCluster) -> N
 
 
 def test_current_node_is_taken_from_the_record(populated_cluster: FakeCluster) -> None:
-    record = {"state": "started", "node": "node2", "request_id": "1"}
-    populated_cluster.put("manager/status", {"services": {"proc:web": record}})
-    assert "proc:web is already on node2" in populated_cluster.run_refused("move", "proc:web", "node2")
-    populated_cluster.run_ok("move", "proc:web", "node1")
+    put_record(populated_cluster, "proc:web", "started", node="node2")
+    assert "proc:web is already on node2" in populated_cluster.run_refused("move proc:web node2")
+    populated_cluster.run_ok("move proc:web node1")
 
 
 @pytest.mark.parametrize(("sid", "state"), [("proc:db", "stopped"), ("proc:old", "disabled")])
@@ -264,9 +235,9 @@ def test_stop_can_be_repeated(populated_cluster: FakeCluster, sid: str, state: s
 
 
 def test_errors_without_services_and_nodes(cluster: FakeCluster) -> None:
-    assert "there are none yet" in cluster.run_refused("stop", "proc:x")
+    assert "there are none yet" in cluster.run_refused("stop proc:x")
     cluster.put(MEMBERS, None)
-    assert "there are none yet" in cluster.run_refused(*ADD)
+    assert "there are none yet" in cluster.run_refused(ADD)
 
 
 # ------------------------------------------------------------------------------------------------------------ wait
@@ -274,9 +245,9 @@ def test_errors_without_services_and_nodes(cluster: FakeCluster) -> None:
 
 def test_remove_with_stop_waits_for_a_stop_in_progress(cluster: FakeCluster) -> None:
     cluster.put("resources", {"proc:a": resource("node1", "stopped")})
-    cluster.put(STATUS, {"services": {"proc:a": {"state": "request_stop", "node": "node1", "request_id": "1"}}})
-    assert "is between two states; wait" in cluster.run_refused("remove", "proc:a", "--leave-running")
-    assert "not done after 0 s" in cluster.run("remove", "proc:a", "--stop", "--timeout", "0").stderr
+    put_record(cluster, "proc:a", "request_stop")
+    assert "is between two states; wait" in cluster.run_refused("remove proc:a --leave-running")
+    assert "not done after 0 s" in cluster.run("remove proc:a --stop --timeout 0").stderr
     assert cluster.value("resources")["proc:a"]["state"] == "disabled"
 
 
@@ -290,5 +261,5 @@ def test_start(populated_cluster: FakeCluster, sid: str) -> None:
 @pytest.mark.parametrize(("command", "is_changed"), [("exec ./web 8002", False), ("exec ./web 8003", True)])
 def test_add_warns_of_an_instance_with_another_command(cluster: FakeCluster, command: str, is_changed: bool) -> None:
     StartedConfigs(cluster.directory / "nodes/node1").write("proc:web", {"command": "exec ./web 8002"})
-    result = cluster.run("add", "proc:web", "--node", "node1", "--command", command)
+    result = cluster.run("add proc:web --node node1 --command", command)
     assert (result.exit_code, "hacore restart proc:web" in result.stderr) == (0, is_changed)

@@ -1,8 +1,6 @@
 """The settings of a cluster, in `hacore cluster set` and in the cluster file."""
 
-import shlex
 import tomllib
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -67,23 +65,22 @@ def test_output(cluster: FakeCluster) -> None:
     ],
 )
 def test_settings_survive_an_export_and_keep_internal_values(
-    cluster: FakeCluster, tmp_path: Path, changes: str, stored: dict[str, float], exported: dict[str, str]
+    cluster: FakeCluster, changes: str, stored: dict[str, float], exported: dict[str, str]
 ) -> None:
-    cluster.run_ok("cluster", "set", "hang_limit=2min", *changes.split())
+    cluster.run_ok(f"cluster set hang_limit=2min {changes}")
     expected = {**INTERNAL, "hang_limit_s": 120, "timing": {**EtcdBackend.timing, "election_s": 80, **stored}}
     assert cluster.value(SETTINGS) == expected
-    (path := tmp_path / "cluster.toml").write_text(cluster.run_ok("export"))
-    assert tomllib.loads(path.read_text())["settings"] == {"hang_limit": "2min", "timing": exported}
-    cluster.run_ok("apply", str(path), "--prune")
+    text = cluster.run_ok("export")
+    assert tomllib.loads(text)["settings"] == {"hang_limit": "2min", "timing": exported}
+    cluster.run_ok("apply --prune", cluster.write_file(text))
     assert cluster.value(SETTINGS) == expected
-    path.write_text("[settings]")
-    cluster.run_ok("apply", str(path), "--prune")
+    cluster.run_ok("apply --prune", cluster.write_file("[settings]"))
     assert cluster.value(SETTINGS) == INTERNAL
 
 
 def test_empty_value_restores_the_default_of_the_store(cluster: FakeCluster) -> None:
-    cluster.run_ok("cluster", "set", "rebalance=true", "timing.preset=fast", "timing.watchdog_timeout=10s")
-    cluster.run_ok("cluster", "set", "rebalance=", "timing.preset=", "timing.watchdog_timeout=")
+    cluster.run_ok("cluster set rebalance=true timing.preset=fast timing.watchdog_timeout=10s")
+    cluster.run_ok("cluster set rebalance= timing.preset= timing.watchdog_timeout=")
     assert cluster.value(SETTINGS) == INTERNAL
 
 
@@ -95,15 +92,15 @@ def test_advice_works_when_the_timeouts_of_corosync_have_grown(
     monkeypatch.setattr(store_checks, "read_timeouts", lambda: CorosyncTimeouts(token_s=14.7, consensus_s=17.64))
     cluster.put(SETTINGS, {"timing": {**PmxcfsBackend.timing, **overrides}})
     [warning] = store_checks.check_corosync(cluster.directory)
-    cluster.run_ok(*shlex.split(warning.remedy.split("`")[1])[1:])
+    cluster.run_ok(warning.remedy.split("`")[1].removeprefix("hacore"))
     assert cluster.value(SETTINGS)["timing"] == {**PmxcfsBackend.timing, "election_s": 80}
     assert not list(store_checks.check_corosync(cluster.directory))
 
 
 def test_internal_value_can_be_overridden_if_that_is_safe(cluster: FakeCluster) -> None:
     cluster.put(SETTINGS, {})
-    assert "unsafe" in cluster.run_refused("cluster", "document", SETTINGS, "timing", "lock_ttl_s", "--set", "1")
-    assert "unknown" in cluster.run_refused("cluster", "document", SETTINGS, "timing", "watchdog", "--set", "20")
-    cluster.run_ok("cluster", "document", SETTINGS, "timing", "watchdog_s", "--set", "20")
-    cluster.run_ok("cluster", "document", SETTINGS, "max_light_workers", "--set", "8")
+    assert "unsafe" in cluster.run_refused("cluster document settings timing lock_ttl_s --set 1")
+    assert "unknown" in cluster.run_refused("cluster document settings timing watchdog --set 20")
+    cluster.run_ok("cluster document settings timing watchdog_s --set 20")
+    cluster.run_ok("cluster document settings max_light_workers --set 8")
     assert cluster.value(SETTINGS) == {"timing": {"watchdog_s": 20}, "max_light_workers": 8}

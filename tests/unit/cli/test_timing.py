@@ -42,6 +42,6 @@ def test_switch_that_reboots_on_pmxcfs_and_in_a_pair(cluster: FakeCluster, monke
 
 def test_invalid_settings_document_is_refused(cluster: FakeCluster) -> None:
     cluster.put(SETTINGS, {"timing": {"round_s": "x"}})
-    assert "round_s is 'x'" in cluster.run_refused("cluster", "timing")
+    assert "round_s is 'x'" in cluster.run_refused("cluster timing")
     cluster.put(SETTINGS, {"timing": 1})
-    assert cluster.run_refused("cluster", "timing") == "settings timing: Expected `object`, got `int`"
+    assert cluster.run_refused("cluster timing") == "settings timing: Expected `object`, got `int`"

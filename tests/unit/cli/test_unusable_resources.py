@@ -1,7 +1,5 @@
 """Addresses that no service can use."""
 
-from pathlib import Path
-
 import pytest
 
 from hacore.admin.api.reserved_addresses import list_store_addresses
@@ -26,20 +24,19 @@ VIP = {"agent": "heartbeat:IPaddr2", "parameters": {"ip": "203.0.113.50"}}
 def test_address_of_a_node_or_its_gateway_is_refused(cluster: FakeCluster, command: str, refusal: str) -> None:
     cluster.put(RESOURCES, {"ocf:vip": resource("node1", config=VIP)})
     cluster.put("addresses/node2", REPORT)
-    assert refusal in cluster.run_refused(*command.split())
+    assert refusal in cluster.run_refused(command)
 
 
-def test_file_with_the_address_of_a_node_is_refused(cluster: FakeCluster, tmp_path: Path) -> None:
+def test_file_with_the_address_of_a_node_is_refused(cluster: FakeCluster) -> None:
     cluster.put("addresses/node2", REPORT)
     text = '[services."ocf:a"]\nagent = "heartbeat:IPaddr2"\nparameters.ip = "203.0.113.2"\n'
-    (file := tmp_path / "cluster.toml").write_text(text)
-    assert "is an address of node2" in cluster.run_refused("apply", str(file))
+    assert "is an address of node2" in cluster.run_refused("apply", cluster.write_file(text))
 
 
 def test_service_keeps_an_address_that_is_the_only_one_of_its_interface(cluster: FakeCluster) -> None:
     cluster.put(RESOURCES, {"ocf:vip": resource("node1", config=VIP)})
     cluster.put("addresses/node1", {"203.0.113.50": "own"})
-    cluster.run_ok("set", "ocf:vip", "--set", "parameters.cidr_netmask=24")
+    cluster.run_ok("set ocf:vip --set parameters.cidr_netmask=24")
 
 
 def test_members_of_etcd_are_found_by_address_and_by_name(cluster: FakeCluster) -> None:

@@ -7,16 +7,16 @@ import pytest
 from tests.unit.cli.fake_cluster import FakeCluster
 
 
-@pytest.mark.parametrize("words", [(), ("--rolling",), ("node1", "--clear", "--", "true")])
-def test_usage_errors(cluster: FakeCluster, words: tuple[str, ...]) -> None:
-    assert cluster.run("node", "update", *words).exit_code == 2
+@pytest.mark.parametrize("words", ["", "--rolling", "node1 --clear -- true"])
+def test_usage_errors(cluster: FakeCluster, words: str) -> None:
+    cluster.run_usage_error(f"node update {words}")
 
 
 def test_rolling_update_uses_via_and_stops_at_the_first_failure(cluster: FakeCluster, tmp_path: Path) -> None:
     script = tmp_path / "reach"
     script.write_text(f'#!/bin/sh\necho "$@" >> {tmp_path}/calls\ntest $1 != node2\n')
     script.chmod(0o755)
-    result = cluster.run("node", "update", "--rolling", "--via", f"{script} {{node}}", "--", "echo", "a b")
+    result = cluster.run(f"node update --rolling --via '{script} {{node}}' -- echo 'a b'")
     assert result.exit_code == 3
     assert "stopped at node2" in result.stderr
     there = f"hacore -C {cluster.directory} node update {{node}} -- echo 'a b'"
