@@ -9,7 +9,8 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-from hacore.core.protocol.requests import Snapshot
+from hacore.core.protocol.requests import JSON, Committed, Snapshot
+from hacore.node.stores import Store
 from hacore.node.stores.etcd import EtcdStore
 from tests.support.etcd.member import MAX_WAIT_S, EtcdMember, wait_for_answer
 from tests.support.etcd.network import Network
@@ -48,24 +49,18 @@ class EtcdCluster:
 
     def find_leader(self, numbers: Sequence[int] = (0, 1, 2)) -> int:
         """Return the leader according to these members, all of which must answer; waits until they agree."""
-        found: list[int] = []
 
-        def agreed() -> bool:
-            answers = {number: self._status(number) for number in numbers}
+        def list_agreed() -> list[int]:
+            answers = {number: call_member(self.urls[number], "maintenance/status", {}) for number in numbers}
             leaders = {answer.get("leader") for answer in answers.values()}
-            found[:] = [number for number, answer in answers.items() if {answer["header"]["member_id"]} == leaders]
-            return bool(found)
+            return [number for number, answer in answers.items() if {answer["header"]["member_id"]} == leaders]
 
-        wait_for("a leader", agreed)
-        return found[0]
+        return wait_for("a leader", list_agreed)[0]
 
     def close(self) -> None:
         for member in self.members:
             member.kill()
         self.net.close()
-
-    def _status(self, number: int) -> dict[str, Any]:
-        return call_member(self.urls[number], "maintenance/status", {})
 
 
 def call_member(url: str, path: str, message: dict[str, Any]) -> dict[str, Any]:
@@ -76,7 +71,18 @@ def call_member(url: str, path: str, message: dict[str, Any]) -> dict[str, Any]:
         return status
 
 
-def read_snapshot(store: EtcdStore) -> Snapshot:
+def read_snapshot(store: Store) -> Snapshot:
     answer = store.read(("",))
     assert isinstance(answer, Snapshot), answer
+    return answer
+
+
+def list_others(number: int) -> list[int]:
+    return [other for other in range(3) if other != number]
+
+
+def commit(store: Store, writes: dict[str, JSON]) -> Committed:
+    """Write without a condition, which must succeed."""
+    answer = store.transact({}, writes)
+    assert isinstance(answer, Committed), answer
     return answer

@@ -8,12 +8,14 @@ import socket
 import subprocess
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
+from typing import Self
 
 from hacore.core.protocol.requests import Snapshot
 from hacore.linux.procfs import die_with_parent
 from hacore.node.stores import Store
+from hacore.node.stores.etcd import EtcdStore
 from tests.support.etcd.releases import ETCD
 from tests.support.needs import needs
 
@@ -24,7 +26,7 @@ needs_etcd = needs(ETCD)
 
 
 class EtcdMember:
-    """One member. ``within`` is put before its command, such as ``ip netns exec NAME``."""
+    """One member. ``command_prefix`` is put before its command, such as ``ip netns exec NAME``."""
 
     def __init__(
         self,
@@ -37,10 +39,10 @@ class EtcdMember:
         command_prefix: Sequence[str] = (),
         options: Sequence[str] = (),
     ) -> None:
-        self.url, self.log = client, directory / f"{name}.log"
+        self.url, self.data, self.log = client, directory / name, directory / f"{name}.log"
         self.command = [
             *command_prefix,
-            *(ETCD, "--name", name, "--data-dir", str(directory / name), "--pre-vote=true", "--logger", "zap"),
+            *(ETCD, "--name", name, "--data-dir", str(self.data), "--pre-vote=true", "--logger", "zap"),
             "--backend-batch-interval=10s",  # as `hacore cluster create` does
             *("--listen-client-urls", client, "--advertise-client-urls", client),
             *("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer),
@@ -61,6 +63,20 @@ class EtcdMember:
                 env={**os.environ, "GOGC": "400"},  # many members share few CPUs
             )
 
+    def __enter__(self) -> Self:
+        self.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.kill()
+
+    @contextmanager
+    def connect(self) -> Iterator[EtcdStore]:
+        """Yield a store without TLS or a user, as soon as it answers."""
+        with closing(EtcdStore((self.url,), MAX_WAIT_S)) as store:
+            wait_for_answer(store)
+            yield store
+
     def pause(self) -> None:
         self._signal(signal.SIGSTOP)
 
@@ -78,16 +94,19 @@ class EtcdMember:
         self.process.send_signal(number)
 
 
-@contextmanager
-def one_member(directory: Path, *, options: Sequence[str] = (), scheme: str = "http") -> Iterator[EtcdMember]:
-    """An etcd cluster with one member, which is still starting."""
-    client, peer = (f"{way}://127.0.0.1:{free_port()}" for way in (scheme, "http"))
-    member = EtcdMember(directory, "only", client, peer, options=options)
-    member.start()
-    try:
-        yield member
-    finally:
-        member.kill()
+def one_member(directory: Path, *, options: Sequence[str] = (), scheme: str = "http") -> EtcdMember:
+    """Return the only member of a cluster, which ``with`` starts and kills."""
+    return EtcdMember(directory, "only", free_url(scheme=scheme), free_url(), options=options)
+
+
+def one_tls_member(directory: Path, *options: str) -> EtcdMember:
+    """Return a member that has the certificate member.pem of the directory."""
+    files = f"--cert-file={directory}/member.pem", f"--key-file={directory}/member.key"
+    return one_member(directory, options=[*files, *options], scheme="https")
+
+
+def free_url(address: str = "127.0.0.1", scheme: str = "http") -> str:
+    return f"{scheme}://{address}:{free_port()}"
 
 
 def free_port() -> int:

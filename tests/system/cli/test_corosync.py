@@ -1,7 +1,6 @@
 """Commands derive and check the timing of a cluster on pmxcfs with the timeouts of a real corosync."""
 
 import json
-import shlex
 import shutil
 import subprocess
 from collections.abc import Iterator
@@ -65,11 +64,11 @@ def run_corosync(directory: Path, nodes: int) -> Iterator[None]:
 
 def test_timing_is_derived_or_refused(directory: Path) -> None:
     with run_corosync(directory, nodes=20):
-        refused = run_hacore(directory, "cluster", "create", "--node", "pve1", "--set", "watchdog_s=34")
+        refused = run_hacore(directory, "cluster create --node pve1 --set watchdog_s=34")
         assert refused.exit_code == 1
         assert "(token 14.7 s, consensus 17.64 s), the loss of one node may kill" in refused.stderr
         assert "without setting election_s or watchdog_s" in refused.stderr
-        made = run_hacore(directory, "cluster", "create", "--node", "pve1")
+        made = run_hacore(directory, "cluster create --node pve1")
     assert (made.exit_code, made.stderr) == (0, "")
     assert read_settings(directory).timing["election_s"] == 80
 
@@ -77,26 +76,26 @@ def test_timing_is_derived_or_refused(directory: Path) -> None:
 def test_timing_is_checked_when_the_cluster_has_grown(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with run_corosync(directory, nodes=3):
         assert read_timeouts() == THREE_NODE_TIMEOUTS
-        made = run_hacore(directory, "cluster", "create", "--node", "pve1", "--set", "watchdog_s=34")
+        made = run_hacore(directory, "cluster create --node pve1 --set watchdog_s=34")
     assert made.exit_code == 0
     assert "a network outage of only 4 s" in made.stderr
-    unchecked = run_hacore(directory, "node", "add", "pve2")
+    unchecked = run_hacore(directory, "node add pve2")
     assert unchecked.stderr.startswith("warning: the timing is unchecked: cannot read corosync's timeouts")
     monkeypatch.setattr(NodeSupervisor, "run", lambda *_: None)
     timing = json.dumps({**PmxcfsBackend.timing, "election_s": 80}, sort_keys=True)
     fix = f"cluster document settings timing --set '{timing}'"
     with run_corosync(directory, nodes=20):
         for command, code in (("node add pve3", 1), ("doctor", 1), ("daemon node", 0)):
-            answer = run_hacore(directory, *command.split())
+            answer = run_hacore(directory, command)
             assert answer.exit_code == code
             assert f"run `hacore {fix}`" in answer.output
-        run_hacore(directory, *shlex.split(fix))
-        assert run_hacore(directory, "node", "add", "pve3").stderr == ""
+        run_hacore(directory, fix)
+        assert run_hacore(directory, "node add pve3").stderr == ""
     assert read_members(directory) == ["pve1", "pve2", "pve3"]
 
 
 def test_doctor_reports_missing_pmxcfs_processes(directory: Path, pmxcfs: PmxcfsCluster) -> None:
-    run_hacore(directory, "cluster", "create", "--node", "pve1")
+    run_hacore(directory, "cluster create --node pve1")
     assert "store_fragile" not in run_hacore(directory, "doctor").output
     pmxcfs.stop("pve3")
     assert "the loss of pve1 or pve2 would stop the store" in run_hacore(directory, "doctor").output

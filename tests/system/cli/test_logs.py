@@ -14,11 +14,11 @@ def write_log(cluster: FakeCluster, node: str, text: str) -> None:
 
 
 def test_machine_shows_its_own_log(populated_cluster: FakeCluster) -> None:
-    assert "hacore why proc:web" in populated_cluster.run_refused("logs", "proc:web")
+    assert "hacore why proc:web" in populated_cluster.run_refused("logs proc:web")
     write_log(populated_cluster, "node1", "elsewhere\n")
     write_log(populated_cluster, "node2", "one\ntwo\nthree\n")
     (populated_cluster.directory / CONFIG_NAME).write_text('node = "node2"')
-    code, out, err = wait_for_exit(start_hacore("-C", str(populated_cluster.directory), "logs", "proc:web", "-n", "2"))
+    code, out, err = wait_for_exit(start_hacore(populated_cluster.directory, "logs proc:web -n 2"))
     assert (code, out.splitlines()[1:]) == (0, ["two", "three"])
     assert "`ssh node1 hacore" in err
 
@@ -26,7 +26,7 @@ def test_machine_shows_its_own_log(populated_cluster: FakeCluster) -> None:
 def test_log_is_followed_to_another_node_of_a_local_cluster(populated_cluster: FakeCluster) -> None:
     write_log(populated_cluster, "node1", "before\n")
     (populated_cluster.directory / "nodes/node2").mkdir()
-    with start_hacore("-C", str(populated_cluster.directory), "logs", "proc:web", "-f") as process:
+    with start_hacore(populated_cluster.directory, "logs proc:web -f") as process:
         try:
             assert process.stdout is not None
             assert "before\n" in process.stdout
@@ -38,10 +38,8 @@ def test_log_is_followed_to_another_node_of_a_local_cluster(populated_cluster: F
 
 @needs("journalctl", "setpriv")
 def test_group_shows_journal_and_files(cluster: FakeCluster) -> None:
-    cluster.run_ok(
-        "add", "group:g", "--node", "node1", "--members", "unit:none,proc:web", "--set", "web.command=date", "--no-wait"
-    )
+    cluster.run_ok("add group:g --node node1 --members unit:none,proc:web --set web.command=date --no-wait")
     write_log(cluster, "node1", "served\n")
-    code, out, err = wait_for_exit(start_hacore("-C", str(cluster.directory), "logs", "group:g"))
+    code, out, err = wait_for_exit(start_hacore(cluster.directory, "logs group:g"))
     assert (code, out.splitlines()[-1]) == (0, "served")
     assert "No entries" in out or "journal" in err

@@ -34,13 +34,13 @@ VIRTUAL = ("192.0.2.50", "192.0.2.51", "192.0.2.52", "2001:db8::50")
 def test_own_addresses_and_gateways_are_refused_but_virtual_ones_are_adopted(tmp_path: Path) -> None:
     run_shell(NETWORK)
     cluster = FakeCluster(tmp_path)
-    add = ("add", "proc:web", "--command", "serve", "--dry-run", "--ip")
+    add = "add proc:web --command serve --dry-run --ip"
     for address in OWN:
-        assert "is an address of this machine" in cluster.run_refused(*add, f"{address}/24")
+        assert "is an address of this machine" in cluster.run_refused(f"{add} {address}/24")
     for address in GATEWAYS:
-        assert "is the gateway of this machine" in cluster.run_refused(*add, f"{address}/24")
+        assert "is the gateway of this machine" in cluster.run_refused(f"{add} {address}/24")
     for address in VIRTUAL:
-        cluster.run_ok(*add, f"{address}/24")
+        cluster.run_ok(f"{add} {address}/24")
 
     for address in (*OWN, *GATEWAYS, *VIRTUAL):
         cib = make_cib(primitive("A", "ocf:heartbeat:IPaddr2", ip=address))
@@ -49,4 +49,4 @@ def test_own_addresses_and_gateways_are_refused_but_virtual_ones_are_adopted(tmp
 
     cluster.put(ADDRESSES_REPORT.key("node2"), find_reserved_addresses())
     run_shell("ip address del 198.51.100.2/24 dev back; ip address add 198.51.100.1/24 dev back")
-    assert "198.51.100.2 is an address of node2" in cluster.run_refused(*add, "198.51.100.2/24")
+    assert "198.51.100.2 is an address of node2" in cluster.run_refused(f"{add} 198.51.100.2/24")

@@ -6,11 +6,12 @@ import json
 import re
 import shutil
 import subprocess
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 from tempfile import mkdtemp
+from typing import Any
 
 import pytest
 
@@ -22,6 +23,7 @@ from tests.support.etcd.releases import BUILD_DIR
 from tests.support.machine import Machine, needs_machines
 from tests.support.needs import needs, require
 from tests.support.systemd_machine import ROOT
+from tests.support.waiting import wait_for
 
 ROOTS = {release: BUILD_DIR.with_name(f"debian{release}") for release in (12, 13)}
 DEPLOY_MARKS = [
@@ -97,6 +99,12 @@ def read_blocks(page: Path, title: str) -> list[str]:
     return dict(read_sections(page))[title]
 
 
+STEPS = {title.partition(",")[0]: blocks for title, blocks in read_steps(PAGE)}
+INSTALL, CREATE, ADD_SERVICE = (STEPS[title][0] for title in ("1. The software", "2. The cluster", "5. A service"))
+WITH_WITNESS = read_blocks(PAGE, "Two nodes and a witness")[0]
+FETCH_METRICS = "curl -fsS --retry 60 --retry-delay 1 --retry-connrefused http://127.0.0.1:9650/metrics"
+
+
 def format_witness_command(name: str, number: int, options: str = "") -> str:
     """Return the command with which a node invites the machine at the address with this number."""
     invite = f"hacore node invite {name} 10.0.0.{number} --witness"
@@ -144,6 +152,39 @@ class DeployedCluster(SystemdCluster[Machine]):
         assert done.returncode == 0, f"{name}: {script}\n{done.stdout}"
         return done.stdout
 
+    def run_json(self, name: str, command: str) -> Any:
+        """Run a command of hacore with --json, which must succeed."""
+        return json.loads(self.run_ok(name, f"hacore {command} --json"))
+
+    def run_on_all(self, script: str) -> None:
+        for name in self.machines:
+            self.run_ok(name, script)
+
+    def expect_error(self, name: str, script: str, text: str) -> None:
+        assert text in self.run(name, script).stderr
+
+    def wait_for_output(self, name: str, script: str, text: str) -> None:
+        wait_for(f"'{text}' from {script} on {name}", lambda: text in self.run(name, script).stdout, MAX_WAIT_S)
+
+    def wait_for_web_service(self) -> dict[str, str]:
+        return wait_for("the service", self.find_web_service, MAX_WAIT_S)
+
+    def deploy(self, last: str = "The result") -> None:
+        """Follow docs/howto/deploy.md up to this section."""
+        self.follow(iter(read_steps(PAGE)), last)
+
+    def deploy_with_witness(self) -> None:
+        self.run_on_all(INSTALL)
+        self.run_annotated(WITH_WITNESS)
+
+    def run_checks(self, *checks: Callable[[DeployedCluster], None]) -> None:
+        """After each of the checks, the cluster must be healthy, and run the service once."""
+        for check_case in checks:
+            check_case(self)
+            self.settle()
+            assert len(self.find_web_service()) == 1
+            print(f"{check_case.__name__} has passed")
+
     def run_section(self, title: str, blocks: list[str]) -> int:
         """Run the first block of a section on the machines that its heading names; return the number of commands."""
         names = [*self.machines] if title.endswith("each machine") else [name for name in NAMES if name in title]
@@ -187,8 +228,7 @@ class DeployedCluster(SystemdCluster[Machine]):
     def install_program(self, source: str, target: str) -> None:
         """Copy a program of this computer to all machines."""
         shutil.copy(source, self.shared / "program")
-        for machine in self.machines.values():
-            machine.run_ok(f"install -D /srv/shared/program {target}")
+        self.run_on_all(f"install -D /srv/shared/program {target}")
 
     def destroy(self, name: str) -> None:
         """Cut a machine's power, and put an empty one in its place."""

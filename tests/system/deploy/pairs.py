@@ -5,14 +5,15 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
+from pathlib import Path
 from statistics import median
 
 from hacore.core.membership.etcd_member import CURRENT_FILE
-from tests.support.bmc import PowerSwitch
+from tests.support.bmc import PowerSwitch, point_guide_to_bmcs, serve_bmcs
 from tests.support.waiting import wait_for, wait_until
-from tests.system.deploy.machines import HOWTO, MAX_WAIT_S, NAMES, DeployedCluster
+from tests.system.deploy.machines import HOWTO, MAX_WAIT_S, NAMES, DeployedCluster, read_steps
 
 GUIDE = HOWTO / "two-machines.md"
 ROUNDS = int(os.environ.get("HACORE_TEST_ROUNDS", "1"))
@@ -121,3 +122,20 @@ class Site:
     def print_times(self) -> None:
         for label, times_s in self.failovers_s.items():
             print(f"\n{label}: median {median(times_s):.1f} s, at most {max(times_s):.1f} s, of {len(times_s)}")
+
+
+@contextmanager
+def deploy_pair(path: Path, package: Path, release: int = 13, etcd: str = "") -> Iterator[Site]:
+    """Follow the guide, with emulated BMCs, and add the services. ``etcd`` is a program that replaces Debian's."""
+    with ExitStack() as cleanup:
+        cluster = DeployedCluster(path, cleanup, package, release, len(PEERS))
+        site = Site(cluster)
+        cleanup.enter_context(serve_bmcs(*site.switches.values()))
+        cleanup.callback(lambda: print(cluster.describe()))
+        for title, (block,) in read_steps(GUIDE):
+            script = block if release == 13 else block.replace("agents-ipmilan", "agents")
+            cluster.run_section(title, [point_guide_to_bmcs(script, cluster.net.outside, site.switches.values())])
+            if etcd and "The software" in title:
+                cluster.install_program(etcd, "/usr/bin/etcd")
+        site.add_services()
+        yield site

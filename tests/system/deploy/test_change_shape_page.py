@@ -1,27 +1,25 @@
 """Types docs/howto/change-shape.md, and the advice for each dead end. The cases share clusters, which are dear."""
 
 import re
-from contextlib import ExitStack
 from pathlib import Path
 
-from tests.support.bmc import point_guide_to_bmcs, serve_bmcs
 from tests.support.needs import needs
 from tests.system.deploy.machines import (
+    ADD_SERVICE,
     DEPLOY_MARKS,
     HOWTO,
+    INSTALL,
     NAMES,
-    PAGE,
     DeployedCluster,
     format_witness_command,
     read_blocks,
     read_steps,
 )
-from tests.system.deploy.pairs import GUIDE, PEERS, Site
+from tests.system.deploy.pairs import GUIDE, PEERS, Site, deploy_pair
 
 pytestmark = [*DEPLOY_MARKS, needs(python="pyghmi")]
 
 SHAPES = HOWTO / "change-shape.md"
-INSTALL = read_steps(PAGE)[0][1][0]
 LOST_MAJORITY = HOWTO / "lost-majority.md"
 THREE = ["alpha", "beta", "gamma"]
 FILL_ETCD = """
@@ -52,14 +50,8 @@ def wait_for_shape(cluster: DeployedCluster, nodes: list[str], voters: list[str]
 
 
 def test_pair_grows_and_shrinks(tmp_path: Path, package: Path) -> None:
-    with ExitStack() as cleanup:
-        site = Site(DeployedCluster(tmp_path, cleanup, package, 13, len(PEERS)))
+    with deploy_pair(tmp_path, package) as site:
         cluster = site.cluster
-        cleanup.enter_context(serve_bmcs(*site.switches.values()))
-        cleanup.callback(lambda: print(cluster.describe()))
-        for title, (block,) in read_steps(GUIDE):
-            cluster.run_section(title, [point_guide_to_bmcs(block, cluster.net.outside, site.switches.values())])
-        site.add_services()
         cluster.add_empty_machine("gamma")
         cluster.run_ok("gamma", read_steps(GUIDE)[0][1][0])
         for check in (add_a_witness, make_it_a_node, return_to_a_pair, replace_a_machine_of_the_pair):
@@ -73,7 +65,7 @@ def add_a_witness(site: Site) -> None:
     """The witness gets no vote while a machine has not withdrawn from the pair."""
     cluster, (join,) = site.cluster, read_blocks(SHAPES, "Add a witness, on alpha only")
     cluster.run_ok("beta", "systemctl kill --signal STOP hacore-takeover")
-    assert "beta may still take the store over" in cluster.run("alpha", join).stderr
+    cluster.expect_error("alpha", join, "beta may still take the store over")
     assert cluster.list_voters("alpha") == ["alpha", "beta"]
     cluster.run_ok("beta", "systemctl kill --signal CONT hacore-takeover")
     cluster.run_ok("alpha", join)
@@ -116,13 +108,9 @@ def replace_a_machine_of_the_pair(site: Site) -> None:
 
 
 def test_three_nodes_have_no_dead_end(cluster: DeployedCluster) -> None:
-    cluster.follow(iter(read_steps(PAGE)), "A service")
+    cluster.deploy("A service")
     cluster.settle()
-    for check in (fill_etcd, join_before_the_removal, change_one_address):
-        check(cluster)
-        cluster.settle()
-        assert len(cluster.find_web_service()) == 1
-        print(f"{check.__name__} has passed")
+    cluster.run_checks(fill_etcd, join_before_the_removal, change_one_address)
 
 
 def fill_etcd(cluster: DeployedCluster) -> None:
@@ -161,9 +149,8 @@ def change_one_address(cluster: DeployedCluster) -> None:
 
 
 def test_disasters_have_no_dead_end(cluster: DeployedCluster) -> None:
-    cluster.run_section(*read_steps(PAGE)[0])
-    cluster.run_annotated(read_blocks(PAGE, "Two nodes and a witness")[0])
-    cluster.run_section(*next(step for step in read_steps(PAGE) if "A service" in step[0]))
+    cluster.deploy_with_witness()
+    cluster.run_ok("alpha", ADD_SERVICE)
     for check in (continue_on_the_newest_survivor, change_all_addresses, restore_on_one_machine):
         check(cluster)
         cluster.wait_for("the service", lambda: [*cluster.find_web_service()] == ["beta"])
@@ -200,7 +187,7 @@ def change_all_addresses(cluster: DeployedCluster) -> None:
     change_address(cluster, "beta", 2, 11)
     change_address(cluster, "delta", 4, 2)
     assert "hacore cluster recover" in cluster.run_ok("beta", "hacore status || true")
-    assert "hacore cluster recover --address" in cluster.run("beta", "hacore cluster recover --yes").stderr
+    cluster.expect_error("beta", "hacore cluster recover --yes", "hacore cluster recover --address")
     cluster.run_ok("beta", read_blocks(LOST_MAJORITY, "All machines have new addresses")[0])
     assert "beta, delta" in cluster.run_ok("beta", format_witness_command("delta", 2, "--replace"))
 

@@ -10,7 +10,16 @@ import pytest
 
 from hacore import __version__
 from tests.support.waiting import wait_for
-from tests.system.deploy.machines import DEPLOY_MARKS, MAX_WAIT_S, NAMES, PAGE, DeployedCluster, read_blocks, read_steps
+from tests.system.deploy.machines import (
+    DEPLOY_MARKS,
+    FETCH_METRICS,
+    MAX_WAIT_S,
+    NAMES,
+    PAGE,
+    DeployedCluster,
+    read_blocks,
+    read_steps,
+)
 from tests.unit.cli.transcript import check_golden
 
 pytestmark = DEPLOY_MARKS
@@ -59,9 +68,9 @@ def check_outputs(cluster: DeployedCluster) -> None:
 def check_empty_cluster(cluster: DeployedCluster) -> None:
     status = cluster.run_ok("gamma", "hacore status")
     assert re.findall(r"^(\w+) +online", status, re.MULTILINE) == ["alpha", "beta", "gamma"]
-    assert json.loads(cluster.run_ok("gamma", "hacore status --json"))["warnings"] == []
+    assert cluster.run_json("gamma", "status")["warnings"] == []
     for name in cluster.machines:
-        findings = json.loads(cluster.run_ok(name, "hacore doctor --json"))
+        findings = cluster.run_json(name, "doctor")
         assert {finding["code"] for finding in findings} - {"watchdog_pauses"} == {"watchdog_untested"}
     assert "hacore node join root@alpha --replace" in cluster.run_ok("beta", "man hacore")
     complete = "COMP_LINE='hacore node jo' COMP_POINT=14 _hacore_completion hacore jo; echo ${COMPREPLY[@]}"
@@ -87,11 +96,10 @@ def move_web_service(cluster: DeployedCluster, name: str) -> None:
 
 
 def check_power_loss_of_the_master(cluster: DeployedCluster) -> None:
-    master = json.loads(cluster.run_ok("alpha", "hacore status --json"))["master"]["node"]
+    master = cluster.run_json("alpha", "status")["master"]["node"]
     move_web_service(cluster, master)
     cluster.machines[master].power_off()
-    wait_for("the service elsewhere", cluster.find_web_service, MAX_WAIT_S)
-    (heir,) = cluster.find_web_service()
+    (heir,) = cluster.wait_for_web_service()
     cluster.run_ok(heir, "hacore start proc:web --timeout 60; hacore start proc:job --timeout 60")
     assert not is_changed_by_file(cluster, heir)
     check_explanations(cluster, master, heir)
@@ -119,7 +127,7 @@ def check_explanations(cluster: DeployedCluster, lost: str, heir: str) -> None:
 
 def check_reset_recovery(cluster: DeployedCluster) -> None:
     wait_for("the reset", lambda: not cluster.machines["alpha"].is_on(), MAX_WAIT_S)
-    wait_for("the service elsewhere", cluster.find_web_service, MAX_WAIT_S)
+    cluster.wait_for_web_service()
     cluster.boot_and_settle("alpha")
     assert any("to=fence" in host.run_ok("journalctl -u hacore -p err") for host in cluster.machines.values())
 
@@ -159,8 +167,7 @@ def count_freezes(cluster: DeployedCluster) -> int:
 def check_metrics(cluster: DeployedCluster) -> None:
     """Each machine serves its metrics, but only to itself."""
     for number, name in enumerate(NAMES):
-        fetch = "curl -fsS --retry 60 --retry-delay 1 --retry-connrefused http://127.0.0.1:9650/metrics"
-        metrics = cluster.machines[name].run_ok(fetch).splitlines()
+        metrics = cluster.machines[name].run_ok(FETCH_METRICS).splitlines()
         assert {"hacore_node_up 1.0", "hacore_store_up 1.0", 'hacore_peer_paths{node="beta"} 1.0'} <= set(metrics)
         with pytest.raises(ConnectionRefusedError):
             socket.create_connection((cluster.net.address(number), 9650), MAX_WAIT_S)
@@ -173,5 +180,5 @@ def check_orderly_shutdown(cluster: DeployedCluster) -> None:
     cluster.boot_and_settle(where)
     assert list(cluster.find_web_service()) == [where]
     cluster.take_down(where, "systemctl poweroff")
-    wait_for("the service elsewhere", cluster.find_web_service, MAX_WAIT_S)
+    cluster.wait_for_web_service()
     cluster.boot_and_settle(where)

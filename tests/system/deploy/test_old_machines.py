@@ -1,13 +1,11 @@
 """Machines that `hacore cluster recover` or `hacore cluster restore` has left behind get their power back."""
 
-from contextlib import ExitStack
 from pathlib import Path
 
-from tests.support.bmc import point_guide_to_bmcs, serve_bmcs
 from tests.support.needs import needs
 from tests.support.waiting import wait_for
-from tests.system.deploy.machines import DEPLOY_MARKS, MAX_WAIT_S, PAGE, DeployedCluster, read_steps
-from tests.system.deploy.pairs import GUIDE, PEERS, Site
+from tests.system.deploy.machines import DEPLOY_MARKS, INSTALL, MAX_WAIT_S, DeployedCluster
+from tests.system.deploy.pairs import PEERS, Site, deploy_pair
 
 pytestmark = [*DEPLOY_MARKS, needs(python="pyghmi")]
 
@@ -37,14 +35,8 @@ def switch_all_off(cluster: DeployedCluster) -> None:
 
 
 def test_former_survivor_of_a_pair_serves_nothing_after_the_other_was_recovered(tmp_path: Path, package: Path) -> None:
-    with ExitStack() as cleanup:
-        cluster = DeployedCluster(tmp_path, cleanup, package, 13, len(PEERS))
-        site = Site(cluster)
-        cleanup.enter_context(serve_bmcs(*site.switches.values()))
-        cleanup.callback(lambda: print(cluster.describe()))
-        for title, (block,) in read_steps(GUIDE):
-            cluster.run_section(title, [point_guide_to_bmcs(block, cluster.net.outside, site.switches.values())])
-        site.add_services()
+    with deploy_pair(tmp_path, package) as site:
+        cluster = site.cluster
         site.wait_for_message("beta", "the store works")
         site.power_off("alpha")
         wait_for_services(site, "beta")
@@ -55,7 +47,7 @@ def test_former_survivor_of_a_pair_serves_nothing_after_the_other_was_recovered(
         site.wait_for_message("alpha", "may have newer data")
 
         site.in_firmware.add("beta")
-        assert "the fence device of beta reports on" in cluster.run("alpha", "hacore cluster recover --yes").stderr
+        cluster.expect_error("alpha", "hacore cluster recover --yes", "the fence device of beta reports on")
         site.in_firmware.clear()
         assert "Keep this one on" in cluster.run_ok("alpha", "hacore cluster recover --yes")
         wait_for_services(site, "alpha")
@@ -71,7 +63,7 @@ def test_former_survivor_of_a_pair_serves_nothing_after_the_other_was_recovered(
 
 
 def test_old_majority_gives_way_and_remembers_that(cluster: DeployedCluster) -> None:
-    cluster.follow(iter(read_steps(PAGE)), "The result")
+    cluster.deploy()
     site = Site(cluster, is_pair=False)
     site.add_services()
     with site.expect_restarts():
@@ -106,14 +98,14 @@ def test_old_majority_gives_way_and_remembers_that(cluster: DeployedCluster) -> 
 
 
 def test_old_majority_starts_nothing_next_to_a_restored_cluster(cluster: DeployedCluster) -> None:
-    cluster.follow(iter(read_steps(PAGE)), "The result")
+    cluster.deploy()
     site = Site(cluster, is_pair=False)
     site.add_services()
     cluster.run_ok("alpha", "hacore cluster backup /srv/shared/cluster.hacore")
     for name in OLD:
         site.power_off(name)
     cluster.destroy("alpha")
-    cluster.run_ok("alpha", f"{read_steps(PAGE)[0][1][0]}\nhacore cluster restore /srv/shared/cluster.hacore --yes")
+    cluster.run_ok("alpha", f"{INSTALL}\nhacore cluster restore /srv/shared/cluster.hacore --yes")
     wait_for("the service", lambda: cluster.machines["alpha"].has_process("^sleep infinity"), MAX_WAIT_S)
     starts = [*map(site.list_starts, PEERS)]
 

@@ -16,6 +16,7 @@ from tests.support.waiting import wait_for
 from tests.system.deploy.machines import (
     DEPLOY_MARKS,
     HOWTO,
+    INSTALL,
     MAX_WAIT_S,
     PAGE,
     PREPARE,
@@ -150,17 +151,15 @@ def test_move_to_hacore_and_back(cluster: SwitchingCluster) -> None:
 
 
 def move_to_hacore(cluster: SwitchingCluster, move: Iterator[tuple[str, list[str]]]) -> None:
-    (_, (install,)), *deployment = read_steps(PAGE)
-    for name in cluster.machines:
-        cluster.run_ok(name, install)
+    cluster.run_on_all(INSTALL)
     cluster.follow(move, "Release the services")
     assert "DISABLED" in cluster.run_ok("alpha", "crm_mon --one-shot")
     assert (cluster.find_managers(), cluster.list_watchdog_states()) == ({"pacemaker"}, {"active"})
     cluster.follow(move, "Free the watchdog")
     assert (cluster.find_managers(), cluster.list_watchdog_states()) == (set(), {"inactive"})
-    assert "masked" in cluster.run("beta", "systemctl start pacemaker").stderr
+    cluster.expect_error("beta", "systemctl start pacemaker", "masked")
     cluster.check_database("beta")
-    cluster.follow(((title, blocks[:1]) for title, blocks in deployment), "The other nodes")
+    cluster.follow(((title, blocks[:1]) for title, blocks in read_steps(PAGE)[1:]), "The other nodes")
     cluster.follow(move, "Adopt the services")
     cluster.settle()
     assert (cluster.find_managers(), cluster.machines["beta"].watchdog.state()) == ({"hacore"}, "active")

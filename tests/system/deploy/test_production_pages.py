@@ -5,8 +5,16 @@ import socket
 
 import pytest
 
-from tests.support.waiting import wait_for
-from tests.system.deploy.machines import DEPLOY_MARKS, HOWTO, MAX_WAIT_S, PAGE, DeployedCluster, read_blocks, read_steps
+from tests.system.deploy.machines import (
+    CREATE,
+    DEPLOY_MARKS,
+    HOWTO,
+    INSTALL,
+    PAGE,
+    DeployedCluster,
+    read_blocks,
+    read_steps,
+)
 
 pytestmark = DEPLOY_MARKS
 
@@ -15,7 +23,7 @@ PRODUCTION = PAGE.with_name("production.md")
 
 @pytest.mark.parametrize("release", [12, 13])
 def test_production_guides(cluster: DeployedCluster) -> None:
-    cluster.follow(iter(read_steps(PAGE)), "A service")
+    cluster.deploy("A service")
     for step in read_steps(PRODUCTION):
         cluster.run_section(*step)
     cluster.settle()
@@ -23,7 +31,7 @@ def test_production_guides(cluster: DeployedCluster) -> None:
     cluster.run_ok("alpha", read_blocks(PAGE, "Metrics, on each machine")[0])
     fetch = 'curl -s -u "me:$(cat /etc/hacore/web-password)" http://127.0.0.1:9652/api'
     for route in ("status", "history"):
-        expect_output(cluster, f"{fetch}/{route}", "proc:web")
+        cluster.wait_for_output("alpha", f"{fetch}/{route}", "proc:web")
     check_firewall(cluster)
     check_privileges(cluster)
     web = cluster.find_web_service()
@@ -36,10 +44,6 @@ def test_production_guides(cluster: DeployedCluster) -> None:
     assert (cluster.find_web_service(), cluster.reset_machines()) == (web, set())
     replace_machine(cluster, "alpha", "beta")
     assert len(cluster.find_web_service()) == 1
-
-
-def expect_output(cluster: DeployedCluster, command: str, text: str) -> None:
-    wait_for(f"{text} from {command}", lambda: text in cluster.run("alpha", command).stdout, MAX_WAIT_S)
 
 
 def check_firewall(cluster: DeployedCluster) -> None:
@@ -55,9 +59,9 @@ def check_firewall(cluster: DeployedCluster) -> None:
 
 def check_privileges(cluster: DeployedCluster) -> None:
     assert "proc:web" in cluster.run_ok("alpha", "hacore -C /etc/hacore-readonly status")
-    assert "permission" in cluster.run("alpha", "hacore -C /etc/hacore-readonly stop proc:web").stderr
+    cluster.expect_error("alpha", "hacore -C /etc/hacore-readonly stop proc:web", "permission")
     as_other = "setpriv --reuid nobody --regid nogroup --clear-groups curl -sv --unix-socket /run/hacore-relay.sock x"
-    assert "Permission denied" in cluster.run("alpha", as_other).stderr
+    cluster.expect_error("alpha", as_other, "Permission denied")
     for unit in ("hacore-metrics", "hacore-web"):
         pid = cluster.run_ok("alpha", f"systemctl show {unit} --property MainPID --value").strip()
         assert cluster.run_ok("alpha", f"ps -o user:20= -p {pid}; grep CapPrm /proc/{pid}/status").split() == [
@@ -81,15 +85,15 @@ def check_renewal(cluster: DeployedCluster) -> None:
     assert len(commands) == len(cluster.machines)
     cluster.run_ok("beta", "\n".join(commands))
     cluster.run_ok("alpha", "systemctl restart etcd hacore-metrics")
-    expect_output(cluster, "curl -s http://127.0.0.1:9650/metrics", "hacore_store_up 1.0")
+    cluster.wait_for_output("alpha", "curl -s http://127.0.0.1:9650/metrics", "hacore_store_up 1.0")
     cluster.settle()
 
 
 def replace_machine(cluster: DeployedCluster, name: str, authority: str) -> None:
     cluster.destroy(name)
-    cluster.run_ok(name, read_steps(PAGE)[0][1][0])
-    assert "add --replace" in cluster.run(name, f"hacore node join root@{authority}").stderr
-    assert "already runs a member" in cluster.run(name, read_steps(PAGE)[1][1][0]).stderr
+    cluster.run_ok(name, INSTALL)
+    cluster.expect_error(name, f"hacore node join root@{authority}", "add --replace")
+    cluster.expect_error(name, CREATE, "already runs a member")
     ((_, (commands,)),) = read_steps(HOWTO / "replace-node.md")
     cluster.run_ok(name, commands.replace("alpha", authority))
     cluster.settle()

@@ -4,11 +4,18 @@ import re
 
 import pytest
 
-from tests.system.deploy.machines import DEPLOY_MARKS, HOWTO, PAGE, DeployedCluster, read_blocks, read_steps
+from tests.system.deploy.machines import (
+    ADD_SERVICE,
+    DEPLOY_MARKS,
+    HOWTO,
+    INSTALL,
+    DeployedCluster,
+    read_blocks,
+    read_steps,
+)
 
 pytestmark = DEPLOY_MARKS
 
-INSTALL = read_steps(PAGE)[0][1][0]
 BACKUP = "/var/backups/cluster.hacore"
 ALL = ["alpha", "beta", "gamma"]
 FILL_LOG = """/usr/lib/hacore/bin/python - <<'END'
@@ -24,25 +31,20 @@ WRITES_IN_MEMORY = {12: 6000, 13: 1500}
 
 @pytest.mark.parametrize("release", [12, 13])
 def test_each_disaster_has_a_way_out(cluster: DeployedCluster, release: int) -> None:
-    cluster.follow(iter(read_steps(PAGE)), "A service")
+    cluster.deploy("A service")
     cluster.run_ok("alpha", FILL_LOG.format(writes=WRITES_IN_MEMORY[release]))
     cluster.settle()
-    for check in (repair_a_member, lose_the_majority, restore_a_backup, replace_the_first_machine_by_another):
-        check(cluster)
-        cluster.settle()
-        assert len(cluster.find_web_service()) == 1
-        print(f"{check.__name__} has passed")
+    cluster.run_checks(repair_a_member, lose_the_majority, restore_a_backup, replace_the_first_machine_by_another)
 
 
 def test_witness_continues_and_another_survivor_joins_it(cluster: DeployedCluster) -> None:
-    cluster.run_section(*read_steps(PAGE)[0])
-    cluster.run_annotated(read_blocks(PAGE, "Two nodes and a witness")[0])
-    cluster.run_section(*next(step for step in read_steps(PAGE) if "A service" in step[0]))
+    cluster.deploy_with_witness()
+    cluster.run_ok("alpha", ADD_SERVICE)
     cluster.settle()
     cluster.run_ok("beta", "systemctl stop hacore etcd")
     cluster.destroy("alpha")
     assert not cluster.find_web_service()
-    assert "a witness lacks the keys" in cluster.run("gamma", "hacore cluster recover --yes").stderr
+    cluster.expect_error("gamma", "hacore cluster recover --yes", "a witness lacks the keys")
     lend_keys, remove_keys = read_blocks(HOWTO / "lost-majority.md", "On a witness")
     cluster.run_annotated(lend_keys)
     for step in read_steps(HOWTO / "lost-majority.md"):
@@ -70,14 +72,14 @@ def lose_the_majority(cluster: DeployedCluster) -> None:
     """The survivor has missed the last change."""
     (_, (recover,)), join = read_steps(HOWTO / "lost-majority.md")
     assert "gamma" not in cluster.find_web_service()
-    assert "has a quorum" in cluster.run("gamma", recover).stderr
+    cluster.expect_error("gamma", recover, "has a quorum")
     # With a partition, the shared kernel could deliver the change after its senders have gone.
     cluster.run_ok("gamma", "systemctl stop etcd")
     cluster.run_ok("alpha", "until hacore set proc:web --comment missed --no-wait; do sleep 1; done")
     cluster.destroy("alpha")
     cluster.run("beta", "systemctl stop etcd")
     cluster.run_ok("gamma", "systemctl start --no-block etcd")
-    assert "beta still answers" in cluster.run("gamma", recover).stderr
+    cluster.expect_error("gamma", recover, "beta still answers")
     cluster.destroy("beta")
     for command in ("status", "doctor"):
         assert "hacore cluster recover" in cluster.run_ok("gamma", f"hacore {command} || true")
@@ -94,10 +96,10 @@ def restore_a_backup(cluster: DeployedCluster) -> None:
     cluster.run_ok("beta", "umask 077; echo json://localhost > /etc/hacore/notify.urls")
     cluster.run_section(*backup)
     configuration = cluster.run_ok("beta", f"cp {BACKUP} /srv/shared; hacore export")
-    assert "belongs to a cluster" in cluster.run("beta", restore).stderr
+    cluster.expect_error("beta", restore, "belongs to a cluster")
     cluster.destroy("alpha")
     cluster.run_ok("alpha", f"{INSTALL}\ncp /srv/shared/cluster.hacore {BACKUP}")
-    assert "still answers" in cluster.run("alpha", restore).stderr
+    cluster.expect_error("alpha", restore, "still answers")
     assert cluster.run("alpha", "ls /etc/hacore/*").returncode
     cluster.destroy("beta")
     cluster.machines["gamma"].power_off()
@@ -106,7 +108,7 @@ def restore_a_backup(cluster: DeployedCluster) -> None:
     cluster.run_ok("beta", f"{INSTALL}\n{join}\ngrep localhost /etc/hacore/notify.urls")
 
     cluster.machines["gamma"].boot("basic.target")
-    assert "belongs to another cluster" in cluster.run("gamma", join).stderr
+    cluster.expect_error("gamma", join, "belongs to another cluster")
     assert (cluster.list_voters("alpha"), cluster.find_web_service()) == (["alpha", "beta"], {})
     cluster.run_ok("gamma", read_blocks(HOWTO / "backup.md", "An old machine")[0])
     cluster.run_ok("gamma", join)

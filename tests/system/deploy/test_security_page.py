@@ -5,13 +5,20 @@ import shlex
 
 import pytest
 
-from tests.system.deploy.machines import DEPLOY_MARKS, PAGE, DeployedCluster, read_blocks, read_steps
+from tests.system.deploy.machines import (
+    DEPLOY_MARKS,
+    FETCH_METRICS,
+    INSTALL,
+    PAGE,
+    WITH_WITNESS,
+    DeployedCluster,
+    read_blocks,
+)
 
 pytestmark = DEPLOY_MARKS
 
 ETCDCTL = "etcdctl --endpoints https://10.0.0.1:2379 --dial-timeout 3s"
 WITH_CLIENT = f"cd /etc/hacore; {ETCDCTL} --cacert ca.pem --cert client.pem --key client.key"
-FETCH_METRICS = "curl -fsS --retry 60 --retry-delay 1 --retry-connrefused http://127.0.0.1:9650/metrics"
 FIND_SERVICE = "pgrep -u daemon -xf 'sleep 9999'"
 ADD_SERVICE = "hacore add proc:app --node alpha --command 'TOKEN=STORED exec sleep 9999' --set user=daemon"
 PRIVATE_FILES = "/etc/hacore/{password,metrics-password,client.key,authority/authority.pem} /var/lib/hacore/peers.json"
@@ -36,9 +43,9 @@ def ask_peer_port(files: str, number: int = 1) -> str:
 
 
 def test_each_role_has_only_its_rights(cluster: DeployedCluster) -> None:
-    cluster.run_section(*read_steps(PAGE)[0])
+    cluster.run_on_all(INSTALL)
     cluster.run_ok("gamma", "rm /root/.ssh/id_ed25519")
-    *nodes, witness = read_blocks(PAGE, "Two nodes and a witness")[0].splitlines()
+    *nodes, witness = WITH_WITNESS.splitlines()
     cluster.run_annotated("\n".join(nodes))
     cluster.run_ok("alpha", "echo FILED > /etc/hacore/token; systemctl start hacore-metrics")
     cluster.run_ok("beta", f"{ADD_SERVICE} --secret environment.A=/etc/hacore/token --no-wait")
@@ -108,7 +115,7 @@ def check_metrics_user(cluster: DeployedCluster) -> None:
     client = f"{WITH_CLIENT} --user hacore-metrics:$(cat metrics-password)"
     assert "STORED" in cluster.run_ok("alpha", f"{client} get /hacore/resources")
     for request in ("put /hacore/rules {}", "get /hacore/peers/key"):
-        assert "permission denied" in cluster.run("alpha", f"{client} {request}").stderr
+        cluster.expect_error("alpha", f"{client} {request}", "permission denied")
 
 
 def check_etcd_user(cluster: DeployedCluster) -> None:
@@ -123,8 +130,8 @@ def check_etcd_user(cluster: DeployedCluster) -> None:
 def check_witness(cluster: DeployedCluster) -> None:
     files = cluster.run_ok("gamma", "find /etc/hacore /etc/etcd /var/lib/hacore -type f -printf '%f '")
     assert set(files.split()) == {"hacore.toml", "origin", "ca.pem", "member.pem", "member.key"}
-    assert "run this on a node" in cluster.run("gamma", "hacore stop proc:app").stderr
-    assert "no certificate authority" in cluster.run("gamma", "hacore node invite delta 10.0.0.4").stderr
+    cluster.expect_error("gamma", "hacore stop proc:app", "run this on a node")
+    cluster.expect_error("gamma", "hacore node invite delta 10.0.0.4", "no certificate authority")
     passwords = cluster.run_ok("alpha", "cd /etc/hacore; cat *password authority/root-password").split()
     assert cluster.run("gamma", f"grep -rF -e {' -e '.join(passwords)} /var/lib/etcd").returncode == 1
 
@@ -144,7 +151,7 @@ def check_ports(cluster: DeployedCluster) -> None:
 
 
 def check_stolen_witness(cluster: DeployedCluster) -> None:
-    assert "add --stolen" in cluster.run("alpha", "hacore node remove gamma").stderr
+    cluster.expect_error("alpha", "hacore node remove gamma", "add --stolen")
     assert "are a pair" in cluster.run_ok("alpha", "hacore node remove gamma --stolen --yes")
     assert cluster.run("gamma", ask_peer_port("/etc/etcd/member")).returncode
     cluster.wait_for("the metrics", lambda: "hacore_store_up 1.0" in cluster.run_ok("alpha", FETCH_METRICS))
@@ -159,20 +166,20 @@ def check_stolen_peer(cluster: DeployedCluster) -> None:
 
 @pytest.mark.parametrize("release", [12, 13])
 def test_stolen_node_is_shut_out_while_it_runs(cluster: DeployedCluster) -> None:
-    cluster.follow(iter(read_steps(PAGE)), "The result")
+    cluster.deploy()
     cluster.run_ok("alpha", f"{ADD_SERVICE}; hacore add proc:b --node gamma --command 'exec sleep 888' --timeout 90")
     cluster.run_ok("gamma", "cp -r /etc/hacore /etc/etcd /var/lib/hacore/peers.json /srv/shared")
     cluster.run_ok("alpha", "hacore start proc:app --timeout 60")
     pid = cluster.run_ok("alpha", FIND_SERVICE)
     remove = read_blocks(PAGE.parents[1] / "security.md", "A stolen machine")[0].strip() + " --yes"
-    assert "none of the machines" in cluster.run("beta", remove.replace("gamma", "gama")).stderr
-    assert "nothing was changed" in cluster.run("beta", remove + " --via 'env A={node} ssh root@gamma'").stderr
+    cluster.expect_error("beta", remove.replace("gamma", "gama"), "none of the machines")
+    cluster.expect_error("beta", remove + " --via 'env A={node} ssh root@gamma'", "nothing was changed")
     via = 'echo $1 >> /run/reached; case $2 in *restart*) test -e /run/fixed || exit;; esac; exec ssh root@"$@"'
     cluster.machines["beta"].write("/run/via", via)
     remove += " --via 'sh /run/via {node}'"
-    assert "Still to do: replacing the certificate authority" in cluster.run("beta", remove).stderr
+    cluster.expect_error("beta", remove, "Still to do: replacing the certificate authority")
     interrupted = remove.replace("hacore", f"{PYTHON} {shlex.quote(INTERRUPT_PASSWORD_CHANGE)}", 1)
-    assert "Still to do: replacing etcd's passwords" in cluster.run("beta", f"touch /run/fixed; {interrupted}").stderr
+    cluster.expect_error("beta", f"touch /run/fixed; {interrupted}", "Still to do: replacing etcd's passwords")
     assert "cluster nodes: alpha, beta\n" in cluster.run_ok("beta", remove)
 
     assert cluster.run_ok("beta", "sort -u /run/reached") == "alpha\n"
@@ -185,6 +192,6 @@ def test_stolen_node_is_shut_out_while_it_runs(cluster: DeployedCluster) -> None
     for user, file in users.items():
         read = f"{WITH_CLIENT} get /hacore/members --user {user}"
         cluster.run_ok("alpha", f"{read}:$(cat {file})")
-        assert "authentication failed" in cluster.run("alpha", f"{read}:$(cat /srv/shared/hacore/{file})").stderr
+        cluster.expect_error("alpha", f"{read}:$(cat /srv/shared/hacore/{file})", "authentication failed")
     assert not ping_alpha(cluster, "beta", "PeerDirectory.load(Path('/srv/shared')).keys")
     assert ping_alpha(cluster, "beta", "own.keys")

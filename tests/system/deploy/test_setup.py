@@ -1,6 +1,5 @@
 """`cluster create`, `node join` and the package off the straight path: variants, interruptions and refusals."""
 
-import json
 import re
 import shutil
 import subprocess
@@ -11,32 +10,27 @@ import pytest
 from hacore import __version__
 from tests.support.etcd.releases import ETCD
 from tests.support.systemd_machine import ROOT
-from tests.support.waiting import wait_for
 from tests.system.deploy.machines import (
+    ADD_SERVICE,
+    CREATE,
     DEPLOY_MARKS,
-    MAX_WAIT_S,
+    FETCH_METRICS,
+    INSTALL,
     PAGE,
+    STEPS,
     DeployedCluster,
     format_witness_command,
     read_blocks,
-    read_steps,
 )
 
 pytestmark = DEPLOY_MARKS
 
-STEPS = {title.partition(",")[0]: blocks for title, blocks in read_steps(PAGE)}
-INSTALL, CREATE, ADD_SERVICE = (STEPS[title][0] for title in ("1. The software", "2. The cluster", "5. A service"))
 JOIN, JOIN_BY_PIPE = STEPS["3. The other nodes"]
-
-
-def install(cluster: DeployedCluster) -> None:
-    for name in cluster.machines:
-        cluster.run_ok(name, INSTALL)
 
 
 @pytest.mark.parametrize("release", [12, 13])
 def test_interrupted_commands_can_be_repeated(cluster: DeployedCluster) -> None:
-    install(cluster)
+    cluster.run_on_all(INSTALL)
     for name, command in (("alpha", CREATE), ("beta", JOIN)):
         assert cluster.interrupt_at_each_step(name, command) > 10
         assert f"{name} is online" in cluster.run_ok(name, command)
@@ -49,47 +43,44 @@ def test_interrupted_commands_can_be_repeated(cluster: DeployedCluster) -> None:
     before = [cluster.run_ok(name, processes) for name in cluster.machines]
     for name, command in zip(cluster.machines, (CREATE, JOIN, JOIN), strict=True):
         assert "etcd runs on alpha, beta, gamma" in cluster.run_ok(name, command)
-    assert "machine that has joined" in cluster.run("beta", CREATE).stderr
+    cluster.expect_error("beta", CREATE, "machine that has joined")
     assert [cluster.run_ok(name, processes) for name in cluster.machines] == before
 
     cluster.run_ok("alpha", "systemctl stop etcd; rm -r /var/lib/etcd/hacore")
-    assert "lost its data" in cluster.run("alpha", CREATE).stderr
+    cluster.expect_error("alpha", CREATE, "lost its data")
     assert cluster.run("alpha", "systemctl start etcd").returncode, "it creates no empty cluster"
 
 
 def test_etcd_in_use_is_left_alone(cluster: DeployedCluster) -> None:
-    install(cluster)
+    cluster.run_on_all(INSTALL)
     fingerprint = "cat /etc/default/etcd; ls /etc/etcd; systemctl show etcd -p MainPID; etcdctl get precious"
     cluster.run_ok("alpha", "etcdctl put precious data")
     cluster.run_ok("beta", "echo ETCD_NAME=mine >> /etc/default/etcd")
     before = [cluster.run(name, f"set +e; {fingerprint}").stdout for name in ("alpha", "beta")]
-    assert "is in use" in cluster.run("alpha", CREATE).stderr
+    cluster.expect_error("alpha", CREATE, "is in use")
     cluster.run_ok("gamma", CREATE)
-    assert "is in use" in cluster.run("alpha", "hacore node join root@gamma").stderr
-    assert "already configured" in cluster.run("beta", "hacore node join root@gamma").stderr
+    cluster.expect_error("alpha", "hacore node join root@gamma", "is in use")
+    cluster.expect_error("beta", "hacore node join root@gamma", "already configured")
     assert [cluster.run(name, f"set +e; {fingerprint}").stdout for name in ("alpha", "beta")] == before
-    assert "is in use" in cluster.run("alpha", "systemctl disable --now etcd; hacore node join root@gamma").stderr
+    cluster.expect_error("alpha", "systemctl disable --now etcd; hacore node join root@gamma", "is in use")
     assert cluster.run("alpha", "systemctl is-active etcd || systemctl is-enabled etcd").returncode
-    assert "join with --name beta" in cluster.run("beta", "hacore node join root@gamma --name other").stderr
-    assert "correct its `endpoints`" in cluster.run("gamma", CREATE.replace("10.0.0.2", "10.0.0.22")).stderr
+    cluster.expect_error("beta", "hacore node join root@gamma --name other", "join with --name beta")
+    cluster.expect_error("gamma", CREATE.replace("10.0.0.2", "10.0.0.22"), "correct its `endpoints`")
 
     cluster.add_empty_machine("delta")
     cluster.run_ok("delta", INSTALL)
-    assert (
-        "another machine is running as gamma" in cluster.run("delta", "hacore node join root@gamma --name gamma").stderr
-    )
+    cluster.expect_error("delta", "hacore node join root@gamma --name gamma", "another machine is running as gamma")
     assert "etcd runs on delta, gamma\n" in cluster.run_ok("delta", "hacore node join root@gamma")
 
 
 def test_two_nodes_and_a_witness_survive_the_loss_of_a_node(cluster: DeployedCluster) -> None:
-    install(cluster)
-    cluster.run_annotated(read_blocks(PAGE, "Two nodes and a witness")[0])
+    cluster.deploy_with_witness()
     assert cluster.list_voters("alpha") == ["alpha", "beta", "gamma"]
     assert "this machine is a witness" in cluster.run_ok("beta", format_witness_command("gamma", 3))
     cluster.run_ok("gamma", "hacore doctor; systemctl stop etcd")
-    assert "to repair it" in cluster.run("gamma", f"{JOIN.strip()} --replace --yes").stderr
+    cluster.expect_error("gamma", f"{JOIN.strip()} --replace --yes", "to repair it")
     assert "etcd runs on alpha, beta, gamma" in cluster.run_ok("alpha", format_witness_command("gamma", 3, "--replace"))
-    assert "is a node of the cluster" in cluster.run("alpha", format_witness_command("beta", 2)).stderr
+    cluster.expect_error("alpha", format_witness_command("beta", 2), "is a node of the cluster")
     assert cluster.run("gamma", "pgrep -f 'hacore .* node'").returncode
     cluster.run_ok("beta", "apt-get purge -y hacore; rm -r /etc/hacore /var/lib/hacore")
     assert "beta is online" in cluster.run_ok("beta", f"{INSTALL}\n{JOIN}")
@@ -98,23 +89,22 @@ def test_two_nodes_and_a_witness_survive_the_loss_of_a_node(cluster: DeployedClu
     cluster.run("gamma", f"ip address del {address}; systemctl restart etcd")
     assert "etcd's member gamma fails its check from this machine" in cluster.run_ok("alpha", "hacore status")
     assert "etcd needs beta for its quorum" in cluster.run("alpha", "hacore plan node-down beta").stdout
-    fetch = "curl -fsS --retry 60 --retry-delay 1 --retry-connrefused http://127.0.0.1:9650/metrics"
-    metrics = cluster.run_ok("alpha", f"systemctl start hacore-metrics; {fetch}")
+    metrics = cluster.run_ok("alpha", f"systemctl start hacore-metrics; {FETCH_METRICS}")
     assert 'hacore_etcd_member_up{member="gamma"} 0.0' in metrics
     assert 'hacore_certificate_expiry_timestamp_seconds{certificate="/etc/hacore/client.pem"}' in metrics
     cluster.run_ok(
         "gamma", f"ip address add {address}; timeout 60 sh -c 'until systemctl is-active etcd; do sleep 1; done'"
     )
     cluster.run_ok("beta", f"{ADD_SERVICE}\nhacore start proc:web --timeout 60")
-    assert list(json.loads(cluster.run_ok("beta", "hacore status --json"))["nodes"]) == ["alpha", "beta"]
+    assert list(cluster.run_json("beta", "status")["nodes"]) == ["alpha", "beta"]
     (lost,) = cluster.find_web_service()
     cluster.machines[lost].power_off()
-    wait_for("the service elsewhere", cluster.find_web_service, MAX_WAIT_S)
+    cluster.wait_for_web_service()
     assert cluster.reset_machines() <= {lost}
 
 
 def test_upgrade_without_a_freeze_resets_no_node(cluster: DeployedCluster) -> None:
-    cluster.follow(iter(read_steps(PAGE)), "A service")
+    cluster.deploy("A service")
     cluster.settle()
     web = cluster.find_web_service()
     (where,) = web
@@ -132,11 +122,7 @@ def test_upgrade_without_a_freeze_resets_no_node(cluster: DeployedCluster) -> No
     cluster.run_ok(where, "install -D /dev/stdin /usr/lib/ocf/resource.d/test/Stuck <<'END'\n" + STUCK_AGENT)
     cluster.run_ok(where, f"hacore add ocf:stuck --node {where} --set agent=test:Stuck --timeout 60")
     assert cluster.run(where, "hacore stop ocf:stuck --timeout 60").returncode
-    wait_for(
-        "the error",
-        lambda: "stuck could not be stopped" in cluster.run(where, "hacore status").stdout,
-        MAX_WAIT_S,
-    )
+    cluster.wait_for_output(where, "hacore status", "stuck could not be stopped")
     cluster.set_version("99.2")
     assert "ocf:stuck is FAILED" in cluster.upgrade(where)
     assert re.search("proc:web +running", cluster.run_ok(where, "hacore status"))
@@ -168,8 +154,7 @@ def install_wheel(cluster: DeployedCluster) -> None:
     subprocess.run(build.replace("python3", sys.executable), shell=True, cwd=sources, check=True)
     for file in (*sources.glob("*.whl"), sources / "constraints.txt"):
         shutil.copy(file, cluster.checkout)
-    for name in cluster.machines:
-        cluster.run_ok(name, f"apt-get install -y python3-venv\n{install}")
+    cluster.run_on_all(f"apt-get install -y python3-venv\n{install}")
 
 
 @pytest.mark.parametrize("release", [12])  # its Python is that of the libraries
@@ -177,12 +162,12 @@ def test_wheel_and_a_plain_etcd(cluster: DeployedCluster) -> None:
     install_wheel(cluster)
     _, _, set_up, update = read_blocks(PAGE, "Installation with pip")
     create = set_up.partition("#")[0]
-    assert "etcd is not installed" in cluster.run("alpha", create).stderr
+    cluster.expect_error("alpha", create, "etcd is not installed")
     cluster.install_program(shutil.which(ETCD) or ETCD, "/usr/local/bin/etcd")
     # Other distributions bring a unit that takes its settings from another file.
     unit = r"[Service]\nEnvironmentFile=-/etc/etcd/etcd.conf\nExecStart=etcd\n[Install]\nWantedBy=multi-user.target"
     cluster.run_ok("alpha", f"printf '{unit}' > /lib/systemd/system/etcd.service; systemctl enable etcd")
-    assert "etcd.service is in use" in cluster.run("alpha", create).stderr
+    cluster.expect_error("alpha", create, "etcd.service is in use")
     cluster.run_ok("alpha", "systemctl disable etcd")
 
     cluster.run_annotated(set_up)
@@ -192,7 +177,7 @@ def test_wheel_and_a_plain_etcd(cluster: DeployedCluster) -> None:
     cluster.settle()
     (lost,) = cluster.find_web_service()
     cluster.machines[lost].power_off()
-    wait_for("the service elsewhere", cluster.find_web_service, MAX_WAIT_S)
+    cluster.wait_for_web_service()
     cluster.boot_and_settle(lost)
 
     web, sources = cluster.find_web_service(), cluster.shared / "sources"
@@ -202,8 +187,7 @@ def test_wheel_and_a_plain_etcd(cluster: DeployedCluster) -> None:
     subprocess.run([sys.executable, "-m", "pip", "wheel", "-q", "--no-deps", sources], cwd=cluster.checkout, check=True)
     cluster.run_ok("alpha", f"{update}\nsystemctl start hacore-metrics")
     assert (cluster.running_versions()["alpha"], cluster.find_web_service()) == ("99.1", web)
-    fetch = "curl -fsS --retry 60 --retry-delay 1 --retry-connrefused http://127.0.0.1:9650/metrics"
-    assert "hacore_store_up 1.0" in cluster.run_ok("alpha", fetch)
+    assert "hacore_store_up 1.0" in cluster.run_ok("alpha", FETCH_METRICS)
 
 
 @pytest.mark.parametrize("release", [12])
@@ -214,7 +198,7 @@ def test_wheel_and_an_existing_etcd(cluster: DeployedCluster) -> None:
     lines = commands.replace("https://10.0.0.9:2379", url).splitlines()
     create, join = (f"/opt/hacore/bin/{line.partition('#')[0]}" for line in lines)
     for name, command in (("alpha", create), ("beta", join), ("gamma", join)):
-        assert "accepted_risks" in cluster.run(name, command).stderr
+        cluster.expect_error(name, command, "accepted_risks")
         cluster.run_ok(name, f"sed -i '1i {risks}' /etc/hacore/hacore.toml\n{command}")
     cluster.run_ok("alpha", f"{join}\n{ADD_SERVICE}")
     cluster.settle()

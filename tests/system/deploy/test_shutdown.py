@@ -3,7 +3,7 @@
 import pytest
 
 from tests.support.waiting import wait_for
-from tests.system.deploy.machines import DEPLOY_MARKS, MAX_WAIT_S, PAGE, DeployedCluster, read_blocks, read_steps
+from tests.system.deploy.machines import DEPLOY_MARKS, MAX_WAIT_S, DeployedCluster
 
 pytestmark = DEPLOY_MARKS
 
@@ -26,9 +26,8 @@ STARTED, STOPPED = ["db started", "app started"], ["app stopped", "db stopped"]
 
 @pytest.fixture
 def shop(cluster: DeployedCluster) -> DeployedCluster:
-    cluster.follow(iter(read_steps(PAGE)), "The result")
-    for name in cluster.machines:
-        cluster.run_ok(name, WRITER)
+    cluster.deploy()
+    cluster.run_on_all(WRITER)
     cluster.run_ok("alpha", "hacore add group:shop --node alpha --members unit:db,unit:app")
     cluster.settle()
     assert take_log(cluster) == STARTED
@@ -64,24 +63,20 @@ def test_reboot_of_one_machine_and_power_off_of_all(shop: DeployedCluster) -> No
 def test_last_machine_keeps_its_services_without_the_quorum_and_stops_them(shop: DeployedCluster) -> None:
     shop.take_down("gamma", "systemctl poweroff")
     shop.take_down("beta", "systemctl reboot")
-    wait_for(
-        "the extension", lambda: "consent of alpha" in shop.machines["alpha"].run("hacore status").stdout, MAX_WAIT_S
-    )
+    shop.wait_for_output("alpha", "hacore status", "consent of alpha")
     assert take_log(shop) == []
     shop.take_down("alpha", "systemctl poweroff")
     check_return(shop)
 
 
 def test_reboot_of_the_idle_node_leaves_services_running_although_the_witness_is_dead(cluster: DeployedCluster) -> None:
-    install = next(blocks[0] for title, blocks in read_steps(PAGE) if title.startswith("1. The software"))
-    for name in cluster.machines:
-        cluster.run_ok(name, f"{install}\n{WRITER}")
-    cluster.run_annotated(read_blocks(PAGE, "Two nodes and a witness")[0])
+    cluster.deploy_with_witness()
+    cluster.run_on_all(WRITER)
     cluster.run_ok("alpha", "hacore add unit:db --node alpha && hacore start unit:db --timeout 60")
     cluster.take_down("gamma", "systemctl poweroff")
     cluster.take_down("beta", "systemctl reboot")
     alpha = cluster.machines["alpha"]
-    wait_for("the extension", lambda: "consent of alpha" in alpha.run("hacore status").stdout, MAX_WAIT_S)
+    cluster.wait_for_output("alpha", "hacore status", "consent of alpha")
     alpha.run("sleep 20")  # longer than a lease lasts
     cluster.machines["beta"].boot()
 

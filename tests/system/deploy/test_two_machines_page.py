@@ -1,47 +1,30 @@
 """Types docs/howto/two-machines.md, and injects its faults HACORE_TEST_ROUNDS times. With -s, it prints the times."""
 
-import json
 import re
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
-from tests.support.bmc import point_guide_to_bmcs, serve_bmcs
 from tests.support.etcd.releases import ETCD
 from tests.support.needs import needs
 from tests.system.deploy.machines import (
     DEPLOY_MARKS,
     NAMES,
-    PAGE,
     DeployedCluster,
     read_blocks,
-    read_steps,
 )
-from tests.system.deploy.pairs import GUIDE, PEERS, ROUNDS, Site
+from tests.system.deploy.pairs import GUIDE, PEERS, ROUNDS, Site, deploy_pair
 
 pytestmark = [*DEPLOY_MARKS, needs(python="pyghmi")]
 
 
 @pytest.fixture(scope="module", params=[(13, ""), (12, ""), (13, ETCD)], ids=["debian13", "debian12", "newest_etcd"])
 def pair(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, package: Path) -> Iterator[Site]:
-    release, etcd = request.param
-    with ExitStack() as cleanup:
-        site = Site(DeployedCluster(tmp_path_factory.mktemp("pair"), cleanup, package, release, len(PEERS)))
-        cleanup.enter_context(serve_bmcs(*site.switches.values()))
-        for title, (block,) in read_steps(GUIDE):
-            script = block if release == 13 else block.replace("agents-ipmilan", "agents")
-            site.cluster.run_section(
-                title, [point_guide_to_bmcs(script, site.cluster.net.outside, site.switches.values())]
-            )
-            if etcd and "The software" in title:
-                site.cluster.install_program(etcd, "/usr/bin/etcd")
-        site.add_services()
+    with deploy_pair(tmp_path_factory.mktemp("pair"), package, *request.param) as site:
         yield site
         site.print_times()
-        print(site.cluster.describe())
 
 
 @pytest.mark.parametrize("round_number", range(ROUNDS))
@@ -50,7 +33,7 @@ class TestFaults:
     def test_power_loss(self, pair: Site, lost: str, round_number: int) -> None:
         with pair.expect_failover(lost, "power loss in a pair"):
             pair.power_off(lost)
-        answer = json.loads(pair.cluster.run_ok(lost, f"hacore why {lost} --json"))
+        answer = pair.cluster.run_json(lost, f"why {lost}")
         assert re.search(r"fell silent \(last answer at .*fence_ipmilan \(level 1\) found it off", answer["text"])
 
     def test_cut_link(self, pair: Site, round_number: int) -> None:
@@ -102,7 +85,7 @@ def test_fencing_by_hand_needs_no_store(pair: Site) -> None:
     (command,) = read_blocks(GUIDE, "Fence by hand")
     with pair.expect_failover("beta"):
         pair.cluster.run_ok("beta", "systemctl kill --signal=STOP etcd")
-        assert "can fence only alpha" in pair.cluster.run("beta", command).stderr
+        pair.cluster.expect_error("beta", command, "can fence only alpha")
         assert "beta is off" in pair.cluster.run_ok("alpha", command)
     assert "beta was fenced by an operator" in pair.cluster.run_ok("alpha", "hacore history")
 
@@ -153,7 +136,7 @@ def test_orderly_poweroff(pair: Site) -> None:
 
 
 def test_three_nodes_for_comparison(cluster: DeployedCluster) -> None:
-    cluster.follow(iter(read_steps(PAGE)), "The result")
+    cluster.deploy()
     site = Site(cluster, is_pair=False)
     site.add_services()
     for number in range(ROUNDS):

@@ -8,12 +8,13 @@ import pytest
 from tests.support.systemd_machine import ROOT, UNITS, SystemdMachine, needs_systemd
 from tests.support.waiting import wait_until
 
+pytestmark = needs_systemd
+
 SERVICES = ("corosync", "pve-cluster", "pve-guests", "pvedaemon", "pveproxy", "qmeventd", "lxc", "ssh")
 NEEDED_UNITS = ("pve-storage.target", *SERVICES)
 ENDLESS_STOP = "[Service]\nType=simple\nExecStart=\nExecStart=sleep infinity\nExecStop=sleep infinity\n"
 
 
-@needs_systemd
 def test_units_of_proxmox_wait_until_hacore_has_stopped() -> None:
     with closing(SystemdMachine()) as machine:
 
@@ -66,7 +67,6 @@ def begin_shutdown(machine: SystemdMachine) -> None:
     wait_until(lambda: "other" in list_stopped(machine))
 
 
-@needs_systemd
 @pytest.mark.parametrize(
     "how", ["start", pytest.param("restart", marks=pytest.mark.slow), pytest.param("adopt", marks=pytest.mark.slow)]
 )
@@ -83,7 +83,6 @@ def test_shutdown_leaves_the_stop_of_a_group_to_hacore(shop: SystemdMachine, how
     wait_until(lambda: list_stopped(shop) == ["other", "app", "db", "disk"])
 
 
-@needs_systemd
 @pytest.mark.slow
 def test_systemd_stops_the_units_that_hacore_has_left(shop: SystemdMachine) -> None:
     shop.call_resource("start", "group:shop", SHOP)
@@ -92,7 +91,6 @@ def test_systemd_stops_the_units_that_hacore_has_left(shop: SystemdMachine) -> N
     wait_until(lambda: sorted(list_stopped(shop)) == ["app", "db", "disk", "other"])
 
 
-@needs_systemd
 @pytest.mark.slow
 @pytest.mark.parametrize("action", [("stop", 4), ("kill",)])
 def test_unit_is_stopped_although_systemd_would_stop_another_one_first(
@@ -106,7 +104,6 @@ def test_unit_is_stopped_although_systemd_would_stop_another_one_first(
     assert "db" in list_stopped(shop)
 
 
-@needs_systemd
 @pytest.mark.slow
 def test_unit_that_is_ordered_after_hacore_makes_no_cycle(shop: SystemdMachine) -> None:
     shop.write_file(f"{UNITS}/multi-user.target", "[Unit]\nAfter=hacore.service\n")

@@ -7,7 +7,7 @@ from tests.support.doc_commands import read_sections
 from tests.support.etcd.releases import PROGRAMS, SERIES
 from tests.support.needs import needs
 from tests.support.waiting import wait_for
-from tests.system.deploy.machines import DEPLOY_MARKS, HOWTO, MAX_WAIT_S, PAGE, DeployedCluster, read_steps
+from tests.system.deploy.machines import DEPLOY_MARKS, HOWTO, MAX_WAIT_S, DeployedCluster
 
 pytestmark = [*DEPLOY_MARKS, needs(*(PROGRAMS[series] for series in SERIES))]
 
@@ -16,7 +16,7 @@ SERVICE_COMMAND = "sleep 86400"
 
 def deploy(cluster: DeployedCluster) -> None:
     """Set up a cluster on Debian's etcd, with a service on each machine, so that all watchdogs are armed."""
-    cluster.follow(iter(read_steps(PAGE)), "The result")
+    cluster.deploy()
     for name, machine in cluster.machines.items():
         machine.run_ok(f"hacore add proc:{name} --node {name} --command 'exec {SERVICE_COMMAND}'")
     wait_for("the services", lambda: all(find_service_pids(cluster)), MAX_WAIT_S)

@@ -11,11 +11,9 @@ from hacore import __version__
 from hacore.linux.systemd_units import run_program
 from tests.support.needs import require
 from tests.support.systemd_machine import ROOT
-from tests.support.waiting import wait_for
 from tests.system.deploy.machines import (
     DEPLOY_MARKS,
     HOWTO,
-    MAX_WAIT_S,
     PAGE,
     DeployedCluster,
     build_package,
@@ -78,8 +76,7 @@ def test_way_from_the_last_release(cluster: DeployedCluster, old_package: Path) 
 def set_up_old_cluster(cluster: DeployedCluster, package: Path) -> None:
     shutil.copy(package, cluster.shared / "old.deb")
     unit = r"printf '[Service]\nExecStart=sleep 86399\n' > /etc/systemd/system/job.service; systemctl daemon-reload"
-    for name in cluster.machines:
-        cluster.run_ok(name, f"apt-get install -y /srv/shared/old.deb etcd-server etcd-client\n{unit}")
+    cluster.run_on_all(f"apt-get install -y /srv/shared/old.deb etcd-server etcd-client\n{unit}")
     cluster.run_ok("alpha", "hacore create --node alpha=10.0.0.1 --node beta=10.0.0.2 --node gamma=10.0.0.3")
     for name in ("beta", "gamma"):
         cluster.run_ok(name, "hacore join root@alpha")
@@ -95,13 +92,13 @@ def find_processes(cluster: DeployedCluster) -> dict[str, str]:
 def check_wait(cluster: DeployedCluster, name: str, awaited: str) -> None:
     """An upgraded node starts no daemons beside old nodes, and the cluster cannot be resumed."""
     message = f"{REFUSAL}, so it waits for the upgrade of {awaited};"
-    wait_for("the message", lambda: message in cluster.run_ok(name, "journalctl -u hacore"), MAX_WAIT_S)
+    cluster.wait_for_output(name, "journalctl -u hacore", message)
     assert cluster.run(name, "pgrep -f 'hacore .* daemon (crm|lrm) '").stdout == ""
     assert message in " ".join(cluster.run(name, "hacore cluster resume").stderr.split())
 
 
 def check_documents(cluster: DeployedCluster) -> None:
-    services = json.loads(cluster.run_ok("beta", "hacore status --json"))["services"]
+    services = cluster.run_json("beta", "status")["services"]
     assert {sid: (it["state"], it["node"]) for sid, it in services.items()} == {
         "proc:off": ("stopped", "alpha"),
         "proc:web": ("running", "beta"),

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import threading
-from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -16,7 +15,7 @@ from hacore.node.reports import history_writer
 from hacore.node.reports.history_writer import HistoryWriter
 from hacore.node.stores import Store
 from hacore.node.stores.etcd import EtcdStore
-from tests.support.etcd.member import needs_etcd, one_member, wait_for_answer
+from tests.support.etcd.member import needs_etcd, one_member
 from tests.support.store_locations import MAX_WAIT_S, StoreLocation, becomes_true, committed_revision, read_snapshot
 
 
@@ -71,8 +70,7 @@ def test_entries_of_an_outage_are_written_after_it(tmp_path: Path, monkeypatch: 
         append(store, key, entries)
 
     monkeypatch.setattr(history_writer, "append", count_calls)
-    with one_member(tmp_path) as member, closing(EtcdStore((member.url,), MAX_WAIT_S)) as store:
-        wait_for_answer(store)
+    with one_member(tmp_path) as member, member.connect() as store:
         member.pause()
         writer = HistoryWriter(DaemonObserver("a"), tmp_path, lambda: EtcdStore((member.url,), 0.5), pytest.fail)
         writer.observe(EmitEvent("service_exited", {"sid": "proc:a"}), None)

@@ -7,29 +7,29 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from unittest.mock import patch
 
 import pytest
-from click.testing import CliRunner, Result
-from msgspec.structs import astuple
 
-from hacore.admin.cli import main
 from hacore.admin.machine.credentials import CertificateAuthority
 from hacore.admin.machine.etcd_health import read_version
 from hacore.core.documents.schema import MEMBERS
-from hacore.core.protocol.requests import Committed, Snapshot, Unavailable
+from hacore.core.protocol.requests import Committed, Unavailable
 from hacore.linux.clock import now_s
 from hacore.node.config.directory import read_settings, timing_of
-from hacore.node.config.machine import CONFIG_NAME, load_config, open_store
+from hacore.node.config.machine import CONFIG_NAME, load_config
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.stores import Store, StoreError, etcd_connection
 from hacore.node.stores.etcd import EtcdStore
 from hacore.node.stores.etcd_connection import EtcdEndpoint, TlsFiles, connect_socket
-from tests.support.etcd.cluster import call_member, read_snapshot
-from tests.support.etcd.member import EtcdMember, needs_etcd, one_member, wait_for_answer
+from tests.support.etcd.cluster import call_member, commit, read_snapshot
+from tests.support.etcd.member import EtcdMember, needs_etcd, one_member, one_tls_member, wait_for_answer
+from tests.support.etcd.stand_in import TLS_FILES, write_certificates
 from tests.support.needs import needs
 from tests.support.waiting import wait_for, wait_until
+from tests.unit.cli.fake_cluster import run_hacore
 
 pytestmark = [
     needs_etcd,
@@ -43,14 +43,8 @@ TIMEOUT_S = 5.0
 def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Certificates for a member and a node, and an untrusted authority."""
     directory = tmp_path_factory.mktemp("guarded")
-    now = datetime.now(UTC)
-    authority = CertificateAuthority.create(now)
-    (directory / "ca.pem").write_bytes(authority.trusted())
-    for name in ("member", "node"):
-        certificate, key = astuple(authority.issue(["127.0.0.1"], now))
-        (directory / f"{name}.pem").write_bytes(certificate)
-        (directory / f"{name}.key").write_bytes(key)
-    (directory / "other.pem").write_bytes(CertificateAuthority.create(now).trusted())
+    write_certificates(directory)
+    (directory / "other.pem").write_bytes(CertificateAuthority.create(datetime.now(UTC)).trusted())
     (directory / "password").write_text("secret\n")
     return directory
 
@@ -58,10 +52,8 @@ def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture(scope="module")
 def member(directory: Path) -> Iterator[EtcdMember]:
     """A member that requires a client certificate and an authorised user."""
-    options = ["--client-cert-auth", "--trusted-ca-file", str(directory / "ca.pem")]
-    options += ["--cert-file", str(directory / "member.pem"), "--key-file", str(directory / "member.key")]
-    with one_member(directory, options=options, scheme="https") as member:
-        tls = TlsFiles(directory / "ca.pem", directory / "node.pem", directory / "node.key")
+    with one_tls_member(directory, "--client-cert-auth", f"--trusted-ca-file={directory}/ca.pem") as member:
+        tls = TlsFiles(directory / "ca.pem", directory / "client.pem", directory / "client.key")
         with closing(EtcdStore((member.url,), TIMEOUT_S, tls=tls)) as store:
             wait_for_answer(store)
         for words in (
@@ -73,18 +65,14 @@ def member(directory: Path) -> Iterator[EtcdMember]:
             "user grant-role hacore hacore",
             "auth enable",
         ):
-            etcdctl(directory, member, words)
+            command = f"etcdctl --endpoints {member.url} --cacert ca.pem --cert client.pem --key client.key {words}"
+            subprocess.run(command.split(), cwd=directory, check=True, capture_output=True, env={"ETCDCTL_API": "3"})
         yield member
-
-
-def etcdctl(directory: Path, member: EtcdMember, words: str) -> None:
-    command = ["etcdctl", "--endpoints", member.url, "--cacert", "ca.pem", "--cert", "node.pem", "--key", "node.key"]
-    subprocess.run([*command, *words.split()], cwd=directory, check=True, capture_output=True, env={"ETCDCTL_API": "3"})
 
 
 def engine(member: EtcdMember, **other: str) -> EtcdBackend:
     """Return a valid backend configuration with some settings replaced."""
-    right = {"ca": "ca.pem", "cert": "node.pem", "key": "node.key", "user": "hacore", "password_file": "password"}
+    right = {"ca": "ca.pem", "cert": "client.pem", "key": "client.key", "user": "hacore", "password_file": "password"}
     return EtcdBackend(endpoints=(member.url,), pair=False, **{**right, **other})
 
 
@@ -96,7 +84,7 @@ def store(directory: Path, member: EtcdMember) -> Iterator[Store]:
 
 def test_certificates_are_loaded_again_only_after_a_change(directory: Path, member: EtcdMember, tmp_path: Path) -> None:
     ca = Path(shutil.copy(directory / "other.pem", tmp_path))
-    tls = TlsFiles(ca, directory / "node.pem", directory / "node.key")
+    tls = TlsFiles(ca, directory / "client.pem", directory / "client.key")
 
     def can_connect() -> bool:
         with suppress(ssl.SSLError), connect_socket(EtcdEndpoint(member.url), tls, now_s() + TIMEOUT_S):
@@ -112,10 +100,8 @@ def test_certificates_are_loaded_again_only_after_a_change(directory: Path, memb
 
 
 def test_authorised_user_reads_and_writes(store: Store) -> None:
-    answer = store.transact({}, {"a": 1})
-    assert isinstance(answer, Committed)
-    seen = store.read(("",))
-    assert isinstance(seen, Snapshot)
+    commit(store, {"a": 1})
+    seen = read_snapshot(store)
     assert seen["a"].value == 1
     assert not store.has_changed(seen.revision, ("",))
     store.transact({}, {"a": 2})
@@ -128,9 +114,8 @@ def test_user_without_other_rights_reads_the_version(store: Store) -> None:
 
 
 def test_lost_token_is_replaced(store: Store, member: EtcdMember) -> None:
-    assert isinstance(store.transact({}, {"a": 1}), Committed)
-    since = store.read(("",))
-    assert isinstance(since, Snapshot)
+    commit(store, {"a": 1})
+    since = read_snapshot(store)
     assert not store.has_changed(since.revision, ("",))
     member.kill()  # its tokens are in its memory
     member.start()
@@ -174,48 +159,32 @@ def test_untrusted_certificate_is_unavailable(
 # ------------------------------------------------------------------------------------------------- a cluster in it
 
 
-def configure(directory: Path, member: EtcdMember) -> None:
-    files = [f'{name} = "{directory / name}.pem"' for name in ("ca",)]
-    files += [f'cert = "{directory / "node.pem"}"', f'key = "{directory / "node.key"}"']
-    lines = [f'endpoints = ["{member.url}"]', *files, 'user = "hacore"', f'password_file = "{directory / "password"}"']
-    place = directory / "etc"
-    place.mkdir(exist_ok=True)
-    (place / CONFIG_NAME).write_text('node = "alpha"\n[store]\nengine = "etcd"\n' + "\n".join(lines) + "\n")
-
-
-def run_hacore(directory: Path, *words: str) -> Result:
-    return CliRunner().invoke(main, ["-C", str(directory / "etc"), *words])
-
-
-def test_cluster_is_created_once(directory: Path, member: EtcdMember) -> None:
-    configure(directory, member)
-    place = directory / "etc"
-    nodes = ["--node", "alpha", "--node", "beta", "--node", "gamma"]
-    assert "unsafe" in run_hacore(directory, "cluster", "create", *nodes, "--set", "lock_ttl_s=1").stderr
-    assert "twice: beta" in run_hacore(directory, "cluster", "create", *nodes, "--node", "beta").stderr
-    assert "name" in run_hacore(directory, "cluster", "create", "--node", "al pha").stderr
-    with closing(open_store(place, TIMEOUT_S)) as store:
-        assert isinstance(store, EtcdStore)
-        assert read_snapshot(store)[MEMBERS].revision == 0
-    assert "takes at most 12 s" in run_hacore(directory, "cluster", "timing", "--preset", "fast").stdout, (
-        "with etcd's defaults"
-    )
-    made = run_hacore(directory, "cluster", "create", *nodes, "--set", "missed_rounds=1")
+def test_cluster_is_created_once(directory: Path, member: EtcdMember, store: Store) -> None:
+    table = f'endpoints = ["{member.url}"]\n{TLS_FILES}\nuser = "hacore"\npassword_file = "password"'
+    (directory / CONFIG_NAME).write_text(f'node = "alpha"\n[store]\nengine = "etcd"\n{table}\n')
+    run = partial(run_hacore, directory)
+    create = "cluster create --node alpha --node beta --node gamma"
+    assert "unsafe" in run(f"{create} --set lock_ttl_s=1").stderr
+    assert "twice: beta" in run(f"{create} --node beta").stderr
+    assert "name" in run("cluster create --node 'al pha'").stderr
+    assert read_snapshot(store)[MEMBERS].revision == 0
+    assert "takes at most 12 s" in run("cluster timing --preset fast").stdout, "with etcd's defaults"
+    made = run(f"{create} --set missed_rounds=1")
     assert (made.exit_code, made.stdout.splitlines()[0]) == (0, "cluster nodes: alpha, beta, gamma")
-    again = run_hacore(directory, "cluster", "create", "--node", "delta")
+    again = run("cluster create --node delta")
     assert again.exit_code == 1
     assert "already has a cluster, with the nodes alpha, beta, gamma" in again.stderr
-    settings = read_settings(place)
-    assert settings.timing == {**load_config(place).store.timing, "missed_rounds": 1}
+    settings = read_settings(directory)
+    assert settings.timing == {**load_config(directory).store.timing, "missed_rounds": 1}
     assert (timing_of(settings).outage_s, timing_of(settings).long_hardware_s) == (8, 4)
     for change in ("timing.outage=60", "timing.outage="):
-        run_hacore(directory, "cluster", "set", change)
-    assert read_settings(place) == settings, "etcd's default is restored"
-    assert "takes at most" in run_hacore(directory, "cluster", "timing").stdout
-    status = run_hacore(directory, "status").stdout
+        run("cluster set", change)
+    assert read_settings(directory) == settings, "etcd's default is restored"
+    assert "takes at most" in run("cluster timing").stdout
+    status = run("status").stdout
     assert "alpha" in status
     assert "no local cluster runs" not in status
-    assert "delta is not a node of this cluster" in run_hacore(directory, "daemon", "node", "delta").stderr
+    assert "delta is not a node of this cluster" in run("daemon node delta").stderr
 
 
 # --------------------------------------------------------------------------------------------- compaction
@@ -225,7 +194,7 @@ def test_compacted_revisions_count_as_changed(tmp_path: Path) -> None:
     with one_member(tmp_path) as member, closing(EtcdStore((member.url,), 1.0)) as store:
         first = wait_for_answer(store).revision
         for number in range(5):
-            assert isinstance(store.transact({}, {"a": number}), Committed)
+            commit(store, {"a": number})
         now = read_snapshot(store).revision
         call_member(member.url, "kv/compaction", {"revision": str(now)})
         wait_for("the change to be reported", lambda: store.has_changed(first, ("b",)))
@@ -236,7 +205,6 @@ def test_compacted_revisions_count_as_changed(tmp_path: Path) -> None:
 
 
 def test_key_that_is_not_json_is_read_as_text(tmp_path: Path) -> None:
-    with one_member(tmp_path) as member, closing(EtcdStore((member.url,), TIMEOUT_S)) as store:
-        wait_for_answer(store)
+    with one_member(tmp_path) as member, member.connect() as store:
         call_member(member.url, "kv/put", {"key": "L2hhY29yZS94", "value": "eA=="})
         assert read_snapshot(store)["x"].value == "x"

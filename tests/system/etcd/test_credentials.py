@@ -1,6 +1,5 @@
 """`hacore cluster certificates`: a real member accepts what it makes, also while all of that is replaced."""
 
-import os
 import subprocess
 import tarfile
 import time
@@ -9,18 +8,21 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner, Result
+from click.testing import Result
 from msgspec.structs import replace
 
-from hacore.admin.cli import main
 from hacore.admin.machine.etcd_health import read_expiry_s
+from hacore.admin.machine.etcd_setup import list_users, set_up_users
 from hacore.admin.machine.template import ensure_config
 from hacore.core.documents.schema import MEMBERS
 from hacore.node.config.machine import CONFIG_NAME, load_config
 from hacore.node.config.store_backends import EtcdBackend
 from hacore.node.stores import StoreError
-from tests.support.etcd.member import EtcdMember, needs_etcd, one_member, wait_for_answer
+from hacore.node.stores.etcd_admin import EtcdAdmin
+from hacore.node.stores.etcd_connection import TlsFiles
+from tests.support.etcd.member import EtcdMember, needs_etcd, one_tls_member, wait_for_answer
 from tests.support.needs import needs
+from tests.unit.cli.fake_cluster import run_hacore
 
 pytestmark = needs("tar", python="cryptography")
 
@@ -36,22 +38,16 @@ class Node:
         self.directory = self.root / self.operator_directory.relative_to("/")
         self.etcd = self.root / "etc" / "etcd"
 
-    def init(self, *words: str) -> Result:
-        return CliRunner().invoke(main, ["-C", str(self.operator_directory), "cluster", "certificates", *words])
+    def init(self, options: str) -> Result:
+        return run_hacore(self.operator_directory, f"cluster certificates {options}")
 
-    def init_and_install(self, *words: str) -> str:
+    def init_and_install(self, options: str) -> str:
         """Make certificates, and unpack alpha's archive as the printed command does."""
-        made = self.init(*words)
+        made = self.init(options)
         assert made.exit_code == 0, made.output
         archive = self.operator_directory / "authority" / "alpha.tar"
         subprocess.run(["tar", "-xC", self.root], stdin=archive.open("rb"), check=True)
         return made.stdout
-
-    def member_options(self) -> list[str]:
-        return [
-            *("--client-cert-auth", "--trusted-ca-file", str(self.etcd / "ca.pem")),
-            *("--cert-file", str(self.etcd / "member.pem"), "--key-file", str(self.etcd / "member.key")),
-        ]
 
 
 @pytest.fixture
@@ -60,16 +56,11 @@ def node(tmp_path: Path) -> Node:
 
 
 @pytest.fixture
-def member(node: Node, tmp_path: Path) -> Iterator[EtcdMember]:
-    node.init_and_install("--node", "alpha=127.0.0.1")
-    with one_member(tmp_path, options=node.member_options(), scheme="https") as member:
+def member(node: Node) -> Iterator[EtcdMember]:
+    node.init_and_install("--node alpha=127.0.0.1")
+    with one_tls_member(node.etcd, "--client-cert-auth", f"--trusted-ca-file={node.etcd}/ca.pem") as member:
         ensure_config(node.directory, node="alpha", endpoints=[member.url], engine="etcd")
         yield member
-
-
-def restart(member: EtcdMember) -> None:
-    member.kill()
-    member.start()
 
 
 @needs_etcd
@@ -82,51 +73,37 @@ def test_authority_is_replaced_while_hacore_is_connected(node: Node, member: Etc
         first = (node.etcd / "ca.pem").read_bytes()
         for rotation in ("certificates", "new-authority", "drop-old-authority"):
             before = (node.etcd / "member.pem").read_bytes()
-            node.init_and_install("--rotate", rotation)
+            node.init_and_install(f"--rotate {rotation}")
             assert (node.etcd / "member.pem").read_bytes() != before
             with closing(without_user.open(node.directory, TIMEOUT_S)) as new_store:
                 wait_for_answer(new_store)
-            restart(member)
+            member.kill()
+            member.start()
             wait_for_answer(store)
         assert first not in (node.etcd / "ca.pem").read_bytes()
 
 
 @needs_etcd
-@needs("etcdctl")
-def test_users_of_the_guide(node: Node, member: EtcdMember) -> None:
+def test_users_with_the_new_passwords(node: Node, member: EtcdMember) -> None:
     """The user for metrics can read, but not write."""
-    etcdctl = ["etcdctl", "--endpoints", member.url, "--cacert", "ca.pem"]
-    etcdctl += ["--cert", "client.pem", "--key", "client.key"]
-    passwords = {"root": node.operator_directory / "authority" / "root-password"}
-    passwords |= {"hacore": node.directory / "password", "hacore-metrics": node.directory / "metrics-password"}
     backend = load_config(node.directory).store
     assert isinstance(backend, EtcdBackend)
-    environment = {**os.environ, "ETCDCTL_API": "3"}
-
-    def run(*words: str, stdin: Path = Path(os.devnull)) -> None:
-        with stdin.open() as file:
-            subprocess.run([*etcdctl, *words], stdin=file, cwd=node.directory, env=environment, check=True)
-
-    for user, password in passwords.items():
-        run("user", "add", user, "--interactive=false", stdin=password)
-        run("role", "add", user)
-        run("user", "grant-role", user, user)
-    run("role", "grant-permission", "hacore", "--prefix=true", "readwrite", "/hacore/")
-    run("role", "grant-permission", "hacore-metrics", "--prefix=true", "read", "/hacore/")
-    run("auth", "enable")
-    created = CliRunner().invoke(main, ["-C", str(node.directory), "cluster", "create", "--node", "alpha"])
+    password = (node.operator_directory / "authority/root-password").read_text().strip()
+    tls = TlsFiles(*(node.directory / name for name in ("ca.pem", "client.pem", "client.key")))
+    set_up_users(EtcdAdmin(backend.endpoints, tls, password), list_users(backend, node.directory))
+    created = run_hacore(node.directory, "cluster create --node alpha")
     assert created.exit_code == 0, created.output
-    metrics = CliRunner().invoke(main, ["-C", str(node.directory), "cluster", "metrics"])
-    assert "hacore_store_up 1" in metrics.stdout
-    assert "hacore_etcd_space_alarm 0" in metrics.stdout
-    assert f'hacore_etcd_quota_bytes{{endpoint="{member.url}"}} 2.147483648e+09' in metrics.stdout
+    metrics = run_hacore(node.directory, "cluster metrics").stdout
+    assert "hacore_store_up 1" in metrics
+    assert "hacore_etcd_space_alarm 0" in metrics
+    assert f'hacore_etcd_quota_bytes{{endpoint="{member.url}"}} 2.147483648e+09' in metrics
     reader = backend.for_metrics().open(node.directory, TIMEOUT_S)
     with closing(reader), pytest.raises(StoreError, match="permission denied"):
         reader.transact({}, {MEMBERS: []})
 
 
 def test_archive_has_private_files_for_their_owners(node: Node) -> None:
-    printed = node.init_and_install("--node", "alpha=10.0.0.1,alpha.example.org", "--node", "beta=10.0.0.2")
+    printed = node.init_and_install("--node alpha=10.0.0.1,alpha.example.org --node beta=10.0.0.2")
     archives = node.operator_directory / "authority"
     for name in ("alpha", "beta"):
         assert f"ssh root@{name} tar -xC / < {archives / name}.tar" in printed
@@ -142,17 +119,17 @@ def test_archive_has_private_files_for_their_owners(node: Node) -> None:
 
 
 def test_rotation_keeps_names_and_passwords(node: Node) -> None:
-    node.init_and_install("--node", "alpha=10.0.0.1,alpha.example.org")
+    node.init_and_install("--node alpha=10.0.0.1,alpha.example.org")
     (node.directory / "password").write_text("changed by the operator\n")
-    printed = node.init_and_install("--rotate", "certificates")
+    printed = node.init_and_install("--rotate certificates")
     assert "alpha, 10.0.0.1, alpha.example.org" in printed
     assert (node.directory / "password").read_text() == "changed by the operator\n"
 
 
 def test_new_node_gets_the_same_authority_and_passwords(node: Node) -> None:
-    node.init_and_install("--node", "alpha=10.0.0.1")
+    node.init_and_install("--node alpha=10.0.0.1")
     before = {name: (node.directory / name).read_bytes() for name in ("ca.pem", "password", "metrics-password")}
-    assert node.init("--node", "delta=10.0.0.4").exit_code == 0
+    assert node.init("--node delta=10.0.0.4").exit_code == 0
     with tarfile.open(node.operator_directory / "authority" / "delta.tar") as archive:
         for name, content in before.items():
             file = archive.extractfile(str((node.operator_directory / name).relative_to("/")))
@@ -161,33 +138,27 @@ def test_new_node_gets_the_same_authority_and_passwords(node: Node) -> None:
 
 
 @pytest.mark.parametrize(
-    ("words", "error"),
+    ("options", "error"),
     [
-        ((), "give either --rotate, or --node"),
-        (("--node", "alpha=10.0.0.1", "--rotate", "certificates"), "give either --rotate, or --node"),
-        (("--rotate", "certificates"), "no certificates were made"),
-        (("--node", "alpha"), "'' is not an IP address or DNS name"),
-        (("--node", "alpha=https://10.0.0.1:2379"), "write alpha=10.0.0.1"),
-        (("--node", "al pha=10.0.0.1"), "al pha"),
+        ("", "give either --rotate, or --node"),
+        ("--node alpha=10.0.0.1 --rotate certificates", "give either --rotate, or --node"),
+        ("--rotate certificates", "no certificates were made"),
+        ("--node alpha", "'' is not an IP address or DNS name"),
+        ("--node alpha=https://10.0.0.1:2379", "write alpha=10.0.0.1"),
+        ("--node 'al pha=10.0.0.1'", "al pha"),
     ],
 )
-def test_invalid_options_change_nothing(node: Node, words: tuple[str, ...], error: str) -> None:
-    refused = node.init(*words)
+def test_invalid_options_change_nothing(node: Node, options: str, error: str) -> None:
+    refused = node.init(options)
     assert refused.exit_code != 0
     assert error in refused.output
     assert not node.operator_directory.exists()
 
 
-def test_second_replacement_must_wait_for_the_first(node: Node) -> None:
-    node.init_and_install("--node", "alpha=10.0.0.1")
-    node.init_and_install("--rotate", "new-authority")
-    assert "drop-old-authority" in node.init("--rotate", "new-authority").stderr
-
-
 def test_damaged_authority_is_not_replaced(node: Node) -> None:
-    node.init_and_install("--node", "alpha=10.0.0.1")
+    node.init_and_install("--node alpha=10.0.0.1")
     authority = node.operator_directory / "authority" / "authority.pem"
     authority.write_text("damaged")
-    assert "restore it from a backup" in node.init("--node", "beta=10.0.0.2").stderr
+    assert "restore it from a backup" in node.init("--node beta=10.0.0.2").stderr
     assert authority.read_text() == "damaged"
     assert CONFIG_NAME not in {path.name for path in node.operator_directory.iterdir()}

@@ -21,7 +21,7 @@ from hacore.node.runtime.member_host import run_steps
 from hacore.node.stores.etcd import EtcdStore
 from hacore.node.stores.etcd_admin import EtcdAdmin, read_known_members
 from tests.support.etcd.cluster import call_member
-from tests.support.etcd.member import EtcdMember, free_port, needs_etcd, wait_for_answer
+from tests.support.etcd.member import EtcdMember, free_url, needs_etcd, wait_for_answer
 from tests.support.waiting import wait_until
 
 pytestmark = [needs_etcd, pytest.mark.thorough]
@@ -44,14 +44,14 @@ class Pair:
 
     def __init__(self, directory: Path, cleanup: ExitStack) -> None:
         self._directory, self.members = directory, dict[str, EtcdMember]()
-        self.peer_urls = {address: f"http://{address}:{free_port()}" for address in ADDRESSES.values()}
+        self.peer_urls = {address: free_url(address) for address in ADDRESSES.values()}
         cluster = ",".join(f"{name}={self.peer_urls[address]}" for name, address in ADDRESSES.items())
         for name, address in ADDRESSES.items():
-            urls = f"http://{address}:{free_port()}", self.peer_urls[address]
+            urls = free_url(address), self.peer_urls[address]
             options = ["--data-dir", f"{directory / name}{etcd_member.DATA_DIRECTORY}"]
-            member = self.members[name] = EtcdMember(directory, name, *urls, cluster=cluster, options=options)
-            member.start()
-            cleanup.callback(member.kill)
+            self.members[name] = cleanup.enter_context(
+                EtcdMember(directory, name, *urls, cluster=cluster, options=options)
+            )
         write = requests.CallStore(Transact({}, DOCUMENTS), ADDRESSES["a"])
         wait_until(lambda: isinstance(self._call_store(write), Committed))
 

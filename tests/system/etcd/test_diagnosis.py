@@ -10,11 +10,12 @@ from hacore.admin.api.doctor import check_store
 from hacore.admin.machine import etcd_health
 from hacore.node.config.machine import open_store
 from tests.support.etcd.cluster import EtcdCluster
-from tests.support.etcd.member import needs_etcd, one_member
+from tests.support.etcd.member import needs_etcd, one_tls_member
 from tests.support.etcd.network import needs_namespaces
 from tests.support.etcd.stand_in import TLS_FILES, write_certificates, write_store_config
 from tests.support.waiting import wait_for
-from tests.system.etcd.test_redundancy import list_warnings, run
+from tests.system.etcd.test_redundancy import list_warnings
+from tests.unit.cli.fake_cluster import run_hacore
 
 pytestmark = needs_etcd
 
@@ -24,28 +25,25 @@ DOWN, NO_MAJORITY = "etcd_member_down", ("etcd_no_majority", "")
 @pytest.fixture
 def directory(cluster: EtcdCluster, tmp_path: Path) -> Path:
     write_store_config(tmp_path, cluster.urls, f'prefix = "/{tmp_path.name}/"')
-    assert run(tmp_path, "cluster create --node m0").exit_code == 0
+    assert run_hacore(tmp_path, "cluster create --node m0").exit_code == 0
     return tmp_path
 
 
 def expect(directory: Path, *keys: tuple[str, str]) -> str:
     """Wait until `status` has exactly these warnings, and `doctor` their codes. Return the texts."""
-    seen: list[dict[tuple[str, str], str]] = []
+    seen: dict[tuple[str, str], str] = {}
 
     def is_shown() -> bool:
-        seen.append(list_warnings(directory))
-        return seen[-1].keys() == {*keys}
+        nonlocal seen
+        seen = list_warnings(directory)
+        return seen.keys() == {*keys}
 
-    try:
-        wait_for("the warnings", is_shown)
-    except AssertionError as problem:
-        problem.add_note(str(seen[-1]))
-        raise
+    wait_for("the warnings", is_shown, describe=lambda: str(seen))
     codes = {code for code, _ in keys}
     wait_for(
         "the findings", lambda: {it.code for it in check_store(directory, "m0") if it.code.startswith("etcd_")} == codes
     )
-    return "\n".join(seen[-1].values())
+    return "\n".join(seen.values())
 
 
 @needs_namespaces
@@ -95,8 +93,7 @@ def test_other_time_is_reported_while_the_store_answers(directory: Path, monkeyp
 def test_wrong_clock_explains_an_outage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Namespaces share the time of day. So the certificate is from the future, as a late clock sees it."""
     write_certificates(tmp_path, member=30)
-    options = [f"--cert-file={tmp_path}/member.pem", f"--key-file={tmp_path}/member.key"]
-    with one_member(tmp_path, options=options, scheme="https") as member:
+    with one_tls_member(tmp_path) as member:
         write_store_config(tmp_path, [member.url], TLS_FILES)
         assert "not yet valid" in expect(tmp_path, ("etcd_certificate_rejected", member.url))
         monkeypatch.setattr(etcd_health, "time_of_day_s", lambda: time.time() - 30 * 86400)
@@ -106,8 +103,6 @@ def test_wrong_clock_explains_an_outage(tmp_path: Path, monkeypatch: pytest.Monk
 
 def test_member_that_rejects_the_date_of_the_client_is_not_called_down(tmp_path: Path) -> None:
     write_certificates(tmp_path, client=30)
-    files = {"cert": "member.pem", "key": "member.key", "trusted-ca": "ca.pem"}
-    options = ["--client-cert-auth", *(f"--{kind}-file={tmp_path / name}" for kind, name in files.items())]
-    with one_member(tmp_path, options=options, scheme="https") as member:
+    with one_tls_member(tmp_path, "--client-cert-auth", f"--trusted-ca-file={tmp_path}/ca.pem") as member:
         write_store_config(tmp_path, [member.url], TLS_FILES)
         assert "timedatectl" in expect(tmp_path, ("etcd_certificate_rejected", member.url))

@@ -6,10 +6,10 @@ from pathlib import Path
 import pytest
 
 from hacore.core.documents.schema import PAIR_KEY
-from hacore.core.protocol.requests import Committed
 from hacore.node.stores.etcd import EtcdStore
 from hacore.node.stores.etcd_admin import read_applied_revision, read_known_members
-from tests.support.etcd.member import MAX_WAIT_S, EtcdMember, free_port, needs_etcd, wait_for_answer
+from tests.support.etcd.cluster import commit
+from tests.support.etcd.member import MAX_WAIT_S, EtcdMember, free_url, needs_etcd, wait_for_answer
 from tests.support.waiting import wait_until
 
 pytestmark = needs_etcd
@@ -19,27 +19,22 @@ pytestmark = needs_etcd
 @pytest.mark.parametrize("barrier_by", ["writer", "reader"])
 def test_value_that_a_call_has_written_or_shown_is_kept(tmp_path: Path, survivor: str, barrier_by: str) -> None:
     """Without a barrier it is lost: findings/etcd-forced-member-drops-a-confirmed-write.sh."""
-    peers = {name: f"http://127.0.0.1:{free_port()}" for name in "ab"}
+    peers = {name: free_url() for name in "ab"}
     cluster = ",".join(f"{name}={url}" for name, url in peers.items())
-    members = {
-        name: EtcdMember(tmp_path, name, f"http://127.0.0.1:{free_port()}", url, cluster=cluster)
-        for name, url in peers.items()
-    }
+    members = {name: EtcdMember(tmp_path, name, free_url(), url, cluster=cluster) for name, url in peers.items()}
     with ExitStack() as stack:
 
         def connect(name: str, forbidden_key: str = "") -> EtcdStore:
             return stack.enter_context(closing(EtcdStore((members[name].url,), 10, forbidden_key=forbidden_key)))
 
         for member in members.values():
-            member.start()
-            stack.callback(member.kill)
+            stack.enter_context(member)
         # A client with a forbidden key writes no barriers.
         writer, reader = connect("a", "" if barrier_by == "writer" else "other"), connect("b")
         wait_for_answer(writer)
         wait_for_answer(reader)
         reader.transact({}, {PAIR_KEY: True})
-        written = writer.transact({}, {"record": "new"})
-        assert isinstance(written, Committed)
+        written = commit(writer, {"record": "new"})
         if barrier_by == "reader":
             assert wait_for_answer(reader)["record"].value == "new"
         for member in members.values():

@@ -2,15 +2,12 @@
 
 import json
 from collections.abc import Iterator
-from contextlib import closing
 from itertools import count
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner
 
 from hacore.admin.api.repairs import repair_store
-from hacore.admin.cli import main
 from hacore.admin.machine import etcd_health
 from hacore.admin.machine.etcd_health import read_space
 from hacore.admin.machine.first_documents import create
@@ -19,9 +16,10 @@ from hacore.core.protocol.requests import Committed, Snapshot, Unavailable
 from hacore.node.config.machine import CONFIG_NAME
 from hacore.node.stores import StoreError
 from hacore.node.stores.etcd import EtcdStore
-from tests.support.etcd.cluster import call_member, read_snapshot
-from tests.support.etcd.member import MAX_WAIT_S, needs_etcd, one_member, wait_for_answer
+from tests.support.etcd.cluster import call_member, commit, read_snapshot
+from tests.support.etcd.member import EtcdMember, needs_etcd, one_member
 from tests.support.waiting import wait_for
+from tests.unit.cli.fake_cluster import run_hacore
 
 pytestmark = needs_etcd
 
@@ -38,26 +36,24 @@ class ConfiguredEtcd:
         (directory / CONFIG_NAME).write_text(f'node = "alpha"\n[store]\nengine = "etcd"\nendpoints = {endpoints}\n')
         create(directory, ["alpha"], {})
 
-    def run_hacore(self, *words: str) -> str:
-        return CliRunner().invoke(main, ["-C", str(self.directory), *words], catch_exceptions=False).stdout
+    def run(self, line: str) -> str:
+        return run_hacore(self.directory, line, catch_exceptions=False).stdout
 
     def read_levels(self, subject: str) -> list[str]:
         """Return the levels of the doctor's conditions whose code or problem has this word."""
         return [
             finding["level"]
-            for finding in json.loads(self.run_hacore("doctor", "--json"))
+            for finding in json.loads(self.run("doctor --json"))
             if subject in finding["code"] or (finding["code"] == "store_filling" and subject in finding["problem"])
         ]
 
     def read_metric(self, name: str) -> float:
-        (line,) = (
-            row for row in self.run_hacore("cluster", "metrics").splitlines() if row.startswith(f"hacore_etcd_{name}")
-        )
+        (line,) = (row for row in self.run("cluster metrics").splitlines() if row.startswith(f"hacore_etcd_{name}"))
         return float(line.split()[-1])
 
     def write(self, times: int) -> None:
         for _ in range(times):
-            assert isinstance(self.store.transact({}, {"filler": FILLER}), Committed)
+            commit(self.store, {"filler": FILLER})
 
     def compact(self) -> None:
         revision = call_member(self.url, "maintenance/status", {})["header"]["revision"]
@@ -69,8 +65,7 @@ def etcd(tmp_path: Path) -> Iterator[ConfiguredEtcd]:
     """Run an etcd member with a small quota and without compaction."""
     # Without batches, the size of the database shows each write at once.
     options = ["--quota-backend-bytes", str(QUOTA_BYTES), "--backend-batch-limit", "1"]
-    with one_member(tmp_path, options=options) as member, closing(EtcdStore((member.url,), MAX_WAIT_S)) as store:
-        wait_for_answer(store)
+    with one_member(tmp_path, options=options) as member, member.connect() as store:
         yield ConfiguredEtcd(tmp_path, member.url, store)
 
 
@@ -92,12 +87,12 @@ def test_writes_are_unavailable_from_the_quota_until_the_alarm_is_disarmed(etcd:
     assert isinstance(etcd.store.read(("",)), Snapshot)
     assert (etcd.read_levels("quota"), etcd.read_metric("space_alarm")) == (["warn", "warn"], 1)
     assert etcd.read_levels("store_unavailable") == ["fail"]
-    assert "hacore cluster repair" in etcd.run_hacore("status")
+    assert "hacore cluster repair" in etcd.run("status")
 
-    assert "etcd accepts writes" in etcd.run_hacore("cluster", "repair")
+    assert "etcd accepts writes" in etcd.run("cluster repair")
     etcd.write(1)
     assert (etcd.read_levels("quota"), etcd.read_metric("space_alarm")) == ([], 0)
-    assert etcd.run_hacore("cluster", "repair") == "the store is not damaged\n"
+    assert etcd.run("cluster repair") == "the store is not damaged\n"
 
 
 def test_repair_names_the_quota_if_current_data_fills_it(etcd: ConfiguredEtcd) -> None:
@@ -121,20 +116,18 @@ def test_missing_compaction_is_a_warning(etcd: ConfiguredEtcd, monkeypatch: pyte
 
 
 def test_member_without_a_quota_is_never_near_it(tmp_path: Path) -> None:
-    options = ["--quota-backend-bytes=-1"]
-    with one_member(tmp_path, options=options) as member, closing(EtcdStore((member.url,), MAX_WAIT_S)) as store:
-        wait_for_answer(store)
+    with one_member(tmp_path, options=["--quota-backend-bytes=-1"]) as member, member.connect() as store:
         assert not read_space(store.gateway).members[member.url].is_near_quota()
 
 
-def test_large_document_is_a_warning_while_it_can_be_written(tmp_path: Path) -> None:
+def test_large_document_is_a_warning_while_it_can_be_written(
+    tmp_path: Path, member: EtcdMember, store: EtcdStore
+) -> None:
     # Two such documents, and the pages that etcd copies for later writes, would exceed the small quota.
-    with one_member(tmp_path) as member, closing(EtcdStore((member.url,), MAX_WAIT_S)) as store:
-        wait_for_answer(store)
-        etcd = ConfiguredEtcd(tmp_path, member.url, store)
-        for size_bytes, levels in ((900_000, []), (1_100_000, ["warn"])):
-            assert isinstance(store.transact({}, {"filler": "x" * size_bytes}), Committed)
-            assert etcd.read_levels("document") == levels
+    etcd = ConfiguredEtcd(tmp_path, member.url, store)
+    for size_bytes, levels in ((900_000, []), (1_100_000, ["warn"])):
+        commit(store, {"filler": "x" * size_bytes})
+        assert etcd.read_levels("document") == levels
 
 
 def test_large_requests_are_rejected_with_the_setting_to_raise(etcd: ConfiguredEtcd) -> None:
@@ -145,4 +138,4 @@ def test_large_requests_are_rejected_with_the_setting_to_raise(etcd: ConfiguredE
     with pytest.raises(StoreError, match="max-txn-ops"):
         etcd.store.transact({}, {str(number): 1 for number in range(128)})
     assert read_snapshot(etcd.store) == before
-    assert isinstance(etcd.store.transact({}, {str(number): 1 for number in range(127)}), Committed)
+    commit(etcd.store, {str(number): 1 for number in range(127)})

@@ -15,7 +15,7 @@ import pytest
 from hacore.core.protocol.requests import Committed, Conflict, Unavailable
 from hacore.node.stores import etcd
 from hacore.node.stores.etcd_gateway import Gateway
-from tests.support.etcd.cluster import EtcdCluster, read_snapshot
+from tests.support.etcd.cluster import EtcdCluster, list_others, read_snapshot
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
 
@@ -79,7 +79,7 @@ def run_client(
 def inject_fault(cluster: EtcdCluster, rng: random.Random) -> None:
     """Inject another fault, or end all of them."""
     number = rng.randrange(3)
-    member, others = cluster.members[number], [other for other in range(3) if other != number]
+    member, others = cluster.members[number], list_others(number)
     cluster.net.heal()
     match rng.choice(["part", "deafen", "mute", "pause", "kill", "none"]):
         case "part":

@@ -9,13 +9,13 @@ does if it is also cut off from the other members, because then no message from 
 import json
 import socket
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from threading import Thread
 from urllib.parse import urlsplit
 
 from hacore.core.protocol.locks import Lock, agent_lock_key
 from hacore.core.protocol.requests import Committed, Conflict, Unavailable
-from tests.support.etcd.cluster import EtcdCluster, call_member, read_snapshot
+from tests.support.etcd.cluster import EtcdCluster, call_member, commit, list_others, read_snapshot
 from tests.support.etcd.member import needs_etcd
 from tests.support.etcd.network import needs_namespaces
 from tests.support.waiting import wait_for
@@ -54,13 +54,12 @@ def run_trial(cluster: EtcdCluster, *, cut_off: bool) -> bool:
     """Return whether the stale leader acknowledged a keep-alive, and check that it never confirms a lock renewal."""
     cluster.settle()
     leader = cluster.find_leader()
-    others = [other for other in range(3) if other != leader]
+    others = list_others(leader)
     owner, taker = cluster.store(leader, timeout_s=2.5), cluster.store(*others)
-    with closing(owner), closing(taker):
+    with closing(owner), closing(taker), ThreadPoolExecutor() as pool:
         lease = call_member(cluster.urls[leader], "lease/grant", {"TTL": str(LEASE_S)})["ID"]
         lock = Lock().acquire("alpha", 20.0)
-        held = owner.transact({}, {KEY: lock.to_document()})
-        assert isinstance(held, Committed)
+        held = commit(owner, {KEY: lock.to_document()})
 
         if cut_off:
             cluster.net.isolate(leader)
@@ -70,17 +69,12 @@ def run_trial(cluster: EtcdCluster, *, cut_off: bool) -> bool:
         taken = taker.transact({KEY: held.revision}, {KEY: lock.acquire("beta", 20.0).to_document()})
         assert isinstance(taken, Committed)
 
-        renewals: list[object] = []
-        renewal = Thread(
-            target=lambda: renewals.append(owner.transact({KEY: held.revision}, {KEY: lock.renew().to_document()}))
-        )
-        renewal.start()
+        renewal = pool.submit(owner.transact, {KEY: held.revision}, {KEY: lock.renew().to_document()})
         keepalives = [KeepAlive(cluster.urls[leader], lease) for _ in range(KEEPALIVES)]
         time.sleep(0.1)  # all requests are in the socket buffers of the paused member
         cluster.members[leader].resume()
         granted_s = [keepalive.granted_s() for keepalive in keepalives]
-        renewal.join()
-        assert isinstance(renewals[0], Conflict | Unavailable)
+        assert isinstance(renewal.result(), Conflict | Unavailable)
         cluster.settle()
         assert read_snapshot(taker)[KEY].value == lock.acquire("beta", 20.0).to_document()
         return LEASE_S in granted_s

@@ -1,39 +1,27 @@
 """etcd sends a process only what is new to it, and the process still sees every change."""
 
-import shutil
 from base64 import b64encode
-from collections.abc import Iterator
-from contextlib import closing
-from pathlib import Path
 from urllib.request import urlopen
 
 import pytest
 
 from hacore.core.daemons.crm import Crm
-from hacore.core.protocol.requests import HISTORY, Committed, Conflict, Unavailable
+from hacore.core.protocol.requests import HISTORY, Conflict, Unavailable
 from hacore.node.stores import etcd
 from hacore.node.stores.etcd import EtcdStore
-from tests.support.etcd.cluster import call_member
-from tests.support.etcd.member import MAX_WAIT_S, EtcdMember, needs_etcd, one_member, wait_for_answer
+from tests.support.etcd.cluster import call_member, commit
+from tests.support.etcd.member import MAX_WAIT_S, EtcdMember, needs_etcd, wait_for_answer
 from tests.support.waiting import wait_for
+from tests.system.etcd.test_lost_writes import lose_writes
 
 pytestmark = needs_etcd
 
 LARGE = "x" * 100_000
 
 
-@pytest.fixture
-def member(tmp_path: Path) -> Iterator[EtcdMember]:
-    with one_member(tmp_path) as member:
-        yield member
-
-
-@pytest.fixture
-def store(member: EtcdMember, monkeypatch: pytest.MonkeyPatch) -> Iterator[EtcdStore]:
+@pytest.fixture(autouse=True)
+def keep_the_basis(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(etcd, "MAX_BASIS_AGE_S", MAX_WAIT_S)
-    with closing(EtcdStore((member.url,), MAX_WAIT_S)) as store:
-        wait_for_answer(store)
-        yield store
 
 
 def count_sent_bytes(member: EtcdMember) -> float:
@@ -80,26 +68,17 @@ def test_history_is_neither_read_nor_watched_by_a_daemon(member: EtcdMember, sto
 
 @pytest.mark.parametrize("sign", ["outage", "conflict", "time"])
 def test_restored_document_is_seen_although_the_revision_has_grown(
-    member: EtcdMember, store: EtcdStore, tmp_path: Path, sign: str, monkeypatch: pytest.MonkeyPatch
+    member: EtcdMember, store: EtcdStore, sign: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    data, backup = tmp_path / "only", tmp_path / "backup"
     store.transact({}, {"lock": "old"})
-    member.kill()
-    shutil.copytree(data, backup)
-    member.start()
-    wait_for_answer(store)
-    written = store.transact({}, {"lock": "new"})
-    assert isinstance(written, Committed)
-    assert read_values(store) == {"lock": "new"}
-    member.kill()
-    if sign == "outage":
-        assert isinstance(store.read(("other",)), Unavailable)
-    shutil.rmtree(data)
-    backup.rename(data)
-    member.start()
-    with closing(EtcdStore((member.url,), MAX_WAIT_S)) as other:
-        wait_for_answer(other)
-    call_member(member.url, "kv/put", {"key": b64encode(b"outside the prefix").decode()})
+    with lose_writes(member, store):
+        written = commit(store, {"lock": "new"})
+        assert read_values(store) == {"lock": "new"}
+        if sign == "outage":
+            member.kill()
+            assert isinstance(store.read(("other",)), Unavailable)
+    with member.connect():
+        call_member(member.url, "kv/put", {"key": b64encode(b"outside the prefix").decode()})
     if sign == "conflict":
         assert store.transact({"lock": written.revision}, {}) == Conflict("lock")
     if sign == "time":
