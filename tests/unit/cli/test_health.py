@@ -1,6 +1,5 @@
 """The options for health checks, and health in the output."""
 
-
 from tests.unit.cli.fake_cluster import RESOURCES, FakeCluster
 
 ADD = "add proc:new --node node1 --command 'exec ./new'"
