@@ -288,7 +288,8 @@ def _check_visit(before: ClusterView, view: ClusterView, sid: str, node: str) ->
     if (problem := lrm.problems.get(sid)) and problem != before.lrms[node].problems.get(sid):
         raise OperationFailedError(problem.reason)
     for part, health in lrm.health.get(view.manager.services[sid].request_id, {}).items():
-        text = f"{part or sid} on {node}: {health.state}: {health.reason}".removesuffix(": ")
+        subject = part or sid
+        text = f"{subject} on {node}: {health.state}: {health.reason}".removesuffix(": ")
         if health.state in {STARTING, "waiting"}:
             pending.append(text)
         elif health.state not in {HEALTHY, UNMONITORED}:
