@@ -171,19 +171,14 @@ def _list_literals(guard: Guard, *, is_negated: bool = False) -> Iterator[tuple[
 
 def row_conditions(semantics: TableSemantics, rows: Sequence[Row]) -> dict[str, Expr]:
     """Return when each row of a state may fire, whether or not the documents for its facts could be read."""
-
-    def when_read(fact: Fact) -> Truth:
-        return TRUE if fact == QUORATE else semantics.truth_of(fact)
-
-    def when_unread(fact: Fact) -> Truth:
-        if fact == QUORATE:
-            return FALSE
-        return UNKNOWN if fact.source is FactSource.READ else semantics.truth_of(fact)
-
-    if not any(fact.source is FactSource.READ for row in rows for fact in row.guard.facts()):
-        return enabling_conditions(rows, when_read)
+    facts = [fact for row in rows for fact in row.guard.facts()]
+    known: dict[Fact, Truth] = {fact: semantics.truth_of(fact) for fact in facts if fact != QUORATE}
+    reading = enabling_conditions(rows, {**known, QUORATE: TRUE}.__getitem__)
+    unread = {fact: UNKNOWN for fact in facts if fact.source is FactSource.READ}
+    if not unread:
+        return reading
+    failing = enabling_conditions(rows, {**known, **unread, QUORATE: FALSE}.__getitem__)
     answered, fails = semantics.call_conditions
-    reading, failing = enabling_conditions(rows, when_read), enabling_conditions(rows, when_unread)
     return {row.id: (answered & reading[row.id]) | (fails & failing[row.id]) for row in rows}
 
 
