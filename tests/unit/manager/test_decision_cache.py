@@ -6,14 +6,25 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from hacore.core.documents.rules import StartOrder
-from hacore.core.documents.schema import RULES, STATUS, DocumentError, dump, status_of
+from hacore.core.documents.node_reports import CHECKS_REPORT
+from hacore.core.documents.rules import CheckOfNode, NodeCheck, StartOrder
+from hacore.core.documents.schema import (
+    RULES,
+    STATUS,
+    Capacity,
+    DocumentError,
+    Resource,
+    ServiceRecord,
+    StaticStats,
+    dump,
+    status_of,
+)
 from hacore.core.manager import round_state, services
 from hacore.core.manager.decision_cache import DecisionCache
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.round_state import RoundState
 from hacore.core.protocol.requests import Document, Snapshot
-from tests.unit.manager.cluster_state import WEB, ClusterState, apply_decision, make_snapshot
+from tests.unit.manager.cluster_state import NODES, VM, WEB, ClusterState, apply_decision, make_snapshot
 from tests.unit.manager.cluster_strategies import clusters
 
 
@@ -72,6 +83,20 @@ def test_stop_of_a_dependent_costs_no_step_of_other_services() -> None:
     with patch.object(services, "step", wraps=services.step) as step:
         cluster.decide(crashed, cache)
     assert {call.args[1] for call in step.call_args_list} == {"proc:app", "proc:db"}
+
+
+def test_move_of_an_unrelated_service_ends_the_wait_after_a_failed_check() -> None:
+    """The check may be failing on n3, too. So the service leaves only when n2 is the last node with room."""
+    cache, cluster = DecisionCache(), running_cluster()
+    cluster.rules = {"link": NodeCheck([WEB], CheckOfNode("true"))}
+    cluster.static = StaticStats(dict.fromkeys(NODES, Capacity(1, 3 << 30)))
+    cluster.resources[WEB] = Resource("n1", memory="2G")
+    reports = {CHECKS_REPORT.key(node): {"link": {"state": "passing"}} for node in NODES}
+    failing = {CHECKS_REPORT.key("n1"): {"link": {"state": "failing", "failed_after": ["n2"]}}}
+    for number, (node, state) in enumerate([("n1", "started"), ("n3", "relocate")]):
+        cluster.add_service(VM, ServiceRecord("started", node, "2", running=True), Resource(node, memory="2G"))
+        snapshot = rewrite_documents(with_documents(cluster.snapshot(), reports | failing), number)
+        assert status_of(apply_decision(snapshot, cluster.decide(snapshot, cache))).services[WEB].state == state
 
 
 def test_skipping_a_service_whose_node_is_lost_is_detected() -> None:
