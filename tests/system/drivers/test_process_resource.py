@@ -282,7 +282,7 @@ def test_service_with_surviving_processes_is_not_reported_as_stopped(
             service.stop(0)
         patch.setattr(procfs, "read_process", lambda _: None)
         with fails("not visible to this user"):
-            service.stop(0)
+            service.calls.stop(SID, {}, 0)  # without a probe, which would raise the same error
     assert service.probe()
 
 
