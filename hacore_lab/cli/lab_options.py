@@ -9,12 +9,14 @@ from typing import Any
 
 import click
 
+from hacore.admin.cli.parameters import option
 from model_check.shared_data import find_shared
 
 _SHIPPED_TABLES = (Path("docs/examples"), Path("spec/releases"))
 
 
-no_cache_option = click.option("--no-cache", is_flag=True, help="Neither use nor store the results of earlier runs.")
+OUTPUT_DIRECTORY = click.Path(file_okay=False, path_type=Path)
+NO_CACHE = option("Neither use nor store the results of earlier runs.")
 
 
 def _create_directory(_: click.Context, __: click.Parameter, path: Path | None) -> Path | None:
@@ -23,12 +25,11 @@ def _create_directory(_: click.Context, __: click.Parameter, path: Path | None) 
     return path
 
 
-trace_option = click.option(
-    "--trace",
+TRACE = option(
+    "Write the traces of all daemons to DIR; see `hacore protocol trace`.",
     callback=_create_directory,
-    type=click.Path(file_okay=False, path_type=Path),
+    type=OUTPUT_DIRECTORY,
     metavar="DIR",
-    help="Write the traces of all daemons to DIR; see `hacore protocol trace`.",
 )
 
 
@@ -54,7 +55,5 @@ class _TablesPath(click.Path):
         return super().convert(value, param, ctx)
 
 
-tables_option = partial(
-    click.option, type=_TablesPath(exists=True, dir_okay=False, path_type=Path), callback=_require_tables
-)
+tables_option = partial(option, type=_TablesPath(exists=True, dir_okay=False, path_type=Path), callback=_require_tables)
 """Declares an option whose value is a file with valid tables."""

@@ -6,16 +6,18 @@ import json
 import shlex
 import sys
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import click
 
 from hacore.admin.api import node_queries
+from hacore.admin.cli.options import PATH, Directory
+from hacore.admin.cli.parameters import from_signature, option
 from hacore_lab.cli.lab_output import fit_lines
 from hacore_lab.local.event_feed import narrate
 
 
-@click.group(short_help="Run a demo or a whole cluster on this machine.")
+@click.group()
 def local() -> None:
     """Run a whole cluster on this machine, to try hacore: nodes are process trees with emulated watchdogs and power.
 
@@ -27,32 +29,34 @@ def local() -> None:
     """
 
 
-DEMO_HELP = """Show failover on this machine, with three nodes and four services.
+@local.command(short_help="Show two failovers and an update; check that no service runs twice.")
+@from_signature
+def demo(
+    *,
+    keep: Path | None = option("Use DIR, and keep traces and logs in it.", type=PATH, metavar="DIR"),
+    as_json: bool = option("Print the timeline and the verdict as JSON lines.", "--json"),
+) -> None:
+    """Show failover on this machine, with three nodes and four services.
 
-\b
-Example:
-  hacore local demo
+    \b
+    Example:
+      hacore local demo
 
-\b
-1. kill     SIGKILL all of hacore on one node, whose watchdog then resets it
-2. hang     SIGSTOP the daemon that runs the services of another node
-3. update   restart that daemon on a third node, as a package update would
+    \b
+    1. kill     SIGKILL all of hacore on one node, whose watchdog then resets it
+    2. hang     SIGSTOP the daemon that runs the services of another node
+    3. update   restart that daemon on a third node, as a package update would
 
-After 1 and 2 the services must start on other nodes; during 3 they must keep running. The timeline shows the main
-decisions of the daemons, from their traces, and the resets by the emulated hardware. An overlap detector outside the
-cluster checks that no service runs twice: each service locks a file of its own, and a second instance finds it locked.
+    After 1 and 2 the services must start on other nodes; during 3 they must keep running. The timeline shows the main
+    decisions of the daemons, from their traces, and the resets by the emulated hardware. An overlap detector outside
+    the cluster checks that no service runs twice: each service locks a file of its own, and a second instance finds it
+    locked.
 
-The timeouts are short, but safe; see `hacore cluster timing`. Nothing is left running.
+    The timeouts are short, but safe; see `hacore cluster timing`. Nothing is left running.
 
-Exit codes: 0 all services were recovered, none ran twice, and none was disturbed needlessly; 1 otherwise;
-2 usage error.
-"""
-
-
-@local.command(help=DEMO_HELP, short_help="Show two failovers and an update; check that no service runs twice.")
-@click.option("--keep", type=click.Path(path_type=Path), metavar="DIR", help="Use DIR, and keep traces and logs in it.")
-@click.option("--json", "as_json", is_flag=True, help="Print the timeline and the verdict as JSON lines.")
-def demo(keep: Path | None, as_json: bool) -> None:
+    Exit codes: 0 all services were recovered, none ran twice, and none was disturbed needlessly; 1 otherwise; 2 usage
+    error.
+    """
     from hacore_lab.local.demo import run_demo
 
     def print_event(event: dict[str, Any]) -> None:
@@ -89,22 +93,6 @@ def _format_trace(trace: dict[str, Any]) -> str:
     return f"all {trace['rows']} steps of the daemons were safe, and as the protocol demands"
 
 
-UP_HELP = """Run a local cluster: N nodes as process trees on this machine, until Ctrl-C.
-
-\b
-Examples:
-  hacore -C ~/c local up --nodes 3
-  hacore -C ~/c add proc:web --node node1 --set directory=/srv/web \\
-      --command "exec python3 -m http.server 8000 --bind 127.0.0.1"
-  hacore -C ~/c status
-  hacore -C ~/c local power node1 off
-
-Each node has an emulated power supply and hardware watchdog. When its watchdog expires, all processes of the node are
-killed, including its services, and the node boots again after --boot seconds.
-
-DIR (see `hacore -C DIR`) is created if it does not exist. An existing cluster in DIR continues; --nodes and --set apply
-to a new one only.
-"""
 _UP_SENTENCES = {
     "leftovers_killed": "Processes of an earlier run were killed.",
     "cluster_up": """The local cluster starts, and runs until you press Ctrl-C. In another terminal:
@@ -125,40 +113,56 @@ _UP_SENTENCES = {
 """By the event of the emulated hardware."""
 
 
-def _parse_stored_timing(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> dict[str, Any]:
+def _parse_stored_timing(text: str) -> tuple[str, Any]:
+    name, _, value = text.partition("=")
     try:
-        return {name: json.loads(value) for name, _equals, value in (text.partition("=") for text in texts)}
+        return name, json.loads(value)
     except json.JSONDecodeError:
         raise click.BadParameter("write NAME=NUMBER, such as round_s=0.5") from None
 
 
-@local.command(help=UP_HELP, short_help="Run a local cluster on this machine.")
-@click.option("--nodes", default=3, show_default=True, type=click.IntRange(1, 32), help="Number of nodes.")
-@click.option("--boot", "boot_s", default=2.0, show_default=True, help="Seconds until a stopped node boots again.")
-@click.option(
-    "--set",
-    "timing",
-    multiple=True,
-    metavar="NAME=NUMBER",
-    callback=_parse_stored_timing,
-    help="A value of `hacore cluster timing --verbose`, such as round_s=0.5; may be repeated.",
-)
-@click.pass_obj
-def up(directory: Path, nodes: int, boot_s: float, timing: dict[str, Any]) -> None:
+@local.command(short_help="Run a local cluster on this machine.")
+@from_signature
+def up(
+    directory: Directory,
+    *,
+    nodes: int = option("Number of nodes.", default=3, type=click.IntRange(1, 32)),
+    boot_s: float = option("Seconds until a stopped node boots again.", default=2.0),
+    timing: tuple[tuple[str, Any], ...] = option(
+        "A value of `hacore cluster timing --verbose`, such as round_s=0.5; may be repeated.",
+        "--set",
+        metavar="NAME=NUMBER",
+        type=_parse_stored_timing,
+    ),
+) -> None:
+    """Run a local cluster: N nodes as process trees on this machine, until Ctrl-C.
+
+    \b
+    Examples:
+      hacore -C ~/c local up --nodes 3
+      hacore -C ~/c add proc:web --node node1 --set directory=/srv/web \\
+          --command "exec python3 -m http.server 8000 --bind 127.0.0.1"
+      hacore -C ~/c status
+      hacore -C ~/c local power node1 off
+
+    Each node has an emulated power supply and hardware watchdog. When its watchdog expires, all processes of the node
+    are killed, including its services, and the node boots again after --boot seconds.
+
+    DIR (see `hacore -C DIR`) is created if it does not exist. An existing cluster in DIR continues; --nodes and --set
+    apply to a new one only.
+    """
     from hacore_lab.local.emulated_cluster import run_local_cluster
 
     def print_event(event: dict[str, Any]) -> None:
         sentence = _UP_SENTENCES.get(event["event"], "{event}")  # an error here would end all nodes
         click.echo(sentence.format(directory=shlex.quote(str(directory)), **event))
 
-    run_local_cluster(directory, nodes, timing, boot_s, print_event)
+    run_local_cluster(directory, nodes, dict(timing), boot_s, print_event)
 
 
 @local.command(short_help="Power a local node off or on, or reset it.")
-@click.argument("name")
-@click.argument("to", type=click.Choice(["off", "on", "reset"]))
-@click.pass_obj
-def power(directory: Path, name: str, to: str) -> None:
+@from_signature
+def power(directory: Directory, name: str, to: Literal["off", "on", "reset"]) -> None:
     """Power the node NAME of a local cluster off or on, or reset it.
 
     \b

@@ -15,11 +15,12 @@ from typing import TYPE_CHECKING
 
 import click
 
-from hacore.admin.cli.options import FILE, json_option, needs_extra
+from hacore.admin.cli.options import FILE, Json, needs_extra
 from hacore.admin.cli.output import format_columns, print_answer, print_json, print_lines, progress_bar, wrap
+from hacore.admin.cli.parameters import argument, from_signature, option
 from hacore.core.protocol.catalog import TABLES, export
 from hacore.core.protocol.table import Row, Table
-from hacore_lab.cli.lab_options import no_cache_option, tables_option
+from hacore_lab.cli.lab_options import NO_CACHE, OUTPUT_DIRECTORY, tables_option
 from hacore_lab.cli.lab_output import fit_lines, print_fitted
 from hacore_lab.cli.sim_commands import check_traces
 
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
     from model_check.checks.runner import Job
 
 
-@click.group(short_help="Draw, model-check and prove the protocol's tables.")
+@click.group()
 def protocol() -> None:
     """Draw, model-check and prove the tables that the daemons run.
 
@@ -41,85 +42,76 @@ def protocol() -> None:
 
 protocol.add_command(check_traces)
 
-CHECK_HELP = """Check the protocol, that is, the tables that the daemons run, with several independent tools.
 
-\b
-Examples:
-  hacore protocol check --quick
-  hacore protocol tables --json > mine.json      then edit it, and run:
-  hacore protocol check --quick --tables mine.json
-  hacore protocol check --only lint --only prove
-  hacore protocol check --html report.html --junit report.xml
-  hacore protocol check --upgrade spec/releases/0.2.0.json
-
-\b
-  lint          rows that never fire, states that are never reached (Z3)
-  explore       all states of bounded configurations: safety, no deadlock,
-                no needless reset
-  reachability  every row fires, and every event that must be possible happens
-  liveness      required progress is made in every fair run, under the
-                assumptions that each line names
-  prove         an inductive invariant, for any number of nodes and services
-                and for dense time (Z3)
-  tlc           TLC counts the same states as the explorer
-  must fail     weakened protocols, each of which must break a property
-  pve           each deviation of Proxmox VE HA: it must break a property,
-                or be harmless
-  refine        each step of the model is a step of the specification in
-                spec/ (TLC)
-  spec          the specification in spec/, and its configurations that must
-                fail (TLC)
-
-Each check prints one line. --quick runs the first five, with small configurations, in about half a minute. The default
-takes some minutes, and --long much longer. Without a C compiler, exploring takes longer. The command stops at the first
-counterexample, and explains it: the steps that matter, each with the row that fired and what it changed, the
-consequence, and the meaning of the model's fields.
-
-Checks that have passed are cached, by a hash of the tables, of hacore's files, and of the versions of the solvers. Such
-a line says `cached`. The cache is in $XDG_CACHE_HOME/hacore, or its results in $HACORE_RESULTS_DIR.
-
---tables checks a variant of the tables: a Python module that defines them, or the edited output of `hacore protocol
-tables --json`. To change a guard there, edit its `text`. hacore's tables are used where FILE has none.
-
---upgrade checks a rolling update and its rollback instead: clusters in which some daemons run the tables in OLD, as
-printed by `hacore protocol tables --json` of the old version, and the others run the current tables, in every order.
-Each step of a counterexample shows the version that took it.
-
-Exit codes: 0 all checks passed; 12 a safety property is violated; 13 a liveness property is violated, or an event that
-must be possible never happens; 4 not proved, but no run with a violation is known; 3 a check could not be run; 2 usage
-error; 1 a file cannot be read, or an extra is missing.
-"""
-
-
-@protocol.command(help=CHECK_HELP, short_help="Check the protocol: explore, prove, TLC.")
+@protocol.command(short_help="Check the protocol: explore, prove, TLC.")
 @click.option("--quick", "level", flag_value="quick", help="Run the checks that take about half a minute.")
 @click.option("--long", "level", flag_value="long", help="Run all checks.")
-@tables_option("--tables", "path", metavar="FILE", help="Check the tables in FILE instead of hacore's.")
-@tables_option(
-    "--upgrade", "before", metavar="OLD", help="Check a cluster that runs the tables in OLD and the current ones."
-)
-@click.option(
-    "--only", "groups", multiple=True, metavar="CHECK", help="Run only these checks, such as explore; may be repeated."
-)
-@no_cache_option
-@click.option("--quiet", "-q", is_flag=True, help="Print only the checks that fail, and a summary.")
-@json_option
-@click.option("--junit", type=FILE, help="Also write JUnit XML.")
-@click.option("--html", type=FILE, help="Also write an HTML report.")
-@click.option("--github", is_flag=True, help="Also print workflow annotations for GitHub.")
+@from_signature
 def check(
     *,
     level: str | None,
-    path: Path | None,
-    before: Path | None,
-    groups: tuple[str, ...],
-    no_cache: bool,
-    quiet: bool,
-    as_json: bool,
-    junit: Path | None,
-    html: Path | None,
-    github: bool,
+    path: Path | None = tables_option("Check the tables in FILE instead of hacore's.", "--tables"),
+    before: Path | None = tables_option(
+        "Check a cluster that runs the tables in OLD and the current ones.", "--upgrade", metavar="OLD"
+    ),
+    groups: tuple[str, ...] = option(
+        "Run only these checks, such as explore; may be repeated.", "--only", metavar="CHECK"
+    ),
+    no_cache: bool = NO_CACHE,
+    quiet: bool = option("Print only the checks that fail, and a summary.", "--quiet", "-q"),
+    as_json: Json,
+    junit: Path | None = option("Also write JUnit XML.", type=FILE),
+    html: Path | None = option("Also write an HTML report.", type=FILE),
+    github: bool = option("Also print workflow annotations for GitHub."),
 ) -> None:
+    """Check the protocol, that is, the tables that the daemons run, with several independent tools.
+
+    \b
+    Examples:
+      hacore protocol check --quick
+      hacore protocol tables --json > mine.json      then edit it, and run:
+      hacore protocol check --quick --tables mine.json
+      hacore protocol check --only lint --only prove
+      hacore protocol check --html report.html --junit report.xml
+      hacore protocol check --upgrade spec/releases/0.2.0.json
+
+    \b
+      lint          rows that never fire, states that are never reached (Z3)
+      explore       all states of bounded configurations: safety, no deadlock,
+                    no needless reset
+      reachability  every row fires, and every event that must be possible happens
+      liveness      required progress is made in every fair run, under the
+                    assumptions that each line names
+      prove         an inductive invariant, for any number of nodes and services
+                    and for dense time (Z3)
+      tlc           TLC counts the same states as the explorer
+      must fail     weakened protocols, each of which must break a property
+      pve           each deviation of Proxmox VE HA: it must break a property,
+                    or be harmless
+      refine        each step of the model is a step of the specification in
+                    spec/ (TLC)
+      spec          the specification in spec/, and its configurations that must
+                    fail (TLC)
+
+    Each check prints one line. --quick runs the first five, with small configurations, in about half a minute. The
+    default takes some minutes, and --long much longer. Without a C compiler, exploring takes longer. The command stops
+    at the first counterexample, and explains it: the steps that matter, each with the row that fired and what it
+    changed, the consequence, and the meaning of the model's fields.
+
+    Checks that have passed are cached, by a hash of the tables, of hacore's files, and of the versions of the solvers.
+    Such a line says `cached`. The cache is in $XDG_CACHE_HOME/hacore, or its results in $HACORE_RESULTS_DIR.
+
+    --tables checks a variant of the tables: a Python module that defines them, or the edited output of `hacore protocol
+    tables --json`. To change a guard there, edit its `text`. hacore's tables are used where FILE has none.
+
+    --upgrade checks a rolling update and its rollback instead: clusters in which some daemons run the tables in OLD, as
+    printed by `hacore protocol tables --json` of the old version, and the others run the current tables, in every
+    order. Each step of a counterexample shows the version that took it.
+
+    Exit codes: 0 all checks passed; 12 a safety property is violated; 13 a liveness property is violated, or an event
+    that must be possible never happens; 4 not proved, but no run with a violation is known; 3 a check could not be run;
+    2 usage error; 1 a file cannot be read, or an extra is missing.
+    """
     with needs_extra("check"):
         from model_check.cache import ResultCache
         from model_check.checks.runner import CheckRun, Level, TableSource
@@ -173,38 +165,40 @@ def _select_jobs(jobs: list[Job], groups: tuple[str, ...]) -> list[Job]:
     return [job for job in jobs if not groups or job.group in groups]
 
 
-DIAGRAM_HELP = """Draw the tables that the daemons run.
-
-\b
-Examples:
-  hacore protocol diagram           update diagrams/
-  hacore protocol diagram --check   list stale files, and exit with 1 if there
-                                    are any; needs no Graphviz
-  hacore protocol diagram --tables mine.json
-                                    draw a variant into diagrams-mine/
-
-For each table this writes a diagram (TABLE.svg, from TABLE.dot) and a page (TABLE.md) with the theory, all rows, and
-the meaning of each named guard, fact and action. A large table has an overview and one diagram for each state that
-operators see; README.md lists them all. It also shows four stories (story.NAME.svg): the rows of a failover, an update,
-a move and a failed start, in their order. Only missing and stale files are written; files that no table needs are
-removed.
-
---tables takes the same files as `hacore protocol check --tables`. It draws only the tables that differ from hacore's,
-and marks the changed rows in yellow.
-
-How to read a diagram: a box is a state, and lists its rows. They are tried in the order of their numbers, and the first
-whose guard holds fires. `&` is and, `|` is or, `~` is not. `!` precedes a row's actions, and `given` the conditions
-that the store checks in the same write. The colour of a row shows where it takes effect.
-"""
-
 DIAGRAMS = Path("diagrams")
 UP_TO_DATE = "all files are up to date"
 
 
-@protocol.command(help=DIAGRAM_HELP, short_help="Draw the tables.")
-@click.option("--check", is_flag=True, help="Write nothing; exit with 1 if a file is missing, stale or obsolete.")
-@tables_option("--tables", "path", metavar="FILE", help="Draw the variant in FILE, into a directory named after it.")
-def diagram(check: bool, path: Path | None) -> None:
+@protocol.command(short_help="Draw the tables.")
+@from_signature
+def diagram(
+    *,
+    check: bool = option("Write nothing; exit with 1 if a file is missing, stale or obsolete."),
+    path: Path | None = tables_option("Draw the variant in FILE, into a directory named after it.", "--tables"),
+) -> None:
+    """Draw the tables that the daemons run.
+
+    \b
+    Examples:
+      hacore protocol diagram           update diagrams/
+      hacore protocol diagram --check   list stale files, and exit with 1 if there
+                                        are any; needs no Graphviz
+      hacore protocol diagram --tables mine.json
+                                        draw a variant into diagrams-mine/
+
+    For each table this writes a diagram (TABLE.svg, from TABLE.dot) and a page (TABLE.md) with the theory, all rows,
+    and the meaning of each named guard, fact and action. A large table has an overview and one diagram for each state
+    that operators see; README.md lists them all. It also shows four stories (story.NAME.svg): the rows of a failover,
+    an update, a move and a failed start, in their order. Only missing and stale files are written; files that no table
+    needs are removed.
+
+    --tables takes the same files as `hacore protocol check --tables`. It draws only the tables that differ from
+    hacore's, and marks the changed rows in yellow.
+
+    How to read a diagram: a box is a state, and lists its rows. They are tried in the order of their numbers, and the
+    first whose guard holds fires. `&` is and, `|` is or, `~` is not. `!` precedes a row's actions, and `given` the
+    conditions that the store checks in the same write. The colour of a row shows where it takes effect.
+    """
     with needs_extra("diagrams"):
         from hacore_lab.diagrams.render import generate, stale_files
     tables, directory, command = list(TABLES.values()), DIAGRAMS, "hacore protocol diagram"
@@ -229,28 +223,27 @@ def _load_variant(path: Path) -> list[Table]:
     return tables
 
 
-MUTANTS_HELP = """\
-Test mutants of the tables: tables with one change. A run that violates a safety property kills a mutant.
-
-\b
-Examples:
-  hacore protocol mutants
-  hacore protocol mutants --row lrm.wait.take_lock
-
-Without options, the command tests the mutants that must be killed, in under a minute. They are listed in
-model_check/mutants/required.py.
-
---row tests all mutants of one row in all configurations, which takes some minutes, and shows each run that kills one. A
-mutant that survives is not proved safe.
-
-Exit codes: 0 done; 1 a mutant that must be killed has survived, or does not exist; 2 usage error.
-"""
-
-
-@protocol.command(help=MUTANTS_HELP, short_help="Test tables with one change, to see why a safeguard is needed.")
-@click.option("--row", metavar="ROW", help="Test all mutants of this row, and show the runs that kill them.")
+@protocol.command(short_help="Test tables with one change, to see why a safeguard is needed.")
 @needs_extra("check")
-def mutants(row: str | None) -> None:
+@from_signature
+def mutants(
+    *, row: str | None = option("Test all mutants of this row, and show the runs that kill them.", metavar="ROW")
+) -> None:
+    """Test mutants of the tables: tables with one change. A run that violates a safety property kills a mutant.
+
+    \b
+    Examples:
+      hacore protocol mutants
+      hacore protocol mutants --row lrm.wait.take_lock
+
+    Without options, the command tests the mutants that must be killed, in under a minute. They are listed in
+    model_check/mutants/required.py.
+
+    --row tests all mutants of one row in all configurations, which takes some minutes, and shows each run that kills
+    one. A mutant that survives is not proved safe.
+
+    Exit codes: 0 done; 1 a mutant that must be killed has survived, or does not exist; 2 usage error.
+    """
     if row:
         _try_row(row)
     else:
@@ -290,54 +283,42 @@ def _check_required() -> None:
         )
 
 
-PROVE_HELP = """Prove that the protocol is safe, for any number of nodes, services and masters and for dense time.
-
-\b
-Examples:
-  hacore protocol prove              the whole proof: up to a few minutes
-  hacore protocol prove lrm.wait crm.master.take_agent_lock
-  hacore protocol prove --why        weakened protocols, and when they fail
-  hacore protocol prove --why power  one of them, with an example run
-  hacore protocol prove --why "active before locked"    as in Proxmox VE HA
-
-The model is generated from the tables. Each of its actions must preserve each invariant. Each such pair is an
-obligation, which a solver (Z3) checks separately, assuming all invariants before the step. With ROWs, only actions
-whose names begin with one of them are checked. A refuted obligation is shown with a state and a step that violates it.
-Proofs are cached, so after a change of a row only the obligations that have changed are proved again.
-
---smtlib also writes each obligation as a file that any SMT solver can check: it holds if the answer is `unsat`.
-
---why shows what each part of the protocol is for. For each weakened protocol, it computes for exactly which durations
-two nodes would run one service. With a NAME, or the first part of one, it also shows an example run. NAME may also be a
-difference from Proxmox VE HA, as named in docs/differences-from-proxmox.md.
-
-Exit codes: 0 proved; 4 not proved; 3 undecided, or a weakened protocol has an unexpected result; 2 usage error.
-"""
-
-
-@protocol.command(help=PROVE_HELP, short_help="Prove the protocol safe, and show why weaker ones are not.")
-@click.argument("rows", nargs=-1, metavar="[ROW]...")
-@click.option("--why", is_flag=False, flag_value="", metavar="[NAME]", help="Analyse weakened protocols instead.")
-@click.option(
-    "--timeout", "timeout_s", type=click.FloatRange(1), default=60.0, show_default=True, help="Seconds per obligation."
-)
-@click.option(
-    "--smtlib", type=click.Path(file_okay=False, path_type=Path), metavar="DIR", help="Export the obligations to DIR."
-)
-@click.option("--quiet", "-q", is_flag=True, help="Show only what is not proved, and the summary.")
-@no_cache_option
-@json_option
+@protocol.command(short_help="Prove the protocol safe, and show why weaker ones are not.")
 @needs_extra("check")
+@from_signature
 def prove(
-    rows: tuple[str, ...],
+    rows: tuple[str, ...] = argument(metavar="[ROW]..."),
     *,
-    why: str | None,
-    timeout_s: float,
-    smtlib: Path | None,
-    quiet: bool,
-    no_cache: bool,
-    as_json: bool,
+    why: str | None = option("Analyse weakened protocols instead.", is_flag=False, flag_value="", metavar="[NAME]"),
+    timeout_s: float = option("Seconds per obligation.", type=click.FloatRange(1), default=60.0),
+    smtlib: Path | None = option("Export the obligations to DIR.", type=OUTPUT_DIRECTORY, metavar="DIR"),
+    quiet: bool = option("Show only what is not proved, and the summary.", "--quiet", "-q"),
+    no_cache: bool = NO_CACHE,
+    as_json: Json,
 ) -> None:
+    """Prove that the protocol is safe, for any number of nodes, services and masters and for dense time.
+
+    \b
+    Examples:
+      hacore protocol prove              the whole proof: up to a few minutes
+      hacore protocol prove lrm.wait crm.master.take_agent_lock
+      hacore protocol prove --why        weakened protocols, and when they fail
+      hacore protocol prove --why power  one of them, with an example run
+      hacore protocol prove --why "active before locked"    as in Proxmox VE HA
+
+    The model is generated from the tables. Each of its actions must preserve each invariant. Each such pair is an
+    obligation, which a solver (Z3) checks separately, assuming all invariants before the step. With ROWs, only actions
+    whose names begin with one of them are checked. A refuted obligation is shown with a state and a step that violates
+    it. Proofs are cached, so after a change of a row only the obligations that have changed are proved again.
+
+    --smtlib also writes each obligation as a file that any SMT solver can check: it holds if the answer is `unsat`.
+
+    --why shows what each part of the protocol is for. For each weakened protocol, it computes for exactly which
+    durations two nodes would run one service. With a NAME, or the first part of one, it also shows an example run. NAME
+    may also be a difference from Proxmox VE HA, as named in docs/differences-from-proxmox.md.
+
+    Exit codes: 0 proved; 4 not proved; 3 undecided, or a weakened protocol has an unexpected result; 2 usage error.
+    """
     if why is not None and (smtlib or as_json):
         raise click.UsageError("--why has no obligations to export; leave out --smtlib and --json")
     if smtlib and any(smtlib.glob("*")):
@@ -412,23 +393,20 @@ def _explain_deviation(name: str) -> int:
     return int(found.verdict)
 
 
-TABLES_HELP = """Show the protocol that the daemons run: all tables, or only the table NAME.
+@protocol.command(short_help="Show the protocol's states, facts and actions.")
+@from_signature
+def tables(name: str | None, as_json: Json) -> None:
+    """Show the protocol that the daemons run: all tables, or only the table NAME.
 
-\b
-Examples:
-  hacore protocol tables service   what the master does with a service
-  hacore protocol tables --json    all tables, for `protocol check --tables`
+    \b
+    Examples:
+      hacore protocol tables service   what the master does with a service
+      hacore protocol tables --json    all tables, for `protocol check --tables`
 
-The first row of a state whose guard holds fires. A row shows its id, the next state (`-`: unchanged), the guard (`&`
-and, `|` or, `~` not), its actions after `do`, and after `given` what the store checks in the same transaction. `;` ends
-the daemon's round.
-"""
-
-
-@protocol.command(help=TABLES_HELP, short_help="Show the protocol's states, facts and actions.")
-@click.argument("name", required=False)
-@json_option
-def tables(name: str | None, as_json: bool) -> None:
+    The first row of a state whose guard holds fires. A row shows its id, the next state (`-`: unchanged), the guard
+    (`&` and, `|` or, `~` not), its actions after `do`, and after `given` what the store checks in the same transaction.
+    `;` ends the daemon's round.
+    """
     if name is not None and name not in TABLES:
         raise click.BadParameter(f"there is no table '{name}'; existing tables: {', '.join(TABLES)}", param_hint="NAME")
     if as_json:

@@ -5,12 +5,13 @@ from __future__ import annotations
 import sys
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 import click
 
+from hacore.admin.cli.options import PATH
 from hacore.admin.cli.output import print_paragraph, progress_bar
-from hacore_lab.cli.lab_options import tables_option, trace_option
+from hacore.admin.cli.parameters import argument, from_signature, option
+from hacore_lab.cli.lab_options import TRACE, tables_option
 from hacore_lab.cli.lab_output import print_fitted
 
 CAMPAIGN_PROCESSES = 2
@@ -25,64 +26,63 @@ EXIT_CODES = {
 """The exit code for each kind of failure, the most severe first."""
 
 
-@click.group(short_help="Simulate clusters: scenarios and random faults.")
+@click.group()
 def sim() -> None:
     """Simulate clusters, in simulated time, with the same daemons and tables as on real nodes."""
 
 
-FAULTS_HELP = """Simulate one cluster per seed with random faults, running the same daemons and tables as real nodes.
+@sim.command(short_help="Simulate clusters with random faults.")
+@from_signature
+def faults(
+    *,
+    seeds: int = option("Number of seeds.", type=click.IntRange(1), default=1),
+    seed: int = option("The first seed.", type=click.IntRange(0), default=0),
+    nodes: int = option(None, type=click.IntRange(1, 99), default=3),
+    services: int = option(None, type=click.IntRange(0), default=4),
+    minutes: float = option("Simulated minutes per cluster.", type=click.FloatRange(0), default=1.0),
+    pair: bool = option("Simulate two machines without a witness, which take over the store."),
+    kinds: tuple[str, ...] = option("Inject only this kind of fault; may be repeated.", "--kind", metavar="KIND"),
+    tables: Path | None = tables_option("Run the tables in this file."),
+    shrink: bool = option("Reduce the first failing seed to a minimal set of faults."),
+    trace: Path | None = TRACE,
+) -> None:
+    """Simulate one cluster per seed with random faults, running the same daemons and tables as real nodes.
 
-\b
-Examples:
-  hacore sim faults --seeds 200
-  hacore sim faults --seed 1234           repeat one, with its log if it fails
-  hacore sim faults --seed 1234 --shrink  find a minimal set of its faults
-  hacore sim faults --seeds 50 --nodes 5 --services 12 --minutes 1440
-  hacore sim faults --kind hung --kind power   see docs/simulation.md
-  hacore sim faults --kind all            also lasting faults, rules, checks
-  hacore sim faults --tables mine.json    test a changed row
+    \b
+    Examples:
+      hacore sim faults --seeds 200
+      hacore sim faults --seed 1234           repeat one, with its log if it fails
+      hacore sim faults --seed 1234 --shrink  find a minimal set of its faults
+      hacore sim faults --seeds 50 --nodes 5 --services 12 --minutes 1440
+      hacore sim faults --kind hung --kind power   see docs/simulation.md
+      hacore sim faults --kind all            also lasting faults, rules, checks
+      hacore sim faults --tables mine.json    test a changed row
 
-Processes are paused or killed before any request. Nodes are disconnected, lose power, reboot and are updated. Store
-calls are slow, lost or delayed. Services fail, crash and hang. Operators issue commands. In every second seed, nodes
-have fence devices, which may fail, hang or answer late. The seed determines all faults, and which kinds occur. Every
-safety property is checked after every event, and once the faults stop the cluster must converge. The status must
-be true, services must run if they could, and no running service may be stopped without a reason.
+    Processes are paused or killed before any request. Nodes are disconnected, lose power, reboot and are updated. Store
+    calls are slow, lost or delayed. Services fail, crash and hang. Operators issue commands. In every second seed,
+    nodes have fence devices, which may fail, hang or answer late. The seed determines all faults, and which kinds
+    occur. Every safety property is checked after every event, and once the faults stop the cluster must converge. The
+    status must be true, services must run if they could, and no running service may be stopped without a reason.
 
-Longer runs alternate between one minute of faults and up to two hours without. Idle time, in which only heartbeats and
-renewals change, is skipped; the last line reports how much.
+    Longer runs alternate between one minute of faults and up to two hours without. Idle time, in which only heartbeats
+    and renewals change, is skipped; the last line reports how much.
 
---tables FILE runs modified tables. To see whether the change is the cause of a failure, repeat the seed without it.
+    --tables FILE runs modified tables. To see whether the change is the cause of a failure, repeat the seed without it.
 
-A failing seed is reported immediately. Run it alone to see its log, or with --shrink to find a minimal set of faults
-that reproduces the failure.
+    A failing seed is reported immediately. Run it alone to see its log, or with --shrink to find a minimal set of
+    faults that reproduces the failure.
 
-Exit codes: 0 no failure; 12 a safety property was violated; 13 a cluster did not converge; 14 the simulator or a
-daemon crashed; 2 usage error.
-"""
-
-
-@sim.command(help=FAULTS_HELP, short_help="Simulate clusters with random faults.")
-@click.option("--seeds", type=click.IntRange(1), default=1, show_default=True, help="Number of seeds.")
-@click.option("--seed", type=click.IntRange(0), default=0, show_default=True, help="The first seed.")
-@click.option("--nodes", type=click.IntRange(1, 99), default=3, show_default=True)
-@click.option("--services", type=click.IntRange(0), default=4, show_default=True)
-@click.option(
-    "--minutes", type=click.FloatRange(0), default=1.0, show_default=True, help="Simulated minutes per cluster."
-)
-@click.option("--pair", is_flag=True, help="Simulate two machines without a witness, which take over the store.")
-@click.option("--kind", "kinds", multiple=True, metavar="KIND", help="Inject only this kind of fault; may be repeated.")
-@tables_option("--tables", help="Run the tables in this file.")
-@click.option("--shrink", is_flag=True, help="Reduce the first failing seed to a minimal set of faults.")
-@trace_option
-def faults(*, seeds: int, seed: int, tables: Path | None, shrink: bool, **options: Any) -> None:
+    Exit codes: 0 no failure; 12 a safety property was violated; 13 a cluster did not converge; 14 the simulator or a
+    daemon crashed; 2 usage error.
+    """
     from hacore_lab.sim.faults.campaign import Campaign
     from model_check.background import background_pool
     from model_check.checks.table_loader import load_tables
 
-    options["nodes"] = 2 if options["pair"] else options["nodes"]
     numbers = range(seed, seed + seeds)
-    campaign = Campaign(**options, load_tables=partial(load_tables, tables) if tables else None)
-    if campaign.kinds:
+    load = partial(load_tables, tables) if tables else None
+    campaign = Campaign(2 if pair else nodes, services, minutes, load, trace, kinds, pair)
+    if kinds:
         campaign.check_kinds()
     print_fitted(*campaign.describe(numbers, str(tables or "hacore")))
     results = []
@@ -105,35 +105,37 @@ def faults(*, seeds: int, seed: int, tables: Path | None, shrink: bool, **option
     sys.exit(next((code for kind, code in EXIT_CODES.items() if kind in failed_kinds), 0))
 
 
-RUN_HELP = """Simulate the scenario in FILE, and print its events.
+@sim.command(short_help="Simulate one scenario.")
+@from_signature
+def run(
+    file: Path = argument(type=PATH),
+    *,
+    seed: int = option("Determines delays and clocks.", type=click.IntRange(0), default=0),
+    trace: Path | None = TRACE,
+) -> None:
+    """Simulate the scenario in FILE, and print its events.
 
-\b
-Examples:
-  hacore sim run failover.json
-  hacore sim run failover.json --seed 7 --trace t    other delays, and traces
+    \b
+    Examples:
+      hacore sim run failover.json
+      hacore sim run failover.json --seed 7 --trace t    other delays, and traces
 
-A scenario is a JSON file with nodes, services, rules, settings, and lists of commands. The first list runs after 20 s,
-each following list 100 s later. A minimal example:
+    A scenario is a JSON file with nodes, services, rules, settings, and lists of commands. The first list runs after 20
+    s, each following list 100 s later. A minimal example:
 
-\b
-  {"nodes": {"node1": {}, "node2": {}, "node3": {}},
-   "services": {"vm:101": {"node": "node3", "state": "started"}},
-   "commands": [["power node1 on", "power node2 on", "power node3 on"],
-                ["power node3 off"]]}
+    \b
+      {"nodes": {"node1": {}, "node2": {}, "node3": {}},
+       "services": {"vm:101": {"node": "node3", "state": "started"}},
+       "commands": [["power node1 on", "power node2 on", "power node3 on"],
+                    ["power node3 off"]]}
 
-Clocks drift and every operation takes time; --seed determines how much. Every safety property is checked after every
-event, and after the last command the cluster must converge: services that are requested started run where they may,
-and no others run. See docs/simulation.md.
+    Clocks drift and every operation takes time; --seed determines how much. Every safety property is checked after
+    every event, and after the last command the cluster must converge: services that are requested started run where
+    they may, and no others run. See docs/simulation.md.
 
-Exit codes: 0 success; 2 invalid scenario or usage; 12 a safety property was violated; 13 the cluster did not converge.
-"""
-
-
-@sim.command(help=RUN_HELP, short_help="Simulate one scenario.")
-@click.argument("file", type=click.Path(path_type=Path))
-@click.option("--seed", type=click.IntRange(0), default=0, show_default=True, help="Determines delays and clocks.")
-@trace_option
-def run(file: Path, *, seed: int, trace: Path | None) -> None:
+    Exit codes: 0 success; 2 invalid scenario or usage; 12 a safety property was violated; 13 the cluster did not
+    converge.
+    """
     from hacore_lab.sim.scenario_format import ScenarioError, read_scenario
     from hacore_lab.sim.scenario_runner import ScenarioRun
     from hacore_lab.sim.simulator_core import format_event
@@ -159,30 +161,31 @@ def run(file: Path, *, seed: int, trace: Path | None) -> None:
     sys.exit(code)
 
 
-CHECK_HELP = """Check the traces in FILES, which may be directories, as one run of one cluster.
+@click.command("trace", short_help="Check traces against the tables and the safety properties.")
+@from_signature
+def check_traces(
+    files: tuple[Path, ...] = argument(required=True, type=click.Path(exists=True, path_type=Path)),
+    *,
+    tla: bool = option("Also check the traces against the specification with TLC."),
+) -> None:
+    """Check the traces in FILES, which may be directories, as one run of one cluster.
 
-\b
-Examples:
-  hacore protocol trace hacore-cluster    a local cluster, also while it runs
-  hacore sim run failover.json --trace t && hacore protocol trace t
-  hacore protocol trace alpha/lrm.jsonl beta/lrm.jsonl    two daemons only
+    \b
+    Examples:
+      hacore protocol trace hacore-cluster    a local cluster, also while it runs
+      hacore sim run failover.json --trace t && hacore protocol trace t
+      hacore protocol trace alpha/lrm.jsonl beta/lrm.jsonl    two daemons only
 
-Each recorded row must follow the tables: it exists, begins in the daemon's current state, is the first whose guard
-holds for the recorded facts, and is followed by its effect and no other. Then each daemon is replayed: given the
-recorded answers, it must make the same requests. Finally, the traces of all nodes are merged by the store's revisions,
-and the safety properties are checked.
+    Each recorded row must follow the tables: it exists, begins in the daemon's current state, is the first whose guard
+    holds for the recorded facts, and is followed by its effect and no other. Then each daemon is replayed: given the
+    recorded answers, it must make the same requests. Finally, the traces of all nodes are merged by the store's
+    revisions, and the safety properties are checked.
 
-With --tla, TLC also checks for each service that the trace is a behaviour of spec/HACluster.tla.
+    With --tla, TLC also checks for each service that the trace is a behaviour of spec/HACluster.tla.
 
-Exit codes: 0 no problems; 12 a line does not follow the tables, or a safety property is violated; 2 there are no
-traces, or they cannot be read; 3 Java or TLC is not installed; 4 TLC failed.
-"""
-
-
-@click.command("trace", help=CHECK_HELP, short_help="Check traces against the tables and the safety properties.")
-@click.argument("files", nargs=-1, required=True, type=click.Path(exists=True, path_type=Path))
-@click.option("--tla", is_flag=True, help="Also check the traces against the specification with TLC.")
-def check_traces(files: tuple[Path, ...], tla: bool) -> None:
+    Exit codes: 0 no problems; 12 a line does not follow the tables, or a safety property is violated; 2 there are no
+    traces, or they cannot be read; 3 Java or TLC is not installed; 4 TLC failed.
+    """
     from hacore_lab.trace_check.checker import check as check_traces
     from hacore_lab.trace_check.reader import TraceError
     from model_check.tla.tlc import TlcError, TlcMissingError

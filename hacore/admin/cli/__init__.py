@@ -8,7 +8,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, TypeAlias
 
 import click
 from click.core import ParameterSource
@@ -17,102 +17,93 @@ from hacore import __version__
 from hacore.admin import import_without_gc
 from hacore.core.errors import ArgumentError, HacoreError, UpdateIncompleteError
 
+Sections: TypeAlias = Mapping[str, Mapping[str, tuple[str, str]]]
+"""Commands by the heading under which the help lists them. Those under "" are not listed.
 
-class LazyCommand(NamedTuple):  # not a Struct: the help and the Tab key do not load msgspec
-    """A command whose module need not be imported to list it."""
-
-    location: str
-    """As ``module:name``. A module without a package is in this one."""
-    summary: str = ""
-    """Its line in the help of its group."""
-
-
-Sections: TypeAlias = Mapping[str, Mapping[str, LazyCommand]]
-"""Commands by the heading under which the help lists them. Those under "" are not listed."""
+Each has its location, as ``module:name``, and its line in the help. A module without a package is in this one.
+"""
 
 SECTIONS: Sections = {
     "Services": {
-        "add": LazyCommand("service_commands:add", "Put a service under management."),
-        "set": LazyCommand("service_commands:change", "Change the configuration of a service."),
-        "remove": LazyCommand("service_commands:remove", "Take a service out of management."),
-        "start": LazyCommand("service_commands:start", "Start a service."),
-        "stop": LazyCommand("service_commands:stop", "Stop a service."),
-        "restart": LazyCommand("service_commands:restart", "Restart a service on its node."),
-        "move": LazyCommand("control_commands:move", "Move a service to another node, live if possible."),
-        "logs": LazyCommand("service_commands:logs", "Show the output of a service."),
+        "add": ("service_commands:add", "Put a service under management."),
+        "set": ("service_commands:change", "Change the configuration of a service."),
+        "remove": ("service_commands:remove", "Take a service out of management."),
+        "start": ("service_commands:start", "Start a service."),
+        "stop": ("service_commands:stop", "Stop a service."),
+        "restart": ("service_commands:restart", "Restart a service on its node."),
+        "move": ("control_commands:move", "Move a service to another node, live if possible."),
+        "logs": ("service_commands:logs", "Show the output of a service."),
     },
     "Looking": {
-        "status": LazyCommand("status_commands:status", "Show what runs where, and what is wrong."),
-        "why": LazyCommand("history_commands:why", "Explain the state of a service or a node."),
-        "history": LazyCommand("history_commands:history", "List what has happened, and who changed what."),
-        "plan": LazyCommand("plan_commands:plan", "Preview what happens if nodes fail."),
-        "drill": LazyCommand("plan_commands:drill", "Rehearse a failover: run services on each standby."),
-        "doctor": LazyCommand("status_commands:doctor", "Check whether this machine is ready to be a node."),
-        "web": LazyCommand("status_commands:web", "Serve a live status page."),
+        "status": ("status_commands:status", "Show what runs where, and what is wrong."),
+        "why": ("history_commands:why", "Explain the state of a service or a node."),
+        "history": ("history_commands:history", "List what has happened, and who changed what."),
+        "plan": ("plan_commands:plan", "Preview what happens if nodes fail."),
+        "drill": ("plan_commands:drill", "Rehearse a failover: run services on each standby."),
+        "doctor": ("status_commands:doctor", "Check whether this machine is ready to be a node."),
+        "web": ("status_commands:web", "Serve a live status page."),
     },
     "The configuration as a file": {
-        "apply": LazyCommand("configuration_commands:apply", "Make the configuration agree with a file."),
-        "edit": LazyCommand("configuration_commands:edit", "Change the configuration in an editor."),
-        "export": LazyCommand("configuration_commands:export", "Print services, rules and settings."),
-        "import": LazyCommand("configuration_commands:import_files", "Translate from Pacemaker or Proxmox VE HA."),
+        "apply": ("configuration_commands:apply", "Make the configuration agree with a file."),
+        "edit": ("configuration_commands:edit", "Change the configuration in an editor."),
+        "export": ("configuration_commands:export", "Print services, rules and settings."),
+        "import": ("configuration_commands:import_files", "Translate from Pacemaker or Proxmox VE HA."),
     },
     "Machines": {
-        "node": LazyCommand(f"{__name__}:node", "Join, drain, update, fence or remove a node."),
-        "cluster": LazyCommand(f"{__name__}:cluster", "Create, configure, pause, back up or restore the cluster."),
+        "node": (f"{__name__}:node", "Join, drain, update, fence or remove a node."),
+        "cluster": (f"{__name__}:cluster", "Create, configure, pause, back up or restore the cluster."),
     },
     "Trying and verifying": {
-        "local": LazyCommand("hacore_lab.cli.local_commands:local", "Run a demo or a whole cluster on this machine."),
-        "sim": LazyCommand("hacore_lab.cli.sim_commands:sim", "Simulate clusters: scenarios and random faults."),
-        "protocol": LazyCommand(
-            "hacore_lab.cli.protocol_commands:protocol", "Draw, model-check and prove the protocol's tables."
-        ),
+        "local": ("hacore_lab.cli.local_commands:local", "Run a demo or a whole cluster on this machine."),
+        "sim": ("hacore_lab.cli.sim_commands:sim", "Simulate clusters: scenarios and random faults."),
+        "protocol": ("hacore_lab.cli.protocol_commands:protocol", "Draw, model-check and prove the protocol's tables."),
     },
-    "": {"daemon": LazyCommand("node_commands:daemon")},
+    "": {"daemon": ("node_commands:daemon", "")},
 }
 NODE_SECTIONS: Sections = {
     "Maintenance": {
-        "drain": LazyCommand("control_commands:drain", "Move all services away from a node."),
-        "update": LazyCommand("setup_commands:update", "Run a package update while services keep running."),
-        "resume": LazyCommand("control_commands:resume_node", "Let services return to a drained node."),
+        "drain": ("control_commands:drain", "Move all services away from a node."),
+        "update": ("setup_commands:update", "Run a package update while services keep running."),
+        "resume": ("control_commands:resume_node", "Let services return to a drained node."),
     },
     "Membership": {
-        "join": LazyCommand("setup_commands:join", "Make this machine a node or a witness of a cluster."),
-        "invite": LazyCommand("setup_commands:invite", "Print what a machine needs to join, without ssh."),
-        "add": LazyCommand("setup_commands:add", "Add or replace a node whose machine is set up already."),
-        "remove": LazyCommand("setup_commands:remove", "Remove a node or a witness, or shut out a stolen one."),
+        "join": ("setup_commands:join", "Make this machine a node or a witness of a cluster."),
+        "invite": ("setup_commands:invite", "Print what a machine needs to join, without ssh."),
+        "add": ("setup_commands:add", "Add or replace a node whose machine is set up already."),
+        "remove": ("setup_commands:remove", "Remove a node or a witness, or shut out a stolen one."),
     },
     "Fencing": {
-        "fence": LazyCommand("cluster_commands:fence", "Switch a node off, or confirm that it is off."),
-        "device": LazyCommand("cluster_commands:device", "Add, test or remove a node's fence devices."),
-        "watchdog": LazyCommand("setup_commands:watchdog", "Show or test this machine's watchdogs."),
+        "fence": ("cluster_commands:fence", "Switch a node off, or confirm that it is off."),
+        "device": ("cluster_commands:device", "Add, test or remove a node's fence devices."),
+        "watchdog": ("setup_commands:watchdog", "Show or test this machine's watchdogs."),
     },
     "Data": {
-        "dismiss": LazyCommand("service_commands:dismiss", "Declare that a mount or container belongs to no service."),
-        "accept-loss": LazyCommand("node_commands:accept_loss", "Continue with an outdated replica, and lose data."),
-        "claim": LazyCommand("node_commands:claim", "Record this node's replica as the only current one."),
+        "dismiss": ("service_commands:dismiss", "Declare that a mount or container belongs to no service."),
+        "accept-loss": ("node_commands:accept_loss", "Continue with an outdated replica, and lose data."),
+        "claim": ("node_commands:claim", "Record this node's replica as the only current one."),
     },
 }
 CLUSTER_SECTIONS: Sections = {
     "Setting up": {
-        "create": LazyCommand("setup_commands:create", "Create a cluster, with this machine as its first node."),
-        "set": LazyCommand("cluster_commands:set_settings", "Change the cluster's settings."),
-        "rule": LazyCommand("configuration_commands:rule", "Add or remove a rule for placement or start order."),
-        "timing": LazyCommand("timing_commands:timing", "Show what services survive, and the failover time."),
-        "metrics": LazyCommand("status_commands:metrics", "Print or serve metrics for Prometheus."),
-        "notify": LazyCommand("node_commands:notify", "Send notifications by mail, chat or webhook."),
+        "create": ("setup_commands:create", "Create a cluster, with this machine as its first node."),
+        "set": ("cluster_commands:set_settings", "Change the cluster's settings."),
+        "rule": ("configuration_commands:rule", "Add or remove a rule for placement or start order."),
+        "timing": ("timing_commands:timing", "Show what services survive, and the failover time."),
+        "metrics": ("status_commands:metrics", "Print or serve metrics for Prometheus."),
+        "notify": ("node_commands:notify", "Send notifications by mail, chat or webhook."),
     },
     "Maintenance": {
-        "pause": LazyCommand("control_commands:pause", "Leave all services alone, for work on the network."),
-        "resume": LazyCommand("control_commands:resume_cluster", "Manage the services again after a pause."),
-        "certificates": LazyCommand("setup_commands:certificates", "Renew the certificates of all nodes."),
-        "shutdown": LazyCommand("cluster_commands:shutdown", "Stop all services until the next boot, as for a UPS."),
+        "pause": ("control_commands:pause", "Leave all services alone, for work on the network."),
+        "resume": ("control_commands:resume_cluster", "Manage the services again after a pause."),
+        "certificates": ("setup_commands:certificates", "Renew the certificates of all nodes."),
+        "shutdown": ("cluster_commands:shutdown", "Stop all services until the next boot, as for a UPS."),
     },
     "Disasters": {
-        "backup": LazyCommand("recovery_commands:backup", "Save what is needed to rebuild the cluster."),
-        "restore": LazyCommand("recovery_commands:restore", "Rebuild the cluster from a backup, on empty machines."),
-        "recover": LazyCommand("recovery_commands:recover", "Continue on this machine after most others are lost."),
-        "document": LazyCommand("configuration_commands:document", "Show the store's contents, or repair a part."),
-        "repair": LazyCommand("configuration_commands:repair_store", "Make room in a full etcd, or repair pmxcfs."),
+        "backup": ("recovery_commands:backup", "Save what is needed to rebuild the cluster."),
+        "restore": ("recovery_commands:restore", "Rebuild the cluster from a backup, on empty machines."),
+        "recover": ("recovery_commands:recover", "Continue on this machine after most others are lost."),
+        "document": ("configuration_commands:document", "Show the store's contents, or repair a part."),
+        "repair": ("configuration_commands:repair_store", "Make room in a full etcd, or repair pmxcfs."),
     },
 }
 
@@ -150,12 +141,13 @@ class LazyGroup(click.Group):
         return list(self._known)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        if not (known := self._known.get(cmd_name)):
+        if cmd_name not in self._known:
             return None
-        module, _, name = known.location.partition(":")
+        location, summary = self._known[cmd_name]
+        module, _, name = location.partition(":")
         command = getattr(import_without_gc(module if "." in module else f"{__name__}.{module}"), name)
         assert isinstance(command, click.Command)
-        command.name, command.short_help, command.hidden = cmd_name, known.summary, not known.summary
+        command.name, command.short_help, command.hidden = cmd_name, summary, not summary
         return command
 
     def resolve_command(
@@ -173,7 +165,7 @@ class LazyGroup(click.Group):
         width = max(map(len, self._known))
         for title in filter(None, self.sections):
             with formatter.section(title):
-                formatter.write_dl([(name.ljust(width), it.summary) for name, it in self.sections[title].items()])
+                formatter.write_dl([(name.ljust(width), text) for name, (_, text) in self.sections[title].items()])
 
 
 class MainGroup(LazyGroup):

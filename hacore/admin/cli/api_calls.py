@@ -8,14 +8,15 @@ from contextlib import closing
 from functools import wraps
 from math import inf
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any, TypeAlias, TypeVar
 
 import click
 
 from hacore.admin.api.control import Operation, WaitStep
 from hacore.admin.api.store_access import StoreConnection, connect_store
-from hacore.admin.cli.options import seconds_option
+from hacore.admin.cli.options import flag, seconds_option
 from hacore.admin.cli.output import print_step, print_warnings, wrap
+from hacore.admin.cli.parameters import Function
 from hacore.node.stores import Store
 
 if TYPE_CHECKING:
@@ -24,20 +25,22 @@ if TYPE_CHECKING:
 Connection = TypeVar("Connection", bound=StoreConnection)
 
 
-def wait_option(command: Callable[..., None]) -> Callable[..., None]:
-    """Add --timeout and --no-wait. The command gets them as one argument, ``wait_s``, for :func:`report`."""
-
+def _add_wait_options(function: Function) -> Function:
     @seconds_option(
         "--timeout", "wait_s", help="How long to wait. Default: as long as the services' own timeouts allow."
     )
-    @click.option("--no-wait", is_flag=True, help="Return without waiting for the outcome.")
-    @wraps(command)
+    @flag("--no-wait", help="Return without waiting for the outcome.")
+    @wraps(function)
     def collect(*arguments: Any, wait_s: float | None, no_wait: bool, **options: Any) -> None:
         if wait_s is None and not no_wait:
             wait_s = inf
-        command(*arguments, wait_s=wait_s, **options)
+        function(*arguments, wait_s=wait_s, **options)
 
     return collect
+
+
+Wait: TypeAlias = Annotated[float | None, _add_wait_options]
+"""--timeout and --no-wait, as one value for :func:`report`."""
 
 
 def open_connection(kind: type[Connection], connect: Callable[[Path], closing[Store]] = connect_store) -> Connection:

@@ -5,10 +5,8 @@ from __future__ import annotations
 import json
 import sys
 from collections import defaultdict
-from collections.abc import Iterable
 from contextlib import suppress
 from itertools import chain
-from pathlib import Path
 from textwrap import TextWrapper
 from typing import Any
 
@@ -16,10 +14,17 @@ import click
 
 from hacore.admin.api.cluster_settings import SETTINGS, TIMING, format_default, is_duration
 from hacore.admin.api.node_queries import QUERY_TIMEOUT_S, VALIDATION_TIMEOUT_S, format_parameters
-from hacore.admin.cli.api_calls import open_cluster, report, wait_option
-from hacore.admin.cli.completion import complete_node, node_argument
-from hacore.admin.cli.options import dry_run_option, json_option, seconds_option, yes_option
+from hacore.admin.cli.api_calls import Wait, open_cluster, report
+from hacore.admin.cli.completion import Node, OptionalNode
+from hacore.admin.cli.options import (
+    Directory,
+    DryRun,
+    Json,
+    Yes,
+    seconds,
+)
 from hacore.admin.cli.output import confirm, format_value, print_answer, print_paragraph, print_step, wrap
+from hacore.admin.cli.parameters import argument, command, from_signature, option
 from hacore.admin.cli.plan_commands import report_change
 from hacore.admin.cli.timing_commands import format_timing_summary
 from hacore.core.documents.redaction import mask_secrets
@@ -58,11 +63,14 @@ NAME= (without a value) restores the default. `hacore export` shows the settings
 
 
 @click.command(help=SET_HELP)
-@click.argument("changes", nargs=-1, required=True, metavar="NAME=VALUE...")
-@wait_option
-@dry_run_option
-@click.pass_obj
-def set_settings(directory: Path, changes: tuple[str, ...], wait_s: float | None, dry_run: bool) -> None:
+@from_signature
+def set_settings(
+    directory: Directory,
+    changes: tuple[str, ...] = argument(required=True, metavar="NAME=VALUE..."),
+    *,
+    wait_s: Wait,
+    dry_run: DryRun,
+) -> None:
     wanted = dict(map(_parse_setting, changes))
     operation = open_cluster().change_settings(wanted, dry_run=dry_run)
     lines = [f"{name}: default" if it is None else f"{name}: {format_value(it)}" for name, it in wanted.items()]
@@ -92,16 +100,12 @@ def _parse_setting(text: str) -> tuple[str, Any]:
 EXIT_INCOMPLETE = 3
 
 
-@click.command()
-@seconds_option(
-    "--timeout",
-    "timeout_s",
-    default=600,
-    show_default=True,
-    help="Wait this long, also for the store. The stops continue afterwards.",
-)
-@click.option("--cancel", is_flag=True, help="End the shutdown, so that the services start again.")
-def shutdown(timeout_s: float, cancel: bool) -> None:
+@command
+def shutdown(
+    *,
+    timeout_s: float = seconds("Wait this long, also for the store. The stops continue afterwards.", default=600),
+    cancel: bool = option("End the shutdown, so that the services start again."),
+) -> None:
     """Stop all services of the cluster in the reverse of their start order, and wait for that.
 
     \b
@@ -129,35 +133,23 @@ def shutdown(timeout_s: float, cancel: bool) -> None:
         print_paragraph("All managed services are stopped, until the next boot or `hacore cluster shutdown --cancel`.")
 
 
-@click.command()
-@click.argument("node", required=False, shell_complete=complete_node)
-@click.argument("agent", required=False)
-@click.option(
-    "--set", "plain", multiple=True, metavar="NAME=VALUE", type=_split_assignment, help="A parameter of the agent."
-)
-@click.option(
-    "--secret",
-    multiple=True,
-    metavar="NAME=FILE",
-    type=_split_assignment,
-    help="A parameter that each node reads from FILE.",
-)
-@click.option("--remove", is_flag=True, help="Remove all devices of NODE.")
-@click.option("--level", type=click.IntRange(1), metavar="N", help="Add to this level, or remove only this level.")
-@seconds_option(
-    "--timeout", "timeout_s", default=QUERY_TIMEOUT_S, help=f"For the test (default: {QUERY_TIMEOUT_S:g}s)."
-)
-@json_option
+@command
 def device(
-    *,
-    node: str | None,
+    node: OptionalNode,
     agent: str | None,
-    plain: Iterable[tuple[str, str]],
-    secret: Iterable[tuple[str, str]],
-    remove: bool,
-    level: int | None,
-    timeout_s: float,
-    as_json: bool,
+    *,
+    plain: tuple[tuple[str, str], ...] = option(
+        "A parameter of the agent.", "--set", metavar="NAME=VALUE", type=_split_assignment
+    ),
+    secret: tuple[tuple[str, str], ...] = option(
+        "A parameter that each node reads from FILE.", metavar="NAME=FILE", type=_split_assignment
+    ),
+    remove: bool = option("Remove all devices of NODE."),
+    level: int | None = option("Add to this level, or remove only this level.", type=click.IntRange(1), metavar="N"),
+    timeout_s: float = seconds(
+        f"For the test (default: {QUERY_TIMEOUT_S:g}s).", default=QUERY_TIMEOUT_S, show_default=False
+    ),
+    as_json: Json,
 ) -> None:
     """Add, test or remove the fence devices that can switch NODE off.
 
@@ -244,13 +236,15 @@ def _test_devices(node: str, timeout_s: float, as_json: bool) -> None:
     sys.exit(1 if any(answer.problem for answer in answers) else 0)
 
 
-@click.command()
-@node_argument
-@click.option("--already-off", is_flag=True, help="Only confirm that NODE is powered off.")
-@yes_option
-@wait_option
-@click.pass_obj
-def fence(directory: Path, *, node: str, already_off: bool, yes: bool, wait_s: float | None) -> None:
+@command
+def fence(
+    directory: Directory,
+    node: Node,
+    *,
+    already_off: bool = option("Only confirm that NODE is powered off."),
+    yes: Yes,
+    wait_s: Wait,
+) -> None:
     """Switch NODE off or reset it, and recover its services on other nodes.
 
     \b

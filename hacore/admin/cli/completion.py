@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
+from typing import Annotated, TypeAlias
 
 import click
 
@@ -53,12 +54,13 @@ def _complete(
 
 complete_service = partial(_complete, resources_of)
 complete_node = partial(_complete, members_of)
-service_argument = click.argument("sid", metavar="SERVICE", shell_complete=complete_service)
-optional_service_argument = click.argument("sid", metavar="[SERVICE]", required=False, shell_complete=complete_service)
-node_argument = click.argument("node", shell_complete=complete_node)
-subject_argument = click.argument(
-    "subject",
-    metavar="[SERVICE|NODE]",
-    default="",
-    shell_complete=partial(_complete, lambda snapshot: [*resources_of(snapshot), *members_of(snapshot)]),
-)
+Service: TypeAlias = Annotated[str, click.argument("sid", metavar="SERVICE", shell_complete=complete_service)]
+OptionalService: TypeAlias = Annotated[
+    str | None, click.argument("sid", metavar="[SERVICE]", required=False, shell_complete=complete_service)
+]
+Node: TypeAlias = Annotated[str, click.argument("node", shell_complete=complete_node)]
+OptionalNode: TypeAlias = Annotated[str | None, click.argument("node", required=False, shell_complete=complete_node)]
+_complete_subject = partial(_complete, lambda snapshot: [*resources_of(snapshot), *members_of(snapshot)])
+ServiceOrNode: TypeAlias = Annotated[
+    str, click.argument("subject", metavar="[SERVICE|NODE]", default="", shell_complete=_complete_subject)
+]

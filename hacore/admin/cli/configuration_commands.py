@@ -21,14 +21,16 @@ from hacore.admin.api.file_text import ClusterFileError, Mistakes
 from hacore.admin.api.file_words import OWN_RULES, store_rule
 from hacore.admin.api.redundancy import simulate_failures
 from hacore.admin.api.write_path import Applied
-from hacore.admin.cli.api_calls import open_cluster, report, wait_option
-from hacore.admin.cli.completion import complete_service, optional_service_argument
+from hacore.admin.cli.api_calls import Wait, open_cluster, report
+from hacore.admin.cli.completion import OptionalService, complete_service
 from hacore.admin.cli.options import (
+    ClusterFile,
+    Directory,
+    DryRun,
+    Json,
+    Restart,
     check_options,
-    cluster_file_argument,
-    dry_run_option,
-    json_option,
-    restart_option,
+    flag,
     seconds_option,
 )
 from hacore.admin.cli.output import (
@@ -41,6 +43,7 @@ from hacore.admin.cli.output import (
     print_warning,
     wrap,
 )
+from hacore.admin.cli.parameters import argument, command, from_signature, option
 from hacore.admin.cli.plan_commands import (
     dump_plan,
     dump_redundancy,
@@ -58,12 +61,14 @@ from hacore.core.protocol.requests import JSON
 from hacore.node.stores.encoding import parse_json
 
 
-@click.command()
-@optional_service_argument
-@click.option("--secrets", is_flag=True, help="Show environment variables and passwords, too.")
-@click.option("--schema", is_flag=True, help="Print the JSON Schema of the file instead; needs no cluster.")
-@json_option
-def export(sid: str | None, *, secrets: bool, schema: bool, as_json: bool) -> None:
+@command
+def export(
+    sid: OptionalService,
+    *,
+    secrets: bool = option("Show environment variables and passwords, too."),
+    schema: bool = option("Print the JSON Schema of the file instead; needs no cluster."),
+    as_json: Json,
+) -> None:
     """Print the services, rules, fence devices and settings as a TOML file for `hacore apply`.
 
     \b
@@ -87,14 +92,16 @@ def export(sid: str | None, *, secrets: bool, schema: bool, as_json: bool) -> No
         print_warning(warning)
 
 
-@click.command()
-@cluster_file_argument
-@dry_run_option
-@click.option("--prune", is_flag=True, help="Remove what FILE does not name; such settings get their defaults.")
-@restart_option
-@wait_option
-@json_option
-def apply(*, path: Path, dry_run: bool, prune: bool, restart: str, wait_s: float | None, as_json: bool) -> None:
+@command
+def apply(
+    path: ClusterFile,
+    *,
+    dry_run: DryRun,
+    prune: bool = option("Remove what FILE does not name; such settings get their defaults."),
+    restart: Restart,
+    wait_s: Wait,
+    as_json: Json,
+) -> None:
     """Make the services, rules, fence devices and settings agree with FILE, in one transaction.
 
     \b
@@ -121,10 +128,14 @@ def apply(*, path: Path, dry_run: bool, prune: bool, restart: str, wait_s: float
     report(applied, None if dry_run else wait_s, as_json=as_json)
 
 
-@click.command()
-@click.argument("paths", metavar="FILE...", nargs=-1, required=True, type=click.Path(path_type=Path, allow_dash=True))
-@json_option
-def import_files(paths: tuple[Path, ...], as_json: bool) -> None:
+@command
+def import_files(
+    paths: tuple[Path, ...] = argument(
+        metavar="FILE...", required=True, type=click.Path(path_type=Path, allow_dash=True)
+    ),
+    *,
+    as_json: Json,
+) -> None:
     """Translate the configuration of Pacemaker or Proxmox VE HA, and print a file for `hacore apply`.
 
     \b
@@ -203,16 +214,18 @@ EDIT_HEADER = f"""\
 
 
 @click.command(help=EDIT_HELP)
-@click.option(
-    "--resume",
-    "kept",
-    type=click.Path(exists=True, file_okay=False, path_type=Path),
-    metavar="DIR",
-    help="Continue with the text that an earlier run has kept.",
-)
-@restart_option
-@wait_option
-def edit(kept: Path | None, restart: str, wait_s: float | None) -> None:
+@from_signature
+def edit(
+    *,
+    kept: Path | None = option(
+        "Continue with the text that an earlier run has kept.",
+        "--resume",
+        type=click.Path(exists=True, file_okay=False, path_type=Path),
+        metavar="DIR",
+    ),
+    restart: Restart,
+    wait_s: Wait,
+) -> None:
     cluster = open_cluster()
     text = "" if kept else EDIT_HEADER + cluster.export().text
     directory = kept or Path(tempfile.mkdtemp(prefix="hacore-edit-"))
@@ -270,8 +283,6 @@ def _parse_preferences(ctx: click.Context, option: click.Parameter, texts: tuple
 
 
 @click.command()
-@click.argument("id_", metavar="ID")
-@click.argument("sids", metavar="SERVICE...", nargs=-1, shell_complete=complete_service)
 @rule_option(
     "prefer",
     f"{OWN_RULES['prefer']} With NODE=PRIORITY the highest comes first, and nodes can be equal.",
@@ -280,16 +291,22 @@ def _parse_preferences(ctx: click.Context, option: click.Parameter, texts: tuple
 @rule_option("avoid")
 @rule_option("after", "Start when these services run, or else after --timeout.")
 @rule_option("requires")
-@click.option("--strict", is_flag=True, help="With --prefer, --avoid or --after: make no exception.")
+@flag("--strict", help="With --prefer, --avoid or --after: make no exception.")
 @seconds_option("--timeout", "timeout_s", help="With --after or --requires: the longest wait (default: 5min).")
-@click.option("--together", is_flag=True, help="Run all on the same node; a rule for the nodes of one applies to all.")
-@click.option("--apart", is_flag=True, help="Run each service on a different node.")
-@click.option("--if-possible", is_flag=True, help="With --apart: share a node rather than stay down.")
+@flag("--together", help="Run all on the same node; a rule for the nodes of one applies to all.")
+@flag("--apart", help="Run each service on a different node.")
+@flag("--if-possible", help="With --apart: share a node rather than stay down.")
 @check_options("check", "check-", CheckOfNode)
 @click.option("--comment", default="", metavar="TEXT", help="A note, shown by `hacore export`.")
-@click.option("--remove", is_flag=True, help="Remove the rule ID.")
-@dry_run_option
-def rule(id_: str, sids: tuple[str, ...], remove: bool, dry_run: bool, **options: Any) -> None:
+@from_signature
+def rule(
+    id_: str = argument(metavar="ID"),
+    sids: tuple[str, ...] = argument(metavar="SERVICE...", shell_complete=complete_service),
+    *,
+    remove: bool = option("Remove the rule ID."),
+    dry_run: DryRun,
+    **options: Any,
+) -> None:
     """Add the rule ID for one or more services, or remove it.
 
     \b
@@ -331,13 +348,15 @@ def rule(id_: str, sids: tuple[str, ...], remove: bool, dry_run: bool, **options
     report_change(added, "\n".join([f"added {id_}: {describe_rule(rule)}", *effects]), dry_run=dry_run)
 
 
-@click.command()
-@click.argument("key", required=False)
-@click.argument("path", nargs=-1)
-@click.option("--set", "value", metavar="VALUE", help="Replace the part by this JSON or text.")
-@click.option("--delete", is_flag=True, help="Delete the part. A deleted setting has its default.")
-@click.option("--secrets", is_flag=True, help="Show environment variables and passwords, too.")
-def document(*, key: str | None, path: tuple[str, ...], value: str | None, delete: bool, secrets: bool) -> None:
+@command
+def document(
+    key: str | None,
+    path: tuple[str, ...],
+    *,
+    value: str | None = option("Replace the part by this JSON or text.", "--set", metavar="VALUE"),
+    delete: bool = option("Delete the part. A deleted setting has its default."),
+    secrets: bool = option("Show environment variables and passwords, too."),
+) -> None:
     """Show what the store contains, as JSON, or repair an invalid part of it.
 
     \b
@@ -376,10 +395,12 @@ def document(*, key: str | None, path: tuple[str, ...], value: str | None, delet
         click.echo(f"{' '.join((key, *path))}: replaced")
 
 
-@click.command()
-@click.option("--off", multiple=True, metavar="NODE", help="On pmxcfs: confirm that this node is off; repeatable.")
-@click.pass_obj
-def repair_store(directory: Path, off: tuple[str, ...]) -> None:
+@command
+def repair_store(
+    directory: Directory,
+    *,
+    off: tuple[str, ...] = option("On pmxcfs: confirm that this node is off; repeatable.", metavar="NODE"),
+) -> None:
     """Make room in a full etcd, or repair a store on pmxcfs whose files another program has changed.
 
     \b

@@ -11,19 +11,22 @@ from typing import Literal
 import click
 
 from hacore.admin.api.control import Controller
-from hacore.admin.cli.api_calls import open_cluster, open_connection, report, wait_option
-from hacore.admin.cli.completion import complete_node, node_argument, service_argument
-from hacore.admin.cli.options import dry_run_option
+from hacore.admin.cli.api_calls import Wait, open_cluster, open_connection, report
+from hacore.admin.cli.completion import Node, OptionalNode, Service
+from hacore.admin.cli.options import DryRun
+from hacore.admin.cli.parameters import command, option
 
 
-@click.command()
-@service_argument
-@click.argument("node", required=False, shell_complete=complete_node)
-@click.option("--restart", is_flag=True, help="Stop the service and start it on NODE, even if it could move live.")
-@click.option("--cancel", is_flag=True, help="Abort a live move, so that the service stays on its node.")
-@wait_option
-@dry_run_option
-def move(sid: str, node: str | None, wait_s: float | None, *, restart: bool, cancel: bool, dry_run: bool) -> None:
+@command
+def move(
+    sid: Service,
+    node: OptionalNode,
+    *,
+    restart: bool = option("Stop the service and start it on NODE, even if it could move live."),
+    cancel: bool = option("Abort a live move, so that the service stays on its node."),
+    wait_s: Wait,
+    dry_run: DryRun,
+) -> None:
     """Move a service to NODE, and wait until it runs there.
 
     \b
@@ -49,11 +52,8 @@ def move(sid: str, node: str | None, wait_s: float | None, *, restart: bool, can
         report(open_connection(Controller).move(sid, node, restart=restart), wait_s, f"Requested the move of {sid}.")
 
 
-@click.command()
-@node_argument
-@wait_option
-@dry_run_option
-def drain(node: str, wait_s: float | None, dry_run: bool) -> None:
+@command
+def drain(node: Node, wait_s: Wait, dry_run: DryRun) -> None:
     """Move all services away from NODE, and wait until it can be updated, rebooted or switched off.
 
     \b
@@ -72,10 +72,8 @@ def drain(node: str, wait_s: float | None, dry_run: bool) -> None:
         report(open_connection(Controller).drain(node), wait_s, f"Requested the drain of {node}.")
 
 
-@click.command()
-@node_argument
-@wait_option
-def resume_node(node: str, wait_s: float | None) -> None:
+@command
+def resume_node(node: Node, wait_s: Wait) -> None:
     """Return NODE to service; services that were moved away move back.
 
     \b
@@ -88,16 +86,14 @@ def resume_node(node: str, wait_s: float | None) -> None:
     report(open_connection(Controller).resume_node(node), wait_s, f"Requested the return of {node}.")
 
 
-@click.command()
-@click.option(
-    "--mode",
-    type=click.Choice(["freeze", "ignore"]),
-    default="freeze",
-    show_default=True,
-    help="freeze: services stay on their nodes. ignore: you may move them by hand.",
-)
-@wait_option
-def pause(mode: Literal["freeze", "ignore"], wait_s: float | None) -> None:
+@command
+def pause(
+    *,
+    mode: Literal["freeze", "ignore"] = option(
+        "freeze: services stay on their nodes. ignore: you may move them by hand.", default="freeze"
+    ),
+    wait_s: Wait,
+) -> None:
     """Release all watchdogs of the cluster, so that work on the network does not reset any node.
 
     \b
@@ -111,9 +107,8 @@ def pause(mode: Literal["freeze", "ignore"], wait_s: float | None) -> None:
     report(open_connection(Controller).pause(mode), wait_s, "Requested a pause, which has not begun yet.")
 
 
-@click.command()
-@wait_option
-def resume_cluster(wait_s: float | None) -> None:
+@command
+def resume_cluster(wait_s: Wait) -> None:
     """End a pause: all nodes arm their watchdogs again, and services are managed as before.
 
     \b

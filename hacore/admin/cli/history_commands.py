@@ -8,20 +8,23 @@ from datetime import UTC, datetime
 import click
 
 from hacore.admin.cli.api_calls import read_cluster
-from hacore.admin.cli.completion import subject_argument
-from hacore.admin.cli.options import json_option
+from hacore.admin.cli.completion import ServiceOrNode
+from hacore.admin.cli.options import Json
 from hacore.admin.cli.output import print_answer, print_warnings, wrap
+from hacore.admin.cli.parameters import command, option
 from hacore.admin.explain.wording import format_time
 from hacore.core.documents.time_units import parse_duration
 from hacore.core.errors import InvalidInputError, StoreError
 from hacore.linux.clock import time_of_day_s
 
 
-@click.command()
-@subject_argument
-@click.option("-v", "--verbose", is_flag=True, help="Add the timeline, with the protocol's rows.")
-@json_option
-def why(subject: str, verbose: bool, as_json: bool) -> None:
+@command
+def why(
+    subject: ServiceOrNode,
+    *,
+    verbose: bool = option("Add the timeline, with the protocol's rows.", "-v", "--verbose"),
+    as_json: Json,
+) -> None:
     """Explain the state of a service, a node or the whole cluster, in one paragraph.
 
     \b
@@ -60,21 +63,17 @@ def _parse_since(text: str) -> float:
         raise click.BadParameter("write an age (2h) or a date (2026-12-24)") from None
 
 
-@click.command()
-@subject_argument
-@click.option(
-    "--since",
-    "since_s",
-    metavar="TIME",
-    type=_parse_since,
-    help="Omit earlier entries: an age such as 30min, or a date and time in UTC.",
-)
-@click.option(
-    "-n", "--limit", type=click.IntRange(min=1), default=50, show_default=True, help="List only the latest entries."
-)
-@click.option("-v", "--verbose", is_flag=True, help="Add the protocol's steps and rows.")
-@json_option
-def history(subject: str, since_s: float | None, limit: int, verbose: bool, as_json: bool) -> None:
+@command
+def history(
+    subject: ServiceOrNode,
+    *,
+    since_s: float | None = option(
+        "Omit earlier entries: an age such as 30min, or a date and time in UTC.", metavar="TIME", type=_parse_since
+    ),
+    limit: int = option("List only the latest entries.", "-n", "--limit", type=click.IntRange(1), default=50),
+    verbose: bool = option("Add the protocol's steps and rows.", "-v", "--verbose"),
+    as_json: Json,
+) -> None:
     """List what has happened to services and nodes, and who changed what.
 
     \b

@@ -9,21 +9,25 @@ import socket
 import sys
 from contextlib import closing
 from pathlib import Path
+from typing import Literal
 
 import click
 
-from hacore.admin.cli.options import needs_extra, yes_option
+from hacore.admin.cli.options import Directory, Yes, needs_extra
+from hacore.admin.cli.parameters import command, option
 from hacore.linux.own_process import list_passed_sockets
 
 
-@click.command()
-@click.argument("role", type=click.Choice(("node", "relay", "takeover")))
-@click.argument("name", required=False)
-@click.option("--check", is_flag=True, help="node: only check whether this version accepts the configuration.")
-@click.option("--leave", is_flag=True, help="takeover: give up this machine's vote for its shutdown, and exit.")
-@click.option("--lock", type=int, hidden=True, help="The revision of the node's lock, after a restart in place.")
-@click.pass_obj
-def daemon(directory: Path, *, role: str, name: str | None, check: bool, leave: bool, lock: int | None) -> None:
+@command
+def daemon(
+    directory: Directory,
+    role: Literal["node", "relay", "takeover"],
+    name: str | None,
+    *,
+    check: bool = option("node: only check whether this version accepts the configuration."),
+    leave: bool = option("takeover: give up this machine's vote for its shutdown, and exit."),
+    lock: int | None = option("The revision of the node's lock, after a restart in place.", type=int, hidden=True),
+) -> None:
     """Run one of hacore's own processes. The systemd units do this.
 
     \b
@@ -95,11 +99,13 @@ def _run_relay(directory: Path) -> None:
     run_relay(directory, socket.socket(fileno=passed[0]))
 
 
-@click.command()
-@click.option("--all", "everything", is_flag=True, help="Send every event.")
-@click.option("--test", is_flag=True, help="Send a test message instead of events.")
-@click.pass_obj
-def notify(directory: Path, *, everything: bool, test: bool) -> None:
+@command
+def notify(
+    directory: Directory,
+    *,
+    everything: bool = option("Send every event.", "--all"),
+    test: bool = option("Send a test message instead of events."),
+) -> None:
     """Send notifications about the cluster's events, by mail, chat or webhook.
 
     \b
@@ -132,11 +138,8 @@ def notify(directory: Path, *, everything: bool, test: bool) -> None:
         click.echo(f"sent to all recipients in {directory / URLS_FILE}")
 
 
-@click.command()
-@click.argument("name")
-@click.argument("node")
-@yes_option
-def accept_loss(name: str, node: str, yes: bool) -> None:
+@command
+def accept_loss(name: str, node: str, yes: Yes) -> None:
     """Make the outdated replica of NAME on NODE the only current one. The writes it has missed are lost.
 
     \b
@@ -159,11 +162,13 @@ def accept_loss(name: str, node: str, yes: bool) -> None:
     print_paragraph(f"{node} now has the only current replica of {name}.")
 
 
-@click.command()
-@click.argument("name")
-@click.option("--node", default="", metavar="NODE", help="This node, if hacore.toml does not name it.")
-@click.pass_obj
-def claim(directory: Path, name: str, node: str) -> None:
+@command
+def claim(
+    directory: Directory,
+    name: str,
+    *,
+    node: str | None = option("This node, if hacore.toml does not name it.", metavar="NODE"),
+) -> None:
     """Record this node's replica of NAME as the only current one. The device runs this when it loses its peer.
 
     \b

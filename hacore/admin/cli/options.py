@@ -4,20 +4,19 @@ from __future__ import annotations
 
 import json
 import socket
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial, wraps
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Annotated, Any, TypeAlias
 
 import click
 
+from hacore.admin.cli.parameters import Decorator, Function, option
 from hacore.core.documents.checks import Check
 from hacore.core.documents.time_units import parse_duration
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.durations import PRESETS
-
-Decorator: TypeAlias = Callable[[Callable[..., Any]], Callable[..., Any]]
 
 
 def _parse_seconds(value: object) -> float:
@@ -48,7 +47,7 @@ def check_options(parameter: str, prefix: str, defaults: type[Check] = Check) ->
     """Add the options ``--<prefix>command`` and so on. The command gets those that were given as one argument,
     ``parameter``: a dictionary by field of :class:`Check`, or None."""
 
-    def decorate(command: Callable[..., Any]) -> Callable[..., Any]:
+    def decorate(command: Function) -> Function:
         @wraps(command)
         def collect(**options: Any) -> Any:
             given = {field: value for field in _CHECK_OPTIONS if (value := options.pop(f"check_{field}")) is not None}
@@ -76,30 +75,36 @@ def needs_extra(extra: str) -> Iterator[None]:
 
 seconds_option = partial(click.option, type=_parse_seconds, metavar="DURATION")
 """Declares an option whose value is a duration with a unit, such as 30s. The command gets it in seconds."""
+seconds = partial(option, type=_parse_seconds, metavar="DURATION")
+"""The same in a signature."""
+flag = partial(click.option, is_flag=True)
+PATH = click.Path(path_type=Path)
 FILE = click.Path(dir_okay=False, path_type=Path)
 EXISTING_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
-json_option = click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")
-cluster_file_argument = click.argument("path", metavar="FILE", type=FILE)
-restart_option = click.option(
-    "--restart",
-    type=click.Choice(("now", "later")),
-    default="later",
-    show_default=True,
-    help="When to restart a service, if a change needs that: now, or at its next start anyway.",
-)
-dry_run_option = click.option("--dry-run", is_flag=True, help="Change nothing; only list what would change.")
-yes_option = click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
+
+Directory: TypeAlias = Annotated[Path, click.pass_obj]
+"""The value of -C. It must be the first parameter."""
+ClusterFile: TypeAlias = Annotated[Path, click.argument("path", metavar="FILE", type=FILE)]
+Json: TypeAlias = Annotated[bool, flag("--json", "as_json", help="Answer in JSON.")]
+DryRun: TypeAlias = Annotated[bool, flag("--dry-run", help="Change nothing; only list what would change.")]
+Yes: TypeAlias = Annotated[bool, flag("--yes", help="Skip the confirmation prompt.")]
+Restart: TypeAlias = Annotated[
+    str,
+    click.option(
+        "--restart",
+        type=click.Choice(("now", "later")),
+        default="later",
+        show_default=True,
+        help="When to restart a service, if a change needs that: now, or at its next start anyway.",
+    ),
+]
 
 
-def _remember_preset(ctx: click.Context, _: click.Parameter, name: str | None) -> None:
-    ctx.meta["timing preset"] = {"timing.preset": name} if name else {}
-
-
-def _parse_timing(ctx: click.Context, _: click.Parameter, texts: tuple[str, ...]) -> dict[str, Any]:
+def _parse_timing(preset: str | None, texts: tuple[str, ...]) -> dict[str, Any]:
     """Return the values of --preset and --set as they are stored."""
     from hacore.admin.api.cluster_settings import INTERNAL_TIMING, TIMING, parse_timing
 
-    given, internal = ctx.meta.get("timing preset", {}), {}
+    given, internal = {"timing.preset": preset} if preset else {}, {}
     for name, _equals, value in (text.partition("=") for text in texts):
         if name not in INTERNAL_TIMING:
             given[name] = value
@@ -114,25 +119,31 @@ def _parse_timing(ctx: click.Context, _: click.Parameter, texts: tuple[str, ...]
     return timing | internal
 
 
-preset_option = click.option(
-    "--preset",
-    type=click.Choice(list(PRESETS)),
-    metavar="NAME",
-    is_eager=True,
-    expose_value=False,
-    callback=_remember_preset,
-    help="How long a network outage services survive: "
-    + ", ".join("{} ({outage_s:g} s)".format(name, **preset) for name, preset in PRESETS.items())
-    + ".",
-)
-timing_option = click.option(
-    "--set",
-    "timing",
-    multiple=True,
-    metavar="NAME=VALUE",
-    callback=_parse_timing,
-    help="A timing setting, such as timing.outage=20s; may be repeated. `hacore cluster timing` lists them.",
-)
+def _add_timing_options(function: Function) -> Function:
+    presets = ", ".join("{} ({outage_s:g} s)".format(name, **preset) for name, preset in PRESETS.items())
+
+    @click.option(
+        "--preset",
+        type=click.Choice(list(PRESETS)),
+        metavar="NAME",
+        help=f"How long a network outage services survive: {presets}.",
+    )
+    @click.option(
+        "--set",
+        "texts",
+        multiple=True,
+        metavar="NAME=VALUE",
+        help="A timing setting, such as timing.outage=20s; may be repeated. `hacore cluster timing` lists them.",
+    )
+    @wraps(function)
+    def collect(directory: Path, preset: str | None, texts: tuple[str, ...], **options: Any) -> None:
+        function(directory, timing=_parse_timing(preset, texts), **options)
+
+    return collect
+
+
+TimingChanges: TypeAlias = Annotated[dict[str, Any], _add_timing_options]
+"""--preset and --set, as one value."""
 
 
 def open_listener(listen: str) -> socket.socket:

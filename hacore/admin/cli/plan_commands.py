@@ -10,7 +10,6 @@ import signal
 import sys
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
-from pathlib import Path
 from typing import Any
 
 import click
@@ -21,9 +20,15 @@ from hacore.admin.api.redundancy import Redundancy, check_redundancy
 from hacore.admin.api.store_access import read
 from hacore.admin.api.write_path import Applied
 from hacore.admin.cli.api_calls import open_cluster, report
-from hacore.admin.cli.completion import node_argument, optional_service_argument
-from hacore.admin.cli.options import cluster_file_argument, json_option, seconds_option, yes_option
+from hacore.admin.cli.completion import Node, OptionalService
+from hacore.admin.cli.options import (
+    ClusterFile,
+    Json,
+    Yes,
+    seconds,
+)
 from hacore.admin.cli.output import format_paragraph, print_answer, progress_bar, wrap
+from hacore.admin.cli.parameters import command, from_signature, option
 from hacore.admin.machine.processes import handle_signals
 from hacore.core.documents.schema import dump
 from hacore.core.manager.dry_run import Plan
@@ -68,9 +73,8 @@ def report_plan(expected: Plan, *, as_json: bool = False) -> None:
 
 
 @plan.command(short_help="Preview the failure of a node.")
-@node_argument
-@json_option
-def node_down(node: str, as_json: bool) -> None:
+@from_signature
+def node_down(node: Node, as_json: Json) -> None:
     """Preview what happens if NODE fails now and is fenced.
 
     \b
@@ -81,12 +85,13 @@ def node_down(node: str, as_json: bool) -> None:
 
 
 @plan.command(short_help="Check that the services in a file survive failures of nodes; needs no cluster.")
-@cluster_file_argument
-@click.option(
-    "--nodes", "count", type=click.IntRange(1), default=1, show_default=True, help="How many nodes fail at once."
-)
-@json_option
-def failures(path: Path, count: int, as_json: bool) -> None:
+@from_signature
+def failures(
+    path: ClusterFile,
+    *,
+    count: int = option("How many nodes fail at once.", "--nodes", type=click.IntRange(1), default=1),
+    as_json: Json,
+) -> None:
     """Check that every started service in FILE survives the failure of any node. FILE is as for `hacore apply`.
 
     \b
@@ -213,18 +218,16 @@ def _describe_event(kind: str, fields: Mapping[str, Any]) -> str:
     return EFFECTS.get(kind, "").format(**fields)
 
 
-@click.command()
-@optional_service_argument
-@seconds_option(
-    "--timeout",
-    "timeout_s",
-    default=MOVE_TIMEOUT_S,
-    show_default=True,
-    help="How long a move to a standby may take, including the health check.",
-)
-@yes_option
-@json_option
-def drill(sid: str | None, *, timeout_s: float, yes: bool, as_json: bool) -> None:
+@command
+def drill(
+    sid: OptionalService,
+    *,
+    timeout_s: float = seconds(
+        "How long a move to a standby may take, including the health check.", default=MOVE_TIMEOUT_S
+    ),
+    yes: Yes,
+    as_json: Json,
+) -> None:
     """Run a service on each of its standbys in turn, and return it to its node. Each move is an outage.
 
     \b

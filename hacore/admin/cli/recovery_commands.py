@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from pathlib import Path
 
 import click
 
-from hacore.admin.cli.options import EXISTING_FILE, FILE, needs_extra, yes_option
+from hacore.admin.cli.options import EXISTING_FILE, FILE, Directory, Yes, needs_extra
 from hacore.admin.cli.output import confirm, print_lines, print_paragraph, print_step
+from hacore.admin.cli.parameters import argument, command, option
 from hacore.admin.cli.setup_commands import parse_node, print_setup
 
 RETURN_WARNING = (
@@ -22,11 +22,10 @@ PAIR_RETURN_WARNING = (
 )
 
 
-@click.command()
-@click.option("--address", default="", help="The new address of this machine's etcd member.")
-@yes_option
-@click.pass_obj
-def recover(directory: Path, address: str, yes: bool) -> None:
+@command
+def recover(
+    directory: Directory, *, address: str | None = option("The new address of this machine's etcd member."), yes: Yes
+) -> None:
     """Continue with this machine alone, after the majority of etcd's members is lost for good.
 
     \b
@@ -56,15 +55,13 @@ def recover(directory: Path, address: str, yes: bool) -> None:
     if not yes:
         print_paragraph(f"If another machine is running, services will run twice. {RETURN_WARNING}")
         confirm("Are all others off?")
-    setup = recover_store(directory, print_step, address=address)
+    setup = recover_store(directory, print_step, address=address or "")
     print_setup(setup, "run `hacore node join LOGIN --replace` on a new one")
     print_paragraph(PAIR_RETURN_WARNING if setup.is_pair else RETURN_WARNING)
 
 
-@click.command()
-@click.argument("file", type=FILE)
-@click.pass_obj
-def backup(directory: Path, file: Path) -> None:
+@command
+def backup(directory: Directory, file: Path = argument(type=FILE)) -> None:
     """Save nodes, services, rules, settings and fence devices in FILE, while services keep running.
 
     \b
@@ -83,15 +80,17 @@ def backup(directory: Path, file: Path) -> None:
     print_paragraph(text)
 
 
-@click.command()
-@click.argument("file", type=EXISTING_FILE)
-@click.option(
-    "--node", "nodes", multiple=True, type=parse_node, metavar="NAME=ADDRESS", help="A new address; repeatable."
-)
-@click.option("--check", is_flag=True, help="Only check the file, and show what root would run, including passwords.")
-@yes_option
-@click.pass_obj
-def restore(directory: Path, *, file: Path, nodes: Sequence[tuple[str, str]], check: bool, yes: bool) -> None:
+@command
+def restore(
+    directory: Directory,
+    file: Path = argument(type=EXISTING_FILE),
+    *,
+    nodes: tuple[tuple[str, str], ...] = option(
+        "A new address; repeatable.", "--node", type=parse_node, metavar="NAME=ADDRESS"
+    ),
+    check: bool = option("Only check the file, and show what root would run, including passwords."),
+    yes: Yes,
+) -> None:
     """Create a new cluster from the backup FILE, with this empty machine as its first node.
 
     \b

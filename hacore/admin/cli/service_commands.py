@@ -6,19 +6,18 @@ import os
 import re
 import signal
 import subprocess
-from collections.abc import Callable
 from contextlib import suppress
-from pathlib import Path
 from typing import Any, Literal
 
 import click
 import msgspec
 
 from hacore.admin.api.file_words import NODE_RULES, OWN_RULES, STATE_MEANINGS, STORED_STATES
-from hacore.admin.cli.api_calls import open_cluster, wait_option
-from hacore.admin.cli.completion import complete_node, complete_service, service_argument
-from hacore.admin.cli.options import Decorator, check_options, dry_run_option, restart_option, seconds_option
+from hacore.admin.cli.api_calls import Wait, open_cluster
+from hacore.admin.cli.completion import Service, complete_node, complete_service
+from hacore.admin.cli.options import Directory, DryRun, Restart, check_options, flag, seconds, seconds_option
 from hacore.admin.cli.output import print_paragraph, print_warning, wrap
+from hacore.admin.cli.parameters import Decorator, Function, argument, command, from_signature, option
 from hacore.admin.cli.plan_commands import report_change
 from hacore.core.documents.schema import SERVICE_SETTINGS, SettingField
 
@@ -59,7 +58,7 @@ def split_names(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -
     return ",".join(texts).replace(",", " ").split() if texts else None
 
 
-def rule_option(key: str, text: str = "", callback: Callable[..., Any] = split_names) -> Decorator:
+def rule_option(key: str, text: str = "", callback: Function = split_names) -> Decorator:
     """Return the option for one of OWN_RULES. ``text`` replaces its help."""
     return click.option(
         f"--{key.replace('_', '-')}",
@@ -108,16 +107,16 @@ _OPTIONS: tuple[Decorator, ...] = (
     *map(_make_option, SERVICE_SETTINGS.values()),
     seconds_option("--stop-timeout", "stop_timeout_s", help="Time to stop before the service is killed."),
     check_options("health", "health-"),
-    click.option("--no-healthcheck", is_flag=True, help="Remove the health check."),
+    flag("--no-healthcheck", help="Remove the health check."),
     click.option("--health-member", metavar="NAME", help="Apply the health options to this member (groups only)."),
 )
 
 
-def service_options(command: Callable[..., Any]) -> Callable[..., Any]:
+def service_options(function: Function) -> Function:
     """Add the options that configure a service. Options that are not given are None."""
-    for option in reversed(_OPTIONS):
-        command = option(command)
-    return command
+    for declare in reversed(_OPTIONS):
+        function = declare(function)
+    return function
 
 
 def given(options: dict[str, Any]) -> dict[str, Any]:
@@ -219,7 +218,6 @@ class TypeListingCommand(click.Command):
 
 
 @click.command(cls=TypeListingCommand, help=ADD_HELP)
-@click.argument("sid", metavar="SERVICE")
 @click.option(
     "--node",
     metavar="NODE",
@@ -229,9 +227,10 @@ class TypeListingCommand(click.Command):
 @click.option("--ip", "ips", multiple=True, metavar="ADDRESS/PREFIX", help="An address that moves with the service.")
 @click.option("--disk", "disks", multiple=True, metavar="DEVICE:/DIR", help="A file system that moves with it.")
 @service_options
-@wait_option
-@dry_run_option
-def add(sid: str, node: str | None, wait_s: float | None, dry_run: bool, **options: Any) -> None:
+@from_signature
+def add(
+    sid: str = argument(metavar="SERVICE"), *, node: str | None, wait_s: Wait, dry_run: DryRun, **options: Any
+) -> None:
     added = open_cluster().add(sid, node, dry_run=dry_run, **given(options))
     summary = f"Added {added.sid} on {added.node}."
     if (options["ips"] or options["disks"]) and not dry_run:
@@ -240,13 +239,17 @@ def add(sid: str, node: str | None, wait_s: float | None, dry_run: bool, **optio
 
 
 @click.command(help=SET_HELP)
-@service_argument
 @service_options
-@restart_option
-@click.option("--no-check", is_flag=True, help="Do not check whether the new configuration runs on other nodes.")
-@wait_option
-@dry_run_option
-def change(sid: str, wait_s: float | None, *, restart: str, no_check: bool, dry_run: bool, **options: Any) -> None:
+@from_signature
+def change(
+    sid: Service,
+    *,
+    restart: Restart,
+    no_check: bool = option("Do not check whether the new configuration runs on other nodes."),
+    wait_s: Wait,
+    dry_run: DryRun,
+    **options: Any,
+) -> None:
     if not (options := given(options)):
         raise click.UsageError(
             f"nothing to change; give an option, such as --state stopped, or run `hacore restart {sid}`"
@@ -257,13 +260,15 @@ def change(sid: str, wait_s: float | None, *, restart: str, no_check: bool, dry_
     report_change(changed, f"changed {sid}", wait_s, dry_run=dry_run)
 
 
-@click.command()
-@service_argument
-@click.option("--stop", "stop_first", is_flag=True, help="Stop the service, wait until it is stopped, then remove it.")
-@click.option("--leave-running", is_flag=True, help="Remove the service without stopping it.")
-@seconds_option("--timeout", "wait_s", help="How long --stop waits. Default: as long as the stop may take.")
-@dry_run_option
-def remove(sid: str, wait_s: float | None, *, stop_first: bool, leave_running: bool, dry_run: bool) -> None:
+@command
+def remove(
+    sid: Service,
+    *,
+    stop: bool = option("Stop the service, wait until it is stopped, then remove it."),
+    leave_running: bool = option("Remove the service without stopping it."),
+    timeout_s: float | None = seconds("How long --stop waits. Default: as long as the stop may take."),
+    dry_run: DryRun,
+) -> None:
     """Take a service out of management, and out of all rules. Rules that lose their meaning are removed.
 
     \b
@@ -278,12 +283,12 @@ def remove(sid: str, wait_s: float | None, *, stop_first: bool, leave_running: b
     The command is refused while the service is being moved or recovered, and while the cluster is paused. While it is
     being stopped, only --stop is accepted.
     """
-    if stop_first and leave_running:
+    if stop and leave_running:
         raise click.UsageError("--stop and --leave-running exclude each other")
-    if wait_s is not None and not stop_first:
+    if timeout_s is not None and not stop:
         raise click.UsageError("--timeout requires --stop")
-    if_running: Literal["stop", "leave", "refuse"] = "stop" if stop_first else "leave" if leave_running else "refuse"
-    removal = open_cluster().remove(sid, if_running=if_running, timeout_s=wait_s, dry_run=dry_run)
+    if_running: Literal["stop", "leave", "refuse"] = "stop" if stop else "leave" if leave_running else "refuse"
+    removal = open_cluster().remove(sid, if_running=if_running, timeout_s=timeout_s, dry_run=dry_run)
     verbs = {"remove": "Removed the rule", "change": f"Removed {sid} from the rule"}
     rules = [f"{verbs[it.action]} {it.name}." for it in removal.differences if it.section == "rules"]
     others = [it for it in removal.differences if (it.section, it.action) == ("services", "change")]
@@ -292,11 +297,8 @@ def remove(sid: str, wait_s: float | None, *, stop_first: bool, leave_running: b
     report_change(removal, "\n".join([*rules, f"{sid} is removed{remark}."]), dry_run=dry_run)
 
 
-@click.command()
-@service_argument
-@wait_option
-@dry_run_option
-def start(sid: str, wait_s: float | None, dry_run: bool) -> None:
+@command
+def start(sid: Service, wait_s: Wait, dry_run: DryRun) -> None:
     """Start a service, and wait until it runs and passes its health check. An unmanaged service is managed again.
 
     \b
@@ -310,11 +312,8 @@ def start(sid: str, wait_s: float | None, dry_run: bool) -> None:
     report_change(started, f"Requested the start of {sid}.", wait_s, dry_run=dry_run)
 
 
-@click.command()
-@service_argument
-@wait_option
-@dry_run_option
-def restart(sid: str, wait_s: float | None, dry_run: bool) -> None:
+@command
+def restart(sid: Service, wait_s: Wait, dry_run: DryRun) -> None:
     """Stop a running service and start it again on its node, with its current configuration.
 
     \b
@@ -329,11 +328,8 @@ def restart(sid: str, wait_s: float | None, dry_run: bool) -> None:
     report_change(restarted, f"Requested the restart of {sid}.", wait_s, dry_run=dry_run)
 
 
-@click.command()
-@service_argument
-@wait_option
-@dry_run_option
-def stop(sid: str, wait_s: float | None, dry_run: bool) -> None:
+@command
+def stop(sid: Service, wait_s: Wait, dry_run: DryRun) -> None:
     """Stop a service, and wait until it has ended. It stays stopped until `hacore start`.
 
     \b
@@ -348,10 +344,8 @@ def stop(sid: str, wait_s: float | None, dry_run: bool) -> None:
     report_change(stopped, f"Requested the stop of {sid}.", wait_s, dry_run=dry_run)
 
 
-@click.command()
-@click.argument("names", metavar="KIND:NAME...", nargs=-1, required=True)
-@dry_run_option
-def dismiss(names: tuple[str, ...], dry_run: bool) -> None:
+@command
+def dismiss(names: tuple[str, ...] = argument(metavar="KIND:NAME...", required=True), *, dry_run: DryRun) -> None:
     """End the warning about a container, guest, unit, mount or address that appeared while services were starting.
 
     \b
@@ -366,12 +360,14 @@ def dismiss(names: tuple[str, ...], dry_run: bool) -> None:
     print_paragraph(f"The warning about {' and '.join(names)} {verb} dismissed for {', '.join(released)}.")
 
 
-@click.command()
-@service_argument
-@click.option("-f", "--follow", is_flag=True, help="Print new lines as they are written, until Ctrl-C.")
-@click.option("-n", "--lines", default=20, show_default=True, type=click.IntRange(0), help="Number of lines per log.")
-@click.pass_obj
-def logs(directory: Path, sid: str, follow: bool, lines: int) -> None:
+@command
+def logs(
+    directory: Directory,
+    sid: Service,
+    *,
+    follow: bool = option("Print new lines as they are written, until Ctrl-C.", "-f", "--follow"),
+    lines: int = option("Number of lines per log.", "-n", "--lines", default=20, type=click.IntRange(0)),
+) -> None:
     """Show the last output of a service on this machine; in a local cluster, on all nodes.
 
     \b
@@ -393,8 +389,8 @@ def logs(directory: Path, sid: str, follow: bool, lines: int) -> None:
     from hacore.admin.api.log_commands import find_log_commands
 
     *others, last = find_log_commands(directory, sid, lines=lines, follow=follow, warn=print_warning)
-    for command in others:
-        process = subprocess.Popen(["setpriv", "--pdeathsig=TERM", *command])  # ends with the last command
+    for words in others:
+        process = subprocess.Popen(["setpriv", "--pdeathsig=TERM", *words])  # ends with the last command
         if not follow:
             process.wait()
     signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # Python ignores it, which the program would inherit

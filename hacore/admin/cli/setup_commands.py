@@ -13,7 +13,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, BinaryIO
+from typing import TYPE_CHECKING, BinaryIO, Literal, TypeAlias, get_args
 
 import click
 from msgspec.structs import asdict
@@ -30,12 +30,13 @@ from hacore.admin.api.watchdog_checks import (
 from hacore.admin.cli.api_calls import open_cluster
 from hacore.admin.cli.options import (
     FILE,
-    json_option,
+    PATH,
+    Directory,
+    Json,
+    TimingChanges,
+    Yes,
     needs_extra,
-    preset_option,
-    seconds_option,
-    timing_option,
-    yes_option,
+    seconds,
 )
 from hacore.admin.cli.output import (
     confirm,
@@ -48,6 +49,7 @@ from hacore.admin.cli.output import (
     print_warnings,
     wrap,
 )
+from hacore.admin.cli.parameters import argument, command, option
 from hacore.admin.cli.timing_commands import format_timing_summary
 from hacore.admin.machine.processes import handle_signals
 from hacore.admin.machine.watchdog_tools import run_reset_test
@@ -56,16 +58,11 @@ from hacore.node.watchdogs.watchdog_info import WatchdogInfo
 
 if TYPE_CHECKING:
     from hacore.admin.api.setup import Setup
-    from hacore.admin.machine.credentials import Rotation
 
 
-_endpoint_option = click.option(
-    "--endpoint", "endpoints", multiple=True, metavar="URL", help="A member of an existing etcd; repeat for each one."
-)
-_engine_option = click.option(
-    "--engine", type=click.Choice(("etcd", "pmxcfs", "sqlite")), help="The kind of an existing store."
-)
-_name_option = click.option("--name", help="This machine's name in the cluster. Default: its host name.")
+_ENDPOINTS = option("A member of an existing etcd; repeat for each one.", "--endpoint", metavar="URL")
+_ENGINE = option("The kind of an existing store.", type=click.Choice(("etcd", "pmxcfs", "sqlite")))
+_NAME = option("This machine's name in the cluster. Default: its host name.")
 
 
 def _configure_store(directory: Path, name: str | None, engine: str | None, endpoints: Sequence[str]) -> None:
@@ -78,25 +75,19 @@ def _configure_store(directory: Path, name: str | None, engine: str | None, endp
         print_step(f"wrote {path}; if a check fails, correct that file and repeat this command")
 
 
-@click.command()
-@click.argument("login", required=False)
-@click.option("--invitation", "file", type=click.File("rb"), help="The output of `hacore node invite`; - for stdin.")
-@_name_option
-@_endpoint_option
-@_engine_option
-@click.option("--replace", is_flag=True, help="Confirm that no other machine with this name is running.")
-@yes_option
-@click.pass_obj
+@command
 def join(
-    directory: Path,
-    *,
+    directory: Directory,
     login: str | None,
-    file: BinaryIO | None,
-    name: str | None,
-    endpoints: tuple[str, ...],
-    engine: str | None,
-    replace: bool,
-    yes: bool,
+    *,
+    file: BinaryIO | None = option(
+        "The output of `hacore node invite`; - for stdin.", "--invitation", type=click.File("rb")
+    ),
+    name: str | None = _NAME,
+    endpoints: tuple[str, ...] = _ENDPOINTS,
+    engine: str | None = _ENGINE,
+    replace: bool = option("Confirm that no other machine with this name is running."),
+    yes: Yes,
 ) -> None:
     """Make this machine a node of a cluster. Run it as root, on one machine at a time.
 
@@ -166,11 +157,13 @@ def print_setup(setup: Setup, next_step: str = "run `hacore node join` on the ne
         print_paragraph(f"the cluster cannot survive the loss of a machine yet; {next_step}")
 
 
-@click.command()
-@click.argument("node")
-@click.option("--replace", is_flag=True, help="Make this machine NODE, and confirm that the old one is powered off.")
-@yes_option
-def add(node: str, replace: bool, yes: bool) -> None:
+@command
+def add(
+    node: str,
+    *,
+    replace: bool = option("Make this machine NODE, and confirm that the old one is powered off."),
+    yes: Yes,
+) -> None:
     """Add NODE, whose machine is set up already, and start hacore on it afterwards. For an empty machine, run
     `hacore node join` there instead.
 
@@ -196,19 +189,19 @@ def add(node: str, replace: bool, yes: bool) -> None:
     print_paragraph(f"{node} belongs to this machine: {cluster.replace_member(node)}")
 
 
-@click.command()
-@click.argument("node")
-@click.option("--stolen", is_flag=True, help="Also replace all keys and passwords that NODE has had.")
-@click.option(
-    "--via",
-    default="ssh root@{node}",
-    show_default=True,
-    metavar="PREFIX",
-    help="With --stolen: the command prefix that reaches each remaining machine; {node} stands for its name.",
-)
-@yes_option
-@click.pass_obj
-def remove(directory: Path, *, node: str, stolen: bool, via: str, yes: bool) -> None:
+@command
+def remove(
+    directory: Directory,
+    node: str,
+    *,
+    stolen: bool = option("Also replace all keys and passwords that NODE has had."),
+    via: str = option(
+        "With --stolen: the command prefix that reaches each remaining machine; {node} stands for its name.",
+        default="ssh root@{node}",
+        metavar="PREFIX",
+    ),
+    yes: Yes,
+) -> None:
     """Remove NODE, or a witness, from the cluster. This is refused while services may run on it.
 
     \b
@@ -238,12 +231,14 @@ def remove(directory: Path, *, node: str, stolen: bool, via: str, yes: bool) -> 
     )
 
 
-@click.command()
-@click.argument("name")
-@click.argument("addresses", metavar="ADDRESS...", nargs=-1, required=True, type=ip_address)
-@click.option("--witness", is_flag=True, help="Invite a witness, whose etcd member gets the first ADDRESS.")
-@click.pass_obj
-def invite(directory: Path, name: str, addresses: tuple[IPv4Address | IPv6Address, ...], witness: bool) -> None:
+@command
+def invite(
+    directory: Directory,
+    name: str,
+    addresses: tuple[IPv4Address | IPv6Address, ...] = argument(metavar="ADDRESS...", required=True, type=ip_address),
+    *,
+    witness: bool = option("Invite a witness, whose etcd member gets the first ADDRESS."),
+) -> None:
     """Print the keys with which the machine NAME can join. List all its IP addresses.
 
     \b
@@ -289,39 +284,27 @@ def parse_node(text: str) -> tuple[str, str]:
         raise click.BadParameter(f"'{address}' is not an IP address; write {name}=10.0.0.1") from None
 
 
-@click.command()
-@click.option(
-    "--node",
-    "nodes",
-    multiple=True,
-    required=True,
-    type=parse_node,
-    metavar="NAME[=ADDRESS]",
-    help="A node, with the IP address of its etcd member; repeat for each one.",
-)
-@click.option("--witness", is_flag=True, help="With two nodes: a third machine will join as a witness.")
-@click.option(
-    "--pair",
-    "pair_file",
-    type=FILE,
-    help="With two nodes and no witness: a cluster file with their fence devices. See docs/howto/two-machines.md.",
-)
-@preset_option
-@timing_option
-@_endpoint_option
-@_engine_option
-@_name_option
-@click.pass_obj
+@command
 def create(
-    directory: Path,
+    directory: Directory,
     *,
-    nodes: Sequence[tuple[str, str]],
-    witness: bool,
-    pair_file: Path | None,
-    timing: dict[str, Any],
-    endpoints: tuple[str, ...],
-    engine: str | None,
-    name: str | None,
+    nodes: tuple[tuple[str, str], ...] = option(
+        "A node, with the IP address of its etcd member; repeat for each one.",
+        "--node",
+        required=True,
+        type=parse_node,
+        metavar="NAME[=ADDRESS]",
+    ),
+    witness: bool = option("With two nodes: a third machine will join as a witness."),
+    pair_file: Path | None = option(
+        "With two nodes and no witness: a cluster file with their fence devices. See docs/howto/two-machines.md.",
+        "--pair",
+        type=FILE,
+    ),
+    timing: TimingChanges,
+    endpoints: tuple[str, ...] = _ENDPOINTS,
+    engine: str | None = _ENGINE,
+    name: str | None = _NAME,
 ) -> None:
     """Create a cluster, with this machine as its first node. Run `hacore node join` on the other machines afterwards.
 
@@ -379,7 +362,8 @@ def create(
 
 
 HOST_NAME = re.compile(r"[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?")
-ROTATIONS = ("certificates", "new-authority", "drop-old-authority")
+Rotation: TypeAlias = Literal["certificates", "new-authority", "drop-old-authority"]
+"""As in ``credentials``, which needs the extra `tls`."""
 
 
 def _parse_node_addresses(text: str) -> tuple[str, list[str]]:
@@ -395,18 +379,20 @@ def _parse_node_addresses(text: str) -> tuple[str, list[str]]:
     return name, addresses.split(",")
 
 
-@click.command()
-@click.option("--rotate", "rotation", type=click.Choice(ROTATIONS), help="Renew the certificates of all nodes.")
-@click.option(
-    "--node",
-    "nodes",
-    multiple=True,
-    metavar="NAME=ADDRESS[,ADDRESS...]",
-    type=_parse_node_addresses,
-    help="Make certificates and passwords for this node, with its IP addresses and DNS names; repeat for each one.",
-)
-@click.pass_obj
-def certificates(directory: Path, nodes: Sequence[tuple[str, list[str]]], rotation: Rotation | None) -> None:
+@command
+def certificates(
+    directory: Directory,
+    *,
+    rotation: Rotation | None = option(
+        "Renew the certificates of all nodes.", "--rotate", type=click.Choice(get_args(Rotation))
+    ),
+    nodes: tuple[tuple[str, list[str]], ...] = option(
+        "Make certificates and passwords for this node, with its IP addresses and DNS names; repeat for each one.",
+        "--node",
+        metavar="NAME=ADDRESS[,ADDRESS...]",
+        type=_parse_node_addresses,
+    ),
+) -> None:
     """Renew the certificates of all nodes, or make the first ones for an etcd that you set up yourself.
 
     \b
@@ -454,23 +440,16 @@ def certificates(directory: Path, nodes: Sequence[tuple[str, list[str]]], rotati
     print_lines(lines)
 
 
-@click.command()
-@click.argument("node", required=False)
-@click.argument("command", nargs=-1, type=click.UNPROCESSED, metavar="-- COMMAND...")
-@click.option("--rolling", is_flag=True, help="Update all nodes, one by one.")
-@click.option("--via", metavar="PREFIX", help='Command prefix to reach a node, such as "ssh {node}".')
-@click.option("--installed", is_flag=True, help="Restart the daemons with the version that is installed already.")
-@click.option("--clear", is_flag=True, help="End an update of NODE that was interrupted.")
-@click.pass_obj
+@command
 def update(
-    directory: Path,
-    *,
+    directory: Directory,
     node: str | None,
-    command: tuple[str, ...],
-    rolling: bool,
-    via: str | None,
-    installed: bool,
-    clear: bool,
+    command: tuple[str, ...] = argument(type=click.UNPROCESSED, metavar="-- COMMAND..."),
+    *,
+    rolling: bool = option("Update all nodes, one by one."),
+    via: str | None = option('Command prefix to reach a node, such as "ssh {node}".', metavar="PREFIX"),
+    installed: bool = option("Restart the daemons with the version that is installed already."),
+    clear: bool = option("End an update of NODE that was interrupted."),
 ) -> None:
     """Run COMMAND, such as a package update, on this machine (NODE) while its services keep running.
 
@@ -527,16 +506,16 @@ def update(
         update_node(directory, node, command, print_step)
 
 
-@click.command()
-@click.argument("device", required=False, type=click.Path(path_type=Path))
-@click.option("--test", is_flag=True, help="Open DEVICE, feed it and close it. Default: the one that hacore uses.")
-@click.option("--reset", is_flag=True, help="Let it reset this machine.")
-@seconds_option("--timeout", "timeout_s", help="The watchdog's timeout in a test. Default: the cluster's, or 10s.")
-@yes_option
-@json_option
-@click.pass_obj
+@command
 def watchdog(
-    directory: Path, *, device: Path | None, test: bool, reset: bool, timeout_s: float | None, yes: bool, as_json: bool
+    directory: Directory,
+    device: Path | None = argument(type=PATH),
+    *,
+    test: bool = option("Open DEVICE, feed it and close it. Default: the one that hacore uses."),
+    reset: bool = option("Let it reset this machine."),
+    timeout_s: float | None = seconds("The watchdog's timeout in a test. Default: the cluster's, or 10s."),
+    yes: Yes,
+    as_json: Json,
 ) -> None:
     """Show or test this machine's watchdogs, which reset it if hacore fails.
 

@@ -14,9 +14,10 @@ from msgspec import to_builtins
 
 from hacore.admin.api.node_queries import ask_peers, describe_outage
 from hacore.admin.api.status_reader import StatusReader, build_status, connect_reader, diagnose_outage
-from hacore.admin.cli.completion import optional_service_argument
-from hacore.admin.cli.options import EXISTING_FILE, json_option, needs_extra, open_listener
+from hacore.admin.cli.completion import OptionalService
+from hacore.admin.cli.options import EXISTING_FILE, Directory, Json, needs_extra, open_listener
 from hacore.admin.cli.output import format_problem, get_width, print_answer, print_json, wrap
+from hacore.admin.cli.parameters import command, option
 from hacore.admin.cli.status_text import PLUGIN_LEVELS, format_outage, format_service, format_status, judge_for_plugin
 from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Severity, Subject
@@ -28,14 +29,16 @@ from hacore.node.stores import StoreError
 REFRESH_INTERVAL_S = 1.0
 
 
-@click.command()
-@optional_service_argument
-@click.option("--watch", is_flag=True, help="Refresh every second, until Ctrl-C.")
-@click.option("--check", is_flag=True, help="Print one line, and exit as a monitoring plug-in.")
-@click.option("-v", "--verbose", is_flag=True, help="Add the protocol's states, locks and tokens.")
-@json_option
-@click.pass_obj
-def status(directory: Path, sid: str | None, *, watch: bool, check: bool, verbose: bool, as_json: bool) -> None:
+@command
+def status(
+    directory: Directory,
+    sid: OptionalService,
+    *,
+    watch: bool = option("Refresh every second, until Ctrl-C."),
+    check: bool = option("Print one line, and exit as a monitoring plug-in."),
+    verbose: bool = option("Add the protocol's states, locks and tokens.", "-v", "--verbose"),
+    as_json: Json,
+) -> None:
     """Show which services run where, whether the cluster can lose a node, and what is wrong. With SERVICE, show that
     service in detail.
 
@@ -147,10 +150,8 @@ def _watch(directory: Path, reader: StatusReader, sid: str | None, verbose: bool
             time.sleep(REFRESH_INTERVAL_S)
 
 
-@click.command()
-@json_option
-@click.pass_obj
-def doctor(directory: Path, as_json: bool) -> None:
+@command
+def doctor(directory: Directory, as_json: Json) -> None:
     """Check whether this machine is ready to be a node, and how to fix it if not.
 
     \b
@@ -180,10 +181,14 @@ def doctor(directory: Path, as_json: bool) -> None:
     sys.exit(1 if failures else 0)
 
 
-@click.command()
-@click.option("--listen", metavar="[ADDRESS:]PORT", help="Serve metrics until Ctrl-C; 0.0.0.0:PORT: on all addresses.")
-@click.pass_obj
-def metrics(directory: Path, listen: str | None) -> None:
+@command
+def metrics(
+    directory: Directory,
+    *,
+    listen: str | None = option(
+        "Serve metrics until Ctrl-C; 0.0.0.0:PORT: on all addresses.", metavar="[ADDRESS:]PORT"
+    ),
+) -> None:
     """Print metrics of the cluster and of this machine for Prometheus. Needs the extra `metrics`.
 
     \b
@@ -221,30 +226,21 @@ def _report(problem: str) -> None:
     click.echo(f"hacore: {problem}", err=True)
 
 
-@click.command()
-@click.option("--listen", default="127.0.0.1:9652", show_default=True, metavar="[ADDRESS:]PORT", help="Where to serve.")
-@click.option("--cert", type=EXISTING_FILE, help="Use TLS, with this certificate chain (PEM).")
-@click.option("--key", type=EXISTING_FILE, help="The private key, unless --cert contains it.")
-@click.option("--password-file", type=EXISTING_FILE, help="Ask for the password in FILE; any user name is accepted.")
-@click.option(
-    "--proxy",
-    "proxies",
-    multiple=True,
-    type=ip_network,
-    metavar="ADDRESS",
-    help="Answer only this proxy, which provides TLS and authentication; may be repeated.",
-)
-@click.option("--host", "hosts", multiple=True, metavar="NAME", help="Also accept this host name; may be repeated.")
-@click.pass_obj
+@command
 def web(
-    directory: Path,
+    directory: Directory,
     *,
-    listen: str,
-    cert: Path | None,
-    key: Path | None,
-    password_file: Path | None,
-    proxies: tuple[IPv4Network | IPv6Network, ...],
-    hosts: tuple[str, ...],
+    listen: str = option("Where to serve.", default="127.0.0.1:9652", metavar="[ADDRESS:]PORT"),
+    cert: Path | None = option("Use TLS, with this certificate chain (PEM).", type=EXISTING_FILE),
+    key: Path | None = option("The private key, unless --cert contains it.", type=EXISTING_FILE),
+    password_file: Path | None = option("Ask for the password in FILE; any user name is accepted.", type=EXISTING_FILE),
+    proxies: tuple[IPv4Network | IPv6Network, ...] = option(
+        "Answer only this proxy, which provides TLS and authentication; may be repeated.",
+        "--proxy",
+        type=ip_network,
+        metavar="ADDRESS",
+    ),
+    hosts: tuple[str, ...] = option("Also accept this host name; may be repeated.", "--host", metavar="NAME"),
 ) -> None:
     """Serve a read-only status page, until Ctrl-C. Needs the extra `web`.
 

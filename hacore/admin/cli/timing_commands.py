@@ -15,20 +15,22 @@ from hacore.admin.api.cluster_settings import INTERNAL_TIMING, find_preset, list
 from hacore.admin.api.store_access import has_cluster
 from hacore.admin.api.timing import find_survived_outage_s, has_store, preview_timing, summarize_timing
 from hacore.admin.cli import SYNTHESISE
-from hacore.admin.cli.options import preset_option, seconds_option, timing_option
+from hacore.admin.cli.options import Directory, TimingChanges, seconds
 from hacore.admin.cli.output import field_docs, format_columns, print_lines, wrap
+from hacore.admin.cli.parameters import command, option
 from hacore.core.documents.schema import Settings
 from hacore.core.protocol.durations import PRESETS, SAFETY_INEQUALITY, Timing, TimingError
 
 
-@click.command()
-@preset_option
-@timing_option
-@seconds_option("--power", "power_s", help="Assume fence devices that switch a node off within this time.")
-@click.option("--verbose", "-v", is_flag=True, help="Also show the derived timeouts, and why they are safe.")
-@click.option("--synthesise", is_flag=True, help="Compute the shortest safe timeouts with the solver Z3.")
-@click.pass_obj
-def timing(directory: Path, *, timing: dict[str, Any], power_s: float | None, verbose: bool, synthesise: bool) -> None:
+@command
+def timing(
+    directory: Directory,
+    *,
+    timing: TimingChanges,
+    power_s: float | None = seconds("Assume fence devices that switch a node off within this time."),
+    verbose: bool = option("Also show the derived timeouts, and why they are safe.", "--verbose", "-v"),
+    synthesise: bool = option("Compute the shortest safe timeouts with the solver Z3."),
+) -> None:
     """Show what services survive, and how long a failover takes.
 
     \b
