@@ -790,9 +790,7 @@ def describe_failure(sid: str, text: str, reason: str = "", outlook: str = "", r
     default = f"see `hacore logs {sid}`"
     if "health check" in text + cause:  # the log has nothing about a check of the wrong address
         default = f"if the health check is wrong, correct it with `hacore edit`; otherwise {default}"
-    return Condition(
-        WarningCode.SERVICE_PROBLEM, sid, text, join_texts("; ", advice, remedy) or default, cause, outlook
-    )
+    return WarningCode.SERVICE_PROBLEM(sid, text, join_texts("; ", advice, remedy) or default, cause, outlook)
 
 
 def _describe_problem(view: ClusterView, sid: str, problem: ServiceProblem, record: ServiceRecord) -> Condition:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from enum import Enum, StrEnum, auto
+from enum import StrEnum, auto
 from typing import Self, TypeAlias
 
 from msgspec import Struct
@@ -29,7 +29,7 @@ class Subject(StrEnum):
     """Only a check on the machine finds the condition. The subject is empty, or names a file, a unit or the like."""
 
 
-class Severity(Enum):
+class Severity(StrEnum):
     """What a condition means for an operator. It decides which commands show the condition."""
 
     OUTDATED = auto()
@@ -55,10 +55,14 @@ class WarningCode(StrEnum):
     subject: Subject
     severity: Severity
 
-    def __new__(cls, value: str, subject: Subject, severity: Severity = Severity.WARNING) -> Self:
+    def __new__(cls, value: str, subject: str, severity: str = Severity.WARNING) -> Self:
         code = str.__new__(cls, value)
-        code._value_, code.subject, code.severity = value, subject, severity
+        code._value_, code.subject, code.severity = value, Subject(subject), Severity(severity)
         return code
+
+    def __call__(self, subject: str, problem: str, remedy: str = "", cause: str = "", outlook: str = "") -> Condition:
+        """Return the condition with this code."""
+        return Condition(self, subject, problem, remedy, cause, outlook)
 
     @property
     def is_warning(self) -> bool:
@@ -70,225 +74,225 @@ class WarningCode(StrEnum):
         """Whether ``why`` and a waiting command give it as a reason."""
         return self.severity in {Severity.OUTDATED, Severity.OBSTACLE, Severity.DELAY}
 
-    LOCAL_CLUSTER_STOPPED = auto(), Subject.CLUSTER, Severity.OUTDATED
+    LOCAL_CLUSTER_STOPPED = "local_cluster_stopped", "cluster", "outdated"
     """The local cluster is not running, so the states are the last known ones."""
-    NO_ACTIVE_MASTER = auto(), Subject.CLUSTER, Severity.OUTDATED
+    NO_ACTIVE_MASTER = "no_active_master", "cluster", "outdated"
     """No node manages the cluster. The states are unknown, and no service is recovered."""
-    MACHINE_OUTDATED = auto(), Subject.CLUSTER, Severity.OUTDATED
+    MACHINE_OUTDATED = "machine_outdated", "cluster", "outdated"
     """The cluster [has continued without this machine](howto/lost-majority.md#old-machines), or may have."""
-    DISARMED = auto(), Subject.CLUSTER, Severity.OBSTACLE
+    DISARMED = "disarmed", "cluster", "obstacle"
     """The cluster is paused: no service is started, stopped or recovered until `hacore cluster resume`."""
-    SHUT_DOWN = auto(), Subject.CLUSTER, Severity.OBSTACLE
+    SHUT_DOWN = "shut_down", "cluster", "obstacle"
     """All services are stopped, until the next boot or `hacore cluster shutdown --cancel`."""
-    TIMING_CHANGE = auto(), Subject.CLUSTER, Severity.OBSTACLE
+    TIMING_CHANGE = "timing_change", "cluster", "obstacle"
     """A change of the timing has not reached all nodes yet."""
-    INVALID_DOCUMENT = auto(), Subject.DOCUMENT, Severity.FAILURE
+    INVALID_DOCUMENT = "invalid_document", "document", "failure"
     """A part of the document cannot be used."""
-    ETCD_MEMBER_DOWN = auto(), Subject.ETCD_MEMBER
+    ETCD_MEMBER_DOWN = "etcd_member_down", "etcd member"
     """An etcd member does not answer, or reaches no leader."""
-    ETCD_PACKETS_LOST = auto(), Subject.ETCD_MEMBER
+    ETCD_PACKETS_LOST = "etcd_packets_lost", "etcd member"
     """An etcd member answers this machine only in small packets. Check the MTU."""
-    ETCD_CLOCK_DIFFERS = auto(), Subject.ETCD_MEMBER
+    ETCD_CLOCK_DIFFERS = "etcd_clock_differs", "etcd member"
     """The clocks of an etcd member and of this machine differ by over a minute, or disagree about a certificate."""
-    ETCD_CERTIFICATE_REJECTED = auto(), Subject.ETCD_MEMBER
+    ETCD_CERTIFICATE_REJECTED = "etcd_certificate_rejected", "etcd member"
     """An etcd member rejects this machine's certificate, or the reverse. A wrong clock may be the cause."""
-    QUOTA_EXCEEDED = auto(), Subject.CLUSTER, Severity.OBSTACLE
+    QUOTA_EXCEEDED = "quota_exceeded", "cluster", "obstacle"
     """etcd has raised the alarm NOSPACE, and rejects writes."""
-    ETCD_NO_MAJORITY = auto(), Subject.CLUSTER
+    ETCD_NO_MAJORITY = "etcd_no_majority", "cluster"
     """The store does not answer, and at least half of its endpoints accept no connection from this machine."""
-    ETCD_TOO_FEW_MEMBERS = auto(), Subject.CLUSTER
+    ETCD_TOO_FEW_MEMBERS = "etcd_too_few_members", "cluster"
     """etcd has fewer than three voting members, or in a pair only one, so it needs each of them."""
-    NODE_WITHOUT_VOTE = auto(), Subject.NODE
+    NODE_WITHOUT_VOTE = "node_without_vote", "node"
     """The node or witness should have a voting member of etcd, but that was removed, or has not joined."""
-    AUTHORITY_SINGLE_COPY = auto(), Subject.NODE
+    AUTHORITY_SINGLE_COPY = "authority_single_copy", "node"
     """No other node reports a copy of the certificate authority."""
-    PAIR_WITHOUT_FENCE_DEVICE = auto(), Subject.NODE
+    PAIR_WITHOUT_FENCE_DEVICE = "pair_without_fence_device", "node"
     """The node of a pair has no fence device, or [none that covers a crash](fencing.md#a-node-that-is-off-already)."""
-    FENCE_DEVICE_FAILED = auto(), Subject.NODE, Severity.FAILURE
+    FENCE_DEVICE_FAILED = "fence_device_failed", "node", "failure"
     """A fence device of the node fails, or reports off while the node runs. The other nodes query it each minute."""
-    CERTIFICATE_EXPIRING = auto(), Subject.CERTIFICATE
+    CERTIFICATE_EXPIRING = "certificate_expiring", "etcd member or file"
     """The certificate of an etcd member, or of this machine, expires within 60 days."""
-    RULE_INFEASIBLE = auto(), Subject.RULE
+    RULE_INFEASIBLE = "rule_infeasible", "rule"
     """The rule cannot be followed."""
-    MACHINE_REFUSED = auto(), Subject.NODE
+    MACHINE_REFUSED = "machine_refused", "node"
     """Another machine has tried to run as the node."""
-    LOST_MACHINE_RETURNED = auto(), Subject.NODE
+    LOST_MACHINE_RETURNED = "lost_machine_returned", "node"
     """A machine that `recover` or `restore` has left behind has power, or runs hacore, but has not rejoined."""
-    NODE_FENCING = auto(), Subject.NODE, Severity.OBSTACLE
+    NODE_FENCING = "node_fencing", "node", "obstacle"
     """The node is being fenced."""
-    NODE_OFFLINE = auto(), Subject.NODE
+    NODE_OFFLINE = "node_offline", "node"
     """The node does not answer."""
-    NODE_DEFECTIVE = auto(), Subject.NODE, Severity.OBSTACLE
+    NODE_DEFECTIVE = "node_defective", "node", "obstacle"
     """hacore is stuck on the node, or [cannot run services](fencing.md#a-node-that-is-alive-but-cannot-work)."""
-    NODE_HANGING = auto(), Subject.NODE, Severity.OBSTACLE
+    NODE_HANGING = "node_hanging", "node", "obstacle"
     """The node's disk, or an operation on a service there, does not answer."""
-    MOUNT_HANGING = auto(), Subject.NODE
+    MOUNT_HANGING = "mount_hanging", "node"
     """A mounted file server does not answer, so [stops and moves](outages.md#ordinary-stops) fail on the node."""
-    DISK_FULL = auto(), Subject.NODE
+    DISK_FULL = "disk_full", "node"
     """The disk with the node's state is nearly full, or refuses writes. Starts of services may fail there."""
-    NODE_SHUTTING_DOWN = auto(), Subject.NODE, Severity.OBSTACLE
+    NODE_SHUTTING_DOWN = "node_shutting_down", "node", "obstacle"
     """The node stops its services for a shutdown. They start elsewhere when that is done."""
-    NODE_MAINTENANCE = auto(), Subject.NODE
+    NODE_MAINTENANCE = "node_maintenance", "node"
     """The node is draining, is drained, is being updated, or still needs its upgrade from 0.2.0."""
-    NODE_OVERCOMMITTED = auto(), Subject.NODE
+    NODE_OVERCOMMITTED = "node_overcommitted", "node"
     """Its services have declared more [memory](howto/rules.md#what-if-not-everything-fits) than it has."""
-    NODE_CHECK_FAILING = auto(), Subject.NODE
+    NODE_CHECK_FAILING = "node_check_failing", "node"
     """A node check fails on the node, or cannot be run there."""
-    WATCHDOG_FALLBACK = auto(), Subject.NODE
+    WATCHDOG_FALLBACK = "watchdog_fallback", "node"
     """The node's hardware watchdog [is missing](watchdog.md#a-node-without-a-watchdog), so it uses softdog."""
-    LEASE_EXTENDED = auto(), Subject.NODE, Severity.OBSTACLE
+    LEASE_EXTENDED = "lease_extended", "node", "obstacle"
     """The node cannot reach the store, and keeps its services only with the help of all others. Stop no node."""
-    LEASE_NOT_EXTENDED = auto(), Subject.NODE
+    LEASE_NOT_EXTENDED = "lease_not_extended", "node"
     """The node cannot reach the store and, unlike others, gets no help, so its services may be down."""
-    SECOND_COPY_RUNNING = auto(), Subject.SERVICE
+    SECOND_COPY_RUNNING = "second_copy_running", "service"
     """A second copy runs. If hacore cannot stop the copy, stop it yourself, or power its node off."""
-    SECOND_COPY_ENDED = auto(), Subject.SERVICE
+    SECOND_COPY_ENDED = "second_copy_ended", "service"
     """A second copy has run within the last day. Check the service's data."""
-    REPLICA_SPLIT_BRAIN = auto(), Subject.SERVICE
+    REPLICA_SPLIT_BRAIN = "replica_split_brain", "service"
     """The [replicas](reference/service-types.md#replicated-data) have diverged. Discard the outdated one."""
-    REPLICA_UNSAFE = auto(), Subject.SERVICE
+    REPLICA_UNSAFE = "replica_unsafe", "service"
     """The configuration of a replica's device can lose confirmed writes. The warning has the fix."""
-    REPLICA_SUSPENDED = auto(), Subject.SERVICE
+    REPLICA_SUSPENDED = "replica_suspended", "service"
     """Reads and writes wait, because a node has lost its peer and has no claim yet."""
-    REPLICA_DISCONNECTED = auto(), Subject.SERVICE
+    REPLICA_DISCONNECTED = "replica_disconnected", "service"
     """A replica is not connected to its peer, or cannot be inspected."""
-    REPLICA_OUTDATED = auto(), Subject.SERVICE
+    REPLICA_OUTDATED = "replica_outdated", "service"
     """A replica may lack confirmed writes, so the service cannot start on its node until it is resynchronised."""
-    SERVICE_CONFLICT = auto(), Subject.SERVICE, Severity.OBSTACLE
+    SERVICE_CONFLICT = "service_conflict", "service", "obstacle"
     """The service, or its change, is held back because it would use what another service uses."""
-    SERVICE_UNREADABLE = auto(), Subject.SERVICE, Severity.OBSTACLE
+    SERVICE_UNREADABLE = "service_unreadable", "service", "obstacle"
     """The configuration or the record is invalid, so the service is left alone."""
-    SERVICE_UNPROCESSED = auto(), Subject.SERVICE, Severity.OBSTACLE
+    SERVICE_UNPROCESSED = "service_unprocessed", "service", "obstacle"
     """The cluster has not taken up the new service yet."""
-    SERVICE_ERROR = auto(), Subject.SERVICE, Severity.OBSTACLE
+    SERVICE_ERROR = "service_error", "service", "obstacle"
     """The service could not be stopped. It may still run, and is left alone until `hacore stop`."""
-    SERVICE_PROBLEM = auto(), Subject.SERVICE, Severity.OBSTACLE
+    SERVICE_PROBLEM = "service_problem", "service", "obstacle"
     """The service could not be started or monitored, or is down until its restart."""
-    CRASH_LOOP = auto(), Subject.SERVICE
+    CRASH_LOOP = "crash_loop", "service"
     """The service [keeps crashing](howto/recover-service.md#crash-loops), even if it runs at this moment."""
-    SERVICE_UNHEALTHY = auto(), Subject.SERVICE, Severity.OBSTACLE
+    SERVICE_UNHEALTHY = "service_unhealthy", "service", "obstacle"
     """The service or a part of it has failed its health check, and is restarted."""
-    HEALTH_UNKNOWN = auto(), Subject.SERVICE, Severity.OBSTACLE
+    HEALTH_UNKNOWN = "health_unknown", "service", "obstacle"
     """A health check cannot be run."""
-    MEMBER_STUCK = auto(), Subject.SERVICE, Severity.OBSTACLE
+    MEMBER_STUCK = "member_stuck", "service", "obstacle"
     """A member cannot be monitored; or it cannot be stopped, which would block a move of the group."""
-    REPORT_OUTDATED = auto(), Subject.SERVICE, Severity.OBSTACLE
+    REPORT_OUTDATED = "report_outdated", "service", "obstacle"
     """It is [unknown](howto/troubleshoot.md#when-a-service-is-shown-as-running) whether the service still runs."""
-    LAST_FAILURE = auto(), Subject.SERVICE, Severity.OBSTACLE
+    LAST_FAILURE = "last_failure", "service", "obstacle"
     """The reason why the last operation has failed."""
-    WAITS_FOR_FENCING = auto(), Subject.SERVICE, Severity.OBSTACLE
+    WAITS_FOR_FENCING = "waits_for_fencing", "service", "obstacle"
     """The service is recovered when its node is fenced."""
-    NO_SUITABLE_NODE = auto(), Subject.SERVICE, Severity.OBSTACLE
+    NO_SUITABLE_NODE = "no_suitable_node", "service", "obstacle"
     """No online node is allowed by the rules, passes the service's node checks, and has its current data."""
-    NO_ROOM = auto(), Subject.SERVICE, Severity.OBSTACLE
+    NO_ROOM = "no_room", "service", "obstacle"
     """It cannot start or leave its node, because too little memory is free."""
-    STOPPED_FOR_REBOOT = auto(), Subject.SERVICE, Severity.OBSTACLE
+    STOPPED_FOR_REBOOT = "stopped_for_reboot", "service", "obstacle"
     """The service starts elsewhere unless its node returns in time."""
-    SERVICE_FROZEN = auto(), Subject.SERVICE, Severity.OBSTACLE
+    SERVICE_FROZEN = "service_frozen", "service", "obstacle"
     """The service is left alone until hacore has restarted on its node."""
-    WAITS_FOR_NODE = auto(), Subject.SERVICE, Severity.OBSTACLE
+    WAITS_FOR_NODE = "waits_for_node", "service", "obstacle"
     """The node of a new service is offline, or cannot run services."""
-    MAY_RUN_ELSEWHERE = auto(), Subject.SERVICE, Severity.OBSTACLE
+    MAY_RUN_ELSEWHERE = "may_run_elsewhere", "service", "obstacle"
     """A new service is not started until the other nodes report its absence."""
-    WAITS_FOR_SERVICE = auto(), Subject.SERVICE, Severity.OBSTACLE
+    WAITS_FOR_SERVICE = "waits_for_service", "service", "obstacle"
     """The service starts after another one, or must stop because one that it requires has ended."""
-    WAITS_FOR_DEPENDENTS = auto(), Subject.SERVICE, Severity.OBSTACLE
+    WAITS_FOR_DEPENDENTS = "waits_for_dependents", "service", "obstacle"
     """The stop, relocation or restart of the service waits for the stops of those that require it."""
-    WAITS_FOR_OPERATION = auto(), Subject.SERVICE, Severity.OBSTACLE
+    WAITS_FOR_OPERATION = "waits_for_operation", "service", "obstacle"
     """The service is down or a request waits, because of an operation such as a backup or a package upgrade."""
-    SERVICE_LOCKED = auto(), Subject.SERVICE, Severity.OBSTACLE
+    SERVICE_LOCKED = "service_locked", "service", "obstacle"
     """The service has a lock that no running operation holds, so it is left alone."""
-    SIDE_EFFECT = auto(), Subject.SERVICE, Severity.OBSTACLE
+    SIDE_EFFECT = "side_effect", "service", "obstacle"
     """Something unowned [appeared during its start](reference/service-types.md#side-effects), so it cannot move."""
-    MOVE_FAILED = auto(), Subject.SERVICE, Severity.OBSTACLE
+    MOVE_FAILED = "move_failed", "service", "obstacle"
     """The service should leave its node, and the last attempt has failed. After a failed stop, it waits for you."""
-    MOVE_INTERRUPTED = auto(), Subject.SERVICE
+    MOVE_INTERRUPTED = "move_interrupted", "service"
     """A recent move has failed and is not repeated, but may have interrupted the service."""
-    MOVE_CANCELLED = auto(), Subject.SERVICE, Severity.OBSTACLE
+    MOVE_CANCELLED = "move_cancelled", "service", "obstacle"
     """A live move is [cancelled](howto/manage-services.md#a-move-hangs-or-fails), but its node has not aborted it."""
-    RETURN_DELAYED = auto(), Subject.SERVICE, Severity.OBSTACLE
+    RETURN_DELAYED = "return_delayed", "service", "obstacle"
     """The service returns to its preferred node later, because of a recent failure there."""
-    RULE_UNMET = auto(), Subject.SERVICE
+    RULE_UNMET = "rule_unmet", "service"
     """The service runs without one with which it must stay, or next to one from which it should stay apart."""
-    TIMER_FAILING = auto(), Subject.SERVICE
+    TIMER_FAILING = "timer_failing", "service"
     """A [timer](reference/service-types.md#timers) has no next run, or its last one has failed or has no result."""
-    RESTART_NEEDED = auto(), Subject.SERVICE
+    RESTART_NEEDED = "restart_needed", "service"
     """The service runs with an old configuration."""
-    BLOCKS_MAINTENANCE = auto(), Subject.SERVICE, Severity.OBSTACLE
+    BLOCKS_MAINTENANCE = "blocks_maintenance", "service", "obstacle"
     """The service has not left a node that is being drained."""
-    NODES_UNCHECKED = auto(), Subject.SERVICE, Severity.ADVICE
+    NODES_UNCHECKED = "nodes_unchecked", "service", "advice"
     """`add`, `change`: some nodes are not online, so the service may run there unnoticed."""
-    LOCAL_DATA = auto(), Subject.SERVICE, Severity.ADVICE
+    LOCAL_DATA = "local_data", "service", "advice"
     """`add`, `apply`, `doctor`: other nodes cannot use the service's data, so its recovery fails or loses data."""
-    WILL_NOT_STAY = auto(), Subject.SERVICE, Severity.ADVICE
+    WILL_NOT_STAY = "will_not_stay", "service", "advice"
     """`migrate`, `relocate`: the service will move on to a preferred node."""
-    NOT_MONITORED = auto(), Subject.SERVICE, Severity.ADVICE
+    NOT_MONITORED = "not_monitored", "service", "advice"
     """`add`: a unit of the service has no process, so only a health check would notice its failure."""
-    START_MAY_FAIL = auto(), Subject.SERVICE, Severity.ADVICE
+    START_MAY_FAIL = "start_may_fail", "service", "advice"
     """`add`, `apply`, `doctor`, moves and maintenance: the node lacks something, such as the image."""
-    NEEDED_FOR_QUORUM = auto(), Subject.NODE, Severity.ADVICE
+    NEEDED_FOR_QUORUM = "needed_for_quorum", "node", "advice"
     """`drain`: etcd loses its quorum if the node is switched off."""
-    NODES_DIFFER = auto(), Subject.CLUSTER, Severity.ADVICE
+    NODES_DIFFER = "nodes_differ", "cluster", "advice"
     """`apply`: the file names other nodes than the cluster has."""
-    DECISIONS_BLOCKED = auto(), Subject.CLUSTER, Severity.DELAY
+    DECISIONS_BLOCKED = "decisions_blocked", "cluster", "delay"
     """Nothing is decided until an invalid document is repaired."""
-    IN_TRANSITION = auto(), Subject.SERVICE, Severity.DELAY
+    IN_TRANSITION = "in_transition", "service", "delay"
     """The service is not in its requested state."""
-    NODE_UNSUITABLE = auto(), Subject.SERVICE, Severity.DELAY
+    NODE_UNSUITABLE = "node_unsuitable", "service", "delay"
     """The service needs another node, and these nodes cannot take it."""
-    STEP_PENDING = auto(), Subject.SERVICE, Severity.DELAY
+    STEP_PENDING = "step_pending", "service", "delay"
     """Something is under way, such as a first health check, a backup, or the wait for a silent node."""
-    CONFIG_INVALID = auto(), Subject.MACHINE, Severity.FAILURE
+    CONFIG_INVALID = "config_invalid", "this machine", "failure"
     """`hacore.toml` or a file that it names is missing or cannot be used, or it names no node."""
-    FILE_EXPOSED = auto(), Subject.MACHINE, Severity.FAILURE
+    FILE_EXPOSED = "file_exposed", "this machine", "failure"
     """Other users can change the configuration or the node's state, or can read a secret."""
-    CERTIFICATE_INVALID = auto(), Subject.MACHINE, Severity.FAILURE
+    CERTIFICATE_INVALID = "certificate_invalid", "this machine", "failure"
     """The client certificate has expired, or cannot be used."""
-    ETCD_UNPROTECTED = auto(), Subject.MACHINE, Severity.FAILURE
+    ETCD_UNPROTECTED = "etcd_unprotected", "this machine", "failure"
     """etcd is used without TLS, or without a user."""
-    ETCD_UNSAFE_VERSION = auto(), Subject.MACHINE, Severity.FAILURE
+    ETCD_UNSAFE_VERSION = "etcd_unsafe_version", "this machine", "failure"
     """Members of this etcd version can disagree about the data."""
-    STORE_UNAVAILABLE = auto(), Subject.MACHINE, Severity.FAILURE
+    STORE_UNAVAILABLE = "store_unavailable", "this machine", "failure"
     """The store does not answer, or refuses a write."""
-    STORE_TOO_SLOW = auto(), Subject.MACHINE, Severity.FAILURE
+    STORE_TOO_SLOW = "store_too_slow", "this machine", "failure"
     """A write takes too long for the timing, or corosync's timeouts do."""
-    NODE_NOT_REGISTERED = auto(), Subject.MACHINE, Severity.FAILURE
+    NODE_NOT_REGISTERED = "node_not_registered", "this machine", "failure"
     """The store's cluster lacks this machine's node, or the node belongs to another machine."""
-    CLOCK_COARSE = auto(), Subject.MACHINE, Severity.FAILURE
+    CLOCK_COARSE = "clock_coarse", "this machine", "failure"
     """The clock source stops while interrupts are disabled."""
-    WATCHDOG_UNUSABLE = auto(), Subject.MACHINE, Severity.FAILURE
+    WATCHDOG_UNUSABLE = "watchdog_unusable", "this machine", "failure"
     """The watchdog is missing, emulated, or cannot be used."""
-    SERVICE_OTHER_STARTER = auto(), Subject.MACHINE, Severity.FAILURE
+    SERVICE_OTHER_STARTER = "service_other_starter", "this machine", "failure"
     """Something else would start a service, too."""
-    SERVICE_DISK_CONFLICT = auto(), Subject.MACHINE, Severity.FAILURE
+    SERVICE_DISK_CONFLICT = "service_disk_conflict", "this machine", "failure"
     """Two guests write to the same disk."""
-    SERVICE_UNCHECKED = auto(), Subject.MACHINE, Severity.FAILURE
+    SERVICE_UNCHECKED = "service_unchecked", "this machine", "failure"
     """A service cannot be checked on this node, or an installed service type cannot be loaded."""
-    AUTOSTART_FOUND = auto(), Subject.MACHINE
+    AUTOSTART_FOUND = "autostart_found", "this machine"
     """Pacemaker is active, or a container, guest, LVM volume or RAID array starts by itself."""
-    CLOCK_RATE = auto(), Subject.MACHINE
+    CLOCK_RATE = "clock_rate", "this machine"
     """chronyd may change the clock's rate by more than the timing allows."""
-    WATCHDOG_SOFTDOG = auto(), Subject.MACHINE
+    WATCHDOG_SOFTDOG = "watchdog_softdog", "this machine"
     """The watchdog is a timer in the kernel."""
-    WATCHDOG_UNTESTED = auto(), Subject.MACHINE
+    WATCHDOG_UNTESTED = "watchdog_untested", "this machine"
     """The watchdog was never seen to reset this machine."""
-    WATCHDOG_PAUSES = auto(), Subject.MACHINE
+    WATCHDOG_PAUSES = "watchdog_pauses", "this machine"
     """The node is a virtual machine, and a [pause](watchdog.md#virtual-machines) also stops its watchdog."""
-    GROUPS_UNAVAILABLE = auto(), Subject.MACHINE
+    GROUPS_UNAVAILABLE = "groups_unavailable", "this machine"
     """Services cannot get control groups that only hacore manages."""
-    KERNEL_NO_TCP_ABORT = auto(), Subject.MACHINE
+    KERNEL_NO_TCP_ABORT = "kernel_no_tcp_abort", "this machine"
     """The kernel cannot abort TCP connections, which [a stop may need](outages.md#ordinary-stops)."""
-    UNIT_INACTIVE = auto(), Subject.MACHINE
+    UNIT_INACTIVE = "unit_inactive", "this machine"
     """hacore does not run or start at boot, or a machine of a pair does not run `hacore-takeover.service`."""
-    VERSION_DIFFERS = auto(), Subject.MACHINE
+    VERSION_DIFFERS = "version_differs", "this machine"
     """The running version is not the installed one."""
-    PEER_UNREACHABLE = auto(), Subject.MACHINE
+    PEER_UNREACHABLE = "peer_unreachable", "this machine"
     """A node does not answer on its UDP port, so it cannot extend this node's lease."""
-    STORE_FILLING = auto(), Subject.MACHINE
+    STORE_FILLING = "store_filling", "this machine"
     """An etcd member uses most of its quota, compaction seems to be off, or a document nears etcd's limit."""
-    STORE_FRAGILE = auto(), Subject.MACHINE
+    STORE_FRAGILE = "store_fragile", "this machine"
     """pmxcfs lacks a node or cannot spare one, or corosync's timeouts tolerate only a short network outage."""
-    STORE_UNCHECKED = auto(), Subject.MACHINE
+    STORE_UNCHECKED = "store_unchecked", "this machine"
     """The size of an etcd member, corosync's timeouts or the members of pmxcfs cannot be read."""
 
 

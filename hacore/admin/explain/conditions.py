@@ -46,12 +46,8 @@ def find_conditions(view: ClusterView) -> Conditions:
     for name, node in view.nodes.items():
         yield from check_node(view, name, node)
     for rule, reasons in view.rules.infeasible.items():
-        yield Condition(
-            WarningCode.RULE_INFEASIBLE,
-            rule,
-            f"rule {rule} is not followed",
-            "change or remove it with `hacore edit`",
-            cause=reasons[0],
+        yield WarningCode.RULE_INFEASIBLE(
+            rule, f"rule {rule} is not followed", "change or remove it with `hacore edit`", cause=reasons[0]
         )
     for sid, service in view.services.items():
         yield from check_service(view, sid, service)
@@ -94,14 +90,11 @@ def drop_explained_transitions(conditions: Collection[Condition]) -> list[Condit
 
 def _check_cluster(view: ClusterView) -> Conditions:
     if view.outdated_machine:
-        yield Condition(WarningCode.MACHINE_OUTDATED, "", *view.outdated_machine)
+        yield WarningCode.MACHINE_OUTDATED("", *view.outdated_machine)
     elif view.local_cluster is None:
-        yield Condition(
-            WarningCode.LOCAL_CLUSTER_STOPPED, "", "the local cluster is not running", "run `hacore local up`"
-        )
+        yield WarningCode.LOCAL_CLUSTER_STOPPED("", "the local cluster is not running", "run `hacore local up`")
     elif view.needs_master and not view.has_master:
-        yield Condition(
-            WarningCode.NO_ACTIVE_MASTER,
+        yield WarningCode.NO_ACTIVE_MASTER(
             "",
             "no node manages the cluster",
             "if that lasts, run `hacore doctor` on the nodes",
@@ -110,40 +103,33 @@ def _check_cluster(view: ClusterView) -> Conditions:
         )
     for part in view.invalid:
         if part.blocks:
-            yield Condition(
-                WarningCode.DECISIONS_BLOCKED,
-                "",
-                f"the document {part.document} is invalid",
-                f"run `{part.repair}`",
-                cause=part.reason,
+            yield WarningCode.DECISIONS_BLOCKED(
+                "", f"the document {part.document} is invalid", f"run `{part.repair}`", cause=part.reason
             )
     if disarm := view.manager.disarm:
         problem = "the cluster is paused" if disarm.state == "disarmed" else "the cluster is being paused"
-        yield Condition(
-            WarningCode.DISARMED,
+        yield WarningCode.DISARMED(
             "",
             problem,
             "when done, run `hacore cluster resume`",
             outlook="no service is monitored, started, stopped or recovered",
         )
     for node in list_old_nodes(view.snapshot):
-        yield Condition(
-            WarningCode.NODE_MAINTENANCE,
+        yield WarningCode.NODE_MAINTENANCE(
             node,
             f"{node} has last run hacore 0.2.0",
             f"upgrade {node}; if it is lost, see docs/howto/upgrade-from-0.2.md",
             outlook="no node starts its daemons until that one is upgraded",
         )
     if is_shutdown_requested(view.snapshot):
-        yield Condition(
-            WarningCode.SHUT_DOWN,
+        yield WarningCode.SHUT_DOWN(
             "",
             "the cluster is shut down",
             "to start them now, run `hacore cluster shutdown --cancel`",
             outlook="services stay stopped until the next boot",
         )
     if not view.invalid_timing and (progress := TimingChange(view.snapshot).describe()):
-        yield Condition(WarningCode.TIMING_CHANGE, "", progress)
+        yield WarningCode.TIMING_CHANGE("", progress)
 
 
 def _describe_invalid_document(part: InvalidDocument) -> Condition:
@@ -151,13 +137,8 @@ def _describe_invalid_document(part: InvalidDocument) -> Condition:
     entry = " ".join(map(str, part.path))
     place = f"the entry {entry} of the document" if entry else "the document"
     outlook = "until it is repaired, nothing is started, stopped or recovered" if part.blocks else ""
-    return Condition(
-        WarningCode.INVALID_DOCUMENT,
-        part.document,
-        f"{place} {part.document} is invalid",
-        f"run `{part.repair}`",
-        cause=part.reason,
-        outlook=outlook,
+    return WarningCode.INVALID_DOCUMENT(
+        part.document, f"{place} {part.document} is invalid", f"run `{part.repair}`", cause=part.reason, outlook=outlook
     )
 
 
@@ -167,8 +148,7 @@ def _check_lost_machines(view: ClusterView) -> Conditions:
         risk = "has power, but has not rejoined; if it is cut off,"
         if state == "serving":
             risk = "runs hacore on an outdated store, so"
-        yield Condition(
-            WarningCode.LOST_MACHINE_RETURNED,
+        yield WarningCode.LOST_MACHINE_RETURNED(
             name,
             f"the lost machine of {name} {risk} services may run twice",
             "switch it off, or connect it and follow the advice of `hacore status` there",
@@ -179,8 +159,7 @@ def _check_authority(view: ClusterView) -> Conditions:
     holders = [node for node in members_of(view.snapshot) if AUTHORITY_REPORT.read(view.snapshot, node)]
     if len(holders) == 1:
         (node,) = holders
-        yield Condition(
-            WarningCode.AUTHORITY_SINGLE_COPY,
+        yield WarningCode.AUTHORITY_SINGLE_COPY(
             node,
             f"{node} is the only node with the certificate authority, which joins and renewals need",
             f"{IF_OWN_ETCD}, run `hacore node join root@{node}` on another node, even one that has joined; "

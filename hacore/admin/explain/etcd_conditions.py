@@ -96,8 +96,7 @@ _WITNESS_REPLACEMENT = f"that machine or its data is lost for good, run `{INVITE
 def find_etcd_conditions(health: EtcdHealth, witnesses: Collection[str] = (), *, is_pair: bool) -> Conditions:
     """Yield the conditions of etcd's members. They need no documents, so they also explain an outage of the store."""
     if health.has_space_alarm:
-        yield Condition(
-            WarningCode.QUOTA_EXCEEDED,
+        yield WarningCode.QUOTA_EXCEEDED(
             "",
             "etcd is full and rejects writes (alarm NOSPACE)",
             MAKE_ROOM_ADVICE,
@@ -107,11 +106,8 @@ def find_etcd_conditions(health: EtcdHealth, witnesses: Collection[str] = (), *,
         if member.problem:
             yield _describe_failing_member(health, member, is_witness=member.name in witnesses)
         if has_other_time(member) and judge_member(health, member) is not MemberVerdict.CLOCKS_DIFFER:
-            yield Condition(
-                WarningCode.ETCD_CLOCK_DIFFERS,
-                member.name,
-                f"etcd's member {member.name} answers, but {_compare_clocks(member)}",
-                _CLOCK_ADVICE,
+            yield WarningCode.ETCD_CLOCK_DIFFERS(
+                member.name, f"etcd's member {member.name} answers, but {_compare_clocks(member)}", _CLOCK_ADVICE
             )
     if is_majority_absent(health):
         yield _describe_absent_majority(is_pair=is_pair)
@@ -132,11 +128,8 @@ def check_votes(view: ClusterView, health: EtcdHealth) -> Conditions:
         if view.is_pair:
             remedy = f"start the other machine; a new one needs `hacore node join root@{names[0]}`"
         remedy += "; add --replace if the machine replaces a member"
-        yield Condition(
-            WarningCode.ETCD_TOO_FEW_MEMBERS,
-            "",
-            f"only {' and '.join(names)} can vote in etcd, so the store is lost with {' or '.join(names)}",
-            remedy,
+        yield WarningCode.ETCD_TOO_FEW_MEMBERS(
+            "", f"only {' and '.join(names)} can vote in etcd, so the store is lost with {' or '.join(names)}", remedy
         )
     for name in sorted(etcd_urls_of(view.snapshot)):
         if not view.list_voters_on(name):
@@ -152,7 +145,7 @@ def _describe_missing_vote(view: ClusterView, name: str, join: str) -> Condition
         remedy = "if it has joined before, it rejoins by itself: see `systemctl status hacore-takeover` there"
     else:
         remedy = f"run `{join}` there, with --replace if it was a member"
-    return Condition(WarningCode.NODE_WITHOUT_VOTE, name, f"{name} has no vote in etcd, so {effect}", remedy)
+    return WarningCode.NODE_WITHOUT_VOTE(name, f"{name} has no vote in etcd, so {effect}", remedy)
 
 
 def _describe_failing_member(health: EtcdHealth, member: EtcdMemberHealth, *, is_witness: bool) -> Condition:
@@ -166,8 +159,7 @@ def _describe_failing_member(health: EtcdHealth, member: EtcdMemberHealth, *, is
     if verdict in _REPLACEMENTS and has_leader(health):
         replacement = _WITNESS_REPLACEMENT if is_witness else _REPLACEMENTS[verdict]
         remedy += f"; {IF_OWN_ETCD} and {replacement}"
-    return Condition(
-        code,
+    return code(
         member.name,
         f"etcd's member {member.name} fails its check from this machine",
         remedy,
@@ -195,8 +187,8 @@ def _describe_absent_majority(*, is_pair: bool) -> Condition:
             f"start them, or fix the network; {IF_OWN_ETCD} and the majority is lost for good, switch the other "
             f"machines off, and only then run `hacore cluster recover` on a surviving machine with a member; {restore}"
         )
-    return Condition(
-        WarningCode.ETCD_NO_MAJORITY, "", "this machine reaches no majority of the etcd members in hacore.toml", remedy
+    return WarningCode.ETCD_NO_MAJORITY(
+        "", "this machine reaches no majority of the etcd members in hacore.toml", remedy
     )
 
 
@@ -205,9 +197,6 @@ def check_expiry(health: EtcdHealth, time_of_day_s: float) -> Conditions:
         left_days = (expiry_s - time_of_day_s) / 86400
         if left_days < EXPIRY_WARNING_DAYS:
             name = subject if "/" in subject else f"of etcd's member {subject}"
-            yield Condition(
-                WarningCode.CERTIFICATE_EXPIRING,
-                subject,
-                f"the certificate {name} expires in {left_days:.0f} days",
-                RENEWAL_ADVICE,
+            yield WarningCode.CERTIFICATE_EXPIRING(
+                subject, f"the certificate {name} expires in {left_days:.0f} days", RENEWAL_ADVICE
             )

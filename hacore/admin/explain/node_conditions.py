@@ -39,8 +39,7 @@ _EFFECTS_OF_STALLS = {"lrm": "monitor services or take any over", "crm": "manage
 
 def check_node(view: ClusterView, name: str, node: NodeStatus) -> Conditions:
     for machine in node.refused_machines:
-        yield Condition(
-            WarningCode.MACHINE_REFUSED,
+        yield WarningCode.MACHINE_REFUSED(
             name,
             f"another machine has tried to run as {name}, and was refused",
             advise_refused_machine(name),
@@ -53,14 +52,11 @@ def check_node(view: ClusterView, name: str, node: NodeStatus) -> Conditions:
         if has_departed(view.snapshot, name) and not is_switched_off(view.snapshot, name):
             cause = "it has shut down in order"
             remedy = "wait for its reboot, switch it on, or run `systemctl start hacore` there"
-        yield Condition(WarningCode.NODE_OFFLINE, name, f"{name} is offline", remedy, cause)
+        yield WarningCode.NODE_OFFLINE(name, f"{name} is offline", remedy, cause)
     elif node.lrm and node.lrm.mode == "shutdown" and node.lock.owner == name:
         remedy = "fix any stop that fails; " + view.advise_fencing(name, "if the shutdown does not end")
-        yield Condition(
-            WarningCode.NODE_SHUTTING_DOWN,
-            name,
-            f"{name} is stopping its services for a shutdown, so they may be down",
-            remedy,
+        yield WarningCode.NODE_SHUTTING_DOWN(
+            name, f"{name} is stopping its services for a shutdown, so they may be down", remedy
         )
     yield from _check_maintenance(view, name, node)
     if node.member:
@@ -69,26 +65,21 @@ def check_node(view: ClusterView, name: str, node: NodeStatus) -> Conditions:
     yield from _check_devices(view, name)
     if node.memory_limit_bytes is not None and node.memory_declared_bytes > node.memory_limit_bytes:
         declared, limit = format_memory(node.memory_declared_bytes), format_memory(node.memory_limit_bytes)
-        yield Condition(
-            WarningCode.NODE_OVERCOMMITTED,
+        yield WarningCode.NODE_OVERCOMMITTED(
             name,
             f"the services on {name} have declared {declared} of memory, above its limit of {limit}",
             "move one with `hacore move`",
         )
     for check in node.checks.values():
         if check.problem and check.state in {"failing", "unknown"}:
-            yield Condition(
-                WarningCode.NODE_CHECK_FAILING,
-                name,
-                check.problem,
-                "fix what the check tests; `hacore export` shows it",
+            yield WarningCode.NODE_CHECK_FAILING(
+                name, check.problem, "fix what the check tests; `hacore export` shows it"
             )
 
 
 def _check_maintenance(view: ClusterView, name: str, node: NodeStatus) -> Conditions:
     if update_of(view.snapshot).node == name:
-        yield Condition(
-            WarningCode.NODE_MAINTENANCE,
+        yield WarningCode.NODE_MAINTENANCE(
             name,
             f"{name} is being updated",
             f"if that update was interrupted, check {name}, then run `hacore node update {name} --clear`",
@@ -98,9 +89,9 @@ def _check_maintenance(view: ClusterView, name: str, node: NodeStatus) -> Condit
         problem = f"{name} gets no services until it is resumed"
         if state in {NodeState.DRAINING, NodeState.DRAINED}:
             problem = f"{name} is {state}, and gets no services"
-        yield Condition(WarningCode.NODE_MAINTENANCE, name, problem, f"when done, run `hacore node resume {name}`")
+        yield WarningCode.NODE_MAINTENANCE(name, problem, f"when done, run `hacore node resume {name}`")
     elif node.state == "maintenance":
-        yield Condition(WarningCode.NODE_MAINTENANCE, name, f"{name} is returning to service")
+        yield WarningCode.NODE_MAINTENANCE(name, f"{name} is returning to service")
 
 
 def check_mounts(snapshot: Snapshot, name: str) -> Conditions:
@@ -111,8 +102,7 @@ def check_mounts(snapshot: Snapshot, name: str) -> Conditions:
     exempt = settings_of(snapshot).list_exempt_mounts()
     if hanging := [point for point in reported if point not in exempt]:
         points = quote(",".join([*exempt, *hanging]))
-        yield Condition(
-            WarningCode.MOUNT_HANGING,
+        yield WarningCode.MOUNT_HANGING(
             name,
             f"stops and moves on {name} will fail",
             f"reconnect it, or if no service writes there, run `hacore cluster set exempt_mounts={points}`",
@@ -130,41 +120,30 @@ def _check_defects(view: ClusterView, name: str) -> Conditions:
         fencing = view.advise_fencing(name, "to recover its services elsewhere now")
     if defect := describe_defects(view.snapshot, name):
         remedy = join_texts("; ", "run `hacore doctor` there", fencing)
-        yield Condition(WarningCode.NODE_DEFECTIVE, name, f"{name} cannot run services", remedy, defect, outlook)
+        yield WarningCode.NODE_DEFECTIVE(name, f"{name} cannot run services", remedy, defect, outlook)
     if not view.is_online(name):
         return
     if hangs and not defect:
         cause = " and ".join(map(describe_hang, hangs))
         remedy = join_texts("; ", "check its storage and its journal", fencing)
-        yield Condition(WarningCode.NODE_HANGING, name, f"services on {name} may be down", remedy, cause, outlook)
+        yield WarningCode.NODE_HANGING(name, f"services on {name} may be down", remedy, cause, outlook)
     for daemon, effect in _EFFECTS_OF_STALLS.items():
         if not defect and view.is_stalled(name, daemon):
-            yield Condition(
-                WarningCode.NODE_DEFECTIVE,
-                name,
-                f"{name} cannot {effect}",
-                "run `journalctl -u hacore` there",
-                cause=describe_stall(daemon),
+            yield WarningCode.NODE_DEFECTIVE(
+                name, f"{name} cannot {effect}", "run `journalctl -u hacore` there", cause=describe_stall(daemon)
             )
     yield from check_mounts(view.snapshot, name)
     if shortage := DISK_REPORT.read(view.snapshot, name):
-        yield Condition(
-            WarningCode.DISK_FULL,
-            name,
-            f"starts on {name} may fail",
-            "run `df -h` and `hacore doctor` there",
-            cause=shortage,
+        yield WarningCode.DISK_FULL(
+            name, f"starts on {name} may fail", "run `df -h` and `hacore doctor` there", cause=shortage
         )
 
 
 def _describe_fencing(view: ClusterView, name: str, lock: NodeLock) -> Condition:
     problem = f"{name} is being fenced"
     if not lock.peers or any(map(view.is_online, lock.peers)):
-        return Condition(
-            WarningCode.NODE_FENCING,
-            name,
-            problem,
-            outlook="its services start elsewhere once they cannot be running there",
+        return WarningCode.NODE_FENCING(
+            name, problem, outlook="its services start elsewhere once they cannot be running there"
         )
     cause = f"only {join_names(lock.peers)} can determine whether its services have ended, and none is online"
     outlook = "its services are not recovered until you act"
@@ -176,8 +155,7 @@ def _describe_fencing(view: ClusterView, name: str, lock: NodeLock) -> Condition
     elif lock.peers == (name,):
         cause = "it was the last node that ran, so it may still run its services"
     peers = " or ".join(lock.peers)
-    return Condition(
-        WarningCode.NODE_FENCING,
+    return WarningCode.NODE_FENCING(
         name,
         problem,
         f"switch {peers} on, or check that {name} is off and run `hacore node fence {name} --already-off`",
@@ -188,15 +166,13 @@ def _describe_fencing(view: ClusterView, name: str, lock: NodeLock) -> Condition
 
 def _check_fencing(view: ClusterView, name: str) -> Conditions:
     if SOFTDOG_REPORT.read(view.snapshot, name):
-        yield Condition(
-            WarningCode.WATCHDOG_FALLBACK,
+        yield WarningCode.WATCHDOG_FALLBACK(
             name,
             f"{name} lacks its hardware watchdog, and uses softdog, which cannot reset a kernel that hangs",
             "see `hacore node watchdog` there; load the driver or name a device, then `systemctl reload hacore`",
         )
     if view.is_pair and not view.state.settings.fencing.get(name):
-        yield Condition(
-            WarningCode.PAIR_WITHOUT_FENCE_DEVICE,
+        yield WarningCode.PAIR_WITHOUT_FENCE_DEVICE(
             name,
             f"{name} has no fence device, so the other node of the pair cannot take over by itself",
             "see `hacore node device --help`",
@@ -208,11 +184,8 @@ def check_crash_coverage(snapshot: Snapshot) -> Conditions:
     fencing = settings_of(snapshot).fencing if snapshot[PAIR_KEY].value else {}
     for name, levels in sorted(fencing.items()):
         if problem := explain_uncovered_crash(name, dump(levels)):
-            yield Condition(
-                WarningCode.PAIR_WITHOUT_FENCE_DEVICE,
-                name,
-                problem,
-                "add a witness, or use an agent that covers a crash; see docs/fencing.md",
+            yield WarningCode.PAIR_WITHOUT_FENCE_DEVICE(
+                name, problem, "add a witness, or use an agent that covers a crash; see docs/fencing.md"
             )
 
 
@@ -228,8 +201,7 @@ def _check_devices(view: ClusterView, name: str) -> Conditions:
 def describe_failing_device(node: str, observers: str, error: str, *, is_pair: bool) -> Condition:
     """Return the condition for a fence device of ``node`` that has failed the queries of ``observers``."""
     effect = "there is no takeover" if is_pair else "a failover waits for the watchdog"
-    return Condition(
-        WarningCode.FENCE_DEVICE_FAILED,
+    return WarningCode.FENCE_DEVICE_FAILED(
         node,
         f"a fence device of {node} fails on {observers}",
         f"fix the device or its settings, and run `hacore node device {node}` there",
@@ -245,16 +217,14 @@ def check_leases(view: ClusterView) -> Conditions:
         if extenders:
             # In a pair, each node extends its own lease.
             remedy = "run `hacore doctor`" if view.is_pair else "do not stop any node; run `hacore doctor`"
-            yield Condition(
-                WarningCode.LEASE_EXTENDED,
+            yield WarningCode.LEASE_EXTENDED(
                 node,
                 f"{node} cannot reach the store",
                 remedy,
                 outlook=f"it keeps its services running, with the consent of {', '.join(extenders)}",
             )
         elif node in view.silent_lock_holders:
-            yield Condition(
-                WarningCode.LEASE_NOT_EXTENDED,
+            yield WarningCode.LEASE_NOT_EXTENDED(
                 node,
                 f"the services of {node} may be down",
                 "run `journalctl -u hacore` there",

@@ -55,8 +55,7 @@ def find_request_warnings(
 def warn_of_other_nodes(named: Collection[str], members: Collection[str]) -> Conditions:
     """Yield a warning if a cluster file names other nodes than the cluster has."""
     if named and {*named} != {*members}:
-        yield Condition(
-            WarningCode.NODES_DIFFER,
+        yield WarningCode.NODES_DIFFER(
             "",
             f"the file has the nodes {', '.join(named)}, but the cluster has {', '.join(members)}",
             "change the file, or see `hacore node --help`",
@@ -65,22 +64,21 @@ def warn_of_other_nodes(named: Collection[str], members: Collection[str]) -> Con
 
 def warn_of_doubtful_starts(expected: Plan) -> Conditions:
     """Yield a warning for each service whose new node has reported to lack something, such as its image."""
-    return (Condition(WarningCode.START_MAY_FAIL, *entry) for entry in expected.doubtful_starts.items())
+    return (WarningCode.START_MAY_FAIL(*entry) for entry in expected.doubtful_starts.items())
 
 
 def warn_of_stranded(expected: Plan) -> Conditions:
     """Yield a warning for each service that would not leave a node in maintenance."""
     for sid, reason in expected.stranded.items():
         code = WarningCode.NO_ROOM if sid in expected.shortages else WarningCode.BLOCKS_MAINTENANCE
-        yield Condition(code, sid, f"{sid} {reason}")
+        yield code(sid, f"{sid} {reason}")
 
 
 def warn_of_return(expected: Plan, sid: str, node: str) -> Conditions:
     """Yield a warning if the service would move to the node, but not stay there."""
     arrives = any((event.fields.get("sid"), event.fields.get("target")) == (sid, node) for event in expected.events)
     if arrives and expected.nodes[sid] != node:
-        yield Condition(
-            WarningCode.WILL_NOT_STAY,
+        yield WarningCode.WILL_NOT_STAY(
             sid,
             f"{sid} will not stay on {node}, but move to {expected.nodes[sid]}",
             f"if it prefers that node, see `hacore export`, or run `hacore set {sid} --no-failback`",
@@ -118,4 +116,4 @@ def warn_of_quorum(view: ClusterView, node: str) -> Conditions:
         cause = "there is no takeover while the cluster is paused"
     else:
         return
-    yield Condition(WarningCode.NEEDED_FOR_QUORUM, node, f"etcd needs {node} for its quorum, because {cause}; {effect}")
+    yield WarningCode.NEEDED_FOR_QUORUM(node, f"etcd needs {node} for its quorum, because {cause}; {effect}")

@@ -36,7 +36,7 @@ def check_service(view: ClusterView, sid: str, service: ServiceStatus) -> Condit
     yield from _check_placement(view, sid, service)
     yield from _check_relations(view, sid, service)
     if service.conflict:
-        yield Condition(WarningCode.SERVICE_CONFLICT, sid, service.conflict)
+        yield WarningCode.SERVICE_CONFLICT(sid, service.conflict)
     state_obstacles = list(_check_state(view, sid, service))
     yield from state_obstacles
     if not state_obstacles:
@@ -78,13 +78,12 @@ def _check_transition(view: ClusterView, sid: str, service: ServiceStatus) -> Co
         place = f"from {node} to {service.target}" if now == "moving" else f"on {node}"
         remedy = f"to abort the move, run `hacore move {sid} --cancel`" if state == "migrate" else ""
         problem = f"{sid} is {now}" if state in {"fence", "recovery"} else f"{sid} is {now} {place}"
-        yield Condition(WarningCode.IN_TRANSITION, sid, problem, remedy)
+        yield WarningCode.IN_TRANSITION(sid, problem, remedy)
     elif not service.running:
-        yield Condition(WarningCode.IN_TRANSITION, sid, f"{sid} should run on {node}, but is not confirmed to run")
+        yield WarningCode.IN_TRANSITION(sid, f"{sid} should run on {node}, but is not confirmed to run")
     reason = view.evidence[sid].reason if service.observed else ""
     if state == "started" and not view.is_online(node):
-        yield Condition(
-            WarningCode.STEP_PENDING,
+        yield WarningCode.STEP_PENDING(
             sid,
             f"{sid} may be down",
             cause=f"{node} has stopped responding",
@@ -117,30 +116,29 @@ def _describe_doubt(view: ClusterView, sid: str, service: ServiceStatus, cause: 
         problem, remedy = f"it is unknown whether {sid} runs", "check that in Proxmox VE"
     elif view.has_current_report(node) and any(it.state == UNOBSERVED for it in parts.values()):
         outlook, remedy = f"{node} is checking that", f"see `hacore logs {sid}`"
-    return Condition(WarningCode.REPORT_OUTDATED, sid, problem, remedy, cause, outlook)
+    return WarningCode.REPORT_OUTDATED(sid, problem, remedy, cause, outlook)
 
 
 def _check_placement(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:
     """Yield why no node takes the service, or starts it."""
     for wait in filter(None, (service.node_check, service.replica_wait)):
-        yield Condition(WarningCode.NO_SUITABLE_NODE, sid, f"{sid} waits for a suitable node", cause=wait)
+        yield WarningCode.NO_SUITABLE_NODE(sid, f"{sid} waits for a suitable node", cause=wait)
     if service.shortage:
         step = f"leave {service.node}" if service.state == "started" else "start"
         remedy = "to make room, run `hacore stop` or `hacore move` for another service"
         size = sizes_of(view.snapshot, view.resources).services.get(sid)
         if size and all(size.maxmem > (it.memory_limit_bytes or inf) for it in view.nodes.values()):
             remedy = "no node has that much; lower its memory with `hacore edit`, or add a larger node"
-        yield Condition(WarningCode.NO_ROOM, sid, f"{sid} cannot {step}", remedy, cause=service.shortage)
+        yield WarningCode.NO_ROOM(sid, f"{sid} cannot {step}", remedy, cause=service.shortage)
     running = filter(view.is_running, view.rules.companions(sid))
     if service.running and (apart := [it for it in running if view.services[it].node != service.node]):
-        yield Condition(
-            WarningCode.RULE_UNMET,
+        yield WarningCode.RULE_UNMET(
             sid,
             f"{sid} runs on {service.node} without {', '.join(apart)}, although they must stay together",
             f"to see what prevents the move, run `hacore move {apart[0]} {service.node} --dry-run`",
         )
     if cause := _explain_rejections(view, sid):
-        yield Condition(WarningCode.NODE_UNSUITABLE, sid, f"no other node can take {sid}", cause=cause)
+        yield WarningCode.NODE_UNSUITABLE(sid, f"no other node can take {sid}", cause=cause)
 
 
 def _explain_rejections(view: ClusterView, sid: str) -> str:
@@ -159,19 +157,14 @@ def _check_relations(view: ClusterView, sid: str, service: ServiceStatus) -> Con
         problem, cause = f"{sid} must stop", f"it requires {required}, which has ended or is about to"
         if service.state == "stopped":
             problem, cause = describe_requirement(sid, required), ""
-        yield Condition(
-            WarningCode.WAITS_FOR_SERVICE, sid, problem, cause=cause, outlook=f"it starts when {required} runs again"
-        )
+        yield WarningCode.WAITS_FOR_SERVICE(sid, problem, cause=cause, outlook=f"it starts when {required} runs again")
     is_stopping = (service.state in STOPPING_STATES or service.restart == "requested") and not service.busy
     if is_stopping and (waits_s := find_awaited_stops(view.manager, sid, view.rules.required_by)):
-        yield Condition(
-            WarningCode.WAITS_FOR_DEPENDENTS,
-            sid,
-            f"{sid} stops after {join_names(waits_s)}, or after a wait of {max(waits_s.values()):g} s",
-            advice,
+        yield WarningCode.WAITS_FOR_DEPENDENTS(
+            sid, f"{sid} stops after {join_names(waits_s)}, or after a wait of {max(waits_s.values()):g} s", advice
         )
     if sid in view.shared_nodes:
-        yield Condition(WarningCode.RULE_UNMET, sid, f"{sid} {view.shared_nodes[sid]}", advice)
+        yield WarningCode.RULE_UNMET(sid, f"{sid} {view.shared_nodes[sid]}", advice)
 
 
 def _check_state(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:
@@ -181,22 +174,17 @@ def _check_state(view: ClusterView, sid: str, service: ServiceStatus) -> Conditi
     if state == "error":
         yield _describe_error(view, sid)
     elif state == UNREADABLE:
-        yield Condition(
-            WarningCode.SERVICE_UNREADABLE,
-            sid,
-            f"{sid} is left alone",
-            cause="its configuration or its stored state is invalid",
+        yield WarningCode.SERVICE_UNREADABLE(
+            sid, f"{sid} is left alone", cause="its configuration or its stored state is invalid"
         )
     elif state == "fence":
-        yield Condition(
-            WarningCode.WAITS_FOR_FENCING,
+        yield WarningCode.WAITS_FOR_FENCING(
             sid,
             f"{sid} waits for {node} to be fenced, because it may still run there",
             outlook="it is recovered after that",
         )
     elif state == "recovery" and not (service.shortage or service.node_check or service.replica_wait):
-        yield Condition(
-            WarningCode.NO_SUITABLE_NODE,
+        yield WarningCode.NO_SUITABLE_NODE(
             sid,
             f"{sid} cannot be recovered",
             "bring a node back, or change the rules with `hacore edit`",
@@ -204,22 +192,20 @@ def _check_state(view: ClusterView, sid: str, service: ServiceStatus) -> Conditi
             outlook="it starts as soon as a node can take it",
         )
     elif is_stopped_for_reboot(view, sid) or (is_start_due and node in manager.awaited_nodes):
-        yield Condition(
-            WarningCode.STOPPED_FOR_REBOOT,
+        yield WarningCode.STOPPED_FOR_REBOOT(
             sid,
             f"{sid} was stopped for a reboot of {node}",
             outlook=f"it starts elsewhere if {node} does not return in time",
         )
     elif state == "freeze" and not manager.disarm:
-        yield Condition(
-            WarningCode.SERVICE_FROZEN,
+        yield WarningCode.SERVICE_FROZEN(
             sid,
             f"{sid} is neither monitored nor recovered",
             _advise_thaw(view, node),
             cause=f"hacore has not finished its restart on {node}",
         )
     elif state is None and service.requested != "ignored" and not service.conflict:
-        yield Condition(WarningCode.SERVICE_UNPROCESSED, sid, f"{sid} has not been taken up by the cluster yet")
+        yield WarningCode.SERVICE_UNPROCESSED(sid, f"{sid} has not been taken up by the cluster yet")
     elif state == "new" and _is_unavailable(view, node):
         yield _describe_absent_node(view, sid, service)
 
@@ -249,13 +235,8 @@ def _describe_error(view: ClusterView, sid: str) -> Condition:
     outlook = "nothing, until you act"
     if service.requested == "disabled" and not view.manager.services[sid].stop_tried:
         remedy, outlook = "", "the stop is tried again"
-    return Condition(
-        WarningCode.SERVICE_ERROR,
-        sid,
-        f"{sid} could not be stopped, and may still run on {places}",
-        remedy,
-        cause,
-        outlook,
+    return WarningCode.SERVICE_ERROR(
+        sid, f"{sid} could not be stopped, and may still run on {places}", remedy, cause, outlook
     )
 
 
@@ -264,19 +245,12 @@ def _describe_absent_node(view: ClusterView, sid: str, service: ServiceStatus) -
     node, add_again = service.node, f"`hacore remove {sid} --leave-running` and add it on another node"
     if node not in view.nodes:
         name = node or "its node"
-        return Condition(
-            WarningCode.NO_SUITABLE_NODE,
-            sid,
-            f"{sid} is not started",
-            f"run {add_again}",
-            cause=f"{name} is not a node of this cluster",
+        return WarningCode.NO_SUITABLE_NODE(
+            sid, f"{sid} is not started", f"run {add_again}", cause=f"{name} is not a node of this cluster"
         )
     command = f"`hacore node fence {node} --already-off`" if service.followed else add_again
-    return Condition(
-        WarningCode.WAITS_FOR_NODE,
-        sid,
-        f"{sid} waits for {node}, where it may already run",
-        f"if {node} is off, run {command}",
+    return WarningCode.WAITS_FOR_NODE(
+        sid, f"{sid} waits for {node}, where it may already run", f"if {node} is off, run {command}"
     )
 
 
@@ -289,31 +263,25 @@ def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Conditi
     if elsewhere := list(_check_other_nodes(sid, service, failure)):
         yield from elsewhere
     elif busy and not busy.is_in_progress:
-        yield Condition(
-            WarningCode.SERVICE_LOCKED,
-            sid,
-            f"{left_alone}, because it has the lock '{busy.operation}'",
-            busy.advice or "unlock it",
+        yield WarningCode.SERVICE_LOCKED(
+            sid, f"{left_alone}, because it has the lock '{busy.operation}'", busy.advice or "unlock it"
         )
     elif busy and is_request_open:
         reset = view.advise_fencing(service.node, "if it hangs")
         remedy = f"if dpkg asks a question there, answer it; {reset}" if busy.is_upgrade else ""
-        yield Condition(
-            WarningCode.WAITS_FOR_OPERATION, sid, f"{left_alone} until its {busy.operation} has ended", remedy
-        )
+        yield WarningCode.WAITS_FOR_OPERATION(sid, f"{left_alone} until its {busy.operation} has ended", remedy)
     elif record and record.failed_stops:
         yield view.describe_stuck(sid, f"{sid} cannot be stopped on {service.node}", service.last_failure or "")
     elif failure:
         yield failure
     elif service.start_order:
-        yield Condition(WarningCode.WAITS_FOR_SERVICE, sid, service.start_order, *_explain_earlier(view, sid))
+        yield WarningCode.WAITS_FOR_SERVICE(sid, service.start_order, *_explain_earlier(view, sid))
     elif service.returns_to and not service.failed_move:
         yield _describe_delayed_return(view, sid, service.returns_to)
     if record and record.is_move_held:  # it may have caused a later problem, so both are shown
         yield _describe_held_move(view, sid, record)
     elif record and service.failed_move:
-        yield Condition(
-            WarningCode.MOVE_FAILED,
+        yield WarningCode.MOVE_FAILED(
             sid,
             f"{sid} could not be moved to {record.failed_target}",
             f"to try now, run `hacore move {sid} {service.returns_to}`",
@@ -321,13 +289,10 @@ def _check_start(view: ClusterView, sid: str, service: ServiceStatus) -> Conditi
             outlook="the move is retried after a pause",
         )
     if busy and busy.is_in_progress and not is_request_open:
-        yield Condition(WarningCode.STEP_PENDING, sid, f"{left_alone} until its {busy.operation} has ended")
+        yield WarningCode.STEP_PENDING(sid, f"{left_alone} until its {busy.operation} has ended")
     if service.restart == "needed" and not service.conflict:
-        yield Condition(
-            WarningCode.RESTART_NEEDED,
-            sid,
-            f"{sid} still runs with its old configuration",
-            f"run `hacore restart {sid}`",
+        yield WarningCode.RESTART_NEEDED(
+            sid, f"{sid} still runs with its old configuration", f"run `hacore restart {sid}`"
         )
 
 
@@ -335,8 +300,7 @@ def _describe_delayed_return(view: ClusterView, sid: str, node: str) -> Conditio
     counts = view.manager.failures[node]
     cause = f"{node} was offline recently" if "" in counts else f"a service or a check has failed on {node} recently"
     wait = format_age(view.timing.failback_wait_s(max(counts.values())))
-    return Condition(
-        WarningCode.RETURN_DELAYED,
+    return WarningCode.RETURN_DELAYED(
         sid,
         f"{sid} has not returned to {node} yet",
         f"to return now, run `hacore move {sid} {node}`",
@@ -357,8 +321,7 @@ def _explain_earlier(view: ClusterView, sid: str) -> tuple[str, str]:
 def _describe_held_move(view: ClusterView, sid: str, record: ServiceRecord) -> Condition:
     node, target = record.node, record.failed_target
     command = f"node drain {node}" if node in view.manager.maintenance else f"move {sid} {target} --restart"
-    return Condition(
-        WarningCode.MOVE_FAILED,
+    return WarningCode.MOVE_FAILED(
         sid,
         f"{sid} could not be stopped for its move to {target}",
         f"fix the cause, then run `hacore {command}`",
@@ -387,7 +350,7 @@ def _check_other_nodes(sid: str, service: ServiceStatus, failure: Condition | No
         remedy = _REPAIR_ADVICE.format(node=missing[0])
     else:
         return
-    yield Condition(WarningCode.MAY_RUN_ELSEWHERE, sid, problem, remedy, cause)
+    yield WarningCode.MAY_RUN_ELSEWHERE(sid, problem, remedy, cause)
     if failure:
         yield failure
 
@@ -399,19 +362,15 @@ def _check_health(sid: str, service: ServiceStatus) -> Conditions:
         failure = describe_failure(sid, f"{sid} fails its health check on {node}", cause, "it is restarted")
         yield replace(failure, code=WarningCode.SERVICE_UNHEALTHY)
     elif service.health == UNKNOWN:
-        yield Condition(
-            WarningCode.HEALTH_UNKNOWN,
+        yield WarningCode.HEALTH_UNKNOWN(
             sid,
             f"{sid} has a health check that cannot be run on {node}, so a hang would not be noticed",
             "fix the check with `hacore edit`",
             cause,
         )
     elif service.health == STARTING:
-        yield Condition(
-            WarningCode.STEP_PENDING,
-            sid,
-            f"{sid} has been started on {node}, but has not passed its health check yet",
-            cause=cause,
+        yield WarningCode.STEP_PENDING(
+            sid, f"{sid} has been started on {node}, but has not passed its health check yet", cause=cause
         )
     if not service.state == service.requested == "started":
         return
@@ -419,8 +378,7 @@ def _check_health(sid: str, service: ServiceStatus) -> Conditions:
         subject = f"{member.id} of {sid}"
         if member.problem and member.state != FAILED:
             verb = "stopped, which would block a move" if member.state == STUCK else "monitored"
-            yield Condition(
-                WarningCode.MEMBER_STUCK,
+            yield WarningCode.MEMBER_STUCK(
                 sid,
                 f"on {service.node}, {subject} cannot be {verb}",
                 f"see `hacore logs {member.id}`",
@@ -428,11 +386,8 @@ def _check_health(sid: str, service: ServiceStatus) -> Conditions:
                 outlook="hacore keeps trying",
             )
         elif service.running and member.state != "running":
-            yield Condition(
-                WarningCode.STEP_PENDING,
-                sid,
-                f"{subject} is not started yet",
-                f"a new member starts with `hacore restart {sid}`",
+            yield WarningCode.STEP_PENDING(
+                sid, f"{subject} is not started yet", f"a new member starts with `hacore restart {sid}`"
             )
 
 
@@ -443,17 +398,12 @@ def _check_departure(view: ClusterView, sid: str, service: ServiceStatus) -> Con
     node, record = service.node, view.manager.services[sid]
     if record.state == "migrate" and record.cancellation:
         remedy = "" if service.busy else view.advise_fencing(node, f"if that hangs, to recover all services of {node}")
-        yield Condition(
-            WarningCode.MOVE_CANCELLED,
-            sid,
-            f"the move of {sid} to {record.target} is being aborted",
-            remedy,
-            record.cancellation,
+        yield WarningCode.MOVE_CANCELLED(
+            sid, f"the move of {sid} to {record.target} is being aborted", remedy, record.cancellation
         )
     is_recent = sid in view.manager.failures.get(record.failed_target, ())
     if record.was_stopped_for_move and is_recent and not (service.failed_move or record.is_move_held):
-        yield Condition(
-            WarningCode.MOVE_INTERRUPTED,
+        yield WarningCode.MOVE_INTERRUPTED(
             sid,
             f"the move of {sid} to {record.failed_target} has failed, and may have interrupted it",
             f"see `hacore history {sid}`",
@@ -465,30 +415,23 @@ def _check_departure(view: ClusterView, sid: str, service: ServiceStatus) -> Con
             is_forbidden = get_reason(view.rejections[sid], STRICT_RULE)
             fix = "change that rule with `hacore edit`" if is_forbidden else "make another node available"
             remedy = f"{fix}, or run `hacore stop {sid}`, or end the drain with `hacore node resume {node}`"
-        yield Condition(
-            WarningCode.BLOCKS_MAINTENANCE, sid, f"{sid} has not left {node}, which is being drained", remedy, cause
-        )
+        yield WarningCode.BLOCKS_MAINTENANCE(sid, f"{sid} has not left {node}, which is being drained", remedy, cause)
     if record.state in {"migrate", "relocate"} and service.last_failure and not service.problem:
-        yield Condition(
-            WarningCode.LAST_FAILURE,
-            sid,
-            f"the last operation on {sid} has failed on {node}",
-            cause=service.last_failure,
+        yield WarningCode.LAST_FAILURE(
+            sid, f"the last operation on {sid} has failed on {node}", cause=service.last_failure
         )
 
 
 def _check_request(view: ClusterView, sid: str, service: ServiceStatus) -> Conditions:
     """Yield the advice for an operator who has just added or changed the service."""
     if absent := view.unsearched_members:
-        yield Condition(
-            WarningCode.NODES_UNCHECKED,
+        yield WarningCode.NODES_UNCHECKED(
             sid,
             f"hacore is not online on {', '.join(absent)}, so it cannot check whether {sid} runs there already",
             "make sure that it does not",
         )
     if service.unmonitored == "no process":
-        yield Condition(
-            WarningCode.NOT_MONITORED,
+        yield WarningCode.NOT_MONITORED(
             sid,
             f"{sid} is not monitored, because it has no process",
             f"run `hacore set {sid} --health-command COMMAND`",
@@ -502,12 +445,8 @@ def check_side_effects(view: ClusterView) -> Conditions:
         remedy = f"{found.advice}; if it belongs to {sid}, run `hacore set {sid} {options}`"
         if not view.is_online(node):
             remedy += f"; if {node} is powered off, run `hacore node fence {node} --already-off`"
-        yield Condition(
-            WarningCode.SIDE_EFFECT,
-            sid,
-            f"{sid} leaves {node} only if that node is reset or switched off",
-            remedy,
-            cause=found.describe(sid),
+        yield WarningCode.SIDE_EFFECT(
+            sid, f"{sid} leaves {node} only if that node is reset or switched off", remedy, cause=found.describe(sid)
         )
 
 
@@ -516,8 +455,7 @@ def check_prerequisites(view: ClusterView, nodes: Iterable[str]) -> Conditions:
     for node in nodes:
         for sid, lack in PREREQUISITES_REPORT.read(view.snapshot, node).items():
             if sid in view.resources and view.rules.allows(sid, node):
-                yield Condition(
-                    WarningCode.START_MAY_FAIL,
+                yield WarningCode.START_MAY_FAIL(
                     sid,
                     describe_doubtful_start(node, lack),
                     f"fix that on {node}, unless the service's group provides it; or avoid {node} with a rule",
@@ -529,19 +467,17 @@ def check_second_copy(view: ClusterView, copy: SecondCopy) -> Conditions:
     subject = f"{', '.join(copy.members)} in {sid}" if copy.members else sid
     name = f"a second copy of {subject}"
     if copy.state == "stuck":
-        yield Condition(
-            WarningCode.SECOND_COPY_RUNNING,
+        yield WarningCode.SECOND_COPY_RUNNING(
             sid,
             f"{name} runs on {node} and CANNOT BE STOPPED",
             f"stop it there now, or power {node} off",
             cause=copy.problem or "the stop was interrupted",
         )
     elif copy.may_run:
-        yield Condition(WarningCode.SECOND_COPY_RUNNING, sid, f"{name} runs on {node}, and is being stopped")
+        yield WarningCode.SECOND_COPY_RUNNING(sid, f"{name} runs on {node}, and is being stopped")
     elif age_s < COPY_WARNING_S:
         end = f"was stopped on {node}" if copy.state == "stopped" else f"ran on {node} until"
-        yield Condition(
-            WarningCode.SECOND_COPY_ENDED,
+        yield WarningCode.SECOND_COPY_ENDED(
             sid,
             f"{name} {end} {format_age(age_s)} ago",
             "check its data, and run `hacore doctor` there to find what has started it",
@@ -551,37 +487,27 @@ def check_second_copy(view: ClusterView, copy: SecondCopy) -> Conditions:
 def check_replica(replica: ReplicaStatus) -> Conditions:
     sid, name, device = replica.service, f"the replica of {replica.name} on {replica.node}", replica.device
     if device and device.risk:
-        yield Condition(WarningCode.REPLICA_UNSAFE, sid, f"{name} is unsafe", cause=device.risk)
+        yield WarningCode.REPLICA_UNSAFE(sid, f"{name} is unsafe", cause=device.risk)
     if device and device.is_suspended:
-        yield Condition(
-            WarningCode.REPLICA_SUSPENDED,
+        yield WarningCode.REPLICA_SUSPENDED(
             sid,
             f"reads and writes of {name} wait for its peer, or for the store",
             "check the link, and `hacore doctor`",
         )
     if device and device.link == "split_brain":
-        yield Condition(
-            WarningCode.REPLICA_SPLIT_BRAIN,
-            sid,
-            f"{name} has a split brain, and is not replicated",
-            "discard the data of the outdated replica",
+        yield WarningCode.REPLICA_SPLIT_BRAIN(
+            sid, f"{name} has a split brain, and is not replicated", "discard the data of the outdated replica"
         )
     elif replica.problem or (device and device.link not in {"connected", "resyncing"}):
         state = f"is {device.link}" if device else f"cannot be inspected: {replica.problem}"
-        yield Condition(
-            WarningCode.REPLICA_DISCONNECTED,
-            sid,
-            f"{name} {state}",
-            "check the link, and `hacore doctor` on both nodes",
+        yield WarningCode.REPLICA_DISCONNECTED(
+            sid, f"{name} {state}", "check the link, and `hacore doctor` on both nodes"
         )
     outlook = ""
     if device and device.link == "resyncing" and not device.is_current:
         percent = device.synced_percent or 0
         outlook = f"it is being resynchronised: {percent} % done"
     if outlook or not replica.is_current:
-        yield Condition(
-            WarningCode.REPLICA_OUTDATED,
-            sid,
-            f"{name} is outdated, so {sid} cannot start there until it is resynchronised",
-            outlook=outlook,
+        yield WarningCode.REPLICA_OUTDATED(
+            sid, f"{name} is outdated, so {sid} cannot start there until it is resynchronised", outlook=outlook
         )

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from msgspec import Struct
 
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import Condition, Conditions, WarningCode, format_age
+from hacore.admin.explain.codes import Conditions, WarningCode, format_age
 from hacore.core.documents.timer_records import SKIPPED, SUCCESS, UNKNOWN, TimerRun, read_timer_record
 
 
@@ -51,8 +51,7 @@ def check_timers(view: ClusterView) -> Conditions:
     for timer in list_timers(view):
         sid, run, service = timer.service, timer.last_run, view.services[timer.service]
         if timer.state == "elapsed":
-            yield Condition(
-                WarningCode.TIMER_FAILING,
+            yield WarningCode.TIMER_FAILING(
                 sid,
                 f"{timer.id} has no next run",
                 f"check its OnCalendar=, and that {timer.job} has no RemainAfterExit=yes",
@@ -62,8 +61,7 @@ def check_timers(view: ClusterView) -> Conditions:
         age = format_age(view.time_of_day_s - run.began_at_s)
         outcome = "may have been cut off or missed" if run.result == UNKNOWN else f"has failed ({run.result})"
         repeat = f"to repeat the run, use `systemctl start {timer.job}` on {service.node}"
-        yield Condition(
-            WarningCode.TIMER_FAILING,
+        yield WarningCode.TIMER_FAILING(
             sid,
             f"the last run of {timer.id}, {age} ago on {run.node}, {outcome}",
             f"see `journalctl -u {timer.job}` there; {repeat}",

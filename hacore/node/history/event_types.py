@@ -3,136 +3,146 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from enum import Enum
 from typing import Any
-
-from msgspec import Struct
 
 ERROR, WARNING, NOTICE, INFO = 3, 4, 5, 6
 """Severities as in syslog: needs action; a problem that is being handled; worth knowing; everything else."""
 
 
-class EventType(Struct, frozen=True):
-    """What an event means, and which fields it may have."""
+class EventType(Enum):
+    """An event by its name: what it means, which fields it may have, and its severity unless STATE_SEVERITY has one."""
 
-    meaning: str
-    fields: str
-    severity: int = INFO
-    """Where STATE_SEVERITY does not give another one."""
+    def __init__(self, meaning: str, fields: str, severity: int = INFO) -> None:
+        self.meaning, self.fields, self.severity = meaning, fields, severity
 
-
-EVENTS = {
     # every daemon
-    "daemon_state": EventType("The CRM or LRM changed its state.", "from to"),
-    "document_error": EventType("A part of a document is invalid, and was left out.", "problem", ERROR),
-    "round_interrupted": EventType("An unexpected error interrupted a round; the LRM continues.", "problem", ERROR),
-    "trace_incomplete": EventType("A request could not be written to the trace.", "request problem", WARNING),
-    "store_unavailable": EventType("Calls to the store have been failing for six rounds.", "reason", WARNING),
-    "store_slow": EventType("Calls to the store have been exceeding call_timeout_s for six rounds.", "took_s", WARNING),
-    "store_recovered": EventType("The store has answered all calls in time for six rounds.", "", NOTICE),
-    "watchdog_state": EventType("The watchdog multiplexer changed its state.", "from to"),
-    "watchdog_resumed": EventType(
-        "The watchdog multiplexer was killed, and a new one continues with its clients.", "clients", WARNING
-    ),
+    daemon_state = "The CRM or LRM changed its state.", "from to"
+    document_error = "A part of a document is invalid, and was left out.", "problem", ERROR
+    round_interrupted = "An unexpected error interrupted a round; the LRM continues.", "problem", ERROR
+    trace_incomplete = "A request could not be written to the trace.", "request problem", WARNING
+    store_unavailable = "Calls to the store have been failing for six rounds.", "reason", WARNING
+    store_slow = "Calls to the store have been exceeding call_timeout_s for six rounds.", "took_s", WARNING
+    store_recovered = "The store has answered all calls in time for six rounds.", "", NOTICE
+    watchdog_state = "The watchdog multiplexer changed its state.", "from to"
+    watchdog_resumed = (
+        "The watchdog multiplexer was killed, and a new one continues with its clients.",
+        "clients",
+        WARNING,
+    )
     # locks
-    "lock_acquired": EventType("The daemon took the lock.", "lock"),
-    "lock_kept": EventType("The daemon took the lock, which its node owned already.", "lock"),
-    "lock_released": EventType("The CRM stops, and released the manager lock.", "lock"),
-    "lock_released_idle": EventType("The CRM released the manager lock, because nothing is configured.", "lock"),
-    "lease_extended": EventType(
-        "The LRM cannot renew its lock; peers extend its lease, so its services keep running.", "peers", WARNING
-    ),
-    "services_killed": EventType(
+    lock_acquired = "The daemon took the lock.", "lock"
+    lock_kept = "The daemon took the lock, which its node owned already.", "lock"
+    lock_released = "The CRM stops, and released the manager lock.", "lock"
+    lock_released_idle = "The CRM released the manager lock, because nothing is configured.", "lock"
+    lease_extended = (
+        "The LRM cannot renew its lock; peers extend its lease, so its services keep running.",
+        "peers",
+        WARNING,
+    )
+    services_killed = (
         "The lease ends: the LRM killed its services, which are declared safe to kill, and the machine stays up.",
         "services marked missing_peers",
         ERROR,
-    ),
-    "reset_needed": EventType(
+    )
+    reset_needed = (
         "The LRM must give up its services, and a kill may not be enough, so the watchdog will reset the machine.",
         "services marked missing_peers reasons",
         ERROR,
-    ),
-    "kill_failed": EventType(
+    )
+    kill_failed = (
         "The LRM could not verify the end of its services, so the watchdog will reset the machine.",
         "services marked missing_peers",
         ERROR,
-    ),
-    "lrm_resumed": EventType("The LRM was killed, and a new one took over its deadline in time.", "", WARNING),
+    )
+    lrm_resumed = "The LRM was killed, and a new one took over its deadline in time.", "", WARNING
     # nodes and fencing
-    "node_state": EventType("The master changed the state of a node.", "node from to"),
-    "node_check": EventType(
-        "A check of this node is `failing`, is `unknown` because it cannot be run, or no longer is.", "check to problem"
-    ),
-    "node_removed": EventType("The master forgot a node that is no longer a member.", "node"),
-    "fencing_requested": EventType("An operator requested that a node be fenced.", "node", NOTICE),
-    "fence_started": EventType("The master began to fence a node that is lost.", "node"),
-    "fence_done": EventType("The node is fenced: its services can be recovered.", "node", NOTICE),
-    "power_off_asked": EventType("The node's fencing devices were asked to switch it off.", "node"),
-    "powered_off": EventType("The fencing devices verified that the node is off.", "node", NOTICE),
-    "power_off_failed": EventType(
-        "The fencing devices could not verify that the node is off; its lock must expire.", "node reason", ERROR
-    ),
+    node_state = "The master changed the state of a node.", "node from to"
+    node_check = (
+        "A check of this node is `failing`, is `unknown` because it cannot be run, or no longer is.",
+        "check to problem",
+    )
+    node_removed = "The master forgot a node that is no longer a member.", "node"
+    fencing_requested = "An operator requested that a node be fenced.", "node", NOTICE
+    fence_started = "The master began to fence a node that is lost.", "node"
+    fence_done = "The node is fenced: its services can be recovered.", "node", NOTICE
+    power_off_asked = "The node's fencing devices were asked to switch it off.", "node"
+    powered_off = "The fencing devices verified that the node is off.", "node", NOTICE
+    power_off_failed = (
+        "The fencing devices could not verify that the node is off; its lock must expire.",
+        "node reason",
+        ERROR,
+    )
     # decisions of the master about services
-    "service_added": EventType("A service is managed from now on.", "sid node"),
-    "service_held_back": EventType(
-        "A new service or a change takes no effect, because something could run twice.", "sid reason", WARNING
-    ),
-    "already_running": EventType(
-        "A new service is not started, because it runs, or may run, on other nodes.", "sid node elsewhere", WARNING
-    ),
-    "service_removed": EventType("A service is no longer managed.", "sid reason"),
-    "service_state": EventType("The master changed the state of a service.", "sid node from to target timeout"),
-    "service_recovered": EventType(
-        "A service moves from its fenced or lost node to another.", "sid node target", NOTICE
-    ),
-    "service_followed": EventType(
-        "A guest was moved without hacore, and is assigned to the node that has it.", "sid node target", WARNING
-    ),
-    "service_unlocked": EventType("A recovered guest had a stale lock, which was removed.", "sid lock"),
-    "recovery_blocked": EventType("No node can take a service of a fenced node.", "sid node", ERROR),
-    "failback": EventType("A service returns to its node after maintenance.", "sid node"),
-    "move_cancelled": EventType("The service's node is asked to abort a live move.", "sid target reason", NOTICE),
-    "rebalance": EventType("A service moves, to even out the load.", "how sid target before after"),
-    "command_refused": EventType("The master refused an operator's command.", "id command reason", WARNING),
-    "disarmed": EventType("The cluster is disarmed: no watchdog is armed.", ""),
-    "disarm_withdrawn": EventType("The cluster was armed again before it was disarmed.", ""),
-    "rearmed": EventType("The cluster is armed again.", ""),
-    "cluster_shutdown": EventType("The master stops all services, for a shutdown of the cluster.", ""),
-    "cluster_resumed": EventType("The shutdown of the cluster has ended, so the services start again.", ""),
+    service_added = "A service is managed from now on.", "sid node"
+    service_held_back = (
+        "A new service or a change takes no effect, because something could run twice.",
+        "sid reason",
+        WARNING,
+    )
+    already_running = (
+        "A new service is not started, because it runs, or may run, on other nodes.",
+        "sid node elsewhere",
+        WARNING,
+    )
+    service_removed = "A service is no longer managed.", "sid reason"
+    service_state = "The master changed the state of a service.", "sid node from to target timeout"
+    service_recovered = "A service moves from its fenced or lost node to another.", "sid node target", NOTICE
+    service_followed = (
+        "A guest was moved without hacore, and is assigned to the node that has it.",
+        "sid node target",
+        WARNING,
+    )
+    service_unlocked = "A recovered guest had a stale lock, which was removed.", "sid lock"
+    recovery_blocked = "No node can take a service of a fenced node.", "sid node", ERROR
+    failback = "A service returns to its node after maintenance.", "sid node"
+    move_cancelled = "The service's node is asked to abort a live move.", "sid target reason", NOTICE
+    rebalance = "A service moves, to even out the load.", "how sid target before after"
+    command_refused = "The master refused an operator's command.", "id command reason", WARNING
+    disarmed = "The cluster is disarmed: no watchdog is armed.", ""
+    disarm_withdrawn = "The cluster was armed again before it was disarmed.", ""
+    rearmed = "The cluster is armed again.", ""
+    cluster_shutdown = "The master stops all services, for a shutdown of the cluster.", ""
+    cluster_resumed = "The shutdown of the cluster has ended, so the services start again.", ""
     # an LRM's work on a service
-    "service_starting": EventType("The service is being started.", "sid"),
-    "service_started": EventType("The service was started.", "sid"),
-    "service_exited": EventType("The service ended unexpectedly; it is started again.", "sid", WARNING),
-    "service_crash_looping": EventType(
-        "The service ended unexpectedly once more; it is tried on another node, if there is one.", "sid", ERROR
-    ),
-    "start_failed": EventType("The service could not be started.", "sid", WARNING),
-    "start_retried": EventType("The start will be tried again.", "sid tries"),
-    "start_given_up": EventType("The start will not be tried again on this node.", "sid tries"),
-    "service_stopping": EventType("The service is being stopped.", "sid timeout"),
-    "service_stopped": EventType("The service was stopped.", "sid"),
-    "stop_failed": EventType("The service could not be stopped.", "sid", ERROR),
-    "member_starting": EventType("A member of the group is being started.", "sid member"),
-    "member_started": EventType("A member of the group was started.", "sid member"),
-    "member_failed": EventType("A member of the group has failed, while others run.", "sid member", WARNING),
-    "member_stopping": EventType("A member of the group is being stopped.", "sid member"),
-    "member_stopped": EventType("A member of the group was stopped.", "sid member"),
-    "move_started": EventType("The service is being moved.", "sid how target"),
-    "move_finished": EventType("The service was moved.", "sid how target"),
-    "operation_aborted": EventType("A backup or other operation was aborted for a shutdown.", "sid lock", WARNING),
-    "move_failed": EventType("The service could not be moved.", "sid how target", WARNING),
-    "second_copy": EventType(
+    service_starting = "The service is being started.", "sid"
+    service_started = "The service was started.", "sid"
+    service_exited = "The service ended unexpectedly; it is started again.", "sid", WARNING
+    service_crash_looping = (
+        "The service ended unexpectedly once more; it is tried on another node, if there is one.",
+        "sid",
+        ERROR,
+    )
+    start_failed = "The service could not be started.", "sid", WARNING
+    start_retried = "The start will be tried again.", "sid tries"
+    start_given_up = "The start will not be tried again on this node.", "sid tries"
+    service_stopping = "The service is being stopped.", "sid timeout"
+    service_stopped = "The service was stopped.", "sid"
+    stop_failed = "The service could not be stopped.", "sid", ERROR
+    member_starting = "A member of the group is being started.", "sid member"
+    member_started = "A member of the group was started.", "sid member"
+    member_failed = "A member of the group has failed, while others run.", "sid member", WARNING
+    member_stopping = "A member of the group is being stopped.", "sid member"
+    member_stopped = "A member of the group was stopped.", "sid member"
+    move_started = "The service is being moved.", "sid how target"
+    move_finished = "The service was moved.", "sid how target"
+    operation_aborted = "A backup or other operation was aborted for a shutdown.", "sid lock", WARNING
+    move_failed = "The service could not be moved.", "sid how target", WARNING
+    second_copy = (
         "A service of another node was `found` here, was `stopped`, is `stuck`, or is `gone` without hacore's stop.",
         "sid to problem",
         NOTICE,
-    ),
-    "replica_state": EventType(
+    )
+    replica_state = (
         "The link of this node's replica has changed, or the nodes whose replica is current.",
         "sid replica to current",
         NOTICE,
-    ),
-    "wrong_node": EventType("A start was requested on a node that does not have the service.", "sid", WARNING),
-    "operation_failed": EventType("A start, stop, move or check of the service failed.", "sid problem", WARNING),
-}
+    )
+    wrong_node = "A start was requested on a node that does not have the service.", "sid", WARNING
+    operation_failed = "A start, stop, move or check of the service failed.", "sid problem", WARNING
+
+
+EVENTS = EventType.__members__
 """All events that daemons emit."""
 
 STATE_SEVERITY = {
