@@ -20,7 +20,7 @@ debian12 | debian13)
     downloads="etcd-server etcd-client python3 python3-venv nftables" ;;
 engines) packages="systemd systemd-sysv systemd-container dbus iproute2 procps psmisc gawk busybox-static resource-agents
 docker.io docker-cli docker-compose podman crun libvirt-daemon-system libvirt-clients libxml2-utils qemu-system-x86 ovmf
-openssh-server
+openssh-server ceph-base ceph-mon
 python3 python3-click python3-cryptography python3-msgspec python3-tomli-w python3-transitions" ;;
 servers)
     suite=bookworm

@@ -5,10 +5,12 @@ No start, stop or probe uses them.
 
 from __future__ import annotations
 
+import json
 import re
 import shutil
 from collections.abc import Iterator
 from contextlib import suppress
+from pathlib import Path
 from posixpath import normpath
 from xml.etree.ElementTree import Element
 
@@ -18,7 +20,9 @@ from hacore.core.operations.driver import (
     ServiceError,
 )
 from hacore.linux.shared_storage import is_local
+from hacore.services.execution.helper_process import run
 from hacore.services.libvirt.guest import (
+    CALL_TIMEOUT_S,
     EMULATED_TPM,
     LibvirtGuest,
     explain_tpm_loss,
@@ -29,6 +33,16 @@ _NAMED_GLOBALLY = {"rbd", "gluster"}
 _DEFAULT_PORTS = {"nbd": "10809", "ssh": "22"}
 TPM_DIR = "/var/lib/libvirt/swtpm"
 NVRAM_DIR = "/var/lib/libvirt/qemu/nvram"
+CEPH_CONFIG, CEPH_TIMEOUT_S = "/etc/ceph/ceph.conf", 5
+
+# A user of Ceph cannot read its own rights. But Ceph checks them before it refuses this address, so nothing is changed.
+# The program ceph would not send the address.
+_BLOCKLIST_PROBE = """
+import errno, json, os, rados
+request = {"prefix": "osd blocklist", "blocklistop": "add", "addr": "none/0"}
+with rados.Rados(**json.loads(os.environ["CONNECTION"])) as cluster:
+    print(errno.errorcode.get(-cluster.mon_command(json.dumps(request), b"")[0]))
+"""
 
 
 def read_size(guest: LibvirtGuest) -> tuple[float, int]:
@@ -74,6 +88,8 @@ def list_risks(guest: LibvirtGuest) -> Iterator[str]:
         yield risk
     elif domain.findall(EMULATED_TPM) and is_local(TPM_DIR):
         yield f"{guest.sid} has a TPM whose keys are in {TPM_DIR}, so a recovery lacks them unless nodes share that"
+    elif risk := _explain_ceph_locks(guest, domain):
+        yield risk
 
 
 def read_disks(sid: str, config: Config) -> dict[str, bool]:
@@ -135,12 +151,55 @@ def _list_secrets(domain: Element) -> list[str]:
     return sorted({*filter(None, names)})
 
 
+def _find_secret(guest: LibvirtGuest, name: str) -> str:
+    """Return the UUID of the secret with this UUID or usage."""
+    rows = [line.strip().split(maxsplit=2) for line in guest.call_virsh("secret-list").splitlines()]
+    return next((row[0] for row in rows if row[2:] == [name]), name)
+
+
 def _has_secret(guest: LibvirtGuest, name: str) -> bool:
     """Whether libvirt has the secret with this UUID or usage, and its value unless the secret is private."""
-    rows = [line.strip().split(maxsplit=2) for line in guest.call_virsh("secret-list").splitlines()]
-    uuid = next((row[0] for row in rows if row[2:] == [name]), name)
+    uuid = _find_secret(guest, name)
     try:
         guest.call_virsh("secret-get-value", "--secret", uuid)
     except ServiceError as problem:  # libvirt also refuses to show a private value
         return not re.search("failed to get secret|Secret not found", str(problem))
     return True
+
+
+def _explain_ceph_locks(guest: LibvirtGuest, domain: Element) -> str:
+    """Return why the guest may be unable to take the lock of an RBD image from a lost node; "" if it can."""
+    for disk in filter(_is_writable, domain.findall("devices/disk")):
+        source, auth = disk.find("source[@protocol='rbd']"), disk.find(".//auth")
+        if source is None or auth is None:
+            continue
+        user = f"client.{auth.get('username')}"
+        try:
+            if not _can_blocklist(guest, source, auth):
+                return f"{guest.sid} cannot write after a failover, because Ceph's {user} lacks mon 'profile rbd'"
+        except ServiceError as problem:
+            return f"{problem}; so check with `ceph auth get {user}` that it has mon 'profile rbd', for a failover"
+    return ""
+
+
+def _can_blocklist(guest: LibvirtGuest, source: Element, auth: Element) -> bool:
+    """Whether Ceph lets the disk's user blocklist a client. Raises :class:`ServiceError` if that is unknown."""
+    secret = next((it.get("uuid", "") or it.get("usage", "") for it in auth.findall("secret")), "")
+    key = guest.call_virsh("secret-get-value", "--secret", _find_secret(guest, secret))
+    settings = {"key": key, "client_mount_timeout": str(CEPH_TIMEOUT_S), "rados_mon_op_timeout": str(CEPH_TIMEOUT_S)}
+    if monitors := ",".join(map(_format_address, source.findall("host"))):
+        settings["mon_host"] = monitors
+    default_file = CEPH_CONFIG if Path(CEPH_CONFIG).exists() else None
+    file = next((config.get("file", "") for config in source.findall("config")), default_file)
+    connection = json.dumps({"rados_id": auth.get("username"), "conffile": file, "conf": settings})
+    result = run(guest.sid, ("/usr/bin/python3", "-Ic", _BLOCKLIST_PROBE), CALL_TIMEOUT_S, {"CONNECTION": connection})
+    if (answer := result.output.strip()) not in {"EACCES", "EINVAL"}:
+        raise ServiceError(f"{guest.sid}: cannot ask Ceph with python3-rados: {result.reason}")
+    return answer == "EINVAL"
+
+
+def _format_address(host: Element) -> str:
+    name, port = host.get("name", ""), host.get("port")
+    if ":" in name:
+        name = f"[{name}]"
+    return f"{name}:{port}" if port else name
