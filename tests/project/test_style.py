@@ -93,7 +93,7 @@ def test_records_are_structs() -> None:
     """A dataclass takes a millisecond to define, and a named tuple a fifth of that. Each exception has its reason."""
     sources = {path: path.read_text() for path in MODULES if path.is_relative_to(ROOT / "hacore")}
     others = {f"{path.parent.name}/{path.stem}" for path, source in sources.items() if OTHER_RECORD.search(source)}
-    assert others == {"cli/__init__", "linux/procfs", "protocol/properties", "proxmox/pmxcfs_worker"}
+    assert others == {"linux/procfs", "protocol/properties", "proxmox/pmxcfs_worker"}
 
 
 def test_nothing_reads_the_wall_clock() -> None:
