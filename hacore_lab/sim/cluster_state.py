@@ -18,14 +18,16 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from string import ascii_lowercase
-from typing import Any
+from typing import Any, TypeAlias
 
 from msgspec import Struct, field
 
 from hacore.core.documents.schema import RESOURCES, Capacity, DynamicStats, StaticStats, Usage, member_key
-from hacore.core.operations.driver import Config
 from hacore.core.protocol.requests import ABSENT, JSON, Busy, Committed, Conflict, Document, Snapshot
 from hacore_lab.sim.part_faults import PartFaults
+
+Place: TypeAlias = tuple[str, str]
+"""A node, and something on it."""
 
 
 class MemoryStore(Struct, eq=False):
@@ -82,7 +84,7 @@ class Services(Struct, dict=True):  # with a dict, tests can replace its methods
     """Contains the operators' locks. A locked service cannot be started, stopped or moved."""
     abandoned: set[str] = set()
     """Locked services whose operation has ended. They can be stopped."""
-    upgrades: set[tuple[str, str]] = set()
+    upgrades: set[Place] = set()
     """The nodes and services whose package is being upgraded."""
     with_local_data: set[str] = set()
     """Services whose data must be moved with them."""
@@ -99,7 +101,7 @@ class Services(Struct, dict=True):  # with a dict, tests can replace its methods
     """Services that currently take long to start, stop or move."""
     stalling: set[str] = set()
     """Services whose next live move makes no progress."""
-    missing_images: set[tuple[str, str]] = set()
+    missing_images: set[Place] = set()
     """Nodes, each with a service that can neither start nor arrive there."""
     unresponsive: set[str] = set()
     """Services whose manager currently hangs, so that probes get no answer."""
@@ -113,30 +115,24 @@ class Services(Struct, dict=True):  # with a dict, tests can replace its methods
     """By service: a container that each of its starts creates, and that neither a stop nor a kill ends."""
     hidden: set[str] = set()
     """Services that currently seem not to run and cannot be stopped, as while their container engine is unreachable."""
-    check_outcomes: dict[tuple[str, str], str] = {}
+    check_outcomes: dict[Place, str] = {}
     """By node and node check: ``failed``, ``unknown``, ``hangs``, or the default, ``passed``."""
-    started: defaultdict[str, dict[str, Config]] = field(default_factory=lambda: defaultdict(dict))
-    """By node: the start records of its services."""
-    started_parts: defaultdict[str, set[tuple[str, str]]] = field(default_factory=lambda: defaultdict(set))
-    """By node: the start records of parts, each with its group."""
-    unflushed: defaultdict[str, dict[str, Config]] = field(default_factory=lambda: defaultdict(dict))
-    """By node: the records of services that were stopped without a flush."""
     cached_writes: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
     """By node: the services whose writes are still in its cache after such a stop, until the node's next flush."""
-    down_parts: dict[tuple[str, str], set[str]] = {}
+    down_parts: dict[Place, set[str]] = {}
     """By node and running service: the parts that do not run."""
     empty_wrappers: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
     """By node: the services whose ``unit`` is still active after the crash of its instance."""
-    stopped_timers: set[tuple[str, str]] = set()
+    stopped_timers: set[Place] = set()
     """Nodes, each with a timer that was stopped outside hacore. Its job continues, so the service still runs."""
-    hung: set[tuple[str, str]] = set()
+    hung: set[Place] = set()
     """Nodes, each with a service or part that runs there but does not answer, until it is stopped."""
-    never_healthy: set[tuple[str, str]] = set()
+    never_healthy: set[Place] = set()
     """The same, but also after a restart."""
     driver_calls: Counter[tuple[str, str, str, str]] = field(default_factory=Counter)
     """By ``start`` or ``stop``, node, service and part: how often hacore has tried that."""
-    failed_tries: dict[tuple[str, str], int] = {}
-    """The number of failed attempts in a row, by service and action."""
+    failed_tries: dict[tuple[str, int], int] = {}
+    """The number of failed attempts in a row, by service and by the position of the digit that limits them."""
 
     def is_running(self, node: str, sid: str) -> bool:
         return sid in self.running[node]
@@ -148,7 +144,8 @@ class Services(Struct, dict=True):  # with a dict, tests can replace its methods
 
     def answers(self, node: str, sid: str, part: str = "") -> bool:
         """Whether a health check of the service, or of one part, passes."""
-        running, silent = self.running_parts(node, sid), self.hung | self.never_healthy
+        running = self.running_parts(node, sid)
+        silent = self.hung | self.never_healthy
         parts = [part] if part else list_parts(sid)
         return all(part in running and (node, name_part(sid, part)) not in silent for part in parts)
 
@@ -178,7 +175,7 @@ class Services(Struct, dict=True):  # with a dict, tests can replace its methods
         """Start a service or one of its parts. The start of a group that fails does so at its last part."""
         is_last = part == list_parts(sid)[-1]
         is_failing = sid in self.failing or (node, sid) in self.missing_images
-        if not (is_last and (is_failing or self.is_locked(sid) or self._should_fail(node, sid, "start", 1))):
+        if not (is_last and (is_failing or self.is_locked(sid) or self._should_fail(node, sid, 1))):
             self._set_running_parts(node, sid, {*self.running_parts(node, sid), part})
 
     def stop(self, node: str, sid: str, part: str) -> None:
@@ -192,26 +189,21 @@ class Services(Struct, dict=True):  # with a dict, tests can replace its methods
 
     def move(self, node: str, sid: str) -> bool:
         """Move a service away from the node. Returns whether it succeeded."""
-        if sid in self.stuck | self.hidden or self.is_locked(sid) or self._should_fail(node, sid, "move", 2):
+        if sid in self.stuck | self.hidden or self.is_locked(sid) or self._should_fail(node, sid, 2):
             return False
         self._set_running_parts(node, sid, ())
         return True
 
     def end_all(self, node: str) -> None:
-        """End the services of a node that loses its power, and forget their starts."""
+        """End the services of a node that loses its power."""
         for sid in self.running[node].copy():
             self._set_running_parts(node, sid, ())
-        for by_node in (self.started, self.started_parts, self.unflushed, self.cached_writes, self.empty_wrappers):
-            by_node[node].clear()
+        self.cached_writes[node].clear()
+        self.empty_wrappers[node].clear()
         self.upgrades -= {upgrade for upgrade in self.upgrades if upgrade[0] == node}
         with suppress(TypeError, KeyError):  # the document may be invalid on purpose
             resources = self.store[RESOURCES].value
             self.abandoned |= {sid for sid in resources if self.is_locked(sid) and resources[sid]["node"] == node}
-
-    def is_hidden(self, node: str, sid: str) -> bool:
-        """Return whether probes fail to find the service on the node."""
-        # Only a recorded service is hidden: hacore assumes that a probe finds a service that it has not started.
-        return sid in self.hidden and sid in self.started[node]
 
     def is_locked(self, sid: str) -> bool:
         return self.find_lock(sid) is not None
@@ -222,15 +214,17 @@ class Services(Struct, dict=True):  # with a dict, tests can replace its methods
                 return Busy(lock, is_in_progress=sid not in self.abandoned)
         return None
 
-    def _should_fail(self, node: str, sid: str, action: str, position: int) -> bool:
-        only, tries = failure_digit(sid, 5), self.failed_tries.pop((sid, action), 0) + 1
+    def _should_fail(self, node: str, sid: str, position: int) -> bool:
+        only = failure_digit(sid, 5)
+        tries = self.failed_tries.pop((sid, position), 0) + 1
         fails = tries <= failure_digit(sid, position) and (not only or node.lstrip(ascii_lowercase + "-") == str(only))
         if fails:
-            self.failed_tries[sid, action] = tries
+            self.failed_tries[sid, position] = tries
         return fails
 
 
-MIB, GIB = 1 << 20, 1 << 30
+MIB = 1 << 20
+GIB = 1 << 30
 DEFAULT_CAPACITY, DEFAULT_USAGE = Capacity(4, 4 * GIB), Usage(2, 2 * GIB)
 """Size and load of a service for which the scenario gives none."""
 

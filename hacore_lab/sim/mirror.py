@@ -8,6 +8,8 @@
 
 from __future__ import annotations
 
+from math import inf
+
 from msgspec import Struct
 
 from hacore.core.documents.node_reports import Link, ReplicaReport
@@ -17,6 +19,7 @@ from hacore_lab.sim.node_state import Node, SimProcess
 class Replica(Struct, eq=False):
     """One node's half of a mirror."""
 
+    mirror: Mirror
     node: Node
     version: int = 0
     """The number of the last confirmed write that its disk has. No daemon can observe it."""
@@ -29,33 +32,67 @@ class Replica(Struct, eq=False):
     """The last claim that the device has requested since the link broke."""
     is_alone: bool = False
     """Whether that claim was granted. This outlasts a reboot."""
+    check: SimProcess | None = None
+    """The last run of the table that has checked the replica."""
+    checked_s: float = -inf
+    """When that run began, without skipped time."""
 
     @property
     def sees_peer(self) -> bool:
         return self.node.is_in_boot(self.connected_boot)
+
+    @property
+    def peer(self) -> Replica:
+        return next(other for other in self.mirror.replicas.values() if other is not self)
+
+    @property
+    def is_primary(self) -> bool:
+        """Whether a service that uses the data runs on the replica's node."""
+        return self.mirror.name in map(self.node.instances.get, self.node.running)
+
+    @property
+    def is_suspended(self) -> bool:
+        return self.is_primary and not (self.sees_peer or self.is_alone)
+
+    @property
+    def can_promote(self) -> bool:
+        return self.is_up_to_date and (self.mirror.is_connected or self.is_alone)
+
+    def write(self) -> None:
+        """Confirm one write to the service, unless it has to wait. A disk that has missed a write stays behind."""
+        mirror = self.mirror
+        if mirror.is_connected or self.is_alone:
+            reached = [self, self.peer] if mirror.is_connected else [self]
+            for replica in reached:
+                if replica.is_up_to_date and replica.version == mirror.confirmed:
+                    replica.version += 1
+            mirror.confirmed += 1
+
+    def report(self) -> ReplicaReport:
+        """Return the node's view, which shows a link until the node has noticed its loss."""
+        link: Link = "connected" if self.is_up_to_date and self.peer.is_up_to_date else "resyncing"
+        return ReplicaReport(
+            name=self.mirror.name,
+            nodes=tuple(sorted(self.mirror.replicas)),
+            is_primary=self.is_primary,
+            link=link if self.sees_peer else "disconnected",
+            is_current=self.is_up_to_date,
+            is_peer_current=self.sees_peer and self.peer.is_up_to_date,
+            is_suspended=self.is_suspended,
+        )
 
 
 class Mirror(Struct, eq=False):
     """The two replicas of the data ``name``, and their link."""
 
     name: str
-    replicas: dict[str, Replica]
+    replicas: dict[str, Replica] = {}
     """By node."""
     confirmed: int = 0
     """The number of the last write that was confirmed to the service."""
     is_cut: bool = False
     """Whether a fault keeps the link down, although the nodes may reach each other."""
     _has_link: bool = False
-
-    def get_peer(self, replica: Replica) -> Replica:
-        return next(other for other in self.replicas.values() if other is not replica)
-
-    def is_primary(self, replica: Replica) -> bool:
-        """Whether a service that uses the data runs on the replica's node."""
-        return any(replica.node.instances.get(sid) == self.name for sid in replica.node.running)
-
-    def is_suspended(self, replica: Replica) -> bool:
-        return self.is_primary(replica) and not replica.sees_peer and not replica.is_alone
 
     @property
     def is_connected(self) -> bool:
@@ -76,37 +113,14 @@ class Mirror(Struct, eq=False):
         if not self._has_link and self._can_connect():
             self._has_link = True
             for replica in self.replicas.values():
-                replica.connected_boot, replica.claim, replica.is_alone = replica.node.boot_number, None, False
-                replica.is_up_to_date &= replica.version >= self.get_peer(replica).version
+                replica.connected_boot = replica.node.boot_number
+                replica.claim = None
+                replica.is_alone = False
+                replica.is_up_to_date &= replica.version >= replica.peer.version
 
     def resynchronise(self) -> None:
         """Copy the data to a working disk that is not up to date. The devices must be connected."""
         for replica in self.replicas.values():
             if not replica.is_up_to_date and not replica.has_failed_disk:
-                replica.version, replica.is_up_to_date = self.get_peer(replica).version, True
-
-    def can_promote(self, replica: Replica) -> bool:
-        return replica.is_up_to_date and (self.is_connected or replica.is_alone)
-
-    def write(self, primary: Replica) -> None:
-        """Confirm one write to the service, unless it has to wait. A disk that has missed a write stays behind."""
-        if self.is_connected or primary.is_alone:
-            reached = self.replicas.values() if self.is_connected else (primary,)
-            for replica in reached:
-                if replica.is_up_to_date and replica.version == self.confirmed:
-                    replica.version += 1
-            self.confirmed += 1
-
-    def report(self, replica: Replica) -> ReplicaReport:
-        """Return the node's view, which shows a link until the node has noticed its loss."""
-        peer = self.get_peer(replica)
-        link: Link = "connected" if replica.is_up_to_date and peer.is_up_to_date else "resyncing"
-        return ReplicaReport(
-            name=self.name,
-            nodes=tuple(sorted(self.replicas)),
-            is_primary=self.is_primary(replica),
-            link=link if replica.sees_peer else "disconnected",
-            is_current=replica.is_up_to_date,
-            is_peer_current=replica.sees_peer and peer.is_up_to_date,
-            is_suspended=self.is_suspended(replica),
-        )
+                replica.version = replica.peer.version
+                replica.is_up_to_date = True

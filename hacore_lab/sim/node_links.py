@@ -6,6 +6,7 @@ Fencing devices work, fail, hang or answer late. They never report a wrong power
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 
 from msgspec import Struct
 
@@ -16,8 +17,6 @@ from hacore.core.protocol.properties import ONE_LOCK_OWNER
 from hacore.core.protocol.requests import (
     JSON,
     AskPeers,
-    CollectAgreements,
-    CollectLeaseRequests,
     CollectPowerOutcomes,
     Committed,
     LeaseMessage,
@@ -27,7 +26,7 @@ from hacore.core.protocol.requests import (
 )
 from hacore_lab.sim.node_state import LATE_PROBABILITY, Node, SimProcess
 from hacore_lab.sim.simulator_control import SimulatorControl
-from hacore_lab.sim.state_checker import ViolationError
+from hacore_lab.sim.simulator_core import Task
 
 DEVICE_BEHAVIOURS = ("works", "works", "fails", "hangs", "late")
 """The possible behaviours of a device; each request draws one."""
@@ -42,29 +41,38 @@ def fencing_setting(nodes: Iterable[str]) -> JSON:
     return {node: [[{"agent": "fence_sim"}]] for node in nodes}
 
 
-class FenceDevices(Struct, dict=True):  # with a dict, tests can replace its methods
+class FenceDevices(Struct):
     """One fencing device per node. A device completes a request even if the requesting process has ended."""
 
     sim: SimulatorControl
     behaviours: Sequence[str] = DEVICE_BEHAVIOURS
     device: Device = Device("fence_sim", is_off_credible=True)
 
-    def power_off(self, process: SimProcess, request: PowerOff) -> None:
-        sim, node = self.sim, self.sim.nodes[request.target]
+    def power_off(self, process: SimProcess, request: PowerOff) -> Task:
+        sim = self.sim
+        node = sim.nodes[request.target]
         behaviour = sim.rng.choice(self.behaviours)
         sim.log(process, f"powers off {node.name}, revision {request.revision}; the device's behaviour: {behaviour}")
         if behaviour == "fails":
-            self._report(process, request, "the device failed", sim.rng.uniform(0, MAX_STATUS_S))
+            reason = "the device failed"
+            yield sim.rng.uniform(0, MAX_STATUS_S)
         elif behaviour == "hangs":
-            self._report(process, request, "no answer in time", request.until_s - sim.read_clock(process.node))
+            reason = "no answer in time"
+            yield max(0.0, request.until_s - sim.read_clock(process.node))
         else:
             doubt = explain_doubtful_switch(self.device, was_off=not node.powered)
             switch_s = sim.rng.uniform(0, MAX_LATE_S if behaviour == "late" else MAX_SWITCH_S)
             sim.schedule(switch_s, self._switch_off, node)
-            sim.schedule(switch_s + sim.rng.uniform(0, MAX_STATUS_S), self._verify, process, request, doubt)
+            yield switch_s + sim.rng.uniform(0, MAX_STATUS_S)
+            reason = doubt or explain_remaining_power(["on" if node.powered else "off"])
+            yield sim.rng.uniform(0, MAX_STATUS_S)
+        if process.alive:
+            process.power_outcomes.append(PowerOutcome(node.name, request.revision, not reason, reason))
+            sim.wake(process)
 
     def collect_outcomes(self, process: SimProcess, _: CollectPowerOutcomes) -> object:
-        ended, process.power_outcomes = tuple(process.power_outcomes), []
+        ended = tuple(process.power_outcomes)
+        process.power_outcomes = []
         return ended
 
     def _switch_off(self, node: Node) -> None:
@@ -72,56 +80,42 @@ class FenceDevices(Struct, dict=True):  # with a dict, tests can replace its met
             self.sim.power_off(node.name, "fencing device")
             self.sim.power_on_later(node.name)
 
-    def _verify(self, process: SimProcess, request: PowerOff, doubt: str) -> None:
-        """Read the power state, and report it after a delay."""
-        reason = doubt or explain_remaining_power(["on" if self.sim.nodes[request.target].powered else "off"])
-        self._report(process, request, reason, self.sim.rng.uniform(0, MAX_STATUS_S))
-
-    def _report(self, process: SimProcess, request: PowerOff, reason: str, delay_s: float) -> None:
-        def arrive() -> None:
-            if process.alive:
-                process.power_outcomes.append(PowerOutcome(request.target, request.revision, not reason, reason))
-                self.sim.wake(process)
-
-        self.sim.schedule(max(0.0, delay_s), arrive)
-
 
 MAX_DELAY_S = 10.0
 """A message on a broken link may still arrive, up to this much later."""
 
 
-class PeerNetwork(Struct):
+class PeerNetwork(SimulatorControl):
     """Delivers requests and agreements, late or never if the link between their nodes is broken."""
 
-    sim: SimulatorControl
-
-    def ask(self, lrm: SimProcess, request: AskPeers) -> None:
+    def _ask_peers(self, lrm: SimProcess, request: AskPeers) -> None:
         def arrive(peer: Node) -> None:
             if crm := peer.daemons.get("crm"):
                 crm.lease_messages[lrm.node.name] = lrm, request.number
-                self.sim.wake(crm)
+                self.wake(crm)
 
-        for name in request.peers:
-            if name in self.sim.nodes:
-                self._send(lrm.node, self.sim.nodes[name], arrive)
+        for peer in filter(None, map(self.nodes.get, request.peers)):
+            self._send_message(lrm.node, peer, arrive)
 
-    def agree(self, crm: SimProcess, request: SendAgreement) -> None:
+    def _send_agreement(self, crm: SimProcess, request: SendAgreement) -> None:
         lrm = crm.requesters[request.peer]
-        self.sim.checker.on_lease_agreed(crm, lrm.node)
-        self._send(crm.node, lrm.node, lambda _: lrm.lease_messages.update({crm.node.name: (crm, request.number)}))
+        self.checker.on_lease_agreed(crm, lrm.node)
+        self._send_message(
+            crm.node, lrm.node, lambda _: lrm.lease_messages.update({crm.node.name: (crm, request.number)})
+        )
 
-    def collect(self, process: SimProcess, _: CollectAgreements | CollectLeaseRequests) -> object:
-        messages, process.lease_messages = process.lease_messages, {}
-        process.collected_s = self.sim.unskipped_s
+    def _collect_messages(self, process: SimProcess, _: object) -> object:
+        messages = process.lease_messages
+        process.lease_messages = {}
+        process.collected_s = self.unskipped_s
         process.requesters = {node: sender for node, (sender, _) in messages.items()}
         return tuple(LeaseMessage(node, number) for node, (_, number) in messages.items())
 
-    def _send(self, source: Node, target: Node, arrive: Callable[[Node], object]) -> None:
-        sim = self.sim
+    def _send_message(self, source: Node, target: Node, arrive: Callable[[Node], object]) -> None:
         if source.can_reach(target):
-            sim.schedule(sim.rng.expovariate(1 / sim.latency_s), arrive, target)
-        elif sim.rng.random() < LATE_PROBABILITY:
-            sim.schedule(sim.rng.uniform(0, MAX_DELAY_S), lambda: source.can_reach(target) and arrive(target))
+            self.schedule(self.rng.expovariate(1 / self.latency_s), arrive, target)
+        elif self.rng.random() < LATE_PROBABILITY:
+            self.schedule(self.rng.uniform(0, MAX_DELAY_S), lambda: source.can_reach(target) and arrive(target))
 
 
 class Clones(Struct):
@@ -137,40 +131,40 @@ class Clones(Struct):
 
     def boot_clone(self, original: Node, duration_s: float, *, shares_hardware_ids: bool = False) -> None:
         """Let a clone try to register for this time. The run raises ViolationError if the clone succeeds."""
-        sim, name = self.sim, original.name
+        sim = self.sim
+        name = original.name
         if name not in self.registering:
             self.registering.add(name)
             self._try_once(Registration(name, _identify(original, name), is_reload=True), original)
         clone = Node(f"clone {sim.next_number()} of {name}", powered=True)
         sim.schedule(duration_s, setattr, clone, "powered", False)
-
-        def fail() -> None:
-            raise ViolationError(ONE_LOCK_OWNER, f"a clone runs as {name} (at {sim.now:.3f} s, seed {sim.seed})")
-
-        self._register(name, clone, _identify(clone, name if shares_hardware_ids else clone.name), fail)
+        fail = partial(sim.checker.fail, ONE_LOCK_OWNER, f"a clone runs as {name}")
+        sim.run_task(self._register(name, clone, name if shares_hardware_ids else clone.name, fail))
 
     def boot_original(self, node: Node, start_daemons: Callable[[], None]) -> None:
         has_side_effects = self.sim.store.get(lrm_key(node.name)).get("side_effects")
         if node.name in self.registering or has_side_effects:
-            self._register(node.name, node, _identify(node, node.name), start_daemons)
+            self.sim.run_task(self._register(node.name, node, node.name, start_daemons))
         else:
             start_daemons()
 
-    def _register(self, name: str, host: Node, machine: MachineBoot, on_success: Callable[[], None]) -> None:
-        def attempt(registration: Registration) -> None:
+    def _register(self, name: str, host: Node, firmware_id: str, on_success: Callable[[], None]) -> Task:
+        sim = self.sim
+        boot = host.boot_number
+        machine = _identify(host, firmware_id)
+        registration = Registration(name, machine)
+        while host.is_in_boot(boot):
             try:
-                if not self.sim.can_reach_store(host) or host.store_refuses or host.store_is_full:
+                if not sim.can_reach_store(host) or host.store_refuses or host.store_is_full:
                     registration.record_outage()
                 elif self._try_once(registration, host):
                     on_success()
                     return
             except MachineRefusedError as problem:
-                self.sim.log(host.name, problem)
-                self.sim.commit(None, registration.report_refusal(self.sim.store.read(), self.sim.now))
+                sim.log(host.name, problem)
+                sim.commit(None, registration.report_refusal(sim.store.read(), sim.now))
                 registration = Registration(name, machine)  # the process exits, and the init system restarts it
-            self.sim.schedule_in_boot(host, REGISTRATION_RETRY_S, attempt, registration)
-
-        attempt(Registration(name, machine))
+            yield REGISTRATION_RETRY_S
 
     def _try_once(self, registration: Registration, host: Node) -> bool:
         request = registration.decide(self.sim.store.read(), self.sim.read_clock(host))

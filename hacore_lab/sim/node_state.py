@@ -12,7 +12,7 @@ from msgspec import Struct, field
 from hacore.core.evidence.health import HealthTracker
 from hacore.core.evidence.observations import Leftover
 from hacore.core.evidence.side_effects import Baseline, Footprint
-from hacore.core.operations.driver import Part, Starters
+from hacore.core.operations.driver import Config, Part, Starters
 from hacore.core.operations.footprints import SideEffectHost
 from hacore.core.protocol.requests import (
     STATE_DISK,
@@ -135,9 +135,13 @@ class MuxConnection(Struct, eq=False):
 
     number: int
     mux: SimProcess
-    owner: SimProcess
     pending_calls: deque[tuple[Call, Message]] = field(default_factory=deque)
     """Calls without an answer."""
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the connection leads to a multiplexer, or will lead to the next one."""
+        return self.mux.alive or self.number in self.mux.node.saved_deadlines
 
 
 class Call(Struct, eq=False):
@@ -203,6 +207,12 @@ class Node(Struct, eq=False):
     """Services that something else has started here. The safety properties are about ``running``, hacore's starts."""
     autostart: set[str] = set()
     """Services of which the next boot starts a copy."""
+    started: dict[str, Config] = {}
+    """The start records of services."""
+    started_parts: set[tuple[str, str]] = set()
+    """The start records of parts, each with its group."""
+    unflushed: dict[str, Config] = {}
+    """The records of services that were stopped without a flush."""
     instances: dict[str, str] = {}
     """By service: the instance with which it was last started here."""
     daemons: dict[str, SimProcess] = {}
@@ -242,6 +252,21 @@ class Node(Struct, eq=False):
         has_daemons = self.can_start_lrm and not self.failing_requests
         return self.has_watchdog and has_daemons and STATE_DISK not in self.hanging
 
+    def lose_power(self) -> None:
+        """End the processes, and forget everything else that lasts only for one boot."""
+        self.powered = self.armed = False
+        self.opened_by = None
+        self.reset_reasons = ()
+        self.copies = self.autostart
+        self.autostart = set()
+        self.hanging &= {STATE_DISK}
+        for process in (*self.daemons.values(), *self.workers, *self.replica_runs):
+            process.alive = False
+        processes = self.daemons, self.workers, self.replica_runs, self.operations, self.saved_deadlines
+        records = self.started, self.started_parts, self.unflushed, self.side_effects.footprints
+        for lost in (*processes, *records, self.pending_writes, self.survivors, self.side_effects.present):
+            lost.clear()
+
     def list_threads(self, daemon: SimProcess) -> list[SimProcess]:
         return [thread for thread in self.workers + self.replica_runs if thread.parent is daemon]
 
@@ -254,7 +279,8 @@ class Node(Struct, eq=False):
 
     def repair(self) -> None:
         """End the faults of the node's disks and daemons."""
-        self.has_hanging_mount, self.can_start_lrm = False, True
+        self.has_hanging_mount = False
+        self.can_start_lrm = True
         self.hanging.clear()
         self.failing_requests.clear()
 

@@ -9,7 +9,7 @@ from hacore.core.documents.schema import COMMANDS, MEMBERS, RESOURCES, STATUS, C
 from hacore.core.documents.unowned import add_dismissals, unowned_of
 from hacore.core.manager import commands
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY, agent_lock_key
-from hacore.core.protocol.requests import JSON
+from hacore.core.protocol.requests import JSON, Snapshot
 from hacore_lab.sim.cluster_state import LoadStats, MemoryStore, Services
 
 
@@ -78,8 +78,9 @@ class Operator:
 
     def configure(self, sid: str, resource: Resource | None) -> None:
         """Add or change the configuration of a service; None removes it."""
-        known = {name: dump(other) for name, other in self.resources.items() if name != sid}
-        self.sim.write(RESOURCES, known if resource is None else {**known, sid: dump(resource)})
+        others = self.resources
+        others.pop(sid, None)
+        self.sim.write(RESOURCES, dump({**others, sid: resource} if resource else others))
 
     def request(self, sid: str, state: str) -> None:
         """Request a state for a service, if it is configured."""
@@ -87,7 +88,7 @@ class Operator:
 
     def dismiss(self, *names: str) -> None:
         """Dismiss side effects for all services that are warned about them."""
-        unowned = unowned_of(self.sim.store.read())
+        unowned = unowned_of(self.snapshot)
         self.sim.write(RESOURCES, dump(add_dismissals(self.resources, unowned, names)))
 
     def _run_service_command(self, sid: str, verb: str, *args: str) -> None:
@@ -114,7 +115,8 @@ class Operator:
 
     def change_service(self, sid: str, verb: str, argument: str = "backup") -> None:
         """Lock, unlock or declare a service, move it by hand, or request a state for it, if it is configured."""
-        services, resource = self.sim.services, self.resources.get(sid)
+        services = self.sim.services
+        resource = self.resources.get(sid)
         if resource is None:
             return
         match verb:
@@ -134,6 +136,10 @@ class Operator:
         self.configure(sid, resource)
 
     # ---------------------------------------------------------------------------------------------------- queries
+
+    @property
+    def snapshot(self) -> Snapshot:
+        return self.sim.store.read()
 
     @property
     def status(self) -> Any:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from itertools import product
-from math import inf
 from typing import Any, Literal, TypeAlias, TypeVar, get_args
 
 from msgspec import Struct
@@ -20,7 +19,6 @@ Symptom: TypeAlias = Literal["fails", "times_out", "hangs"]
 OPERATIONS: Sequence[Operation] = get_args(Operation)
 SYMPTOMS: Sequence[Symptom] = get_args(Symptom)
 
-_DELAYS_S: Mapping[Symptom | None, float] = {None: 0.0, "fails": 0.0, "times_out": AGENT_TIMEOUT_S, "hangs": inf}
 V = TypeVar("V")
 
 
@@ -34,10 +32,6 @@ class PartFaults(Struct):
 
     def find_symptom(self, node: str, sid: str, part: str, operation: Operation) -> Symptom | None:
         return _look_up(self.operations, node, sid, part, operation)
-
-    def find_delay_s(self, node: str, sid: str, part: str, operation: Operation) -> float:
-        """Return how long the operation must wait. The fault may end sooner, so a waiting operation asks again."""
-        return _DELAYS_S[self.find_symptom(node, sid, part, operation)]
 
     def find_uptime_s(self, node: str, sid: str, part: str) -> float | None:
         """Return how soon after a start the part crashes; None if it does not."""

@@ -11,7 +11,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from hacore.core.daemons.replica_runs import AwaitRetry, InspectReplica, RepeatClaim
-from hacore.core.daemons.worker import undetermined_outcome
+from hacore.core.daemons.worker import Worker, undetermined_outcome
 from hacore.core.documents.checks import parse_check
 from hacore.core.documents.service_facts import collect_facts
 from hacore.core.evidence.observations import Processes
@@ -106,7 +106,8 @@ from hacore_lab.sim.simulated_host import (
     survives_migration,
 )
 from hacore_lab.sim.simulated_parts import draw_duration_s, get_supervision
-from hacore_lab.sim.simulator_control import SimulatorControl
+from hacore_lab.sim.simulator_core import Task
+from hacore_lab.table_stepper import use_table_stepper
 
 LOSS_PROBABILITY = 0.5
 """The probability that a pending transaction is lost when its node is disconnected."""
@@ -126,27 +127,28 @@ def _starts_thread(request: Request[Any]) -> bool:
     return isinstance(request, Spawn | StopCopy)
 
 
-class RequestHandler:
-    """Answers requests, immediately or by a later event."""
+class RequestHandler(PeerNetwork, Replicas):
+    """The part of the simulator that answers requests, immediately or by a later event."""
 
-    def __init__(self, sim: SimulatorControl, replicas: Replicas) -> None:
-        self.sim, self.rng, self.services = sim, sim.rng, sim.services
-        self.fence_devices = FenceDevices(sim)
-        self._get_copy_search = cache(lambda lrm: CopySearch(SimulatedHost(sim, replicas, lrm.node, CopyDriver)))
-        self._get_host = cache(partial(SimulatedHost, sim, replicas))
-        peers = PeerNetwork(sim)
+    make_worker: Callable[[str, Job], Worker]
+
+    def __init__(self, *args: Any) -> None:
+        super().__init__(*args)
+        self.fence_devices = FenceDevices(self)
+        self._get_copy_search = cache(lambda lrm: CopySearch(SimulatedHost(self, lrm.node, CopyDriver)))
+        self._get_host = cache(partial(SimulatedHost, self))
         self.handlers: dict[type, Handler] = {
             RowFired: self._log_row,
             EmitEvent: self._emit_event,
-            Clock: lambda process, _: sim.read_clock(process.node),
-            WallClock: lambda *_: sim.now,
+            Clock: lambda process, _: self.read_clock(process.node),
+            WallClock: lambda *_: self.now,
             PendingSignals: lambda process, _: frozenset(process.signals),
             Read: self._read,
             Transact: self._transact,
-            AskPeers: peers.ask,
-            SendAgreement: peers.agree,
-            CollectAgreements: peers.collect,
-            CollectLeaseRequests: peers.collect,
+            AskPeers: self._ask_peers,
+            SendAgreement: self._send_agreement,
+            CollectAgreements: self._collect_messages,
+            CollectLeaseRequests: self._collect_messages,
             FindResetReasons: self._find_reset_reasons,
             KillServices: self._kill_services,
             EndOrphans: self._end_orphans,
@@ -155,24 +157,24 @@ class RequestHandler:
             ResumeWatchdog: lambda process, _: self._connect(process, "resume", 0.0),
             KeepAlive: lambda process, request: self._call_mux(process, "keepalive", request.deadline_s),
             CloseWatchdog: lambda process, _: self._call_mux(process, "close", 0.0),
-            Spawn: self._spawn,
+            Spawn: lambda lrm, request: self.spawn(lrm, request.job),
             CollectOutcomes: self._collect_outcomes,
             FindServices: self._find_services,
             FindCopies: self._find_copies,
-            StopCopy: self._stop_copy,
-            RunCheck: self._run_check,
+            StopCopy: lambda *args: self.run_task(self._stop_copy(*args)),
+            RunCheck: lambda *args: self.run_task(self._run_check(*args)),
             CollectCheckResults: self._collect_check_results,
             RowsDecided: lambda *_: None,
-            PowerOff: self.fence_devices.power_off,
+            PowerOff: lambda *args: self.run_task(self.fence_devices.power_off(*args)),
             CollectPowerOutcomes: self.fence_devices.collect_outcomes,
             Probe: lambda worker, request: self._await(worker, self._get_operations(worker).probe(request)),
-            Start: partial(replicas.prepare_start, self._start),
+            Start: partial(self._prepare_start, self._start),
             RestartMembers: self._start,
             Stop: self._stop,
             AbortOperation: self._unlock,
             RemoveLock: self._unlock,
             Flush: lambda worker, request: self._get_operations(worker).flush(request),
-            CountVotes: lambda *_: sim.count_votes(),
+            CountVotes: lambda *_: self.count_votes(),
             DescribeServices: lambda _, request: collect_facts(request.snapshot, describe_service),
             CanMigrate: lambda _, request: survives_migration(request.sid),
             Migrate: self._migrate,
@@ -181,83 +183,90 @@ class RequestHandler:
             SaveDeadlines: self._save_deadlines,
             OpenHardware: self._open_hardware,
             FeedHardware: lambda mux, request: self._feed(mux, request.timeout_s),
-            ShortenTimeout: lambda mux, _: self._feed(mux, min(SHORTEST_TIMEOUT_S, sim.timing.hardware_s)),
+            ShortenTimeout: lambda mux, _: self._feed(mux, min(SHORTEST_TIMEOUT_S, self.timing.hardware_s)),
             CloseHardware: self._close_hardware,
-            InspectReplica: replicas.inspect,
-            RepeatClaim: replicas.repeat_claim,
+            InspectReplica: lambda run, _: self._get_replica(run).report(),
+            RepeatClaim: lambda run, _: self._request_claim(self._get_replica(run)),
             AwaitRetry: self.wait,
         }
 
     def handle(self, process: SimProcess, request: Request[Any]) -> object:
         """Return the answer, or ANSWER_LATER."""
-        sim, handler = self.sim, self.handlers[type(request)]
-        if not (sim.thread_start_s and _starts_thread(request)):
+        handler = self.handlers[type(request)]
+        if not (self.thread_start_s and _starts_thread(request)):
             return handler(process, request)
-        sim.schedule(sim.thread_start_s, sim.proceed, process, lambda: sim.answer(process, handler(process, request)))
+        self.schedule(
+            self.thread_start_s, self.proceed, process, lambda: self.answer(process, handler(process, request))
+        )
         return ANSWER_LATER
 
     def wait(self, process: SimProcess, request: Any) -> object:
         """Answer after the request's ``duration_s``."""
-        self.sim.schedule(request.duration_s, self.sim.answer, process)
+        self.schedule(request.duration_s, self.answer, process)
         return ANSWER_LATER
 
     def _log_row(self, process: SimProcess, request: RowFired) -> None:
         if request.row not in ROUTINE_ROWS:
-            self.sim.log(process, request.row)
+            self.log(process, request.row)
 
     def _emit_event(self, process: SimProcess, request: EmitEvent) -> None:
-        self.sim.log(process, f"reports {request.event} {dict(request.fields)}")
-        self.sim.log_event(process.actor, request.event, request.fields)
+        self.log_event(process.actor, request.event, request.fields)
 
-    def _spawn(self, process: SimProcess, request: Spawn) -> None:
-        self.sim.log(process, f"spawns {request.job.state} {request.job.sid}, request {request.job.request_id}")
-        self._get_copy_search(process).forget(request.job.sid)
-        self.sim.spawn(process, request.job)
+    def spawn(self, lrm: SimProcess, job: Job) -> None:
+        """Start a worker of an LRM."""
+        self.log(lrm, f"spawns {job.state} {job.sid}, request {job.request_id}")
+        self._get_copy_search(lrm).forget(job.sid)
+        self.checker.on_worker_spawned(lrm, job)
+        node = lrm.node
+        worker = use_table_stepper(self.make_worker(node.name, job))
+        node.workers.append(process := SimProcess(self.next_number(), "worker", node, worker, lrm, worker.work()))
+        self.schedule(self.rng.uniform(0, 0.02) + node.worker_delays_s.pop(job.sid, 0.0), self.answer, process)
 
     def _collect_outcomes(self, process: SimProcess, _: CollectOutcomes) -> object:
-        ended, process.outcomes = tuple(process.outcomes), []
+        ended = tuple(process.outcomes)
+        process.outcomes = []
         return *ended, *(Outcome("", subject, HANG_NOTICE) for subject in get_supervision(process).list_hanging())
 
-    def _run_check(self, lrm: SimProcess, request: RunCheck) -> None:
+    def _run_check(self, lrm: SimProcess, request: RunCheck) -> Task:
         outcome = self.services.check_outcomes.get((lrm.node.name, request.name), "passed")
-
-        def finish() -> None:
-            reason = "" if outcome == "passed" else "injected fault"
-            lrm.check_results[request.name] = "failed" if outcome == "hangs" else outcome, reason
-            if request.is_awaited:
-                self.sim.wake(lrm)
-
-        timeout_s = parse_check(request.check, request.name).timeout_s
-        self.sim.schedule(timeout_s if outcome == "hangs" else self.rng.uniform(0.01, 0.2), finish)
+        if outcome == "hangs":
+            outcome = "failed"
+            yield parse_check(request.check, request.name).timeout_s
+        else:
+            yield self.rng.uniform(0.01, 0.2)
+        lrm.check_results[request.name] = outcome, "" if outcome == "passed" else "injected fault"
+        if request.is_awaited:
+            self.wake(lrm)
 
     def _collect_check_results(self, lrm: SimProcess, _: CollectCheckResults) -> object:
-        ended, lrm.check_results = lrm.check_results, {}
+        ended = lrm.check_results
+        lrm.check_results = {}
         return ended
 
     def _find_copies(self, lrm: SimProcess, request: FindCopies) -> object:
         search = self._get_copy_search(lrm)
-        outcomes, lrm.copy_outcomes = lrm.copy_outcomes, []
+        outcomes = lrm.copy_outcomes
+        lrm.copy_outcomes = []
         for job in request.jobs:
             code = "running" if search.list_copies(job, request.own) else "absent"
             outcomes.append(Outcome(job.request_id, job.sid, code))
         return tuple(outcomes)
 
-    def _stop_copy(self, lrm: SimProcess, request: StopCopy) -> None:
+    def _stop_copy(self, lrm: SimProcess, request: StopCopy) -> Task:
         job = request.job
-
-        def stop() -> None:
-            self.sim.checker.on_copy_stop(lrm.node, job.sid)
+        yield draw_duration_s(self, job.sid, 0.01, 1.5)
+        if lrm.alive:
+            self.checker.on_copy_stop(lrm.node, job.sid)
             code = "stuck"
             with suppress(ServiceError):
                 self._get_copy_search(lrm).stop_copies(job, request.own)
-                self.sim.log(lrm, f"STOPS a copy of {job.sid}")
+                self.log(lrm, f"STOPS a copy of {job.sid}")
                 code = "success"
             lrm.copy_outcomes.append(Outcome(job.request_id, job.sid, code))
 
-        self.sim.schedule(draw_duration_s(self.sim, job.sid, 0.01, 1.5), lambda: stop() if lrm.alive else None)
-
     def _find_services(self, lrm: SimProcess, request: FindServices) -> object:
-        host, working = self._get_host(lrm.node), [worker.machine.job for worker in lrm.node.workers]
+        host = self._get_host(lrm.node)
+        working = [worker.machine.job for worker in lrm.node.workers]
 
         def search(job: Job) -> Outcome:
             code = "unknown"
@@ -270,30 +279,32 @@ class RequestHandler:
     # ------------------------------------------------------------------------------------------------------- calls
 
     def _start_store_call(self, process: SimProcess) -> Call:
-        sim, node, timeout = self.sim, process.node, process.machine.call_timeout
-        began_s = sim.read_clock(node)
-        call = Call(process, STORE_TIMEOUT, lambda: setattr(node, "failed_call_s", sim.now))
-        if sim.adapts_timeouts:
-            call.record_duration = lambda arrived: timeout.record(began_s, sim.read_clock(node), is_answered=arrived)
-        sim.schedule(timeout.choose_s(began_s), self._resume_caller, call)
+        node = process.node
+        timeout = process.machine.call_timeout
+        began_s = self.read_clock(node)
+        call = Call(process, STORE_TIMEOUT, lambda: setattr(node, "failed_call_s", self.now))
+        if self.adapts_timeouts:
+            call.record_duration = lambda arrived: timeout.record(began_s, self.read_clock(node), is_answered=arrived)
+        self.schedule(timeout.choose_s(began_s), self._resume_caller, call)
         return call
 
     def _deliver_answer(self, call: Call, answer: Any, via: Node | None = None) -> None:
         """Deliver an answer, unless the call has timed out or the store's answers do not reach the node ``via``."""
-        if via and (not self.sim.can_reach_store(via) or via.loses_answers):
+        if via and (not self.can_reach_store(via) or via.loses_answers):
             return
         if call.finished:
             if isinstance(answer, Snapshot):  # like the answer to a probe of etcd's driver
                 call.record_duration(True)
         else:
-            call.answer, call.arrived = answer, True
+            call.answer = answer
+            call.arrived = True
             self._resume_caller(call)
 
     def _resume_caller(self, call: Call) -> None:
         """Let the process continue with the current answer. A paused process continues when it is resumed."""
         process = call.process
         if not call.finished and not (process.root.paused and process.next_step):
-            self.sim.proceed(process, self._complete_call, call)
+            self.proceed(process, self._complete_call, call)
 
     def _complete_call(self, call: Call) -> None:
         if not call.finished:
@@ -301,75 +312,77 @@ class RequestHandler:
             call.record_duration(call.arrived)
             if not call.arrived:
                 call.on_timeout()
-            self.sim.answer(call.process, call.answer)
+            self.answer(call.process, call.answer)
 
     def draw_latency_s(self) -> float:
         """Return a random latency of a message to or from the store."""
-        if self.sim.slow_call_probability and self.rng.random() < self.sim.slow_call_probability:
-            return self.rng.uniform(0, 0.4) * self.sim.timing.call_timeout_s
-        return self.rng.expovariate(1 / self.sim.latency_s) + self.sim.store_delay_s / 2
+        if self.slow_call_probability and self.rng.random() < self.slow_call_probability:
+            return self.rng.uniform(0, 0.4) * self.timing.call_timeout_s
+        return self.rng.expovariate(1 / self.latency_s) + self.store_delay_s / 2
 
     def _answer_call(self, call: Call, answer: object, via: Node | None = None) -> None:
-        self.sim.schedule(self.draw_latency_s(), self._deliver_answer, call, answer, via)
+        self.schedule(self.draw_latency_s(), self._deliver_answer, call, answer, via)
 
     def _refuse(self, call: Call, error: Unavailable) -> None:
         call.on_timeout()  # a refusal counts as a failed call, too
         self._answer_call(call, error)
 
     def _read(self, process: SimProcess, request: Read) -> object:
-        sim, node, call = self.sim, process.node, self._start_store_call(process)
+        node = process.node
+        call = self._start_store_call(process)
 
         def read() -> None:
-            if sim.can_reach_store(node):
-                self._answer_call(call, sim.find_store(node).read(request.prefixes), node)
+            if self.can_reach_store(node):
+                self._answer_call(call, self.find_store(node).read(request.prefixes), node)
 
-        if sim.can_reach_store(node):
+        if self.can_reach_store(node):
             if node.store_refuses:
                 self._refuse(call, NO_LEADER)
             else:
-                sim.schedule(self.draw_latency_s(), read)
+                self.schedule(self.draw_latency_s(), read)
         return ANSWER_LATER
 
     def _transact(self, process: SimProcess, request: Transact) -> object:
-        sim, node, call = self.sim, process.node, self._start_store_call(process)
+        node = process.node
+        call = self._start_store_call(process)
         token = Lock.from_document(process.machine.lock) if process.kind == "crm" else Lock()
 
         def write() -> None:
-            self._answer_call(call, sim.commit(process, request, token), node)
+            self._answer_call(call, self.commit(process, request, token), node)
 
         def arrive() -> None:
-            if sim.can_reach_store(node) or self.rng.random() >= LOSS_PROBABILITY:
+            if self.can_reach_store(node) or self.rng.random() >= LOSS_PROBABILITY:
                 write()
 
         def arrive_late() -> None:
-            if sim.can_reach_store(node):
-                sim.log(process, f"LATE: {sorted(request.writes)}")
+            if self.can_reach_store(node):
+                self.log(process, f"LATE: {sorted(request.writes)}")
                 write()
 
-        if (node.store_refuses or node.store_is_full) and sim.can_reach_store(node):
+        if (node.store_refuses or node.store_is_full) and self.can_reach_store(node):
             self._refuse(call, NO_LEADER if node.store_refuses else NO_SPACE)
-        elif later := sim.defer_write(process, request):
+        elif later := self.defer_write(process, request):
             later(write)
-        elif sim.can_reach_store(node):
-            sim.schedule(self.draw_latency_s(), arrive)
+        elif self.can_reach_store(node):
+            self.schedule(self.draw_latency_s(), arrive)
         elif self.rng.random() < LATE_PROBABILITY:
-            sim.schedule_in_boot(node, self.rng.uniform(0, 10), arrive_late)
+            self.schedule_in_boot(node, self.rng.uniform(0, 10), arrive_late)
         return ANSWER_LATER
 
     # ------------------------------------------------------------------------------------- the multiplexer's clients
 
     def _connect(self, process: SimProcess, verb: str, deadline_s: float) -> object:
-        if process.connection and self._is_connected(process.connection):
+        if process.connection and process.connection.is_open:
             return Refused("already open")
         if not (mux := process.node.daemons.get("mux")):
             process.connection = None
             return Refused("no multiplexer")
-        process.connection = MuxConnection(self.sim.next_number(), mux, process)
+        process.connection = MuxConnection(self.next_number(), mux)
         return self._call_mux(process, verb, deadline_s)
 
     def _call_mux(self, process: SimProcess, verb: str, deadline_s: float) -> object:
         client = process.connection
-        if client is None or not self._is_connected(client):
+        if client is None or not client.is_open:
             process.connection = None
             return Refused("not open, or the multiplexer died")
 
@@ -381,15 +394,11 @@ class RequestHandler:
                 self._disconnect(process)
 
         call = Call(process, NO_ANSWER, hang_up)
-        self.sim.schedule(self.sim.timing.call_timeout_s, self._resume_caller, call)
+        self.schedule(self.timing.call_timeout_s, self._resume_caller, call)
         message = Message(client.number, verb, deadline_s)
         client.pending_calls.append((call, message))
         self._post(client.mux, message)
         return ANSWER_LATER
-
-    def _is_connected(self, client: MuxConnection) -> bool:
-        """Whether the connection leads to a multiplexer, or will lead to the next one."""
-        return client.mux.alive or client.number in client.mux.node.saved_deadlines
 
     def _save_deadlines(self, mux: SimProcess, request: SaveDeadlines) -> None:
         mux.node.saved_deadlines = dict(request.deadlines)
@@ -397,7 +406,8 @@ class RequestHandler:
     def hand_over_clients(self, mux: SimProcess) -> None:
         """Connect the clients that a killed multiplexer has left to a new one. Requests that were received are lost."""
         node = mux.node
-        killed, client = node.opened_by, node.connection
+        killed = node.opened_by
+        client = node.connection
         if killed is None or not node.saved_deadlines:
             return
         node.opened_by = mux
@@ -417,29 +427,30 @@ class RequestHandler:
     def _post(self, mux: SimProcess, message: Message) -> None:
         mux.messages.append(message)
         if mux.receive_number:
-            self.sim.schedule(self.rng.uniform(0, 0.002), self._deliver_message, mux, mux.receive_number)
+            self.schedule(self.rng.uniform(0, 0.002), self._deliver_message, mux, mux.receive_number)
 
     def _receive(self, mux: SimProcess, request: Receive) -> object:
         if mux.messages:
             return mux.messages.popleft()
-        mux.receive_number = number = self.sim.next_number()
-        delay_s = (request.until_s - self.sim.read_clock(mux.node)) / mux.node.clock_rate
-        self.sim.schedule(max(0.0001, delay_s), self._deliver_message, mux, number)
+        mux.receive_number = number = self.next_number()
+        delay_s = (request.until_s - self.read_clock(mux.node)) / mux.node.clock_rate
+        self.schedule(max(0.0001, delay_s), self._deliver_message, mux, number)
         return ANSWER_LATER
 
     def _deliver_message(self, mux: SimProcess, receive_number: int) -> None:
         if mux.receive_number == receive_number:
             mux.receive_number = 0
-            self.sim.proceed(mux, lambda: self.sim.answer(mux, mux.messages.popleft() if mux.messages else None))
+            self.proceed(mux, lambda: self.answer(mux, mux.messages.popleft() if mux.messages else None))
 
     def _reply(self, mux: SimProcess, request: Reply) -> None:
         client = mux.node.connection
         if not (client and client.number == request.client and client.pending_calls):
             return
         call, message = client.pending_calls.popleft()
-        lrm, is_accepted = call.process, isinstance(request.answer, Accepted)
+        lrm = call.process
+        is_accepted = isinstance(request.answer, Accepted)
         if is_accepted and message.verb in {"open", "keepalive"}:
-            self.sim.checker.on_deadline_accepted(mux.node, message.deadline_s)
+            self.checker.on_deadline_accepted(mux.node, message.deadline_s)
 
         def deliver() -> None:
             """Deliver the answer. A refused open or resume and an accepted close end the connection."""
@@ -448,10 +459,11 @@ class RequestHandler:
                     self._disconnect(lrm)
                 self._deliver_answer(call, request.answer)
 
-        self.sim.schedule(self.rng.uniform(0, 0.002), deliver)
+        self.schedule(self.rng.uniform(0, 0.002), deliver)
 
     def _disconnect(self, process: SimProcess) -> None:
-        client, process.connection = process.connection, None
+        client = process.connection
+        process.connection = None
         if client and client.mux.alive:
             self._post(client.mux, Message(client.number, "gone"))
 
@@ -459,8 +471,8 @@ class RequestHandler:
         """Close the connections of a process that has ended."""
         if process.kind == "lrm":
             self._disconnect(process)
-        elif process.kind == "mux" and (client := process.node.connection) and not self._is_connected(client):
-            client.owner.connection = None
+        elif process.kind == "mux" and (client := process.node.connection) and not client.is_open:
+            process.node.daemons["lrm"].connection = None
             for call, _ in client.pending_calls:
                 self._deliver_answer(call, Refused("the multiplexer died"))
 
@@ -470,20 +482,21 @@ class RequestHandler:
         node = mux.node
         if node.armed or not node.has_watchdog:
             return False
-        node.armed, node.opened_by = True, mux
-        self._feed(mux, self.sim.timing.hardware_s)
-        self.sim.log(mux, "hardware armed")
+        node.armed = True
+        node.opened_by = mux
+        self._feed(mux, self.timing.hardware_s)
+        self.log(mux, "hardware armed")
         return True
 
     def reset(self, node: Node) -> None:
-        self.sim.log(node.name, "WATCHDOG RESET")
-        self.sim.log_event("hardware", "watchdog_reset", {"node": node.name})
-        self.sim.checker.on_reset(node)
-        self.sim.power_off(node.name, "watchdog")
-        self.sim.reboot(node.name)
+        self.log_event("hardware", "watchdog_reset", {"node": node.name})
+        self.checker.on_reset(node)
+        self.power_off(node.name, "watchdog")
+        self.reboot(node.name)
 
     def _feed(self, mux: SimProcess, timeout_s: float) -> None:
-        node, now_s = mux.node, self.sim.now
+        node = mux.node
+        now_s = self.now
 
         def expire() -> None:
             if node.armed and node.fed_s == now_s:
@@ -491,15 +504,16 @@ class RequestHandler:
 
         if node.armed and node.opened_by is mux:
             node.fed_s = now_s
-            self.sim.schedule_in_boot(node, timeout_s, expire)
+            self.schedule_in_boot(node, timeout_s, expire)
 
     def _close_hardware(self, mux: SimProcess, _: CloseHardware) -> None:
         node = mux.node
         if node.opened_by is mux:
-            node.armed, node.opened_by = False, None
+            node.armed = False
+            node.opened_by = None
             node.saved_deadlines.clear()
-            self.sim.log(mux, "hardware disarmed")
-            self.sim.checker.on_watchdog_closed(node)
+            self.log(mux, "hardware disarmed")
+            self.checker.on_watchdog_closed(node)
 
     # ---------------------------------------------------------------------------------------------------- services
 
@@ -512,23 +526,26 @@ class RequestHandler:
             if process.number in operations:
                 operations.remove(process.number)
                 answer = action()
-                self.sim.schedule(self.rng.uniform(0, 0.05), self.sim.answer, process, answer)
+                self.schedule(self.rng.uniform(0, 0.05), self.answer, process, answer)
 
-        self.sim.schedule(delay_s, finish)
+        self.schedule(delay_s, finish)
         return ANSWER_LATER
 
     def _end_orphans(self, lrm: SimProcess, _: EndOrphans) -> bool:
         """End the commands that an earlier LRM has left."""
-        operations, own = lrm.node.operations, {*get_supervision(lrm).tasks, *(it.number for it in lrm.node.workers)}
+        operations = lrm.node.operations
+        own = {*get_supervision(lrm).tasks, *(it.number for it in lrm.node.workers)}
         # While a service hangs, commands cannot be killed.
         if not self.services.hanging:
             operations.intersection_update(own)
         if operations - own:
-            self.sim.disturb(lrm.node)
+            self.disturb(lrm.node)
         return operations <= own
 
     def _find_reset_reasons(self, lrm: SimProcess, request: FindResetReasons) -> object:
-        node, host, services = lrm.node, self._get_host(lrm.node), self.services
+        node = lrm.node
+        host = self._get_host(lrm.node)
+        services = self.services
         survivors = {job.sid: find_survivor(host, job) for job in request.jobs}
         visible = survivors.keys() - services.undetectable
         storage = [f"the storage of {sid}" for sid in sorted(visible & services.on_shared_storage)]
@@ -537,29 +554,27 @@ class RequestHandler:
         node.reset_reasons = node.reset_reasons or (*request.known, *reasons.values(), *outside_starts)
         return node.reset_reasons
 
-    def _retransmit_later(self, node: Node) -> None:
-        def retransmit() -> None:
+    def _retransmit(self, node: Node) -> Task:
+        while node.pending_writes:
+            yield RETRANSMIT_S
             if not node.cut_off:
                 node.pending_writes.clear()
-            self._retransmit_later(node)
-
-        if node.pending_writes:
-            self.sim.schedule(RETRANSMIT_S, retransmit)
 
     def _kill_services(self, lrm: SimProcess, request: KillServices) -> object:
         """Kill the node's services, and answer whether their end is verified."""
         # Services that are stuck survive, and the end of those whose monitor hangs cannot be verified.
-        node, host, services = lrm.node, self._get_host(lrm.node), self.services
+        node = lrm.node
+        host = self._get_host(lrm.node)
         sids = {job.sid for job in request.jobs}
         for worker in node.workers:
             worker.alive = False
         for ended in (node.workers, node.operations, lrm.outcomes):
             ended.clear()
-        self.sim.checker.on_workers_ended(lrm)
+        self.checker.on_workers_ended(lrm)
         get_supervision(lrm).cancel()
-        node.survivors |= sids & node.running & services.uncontained
-        node.pending_writes |= sids & node.running & services.on_shared_storage
-        self._retransmit_later(node)
+        node.survivors |= sids & node.running & self.services.uncontained
+        node.pending_writes |= sids & node.running & self.services.on_shared_storage
+        self.run_task(self._retransmit(node))
 
         def kill() -> bool:
             killed = set()
@@ -567,10 +582,10 @@ class RequestHandler:
                 with suppress(ServiceError):
                     kill_service(host, job.sid, job.config)
                     killed.add(job.sid)
-            self.sim.log(lrm, f"KILLS {sorted(sids - node.running)}")
+            self.log(lrm, f"KILLS {sorted(sids - node.running)}")
             is_complete = is_kill_complete(host, request.jobs, killed, [Processes("")])
             if not is_complete:
-                self.sim.disturb(node)
+                self.disturb(node)
             return is_complete
 
         return self._finish_later(lrm, self.rng.uniform(0.01, MAX_KILL_S), kill)
@@ -586,44 +601,38 @@ class RequestHandler:
         def resume() -> None:
             if worker.resume is resume:
                 worker.resume = None
-                self.sim.proceed(worker, lambda: self.sim.answer(worker, self._await(worker, waiting)))
+                self.proceed(worker, lambda: self.answer(worker, self._await(worker, waiting)))
 
         try:
             duration_s = next(waiting)
         except StopIteration as end:
             return end.value
         except ServiceError as error:
-            problem = Problem(str(error), self.sim.now)
-            self.sim.finish(worker, replace(undetermined_outcome(worker.machine.job), problem=problem))
+            problem = Problem(str(error), self.now)
+            self.finish(worker, replace(undetermined_outcome(worker.machine.job), problem=problem))
         else:
             worker.resume = resume
-            self.sim.schedule(duration_s / worker.node.clock_rate, resume)
+            self.schedule(duration_s / worker.node.clock_rate, resume)
         return ANSWER_LATER
 
     def _unlock(self, process: SimProcess, request: AbortOperation | RemoveLock) -> object:
         def unlock() -> bool:
             if process.machine.job.purpose is not Purpose.SHUTDOWN:
-                self.sim.checker.on_service_action(process.node, request.sid, "unlock")
+                self.checker.on_service_action(process.node, request.sid, "unlock")
             return self._get_operations(process).unlock(request)
 
-        return self._finish_later(process, draw_duration_s(self.sim, request.sid, 0.01, 0.4), unlock)
+        return self._finish_later(process, draw_duration_s(self, request.sid, 0.01, 0.4), unlock)
 
     def _start(self, worker: SimProcess, request: Start) -> object:
-        self.sim.checker.on_service_action(worker.node, request.sid, "start")
+        self.checker.on_service_action(worker.node, request.sid, "start")
         if not isinstance(request, RestartMembers):
             worker.node.instances[request.sid] = name_instance(request.sid, request.config)
         return self._await(worker, self._get_operations(worker).start(request))
 
     def _stop(self, worker: SimProcess, request: Stop) -> object:
-        def stop() -> Waiting[bool]:
-            has_stopped = yield from self._get_operations(worker).stop(request)
-            if has_stopped:
-                self.sim.log(worker, f"STOPS {request.sid}")
-            return has_stopped
-
         if worker.machine.job.purpose is not Purpose.SHUTDOWN:
-            self.sim.checker.on_service_action(worker.node, request.sid, "stop")
-        return self._await(worker, stop())
+            self.checker.on_service_action(worker.node, request.sid, "stop")
+        return self._await(worker, self._get_operations(worker).stop(request))
 
     def _move(self, worker: SimProcess, request: Migrate) -> bool:
         """Move a service, or only its data, to a target that is reachable. Returns whether it has left its node."""
@@ -635,14 +644,14 @@ class RequestHandler:
         return True
 
     def _arrive(self, worker: SimProcess, request: Migrate, *, is_running: bool) -> None:
-        target = self.sim.nodes[request.target]
-        self.sim.log(worker, f"MOVES {request.sid} to {target.name}")
+        self.log(worker, f"MOVES {request.sid} to {request.target}")
         if is_running:
+            target = self.nodes[request.target]
             target.running.add(request.sid)
-            self.sim.checker.on_service_running(target, request.sid)
+            self.checker.on_service_running(target, request.sid)
 
     def _migrate(self, process: SimProcess, request: Migrate) -> object:
-        target = self.sim.nodes[request.target]
+        target = self.nodes[request.target]
         boot = target.boot_number
 
         def move() -> bool:
@@ -652,19 +661,15 @@ class RequestHandler:
 
         if request.live and request.sid in self.services.stalling:
             self.services.stalling.remove(request.sid)
-            self._await_cancellation(process)
+            self.run_task(self._await_cancellation(process))
             return self._finish_later(process, STALL_S, lambda: False)
-        return self._finish_later(process, draw_duration_s(self.sim, request.sid, 0.1, 2.0), move)
+        return self._finish_later(process, draw_duration_s(self, request.sid, 0.1, 2.0), move)
 
-    def _await_cancellation(self, worker: SimProcess) -> None:
+    def _await_cancellation(self, worker: SimProcess) -> Task:
         """Let a stalled move fail as soon as it is cancelled. For any other move, a cancellation comes too late."""
-
-        def check() -> None:
-            if not (worker.alive and worker.number in worker.node.operations):
-                return
+        yield 1.0
+        while worker.alive and worker.number in worker.node.operations:
             if worker.machine.job.request_id in worker.root.machine.duties.cancelled_moves:
                 self._finish_later(worker, 0.0, lambda: False)
-            else:
-                self.sim.schedule(1.0, check)
-
-        self.sim.schedule(1.0, check)
+                return
+            yield 1.0

@@ -163,7 +163,8 @@ class ScenarioRun:
                 raise ConvergenceError("; ".join(problems) + f" (at {self.sim.now:.0f} s)")
 
     def _write_stats(self) -> None:
-        store, stats = self.sim.store, self.sim.stats
+        store = self.sim.store
+        stats = self.sim.stats
         sids = store[RESOURCES].value or ()
         measured = {
             STATIC_STATS: dump(stats.static_stats(sids)),

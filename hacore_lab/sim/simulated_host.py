@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 from typing import Any, TypeAlias
 
@@ -16,8 +15,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.daemons import replica_runs
-from hacore.core.daemons.replica_runs import RETRY_S, AwaitRetry, InspectReplica, RepeatClaim
-from hacore.core.documents.node_reports import ReplicaReport, read_current
+from hacore.core.daemons.replica_runs import RETRY_S, AwaitRetry
+from hacore.core.documents.node_reports import read_current
 from hacore.core.documents.schema import RESOURCES, STALE_LOCKS
 from hacore.core.errors import RefusedError
 from hacore.core.evidence import verdicts
@@ -71,6 +70,7 @@ from hacore_lab.sim.mirror import Mirror, Replica
 from hacore_lab.sim.node_state import ANSWER_LATER, Node, SimProcess
 from hacore_lab.sim.part_faults import Operation
 from hacore_lab.sim.simulator_control import SimulatorControl
+from hacore_lab.sim.simulator_core import Task
 
 
 def describe_service(sid: str, config: Mapping[str, JSON]) -> ServiceDescription:
@@ -118,31 +118,31 @@ class _Client(Struct):
     call_timeout: CallTimeout
 
 
-class Replicas(Struct):
-    """The replicated devices of a cluster, and the runs of the replica table.
+class Replicas(SimulatorControl):
+    """The part of the simulator with the replicated devices, and the runs of the replica table.
 
     Each run is a process, so it shares the faults of the store and of its node. A claim can be paused and killed by
     itself.
     """
 
-    sim: SimulatorControl
-    mirrors: dict[str, Mirror] = {}
-    """By the name of the data. Without a mirror, only the record decides where a service may start."""
-    _checks: dict[Replica, tuple[SimProcess, float]] = {}
-    """The last check of each replica, and when it began, without skipped time."""
-    _refusals: dict[tuple[Node, str], str] = {}
-    """By node and data: why the table has refused the last start; "" if it has not."""
+    def __init__(self, *args: Any) -> None:
+        super().__init__(*args)
+        self.mirrors: dict[str, Mirror] = {}
+        """By the name of the data. Without a mirror, only the record decides where a service may start."""
+        self._refusals: dict[tuple[Node, str], str] = {}
+        """By node and data: why the table has refused the last start; "" if it has not."""
 
     def add_mirror(self, name: str, *nodes: str) -> Mirror:
         """Create a device with equal replicas on these two nodes."""
-        mirror = self.mirrors[name] = Mirror(name, {node: Replica(self.sim.nodes[node]) for node in nodes})
-        self._step(mirror)
+        mirror = self.mirrors[name] = Mirror(name)
+        mirror.replicas = {node: Replica(mirror, self.nodes[node]) for node in nodes}
+        self._step_mirror(mirror)
         return mirror
 
-    def find_problem(self) -> str:
+    def find_replica_problem(self) -> str:
         """Return why the cluster has not converged; "" if all replicas are in sync, and are recorded as current."""
         for name, mirror in self.mirrors.items():
-            current = read_current(self.sim.store.read(), name)
+            current = read_current(self.store.read(), name)
             if not mirror.is_in_sync or current != sorted(mirror.replicas):
                 sync = "in sync" if mirror.is_in_sync else "out of sync"
                 return f"{name} is {sync}, and its record names {current}"
@@ -150,63 +150,58 @@ class Replicas(Struct):
 
     # ------------------------------------------------------------------------------------------------------ devices
 
-    def _step(self, mirror: Mirror) -> None:
-        rng = self.sim.rng
+    def _step_mirror(self, mirror: Mirror) -> None:
         mirror.update_link()
-        if mirror.is_connected and rng.random() < RESYNC_PROBABILITY:
+        if mirror.is_connected and self.rng.random() < RESYNC_PROBABILITY:
             mirror.resynchronise()
         for replica in mirror.replicas.values():
-            if not mirror.is_connected and rng.random() < NOTICE_PROBABILITY:
+            if not mirror.is_connected and self.rng.random() < NOTICE_PROBABILITY:
                 replica.connected_boot = 0
-            if mirror.is_suspended(replica) and replica.claim is None:
-                self._request_claim(mirror, replica)
-            if mirror.is_primary(replica):
-                mirror.write(replica)
-            self._check_if_due(mirror, replica)
-        self.sim.checker.on_mirror_changed(mirror)
-        self.sim.schedule(rng.uniform(0, MAX_STEP_S), self._step, mirror)
+            if replica.is_suspended and replica.claim is None:
+                self._request_claim(replica)
+            if replica.is_primary:
+                replica.write()
+            self._check_if_due(replica)
+        self.checker.on_mirror_changed(mirror)
+        self.schedule(self.rng.uniform(0, MAX_STEP_S), self._step_mirror, mirror)
 
-    def _request_claim(self, mirror: Mirror, replica: Replica) -> None:
+    def _request_claim(self, replica: Replica) -> None:
         """Start a claim if the device needs one, and has none in progress."""
 
         def claim() -> RequestGenerator[None]:
             with suppress(RefusedError):
-                yield from replica_runs.claim(replica.node.name, mirror.name, self.sim.tables)
+                yield from replica_runs.claim(replica.node.name, replica.mirror.name, self.tables)
                 if replica.claim is process:
                     replica.is_alone = True
 
         is_claiming = replica.claim is not None and replica.claim.alive
         if replica.is_up_to_date and not (replica.sees_peer or replica.is_alone or is_claiming):
-            process = replica.claim = self._run(replica.node, mirror.name, claim(), None)
+            process = replica.claim = self._run_table(replica.node, replica.mirror.name, claim(), None)
 
-    def _check_if_due(self, mirror: Mirror, replica: Replica) -> None:
-        lrm, now_s = replica.node.daemons.get("lrm"), self.sim.unskipped_s
-        if lrm is None or not lrm.machine.quorate:
+    def _check_if_due(self, replica: Replica) -> None:
+        node = replica.node
+        name = replica.mirror.name
+        lrm = node.daemons.get("lrm")
+        if not (lrm and lrm.machine.quorate) or (replica.check and replica.check.alive):
             return
-        last, began_s = self._checks.get(replica, (None, -self.sim.timing.monitor_s))
-        is_due = now_s >= began_s + self.sim.timing.monitor_s and not (last and last.alive)
-        if is_due and any(mirror.name in names for names in lrm.machine.duties.status.replicas.values()):
-            check = replica_runs.check(replica.node.name, mirror.name, self.sim.tables)
-            self._checks[replica] = self._run(replica.node, mirror.name, check, lrm), now_s
+        is_due = self.unskipped_s >= replica.checked_s + self.timing.monitor_s
+        if is_due and any(name in names for names in lrm.machine.duties.status.replicas.values()):
+            replica.check = self._run_table(node, name, replica_runs.check(node.name, name, self.tables), lrm)
+            replica.checked_s = self.unskipped_s
 
-    def _run(self, node: Node, name: str, requests: RequestGenerator[Any], lrm: SimProcess | None) -> SimProcess:
-        client = _Client(name, CallTimeout(self.sim.timing))
-        process = SimProcess(self.sim.next_number(), "replica", node, client, lrm, requests)
+    def _run_table(self, node: Node, name: str, requests: RequestGenerator[Any], lrm: SimProcess | None) -> SimProcess:
+        client = _Client(name, CallTimeout(self.timing))
+        process = SimProcess(self.next_number(), "replica", node, client, lrm, requests)
         node.replica_runs.append(process)
-        self.sim.schedule(self.sim.rng.uniform(0, 0.02), self.sim.answer, process)
+        self.schedule(self.rng.uniform(0, 0.02), self.answer, process)
         return process
 
-    def inspect(self, run: SimProcess, _: InspectReplica) -> ReplicaReport:
-        mirror = self.mirrors[run.machine.name]
-        return mirror.report(mirror.replicas[run.node.name])
-
-    def repeat_claim(self, run: SimProcess, _: RepeatClaim) -> None:
-        mirror = self.mirrors[run.machine.name]
-        self._request_claim(mirror, mirror.replicas[run.node.name])
+    def _get_replica(self, run: SimProcess) -> Replica:
+        return self.mirrors[run.machine.name].replicas[run.node.name]
 
     # ------------------------------------------------------------------------------------------------------- starts
 
-    def prepare_start(self, start: Handler, worker: SimProcess, request: Start) -> object:
+    def _prepare_start(self, start: Handler, worker: SimProcess, request: Start) -> object:
         """Run the table for the service's replicated data, and wait for its device. Then ``start`` answers, later."""
         names = describe_service(request.sid, request.config).replicas
         if not names:
@@ -216,26 +211,26 @@ class Replicas(Struct):
         def prepare() -> RequestGenerator[None]:
             refusal = ""
             try:
-                yield from replica_runs.require_current(worker.node.name, name, self.sim.tables)
+                yield from replica_runs.require_current(worker.node.name, name, self.tables)
             except RefusedError as problem:
                 refusal = f"{request.sid}: {problem}"
             else:
                 yield from self._await_device(worker, name)
             if worker.alive:
                 self._refusals[worker.node, name] = refusal
-                self.sim.answer(worker, start(worker, request))
+                self.answer(worker, start(worker, request))
 
-        self._run(worker.node, name, prepare(), worker.root)
+        self._run_table(worker.node, name, prepare(), worker.root)
         return ANSWER_LATER
 
     def _await_device(self, worker: SimProcess, name: str) -> RequestGenerator[None]:
         mirror = self.mirrors.get(name)
-        if mirror is None or (replica := mirror.replicas.get(worker.node.name)) is None:
+        if not (mirror and (replica := mirror.replicas.get(worker.node.name))):
             return
         for _ in range(PROMOTION_TRIES):
-            if not worker.alive or mirror.can_promote(replica):
+            if not worker.alive or replica.can_promote:
                 return
-            self._request_claim(mirror, replica)
+            self._request_claim(replica)
             yield from ask(AwaitRetry(RETRY_S, "the device refuses the promotion"))
 
     def promote(self, node: Node, sid: str, config: Mapping[str, JSON]) -> str:
@@ -245,9 +240,9 @@ class Replicas(Struct):
                 return refusal
             if mirror := self.mirrors.get(name):
                 replica = mirror.replicas.get(node.name)
-                if replica is None or not mirror.can_promote(replica):
+                if not (replica and replica.can_promote):
                     return f"the device refuses to promote {name} on {node.name}"
-                self.sim.checker.on_promotion(mirror, replica)
+                self.checker.on_promotion(replica)
         return ""
 
 
@@ -256,7 +251,9 @@ _HAS_ENDED = (Processes(""),)
 _NO_ANSWER = (Unknown("its manager does not answer"),)
 
 # A ``unit`` is an empty, disabled wrapper around an instance, like Debian's PostgreSQL. The instance has a socket.
-_WRAPPER, _INSTANCE, _SOCKET = "server.service", "server@1.service", "server@1.socket"
+_WRAPPER = "server.service"
+_INSTANCE = "server@1.service"
+_SOCKET = "server@1.socket"
 _LINKS = {
     _WRAPPER: UnitLinks(consists_of=(_INSTANCE,), pulls_in=(_INSTANCE,)),
     _INSTANCE: UnitLinks(part_of=(_WRAPPER,), started_by=(_WRAPPER, _SOCKET)),
@@ -293,7 +290,9 @@ class SimulatedDriver(Killable, Lockable, Migratable, Packaged, Registered):
 
     def __init__(self, sim: SimulatorControl, node: Node) -> None:
         super().__init__(Path(), node.name)
-        self._sim, self._services, self._machine = sim, sim.services, node
+        self._sim = sim
+        self._services = sim.services
+        self._machine = node
 
     stop_timeout_s = 0.0
     can_continue_elsewhere = False
@@ -322,12 +321,16 @@ class SimulatedDriver(Killable, Lockable, Migratable, Packaged, Registered):
         service = _find_service(sid, config)
         if service in self._services.unresponsive:
             return _NO_ANSWER
-        if self._services.is_hidden(self.node, service):
+        if self._is_hidden(service):
             return (Report("stopped"),)
         if symptom := self._services.faults.find_symptom(self.node, service, sid, "monitor"):
             processes = Processes("1" if sid in self._services.running_parts(self.node, service) else "")
             return Report("error" if symptom == "fails" else "silent", "its monitor has no result"), processes
         return self._observe_processes(service, sid)
+
+    def _is_hidden(self, service: str) -> bool:
+        # Only a recorded service is hidden: hacore assumes that a probe finds a service that it has not started.
+        return service in self._services.hidden and service in self._machine.started
 
     def _try(self, service: str, part: str, operation: Operation) -> None:
         """Count a start or a stop, and raise ServiceError if it has a fault."""
@@ -335,13 +338,15 @@ class SimulatedDriver(Killable, Lockable, Migratable, Packaged, Registered):
         if self._services.faults.find_symptom(self.node, service, part, operation):
             raise ServiceError(f"{part}: its {operation} has failed")
 
-    def _schedule_crash(self, service: str, part: str) -> None:
+    def _crash_later(self, service: str, part: str) -> Task:
         """Let a part that is in a crash loop crash, unless it has been started again by then."""
-        calls, key = self._services.driver_calls, ("start", self.node, service, part)
+        calls = self._services.driver_calls
+        key = ("start", self.node, service, part)
         starts = calls[key]
         if (uptime_s := self._services.faults.find_uptime_s(self.node, service, part)) is not None:
-            crash = partial(self._services.crash, self.node, service, part)
-            self._sim.schedule(uptime_s, lambda: crash() if calls[key] == starts else None)
+            yield uptime_s
+            if calls[key] == starts:
+                self._services.crash(self.node, service, part)
 
     def _observe_processes(self, service: str, part: str) -> Observations:
         is_running = part in self._services.running_parts(self.node, service)
@@ -360,7 +365,7 @@ class SimulatedDriver(Killable, Lockable, Migratable, Packaged, Registered):
         service = _find_service(sid, config)
         self._try(service, sid, "start")
         self._services.start(self.node, service, sid)
-        self._schedule_crash(service, sid)
+        self._sim.run_task(self._crash_later(service, sid))
         effects = self._machine.side_effects
         effects.present |= dict.fromkeys(effects.upcoming, "")
         effects.upcoming.clear()
@@ -369,7 +374,7 @@ class SimulatedDriver(Killable, Lockable, Migratable, Packaged, Registered):
 
     def stop(self, sid: str, config: Config, timeout_s: float) -> Observations:
         service = _find_service(sid, config)
-        if self._services.is_hidden(self.node, service):
+        if self._is_hidden(service):
             return _NO_ANSWER
         self._try(service, sid, "stop")
         self._services.stop(self.node, service, sid)
@@ -386,7 +391,8 @@ class SimulatedDriver(Killable, Lockable, Migratable, Packaged, Registered):
 
     def unlock(self, sid: str, config: Config, is_abort: bool) -> None:
         """Abort the operation, which removes its lock, or remove a stale lock."""
-        service, resources = _find_service(sid, config), self._sim.store[RESOURCES].value
+        service = _find_service(sid, config)
+        resources = self._sim.store[RESOURCES].value
         if busy := self._services.find_lock(service):
             if busy.is_in_progress != is_abort or not (is_abort or busy.operation in STALE_LOCKS):
                 raise ServiceError(f"{sid}: its lock is not known to be stale")
@@ -410,7 +416,8 @@ class GuestDriver(SimulatedDriver, Claiming):
                 return None
             return "running" if sid in owner.running else "stopped"
 
-        owner, ties = self._services.owners.get(sid, ""), super().read_registration(sid, config, released_by)
+        owner = self._services.owners.get(sid, "")
+        ties = super().read_registration(sid, config, released_by)
         holder = verdicts.find_holder(self.node, owner, released_by, read_status)
         is_left_behind = owner in released_by and not (holder or ties.has_local_data)
         return NodeTies(holder, owner == self.node, ties.obstacle, is_left_behind)
@@ -441,6 +448,10 @@ class CopyDriver(SimulatedDriver):
         return self._observe_processes(service, sid)
 
 
+def _identify(part: Part) -> tuple[str, str]:
+    return _find_service(part.sid, part.config), part.sid
+
+
 @dataclass
 class _Records(StartRecords):
     _configs: dict[str, Config]
@@ -465,31 +476,29 @@ class _Records(StartRecords):
         return [*self._configs]
 
     def is_part_started(self, part: Part) -> bool:
-        return (_find_service(part.sid, part.config), part.sid) in self._parts
+        return _identify(part) in self._parts
 
     def write_part(self, part: Part) -> None:
-        self._parts.add((_find_service(part.sid, part.config), part.sid))
+        self._parts.add(_identify(part))
 
     def remove_part(self, part: Part) -> None:
-        self._parts.discard((_find_service(part.sid, part.config), part.sid))
+        self._parts.discard(_identify(part))
 
 
 class SimulatedHost(ServiceHost):
     """A simulated node. Its operations take no time, because the handler of each request has waited for them."""
 
-    def __init__(
-        self, sim: SimulatorControl, replicas: Replicas, node: Node, driver: type[SimulatedDriver] = SimulatedDriver
-    ) -> None:
-        self._sim, self._node, self._driver = sim, node, driver(sim, node)
-        self._replicas = replicas
+    def __init__(self, sim: Replicas, node: Node, driver: type[SimulatedDriver] = SimulatedDriver) -> None:
+        self._sim = sim
+        self._node = node
+        self._driver = driver(sim, node)
         self._guests = GuestDriver(sim, node) if driver is SimulatedDriver else self._driver
-        self.started = _Records(sim.services.started[node.name], sim.services.started_parts[node.name])
-        self.unflushed, self.side_effects = _Records(sim.services.unflushed[node.name], set()), node.side_effects
+        self.started = _Records(node.started, node.started_parts)
+        self.unflushed = _Records(node.unflushed, set())
+        self.side_effects = node.side_effects
 
     def list_parts(self, sid: str, config: Config) -> list[Part]:
-        if (parts := list_parts(sid)) == (sid,):
-            return [Part(sid, config)]
-        return [Part(part, {"part_of": sid}) for part in parts]
+        return [Part(part, config if part == sid else {"part_of": sid}) for part in list_parts(sid)]
 
     def list_exclusive_uses(self, sid: str, config: Config) -> list[str]:
         return [*self._driver.describe_uses(sid, config).exclusive]
@@ -500,7 +509,8 @@ class SimulatedHost(ServiceHost):
     def observe_storage(
         self, sid: str, server_ports: ServerPorts = (), *, is_urgent: bool = False, skips_flush: bool = False
     ) -> Observations:
-        silent, cached = [], self._sim.services.cached_writes[self._node.name]
+        silent = []
+        cached = self._sim.services.cached_writes[self._node.name]
         if skips_flush:
             cached.add(sid)
         elif self._node.has_hanging_mount:
@@ -522,7 +532,7 @@ class SimulatedHost(ServiceHost):
 
     def require_current(self, parts: Iterable[Part]) -> None:
         for part in parts:
-            if refusal := self._replicas.promote(self._node, part.sid, part.config):
+            if refusal := self._sim.promote(self._node, part.sid, part.config):
                 raise StartRefusedError(refusal)
 
     def read_clock_s(self) -> float:

@@ -14,15 +14,18 @@ from hacore_lab.sim.cluster_state import list_parts
 from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.part_faults import AGENT_TIMEOUT_S
 from hacore_lab.sim.simulator_control import SimulatorControl
+from hacore_lab.sim.simulator_core import Task
 from hacore_lab.table_stepper import use_table_stepper
 
 HANG_DELAY_S = 12.0
 """The additional time it takes to start, stop or move a service that hangs."""
 PROBE_GIVE_UP_S = MONITOR_TRIES * (AGENT_TIMEOUT_S + RETRY_S)
 """The time after which a worker gives up on a monitor that keeps timing out."""
+_DELAYS_S = {"times_out": AGENT_TIMEOUT_S, "hangs": inf, None: 0.0}
 LONGEST_S = {"start": 0.4, "stop": 1.5}
 """How long the start and the stop of a whole service may take."""
-PASSED, TIMED_OUT = CheckResult("passed"), CheckResult("failed", "timed out")
+PASSED = CheckResult("passed")
+TIMED_OUT = CheckResult("failed", "timed out")
 
 
 def draw_duration_s(sim: SimulatorControl, sid: str, min_s: float, max_s: float) -> float:
@@ -36,9 +39,14 @@ class SimulatedSupervision(Supervision):
 
     def __init__(self, sim: SimulatorControl, lrm: SimProcess) -> None:
         super().__init__(
-            self._begin_task, HealthTracker(self._begin_check), partial(self.give_notice, code=PROGRESS_NOTICE)
+            self._begin_task,
+            HealthTracker(lambda monitor: sim.run_task(self._check_health(monitor))),
+            partial(self.give_notice, code=PROGRESS_NOTICE),
         )
-        self._sim, self._lrm, self._node, self.tables = sim, lrm, lrm.node, sim.tables
+        self._sim = sim
+        self._lrm = lrm
+        self._node = lrm.node
+        self.tables = sim.tables
         self.tasks: dict[int, PartTask] = {}
         """Those that have not ended, by their number among the node's operations."""
 
@@ -70,12 +78,14 @@ class SimulatedSupervision(Supervision):
 
     def _find_delay_s(self, task: PartTask) -> float:
         """Return for how long a fault holds the task. Monitors need no disk, but starts and stops are recorded."""
-        sid, services = task.job.sid, self._sim.services
+        sid = task.job.sid
+        services = self._sim.services
+        symptom = services.faults.find_symptom(self._node.name, sid, task.part, task.kind)
         if sid in self._node.hanging or (task.kind != "monitor" and STATE_DISK in self._node.hanging):
             return inf
         if task.kind == "monitor" and sid in services.unresponsive:
             return AGENT_TIMEOUT_S
-        return services.faults.find_delay_s(self._node.name, sid, task.part, task.kind)
+        return _DELAYS_S.get(symptom, 0.0)
 
     def _finish(self, number: int, task: PartTask, waited_s: float) -> None:
         """End the task unless it must wait. A start or stop outlasts its LRM, until the next LRM kills it."""
@@ -96,7 +106,8 @@ class SimulatedSupervision(Supervision):
         self._wake_worker(task.job.sid)
 
     def _run(self, task: PartTask) -> None:
-        sid, node = task.job.sid, self._node
+        sid = task.job.sid
+        node = self._node
         if task.kind != "monitor" and task.job.purpose is not Purpose.SHUTDOWN:
             self._sim.checker.on_service_action(node, sid, task.kind)
         was_running = sid in node.running
@@ -105,10 +116,10 @@ class SimulatedSupervision(Supervision):
         except ServiceError as problem:
             task.problem = problem
         task.is_done = True
+        if was_running != (sid in node.running):
+            self._sim.log(self._lrm, f"STOPS {sid}" if was_running else f"STARTS {sid}")
         if task.kind == "start" and sid in node.running:
             node.copies.discard(sid)  # it is the legitimate instance now
-            if not was_running:
-                self._sim.log(self._lrm, f"STARTS {sid}")
             self._sim.checker.on_service_running(node, sid)
 
     def _wake_worker(self, sid: str) -> None:
@@ -133,18 +144,16 @@ class SimulatedSupervision(Supervision):
 
     # ----------------------------------------------------------------------------------------------- health checks
 
-    def _begin_check(self, monitor: Monitor) -> None:
-        has_passed = self._sim.services.answers(self._node.name, monitor.sid, monitor.part)
-        duration_s = 0.01 if has_passed else monitor.counter.check.timeout_s
-        self._sim.schedule(duration_s, self._end_check, monitor, PASSED if has_passed else TIMED_OUT)
-
-    def _end_check(self, monitor: Monitor, result: CheckResult) -> None:
-        if not self._lrm.alive or self.health.monitors.get(monitor.sid, {}).get(monitor.part) is not monitor:
-            return
-        now_s = self._sim.read_clock(self._node)
-        if not self._lrm.paused and monitor.record(result, now_s):
-            self.give_notice(monitor.sid)
-        self._sim.schedule(monitor.counter.interval_s(now_s), self._begin_check, monitor)
+    def _check_health(self, monitor: Monitor) -> Task:
+        while True:
+            has_passed = self._sim.services.answers(self._node.name, monitor.sid, monitor.part)
+            yield 0.01 if has_passed else monitor.counter.check.timeout_s
+            if not self._lrm.alive or self.health.monitors.get(monitor.sid, {}).get(monitor.part) is not monitor:
+                return
+            now_s = self._sim.read_clock(self._node)
+            if not self._lrm.paused and monitor.record(PASSED if has_passed else TIMED_OUT, now_s):
+                self.give_notice(monitor.sid)
+            yield monitor.counter.interval_s(now_s)
 
 
 def get_supervision(lrm: SimProcess) -> SimulatedSupervision:

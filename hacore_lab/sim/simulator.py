@@ -35,7 +35,6 @@ from hacore.core.manager.node_lifecycle import TimingChange, timing_key
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.requests import (
     JSON,
-    Job,
     Problem,
     Request,
     Sleep,
@@ -45,9 +44,7 @@ from hacore.core.protocol.table import Table
 from hacore_lab.sim.node_links import Clones
 from hacore_lab.sim.node_state import ANSWER_LATER, Node, SimProcess
 from hacore_lab.sim.request_handlers import RequestHandler
-from hacore_lab.sim.simulated_host import Replicas
 from hacore_lab.sim.simulated_parts import SimulatedSupervision, get_supervision
-from hacore_lab.sim.simulator_control import SimulatorControl
 from hacore_lab.sim.state_checker import SafetyChecker
 from hacore_lab.table_stepper import use_table_stepper
 
@@ -60,7 +57,7 @@ SHUTDOWN_TIMEOUT_S = 60.0
 """A node that has not shut down after this time is powered off."""
 
 
-class Simulator(SimulatorControl):
+class Simulator(RequestHandler):
     """Nodes, store and clock; the same arguments give the same run, event by event."""
 
     ends_slow_shutdowns = True
@@ -89,14 +86,13 @@ class Simulator(SimulatorControl):
             "lrm": lambda node: lrm(node, self.timings[node], tables),
         }
         self.tables = tables
-        self.make_worker: Callable[[str, Job], Worker] = lambda node, job: worker(node, job, tables)
+        self.make_worker = lambda node, job: worker(node, job, tables)
         self.before_request: Callable[[SimProcess, Request[Any]], None] = lambda *_: None
         """Called before each request of a process; may pause or kill it."""
         self.required_settings: dict[str, JSON] = {}
         """The settings that an operator must keep."""
-        self.checker, self.observers = SafetyChecker(self), []
-        self.replicas = Replicas(self)
-        self.handler = RequestHandler(self, self.replicas)
+        self.checker = SafetyChecker(self)
+        self.observers = []
         self.clones = Clones(self)
 
     # -------------------------------------------------------------------------------------------- nodes and daemons
@@ -114,7 +110,9 @@ class Simulator(SimulatorControl):
         if node.powered or node.is_defective:
             return
         drift = self.timing.drift * 0.99
-        node.powered, node.boot_number, node.shutdown_kind = True, node.boot_number + 1, ""
+        node.powered = True
+        node.boot_number += 1
+        node.shutdown_kind = ""
         node.clock_rate = 1 + self.rng.uniform(-drift, drift)
         node.clock_offset_s = self.rng.uniform(0, 1000) - node.clock_rate * self.now
         node.disabled_daemons.clear()
@@ -139,7 +137,7 @@ class Simulator(SimulatorControl):
         for observer in self.observers:
             observer.on_daemon_started(process)
         if kind == "mux":
-            self.handler.hand_over_clients(process)
+            self.hand_over_clients(process)
         elif kind == "lrm":
             process.supervision = SimulatedSupervision(self, process)
         self.log_event(process.actor, "daemon_state", {"from": "startup", "to": process.machine.public_state})
@@ -167,7 +165,8 @@ class Simulator(SimulatorControl):
         self.log(process, "RESUMED")
         process.paused = False
         for each in [process, *process.node.list_threads(process)]:
-            next_step, each.next_step = each.next_step, None
+            next_step = each.next_step
+            each.next_step = None
             if next_step:
                 self.schedule(0.0, self.proceed, each, next_step)
 
@@ -190,7 +189,8 @@ class Simulator(SimulatorControl):
 
     def _restart_later(self, process: SimProcess, delay_s: float) -> None:
         """Let the init system restart a daemon, unless the node is shutting down or the daemon runs again."""
-        node, kind = process.node, process.kind
+        node = process.node
+        kind = process.kind
 
         def restart() -> None:
             is_held = node.is_reloading and kind != "mux" and "lrm" not in node.daemons
@@ -206,11 +206,12 @@ class Simulator(SimulatorControl):
 
     def _remove_process(self, process: SimProcess) -> None:
         """Remove a process that has ended, with its workers and connections."""
-        node, process.alive = process.node, False
+        node = process.node
+        process.alive = False
         node.daemons.pop(process.kind, None)
         for thread in node.list_threads(process):
             node.end_thread(thread)
-        self.handler.close_connections(process)
+        self.close_connections(process)
 
     def cut(self, name: str) -> None:
         self.log(name, "CUT")
@@ -344,13 +345,6 @@ class Simulator(SimulatorControl):
             process.generator = process.machine.run_round()
             self.proceed(process, self._send, process, None)
 
-    def spawn(self, lrm: SimProcess, job: Job) -> None:
-        self.checker.on_worker_spawned(lrm, job)
-        node = lrm.node
-        worker = use_table_stepper(self.make_worker(node.name, job))
-        node.workers.append(process := SimProcess(self.next_number(), "worker", node, worker, lrm, worker.work()))
-        self.schedule(self.rng.uniform(0, 0.02) + node.worker_delays_s.pop(job.sid, 0.0), self.answer, process)
-
     def answer(self, process: SimProcess, answer: Any = None) -> None:
         if answer is not ANSWER_LATER:
             self.proceed(process, self._send, process, answer)
@@ -358,7 +352,9 @@ class Simulator(SimulatorControl):
     def _send(self, process: SimProcess, answer: Any) -> None:
         """Send an answer to a process, and handle its requests until one has to wait for its answer."""
         assert process.generator is not None
-        send, handle, root = process.generator.send, self.handler.handle, process.root
+        send = process.generator.send
+        handle = self.handle
+        root = process.root
         failing_requests = process.node.failing_requests
         while True:
             if process.request is not None:
@@ -384,18 +380,19 @@ class Simulator(SimulatorControl):
                 return
 
     def _handle_delayed(self, process: SimProcess, request: Request[Any]) -> None:
-        self.answer(process, self.handler.handle(process, request))
+        self.answer(process, self.handle(process, request))
 
     def _interrupt_round(self, daemon: SimProcess) -> None:
         """Raise an exception in a daemon's host. As on a real node, only an LRM with an open watchdog continues."""
         self.disturb(daemon.node)
+        if daemon.connection is None:
+            self.kill(daemon)
+            return
         try:
             raise RuntimeError("injected fault")
         except RuntimeError as problem:
-            if daemon.connection is None:
-                self.kill(daemon)
-                return
-            daemon.generator, daemon.request = daemon.machine.abandon_round(problem), None
+            daemon.generator = daemon.machine.abandon_round(problem)
+            daemon.request = None
         self._send(daemon, None)
 
     def finish(self, process: SimProcess, result: Any) -> None:
@@ -419,7 +416,6 @@ class Simulator(SimulatorControl):
             if not process.machine.is_finished:
                 self._start_round(process)
         elif result is None:
-            self.log(process, "exits")
             self.log_event(process.actor, "daemon_exit")
             self._remove_process(process)
             self._restart_later(process, self.rng.uniform(0.1, 5.0))

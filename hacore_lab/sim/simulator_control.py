@@ -7,20 +7,15 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
-from functools import cache, partial
+from functools import partial
 from typing import Any, Protocol
 
 from hacore.core.protocol.locks import MANAGER_LOCK_KEY
-from hacore.core.protocol.requests import JSON, STATE_DISK, Committed, Conflict, Job, Request, Transact
+from hacore.core.protocol.requests import JSON, Committed, Conflict, Request, Transact
 from hacore.core.protocol.table import Table
 from hacore_lab.sim.node_state import Node, SimProcess
 from hacore_lab.sim.simulator_core import Args, SimulatorCore
 from hacore_lab.sim.state_checker import SafetyChecker
-
-
-@cache
-def _matches_any(keys: tuple[str, ...], wake_on: tuple[str, ...]) -> bool:
-    return any(key.startswith(wake_on) for key in keys)
 
 
 class ProcessObserver(Protocol):
@@ -50,20 +45,10 @@ class SimulatorControl(SimulatorCore, ABC):
         self.log(name, f"off: {reason}")
         for observer in self.observers:
             observer.on_node_off(node, reason)
-        node.powered = node.armed = False
-        node.opened_by = None
-        for process in (*node.daemons.values(), *node.workers, *node.replica_runs):
-            process.alive = False
         for kind in node.daemons:
             self.log_event(f"{name}/{kind}", "daemon_killed")
-        for ended in (node.daemons, node.workers, node.replica_runs, node.operations, node.saved_deadlines):
-            ended.clear()
-        for lost in (node.pending_writes, node.survivors, node.side_effects.present, node.side_effects.footprints):
-            lost.clear()
-        node.reset_reasons = ()
-        node.hanging &= {STATE_DISK}
+        node.lose_power()
         self.services.end_all(name)
-        node.copies, node.autostart = node.autostart, set()
 
     def power_on_later(self, name: str) -> None:
         """Power on the node after a random time of up to ``max_off_time_s``; 0: never."""
@@ -89,10 +74,10 @@ class SimulatorControl(SimulatorCore, ABC):
         answer = self.store.transact(request.checks, request.writes)
         if isinstance(answer, Committed):
             self.checker.on_commit(process, request.writes, before, token)
-            keys = tuple(request.writes)
             for node in self.nodes.values():
                 for each in node.daemons.values():
-                    if each.sleep and _matches_any(keys, each.sleep.wake_on) and self.can_reach_store(node):
+                    is_awaited = each.sleep and any(key.startswith(each.sleep.wake_on) for key in request.writes)
+                    if is_awaited and self.can_reach_store(node):
                         self.wake(each)
         return answer
 
@@ -103,10 +88,6 @@ class SimulatorControl(SimulatorCore, ABC):
     def reboot(self, name: str) -> None:
         """Boot a node that has just gone down, after the time that its firmware takes."""
         self.schedule(self.boot_s, self.boot, name)
-
-    @abstractmethod
-    def spawn(self, lrm: SimProcess, job: Job) -> None:
-        """Start a worker of an LRM."""
 
     @abstractmethod
     def answer(self, process: SimProcess, answer: Any = None) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from heapq import heappop, heappush
 from itertools import count
 from random import Random
@@ -19,6 +19,8 @@ from hacore_lab.sim.node_state import BOOT_S, Deferral, Node, SimProcess
 
 Event: TypeAlias = dict[str, Any]
 Args = TypeVarTuple("Args")
+Task: TypeAlias = Iterator[float]
+"""An activity that takes simulated time. It yields each of its waits, in seconds."""
 
 
 class EventLog(Struct):
@@ -49,6 +51,7 @@ MAX_LOG_LINES = 600
 class SimulatorCore:
     """Nodes, store, services and logs. The time advances from event to event."""
 
+    node_type = Node
     now = 0.0
     skipped_s = 0.0
     """The idle time that was skipped."""
@@ -67,11 +70,14 @@ class SimulatorCore:
     """Whether the store answers a node only while more than half of the nodes have power and network."""
 
     def __init__(self, seed: int, nodes: Iterable[str], timing: Timing) -> None:
-        self.seed, self.rng, self.timing = seed, Random(seed), timing
+        self.seed = seed
+        self.rng = Random(seed)
+        self.timing = timing
         self.store = MemoryStore()
-        self.nodes = {name: Node(name) for name in nodes}
+        self.nodes = {name: self.node_type(name) for name in nodes}
         self.services = Services({name: node.running for name, node in self.nodes.items()}, self.store)
-        self.stats, self.events = LoadStats(), EventLog()
+        self.stats = LoadStats()
+        self.events = EventLog()
         self.log_lines: deque[tuple[float, object, object]] = deque(maxlen=MAX_LOG_LINES)
         """The latest lines, which are printed when a run fails."""
         self.defer_write: Callable[[SimProcess, Transact], Deferral | None] = lambda *_: None
@@ -92,9 +98,15 @@ class SimulatorCore:
         boot = node.boot_number
         self.schedule(delay_s, lambda: node.is_in_boot(boot) and action(*args))
 
+    def run_task(self, task: Task) -> None:
+        """Run a task up to its next wait, and schedule the rest of it."""
+        if (delay_s := next(task, None)) is not None:
+            self.schedule(delay_s, self.run_task, task)
+
     def run(self, duration_s: float, until: Callable[[], bool] | None = None) -> bool:
         """Run all events of the next ``duration_s``, or until ``until`` holds after one; returns whether it did."""
-        events, end_s = self._scheduled, self.now + duration_s
+        events = self._scheduled
+        end_s = self.now + duration_s
         while events and events[0][0] <= end_s:
             self.now, _, action, args = heappop(events)
             action(*args)
@@ -120,7 +132,8 @@ class SimulatorCore:
         self.log_lines.append((self.now, actor, message))
 
     def log_event(self, actor: str, kind: str, fields: Mapping[str, Any] = {}) -> None:
-        """Add an event to the log of the run."""
+        """Add an event to those of the run, and to the latest lines."""
+        self.log(actor, f"{kind} {dict(fields)}")
         self.events.add(round(self.now, 3), actor, kind, fields)
 
     def format_log(self, lines: int = 120) -> str:

@@ -28,7 +28,8 @@ POLL_INTERVAL_S = 1.0
 def advance(sim: Simulator, duration_s: float) -> None:
     """Run the simulation for ``duration_s``, and skip idle time."""
     end_s = sim.now + duration_s
-    state, since_s = state_fingerprint(sim), sim.now
+    state = state_fingerprint(sim)
+    since_s = sim.now
     while sim.now < end_s:
         if sim.now - since_s > longest_timer_s(sim):
             skip_idle_time(sim, end_s - sim.now)
@@ -36,7 +37,8 @@ def advance(sim: Simulator, duration_s: float) -> None:
         sim.run(min(POLL_INTERVAL_S, end_s - sim.now))
         new_state = state_fingerprint(sim)
         if new_state != state or sim.last_event_delay_s() > max(map(_longest_cycle_s, sim.timings.values())):
-            state, since_s = new_state, sim.now
+            state = new_state
+            since_s = sim.now
 
 
 def skip_idle_time(sim: Simulator, duration_s: float) -> None:
@@ -64,7 +66,7 @@ def state_fingerprint(sim: Simulator) -> Any:
         for node in sim.nodes.values()
     ]
     faults = sim.services.down_parts.copy(), sim.services.check_outcomes.copy()
-    mirrors = [mirror.report(each) for mirror in sim.replicas.mirrors.values() for each in mirror.replicas.values()]
+    mirrors = [each.report() for mirror in sim.mirrors.values() for each in mirror.replicas.values()]
     is_resyncing = any(report.link == "resyncing" for report in mirrors)
     busy_s = sim.now if is_resyncing or _awaits_failed_check(sim) else 0.0
     return documents, nodes, faults, mirrors, sim.describe_store(), busy_s
@@ -84,10 +86,13 @@ def _awaits_failed_check(sim: Simulator) -> bool:
 
 def longest_timer_s(sim: Simulator) -> float:
     """Return the longest time for which a daemon now waits, including the round in which it notices."""
-    timing, status = sim.timing, sim.store.get(STATUS)
+    timing = sim.timing
+    status = sim.store.get(STATUS)
     idle_s = max(timing.idle_rounds, timing.master_idle_rounds) * timing.round_s
     services = status.get("services", {})
-    snapshot, nodes, faults = sim.store.read(), sim.nodes.values(), sim.services.faults.operations
+    snapshot = sim.store.read()
+    nodes = sim.nodes.values()
+    faults = sim.services.faults.operations
     is_waiting = any(it["state"] == "freeze" or has_departed(snapshot, it["node"]) for it in services.values())
     lrms = [node.daemons["lrm"].machine for node in nodes if "lrm" in node.daemons]
     has_pauses = any(record.get("failed_cycles") for record in services.values()) or any(

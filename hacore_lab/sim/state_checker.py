@@ -20,7 +20,7 @@ Details that the names do not express:
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Any
 
 from hacore.core.daemons.job_queue import is_retried
@@ -53,12 +53,6 @@ RESET_GRACE_S = 30.0
 """A reset may be the result of a fault that ended up to this time before."""
 
 
-def describe_running(sids: Sequence[str]) -> str:
-    """Return a clause such as "vm:1 and vm:2 run"."""
-    verb = "runs" if len(sids) == 1 else "run"
-    return f"{' and '.join(sids)} {verb}"
-
-
 class ViolationError(AssertionError, HacoreError):
     """A safety property is violated; ``name`` is the property's."""
 
@@ -82,10 +76,11 @@ class SafetyChecker:
     """How many killed daemons and failed calls to the store together must not cause a reset."""
 
     def __init__(self, sim: SimulatorCore) -> None:
-        self.sim, self.nodes = sim, sim.nodes
-        self._masters: dict[int, int] = {}
-        self._outcomes = defaultdict[int, dict[str, str]](dict)
-        """By the number of an LRM's process, and by request id."""
+        self.sim = sim
+        self.nodes = sim.nodes
+        self._masters: dict[int, SimProcess] = {}
+        self._outcomes = defaultdict[SimProcess, dict[str, str]](dict)
+        """By LRM and request id."""
 
     def fail(self, broken: PropertyDeclaration, text: str) -> None:
         if broken not in self.disabled_properties:
@@ -132,7 +127,8 @@ class SafetyChecker:
         if sid in node.running:
             self.fail(ONLY_COPIES_STOPPED, f"{sid} is stopped on {node.name}, but is no copy")
 
-    def on_promotion(self, mirror: Mirror, replica: Replica) -> None:
+    def on_promotion(self, replica: Replica) -> None:
+        mirror = replica.mirror
         if replica.version < mirror.confirmed:
             text = f"{replica.node.name} promotes {mirror.name} with {replica.version} of {mirror.confirmed} writes"
             self.fail(NO_OUTDATED_PROMOTION, text)
@@ -163,16 +159,14 @@ class SafetyChecker:
             if key.startswith("lock/agent/") and value["owner"] == FENCING_OWNER:
                 node = self.nodes.get(key.removeprefix("lock/agent/"))  # None if it has left the cluster
                 if node and (left := self.find_guarded_services(node)):
-                    self.fail(
-                        FENCE_BEFORE_RECOVER, f"{node.name} is considered fenced, but {describe_running(left)} there"
-                    )
+                    self.fail(FENCE_BEFORE_RECOVER, f"{node.name} is considered fenced, but runs {left}")
         if STATUS in writes:
             if process and token and (lock.get("owner") != process.node.name or lock.get("token") != token.token):
                 self.fail(ONE_MASTER, f"{process} writes as master with token {token.token}, the lock is {lock}")
             self.check_guarded()
         if process and process.kind == "crm" and MANAGER_LOCK_KEY in writes:
             written = writes[MANAGER_LOCK_KEY]
-            if self._masters.setdefault(written["token"], process.number) != process.number and written["owner"]:
+            if self._masters.setdefault(written["token"], process) is not process and written["owner"]:
                 self.fail(ONE_MASTER, f"token {written['token']} is taken by two processes")
 
     def on_writes_lost(self) -> None:
@@ -185,16 +179,16 @@ class SafetyChecker:
         if is_current and state in UNTOUCHED_STATES and job.state != "error" and job.purpose is not Purpose.SHUTDOWN:
             self.fail(UNTOUCHED_STATES[state], f"{lrm} begins {job.state} with {job.sid}")
         protecting = job.state in {"watch", "stopped"} or job.purpose in {Purpose.SHUTDOWN, Purpose.UPKEEP}
-        if not protecting and not is_retried(job.state, self._outcomes[lrm.number].get(job.request_id, "retry")):
+        if not protecting and not is_retried(job.state, self._outcomes[lrm].get(job.request_id, "retry")):
             self.fail(ACK_ONCE, f"{lrm} executes request {job.request_id} of {job.sid} again ({job.state})")
 
     def on_outcome(self, lrm: SimProcess, outcome: Outcome) -> None:
         self.sim.log(lrm, f"outcome of {outcome.sid}, request {outcome.request_id}: {outcome.code}")
-        self._outcomes[lrm.number][outcome.request_id] = outcome.code
+        self._outcomes[lrm][outcome.request_id] = outcome.code
 
     def on_workers_ended(self, lrm: SimProcess) -> None:
         """Allow the requests whose outcomes the LRM has discarded unpublished to be executed again."""
-        self._outcomes[lrm.number].clear()
+        self._outcomes[lrm].clear()
 
     def on_reset(self, node: Node) -> None:
         since_s = self.sim.now - RESET_GRACE_S

@@ -40,7 +40,8 @@ class Tracer:
     """Passes each trace line of the daemons to ``append``, with the relative path of its file."""
 
     def __init__(self, sim: Simulator, append: Callable[[str, dict[str, Any]], object]) -> None:
-        self.sim, self._append = sim, append
+        self.sim = sim
+        self._append = append
         sim.observers.append(self)
 
     def on_daemon_started(self, process: SimProcess) -> None:
@@ -54,10 +55,12 @@ class Tracer:
             self._write(process, request_line(request, answer))
 
     def on_node_off(self, node: Node, reason: str) -> None:
-        event, t = "watchdog_reset" if reason == "watchdog" else "node_off", round(self.sim.read_clock(node), 6)
+        event = "watchdog_reset" if reason == "watchdog" else "node_off"
+        t = round(self.sim.read_clock(node), 6)
         self._append(HARDWARE_EVENTS_FILE, {"t": t, "event": event, "node": node.name, "boot": node.boot_id})
 
     def _write(self, process: SimProcess, fields: dict[str, Any]) -> None:
-        node, daemon = process.node, process.root.machine.name
+        node = process.node
+        daemon = process.root.machine.name
         line = {"t": round(self.sim.read_clock(node), 6), "node": node.name, "daemon": daemon, **fields}
         self._append(f"nodes/{node.name}/trace/{daemon}.jsonl", line)

@@ -41,7 +41,7 @@ class ComparedCluster(SimulatedCluster):
 
     def add_devices(self, behaviour: str) -> None:
         self.sim.write(SETTINGS, {"fencing": fencing_setting(self.sim.nodes)})
-        self.sim.handler.fence_devices.behaviours = [behaviour]
+        self.sim.fence_devices.behaviours = [behaviour]
 
     def migrate_new_guest(self) -> None:
         """Start a guest on n1, and request a slow live move to n2."""

@@ -9,7 +9,6 @@ from typing import Any
 from hacore.core.operations.driver import Config
 from hacore.core.protocol.requests import Busy, Committed, Conflict, Document, Migrate, Transact
 from hacore_lab.sim.node_state import SimProcess
-from hacore_lab.sim.request_handlers import RequestHandler
 from hacore_lab.sim.simulated_host import SimulatedDriver, SimulatedHost
 from hacore_lab.sim.simulator import Simulator
 from hacore_lab.sim.state_checker import SafetyChecker
@@ -29,28 +28,6 @@ class PveDriver(SimulatedDriver):
         return False
 
 
-class PveRequestHandler(RequestHandler):
-    """A move that is not live stops the service, which may also be down. A group moves as a whole, like one guest."""
-
-    def __init__(self, sim: Simulator) -> None:
-        super().__init__(sim, sim.replicas)
-        self._get_host = cache(partial(SimulatedHost, sim, sim.replicas, driver=PveDriver))
-
-    def _move(self, worker: SimProcess, request: Migrate) -> bool:
-        if request.live and request.sid not in worker.node.running:
-            return False
-        if not request.sid.startswith("group:"):
-            has_moved = self._get_operations(worker).migrate(request)
-        elif has_moved := self.sim.services.move(worker.node.name, request.sid):
-            self._get_host(worker.node).started.remove(request.sid)
-            records = self.sim.services.started_parts[worker.node.name]
-            records -= {record for record in records if request.sid in record}
-            worker.root.supervision.forget(request.sid)
-        if has_moved:
-            self._arrive(worker, request, is_running=request.live)
-        return has_moved
-
-
 class PveSafetyChecker(SafetyChecker):
     """One killed daemon, or one failed call to the store, justifies a reset."""
 
@@ -62,7 +39,8 @@ class PveSimulator(Simulator):
 
     def __init__(self, seed: int, **options: Any) -> None:
         super().__init__(seed, **{**options, **SIMULATOR_OPTIONS})
-        self.checker, self.handler = PveSafetyChecker(self), PveRequestHandler(self)
+        self.checker = PveSafetyChecker(self)
+        self._get_host = cache(partial(SimulatedHost, self, driver=PveDriver))
 
     def commit(self, process: SimProcess | None, request: Transact, token: Any = None) -> Committed | Conflict:
         answer = super().commit(process, request, token)
@@ -75,3 +53,18 @@ class PveSimulator(Simulator):
     def _expire_lock(self, key: str, revision: int) -> None:
         if self.store[key].revision == revision:
             self.store.documents[key] = Document({**self.store[key].value, "owner": ""}, revision)
+
+    def _move(self, worker: SimProcess, request: Migrate) -> bool:
+        """A move that is not live stops the service, which may also be down. A group moves as a whole."""
+        if request.live and request.sid not in worker.node.running:
+            return False
+        if not request.sid.startswith("group:"):
+            has_moved = self._get_operations(worker).migrate(request)
+        elif has_moved := self.services.move(worker.node.name, request.sid):
+            self._get_host(worker.node).started.remove(request.sid)
+            records = worker.node.started_parts
+            records -= {record for record in records if request.sid in record}
+            worker.root.supervision.forget(request.sid)
+        if has_moved:
+            self._arrive(worker, request, is_running=request.live)
+        return has_moved

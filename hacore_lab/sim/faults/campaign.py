@@ -62,12 +62,16 @@ def find_failure(run: FaultRun) -> Failure | None:
         run.run()
     except ViolationError as problem:
         kind = "operation" if problem.name in OPERATION_PROPERTIES else "safety"
-        name, text = problem.name, str(problem)
+        name = problem.name
+        text = str(problem)
     except ConvergenceError as problem:
-        kind, name, text = "liveness", problem.name, str(problem)
+        kind = "liveness"
+        name = problem.name
+        text = str(problem)
     except Exception as problem:
         name = type(problem).__name__
-        kind, text = "crash", f"{name}: {problem}\n{traceback.format_exc()}"
+        kind = "crash"
+        text = f"{name}: {problem}\n{traceback.format_exc()}"
     else:
         return None
     return Failure(kind, name, text, tuple(run.injector.faults), run.sim.format_log(600))
@@ -81,15 +85,18 @@ def shrink(make_run: Callable[..., FaultRun], original: Failure) -> tuple[Failur
     Each fault has its own random numbers (:mod:`hacore_lab.sim.faults.fault_injection`), so the remaining faults do not
     change. Latencies may change; therefore each attempt is a complete run, which must fail in the same way.
     """
-    part, runs = max(1, len(original.faults) // 2), 0
+    part = max(1, len(original.faults) // 2)
+    runs = 0
     while original.faults and runs < MAX_RUNS:
-        at, smaller = 0, False
+        at = 0
+        smaller = False
         while at < len(original.faults) and runs < MAX_RUNS:
             kept = [fault.name for fault in (*original.faults[:at], *original.faults[at + part :])]
             runs += 1
             less = find_failure(make_run(keep=kept))
             if less is not None and less.name == original.name:
-                original, smaller = less, True
+                original = less
+                smaller = True
             else:
                 at += part
         if part == 1 and not smaller:
@@ -135,7 +142,8 @@ class Campaign(Struct):
 
     def describe(self, seeds: range, tables_name: str) -> list[str]:
         """Return lines with the size of the clusters, and the rates of faults."""
-        size, tables = f"{self.nodes} nodes, {self.services} services", f"with the tables of {tables_name}"
+        size = f"{self.nodes} nodes, {self.services} services"
+        tables = f"with the tables of {tables_name}"
         return [
             f"seeds {seeds[0]} to {seeds[-1]}: {size}, {self.minutes:g} min each, {tables}",
             f"  faults for {FAULT_PHASE_S:g} s, then up to {MAX_IDLE_S:g} s without; each time with one of",

@@ -22,11 +22,13 @@ MAX_DELAY_FACTOR = 64
 class DisturbanceCounter(RealState):
     """Raises ViolationError for a move or a reset too many."""
 
-    _since_s, _resets_left = inf, 0
+    _since_s = inf
+    _resets_left = 0
 
     def __init__(self, sim: Simulator) -> None:
         super().__init__(sim)
-        self._moves, self._failed_drains = Counter[str](), set[str]()
+        self._moves = Counter[str]()
+        self._failed_drains = set[str]()
         self._starts_until_reset: dict[Node, int] = {}
 
     def begin(self, settling_s: float) -> None:
@@ -42,19 +44,17 @@ class DisturbanceCounter(RealState):
 
     def _list_causes(self) -> set[str]:
         """Return the faults that justify a reset. One that several nodes or services share justifies only one."""
-        sim = self.sim
         causes = {sid for sid, resource in self.resources.items() if resource.fence_if_stuck}
-        for node in sim.nodes.values():
+        for node in self.sim.nodes.values():
             causes |= node.hanging | {kind for kind, _ in node.failing_requests}
-        return causes | ({"hangs"} & {*sim.services.faults.operations.values()})
+        return causes | ({"hangs"} & {*self.sim.services.faults.operations.values()})
 
     def record_move(self, sid: str, *, is_failing_drain: bool) -> None:
         """Count that a master moves a running service."""
-        sim = self.sim
-        if (elapsed_s := sim.unskipped_s - self._since_s) < 0:
+        if (elapsed_s := self.sim.unskipped_s - self._since_s) < 0:
             return
         self._moves[sid] += 1
-        delays = elapsed_s / sim.timing.failback_delay_s
+        delays = elapsed_s / self.sim.timing.failback_delay_s
         if self._moves[sid] > FREE_MOVES + log2(1 + delays) + delays / MAX_DELAY_FACTOR:
             self.fail(CALM, f"{sid} is moved {self._moves[sid]} times in {elapsed_s:.0f} s")
         if is_failing_drain:

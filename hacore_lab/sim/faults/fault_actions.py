@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 from random import Random
-from typing import Any
+from typing import Any, TypeAlias
 
 from hacore.core.documents.node_reports import PREREQUISITES_REPORT, Lack
 from hacore.core.documents.rules import CheckOfNode, NodeCheck
@@ -18,20 +18,24 @@ from hacore_lab.sim.node_state import Node, SimProcess
 from hacore_lab.sim.part_faults import ANY, SYMPTOMS, Operation, PartFaults, Symptom
 from hacore_lab.sim.simulator import Simulator
 
+Action: TypeAlias = Callable[[], str]
+"""Injects a fault, and returns its description; "" if it was not applicable."""
+
 DAEMON_KINDS = ("crm", "lrm", "mux")
 COIN_FLIP = 0.5
 LASTING_PROBABILITY = 0.15
 """The probability that a fault of a part lasts until the repair. The others end within a minute."""
 MIN_STORE_MEMBERS = 3
 """Fewer nodes need a witness for their store, or are a pair."""
-MIRRORED_SID, MIRROR_NAME = "disk:db", "mirror:r0"
+MIRRORED_SID = "disk:db"
+MIRROR_NAME = "mirror:r0"
 DISARM_COMMANDS = ("disarm-ha freeze", "disarm-ha ignore", "arm-ha", "arm-ha")
 EXTRA_SIDS = ("ct:8", "unit:9.timer")
 QUICK_CHECK = {"tcp": "localhost:80", "interval_s": 1, "timeout_s": 1, "retries": 2, "start_period_s": 2}
 
 
 class FaultActions(RealState):
-    """Injects faults. Each action returns a description of the fault, or "" if it was not applicable."""
+    """Injects faults. ``actions`` has one for each kind."""
 
     writer_pause_s = 0.0
     """The next CRM that is about to write is paused for this time; 0: none is."""
@@ -75,7 +79,7 @@ class FaultActions(RealState):
         }
         self._disabled_nodes: set[str] = set()
 
-    def _make_default_actions(self) -> dict[str, Callable[[], str]]:
+    def _make_default_actions(self) -> dict[str, Action]:
         services = self.services
         return {
             "pause": lambda: self._pause_process(self._pick_process()),
@@ -119,7 +123,8 @@ class FaultActions(RealState):
         for name, node in self.nodes.items():
             node.side_effects.upcoming.clear()
             if name in self._disabled_nodes:
-                node.is_defective, node.has_watchdog = False, True
+                node.is_defective = False
+                node.has_watchdog = True
                 node.repair()
         for sid in [*services.leaking]:
             self.sim.end_leak(sid)
@@ -127,7 +132,9 @@ class FaultActions(RealState):
             self.sim.write(PREREQUISITES_REPORT.key(name), {})
         for faults in (self._disabled_nodes, services.never_healthy, services.stalling, services.missing_images):
             faults.clear()
-        services.faults, self.has_lasting_faults, self.sim.ends_slow_shutdowns = PartFaults(), False, True
+        services.faults = PartFaults()
+        self.has_lasting_faults = False
+        self.sim.ends_slow_shutdowns = True
 
     def break_operation(self, key: tuple[str, str, str, Operation], symptom: Symptom) -> str:
         """Add an entry to :attr:`PartFaults.operations`."""
@@ -172,7 +179,8 @@ class FaultActions(RealState):
         return f"{text}, for {duration_s:.2f} s"
 
     def _mount_during_start(self) -> str:
-        name, mount = self._pick_node(), f"mount:/mnt/{self.sim.next_number()}"
+        name = self._pick_node()
+        mount = f"mount:/mnt/{self.sim.next_number()}"
         self.nodes[name].side_effects.upcoming.append(mount)
         self.has_lasting_faults = True
         text = f"the unrelated {mount} appears during the next start on {name}"
@@ -185,11 +193,13 @@ class FaultActions(RealState):
 
     def _leak_container(self) -> str:
         """Let the starts of a service create a container that nothing ends. Every second one is declared."""
-        sid, container = self._pick_sid(), f"container:{self.sim.next_number()}"
+        sid = self._pick_sid()
+        container = f"container:{self.sim.next_number()}"
         # An operator removes and moves the others without the checks of a command.
         if not sid.startswith(("ct:", "group:")) or sid in EXTRA_SIDS or sid in self.services.leaking:
             return ""
-        self.services.leaking[sid], self.has_lasting_faults = container, True
+        self.services.leaking[sid] = container
+        self.has_lasting_faults = True
         if self._flip_coin():
             return f"each start of {sid} leaves {container}"
         resource = self.resources[sid]
@@ -236,7 +246,8 @@ class FaultActions(RealState):
     def _block_stops_for_good(self) -> str:
         sid = self._pick_sid()
         self.services.stuck.add(sid)
-        self.has_lasting_faults, self.sim.ends_slow_shutdowns = True, False
+        self.has_lasting_faults = True
+        self.sim.ends_slow_shutdowns = False
         return f"{sid} can no longer be stopped or moved"
 
     def _shut_down_cluster(self) -> str:
@@ -264,7 +275,8 @@ class FaultActions(RealState):
         return f"{name} loses the image of {sid}"
 
     def _lock_service(self) -> str:
-        sid, duration_s = self._pick_sid(), self._draw_duration_s()
+        sid = self._pick_sid()
+        duration_s = self._draw_duration_s()
         self.services.with_local_data.add(sid)
         self.change_service(sid, "lock")
         self.sim.schedule(duration_s, self.change_service, sid, "unlock")
@@ -272,11 +284,14 @@ class FaultActions(RealState):
 
     def _upgrade_package(self) -> str:
         """Let a package's scripts stop a service, and perhaps start it again, wherever it belongs by then."""
-        sid, duration_s, services = self._pick_sid(), self.rng.uniform(1, 30), self.services
+        sid = self._pick_sid()
+        duration_s = self.rng.uniform(1, 30)
+        services = self.services
         names = self.find_nodes(sid)
         if not names or sid.startswith(("vm:", "guest:")) or (names[0], sid) in services.upgrades:
             return ""
-        node, part = self.nodes[names[0]], list_parts(sid)[-1]
+        node = self.nodes[names[0]]
+        part = list_parts(sid)[-1]
         restarts = self._flip_coin()
 
         def finish() -> None:
@@ -323,7 +338,8 @@ class FaultActions(RealState):
         return self._draw_node().daemons.get(self.rng.choice(DAEMON_KINDS))
 
     def _pause_node(self) -> str:
-        name, duration_s = self._pick_node(), self._draw_pause_s()
+        name = self._pick_node()
+        duration_s = self._draw_pause_s()
         for process in list(self.nodes[name].daemons.values()):
             self.sim.pause(process, duration_s)
         return f"all daemons of {name} are paused for {duration_s:.2f} s"
@@ -337,7 +353,8 @@ class FaultActions(RealState):
 
     def _cut_off_peers(self) -> str:
         """Break the link between two nodes, in one direction or in both. Their links to the store still work."""
-        name, duration_s = self._pick_node(), self.rng.uniform(1, 20)
+        name = self._pick_node()
+        duration_s = self.rng.uniform(1, 20)
         if not (others := self.list_others(name)):
             return ""
         peer = self.rng.choice(others).name
@@ -351,7 +368,9 @@ class FaultActions(RealState):
 
     def _hang_store(self) -> str:
         """Let all calls time out. One node may need longer than the others to reach the store again."""
-        late, delay_s, duration_s = self._draw_node(), self._draw_duration_s(), self._draw_duration_s()
+        late = self._draw_node()
+        delay_s = self._draw_duration_s()
+        duration_s = self._draw_duration_s()
         self._set_fault("store_fails", duration_s, *(node for node in self.nodes.values() if node is not late))
         self._set_fault("store_fails", duration_s + delay_s, late)
         return f"the store hangs for {duration_s:.2f} s, and {delay_s:.2f} s longer for {late.name}"
@@ -379,7 +398,8 @@ class FaultActions(RealState):
         return f"{name} loses its power for {off_s:.2f} s"
 
     def _boot_clone(self) -> str:
-        name, duration_s = self._pick_node(), self.rng.uniform(1, 60)
+        name = self._pick_node()
+        duration_s = self.rng.uniform(1, 60)
         self.sim.clones.boot_clone(self.nodes[name], duration_s)
         return f"a clone of {name} runs for {duration_s:.2f} s"
 
@@ -388,18 +408,21 @@ class FaultActions(RealState):
             self.confirm_off(name)
 
     def _shut_down_node(self) -> str:
-        name, how = self._pick_node(), self.rng.choice(["shutdown", "reboot"])
+        name = self._pick_node()
+        how = self.rng.choice(["shutdown", "reboot"])
         self.sim.shut_down(name, how)
         return f"{name}: {how}"
 
     def _restart_for_update(self) -> str:
-        name, kind = self._pick_node(), self.rng.choice(["lrm", "lrm", "crm"])
+        name = self._pick_node()
+        kind = self.rng.choice(["lrm", "lrm", "crm"])
         self.sim.send_signal(self.nodes[name], kind, "restart")
         return f"a package update restarts {name}'s {kind}"
 
     def _disturb_service(self, *faults: tuple[set[str], str]) -> str:
         """Inject one of these faults: the set of the affected services, and a description."""
-        sid, duration_s = self._pick_sid(), self.rng.uniform(1, 20)
+        sid = self._pick_sid()
+        duration_s = self.rng.uniform(1, 20)
         affected, description = self.rng.choice(faults)
         affected.add(sid)
         self.sim.schedule(duration_s, affected.discard, sid)
@@ -440,7 +463,8 @@ class FaultActions(RealState):
 
     def _start_copy(self) -> str:
         """Start a second copy, at once or at the next boot. Proxmox prevents that for services that can move live."""
-        node, sid = self._draw_node(), self._pick_sid()
+        node = self._draw_node()
+        sid = self._pick_sid()
         if sid.startswith("vm:") or sid in node.running:
             return ""
         at_boot = self._flip_coin()
@@ -454,7 +478,8 @@ class FaultActions(RealState):
         if "gateway" not in (rules := self.sim.store.get(RULES)):
             self.sim.write(RULES, {**rules, "gateway": dump(rule)})
         names = self.rng.sample(sorted(self.nodes), self.rng.randint(1, len(self.nodes)))
-        fault, duration_s = self.rng.choice(["failed", "failed", "hangs", "unknown"]), self.rng.uniform(1, 30)
+        fault = self.rng.choice(["failed", "failed", "hangs", "unknown"])
+        duration_s = self.rng.uniform(1, 30)
         outcomes = {(name, "gateway"): fault for name in names}
         self.services.check_outcomes |= outcomes
         self.sim.schedule(duration_s, self.services.check_outcomes.update, dict.fromkeys(outcomes, "passed"))
@@ -462,10 +487,10 @@ class FaultActions(RealState):
 
     def _provide_mirror(self) -> Mirror | None:
         """Return the cluster's replicated device, if it has two nodes. The first call adds it, with a service."""
-        mirrors = self.sim.replicas.mirrors
+        mirrors = self.sim.mirrors
         if not mirrors and len(self.members) > 1:
             first, second = self.rng.sample(sorted(self.members), 2)
-            self.sim.replicas.add_mirror(MIRROR_NAME, first, second)
+            self.sim.add_mirror(MIRROR_NAME, first, second)
             self.configure(MIRRORED_SID, Resource(first, config={"device": MIRROR_NAME}))
         return next(iter(mirrors.values()), None)
 
@@ -477,21 +502,27 @@ class FaultActions(RealState):
 
     def _fail_replica_disk(self) -> str:
         """Let a disk fail until it is replaced. Only a mirror that is in sync can survive that."""
-        if (mirror := self._provide_mirror()) is None or not mirror.is_in_sync:
+        mirror = self._provide_mirror()
+        if not (mirror and mirror.is_in_sync):
             return ""
-        replica, duration_s = self.rng.choice(list(mirror.replicas.values())), self._draw_duration_s()
-        replica.is_up_to_date, replica.version = False, 0
+        replica = self.rng.choice(list(mirror.replicas.values()))
+        duration_s = self._draw_duration_s()
+        replica.is_up_to_date = False
+        replica.version = 0
         self._set_fault("has_failed_disk", duration_s, replica)
         return f"the disk of {mirror.name} on {replica.node.name} fails, and is replaced after {duration_s:.2f} s"
 
     def _lose_primary(self) -> str:
         """Take the link and the store from a primary, and then its power: it must not have written alone meanwhile."""
-        if (mirror := self._provide_mirror()) is None or not mirror.is_in_sync:
+        mirror = self._provide_mirror()
+        if not (mirror and mirror.is_in_sync):
             return ""
-        if not (names := [name for name, replica in mirror.replicas.items() if mirror.is_primary(replica)]):
+        if not (names := [name for name, replica in mirror.replicas.items() if replica.is_primary]):
             return ""
         flag = self.rng.choice(["store_fails", "store_is_full", "loses_answers"])
-        mirror.is_cut, duration_s, off_s = True, self._draw_duration_s(), self.rng.uniform(0.5, 20)
+        mirror.is_cut = True
+        duration_s = self._draw_duration_s()
+        off_s = self.rng.uniform(0.5, 20)
         self._set_fault(flag, duration_s, *map(self.nodes.get, names))
 
         def switch_off() -> None:
@@ -509,7 +540,8 @@ class FaultActions(RealState):
         return self._give_command(f"{verb} {self._pick_sid()} {self._pick_node()}")
 
     def _request_state(self) -> str:
-        sid, state = self._pick_sid(), self.rng.choice(["started", "started", "stopped", "disabled"])
+        sid = self._pick_sid()
+        state = self.rng.choice(["started", "started", "stopped", "disabled"])
         self.request(sid, state)
         return f"an operator requests {sid} {state}"
 
@@ -517,7 +549,8 @@ class FaultActions(RealState):
         return self._give_command(f"{self.rng.choice(['enable', 'disable'])}-node-maintenance {self._pick_node()}")
 
     def _change_settings(self) -> str:
-        policy, rebalance = self.rng.choice(list(SHUTDOWN_POLICIES)), self._flip_coin()
+        policy = self.rng.choice(list(SHUTDOWN_POLICIES))
+        rebalance = self._flip_coin()
         self.sim.write(
             SETTINGS, self.sim.store.get(SETTINGS) | {"shutdown_policy": policy, "rebalance_on_start": rebalance}
         )
@@ -526,7 +559,9 @@ class FaultActions(RealState):
 
     def _configure(self) -> str:
         """Add a service, which may already be running, or move or remove a stopped one."""
-        sid, node, restarts = self._pick_extra_sid(), self._pick_node(), self.rng.randint(0, 2)
+        sid = self._pick_extra_sid()
+        node = self._pick_node()
+        restarts = self.rng.randint(0, 2)
         rare = self._flip_coin()
         if node not in self.members or self.find_nodes(sid):
             return ""

@@ -10,8 +10,8 @@ Therefore a run can be repeated with some of its faults only (``keep``).
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping, Sequence
-from math import inf
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from itertools import repeat
 from random import Random
 from typing import Any
 
@@ -28,7 +28,7 @@ from hacore_lab.sim.faults.operation_checker import SETTLING_S, OperationChecker
 from hacore_lab.sim.node_links import fencing_setting
 from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.simulator import Simulator
-from hacore_lab.sim.simulator_core import Args
+from hacore_lab.sim.simulator_core import Args, Task
 from hacore_lab.sim.skip_idle import advance
 from hacore_lab.sim.state_checker import ConvergenceError, ViolationError
 
@@ -87,23 +87,6 @@ class Fault(Struct):
     """Empty if the fault had no effect."""
 
 
-class ProcessFaultSchedule(Struct):
-    """The faults of one process in one fault phase.
-
-    ``name`` consists of the node, the kind of daemon, and a number. It is the same in all runs of a seed.
-    """
-
-    name: str
-    rng: Random
-    """Determines before which requests faults are injected."""
-    requests: int = 0
-    fault_at_request: float = 0.0
-    """The number of the request before which the next fault is injected."""
-
-    def draw_next(self, rate: float) -> None:
-        self.fault_at_request = self.requests + 1 + int(self.rng.expovariate(rate)) if rate else inf
-
-
 class FaultPair(Struct):
     """Two faults in a row: the first when a rare row fires, the second when that row fires again, or soon after."""
 
@@ -111,10 +94,6 @@ class FaultPair(Struct):
     rng: Random
     row: str = ""
     """Empty until the first fault."""
-
-
-def _declares_all_services(seed: int) -> bool:
-    return seed % DECLARATION_PERIOD == ALL_DECLARED
 
 
 def _is_master_write(request: Transact) -> bool:
@@ -133,9 +112,11 @@ class FaultInjector(GuestFaults):
 
     def __init__(self, sim: Simulator, fault_kinds: Sequence[str] = (), keep: Collection[str] | None = None) -> None:
         super().__init__(sim)
-        self.fault_kinds, self.keep, self.faults = fault_kinds, keep, list[Fault]()
-        self._schedules: dict[int, ProcessFaultSchedule] = {}
-        """By the number of the process."""
+        self.fault_kinds = fault_kinds
+        self.keep = keep
+        self.faults = list[Fault]()
+        self._process_faults: dict[SimProcess, Iterator[None]] = {}
+        """Those of this fault phase."""
         self._process_starts: Counter[str] = Counter()
         self.actions["pair"] = self._prepare_pair
         self._row_counts: Counter[str] = Counter()
@@ -149,20 +130,21 @@ class FaultInjector(GuestFaults):
         sim = self.sim
         rng = Random(f"{sim.seed} bout {self._phases}")  # another text would change the faults of every seed
         self.active_kinds = self._draw_kinds(rng)
-        self.pause_rate, self.kill_rate = rng.choice(PAUSE_RATES), rng.choice(KILL_RATES)
+        self.pause_rate = rng.choice(PAUSE_RATES)
+        self.kill_rate = rng.choice(KILL_RATES)
         self.fault_interval_s = rng.choice(MEAN_FAULT_INTERVALS_S)
         sim.slow_call_probability = rng.choice(SLOW_CALL_RATES)
         fencing = {"fencing": fencing_setting(sim.nodes)} if sim.seed % 2 else {}
-        declaration = {"if_isolated": "kill"} if _declares_all_services(sim.seed) else {}
+        declaration = {"if_isolated": "kill"} if sim.seed % DECLARATION_PERIOD == ALL_DECLARED else {}
         self.reset_settings(shutdown_policy=rng.choice(list(SHUTDOWN_POLICIES)), **fencing, **declaration)
         self.phase_end_s = sim.now + duration_s
-        self._schedules.clear()
+        self._process_faults.clear()
         sim.before_request = self._before_request
         for kind, action in self.features.items():
             if kind in self.active_kinds:
                 name = f"{kind} {self._phases}"
                 self.inject(name, Random(f"{sim.seed} {name}"), action)
-        self._schedule_next()
+        sim.run_task(self._inject_at_intervals())
         if self._phases > 1 and sim.seed % 3 == 1:  # not always, because a cloned node never boots quickly again
             name = f"clone {self._phases}"
             self.inject(name, Random(f"{sim.seed} {name}"), self._boot_clone)
@@ -184,18 +166,16 @@ class FaultInjector(GuestFaults):
         self._pair = None
         self.clear_hooks()
 
-    def _schedule_next(self) -> None:
-        self._fault_count += 1
-        name = str(self._fault_count)
-        rng = Random(f"{self.sim.seed} {name}")
-
-        def act() -> None:
+    def _inject_at_intervals(self) -> Task:
+        while True:
+            self._fault_count += 1
+            name = str(self._fault_count)
+            rng = Random(f"{self.sim.seed} {name}")
+            delay_s = rng.expovariate(1 / self.fault_interval_s)
+            if self.sim.now + delay_s >= self.phase_end_s:
+                return
+            yield delay_s
             self.inject(name, rng, self.actions[rng.choice(self.active_kinds)])
-            self._schedule_next()
-
-        delay_s = rng.expovariate(1 / self.fault_interval_s)
-        if self.sim.now + delay_s < self.phase_end_s:
-            self.sim.schedule(delay_s, act)
 
     def inject(self, name: str, rng: Random, action: Callable[[*Args], str], *args: *Args) -> None:
         """Run an action with these random numbers, unless the run leaves it out."""
@@ -217,18 +197,24 @@ class FaultInjector(GuestFaults):
             self._follow_row(request.row, root.node.name)
             for decision in request.decisions:
                 self._follow_row(decision.row, root.node.name, decision.subject)
-        if not (schedule := self._schedules.get(root.number)):
-            self._process_starts[root.actor] += 1
-            name = f"{root.actor} {self._process_starts[root.actor]}"
-            schedule = self._schedules[root.number] = ProcessFaultSchedule(name, Random(f"{self.sim.seed} {name}"))
-            schedule.draw_next(self.pause_rate + self.kill_rate)
-        schedule.requests += 1
-        if schedule.requests >= schedule.fault_at_request:
-            name = f"{schedule.name} {schedule.requests}"
-            paused = schedule.rng.random() * (self.pause_rate + self.kill_rate) < self.pause_rate
-            schedule.draw_next(self.pause_rate + self.kill_rate)
-            action = self._pause_process if paused else self._kill_process
-            self.inject(name, Random(f"{self.sim.seed} {name}"), action, root)
+        if root not in self._process_faults:
+            self._process_faults[root] = self._disturb_process(root)
+        next(self._process_faults[root], None)
+
+    def _disturb_process(self, process: SimProcess) -> Iterator[None]:
+        """Yield once for each request of a process, and pause or kill the process before some of them."""
+        self._process_starts[process.actor] += 1
+        process_name = f"{process.actor} {self._process_starts[process.actor]}"  # the same in all runs of a seed
+        rng = Random(f"{self.sim.seed} {process_name}")
+        requests = 0
+        while rate := self.pause_rate + self.kill_rate:
+            undisturbed = int(rng.expovariate(rate))
+            yield from repeat(None, undisturbed)
+            requests += undisturbed + 1
+            action = self._pause_process if rng.random() * rate < self.pause_rate else self._kill_process
+            name = f"{process_name} {requests}"
+            self.inject(name, Random(f"{self.sim.seed} {name}"), action, process)
+            yield
 
     # ---------------------------------------------------------------------------------------------- pairs of faults
 
@@ -253,12 +239,15 @@ class FaultInjector(GuestFaults):
         if pair is not self._pair:
             return
         if pair.row:
-            name, self._pair = f"{pair.name} second", None
+            name = f"{pair.name} second"
+            self._pair = None
         else:
-            name, pair.row = f"{pair.name} first", row
+            name = f"{pair.name} first"
+            pair.row = row
             gap_s = pair.rng.choice(PAIR_GAPS_S) * pair.rng.random()
             self.sim.schedule(gap_s, self._inject_paired, pair, row, nodes)
-        self._victim, action = pair.rng.choice(nodes), self.actions[pair.rng.choice(PAIR_KINDS)]
+        self._victim = pair.rng.choice(nodes)
+        action = self.actions[pair.rng.choice(PAIR_KINDS)]
         self.inject(name, Random(f"{self.sim.seed} {name}"), lambda: f"around {row}: {action()}")
         self._victim = ""
 
@@ -308,7 +297,7 @@ class FaultInjector(GuestFaults):
             return
         sid = sids[sim.seed % len(sids)]
         [source] = self.find_nodes(sid)
-        mirror = sim.replicas.mirrors.get(sim.nodes[source].instances.get(sid, sid))
+        mirror = sim.mirrors.get(sim.nodes[source].instances.get(sid, sid))
         nodes = list(mirror.replicas if mirror else sim.nodes)
         target = nodes[nodes.index(source) - 1]
         self.give_command(f"migrate {sid} {target}")
@@ -338,7 +327,7 @@ class FaultInjector(GuestFaults):
             self.give_command("arm-ha")
         if self.status.get("shutdown"):
             self.give_command("resume-cluster")
-        for found in unowned_of(self.sim.store.read()).values():
+        for found in unowned_of(self.snapshot).values():
             self.dismiss(*found.names)
         held = {it["node"] for it in self.records.values() if it.get("is_move_held")}
         for name in sorted({*self.status.get("maintenance", []), *held}):
@@ -364,7 +353,7 @@ class FaultInjector(GuestFaults):
             return f"{outdated} use an old timing"
         states = {name: it for name, it in self.status.get("nodes", {}).items() if name in self.members}
         unexpected = {name: state for name, state in states.items() if state != "online"}
-        problem = self.sim.replicas.find_problem() or self.sim.find_store_problem()
+        problem = self.sim.find_replica_problem() or self.sim.find_store_problem()
         return f"node states {unexpected}" if unexpected or not states else problem
 
 
@@ -392,7 +381,8 @@ class FaultRun:
         make_simulator: Callable[..., Simulator] = Simulator,
         **options: Any,
     ) -> None:
-        self.services, self.duration_s = services, duration_s
+        self.services = services
+        self.duration_s = duration_s
         self.sim = make_simulator(seed, timing=timing, **options)
         self.injector = make_injector(self.sim, fault_kinds, keep)
         self.operation = OperationChecker(self.sim, self.injector.convergence_timeout_s())
@@ -416,7 +406,7 @@ class FaultRun:
         if ALL_KINDS in self.injector.fault_kinds and len(sim.nodes) >= MIN_STORE_MEMBERS:
             sim.needs_majority = Random(f"{sim.seed} store").random() < OWN_STORE_PROBABILITY
         sim.start_cluster(self.services)
-        if not _declares_all_services(sim.seed):
+        if sim.seed % DECLARATION_PERIOD != ALL_DECLARED:
             self._declare_some_services()
         sim.run(3.0)
         end_s = sim.now + self.duration_s

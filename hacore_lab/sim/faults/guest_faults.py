@@ -45,7 +45,8 @@ class GuestFaults(Workload):
             self.configure(GUEST_SID, Resource(self.rng.choice(self.members)))
             return ""
         sid = self.rng.choice(guests)
-        record, source = self.records.get(sid), self.nodes.get(services.owners.get(sid, ""))
+        record = self.records.get(sid)
+        source = self.nodes.get(services.owners.get(sid, ""))
         if not (record and source and source.powered and target.powered and source.can_reach(target)):
             return ""
         is_excluded = target.name in {record["node"], *record.get("released_by", ())}
@@ -58,7 +59,8 @@ class GuestFaults(Workload):
         return sid
 
     def _move_guest(self) -> str:
-        node, duration_s = self._draw_node(), self.rng.uniform(0, MAX_CUT_S)
+        node = self._draw_node()
+        duration_s = self.rng.uniform(0, MAX_CUT_S)
         if not (sid := self._run_guest_on(node)):
             return ""
         text = f"{sid} is moved to {node.name} without hacore, and runs there"
@@ -69,7 +71,8 @@ class GuestFaults(Workload):
 
     def _hide_holder(self) -> str:
         """Let the guest's node fail before it reports the move, and cut the holder off when the guest is recovered."""
-        node, duration_s = self._draw_node(), self.rng.uniform(0, MAX_CUT_S)
+        node = self._draw_node()
+        duration_s = self.rng.uniform(0, MAX_CUT_S)
         if not (sid := self._run_guest_on(node)):
             return ""
         self.row_hooks["service.fence.fenced"] = lambda _: self._set_fault("cut_off", duration_s, node)

@@ -17,8 +17,9 @@ from hacore.core.protocol.durations import PRESETS, Timing
 from hacore.core.protocol.properties import AVAILABILITY, CALM, TRUTH
 from hacore.core.protocol.requests import CollectOutcomes, Read, Spawn
 from hacore_lab.sim.cluster_state import GROUP_PARTS, list_parts, name_part
-from hacore_lab.sim.faults.fault_actions import MIN_STORE_MEMBERS, QUICK_CHECK
+from hacore_lab.sim.faults.fault_actions import MIN_STORE_MEMBERS, QUICK_CHECK, Action
 from hacore_lab.sim.faults.fault_injection import FaultInjector, FaultRun
+from hacore_lab.sim.faults.operation_checker import OperationChecker
 from hacore_lab.sim.faults.truth_checker import MAX_MONITOR_INTERVALS, SAMPLE_INTERVAL_S, list_warnings
 from hacore_lab.sim.faults.workload import GROUP_SID
 from hacore_lab.sim.part_faults import ANY, OPERATIONS, Operation, Symptom
@@ -63,7 +64,7 @@ class LocalFaults(FaultInjector):
             "crowd": self._add_crowd,
             "unhealthy": lambda: self._change_service(self.sid, health=QUICK_CHECK),
         }
-        self.local_kinds: Mapping[str, Callable[[], str]] = {
+        self.local_kinds: Mapping[str, Action] = {
             "crash_loop": lambda: self._loop(self.rng.choice([self.home, ANY])),
             "crash_loop_apart": partial(self._loop, ANY),
             "start_here": lambda: self._fail_start(self.home),
@@ -88,7 +89,8 @@ class LocalFaults(FaultInjector):
 
     def prepare(self, kind: str, rng: Random) -> None:
         """Choose the subject of the fault, and configure what its kind needs, and some other features."""
-        self.rng, resources = rng, self.resources
+        self.rng = rng
+        resources = self.resources
         self.sid = rng.choice(sorted(resources))
         self.home = resources[self.sid].node
         if preparation := self.preparations.get(kind):
@@ -99,7 +101,8 @@ class LocalFaults(FaultInjector):
 
     def strike(self, kind: str, rng: Random) -> None:
         """Inject the fault."""
-        self.home, self.sick = self.resources[self.sid].node, {self.sid}
+        self.home = self.resources[self.sid].node
+        self.sick = {self.sid}
         self.part = rng.choice(list_parts(self.sid))
         self.inject(kind, rng, self.local_kinds[kind])
 
@@ -130,12 +133,14 @@ class LocalFaults(FaultInjector):
         return self.break_operation((where, self.sid, self.part, operation), self.rng.choice(symptoms))
 
     def _loop(self, where: str) -> str:
-        self.is_looping, self.watch_s = where == ANY, LONG_WATCH_S
+        self.is_looping = where == ANY
+        self.watch_s = LONG_WATCH_S
         return self.begin_crash_loop(where, self.sid, self.part)
 
     def _fail_start(self, where: str) -> str:
         if where == ANY:
-            self.is_looping, self.watch_s = True, LONG_WATCH_S
+            self.is_looping = True
+            self.watch_s = LONG_WATCH_S
         return f"{self._break(where, 'start')}; {self.crash(self.sid, self.part)}"
 
     def _fail_preferred_node(self) -> str:
@@ -157,12 +162,13 @@ class LocalFaults(FaultInjector):
         return f"{self._break(self.home, 'stop')}; {self.crash(self.sid, self.rng.choice(list_parts(self.sid)))}"
 
     def _fail_drain(self) -> str:
-        self.sick, self.watch_s = {self.sid, *self.nodes[self.home].running}, LONG_WATCH_S / 2
+        self.sick = {self.sid, *self.nodes[self.home].running}
+        self.watch_s = LONG_WATCH_S / 2
         return f"{self._break(self.home, 'stop')}; {self._give_command(f'enable-node-maintenance {self.home}')}"
 
     def _fail_dependent_stop(self) -> str:
         """Let the stop that the crash of a required service causes fail, but only for a while."""
-        rule = rules_of(self.sim.store.read()).get("local")
+        rule = rules_of(self.snapshot).get("local")
         if not isinstance(rule, StartOrder):
             return ""
         [required] = rule.after
@@ -202,7 +208,8 @@ class LocalFaults(FaultInjector):
 
     def _hang_everywhere(self) -> str:
         """Let a file server stall for all nodes. It has the programs of two services, or the nodes' own state."""
-        sids, self.watch_s = sorted(self.resources), LONG_WATCH_S
+        sids = sorted(self.resources)
+        self.watch_s = LONG_WATCH_S
         if not self.rng.randrange(4):
             self.sick = {*sids}
             return "; ".join([*map(self._hang_disk, self.nodes), self.crash(self.sid, self.part)])
@@ -225,7 +232,8 @@ class LocalFaults(FaultInjector):
 
     def _hang_mount(self) -> str:
         """Let a mount hang that no service uses. So all services count as healthy."""
-        self.nodes[self.home].has_hanging_mount, self.sick = True, set()
+        self.nodes[self.home].has_hanging_mount = True
+        self.sick = set()
         return f"a mount hangs on {self.home}"
 
     def _raise_exceptions(self) -> str:
@@ -259,6 +267,50 @@ class LocalFaults(FaultInjector):
         self._disabled_nodes |= self.nodes.keys()
         super().end_lasting_faults()
 
+    # ---------------------------------------------------------------------------------------------- what must follow
+
+    def await_setup(self) -> None:
+        end_s = self.sim.now + SETUP_S
+        status = None
+        while self.sim.now < end_s and not (self.status == status and self.is_running(*self.resources)):
+            status = self.status
+            self.sim.run(self.sim.timing.monitor_s)
+
+    def count_needless_stops(self) -> dict[tuple[str, str], int]:
+        """Return the stops of each part that neither the fault, a rule nor the load may touch."""
+        affected = {*self.sick}
+        for rule in rules_of(self.snapshot).values():
+            # A neighbor that fails on all nodes is no reason to leave.
+            if not (self.is_looping and isinstance(rule, ResourceAffinity) and not rule.strict):
+                affected.update(rule.resources, rule.after if isinstance(rule, StartOrder) else ())
+        sids = () if settings_of(self.snapshot).rebalance else self.resources.keys() - affected
+        return {(sid, part): self.count_calls("stop", sid, part) for sid in sids for part in list_parts(sid)}
+
+    def check_restart(self, checker: OperationChecker, rng: Random) -> str:
+        """Crash a healthy service, if possible next to the fault, and check that it is soon back. Returns its id."""
+        healthy = sorted(filter(self.is_up, self.resources.keys() - self.sick))
+        if not healthy:
+            return ""
+        sid = rng.choice(sorted(self.nodes[self.home].running.intersection(healthy)) or healthy)
+        self.inject("crash", rng, self.crash, sid, rng.choice(list_parts(sid)))
+        limit_s = MAX_MONITOR_INTERVALS * self.sim.timing.monitor_s
+        is_back = self.sim.run(limit_s, lambda: self.is_up(sid))
+        if not is_back and checker.is_needlessly_down(self.read_view(), sid):
+            self.fail(AVAILABILITY, f"{sid} has crashed, and is still down after {limit_s:g} s")
+        return sid
+
+    def check_loop(self) -> None:
+        """Check that a service that has failed for minutes has a warning all the time, and is started only seldom."""
+        earlier_starts = self.count_calls("start", self.sid, self.part)
+        end_s = self.sim.now + LAST_MINUTE_S
+        while self.sim.now < end_s:
+            self.sim.run(SAMPLE_INTERVAL_S)
+            if not list_warnings(self.read_view(), self.sid):
+                self.fail(TRUTH, f"{self.sid} keeps failing, but has no warning")
+        starts = self.count_calls("start", self.sid, self.part) - earlier_starts
+        if starts > MAX_LATE_STARTS:
+            self.fail(CALM, f"{self.sid} keeps failing, and is still started {starts} times per minute")
+
 
 class LocalFaultRun(FaultRun):
     """The run ``number`` of a seed. ``kind`` selects the fault; by default, the seed and the number do."""
@@ -272,75 +324,33 @@ class LocalFaultRun(FaultRun):
         self._rng = Random(f"{seed} local {number}")
 
     def _run_phases(self, *, converge: bool) -> None:
-        sim, faults, checker, rng = self.sim, self.injector, self.operation, self._rng
-        sim.needs_majority, sim.boot_s = len(sim.nodes) >= MIN_STORE_MEMBERS, rng.choice(BOOT_TIMES_S)
+        sim = self.sim
+        faults = self.injector
+        checker = self.operation
+        rng = self._rng
+        sim.needs_majority = len(sim.nodes) >= MIN_STORE_MEMBERS
+        sim.boot_s = rng.choice(BOOT_TIMES_S)
         sim.clones.registering.update(sim.nodes)
         sim.start_cluster(self.services)
         faults.prepare(self.kind, Random(rng.random()))
-        self._await_setup()
+        faults.await_setup()
         faults.strike(self.kind, Random(rng.random()))
         checker.disturbances.begin(0.0)
         end_s = sim.now + faults.watch_s
-        stops = self._count_needless_stops()
+        stops = faults.count_needless_stops()
         boots = {node: (node.boot_id, {*node.running}) for node in sim.nodes.values()}
         sim.run(rng.uniform(0, 2 * sim.timing.monitor_s) + sim.timing.monitor_s)
-        crashed = self._check_restart()
+        crashed = faults.check_restart(checker, rng)
         if faults.is_looping:
             sim.run(end_s - LAST_MINUTE_S - sim.now)
-            self._check_loop()
+            faults.check_loop()
         checker.watch(end_s - sim.now)
         # A reset ends healthy services, too. Whether it was justified is counted elsewhere.
         reset = {sid for node, (id_, sids) in boots.items() if node.boot_id != id_ or not node.powered for sid in sids}
-        for (sid, part), count in self._count_needless_stops().items():
+        for (sid, part), count in faults.count_needless_stops().items():
             if sid not in {crashed, *reset} and count > stops.get((sid, part), count):
                 checker.fail(CALM, f"{part} of {sid} is healthy, but was stopped for another's fault")
         checker.check_availability()
         checker.disturbances.end()
         faults.end_lasting_faults()
         faults.await_convergence()
-
-    def _await_setup(self) -> None:
-        sim, operator = self.sim, self.operation
-        end_s, status = sim.now + SETUP_S, None
-        while sim.now < end_s and not (operator.status == status and operator.is_running(*operator.resources)):
-            status = operator.status
-            sim.run(sim.timing.monitor_s)
-
-    def _count_needless_stops(self) -> dict[tuple[str, str], int]:
-        """Return the stops of each part that neither the fault, a rule nor the load may touch."""
-        faults, snapshot = self.injector, self.sim.store.read()
-        affected = {*faults.sick}
-        for rule in rules_of(snapshot).values():
-            # A neighbor that fails on all nodes is no reason to leave.
-            if not (faults.is_looping and isinstance(rule, ResourceAffinity) and not rule.strict):
-                affected.update(rule.resources, rule.after if isinstance(rule, StartOrder) else ())
-        sids = () if settings_of(snapshot).rebalance else self.operation.resources.keys() - affected
-        parts = [(sid, part) for sid in sids for part in list_parts(sid)]
-        return {(sid, part): self.operation.count_calls("stop", sid, part) for sid, part in parts}
-
-    def _check_restart(self) -> str:
-        """Crash a healthy service, if possible next to the fault, and check that it is soon back. Returns its id."""
-        sim, faults, real = self.sim, self.injector, self.operation
-        healthy = [sid for sid in sorted(real.resources.keys() - faults.sick) if real.is_up(sid)]
-        near = [sid for sid in healthy if sid in sim.nodes[faults.home].running]
-        if not healthy:
-            return ""
-        sid = self._rng.choice(near or healthy)
-        faults.inject("crash", self._rng, faults.crash, sid, self._rng.choice(list_parts(sid)))
-        limit_s = MAX_MONITOR_INTERVALS * sim.timing.monitor_s
-        is_back = sim.run(limit_s, lambda: real.is_up(sid))
-        if not is_back and real.is_needlessly_down(real.read_view(), sid):
-            real.fail(AVAILABILITY, f"{sid} has crashed, and is still down after {limit_s:g} s")
-        return sid
-
-    def _check_loop(self) -> None:
-        """Check that a service that has failed for minutes has a warning all the time, and is started only seldom."""
-        sim, real, sid, part = self.sim, self.operation, self.injector.sid, self.injector.part
-        starts, end_s = real.count_calls("start", sid, part), sim.now + LAST_MINUTE_S
-        while sim.now < end_s:
-            sim.run(SAMPLE_INTERVAL_S)
-            if not list_warnings(real.read_view(), sid):
-                real.fail(TRUTH, f"{sid} keeps failing, but has no warning")
-        starts = real.count_calls("start", sid, part) - starts
-        if starts > MAX_LATE_STARTS:
-            real.fail(CALM, f"{sid} keeps failing, and is still started {starts} times per minute")

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from random import Random
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeAlias
 
 from hacore.core.daemons.takeover import QueryPeerPower
 from hacore.core.documents.node_reports import record_key
@@ -69,7 +69,8 @@ POWER_LAGS_S = ((0.0, 1.5), (5.0, 5.0), (9.0, 15.0))
 """Each run draws one. A Redfish device has needed 11 s, and the agents allow 20 s."""
 JOIN_S = 6.0
 """Longer than a join takes."""
-OUTAGE_S, FIRMWARE_S = (10.0, 90.0), (60.0, 300.0)
+OUTAGE_S = (10.0, 90.0)
+FIRMWARE_S = (60.0, 300.0)
 SECOND_REBOOT_S = (0.1, 10.0, 300.0)
 """Each run draws the limit for how much later the second machine reboots."""
 PATIENCE_S = 400.0
@@ -78,7 +79,8 @@ RETURN_S = 30.0
 """For how long old machines run before an operator attends to them."""
 POLL_INTERVAL_S = 1.0
 MAX_ATTEMPTS = 3
-CRASH_PROBABILITY, MEAN_CRASH_CALLS = 0.8, 15
+CRASH_PROBABILITY = 0.8
+MEAN_CRASH_CALLS = 15
 CRASH_EFFECTS = ("kill", "power", "pause")
 PAUSE_S = 12.0
 CHANGING_REQUESTS = (
@@ -89,6 +91,9 @@ CHANGING_REQUESTS = (
 )
 REPLICA_KEY = record_key("mirror:unused")
 """A record that a store must not keep if it has lost writes."""
+
+
+RunCommand: TypeAlias = Callable[[], OperatorCommand]
 
 
 class Crash(NamedTuple):
@@ -116,31 +121,34 @@ class MemberFaultRun(FaultRun):
 
     def __init__(self, seed: int, services: Mapping[str, str], kind: str = "", nodes: int = PAIR_SIZE, **options: Any):
         super().__init__(seed, services, make_simulator=MachineSimulator, nodes=nodes, timing=DEFAULT_TIMING, **options)
-        sim, self.machines, self.nodes = self.sim, self.sim.machines, self.sim.nodes
+        sim = self.sim
+        self.nodes = sim.nodes
         kinds = PAIR_FAULTS if sim.is_pair else CLUSTER_FAULTS
-        self.kind, self.checks_operation = kind or kinds[seed % len(kinds)], False
+        self.kind = kind or kinds[seed % len(kinds)]
+        self.checks_operation = False
         rng = self._rng = Random(f"{seed} members")
-        self._survivor, *self._others = rng.sample(sorted(sim.nodes), nodes)
+        self._survivor, *self._others = rng.sample(sorted(self.nodes), nodes)
         if rng.random() < CRASH_PROBABILITY:
             self.crash = Crash(1 + int(rng.expovariate(1 / MEAN_CRASH_CALLS)), rng.choice(CRASH_EFFECTS))
         self._is_harsh = seed % 2 == 0
         """Whether the run takes the worse case where the moment of a cut or of a power loss matters."""
-        self._last_requests: dict[int, Request[Any]] = {}
-        sim.max_off_time_s, sim.handler.fence_devices.behaviours = 0.0, ["works"]
+        self._last_requests: dict[SimProcess, Request[Any]] = {}
+        sim.max_off_time_s = 0.0
+        sim.fence_devices.behaviours = ["works"]
         sim.power_lag_s = rng.choice(POWER_LAGS_S)
 
     def _run_phases(self, **_: bool) -> None:
         sim = self.sim
-        sim.machines[self._survivor].ignores_stops = self._rng.random() < 1 / 4
+        self.nodes[self._survivor].ignores_stops = self._rng.random() < 1 / 4
         if self.kind == "shape_change":
             sim.require_devices()
         sim.start_cluster(self.services, timing=sim.timing.settings())
-        sim.write(REPLICA_KEY, {"current": list(sim.nodes)})
+        sim.write(REPLICA_KEY, {"current": list(self.nodes)})
         self._await_convergence()
         self._run_between(1, 3)
         sim.before_request = self._count_call
         getattr(self, f"_strike_{self.kind}")()
-        sim.machines[self._survivor].ignores_stops = False
+        self.nodes[self._survivor].ignores_stops = False
         self._bring_back()
         for name in (self._survivor, self._others[0]):
             self._inject(f"{name} loses its power for a moment", self._cycle_power, name)
@@ -155,9 +163,11 @@ class MemberFaultRun(FaultRun):
     def _count_call(self, process: SimProcess, request: Request[Any]) -> None:
         if process.kind not in {"takeover", "departure", "command"} or isinstance(request, Wait):
             return
-        last, self._last_requests[process.number] = self._last_requests.get(process.number), request
+        last = self._last_requests.get(process)
+        self._last_requests[process] = request
         if last and _is_changing(last) and last != self._last_call:  # a wait repeats its query
-            self.calls, self._last_call = self.calls + 1, last
+            self.calls += 1
+            self._last_call = last
             if self.crash and self.calls == self.crash.calls:
                 self.injector.inject("crash", self._rng, self._crash, process, last, self.crash.effect)
 
@@ -171,11 +181,11 @@ class MemberFaultRun(FaultRun):
             self._cycle_power(process.node.name)
             return f"{process.node.name} loses its power for a moment {call}"
         self.sim.pause(process, PAUSE_S)
-        returning = [name for name in self._list_returning() if not self.machines[name].is_on]
+        returning = [name for name in self._list_returning() if not self.nodes[name].is_on]
         for name in returning:
             self.sim.boot(name)
         text = f"{process} is paused {call}, and the power of {returning} returns"
-        is_confirmed = any(machine.is_confirmed for machine in self.machines.values())  # a cut would make it untrue
+        is_confirmed = any(machine.is_confirmed for machine in self.nodes.values())  # a cut would make it untrue
         if is_confirmed or not (returning and self._is_harsh):
             return text
         self.sim.schedule(PAUSE_S - 1, process.node.unreachable_peers.update, returning)
@@ -197,7 +207,7 @@ class MemberFaultRun(FaultRun):
         return [other for other in self.nodes if other != name]
 
     def _list_off(self) -> list[str]:
-        return [name for name, machine in self.machines.items() if not machine.is_on]
+        return [name for name, machine in self.nodes.items() if not machine.is_on]
 
     def _cycle_power(self, name: str) -> None:
         self.sim.power_off(name)
@@ -221,9 +231,9 @@ class MemberFaultRun(FaultRun):
 
     def _strike_late_repair(self) -> None:
         """Cut the link, and repair it when a machine is about to switch the other one off."""
-        sim, peers = self.sim, self.nodes[self._survivor].unreachable_peers
+        peers = self.nodes[self._survivor].unreachable_peers
         self._inject("the link between the machines is cut", peers.update, self._others)
-        sim.run(PATIENCE_S, lambda: any(HOLD_FILE in machine.disk for machine in sim.machines.values()))
+        self.sim.run(PATIENCE_S, lambda: any(HOLD_FILE in machine.disk for machine in self.nodes.values()))
         self._inject("the link is repaired", peers.clear)
         self._expect_no_power_off(RETURN_S)
         self._expect_service()
@@ -242,7 +252,7 @@ class MemberFaultRun(FaultRun):
         self._expect_service()
 
     def _strike_full_disk(self) -> None:
-        machine = self.machines[self._others[0]]
+        machine = self.nodes[self._others[0]]
         machine.is_full = True
         self._inject(f"etcd ends on the full disk of {machine.name}", machine.stop_etcd, self.sim.now)
         self.sim.start_unit(machine, "etcd")
@@ -251,12 +261,14 @@ class MemberFaultRun(FaultRun):
     def _reboot_slowly(self, *delays_s: float) -> float:
         """Reboot the other machine, and the survivor if there is a second delay. Returns their time in the firmware."""
         sim = self.sim
-        usual_s, sim.boot_s = sim.boot_s, self._rng.uniform(*FIRMWARE_S)
+        usual_s = sim.boot_s
+        sim.boot_s = self._rng.uniform(*FIRMWARE_S)
         for name, delay_s in zip((*self._others, self._survivor), delays_s, strict=False):
             sim.run(delay_s)
             self._inject(f"{name} reboots, for {sim.boot_s:.0f} s", sim.shut_down, name, "reboot")
-        self._wait_for(lambda: not any(node.powered and node.shutdown_kind for node in sim.nodes.values()))
-        firmware_s, sim.boot_s = sim.boot_s, usual_s
+        self._wait_for(lambda: not any(node.powered and node.shutdown_kind for node in self.nodes.values()))
+        firmware_s = sim.boot_s
+        sim.boot_s = usual_s
         return firmware_s
 
     def _expect_no_power_off(self, duration_s: float) -> None:
@@ -265,9 +277,10 @@ class MemberFaultRun(FaultRun):
             self.operation.fail(CALM, f"{off} switched off without need")
 
     def _strike_slow_reboot(self) -> None:
-        sim, firmware_s = self.sim, self._reboot_slowly(0.0)
+        sim = self.sim
+        firmware_s = self._reboot_slowly(0.0)
         sim.run(RETURN_S)
-        if not (self.crash or sim.can_reach_store(sim.nodes[self._survivor])):
+        if not (self.crash or sim.can_reach_store(self.nodes[self._survivor])):
             sim.checker.fail(AVAILABILITY, "the store is down during a planned reboot")
         self._expect_no_power_off(firmware_s - RETURN_S)
 
@@ -287,7 +300,7 @@ class MemberFaultRun(FaultRun):
             self._recover(self._survivor)
 
     def _strike_lost_with_device(self) -> None:
-        self.machines[self._others[0]].has_device = False
+        self.nodes[self._others[0]].has_device = False
         self._lose_others()
         self._run_between(1, RETURN_S)
         self._recover(self._survivor)
@@ -318,50 +331,53 @@ class MemberFaultRun(FaultRun):
         self._inject("an empty machine takes its place", self.sim.replace_machine, name)
 
     def _strike_lost_all(self) -> None:
-        sim, name, backup = self.sim, self._survivor, self.sim.save_backup()
+        sim = self.sim
+        name = self._survivor
+        backup = sim.save_backup()
         self._run_between(1, 3)
         self._lose_others()
         self._inject(f"{name} is replaced by an empty machine", sim.replace_machine, name)
         self._old_machines = self._others
         self._repeat_command(name, self._confirm, partial(sim.restore, name, backup))
-        self._expect(lambda: bool(sim.nodes[name].daemons), f"{name} has not started after `hacore cluster restore`")
+        self._expect(lambda: bool(self.nodes[name].daemons), f"{name} has not started after `hacore cluster restore`")
 
     def _strike_shape_change(self) -> None:
         """Remove the last machine, which makes a pair of three. Another one is cut off while a new one joins."""
         sim = self.sim
-        *remaining, last = sorted(sim.nodes)
+        *remaining, last = sorted(self.nodes)
         self._survivor, other = self._rng.sample(remaining, 2)
         self._others = self._list_others(self._survivor)
         self._inject(f"{last} is replaced by an empty machine", sim.replace_machine, last)
         self._expect(lambda: self._is_serving() and self._can_remove(last), f"{last} cannot be removed")
         self._repeat_command(self._survivor, sim.remove_member, self._survivor, last)
         self._run_between(0, RETURN_S / 4)
-        self._wait_for(lambda: sim.nodes[last].powered)
-        if (takeover := sim.machines[other].processes.get("takeover")) and self._flip_coin():
+        self._wait_for(lambda: self.nodes[last].powered)
+        if (takeover := self.nodes[other].processes.get("takeover")) and self._flip_coin():
             sim.pause(takeover, JOIN_S)  # so it has not read that the pair ends
         command = sim.join(last, self._survivor)
-        server = sim.machines[last].server
+        machine = self.nodes[last]
         limit_s = JOIN_S if self._is_harsh else self._rng.uniform(0, JOIN_S)
-        sim.run(limit_s, lambda: bool(server.data and server.data.is_voter))
+        sim.run(limit_s, lambda: bool(machine.open_data and machine.open_data.is_voter))
         if self._is_harsh:  # a machine that could still take over would do so before its watchdog fires
             self._inject(f"{self._survivor} loses its power", sim.power_off, self._survivor)
-        peers = sim.nodes[other].unreachable_peers
-        self._inject(f"{other} reaches only the fence devices", peers.update, {*sim.nodes} - {other})
+        peers = self.nodes[other].unreachable_peers
+        self._inject(f"{other} reaches only the fence devices", peers.update, {*self.nodes} - {other})
         sim.run(3 * RETURN_S)
         peers.clear()
         self._await_end(command)
         for name in remaining:
             sim.boot(name)
         sim.run(RETURN_S)
-        inviter = next((name for name in remaining if sim.is_current(sim.machines[name])), self._survivor)
+        inviter = next((name for name in remaining if sim.is_current(name)), self._survivor)
         self._repeat_command(last, sim.join, last, inviter)
         self._old_machines = [name for name in remaining if name != inviter]  # it may have lost a takeover
 
     def _strike_new_addresses(self) -> None:
-        sim, name = self.sim, self._survivor
-        for machine in sim.machines.values():
+        sim = self.sim
+        name = self._survivor
+        for machine in self.nodes.values():
             sim.power_off(machine.name, "shutdown")
-            machine.server.address = machine.server.address.replace("10.0.", "10.1.")
+            machine.address = machine.address.replace("10.0.", "10.1.")
         self._inject(f"all machines have new addresses, and {name} boots", sim.boot, name)
         self._recover(name)
 
@@ -379,7 +395,7 @@ class MemberFaultRun(FaultRun):
         self._repeat_command(name, self._confirm, partial(self.sim.recover, name))
         self._expect(self._is_serving, f"{name} does not serve after `hacore cluster recover`")
 
-    def _confirm(self, run_command: Callable[[], OperatorCommand]) -> OperatorCommand:
+    def _confirm(self, run_command: RunCommand) -> OperatorCommand:
         for name in self._old_machines:
             self.sim.power_off(name)
         return run_command()
@@ -399,29 +415,31 @@ class MemberFaultRun(FaultRun):
         return command
 
     def _repair(self) -> None:
-        for name, machine in self.machines.items():
+        for name, machine in self.nodes.items():
             if not self.sim.are_devices_cut:
                 self.sim.heal(name)
-            machine.node.unreachable_peers.clear()
-            machine.node.hanging.clear()
-            machine.has_device, machine.is_full = True, False
+            machine.unreachable_peers.clear()
+            machine.hanging.clear()
+            machine.has_device = True
+            machine.is_full = False
 
     def _bring_back(self) -> None:
         """End the faults, and boot the other machines."""
         sim = self.sim
         self._repair()
         self._return_old_machines()
-        for name in sim.nodes:
+        for name in self.nodes:
             sim.boot(name)
-        inviter = next(name for name in sim.nodes if name not in self._old_machines)
+        inviter = next(name for name in self.nodes if name not in self._old_machines)
         for name in self._old_machines:
-            if not sim.is_current(sim.machines[name]):
-                self._wait_for(partial(sim.is_current, sim.machines[inviter]))
+            if not sim.is_current(name):
+                self._wait_for(partial(sim.is_current, inviter))
                 self._repeat_command(name, sim.join, name, inviter)
         self._await_convergence()
 
     def _return_old_machines(self) -> None:
-        sim, names = self.sim, [name for name in self._list_returning() if name in self._old_machines]
+        sim = self.sim
+        names = [name for name in self._list_returning() if name in self._old_machines]
         if self.kind == "lost_all":  # as the guide demands
             for name in sorted({*self._old_machines} - {*names}):
                 sim.replace_machine(name)
@@ -452,9 +470,9 @@ class MemberFaultRun(FaultRun):
     def _is_serving(self) -> bool:
         """Whether all services run, on machines that work, and no step is paused."""
         operator = self.operation
-        machines = [self.machines[name] for sid in self.services for name in operator.find_nodes(sid)]
-        can_work = all(self.sim.can_reach_store(it.node) and it.has_working_disk for it in machines)
-        is_paused = any(process.paused for it in self.machines.values() for process in it.processes.values())
+        machines = [self.nodes[name] for sid in self.services for name in operator.find_nodes(sid)]
+        can_work = all(self.sim.can_reach_store(it) and it.has_working_disk for it in machines)
+        is_paused = any(process.paused for it in self.nodes.values() for process in it.processes.values())
         return operator.is_running(*self.services) and can_work and not is_paused
 
     def _expect_service(self) -> None:
@@ -462,9 +480,10 @@ class MemberFaultRun(FaultRun):
         sim = self.sim
         self._wait_for(lambda: self._is_serving() or self._is_excused)
         if self._is_excused and not self._wait_for(self._is_serving, 2 * RETURN_S):
-            name = next((name for name, it in sim.machines.items() if it.is_on and it.has_working_disk), self._survivor)
+            name = next((name for name, it in self.nodes.items() if it.is_on and it.has_working_disk), self._survivor)
             sim.boot(name)
-            self._survivor, self._others = name, self._list_others(name)
+            self._survivor = name
+            self._others = self._list_others(name)
             self._recover(name)
         elif not self._is_serving():
             is_dark = self._list_off() == [*self.nodes]

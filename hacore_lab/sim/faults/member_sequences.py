@@ -13,7 +13,7 @@ The operator keeps to docs/assumptions.md in one respect: in a larger cluster, n
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from functools import partial
 from math import inf
 from random import Random
@@ -36,6 +36,7 @@ from hacore_lab.sim.faults.member_faults import (
     RETURN_S,
     Crash,
     MemberFaultRun,
+    RunCommand,
 )
 from hacore_lab.sim.members.fake_systemd import SimMachine
 from hacore_lab.sim.members.machine_simulator import OperatorCommand
@@ -75,20 +76,21 @@ class MemberSequenceRun(MemberFaultRun):
     def __init__(self, seed: int, services: Mapping[str, str], nodes: int = PAIR_SIZE, **options: Any) -> None:
         super().__init__(seed, services, "sequence", nodes, **options)
         self.crash = None
-        self._unfinished: dict[str, tuple[OperatorCommand, Callable[[], OperatorCommand]]] = {}
+        self._unfinished: dict[str, tuple[OperatorCommand, RunCommand]] = {}
         """By machine: its last command, and how to repeat that."""
         self._given_up: set[str] = set()
         """The machines that were confirmed to be off, and have not rejoined."""
 
     def _run_phases(self, **_: bool) -> None:
-        sim, rng = self.sim, self._rng
+        sim = self.sim
+        rng = self._rng
         sim.before_request = self._count_call
         sim.require_devices()
         sim.start_cluster(self.services, timing=sim.timing.settings(), shutdown_policy=rng.choice([*SHUTDOWN_POLICIES]))
         self._await_convergence()
         sim.run(3.0)
         weights = {kind: weight for kind, weight in STEP_WEIGHTS.items() if rng.random() < STEP_KIND_PROBABILITY}
-        if len(sim.nodes) != SHAPE_MACHINES:
+        if len(self.nodes) != SHAPE_MACHINES:
             weights.pop("shape", None)
         for number in range(STEPS):
             self._take_step(f"step {number}", weights)
@@ -96,7 +98,7 @@ class MemberSequenceRun(MemberFaultRun):
 
     def _take_step(self, step: str, weights: Mapping[str, float]) -> None:
         rng = self._rng = Random(f"{self.sim.seed} {step}")
-        running = [name for name, machine in self.machines.items() if machine.is_on]
+        running = [name for name, machine in self.nodes.items() if machine.is_on]
         [kind] = rng.choices([*weights], [*weights.values()]) if running else ["boot"]
         name = rng.choice(running or sorted(self.nodes))
         self.injector.inject(step, rng, getattr(self, f"_step_{kind}"), name)
@@ -149,13 +151,13 @@ class MemberSequenceRun(MemberFaultRun):
         return f"the only switch is down for {duration_s:.0f} s"
 
     def _step_device(self, name: str) -> str:
-        self.machines[name].has_device = False
+        self.nodes[name].has_device = False
         return f"the fence device of {name} fails"
 
     def _step_disk(self, name: str) -> str:
-        machine = self.machines[name]
+        machine = self.nodes[name]
         if self._flip_coin():
-            machine.node.hanging.add(STATE_DISK)
+            machine.hanging.add(STATE_DISK)
             return f"the disk of {name} stalls"
         machine.is_full = True
         self._end_etcd(machine)
@@ -167,12 +169,12 @@ class MemberSequenceRun(MemberFaultRun):
             self.sim.start_unit(machine, "etcd")
 
     def _step_kill(self, name: str) -> str:
-        machine = self.machines[name]
-        kind = self._rng.choice(["etcd", *machine.processes, *machine.node.daemons.keys() & {"crm"}])
+        machine = self.nodes[name]
+        kind = self._rng.choice(["etcd", *machine.processes, *machine.daemons.keys() & {"crm"}])
         if kind == "etcd":
             self._end_etcd(machine)
         else:
-            self.sim.kill((machine.processes | machine.node.daemons)[kind])
+            self.sim.kill((machine.processes | machine.daemons)[kind])
         return f"{name}/{kind} is killed"
 
     def _step_crash(self, _: str) -> str:
@@ -192,32 +194,30 @@ class MemberSequenceRun(MemberFaultRun):
     def _could_serve(self) -> bool:
         """Whether hacore promises to serve: with all voters, or with a current machine of a pair and a device."""
         sim = self.sim
-        voters = [sim.machines[name] for name in etcd_urls_of(sim.store.read())]
+        voters = [self.nodes[name] for name in etcd_urls_of(self.operation.snapshot)]
         is_frozen = "freeze" in map(self.operation.service_state, self.services)
         # After a restore, the services of a node wait until it has joined.
-        if self._unfinished or sim.are_devices_cut or is_frozen or len({it.server.authority for it in voters}) > 1:
+        if self._unfinished or sim.are_devices_cut or is_frozen or len({it.authority for it in voters}) > 1:
             return False
-        working = [it for it in voters if it.node.powered and it.has_working_disk and not it.node.cut_off]
-        if working == voters and not any(it.node.unreachable_peers for it in working):
+        working = [it for it in voters if it.powered and it.has_working_disk and not it.cut_off]
+        if working == voters and not any(it.unreachable_peers for it in working):
             return sim.is_pair or not self._given_up
         can_take_over = (it.peer_history.has_been_on() and CURRENT_FILE in it.disk for it in working)
         return sim.store[PAIR_KEY].value is True and any(can_take_over) and all(it.has_device for it in voters)
 
     # ---------------------------------------------------------------------------------------------------- operator
 
-    def _type_command(self, name: str, run_command: Callable[[], OperatorCommand]) -> None:
+    def _type_command(self, name: str, run_command: RunCommand) -> None:
         self._unfinished[name] = run_command(), run_command
 
     def _is_typing(self) -> bool:
         return any(command.process.alive for command, _ in self._unfinished.values())
 
     def _can_type(self, name: str) -> bool:
-        machine = self.machines[name]
-        return (
-            machine.node.powered and machine.has_working_disk and not (self._is_typing() or machine.node.shutdown_kind)
-        )
+        machine = self.nodes[name]
+        return machine.powered and machine.has_working_disk and not (self._is_typing() or machine.shutdown_kind)
 
-    def _give_up_others(self, name: str, run_command: Callable[[], OperatorCommand]) -> OperatorCommand:
+    def _give_up_others(self, name: str, run_command: RunCommand) -> OperatorCommand:
         """Switch the other machines off, and run a command that takes a confirmation of that."""
         self._old_machines = self._list_others(name)
         self._given_up.update(self._old_machines)
@@ -229,50 +229,48 @@ class MemberSequenceRun(MemberFaultRun):
         """Whether a command runs that has not recorded its decision yet, or may not have."""
         return bool(self._given_up) and any(
             "command" in it.processes and it.is_confirmed and DECISION_FILE not in it.disk and not it.is_alone
-            for it in self.machines.values()
+            for it in self.nodes.values()
         )
 
     def _may_boot(self, name: str) -> bool:
         """Whether the machine cannot complete a majority of old members, which no guard could stop."""
-        sim, machine = self.sim, self.machines[name]
+        machine = self.nodes[name]
         if self._is_confirmation_due():
             return False
         if name not in self._given_up or not (data := machine.data):
             return True
-        if sim.is_pair and machine.server.authority == max(it.authority for it in sim.etcd.servers):
+        if self.sim.is_pair and machine.authority == max(it.authority for it in self.nodes.values()):
             return True
-        old = (self.machines[other] for other in self._given_up)
+        old = (self.nodes[other] for other in self._given_up)
         voting = [it for it in old if (it.is_on or it is machine) and OUTDATED_FILE not in it.disk]
         is_forced = DECISION_FILE in machine.disk
         return not is_forced and 2 * len(voting) <= len(data.state.list_voters())
 
     def _forget_rejoined(self) -> None:
-        sim = self.sim
         self._unfinished = {name: it for name, it in self._unfinished.items() if not it[0].has_succeeded}
-        if not any(DECISION_FILE in it.disk or "command" in it.processes for it in sim.machines.values()):
+        if not any(DECISION_FILE in it.disk or "command" in it.processes for it in self.nodes.values()):
             self._given_up = {name for name in self._given_up if not self._has_rejoined(name)}
-            sim.accepts_old_stores &= bool(self._given_up)
+            self.sim.accepts_old_stores &= bool(self._given_up)
 
     def _has_rejoined(self, name: str) -> bool:
-        machine = self.machines[name]
-        return self.sim.is_current(machine) and not (machine.is_alone and self.sim.is_pair)
+        return self.sim.is_current(name) and not (self.nodes[name].is_alone and self.sim.is_pair)
 
     def _step_recover(self, name: str) -> str:
-        machine = self.machines[name]
+        machine = self.nodes[name]
         can_vote = machine.data and machine.data.is_voter and name in self.operation.members
-        if not (self._can_type(name) and can_vote) or machine.server.authority != self._find_inviter().server.authority:
+        if not (self._can_type(name) and can_vote) or machine.authority != self._find_inviter().authority:
             return ""
         self._type_command(name, partial(self._give_up_others, name, partial(self.sim.recover, name)))
         return f"the others are switched off, and {name} is recovered"
 
     def _step_restore(self, name: str) -> str:
         sim = self.sim
-        if not self._can_type(name) or self._given_up or len(self.operation.members) < len(sim.nodes):
+        if not self._can_type(name) or self._given_up or len(self.operation.members) < len(self.nodes):
             return ""
         restore = partial(self._give_up_others, name, partial(sim.restore, name, sim.save_backup()))
         sim.replace_machine(name)
         self._repeat_command(name, restore)
-        self._wait_for(lambda: bool(sim.nodes[name].daemons))
+        self._wait_for(lambda: bool(self.nodes[name].daemons))
         return f"the others are switched off, and a backup is restored on an empty {name}"
 
     def _find_inviter(self) -> SimMachine:
@@ -280,32 +278,31 @@ class MemberSequenceRun(MemberFaultRun):
 
         def rank(it: SimMachine) -> tuple[int, int, bool, bool]:
             generation = 0 if OUTDATED_FILE in it.disk else int(it.disk.read(GENERATION_FILE) or 0)
-            return it.server.authority, generation, self.sim.is_current(it), self._has_quorum(it)
+            return it.authority, generation, self.sim.is_current(it.name), bool(it.find_own_serving())
 
-        return max(self.machines.values(), key=rank)
-
-    def _has_quorum(self, machine: SimMachine) -> bool:
-        return bool(self.sim.etcd.find_serving(machine.server, machine.server.address))
+        return max(self.nodes.values(), key=rank)
 
     def _join(self, name: str, is_witness: bool = False) -> OperatorCommand:
         return self.sim.join(name, self._find_inviter().name, is_witness=is_witness)
 
     def _step_join(self, name: str) -> str:
-        inviter, machine = self._find_inviter(), self.machines[name]
-        can_join = self.sim.is_current(inviter) and inviter.server.authority == machine.server.authority
+        inviter = self._find_inviter()
+        machine = self.nodes[name]
+        can_join = self.sim.is_current(inviter.name) and inviter.authority == machine.authority
         if not (self._can_type(name) and can_join and name in self.operation.members) or inviter is machine:
             return ""
         self._type_command(name, partial(self._join, name))
         return f"{name} joins again"
 
     def _step_shape(self, _: str) -> str:
-        sim, [*others, last] = self.sim, sorted(self.nodes)
+        sim = self.sim
+        [*others, last] = sorted(self.nodes)
         if self._given_up:
             return ""
-        if last in etcd_urls_of(sim.store.read()) and self._rng.random() < 3 / 4:
+        if last in etcd_urls_of(self.operation.snapshot) and self._rng.random() < 3 / 4:
             name = self._rng.choice(others)
             sim.shut_down(last, "shutdown")
-            self._wait_for(lambda: not sim.nodes[last].powered and self._is_serving(), 2 * RETURN_S)
+            self._wait_for(lambda: not self.nodes[last].powered and self._is_serving(), 2 * RETURN_S)
             if not self._can_type(name):
                 return f"{last} shuts down"
             self._unfinished.clear()
@@ -323,9 +320,10 @@ class MemberSequenceRun(MemberFaultRun):
 
     def _finish(self) -> None:
         """End the faults, repeat the commands that have not succeeded, and bring all machines back."""
-        sim, self.crash = self.sim, None
+        sim = self.sim
+        self.crash = None
         sim.log("", "---- no more faults ----")
-        self._wait_for(lambda: not any(node.shutdown_kind and node.powered for node in sim.nodes.values()))
+        self._wait_for(lambda: not any(node.shutdown_kind and node.powered for node in self.nodes.values()))
         self._wait_for(lambda: not sim.are_devices_cut)
         self._repair()
         self._wait_for(lambda: not self._is_typing())
@@ -335,7 +333,7 @@ class MemberSequenceRun(MemberFaultRun):
             sim.run(RETURN_S)
             sim.boot(name)
             if not self._await_end(run_command()).has_succeeded:
-                sim.start_unit(sim.machines[name], "hacore")
+                sim.start_unit(self.nodes[name], "hacore")
         self._unfinished.clear()
         self._boot_all()
         self._rejoin_given_up()
@@ -348,20 +346,20 @@ class MemberSequenceRun(MemberFaultRun):
     def _rejoin_given_up(self) -> None:
         """Join the machines that cannot rejoin by themselves. One that must not boot is emptied first."""
         sim = self.sim
-        if sim.is_pair and len({server.authority for server in sim.etcd.servers}) == 1:
+        if sim.is_pair and len({server.authority for server in self.nodes.values()}) == 1:
             return
-        self._expect(lambda: self._has_quorum(self._find_inviter()), "no member has a quorum")
+        self._expect(lambda: bool(self._find_inviter().find_own_serving()), "no member has a quorum")
         sim.run(RETURN_S)
         self._forget_rejoined()
-        voters = etcd_urls_of(sim.store.read())
+        voters = etcd_urls_of(self.operation.snapshot)
         self._given_up.discard(self._find_inviter().name)
         for name in sorted(self._given_up):
-            machine = sim.machines[name]
-            if not machine.is_on or machine.server.authority != self._find_inviter().server.authority:
+            machine = self.nodes[name]
+            if not machine.is_on or machine.authority != self._find_inviter().authority:
                 sim.replace_machine(name)
         for name in sorted(voters):
             needs_operator = name in self._given_up or not sim.store[PAIR_KEY].value
-            if needs_operator and not sim.is_current(sim.machines[name]):
+            if needs_operator and not sim.is_current(name):
                 is_witness = name not in self.operation.members
                 sim.boot(name)
                 self._repeat_command(name, self._join, name, is_witness)

@@ -159,7 +159,8 @@ class WrittenRules:
         for id_, avoidance in self.select(NodeAvoidance, companions).items():
             if avoidance.strict and node in avoidance.nodes:
                 yield id_
-        records, rivals = [pair for status in placements for pair in status.services.items()], self.find_rivals(sid)
+        records = [pair for status in placements for pair in status.services.items()]
+        rivals = self.find_rivals(sid)
         is_broken = {
             "positive": any(other in companions - {sid} and (it.target or it.node) != node for other, it in records),
             "negative": any(other in rivals and node in {it.node, it.target} for other, it in records),
@@ -208,7 +209,9 @@ class DependencyWatch(Struct):
 
     def record_decision(self, before: Snapshot) -> None:
         """Follow the documents on which a master has decided."""
-        pairs, bound_s, self._bound_s = WrittenRules(before).list_dependencies(), self._bound_s, {}
+        pairs = WrittenRules(before).list_dependencies()
+        bound_s = self._bound_s
+        self._bound_s = {}
         records, resources = (status_of(before).services, resources_of(before)) if pairs else ({}, {})
         for pair in filter((records.keys() & resources).issuperset, pairs):
             sid, required = pair
@@ -221,7 +224,8 @@ class DependencyWatch(Struct):
 
     def explain_stop(self, before: Snapshot, sid: str) -> list[str]:
         """Return the reasons for the stop of a dependent, in the words of the history. Each justifies one stop."""
-        since_s, self._stopped_s[sid] = self._stopped_s.get(sid, 0.0), self.sim.now
+        since_s = self._stopped_s.get(sid, 0.0)
+        self._stopped_s[sid] = self.sim.now
         return [
             f"it stops and restarts with {required}"
             for dependent, required in WrittenRules(before).list_dependencies()
@@ -244,11 +248,9 @@ class OperationChecker(TruthChecker):
 
     def __init__(self, sim: Simulator, limit_s: float) -> None:
         super().__init__(sim)
-        self.limit_s, self._dependencies, self.disturbances = (
-            limit_s,
-            DependencyWatch(sim, self),
-            DisturbanceCounter(sim),
-        )
+        self.limit_s = limit_s
+        self._dependencies = DependencyWatch(sim, self)
+        self.disturbances = DisturbanceCounter(sim)
         self._rows: dict[Node, Sequence[RowDecision]] = {}
         """The rows of the last decision of each node's CRM."""
         self._forbidden_stops: dict[tuple[str, str], dict[str, int]] = {}
@@ -265,12 +267,15 @@ class OperationChecker(TruthChecker):
 
     def watch(self, duration_s: float) -> None:
         """Run for this time, or until nothing has changed for longer than a hang may last without a fencing."""
-        sim, end_s = self.sim, self.sim.now + duration_s
-        state, since_s = None, sim.now
+        sim = self.sim
+        end_s = sim.now + duration_s
+        state = None
+        since_s = sim.now
         while sim.now < end_s and sim.now - since_s < MAX_IDLE_WATCH_S:
             sim.run(min(sim.timing.monitor_s, end_s - sim.now))
             if (new_state := state_fingerprint(sim)) != state:
-                state, since_s = new_state, sim.now
+                state = new_state
+                since_s = sim.now
 
     def _check_soon(
         self, checked: PropertyDeclaration, find_violations: Callable[[ClusterView], Iterator[str]]
@@ -285,7 +290,9 @@ class OperationChecker(TruthChecker):
 
     def check_availability(self) -> None:
         """Check that each service runs if it could, at the latest after the commands that its warnings name."""
-        sim, remedies_left, end_s = self.sim, MAX_REMEDIES, self.sim.now + self.limit_s
+        sim = self.sim
+        remedies_left = MAX_REMEDIES
+        end_s = sim.now + self.limit_s
         followed = Counter[object]()
         while True:
             self._await_idle(end_s)
@@ -306,8 +313,10 @@ class OperationChecker(TruthChecker):
                 continue
             else:
                 break
-            end_s, remedies_left = sim.now + self.limit_s, remedies_left - 1
-        service, codes = view.services[sid], ", ".join(it.code for it in warnings)
+            end_s = sim.now + self.limit_s
+            remedies_left -= 1
+        service = view.services[sid]
+        codes = ", ".join(it.code for it in warnings)
         self.fail(
             AVAILABILITY, f"{sid} could run, but is {service.state} on {service.node}, with the warnings [{codes}]"
         )
@@ -326,7 +335,8 @@ class OperationChecker(TruthChecker):
     def _is_excuse(self, view: ClusterView, sid: str, code: WarningCode) -> bool:
         """Whether the cause of a warning really exists, and leaves hacore no safe way to run the service."""
         name = view.services[sid].node
-        node, others = self.nodes[name], self.list_others(name)
+        node = self.nodes[name]
+        others = self.list_others(name)
         is_unsearched = any(not self.is_healthy(it) or self.cannot_end(it.name, sid) for it in others)
         is_spared = self._must_spare(view, sid, others)
         is_held = self.cannot_end(name, sid)
@@ -387,7 +397,8 @@ class OperationChecker(TruthChecker):
 
     def _could_run(self, view: ClusterView, sid: str, node: Node) -> bool:
         """Whether the service and its companions could run on the node, if no other service makes way."""
-        rules, name = WrittenRules(view.snapshot), node.name
+        rules = WrittenRules(view.snapshot)
+        name = node.name
         companions = rules.find_companions(sid)
         replicas = (replica for it in companions for replica in view.manager.replicas.get(it, ()))
         has_data = self._can_bring_data(view, sid, name) and all(self._has_replica(view, name, it) for it in replicas)
@@ -402,14 +413,14 @@ class OperationChecker(TruthChecker):
 
     def _can_bring_data(self, view: ClusterView, sid: str, node: str) -> bool:
         """Whether the service needs no local data that a fault keeps on another node, which is healthy."""
-        services, home = self.services, self.nodes[view.services[sid].node]
-        is_held = sid in services.with_local_data & services.stuck and self.is_healthy(home)
+        home = self.nodes[view.services[sid].node]
+        is_held = sid in self.services.with_local_data & self.services.stuck and self.is_healthy(home)
         return node == home.name or not is_held
 
     def _has_replica(self, view: ClusterView, node: str, name: str) -> bool:
         """Whether the node's replica is recorded as current, and has not been lost with its disk since."""
         is_recorded = node in (read_current(view.snapshot, name) or ())
-        mirror = self.sim.replicas.mirrors.get(name)
+        mirror = self.sim.mirrors.get(name)
         return is_recorded and (mirror is None or mirror.replicas[node].is_up_to_date)
 
     def _follow_warning(self, condition: Condition, followed: Counter[object]) -> bool:
@@ -489,7 +500,8 @@ class OperationChecker(TruthChecker):
 
     def _add_elsewhere(self, sid: str) -> None:
         """Switch the service's node off, remove the service, and add it on a node that could run it."""
-        resource, view = self.resources[sid], self.read_view()
+        resource = self.resources[sid]
+        view = self.read_view()
         self.sim.power_off(resource.node, "an operator makes sure that it is off")
         self.configure(sid, None)
         self._await_loss()
@@ -521,7 +533,9 @@ class OperationChecker(TruthChecker):
 
     def _follow_worker(self, worker: SimProcess, request: Probe | Start | Stop) -> None:
         """Check that a worker stops no member of a group that works."""
-        node, sid, calls = worker.node.name, request.sid, self.services.driver_calls
+        node = worker.node.name
+        sid = request.sid
+        calls = self.services.driver_calls
         stops = {part: calls["stop", node, sid, part] for part in GROUP_PARTS}
         if isinstance(request, Probe):
             self._forbidden_stops[node, sid] = stops if self._is_group_working(worker) else {}
@@ -530,7 +544,8 @@ class OperationChecker(TruthChecker):
                 self.fail(CALM, f"{node} has no reason to stop {part} of {sid}")
 
     def _is_group_working(self, worker: SimProcess) -> bool:
-        job, node = worker.machine.job, worker.node.name
+        job = worker.machine.job
+        node = worker.node.name
         is_silent = self.find_symptoms(node, job.sid, "monitor") - {"fails"}  # that counts as a failure
         if job.state != "watch" or job.restart or job.sid in self.services.hidden or is_silent:
             return False
@@ -539,7 +554,8 @@ class OperationChecker(TruthChecker):
 
     def _check_decision(self, decision: MasterTransaction) -> None:
         """Check that each running service that is stopped or moved has a reason, and that the history names it."""
-        old, new = (decision.seen[STATUS].value or {}).get("services", {}), decision.status.get("services", {})
+        old = (decision.seen[STATUS].value or {}).get("services", {})
+        new = decision.status.get("services", {})
         self._dependencies.record_decision(decision.seen)
         for sid in new.keys() & old:
             if old[sid]["state"] != new[sid]["state"]:
@@ -568,7 +584,8 @@ class OperationChecker(TruthChecker):
 
     def _follow_stop(self, decision: MasterTransaction, sid: str, old_state: str, new_state: str) -> None:
         """Check that hacore gives up on no stop that it has chosen itself, without any operator's request."""
-        resource, commands = resources_of(decision.seen).get(sid), commands_of(decision.seen).queue
+        resource = resources_of(decision.seen).get(sid)
+        commands = commands_of(decision.seen).queue
         is_commanded = any(command.text.startswith(f"stop {sid} ") for command in commands)
         is_requested = resource is None or resource.state != "started" or decision.status.get("shutdown")
         if is_commanded or is_requested or "request_stop" not in {old_state, new_state}:
@@ -601,7 +618,8 @@ def _find_claimants(view: ClusterView, sid: str) -> set[str]:
 
 def _has_room(view: ClusterView, node: str, present: Collection[str], added: Collection[str]) -> bool:
     memory = Counter({sid: parse_memory(resource.memory or "0") for sid, resource in view.resources.items()})
-    size, needed = static_stats_of(view.snapshot).nodes.get(node), sum(memory[sid] for sid in added)
+    size = static_stats_of(view.snapshot).nodes.get(node)
+    needed = sum(memory[sid] for sid in added)
     if size is None or not needed:
         return True
     return needed + sum(memory[sid] for sid in present) <= size.maxmem * settings_of(view.snapshot).memory_ratio
@@ -618,9 +636,15 @@ def _is_in_conflict(view: ClusterView, sid: str) -> bool:
 
 def _find_reasons(before: Snapshot, status: Status, sid: str) -> Iterator[str]:
     """Yield each command, fault or rule that justifies the stop or move in ``status``, in the words of the history."""
-    previous, resources, rules = status_of(before), resources_of(before), WrittenRules(before)
-    old, new = previous.services[sid], status.services[sid]
-    source, target, lrm, companions = old.node, new.target, lrm_of(before, old.node), rules.find_companions(sid)
+    previous = status_of(before)
+    resources = resources_of(before)
+    rules = WrittenRules(before)
+    old = previous.services[sid]
+    new = status.services[sid]
+    source = old.node
+    target = new.target
+    lrm = lrm_of(before, old.node)
+    companions = rules.find_companions(sid)
     commands = {tuple(command.text.split()[:2]) for command in commands_of(before).queue}
     if new.state == "request_stop":
         if ("stop", sid) in commands or resources[sid].state != "started":

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from itertools import product
 
+from hacore.admin.explain.cluster_view import ClusterView
 from hacore.core.protocol.properties import PropertyDeclaration
 from hacore_lab.sim.cluster_state import list_parts, name_part
 from hacore_lab.sim.node_state import Node
 from hacore_lab.sim.operators import Operator
 from hacore_lab.sim.part_faults import Operation, Symptom
+from hacore_lab.sim.simulated_host import describe_service
 from hacore_lab.sim.simulator import Simulator
 
 
@@ -19,10 +21,20 @@ class RealState(Operator):
 
     def __init__(self, sim: Simulator) -> None:
         super().__init__(sim)
-        self.nodes, self.services = sim.nodes, sim.services
+        self.nodes = sim.nodes
+        self.services = sim.services
 
     def fail(self, broken: PropertyDeclaration, text: str) -> None:
         self.sim.checker.fail(broken, text)
+
+    def read_view(self) -> ClusterView:
+        """Return what a command would show on a machine that reaches the store."""
+        node = self.nodes.get(self.find_master())
+        crm = node.daemons.get("crm") if node else None
+        has_master = crm is not None and crm.machine.public_state == "master" and self.sim.can_reach_store(crm.node)
+        snapshot = self.snapshot
+        votes = self.sim.count_votes()
+        return ClusterView(snapshot, self.sim.now, has_master=has_master, describe=describe_service, votes=votes)
 
     def list_others(self, name: str) -> list[Node]:
         return [node for node in self.nodes.values() if node.name != name]
@@ -56,7 +68,8 @@ class RealState(Operator):
 
     def can_run(self, node: str, sid: str) -> bool:
         """Whether no fault keeps the service from starting and staying up there."""
-        services, parts = self.services, list_parts(sid)
+        services = self.services
+        parts = list_parts(sid)
         crashes = any(services.faults.find_uptime_s(node, sid, part) is not None for part in parts)
         is_missing = (node, sid) in services.missing_images
         is_unhealthy = any((node, name_part(sid, part)) in services.never_healthy for part in parts)
@@ -71,7 +84,8 @@ class RealState(Operator):
         """Whether the service runs on a healthy node, and nothing keeps its monitor from confirming that."""
         if not self.is_running(sid):
             return False
-        services, [name] = self.services, self.find_nodes(sid)
+        services = self.services
+        [name] = self.find_nodes(sid)
         node = self.nodes[name]
         is_busy = services.is_locked(sid) or (name, sid) in services.upgrades or (name, sid) in services.stopped_timers
         is_obscured = sid in services.hidden | services.unresponsive | services.hanging | node.hanging
@@ -80,5 +94,6 @@ class RealState(Operator):
 
     def count_calls(self, verb: str, sid: str, part: str = "") -> int:
         """Return how often hacore has tried to ``start`` or ``stop`` the part, or any part, on any node."""
-        calls, parts = self.services.driver_calls, [part] if part else list_parts(sid)
+        calls = self.services.driver_calls
+        parts = [part] if part else list_parts(sid)
         return sum(calls[verb, node, sid, it] for node in self.nodes for it in parts)

@@ -21,7 +21,6 @@ from hacore.core.protocol.properties import TRUTH
 from hacore.core.protocol.requests import STATE_DISK
 from hacore.node.history.cluster_history import ClusterHistory
 from hacore_lab.sim.faults.real_state import RealState
-from hacore_lab.sim.simulated_host import describe_service
 from hacore_lab.sim.simulator import Simulator
 from hacore_lab.sim.skip_idle import state_fingerprint
 
@@ -81,7 +80,8 @@ def _is_shown_as_unknown(view: ClusterView, sid: str) -> bool:
 class TruthChecker(RealState):
     """Finds wrong statements, and raises ViolationError for one that lasts too long."""
 
-    _next_sample_s, _master_revision = 0.0, 0
+    _next_sample_s = 0.0
+    _master_revision = 0
     _sampled_state: object = None
 
     def __init__(self, sim: Simulator) -> None:
@@ -90,28 +90,24 @@ class TruthChecker(RealState):
         self._lost_at_boot: set[tuple[str, str]] = set()
         """Nodes, each with a service that ended with the node's power, and has not been there since."""
 
-    def read_view(self) -> ClusterView:
-        """Return what a command would show on a machine that reaches the store."""
-        node = self.nodes.get(self.find_master())
-        crm = node.daemons.get("crm") if node else None
-        has_master = crm is not None and crm.machine.public_state == "master" and self.sim.can_reach_store(crm.node)
-        snapshot, votes = self.sim.store.read(), self.sim.count_votes()
-        return ClusterView(snapshot, self.sim.now, has_master=has_master, describe=describe_service, votes=votes)
-
     # ----------------------------------------------------------------------------------------- while faults happen
 
     def sample_if_due(self) -> None:
         """Check that no statement has been wrong for longer than the bound, while nothing has changed its subject."""
-        now_s, timing = self.sim.unskipped_s, self.sim.timing
+        now_s = self.sim.unskipped_s
+        timing = self.sim.timing
         if now_s < self._next_sample_s:
             return
         self._next_sample_s = now_s + SAMPLE_INTERVAL_S
-        last_revision, self._master_revision = self._master_revision, self.sim.store[MANAGER_LOCK_KEY].revision
-        earlier_s, self._wrong_since_s = self._wrong_since_s, {}
+        last_revision = self._master_revision
+        self._master_revision = self.sim.store[MANAGER_LOCK_KEY].revision
+        earlier_s = self._wrong_since_s
+        self._wrong_since_s = {}
         if last_revision == self._master_revision or not (view := self.read_view()).has_master:
             return  # all states are shown as the last known ones
         state = state_fingerprint(self.sim), int(now_s // MAX_IDLE_SAMPLE_INTERVAL_S)
-        last_state, self._sampled_state = self._sampled_state, state
+        last_state = self._sampled_state
+        self._sampled_state = state
         if state == last_state and not earlier_s:
             return
         bound_s = MAX_MONITOR_INTERVALS * timing.monitor_s + timing.offline_s
@@ -182,7 +178,8 @@ class TruthChecker(RealState):
 
     def _is_true_answer(self, sid: str, answer: Answer) -> bool:
         """Whether an answer of ``why`` gives a reason, or else the place of a service that is as requested."""
-        nodes, resource = self.find_nodes(sid), self.resources.get(sid)
+        nodes = self.find_nodes(sid)
+        resource = self.resources.get(sid)
         if answer.obstacles or resource is None or resource.state == "ignored":
             return True
         opening = answer.text.partition(". ")[0]

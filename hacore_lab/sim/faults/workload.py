@@ -46,7 +46,7 @@ from hacore.core.manager.node_lifecycle import refusal_reason
 from hacore.core.protocol.durations import DERIVABLE_NAMES, Timing
 from hacore.core.protocol.requests import JSON
 from hacore_lab.sim.cluster_state import GIB, GROUP_PARTS
-from hacore_lab.sim.faults.fault_actions import EXTRA_SIDS, QUICK_CHECK, FaultActions
+from hacore_lab.sim.faults.fault_actions import EXTRA_SIDS, QUICK_CHECK, Action, FaultActions
 from hacore_lab.sim.simulated_host import describe_service
 from hacore_lab.sim.simulator import Simulator
 
@@ -72,7 +72,8 @@ NODE_SIZES_GIB = (6, 8, 12, 16)
 TIMING_CHANGES: Sequence[Mapping[str, float]] = ({}, {"outage_s": 4.0}, {"pause_s": 2.0}, {"round_s": 2.5})
 """Each applies to the first timing of the run. The last one needs a bridge."""
 RULE_IDS = ("first", "second", "third", "fourth")
-DISK_SIDS, DEVICES = ("disk:a", "disk:b"), ("sda", "sdb")
+DISK_SIDS = ("disk:a", "disk:b")
+DEVICES = ("sda", "sdb")
 GROUP_SID = "group:parts"
 """A group whose configuration names its members, so the status shows them."""
 REMOVAL_RETRY_S = 3.0
@@ -87,7 +88,7 @@ class Workload(FaultActions):
 
     def __init__(self, sim: Simulator) -> None:
         super().__init__(sim)
-        self.features: dict[str, Callable[[], str]] = {
+        self.features: dict[str, Action] = {
             "exclusive": self._assign_device,
             "prefer": partial(self._set_rule, self._draw_preference),
             "avoid": partial(self._set_rule, self._draw_avoidance),
@@ -120,7 +121,8 @@ class Workload(FaultActions):
         super().end_lasting_faults()
         if not self._is_configured:
             return
-        sim, self._is_configured = self.sim, False
+        sim = self.sim
+        self._is_configured = False
         sim.write(MEMBERS, list(sim.nodes))
         sim.write(STATIC_STATS, {})
         sim.write(RULES, {id_: rule for id_, rule in sim.store.get(RULES).items() if id_ not in RULE_IDS})
@@ -140,7 +142,7 @@ class Workload(FaultActions):
 
     def _try_to_write(self, key: str, value: JSON) -> bool:
         """Write a document unless a command would refuse that, and return whether it was written."""
-        before = self.sim.store.read()
+        before = self.snapshot
         try:
             check_change(before, with_documents(before, {key: value}), describe_service)
         except RefusedError:
@@ -160,9 +162,10 @@ class Workload(FaultActions):
         """Add or replace a rule. ``draw`` gets two services."""
         if len(sids := sorted(self.resources.keys() - EXTRA_SIDS)) <= 1:
             return ""
-        id_, rule = self.rng.choice(RULE_IDS), draw(self.rng.sample(sids, 2))
+        id_ = self.rng.choice(RULE_IDS)
+        rule = draw(self.rng.sample(sids, 2))
         rule.disable = self.rng.randrange(10) == 0
-        rules = {**rules_of(self.sim.store.read()), id_: rule}
+        rules = {**rules_of(self.snapshot), id_: rule}
         if compile_rules(rules, self.members).infeasible:
             return ""
         self._write(RULES, dump(rules))
@@ -250,9 +253,12 @@ class Workload(FaultActions):
 
     def _assign_device(self) -> str:
         """Add a service that uses a device, or give it another one. The other such service may have that device."""
-        sid, device, resources = self.rng.choice(DISK_SIDS), self.rng.choice(DEVICES), self.resources
+        sid = self.rng.choice(DISK_SIDS)
+        device = self.rng.choice(DEVICES)
+        resources = self.resources
         resource = resources.setdefault(sid, Resource(self.rng.choice(self.members)))
-        resource.config, resource.version = {"device": device}, resource.version + 1
+        resource.config = {"device": device}
+        resource.version += 1
         if self._flip_coin():
             resource.restart_version = resource.version
         self._write(RESOURCES, dump(resources))
@@ -262,7 +268,7 @@ class Workload(FaultActions):
 
     def _reload_node(self) -> str:
         name = self._pick_node()
-        if refusal_reason(self.sim.store.read(), name):
+        if refusal_reason(self.snapshot, name):
             return ""
         self.sim.reload(self.nodes[name])
         return f"an operator updates {name}"

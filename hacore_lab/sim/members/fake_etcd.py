@@ -10,6 +10,7 @@ Elections and replication take no time. These quirks of the real etcd are simula
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from typing import TypeAlias
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -26,8 +27,8 @@ class RaftState(Struct):
     """What a member has applied."""
 
     store: MemoryStore
-    members: Mapping[str, EtcdMember]
-    """By id."""
+    members: dict[str, EtcdMember]
+    """By id. Clones share it, so a change begins with a copy."""
     removed: frozenset[str] = frozenset()
     writes: int = 0
     overwritten: Mapping[str, Document] = {}
@@ -61,7 +62,7 @@ class RaftLog(Struct, eq=False):
         self.followers.append(data)
         return data
 
-    def leave_behind(self, group: list[MemberData]) -> None:
+    def leave_behind(self, group: Quorum) -> None:
         """Prepare a change that only these members get."""
         for data in self.followers:
             if data not in group:
@@ -92,14 +93,16 @@ class MemberData(Struct, eq=False):
 
     def force(self, *, has_barriers: bool, is_confirmed: bool) -> None:
         """Begin a new log in which this member is the only voter."""
-        old, state = self.log, self.state.clone()
+        old = self.log
+        state = self.state.clone()
         if self.old_state is None:
             old.followers.remove(self)
             if has_barriers:  # nothing is lost, so the simulated operator keeps the store that is being written
                 state.store, old.state.store = old.state.store, state.store
         if state.overwritten and not has_barriers:
             state.store.documents |= state.overwritten
-            state.writes, state.overwritten = state.writes - 1, {}
+            state.writes -= 1
+            state.overwritten = {}
         state.removed |= {it.id for it in state.list_voters()} - {self.id}
         state.members = {it.id: it for it in state.members.values() if it.id not in state.removed}
         state.unsynced_removal = None
@@ -108,14 +111,19 @@ class MemberData(Struct, eq=False):
         self.log.add_follower(self)
 
 
-class EtcdServer(Struct, eq=False):
-    """The process of etcd on one machine."""
+Quorum: TypeAlias = list[MemberData]
+"""The members that confirm a call together; empty if the call gets no answer."""
 
-    node: Node
-    address: str
+
+class EtcdServer(Node):
+    """A node with the process of etcd."""
+
+    address: str = ""
+    servers: Collection[EtcdServer] = ()
+    """All of them, with this one."""
     authority: int = 0
     """The number of the machine's certificate authority. Machines with different ones refuse each other."""
-    data: MemberData | None = None
+    open_data: MemberData | None = None
     """None while the process does not run."""
     port: int = CLIENT_PORT
     accepts_peers: bool = True
@@ -129,8 +137,12 @@ class EtcdServer(Struct, eq=False):
     def peer_url(self) -> str:
         return format_url(self.address, PEER_PORT)
 
+    @property
+    def is_stalled(self) -> bool:
+        return STATE_DISK in self.hanging
+
     def is_linked(self, other: EtcdServer) -> bool:
-        return self.node.can_reach(other.node) and other.node.can_reach(self.node)
+        return self.can_reach(other) and other.can_reach(self)
 
     def can_call(self, other: EtcdServer) -> bool:
         return self.authority == other.authority and self.is_linked(other)
@@ -138,73 +150,63 @@ class EtcdServer(Struct, eq=False):
     def is_peer(self, other: EtcdServer) -> bool:
         return other is self or (self.accepts_peers and other.accepts_peers and self.can_call(other))
 
-    def stop(self) -> None:
-        data, self.data, self.is_paused = self.data, None, False
-        if data and data.is_voter and (removed := data.state.unsynced_removal) and len(data.state.list_voters()) == 1:
-            data.log.leave_behind([data])
-            state = data.state
-            state.members, state.removed = {**state.members, removed.id: removed}, state.removed - {removed.id}
-            state.unsynced_removal = None
-
-
-class FakeEtcd(Struct):
-    """The servers of all machines."""
-
-    servers: list[EtcdServer]
-
-    def find_data(self, server: EtcdServer) -> MemberData | None:
+    def find_data(self) -> MemberData | None:
         """Return the data of a server that runs; None also if it exits at each start, because it was removed."""
-        if (data := server.data) is None:
-            return None
+        data = self.open_data
         for other in self.servers:
-            if other.data and data.id in other.data.state.removed and server.is_peer(other):
-                known = [find_host(member.peer_url) for member in data.state.members.values()]
-                if other is server or other.address in known:
+            if data and other.open_data and data.id in other.open_data.state.removed and self.is_peer(other):
+                known = [find_host(member.peer_url) for member in list_members([data])]
+                if other is self or other.address in known:
                     return None
         return data
 
-    def find_quorum(self, server: EtcdServer) -> list[MemberData]:
-        """Return the members that reach the same leader as this server, and let them catch up; none without one."""
-        if server.data is None:
+    def find_quorum(self) -> Quorum:
+        """Return the members that reach the same leader as this server, and let them catch up."""
+        if not self.open_data:
             return []
-        log = server.data.log
+        log = self.open_data.log
         working = {
             it: data
             for it in self.servers
-            if (data := self.find_data(it)) and data.log is log and not (it.is_paused or STATE_DISK in it.node.hanging)
+            if (data := it.find_data()) and data.log is log and not (it.is_paused or it.is_stalled)
         }
         voters = {member.id for member in log.state.list_voters()}
         for leader, leading in working.items():
             group = [data for it, data in working.items() if data.id in log.state.members and leader.is_peer(it)]
             has_majority = 2 * len(voters & {data.id for data in group}) > len(voters)
-            if has_majority and server.data in group and leading.id in voters and leading.old_state is None:
+            if has_majority and self.open_data in group and leading.id in voters and not leading.old_state:
                 for data in group:
                     if data.old_state:
                         log.add_follower(data)
                 return group
         return []
 
-    def find_serving(self, client: EtcdServer, address: str = "", port: int = CLIENT_PORT) -> list[MemberData]:
-        """Return the quorum that confirms a client's calls to this address; by default to any, its own first."""
-        for server in (client, *self.servers):
-            if server.port == port and address in {"", server.address} and server.data and client.can_call(server):
-                group = self.find_quorum(server)
-                if group and server.data.is_voter:
+    def find_serving(self, endpoints: Collection[str]) -> Quorum:
+        """Return the quorum behind the first of these endpoints that confirms a call from here; its own first."""
+        for server in (self, *self.servers):
+            if format_url(server.address, server.port) in endpoints and server.open_data and self.can_call(server):
+                group = server.find_quorum()
+                if group and server.open_data.is_voter:
                     return group
         return []
 
-    def find_serving_at(self, client: EtcdServer, endpoints: Collection[str]) -> list[MemberData]:
-        """Return the quorum behind the first of these endpoints that has one. The client's own comes first."""
-        listed = (it for it in (client, *self.servers) if it.client_url in endpoints)
-        return next(filter(None, (self.find_serving(client, it.address) for it in listed)), [])
+    def find_own_serving(self) -> Quorum:
+        return self.find_serving([self.client_url])
 
 
-def change_members(group: list[MemberData], member: EtcdMember, *, is_removal: bool = False) -> None:
+def list_members(group: Quorum) -> list[EtcdMember]:
+    """Return the members according to the first of these."""
+    return list(group[0].state.members.values())
+
+
+def change_members(group: Quorum, member: EtcdMember, *, is_removal: bool = False) -> None:
     """Add, replace or remove a member, with this quorum."""
     log = group[0].log
     log.leave_behind(group)
     state = log.state
-    state.members, state.unsynced_removal = {**state.members, member.id: member}, None
+    state.members = {**state.members, member.id: member}
+    state.unsynced_removal = None
     if is_removal:
-        state.members = {it.id: it for it in state.members.values() if it != member}
-        state.removed, state.unsynced_removal = state.removed | {member.id}, member
+        del state.members[member.id]
+        state.removed |= {member.id}
+        state.unsynced_removal = member

@@ -6,10 +6,10 @@ Like the real one, that unit obeys the drop-in as of the last reload, and etcd o
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from urllib.parse import urlsplit
 
-from msgspec import Struct, field
+from msgspec import field
 from msgspec.structs import replace
 
 from hacore.core.documents.schema import PAIR_KEY, members_of
@@ -28,23 +28,23 @@ from hacore.core.membership.generation_guards import NoticeReceiver
 from hacore.core.membership.machine_requests import CLIENT_PORT, MachineConfig
 from hacore.core.protocol.locks import is_switched_off
 from hacore.core.protocol.properties import FORCED_IN_PRIVATE, TRUE_CONFIRMATION
-from hacore.core.protocol.requests import STATE_DISK, WORKED_FILE
+from hacore.core.protocol.requests import WORKED_FILE
 from hacore_lab.sim.cluster_state import MemoryStore
 from hacore_lab.sim.members.fake_disk import FakeDisk
-from hacore_lab.sim.members.fake_etcd import EtcdServer, FakeEtcd, MemberData, RaftLog, RaftState, change_members
-from hacore_lab.sim.node_state import Node, SimProcess
-from hacore_lab.sim.simulator_control import SimulatorControl
+from hacore_lab.sim.members.fake_etcd import EtcdServer, MemberData, RaftLog, RaftState, change_members, list_members
+from hacore_lab.sim.node_state import SimProcess
+from hacore_lab.sim.simulator import Simulator
+from hacore_lab.sim.simulator_core import Task
 
 ETCD_START_S = (0.5, 1.7)
 ETCD_RESTART_S = 2.0
+_BLOCKING_PATH = re.compile("^ConditionPathExists=!(.*)", re.MULTILINE)
 NO_CONFIG = MachineConfig("", (), is_pair=False)
 
 
-class SimMachine(Struct, eq=False):
+class SimMachine(EtcdServer):
     """A node with its disk, its units, and its processes other than the daemons."""
 
-    node: Node
-    server: EtcdServer
     config: MachineConfig = NO_CONFIG
     """Its hacore.toml. A witness has no node there."""
     disk: FakeDisk = field(default_factory=FakeDisk)
@@ -84,22 +84,14 @@ class SimMachine(Struct, eq=False):
     """etcd ends only by SIGKILL."""
 
     @property
-    def name(self) -> str:
-        return self.node.name
-
-    @property
     def data(self) -> MemberData | None:
         """The data directory of the member."""
-        data = self.disk.files.get(DATA_DIRECTORY)
+        data = self.disk.get(DATA_DIRECTORY)
         return data if isinstance(data, MemberData) else None
 
     @property
     def is_on(self) -> bool:
-        return self.node.powered or bool(self.firmware_job)
-
-    @property
-    def is_stalled(self) -> bool:
-        return STATE_DISK in self.node.hanging
+        return self.powered or bool(self.firmware_job)
 
     @property
     def has_working_disk(self) -> bool:
@@ -124,99 +116,100 @@ class SimMachine(Struct, eq=False):
         self.etcd_drop_in = self.disk.read(UNIT_FILE)
 
     def stop_etcd(self, now_s: float) -> None:
+        data = self.open_data
+        self.open_data = None
+        self.is_paused = False
         self.etcd_job = 0
-        if self.server.data and self.server.accepts_peers:
+        if not data:
+            return
+        if self.accepts_peers:
             self.left_s = now_s
-        self.server.stop()
+        state = data.state
+        if data.is_voter and (removed := state.unsynced_removal) and len(state.list_voters()) == 1:
+            data.log.leave_behind([data])
+            state.members = {**state.members, removed.id: removed}
+            state.removed -= {removed.id}
+            state.unsynced_removal = None
 
 
 def _parse(text: str) -> dict[str, str]:
     return dict(line.partition("=")[::2] for line in text.splitlines())
 
 
-class EtcdUnits(Struct):
-    """Starts etcd on the machines."""
+class EtcdUnits(Simulator):
+    """The part of the simulator that starts etcd on the machines."""
 
-    _sim: SimulatorControl
-    _etcd: FakeEtcd
-    _machines: Collection[SimMachine]
+    node_type = SimMachine
+    nodes: dict[str, SimMachine]  # type: ignore[assignment] # all nodes are of ``node_type``
 
-    def start(self, machine: SimMachine) -> None:
-        """Begin a start, unless the unit is active, or its condition fails."""
-        blocking = re.findall("^ConditionPathExists=!(.*)", machine.etcd_drop_in, re.MULTILINE)
-        if machine.etcd_job or machine.disk.files.keys() & blocking:
-            return
-        job = machine.etcd_job = self._sim.next_number()
-        extra_file = _parse(machine.etcd_drop_in).get("EnvironmentFile", "-")[1:]
-        settings = _parse(machine.disk.read(SETTINGS_FILE)) | _parse(machine.disk.read(extra_file))
-
-        def launch() -> None:
-            if machine.etcd_job == job and not (machine.has_working_disk and self._launch(machine, settings)):
-                self._sim.schedule(ETCD_RESTART_S, restart)
-
-        def restart() -> None:
-            if machine.etcd_job == job:
-                machine.etcd_job = 0
-                if _parse(machine.etcd_drop_in).get("Restart") == "always":
-                    self.start(machine)
-
-        self._sim.schedule(self._sim.rng.uniform(*ETCD_START_S), launch)
+    def _start_etcd(self, machine: SimMachine) -> Task:
+        """Start the unit until that succeeds, unless it is active, or its condition fails."""
+        while not (machine.etcd_job or machine.disk.keys() & _BLOCKING_PATH.findall(machine.etcd_drop_in)):
+            job = machine.etcd_job = self.next_number()
+            extra_file = _parse(machine.etcd_drop_in).get("EnvironmentFile", "-")[1:]
+            settings = _parse(machine.disk.read(SETTINGS_FILE)) | _parse(machine.disk.read(extra_file))
+            yield self.rng.uniform(*ETCD_START_S)
+            if machine.etcd_job != job or (machine.has_working_disk and self._launch(machine, settings)):
+                return
+            yield ETCD_RESTART_S
+            if machine.etcd_job != job:
+                return
+            machine.etcd_job = 0
+            if _parse(machine.etcd_drop_in).get("Restart") != "always":
+                return
 
     def _launch(self, machine: SimMachine, settings: dict[str, str]) -> bool:
         """Return whether etcd runs now."""
-        if find_host(settings.get("ETCD_LISTEN_PEER_URLS", "")) != machine.server.address:
+        if find_host(settings.get("ETCD_LISTEN_PEER_URLS", "")) != machine.address:
             return False
-        server, is_forced = machine.server, settings.get("ETCD_FORCE_NEW_CLUSTER") == "true"
-        server.port = urlsplit(settings["ETCD_LISTEN_CLIENT_URLS"]).port or CLIENT_PORT
-        server.accepts_peers = bool(settings["ETCD_PEER_TRUSTED_CA_FILE"])
+        is_forced = settings.get("ETCD_FORCE_NEW_CLUSTER") == "true"
+        machine.port = urlsplit(settings["ETCD_LISTEN_CLIENT_URLS"]).port or CLIENT_PORT
+        machine.accepts_peers = bool(settings["ETCD_PEER_TRUSTED_CA_FILE"])
         data = machine.data or self._create_data(machine, settings, is_forced=is_forced)
         if not data or data.id in data.state.removed:
             return False
         if is_forced:
-            self._sim.log(machine.name, "etcd is FORCED to continue alone")
+            self.log(machine.name, "etcd is FORCED to continue alone")
             self._check_power_off(machine, data.state)
             data.force(has_barriers=bool(data.state.store[PAIR_KEY].value), is_confirmed=machine.is_confirmed)
-        if data.log.is_unfinished and (server.accepts_peers or server.port == CLIENT_PORT):
+        if data.log.is_unfinished and (machine.accepts_peers or machine.port == CLIENT_PORT):
             self._check_finished(machine, data.log)
-        server.data = data
+        machine.open_data = data
         return True
 
     def _check_power_off(self, machine: SimMachine, state: RaftState) -> None:
         names = {*members_of(state.store.read()), *(it.name for it in state.list_voters())}
-        for other in self._machines:
-            is_missed = other is not machine and other.node.powered and other.booted_s < machine.left_s
+        for other in self.nodes.values():
+            is_missed = other is not machine and other.powered and other.booted_s < machine.left_s
             if is_missed and other.name in names and not machine.is_confirmed:
                 text = f"{machine.name} takes over, but {other.name} was not off after it could last reach it"
-                self._sim.checker.fail(TRUE_CONFIRMATION, text)
+                self.checker.fail(TRUE_CONFIRMATION, text)
 
     def _check_finished(self, machine: SimMachine, log: RaftLog) -> None:
-        snapshot, name = log.state.store.read(), machine.name
+        snapshot = log.state.store.read()
+        name = machine.name
         if not all(is_switched_off(snapshot, other) for other in members_of(snapshot) if other != name):
-            self._sim.checker.fail(FORCED_IN_PRIVATE, f"the member of {name} is within reach too early")
+            self.checker.fail(FORCED_IN_PRIVATE, f"the member of {name} is within reach too early")
         log.is_unfinished = False
 
     def _create_data(self, machine: SimMachine, settings: dict[str, str], *, is_forced: bool) -> MemberData | None:
         """Create a cluster, or join one that has added this member and has never seen it."""
-        name, client_url = settings["ETCD_NAME"], settings["ETCD_ADVERTISE_CLIENT_URLS"]
+        name = settings["ETCD_NAME"]
+        client_url = settings["ETCD_ADVERTISE_CLIENT_URLS"]
         if is_forced or settings["ETCD_INITIAL_CLUSTER_STATE"] == "new":
-            own = EtcdMember(self.make_id(), name, settings["ETCD_LISTEN_PEER_URLS"], client_url, is_learner=False)
+            own = EtcdMember(
+                f"id{self.next_number()}", name, settings["ETCD_LISTEN_PEER_URLS"], client_url, is_learner=False
+            )
             log = RaftLog(RaftState(MemoryStore(), {own.id: own}), is_confirmed=machine.is_confirmed)
         else:
-            group = self._etcd.find_serving(machine.server)
-            added = group and find_member(list_members(group), machine.server.address)
+            group = machine.find_serving([it.client_url for it in machine.servers])
+            added = group and find_member(list_members(group), machine.address)
             if not added or added.name:
                 return None
-            own, log = replace(added, name=name, client_url=client_url), group[0].log
+            own = replace(added, name=name, client_url=client_url)
+            log = group[0].log
             change_members(group, own)
         data = log.add_follower(MemberData(own.id, log))
         machine.disk.change({DATA_DIRECTORY: data})
         machine.disk.sync(DATA_PARENT)
         return data
-
-    def make_id(self) -> str:
-        return f"id{self._sim.next_number()}"
-
-
-def list_members(group: Sequence[MemberData]) -> list[EtcdMember]:
-    """Return the members according to the first of these."""
-    return list(group[0].state.members.values())

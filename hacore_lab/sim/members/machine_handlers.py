@@ -6,11 +6,11 @@ as a job of systemd or a power-off, is scheduled as an event.
 
 from __future__ import annotations
 
-from abc import ABC, abstractmethod
-from collections.abc import Callable, Generator
+from abc import abstractmethod
+from collections.abc import Callable, Collection, Generator
 from functools import partial
 from math import inf
-from typing import Any, TypeVar
+from typing import Any, TypeAlias, TypeVar
 
 from msgspec.structs import replace
 
@@ -21,7 +21,6 @@ from hacore.core.evidence.reset import PowerHistory, explain_doubtful_switch
 from hacore.core.membership.etcd_member import FORCED_PORT, find_host, find_member, format_url
 from hacore.core.membership.generation_guards import RunLocked
 from hacore.core.membership.machine_requests import (
-    CLIENT_PORT,
     AddLearner,
     AskMembers,
     AskRevision,
@@ -71,19 +70,26 @@ from hacore.core.protocol.requests import (
     WallClock,
 )
 from hacore_lab.sim.members.fake_disk import VOLATILE
-from hacore_lab.sim.members.fake_etcd import FakeEtcd, MemberData, change_members
-from hacore_lab.sim.members.fake_systemd import EtcdUnits, SimMachine, list_members
+from hacore_lab.sim.members.fake_etcd import MemberData, Quorum, change_members, list_members
+from hacore_lab.sim.members.fake_systemd import EtcdUnits, SimMachine
 from hacore_lab.sim.node_links import MAX_LATE_S, MAX_STATUS_S, MAX_SWITCH_S
 from hacore_lab.sim.node_state import STORE_TIMEOUT
-from hacore_lab.sim.simulator import Simulator
+from hacore_lab.sim.state_checker import ViolationError
 
 A = TypeVar("A")
+Steps: TypeAlias = RequestGenerator[None]
 
 POLL_INTERVAL_S = 0.25
-SYNC_S, STOP_S = 0.01, 0.1
+SYNC_S = 0.01
+STOP_S = 0.1
 COPY_S = (0.1, 6.0)
-MONITOR_INTERVAL_S, RETRY_INTERVAL_S = 60.0, 10.0
-PING_TIMEOUT_S, CONNECT_TIMEOUT_S, QUERY_TIMEOUT_S, ADMIN_TIMEOUT_S, UNIT_TIMEOUT_S = 0.5, 2.0, 20.0, 60.0, 90.0
+MONITOR_INTERVAL_S = 60.0
+RETRY_INTERVAL_S = 10.0
+PING_TIMEOUT_S = 0.5
+CONNECT_TIMEOUT_S = 2.0
+QUERY_TIMEOUT_S = 20.0
+ADMIN_TIMEOUT_S = 60.0
+UNIT_TIMEOUT_S = 90.0
 
 
 class Wait(MachineRequest[None], frozen=True):
@@ -92,12 +98,9 @@ class Wait(MachineRequest[None], frozen=True):
     duration_s: float
 
 
-class MachineControl(Simulator, ABC):
+class MachineControl(EtcdUnits):
     """The simulator, as far as the handlers depend on it."""
 
-    machines: dict[str, SimMachine]
-    etcd: FakeEtcd
-    etcd_units: EtcdUnits
     are_devices_cut = False
     """Whether the network of the fence devices is down."""
     power_lag_s = 0.0, MAX_SWITCH_S
@@ -109,32 +112,31 @@ class MachineControl(Simulator, ABC):
 
     def stop_daemons(self, machine: SimMachine) -> bool:
         """Continue the stop of hacore.service, and return whether it has ended."""
-        node = machine.node
         machine.end_processes("node")
         for kind in ("lrm", "crm"):
-            if kind in node.daemons:
-                if kind not in node.disabled_daemons:
-                    self.disable_daemon(node.name, kind)
+            if kind in machine.daemons:
+                if kind not in machine.disabled_daemons:
+                    self.disable_daemon(machine.name, kind)
                 return False
-        if mux := node.daemons.get("mux"):
+        if mux := machine.daemons.get("mux"):
             if mux.machine.deadlines:
                 return False
             self._remove_process(mux)
-        machine.log, machine.daemon_endpoints = None, ()
+        machine.log = None
+        machine.daemon_endpoints = ()
         return True
 
     def switch_off(self, machine: SimMachine) -> None:
         """Cut the power, as a fence device does."""
         if machine.is_on:
-            self.log(machine.name, "is switched off by its device")
             self.power_off(machine.name, "fencing device")
             machine.is_switched_off = True
-            if all(it.is_switched_off for it in self.machines.values()):
+            if all(it.is_switched_off for it in self.nodes.values()):
                 self.checker.fail(CALM, "the machines have switched each other off")
             self.power_on_later(machine.name)
 
     @abstractmethod
-    def write_through(self, group: list[MemberData], request: Transact) -> Committed | Conflict:
+    def write_through(self, group: Quorum, request: Transact) -> Committed | Conflict:
         """Apply a transaction of the steps, with this quorum."""
 
 
@@ -145,10 +147,14 @@ class MachineHandlers:
     """The cluster whose key for pings the process has, if that is not the machine's."""
     _target: SimMachine | None = None
     """The machine whose device is monitored."""
-    _last_row, _heartbeat_revision, _monitored_s = "", 0, -inf
+    _last_row = ""
+    _heartbeat_revision = 0
+    _monitored_s = -inf
 
     def __init__(self, sim: MachineControl, machine: SimMachine, kind: str) -> None:
-        self._sim, self.machine, self._server, self._kind = sim, machine, machine.server, kind
+        self._sim = sim
+        self.machine = machine
+        self._kind = kind
         self.handlers: Handlers = {
             ReadFile: lambda it: machine.disk.read(it.path),
             HasPath: lambda it: it.path.removesuffix("/member/wal") in machine.disk,
@@ -177,7 +183,7 @@ class MachineHandlers:
             RemoveMember: lambda it: self._administer(it.endpoints, partial(_remove, it.member_id)),
             FindListening: self._find_listening,
             PingNodes: self._ping_nodes,
-            HasCarrier: lambda _: not machine.node.cut_off,
+            HasCarrier: lambda _: not machine.cut_off,
             MonitorDevices: self._monitor_devices,
             QueryPeerPower: self._query_power,
             QueryDevices: self._query_devices,
@@ -185,19 +191,20 @@ class MachineHandlers:
             RunLocked: self._try_lock,
         }
 
-    def run(self, steps: RequestGenerator[A]) -> RequestGenerator[A]:
+    def run(self, steps: RequestGenerator[Any]) -> Steps:
         """Answer all requests of the steps. The simulator sees each request first, and may end the process there."""
         resume: Callable[[Any], Any] = steps.send
         answer: Any = None
         while True:
             try:
                 request = resume(answer)
-            except StopIteration as end:
-                result: A = end.value
-                return result
-            resume, answer = steps.send, None
+            except StopIteration:
+                return
+            resume = steps.send
+            answer = None
             if isinstance(request, RowFired):
-                is_new, self._last_row = request.row != self._last_row, request.row
+                is_new = request.row != self._last_row
+                self._last_row = request.row
                 if is_new:  # an idle round would fill the log
                     yield request
             elif isinstance(request, Clock | WallClock | Wait):
@@ -208,12 +215,13 @@ class MachineHandlers:
                     answer = self.handlers[type(request)](request)
                     if isinstance(answer, Generator):
                         answer = yield from answer
+                except ViolationError:  # it ends the run, not the step
+                    raise
                 except (HacoreError, OSError) as problem:
-                    if isinstance(problem, AssertionError):  # a violation ends the run, not the step
-                        raise
-                    resume, answer = steps.throw, problem
+                    resume = steps.throw
+                    answer = problem
 
-    def run_locked(self, steps: RequestGenerator[None]) -> RequestGenerator[None]:
+    def run_locked(self, steps: Steps) -> Steps:
         """Run the steps while the process has the member's lock. The wait fits into the gap between rounds."""
         machine = self.machine
         while machine.lock_owner and machine.lock_owner.alive:
@@ -226,7 +234,7 @@ class MachineHandlers:
             raise
         machine.lock_owner = None
 
-    def _try_lock(self, request: RunLocked) -> RequestGenerator[None]:
+    def _try_lock(self, request: RunLocked) -> Steps:
         if self.machine.lock_owner and self.machine.lock_owner.alive:
             raise BlockingIOError("the member is locked")
         return self.run(self.run_locked(request.steps))
@@ -240,47 +248,48 @@ class MachineHandlers:
 
     # --------------------------------------------------------------------------------------------- files and units
 
-    def _change_files(self, contents: dict[str, object]) -> RequestGenerator[None]:
+    def _change_files(self, contents: dict[str, object]) -> Steps:
         if not all(path.startswith(VOLATILE) for path in contents):
             yield from self._wait_for_disk()
             if self.machine.is_full and any(isinstance(content, str) for content in contents.values()):
                 raise OSError("No space left on device")
         self.machine.disk.change(contents)
 
-    def _wait_for_disk(self) -> RequestGenerator[None]:
+    def _wait_for_disk(self) -> Steps:
         yield Wait(SYNC_S)
         yield from self.wait_for(lambda: not self.machine.is_stalled)
 
-    def _rename(self, request: RenamePath) -> RequestGenerator[None]:
-        files = self.machine.disk.files
+    def _rename(self, request: RenamePath) -> Steps:
+        files = self.machine.disk
         if request.path not in files or request.new_path in files:
             raise OSError(f"cannot rename {request.path}")
         yield from self._change_files({request.path: None, request.new_path: files[request.path]})
 
     def _copy_data(self, request: CopyPath) -> RequestGenerator[bool]:
         machine = self.machine
-        data = machine.disk.files[request.path]
+        data = machine.disk[request.path]
         assert isinstance(data, MemberData)
-        assert self._server.is_paused or not self._server.data, "the copy of a running member may be inconsistent"
+        assert machine.is_paused or not machine.open_data, "the copy of a running member may be inconsistent"
         yield Wait(request.timeout_s if machine.is_stalled else self._sim.rng.uniform(*COPY_S))
         if machine.has_working_disk:
             machine.disk.change({request.new_path: data.clone()})
         return machine.has_working_disk
 
-    def _sync(self, request: SyncDirectory) -> RequestGenerator[None]:
+    def _sync(self, request: SyncDirectory) -> Steps:
         yield from self._wait_for_disk()
         self.machine.disk.sync(request.path)
 
     def _save_shape(self, request: SaveShape) -> None:
         self.machine.config = replace(self.machine.config, endpoints=request.endpoints, is_pair=request.is_pair)
 
-    def _reset_machine(self, _: ResetMachine) -> RequestGenerator[None]:
+    def _reset_machine(self, _: ResetMachine) -> Steps:
         self._sim.power_off(self.machine.name, "reset")
         self._sim.reboot(self.machine.name)
         yield Wait(0.0)  # the process has ended
 
     def _run_systemctl(self, request: Systemctl) -> RequestGenerator[bool]:
-        sim, machine = self._sim, self.machine
+        sim = self._sim
+        machine = self.machine
         match request.words:
             case ["daemon-reload"]:
                 machine.reload_units()
@@ -296,14 +305,14 @@ class MachineHandlers:
             case ["kill", "--signal=KILL", "etcd"]:
                 machine.stop_etcd(sim.now)  # systemd still has the stop that has timed out, and now completes it
             case ["kill", "--signal=STOP" | "--signal=CONT" as option, "etcd"]:
-                machine.server.is_paused = option.endswith("STOP") and bool(machine.server.data)
+                machine.is_paused = option.endswith("STOP") and bool(machine.open_data)
             case ["start" | "restart" as verb, "etcd"]:
                 if verb == "restart":
                     yield from self._stop_etcd(inf)
                 sim.start_unit(machine, "etcd")
                 # etcd is ready once it has a leader. A start whose condition has failed succeeds at once.
                 is_ready = yield from self.wait_for(
-                    lambda: not machine.etcd_job or sim.etcd.find_quorum(machine.server), UNIT_TIMEOUT_S
+                    lambda: not machine.etcd_job or machine.find_quorum(), UNIT_TIMEOUT_S
                 )
                 return bool(is_ready)
             case ["start", *_, unit]:
@@ -316,7 +325,7 @@ class MachineHandlers:
         machine = self.machine
         yield Wait(STOP_S)
         can_end = yield from self.wait_for(
-            lambda: not (machine.server.data and (machine.ignores_stops or machine.is_stalled)), timeout_s
+            lambda: not (machine.open_data and (machine.ignores_stops or machine.is_stalled)), timeout_s
         )
         if can_end:
             machine.stop_etcd(self._sim.now)
@@ -324,18 +333,16 @@ class MachineHandlers:
 
     # -------------------------------------------------------------------------------------------------------- etcd
 
-    def _find_serving(self, address: str, port: int = CLIENT_PORT) -> list[MemberData]:
-        node = self.machine.node
-        if node.store_fails or node.store_refuses or node.loses_answers:
-            return []
-        if not address:
-            return self._sim.etcd.find_serving_at(self._server, self.machine.config.endpoints)
-        return self._sim.etcd.find_serving(self._server, address, port)
+    def _find_serving(self, endpoints: Collection[str]) -> Quorum:
+        machine = self.machine
+        is_disturbed = machine.store_fails or machine.store_refuses or machine.loses_answers
+        return [] if is_disturbed else machine.find_serving(endpoints)
 
     def _call_store(self, request: CallStore[Any]) -> RequestGenerator[object]:
         yield Wait(self._sim.latency_s)
-        if not (group := self._find_serving(request.address, request.port)):
-            is_refused = request.address == self._server.address and not self._sim.etcd.find_data(self._server)
+        endpoints = [format_url(request.address, request.port)] if request.address else self.machine.config.endpoints
+        if not (group := self._find_serving(endpoints)):
+            is_refused = request.address == self.machine.address and not self.machine.find_data()
             yield Wait(0.0 if is_refused else request.timeout_s)
             return STORE_TIMEOUT
         if isinstance(request.call, Read):
@@ -352,51 +359,55 @@ class MachineHandlers:
         return data.state.store.revision if data else 0
 
     def _ask_as_peer(self, address: str) -> RequestGenerator[MemberData | None]:
-        for server in self._sim.etcd.servers:
+        for server in self._sim.nodes.values():
             if server.address == address:
-                is_reached = server.node.powered and self._server.is_linked(server)
+                is_reached = server.powered and self.machine.is_linked(server)
                 yield Wait(self._sim.latency_s if is_reached else CONNECT_TIMEOUT_S)
                 # A forced member has no authority for its peers, but still shows its list.
-                return self._sim.etcd.find_data(server) if is_reached and self._server.can_call(server) else None
+                return server.find_data() if is_reached and self.machine.can_call(server) else None
         return None
 
-    def _administer(self, endpoints: list[str], work: Callable[[list[MemberData]], A | None]) -> RequestGenerator[A]:
+    def _administer(self, endpoints: list[str], work: Callable[[Quorum], A | None]) -> RequestGenerator[A]:
         """Try the work again and again, until it returns something."""
 
         def attempt() -> A | None:
-            groups = (self._find_serving(find_host(url), int(url.rpartition(":")[2])) for url in endpoints)
-            group = next(filter(None, groups), None)
-            return work(group) if group else None
+            for url in endpoints:
+                if group := self._find_serving([url]):
+                    return work(group)
+            return None
 
         yield Wait(self._sim.latency_s)
         if not (result := (yield from self.wait_for(attempt, ADMIN_TIMEOUT_S))):
             raise StoreError("cannot list or change etcd's members")
         return result
 
-    def _add_learner(self, peer_url: str, group: list[MemberData]) -> list[EtcdMember]:
+    def _add_learner(self, peer_url: str, group: Quorum) -> list[EtcdMember]:
         if not find_member(list_members(group), find_host(peer_url)):
             for abandoned in [member for member in list_members(group) if member.is_learner]:
                 change_members(group, abandoned, is_removal=True)
-            change_members(group, EtcdMember(self._sim.etcd_units.make_id(), "", peer_url, "", is_learner=True))
+            change_members(group, EtcdMember(f"id{self._sim.next_number()}", "", peer_url, "", is_learner=True))
         return list_members(group)
 
     # ---------------------------------------------------------------------------------------------- other machines
 
     def list_reached(self) -> list[SimMachine]:
-        others = (it for it in self._sim.machines.values() if it is not self.machine)
-        return [it for it in others if it.node.powered and self._server.is_linked(it.server)]
+        return [
+            it
+            for it in self._sim.nodes.values()
+            if it is not self.machine and it.powered and self.machine.is_linked(it)
+        ]
 
     def _find_listening(self, request: FindListening) -> RequestGenerator[list[str]]:
-        servers = [it.server for it in self.list_reached() if it.server.data]
+        listening = [it.address for it in self.list_reached() if it.open_data and it.address in request.addresses]
         yield Wait(CONNECT_TIMEOUT_S)
-        return [server.address for server in servers if server.address in request.addresses]
+        return listening
 
     def _ping_nodes(self, _: PingNodes) -> RequestGenerator[dict[str, float]]:
-        authority = self._server.authority if self.ping_authority is None else self.ping_authority
+        authority = self.machine.authority if self.ping_authority is None else self.ping_authority
         answering = {}
         for other in self.list_reached():
-            if (crm := other.node.daemons.get("crm")) and not crm.paused and other.server.authority == authority:
-                now_s = self._sim.read_clock(other.node)
+            if (crm := other.daemons.get("crm")) and not crm.paused and other.authority == authority:
+                now_s = self._sim.read_clock(other)
                 answering[other.name] = now_s - float(other.disk.read(WORKED_FILE) or now_s)
         yield Wait(self._sim.latency_s if answering else PING_TIMEOUT_S)
         return answering
@@ -408,7 +419,7 @@ class MachineHandlers:
 
     def _reach_device(self, target: SimMachine) -> RequestGenerator[str]:
         """Return the behaviour of the device; "" if it fails. An agent's call hangs until the network returns."""
-        behaviour = self._sim.rng.choice(self._sim.handler.fence_devices.behaviours)
+        behaviour = self._sim.rng.choice(self._sim.fence_devices.behaviours)
         yield Wait(self._sim.rng.uniform(0, MAX_STATUS_S))
         if behaviour == "fails":
             return ""
@@ -419,9 +430,11 @@ class MachineHandlers:
 
     def _monitor_devices(self, request: MonitorDevices) -> list[PowerHistory]:
         """Note the peer's signs of life, and query its device when that is due. This query takes no time."""
-        machine, now_s = self.machine, self._sim.read_clock(self.machine.node)
-        self._target = self._sim.machines.get(request.target) if request.levels else None
-        had_been_on, alive_s = machine.peer_history.has_been_on(), max(machine.peer_history.alive_s, request.answered_s)
+        machine = self.machine
+        now_s = self._sim.read_clock(machine)
+        self._target = self._sim.nodes.get(request.target) if request.levels else None
+        had_been_on = machine.peer_history.has_been_on()
+        alive_s = max(machine.peer_history.alive_s, request.answered_s)
         if request.snapshot and not has_departed(request.snapshot, request.target):
             revision = request.snapshot[heartbeat_key(request.target)].revision
             alive_s = now_s if revision != self._heartbeat_revision else alive_s
@@ -437,13 +450,13 @@ class MachineHandlers:
 
     def _add_report(self, state: str) -> None:
         machine = self.machine
-        now_s = self._sim.read_clock(machine.node)
+        now_s = self._sim.read_clock(machine)
         machine.peer_history = machine.peer_history.add_report(state, now_s, now_s)
 
     def _explain_doubt(self, *, was_off: bool) -> str:
         if was_off and not self.machine.peer_history.has_been_on():
             return "the device has not reported on"
-        return explain_doubtful_switch(self._sim.handler.fence_devices.device, was_off=was_off)
+        return explain_doubtful_switch(self._sim.fence_devices.device, was_off=was_off)
 
     def _query(self, target: SimMachine | None) -> RequestGenerator[str]:
         if not target or not (yield from self._reach_device(target)):
@@ -455,7 +468,8 @@ class MachineHandlers:
     def _query_devices(self, request: QueryDevices) -> RequestGenerator[list[str]]:
         states = []
         for device in request.devices:
-            states.append((yield from self._query(self._sim.machines.get(str(device.parameters.get("ip"))))))  # noqa: PERF401 - a comprehension cannot yield
+            state = yield from self._query(self._sim.nodes.get(str(device.parameters.get("ip"))))
+            states.append(state)
         return states
 
     def _query_power(self, _: QueryPeerPower) -> RequestGenerator[frozenset[str]]:
@@ -464,7 +478,8 @@ class MachineHandlers:
         return frozenset([state] if state and not self._explain_doubt(was_off=state == "off") else [])
 
     def _switch_off(self, request: SwitchOff) -> RequestGenerator[str]:
-        sim, target = self._sim, self._target
+        sim = self._sim
+        target = self._target
         if not target or not (behaviour := (yield from self._reach_device(target))):
             raise OperationFailedError("the fence device does not answer")
         if doubt := self._explain_doubt(was_off=not target.is_on):
@@ -473,15 +488,16 @@ class MachineHandlers:
             sim.log(self.machine.name, f"sends the command to switch {target.name} off")
             lag_s = sim.rng.uniform(0, MAX_LATE_S) if behaviour == "late" else sim.rng.uniform(*sim.power_lag_s)
             sim.schedule(lag_s, sim.switch_off, target)
-        if not (
-            yield from self.wait_for(lambda: self._is_device_reached(target) and not target.is_on, request.timeout_s)
-        ):
+        is_off = yield from self.wait_for(
+            lambda: self._is_device_reached(target) and not target.is_on, request.timeout_s
+        )
+        if not is_off:
             raise OperationFailedError("switched off, but the status is on")
-        yield Wait(self._sim.rng.uniform(0, MAX_STATUS_S))
+        yield Wait(sim.rng.uniform(0, MAX_STATUS_S))
         return "its device reported off"
 
 
-def _promote(peer_url: str, group: list[MemberData]) -> bool:
+def _promote(peer_url: str, group: Quorum) -> bool:
     member = find_member(list_members(group), find_host(peer_url))
     if member is None or member.id not in {data.id for data in group}:
         return member is not None and not member.is_learner
@@ -489,7 +505,7 @@ def _promote(peer_url: str, group: list[MemberData]) -> bool:
     return True
 
 
-def _remove(member_id: str, group: list[MemberData]) -> bool:
+def _remove(member_id: str, group: Quorum) -> bool:
     if member := group[0].state.members.get(member_id):
         change_members(group, member, is_removal=True)
     return True

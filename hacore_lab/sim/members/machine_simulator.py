@@ -36,6 +36,7 @@ from hacore.core.membership import generation_guards as guards
 from hacore.core.membership.etcd_member import (
     CURRENT_FILE,
     DATA_DIRECTORY,
+    DATA_PARENT,
     HEADING,
     SETTINGS_FILE,
     UNIT_FILE,
@@ -73,12 +74,13 @@ from hacore.core.protocol.requests import (
 )
 from hacore_lab.sim.cluster_state import MemoryStore
 from hacore_lab.sim.members.fake_disk import FakeDisk
-from hacore_lab.sim.members.fake_etcd import EtcdServer, FakeEtcd, MemberData, RaftLog, RaftState, change_members
-from hacore_lab.sim.members.fake_systemd import NO_CONFIG, EtcdUnits, SimMachine
-from hacore_lab.sim.members.machine_handlers import MachineControl, MachineHandlers, Wait
+from hacore_lab.sim.members.fake_etcd import MemberData, Quorum, RaftLog, RaftState, change_members
+from hacore_lab.sim.members.fake_systemd import NO_CONFIG, SimMachine
+from hacore_lab.sim.members.machine_handlers import MachineControl, MachineHandlers, Steps, Wait
 from hacore_lab.sim.node_state import Node, SimProcess
 from hacore_lab.sim.simulated_host import describe_service
 from hacore_lab.sim.simulator import RESTART_DELAY_S
+from hacore_lab.sim.state_checker import ViolationError
 from hacore_lab.table_stepper import use_table_stepper
 
 RETRY_INTERVAL_S, REGISTRATION_S = 0.5, 2.0
@@ -112,19 +114,13 @@ class MachineSimulator(MachineControl):
 
     def __init__(self, seed: int, nodes: int = PAIR_SIZE, **options: Any) -> None:
         super().__init__(seed, nodes=nodes, **options)
-        self.machines = {
-            name: SimMachine(node, EtcdServer(node, f"10.0.0.{number}"))
-            for number, (name, node) in enumerate(self.nodes.items(), 1)
-        }
         self.is_pair = nodes == PAIR_SIZE
-        self.etcd = FakeEtcd([machine.server for machine in self.machines.values()])
-        self.etcd_units = EtcdUnits(self, self.etcd, self.machines.values())
         self.newest_log = self._create_members()
         """The last store that daemons have begun to use."""
         if self.is_pair:
             self.require_devices()
-        self.handler.handlers |= dict.fromkeys([*MachineRequest.__subclasses__(), QueryPeerPower], lambda *_: None)
-        self.handler.handlers[Wait] = self.handler.wait
+        self.handlers |= dict.fromkeys([*MachineRequest.__subclasses__(), QueryPeerPower], lambda *_: None)
+        self.handlers[Wait] = self.wait
 
     def require_devices(self) -> None:
         """Give each machine a fence device, before the cluster is started."""
@@ -133,25 +129,22 @@ class MachineSimulator(MachineControl):
 
     def _create_members(self) -> RaftLog:
         """Set the machines up as `hacore cluster create` and `hacore node join` leave them."""
-        members: dict[str, EtcdMember] = {}
-        log = RaftLog(RaftState(self.store, members), is_used=True)
-        for name, machine in self.machines.items():
-            server = machine.server
-            members[name] = EtcdMember(name, name, server.peer_url, server.client_url, is_learner=False)
-            settings = etcd_member.format_settings(name, server.address, dict.fromkeys(self.nodes, server.peer_url))
-            machine.disk = FakeDisk(
-                {
-                    SETTINGS_FILE: HEADING + settings,
-                    UNIT_FILE: UNIT_SETTINGS,
-                    DATA_DIRECTORY: log.add_follower(MemberData(name, log)),
-                }
-            )
+        log = RaftLog(RaftState(self.store, {}), is_used=True)
+        for number, machine in enumerate(self.nodes.values(), 1):
+            machine.address = f"10.0.0.{number}"
+            machine.servers = self.nodes.values()
+        for name, machine in self.nodes.items():
+            log.state.members[name] = EtcdMember(name, name, machine.peer_url, machine.client_url, is_learner=False)
+            settings = etcd_member.format_settings(name, machine.address, dict.fromkeys(self.nodes, machine.peer_url))
+            data = log.add_follower(MemberData(name, log))
+            machine.disk.change({SETTINGS_FILE: HEADING + settings, UNIT_FILE: UNIT_SETTINGS, DATA_DIRECTORY: data})
+            machine.disk.sync(DATA_PARENT)  # and with it the whole change
             machine.config = MachineConfig(name, [*self._list_client_urls().values()], self.is_pair)
             machine.enabled_units = {"etcd", *_list_own_units(machine)}
         return log
 
     def _list_client_urls(self) -> dict[str, str]:
-        return {name: machine.server.client_url for name, machine in self.machines.items()}
+        return {name: machine.client_url for name, machine in self.nodes.items()}
 
     def start_cluster(self, services: Mapping[str, str], **settings: JSON) -> None:
         self.write(ETCD_KEY, self._list_client_urls())
@@ -160,53 +153,53 @@ class MachineSimulator(MachineControl):
         super().start_cluster(services, **self.required_settings | settings)
 
     def find_store_problem(self) -> str:
-        voters = etcd_urls_of(self.store.read())
-        lagging = [name for name in voters if not self.is_current(self.machines[name])]
+        lagging = [name for name in etcd_urls_of(self.store.read()) if not self.is_current(name)]
         return f"the members of {lagging} are not current" if lagging else ""
 
-    def is_current(self, machine: SimMachine) -> bool:
+    def is_current(self, name: str) -> bool:
         """Whether the member confirms calls to the newest store; in a pair, also whether that is noted."""
-        group = self.etcd.find_serving(machine.server, machine.server.address)
+        machine = self.nodes[name]
+        group = machine.find_own_serving()
         is_noted = CURRENT_FILE in machine.disk or not self.store[PAIR_KEY].value
         return is_noted and bool(group) and group[0].state.store is self.store
 
     def describe_store(self) -> object:
         """Return the state of the members; or the time, while a daemon counts the silence of its peer."""
         is_armed = not self.store.get(STATUS).get("disarm")
-        for machine in self.machines.values():
-            if is_armed and CURRENT_FILE in machine.disk and not self.is_current(machine):
+        for machine in self.nodes.values():
+            if is_armed and CURRENT_FILE in machine.disk and not self.is_current(machine.name):
                 return self.now
-        return [(it.is_alone, it.server.data, {*it.disk.files}) for it in self.machines.values()]
+        return [(it.is_alone, it.open_data, {*it.disk}) for it in self.nodes.values()]
 
     # ------------------------------------------------------------------------------------------------------- store
 
-    def _find_group(self, node: Node) -> list[MemberData]:
+    def _find_group(self, node: Node) -> Quorum:
         """Return the quorum that confirms the calls of the node's daemons."""
-        if machine := self.machines.get(node.name):
-            endpoints = machine.daemon_endpoints or machine.config.endpoints
-            return [] if node.store_fails else self.etcd.find_serving_at(machine.server, endpoints)
+        if isinstance(node, SimMachine):
+            return [] if node.store_fails else node.find_serving(node.daemon_endpoints or node.config.endpoints)
         return next(filter(None, map(self._find_group, self.nodes.values())), [])  # for a clone
 
     def can_reach_store(self, node: Node) -> bool:
         return bool(self._find_group(node))
 
     def find_store(self, node: Node) -> MemoryStore:
-        group = self._find_group(node)
-        if group and (machine := self.machines.get(node.name)):  # as the driver does at each read
-            snapshot = Snapshot(group[0].state.store.documents, 0)
-            machine.daemon_endpoints = (
-                list_daemon_endpoints(snapshot, [machine.server.client_url]) or machine.daemon_endpoints
-            )
-        return group[0].state.store if group else self.store
+        if not (group := self._find_group(node)):
+            return self.store
+        store = group[0].state.store
+        if isinstance(node, SimMachine):  # as the driver does at each read
+            endpoints = list_daemon_endpoints(Snapshot(store.documents, 0), [node.client_url])
+            node.daemon_endpoints = endpoints or node.daemon_endpoints
+        return store
 
     def count_votes(self) -> Votes:
         voters = [member.name for member in self.newest_log.state.list_voters()]
-        return Votes(len(voters), {name: 1 for name in voters if self.etcd.find_quorum(self.machines[name].server)})
+        return Votes(len(voters), {name: 1 for name in voters if self.nodes[name].find_quorum()})
 
     def commit(self, process: SimProcess | None, request: Transact, token: Any = None) -> Committed | Conflict:
         if process is None:
             return super().commit(process, request, token)
-        machine, group = self.machines[process.node.name], self._find_group(process.node)
+        machine = self.nodes[process.node.name]
+        group = self._find_group(process.node)
         if group and process.alive:
             self._use_log(machine, group[0].log)
             machine.has_written = True
@@ -214,33 +207,35 @@ class MachineSimulator(MachineControl):
             if machine.log is None or machine.log.state.store is not self.store:
                 return Conflict("")
             group = machine.log.followers
-        return self._apply(group, request, partial(super().commit, process, request, token))
+        return self._apply(group, request, process, token)
 
-    def write_through(self, group: list[MemberData], request: Transact) -> Committed | Conflict:
+    def write_through(self, group: Quorum, request: Transact) -> Committed | Conflict:
         log = group[0].log
-        for name, machine in self.machines.items():
+        for name, machine in self.nodes.items():
             has_rival_store = self.accepts_old_stores and machine.log not in {log, log.origin and log.origin[0]}
             is_confirmed_off = SWITCHED_OFF in (request.writes.get(heartbeat_key(name)) or ())
             if is_confirmed_off and machine.has_written and not has_rival_store:
                 self.checker.fail(TRUE_CONFIRMATION, f"{name} runs, and has used the store")
-        return self._apply(group, request, partial(super().commit, None, request))
+        return self._apply(group, request, None, None)
 
-    def _apply(
-        self, group: list[MemberData], request: Transact, commit: Callable[[], Committed | Conflict]
-    ) -> Committed | Conflict:
-        """Apply a transaction. ``commit`` does that for the store that the checker and the operator see."""
+    def _apply(self, group: Quorum, request: Transact, process: SimProcess | None, token: Any) -> Committed | Conflict:
+        """Apply a transaction. The checker and the operator see only those of the newest store."""
         log = group[0].log
         log.leave_behind(group)
         state = log.state
-        state.overwritten, state.unsynced_removal = {key: state.store[key] for key in request.writes}, None
+        state.overwritten = {key: state.store[key] for key in request.writes}
+        state.unsynced_removal = None
         state.writes += 1
-        return commit() if state.store is self.store else state.store.transact(request.checks, request.writes)
+        if state.store is self.store:
+            return super().commit(process, request, token)
+        return state.store.transact(request.checks, request.writes)
 
     def _use_log(self, machine: SimMachine, log: RaftLog) -> None:
         """Check that the machine's daemons may use this store."""
-        name, newest = machine.name, self.newest_log
+        name = machine.name
+        newest = self.newest_log
         if log is not newest:
-            rivals = [other.name for other in self.machines.values() if other is not machine and other.log]
+            rivals = [other.name for other in self.nodes.values() if other is not machine and other.log]
             if log.is_used and not self.accepts_old_stores:
                 self.checker.fail(ONE_STORE, f"{name} serves a store that another one has superseded")
             if rivals:
@@ -249,7 +244,8 @@ class MachineSimulator(MachineControl):
                 self.checker.on_writes_lost()
                 if not self.accepts_old_stores and (problem := self._explain_loss(machine, log)):
                     self.checker.fail(NO_LOST_WRITE, f"the store of {name} lacks writes, but {problem}")
-            self.newest_log, log.is_used = log, True
+            self.newest_log = log
+            log.is_used = True
             self.store = self.services.store = log.state.store
             machine.is_confirmed = False
         machine.log = log
@@ -267,39 +263,45 @@ class MachineSimulator(MachineControl):
     # ---------------------------------------------------------------------------------------------------- machines
 
     def boot(self, name: str) -> None:
-        machine = self.machines[name]
-        if not (machine.node.powered or machine.node.is_defective):
-            machine.firmware_job, machine.booted_s, machine.is_switched_off = 0, self.now, False
+        machine = self.nodes[name]
+        if not (machine.powered or machine.is_defective):
+            machine.firmware_job = 0
+            machine.booted_s = self.now
+            machine.is_switched_off = False
             machine.reload_units()
             super().boot(name)
             for unit in sorted(machine.enabled_units - {"hacore"}):
                 self.start_unit(machine, unit)
 
     def reboot(self, name: str) -> None:
-        machine = self.machines[name]
+        machine = self.nodes[name]
         job = machine.firmware_job = self.next_number()
         self.schedule(self.boot_s, lambda: self.boot(name) if machine.firmware_job == job else None)
 
     def power_off(self, name: str, reason: str = "power") -> None:
-        machine = self.machines[name]
+        machine = self.nodes[name]
         super().power_off(name, reason)
         machine.end_processes(*machine.processes)
         machine.stop_etcd(self.now)
-        machine.log, machine.firmware_job, machine.daemon_endpoints = None, 0, ()
-        machine.has_written, machine.peer_history = False, PowerHistory()
+        machine.log = None
+        machine.firmware_job = 0
+        machine.daemon_endpoints = ()
+        machine.has_written = False
+        machine.peer_history = PowerHistory()
         is_orderly = reason in {"reboot", "shutdown"}
         machine.disk.lose_power(lambda: is_orderly or self.rng.random() >= self.unsynced_loss_probability)
 
     def shut_down(self, name: str, how: str) -> None:
         """Stop the units. That of the takeover daemon waits for no other, and its directory ends with it."""
-        machine = self.machines[name]
+        machine = self.nodes[name]
         machine.end_processes("command", "node")
         machine.stop_takeover()
         super().shut_down(name, how)
 
     def _end_shutdown(self, node: Node) -> None:
         """Run `hacore daemon takeover --leave`, whose end continues the shutdown."""
-        machine, steps = self.machines[node.name], departure.leave_pair(self._make_takeover())
+        machine = self.nodes[node.name]
+        steps = departure.leave_pair(self._make_takeover())
         if machine.config.is_pair:
             self._spawn(machine, "departure", lambda host: host.run_locked(steps))
         else:
@@ -319,42 +321,45 @@ class MachineSimulator(MachineControl):
     def replace_machine(self, name: str) -> None:
         """Put an empty machine in the place of this one, and boot it."""
         self.power_off(name)
-        machine = self.machines[name]
-        machine.disk, machine.enabled_units, machine.server.authority = FakeDisk(), set(), -self.next_number()
-        machine.config, machine.is_confirmed = NO_CONFIG, False
+        machine = self.nodes[name]
+        machine.disk = FakeDisk()
+        machine.enabled_units = set()
+        machine.authority = -self.next_number()
+        machine.config = NO_CONFIG
+        machine.is_confirmed = False
         self.boot(name)
 
     def start_unit(self, machine: SimMachine, unit: str) -> None:
-        if machine.node.shutdown_kind:
+        if machine.shutdown_kind:
             return
         if unit == "etcd":
-            self.etcd_units.start(machine)
+            self.run_task(self._start_etcd(machine))
         elif unit == "hacore-takeover":
             self._spawn(machine, "takeover", self._watch_peer)
-        elif not machine.node.daemons:
+        elif not machine.daemons:
             self._spawn(machine, "node", self._start_node)
 
     def _start_daemons(self, node: Node) -> None:
-        machine = self.machines[node.name]
+        machine = self.nodes[node.name]
         if "hacore" in machine.enabled_units:
             self.start_unit(machine, "hacore")
 
     # --------------------------------------------------------------------------------------------------- processes
 
     def _spawn(self, machine: SimMachine, kind: str, program: Program) -> None:
-        if machine.node.powered and kind not in machine.processes:
+        if machine.powered and kind not in machine.processes:
             handlers = MachineHandlers(self, machine, kind)
             handlers.handlers |= {
-                ReadAnyStore: lambda it: self._read_any_store(machine, it.prefix),
+                ReadAnyStore: partial(self._read_any_store, machine),
                 SendNotices: lambda it: self._send_notices(handlers, it.snapshot),
                 RunInBackground: partial(self._run_in_background, handlers),
             }
-            process = machine.processes[kind] = SimProcess(self.next_number(), kind, machine.node, None)
+            process = machine.processes[kind] = SimProcess(self.next_number(), kind, machine, None)
             process.generator = handlers.run(program(handlers))
             self.schedule(self.latency_s, self.answer, process)
 
     def kill(self, process: SimProcess) -> None:
-        machine = self.machines[process.node.name]
+        machine = self.nodes[process.node.name]
         if process not in machine.processes.values():
             super().kill(process)
             return
@@ -363,7 +368,7 @@ class MachineSimulator(MachineControl):
         if process.kind == "notices":
             self._spawn(machine, "notices", self._watch_generation)
         elif unit := {"takeover": "hacore-takeover", "node": "hacore"}.get(process.kind):
-            self.schedule_in_boot(machine.node, RESTART_DELAY_S, self._restart_unit, machine, unit)
+            self.schedule_in_boot(machine, RESTART_DELAY_S, self._restart_unit, machine, unit)
 
     def _restart_unit(self, machine: SimMachine, unit: str) -> None:
         if unit == "hacore-takeover":  # it has Wants=etcd.service
@@ -371,7 +376,7 @@ class MachineSimulator(MachineControl):
         self.start_unit(machine, unit)
 
     def finish(self, process: SimProcess, result: Any) -> None:
-        if process in (processes := self.machines[process.node.name].processes).values():
+        if process in (processes := self.nodes[process.node.name].processes).values():
             processes.pop(process.kind).alive = False
             if process.kind == "departure":
                 self.schedule_in_boot(process.node, 0.0, super()._end_shutdown, process.node)
@@ -381,7 +386,7 @@ class MachineSimulator(MachineControl):
     def _make_takeover(self) -> Takeover:
         return use_table_stepper(Takeover(self.tables))
 
-    def _watch_peer(self, host: MachineHandlers) -> RequestGenerator[None]:
+    def _watch_peer(self, host: MachineHandlers) -> Steps:
         """Run `hacore daemon takeover`."""
         steps = TakeoverSteps(host.machine.name, self._make_takeover())
         while True:
@@ -391,59 +396,64 @@ class MachineSimulator(MachineControl):
 
     # ------------------------------------------------------------------------------------------------- generations
 
-    def _start_node(self, host: MachineHandlers) -> RequestGenerator[None]:
+    def _start_node(self, host: MachineHandlers) -> Steps:
         """Run `hacore daemon node` up to the start of the daemons."""
-        machine, guard, ready_s = host.machine, StartGuard(), self.unskipped_s + REGISTRATION_S
+        machine = host.machine
+        guard = StartGuard()
+        ready_s = self.unskipped_s + REGISTRATION_S
         machine.notices.clear()
         while True:
-            notices, machine.notices = machine.notices, set()
+            notices = machine.notices
+            machine.notices = set()
             problem = yield from guard.explain_wait(notices)
-            group = self._find_group(machine.node)
+            group = self._find_group(machine)
             if problem or not group or machine.name not in members_of(group[0].state.store.read()):
                 ready_s = self.unskipped_s + REGISTRATION_S
             elif self.unskipped_s >= ready_s:
                 break
             yield Wait(RETRY_INTERVAL_S)
         self._use_log(machine, group[0].log)
-        machine.node.disabled_daemons.clear()
-        super()._start_daemons(machine.node)
+        machine.disabled_daemons.clear()
+        super()._start_daemons(machine)
 
     def _end_reload(self, node: Node) -> None:
-        machine = self.machines[node.name]
+        machine = self.nodes[node.name]
         machine.daemon_endpoints = ()
         self._spawn(machine, "node", self._reload_node)
 
-    def _reload_node(self, host: MachineHandlers) -> RequestGenerator[None]:
+    def _reload_node(self, host: MachineHandlers) -> Steps:
         while True:
             with suppress(StoreError):
                 if not (yield from guards.explain_reload_wait()):
                     break
             yield Wait(RETRY_INTERVAL_S)
-        super()._end_reload(host.machine.node)
+        super()._end_reload(host.machine)
 
     def start(self, node: Node, kind: str) -> None:
         super().start(node, kind)
         if kind == "crm":
-            machine = self.machines[node.name]
+            machine = self.nodes[node.name]
             machine.receiver = NoticeReceiver()
             self._spawn(machine, "notices", self._watch_generation)
 
     def _remove_process(self, process: SimProcess) -> None:
         super()._remove_process(process)
         if process.kind == "crm":
-            self.machines[process.node.name].end_processes("notices", "outdated", "generation")
+            self.nodes[process.node.name].end_processes("notices", "outdated", "generation")
 
-    def _watch_generation(self, host: MachineHandlers) -> RequestGenerator[None]:
+    def _watch_generation(self, host: MachineHandlers) -> Steps:
         """Run the steps that a CRM has in its background."""
         machine = host.machine
-        crm, snapshot, saved_revision = machine.node.daemons["crm"], Snapshot({}, 0), 0
+        crm = machine.daemons["crm"]
+        snapshot = Snapshot({}, 0)
+        saved_revision = 0
         yield from machine.receiver.load()
         while True:
             if not crm.paused:
                 snapshot = crm.machine.snapshot if crm.machine.snapshot.revision else snapshot
                 if snapshot[GENERATION_KEY].revision:
                     change = yield from guards.watch_lost_machines(snapshot, machine.name, ())
-                    if change and (group := self._find_group(machine.node)):
+                    if change and (group := self._find_group(machine)):
                         self.write_through(group, change)
                 yield from _follow_shape(snapshot)
                 if snapshot[SETTINGS].revision != saved_revision:
@@ -452,10 +462,10 @@ class MachineSimulator(MachineControl):
                         saved_revision = snapshot[SETTINGS].revision
             yield Wait(NOTICE_INTERVAL_S)
 
-    def _read_any_store(self, machine: SimMachine, prefix: str) -> Snapshot:
-        if not (group := self._find_group(machine.node)):
+    def _read_any_store(self, machine: SimMachine, request: ReadAnyStore) -> Snapshot:
+        if not (group := self._find_group(machine)):
             raise StoreError("the store does not answer")
-        return group[0].state.store.read((prefix,))
+        return group[0].state.store.read((request.prefix,))
 
     def _run_in_background(self, host: MachineHandlers, request: RunInBackground) -> RequestGenerator[bool]:
         self._spawn(host.machine, "generation", lambda _: request.steps)
@@ -469,7 +479,7 @@ class MachineSimulator(MachineControl):
     def _deliver_notice(self, machine: SimMachine, number: int) -> bool:
         """Return whether the machine answers."""
         machine.notices.add(number)
-        crm = machine.node.daemons.get("crm")
+        crm = machine.daemons.get("crm")
         if not crm or crm.paused or not machine.receiver.accept(number):
             return False
         self._spawn(machine, "outdated", lambda _: machine.receiver.leave())
@@ -479,17 +489,17 @@ class MachineSimulator(MachineControl):
 
     def _run_command(self, name: str, text: str, program: Program) -> OperatorCommand:
         """Run a command that ends with the start of hacore."""
-        machine = self.machines[name]
+        machine = self.nodes[name]
         assert "command" not in machine.processes
 
-        def run(host: MachineHandlers) -> RequestGenerator[None]:
+        def run(host: MachineHandlers) -> Steps:
             try:
                 yield from program(host)
                 for unit in _list_own_units(machine):
                     yield from start_unit(unit)
+            except ViolationError:
+                raise
             except (HacoreError, OSError) as problem:
-                if isinstance(problem, AssertionError):  # a violation
-                    raise
                 command.error = str(problem)
             command.has_succeeded = not command.error
             self.log(name, f"`hacore {text}` has ended. {command.error}")
@@ -501,15 +511,16 @@ class MachineSimulator(MachineControl):
 
     def recover(self, name: str) -> OperatorCommand:
         """Run `hacore cluster recover --yes`, with --address if the machine has a new one."""
-        machine, address = self.machines[name], self.machines[name].server.address
+        machine = self.nodes[name]
+        address = machine.address
         machine.is_confirmed = True
 
-        def recover_member() -> RequestGenerator[None]:
+        def recover_member() -> Steps:
             if (yield from etcd_member.read_own_address()) not in {"", address}:
                 yield from recovery.change_address(address)
             yield from recovery.recover_member(self._make_takeover())
 
-        def run(host: MachineHandlers) -> RequestGenerator[None]:
+        def run(host: MachineHandlers) -> Steps:
             yield from host.run_locked(recover_member())
             self._announce_address(machine)
             yield from shape_changes.enter_voter(name, address)
@@ -520,9 +531,10 @@ class MachineSimulator(MachineControl):
         return self._run_command(name, "recover", run)
 
     def _announce_address(self, machine: SimMachine) -> None:
-        peer_url, client_url = machine.server.peer_url, machine.server.client_url
+        peer_url = machine.peer_url
+        client_url = machine.client_url
         machine.config = replace(machine.config, endpoints=sorted({client_url, *machine.config.endpoints}))
-        if (group := self.etcd.find_quorum(machine.server)) and (data := machine.server.data):
+        if (group := machine.find_quorum()) and (data := machine.open_data):
             change_members(group, replace(data.state.members[data.id], peer_url=peer_url, client_url=client_url))
 
     def fence_peer(self, name: str, peer: str) -> OperatorCommand:
@@ -533,24 +545,26 @@ class MachineSimulator(MachineControl):
     def save_backup(self) -> SimBackup:
         """Run `hacore cluster backup`."""
         documents = recovery.select_documents(self.store.read()) | {MEMBERS: list(self.nodes)}
-        authority = max(server.authority for server in self.etcd.servers)
+        authority = max(it.authority for it in self.nodes.values())
         return SimBackup(documents, authority, generation_of(self.store.read()).number)
 
     def restore(self, name: str, backup: SimBackup) -> OperatorCommand:
         """Run `hacore cluster restore --yes` on a machine that was empty before the first attempt."""
-        machine = self.machines[name]
-        server, machine.is_confirmed = machine.server, True
+        machine = self.nodes[name]
+        machine.is_confirmed = True
 
         def create_store(host: MachineHandlers, _: recovery.CreateStore) -> RequestGenerator[list[str]]:
-            server.authority = backup.authority + 1
+            machine.authority = backup.authority + 1
             machine.config = MachineConfig(name, [*self._list_client_urls().values()], is_pair=False)
-            peer_urls = {name: server.peer_url}
-            yield from host.run(etcd_member.start_etcd_member(name, server.address, peer_urls))
+            peer_urls = {name: machine.peer_url}
+            yield from host.run(etcd_member.start_etcd_member(name, machine.address, peer_urls))
             return [name]
 
-        def run(host: MachineHandlers) -> RequestGenerator[None]:
-            host.ping_authority, host.handlers[recovery.CreateStore] = backup.authority, partial(create_store, host)
-            addresses, is_repeated = [it.address for it in self.etcd.servers], server.authority > backup.authority
+        def run(host: MachineHandlers) -> Steps:
+            host.ping_authority = backup.authority
+            host.handlers[recovery.CreateStore] = partial(create_store, host)
+            addresses = [it.address for it in self.nodes.values()]
+            is_repeated = machine.authority > backup.authority
             documents = {
                 ETCD_KEY: self._list_client_urls(),
                 **backup.documents,
@@ -563,19 +577,20 @@ class MachineSimulator(MachineControl):
 
     def join(self, name: str, inviter: str, *, is_witness: bool = False) -> OperatorCommand:
         """Run `hacore node join INVITER --replace`."""
-        machine, other = self.machines[name], self.machines[inviter].server
+        machine = self.nodes[name]
+        other = self.nodes[inviter]
 
-        def run(host: MachineHandlers) -> RequestGenerator[None]:
-            machine.server.authority = other.authority
+        def run(host: MachineHandlers) -> Steps:
+            machine.authority = other.authority
             members = yield from ListMembers([other.client_url])
             endpoints = [member.client_url for member in members if member.client_url and not member.is_learner]
             machine.config = MachineConfig("" if is_witness else name, endpoints, machine.config.is_pair)
             if is_witness:
                 machine.enabled_units.discard("hacore")
                 yield from host.wait_for(partial(self.stop_daemons, machine))
-                steps = _join_witness(endpoints, name, machine.server.address)
+                steps = _join_witness(endpoints, name, machine.address)
             else:
-                steps = shape_changes.join_member(endpoints, name, machine.server.address, replaces=True)
+                steps = shape_changes.join_member(endpoints, name, machine.address, replaces=True)
             yield from host.run_locked(steps)
             if not is_witness:
                 yield from _change_nodes(lambda nodes: nodes | {name})
@@ -585,25 +600,25 @@ class MachineSimulator(MachineControl):
 
     def remove_member(self, name: str, removed: str) -> OperatorCommand:
         """Run `hacore node remove REMOVED`."""
-        machine = self.machines[name]
+        machine = self.nodes[name]
 
-        def run(_: MachineHandlers) -> RequestGenerator[None]:
+        def run(_: MachineHandlers) -> Steps:
             yield from _change_nodes(lambda nodes: nodes - {removed})
             yield from _settle_shape(machine)
-            if not (yield from FindListening([self.machines[removed].server.address])):
+            if not (yield from FindListening([self.nodes[removed].address])):
                 yield from shape_changes.remove_voter(machine.config.endpoints, removed)
                 yield from _settle_shape(machine)
 
         return self._run_command(name, f"node remove {removed}", run)
 
 
-def _settle_shape(machine: SimMachine) -> RequestGenerator[None]:
+def _settle_shape(machine: SimMachine) -> Steps:
     yield from shape_changes.settle_pair(machine.config.endpoints)
     snapshot = yield from _read_store()
     yield from _follow_shape(snapshot)
 
 
-def _follow_shape(snapshot: Snapshot) -> RequestGenerator[None]:
+def _follow_shape(snapshot: Snapshot) -> Steps:
     if endpoints := endpoints_of(snapshot):
         yield from shape_changes.adopt_shape(endpoints, is_pair=bool(snapshot[PAIR_KEY].value))
 
@@ -621,7 +636,7 @@ def _read_store() -> RequestGenerator[Snapshot]:
     return snapshot
 
 
-def _join_witness(endpoints: list[str], name: str, address: str) -> RequestGenerator[None]:
+def _join_witness(endpoints: list[str], name: str, address: str) -> Steps:
     """Run the steps of the inviting node and those of the witness in their real order, but all on the witness."""
     offer = yield from shape_changes.offer_vote(endpoints, name, address)
     if (yield from shape_changes.has_other_data(offer)):
@@ -630,7 +645,7 @@ def _join_witness(endpoints: list[str], name: str, address: str) -> RequestGener
     yield from shape_changes.grant_vote(endpoints, name, address)
 
 
-def _change_nodes(change: Callable[[set[str]], set[str]]) -> RequestGenerator[None]:
+def _change_nodes(change: Callable[[set[str]], set[str]]) -> Steps:
     snapshot = yield from _read_store()
     nodes = sorted(change({*members_of(snapshot)}))
     if nodes != sorted(members_of(snapshot)):

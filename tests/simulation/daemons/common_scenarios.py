@@ -164,7 +164,7 @@ def move_a_crashed_guest(**options: Any) -> None:
     cluster.give_command("migrate vm:1 n2")
     cluster.wait_for_state("vm:1", "migrate")
     cluster.crash("vm:1")
-    del cluster.services.started["n1"]["vm:1"]
+    del cluster.nodes["n1"].started["vm:1"]
     cluster.wait_for_running("vm:1", within_s=20)
 
 
@@ -201,7 +201,7 @@ def depose_a_master(row: str, **options: Any) -> None:
     cluster = OutageCluster(**options)
     sim, master = cluster.sim, cluster.get_daemon("n1", "crm")
     sim.write(SETTINGS, {"fencing": fencing_setting(sim.nodes)} if "powered_off" in row else {})
-    sim.handler.fence_devices.behaviours = ("works",)
+    sim.fence_devices.behaviours = ("works",)
     cluster.on_row("n1/crm", row, lambda crm: sim.pause(crm, 60))
     sim.power_off("n2", "power")
     cluster.wait_until(20, lambda: master.paused)

@@ -12,7 +12,7 @@ from hacore.core.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
 from hacore.core.protocol.requests import JSON, Purpose
 from hacore_lab.sim.node_state import Node, SimProcess
 from hacore_lab.sim.simulator_core import SimulatorCore
-from hacore_lab.sim.state_checker import SafetyChecker, describe_running
+from hacore_lab.sim.state_checker import SafetyChecker
 
 NOT_RUNNING_STATES = frozenset({"stopped", "request_start", "recovery"})
 """States of services that run on no node."""
@@ -64,7 +64,7 @@ class InvariantChecker(SafetyChecker):
 
     def _check_shields(self, node: Node) -> None:
         if left := self.find_guarded_services(node):
-            self._check_shield(node, describe_running(left))
+            self._check_shield(node, f"{left} must be guarded")
 
     def _check_shield(self, node: Node, what: str) -> None:
         timing, lock = self.sim.timing, Lock.from_document(self.sim.store[agent_lock_key(node.name)])
@@ -117,7 +117,7 @@ class InvariantChecker(SafetyChecker):
                 if not writes[agent_lock_key(name)]["owner"] and (left := self.find_guarded_services(node)):
                     self.fail(
                         properties.FREE_LOCK_GUARDS_NOTHING,
-                        f"{name} has a free lock, but {describe_running(left)} there",
+                        f"{name} has a free lock, but runs {left}",
                     )
                 if process and process.kind == "crm" and token and (lock or {}).get("token") != token.token:
                     self.fail(

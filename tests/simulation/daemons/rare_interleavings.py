@@ -293,7 +293,7 @@ def repeat_a_live_move_that_left_its_start_record(**options: Any) -> None:
     """The worker was killed before it removed the record of the start, so the guest is broken on the source."""
     cluster = CheckedCluster("vm:1", **options)
     _kill_the_lrm_after_a_live_move(cluster)
-    cluster.services.started["n1"]["vm:1"] = {}
+    cluster.nodes["n1"].started["vm:1"] = {}
     cluster.wait_for_running("vm:1", within_s=20)
 
 

@@ -28,14 +28,14 @@ class RebootingPair(Pair):
 
     def expect_departure(self) -> None:
         """Check that the store works on n1 during the whole reboot, and that n2 rejoins without a power-off."""
-        sim, (stayer, leaver) = self.sim, self.sim.machines.values()
-        self.wait_undisturbed("n1", lambda: not leaver.node.powered)
-        self.assert_never(FIRMWARE_S - 1, lambda: not (sim.can_reach_store(stayer.node) and leaver.is_on))
+        sim, (stayer, leaver) = self.sim, self.sim.nodes.values()
+        self.wait_undisturbed("n1", lambda: not leaver.powered)
+        self.assert_never(FIRMWARE_S - 1, lambda: not (sim.can_reach_store(stayer) and leaver.is_on))
         self.wait_undisturbed("n1", lambda: not sim.find_store_problem())
 
     def expect_vote_to_stay(self) -> None:
         self.wait_undisturbed("n1", lambda: not self.nodes["n2"].powered)
-        assert not self.sim.machines["n1"].is_alone
+        assert not self.sim.nodes["n1"].is_alone
 
 
 @pytest.mark.parametrize("policy", ["conditional", "freeze", "failover", "migrate"])
@@ -59,7 +59,7 @@ def test_machine_without_services_departs() -> None:
 
 def test_machine_departs_although_hacore_is_stopped_on_both() -> None:
     pair = RebootingPair()
-    pair.wait_until(60, lambda: sum(map(pair.sim.stop_daemons, pair.sim.machines.values())) == len(pair.sim.machines))
+    pair.wait_until(60, lambda: sum(map(pair.sim.stop_daemons, pair.sim.nodes.values())) == len(pair.sim.nodes))
     pair.reboot_slowly()
     pair.expect_departure()
 
@@ -87,7 +87,7 @@ def test_second_machine_reboots_while_the_first_rejoins(delay_s: float) -> None:
     pair.wait_until(60, lambda: pair.boot_numbers() == [1, 2])
     pair.run(delay_s)
     pair.reboot_slowly("n1")
-    pair.assert_never(FIRMWARE_S, lambda: not pair.sim.machines["n1"].is_on)
+    pair.assert_never(FIRMWARE_S, lambda: not pair.sim.nodes["n1"].is_on)
     pair.wait_until(120, lambda: pair.is_running(*SERVICES) and not pair.sim.find_store_problem())
 
 
@@ -108,11 +108,11 @@ def test_machine_keeps_its_vote_while_a_stop_fails_and_is_fenced_if_it_then_hang
     pair.sim.ends_slow_shutdowns = False
     pair.services.stuck.add("ct:2")
     pair.reboot_slowly()
-    pair.assert_never(FIRMWARE_S, lambda: pair.sim.machines["n1"].is_alone)
+    pair.assert_never(FIRMWARE_S, lambda: pair.sim.nodes["n1"].is_alone)
     assert pair.find_nodes("ct:2") == ["n2"]
     pair.cut("n2")
     pair.wait_for_failover("n1")
-    assert not pair.sim.machines["n2"].is_on
+    assert not pair.sim.nodes["n2"].is_on
 
 
 def test_machine_departs_once_a_failing_stop_has_succeeded() -> None:
@@ -132,8 +132,8 @@ def test_machine_keeps_its_vote_if_its_services_are_unmanaged() -> None:
 
 def test_machine_without_room_for_the_copy_keeps_its_vote_and_is_fenced_as_before() -> None:
     pair = RebootingPair()
-    pair.sim.machines["n2"].is_full = True
+    pair.sim.nodes["n2"].is_full = True
     pair.reboot_slowly()
     pair.expect_vote_to_stay()
-    pair.wait_undisturbed("n1", lambda: not pair.sim.machines["n2"].is_on, FIRMWARE_S)
+    pair.wait_undisturbed("n1", lambda: not pair.sim.nodes["n2"].is_on, FIRMWARE_S)
     pair.wait_for_failover("n1")

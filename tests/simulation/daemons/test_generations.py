@@ -35,7 +35,7 @@ class Room(SimulatedCluster):
     def __init__(self, **options: Any) -> None:
         self.attach(MachineSimulator(1, timing=DEFAULT_TIMING, **options))
         self.sim.max_off_time_s = 0.0
-        self.sim.handler.fence_devices.behaviours = ["works"]
+        self.sim.fence_devices.behaviours = ["works"]
         self.sim.start_cluster(SERVICES, timing=DEFAULT_TIMING.settings())
         self.wait_for_running(*SERVICES, within_s=60)
         self.run(3)
@@ -57,8 +57,8 @@ class Room(SimulatedCluster):
 
     def is_outdated(self, name: str) -> bool:
         """Whether the machine has recorded a higher generation, and has stopped its member."""
-        machine = self.sim.machines[name]
-        return OUTDATED_FILE in machine.disk.files and not machine.etcd_job
+        machine = self.sim.nodes[name]
+        return OUTDATED_FILE in machine.disk and not machine.etcd_job
 
     def assert_no_daemons(self, *names: str) -> None:
         self.assert_never(60, lambda: any(self.nodes[name].daemons for name in names))
@@ -122,11 +122,11 @@ def test_only_voter_that_needs_no_evidence_is_noticed() -> None:
 def test_only_voter_serves_after_a_boot_once_it_has_evidence(evidence: str) -> None:
     room = Room()
     room.take_over()
-    room.sim.machines["n2"].has_device = False
+    room.sim.nodes["n2"].has_device = False
     room.boot("n1")
     room.assert_no_daemons("n1")
     if evidence == "device":
-        room.sim.machines["n2"].has_device = True
+        room.sim.nodes["n2"].has_device = True
     elif evidence == "peer":
         room.boot("n2")
     else:
@@ -137,7 +137,7 @@ def test_only_voter_serves_after_a_boot_once_it_has_evidence(evidence: str) -> N
 def test_only_voter_does_not_trust_the_device_of_a_spare_machine(monkeypatch: pytest.MonkeyPatch) -> None:
     room = Room()
     is_on = vars(SimMachine)["is_on"].fget
-    monkeypatch.setattr(SimMachine, "is_on", property(lambda it: it.node.name != "n2" and is_on(it)))
+    monkeypatch.setattr(SimMachine, "is_on", property(lambda it: it.name != "n2" and is_on(it)))
     room.run(70)  # the device reports off while n2 runs
     for name, other in (("n1", "n2"), ("n2", "n1")):
         room.power_off(other)
@@ -163,7 +163,7 @@ def test_recovery_is_refused_while_a_device_reports_on() -> None:
     room.cut("n2")
     room.boot("n2")
     assert "the fence device of n1 reports on" in room.finish(room.sim.recover("n2"))
-    assert DECISION_FILE not in room.sim.machines["n2"].disk.files
+    assert DECISION_FILE not in room.sim.nodes["n2"].disk
 
 
 def test_older_store_that_has_resumed_gives_way() -> None:
@@ -200,7 +200,7 @@ def boot_only_the_old_member() -> Room:
     """Return a pair in which n2 serves, and the old store of n1 has a quorum that no daemon of n1 ends."""
     room = Room()
     room.make_two_stores()
-    room.sim.machines["n1"].enabled_units = {"etcd"}
+    room.sim.nodes["n1"].enabled_units = {"etcd"}
     room.boot("n1")
     room.run(5)
     return room
@@ -208,35 +208,35 @@ def boot_only_the_old_member() -> Room:
 
 def test_daemons_do_not_turn_to_the_store_of_a_lost_peer() -> None:
     room = boot_only_the_old_member()
-    room.sim.machines["n2"].server.is_paused = True
+    room.sim.nodes["n2"].is_paused = True
     room.run(10)
 
 
 def test_reloaded_node_waits_for_the_store_of_its_generation() -> None:
     room = boot_only_the_old_member()
-    machine = room.sim.machines["n2"]
-    room.sim.reload(machine.node)
+    machine = room.sim.nodes["n2"]
+    room.sim.reload(machine)
     room.wait_until(60, lambda: "node" in machine.processes)
-    machine.server.is_paused = True
+    machine.is_paused = True
     room.run(10)
-    machine.server.is_paused = False
-    room.wait_until(60, lambda: "lrm" in machine.node.daemons)
+    machine.is_paused = False
+    room.wait_until(60, lambda: "lrm" in machine.daemons)
 
 
 def test_data_of_an_older_store_outlasts_a_reboot() -> None:
     room = Room()
     room.make_two_stores()
-    disk = room.sim.machines["n1"].disk
+    disk = room.sim.nodes["n1"].disk
     room.boot("n1")
     room.wait_for_rejoin()
-    (aside,) = (path for path in disk.files if path.startswith(f"{DATA_DIRECTORY}."))
-    data = disk.files[aside]
+    (aside,) = (path for path in disk if path.startswith(f"{DATA_DIRECTORY}."))
+    data = disk[aside]
     room.run(10)
     room.sim.shut_down("n1", "reboot")
-    room.wait_until(120, lambda: room.sim.machines["n2"].is_alone)
+    room.wait_until(120, lambda: room.sim.nodes["n2"].is_alone)
     room.wait_for_rejoin()
-    assert disk.files[aside] is data
-    assert f"{DATA_DIRECTORY}.old2" not in disk.files
+    assert disk[aside] is data
+    assert f"{DATA_DIRECTORY}.old2" not in disk
 
 
 def test_later_of_two_recoveries_counts() -> None:
@@ -299,11 +299,11 @@ def test_join_replaces_a_member_whose_old_store_has_a_quorum() -> None:
     room.power_off("n2")
     room.boot("n1")
     room.recover("n1")
-    room.sim.machines["n2"].enabled_units.remove("hacore")  # like a witness, it never learns the new generation
+    room.sim.nodes["n2"].enabled_units.remove("hacore")  # like a witness, it never learns the new generation
     room.boot("n2")
     room.run(5)
     assert not room.finish(room.sim.join("n2", "n1"))
-    assert room.sim.is_current(room.sim.machines["n2"])
+    assert room.sim.is_current("n2")
 
 
 def test_pair_without_a_list_of_its_voters_gets_no_third_one() -> None:

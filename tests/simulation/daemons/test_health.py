@@ -135,7 +135,7 @@ def test_later_members_wait_for_the_health_of_a_restarted_member_also_across_a_k
     cluster = TracedCluster(GROUP, timing=Timing(crash_limit=2))
     cluster.change(GROUP, config={"members": [*GROUP_PARTS]}, member_health={"disk": PATIENT_CHECK})
     cluster.wait_for_health(GROUP, "healthy")
-    cluster.services.started["n1"][GROUP] = {"members": [*GROUP_PARTS]}  # a changed group restarts as a whole
+    cluster.nodes["n1"].started[GROUP] = {"members": [*GROUP_PARTS]}  # a changed group restarts as a whole
     cluster.services.never_healthy.add(("n1", f"{GROUP}/ocf:disk"))
     cluster.wait_for_health(GROUP, "starting")
     states = [(member.state, member.health) for member in cluster.show(GROUP).members]

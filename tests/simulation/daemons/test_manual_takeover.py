@@ -15,7 +15,7 @@ COMMAND_S = 30.0
 @pytest.fixture
 def sim() -> MachineSimulator:
     sim = MachineSimulator(0, timing=DEFAULT_TIMING)
-    sim.max_off_time_s, sim.handler.fence_devices.behaviours = 0.0, ["works"]
+    sim.max_off_time_s, sim.fence_devices.behaviours = 0.0, ["works"]
     sim.start_cluster({"ct:1": "n1", "ct:2": "n2"}, timing=sim.timing.settings())
     sim.run(COMMAND_S)
     return sim
@@ -32,21 +32,21 @@ def fence(sim: MachineSimulator, peer: str) -> str:
 def test_peer_that_answers_is_switched_off(sim: MachineSimulator) -> None:
     sim.nodes["n2"].hanging.add(STATE_DISK)
     assert fence(sim, "n2") == ""
-    assert not sim.machines["n2"].is_on
+    assert not sim.nodes["n2"].is_on
     assert sim.can_reach_store(sim.nodes["n1"])
 
 
 def test_machine_does_not_fence_itself(sim: MachineSimulator) -> None:
     sim.nodes["n2"].hanging.add(STATE_DISK)
     assert "can fence only n2" in fence(sim, "n1")
-    assert sim.machines["n2"].is_on
+    assert sim.nodes["n2"].is_on
 
 
 def test_nothing_is_taken_over_if_the_device_fails(sim: MachineSimulator) -> None:
     sim.nodes["n2"].hanging.add(STATE_DISK)
-    sim.machines["n2"].has_device = False
+    sim.nodes["n2"].has_device = False
     assert "n2 is not verified to be off" in fence(sim, "n2")
-    assert not sim.machines["n1"].is_alone
+    assert not sim.nodes["n1"].is_alone
 
 
 def test_machine_that_has_booted_alone_is_refused(sim: MachineSimulator) -> None:
@@ -54,4 +54,4 @@ def test_machine_that_has_booted_alone_is_refused(sim: MachineSimulator) -> None
         sim.power_off(name, "power")
     sim.boot("n1")
     assert "data may be old" in fence(sim, "n2")
-    assert not sim.machines["n1"].is_alone
+    assert not sim.nodes["n1"].is_alone

@@ -51,7 +51,7 @@ def test_recover_names_the_survivor_with_the_newest_data(asked: str) -> None:
     sim = MachineSimulator(0, nodes=5)
     sim.start_cluster(SERVICES)
     sim.run(20)
-    sim.machines["n1"].stop_etcd(sim.now)
+    sim.nodes["n1"].stop_etcd(sim.now)
     sim.run(20)
     for name in ("n3", "n4", "n5"):
         sim.power_off(name, "power")
@@ -66,16 +66,16 @@ def test_forced_member_keeps_no_learner(nodes: int) -> None:
     sim = MachineSimulator(0, nodes=nodes)
     sim.start_cluster(SERVICES)
     sim.run(20)
-    server = sim.machines["n1"].server
-    change_members(sim.etcd.find_quorum(server), EtcdMember("late", "", "https://192.0.2.9:2380", "", is_learner=True))
+    server = sim.nodes["n1"]
+    change_members(server.find_quorum(), EtcdMember("late", "", "https://192.0.2.9:2380", "", is_learner=True))
     for name in {*sim.nodes} - {"n1"}:
         sim.power_off(name, "power")
     if not sim.is_pair:
         sim.run(120)  # the survivor is reset, and boots
         sim.recover("n1")
     sim.run(60)
-    assert server.data
-    assert [member.name for member in server.data.state.members.values()] == ["n1"]
+    assert server.open_data
+    assert [member.name for member in server.open_data.state.members.values()] == ["n1"]
 
 
 @pytest.mark.parametrize("seeds", [SEEDS, pytest.param(range(100, 150), marks=pytest.mark.slow)])

@@ -36,7 +36,7 @@ def test_fence_device_replaces_the_operator_when_the_node_is_overdue(first_attem
     """Until then the node may still be in the middle of its update. A power-off that fails is repeated."""
     cluster = LostDuringUpdate()
     cluster.set_settings(fencing=fencing_setting(cluster.nodes))
-    reboot_s, devices = cluster.timing.reboot_s, cluster.sim.handler.fence_devices
+    reboot_s, devices = cluster.timing.reboot_s, cluster.sim.fence_devices
     devices.behaviours = [first_attempt]
     cluster.assert_state(reboot_s - 10, "ct:1", "freeze")
     cluster.run(30)

@@ -41,7 +41,7 @@ class Pair(SimulatedCluster):
 
     def __init__(self, services: dict[str, str] = SERVICES, seed: int = 1, **options: Any) -> None:
         self.attach(MachineSimulator(seed, timing=TIMING, **options))
-        self.devices = self.sim.handler.fence_devices
+        self.devices = self.sim.fence_devices
         self.devices.behaviours = ["works"]
         self.sim.start_cluster(services, timing=dict(EtcdBackend.timing))
         self.wait_for_running(*services)
@@ -191,10 +191,10 @@ def test_takeover_follows_a_power_off_by_the_master_only_if_already_off_counts(i
 @pytest.mark.parametrize("is_outdated", [False, True])
 def test_survivor_promotes_only_a_current_replica(is_outdated: bool) -> None:
     pair, sid, name = Pair(), "disk:db", "mirror:r0"
-    pair.sim.replicas.add_mirror(name, "n1", "n2")
+    pair.sim.add_mirror(name, "n1", "n2")
     pair.configure(sid, Resource("n1", config={"device": name}))
-    pair.wait_until(60, lambda: pair.is_running(sid) and not pair.sim.replicas.find_problem())
-    pair.sim.replicas.mirrors[name].is_cut = is_outdated
+    pair.wait_until(60, lambda: pair.is_running(sid) and not pair.sim.find_replica_problem())
+    pair.sim.mirrors[name].is_cut = is_outdated
     pair.run(10)
     pair.power_off("n1")
     pair.wait_for_failover("n2")

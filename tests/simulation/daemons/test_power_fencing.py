@@ -10,8 +10,9 @@ import pytest
 from hacore.core.daemons.crm import Crm, PowerOffs
 from hacore.core.protocol.requests import PowerOff, Request, RowFired
 from hacore.core.protocol.tables import crm_table
-from hacore_lab.sim.node_links import MAX_STATUS_S, MAX_SWITCH_S, fencing_setting
-from hacore_lab.sim.node_state import Node, SimProcess
+from hacore_lab.sim import node_links
+from hacore_lab.sim.node_links import MAX_STATUS_S, MAX_SWITCH_S, FenceDevices, fencing_setting
+from hacore_lab.sim.node_state import SimProcess
 from hacore_lab.sim.state_checker import ViolationError
 from tests.simulation.daemons.simulated_cluster import SIDS, SimulatedCluster
 from tests.simulation.daemons.weakened_variants import without_given
@@ -42,7 +43,7 @@ def start_with_devices(
     """A cluster whose nodes have fencing devices; a service that does not run on the master's node, and its node."""
     cluster = SimulatedCluster(seed=seed, **(options or {}))
     cluster.set_settings(fencing=fencing_setting(cluster.nodes))
-    cluster.sim.handler.fence_devices.behaviours = behaviours
+    cluster.sim.fence_devices.behaviours = behaviours
     return cluster, *cluster.find_service_off_master()
 
 
@@ -146,7 +147,7 @@ def test_late_power_off_answer_is_ignored(trusts_stale_answers: bool) -> None:
     cluster.wait_until(60, lambda: cluster.is_running(*SIDS) and set(cluster.status["nodes"].values()) == {"online"})
     cluster.give_command(f"migrate {sid} {name}")
     cluster.wait_for_node(sid, name, 60)
-    cluster.sim.handler.fence_devices.behaviours = ("fails",)
+    cluster.sim.fence_devices.behaviours = ("fails",)
     cluster.services.stuck.add(sid)
     cluster.cut(name)
     if trusts_stale_answers:
@@ -160,15 +161,8 @@ def test_late_power_off_answer_is_ignored(trusts_stale_answers: bool) -> None:
 def test_false_power_off_answer_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     """The device reports off while the node is on. Nothing can prevent the violation, but the simulation detects it."""
     cluster, _, name = start_with_devices("works")
-    power = cluster.sim.handler.fence_devices
-
-    def keep_on(_: Node) -> None: ...
-
-    def report_off(process: SimProcess, request: PowerOff, _: str) -> None:
-        power._report(process, request, "", 0.0)
-
-    monkeypatch.setattr(power, "_switch_off", keep_on)
-    monkeypatch.setattr(power, "_verify", report_off)
+    monkeypatch.setattr(FenceDevices, "_switch_off", lambda *_: None)
+    monkeypatch.setattr(node_links, "explain_remaining_power", lambda _: "")
     cluster.cut(name)
     with pytest.raises(ViolationError, match="FenceBeforeRecover"):
         cluster.run(60)

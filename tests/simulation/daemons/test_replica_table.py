@@ -30,7 +30,7 @@ class Cluster(SimulatedCluster):
         super().__init__("ct:1", **options)
         self.rows = Counter[str]()
         self.sim.before_request = self._count_row
-        self.mirror = self.sim.replicas.add_mirror(MIRROR_NAME, "n1", "n3")
+        self.mirror = self.sim.add_mirror(MIRROR_NAME, "n1", "n3")
         self.configure(MIRRORED_SID, Resource("n1", config={"device": MIRROR_NAME}))
         self.wait_for_writes("n1")
         self.wait_for_record("n1", "n3")
@@ -122,4 +122,4 @@ def test_promotion_of_an_outdated_replica_loses_writes() -> None:
 def test_random_faults_lose_no_write(seed: int) -> None:
     others = ("cut", "quota", "lost_answers", "power", "kill", "pause", "relocate", "maintenance")
     sim = FaultRun(seed, {"ct:1": "n1"}, 60.0, fault_kinds=(*REPLICA_FAULTS, *others[seed % 2 :: 2])).run()
-    assert sim.replicas.mirrors[MIRROR_NAME].confirmed
+    assert sim.mirrors[MIRROR_NAME].confirmed

@@ -58,7 +58,7 @@ def test_slow_store_causes_no_reset(services: int, slowness: float) -> None:
     """Every call is answered within call_timeout_s, but a round with several services makes many calls."""
     sim = Simulator(1)
     latency_s = slowness * sim.timing.call_timeout_s / 2
-    sim.handler.draw_latency_s = lambda: latency_s  # type: ignore[method-assign]
+    sim.draw_latency_s = lambda: latency_s  # type: ignore[method-assign]
     sim.start_cluster({f"ct:{i}": "n1" for i in range(services)})
     sim.run(60)
     assert [node.boot_number for node in sim.nodes.values()] == [1, 1, 1]

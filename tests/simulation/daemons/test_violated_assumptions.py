@@ -52,7 +52,7 @@ def test_slow_clock_runs_a_service_twice() -> None:
 
 def test_watchdog_that_never_resets_runs_a_service_twice(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = SimulatedCluster()
-    monkeypatch.setattr(cluster.sim.handler, "reset", lambda _: None)
+    monkeypatch.setattr(cluster.sim, "reset", lambda _: None)
     cluster.services.stuck.add("ct:2")
     cluster.cut("n2")
     check_runs_twice(cluster, "ct:2")

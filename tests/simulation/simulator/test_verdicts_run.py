@@ -78,7 +78,7 @@ def run_each_operation() -> None:
     sim.cut("n3")
     settle()
     sim.write(SETTINGS, {"fencing": fencing_setting(sim.nodes)})
-    sim.handler.fence_devices.behaviours = ["works"]
+    sim.fence_devices.behaviours = ["works"]
     sim.cut("n2")
     settle()
 
