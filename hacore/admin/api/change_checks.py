@@ -63,12 +63,11 @@ def _check_documents(revision: Revision, mistakes: Mistakes) -> None:
     """Make the checks that need no machine."""
     from hacore.admin.api.service_configs import validate
 
-    old, new = revision.old, revision.new
-    managed = list_managed(new.services)
-    for sid, resource in new.services.items():
+    old, managed = revision.old, list_managed(revision.services)
+    for sid, resource in revision.services.items():
         before = old.services.get(sid)
         with mistakes.at("services", sid):
-            if before is None or before.config != resource.config:
+            if before is None or sid in revision.redefined:
                 validate(sid, resource.config)
             if before is None or (before.health, before.member_health) != (resource.health, resource.member_health):
                 validate_checks(sid, resource)
@@ -76,12 +75,12 @@ def _check_documents(revision: Revision, mistakes: Mistakes) -> None:
         if resource.holds and (sid in revision.newly_managed or old.services[sid].holds != resource.holds):
             with mistakes.at("services", sid, "holds"):
                 refuse_second_holder(sid, managed)
-    if new.nodes != old.nodes:
-        check_node_names(new.nodes)
+    if revision.nodes != old.nodes:
+        check_node_names(revision.nodes)
     # A takeover confirms that all other nodes are off. Without old nodes, a lost list is restored.
-    if (added := {*new.nodes} - {*old.nodes}) and old.nodes and revision.snapshot[PAIR_KEY].value:
+    if (added := {*revision.nodes} - {*old.nodes}) and old.nodes and revision.snapshot[PAIR_KEY].value:
         raise RefusedError(f"a third node of a pair needs a vote; run `hacore node join root@NODE` on {min(added)}")
-    for id_ in sorted(new.rules.keys() - old.rules.keys()):
+    for id_ in sorted(revision.rules.keys() - old.rules.keys()):
         if not id_.strip() or re.search(r"[\x00-\x1f\x7f-\x9f]", id_):
             with mistakes.at("rules", id_):
                 raise InvalidInputError(f"the rule id {id_!r} is empty or has a control character; choose another")
@@ -91,10 +90,10 @@ def _check_documents(revision: Revision, mistakes: Mistakes) -> None:
 
 def check_consistency(revision: Revision, mistakes: Mistakes) -> None:
     """Raise an error if the change names an unknown node or service, or if the master would hold it back."""
-    snapshot, old, new = revision.snapshot, revision.old, revision.new
-    for sid in sorted(new.services.keys() - old.services.keys()):
+    snapshot, old = revision.snapshot, revision.old
+    for sid in sorted(revision.services.keys() - old.services.keys()):
         with mistakes.at("services", sid, "node"):
-            require_member(snapshot, new.services[sid].node)
+            require_member(snapshot, revision.services[sid].node)
     for node, _ in _list_new_devices(revision):
         with mistakes.at("fence_devices", node):
             require_member(snapshot, node)
@@ -107,17 +106,17 @@ def check_consistency(revision: Revision, mistakes: Mistakes) -> None:
                     if key in NODE_RULES:
                         require_member(snapshot, name)
                     else:
-                        get_configured(new.services, name)
-    if new.services != old.services or new.nodes != old.nodes:
+                        get_configured(revision.services, name)
+    if revision.services != old.services or revision.nodes != old.nodes:
         check_change(snapshot, revision.result, describe_service, partial(mistakes.at, "services"))
 
 
 def check_rules_are_followed(revision: Revision, mistakes: Mistakes = NO_FILE) -> None:
     """Raise RefusedError if the master would ignore a new rule, or one that it follows now."""
-    if revision.new.rules == revision.old.rules:
+    if revision.rules == revision.old.rules:
         return
     new_rules, nodes = _find_new_rules(revision), members_of(revision.snapshot)
-    before, after = compile_rules(revision.old.rules, nodes), compile_rules(revision.new.rules, nodes)
+    before, after = compile_rules(revision.old.rules, nodes), compile_rules(revision.rules, nodes)
     ignored = after.infeasible
     reasons = find_newly_ignored(before, after) | {id_: ignored[id_] for id_ in sorted(new_rules.keys() & ignored)}
     # The rules of one contradiction share its reason. The worse case comes first: an existing rule is switched off.
@@ -141,13 +140,13 @@ def check_rules_are_followed(revision: Revision, mistakes: Mistakes = NO_FILE) -
 
 def _find_new_rules(revision: Revision) -> dict[str, Rule]:
     """Return the rules that are added or changed, other than by the removal of a service."""
-    old, new = revision.old, revision.new
-    remaining = drop_services(old.rules, old.services.keys() - new.services.keys())
-    return {id_: rule for id_, rule in new.rules.items() if rule not in (old.rules.get(id_), remaining.get(id_))}
+    old = revision.old
+    remaining = drop_services(old.rules, old.services.keys() - revision.services.keys())
+    return {id_: rule for id_, rule in revision.rules.items() if rule not in (old.rules.get(id_), remaining.get(id_))}
 
 
 def _list_new_devices(revision: Revision) -> list[tuple[str, FenceDevice]]:
-    before, after = _list_devices(revision.old.settings), _list_devices(revision.new.settings)
+    before, after = _list_devices(revision.old.settings), _list_devices(revision.settings)
     return [entry for entry in after if after.count(entry) > before.count(entry)]
 
 
@@ -175,50 +174,47 @@ class ChangeChecks:
         """The name of this machine's node; "" if it is none."""
         return load_config(self._directory).node
 
-    def run(self, revision: Revision) -> tuple[Condition, ...]:
-        """Return the warnings. Raises InvalidInputError, NotFoundError, RefusedError and PowerError."""
+    def run(self, revision: Revision) -> None:
+        """Set the warnings of the revision. Raises InvalidInputError, NotFoundError, RefusedError and PowerError."""
         try:
             _check_documents(revision, self._mistakes)
-            warnings = tuple(self._check_on_machine(revision))
+            revision.warnings = tuple(self._check_on_machine(revision))
         except ServiceError as problem:
             raise InvalidInputError(str(problem)) from None
         self._mistakes.raise_any()
         refuse_lasting_stops(self._directory, revision)
-        return warnings
 
     def _check_on_machine(self, revision: Revision) -> Iterator[Condition]:
         from hacore.admin.api.store_checks import check_corosync
 
-        old, new = revision.old, revision.new
-        redefined = {
-            sid for sid, it in new.services.items() if sid not in old.services or old.services[sid].config != it.config
-        }
+        old = revision.old
+        redefined = revision.redefined | revision.newly_managed | (revision.services.keys() - old.services)
         # The master cannot check this, because the disks are named in files on the nodes.
-        if conflict := next(find_disk_conflicts(new.services, redefined | revision.newly_managed), ""):
+        if conflict := next(find_disk_conflicts(revision.services, redefined), ""):
             with self._mistakes.at():
                 raise RefusedError(f"{conflict}; {DISK_ADVICE}")
         self._couplings = None  # after a conflict, there may be other services
-        for sid, resource in new.services.items():
-            if sid in redefined or sid in revision.newly_managed or old.services[sid].holds != resource.holds:
+        for sid, resource in revision.services.items():
+            if sid in redefined or old.services[sid].holds != resource.holds:
                 key = repr((sid, resource.config, resource.holds))
                 if key not in self._warnings:
                     self._warnings[key] = tuple(self._check_service(revision, sid))
                 yield from self._warnings[key]
         for node, device in _list_new_devices(revision):
             with self._mistakes.at("fence_devices", node):
-                self._check_device(node, device, new.settings)
-        if new.settings.fencing != old.settings.fencing:
+                self._check_device(node, device, revision.settings)
+        if revision.settings.fencing != old.settings.fencing:
             yield from check_crash_coverage(revision.result)
         # corosync's timeouts grow with each node.
-        if new.settings.timing != old.settings.timing or len(new.nodes) > len(old.nodes):
+        if revision.settings.timing != old.settings.timing or len(revision.nodes) > len(old.nodes):
             with self._mistakes.at("settings", "timing"):
-                timing_of(new.settings)
-                yield from refuse_failures(check_corosync(self._directory, new.settings))
+                timing_of(revision.settings)
+                yield from refuse_failures(check_corosync(self._directory, revision.settings))
 
     def _check_service(self, revision: Revision, sid: str) -> Iterator[Condition]:
         from hacore.admin.api.reserved_addresses import ADVICE, list_cluster_addresses, list_new_addresses
 
-        old, new, is_new = revision.old.services.get(sid), revision.new.services[sid], sid in revision.newly_managed
+        old, new, is_new = revision.old.services.get(sid), revision.services[sid], sid in revision.newly_managed
         with self._mistakes.at("services", sid):
             check_definitions(sid, new, old)
             check_holds(sid, new)
@@ -232,7 +228,7 @@ class ChangeChecks:
         if self._node and (is_new or (old and _manages_more(sid, old, new))):
             home = self._find_home(self._node)
             if self._couplings is None:
-                self._couplings = _find_couplings(revision.new.services, home, self._node)
+                self._couplings = _find_couplings(revision.services, home, self._node)
             with self._mistakes.at("services", sid):
                 for other, reason in sorted(self._couplings[sid].items()):
                     advice = f"manage only one of them, or run `hacore remove {other}` and add both as one group"

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import tomllib
 from collections import defaultdict
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -26,6 +26,7 @@ from hacore.core.documents.schema import FenceDevice, Resource, check_sid, parse
 from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.requests import JSON
 from hacore.node.stores.encoding import encode_value
+from hacore.spelling import suggest_closest
 
 _QUOTES_ADVICE = '; texts and the names of services need quotes, as in "30s" and [services."proc:web"]'
 _INDEPENDENT_KEYS = {*COMMON_KEYS} - {"state", "holds"}
@@ -92,6 +93,8 @@ def parse_tables(raw: Mapping[str, JSON], mistakes: Mistakes) -> ClusterFile:
     for section, read_entry in readers.items():
         for name, entry in tables.get(section, {}).items():
             is_storable = _check_values(entry, mistakes, section, name)
+            if is_storable and section in {"services", "rules"} and isinstance(entry, dict):
+                _check_types(entry, tables.get("services", ()), mistakes, section, name)
             if is_storable or section == "services":
                 with mistakes.at(section, name):
                     read_entry(file, name, entry if is_storable else {}, mistakes)
@@ -108,6 +111,15 @@ def _check_values(entry: JSON, mistakes: Mistakes, *place: str) -> bool:
     if mistakes.list_wrong_keys(*place):
         mistakes.unread.add(place)
     return place not in mistakes.unread
+
+
+def _check_types(table: Mapping[str, JSON], sids: Collection[str], mistakes: Mistakes, *place: str) -> None:
+    """Record the services that are named without their type. No rule can have these, so no later check finds them."""
+    for key in ("services", "requires", "after", "together", "apart"):
+        if isinstance(names := table.get(key), list):
+            for name in (it for it in names if isinstance(it, str) and ":" not in it):
+                advice = suggest_closest(name, {*sids} - {name}, "write TYPE:NAME, such as proc:web")
+                mistakes.add(f"there is no service {name}; {advice}", *place, key)
 
 
 def _read_setting(file: ClusterFile, name: str, value: JSON, mistakes: Mistakes) -> None:

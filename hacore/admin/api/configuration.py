@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from functools import cached_property
-from typing import Literal, Self, TypeAlias
+from typing import Literal, TypeAlias
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -17,7 +17,7 @@ from hacore.admin.explain.cluster_view import ClusterView
 from hacore.admin.explain.codes import Condition
 from hacore.core.documents.redaction import MASK
 from hacore.core.documents.rules import (
-    Rule,
+    drop_services,
     rules_of,
 )
 from hacore.core.documents.schema import (
@@ -29,8 +29,6 @@ from hacore.core.documents.schema import (
     SETTINGS,
     STATUS,
     FenceDevice,
-    Resource,
-    Settings,
     dump,
     members_of,
     resources_of,
@@ -52,17 +50,12 @@ READ_KEYS = (RESOURCES, RULES, SETTINGS, MEMBERS, STATUS, ADMITTED, PAIR_KEY)
 """The documents on which an edit and its checks depend."""
 
 
-class Configuration(Struct, frozen=True):
-    """The documents that operators write. A cluster file determines all but the ``nodes``."""
+class Configuration:
+    """A copy of the documents that operators write. A cluster file determines all but the ``nodes``."""
 
-    settings: Settings
-    services: dict[str, Resource]
-    rules: dict[str, Rule]
-    nodes: list[str]
-
-    @classmethod
-    def from_snapshot(cls, snapshot: Snapshot) -> Self:
-        return cls(settings_of(snapshot), resources_of(snapshot), rules_of(snapshot), members_of(snapshot))
+    def __init__(self, snapshot: Snapshot) -> None:
+        self.settings, self.nodes = settings_of(snapshot), list(members_of(snapshot))
+        self.services, self.rules = dict(resources_of(snapshot)), dict(rules_of(snapshot))
 
     def to_documents(self) -> dict[str, JSON]:
         return {
@@ -94,14 +87,15 @@ class Configuration(Struct, frozen=True):
             "fence_devices": {node: list_devices(levels) for node, levels in sorted(self.settings.fencing.items())},
         }
 
-    def with_service(self, sid: str, resource: Resource) -> Self:
-        """Return the configuration with this service added or replaced."""
-        return replace(self, services={**self.services, sid: resource})
-
-    def with_fence_devices(self, levels: Mapping[str, list[list[FenceDevice]]]) -> Self:
-        """Return the configuration in which these nodes have these levels of devices."""
+    def set_fence_devices(self, levels: Mapping[str, list[list[FenceDevice]]]) -> None:
+        """Give these nodes these levels of devices."""
         fencing = {node: kept for node, kept in {**self.settings.fencing, **levels}.items() if kept}
-        return replace(self, settings=replace(self.settings, fencing=fencing))
+        self.settings = replace(self.settings, fencing=fencing)
+
+    def remove_service(self, sid: str) -> None:
+        """Remove a service, also from the rules. Rules that lose their meaning are removed."""
+        self.services.pop(sid, None)
+        self.rules = drop_services(drop_own_rules(self.rules, [sid]), {sid})
 
 
 Action: TypeAlias = Literal["add", "change", "remove"]
@@ -153,19 +147,33 @@ def _flatten(value: JSON, *place: str | int) -> Iterator[tuple[str, JSON]]:
         yield format_key(place), value
 
 
-class Revision(Struct, frozen=True, dict=True):
-    """A checked change of the configuration."""
+class Revision(Configuration):
+    """The configuration after a change. It begins as a copy of the ``old`` one, which an edit then changes in place.
 
-    snapshot: Snapshot
-    """The documents before the change."""
-    old: Configuration
-    new: Configuration
-    warnings: tuple[Condition, ...] = ()
+    The properties are computed once, so an edit may use only ``before``.
+    """
+
+    def __init__(self, snapshot: Snapshot, edited: Snapshot | None = None) -> None:
+        """``snapshot`` has the documents before the change, and ``edited`` those after it, if they are known."""
+        super().__init__(edited or snapshot)
+        self.snapshot, self.old = snapshot, Configuration(snapshot)
+        self.warnings: tuple[Condition, ...] = ()
+
+    def place_services(self) -> None:
+        """Choose a node for each service that has none, by the new rules and settings."""
+        if not all(resource.node for resource in self.services.values()):
+            self.services = assign_first_nodes(with_documents(self.snapshot, self.to_documents()), self.services)
+
+    @cached_property
+    def writes(self) -> dict[str, JSON]:
+        """The documents that differ from the stored ones."""
+        stored = self.old.to_documents()
+        return {key: value for key, value in self.to_documents().items() if value != stored[key]}
 
     @cached_property
     def result(self) -> Snapshot:
         """The documents after the change, before any daemon has reacted."""
-        return with_documents(self.snapshot, find_writes(self.old, self.new))
+        return with_documents(self.snapshot, self.writes)
 
     @cached_property
     def before(self) -> ClusterView:
@@ -178,11 +186,17 @@ class Revision(Struct, frozen=True, dict=True):
     @cached_property
     def newly_managed(self) -> set[str]:
         """The services that are added, or no longer ignored."""
-        return list_managed(self.new.services).keys() - list_managed(self.old.services).keys()
+        return list_managed(self.services).keys() - list_managed(self.old.services)
+
+    @cached_property
+    def redefined(self) -> set[str]:
+        """The services that were there before, with other settings of their types."""
+        old = self.old.services
+        return {sid for sid, resource in self.services.items() if sid in old and resource.config != old[sid].config}
 
     def list_restart_requests(self) -> list[str]:
         """Return the services whose restart the change requests."""
-        old, new = self.old.services, self.new.services
+        old, new = self.old.services, self.services
         return [sid for sid in new if sid in old and new[sid].restart_version > old[sid].restart_version]
 
     @cached_property
@@ -192,31 +206,15 @@ class Revision(Struct, frozen=True, dict=True):
 
     def _apply_to_settled(self, settled: Snapshot) -> Snapshot:
         # A plan first completes the queued commands and the moves in progress, which change nodes and states.
-        current, services = resources_of(settled), {}
-        for sid, resource in self.new.services.items():
-            old = self.old.services.get(sid)
-            if resource == old:
+        current, services = resources_of(settled), dict(self.services)
+        for sid in services.keys() & self.old.services:
+            old = self.old.services[sid]
+            if services[sid] == old:
                 services[sid] = current[sid]
-            elif old and current[sid].node != old.node:
-                services[sid] = replace(resource, node=current[sid].node)
-            else:
-                services[sid] = resource
-        without_rebalancing = replace(self.new.settings, rebalance=False)
-        return with_documents(
-            settled, replace(self.new, settings=without_rebalancing, services=services).to_documents()
-        )
-
-
-def find_writes(old: Configuration, new: Configuration) -> dict[str, JSON]:
-    stored = old.to_documents()
-    return {key: value for key, value in new.to_documents().items() if value != stored[key]}
-
-
-def place(snapshot: Snapshot, new: Configuration) -> Configuration:
-    """Return the configuration with a node for each service, chosen by its own rules and settings."""
-    if all(resource.node for resource in new.services.values()):
-        return new
-    return replace(new, services=assign_first_nodes(with_documents(snapshot, new.to_documents()), new.services))
+            elif current[sid].node != old.node:
+                services[sid] = replace(services[sid], node=current[sid].node)
+        settings = replace(self.settings, rebalance=False)
+        return with_documents(settled, self.to_documents() | dump({SETTINGS: settings, RESOURCES: services}))
 
 
 def read_valid(cluster: StoreConnection) -> Snapshot:

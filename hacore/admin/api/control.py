@@ -257,7 +257,8 @@ class Controller(StoreConnection):
     def _queue(self, text: str, *awaited: Goal, outcome: Outcome = "") -> Operation:
         """Queue a command, unless it is the last one already, as after an attempt whose answer was lost.
 
-        The callers' checks only give early answers: the master checks each command again when it takes it.
+        The callers' checks only give early answers: the master checks each command again when it takes it. A
+        confirmation names the revision of the node's lock, so a delay can only make the master refuse it.
         """
 
         def append(seen: Snapshot) -> dict[str, Commands]:
@@ -392,4 +393,4 @@ def _refuse_moves(snapshot: Snapshot, stuck: dict[str, str]) -> None:
 
 
 def _is_queued(snapshot: Snapshot, verb: str) -> bool:
-    return any(command.text.split()[:1] == [verb] for command in commands_of(snapshot).queue)
+    return any(command.text.startswith(verb) for command in commands_of(snapshot).queue)

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from hacore.admin.api import control, goals
 from hacore.admin.api.arguments import get_managed
-from hacore.admin.api.configuration import Configuration
+from hacore.admin.api.configuration import Revision
 from hacore.admin.api.control import Controller, read_view
 from hacore.admin.api.goals import Obstacles
 from hacore.admin.api.status_reader import find_quorum_warnings
@@ -33,7 +33,6 @@ from hacore.core.errors import (
 from hacore.core.manager.dry_run import plan
 from hacore.core.manager.placement.filters import APART, ROOM, STRICT_RULE
 from hacore.core.manager.queries import find_move_rejection
-from hacore.core.protocol.requests import Snapshot
 from hacore.linux.clock import now_s
 
 MOVE_TIMEOUT_S = 600.0
@@ -328,11 +327,9 @@ def _list_moving_settings(view: ClusterView, sids: Sequence[str]) -> dict[str, l
 def _suspend_settings(cluster: StoreConnection, settings: Mapping[str, list[str]]) -> Iterator[None]:
     """Switch settings of services off during the block."""
 
-    def switch(_: Snapshot, configuration: Configuration, *, is_on: bool) -> Configuration:
-        for sid in configuration.services.keys() & settings.keys():
-            changed = replace(configuration.services[sid], **dict.fromkeys(settings[sid], is_on))
-            configuration = configuration.with_service(sid, changed)
-        return configuration
+    def switch(new: Revision, *, is_on: bool) -> None:
+        for sid in new.services.keys() & settings:
+            new.services[sid] = replace(new.services[sid], **dict.fromkeys(settings[sid], is_on))
 
     if not settings:
         yield

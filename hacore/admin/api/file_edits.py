@@ -23,25 +23,20 @@ from hacore.admin.api.file_text import Mistakes, format_key, render_entries
 from hacore.admin.api.file_words import drop_empty_tables, drop_own_rules, mask_entry
 from hacore.admin.api.service_options import update_version
 from hacore.admin.api.store_access import StoreConnection
-from hacore.admin.api.write_path import Applied, conclude_services, is_outdated, warn_of_services, write_configuration
-from hacore.admin.explain.cluster_view import ClusterView
+from hacore.admin.api.write_path import Applied, conclude, is_outdated, warn_of_services, write_configuration
 from hacore.admin.explain.request_conditions import warn_of_other_nodes
 from hacore.core.documents.node_reports import sizes_of
 from hacore.core.documents.redaction import find_masks, mask_secrets
 from hacore.core.documents.rules import (
     list_named_services,
-    rules_of,
 )
 from hacore.core.documents.schema import (
     SERVICE_SETTINGS,
     Resource,
-    members_of,
-    resources_of,
     status_of,
 )
 from hacore.core.errors import RefusedError
-from hacore.core.protocol.requests import JSON, Snapshot
-from hacore.linux.clock import time_of_day_s
+from hacore.core.protocol.requests import JSON
 
 _SERVICE_FIELDS = (*SERVICE_SETTINGS, "config", "health", "member_health", "holds")
 """The fields of a Resource that a file determines. Its ``node`` counts only when the service is added."""
@@ -67,18 +62,17 @@ class FileEditor(StoreConnection):
         Raises RefusedError while a part of the configuration is invalid, because the file would lack it.
         """
         seen = read_valid(self)
-        tables = _export_tables(self.directory, Configuration.from_snapshot(seen))
+        stored = Configuration(seen)
+        tables = _export_tables(self.directory, stored)
         if not secrets:
             tables = _mask_tables(tables)
-        tables = {"nodes": members_of(seen), **tables}
+        tables = {"nodes": stored.nodes, **tables}
         if sid:
-            get_configured(resources_of(seen), sid)
-            rules = {id_: it for id_, it in tables["rules"].items() if sid in list_named_services(rules_of(seen)[id_])}
+            get_configured(stored.services, sid)
+            rules = {id_: it for id_, it in tables["rules"].items() if sid in list_named_services(stored.rules[id_])}
             tables = {"services": {sid: tables["services"][sid]}, "rules": rules}
-        elif any(service.memory for service in resources_of(seen).values()):
-            sizes = {
-                node: size.maxmem >> 20 for node, size in sizes_of(seen, {}).nodes.items() if node in tables["nodes"]
-            }
+        elif any(service.memory for service in stored.services.values()):
+            sizes = {node: size.maxmem >> 20 for node, size in sizes_of(seen, {}).nodes.items() if node in stored.nodes}
             tables["node_memory"] = {node: f"{it}M" if it % 1024 else f"{it >> 10}G" for node, it in sizes.items()}
         try:
             text = "\n\n".join("\n".join(lines) for _, lines in render_entries(tables)) + "\n"
@@ -87,8 +81,8 @@ class FileEditor(StoreConnection):
         warnings = [f"{format_key(key)} is masked; to show it, add --secrets" for key in find_masks(tables)]
         warnings += (
             f"rule {id_} names {name}, which does not exist; remove that from the file"
-            for id_, rule in rules_of(seen).items()
-            for name in sorted({*list_named_services(rule)} - resources_of(seen).keys())
+            for id_, rule in stored.rules.items()
+            for name in sorted({*list_named_services(rule)} - stored.services.keys())
         )
         return Export(text, tables, tuple(warnings))
 
@@ -119,15 +113,13 @@ class FileEditor(StoreConnection):
         read_valid(self)
         files: list[ClusterFile] = []
 
-        def merge(snapshot: Snapshot, old: Configuration) -> Configuration:
-            stored = _export_tables(self.directory, old)
+        def merge(new: Revision) -> None:
+            stored = _export_tables(self.directory, new)
             merged = merge_tables(before, after, stored)
             changed = {sid: entry for sid, entry in merged["services"].items() if entry != stored["services"].get(sid)}
             files.append(parse_tables({**merged, "services": changed}, mistakes))
             spared = merged["services"].keys() - changed.keys()
-            return _merge_file(
-                self.directory, files[-1], mistakes, snapshot, old, prune=True, restart=restart, spared=spared
-            )
+            _merge_file(self.directory, files[-1], mistakes, new, prune=True, restart=restart, spared=spared)
 
         with mistakes:
             revision = write_configuration(self, merge, dry_run=dry_run, mistakes=mistakes)
@@ -152,47 +144,46 @@ def _export_tables(directory: Path, configuration: Configuration) -> dict[str, J
 def _conclude_file(cluster: StoreConnection, file: ClusterFile, revision: Revision) -> Applied:
     awaited: list[goals.Goal] = []
     for sid in file.services:
-        written = revision.new.services[sid]
+        written = revision.services[sid]
         if written.state != "ignored":
             awaited.append(partial(goals.admit_definition, sid, written))
-    if revision.new.settings.timing != revision.old.settings.timing:
+    if revision.settings.timing != revision.old.settings.timing:
         awaited.append(goals.use_timing)
-    warnings = (*warn_of_other_nodes(file.nodes, revision.new.nodes), *warn_of_services(revision, file.services))
-    return conclude_services(cluster, revision, file.services, *awaited, warnings=warnings)
+    revision.warnings += tuple(warn_of_other_nodes(file.nodes, revision.nodes))
+    warn_of_services(revision, file.services)
+    return conclude(cluster, revision, file.services, *awaited)
 
 
 def _merge_file(
     directory: Path,
     file: ClusterFile,
     mistakes: Mistakes,
-    snapshot: Snapshot,
-    old: Configuration,
+    new: Revision,
     *,
     prune: bool,
     restart: bool,
     spared: Collection[str] = (),
-) -> Configuration:
-    """Return the configuration with the entries of the file. The services in ``spared`` are not pruned."""
-    kept, changes = old, file.settings
+) -> None:
+    """Put the entries of the file into the configuration. The services in ``spared`` are not pruned."""
+    old, changes = new.old, file.settings
     if prune:
-        unpruned = {sid: resource for sid, resource in old.services.items() if sid in spared}
         others = drop_own_rules(old.rules, spared)
-        own_rules = {id_: rule for id_, rule in old.rules.items() if id_ not in others}
-        kept = Configuration(replace(old.settings, fencing={}), unpruned, own_rules, old.nodes)
+        new.rules = {id_: rule for id_, rule in old.rules.items() if id_ not in others}
+        new.services = {sid: resource for sid, resource in old.services.items() if sid in spared}
+        new.settings = replace(old.settings, fencing={})
         changes = dict.fromkeys(list_settings(old.settings)) | changes
-    services, view = dict(kept.services), ClusterView(snapshot, time_of_day_s())
     for sid, wanted in file.services.items():
         if wanted.node:
             with mistakes.at("services", sid, "node"):
-                require_member(snapshot, wanted.node)
+                require_member(new.snapshot, wanted.node)
         resource = _merge_service(old.services[sid], wanted, restart=restart) if sid in old.services else wanted
-        if restart and is_outdated(view, sid, resource):  # also by an earlier change
+        if restart and is_outdated(new.before, sid, resource):  # also by an earlier change
             resource = replace(resource, restart_version=resource.version)
-        services[sid] = resource
-    rules = drop_own_rules(kept.rules, file.services) | file.rules
-    new = Configuration(merge_settings(directory, kept.settings, changes), services, rules, old.nodes)
-    _check_pruned(snapshot, old, new, mistakes)
-    return new.with_fence_devices(file.fence_devices)
+        new.services[sid] = resource
+    new.rules = drop_own_rules(new.rules, file.services) | file.rules
+    new.settings = merge_settings(directory, new.settings, changes)
+    new.set_fence_devices(file.fence_devices)
+    _check_pruned(new, mistakes)
 
 
 def _merge_service(old: Resource, wanted: Resource, *, restart: bool) -> Resource:
@@ -207,9 +198,9 @@ def _merge_service(old: Resource, wanted: Resource, *, restart: bool) -> Resourc
     return update_version(old, new, restart=restart)
 
 
-def _check_pruned(snapshot: Snapshot, old: Configuration, new: Configuration, mistakes: Mistakes) -> None:
+def _check_pruned(new: Revision, mistakes: Mistakes) -> None:
     """Record the removed services that may run, or that an unchanged rule names."""
-    removed, records = old.services.keys() - new.services.keys(), status_of(snapshot).services
+    removed, records = new.old.services.keys() - new.services, status_of(new.snapshot).services
     for sid in sorted(removed & records.keys()):
         if records[sid].state != "stopped":
             mistakes.add(
@@ -217,7 +208,7 @@ def _check_pruned(snapshot: Snapshot, old: Configuration, new: Configuration, mi
                 f"`hacore remove {sid} --stop`, or apply a file in which its state is stopped first"
             )
     for id_, rule in new.rules.items():
-        if rule == old.rules.get(id_):
+        if rule == new.old.rules.get(id_):
             for sid in sorted(removed.intersection(list_named_services(rule))):
                 mistakes.add(f"there is no service {sid}", "rules", id_)
 

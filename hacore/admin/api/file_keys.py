@@ -18,6 +18,7 @@ from hacore.admin.api.file_words import NODE_RULES, OWN_RULES, STORED_STATES, li
 from hacore.core.documents.checks import KINDS, Check
 from hacore.core.documents.schema import SERVICE_SETTINGS, SettingField, parse_memory
 from hacore.core.documents.time_units import parse_duration
+from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.requests import JSON
 from hacore.services.registry import SERVICE_TYPES, find_driver
 from hacore.services.settings import Flag, SecretFile, convert_setting
@@ -29,10 +30,7 @@ _SIZE_SCHEMA = {"pattern": r"^([0-9]+(\.[0-9]+)? ?[KMGTkmgt]([Ii]?[Bb])?|0|)$"}
 Size: TypeAlias = Annotated[str, Meta(extra_json_schema=_SIZE_SCHEMA, description='a size such as "48G"')]
 Text: TypeAlias = Annotated[str, Meta(description="a text in quotes")]
 Nodes: TypeAlias = Annotated[list[str], Meta(description='a list of nodes, such as ["alpha"]')]
-Services: TypeAlias = Annotated[
-    list[Annotated[str, Meta(pattern=":")]],
-    Meta(description='a list of services with their types, such as ["proc:db"]'),
-]
+Services: TypeAlias = Annotated[list[str], Meta(description='a list of services, such as ["proc:db"]')]
 Table: TypeAlias = Annotated[dict[str, Any], Meta(description='a table, as in [settings] or [services."proc:web"]')]
 _Priorities: TypeAlias = Annotated[
     list[str] | dict[str, int], Meta(description="a list of nodes, or priorities such as { alpha = 2, beta = 1 }")
@@ -202,6 +200,8 @@ def _read_value(name: str, value: JSON, kind: Any, mistakes: Mistakes, place: Pl
         return {name: read_table(value, kind, mistakes, *place)}
     if kind is Duration:
         return {f"{name}_s": parse_duration(value)}
+    if kind is _COMMON["state"].kind and value == "disabled":  # it could be taken for unmanaged
+        raise InvalidInputError('write "stopped"')
     if kind is Size:
         parse_memory(str(value))
     convert_setting("", value, kind)

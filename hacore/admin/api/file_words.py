@@ -238,15 +238,13 @@ def show_own_rules(sid: str, rules: Mapping[str, Rule]) -> dict[str, list[str]]:
     return shown
 
 
-def change_own_rules(rules: Mapping[str, Rule], sid: str, changes: Mapping[str, JSON]) -> dict[str, Rule]:
-    """Return the rules with the keys of OWN_RULES that ``changes`` has. An empty list removes a rule."""
-    changed = dict(rules)
+def change_own_rules(rules: dict[str, Rule], sid: str, changes: Mapping[str, JSON]) -> None:
+    """Set the rules for the keys of OWN_RULES that ``changes`` has. An empty list removes a rule."""
     for key in OWN_RULES:
         if changes.get(key):
-            changed[name_own_rule(sid, key)] = store_own_rule(sid, key, changes[key])
+            rules[name_own_rule(sid, key)] = store_own_rule(sid, key, changes[key])
         elif key in changes:
-            changed.pop(name_own_rule(sid, key), None)
-    return changed
+            rules.pop(name_own_rule(sid, key), None)
 
 
 def drop_own_rules(rules: Mapping[str, Rule], sids: Collection[str]) -> dict[str, Rule]:

@@ -24,6 +24,7 @@ from hacore.core.errors import OperationFailedError
 from hacore.core.manager.node_lifecycle import HEALTHY_NODE_STATES, TimingChange
 from hacore.core.manager.start_order import find_ordered_starts, start_orders_of
 from hacore.core.protocol.locks import heartbeat_key
+from hacore.linux.clock import time_of_day_s
 
 STILL_REQUESTED = "The request remains in effect."
 BLOCKING_CODES = frozenset(
@@ -153,7 +154,7 @@ def reach_states(before: ClusterView, states: Mapping[str, str], view: ClusterVi
 
 def recover_states(before: ClusterView, states: Mapping[str, str]) -> Goal:
     """Return a goal like :func:`reach_states`, for failing services whose configuration was just corrected."""
-    until_s = before.time_of_day_s + OLD_ATTEMPT_S
+    until_s = time_of_day_s() + OLD_ATTEMPT_S
 
     def check(view: ClusterView) -> Obstacles:
         nonlocal before

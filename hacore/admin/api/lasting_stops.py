@@ -22,7 +22,7 @@ def refuse_lasting_stops(directory: Path, revision: Revision) -> None:
 
 
 def _check_restarts(directory: Path, revision: Revision) -> Iterator[str]:
-    old, new = revision.old.services, revision.new.services
+    new = revision.services
     for sid in revision.list_restart_requests():
         placement, record = revision.after.state.placement, revision.before.manager.services.get(sid)
         refusal = f"{sid} is not restarted, because"
@@ -36,7 +36,7 @@ def _check_restarts(directory: Path, revision: Revision) -> Iterator[str]:
             yield f"{refusal} {reason}; {START_ORDER.advice}"
         if obstacle := _find_own_obstacle(directory, revision, sid, record.node):
             yield f"{refusal} the start on {record.node} would fail: {obstacle}"
-        if new[sid].config != old[sid].config:  # the node's report is about the old configuration
+        if sid in revision.redefined:  # the node's report is about the old configuration
             continue
         failure = placement.checks.expected_failures.get(sid, {}).get(record.node)
         if failure and failure.is_certain and sid not in placement.busy:  # the restart waits for a package upgrade
@@ -50,8 +50,8 @@ def _find_own_obstacle(directory: Path, revision: Revision, sid: str, node: str)
     config = load_config(directory)
     if not (config.node == node or config.store.is_local):
         return ""
-    home, resource = state_path(directory, node), revision.new.services[sid]
-    if resource.config != revision.old.services[sid].config:
+    home, resource = state_path(directory, node), revision.services[sid]
+    if sid in revision.redefined:
         lack = find_missing(home, node, {sid: resource.config}).get(sid)
         if isinstance(lack, Lack) and not lack.has_earlier_parts:
             return f"{lack}; fix that first"
@@ -66,10 +66,10 @@ def _find_own_obstacle(directory: Path, revision: Revision, sid: str, node: str)
 
 def _check_dependencies(revision: Revision) -> Iterator[str]:
     """Yield the running services that a new rule would stop, because what they then require is down already."""
-    if revision.new.rules == revision.old.rules:
+    if revision.rules == revision.old.rules:
         return
     before, after = revision.before.state.placement, revision.after.state.placement
-    records, managed = revision.before.manager.services, list_managed(revision.new.services)
+    records, managed = revision.before.manager.services, list_managed(revision.services)
     for required, dependents in after.rules.required_by.items():
         is_frozen = required in records and records[required].state == "freeze"
         if required not in managed or is_frozen or before.is_running(required):

@@ -8,10 +8,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from hacore.admin.api.arguments import check_node_names, require_member
-from hacore.admin.api.configuration import Configuration
+from hacore.admin.api.configuration import Revision
 from hacore.admin.api.store_access import StoreConnection, read
 from hacore.admin.api.write_path import write_configuration
 from hacore.admin.explain.codes import Condition, refuse_failures
@@ -23,7 +22,6 @@ from hacore.core.manager.node_lifecycle import MachineBoot, Registration
 from hacore.core.membership.etcd_member import find_host
 from hacore.core.membership.shape_changes import remove_voter
 from hacore.core.protocol.locks import agent_lock_key
-from hacore.core.protocol.requests import Snapshot
 from hacore.node.config.directory import read_members, timing_of
 from hacore.node.config.machine import has_authority, load_config
 from hacore.node.history.history_store import record_command
@@ -72,13 +70,13 @@ class MemberEditor(StoreConnection):
     def add_member(self, node: str) -> Membership:
         """Add a node. Raises RefusedError if it is a member, or if the timing is too short for corosync's timeouts."""
 
-        def append(_: Snapshot, old: Configuration) -> Configuration:
-            if node in old.nodes:
+        def append(new: Revision) -> None:
+            if node in new.nodes:
                 raise RefusedError(f"{node} is already a node of this cluster")
-            return replace(old, nodes=[*old.nodes, node])
+            new.nodes.append(node)
 
         revision = write_configuration(self, append)
-        return Membership(revision.new.nodes, revision.warnings)
+        return Membership(revision.nodes, revision.warnings)
 
     def remove_member(self, node: str) -> Membership:
         """Remove a node or a witness. An etcd member that hacore has set up is removed if it no longer runs.
@@ -87,8 +85,8 @@ class MemberEditor(StoreConnection):
         or if the removal would switch off a rule. Raises OperationFailedError if its etcd member is left.
         """
 
-        def drop(_: Snapshot, old: Configuration) -> Configuration:
-            return replace(old, nodes=[member for member in old.nodes if member != node])
+        def drop(new: Revision) -> None:
+            new.nodes = [member for member in new.nodes if member != node]
 
         voters = etcd_urls_of(read(self.store))
         is_node = node in self.members()

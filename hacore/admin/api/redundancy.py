@@ -7,11 +7,10 @@ from itertools import combinations
 from pathlib import Path
 
 from msgspec import Struct, convert
-from msgspec.structs import replace
 
 from hacore.admin.api.change_checks import check_consistency, check_definitions
 from hacore.admin.api.cluster_file import ClusterFile, parse_tables, read_tables
-from hacore.admin.api.configuration import Configuration, Revision, place
+from hacore.admin.api.configuration import Revision
 from hacore.admin.api.file_text import Mistakes
 from hacore.admin.api.store_access import Report, describe_service, report_nothing
 from hacore.core.documents.rules import Rules, StartOrder, compile_rules, rules_of
@@ -30,7 +29,7 @@ from hacore.core.documents.schema import (
 )
 from hacore.core.errors import InvalidInputError
 from hacore.core.evidence.reset import covers_crash
-from hacore.core.manager.dry_run import plan, settle, with_documents
+from hacore.core.manager.dry_run import plan, settle
 from hacore.core.manager.queries import find_shortages
 from hacore.core.protocol.requests import Document, Snapshot
 
@@ -105,21 +104,22 @@ def simulate_failures(
     """Do the same as :func:`check_redundancy` for a file that has been read, and has nodes."""
     sizes = StaticStats({node: Capacity(ASSUMED_CPUS, parse_memory(text)) for node, text in file.node_memory.items()})
     empty = Snapshot({MEMBERS: Document(file.nodes, 1), STATIC_STATS: Document(dump(sizes), 1)}, 1)
-    fencing = {node: levels for node, levels in file.fence_devices.items() if levels}
-    settings = replace(convert(file.settings, Settings), fencing=fencing)
-    configuration = place(empty, Configuration(settings, file.services, file.rules, file.nodes))
-    check_consistency(Revision(empty, Configuration.from_snapshot(empty), configuration), mistakes)
+    new = Revision(empty)
+    new.settings, new.services, new.rules = convert(file.settings, Settings), file.services, file.rules
+    new.set_fence_devices(file.fence_devices)
+    new.place_services()
+    check_consistency(new, mistakes)
     for sid, resource in file.services.items():
         with mistakes.at("services", sid):
             check_definitions(sid, resource)
     mistakes.raise_any()
-    start = settle(with_documents(empty, configuration.to_documents()), describe_service)
-    started = tuple(sorted(sid for sid, resource in file.services.items() if resource.state == "started"))
+    start = settle(new.result, describe_service)
+    started = _select_services(file, "started")
     store_members = tuple(file.nodes if file.store_members is None else file.store_members)
-    is_pair = file.store_members is None and len(file.nodes) == PAIR_SIZE and {*file.nodes} <= fencing.keys()
-    stopped = file.services.keys() - started
-    unmanaged = {sid for sid in stopped if file.services[sid].state == "ignored"}
-    never = _add_waiting(file.rules, stopped, started) - stopped
+    is_pair = (
+        file.store_members is None and len(file.nodes) == PAIR_SIZE and {*file.nodes} <= new.settings.fencing.keys()
+    )
+    never = _add_waiting(file.rules, file.services.keys() - started, started).intersection(started)
     losses = [Loss((), tuple(sorted(never)), NO_PREDECESSOR)] if never else []
     if waiting := tuple(find_shortages(start)):
         losses.append(Loss((), waiting, NO_ROOM))
@@ -131,25 +131,28 @@ def simulate_failures(
             has_quorum = not store_members or 2 * len({*store_members} - {*failed}) > len(store_members)
             if not (has_quorum or (is_pair and size == 1)):
                 outcomes = [(NO_QUORUM, {*started})]
-            elif is_pair and not covers_crash(dump(settings.fencing[failed[0]])):
+            elif is_pair and not covers_crash(dump(new.settings.fencing[failed[0]])):
                 outcomes = [(NO_TAKEOVER, {sid for sid, it in resources_of(start).items() if it.node in failed})]
             else:
                 outcomes = list(_simulate(start, failed))
             for reason, down in outcomes:
                 if lost := tuple(sid for sid in started if sid in down and sid not in known):
                     losses.append(Loss(failed, lost, reason))
-    infeasible = compile_rules(file.rules, file.nodes).infeasible
     return Redundancy(
         started,
         store_members,
         tuple(losses),
-        infeasible,
+        compile_rules(file.rules, file.nodes).infeasible,
         is_store_assumed=file.store_members is None,
         is_pair_assumed=is_pair,
         unchecked_agents=_list_missing_agents(file.services),
-        stopped=tuple(sorted(stopped - unmanaged)),
-        unmanaged=tuple(sorted(unmanaged)),
+        stopped=_select_services(file, "stopped"),
+        unmanaged=_select_services(file, "ignored"),
     )
+
+
+def _select_services(file: ClusterFile, state: str) -> tuple[str, ...]:
+    return tuple(sorted(sid for sid, resource in file.services.items() if resource.state == state))
 
 
 def _list_missing_agents(services: Mapping[str, Resource]) -> tuple[str, ...]:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from hacore.admin.api.arguments import require_member
 from hacore.admin.api.change_checks import ChangeChecks
-from hacore.admin.api.configuration import READ_KEYS, Configuration, Revision
+from hacore.admin.api.configuration import READ_KEYS, Revision
 from hacore.admin.api.store_access import StoreConnection, read_unchecked, update
 from hacore.admin.explain.cluster_view import list_replicas
 from hacore.admin.explain.document_repair import (
@@ -95,10 +95,10 @@ class Documents:
         invalid_before = check_document(key, document)
         if found := [part for part in check_document(key, new) if part not in invalid_before]:
             raise InvalidInputError(f"nothing was changed, because the result is invalid: {found[0]}")
-        before, after = (DocumentFilter().apply(each) for each in (seen, with_documents(seen, {key: new})))
-        old, edited = Configuration.from_snapshot(before), Configuration.from_snapshot(after)
-        ChangeChecks(self._cluster).run(Revision(before, _add_repaired_services(seen, old, edited), edited))
-        locks = (agent_lock_key(node) for node in old.nodes if node not in edited.nodes)
+        revision = Revision(DocumentFilter().apply(seen), DocumentFilter().apply(with_documents(seen, {key: new})))
+        _add_repaired_services(seen[RESOURCES].value, revision)
+        ChangeChecks(self._cluster).run(revision)
+        locks = (agent_lock_key(node) for node in revision.old.nodes if node not in revision.nodes)
         answer = commit_change(self._store, seen, {key: new}, (*READ_KEYS, *locks))
         if isinstance(answer, Unavailable):
             raise StoreUnavailableError(
@@ -149,18 +149,16 @@ class Repairer(StoreConnection):
         record_command(self.store, f"node accept-loss {name} {node}", node)
 
 
-def _add_repaired_services(seen: Snapshot, old: Configuration, new: Configuration) -> Configuration:
-    """Return ``old`` with the unreadable services whose repair keeps their definition, in the state ignored.
+def _add_repaired_services(stored: JSON, new: Revision) -> None:
+    """Add the unreadable services whose repair keeps their definition to the old ones, in the state ignored.
 
     So they pass the guards for a service that comes under management, but an old mistake in the definition does not
     block the repair.
     """
-    stored = seen[RESOURCES].value
-    for sid in new.services.keys() - old.services.keys():
+    for sid in new.services.keys() - new.old.services:
         entry = stored.get(sid) if isinstance(stored, dict) else None
         if isinstance(entry, dict) and entry.get("config", {}) == new.services[sid].config:
-            old = old.with_service(sid, replace(new.services[sid], state="ignored"))
-    return old
+            new.old.services[sid] = replace(new.services[sid], state="ignored")
 
 
 def _get_document(snapshot: Snapshot, key: str) -> JSON:

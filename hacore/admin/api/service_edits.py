@@ -16,9 +16,9 @@ from hacore.admin.api.arguments import (
     get_managed,
 )
 from hacore.admin.api.change_checks import check_rules_are_followed
-from hacore.admin.api.configuration import Configuration, Revision
+from hacore.admin.api.configuration import Revision
 from hacore.admin.api.control import follow, read_view
-from hacore.admin.api.file_words import change_own_rules, drop_own_rules
+from hacore.admin.api.file_words import change_own_rules
 from hacore.admin.api.group_options import add_group_members
 from hacore.admin.api.service_options import (
     ServiceOptions,
@@ -32,7 +32,6 @@ from hacore.admin.api.write_path import (
     RESTARTABLE_STATES,
     Applied,
     conclude,
-    conclude_services,
     get_admitted,
     is_search_needed,
     warn_of_services,
@@ -45,9 +44,6 @@ from hacore.admin.explain.request_conditions import find_request_warnings
 from hacore.admin.explain.vocabulary import STORED_SERVICE_WORDS
 from hacore.core.documents.node_reports import reports_on_new_service
 from hacore.core.documents.redaction import mask_secrets
-from hacore.core.documents.rules import (
-    drop_services,
-)
 from hacore.core.documents.schema import (
     Resource,
     ServiceConfig,
@@ -63,7 +59,6 @@ from hacore.core.manager.dry_run import (
     check_stable,
 )
 from hacore.core.protocol.requests import Snapshot
-from hacore.linux.clock import time_of_day_s
 
 CHECK_TIMEOUT_S = 10.0
 """How long ``add`` waits by default for the reports of the other nodes."""
@@ -121,23 +116,24 @@ class ServiceEditor(StoreConnection):
             sid, options = add_group_members(sid, options, ips, disks)
         wanted = apply_options(check_sid(sid), Resource("" if node is None else check_node(node)), options)
 
-        def insert(_: Snapshot, old: Configuration) -> Configuration:
-            if sid in old.services:
+        def insert(new: Revision) -> None:
+            if sid in new.services:
                 raise RefusedError(f"{sid} already exists; change it with `hacore set {sid}`")
-            return replace(old.with_service(sid, wanted), rules=change_own_rules(old.rules, sid, options))
+            new.services[sid] = wanted
+            change_own_rules(new.rules, sid, options)
 
         revision = write_configuration(self, insert, dry_run=dry_run)
-        added, warnings = revision.new.services[sid], revision.warnings
+        added = revision.services[sid]
         if dry_run:
-            warnings += warn_of_services(revision, [sid])
+            warn_of_services(revision, [sid])
         else:
             _await_adoption(self, sid, revision, check_timeout_s)
             view, advice = read_view(self), [WarningCode.NOT_MONITORED]
             if sid in view.manager.services:
                 advice.append(WarningCode.NODES_UNCHECKED)
-            warnings += find_request_warnings(view, {sid: advice})
+            revision.warnings += find_request_warnings(view, {sid: advice})
         return Addition(
-            **asdict(conclude_services(self, revision, [sid])) | {"warnings": warnings},
+            **asdict(conclude(self, revision, [sid])),
             sid=sid,
             members=tuple(added.part_ids()),
             node=added.node,
@@ -161,31 +157,31 @@ class ServiceEditor(StoreConnection):
         """
         check_option_types(options)
 
-        def edit(snapshot: Snapshot, old: Configuration) -> Configuration:
-            current = get_configured(old.services, sid)
-            new = update_version(current, apply_options(sid, current, options), restart=restart)
-            if skip_search and _needs_admission(snapshot, sid, options):
-                new = replace(new, searched_version=new.version)
-            return replace(old.with_service(sid, new), rules=change_own_rules(old.rules, sid, options))
+        def edit(new: Revision) -> None:
+            current = get_configured(new.services, sid)
+            wanted = update_version(current, apply_options(sid, current, options), restart=restart)
+            if skip_search and _needs_admission(new.before, sid, options):
+                wanted = replace(wanted, searched_version=wanted.version)
+            new.services[sid] = wanted
+            change_own_rules(new.rules, sid, options)
 
-        def is_awaited(snapshot: Snapshot) -> bool:
-            return not (skip_search or dry_run) and _needs_admission(snapshot, sid, options)
+        def is_awaited(revision: Revision) -> bool:
+            return not (skip_search or dry_run) and _needs_admission(revision.before, sid, options)
 
-        def edit_first(snapshot: Snapshot, old: Configuration) -> Configuration:
-            new = edit(snapshot, old)
-            if not is_awaited(snapshot):
-                return new
+        def edit_first(new: Revision) -> None:
+            edit(new)
             # The master holds back only the definition. Other options, such as the state, would act before a refusal.
-            current, wanted = old.services[sid], new.services[sid]
-            holds = [*dict.fromkeys((*current.holds, *wanted.holds))]  # either definition may be the one that runs
-            return old.with_service(sid, replace(_copy_definition(wanted, current), holds=holds))
+            if is_awaited(new):
+                current, wanted = new.old.services[sid], new.services[sid]
+                holds = [*dict.fromkeys((*current.holds, *wanted.holds))]  # either definition may be the one that runs
+                new.services[sid], new.rules = replace(_copy_definition(wanted, current), holds=holds), new.old.rules
 
-        revision = write_configuration(self, edit_first, dry_run=dry_run)
-        if is_awaited(revision.snapshot):
-            _await_admission(self, sid, revision)
-            complete = write_configuration(self, edit).new
-            new = replace(revision.old.with_service(sid, complete.services[sid]), rules=complete.rules)
-            revision = Revision(revision.snapshot, revision.old, new, revision.warnings)
+        revision = first = write_configuration(self, edit_first, dry_run=dry_run)
+        if is_awaited(first):
+            _await_admission(self, sid, first)
+            complete, revision = write_configuration(self, edit), Revision(first.snapshot)
+            revision.services[sid] = complete.services[sid]
+            revision.rules, revision.warnings = complete.rules, first.warnings
         return _conclude_service(self, revision, sid)
 
     def start(self, sid: str, *, dry_run: bool = False) -> Applied:
@@ -201,15 +197,15 @@ class ServiceEditor(StoreConnection):
         Raises RefusedError unless it runs, or if it or a service that requires it could not start again.
         """
 
-        def request_restart(snapshot: Snapshot, old: Configuration) -> Configuration:
-            resource = get_managed(snapshot, sid)
+        def request_restart(new: Revision) -> None:
+            resource = get_managed(new.snapshot, sid)
             if resource.state != "started":
                 raise RefusedError(f"{sid} is stopped; run `hacore start {sid}`")
-            record = status_of(snapshot).services.get(sid)
+            record = new.before.manager.services.get(sid)
             if record is None or record.state not in RESTARTABLE_STATES:
                 state = STORED_SERVICE_WORDS[record.state if record else "new"]
                 raise RefusedError(f"{sid} cannot be restarted while it is {state}; see `hacore why {sid}`")
-            return old.with_service(sid, count_change(resource, restart=True))
+            new.services[sid] = count_change(resource, restart=True)
 
         revision = write_configuration(self, request_restart, dry_run=dry_run)
         return _conclude_service(self, revision, sid)
@@ -220,14 +216,14 @@ class ServiceEditor(StoreConnection):
         If an earlier stop has failed, it is tried again.
         """
 
-        def request_stop(snapshot: Snapshot, old: Configuration) -> Configuration:
-            resource, record = get_managed(snapshot, sid), status_of(snapshot).services.get(sid)
+        def request_stop(new: Revision) -> None:
+            resource, record = get_managed(new.snapshot, sid), new.before.manager.services.get(sid)
             is_disabled = resource.state == "disabled" or (record and record.state == "error")  # the only way out
-            return old.with_service(sid, replace(resource, state="disabled" if is_disabled else "stopped"))
+            new.services[sid] = replace(resource, state="disabled" if is_disabled else "stopped")
 
         if not dry_run:
             _allow_another_stop(self, sid)
-        return conclude_services(self, write_configuration(self, request_stop, dry_run=dry_run), [sid])
+        return conclude(self, write_configuration(self, request_stop, dry_run=dry_run), [sid])
 
     def remove(
         self,
@@ -247,16 +243,16 @@ class ServiceEditor(StoreConnection):
             _disable_and_wait(self, sid, timeout_s, dry_run=dry_run)
         may_run = if_running == "leave" or (if_running == "stop" and dry_run)
 
-        def drop(snapshot: Snapshot, old: Configuration) -> Configuration:
-            get_configured(old.services, sid)
-            check_stable(snapshot, sid)
-            record = status_of(snapshot).services.get(sid)
+        def drop(new: Revision) -> None:
+            get_configured(new.services, sid)
+            check_stable(new.snapshot, sid)
+            record = new.before.manager.services.get(sid)
             if record and record.state != "stopped" and not may_run:
                 raise RefusedError(
                     f"{sid} may be running on {record.node}; run `hacore remove {sid} --stop`, "
                     f"or with --leave-running to leave it as it is"
                 )
-            return _drop_service(sid, old)
+            new.remove_service(sid)
 
         return conclude(self, write_configuration(self, drop, dry_run=dry_run))
 
@@ -266,28 +262,29 @@ class ServiceEditor(StoreConnection):
         Returns these services. Raises NotFoundError for a name that is in no warning.
         """
 
-        def note(snapshot: Snapshot, old: Configuration) -> Configuration:
-            unowned = unowned_of(snapshot)
+        def note(new: Revision) -> None:
+            unowned = unowned_of(new.snapshot)
             if unknown := {*names}.difference(*(found.names for found in unowned.values())):
                 raise NotFoundError(f"no warning names {min(unknown)}; see `hacore status`")
-            return replace(old, services=add_dismissals(old.services, unowned, names))
+            new.services = add_dismissals(new.services, unowned, names)
 
         revision = write_configuration(self, note, dry_run=dry_run)
-        return sorted(sid for sid, resource in revision.new.services.items() if resource != revision.old.services[sid])
+        return sorted(sid for sid, resource in revision.services.items() if resource != revision.old.services[sid])
 
 
 def _conclude_service(cluster: StoreConnection, revision: Revision, sid: str) -> Applied:
     """Return the result of a change that is done when the service is in its requested state."""
-    return conclude_services(cluster, revision, [sid], warnings=warn_of_services(revision, [sid]))
+    warn_of_services(revision, [sid])
+    return conclude(cluster, revision, [sid])
 
 
 def _await_adoption(cluster: StoreConnection, sid: str, revision: Revision, timeout_s: float) -> None:
     """Wait until the nodes have searched for a new service, and a new unit has been started."""
 
-    def mark_outdated(_: Snapshot, old: Configuration) -> Configuration:
-        return old.with_service(sid, count_change(get_configured(old.services, sid), restart=False))
+    def mark_outdated(new: Revision) -> None:
+        new.services[sid] = count_change(get_configured(new.services, sid), restart=False)
 
-    is_managed = revision.new.services[sid].state != "ignored"
+    is_managed = revision.services[sid].state != "ignored"
     if is_managed and not follow(_silence(cluster), partial(goals.search_other_nodes, sid), timeout_s).done:
         _withdraw_if_running(cluster, sid)
     if any(warning.code == WarningCode.RESTART_NEEDED for warning in revision.warnings):
@@ -307,8 +304,9 @@ def _withdraw_if_running(cluster: StoreConnection, sid: str) -> None:
         reports = reports_on_new_service(snapshot, status_of(snapshot), sid)
         return [node for node, report in reports.items() if report == "running"]
 
-    def withdraw(snapshot: Snapshot, old: Configuration) -> Configuration:
-        return _drop_service(sid, old) if list_running(snapshot) else old
+    def withdraw(new: Revision) -> None:
+        if list_running(new.snapshot):
+            new.remove_service(sid)
 
     if running := list_running(write_configuration(cluster, withdraw, is_undo=True).snapshot):
         raise RefusedError(
@@ -317,9 +315,8 @@ def _withdraw_if_running(cluster: StoreConnection, sid: str) -> None:
         )
 
 
-def _needs_admission(snapshot: Snapshot, sid: str, options: ServiceOptions) -> bool:
+def _needs_admission(view: ClusterView, sid: str, options: ServiceOptions) -> bool:
     """Whether the options ask for a definition for which the other nodes must search."""
-    view = ClusterView(snapshot, time_of_day_s())
     stored, admitted = view.resources[sid], get_admitted(view, sid)
     new = apply_options(sid, stored, options)
     # Another writer may have stored the same definition, which is still held back and may yet be undone.
@@ -338,40 +335,33 @@ def _await_admission(cluster: StoreConnection, sid: str, revision: Revision) -> 
 
     No LRM reads a definition before its admission. So if the caller is killed, the change only stays held back.
     """
-    previous, written = revision.old.services[sid], revision.new.services[sid]
+    previous, written = revision.old.services[sid], revision.services[sid]
     goal = partial(goals.admit_definition, sid, written)
 
-    def check_progress(snapshot: Snapshot) -> goals.Progress:
-        return goals.check_goal(goal, ClusterView(snapshot, time_of_day_s()))
-
-    def undo(snapshot: Snapshot, old: Configuration) -> Configuration:
-        current = old.services.get(sid)
-        if current is None or current.config != written.config or check_progress(snapshot).done:
-            return old
+    def undo(new: Revision) -> None:
+        current = new.services.get(sid)
+        if current is None or current.config != written.config or goals.check_goal(goal, new.before).done:
+            return
         if current.holds == written.holds:
             current = replace(current, holds=previous.holds)
         if current.version != written.version:  # a restart was requested meanwhile
-            return old.with_service(sid, replace(current, config=previous.config))
-        return old.with_service(sid, _copy_definition(previous, current))
+            new.services[sid] = replace(current, config=previous.config)
+        else:
+            new.services[sid] = _copy_definition(previous, current)
 
     try:
         follow(_silence(cluster), goal, ADMISSION_TIMEOUT_S)
     finally:  # also after Ctrl-C
-        outcome = check_progress(write_configuration(cluster, undo, is_undo=True).snapshot)
+        outcome = goals.check_goal(goal, write_configuration(cluster, undo, is_undo=True).before)
     if not outcome.done:
         raise RefusedError(f"{sid} was not changed: {outcome.text}; {OVERRIDE_ADVICE}")
-
-
-def _drop_service(sid: str, old: Configuration) -> Configuration:
-    services = {other: kept for other, kept in old.services.items() if other != sid}
-    return replace(old, services=services, rules=drop_services(drop_own_rules(old.rules, [sid]), {sid}))
 
 
 def _allow_another_stop(cluster: StoreConnection, sid: str) -> None:
     """Return when the state disabled would cause a stop. After a failed one, the master must see another state."""
 
-    def request_stopped(snapshot: Snapshot, old: Configuration) -> Configuration:
-        return old.with_service(sid, replace(get_managed(snapshot, sid), state="stopped"))
+    def request_stopped(new: Revision) -> None:
+        new.services[sid] = replace(get_managed(new.snapshot, sid), state="stopped")
 
     record = status_of(read(cluster.store)).services.get(sid)
     if record and record.state == "error" and record.stop_tried:
@@ -382,13 +372,15 @@ def _allow_another_stop(cluster: StoreConnection, sid: str) -> None:
 
 
 def _disable_and_wait(cluster: StoreConnection, sid: str, timeout_s: float | None, *, dry_run: bool) -> None:
-    def disable(snapshot: Snapshot, old: Configuration) -> Configuration:
-        resource = get_configured(old.services, sid)
+    def disable(new: Revision) -> None:
+        resource = get_configured(new.services, sid)
         if resource.state == "ignored":
             raise RefusedError(f"{sid} is not managed, so hacore does not stop it; remove it without --stop")
-        check_stable(snapshot, sid, UNSTABLE_STATES - {"request_stop"})
-        check_rules_are_followed(Revision(snapshot, old, _drop_service(sid, old)))  # a refusal must precede the stop
-        return old.with_service(sid, replace(resource, state="disabled"))
+        check_stable(new.snapshot, sid, UNSTABLE_STATES - {"request_stop"})
+        removal = Revision(new.snapshot)
+        removal.remove_service(sid)
+        check_rules_are_followed(removal)  # a refusal must precede the stop
+        new.services[sid] = replace(resource, state="disabled")
 
     if not dry_run:
         _allow_another_stop(cluster, sid)
@@ -396,6 +388,6 @@ def _disable_and_wait(cluster: StoreConnection, sid: str, timeout_s: float | Non
     if dry_run or sid not in revision.before.manager.services:
         return
     try:
-        conclude_services(cluster, revision, [sid]).wait(timeout_s)
+        conclude(cluster, revision, [sid]).wait(timeout_s)
     except WaitTimeoutError as problem:
         raise WaitTimeoutError(f"{problem} When {sid} is stopped, run `hacore remove {sid}`.") from None

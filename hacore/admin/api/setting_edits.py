@@ -6,11 +6,10 @@ from collections.abc import Mapping
 from typing import Literal
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from hacore.admin.api import goals
 from hacore.admin.api.cluster_settings import merge_settings
-from hacore.admin.api.configuration import Configuration
+from hacore.admin.api.configuration import Revision
 from hacore.admin.api.node_queries import get_levels
 from hacore.admin.api.store_access import StoreConnection, read
 from hacore.admin.api.write_path import Applied, conclude, write_configuration
@@ -29,7 +28,7 @@ from hacore.core.documents.schema import (
 )
 from hacore.core.documents.secret_detector import is_secret
 from hacore.core.errors import ArgumentError, NotFoundError, RefusedError
-from hacore.core.protocol.requests import JSON, Snapshot
+from hacore.core.protocol.requests import JSON
 
 
 class RuleReport(Struct, frozen=True):
@@ -57,21 +56,21 @@ class SettingsEditor(StoreConnection):
         Raises RefusedError if the id is in use, if the rule cannot be followed, or if it would switch off another rule.
         """
 
-        def insert(_: Snapshot, old: Configuration) -> Configuration:
-            if id_ in old.rules:
+        def insert(new: Revision) -> None:
+            if id_ in new.rules:
                 raise RefusedError(f"rule {id_} already exists; remove it with `hacore cluster rule {id_} --remove`")
-            return replace(old, rules=old.rules | {id_: rule})
+            new.rules[id_] = rule
 
         return conclude(self, write_configuration(self, insert, dry_run=dry_run))
 
     def remove_rule(self, id_: str, *, dry_run: bool = False) -> Applied:
         """Remove a rule. Raises NotFoundError."""
 
-        def drop(_: Snapshot, old: Configuration) -> Configuration:
-            if id_ not in old.rules:
-                existing = ", ".join(sorted(old.rules)) or "none"
+        def drop(new: Revision) -> None:
+            if id_ not in new.rules:
+                existing = ", ".join(sorted(new.rules)) or "none"
                 raise NotFoundError(f"there is no rule {id_}; existing rules: {existing}")
-            return replace(old, rules={name: rule for name, rule in old.rules.items() if name != id_})
+            del new.rules[id_]
 
         return conclude(self, write_configuration(self, drop, dry_run=dry_run))
 
@@ -86,12 +85,12 @@ class SettingsEditor(StoreConnection):
         and RefusedError for a timing that is too short for corosync's timeouts.
         """
 
-        def merge(_: Snapshot, old: Configuration) -> Configuration:
-            return replace(old, settings=merge_settings(self.directory, old.settings, changes))
+        def merge(new: Revision) -> None:
+            new.settings = merge_settings(self.directory, new.settings, changes)
 
         # A repeated command also waits for the timing, which the nodes may not use yet.
         awaited = [goals.use_timing] if any(name.startswith("timing.") for name in changes) else []
-        return conclude(self, write_configuration(self, merge, dry_run=dry_run), *awaited)
+        return conclude(self, write_configuration(self, merge, dry_run=dry_run), (), *awaited)
 
     def add_fence_device(
         self,
@@ -114,27 +113,25 @@ class SettingsEditor(StoreConnection):
                 )
         device = FenceDevice(agent, dict(parameters))
 
-        def insert(_: Snapshot, old: Configuration) -> Configuration:
-            levels = [list(devices) for devices in old.settings.fencing.get(node, [])]
+        def insert(new: Revision) -> None:
+            levels = [list(devices) for devices in new.settings.fencing.get(node, [])]
             if level is None or level == len(levels) + 1:
                 levels.append([device])
             elif 1 <= level <= len(levels):
                 levels[level - 1].append(device)
             else:
                 raise NotFoundError(f"{node} has {len(levels)} levels; the next one is {len(levels) + 1}")
-            return old.with_fence_devices({node: levels})
+            new.set_fence_devices({node: levels})
 
         return conclude(self, write_configuration(self, insert))
 
     def remove_fence_devices(self, node: str, *, level: int | None = None) -> Applied:
         """Remove all fence devices of a node, or those of one level; later levels move up. Raises NotFoundError."""
 
-        def drop(_: Snapshot, old: Configuration) -> Configuration:
-            levels = get_levels(old.settings, node)
-            if level is None:
-                return old.with_fence_devices({node: []})
-            if not 1 <= level <= len(levels):
+        def drop(new: Revision) -> None:
+            levels = get_levels(new.settings, node)
+            if level is not None and not 1 <= level <= len(levels):
                 raise NotFoundError(f"{node} has no level {level}, only {len(levels)}")
-            return old.with_fence_devices({node: levels[: level - 1] + levels[level:]})
+            new.set_fence_devices({node: levels[: level - 1] + levels[level:] if level else []})
 
         return conclude(self, write_configuration(self, drop))

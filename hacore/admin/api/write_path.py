@@ -15,7 +15,7 @@ The daemons do not depend on these checks: see :mod:`hacore.core.manager.admissi
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Iterable
 from functools import cached_property, partial
 from typing import TypeAlias
 
@@ -25,18 +25,15 @@ from hacore.admin.api import goals
 from hacore.admin.api.change_checks import ChangeChecks
 from hacore.admin.api.configuration import (
     READ_KEYS,
-    Configuration,
     Difference,
     Revision,
     find_differences,
-    find_writes,
-    place,
 )
 from hacore.admin.api.control import Operation
 from hacore.admin.api.file_text import NO_FILE, Mistakes
 from hacore.admin.api.store_access import StoreConnection, describe_service, update_all
 from hacore.admin.explain.cluster_view import ClusterView
-from hacore.admin.explain.codes import Condition, WarningCode
+from hacore.admin.explain.codes import WarningCode
 from hacore.admin.explain.document_repair import check_document
 from hacore.admin.explain.request_conditions import find_request_warnings
 from hacore.core.documents.schema import (
@@ -51,8 +48,8 @@ from hacore.core.protocol.requests import JSON, Snapshot
 
 RESTARTABLE_STATES = frozenset({"started", "freeze"})
 """States in which a service runs, and in which a requested restart is carried out."""
-Edit: TypeAlias = Callable[[Snapshot, Configuration], Configuration]
-"""Returns the new configuration, given the documents and the current one. It may be called again after a conflict."""
+Edit: TypeAlias = Callable[[Revision], None]
+"""Changes a copy of the current configuration. After a conflict, it is called again with a new copy."""
 
 
 def write_configuration(
@@ -77,15 +74,16 @@ def write_configuration(
     attempts: list[Revision] = []
 
     def attempt(snapshot: Snapshot) -> dict[str, JSON]:
-        old = Configuration.from_snapshot(snapshot)
-        new = place(snapshot, edit(snapshot, old))
-        writes = find_writes(old, new)
-        for key, value in writes.items():
+        revision = Revision(snapshot)
+        attempts.append(revision)
+        edit(revision)
+        revision.place_services()
+        for key, value in revision.writes.items():
             if invalid := check_document(key, value):  # a struct, such as a rule, does not check its types
                 raise ArgumentError(f"nothing was changed, because the result is invalid: {invalid[0]}")
-        warnings = () if is_undo else checks.run(Revision(snapshot, old, new))
-        attempts.append(Revision(snapshot, old, new, warnings))
-        return {} if dry_run else writes
+        if not is_undo:
+            checks.run(revision)
+        return {} if dry_run else revision.writes
 
     update_all(cluster.store, attempt, READ_KEYS + depends_on)
     return attempts[-1]
@@ -99,7 +97,7 @@ class Applied(Operation, frozen=True, kw_only=True, dict=True):
     @cached_property
     def differences(self) -> tuple[Difference, ...]:
         """The added, changed and removed entries, as in a cluster file."""
-        return tuple(find_differences(self._revision.old.to_tables(), self._revision.new.to_tables()))
+        return tuple(find_differences(self._revision.old.to_tables(), self._revision.to_tables()))
 
     @property
     def plan(self) -> Plan:
@@ -111,7 +109,7 @@ class Applied(Operation, frozen=True, kw_only=True, dict=True):
         """The running services that are restarted."""
         revision = self._revision
         requested = revision.list_restart_requests()
-        return tuple(sid for sid in requested if is_outdated(revision.before, sid, revision.new.services[sid]))
+        return tuple(sid for sid in requested if is_outdated(revision.before, sid, revision.services[sid]))
 
     @property
     def is_changed(self) -> bool:
@@ -119,31 +117,22 @@ class Applied(Operation, frozen=True, kw_only=True, dict=True):
         return bool(self.differences or self.restarts)
 
 
-def conclude(
-    cluster: StoreConnection, revision: Revision, *awaited: goals.Goal, warnings: Iterable[Condition] = ()
-) -> Applied:
-    """Return the result of a change that is done when these goals are reached."""
-    return Applied(cluster, partial(goals.reach_all, awaited), (*revision.warnings, *warnings), _revision=revision)
-
-
-def conclude_services(
-    cluster: StoreConnection,
-    revision: Revision,
-    sids: Iterable[str],
-    *awaited: goals.Goal,
-    warnings: Iterable[Condition] = (),
-) -> Applied:
+def conclude(cluster: StoreConnection, revision: Revision, sids: Iterable[str] = (), *awaited: goals.Goal) -> Applied:
     """Return the result of a change that is done when the goals are reached, and these services are as requested."""
-    before, services = revision.before, revision.new.services
+    before, services = revision.before, revision.services
     states = {sid: services[sid].state for sid in sids}
-    failing = states.keys() & {*before.problems, *before.manager.crash_loops}
+    failing = (sid for sid in states if sid in before.problems or sid in before.manager.crash_loops)
     is_corrected = any(services[sid] != revision.old.services.get(sid) for sid in failing)
     goal = goals.recover_states(before, states) if is_corrected else partial(goals.reach_states, before, states)
-    applied = conclude(cluster, revision, *awaited, goal, warnings=warnings)
-    starts = any(state == "started" and not before.is_running(sid) for sid, state in states.items())
-    return replace(
-        applied, _outcome=partial(goals.describe_services, states), _starts_services=starts or bool(applied.restarts)
+    applied = Applied(
+        cluster,
+        partial(goals.reach_all, [*awaited, goal]),
+        revision.warnings,
+        _outcome=partial(goals.describe_services, states),
+        _revision=revision,
     )
+    starts = any(state == "started" and not before.is_running(sid) for sid, state in states.items())
+    return replace(applied, _starts_services=starts or bool(applied.restarts))
 
 
 def is_outdated(view: ClusterView, sid: str, resource: Resource) -> bool:
@@ -154,14 +143,12 @@ def is_outdated(view: ClusterView, sid: str, resource: Resource) -> bool:
     return view.lrms[record.node].versions.get(sid, 0) < resource.version
 
 
-def warn_of_services(revision: Revision, sids: Collection[str]) -> tuple[Condition, ...]:
-    """Return the conditions of these services that matter after the change."""
-    old, new = revision.old.services, revision.new.services
-    redefined = {sid for sid in sids if sid in old and new[sid].config != old[sid].config}
-    searched = {sid for sid in redefined if is_search_needed(revision.before, sid, new[sid])}
+def warn_of_services(revision: Revision, sids: Iterable[str]) -> None:
+    """Add the conditions of these services that matter after the change to its warnings."""
+    searched = {sid for sid in revision.redefined if is_search_needed(revision.before, sid, revision.services[sid])}
     searched |= revision.newly_managed
     advice = {sid: [WarningCode.NODES_UNCHECKED] if sid in searched else [] for sid in sids}
-    return find_request_warnings(revision.after, advice, redefined)
+    revision.warnings += find_request_warnings(revision.after, advice, revision.redefined)
 
 
 def is_search_needed(view: ClusterView, sid: str, new: Resource) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from base64 import b64encode
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, closing, suppress
+from functools import partial
 from pathlib import Path
 from typing import Literal
 
@@ -97,16 +98,23 @@ def list_users(backend: EtcdBackend, directory: Path) -> dict[str, EtcdUser]:
     }
 
 
+def _can_log_in(password: str, refusal: str, call: Call) -> bool:
+    """Whether etcd accepts this password of root. Raises StoreError for another error than ``refusal``."""
+    try:
+        call("auth/authenticate", {"name": "root", "password": password})
+    except StoreError as problem:
+        if refusal not in str(problem):
+            raise
+        return False
+    return True
+
+
 def set_up_users(admin: EtcdAdmin, users: Mapping[str, EtcdUser]) -> None:
     """Create root and these users, and enable authentication. Nothing is changed if it is enabled already."""
 
     def set_up(call: Call) -> None:
-        try:
-            call("auth/authenticate", {"name": "root", "password": admin.root_password})
+        if _can_log_in(admin.root_password, "authentication is not enabled", call):
             return
-        except StoreError as problem:
-            if "authentication is not enabled" not in str(problem):
-                raise
         for name, user in {"root": EtcdUser(admin.root_password, "READWRITE", ()), **users}.items():
             _add_user(call, name, user)
         call("auth/enable", {})
@@ -117,19 +125,11 @@ def set_up_users(admin: EtcdAdmin, users: Mapping[str, EtcdUser]) -> None:
 def change_passwords(admin: EtcdAdmin, users: Mapping[str, EtcdUser], root_password: str) -> None:
     """Give the users their passwords, and then root. ``admin`` has root's old one, which may have been replaced."""
 
-    def is_changed(call: Call) -> bool:
-        try:
-            call("auth/authenticate", {"name": "root", "password": root_password})
-        except StoreError as problem:
-            if "authentication failed" not in str(problem):
-                raise
-            return False
-        return True
-
     def change(call: Call) -> None:
         for name, user in users.items():
             call("auth/user/changepw", {"name": name, "password": user.password})
         call("auth/user/changepw", {"name": "root", "password": root_password})
 
+    is_changed = partial(_can_log_in, root_password, "authentication failed")
     if root_password == admin.root_password or not admin.retry("check root's password", is_changed, logs_in=False):
         admin.retry("change etcd's passwords", change)

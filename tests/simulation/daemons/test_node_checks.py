@@ -6,10 +6,9 @@ from itertools import permutations
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from hacore.admin.api.cluster import Planner
-from hacore.admin.api.configuration import Configuration, Revision
+from hacore.admin.api.configuration import Revision
 from hacore.core.documents.node_reports import CHECKS_REPORT
 from hacore.core.documents.rules import CheckOfNode, NodeAffinity, NodeCheck, ResourceAffinity, Rule
 from hacore.core.documents.schema import RULES, Resource, dump, machine_key
@@ -273,8 +272,9 @@ def test_plan_assumes_that_a_new_check_passes() -> None:
     cluster = SimulatedCluster()
     snapshot = cluster.snapshot
     rules: dict[str, Rule] = {"gateway": NodeCheck([APP], CheckOfNode("ping")), "home": NodeAffinity([APP], {"n2": 1})}
-    old = Configuration.from_snapshot(snapshot)
-    assert Revision(snapshot, old, replace(old, rules=old.rules | rules)).plan.nodes[APP] == "n2"
+    revision = Revision(snapshot)
+    revision.rules |= rules
+    assert revision.plan.nodes[APP] == "n2"
 
 
 @slow

@@ -19,7 +19,7 @@ from xml.etree import ElementTree
 import pytest
 
 from hacore.admin.api.cluster_file import read_cluster_file
-from hacore.admin.api.configuration import Configuration, place
+from hacore.admin.api.configuration import Revision
 from hacore.admin.importing.translation import Remark, Translation
 from hacore.core.documents.rules import close_transitively
 from hacore.core.documents.schema import MEMBERS, Settings
@@ -106,7 +106,10 @@ class ImportedCluster:
             Path(directory, "file").write_text(result.render())
             file = read_cluster_file(Path(directory, "file"))
         empty = Snapshot({MEMBERS: Document(file.nodes, 1)}, 1)
-        configuration = place(empty, Configuration(Settings(**file.settings), file.services, file.rules, file.nodes))
+        configuration = Revision(empty)
+        configuration.settings = Settings(**file.settings)
+        configuration.services, configuration.rules = file.services, file.rules
+        configuration.place_services()
         self.parts = {sid: tuple(service.part_ids() or [sid]) for sid, service in file.services.items()}
         for module in (cluster_state, simulated_host):  # the simulator's own groups all have the same members
             patch.setattr(module, "list_parts", self.parts.__getitem__)
