@@ -26,7 +26,8 @@ from model_check.models.liveness import (
     LivenessProperty,
 )
 from model_check.models.properties import NO_NEEDLESS_RESET
-from model_check.models.weakened_protocols import substitute_rows
+from model_check.models.weakened_protocols import change_tables
+from model_check.pve_rows.substitution import remove_rows
 from model_check.report.narration import LIVENESS_CONSEQUENCE, narrate
 from model_check.report.outcome import Check, Verdict, Violation
 from model_check.report.steps import format_steps
@@ -99,11 +100,7 @@ class MissingAssumption:
     def remove(self) -> tuple[LivenessProperty, Mapping[str, Table]]:
         """Return the property and the tables without it."""
         kept = tuple(assumption for assumption in self.prop.assumptions if assumption.name != self.assumption)
-        tables = dict(TABLES)
-        for row in self.rows:
-            name = row.partition(".")[0]
-            tables |= substitute_rows(tables[name], {row: ()})
-        return replace(self.prop, assumptions=kept), tables
+        return replace(self.prop, assumptions=kept), TABLES | change_tables(remove_rows(*self.rows))
 
 
 MISSING_ASSUMPTIONS = (

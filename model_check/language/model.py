@@ -37,6 +37,7 @@ from model_check.language.expr import (
     FALSE,
     Domain,
     Duration,
+    Enum,
     Expr,
     LangError,
     Ref,
@@ -89,6 +90,11 @@ def flag(name: str, sentence: str, *domains: Domain, initial: bool = False) -> F
     return Field(name, BOOL, domains, initial, sentence)
 
 
+def choice(name: str, values: Iterable[str], sentence: str, *domains: Domain, initial: str | None = None) -> Field:
+    """Return such a field for one of some names."""
+    return Field(name, Enum(name, tuple(values)), domains, initial, sentence)
+
+
 def format_place(name: str, index: Sequence[object]) -> str:
     """Return the name of a field at one index."""
     return f"{name}[{','.join(map(str, index))}]" if index else name
@@ -101,13 +107,17 @@ def list_bindings(params: Sequence[Expr]) -> list[dict[str, int]]:
 
 
 @dataclass(frozen=True)
-class Update:
+class Update:  # noqa: PLW1641 - the decorator adds the hash
     """One write. ``free`` are the parameters over which it ranges, if it writes a slice of a field."""
 
     field: Field
     index: tuple[Expr, ...]
     free: tuple[Expr, ...]
     value: Expr
+
+    def __eq__(self, other: object) -> bool:
+        # Dictionaries try the identity of values first. Since Python 3.13 dataclasses do not, and get a formula.
+        return isinstance(other, Update) and vars(self) == vars(other)
 
 
 @dataclass(frozen=True)

@@ -7,6 +7,7 @@ fields that only they would change become constants. Each configuration's senten
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any
 
 from hacore.core.protocol.table import Fact
@@ -133,6 +134,13 @@ class ModelConfig:
         return frozenset(fact for fact, event in EVENT_BY_FACT.items() if not self.has(event))
 
 
+one_node_config = partial(ModelConfig, nodes=1)
+one_faulty_config = partial(ModelConfig, faulty_nodes=1)
+"""Two nodes, of which faults hit only the first."""
+faultless_config = partial(ModelConfig, faulty_nodes=0)
+"""Two nodes, neither of which fails."""
+
+
 def guarded_config(name: str, events: str, **more: Any) -> ModelConfig:
     """Return a configuration whose services run at first, so that violations are only a few steps away."""
     settings = {"faulty_nodes": 1, "services_running": True, "generations": 1, **more}
@@ -140,98 +148,86 @@ def guarded_config(name: str, events: str, **more: Any) -> ModelConfig:
 
 
 QUICK_CONFIGS = (
-    ModelConfig(
+    one_faulty_config(
         "failover",
         "A node crashes, is cut off or presumed lost; its service is recovered on the other node. One master, no "
         "operators; the other node's calls are all answered.",
         "crash time_passes suspect",
-        faulty_nodes=1,
         reaches=("recovery",),
     ),
-    ModelConfig(
+    one_node_config(
         "renewals",
         "One node, which is cut off, presumed lost or in maintenance. Its watchdog and lock outlive several rounds, so "
         "it matters whether a renewal was confirmed.",
         "time_passes suspect maintenance",
-        nodes=1,
         generations=1,
         watchdog=2,
         lock=3,
     ),
-    ModelConfig(
+    one_node_config(
         "outage",
         "One node, which cannot reach the store or is presumed lost. A CRM extends its lease, or does not.",
         "time_passes suspect lease_extension",
-        nodes=1,
         services_running=True,
         watchdog=2,
         lock=3,
     ),
-    ModelConfig(
+    one_node_config(
         "killed",
         "One node, whose LRM is killed and takes over its own deadline. Its service cannot always be killed, or "
         "leaves writes pending.",
         "time_passes suspect lrm_dies stop_fails pending_writes",
-        nodes=1,
         services_running=True,
     ),
-    ModelConfig(
+    one_faulty_config(
         "power fencing",
         "A master presumes a node lost and powers it off; it boots again at any moment. No timeouts.",
         "suspect power_fencing",
-        faulty_nodes=1,
         reaches=("recovery",),
     ),
-    ModelConfig(
+    one_faulty_config(
         "restart",
         "The LRM of one node is restarted once, while the node may be presumed lost. No timeouts, no crashes.",
         "suspect restart",
-        faulty_nodes=1,
         generations=1,
         reaches=("update", "thaw"),
     ),
-    ModelConfig(
+    one_node_config(
         "disarm one",
         "One node, which is disarmed and armed again while it is presumed lost. No timeouts, no crashes.",
         "suspect disarm",
-        nodes=1,
         generations=1,
         reaches=("disarm", "thaw"),
     ),
-    ModelConfig(
+    faultless_config(
         "move",
         "A service is moved, stopped and started; it dies, and starts, stops and checks fail. Nodes and master keep "
         "running.",
         "move stop stop_fails start_fails check_fails service_dies",
-        faulty_nodes=0,
         reaches=("move",),
     ),
-    ModelConfig(
+    one_faulty_config(
         "maintenance",
         "One node enters and leaves maintenance. Nodes do not fail.",
         "maintenance move",
-        faulty_nodes=1,
         reaches=("maintenance",),
     ),
-    ModelConfig(
+    one_node_config(
         "election",
         "One node and two CRMs, each of which may take the manager lock at any moment. No timeouts, no crashes.",
         "suspect",
-        nodes=1,
         managers=2,
         reaches=("new master",),
     ),
-    ModelConfig(
+    one_faulty_config(
         "new",
         "A service is configured while it is already running; an idle LRM releases its lock. One node fails.",
         "lrm_idle suspect time_passes crash already_running",
-        faulty_nodes=1,
     ),
-    ModelConfig(
+    one_node_config(
         "batch",
         "One node with two services, whose jobs are also chosen together. The node is cut off or presumed lost.",
         "batches suspect time_passes",
-        nodes=1,
         services=2,
         reaches=("batch",),
     ),
@@ -250,28 +246,25 @@ QUICK_CONFIGS = (
 )
 DEFAULT_CONFIGS = (
     *QUICK_CONFIGS,
-    ModelConfig(
+    one_faulty_config(
         "update",
         "The LRM of one node is restarted once, as for a package update, while the node may be cut off. One master. "
         "The node does not lose power.",
         "time_passes suspect restart",
-        faulty_nodes=1,
         generations=1,
         reaches=("update", "thaw"),
     ),
-    ModelConfig(
+    one_faulty_config(
         "disarm",
         "The cluster is disarmed and armed again while a node is presumed lost. No timeouts, no crashes.",
         "suspect disarm",
-        faulty_nodes=1,
         generations=1,
         reaches=("disarm", "thaw"),
     ),
-    ModelConfig(
+    one_faulty_config(
         "masters",
         "Two CRMs, each of which may take the manager lock at any moment, decide and write. No timeouts, no crashes.",
         "suspect",
-        faulty_nodes=1,
         managers=2,
         reaches=("new master",),
     ),
@@ -282,49 +275,41 @@ DEFAULT_CONFIGS = (
         nodes=1,
         faulty_nodes=1,
     ),
-    ModelConfig(
+    one_node_config(
         "joining",
         "As outage, with shorter timeouts; the CRM's node joins and leaves, and answers of the store are lost.",
         "time_passes suspect lease_extension joining unanswered",
-        nodes=1,
         services_running=True,
     ),
-    ModelConfig(
+    one_node_config(
         "timing",
         "One node, which restarts with a shorter or a longer timing, and may be presumed lost.",
         "time_passes suspect restart timing_change",
-        nodes=1,
         generations=1,
         services_running=True,
         watchdog=2,
         lock=3,
     ),
-    ModelConfig(
-        "unanswered",
-        "As failover, with lost answers of the store.",
-        "crash time_passes suspect unanswered",
-        faulty_nodes=1,
+    one_faulty_config(
+        "unanswered", "As failover, with lost answers of the store.", "crash time_passes suspect unanswered"
     ),
-    ModelConfig(
+    one_faulty_config(
         "updates",
         "As update, but a second restart may be requested before the first is complete.",
         "time_passes suspect restart",
-        faulty_nodes=1,
         generations=2,
     ),
-    ModelConfig(
+    one_faulty_config(
         "moves",
         "As move, without service failures, while one node fails.",
         "move crash suspect time_passes",
-        faulty_nodes=1,
         reaches=("move",),
         new_rows=("service.relocate.lost", "service.request_start_balance.lost"),
     ),
-    ModelConfig(
+    one_faulty_config(
         "emptied",
         "As maintenance; the node may be cut off or presumed lost.",
         "maintenance suspect time_passes",
-        faulty_nodes=1,
         reaches=("maintenance",),
         new_rows=(
             "lrm.maintenance.marked",
@@ -333,47 +318,42 @@ DEFAULT_CONFIGS = (
             "node.maintenance.lost",
         ),
     ),
-    ModelConfig(
+    one_faulty_config(
         "shutdown",
         "A node is shut down, or fails.",
         "shutdown crash suspect time_passes",
-        faulty_nodes=1,
         reaches=("recovery",),
         new_rows=(
             *("lrm.active.exit_stopped", "lrm.active.set_mode_shutdown", "lrm.active.stop"),
             *("lrm.lost.stop", "lrm.lost.spawn_stop", "lrm.lost.stopped"),
         ),
     ),
-    ModelConfig(
+    one_faulty_config(
         "lost in an update",
         "A node fails while its LRM is restarted; a device or an operator confirms that it is off. No timeouts.",
         "restart crash suspect power_fencing confirmed_off",
-        faulty_nodes=1,
         generations=1,
         new_rows=("service.freeze.node_off",),
     ),
-    ModelConfig(
+    one_node_config(
         "reboot",
         "One node is rebooted, or presumed lost; its services stay frozen until it is back or overdue. No timeouts.",
         "shutdown suspect",
-        nodes=1,
         policy="freeze",
         new_rows=("lrm.active.exit_stopped_and_frozen", "service.freeze.not_returned"),
     ),
-    ModelConfig(
+    one_node_config(
         "shutdown while frozen",
         "One node is shut down, also during a restart of its LRM, or presumed lost. No timeouts.",
         "shutdown restart suspect",
-        nodes=1,
         generations=1,
         services_running=True,
         new_rows=tuple(row.id for row in lrm_table.UNGUARDED_SHUTDOWN_ROWS),
     ),
-    ModelConfig(
+    one_node_config(
         "stops",
         "One node, lost and back, while its service is stopped, started and disabled.",
         "stop suspect time_passes crash",
-        nodes=1,
         new_rows=(
             "service.recovery.disabled",
             "service.recovery.stop",
@@ -381,18 +361,16 @@ DEFAULT_CONFIGS = (
             "service.stopped.lost",
         ),
     ),
-    ModelConfig(
+    one_node_config(
         "stops failing",
         "One node, lost and back, whose service cannot always be stopped.",
         "stop stop_fails suspect",
-        nodes=1,
         new_rows=("service.error.lost",),
     ),
-    ModelConfig(
+    one_node_config(
         "stops frozen",
         "One node; the cluster is disarmed while its service is stopped, started and disabled. Nothing fails.",
         "stop disarm",
-        nodes=1,
         generations=1,
         reaches=("disarm", "thaw"),
         new_rows=(
@@ -402,26 +380,23 @@ DEFAULT_CONFIGS = (
             "service.stopped.disarm",
         ),
     ),
-    ModelConfig(
+    one_node_config(
         "stops emptied",
         "One node in maintenance, its LRM restarted, while its service is stopped, started and disabled.",
         "stop restart maintenance",
-        nodes=1,
         generations=1,
         new_rows=("lrm.empty.quit", "service.stopped.freeze"),
     ),
-    ModelConfig(
+    one_node_config(
         "idle",
         "One node; its idle LRM and the idle master release their locks. Nothing fails.",
         "lrm_idle master_idle",
-        nodes=1,
         new_rows=("crm.master.nothing_to_manage", "crm.master.retire"),
     ),
-    ModelConfig(
+    faultless_config(
         "balanced",
         "A service is rebalanced before its start, is already running, or is stopped. Nothing fails.",
         "move already_running stop",
-        faulty_nodes=0,
         reaches=("move",),
         new_rows=(
             "service.request_start_balance.failed",
@@ -429,11 +404,10 @@ DEFAULT_CONFIGS = (
             "worker.begin.ignore",
         ),
     ),
-    ModelConfig(
+    faultless_config(
         "live",
         "A service is moved while it runs; moves and stops may fail. Nodes do not fail.",
         "move live_migration stop stop_fails",
-        faulty_nodes=0,
         reaches=("move",),
         new_rows=(
             "service.migrate.done",
@@ -448,11 +422,10 @@ DEFAULT_CONFIGS = (
             "worker.moving.stuck",
         ),
     ),
-    ModelConfig(
+    faultless_config(
         "broken",
         "A service dies or is found broken, and is moved; starts and stops may fail. Nodes do not fail.",
         "move live_migration service_dies service_breaks start_fails stop_fails",
-        faulty_nodes=0,
         services_running=True,
         reaches=("move",),
         new_rows=(
@@ -469,11 +442,10 @@ DEFAULT_CONFIGS = (
             ),
         ),
     ),
-    ModelConfig(
+    faultless_config(
         "locked",
         "A service is locked or broken, or has local data, while it is moved. Nodes do not fail.",
         "move live_migration service_locked service_breaks",
-        faulty_nodes=0,
         services_running=True,
         new_rows=(
             "worker.begin.pinned",
@@ -482,61 +454,54 @@ DEFAULT_CONFIGS = (
             *(f"worker.{row}" for row in ("begin.unlock", "begin.busy", "starting.busy", "stopping.busy")),
         ),
     ),
-    ModelConfig(
+    one_node_config(
         "locked at shutdown",
         "One node, which is shut down while its service is locked.",
         "service_locked shutdown",
-        nodes=1,
         new_rows=("worker.begin.abort",),
     ),
-    ModelConfig(
+    one_faulty_config(
         "live among failures",
         "A service is moved while it runs; a node crashes, is presumed lost, or is in maintenance.",
         "move live_migration crash suspect maintenance",
-        faulty_nodes=1,
         new_rows=("service.fence.moved_live", "service.migrate.lost", "service.started.drain_live"),
     ),
-    ModelConfig(
+    one_faulty_config(
         "followed",
         "A service is moved without hacore. One node may be presumed lost, and confirmed to be off. No timeouts.",
         "outside_move suspect confirmed_off",
-        faulty_nodes=1,
         services_running=True,
         new_rows=("service.started.follow", "service.new.node_off", "service.new.lost", "service.recovery.registered"),
     ),
-    ModelConfig(
+    faultless_config(
         "moved outside",
         "A service is moved by hacore, and also without it. Nothing fails.",
         "outside_move move",
-        faulty_nodes=0,
         services_running=True,
         new_rows=(
             *(f"service.{state}.follow" for state in ("request_start_balance", "request_stop", "stopped", "relocate")),
             *(f"service.{state}.registered" for state in ("request_start_balance", "stopped", "relocate")),
         ),
     ),
-    ModelConfig(
+    one_faulty_config(
         "removed",
         "A service is removed during a live move, and added again. The source's LRM may die, and repeat the move.",
         "node_edited move live_migration lrm_dies",
-        faulty_nodes=1,
         services_running=True,
         new_rows=("service.migrate.wrong_node",),
     ),
-    ModelConfig(
+    faultless_config(
         "moved by hand",
         "The cluster is disarmed in mode ignore, and an operator moves its service. Nothing fails.",
         "disarm moves_by_hand",
-        faulty_nodes=0,
         generations=1,
         services_running=True,
         new_rows=("service.freeze.hand_over", "service.freeze.take_back"),
     ),
-    ModelConfig(
+    faultless_config(
         "edited",
         "A service is moved while its configuration names another node, and ends in state error. Nothing fails.",
         "node_edited error_jobs move",
-        faulty_nodes=0,
         new_rows=(
             "service.relocate.wrong_node",
             "service.request_start_balance.wrong_node",
@@ -544,11 +509,10 @@ DEFAULT_CONFIGS = (
             "worker.begin.wrong_node",
         ),
     ),
-    ModelConfig(
+    one_node_config(
         "leaving",
         "One node, which is presumed lost, leaves the cluster and returns. The CRM exits, and starts again.",
         "leaving suspect crm_exits crm_dies",
-        nodes=1,
         new_rows=(
             *("node.unknown.gone", "node.gone.fence", "node.gone.online", "node.gone.forget"),
             *(f"crm.{state}.{way}" for state in ("wait", "standby", "master") for way in ("quit", "depart")),
@@ -568,51 +532,45 @@ DEFAULT_CONFIGS = (
 )
 LONG_CONFIGS = (
     *DEFAULT_CONFIGS,
-    ModelConfig(
+    one_faulty_config(
         "all failures",
         "As unanswered; services die, starts and stops fail, and operators stop and start services.",
         "crash time_passes suspect unanswered service_dies start_fails stop_fails stop",
-        faulty_nodes=1,
     ),
     ModelConfig(
         "everywhere",
         "As failover, but both nodes fail.",
         "crash time_passes suspect",
     ),
-    ModelConfig(
+    faultless_config(
         "disarmed early",
         "The cluster is disarmed while a service is being placed. Nothing fails.",
         "move disarm",
-        faulty_nodes=0,
         generations=1,
         new_rows=("service.request_start_balance.disarm",),
     ),
-    ModelConfig(
+    one_node_config(
         "grace",
         "As joining, with all answers; most nodes shut down and return, so that the lock gets a grace period.",
         "time_passes suspect lease_extension joining grace_period",
-        nodes=1,
         services_running=True,
     ),
-    ModelConfig(
+    one_node_config(
         "taken over",
         "One node, whose lock need not list the master. It is switched off, and a takeover reports that.",
         "time_passes suspect lease_extension joining confirmed_off takeover",
-        nodes=1,
         services_running=True,
     ),
-    ModelConfig(
+    one_node_config(
         "late calls",
         "As outage, with shorter timeouts; the LRM is killed, and its calls to the multiplexer take effect late.",
         "time_passes suspect lease_extension lrm_dies late_watchdog_calls",
-        nodes=1,
         services_running=True,
     ),
-    ModelConfig(
+    one_faulty_config(
         "steady beside",
         "As steady, with a second node that is always connected.",
         "time_passes suspect restart",
-        faulty_nodes=1,
         generations=1,
         watchdog=3,
         lock=4,
@@ -620,62 +578,53 @@ LONG_CONFIGS = (
     ),
 )
 TLC_CONFIGS = (
-    ModelConfig("failover", "No suspicion: the service starts on its node.", "crash time_passes", faulty_nodes=1),
+    one_faulty_config("failover", "No suspicion: the service starts on its node.", "crash time_passes"),
     ModelConfig("update", "A restart, no timeouts.", "restart", faulty_nodes=1, generations=1, nodes=1),
-    ModelConfig("disarm", "One node.", "disarm", nodes=1, generations=1),
-    ModelConfig("move", "A service moves; nothing fails.", "move", faulty_nodes=0),
-    ModelConfig("masters", "One node, two CRMs.", "crm_dies", nodes=1, managers=2),
-    ModelConfig("power fencing", "One node, which is powered off.", "suspect power_fencing", nodes=1),
-    ModelConfig("outage", "One node, whose lease is extended.", "lease_extension", nodes=1, services_running=True),
-    ModelConfig("new", "One node fails.", "lrm_idle crash already_running", nodes=1),
+    one_node_config("disarm", "One node.", "disarm", generations=1),
+    faultless_config("move", "A service moves; nothing fails.", "move"),
+    one_node_config("masters", "One node, two CRMs.", "crm_dies", managers=2),
+    one_node_config("power fencing", "One node, which is powered off.", "suspect power_fencing"),
+    one_node_config("outage", "One node, whose lease is extended.", "lease_extension", services_running=True),
+    one_node_config("new", "One node fails.", "lrm_idle crash already_running"),
 )
 """Small enough for TLC to enumerate in seconds. The explorer and TLC must count the same states."""
 BENCHMARK_CONFIG = next(config for config in DEFAULT_CONFIGS if config.name == "masters")
 """For comparing results and speed of the explorer and TLC: about ten million states."""
-SINGLE_FAILOVER_CONFIG = ModelConfig(
+SINGLE_FAILOVER_CONFIG = one_faulty_config(
     "failover",
     "A node crashes, is cut off or presumed lost; its lock expires, and its service starts on the other node. The "
     "master's calls succeed, and only the LRM that has the service takes steps.",
     "crash time_passes suspect",
-    faulty_nodes=1,
     reaches=("recovery",),
 )
 """The comparison with the specification restricts its runs: see :mod:`model_check.models.single_failover`."""
 REFINEMENT_CONFIGS = (
     SINGLE_FAILOVER_CONFIG,
-    ModelConfig("update", "One node, whose LRM is restarted.", "restart", nodes=1, generations=1),
-    ModelConfig("batch", "One node starts two services together.", "batches", nodes=1, services=2, reaches=("batch",)),
+    one_node_config("update", "One node, whose LRM is restarted.", "restart", generations=1),
+    one_node_config("batch", "One node starts two services together.", "batches", services=2, reaches=("batch",)),
 )
 """TLC checks each step of these against the specification in spec/HACluster.tla."""
 LONG_REFINEMENT_CONFIGS = (
     *REFINEMENT_CONFIGS,
-    ModelConfig(
-        "fenced",
-        "One node, which crashes, is cut off or presumed lost, and is fenced.",
-        "crash time_passes suspect",
-        nodes=1,
+    one_node_config(
+        "fenced", "One node, which crashes, is cut off or presumed lost, and is fenced.", "crash time_passes suspect"
     ),
-    ModelConfig(
-        "recovery",
-        "A node crashes; its service is recovered on the other. No timeouts.",
-        "crash suspect",
-        faulty_nodes=1,
+    one_faulty_config(
+        "recovery", "A node crashes; its service is recovered on the other. No timeouts.", "crash suspect"
     ),
-    ModelConfig("updated", "As update, and the node may be fenced.", "suspect restart", nodes=1, generations=1),
-    ModelConfig("outage", "One node, whose lease is extended, or ends.", "time_passes lease_extension", nodes=1),
-    ModelConfig(
+    one_node_config("updated", "As update, and the node may be fenced.", "suspect restart", generations=1),
+    one_node_config("outage", "One node, whose lease is extended, or ends.", "time_passes lease_extension"),
+    one_node_config(
         "killed",
         "One node, whose LRM is killed, and resumes or kills its service, which may leave writes pending.",
         "time_passes lrm_dies pending_writes",
-        nodes=1,
     ),
-    ModelConfig("power fencing", "One node, which is presumed lost and powered off.", "suspect power_fencing", nodes=1),
-    ModelConfig(
+    one_node_config("power fencing", "One node, which is presumed lost and powered off.", "suspect power_fencing"),
+    one_node_config(
         "lost in an update",
         "As power fencing, and the node's LRM is restarted.",
         "suspect power_fencing restart",
-        nodes=1,
         generations=1,
     ),
-    ModelConfig("live", "A service is moved while it runs. Nothing fails.", "move live_migration", faulty_nodes=0),
+    faultless_config("live", "A service is moved while it runs. Nothing fails.", "move live_migration"),
 )

@@ -163,7 +163,7 @@ def add_services(model: ClusterModel) -> None:
 
     @model.event_if("check_fails")
     def check_fails(c: Cluster, n: Expr, s: Expr) -> None:
-        c.when(c.worker[n, s] != "none")
+        c.when(c.has_worker(n, s))
         c.worker[n, s] = end_worker(c, "unknown", n, s)
 
     @model.event_if("service_dies")
@@ -183,7 +183,7 @@ def add_outside_moves(model: ClusterModel) -> None:
     @model.event_if("outside_move")
     def service_is_moved_outside(c: Cluster, n: Expr, s: Expr) -> None:
         """Move the service and run it on the node, or start it there again."""
-        is_unanswered = (c.published_outcome[s] == "none") & (c.outcome[n, s] == "none")
+        is_unanswered = ~c.is_answered(s) & ~c.has_outcome(n, s)
         c.when(c.registered[s], (c.node_of[s] != n) | ((c.state[s] == "new") & ~c.followed[s] & is_unanswered))
         c.when(c.every(lambda k: ~c.pending_write[k, s]), c.moved_to[s].is_none())
         c.holder[s] = ite(c.node_of[s] == n, None, n)
@@ -195,7 +195,7 @@ def add_outside_moves(model: ClusterModel) -> None:
         """Add the holder to the outcome of a worker that has ended. The search may fail, so it is a step."""
         c.when(c.node_of[s] == n, ~c.holder[s].is_none(), c.state[s].isin(*JOB_KIND_BY_STATE))
         c.when(c.published_outcome[s].isin("success", "failed", "down"))
-        c.when((c.worker[n, s] == "none") | ~c.worker_job[n, s].isin(*STARTING_JOBS))
+        c.when(~c.has_worker(n, s) | ~c.worker_job[n, s].isin(*STARTING_JOBS))
         c.when(~c.job_pending[n, s])
         c.named_holder[s] = c.holder[s]
         c.kept[n, s] = False  # a real LRM may try further starts, which the driver refuses
@@ -214,7 +214,7 @@ def add_moves_by_hand(model: ClusterModel) -> None:
         """End the service wherever it runs, and start and configure it on the node, which may be its own."""
 
         def is_left_alone(k: Expr) -> Expr:
-            is_idle = (c.worker[k, s] == "none") & ~c.job_pending[k, s] & ~c.kept[k, s]
+            is_idle = ~c.has_worker(k, s) & ~c.job_pending[k, s] & ~c.kept[k, s]
             return is_idle & ~c.pending_write[k, s]
 
         c.when(c.handed_over[s], c.disarm.isin("disarming", "disarmed"), c.every(is_left_alone))

@@ -25,7 +25,7 @@ from model_check.language.expr import (
     now_plus,
     postpone,
 )
-from model_check.language.model import ActionBody, Context, Field, Model, Premise, flag, variable
+from model_check.language.model import ActionBody, Context, Field, Model, Premise, choice, flag, variable
 from model_check.models.configs import ModelConfig
 
 MODES = ("idle", "active", "restart", "shutdown", "maintenance", "disarm")
@@ -119,6 +119,17 @@ class Cluster(Context):
     def has(self, event: str) -> bool:
         return self.config.has(event)
 
+    def has_worker(self, n: Expr, s: Expr) -> Expr:
+        return self.read("worker", (n, s)) != "none"
+
+    def has_outcome(self, n: Expr, s: Expr) -> Expr:
+        """Whether the node has an outcome for the service's current request that it has not published yet."""
+        return self.read("outcome", (n, s)) != "none"
+
+    def is_answered(self, s: Expr) -> Expr:
+        """Whether an outcome for the service's current request is published."""
+        return self.read("published_outcome", (s,)) != "none"
+
     def _in_timing(self, is_other: Expr, formula: Callable[[Durations], Expr]) -> Expr:
         """Return the formula with the durations of the first or the other timing."""
         first = formula(self.model.durations)
@@ -175,12 +186,7 @@ def _lrm_fields(model: ClusterModel, node: Domain, service: Domain, _: Domain) -
         variable("reset_at", far, "When everything on this node has ended at the latest: deadline + reset_s.", node),
         flag("other_timing", "The node's daemons use the second of two timings.", node),
         variable("lrm", model.list_states("lrm"), "The state of the LRM.", node),
-        variable(
-            "store_answer",
-            Enum("answer", ("none", "granted", "refused")),
-            "The LRM's last answer from the store.",
-            node,
-        ),
+        choice("store_answer", ("none", "granted", "refused"), "The LRM's last answer from the store.", node),
         flag("watchdog_accepted", "The multiplexer accepted the LRM's last request.", node),
         variable(
             "next_deadline",
@@ -189,16 +195,9 @@ def _lrm_fields(model: ClusterModel, node: Domain, service: Domain, _: Domain) -
             node,
         ),
         flag("lock_unchanged", "The node's lock is as this LRM last wrote it.", node),
-        variable(
-            "mode_to_publish", Enum("mode to publish", ("same", *MODES)), "The mode that the LRM publishes next.", node
-        ),
+        choice("mode_to_publish", ("same", *MODES), "The mode that the LRM publishes next.", node),
         flag("release_published", "This LRM's request for release is confirmed as published.", node),
-        variable(
-            "requested_exit",
-            Enum("requested exit", ("none", "restart", "shutdown")),
-            "Why the init system is stopping the LRM.",
-            node,
-        ),
+        choice("requested_exit", ("none", "restart", "shutdown"), "Why the init system is stopping the LRM.", node),
     ]
 
 
@@ -221,9 +220,9 @@ def _job_fields(model: ClusterModel, node: Domain, service: Domain, _: Domain) -
             "outcome", OUTCOME, "A worker's outcome for the current request id, not yet published.", node, service
         ),
         flag("stopped_for_shutdown", "The LRM has stopped the service because the node shuts down.", node, service),
-        variable(
+        choice(
             "late_request",
-            Enum("late request", ("none", "release", *MODES)),
+            ("none", "release", *MODES),
             "A release or publication that the LRM gave up waiting for, and that may still take effect.",
             node,
         ),
@@ -235,10 +234,10 @@ def _job_fields(model: ClusterModel, node: Domain, service: Domain, _: Domain) -
 def _store_fields(model: ClusterModel, node: Domain, service: Domain, manager: Domain) -> list[Field]:
     generation = Count(model.config.generations)
     return [
-        variable("lock", Enum("lock", ("free", "lrm", "fencing")), "The owner of the node's lock.", node),
+        choice("lock", ("free", "lrm", "fencing"), "The owner of the node's lock.", node),
         variable("lock_expiry", Timer(model.config.lock), "When others may take the lock, if it is not renewed.", node),
         flag("other_lifetime", "The lock names the lifetime of the second timing.", node),
-        variable("mode", Enum("mode", ("none", *MODES)), "The mode that the LRM has published.", node),
+        choice("mode", ("none", *MODES), "The mode that the LRM has published.", node),
         variable("generation", generation, "The number of the LRM's last published request for release.", node),
         variable(
             "node_state",
@@ -261,9 +260,9 @@ def _store_fields(model: ClusterModel, node: Domain, service: Domain, manager: D
         variable(
             "acknowledged", generation, "The generation of the request for release that a freeze answers.", service
         ),
-        variable(
+        choice(
             "requested_state",
-            Enum("requested state", ("started", "stopped", "disabled")),
+            ("started", "stopped", "disabled"),
             "The state that operators request for the service.",
             service,
         ),
@@ -305,9 +304,9 @@ def _manager_fields(model: ClusterModel, node: Domain, service: Domain, manager:
         flag("token_current", "The manager lock is as this CRM last read or wrote it.", manager),
         flag("documents_unchanged", "The documents on which the CRM's plan is based are as it read them.", manager),
         flag("seen_lock_unchanged", "The node lock on which the CRM's plan is based is as it read it.", manager),
-        variable(
+        choice(
             "power_off",
-            Enum("power-off", ("none", "requested", "verified")),
+            ("none", "requested", "verified"),
             "What became of this CRM's request to power the node off.",
             manager,
             node,
@@ -359,16 +358,16 @@ def _episode_fields(model: ClusterModel, node: Domain, *_: Domain) -> list[Field
     if not model.config.fault_episodes:
         return []
     return [
-        variable(
+        choice(
             "fault",
-            Enum("fault", ("none", "cut_off", "presumed_lost")),
+            ("none", "cut_off", "presumed_lost"),
             "The node's fault episode: none; the node is cut off; or masters presume it lost as well.",
             node,
         ),
         flag("round_due", "Time has passed since the LRM last ended a round.", node),
-        variable(
+        choice(
             "reset_justified",
-            Enum("reset justified", ("no", "until_deadline_moves", "yes")),
+            ("no", "until_deadline_moves", "yes"),
             "Whether a watchdog reset would be justified. Yes: since the LRM sent the renewal on which its deadline "
             "rests, the node was cut off or a master marked it. Until_deadline_moves: a later renewal has been "
             "granted, but the watchdog's deadline does not reflect it yet.",

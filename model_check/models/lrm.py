@@ -57,8 +57,8 @@ def nothing_to_guard(c: Cluster, n: Expr, s: Expr) -> Expr:
     That includes a new service for which no LRM has reported an outcome. An LRM does not know the workers that a killed
     predecessor has left behind.
     """
-    not_adopted = (c.state[s] == "new") & (c.published_outcome[s] == "none")
-    done = ((c.worker[n, s] == "none") | c.orphaned[n]) & (c.outcome[n, s] == "none")
+    not_adopted = (c.state[s] == "new") & ~c.is_answered(s)
+    done = (~c.has_worker(n, s) | c.orphaned[n]) & ~c.has_outcome(n, s)
     return done & (~involves_node(c, n, s) | needs_no_guard(c, n, s) | not_adopted)
 
 
@@ -68,7 +68,7 @@ def stopped_while_frozen(c: Cluster, n: Expr, s: Expr) -> Expr:
 
 
 def _is_stop_unreported(c: Cluster, n: Expr, s: Expr) -> Expr:
-    return stopped_while_frozen(c, n, s) & (c.published_outcome[s] == "none")
+    return stopped_while_frozen(c, n, s) & ~c.is_answered(s)
 
 
 def _invalidate_masters_reads(c: Cluster, n: Expr) -> None:
@@ -119,7 +119,7 @@ def _list_facts(c: Cluster, n: Expr) -> dict[Fact, Truth]:
     shuts_down = c.requested_exit[n] == "shutdown"
     has_stop_ready = c.some(partial(stop_ready, c, n))
     has_stopped_all = c.every(lambda s: (c.node_of[s] != n) | c.stopped_for_shutdown[n, s])
-    has_no_work = c.every(lambda s: ~involves_node(c, n, s) & (c.worker[n, s] == "none"))
+    has_no_work = c.every(lambda s: ~involves_node(c, n, s) & ~c.has_worker(n, s))
     return {
         protocol.FENCE_REQUESTED: is_marked(c, n),
         protocol.ACTIVE_SERVICES: c.some(lambda s: involves_node(c, n, s) & ~c.state[s].isin(*INACTIVE_STATES)),
@@ -138,10 +138,10 @@ def _list_facts(c: Cluster, n: Expr) -> dict[Fact, Truth]:
         protocol.STOP_READY: unknown_if(has_stop_ready),
         protocol.IDLE_TIMEOUT: unknown_if(has_no_work & c.has("lrm_idle")),
         protocol.ACCEPTED: c.watchdog_accepted[n],
-        protocol.WORKER_RUNNING: c.some(lambda s: c.worker[n, s] != "none"),
+        protocol.WORKER_RUNNING: c.some(lambda s: c.has_worker(n, s)),
         protocol.RELEASE_PUBLISHED: c.release_published[n],
         protocol.ROUND_LATE: UNKNOWN,
-        protocol.RESULTS_NEW: c.some(lambda s: (c.outcome[n, s] != "none") | _is_stop_unreported(c, n, s)),
+        protocol.RESULTS_NEW: c.some(lambda s: c.has_outcome(n, s) | _is_stop_unreported(c, n, s)),
         protocol.ALL_STOPPED: has_stopped_all,
         GRANTED: c.store_answer[n] == "granted",
         MAINTENANCE_REQUESTED: c.maintenance_requested[n],
@@ -178,7 +178,7 @@ def job_ready(c: Cluster, n: Expr, s: Expr, any_target: bool = False) -> Expr:
 
 
 def _requests_job(c: Cluster, n: Expr, s: Expr, kind: str, any_target: bool) -> Expr:
-    here = (c.node_of[s] == n) & (c.worker[n, s] == "none") & (c.outcome[n, s] == "none")
+    here = (c.node_of[s] == n) & ~c.has_worker(n, s) & ~c.has_outcome(n, s)
     if kind in EVENT_BY_JOB_KIND and not c.has(EVENT_BY_JOB_KIND[kind]):
         return FALSE
     if kind == "watch":
@@ -193,7 +193,7 @@ def _requests_job(c: Cluster, n: Expr, s: Expr, kind: str, any_target: bool) -> 
 
 def is_request_open(c: Cluster, s: Expr) -> Expr:
     """Whether the request has no published outcome, or is repeated because the service must stay stopped."""
-    return (c.published_outcome[s] == "none") | (c.state[s] == "stopped")
+    return ~c.is_answered(s) | (c.state[s] == "stopped")
 
 
 def _is_guarding(c: Cluster, n: Expr) -> Expr:
@@ -202,7 +202,7 @@ def _is_guarding(c: Cluster, n: Expr) -> Expr:
 
 
 def stop_ready(c: Cluster, n: Expr, s: Expr) -> Expr:
-    return (c.node_of[s] == n) & ~c.stopped_for_shutdown[n, s] & (c.worker[n, s] == "none")
+    return (c.node_of[s] == n) & ~c.stopped_for_shutdown[n, s] & ~c.has_worker(n, s)
 
 
 def list_job_choices(any_target: bool = False) -> Outcomes:
@@ -335,7 +335,7 @@ def _resume(c: Cluster, n: Expr) -> None:
     c.orphaned[n] = False
     c.watchdog_accepted[n] = True
     late_calls.forget(c, n)
-    c.stray_start[n, :] = lambda s: c.stray_start[n, s] | (c.worker[n, s] != "none")
+    c.stray_start[n, :] = lambda s: c.stray_start[n, s] | c.has_worker(n, s)
     end_workers(c, n)
 
 
@@ -474,7 +474,7 @@ def publish_mode(c: Cluster, n: Expr, mode: Expr) -> None:
 def _publish(c: Cluster, n: Expr) -> None:
     publish_mode(c, n, c.mode_to_publish[n])
     c.published_outcome[:] = lambda s: ite(
-        (c.node_of[s] == n) & (c.outcome[n, s] != "none"),
+        (c.node_of[s] == n) & c.has_outcome(n, s),
         c.outcome[n, s],
         ite(stopped_while_frozen(c, n, s), "success", c.published_outcome[s]),
     )
@@ -510,7 +510,7 @@ def _spawn(c: Cluster, n: Expr) -> None:
 
 
 def _needs_upkeep(c: Cluster, n: Expr, s: Expr) -> Expr:
-    return c.kept[n, s] & (c.worker[n, s] == "none")
+    return c.kept[n, s] & ~c.has_worker(n, s)
 
 
 def _escapes_kill(c: Cluster, n: Expr, s: Expr) -> Expr:

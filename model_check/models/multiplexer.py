@@ -29,7 +29,6 @@ from model_check.language.expr import (
     TIMER_OFF,
     Domain,
     Duration,
-    Enum,
     Expr,
     Ref,
     Timer,
@@ -42,7 +41,7 @@ from model_check.language.expr import (
     now_plus,
     postpone,
 )
-from model_check.language.model import ActionBody, Context, Field, Model, flag, variable
+from model_check.language.model import ActionBody, Context, Field, Model, choice, flag, variable
 from model_check.models.rows import do_nothing, enabling_conditions
 
 VERBS = ("none", "open", "resume", "keepalive", "close", "gone")
@@ -77,8 +76,8 @@ class MultiplexerConfig:
 SMALL_CONFIG = MultiplexerConfig(watchdog_s=6, hardware_s=2, long_hardware_s=3)
 
 
-class MultiplexerModel:
-    """Builds the model of one multiplexer."""
+class MultiplexerModel(Model):
+    """The model of one multiplexer."""
 
     def __init__(self, config: MultiplexerConfig, table: Table) -> None:
         self.client = Domain("Client", config.clients, "k")
@@ -89,49 +88,47 @@ class MultiplexerModel:
         self.long_hardware = Duration("long_hardware_s", max(config.hardware_s, config.long_hardware_s))
         self.long_lead = Duration("long_lead_s", config.long_lead_s)
         self.table = table
-        self.model = Model("watchdog", self._fields())
+        super().__init__("watchdog", self._fields(self.client))
         self._add_rows()
         self._add_clients()
         self._add_environment()
-        self._add_invariants(self.model.state())
+        self._add_invariants(self.state())
 
-    def _fields(self) -> list[Field]:
+    def _fields(self, client: Domain) -> list[Field]:
         until, until_reset = Timer(self.watchdog.ticks), Timer(self.watchdog.ticks + self.reset.ticks)
-        chosen = Enum("row", ("none", *(row.id for row in self.table.rows if row.effect)))
+        with_effect = [row.id for row in self.table.rows if row.effect]
         return [
-            variable(
-                "watchdog", Enum("state of watchdog", tuple(self.table.by_state)), "The state of the multiplexer."
-            ),
+            choice("watchdog", self.table.by_state, "The state of the multiplexer."),
             flag("listening", "The multiplexer is waiting for a message.", initial=True),
-            variable("message_from", Ref(self.client, none=True), "The client whose message is being handled."),
-            variable("pending_row", chosen, "The chosen row whose effect is still to come."),
+            variable("message_from", Ref(client, none=True), "The client whose message is being handled."),
+            choice("pending_row", ("none", *with_effect), "The chosen row whose effect is still to come."),
             flag("hardware_opened", "The multiplexer has opened the hardware."),
             flag("fed_in_round", "The multiplexer has fed the hardware in this round."),
             flag("chose_long", "The last feeding of this multiplexer has set the long timeout."),
             variable("next_feed", Timer(self.feed.ticks), "When the hardware must be fed next."),
-            flag("admitted", "The multiplexer has the client on its list.", self.client),
-            variable("deadline", until, "The client's deadline on that list.", self.client),
-            flag("vanished", "The client's connection ended without a close.", self.client),
-            variable("request", Enum("verb", VERBS), "The client's message that is not answered yet.", self.client),
-            variable("requested_deadline", until, "The deadline in that message.", self.client),
-            flag("knows_admission", "The client has received the answer that admits it.", self.client),
+            flag("admitted", "The multiplexer has the client on its list.", client),
+            variable("deadline", until, "The client's deadline on that list.", client),
+            flag("vanished", "The client's connection ended without a close.", client),
+            choice("request", VERBS, "The client's message that is not answered yet.", client),
+            variable("requested_deadline", until, "The deadline in that message.", client),
+            flag("knows_admission", "The client has received the answer that admits it.", client),
             flag(
                 "guaranteed",
                 "The client relies on the node's reset: it was admitted and has not closed in time.",
-                self.client,
+                client,
             ),
             variable(
                 "guaranteed_end",
                 until_reset,
                 "When the node must have ended: the accepted deadline plus reset_s.",
-                self.client,
+                client,
             ),
             flag("was_guaranteed", "The value of guaranteed before the chosen row changed it."),
             variable("earlier_end", until_reset, "The value of guaranteed_end before the chosen row changed it."),
             flag("hardware_armed", "The hardware watchdog is running."),
             variable("hardware_expiry", Timer(self.long_hardware.ticks), "When the hardware resets the node."),
             flag("hardware_held", "A process has the hardware open."),
-            variable("timeout", Enum("timeout", TIMEOUTS), "The timeout that the hardware has."),
+            choice("timeout", TIMEOUTS, "The timeout that the hardware has."),
             flag("fed_long_late", "The last feeding was too near a deadline for its long timeout."),
             flag("fed_late", "The hardware was fed after a deadline, and that process has taken no step since."),
             flag("round_completed", "The multiplexer has ended a round since the last tick."),
@@ -178,7 +175,7 @@ class MultiplexerModel:
         return c.every(is_far)
 
     def _add_rows(self) -> None:
-        facts = self.facts(self.model.state())
+        facts = self.facts(self.state())
         for rows in self.table.by_state.values():
             fires = enabling_conditions(rows, facts.__getitem__)
             for row in rows:
@@ -202,9 +199,9 @@ class MultiplexerModel:
             c.earlier_end = TIMER_OFF
             self._perform(c, row)
 
-        self.model.add_action(row.id, choose, row=row.id)
+        self.add_action(row.id, choose, row=row.id)
         if row.effect is not None:
-            self.model.add_action(f"{row.id} (done)", effect, row=row.id)
+            self.add_action(f"{row.id} (done)", effect, row=row.id)
 
     def _update_guarantee(self, c: Context, row: Row) -> None:
         """Record what the client may rely on from now on, if this row accepts its request."""
@@ -221,8 +218,9 @@ class MultiplexerModel:
             c.guaranteed_end[k] = ite(in_time, postpone(c.requested_deadline[k], self.reset), c.guaranteed_end[k])
 
     def _perform(self, c: Context, row: Row) -> None:
+        effects = self._list_effects()
         for action in row.do:
-            self._apply(c, action)
+            effects[action](c)
         if {*FEED_ACTIONS, protocol.CLOSE_HARDWARE}.isdisjoint(row.do):
             c.fed_late = c.fed_late & ~c.fed_in_round
         if row.target != row.state:
@@ -301,8 +299,8 @@ class MultiplexerModel:
         c.admitted[c.message_from] = False
         c.deadline[c.message_from] = TIMER_OFF
 
-    def _apply(self, c: Context, action: Action) -> None:
-        effects: dict[Action, ActionBody] = {
+    def _list_effects(self) -> dict[Action, ActionBody]:
+        return {
             protocol.OPEN_HARDWARE: self._open,
             protocol.FEED_HARDWARE: self._feed,
             protocol.FEED_LONG: self._feed_long,
@@ -317,7 +315,6 @@ class MultiplexerModel:
             protocol.BLOCK_RENEWAL: lambda c: c.write("vanished", [c.message_from], True),
             protocol.REPORT_CLIENTS: do_nothing,
         }
-        effects[action](c)
 
     # ------------------------------------------------------------------------------------------ clients and environment
 
@@ -328,21 +325,21 @@ class MultiplexerModel:
             c.requested_deadline[k] = TIMER_OFF if verb == "resume" else now_plus(self.watchdog)
 
         for name, verb in {"opens": "open", "resumes": "resume", "moves": "keepalive", "closes": "close"}.items():
-            self.model.add_action(f"world.client_{name}", partial(send, verb))
+            self.add_action(f"world.client_{name}", partial(send, verb))
 
-        @self.model.event
+        @self.event
         def client_vanishes(c: Context, k: Expr) -> None:
             c.when(c.request[k] == "none", c.knows_admission[k])
             c.request[k] = "gone"
             c.knows_admission[k] = False
 
-        @self.model.event
+        @self.event
         def message_arrives(c: Context, k: Expr) -> None:
             c.when(c.listening, c.watchdog != "expired", c.request[k] != "none")
             c.listening = False
             c.message_from = k
 
-        @self.model.event
+        @self.event
         def no_message_arrives(c: Context) -> None:
             c.when(c.listening, c.watchdog != "expired")
             c.listening = False
@@ -353,9 +350,9 @@ class MultiplexerModel:
             c.was_late = c.hardware_armed & (c.was_late | ~c.round_completed | ~c.listening)
             c.round_completed = False
 
-        self.model.add_action("world.time_passes", time_passes, passes_time=True)
+        self.add_action("world.time_passes", time_passes, passes_time=True)
 
-        @self.model.event
+        @self.event
         def hardware_resets(c: Context) -> None:
             c.when(c.hardware_armed, has_passed(c.hardware_expiry))
             self._restart(c)
@@ -364,7 +361,7 @@ class MultiplexerModel:
             c.guaranteed_end[:] = TIMER_OFF
             self._disarm(c)
 
-        @self.model.event
+        @self.event
         def watchdog_dies(c: Context) -> None:
             """Kill the multiplexer: what it had saved is left to the next one, if the hardware is still armed."""
             self._restart(c)
@@ -372,7 +369,7 @@ class MultiplexerModel:
             self._leave_clients(c)
             c.was_late = c.was_late | (c.hardware_armed & ~c.some(lambda k: c.admitted[k]))
 
-        @self.model.event
+        @self.event
         def node_dies(c: Context) -> None:
             """Kill all processes of the node: the kernel closes the hardware, and feeds it once more."""
             c.when(c.hardware_held, ~c.fed_late, ~c.fed_long_late)
@@ -437,7 +434,7 @@ class MultiplexerModel:
             return implies((c.pending_row == "none") & c.admitted[k] & is_ahead(c.deadline[k]), is_kept)
 
         resets = c.hardware_armed & has_passed(c.hardware_expiry)
-        self.model.invariants = {
+        self.invariants = {
             properties.RESET_IN_TIME.name: c.every(lambda k: ~c.guaranteed[k] | ~has_passed(c.guaranteed_end[k])),
             properties.STAYS_ARMED.name: c.every(lambda k: implies(c.guaranteed[k], c.hardware_armed)),
             properties.NO_EARLY_RESET.name: implies(resets, c.was_late | self.has_passed_deadline(c)),
@@ -447,4 +444,4 @@ class MultiplexerModel:
 
 def build_multiplexer_model(tables: Mapping[str, Table] = TABLES, config: MultiplexerConfig = SMALL_CONFIG) -> Model:
     """The model, with its properties as invariants."""
-    return MultiplexerModel(config, tables["watchdog"]).model
+    return MultiplexerModel(config, tables["watchdog"])

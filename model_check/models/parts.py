@@ -17,26 +17,30 @@ from functools import partial
 from hacore.core.protocol.properties import ENDED_ONLY_IF_ALL_PARTS, PARTS_KEEP_ORDER
 from hacore.core.protocol.table import Table
 from hacore.core.protocol.tables import part_table as protocol
-from model_check.language.expr import TRUE, Domain, Enum, Expr, any_of, implies, ite, some
-from model_check.language.model import Context, Model, flag, variable
+from model_check.language.expr import TRUE, Domain, Expr, any_of, implies, ite, some
+from model_check.language.model import Context, Model, choice, flag
 from model_check.models.rows import UNKNOWN, TableSemantics, build_table_model, unknown_if
 
 PART = Domain("Part", 3, "q")
-EVENT = Enum("event", ("none", "running", "starting", "absent", "broken", "unclear", "done", "failed", "refused"))
 
 FIELDS = (
-    variable("request", Enum("request", ("none", "run", "end")), "The request on which the worker waits."),
+    choice("request", ("none", "run", "end"), "The request on which the worker waits."),
     flag("runs", "Something of the part runs.", PART),
     flag("record", "The part has a start record.", PART),
-    variable("task", Enum("task", ("none", "start", "stop")), "The action that is in progress.", PART),
-    variable("event", EVENT, "The result of a task, until the part's next step.", PART),
+    choice("task", ("none", "start", "stop"), "The action that is in progress.", PART),
+    choice(
+        "event",
+        ("none", "running", "starting", "absent", "broken", "unclear", "done", "failed", "refused"),
+        "The result of a task, until the part's next step.",
+        PART,
+    ),
     flag("wrong_order", "An action has begun without a request, or too early."),
 )
 
 
 def build_part_model(table: Table = protocol.PART) -> Model:
     """Build the model, with its properties as invariants."""
-    state = variable("part", Enum("part", tuple(table.by_state)), "The state in the table.", PART)
+    state = choice("part", table.by_state, "The state in the table.", PART)
     model = build_table_model("parts", (*FIELDS, state), table, _build_semantics)
     _add_environment(model)
     c = model.state()

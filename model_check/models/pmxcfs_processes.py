@@ -19,13 +19,12 @@ from collections.abc import Callable
 from enum import StrEnum
 
 from hacore.core.protocol.properties import FRESH_ANSWERS, ONE_HISTORY
-from model_check.language.expr import Count, Domain, Enum, Expr, Ref, implies, ite
-from model_check.language.model import Context, Model, flag, variable
+from model_check.language.expr import Count, Domain, Expr, Ref, implies, ite
+from model_check.language.model import Context, Model, choice, flag, variable
 from model_check.models.pmxcfs import CLIENT, HEAD, REVISION
 
 NODE = Domain("Node", 3, "mpl")
 VERSION = Count(3)
-PHASE = Enum("phase", ("idle", "access", "check"))
 
 FIELDS = (
     flag("running", "The node's pmxcfs runs.", NODE, initial=True),
@@ -36,7 +35,7 @@ FIELDS = (
     flag("was_answered", "A call has returned this head.", HEAD),
     flag("was_undone", "A database has replaced one with a newer head since the last recovery."),
     flag("was_stale", "A call has returned an older revision than a call that ended before it."),
-    variable("phase", PHASE, "The client's next step.", CLIENT),
+    choice("phase", ("idle", "access", "check"), "The client's next step.", CLIENT),
     flag("group_changed", "A process has started or stopped during the client's call.", CLIENT),
     variable("candidate", Ref(HEAD), "The head that the client has read or written.", CLIENT),
     flag("is_outdated", "A later revision had been returned before that access.", CLIENT),

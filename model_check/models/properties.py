@@ -41,7 +41,7 @@ def runs_managed(c: Cluster, n: Expr, s: Expr) -> Expr:
 
 def halts_without_shutdown(c: Cluster, n: Expr, s: Expr) -> Expr:
     """Whether a worker stops the service without a request, although its node does not shut down."""
-    return (c.worker[n, s] != "none") & (c.worker_job[n, s] == "halt") & (c.requested_exit[n] != "shutdown")
+    return c.has_worker(n, s) & (c.worker_job[n, s] == "halt") & (c.requested_exit[n] != "shutdown")
 
 
 def single_owner(c: Cluster, s: Expr, n: Expr, k: Expr) -> Expr:
@@ -56,7 +56,7 @@ def no_late_write(c: Cluster, n: Expr, s: Expr) -> Expr:
 
 def fence_before_recover(c: Cluster, s: Expr) -> Expr:
     def starting(n: Expr) -> Expr:
-        return (c.worker[n, s] != "none") & c.worker_job[n, s].isin("start", "migrate")
+        return c.has_worker(n, s) & c.worker_job[n, s].isin("start", "migrate")
 
     return implies(c.state[s] == "recovery", c.every(lambda n: ~runs_managed(c, n, s) & ~starting(n)))
 
@@ -70,7 +70,7 @@ def one_master(c: Cluster) -> Expr:
 
 
 def has_current_worker(c: Cluster, n: Expr, s: Expr) -> Expr:
-    return (c.worker[n, s] != "none") & c.worker_current[n, s]
+    return c.has_worker(n, s) & c.worker_current[n, s]
 
 
 def frozen_untouched(c: Cluster, s: Expr) -> Expr:
@@ -88,14 +88,14 @@ def arriving(c: Cluster, n: Expr, s: Expr) -> Expr:
 def node_guarded(c: Cluster, n: Expr) -> Expr:
     def may_release(s: Expr) -> Expr:
         untouched = (c.node_of[s] == n) & c.state[s].isin("freeze", "new")
-        return (c.worker[n, s] == "none") & (~runs_managed(c, n, s) | untouched | arriving(c, n, s))
+        return ~c.has_worker(n, s) & (~runs_managed(c, n, s) | untouched | arriving(c, n, s))
 
     return c.armed[n] | c.every(may_release)
 
 
 def ack_once(c: Cluster, n: Expr, s: Expr) -> Expr:
     busy = has_current_worker(c, n, s) & (c.worker_job[n, s] != "watch") & (c.state[s] != "stopped")
-    return implies(busy, (c.outcome[n, s] == "none") & (c.published_outcome[s] == "none"))
+    return implies(busy, ~c.has_outcome(n, s) & ~c.is_answered(s))
 
 
 def error_untouched(c: Cluster, s: Expr) -> Expr:

@@ -24,7 +24,7 @@ from hacore.core.protocol.table import Table
 from hacore.core.protocol.tables import GRANTED
 from hacore.core.protocol.tables import replica_table as protocol
 from model_check.language.expr import TRUE, Domain, Enum, Expr, Ref, implies, ite, lift
-from model_check.language.model import ActionBody, Context, Model, flag, variable
+from model_check.language.model import ActionBody, Context, Model, choice, flag, variable
 from model_check.models.rows import (
     UNKNOWN,
     Outcomes,
@@ -87,9 +87,7 @@ def _write_record(c: Context, names: Callable[[Expr], object] | bool) -> None:
 
 def build_replica_model(table: Table = protocol.REPLICA) -> Model:
     """Build the model, with its properties as invariants."""
-    state = variable(
-        "replica", Enum("replica", tuple(table.by_state)), "The run's state in the table.", RUN, initial="done"
-    )
+    state = choice("replica", table.by_state, "The run's state in the table.", RUN, initial="done")
     model = build_table_model("replica", (*FIELDS, state), table, _build_semantics)
     _add_runs(model)
     _add_link(model)

@@ -21,7 +21,7 @@ from dataclasses import dataclass, field
 from functools import lru_cache, partial
 from inspect import signature
 from itertools import filterfalse, product
-from typing import TypeAlias
+from typing import NamedTuple, TypeAlias
 
 from hacore.core.protocol.table import ALWAYS, Action, And, Fact, FactSource, Guard, Not, Or, Row, Scope, Table
 from hacore.core.protocol.tables import QUORATE
@@ -29,8 +29,7 @@ from model_check.language.expr import BOOL, FALSE, TRUE, Expr, all_of, conjuncti
 from model_check.language.model import ActionBody, Context, Field, Model
 
 
-@dataclass(frozen=True)
-class ThreeValued:
+class ThreeValued(NamedTuple):  # tuples compare formulas by identity first, which the cache of conditions needs
     """A partly known truth value: certainly true where ``must`` holds, possibly true where ``may`` holds."""
 
     may: Expr

@@ -11,12 +11,11 @@ from hacore.core.protocol.properties import ONLY_COPIES_STOPPED, STOP_EXCLUDES_W
 from hacore.core.protocol.table import Table
 from hacore.core.protocol.tables import copy_table as protocol
 from model_check.language.expr import FALSE, TRUE, Domain, Enum, Expr
-from model_check.language.model import Context, Model, flag, variable
+from model_check.language.model import Context, Model, choice, flag, variable
 from model_check.models.rows import TableSemantics, assign, build_table_model
 
 SERVICE = Domain("Service", 1)
 PLACE = Enum("place", ("elsewhere", "here", "unmanaged"))
-STOP = Enum("stop", ("none", "running", "success", "stuck"))
 
 FIELDS = (
     variable("place", PLACE, "Where the documents place the service."),
@@ -26,14 +25,14 @@ FIELDS = (
     flag("was_misplaced", "The service has belonged elsewhere at some time since it was found."),
     flag("has_worker", "A worker is busy with the service."),
     flag("blocked", "The LRM starts no worker for the service."),
-    variable("stop", STOP, "The last stop of a copy."),
+    choice("stop", ("none", "running", "success", "stuck"), "The last stop of a copy."),
     flag("wrong_stop", "A stop has begun, although the service was not misplaced."),
 )
 
 
 def build_copy_model(table: Table = protocol.COPY) -> Model:
     """Build the model, with its properties as invariants."""
-    state = variable("copy", Enum("copy", tuple(table.by_state)), "The state in the table.", SERVICE)
+    state = choice("copy", table.by_state, "The state in the table.", SERVICE)
     model = build_table_model("second copy", (*FIELDS, state), table, _build_semantics)
     _add_environment(model)
     c = model.state()

@@ -27,7 +27,7 @@ from hacore.core.protocol.properties import FORCED_IN_PRIVATE, NO_LOST_WRITE, ON
 from hacore.core.protocol.table import Action, Fact, Table
 from hacore.core.protocol.tables import takeover_table as protocol
 from model_check.language.expr import Enum, Expr, implies, ite, lift
-from model_check.language.model import ActionBody, Context, Model, flag, variable
+from model_check.language.model import ActionBody, Context, Model, choice, flag, variable
 from model_check.models.replica import NODE, add_node_actions, is_in_pair, of_both, peer_of
 from model_check.models.rows import (
     UNKNOWN,
@@ -41,14 +41,15 @@ from model_check.models.rows import (
 )
 
 MEMBER = Enum("member", ("stopped", "serving", "private"))
-LISTING = Enum("listing", ("voter", "half_removed", "removed", "learner"))
-REJOIN = Enum("rejoin", ("idle", "listing", "emptying", "adding"))
-ENTRY = Enum("entry", ("absent", "unmarked", "marked"))
-CALL = Enum("call", ("unsent", "committed", "unanswered", "confirmed"))
 
 FIELDS = (
     variable("member", MEMBER, "The member's process. A private one was forced, and is out of reach.", NODE),
-    variable("lists_peer", LISTING, "What the peer is according to the member's data.", NODE),
+    choice(
+        "lists_peer",
+        ("voter", "half_removed", "removed", "learner"),
+        "What the peer is according to the member's data.",
+        NODE,
+    ),
     flag("held", "The member cannot start.", NODE),
     flag("decided", "The disk has the decision, so each start forces the member.", NODE),
     flag("saw_confirmation", "The member has confirmed the daemon's call, any time ago.", NODE),
@@ -57,10 +58,17 @@ FIELDS = (
     flag("superseded", "The member's data has a lower generation than the peer's.", NODE),
     flag("noted", "The member is noted as current, so the machine may serve.", NODE),
     flag("step_done", "The daemon's last action has succeeded.", NODE),
-    variable("rejoin", REJOIN, "The next step of the member's return.", NODE),
+    choice("rejoin", ("idle", "listing", "emptying", "adding"), "The next step of the member's return.", NODE),
     flag("removal", "The member has requested its removal, which may still take effect.", NODE),
-    variable("call", CALL, "The call with the write that the model follows."),
-    variable("entry", ENTRY, "Whether the member's log has that write, and marks it as committed.", NODE),
+    choice(
+        "call", ("unsent", "committed", "unanswered", "confirmed"), "The call with the write that the model follows."
+    ),
+    choice(
+        "entry",
+        ("absent", "unmarked", "marked"),
+        "Whether the member's log has that write, and marks it as committed.",
+        NODE,
+    ),
     flag("used_store", "The machine has reached its peer's store since it was last off.", NODE),
     flag("false_confirmation", "Such a machine was confirmed to be off."),
 )
@@ -70,13 +78,8 @@ def build_takeover_model(
     table: Table = protocol.TAKEOVER, *, has_write_barrier: bool = True, has_probe_barrier: bool = True
 ) -> Model:
     """Build the model, with its properties as invariants. The flags: whether a barrier follows these calls."""
-    states = Enum("takeover", ("off", *table.by_state))
-    model = build_table_model(
-        "takeover",
-        (*FIELDS, variable("takeover", states, "The daemon's state in the table.", NODE)),
-        table,
-        partial(_build_semantics, table),
-    )
+    state = choice("takeover", ("off", *table.by_state), "The daemon's state in the table.", NODE)
+    model = build_table_model("takeover", (*FIELDS, state), table, partial(_build_semantics, table))
     _add_machines(model, table.initial)
     _add_calls(model, has_write_barrier=has_write_barrier, has_probe_barrier=has_probe_barrier)
     _add_rejoin(model)

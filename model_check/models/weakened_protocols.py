@@ -13,7 +13,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 
 from hacore.core.protocol.catalog import TABLES
-from hacore.core.protocol.table import ALWAYS, Row, State, Table
+from hacore.core.protocol.notation import phase_row
+from hacore.core.protocol.table import ALWAYS, State, Table
 from hacore.core.protocol.tables import FENCED, RESTART_REQUESTED, crm_table, lrm_table, service_table
 from model_check.language.script import Script
 from model_check.models import build_cluster_model
@@ -37,7 +38,17 @@ from model_check.models.semantic_variants import (
     trust_agent_report,
 )
 from model_check.pve_rows.pve_tables import SUBSTITUTIONS_BY_NAME
-from model_check.pve_rows.substitution import RowReplacements, apply_substitutions, without_store_checks
+from model_check.pve_rows.substitution import (
+    RowReplacements,
+    Substitution,
+    apply_substitutions,
+    change_row,
+    copy_row,
+    insert_before,
+    remove_rows,
+    replace_row,
+    without_store_checks,
+)
 
 
 @dataclass(frozen=True)
@@ -77,82 +88,55 @@ class WeakenedProtocol:
 
 # ------------------------------------------------------------------------------------------------------ substitutions
 
-LRM, CRM, SERVICE = lrm_table.LRM, crm_table.CRM, service_table.SERVICE
 
-
-def substitute_rows(table: Table, rows: RowReplacements, *states: State) -> dict[str, Table]:
-    """Return the table, by its name, with some rows replaced or, with ``()``, removed, and with additional states."""
-    return {table.name: table.replace_rows(rows, *states)}
+def change_tables(rows: RowReplacements, *lrm_states: State) -> dict[str, Table]:
+    """Return those of hacore's tables that these replacements change."""
+    tables = apply_substitutions(TABLES, Substitution("", "", rows, states={"lrm": lrm_states}))
+    return {name: table for name, table in tables.items() if table is not TABLES[name]}
 
 
 def pve_tables(name: str) -> dict[str, Table]:
-    """Return the tables that one of the substitutions of :mod:`model_check.pve_rows` changes."""
-    return {
-        table.name: table
-        for table in apply_substitutions(TABLES, SUBSTITUTIONS_BY_NAME[name]).values()
-        if table is not TABLES[table.name]
-    }
+    """Return the tables that one of the substitutions of :mod:`model_check.pve_rows` changes, if it only has rows."""
+    return change_tables(SUBSTITUTIONS_BY_NAME[name].rows)
 
 
 LOCK_FIRST = pve_tables("lock before watchdog")
-NO_RECHECK = substitute_rows(
-    LRM,
-    {
-        "lrm.wait.needed": LRM.copy_row("lrm.wait.needed", do=(lrm_table.CHOOSE_JOB,)),
-        "lrm.wait.granted": (
-            LRM.copy_row("lrm.wait.granted", target="wait.fed"),
-            Row("lrm.wait.guarded", "wait.fed", lrm_table.ACCEPTED, "active.spawning"),
-            Row("lrm.wait.too_late", "wait.fed", ALWAYS, "lost.round_done"),
-        ),
-    },
+NO_RECHECK = change_tables(
+    change_row("lrm.wait.needed", do=(lrm_table.CHOOSE_JOB,))
+    | replace_row(
+        "lrm.wait.granted",
+        copy_row("lrm.wait.granted", target="wait.fed"),
+        phase_row("lrm.wait.guarded", "wait.fed", lrm_table.ACCEPTED, "active.spawning"),
+        phase_row("lrm.wait.too_late", "wait.fed", ALWAYS, "lost.round_done"),
+    ),
     State("wait.fed", "The multiplexer has answered whether it took the new deadline.", "active"),
 )
-EARLY_ACTIVE = substitute_rows(
-    LRM,
-    {
-        "lrm.wait.needed": (
-            Row(
-                "lrm.wait.set_mode_active",
-                "wait_for_agent_lock",
-                lrm_table.FROZEN_SERVICES & ~lrm_table.MODE_ACTIVE,
-                "wait.publishing",
-                do=(lrm_table.SET_MODE_ACTIVE,),
-            ),
-            LRM.by_id["lrm.wait.needed"],
-        )
-    },
-)
-ANY_FREEZE = substitute_rows(
-    LRM,
-    {
-        "lrm.active.exit_frozen": LRM.copy_row(
-            "lrm.active.exit_frozen", guard=RESTART_REQUESTED & ~lrm_table.ACTIVE_SERVICES & ~lrm_table.WORKER_RUNNING
-        )
-    },
-)
-MARK_IN_MEMORY = {
-    **substitute_rows(
-        SERVICE,
-        {"service.started.lost": Row("service.started.lost", "started", service_table.NODE_LOST & FENCED, "recovery")},
-    ),
-    **substitute_rows(
-        LRM,
-        without_store_checks(
-            LRM, {"lrm.wait.take_lock": (lrm_table.LOCK_AVAILABLE,), "lrm.lost.take_lock": (lrm_table.LOCK_AVAILABLE,)}
+EARLY_ACTIVE = change_tables(
+    insert_before(
+        "lrm.wait.needed",
+        phase_row(
+            "lrm.wait.set_mode_active",
+            "wait_for_agent_lock",
+            lrm_table.FROZEN_SERVICES & ~lrm_table.MODE_ACTIVE,
+            "wait.publishing",
+            lrm_table.SET_MODE_ACTIVE,
         ),
     ),
-    **substitute_rows(
-        CRM,
-        without_store_checks(
-            CRM,
-            {"crm.master.write": (crm_table.BASIS_CURRENT,), "crm.master.take_agent_lock": (crm_table.MARK_WRITTEN,)},
-        ),
+)
+ANY_FREEZE = change_tables(
+    change_row(
+        "lrm.active.exit_frozen", guard=RESTART_REQUESTED & ~lrm_table.ACTIVE_SERVICES & ~lrm_table.WORKER_RUNNING
     ),
-}
+)
+MARK_IN_MEMORY = change_tables(
+    change_row("service.started.lost", guard=service_table.NODE_LOST & FENCED, target="recovery")
+    | without_store_checks("lrm.wait.take_lock", lrm_table.LOCK_AVAILABLE)
+    | without_store_checks("lrm.lost.take_lock", lrm_table.LOCK_AVAILABLE)
+    | without_store_checks("crm.master.write", crm_table.BASIS_CURRENT)
+    | without_store_checks("crm.master.take_agent_lock", crm_table.MARK_WRITTEN)
+)
 BLIND_RELEASE = pve_tables("unconditional release")
-ANY_POWER_OFF = substitute_rows(
-    CRM, without_store_checks(CRM, {"crm.master.take_powered_off_lock": (crm_table.LOCK_UNTOUCHED,)})
-)
+ANY_POWER_OFF = change_tables(without_store_checks("crm.master.take_powered_off_lock", crm_table.LOCK_UNTOUCHED))
 NO_TOKEN = pve_tables("no fencing token")
 
 # ------------------------------------------------------------------------------------------------------------ scripts
@@ -638,7 +622,7 @@ WEAKENED_PROTOCOLS = (
         ),
         "always",
         PAUSE_CONFIG.adding("pending_writes"),
-        substitute_rows(LRM, {"lrm.lost.reset_needed": ()}),
+        change_tables(remove_rows("lrm.lost.reset_needed")),
         broken_property="NoLateWrite",
         prefix_length=len(start_steps(0)),
     ),

@@ -38,13 +38,13 @@ def _list_facts(c: Cluster, job: Expr, runs: Expr) -> dict[Fact, Truth]:
     halts, has_data = job == "halt", unknown_if(may_be_locked & job.isin("relocate", "migrate", "balance"))
     return {
         protocol.ASSIGNED_HERE: UNKNOWN if c.has("node_edited") else TRUE,
-        protocol.IN_ERROR: job.isin("skip"),
-        protocol.WANT_RUNNING: job.isin("start"),
+        protocol.IN_ERROR: job == "skip",
+        protocol.WANT_RUNNING: job == "start",
         protocol.WANT_STOPPED: job.isin("stop", "halt"),
-        protocol.WANT_MOVED: job.isin("migrate"),
-        protocol.WANT_BALANCED: job.isin("balance"),
-        protocol.WANT_MONITORED: job.isin("watch"),
-        protocol.WANT_GUARDED: job.isin("guard"),
+        protocol.WANT_MOVED: job == "migrate",
+        protocol.WANT_BALANCED: job == "balance",
+        protocol.WANT_MONITORED: job == "watch",
+        protocol.WANT_GUARDED: job == "guard",
         protocol.AT_TARGET: FALSE,
         protocol.TARGET_OVERDUE: unknown_if(c.has("stop_fails")),
         protocol.MOVE_DONE: ~runs,
@@ -59,7 +59,7 @@ def _list_facts(c: Cluster, job: Expr, runs: Expr) -> dict[Fact, Truth]:
         protocol.BUSY: unknown_if(may_be_locked),
         protocol.OPERATION_RUNS: unknown_if(may_be_locked),
         protocol.URGENT: ThreeValued(halts, halts & ~may_be_locked),  # any lock may be a package upgrade
-        protocol.RECOVERED: job.isin("start"),
+        protocol.RECOVERED: job == "start",
         protocol.DATA_TO_SEND: has_data,
         protocol.PINNED: has_data,
         protocol.STOP_DONE: ThreeValued(~runs, ~runs & ~may_break),

@@ -6,6 +6,7 @@ Most begin with a running service that is about to be guarded, so that violation
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any
 
 from model_check.models.configs import ANY_POLICY, ModelConfig, guarded_config
@@ -28,58 +29,57 @@ def _config(name: str, events: str, tables: str = ALL_TABLES, **more: Any) -> Mu
     return MutantConfig(guarded_config(name, events, **more), frozenset(tables.split()))
 
 
+_one_node = partial(_config, nodes=1)
 LONG_TIMEOUTS: dict[str, Any] = {"watchdog": 2, "lock": 3}
 """Watchdog and lock that outlive several rounds, so that it matters whether a renewal was confirmed."""
 
 SMALL_CONFIGS = (
     _config("suspect", "suspect"),
     _config("followed", "outside_move suspect", "service", faulty_nodes=2),
-    _config("one restart", "restart", "lrm crm service", nodes=1, generations=2),
-    _config(
-        "one failing", "stop service_dies start_fails stop_fails move", "lrm service worker", nodes=1, faulty_nodes=0
-    ),
-    _config("one shut down", "shutdown", "lrm service worker", nodes=1, policy="freeze"),
-    _config("one emptied", "maintenance", "lrm service node", nodes=1, services_running=False),
-    _config("one new", "lrm_idle crash already_running suspect", nodes=1, services_running=False),
-    _config("one killed", "lrm_dies time_passes", "lrm worker", nodes=1),
-    _config("one renewing", "time_passes suspect", "lrm crm worker", nodes=1, **LONG_TIMEOUTS),
-    _config("one renewing, emptied", "time_passes suspect maintenance", "lrm", nodes=1, **LONG_TIMEOUTS),
-    _config("one writing", "pending_writes suspect lrm_dies", "lrm", nodes=1),
+    _one_node("one restart", "restart", "lrm crm service", generations=2),
+    _one_node("one failing", "stop service_dies start_fails stop_fails move", "lrm service worker", faulty_nodes=0),
+    _one_node("one shut down", "shutdown", "lrm service worker", policy="freeze"),
+    _one_node("one emptied", "maintenance", "lrm service node", services_running=False),
+    _one_node("one new", "lrm_idle crash already_running suspect", services_running=False),
+    _one_node("one killed", "lrm_dies time_passes", "lrm worker"),
+    _one_node("one renewing", "time_passes suspect", "lrm crm worker", **LONG_TIMEOUTS),
+    _one_node("one renewing, emptied", "time_passes suspect maintenance", "lrm", **LONG_TIMEOUTS),
+    _one_node("one writing", "pending_writes suspect lrm_dies", "lrm"),
     _config("move", "move", "lrm service worker crm", faulty_nodes=0),
     _config("live", "live_migration move", "lrm service worker crm", faulty_nodes=0),
     _config("moved outside", "outside_move move", "service", faulty_nodes=0),
     _config("moved by hand", "disarm moves_by_hand", "service", faulty_nodes=0),
-    _config("one in error", "stop stop_fails error_jobs", "lrm worker", nodes=1, faulty_nodes=0),
+    _one_node("one in error", "stop stop_fails error_jobs", "lrm worker", faulty_nodes=0),
     _config("removed", "node_edited live_migration move lrm_dies", "service"),
     _config("edited", "node_edited move", "service worker", faulty_nodes=0),
-    _config("one restart, late", "restart late_requests", "lrm service", nodes=1, generations=2),
-    _config("one disarm", "disarm crash", "lrm service disarm node", nodes=1),
-    _config("one disarm, suspect", "disarm suspect", "lrm service disarm node", nodes=1),
-    _config("one powered off", "suspect power_fencing time_passes", "crm service node", nodes=1),
-    _config("one locked", "service_locked service_breaks stop shutdown", "worker", nodes=1, policy="freeze"),
+    _one_node("one restart, late", "restart late_requests", "lrm service", generations=2),
+    _one_node("one disarm", "disarm crash", "lrm service disarm node"),
+    _one_node("one disarm, suspect", "disarm suspect", "lrm service disarm node"),
+    _one_node("one powered off", "suspect power_fencing time_passes", "crm service node"),
+    _one_node("one locked", "service_locked service_breaks stop shutdown", "worker", policy="freeze"),
     _config("move, locked", "move service_locked", "worker", faulty_nodes=0),
     _config("live, broken", "live_migration move service_breaks stop_fails", "worker", faulty_nodes=0),
-    _config("one disarm, restart", "disarm restart", "lrm service disarm", nodes=1, generations=2),
-    _config("one, two masters", "suspect", "crm service node disarm", nodes=1, managers=2),
+    _one_node("one disarm, restart", "disarm restart", "lrm service disarm", generations=2),
+    _one_node("one, two masters", "suspect", "crm service node disarm", managers=2),
     _config("shut down", "shutdown suspect", "lrm service"),
     _config("shut down, freeze", "shutdown suspect", "lrm service", policy="freeze"),
     _config("shut down, migrate", "shutdown move", "lrm service", policy="migrate"),
-    _config("one extended, suspect", "lease_extension time_passes suspect", "lrm crm", nodes=1, **LONG_TIMEOUTS),
-    _config("one writing, stopped", "pending_writes lrm_dies time_passes stop", "lrm", nodes=1),
-    _config("one killed, disarm", "lrm_dies disarm suspect", "lrm", nodes=1),
-    _config("one shut down, stuck", "shutdown stop stop_fails", "lrm service worker", nodes=1, policy="freeze"),
+    _one_node("one extended, suspect", "lease_extension time_passes suspect", "lrm crm", **LONG_TIMEOUTS),
+    _one_node("one writing, stopped", "pending_writes lrm_dies time_passes stop", "lrm"),
+    _one_node("one killed, disarm", "lrm_dies disarm suspect", "lrm"),
+    _one_node("one shut down, stuck", "shutdown stop stop_fails", "lrm service worker", policy="freeze"),
     _config("new, suspect", "already_running suspect", "service", services_running=False),
     _config("new, moved", "already_running move", "service worker", services_running=False),
     _config("live, crash", "live_migration move crash", "lrm service worker"),
     _config("new, live, crash", "live_migration move crash already_running", "worker", services_running=False),
     _config("live, lost", "live_migration move suspect power_fencing", "service worker node"),
-    _config("one restart, stopped", "restart stop suspect", "service", nodes=1),
-    _config("one restart, late, suspect", "restart late_requests suspect", "lrm", nodes=1),
-    _config("one disarm, late, suspect", "disarm late_requests suspect", "lrm", nodes=1),
-    _config("one isolated, late", "late_requests time_passes suspect", "lrm", nodes=1),
-    _config("one extended, killed", "lease_extension lrm_dies time_passes suspect", "lrm", nodes=1, **LONG_TIMEOUTS),
+    _one_node("one restart, stopped", "restart stop suspect", "service"),
+    _one_node("one restart, late, suspect", "restart late_requests suspect", "lrm"),
+    _one_node("one disarm, late, suspect", "disarm late_requests suspect", "lrm"),
+    _one_node("one isolated, late", "late_requests time_passes suspect", "lrm"),
+    _one_node("one extended, killed", "lease_extension lrm_dies time_passes suspect", "lrm", **LONG_TIMEOUTS),
     _config("live, dying", "live_migration move lrm_dies service_dies", "worker"),
-    _config("one locked, shut down", "service_locked shutdown", "worker", nodes=1, policy="failover"),
+    _one_node("one locked, shut down", "service_locked shutdown", "worker", policy="failover"),
     _config("live, locked, killed", "live_migration move lrm_dies service_locked stop_fails", "worker"),
     _config("live, broken, killed", "live_migration move lrm_dies service_breaks", "worker"),
 )
@@ -87,19 +87,17 @@ SMALL_CONFIGS = (
 
 UNARMED_EVENTS = "pending_writes lrm_dies watchdog_refuses stop time_passes"
 DEEP_CONFIGS = (
-    _config("one powered off, two masters", "suspect power_fencing", "crm", nodes=1, managers=2),
-    _config("one emptied, disarm, late", "maintenance disarm late_requests", "lrm", nodes=1),
-    _config("one emptied, stopped, late", "maintenance stop late_requests suspect", "lrm", nodes=1),
-    _config("one shut down, any policy", "shutdown disarm late_requests", "lrm", nodes=1, policy=ANY_POLICY),
-    _config("one unarmed", UNARMED_EVENTS + " restart", "lrm", nodes=1),
-    _config("one shut down, extended", "shutdown lease_extension suspect", "lrm", nodes=1, policy=ANY_POLICY),
+    _one_node("one powered off, two masters", "suspect power_fencing", "crm", managers=2),
+    _one_node("one emptied, disarm, late", "maintenance disarm late_requests", "lrm"),
+    _one_node("one emptied, stopped, late", "maintenance stop late_requests suspect", "lrm"),
+    _one_node("one shut down, any policy", "shutdown disarm late_requests", "lrm", policy=ANY_POLICY),
+    _one_node("one unarmed", UNARMED_EVENTS + " restart", "lrm"),
+    _one_node("one shut down, extended", "shutdown lease_extension suspect", "lrm", policy=ANY_POLICY),
     _config("live, crash, stopped", "live_migration move crash stop", "worker"),
     _config("live, confirmed", "live_migration move suspect confirmed_off", "service", faulty_nodes=2),
-    _config("one unarmed, disarm", UNARMED_EVENTS + " disarm", "lrm", nodes=1, generations=2),
-    _config(
-        "one drained, extended", "shutdown lease_extension disarm suspect", "lrm", nodes=1, services=2, policy="migrate"
-    ),
-    _config("one shut down, two", "shutdown lease_extension suspect", "lrm", nodes=1, services=2, policy=ANY_POLICY),
+    _one_node("one unarmed, disarm", UNARMED_EVENTS + " disarm", "lrm", generations=2),
+    _one_node("one drained, extended", "shutdown lease_extension disarm suspect", "lrm", services=2, policy="migrate"),
+    _one_node("one shut down, two", "shutdown lease_extension suspect", "lrm", services=2, policy=ANY_POLICY),
 )
 
 CONFIGS = (*SMALL_CONFIGS, *(replace(config, is_deep=True) for config in DEEP_CONFIGS))

@@ -15,6 +15,7 @@ from typing import TypeAlias
 
 import z3
 from z3 import RealVal
+from z3.z3util import get_vars
 
 from hacore.core.protocol.durations import Timing
 from model_check.language.model import Premise
@@ -91,20 +92,17 @@ def _format_inequality(part: Value) -> str:
 
 
 def _parse_sum(term: Value) -> DurationSum:
-    """Return the factor of each duration in a term. Raises ValueError if the term is not a sum of durations."""
-    if z3.is_rational_value(term) and term.as_fraction() == 0:
-        return {}
-    if z3.is_const(term) and not z3.is_rational_value(term):
-        return {str(term): Fraction(1)}
-    if z3.is_mul(term) and z3.is_rational_value(term.arg(0)):
-        return {name: factor * term.arg(0).as_fraction() for name, factor in _parse_sum(term.arg(1)).items()}
-    if z3.is_add(term) or z3.is_sub(term):
-        total: dict[str, Fraction] = {}
-        for place, part in enumerate(term.children()):
-            for name, factor in _parse_sum(part).items():
-                total[name] = total.get(name, Fraction()) + (-factor if place and z3.is_sub(term) else factor)
-        return total
-    raise ValueError(f"{term} is not a sum of durations")
+    """Return the factor of each duration in a linear term. Raises ValueError if the term has a constant part."""
+    symbols = get_vars(term)
+
+    def evaluate(one: Value) -> Fraction:
+        """Return the term's value if this duration is 1, and all others are 0."""
+        values = [(symbol, RealVal(1 if symbol is one else 0)) for symbol in symbols]
+        return to_fraction(z3.simplify(z3.substitute(term, *values)))
+
+    if evaluate(None):
+        raise ValueError(f"{term} is not a sum of durations")
+    return {str(symbol): evaluate(symbol) for symbol in symbols}
 
 
 def _format_sum(total: DurationSum) -> str:

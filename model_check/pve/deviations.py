@@ -15,7 +15,7 @@ from functools import cached_property
 from hacore.core.protocol import properties
 from hacore.core.protocol.catalog import TABLES
 from hacore.core.protocol.table import Table
-from model_check.language.expr import BOOL, Expr, lift
+from model_check.language.expr import Expr
 from model_check.language.script import Script
 from model_check.models.configs import ModelConfig, guarded_config
 from model_check.models.fields import Cluster
@@ -98,7 +98,7 @@ class ExploredHarmless(Deviation):
 
 
 def is_fenced(c: Cluster) -> Expr:
-    return lift(c.lock[0] == "fencing", BOOL)
+    return c.read("lock", [0]) == "fencing"
 
 
 FENCED_CONFIG = fault_episode_config("fenced", "One node with fault episodes.", "time_passes suspect")

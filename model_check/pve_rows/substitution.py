@@ -5,97 +5,66 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import TypeAlias
+from typing import Any, TypeAlias
 
 from msgspec.structs import replace
 
-from hacore.core.protocol.table import (
-    Action,
-    And,
-    Fact,
-    FactSource,
-    Guard,
-    Not,
-    Or,
-    Row,
-    Scope,
-    State,
-    Table,
-    TableError,
-)
+from hacore.core.protocol.catalog import TABLES
+from hacore.core.protocol.notation import local_action, local_fact, phase_row, read_fact
+from hacore.core.protocol.table import And, Fact, Guard, Not, Or, Row, State, Table, TableError
 from hacore.core.protocol.tables.lrm_table import EXIT_REQUESTED
 
 UNCOUNTED_STATES = ("stopped", "freeze", "request_start", "error")
 """The states in which Proxmox VE HA does not count a service as active."""
-RECORDS_ACTIVE = Fact(
+RECORDS_ACTIVE = local_fact(
     "RECORDS_ACTIVE",
-    FactSource.LOCAL,
     "According to the last successful read, however old, a record whose node or target is this node is in a state "
     "other than stopped, freeze, request_start and error.",
 )
-DISARM_WANTED = Fact(
-    "DISARM_WANTED", FactSource.READ, "The manager status holds a disarm request, even a deferred one."
+DISARM_WANTED = read_fact("DISARM_WANTED", "The manager status holds a disarm request, even a deferred one.")
+STOP_UNTRIED = read_fact("STOP_UNTRIED", "No stop for the shutdown was yet attempted for some service here.")
+ANY_JOB_READY = read_fact(
+    "ANY_JOB_READY", "A record of this node needs a worker, even for a move to a node whose LRM does not guard it yet."
 )
-STOP_UNTRIED = Fact(
-    "STOP_UNTRIED", FactSource.READ, "No stop for the shutdown was yet attempted for some service here."
+NODES_ALREADY_STEPPED = read_fact("NODES_ALREADY_STEPPED", "The nodes' states were already updated in this round.")
+JUST_FENCED = read_fact("JUST_FENCED", "The service's node was marked, and its lock is held for fencing.")
+ALL_IN_MODE_DISARM = read_fact("ALL_IN_MODE_DISARM", "Every online node's LRM has published mode disarm.")
+DEFERRED = read_fact("DEFERRED", "A disarm request waits until moves and recoveries are finished.")
+RELOCATIONS_EXHAUSTED = read_fact(
+    "RELOCATIONS_EXHAUSTED", "With this failure, the service would have failed on more nodes than max_relocate allows."
 )
-ANY_JOB_READY = Fact(
-    "ANY_JOB_READY",
-    FactSource.READ,
-    "A record of this node needs a worker, even for a move to a node whose LRM does not guard it yet.",
-)
-NODES_ALREADY_STEPPED = Fact(
-    "NODES_ALREADY_STEPPED", FactSource.READ, "The nodes' states were already updated in this round."
-)
-JUST_FENCED = Fact("JUST_FENCED", FactSource.READ, "The service's node was marked, and its lock is held for fencing.")
-ALL_IN_MODE_DISARM = Fact("ALL_IN_MODE_DISARM", FactSource.READ, "Every online node's LRM has published mode disarm.")
-DEFERRED = Fact("DEFERRED", FactSource.READ, "A disarm request waits until moves and recoveries are finished.")
-RELOCATIONS_EXHAUSTED = Fact(
-    "RELOCATIONS_EXHAUSTED",
-    FactSource.READ,
-    "With this failure, the service would have failed on more nodes than max_relocate allows.",
-)
-IGNORING = Fact(
-    "IGNORING", FactSource.READ, "The cluster is disarmed in mode ignore: operators manage the services themselves."
-)
+IGNORING = read_fact("IGNORING", "The cluster is disarmed in mode ignore: operators manage the services themselves.")
 
-MIGRATE_ANYWHERE_REQUESTED = Fact(
+MIGRATE_ANYWHERE_REQUESTED = read_fact(
     "MIGRATE_ANYWHERE_REQUESTED",
-    FactSource.READ,
     "The pending command is migrate, to an online node other than its own, whatever the rules.",
 )
-RELOCATE_ANYWHERE_REQUESTED = Fact(
+RELOCATE_ANYWHERE_REQUESTED = read_fact(
     "RELOCATE_ANYWHERE_REQUESTED",
-    FactSource.READ,
     "The pending command is relocate, to an online node other than its own, whatever the rules.",
 )
-BETTER_PREFERRED_NODE_FOUND = Fact(
+BETTER_PREFERRED_NODE_FOUND = read_fact(
     "BETTER_PREFERRED_NODE_FOUND",
-    FactSource.READ,
     "Among the online nodes of the highest priority, placement now chooses another one than the service's own.",
 )
-PREFERRED_NODE_FOUND = Fact(
-    "PREFERRED_NODE_FOUND",
-    FactSource.READ,
-    "Among the online nodes of the highest priority, placement finds one for the service.",
+PREFERRED_NODE_FOUND = read_fact(
+    "PREFERRED_NODE_FOUND", "Among the online nodes of the highest priority, placement finds one for the service."
 )
 
-CHOOSE_ANY_JOB = Action("CHOOSE_ANY_JOB", Scope.LOCAL, "Remember the job that has waited longest, whatever it is.")
-ADOPT_CONFIGURED_NODES = Action(
-    "ADOPT_CONFIGURED_NODES", Scope.LOCAL, "Each record's node is the one that the resources document names."
+CHOOSE_ANY_JOB = local_action("CHOOSE_ANY_JOB", "Remember the job that has waited longest, whatever it is.")
+ADOPT_CONFIGURED_NODES = local_action(
+    "ADOPT_CONFIGURED_NODES", "Each record's node is the one that the resources document names."
 )
-KEEP_COMMAND = Action("KEEP_COMMAND", Scope.LOCAL, "The pending command stays in the record for the next round.")
-DROP_COMMAND = Action("DROP_COMMAND", Scope.LOCAL, "A pending command is dropped.")
-WITHOUT_EVENT = Action("WITHOUT_EVENT", Scope.LOCAL, "No event reports this change of state.")
-RENEW_REQUEST_ID = Action(
-    "RENEW_REQUEST_ID", Scope.LOCAL, "The record gets a new request id, and is otherwise unchanged."
+KEEP_COMMAND = local_action("KEEP_COMMAND", "The pending command stays in the record for the next round.")
+DROP_COMMAND = local_action("DROP_COMMAND", "A pending command is dropped.")
+WITHOUT_EVENT = local_action("WITHOUT_EVENT", "No event reports this change of state.")
+RENEW_REQUEST_ID = local_action("RENEW_REQUEST_ID", "The record gets a new request id, and is otherwise unchanged.")
+EMIT_CHOSEN_NODE = local_action("EMIT_CHOSEN_NODE", "Report which node was selected for the start.")
+EMIT_EVENTS = local_action(
+    "EMIT_EVENTS", "Report the changes that were observed, if nothing was written in this round."
 )
-EMIT_CHOSEN_NODE = Action("EMIT_CHOSEN_NODE", Scope.LOCAL, "Report which node was selected for the start.")
-EMIT_EVENTS = Action(
-    "EMIT_EVENTS", Scope.LOCAL, "Report the changes that were observed, if nothing was written in this round."
-)
-RESTART_OFFLINE_TIMERS = Action(
-    "RESTART_OFFLINE_TIMERS", Scope.LOCAL, "Nodes that are not online count as last seen just now."
+RESTART_OFFLINE_TIMERS = local_action(
+    "RESTART_OFFLINE_TIMERS", "Nodes that are not online count as last seen just now."
 )
 
 
@@ -159,16 +128,38 @@ def replace_facts(guard: Guard, facts: Mapping[Fact, Fact]) -> Guard:
     return guard
 
 
-def without_store_checks(table: Table, rows: Mapping[str, tuple[Fact, ...]]) -> dict[str, Row]:
-    """Return copies of these rows for which the store no longer checks the given facts."""
-    return {
-        row: table.copy_row(row, given=tuple(fact for fact in table.by_id[row].given if fact not in unchecked))
-        for row, unchecked in rows.items()
-    }
+# ------------------------------------------------------------------------ edits of hacore's rows, combined with "|"
+
+RowEdits: TypeAlias = dict[str, tuple[Row, ...]]
 
 
-def with_late_quit(table: Table, part: str, last_state: str) -> dict[str, Row | tuple[Row, ...]]:
-    """Return the replacements that move the row ``quit`` of a part of a daemon's table to the end of the round."""
-    quit_id, end_id = f"{table.name}.{part}.quit", f"{table.name}.{part}.end_round"
-    late = Row(quit_id, last_state, EXIT_REQUESTED, "exited", ends_round=True)
-    return {quit_id: (), end_id: (late, table.by_id[end_id])}
+def copy_row(row_id: str, **changes: Any) -> Row:
+    """Return one of hacore's rows, with some fields changed."""
+    return TABLES[row_id.partition(".")[0]].copy_row(row_id, **changes)
+
+
+def replace_row(row_id: str, *rows: Row) -> RowEdits:
+    return {row_id: rows}
+
+
+def change_row(row_id: str, **changes: Any) -> RowEdits:
+    return replace_row(row_id, copy_row(row_id, **changes))
+
+
+def insert_before(row_id: str, *rows: Row) -> RowEdits:
+    return replace_row(row_id, *rows, copy_row(row_id))
+
+
+def remove_rows(*rows: str | Row) -> RowEdits:
+    return {row if isinstance(row, str) else row.id: () for row in rows}
+
+
+def without_store_checks(row_id: str, *unchecked: Fact) -> RowEdits:
+    """Let the store no longer check these facts for the row."""
+    return change_row(row_id, given=tuple(fact for fact in copy_row(row_id).given if fact not in unchecked))
+
+
+def with_late_quit(part: str, last_state: str) -> RowEdits:
+    """Move the row ``quit`` of a part of a daemon's table, such as ``lrm.wait``, to the end of the round."""
+    late = phase_row(f"{part}.quit", last_state, EXIT_REQUESTED, "exited", ends_round=True)
+    return remove_rows(late) | insert_before(f"{part}.end_round", late)

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import ast
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict
-from functools import cache
 from importlib.resources import files
 from itertools import chain
 from textwrap import wrap
@@ -263,20 +261,9 @@ def find_row_source(row: str) -> tuple[str, int] | None:
     name = row.partition(".")[0]
     if name not in TABLES:
         return None
-    matches = [(weight, line) for pattern, weight, line in _row_id_patterns(name) if re.fullmatch(pattern, row)]
+    source, matches = files("hacore.core.protocol.tables").joinpath(f"{name}_table.py").read_text(), []
+    for found in re.finditer(rf'"({name}\.[\w.{{}}]+)"', source):
+        literals = re.split(r"\{\w+\}", found[1])
+        if re.fullmatch(r"[\w.]+".join(map(re.escape, literals)), row):
+            matches.append((sum(map(len, literals)), source.count("\n", 0, found.start()) + 1))
     return (f"hacore/core/protocol/tables/{name}_table.py", max(matches)[1]) if matches else None
-
-
-@cache
-def _row_id_patterns(name: str) -> tuple[tuple[str, int, int], ...]:
-    """Find the row ids in a table's module: a pattern, its number of literal characters, and the line."""
-    patterns = []
-    for node in ast.walk(ast.parse(files("hacore.core.protocol.tables").joinpath(f"{name}_table.py").read_text())):
-        match node:
-            case ast.Call(func=ast.Name(id="Row"), args=[ast.Constant(value=str(text)) as first, *_]):
-                patterns.append((re.escape(text), len(text), first.lineno))
-            case ast.Call(func=ast.Name(id="Row"), args=[ast.JoinedStr(values=parts) as first, *_]):
-                texts = [str(part.value) if isinstance(part, ast.Constant) else "" for part in parts]
-                pattern = "".join(re.escape(text) if text else r"[\w.]+" for text in texts)
-                patterns.append((pattern, sum(map(len, texts)), first.lineno))
-    return tuple(patterns)

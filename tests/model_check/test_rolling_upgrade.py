@@ -27,7 +27,7 @@ from model_check.models.rolling_upgrade import (
     acting_version,
     mixed_version_model,
 )
-from model_check.models.weakened_protocols import ANY_FREEZE, EARLY_ACTIVE, substitute_rows
+from model_check.models.weakened_protocols import ANY_FREEZE, EARLY_ACTIVE
 from model_check.proof.theorem import make_prover
 from model_check.report.outcome import Check, Verdict
 from model_check.tla.cross_check import count_with_tlc
@@ -50,7 +50,7 @@ def harmless_tables() -> Mapping[str, Table]:
 def with_another_state() -> Mapping[str, Table]:
     return {
         **TABLES,
-        **substitute_rows(lrm_table.LRM, {}, State("wait.pausing", "Does nothing.", "wait_for_agent_lock", True)),
+        "lrm": lrm_table.LRM.replace_rows({}, State("wait.pausing", "Does nothing.", "wait_for_agent_lock", True)),
     }
 
 

@@ -33,15 +33,9 @@ from model_check.language.expr import (
 from model_check.language.ground import GroundModel
 from model_check.language.model import Context, Field, Model, Premise, format_place
 from model_check.models.configs import DEFAULT_CONFIGS
-from model_check.models.weakened_protocols import IMPOSSIBLE_RUNS, WEAKENED_PROTOCOLS, WeakenedProtocol, substitute_rows
+from model_check.models.weakened_protocols import IMPOSSIBLE_RUNS, WEAKENED_PROTOCOLS, WeakenedProtocol, change_tables
 from model_check.proof.symbolic_run import SymbolicRun
-from model_check.proof.timing_conditions import (
-    PREFERRED_DURATIONS,
-    explain,
-    find_example,
-    render,
-    timing_condition,
-)
+from model_check.proof.timing_conditions import PREFERRED_DURATIONS, explain, find_example, render, timing_condition
 from model_check.pve_rows.substitution import without_store_checks
 
 WEAKENED_BY_NAME = {protocol.name: protocol for protocol in (*WEAKENED_PROTOCOLS, *IMPOSSIBLE_RUNS)}
@@ -256,12 +250,10 @@ def test_each_of_three_safeguards_protects_the_evidence(kept: tuple[Fact, ...]) 
     sees the fence mark, and the store checks that lock when recovery is written."""
     takes = tuple(fact for fact in (lrm_table.LOCK_AVAILABLE, lrm_table.NO_FENCE_MARK) if fact not in kept)
     writes = tuple(fact for fact in (crm_table.BASIS_CURRENT,) if fact not in kept)
-    tables = {
-        **substitute_rows(
-            lrm_table.LRM,
-            without_store_checks(lrm_table.LRM, {"lrm.wait.take_lock": takes, "lrm.lost.take_lock": takes}),
-        ),
-        **substitute_rows(crm_table.CRM, without_store_checks(crm_table.CRM, {"crm.master.write": writes})),
-    }
+    tables = change_tables(
+        without_store_checks("lrm.wait.take_lock", *takes)
+        | without_store_checks("lrm.lost.take_lock", *takes)
+        | without_store_checks("crm.master.write", *writes)
+    )
     protocol = replace(WEAKENED_BY_NAME["mark_in_memory"], tables=tables, change_model=None, prefix_length=0)
     assert (find_violation(protocol, ["SingleOwner", "FenceBeforeRecover"]) is None) == bool(kept)

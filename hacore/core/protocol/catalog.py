@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Iterable
-from types import ModuleType
 
 from hacore.core.protocol import tables as shared
 from hacore.core.protocol.requests import JSON
@@ -24,24 +23,7 @@ from hacore.core.protocol.tables import (
     worker_table,
 )
 
-TABLES: dict[str, Table] = {
-    table.name: table
-    for table in (
-        crm_table.CRM,
-        lrm_table.LRM,
-        service_table.SERVICE,
-        node_table.NODE,
-        disarm_table.DISARM,
-        worker_table.WORKER,
-        part_table.PART,
-        copy_table.COPY,
-        replica_table.REPLICA,
-        takeover_table.TAKEOVER,
-        watchdog_table.WATCHDOG,
-    )
-}
-
-_MODULES: tuple[ModuleType, ...] = (
+_MODULES = (
     shared,
     crm_table,
     lrm_table,
@@ -55,16 +37,14 @@ _MODULES: tuple[ModuleType, ...] = (
     takeover_table,
     watchdog_table,
 )
+_DECLARED = [value for module in _MODULES for value in vars(module).values()]
+TABLES = {table.name: table for table in _DECLARED if isinstance(table, Table)}
 
 
 def declared_names() -> tuple[Fact | Action, ...]:
     """Every fact and action that a table's module declares, used or not: the lint reports those that no row uses."""
-    return tuple(
-        value
-        for module in _MODULES
-        for value in vars(module).values()
-        if isinstance(value, Fact | Action) and not (module is not shared and value in vars(shared).values())
-    )
+    by_identity = {id(name): name for name in _DECLARED if isinstance(name, Fact | Action)}  # namesakes are equal
+    return tuple(by_identity.values())
 
 
 def export(table: Table) -> dict[str, JSON]:
@@ -91,17 +71,15 @@ def digest(tables: Iterable[Table]) -> str:
     semantics = [
         [
             *([state.name, state.public_name, state.final] for state in table.states),
-            *([*_row_semantics(row)] for row in table.rows),
+            *map(_row_semantics, table.rows),
         ]
         for table in tables
     ]
     return hashlib.sha256(json.dumps(semantics).encode()).hexdigest()[:16]
 
 
-def _row_semantics(row: Row) -> tuple[JSON, ...]:
-    fields = _row_to_dict(row)
-    del fields["why"]
-    return tuple(fields.values())
+def _row_semantics(row: Row) -> list[JSON]:
+    return [value for name, value in _row_to_dict(row).items() if name != "why"]
 
 
 def _row_to_dict(row: Row) -> dict[str, JSON]:

@@ -25,10 +25,10 @@ from collections.abc import Callable, Mapping
 from math import inf
 from typing import Any
 
-from msgspec import Struct
 from msgspec.structs import force_setattr
 
 from hacore.core.errors import InvalidInputError
+from hacore.core.protocol.immutable import Immutable
 
 CALLS_PER_ROUND = 6
 """Store calls of an LRM from one renewal to the next, in addition to those within round_s: renew, read, publish, read,
@@ -166,7 +166,7 @@ DERIVED_NAMES = ("kill_s", "reset_s", "feed_s", "long_hardware_s", "long_lead_s"
 _MAY_BE_ZERO = {*DERIVABLE_NAMES, "outage_s", "pause_s", "election_s", "failback_delay_s", "margin_s", "drift"}
 
 
-class Timing(Struct, frozen=True):
+class Timing(Immutable):
     """The settings, followed by the values derived from them. Times are in seconds.
 
     Raises :class:`TimingError` if the settings violate one of :data:`REQUIREMENTS`.

@@ -27,10 +27,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from math import inf
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from hacore.core.protocol.durations import MAX_VALUE
+from hacore.core.protocol.immutable import Immutable
 from hacore.core.protocol.requests import JSON, Document, Snapshot
 
 MANAGER_LOCK_KEY = "lock/manager"
@@ -71,7 +71,7 @@ def expiry_key(node: str) -> str:
     return f"expiry/{node}"
 
 
-class Lock(Struct, frozen=True):
+class Lock(Immutable):
     """A lock document. ``owner`` is "" when it is free."""
 
     owner: str = ""
@@ -150,9 +150,9 @@ class ChangeTracker:
                 self._changed_keys.discard(key)
                 self._last_changes[key] = (0, self._last_changes[key][1])
                 continue
-            if key in self._last_changes and self._last_changes[key][0] != revision:
-                self._changed_keys.add(key)
             if key not in self._last_changes or self._last_changes[key][0] != revision:
+                if key in self._last_changes:
+                    self._changed_keys.add(key)
                 self._last_changes[key] = (revision, now_s)
                 self._outages_s.pop(key, None)
 

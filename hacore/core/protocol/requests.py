@@ -14,7 +14,9 @@ from collections.abc import Callable, Generator, Mapping
 from enum import Enum
 from typing import Any, Generic, Literal, TypeAlias, TypeVar
 
-from msgspec import Struct, field
+from msgspec import field
+
+from hacore.core.protocol.immutable import Immutable
 
 HIDDEN = "~"
 """Begins the keys of hidden documents. They are read only on request, so they are in no daemon's snapshot or trace."""
@@ -27,7 +29,7 @@ JSON: TypeAlias = Any
 A = TypeVar("A")
 
 
-class Request(Struct, Generic[A], frozen=True):
+class Request(Immutable, Generic[A]):
     """A request to the host; ``A`` is the type of the answer."""
 
     def public_fields(self) -> dict[str, Any]:
@@ -74,7 +76,7 @@ def run_requests(
 # ---------------------------------------------------------------------------------------------------- the store
 
 
-class Document(Struct, frozen=True):
+class Document(Immutable):
     """A document and its revision: the number of the last transaction that wrote it. Revision 0 means absent."""
 
     value: JSON
@@ -84,7 +86,7 @@ class Document(Struct, frozen=True):
 ABSENT = Document(None, 0)
 
 
-class Snapshot(Struct, frozen=True):
+class Snapshot(Immutable):
     """All requested documents as of one moment; ``revision`` is that of the last transaction before it."""
 
     documents: Mapping[str, Document]
@@ -94,31 +96,31 @@ class Snapshot(Struct, frozen=True):
         return self.documents.get(key, ABSENT)
 
 
-class Committed(Struct, frozen=True):
+class Committed(Immutable):
     """The transaction was committed; every document that it wrote now has this revision."""
 
     revision: int
 
 
-class Conflict(Struct, frozen=True):
+class Conflict(Immutable):
     """The transaction was rejected: ``key`` did not have the expected revision."""
 
     key: str
 
 
-class Unavailable(Struct, frozen=True):
+class Unavailable(Immutable):
     """No answer in time. A transaction may have been committed, may still be committed, or may never be."""
 
     reason: str
 
 
-class Read(Request[Snapshot | Unavailable], frozen=True):
+class Read(Request[Snapshot | Unavailable]):
     """A linearizable read of all documents whose key begins with one of ``prefixes`` ("" is all of them)."""
 
     prefixes: tuple[str, ...]
 
 
-class Transact(Request[Committed | Conflict | Unavailable], frozen=True):
+class Transact(Request[Committed | Conflict | Unavailable]):
     """Write all of ``writes`` (None removes a document) if every key of ``checks`` has its revision; else nothing."""
 
     checks: Mapping[str, int] = field(default_factory=dict)
@@ -128,19 +130,19 @@ class Transact(Request[Committed | Conflict | Unavailable], frozen=True):
 # ----------------------------------------------------------------------------------------- the clock and the round
 
 
-class Clock(Request[float], frozen=True):
+class Clock(Request[float]):
     """CLOCK_BOOTTIME in seconds."""
 
 
-class WallClock(Request[float], frozen=True):
+class WallClock(Request[float]):
     """The time of day, in seconds since 1970. It is shown to operators, and orders two recoveries of a store."""
 
 
-class PendingSignals(Request[frozenset[str]], frozen=True):
+class PendingSignals(Request[frozenset[str]]):
     """The requests of the init system or an operator to this daemon so far: ``restart``, ``shutdown``, ``reboot``."""
 
 
-class Sleep(Request[None], frozen=True):
+class Sleep(Request[None]):
     """The round is over. Continue at ``until_s``, or when a document below ``wake_on`` is newer than ``since``."""
 
     until_s: float
@@ -154,7 +156,7 @@ class Sleep(Request[None], frozen=True):
         return outcome.code != "success" or outcome.sid not in self.deferred_sids
 
 
-class RowDecision(Struct, frozen=True):
+class RowDecision(Immutable):
     """A row that changes a service's record, a node's state, the disarm request, or the state of a second copy."""
 
     row: str
@@ -164,13 +166,13 @@ class RowDecision(Struct, frozen=True):
     """The facts that held, of those that were evaluated to find the row."""
 
 
-class RowsDecided(Request[None], frozen=True):
+class RowsDecided(Request[None]):
     """A notification without an answer: rows of the copy table fired."""
 
     decided: tuple[RowDecision, ...]
 
 
-class RowFired(Request[None], frozen=True):
+class RowFired(Request[None]):
     """A notification without an answer: a row fired. ``facts`` are the facts of the state that held."""
 
     row: str
@@ -181,7 +183,7 @@ class RowFired(Request[None], frozen=True):
     """If the row chooses changes of the documents: the rows that led to these changes, in order."""
 
 
-class EmitEvent(Request[None], frozen=True):
+class EmitEvent(Request[None]):
     """A notification without an answer: an event for logs, notifications and the timeline. No decision uses it."""
 
     event: str
@@ -191,22 +193,22 @@ class EmitEvent(Request[None], frozen=True):
 # -------------------------------------------------------------------------------------------- the watchdog's client
 
 
-class Accepted(Struct, frozen=True):
+class Accepted(Immutable):
     deadline_s: float = 0.0
     """In the answer to :class:`ResumeWatchdog`: the deadline that was taken over."""
 
 
-class Refused(Struct, frozen=True):
+class Refused(Immutable):
     reason: str
 
 
-class OpenWatchdog(Request[Accepted | Refused], frozen=True):
+class OpenWatchdog(Request[Accepted | Refused]):
     """Become a client of the multiplexer. The node is then reset at the deadline unless it is moved in time."""
 
     deadline_s: float
 
 
-class ResumeWatchdog(Request[Accepted | Refused], frozen=True):
+class ResumeWatchdog(Request[Accepted | Refused]):
     """Become a client in the place of one that has vanished, with its deadline. After any refusal but
     :data:`NO_DEADLINE`, such a deadline may be left."""
 
@@ -217,43 +219,43 @@ NO_DEADLINE = Refused("the watchdog is closed, or the deadline has passed")
 """The refusal of a multiplexer that has no clients."""
 
 
-class KeepAlive(Request[Accepted | Refused], frozen=True):
+class KeepAlive(Request[Accepted | Refused]):
     """Move this client's deadline. Refused if the current deadline has passed: the node will be reset."""
 
     deadline_s: float
 
 
-class CloseWatchdog(Request[Accepted | Refused], frozen=True):
+class CloseWatchdog(Request[Accepted | Refused]):
     """Stop being a client, so that this client's deadline no longer resets the node."""
 
 
 # ------------------------------------------------------------------------------------- lease extension by peers
 
 
-class LeaseMessage(Struct, frozen=True):
+class LeaseMessage(Immutable):
     """A request of ``node`` to extend its lease, or the agreement of ``node``; ``number`` identifies the request."""
 
     node: str
     number: int
 
 
-class AskPeers(Request[None], frozen=True):
+class AskPeers(Request[None]):
     """Ask the CRMs of these nodes to extend this node's lease, without waiting. Messages may be lost or delayed."""
 
     peers: tuple[str, ...]
     number: int
 
 
-class CollectAgreements(Request[tuple[LeaseMessage, ...]], frozen=True):
+class CollectAgreements(Request[tuple[LeaseMessage, ...]]):
     """The authentic agreements that have arrived since the last request, to requests of this process run only."""
 
 
-class CollectLeaseRequests(Request[tuple[LeaseMessage, ...]], frozen=True):
+class CollectLeaseRequests(Request[tuple[LeaseMessage, ...]]):
     """The authentic requests that have arrived since the last request, at most one per node. An arrival ends a CRM's
     :class:`Sleep`."""
 
 
-class SendAgreement(Request[None], frozen=True):
+class SendAgreement(Request[None]):
     """Agree to the request of ``peer`` that was collected last, without waiting."""
 
     peer: str
@@ -285,7 +287,7 @@ class Purpose(Enum):
         return next((it for it in cls if request_id.startswith(f"{it.value} ")), cls.REQUEST)
 
 
-class Job(Struct, frozen=True, omit_defaults=True):
+class Job(Immutable, omit_defaults=True):
     """The task of one worker: bring a service into the state that the record with this ``request_id`` requests."""
 
     request_id: str
@@ -341,7 +343,7 @@ class Job(Struct, frozen=True, omit_defaults=True):
         return self.state in {"started", "watch"}
 
 
-class Problem(Struct, frozen=True):
+class Problem(Immutable):
     """Why an operation on a service failed. Decisions depend only on the flags."""
 
     reason: str
@@ -361,7 +363,7 @@ WHOLE = ""
 """Stands for a service itself, in place of a member."""
 
 
-class Health(Struct, frozen=True):
+class Health(Immutable):
     """The state of a service or a member that has a health check, or of a member that does not run."""
 
     state: str
@@ -373,7 +375,7 @@ PACKAGE_UPGRADE = "package upgrade"
 """The operation of a service whose software the node's package manager is changing."""
 
 
-class Busy(Struct, frozen=True):
+class Busy(Immutable):
     """A lock on a service by an operation outside hacore, such as a backup."""
 
     operation: str
@@ -390,7 +392,7 @@ class Busy(Struct, frozen=True):
         return self.operation == PACKAGE_UPGRADE
 
 
-class Outcome(Struct, frozen=True, omit_defaults=True):
+class Outcome(Immutable, omit_defaults=True):
     """The result of a job: a final state of the worker's table. It is ``unknown``, too, if the host could not determine
     whether the service runs."""
 
@@ -438,17 +440,17 @@ WORKED_FILE = "/run/hacore-takeover/worked"
 """On a machine of a pair: the clock when its etcd member and its disk last worked. The CRM reports the age to pings."""
 
 
-class Spawn(Request[None], frozen=True):
+class Spawn(Request[None]):
     """Start a worker for a job; it runs in parallel with the daemon's rounds."""
 
     job: Job
 
 
-class CollectOutcomes(Request[tuple[Outcome, ...]], frozen=True):
+class CollectOutcomes(Request[tuple[Outcome, ...]]):
     """The outcomes of the workers that have finished since the last request, each once; and the host's notices."""
 
 
-class FindResetReasons(Request[tuple[str, ...]], frozen=True):
+class FindResetReasons(Request[tuple[str, ...]]):
     """Find out why a kill of the services of these jobs cannot replace a reset: sentences that name the service.
 
     The answer is empty only if all these services are declared safe to kill, and no finding vetoes that. It arrives
@@ -465,7 +467,7 @@ class FindResetReasons(Request[tuple[str, ...]], frozen=True):
     """The node's services that should not run. A registered one that runs all the same is a reason, too."""
 
 
-class KillServices(Request[bool], frozen=True):
+class KillServices(Request[bool]):
     """End all workers, discard their outcomes, and stop the services of these jobs by force, all at the same time.
 
     Answers True once it is verified that nothing of these services runs here, and that no operation on any service is
@@ -476,18 +478,18 @@ class KillServices(Request[bool], frozen=True):
     until_s: float
 
 
-class EndOrphans(Request[bool], frozen=True):
+class EndOrphans(Request[bool]):
     """End the commands that workers of a killed LRM have left running, as after their timeouts; services keep running.
 
     Answers whether none is left.
     """
 
 
-class ListStarted(Request[tuple[str, ...]], frozen=True):
+class ListStarted(Request[tuple[str, ...]]):
     """List the services that were started on this node since it booted, and have not been stopped."""
 
 
-class FindCopies(Request[tuple[Outcome, ...]], frozen=True):
+class FindCopies(Request[tuple[Outcome, ...]]):
     """Search in the background for parts of these services that run on this node, and belong to none of ``own``.
 
     Answers the outcomes since the last request, each once. Of searches: ``running``, ``absent`` if nothing shows a
@@ -498,14 +500,14 @@ class FindCopies(Request[tuple[Outcome, ...]], frozen=True):
     own: tuple[Job, ...]
 
 
-class StopCopy(Request[None], frozen=True):
+class StopCopy(Request[None]):
     """Stop in the background what :class:`FindCopies` would find."""
 
     job: Job
     own: tuple[Job, ...]
 
 
-class FindServices(Request[tuple[Outcome, ...]], frozen=True):
+class FindServices(Request[tuple[Outcome, ...]]):
     """Check in the background whether the services of these jobs run on this node, and change nothing.
 
     Answers the outcomes since the last request, each once: ``running``, ``absent``, or ``unknown`` if the check failed.
@@ -514,7 +516,7 @@ class FindServices(Request[tuple[Outcome, ...]], frozen=True):
     jobs: tuple[Job, ...]
 
 
-class Observation(Struct, frozen=True):
+class Observation(Immutable):
     """The state of a service on one node."""
 
     state: Literal["running", "stopped", "broken"]
@@ -534,25 +536,25 @@ class Observation(Struct, frozen=True):
     """What has appeared on the node during its starts, and is not known to have ended; None if that is unknown."""
 
 
-class Probe(Request[Observation], frozen=True):
+class Probe(Request[Observation]):
     """Check the service on this node, without starting or stopping anything."""
 
     sid: str
     config: Mapping[str, JSON]
 
 
-class Start(Request[None], frozen=True):
+class Start(Request[None]):
     """Start the service on this node. Use :class:`Probe` to check whether it runs afterwards."""
 
     sid: str
     config: Mapping[str, JSON]
 
 
-class RestartMembers(Start, frozen=True):
+class RestartMembers(Start):
     """Stop and start the members of a group as the part table has them due, and leave the others alone."""
 
 
-class Stop(Request[bool], frozen=True):
+class Stop(Request[bool]):
     """Stop the service on this node, by force after ``timeout_s``. Answers whether the stop succeeded."""
 
     sid: str
@@ -562,27 +564,27 @@ class Stop(Request[bool], frozen=True):
     """Whether the flush of disks and file servers is left out: see :attr:`Observation.is_unflushed`."""
 
 
-class Flush(Request[bool], frozen=True):
+class Flush(Request[bool]):
     """Wait for the writes that stops for a restart have left. Answers whether none is pending any more."""
 
     sid: str
 
 
-class AbortOperation(Request[bool], frozen=True):
+class AbortOperation(Request[bool]):
     """End the operation that has locked the service. Answers whether that succeeded."""
 
     sid: str
     config: Mapping[str, JSON]
 
 
-class RemoveLock(Request[bool], frozen=True):
+class RemoveLock(Request[bool]):
     """Remove the lock of an operation that has ended with its node. Answers whether that succeeded."""
 
     sid: str
     config: Mapping[str, JSON]
 
 
-class Migrate(Request[bool], frozen=True):
+class Migrate(Request[bool]):
     """Move a service to ``target``; ``live``: while it runs. Of a stopped service, only the data is moved.
 
     Answers True if the service no longer runs here and, after a live move, runs on the target.
@@ -597,7 +599,7 @@ class Migrate(Request[bool], frozen=True):
 # ----------------------------------------------------------------------------------------------------- node checks
 
 
-class RunCheck(Request[None], frozen=True):
+class RunCheck(Request[None]):
     """Run a node check once, in the background. If it ``is_awaited``, its result ends a :class:`Sleep`."""
 
     name: str
@@ -605,14 +607,14 @@ class RunCheck(Request[None], frozen=True):
     check: JSON
 
 
-class CollectCheckResults(Request[Mapping[str, tuple[Any, str]]], frozen=True):
+class CollectCheckResults(Request[Mapping[str, tuple[Any, str]]]):
     """By name: outcome and reason of the runs that have ended since the last request, each once."""
 
 
 # ------------------------------------------------------------------------------------------- the types of services
 
 
-class ServiceDescription(Struct, frozen=True):
+class ServiceDescription(Immutable):
     """A driver's answers about a service with one configuration. They may contain secrets."""
 
     can_migrate: bool
@@ -637,7 +639,7 @@ UNKNOWN_USE = -1
 """Stands for the exclusive uses that are missing in an incomplete description."""
 
 
-class ServiceFacts(Struct, frozen=True, array_like=True):
+class ServiceFacts(Immutable, array_like=True):
     """What the master needs of a service's configurations. Exclusive uses are numbers, valid within one answer."""
 
     can_migrate: bool
@@ -661,13 +663,13 @@ class ServiceFacts(Struct, frozen=True, array_like=True):
         return self.admitted_uses + self.earlier_uses
 
 
-class DescribeServices(Request[Mapping[str, ServiceFacts]], frozen=True):
+class DescribeServices(Request[Mapping[str, ServiceFacts]]):
     """The facts of each service that is configured or has a record, from its driver. Answered without waiting."""
 
     snapshot: Snapshot
 
 
-class Votes(Struct, frozen=True):
+class Votes(Immutable):
     """The votes for the store's quorum. A store that depends on no node has none."""
 
     total: int = 0
@@ -675,11 +677,11 @@ class Votes(Struct, frozen=True):
     """The votes that count now, by the name of their node, or of another machine such as a witness."""
 
 
-class CountVotes(Request[Votes | None], frozen=True):
+class CountVotes(Request[Votes | None]):
     """The votes as counted in the last few seconds; None if there is no such count. Answered without waiting."""
 
 
-class CanMigrate(Request[bool], frozen=True):
+class CanMigrate(Request[bool]):
     """Whether the service's driver moves it without stopping it."""
 
     sid: str
@@ -688,7 +690,7 @@ class CanMigrate(Request[bool], frozen=True):
 # ------------------------------------------------------------------------------------------------- power fencing
 
 
-class PowerOff(Request[None], frozen=True):
+class PowerOff(Request[None]):
     """Have the fencing devices of the node ``target`` switch it off and verify that it is off.
 
     This runs in parallel with the daemon's rounds. If the node is not verified to be off by ``until_s``, the attempt is
@@ -704,7 +706,7 @@ class PowerOff(Request[None], frozen=True):
     contain passwords, so they are never logged."""
 
 
-class PowerOutcome(Struct, frozen=True):
+class PowerOutcome(Immutable):
     """The result of one power-off. ``off``: every device of one level has switched off and then reported off."""
 
     target: str
@@ -714,14 +716,14 @@ class PowerOutcome(Struct, frozen=True):
     """Why the node is not verified to be off."""
 
 
-class CollectPowerOutcomes(Request[tuple[PowerOutcome, ...]], frozen=True):
+class CollectPowerOutcomes(Request[tuple[PowerOutcome, ...]]):
     """The outcomes of the power-offs that have finished since the last request, each once."""
 
 
 # --------------------------------------------------------------------------------- the multiplexer and its hardware
 
 
-class Message(Struct, frozen=True):
+class Message(Immutable):
     """A client's message: ``open``, ``resume``, ``keepalive`` or ``close``; ``gone`` if the client has vanished."""
 
     client: int
@@ -729,38 +731,38 @@ class Message(Struct, frozen=True):
     deadline_s: float = 0.0
 
 
-class Receive(Request[Message | None], frozen=True):
+class Receive(Request[Message | None]):
     """The next message of a client, or None at ``until_s``."""
 
     until_s: float
 
 
-class Reply(Request[None], frozen=True):
+class Reply(Request[None]):
     """Answer a client's message."""
 
     client: int
     answer: Accepted | Refused
 
 
-class SaveDeadlines(Request[None], frozen=True):
+class SaveDeadlines(Request[None]):
     """Save the deadline of each client for the next multiplexer, in case this one is killed."""
 
     deadlines: Mapping[int, float]
 
 
-class OpenHardware(Request[bool], frozen=True):
+class OpenHardware(Request[bool]):
     """Open the hardware watchdog, which then resets the node unless it is fed. False: it could not be opened."""
 
 
-class FeedHardware(Request[None], frozen=True):
+class FeedHardware(Request[None]):
     """Feed the hardware watchdog, which then resets the node after ``timeout_s``."""
 
     timeout_s: float
 
 
-class ShortenTimeout(Request[None], frozen=True):
+class ShortenTimeout(Request[None]):
     """Set the hardware watchdog's shortest timeout, which begins at once."""
 
 
-class CloseHardware(Request[None], frozen=True):
+class CloseHardware(Request[None]):
     """Disarm the hardware watchdog (magic close)."""

@@ -23,8 +23,9 @@ from enum import StrEnum
 from functools import cached_property
 from typing import Any, Generic, NoReturn, TypeAlias, TypeVar
 
-from msgspec import Struct
 from msgspec.structs import replace
+
+from hacore.core.protocol.immutable import Immutable
 
 NO_TRUTH_VALUE_MESSAGE = (
     "a guard has no truth value of its own: combine guards with & | ~ (and parentheses), "
@@ -60,7 +61,7 @@ class Scope(StrEnum):
     """A service of this node, or the worker process that handles it."""
 
 
-class Guard(Struct, frozen=True):
+class Guard(Immutable):
     """A condition over facts. Built with ``&``, ``|`` and ``~``."""
 
     def __and__(self, other: Guard) -> Guard:
@@ -90,7 +91,7 @@ def _require_guard(value: object) -> Guard:
     return value
 
 
-class _Named(Struct, frozen=True):
+class _Named(Immutable):
     """Identified by its name alone, so that the tables of another release may describe it differently."""
 
     name: str
@@ -108,7 +109,7 @@ class _Named(Struct, frozen=True):
         return self.name
 
 
-class Fact(_Named, Guard, frozen=True):
+class Fact(_Named, Guard):
     """A named boolean that a daemon can evaluate, or that the store can check."""
 
     source: FactSource
@@ -121,7 +122,7 @@ class Fact(_Named, Guard, frozen=True):
         yield self
 
 
-class Not(Guard, frozen=True):
+class Not(Guard):
     inner: Guard
 
     def holds(self, is_true: Callable[[Fact], bool]) -> bool:
@@ -134,37 +135,32 @@ class Not(Guard, frozen=True):
         return f"~{self.inner}" if isinstance(self.inner, Fact) else f"~({self.inner})"
 
 
-class And(Guard, frozen=True):
+class _Binary(Guard):
     left: Guard
     right: Guard
-
-    def holds(self, is_true: Callable[[Fact], bool]) -> bool:
-        return self.left.holds(is_true) and self.right.holds(is_true)
 
     def facts(self) -> Iterator[Fact]:
         yield from self.left.facts()
         yield from self.right.facts()
+
+
+class And(_Binary):
+    def holds(self, is_true: Callable[[Fact], bool]) -> bool:
+        return self.left.holds(is_true) and self.right.holds(is_true)
 
     def __str__(self) -> str:
         return " & ".join(f"({part})" if isinstance(part, Or) else str(part) for part in (self.left, self.right))
 
 
-class Or(Guard, frozen=True):
-    left: Guard
-    right: Guard
-
+class Or(_Binary):
     def holds(self, is_true: Callable[[Fact], bool]) -> bool:
         return self.left.holds(is_true) or self.right.holds(is_true)
-
-    def facts(self) -> Iterator[Fact]:
-        yield from self.left.facts()
-        yield from self.right.facts()
 
     def __str__(self) -> str:
         return f"{self.left} | {self.right}"
 
 
-class _Always(Guard, frozen=True):
+class _Always(Guard):
     def holds(self, is_true: Callable[[Fact], bool]) -> bool:
         return True
 
@@ -179,14 +175,14 @@ ALWAYS: Guard = _Always()
 """The guard of a state's last row."""
 
 
-class Action(_Named, frozen=True):
+class Action(_Named):
     """A named step that a row performs. ``scope`` is where it takes effect."""
 
     scope: Scope
     sentence: str
 
 
-class State(Struct, frozen=True):
+class State(Immutable):
     """A state of a table. A phase is a state within a state (``parent``); operators see only the outer state."""
 
     name: str
@@ -199,7 +195,7 @@ class State(Struct, frozen=True):
         return self.parent or self.name
 
 
-class Row(Struct, frozen=True):
+class Row(Immutable):
     """One transition. ``given``: facts that the store checks in the transaction that carries the effect."""
 
     id: str
@@ -217,7 +213,7 @@ class Row(Struct, frozen=True):
         return next((action for action in self.do if action.scope is not Scope.LOCAL), None)
 
 
-class Table(Struct, frozen=True, eq=False, dict=True):
+class Table(Immutable, eq=False, dict=True):
     """States, and the rows that lead from one to another, in order.
 
     Raises :class:`TableError` when a name is unknown or used twice, a state cannot be left, or a row has two effects.
@@ -350,7 +346,7 @@ class Table(Struct, frozen=True, eq=False, dict=True):
 T = TypeVar("T")
 
 
-class DecisionNode(Struct, frozen=True):
+class DecisionNode(Immutable):
     """Evaluate the fact, and continue with the branch of its value."""
 
     fact: Fact
@@ -362,7 +358,7 @@ Branch: TypeAlias = "DecisionNode | Row | None"
 """The next fact to evaluate; or the row that fires; or None if the guard of no row holds."""
 
 
-class Match(Struct, frozen=True):
+class Match(Immutable):
     """The row that fires, and why."""
 
     row: Row

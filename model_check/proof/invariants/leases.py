@@ -13,7 +13,7 @@ def keeps_only_if(c: Cluster, n: Expr, s: Expr, condition: Expr) -> Expr:
     return implies(
         c.kept[n, s],
         condition
-        & ((c.worker[n, s] == "none") | c.worker_job[n, s].isin("start", "watch"))
+        & (~c.has_worker(n, s) | c.worker_job[n, s].isin("start", "watch"))
         & implies(job_chosen(c, n, s), c.job_kind[n, s].isin("start", "watch"))
         & implies(c.stopped_for_shutdown[n, s], job_chosen(c, n, s)),
     ) & implies(job_chosen(c, n, s) & (c.lrm[n] == "lost.spawning"), c.kept[n, s])

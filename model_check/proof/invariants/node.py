@@ -107,7 +107,7 @@ NODE_INVARIANTS = (
         "JobAtItsNode",
         "Only the record's node handles its current request, unless the service is stopped.",
         lambda c, n, s: implies(
-            (c.outcome[n, s] != "none") | has_current_worker(c, n, s) | c.job_current[n, s],
+            c.has_outcome(n, s) | has_current_worker(c, n, s) | c.job_current[n, s],
             (c.node_of[s] == n) | (c.state[s] == "stopped"),
         ),
     ),
@@ -141,14 +141,14 @@ NODE_INVARIANTS = (
     Property(
         "OrphansIgnored",
         "The outcome of a worker that outlives its LRM is ignored; the next LRM or the watchdog ends it.",
-        lambda c, n, s: implies(c.orphaned[n], (c.worker[n, s] == "none") | ~c.worker_current[n, s]),
+        lambda c, n, s: implies(c.orphaned[n], ~c.has_worker(n, s) | ~c.worker_current[n, s]),
     ),
     Property(
         "ResumesWithoutOrphans",
         "An LRM takes over the deadline of a killed one only after the workers of that one have ended.",
         lambda c, n, s: (
             ~c.stray_start[n, s]
-            & implies((c.lrm[n] == "wait.orphans_answered") & c.nothing_left[n], c.worker[n, s] == "none")
+            & implies((c.lrm[n] == "wait.orphans_answered") & c.nothing_left[n], ~c.has_worker(n, s))
         ),
     ),
     Property(
@@ -168,7 +168,7 @@ NODE_INVARIANTS = (
             c.pending_write[n, s],
             c.reset_needed[n]
             & ~c.late_close[n]
-            & (c.worker[n, s] == "none")
+            & ~c.has_worker(n, s)
             & (c.orphaned[n] | c.lrm[n].isin("lost.killing", "lost.kill_answered")),
         ),
     ),
@@ -176,7 +176,7 @@ NODE_INVARIANTS = (
         "WorkersGuarded",
         "Where a worker runs, the watchdog is open. A current request, or a start that is no orphan, is shielded.",
         lambda c, n, s: implies(
-            c.worker[n, s] != "none",
+            c.has_worker(n, s),
             c.armed[n]
             & implies(
                 c.worker_current[n, s] | (c.worker_job[n, s].isin(*STARTING_JOBS) & ~c.orphaned[n]),
@@ -188,10 +188,10 @@ NODE_INVARIANTS = (
         "OneWorkerPerService",
         "An LRM starts a worker only for a service without a worker or an outcome on that node.",
         lambda c, n, s: (
-            implies(job_chosen(c, n, s), c.worker[n, s] == "none")
+            implies(job_chosen(c, n, s), ~c.has_worker(n, s))
             & implies(
                 job_chosen(c, n, s) & c.job_current[n, s] & (c.job_kind[n, s] != "watch") & (c.state[s] != "stopped"),
-                (c.outcome[n, s] == "none") & (c.published_outcome[s] == "none"),
+                ~c.has_outcome(n, s) & ~c.is_answered(s),
             )
         ),
     ),
@@ -215,14 +215,14 @@ NODE_INVARIANTS = (
         "An LRM about to close its watchdog or free its lock has no worker, and its running services stay frozen.",
         lambda c, n, s: implies(
             releasing(c, n),
-            ((c.worker[n, s] == "none") | ((c.lrm[n] == "wait.releasing") & c.orphaned[n]))
+            (~c.has_worker(n, s) | ((c.lrm[n] == "wait.releasing") & c.orphaned[n]))
             & (~may_run(c, n, s) | (frozen_here(c, n, s) & ~thaw_planned(c, s)) | not_taken_on(c, n, s)),
         ),
     ),
     Property(
         "NoWorkerWithoutLock",
         "An LRM that does not hold its lock has no worker.",
-        lambda c, n, s: implies(lock_not_held(c, n), c.worker[n, s] == "none"),
+        lambda c, n, s: implies(lock_not_held(c, n), ~c.has_worker(n, s)),
     ),
     Property(
         "ReleaseEndsActive",
@@ -245,7 +245,7 @@ NODE_INVARIANTS = (
         lambda c, n, s: implies(
             c.stopped_for_shutdown[n, s],
             (~can_write(c, n, s) | not_taken_on(c, n, s))
-            & (c.worker[n, s] == "none")
+            & ~c.has_worker(n, s)
             & implies(c.node_of[s] == n, ~c.startable_by_hand[s]),
         ),
     ),

@@ -55,7 +55,7 @@ ARRIVAL_ROWS = tuple(
 
 def nothing_started_since_off(c: Cluster, n: Expr, s: Expr) -> Expr:
     """Whether the node was off and its LRM has not held its lock since, so that it has started nothing."""
-    only_stops = (c.worker[n, s] == "none") | (c.worker_job[n, s] == "halt")
+    only_stops = ~c.has_worker(n, s) | (c.worker_job[n, s] == "halt")
     idle = ~guarding(c, n) & ~renewal_granted(c, n) & only_stops & ~about_to_start(c, n, s)
     return idle & ~c.peers_known[n] & (~can_write(c, n, s) | (not_taken_on(c, n, s) & ~c.followed[s]))
 

@@ -115,7 +115,7 @@ def about_to_start(c: Cluster, n: Expr, s: Expr) -> Expr:
 
 def has_job(c: Cluster, n: Expr, s: Expr, *jobs: str) -> Expr:
     """Whether a worker on this node has such a job, or the LRM may start one that has without reading anything."""
-    worker = (c.worker[n, s] != "none") & c.worker_job[n, s].isin(*jobs)
+    worker = c.has_worker(n, s) & c.worker_job[n, s].isin(*jobs)
     return worker | (job_chosen(c, n, s) & c.job_kind[n, s].isin(*jobs)) | (c.kept[n, s] & ("start" in jobs))
 
 

@@ -66,7 +66,7 @@ RECORD_INVARIANTS = (
         "MoveOutcomeTrue",
         "After a live move, the service runs at most on its target; after a failed one, at most on its node.",
         lambda c, n, s: implies(
-            (c.state[s] == "migrate") & (c.outcome[n, s] != "none"),
+            (c.state[s] == "migrate") & c.has_outcome(n, s),
             location_matches_outcome(c, s, c.outcome[n, s]),
         ),
     ),
@@ -74,7 +74,7 @@ RECORD_INVARIANTS = (
         "PublishedMoveTrue",
         "MoveOutcomeTrue also holds for the published outcome.",
         lambda c, s: implies(
-            (c.state[s] == "migrate") & (c.published_outcome[s] != "none"),
+            (c.state[s] == "migrate") & c.is_answered(s),
             location_matches_outcome(c, s, c.published_outcome[s]),
         ),
     ),
@@ -87,7 +87,7 @@ RECORD_INVARIANTS = (
         "OutcomePublishedOnce",
         "The outcome of a request is published once. Only monitoring of started services reports again.",
         lambda c, n, s: implies(
-            ~c.state[s].isin("started", "stopped") & (c.published_outcome[s] != "none") & (c.outcome[n, s] != "none"),
+            ~c.state[s].isin("started", "stopped") & c.is_answered(s) & c.has_outcome(n, s),
             c.published_outcome[s] == c.outcome[n, s],
         ),
     ),
@@ -95,9 +95,9 @@ RECORD_INVARIANTS = (
         "NotStartedByHand",
         "A service that an LRM has handled is not started by hand.",
         lambda c, n, s: implies(
-            (c.published_outcome[s] != "none")
-            | (c.outcome[n, s] != "none")
-            | (c.worker[n, s] != "none")
+            c.is_answered(s)
+            | c.has_outcome(n, s)
+            | c.has_worker(n, s)
             | c.stopped_for_shutdown[n, s]
             | (c.state[s] != "new"),
             ~c.startable_by_hand[s],
@@ -134,7 +134,7 @@ RECORD_INVARIANTS = (
         "A holder is published as part of the answer to a job. The service still has a holder then.",
         lambda c, s: implies(
             ~c.named_holder[s].is_none(),
-            ~c.holder[s].is_none() & (c.published_outcome[s] != "none") & c.state[s].isin(*JOB_KIND_BY_STATE),
+            ~c.holder[s].is_none() & c.is_answered(s) & c.state[s].isin(*JOB_KIND_BY_STATE),
         ),
     ),
     Property(

@@ -5,7 +5,8 @@ See :data:`THEORY`, and docs/protocol.md for how the tables work together.
 
 from __future__ import annotations
 
-from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
+from hacore.core.protocol.notation import device_fact, local_action, local_fact, read_fact, service_action, state_row
+from hacore.core.protocol.table import ALWAYS, State, Table
 
 THEORY = """
 The other tables assume that only hacore starts a service. This one limits the damage if something else does, such as
@@ -21,30 +22,24 @@ and every search_s. A service that it finds takes one step through this table at
 4. The service may be assigned to this node during the stop. So its workers are blocked until the stop has ended.
 """
 
-COPY_RUNS = Fact(
-    "COPY_RUNS", FactSource.DEVICE, "A search has just found the service, or a member of it, running here."
-)
-DOCUMENTS_FRESH = Fact(
+COPY_RUNS = device_fact("COPY_RUNS", "A search has just found the service, or a member of it, running here.")
+DOCUMENTS_FRESH = read_fact(
     "DOCUMENTS_FRESH",
-    FactSource.READ,
     "This round has read valid documents, the LRM has not lost its lock, and no stop has delayed its renewal.",
 )
-MANAGED = Fact(
+MANAGED = read_fact(
     "MANAGED",
-    FactSource.READ,
     "The service has a readable record, is neither new nor ignored, and the manager status holds no disarm request.",
 )
-BELONGS_HERE = Fact(
-    "BELONGS_HERE", FactSource.READ, "This node is the record's node or target, or the service's configured node."
-)
-HAS_WORKER = Fact("HAS_WORKER", FactSource.LOCAL, "A worker of this LRM is busy with the service.")
-COPY_STOPPED = Fact("COPY_STOPPED", FactSource.DEVICE, "The stop of the copy has succeeded.")
-COPY_STUCK = Fact("COPY_STUCK", FactSource.DEVICE, "The stop of the copy has failed, or was interrupted.")
+BELONGS_HERE = read_fact("BELONGS_HERE", "This node is the record's node or target, or the service's configured node.")
+HAS_WORKER = local_fact("HAS_WORKER", "A worker of this LRM is busy with the service.")
+COPY_STOPPED = device_fact("COPY_STOPPED", "The stop of the copy has succeeded.")
+COPY_STUCK = device_fact("COPY_STUCK", "The stop of the copy has failed, or was interrupted.")
 
-STOP_COPY = Action("STOP_COPY", Scope.SERVICE, "Stop those parts of the service that run here, in the background.")
-BLOCK_WORKERS = Action("BLOCK_WORKERS", Scope.LOCAL, "Start no worker for the service from now on.")
-ALLOW_WORKERS = Action("ALLOW_WORKERS", Scope.LOCAL, "Start workers for the service again.")
-REPORT_COPY = Action("REPORT_COPY", Scope.LOCAL, "Report what has become of the copy, unless that is reported already.")
+STOP_COPY = service_action("STOP_COPY", "Stop those parts of the service that run here, in the background.")
+BLOCK_WORKERS = local_action("BLOCK_WORKERS", "Start no worker for the service from now on.")
+ALLOW_WORKERS = local_action("ALLOW_WORKERS", "Start workers for the service again.")
+REPORT_COPY = local_action("REPORT_COPY", "Report what has become of the copy, unless that is reported already.")
 
 COPY = Table(
     "copy",
@@ -55,22 +50,22 @@ COPY = Table(
         State("stopping", "It is a second copy, and is being stopped."),
     ),
     (
-        Row("copy.searching.found", "searching", COPY_RUNS, "found"),
-        Row("copy.searching.wait", "searching", ALWAYS, "searching"),
-        Row("copy.found.wait", "found", ~DOCUMENTS_FRESH, "found", why="it may belong here by now"),
-        Row("copy.found.unmanaged", "found", ~MANAGED, "searching", why="operators may run it on any node"),
-        Row("copy.found.belongs_here", "found", BELONGS_HERE | HAS_WORKER, "searching", why="it is left to workers"),
-        Row("copy.found.stop", "found", ALWAYS, "stopping", do=(BLOCK_WORKERS, REPORT_COPY, STOP_COPY)),
-        Row("copy.stopping.done", "stopping", COPY_STOPPED, "searching", do=(ALLOW_WORKERS, REPORT_COPY)),
-        Row(
+        state_row("copy.searching.found", COPY_RUNS, "found"),
+        state_row("copy.searching.wait", ALWAYS, "searching"),
+        state_row("copy.found.wait", ~DOCUMENTS_FRESH, "found", why="it may belong here by now"),
+        state_row("copy.found.unmanaged", ~MANAGED, "searching", why="operators may run it on any node"),
+        state_row("copy.found.belongs_here", BELONGS_HERE | HAS_WORKER, "searching", why="it is left to workers"),
+        state_row("copy.found.stop", ALWAYS, "stopping", BLOCK_WORKERS, REPORT_COPY, STOP_COPY),
+        state_row("copy.stopping.done", COPY_STOPPED, "searching", ALLOW_WORKERS, REPORT_COPY),
+        state_row(
             "copy.stopping.stuck",
-            "stopping",
             COPY_STUCK,
             "searching",
-            do=(ALLOW_WORKERS, REPORT_COPY),
+            ALLOW_WORKERS,
+            REPORT_COPY,
             why="the next search leads to another attempt; a reset could start the copy again",
         ),
-        Row("copy.stopping.wait", "stopping", ALWAYS, "stopping"),
+        state_row("copy.stopping.wait", ALWAYS, "stopping"),
     ),
     assumptions=(~(COPY_STOPPED & COPY_STUCK),),
 )

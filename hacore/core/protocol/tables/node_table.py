@@ -5,7 +5,8 @@ See :data:`THEORY`, and docs/protocol.md for how the tables work together.
 
 from __future__ import annotations
 
-from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
+from hacore.core.protocol.notation import local_action, make_states, read_fact, state_row
+from hacore.core.protocol.table import ALWAYS, State, Table
 from hacore.core.protocol.tables import FENCED, MAINTENANCE_REQUESTED
 
 THEORY = """
@@ -19,66 +20,66 @@ A mark is removed in one way only: the node's lock is held for fencing. The node
 again, and its lock is freed in the same transaction, so that its LRM may take it when it returns.
 """
 
-ONLINE = Fact(
-    "ONLINE",
-    FactSource.READ,
-    "The node's heartbeat has changed recently, on the master's clock, and announces no departure.",
+ONLINE = read_fact(
+    "ONLINE", "The node's heartbeat has changed recently, on the master's clock, and announces no departure."
 )
-MEMBER = Fact("MEMBER", FactSource.READ, "The node belongs to the cluster.")
-ABSENCE_TIMEOUT = Fact(
-    "ABSENCE_TIMEOUT", FactSource.READ, "The node's heartbeat has not changed for an hour, on the master's clock."
+MEMBER = read_fact("MEMBER", "The node belongs to the cluster.")
+ABSENCE_TIMEOUT = read_fact(
+    "ABSENCE_TIMEOUT", "The node's heartbeat has not changed for an hour, on the master's clock."
 )
-LRM_MAINTENANCE = Fact("LRM_MAINTENANCE", FactSource.READ, "The node's LRM has published mode maintenance.")
-LRM_LEAVING = Fact("LRM_LEAVING", FactSource.READ, "The node's LRM has published mode shutdown or restart.")
-SERVICES_IN_FENCE = Fact("SERVICES_IN_FENCE", FactSource.READ, "A service of the node is in state fence.")
+LRM_MAINTENANCE = read_fact("LRM_MAINTENANCE", "The node's LRM has published mode maintenance.")
+LRM_LEAVING = read_fact("LRM_LEAVING", "The node's LRM has published mode shutdown or restart.")
+SERVICES_IN_FENCE = read_fact("SERVICES_IN_FENCE", "A service of the node is in state fence.")
 
 DRAINED = MAINTENANCE_REQUESTED | LRM_MAINTENANCE
 """The node must get no services: on an operator's request, or because its LRM moves them away before a shutdown."""
 
-FREE_LOCK = Action("FREE_LOCK", Scope.LOCAL, "Free the node's lock, and keep its token.")
+FREE_LOCK = local_action("FREE_LOCK", "Free the node's lock, and keep its token.")
 
 NODE = Table(
     "node",
     THEORY,
     (
-        State("unknown", "Not seen online."),
-        State("online", "Seen online: services may be placed on it."),
-        State("maintenance", "Seen online, but its services move away, and return afterwards."),
-        State("fence", "Marked for fencing: its LRM must not renew its lock, and the master waits for that lock."),
-        State("gone", "No longer a member of the cluster."),
+        *make_states(
+            {
+                "unknown": "Not seen online.",
+                "online": "Seen online: services may be placed on it.",
+                "maintenance": "Seen online, but its services move away, and return afterwards.",
+                "fence": "Marked for fencing: its LRM must not renew its lock, and the master waits for that lock.",
+                "gone": "No longer a member of the cluster.",
+            }
+        ),
         State("removed", "Deleted from the manager status.", final=True),
     ),
     (
-        Row(
+        state_row(
             "node.unknown.fence",
-            "unknown",
             SERVICES_IN_FENCE & ~FENCED,
             "fence",
             why="the node is marked before its lock is taken",
         ),
-        Row("node.unknown.maintenance", "unknown", ONLINE & DRAINED, "maintenance", why="a reboot ends no maintenance"),
-        Row("node.unknown.online", "unknown", ONLINE, "online"),
-        Row("node.unknown.gone", "unknown", ~MEMBER, "gone"),
-        Row("node.unknown.wait", "unknown", ALWAYS, "unknown"),
-        Row("node.online.fence", "online", SERVICES_IN_FENCE & ~FENCED, "fence"),
-        Row("node.online.maintenance", "online", ONLINE & DRAINED, "maintenance"),
-        Row("node.online.lost", "online", ~ONLINE, "unknown"),
-        Row("node.online.stay", "online", ALWAYS, "online"),
-        Row("node.maintenance.fence", "maintenance", SERVICES_IN_FENCE & ~FENCED, "fence"),
-        Row(
+        state_row("node.unknown.maintenance", ONLINE & DRAINED, "maintenance", why="a reboot ends no maintenance"),
+        state_row("node.unknown.online", ONLINE, "online"),
+        state_row("node.unknown.gone", ~MEMBER, "gone"),
+        state_row("node.unknown.wait", ALWAYS, "unknown"),
+        state_row("node.online.fence", SERVICES_IN_FENCE & ~FENCED, "fence"),
+        state_row("node.online.maintenance", ONLINE & DRAINED, "maintenance"),
+        state_row("node.online.lost", ~ONLINE, "unknown"),
+        state_row("node.online.stay", ALWAYS, "online"),
+        state_row("node.maintenance.fence", SERVICES_IN_FENCE & ~FENCED, "fence"),
+        state_row(
             "node.maintenance.back",
-            "maintenance",
             ONLINE & ~DRAINED & ~LRM_LEAVING,
             "online",
             why="after a drain that has failed, services must not return to a node that is still shutting down",
         ),
-        Row("node.maintenance.lost", "maintenance", ~ONLINE, "unknown", why="a dead LRM keeps its last mode"),
-        Row("node.maintenance.stay", "maintenance", ALWAYS, "maintenance"),
-        Row("node.fence.done", "fence", FENCED, "unknown", do=(FREE_LOCK,), why="the evidence of fencing is used once"),
-        Row("node.fence.wait", "fence", ALWAYS, "fence"),
-        Row("node.gone.fence", "gone", SERVICES_IN_FENCE & ~FENCED, "fence"),
-        Row("node.gone.online", "gone", ONLINE & MEMBER, "online"),
-        Row("node.gone.forget", "gone", ABSENCE_TIMEOUT & ~MEMBER, "removed"),
-        Row("node.gone.stay", "gone", ALWAYS, "gone"),
+        state_row("node.maintenance.lost", ~ONLINE, "unknown", why="a dead LRM keeps its last mode"),
+        state_row("node.maintenance.stay", ALWAYS, "maintenance"),
+        state_row("node.fence.done", FENCED, "unknown", FREE_LOCK, why="the evidence of fencing is used once"),
+        state_row("node.fence.wait", ALWAYS, "fence"),
+        state_row("node.gone.fence", SERVICES_IN_FENCE & ~FENCED, "fence"),
+        state_row("node.gone.online", ONLINE & MEMBER, "online"),
+        state_row("node.gone.forget", ABSENCE_TIMEOUT & ~MEMBER, "removed"),
+        state_row("node.gone.stay", ALWAYS, "gone"),
     ),
 )

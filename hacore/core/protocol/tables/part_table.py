@@ -5,7 +5,8 @@ See :data:`THEORY`, and docs/protocol.md for how the tables work together.
 
 from __future__ import annotations
 
-from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
+from hacore.core.protocol.notation import device_fact, local_action, local_fact, make_states, service_action, state_row
+from hacore.core.protocol.table import ALWAYS, Row, Table
 
 THEORY = """
 A plain service has one part, and a group has one per member. Each part has its own state in this table. Its monitor,
@@ -23,39 +24,33 @@ The events are the answer of a monitor, the end of a start or stop, a deadline, 
 6. The worker's table sees the service as stopped only if all its parts are.
 """
 
-SEEN_RUNNING = Fact("SEEN_RUNNING", FactSource.DEVICE, "The monitor has just found the part running.")
-SEEN_STARTING = Fact("SEEN_STARTING", FactSource.DEVICE, "The monitor has just found that its start is in progress.")
-SEEN_ABSENT = Fact("SEEN_ABSENT", FactSource.DEVICE, "The monitor has just found nothing of the part.")
-SEEN_BROKEN = Fact(
+SEEN_RUNNING = device_fact("SEEN_RUNNING", "The monitor has just found the part running.")
+SEEN_STARTING = device_fact("SEEN_STARTING", "The monitor has just found that its start is in progress.")
+SEEN_ABSENT = device_fact("SEEN_ABSENT", "The monitor has just found nothing of the part.")
+SEEN_BROKEN = device_fact(
     "SEEN_BROKEN",
-    FactSource.DEVICE,
     "The monitor has just found that the part has failed, or has timed out three times in a row since its start.",
 )
-NO_ANSWER = Fact("NO_ANSWER", FactSource.DEVICE, "The monitor has just ended without a clear answer, or is overdue.")
-MONITOR_FAILING = Fact("MONITOR_FAILING", FactSource.LOCAL, "The last three monitors have had no clear answer.")
-UNHEALTHY = Fact("UNHEALTHY", FactSource.LOCAL, "The part's health check has failed too often in a row.")
-RECORDED = Fact("RECORDED", FactSource.DEVICE, "The part was started or found here, and no stop has succeeded since.")
-ACTION_DONE = Fact(
-    "ACTION_DONE", FactSource.LOCAL, "The start has just returned, or the stop has just verified the part's end."
-)
-ACTION_FAILED = Fact("ACTION_FAILED", FactSource.LOCAL, "The start or stop has just failed, perhaps halfway.")
-START_REFUSED = Fact("START_REFUSED", FactSource.LOCAL, "The start has just failed before it has started anything.")
-RUN_REQUESTED = Fact("RUN_REQUESTED", FactSource.LOCAL, "The worker is starting or repairing the service.")
-END_REQUESTED = Fact("END_REQUESTED", FactSource.LOCAL, "The worker is stopping the service.")
-EARLIER_READY = Fact(
+NO_ANSWER = device_fact("NO_ANSWER", "The monitor has just ended without a clear answer, or is overdue.")
+MONITOR_FAILING = local_fact("MONITOR_FAILING", "The last three monitors have had no clear answer.")
+UNHEALTHY = local_fact("UNHEALTHY", "The part's health check has failed too often in a row.")
+RECORDED = device_fact("RECORDED", "The part was started or found here, and no stop has succeeded since.")
+ACTION_DONE = local_fact("ACTION_DONE", "The start has just returned, or the stop has just verified the part's end.")
+ACTION_FAILED = local_fact("ACTION_FAILED", "The start or stop has just failed, perhaps halfway.")
+START_REFUSED = local_fact("START_REFUSED", "The start has just failed before it has started anything.")
+RUN_REQUESTED = local_fact("RUN_REQUESTED", "The worker is starting or repairing the service.")
+END_REQUESTED = local_fact("END_REQUESTED", "The worker is stopping the service.")
+EARLIER_READY = local_fact(
     "EARLIER_READY",
-    FactSource.LOCAL,
     "Each part before this one was found running, has not failed since, and awaits no first health check.",
 )
-EARLIER_DOWN = Fact("EARLIER_DOWN", FactSource.LOCAL, "A part before this one has failed, stops or has ended.")
-LATER_ENDED = Fact("LATER_ENDED", FactSource.LOCAL, "Each part after this one has ended.")
-TRIED = Fact(
-    "TRIED", FactSource.LOCAL, "It has failed during the current start or repair, or its current stop has failed."
-)
+EARLIER_DOWN = local_fact("EARLIER_DOWN", "A part before this one has failed, stops or has ended.")
+LATER_ENDED = local_fact("LATER_ENDED", "Each part after this one has ended.")
+TRIED = local_fact("TRIED", "It has failed during the current start or repair, or its current stop has failed.")
 
-START_PART = Action("START_PART", Scope.SERVICE, "Record the part's start, and start it, in the background.")
-STOP_PART = Action("STOP_PART", Scope.SERVICE, "Stop the part, verify its end, remove its record; in the background.")
-REPORT_FAILURE = Action("REPORT_FAILURE", Scope.LOCAL, "Report why the part, its start or its stop has failed.")
+START_PART = service_action("START_PART", "Record the part's start, and start it, in the background.")
+STOP_PART = service_action("STOP_PART", "Stop the part, verify its end, remove its record; in the background.")
+REPORT_FAILURE = local_action("REPORT_FAILURE", "Report why the part, its start or its stop has failed.")
 
 DOWN_STATES = frozenset({"stopped", "failed", "stopping", "stuck"})
 
@@ -67,94 +62,86 @@ MUST_STOP = (END_REQUESTED | (RUN_REQUESTED & EARLIER_DOWN)) & LATER_ENDED
 def _observation_rows(state: str) -> tuple[Row, ...]:
     """Return the rows by which the state follows a monitor's clear answer."""
     rows = (
-        Row(f"part.{state}.absent", state, NEVER_STARTED, "stopped"),
-        Row(f"part.{state}.failed", state, HAS_FAILED, "failed", do=(REPORT_FAILURE,)),
-        Row(f"part.{state}.pending", state, SEEN_STARTING, "starting"),
-        Row(f"part.{state}.up", state, SEEN_RUNNING, "running"),
+        state_row(f"part.{state}.absent", NEVER_STARTED, "stopped"),
+        state_row(f"part.{state}.failed", HAS_FAILED, "failed", REPORT_FAILURE),
+        state_row(f"part.{state}.pending", SEEN_STARTING, "starting"),
+        state_row(f"part.{state}.up", SEEN_RUNNING, "running"),
     )
     return tuple(row for row in rows if row.target != state)
 
 
 def _broken_rows(state: str) -> tuple[Row, ...]:
     return (
-        Row(f"part.{state}.absent", state, NEVER_STARTED, "stopped"),
-        Row(f"part.{state}.up", state, SEEN_RUNNING & ~UNHEALTHY, "running", why="it has recovered"),
-        Row(
+        state_row(f"part.{state}.absent", NEVER_STARTED, "stopped"),
+        state_row(f"part.{state}.up", SEEN_RUNNING & ~UNHEALTHY, "running", why="it has recovered"),
+        state_row(
             f"part.{state}.stop",
-            state,
             (RUN_REQUESTED | END_REQUESTED) & LATER_ENDED & ~TRIED,
             "stopping",
-            do=(STOP_PART,),
+            STOP_PART,
             why="only a stop shows that nothing of the part is left",
         ),
-        Row(f"part.{state}.wait", state, ALWAYS, state),
+        state_row(f"part.{state}.wait", ALWAYS, state),
     )
 
 
 PART = Table(
     "part",
     THEORY,
-    (
-        State("unknown", "No recent monitor has had a clear answer."),
-        State("stopped", "The part has ended, or was not started."),
-        State("launching", "Its start action runs."),
-        State("starting", "Its start action has returned, but no monitor has found the start complete."),
-        State("running", "The last monitor has found it running."),
-        State("failed", "It does not work, and may not have ended."),
-        State("stopping", "Its stop action runs."),
-        State("stuck", "Its stop has failed."),
+    make_states(
+        {
+            "unknown": "No recent monitor has had a clear answer.",
+            "stopped": "The part has ended, or was not started.",
+            "launching": "Its start action runs.",
+            "starting": "Its start action has returned, but no monitor has found the start complete.",
+            "running": "The last monitor has found it running.",
+            "failed": "It does not work, and may not have ended.",
+            "stopping": "Its stop action runs.",
+            "stuck": "Its stop has failed.",
+        }
     ),
     (
         *_observation_rows("unknown"),
-        Row(
+        state_row(
             "part.unknown.stop",
-            "unknown",
             MUST_STOP & (RECORDED | MONITOR_FAILING),
             "stopping",
-            do=(STOP_PART,),
+            STOP_PART,
             why="a stop needs no monitor; but the agent of a part that was never started may be unable to stop it",
         ),
-        Row("part.unknown.wait", "unknown", ALWAYS, "unknown"),
+        state_row("part.unknown.wait", ALWAYS, "unknown"),
         *_observation_rows("stopped"),
-        Row("part.stopped.no_answer", "stopped", NO_ANSWER, "unknown", why="old evidence shows no end"),
-        Row(
-            "part.stopped.start",
-            "stopped",
-            RUN_REQUESTED & EARLIER_READY & LATER_ENDED & ~TRIED,
-            "launching",
-            do=(START_PART,),
-        ),
-        Row("part.stopped.wait", "stopped", ALWAYS, "stopped"),
-        Row("part.launching.done", "launching", ACTION_DONE, "starting"),
-        Row("part.launching.refused", "launching", START_REFUSED, "stopped", do=(REPORT_FAILURE,)),
-        Row(
+        state_row("part.stopped.no_answer", NO_ANSWER, "unknown", why="old evidence shows no end"),
+        state_row("part.stopped.start", RUN_REQUESTED & EARLIER_READY & LATER_ENDED & ~TRIED, "launching", START_PART),
+        state_row("part.stopped.wait", ALWAYS, "stopped"),
+        state_row("part.launching.done", ACTION_DONE, "starting"),
+        state_row("part.launching.refused", START_REFUSED, "stopped", REPORT_FAILURE),
+        state_row(
             "part.launching.failed",
-            "launching",
             ACTION_FAILED,
             "failed",
-            do=(REPORT_FAILURE,),
+            REPORT_FAILURE,
             why="a stop follows, whatever the monitor would answer",
         ),
-        Row("part.launching.wait", "launching", ALWAYS, "launching", why="an interrupted start may complete later"),
+        state_row("part.launching.wait", ALWAYS, "launching", why="an interrupted start may complete later"),
         *_observation_rows("starting"),
-        Row(
+        state_row(
             "part.starting.unconfirmed",
-            "starting",
             MONITOR_FAILING,
             "failed",
-            do=(REPORT_FAILURE,),
+            REPORT_FAILURE,
             why="another node is tried if no monitor can confirm a start here",
         ),
-        Row("part.starting.stop", "starting", MUST_STOP, "stopping", do=(STOP_PART,)),
-        Row("part.starting.wait", "starting", ALWAYS, "starting"),
+        state_row("part.starting.stop", MUST_STOP, "stopping", STOP_PART),
+        state_row("part.starting.wait", ALWAYS, "starting"),
         *_observation_rows("running"),
-        Row("part.running.no_answer", "running", NO_ANSWER, "unknown"),
-        Row("part.running.stop", "running", MUST_STOP, "stopping", do=(STOP_PART,)),
-        Row("part.running.wait", "running", ALWAYS, "running"),
+        state_row("part.running.no_answer", NO_ANSWER, "unknown"),
+        state_row("part.running.stop", MUST_STOP, "stopping", STOP_PART),
+        state_row("part.running.wait", ALWAYS, "running"),
         *_broken_rows("failed"),
-        Row("part.stopping.done", "stopping", ACTION_DONE, "stopped"),
-        Row("part.stopping.failed", "stopping", ACTION_FAILED, "stuck", do=(REPORT_FAILURE,)),
-        Row("part.stopping.wait", "stopping", ALWAYS, "stopping"),
+        state_row("part.stopping.done", ACTION_DONE, "stopped"),
+        state_row("part.stopping.failed", ACTION_FAILED, "stuck", REPORT_FAILURE),
+        state_row("part.stopping.wait", ALWAYS, "stopping"),
         *_broken_rows("stuck"),
     ),
     assumptions=(~(RUN_REQUESTED & END_REQUESTED),),

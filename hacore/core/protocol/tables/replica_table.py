@@ -5,7 +5,17 @@ See :data:`THEORY`, and docs/protocol.md for how the tables work together.
 
 from __future__ import annotations
 
-from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
+from hacore.core.protocol.notation import (
+    device_fact,
+    local_action,
+    local_fact,
+    make_states,
+    read_fact,
+    state_row,
+    store_action,
+    store_fact,
+)
+from hacore.core.protocol.table import ALWAYS, Table
 from hacore.core.protocol.tables import GRANTED, QUORATE
 
 THEORY = """
@@ -26,69 +36,70 @@ the peer, and before a promotion without the peer.
    about to be fenced, cannot outdate the replica that the service needs.
 """
 
-FOR_START = Fact("FOR_START", FactSource.LOCAL, "A worker is about to start the service that uses the data.")
-FOR_CLAIM = Fact("FOR_CLAIM", FactSource.LOCAL, "The device waits for a claim.")
-RECORDED_CURRENT = Fact(
-    "RECORDED_CURRENT", FactSource.READ, "There is no record, or it is valid and names this node's replica as current."
+FOR_START = local_fact("FOR_START", "A worker is about to start the service that uses the data.")
+FOR_CLAIM = local_fact("FOR_CLAIM", "The device waits for a claim.")
+RECORDED_CURRENT = read_fact(
+    "RECORDED_CURRENT", "There is no record, or it is valid and names this node's replica as current."
 )
-RECORD_DAMAGED = Fact("RECORD_DAMAGED", FactSource.READ, "The record exists, but is invalid.")
-NEEDED_ELSEWHERE = Fact(
+RECORD_DAMAGED = read_fact("RECORD_DAMAGED", "The record exists, but is invalid.")
+NEEDED_ELSEWHERE = local_fact(
     "NEEDED_ELSEWHERE",
-    FactSource.LOCAL,
     "The remembered manager status holds no disarm request, and has a service that uses the data, and that is not new "
     "and may run on another node, or is leaving a lost node.",
 )
-RECORD_ACCURATE = Fact(
-    "RECORD_ACCURATE", FactSource.DEVICE, "The remembered record names exactly the nodes whose disks are up to date."
+RECORD_ACCURATE = device_fact(
+    "RECORD_ACCURATE", "The remembered record names exactly the nodes whose disks are up to date."
 )
-PEER_UP_TO_DATE = Fact("PEER_UP_TO_DATE", FactSource.DEVICE, "The peer is connected, and its disk is up to date.")
-PEER_RECORDED = Fact("PEER_RECORDED", FactSource.LOCAL, "There was no record, or the remembered one names the peer.")
-DETECTS_LAG = Fact("DETECTS_LAG", FactSource.DEVICE, "This node is primary, or its disk is up to date.")
-WRITES_HERE = Fact("WRITES_HERE", FactSource.DEVICE, "This node is primary, and its disk is up to date.")
-RECORD_UNCHANGED = Fact("RECORD_UNCHANGED", FactSource.STORE, "The record is as it was remembered.")
-ASSIGNMENT_UNCHANGED = Fact("ASSIGNMENT_UNCHANGED", FactSource.STORE, "The manager status is as it was remembered.")
+PEER_UP_TO_DATE = device_fact("PEER_UP_TO_DATE", "The peer is connected, and its disk is up to date.")
+PEER_RECORDED = local_fact("PEER_RECORDED", "There was no record, or the remembered one names the peer.")
+DETECTS_LAG = device_fact("DETECTS_LAG", "This node is primary, or its disk is up to date.")
+WRITES_HERE = device_fact("WRITES_HERE", "This node is primary, and its disk is up to date.")
+RECORD_UNCHANGED = store_fact("RECORD_UNCHANGED", "The record is as it was remembered.")
+ASSIGNMENT_UNCHANGED = store_fact("ASSIGNMENT_UNCHANGED", "The manager status is as it was remembered.")
 
-REMEMBER_RECORD = Action("REMEMBER_RECORD", Scope.LOCAL, "Remember the record and the manager status as just read.")
-NOTE_DISKS = Action("NOTE_DISKS", Scope.LOCAL, "Note which disks are up to date.")
-RECORD_DISKS = Action("RECORD_DISKS", Scope.STORE, "Record the noted disks as current, and no others.")
-CLAIM = Action("CLAIM", Scope.STORE, "Record this node's replica as the only current one.")
+REMEMBER_RECORD = local_action("REMEMBER_RECORD", "Remember the record and the manager status as just read.")
+NOTE_DISKS = local_action("NOTE_DISKS", "Note which disks are up to date.")
+RECORD_DISKS = store_action("RECORD_DISKS", "Record the noted disks as current, and no others.")
+CLAIM = store_action("CLAIM", "Record this node's replica as the only current one.")
 
 REPLICA = Table(
     "replica",
     THEORY,
     (
-        State("begin", "The record is read."),
-        State("inspecting", "The device is inspected."),
-        State("recording", "The record differs from what the device shows."),
-        State("claiming", "This node is about to write without its peer, or does already."),
-        State("answered", "The transaction has ended."),
-        State("done", "The start may proceed, the claim is granted, or the check is complete.", final=True),
-        State("refused", "This node must not use the data alone.", final=True),
-        State("again", "Nothing is decided, so the run must be repeated.", final=True),
+        *make_states(
+            {
+                "begin": "The record is read.",
+                "inspecting": "The device is inspected.",
+                "recording": "The record differs from what the device shows.",
+                "claiming": "This node is about to write without its peer, or does already.",
+                "answered": "The transaction has ended.",
+            }
+        ),
+        *make_states(
+            {
+                "done": "The start may proceed, the claim is granted, or the check is complete.",
+                "refused": "This node must not use the data alone.",
+                "again": "Nothing is decided, so the run must be repeated.",
+            },
+            final=True,
+        ),
     ),
     (
-        Row("replica.begin.unread", "begin", ~QUORATE | RECORD_DAMAGED, "again"),
-        Row("replica.begin.outdated", "begin", ~RECORDED_CURRENT, "refused"),
-        Row("replica.begin.start", "begin", FOR_START, "done"),
-        Row("replica.begin.claim", "begin", FOR_CLAIM, "claiming", do=(REMEMBER_RECORD,)),
-        Row("replica.begin.check", "begin", ALWAYS, "inspecting", do=(REMEMBER_RECORD,)),
-        Row("replica.inspecting.accurate", "inspecting", RECORD_ACCURATE, "done"),
-        Row("replica.inspecting.diskless", "inspecting", ~DETECTS_LAG & ~PEER_RECORDED, "done"),
-        Row("replica.inspecting.connected", "inspecting", PEER_UP_TO_DATE, "recording", do=(NOTE_DISKS,)),
-        Row("replica.inspecting.alone", "inspecting", WRITES_HERE, "claiming"),
-        Row("replica.inspecting.idle", "inspecting", ALWAYS, "done", why="this node confirms no writes"),
-        Row("replica.recording.write", "recording", ALWAYS, "answered", do=(RECORD_DISKS,), given=(RECORD_UNCHANGED,)),
-        Row("replica.claiming.foreign", "claiming", NEEDED_ELSEWHERE, "refused"),
-        Row(
-            "replica.claiming.write",
-            "claiming",
-            ALWAYS,
-            "answered",
-            do=(CLAIM,),
-            given=(RECORD_UNCHANGED, ASSIGNMENT_UNCHANGED),
-        ),
-        Row("replica.answered.granted", "answered", GRANTED, "done"),
-        Row("replica.answered.unconfirmed", "answered", ALWAYS, "again", why="it may have taken effect, or not"),
+        state_row("replica.begin.unread", ~QUORATE | RECORD_DAMAGED, "again"),
+        state_row("replica.begin.outdated", ~RECORDED_CURRENT, "refused"),
+        state_row("replica.begin.start", FOR_START, "done"),
+        state_row("replica.begin.claim", FOR_CLAIM, "claiming", REMEMBER_RECORD),
+        state_row("replica.begin.check", ALWAYS, "inspecting", REMEMBER_RECORD),
+        state_row("replica.inspecting.accurate", RECORD_ACCURATE, "done"),
+        state_row("replica.inspecting.diskless", ~DETECTS_LAG & ~PEER_RECORDED, "done"),
+        state_row("replica.inspecting.connected", PEER_UP_TO_DATE, "recording", NOTE_DISKS),
+        state_row("replica.inspecting.alone", WRITES_HERE, "claiming"),
+        state_row("replica.inspecting.idle", ALWAYS, "done", why="this node confirms no writes"),
+        state_row("replica.recording.write", ALWAYS, "answered", RECORD_DISKS, given=(RECORD_UNCHANGED,)),
+        state_row("replica.claiming.foreign", NEEDED_ELSEWHERE, "refused"),
+        state_row("replica.claiming.write", ALWAYS, "answered", CLAIM, given=(RECORD_UNCHANGED, ASSIGNMENT_UNCHANGED)),
+        state_row("replica.answered.granted", GRANTED, "done"),
+        state_row("replica.answered.unconfirmed", ALWAYS, "again", why="it may have taken effect, or not"),
     ),
     assumptions=(~(FOR_START & FOR_CLAIM), ~(RECORD_DAMAGED & RECORDED_CURRENT)),
 )

@@ -5,7 +5,8 @@ See :data:`THEORY`, and docs/protocol.md for how the tables work together.
 
 from __future__ import annotations
 
-from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Guard, Row, Scope, State, Table
+from hacore.core.protocol.notation import local_action, make_states, read_fact, state_row
+from hacore.core.protocol.table import ALWAYS, Action, Guard, Row, Table
 from hacore.core.protocol.tables import FENCED, MAINTENANCE_REQUESTED, SERVICES_MAY_HAVE_MOVED
 
 THEORY = """
@@ -57,236 +58,182 @@ transaction by the row ``crm.master.write``.
     nothing that was known about the service counts afterwards, and it becomes ``new`` on its configured node.
 """
 
-WANT_STARTED = Fact(
+WANT_STARTED = read_fact(
     "WANT_STARTED",
-    FactSource.READ,
     "The requested state is started, and neither a shutdown of the cluster nor a dependency stops the service.",
 )
-WANT_DISABLED = Fact(
-    "WANT_DISABLED", FactSource.READ, "The requested state is disabled, or a shutdown of the cluster stops the service."
+WANT_DISABLED = read_fact(
+    "WANT_DISABLED", "The requested state is disabled, or a shutdown of the cluster stops the service."
 )
-SUCCEEDED = Fact("SUCCEEDED", FactSource.READ, "The LRM answered this request with success.")
-START_FAILED = Fact(
-    "START_FAILED",
-    FactSource.READ,
-    "The LRM answered this request: the service could not be started here, or does not belong here.",
+SUCCEEDED = read_fact("SUCCEEDED", "The LRM answered this request with success.")
+START_FAILED = read_fact(
+    "START_FAILED", "The LRM answered this request: the service could not be started here, or does not belong here."
 )
-WRONG_NODE = Fact(
-    "WRONG_NODE", FactSource.READ, "The LRM answered this request: the service does not belong on this node."
+WRONG_NODE = read_fact("WRONG_NODE", "The LRM answered this request: the service does not belong on this node.")
+FOUND_DOWN = read_fact("FOUND_DOWN", "The LRM answered this request: the service had been running, and was found down.")
+UNDETERMINED = read_fact(
+    "UNDETERMINED", "The LRM answered this request: it could not be determined whether the service runs."
 )
-FOUND_DOWN = Fact(
-    "FOUND_DOWN", FactSource.READ, "The LRM answered this request: the service had been running, and was found down."
-)
-UNDETERMINED = Fact(
-    "UNDETERMINED",
-    FactSource.READ,
-    "The LRM answered this request: it could not be determined whether the service runs.",
-)
-RUNS_NOWHERE_ELSE = Fact(
+RUNS_NOWHERE_ELSE = read_fact(
     "RUNS_NOWHERE_ELSE",
-    FactSource.READ,
     "The service has come from another node, or all other nodes, except lost ones whose lock has ended, have "
     "reported for this request that the service does not run there.",
 )
-CHANGE_HELD_BACK = Fact(
-    "CHANGE_HELD_BACK", FactSource.READ, "The service's configuration has a change that the master has not admitted."
+CHANGE_HELD_BACK = read_fact(
+    "CHANGE_HELD_BACK", "The service's configuration has a change that the master has not admitted."
 )
-FOUND_ELSEWHERE = Fact(
+FOUND_ELSEWHERE = read_fact(
     "FOUND_ELSEWHERE",
-    FactSource.READ,
     "Another node has reported for this request that the service runs there, or that this cannot be determined.",
 )
-HELD_ELSEWHERE = Fact(
+HELD_ELSEWHERE = read_fact(
     "HELD_ELSEWHERE",
-    FactSource.READ,
     "The LRM answered this request: nothing of the service is left here, and a node that has not released it has it.",
 )
-REGISTERED = Fact(
-    "REGISTERED", FactSource.READ, "The service's type can be started only on the node with which it is registered."
+REGISTERED = read_fact("REGISTERED", "The service's type can be started only on the node with which it is registered.")
+RELEASE_OUTDATED = read_fact(
+    "RELEASE_OUTDATED", "A node that the record lists as having released the service is online again."
 )
-RELEASE_OUTDATED = Fact(
-    "RELEASE_OUTDATED", FactSource.READ, "A node that the record lists as having released the service is online again."
+ARRIVED = read_fact("ARRIVED", "The record notes that the service has come from another node.")
+FOLLOWED = read_fact("FOLLOWED", "The record notes that the service was moved to its node without hacore.")
+HANDED_OVER = read_fact("HANDED_OVER", "The record notes that operators may have moved the frozen service.")
+STOP_FAILED = read_fact("STOP_FAILED", "The LRM answered this request: the service could not be stopped or moved.")
+CLEANUP_FAILED = read_fact(
+    "CLEANUP_FAILED", "The LRM's last problem with the service: it is broken, and could not be stopped."
 )
-ARRIVED = Fact("ARRIVED", FactSource.READ, "The record notes that the service has come from another node.")
-FOLLOWED = Fact("FOLLOWED", FactSource.READ, "The record notes that the service was moved to its node without hacore.")
-HANDED_OVER = Fact("HANDED_OVER", FactSource.READ, "The record notes that operators may have moved the frozen service.")
-STOP_FAILED = Fact(
-    "STOP_FAILED", FactSource.READ, "The LRM answered this request: the service could not be stopped or moved."
-)
-CLEANUP_FAILED = Fact(
-    "CLEANUP_FAILED",
-    FactSource.READ,
-    "The LRM's last problem with the service: it is broken, and could not be stopped.",
-)
-FENCE_IF_STUCK = Fact(
+FENCE_IF_STUCK = read_fact(
     "FENCE_IF_STUCK",
-    FactSource.READ,
     "The service is configured so that its node is fenced if a stop fails there, and the store can spare that node.",
 )
-ANSWERED = Fact("ANSWERED", FactSource.READ, "The LRM has answered this request, with any outcome.")
-START_RECORDED = Fact(
-    "START_RECORDED",
-    FactSource.READ,
-    "The record already shows the service as running, without failed starts or releases.",
+ANSWERED = read_fact("ANSWERED", "The LRM has answered this request, with any outcome.")
+START_RECORDED = read_fact(
+    "START_RECORDED", "The record already shows the service as running, without failed starts or releases."
 )
-NODE_ONLINE = Fact("NODE_ONLINE", FactSource.READ, "The service's node is online.")
-NODE_LOST = Fact(
+NODE_ONLINE = read_fact("NODE_ONLINE", "The service's node is online.")
+NODE_LOST = read_fact(
     "NODE_LOST",
-    FactSource.READ,
     "The service's node was last seen online longer ago than the offline delay, or reports a fault for which the "
     "rule for remedies permits its fencing, or an operator requests its fencing. Rule 11 has an exception.",
 )
-NODE_OVERDUE = Fact(
+NODE_OVERDUE = read_fact(
     "NODE_OVERDUE",
-    FactSource.READ,
     "The service's node was last seen online longer ago than a reboot may take, or reports a fault for which the "
     "rule for remedies permits its fencing; or it is lost, and its LRM has published mode shutdown.",
 )
-NODE_OFF = Fact(
+NODE_OFF = read_fact(
     "NODE_OFF",
-    FactSource.READ,
     "The service's node was verified to be off after its lock was written last, by its devices or by an operator.",
 )
-IN_MAINTENANCE = Fact("IN_MAINTENANCE", FactSource.READ, "The service's node is in maintenance.")
-LRM_RESTARTING = Fact(
-    "LRM_RESTARTING",
-    FactSource.READ,
-    "The LRM of the service's node requests release for a restart: its mode is restart.",
+IN_MAINTENANCE = read_fact("IN_MAINTENANCE", "The service's node is in maintenance.")
+LRM_RESTARTING = read_fact(
+    "LRM_RESTARTING", "The LRM of the service's node requests release for a restart: its mode is restart."
 )
-LRM_ACTIVE = Fact(
-    "LRM_ACTIVE",
-    FactSource.READ,
-    "The LRM of the service's node is in mode active: it owns its lock, and its watchdog is armed.",
+LRM_ACTIVE = read_fact(
+    "LRM_ACTIVE", "The LRM of the service's node is in mode active: it owns its lock, and its watchdog is armed."
 )
-NEW_RELEASE_REQUESTED = Fact(
+NEW_RELEASE_REQUESTED = read_fact(
     "NEW_RELEASE_REQUESTED",
-    FactSource.READ,
     "The LRM of the service's node requests release (mode restart or disarm), with a generation other than the "
     "record's.",
 )
-DISARMING = Fact("DISARMING", FactSource.READ, "A disarm request is being carried out.")
-REBALANCE = Fact("REBALANCE", FactSource.READ, "The setting rebalance_on_start is true.")
-BETTER_NODE_FOUND = Fact(
-    "BETTER_NODE_FOUND", FactSource.READ, "Placement now chooses another node than the service's own."
-)
-MOVE_PAUSED = Fact(
+DISARMING = read_fact("DISARMING", "A disarm request is being carried out.")
+REBALANCE = read_fact("REBALANCE", "The setting rebalance_on_start is true.")
+BETTER_NODE_FOUND = read_fact("BETTER_NODE_FOUND", "Placement now chooses another node than the service's own.")
+MOVE_PAUSED = read_fact(
     "MOVE_PAUSED",
-    FactSource.READ,
     "The last move has failed, and the pause after it, which grows, has not ended. After a failed stop of the service "
     "or a companion, the pause lasts until an operator acts.",
 )
-LIVE_MIGRATABLE = Fact("LIVE_MIGRATABLE", FactSource.READ, "The service's type can move while it runs.")
-STOP_REQUESTED = Fact("STOP_REQUESTED", FactSource.READ, "The pending command is stop.")
-MIGRATE_REQUESTED = Fact(
+LIVE_MIGRATABLE = read_fact("LIVE_MIGRATABLE", "The service's type can move while it runs.")
+STOP_REQUESTED = read_fact("STOP_REQUESTED", "The pending command is stop.")
+MIGRATE_REQUESTED = read_fact(
     "MIGRATE_REQUESTED",
-    FactSource.READ,
     "The pending command is migrate, to another online node that has room and that the rules allow.",
 )
-RELOCATE_REQUESTED = Fact(
+RELOCATE_REQUESTED = read_fact(
     "RELOCATE_REQUESTED",
-    FactSource.READ,
     "The pending command is relocate, to another online node that has room and that the rules allow.",
 )
-CONFIGURED_ELSEWHERE = Fact(
+CONFIGURED_ELSEWHERE = read_fact(
     "CONFIGURED_ELSEWHERE",
-    FactSource.READ,
     "The resources document places the service on another node than the record does, and no side effect prevents that.",
 )
-MAY_RUN_AT_TARGET = Fact(
-    "MAY_RUN_AT_TARGET",
-    FactSource.READ,
-    "The record still names the target of a live move, so the service may already run there.",
+MAY_RUN_AT_TARGET = read_fact(
+    "MAY_RUN_AT_TARGET", "The record still names the target of a live move, so the service may already run there."
 )
-NODE_FOUND = Fact("NODE_FOUND", FactSource.READ, "Placement finds a node for the service.")
-LACKS_ROOM = Fact(
+NODE_FOUND = read_fact("NODE_FOUND", "Placement finds a node for the service.")
+LACKS_ROOM = read_fact(
     "LACKS_ROOM",
-    FactSource.READ,
     "The service should run and is known not to. Too little memory is free on its node, which is not lost, or on all "
     "the nodes that could take it from a node in maintenance.",
 )
-BLOCKED_REPORTED = Fact(
-    "BLOCKED_REPORTED",
-    FactSource.READ,
-    "The record notes that an obstacle to the start was reported.",
+BLOCKED_REPORTED = read_fact("BLOCKED_REPORTED", "The record notes that an obstacle to the start was reported.")
+STOP_CHOSEN = read_fact(
+    "STOP_CHOSEN", "The configured state is started, so no operator wants the service to stay stopped."
 )
-STOP_CHOSEN = Fact(
-    "STOP_CHOSEN", FactSource.READ, "The configured state is started, so no operator wants the service to stay stopped."
-)
-STOP_TRIED = Fact(
-    "STOP_TRIED", FactSource.READ, "The record notes that the service was disabled, but could not be stopped."
-)
+STOP_TRIED = read_fact("STOP_TRIED", "The record notes that the service was disabled, but could not be stopped.")
 
-SET_TARGET = Action("SET_TARGET", Scope.LOCAL, "The record's target becomes the node that placement chooses.")
-TAKE_COMMAND = Action(
-    "TAKE_COMMAND", Scope.LOCAL, "The record takes target and timeout from the pending command, which is then removed."
+SET_TARGET = local_action("SET_TARGET", "The record's target becomes the node that placement chooses.")
+TAKE_COMMAND = local_action(
+    "TAKE_COMMAND", "The record takes target and timeout from the pending command, which is then removed."
 )
-WANT_STOP = Action("WANT_STOP", Scope.LOCAL, "The requested state becomes stopped.")
-ASSIGN_TARGET_NODE = Action(
-    "ASSIGN_TARGET_NODE",
-    Scope.LOCAL,
-    "The target becomes the service's node, in the record and in the resources document.",
+WANT_STOP = local_action("WANT_STOP", "The requested state becomes stopped.")
+ASSIGN_TARGET_NODE = local_action(
+    "ASSIGN_TARGET_NODE", "The target becomes the service's node, in the record and in the resources document."
 )
-ASSIGN_HOLDER = Action(
+ASSIGN_HOLDER = local_action(
     "ASSIGN_HOLDER",
-    Scope.LOCAL,
     "The holder becomes the service's node, and the record notes why. Earlier power-offs of that node no longer count.",
 )
-KEEP_TARGET = Action("KEEP_TARGET", Scope.LOCAL, "The record keeps its target.")
-ASSIGN_FOUND_NODE = Action(
+KEEP_TARGET = local_action("KEEP_TARGET", "The record keeps its target.")
+ASSIGN_FOUND_NODE = local_action(
     "ASSIGN_FOUND_NODE",
-    Scope.LOCAL,
     "The node that placement chooses becomes the service's node, in the record and in the resources document.",
 )
-ADOPT_CONFIGURED_NODE = Action(
-    "ADOPT_CONFIGURED_NODE", Scope.LOCAL, "The record's node becomes the one that the resources document names."
+ADOPT_CONFIGURED_NODE = local_action(
+    "ADOPT_CONFIGURED_NODE", "The record's node becomes the one that the resources document names."
 )
-RECORD_RUNNING = Action(
-    "RECORD_RUNNING",
-    Scope.LOCAL,
-    "The record shows the service as running, and its failed starts and releases are cleared.",
+RECORD_RUNNING = local_action(
+    "RECORD_RUNNING", "The record shows the service as running, and its failed starts and releases are cleared."
 )
-RECORD_FAILURE = Action("RECORD_FAILURE", Scope.LOCAL, "The node is added to the record's failed nodes.")
-RECORD_FAILED_MOVE = Action(
-    "RECORD_FAILED_MOVE", Scope.LOCAL, "The record notes the target and the reason, and placement avoids that node."
+RECORD_FAILURE = local_action("RECORD_FAILURE", "The node is added to the record's failed nodes.")
+RECORD_FAILED_MOVE = local_action(
+    "RECORD_FAILED_MOVE", "The record notes the target and the reason, and placement avoids that node."
 )
-RECORD_FAILED_STOP = Action(
-    "RECORD_FAILED_STOP", Scope.LOCAL, "The record counts a failed stop, so the LRM pauses longer before the next one."
+RECORD_FAILED_STOP = local_action(
+    "RECORD_FAILED_STOP", "The record counts a failed stop, so the LRM pauses longer before the next one."
 )
-RECORD_FAILED_CYCLE = Action(
+RECORD_FAILED_CYCLE = local_action(
     "RECORD_FAILED_CYCLE",
-    Scope.LOCAL,
     "The record counts a cycle in which every available node has failed, and its failed nodes are cleared.",
 )
-CLEAR_FAILURES = Action("CLEAR_FAILURES", Scope.LOCAL, "The record's failed nodes and cycles are cleared.")
-NEW_REQUEST_ID = Action(
-    "NEW_REQUEST_ID", Scope.LOCAL, "The record gets a new request id, and no longer shows the service as running."
+CLEAR_FAILURES = local_action("CLEAR_FAILURES", "The record's failed nodes and cycles are cleared.")
+NEW_REQUEST_ID = local_action(
+    "NEW_REQUEST_ID", "The record gets a new request id, and no longer shows the service as running."
 )
-ACKNOWLEDGE = Action("ACKNOWLEDGE", Scope.LOCAL, "The record takes over the generation that its LRM has published.")
-REPORT_BLOCKED = Action("REPORT_BLOCKED", Scope.LOCAL, "Report that no node was found for the service.")
-REPORT_FOUND_ELSEWHERE = Action(
-    "REPORT_FOUND_ELSEWHERE", Scope.LOCAL, "Report that the service runs, or may run, on another node."
+ACKNOWLEDGE = local_action("ACKNOWLEDGE", "The record takes over the generation that its LRM has published.")
+REPORT_BLOCKED = local_action("REPORT_BLOCKED", "Report that no node was found for the service.")
+REPORT_FOUND_ELSEWHERE = local_action(
+    "REPORT_FOUND_ELSEWHERE", "Report that the service runs, or may run, on another node."
 )
-RECORD_BLOCKED = Action("RECORD_BLOCKED", Scope.LOCAL, "The record notes that an obstacle to the start was reported.")
-RECORD_ARRIVAL = Action("RECORD_ARRIVAL", Scope.LOCAL, "The record notes that the service has come from another node.")
-RECORD_RELEASE = Action(
-    "RECORD_RELEASE", Scope.LOCAL, "The record lists the node that the service leaves as having released it."
+RECORD_BLOCKED = local_action("RECORD_BLOCKED", "The record notes that an obstacle to the start was reported.")
+RECORD_ARRIVAL = local_action("RECORD_ARRIVAL", "The record notes that the service has come from another node.")
+RECORD_RELEASE = local_action(
+    "RECORD_RELEASE", "The record lists the node that the service leaves as having released it."
 )
-END_RELEASES = Action("END_RELEASES", Scope.LOCAL, "The record no longer lists online nodes as having released it.")
-RECORD_HANDOVER = Action("RECORD_HANDOVER", Scope.LOCAL, "The record notes that operators may move the service.")
-RECORD_FOLLOWED = Action(
+END_RELEASES = local_action("END_RELEASES", "The record no longer lists online nodes as having released it.")
+RECORD_HANDOVER = local_action("RECORD_HANDOVER", "The record notes that operators may move the service.")
+RECORD_FOLLOWED = local_action(
     "RECORD_FOLLOWED",
-    Scope.LOCAL,
     "The record notes that the service was moved to its node without hacore. No earlier power-off of that node counts.",
 )
-RECORD_STOP_TRIED = Action(
-    "RECORD_STOP_TRIED", Scope.LOCAL, "The record notes that the service was disabled, but could not be stopped."
+RECORD_STOP_TRIED = local_action(
+    "RECORD_STOP_TRIED", "The record notes that the service was disabled, but could not be stopped."
 )
-CLEAR_STOP_TRIED = Action(
-    "CLEAR_STOP_TRIED", Scope.LOCAL, "The record's note of the failed stop is removed, so the stop may be tried again."
+CLEAR_STOP_TRIED = local_action(
+    "CLEAR_STOP_TRIED", "The record's note of the failed stop is removed, so the stop may be tried again."
 )
-RECORD_HOME_NODE = Action(
-    "RECORD_HOME_NODE", Scope.LOCAL, "The record holds the node in maintenance as the one to return to."
-)
+RECORD_HOME_NODE = local_action("RECORD_HOME_NODE", "The record holds the node in maintenance as the one to return to.")
 
 NODE_OFFLINE = ~NODE_ONLINE & ~IN_MAINTENANCE
 """The node's heartbeat has stopped. The node counts as lost only after the offline delay."""
@@ -297,35 +244,36 @@ LRM_GUARDS = LRM_ACTIVE & ~NODE_LOST
 LRM_TOOK_OVER = SUCCEEDED & ~NODE_LOST & RUNS_NOWHERE_ELSE
 """The LRMs' answers to a record in ``new``: from now on its own LRM guards the service, which runs on no other node."""
 
-STATES = (
-    State("new", "Just configured, or just arrived: it may run unguarded, so the LRM of its node must guard it first."),
-    State("request_start", "Does not run, and must be started: a node is chosen."),
-    State("request_start_balance", "Must be started, and moves to a better node first."),
-    State("started", "Must run on its node."),
-    State("request_stop", "Must be stopped on its node."),
-    State("stopped", "Does not run."),
-    State("migrate", "Moves to the target while it runs."),
-    State("relocate", "Is stopped, and moves to the target."),
-    State("freeze", "Left alone while its LRM restarts or the cluster is disarmed."),
-    State("fence", "Its node is lost: waits until that node is fenced."),
-    State("recovery", "It has ended on its node: waits for a new one."),
-    State("error", "Could not be stopped: left alone until an operator disables it or its node is fenced."),
+STATES = make_states(
+    {
+        "new": "Just configured, or just arrived: it may run unguarded, so the LRM of its node must guard it first.",
+        "request_start": "Does not run, and must be started: a node is chosen.",
+        "request_start_balance": "Must be started, and moves to a better node first.",
+        "started": "Must run on its node.",
+        "request_stop": "Must be stopped on its node.",
+        "stopped": "Does not run.",
+        "migrate": "Moves to the target while it runs.",
+        "relocate": "Is stopped, and moves to the target.",
+        "freeze": "Left alone while its LRM restarts or the cluster is disarmed.",
+        "fence": "Its node is lost: waits until that node is fenced.",
+        "recovery": "It has ended on its node: waits for a new one.",
+        "error": "Could not be stopped: left alone until an operator disables it or its node is fenced.",
+    }
 )
 
 
 def start_or_stop_rows(state: str, name: str, guard: Guard, *do: Action, why: str = "") -> tuple[Row, Row]:
     """Two rows: to ``started`` if that is the requested state, otherwise to ``request_stop``."""
     return (
-        Row(f"service.{state}.{name}", state, guard & WANT_STARTED, "started", do=do, why=why),
-        Row(f"service.{state}.{name}_stop", state, guard, "request_stop", do=do, why=why),
+        state_row(f"service.{state}.{name}", guard & WANT_STARTED, "started", *do, why=why),
+        state_row(f"service.{state}.{name}_stop", guard, "request_stop", *do, why=why),
     )
 
 
 def fence_if_stuck_row(state: str) -> Row:
     """A row that has the node fenced, because the service could not be stopped there, or may run on."""
-    return Row(
+    return state_row(
         f"service.{state}.fence",
-        state,
         (STOP_FAILED | UNDETERMINED) & FENCE_IF_STUCK,
         "fence",
         why="the node's end is the end of the service",
@@ -334,24 +282,24 @@ def fence_if_stuck_row(state: str) -> Row:
 
 def follow_row(state: str) -> Row:
     """A row that assigns the service to the node to which it was moved without hacore."""
-    return Row(
+    return state_row(
         f"service.{state}.follow",
-        state,
         HELD_ELSEWHERE,
         "new",
-        do=(ASSIGN_HOLDER, RECORD_ARRIVAL),
+        ASSIGN_HOLDER,
+        RECORD_ARRIVAL,
         why="it may run there, so that node's LRM must guard it",
     )
 
 
 def arrival_row(state: str, guard: Guard, *do: Action) -> Row:
     """A row that assigns a registered service to another node. It precedes the rows for all other services."""
-    return Row(
+    return state_row(
         f"service.{state}.registered",
-        state,
         guard & REGISTERED,
         "new",
-        do=(*do, RECORD_ARRIVAL),
+        *do,
+        RECORD_ARRIVAL,
         why="it may run there without hacore, so that node's LRM must guard it before the node's lock is any evidence",
     )
 
@@ -367,8 +315,8 @@ def move_rows(state: str, *first_rows: Row) -> tuple[Row, ...]:
         *first_rows,
         *((fence_if_stuck_row(state),) if state == "relocate" else ()),
         *start_or_stop_rows(state, "failed", ANSWERED, *record_failure, why="it stays where it is"),
-        Row(f"service.{state}.lost", state, NODE_LOST, "fence", do=keep_target),
-        Row(f"service.{state}.wait", state, ALWAYS, state),
+        state_row(f"service.{state}.lost", NODE_LOST, "fence", *keep_target),
+        state_row(f"service.{state}.wait", ALWAYS, state),
     )
 
 
@@ -381,242 +329,212 @@ def cold_move_rows(state: str) -> tuple[Row, ...]:
         *start_or_stop_rows(
             state, "done", SUCCEEDED, ASSIGN_TARGET_NODE, why="the source's LRM reports that it no longer runs there"
         ),
-        Row(f"service.{state}.wrong_node", state, WRONG_NODE, "error", why="where it runs is not known"),
+        state_row(f"service.{state}.wrong_node", WRONG_NODE, "error", why="where it runs is not known"),
     )
 
 
 def move_command_rows(state: str) -> tuple[Row, ...]:
     """Rows that take a pending command to move the service."""
     return (
-        Row(f"service.{state}.migrate", state, MIGRATE_REQUESTED & LIVE_MIGRATABLE, "migrate", do=(TAKE_COMMAND,)),
-        Row(f"service.{state}.relocate", state, MIGRATE_REQUESTED | RELOCATE_REQUESTED, "relocate", do=(TAKE_COMMAND,)),
+        state_row(f"service.{state}.migrate", MIGRATE_REQUESTED & LIVE_MIGRATABLE, "migrate", TAKE_COMMAND),
+        state_row(f"service.{state}.relocate", MIGRATE_REQUESTED | RELOCATE_REQUESTED, "relocate", TAKE_COMMAND),
     )
 
 
 START_ROWS = (
-    Row(
+    state_row(
         "service.new.balance",
-        "new",
         LRM_TOOK_OVER & WANT_STARTED & REBALANCE & ~ARRIVED & BETTER_NODE_FOUND,
         "request_start_balance",
-        do=(SET_TARGET,),
+        SET_TARGET,
         why="if it runs already, it stays",
     ),
-    Row(
+    state_row(
         "service.new.start",
-        "new",
         LRM_TOOK_OVER & WANT_STARTED & ~LACKS_ROOM,
         "started",
         why="from now on it is guarded; request_start would mean that it does not run",
     ),
-    Row("service.new.stop", "new", LRM_TOOK_OVER, "request_stop"),
-    Row(
+    state_row("service.new.stop", LRM_TOOK_OVER, "request_stop"),
+    state_row(
         "service.new.found_elsewhere",
-        "new",
         FOUND_ELSEWHERE & ~BLOCKED_REPORTED,
         "new",
-        do=(REPORT_FOUND_ELSEWHERE, RECORD_BLOCKED),
+        REPORT_FOUND_ELSEWHERE,
+        RECORD_BLOCKED,
         why="a start would run it twice",
     ),
-    Row(
+    state_row(
         "service.new.node_off",
-        "new",
         FOLLOWED & NODE_LOST & NODE_OFF & ~DISARMING,
         "recovery",
         why="the node's lock is no evidence, because its LRM has never guarded the service",
     ),
-    Row(
+    state_row(
         "service.new.lost",
-        "new",
         NODE_LOST & REGISTERED & ARRIVED & ~FOLLOWED & ~DISARMING & NODE_FOUND,
         "new",
-        do=(ASSIGN_FOUND_NODE, NEW_REQUEST_ID),
+        ASSIGN_FOUND_NODE,
+        NEW_REQUEST_ID,
         why="the node has not released it, so the next node starts it only if it is not registered with this one",
     ),
-    Row(
-        "service.new.wait",
-        "new",
-        ALWAYS,
-        "new",
-        why="if its node is lost, there is no way to determine whether it runs there",
+    state_row(
+        "service.new.wait", ALWAYS, "new", why="if its node is lost, there is no way to determine whether it runs there"
     ),
-    Row(
+    state_row(
         "service.request_start.no_room",
-        "request_start",
         LACKS_ROOM & (DISARMING | (~BETTER_NODE_FOUND & ~STOP_REQUESTED)),
         "request_start",
         why="it waits until a node has room; it is not frozen, because a thaw would start it",
     ),
-    Row("service.request_start.disarm", "request_start", DISARMING, "freeze", do=(ACKNOWLEDGE,)),
-    Row(
+    state_row("service.request_start.disarm", DISARMING, "freeze", ACKNOWLEDGE),
+    state_row(
         "service.request_start.balance",
-        "request_start",
         (REBALANCE | LACKS_ROOM) & BETTER_NODE_FOUND,
         "request_start_balance",
-        do=(SET_TARGET,),
+        SET_TARGET,
     ),
-    Row("service.request_start.start", "request_start", ALWAYS, "started"),
-    Row("service.request_start_balance.disarm", "request_start_balance", DISARMING, "freeze", do=(ACKNOWLEDGE,)),
+    state_row("service.request_start.start", ALWAYS, "started"),
+    state_row("service.request_start_balance.disarm", DISARMING, "freeze", ACKNOWLEDGE),
     *cold_move_rows("request_start_balance"),
 )
 
 STARTED_ROWS = (
     follow_row("started"),
-    Row("service.started.lost", "started", NODE_LOST, "fence"),
-    Row("service.started.disarm", "started", DISARMING, "freeze", do=(ACKNOWLEDGE,)),
-    Row("service.started.node_offline", "started", NODE_OFFLINE, "started", why="it may come back in time"),
-    Row("service.started.stop", "started", ~WANT_STARTED, "request_stop"),
+    state_row("service.started.lost", NODE_LOST, "fence"),
+    state_row("service.started.disarm", DISARMING, "freeze", ACKNOWLEDGE),
+    state_row("service.started.node_offline", NODE_OFFLINE, "started", why="it may come back in time"),
+    state_row("service.started.stop", ~WANT_STARTED, "request_stop"),
     *move_command_rows("started"),
-    Row("service.started.command_stop", "started", STOP_REQUESTED, "request_stop", do=(TAKE_COMMAND, WANT_STOP)),
-    Row(
+    state_row("service.started.command_stop", STOP_REQUESTED, "request_stop", TAKE_COMMAND, WANT_STOP),
+    state_row(
         "service.started.freeze",
-        "started",
         LRM_RESTARTING,
         "freeze",
-        do=(ACKNOWLEDGE,),
+        ACKNOWLEDGE,
         why="the answer to the LRM's request for release",
     ),
-    Row(
+    state_row(
         "service.started.start_elsewhere",
-        "started",
         START_FAILED & BETTER_NODE_FOUND,
         "relocate",
-        do=(RECORD_FAILURE, SET_TARGET),
+        RECORD_FAILURE,
+        SET_TARGET,
         why="it does not run, so it cannot move live",
     ),
-    Row(
+    state_row(
         "service.started.retry",
-        "started",
         START_FAILED,
         "started",
-        do=(RECORD_FAILED_CYCLE, NEW_REQUEST_ID),
+        RECORD_FAILED_CYCLE,
+        NEW_REQUEST_ID,
         why="no other node is left, so all may be tried again, after a longer pause",
     ),
-    Row(
-        "service.started.found_down",
-        "started",
-        FOUND_DOWN,
-        "started",
-        do=(NEW_REQUEST_ID,),
-        why="the LRM starts it again",
-    ),
-    Row(
+    state_row("service.started.found_down", FOUND_DOWN, "started", NEW_REQUEST_ID, why="the LRM starts it again"),
+    state_row(
         "service.started.fence",
-        "started",
         (STOP_FAILED | (UNDETERMINED & CLEANUP_FAILED)) & FENCE_IF_STUCK,
         "fence",
         why="it must be stopped before it can start again, and the node's end is the end of the service",
     ),
-    Row(
+    state_row(
         "service.started.error",
-        "started",
         ANSWERED & ~SUCCEEDED & ~UNDETERMINED,
         "error",
         why="if it cannot be monitored, it may run well: it keeps its state, and its LRM continues to check",
     ),
-    Row("service.started.record_start", "started", SUCCEEDED & ~START_RECORDED, "started", do=(RECORD_RUNNING,)),
-    Row("service.started.pause_move", "started", MOVE_PAUSED, "started"),
-    Row(
+    state_row("service.started.record_start", SUCCEEDED & ~START_RECORDED, "started", RECORD_RUNNING),
+    state_row("service.started.pause_move", MOVE_PAUSED, "started"),
+    state_row(
         "service.started.drain_live",
-        "started",
         BETTER_NODE_FOUND & LIVE_MIGRATABLE & IN_MAINTENANCE,
         "migrate",
-        do=(RECORD_HOME_NODE, SET_TARGET),
+        RECORD_HOME_NODE,
+        SET_TARGET,
     ),
-    Row(
-        "service.started.drain",
-        "started",
-        BETTER_NODE_FOUND & IN_MAINTENANCE,
-        "relocate",
-        do=(RECORD_HOME_NODE, SET_TARGET),
-    ),
-    Row("service.started.move_live", "started", BETTER_NODE_FOUND & LIVE_MIGRATABLE, "migrate", do=(SET_TARGET,)),
-    Row("service.started.move", "started", BETTER_NODE_FOUND, "relocate", do=(SET_TARGET,)),
-    Row("service.started.stay", "started", ALWAYS, "started"),
+    state_row("service.started.drain", BETTER_NODE_FOUND & IN_MAINTENANCE, "relocate", RECORD_HOME_NODE, SET_TARGET),
+    state_row("service.started.move_live", BETTER_NODE_FOUND & LIVE_MIGRATABLE, "migrate", SET_TARGET),
+    state_row("service.started.move", BETTER_NODE_FOUND, "relocate", SET_TARGET),
+    state_row("service.started.stay", ALWAYS, "started"),
 )
 
 STOP_ROWS = (
     follow_row("request_stop"),
-    Row("service.request_stop.done", "request_stop", SUCCEEDED, "stopped", why="its LRM reports that it does not run"),
+    state_row("service.request_stop.done", SUCCEEDED, "stopped", why="its LRM reports that it does not run"),
     fence_if_stuck_row("request_stop"),
-    Row(
+    state_row(
         "service.request_stop.stuck",
-        "request_stop",
         ANSWERED & WANT_DISABLED,
         "error",
-        do=(RECORD_STOP_TRIED,),
+        RECORD_STOP_TRIED,
         why="otherwise error and request_stop would alternate without end",
     ),
-    Row(
+    state_row(
         "service.request_stop.retry",
-        "request_stop",
         ANSWERED & STOP_CHOSEN,
         "request_stop",
-        do=(RECORD_FAILED_STOP, NEW_REQUEST_ID),
+        RECORD_FAILED_STOP,
+        NEW_REQUEST_ID,
         why="in error, a short fault would keep the service down until an operator acts",
     ),
-    Row("service.request_stop.failed", "request_stop", ANSWERED, "error"),
-    Row("service.request_stop.lost", "request_stop", NODE_LOST, "fence"),
-    Row("service.request_stop.freeze", "request_stop", DISARMING | LRM_RESTARTING, "freeze", do=(ACKNOWLEDGE,)),
-    Row("service.request_stop.wait", "request_stop", ALWAYS, "request_stop"),
+    state_row("service.request_stop.failed", ANSWERED, "error"),
+    state_row("service.request_stop.lost", NODE_LOST, "fence"),
+    state_row("service.request_stop.freeze", DISARMING | LRM_RESTARTING, "freeze", ACKNOWLEDGE),
+    state_row("service.request_stop.wait", ALWAYS, "request_stop"),
     follow_row("stopped"),
     arrival_row("stopped", CONFIGURED_ELSEWHERE, ADOPT_CONFIGURED_NODE),
-    Row(
+    state_row(
         "service.stopped.configured_elsewhere",
-        "stopped",
         CONFIGURED_ELSEWHERE,
         "stopped",
-        do=(ADOPT_CONFIGURED_NODE, NEW_REQUEST_ID),
+        ADOPT_CONFIGURED_NODE,
+        NEW_REQUEST_ID,
         why="it does not run, so its node can simply be changed",
     ),
-    Row(
+    state_row(
         "service.stopped.disarm_lost",
-        "stopped",
         DISARMING & (NODE_LOST | NODE_OFFLINE) & ~SERVICES_MAY_HAVE_MOVED,
         "stopped",
         why="a freeze would forget that it does not run, and no LRM would end that freeze",
     ),
-    Row("service.stopped.disarm", "stopped", DISARMING, "freeze", do=(ACKNOWLEDGE,)),
+    state_row("service.stopped.disarm", DISARMING, "freeze", ACKNOWLEDGE),
     *move_command_rows("stopped"),
-    Row(
+    state_row(
         "service.stopped.end_releases",
-        "stopped",
         REGISTERED & RELEASE_OUTDATED,
         "stopped",
-        do=(END_RELEASES,),
+        END_RELEASES,
         why="it may stay stopped for months, and can be started on that node without hacore again",
     ),
-    Row("service.stopped.disabled", "stopped", WANT_DISABLED, "stopped"),
-    Row("service.stopped.lost", "stopped", NODE_LOST & ~IN_MAINTENANCE & ~MAINTENANCE_REQUESTED, "fence"),
-    Row(
+    state_row("service.stopped.disabled", WANT_DISABLED, "stopped"),
+    state_row("service.stopped.lost", NODE_LOST & ~IN_MAINTENANCE & ~MAINTENANCE_REQUESTED, "fence"),
+    state_row(
         "service.stopped.start",
-        "stopped",
         WANT_STARTED & ~CHANGE_HELD_BACK,
         "request_start",
-        do=(CLEAR_FAILURES,),
+        CLEAR_FAILURES,
         why="an operator who requests a start does not wait for the pause after earlier failures",
     ),
-    Row("service.stopped.freeze", "stopped", LRM_RESTARTING, "freeze", do=(ACKNOWLEDGE,)),
-    Row("service.stopped.stay", "stopped", ALWAYS, "stopped"),
+    state_row("service.stopped.freeze", LRM_RESTARTING, "freeze", ACKNOWLEDGE),
+    state_row("service.stopped.stay", ALWAYS, "stopped"),
 )
 
 MOVE_ROWS = (
     *move_rows(
         "migrate",
-        Row(
+        state_row(
             "service.migrate.done",
-            "migrate",
             SUCCEEDED,
             "new",
-            do=(ASSIGN_TARGET_NODE, RECORD_ARRIVAL),
+            ASSIGN_TARGET_NODE,
+            RECORD_ARRIVAL,
             why="it runs on the target, and only the target's LRM can confirm that it guards the service",
         ),
-        Row(
+        state_row(
             "service.migrate.wrong_node",
-            "migrate",
             WRONG_NODE,
             "migrate",
-            do=(NEW_REQUEST_ID,),
+            NEW_REQUEST_ID,
             why="it was removed for a moment, and an earlier attempt may have moved it, so the LRM looks again",
         ),
     ),
@@ -624,95 +542,80 @@ MOVE_ROWS = (
 )
 
 FREEZE_ROWS = (
-    Row(
-        "service.freeze.hand_over",
-        "freeze",
-        DISARMING & SERVICES_MAY_HAVE_MOVED & ~HANDED_OVER,
-        "freeze",
-        do=(RECORD_HANDOVER,),
+    state_row(
+        "service.freeze.hand_over", DISARMING & SERVICES_MAY_HAVE_MOVED & ~HANDED_OVER, "freeze", RECORD_HANDOVER
     ),
-    Row(
+    state_row(
         "service.freeze.take_back",
-        "freeze",
         HANDED_OVER & ~DISARMING,
         "new",
-        do=(ADOPT_CONFIGURED_NODE, RECORD_FOLLOWED),
+        ADOPT_CONFIGURED_NODE,
+        RECORD_FOLLOWED,
         why="a thaw would trust a mode that the LRM may have published before the service was started there by hand",
     ),
-    Row(
+    state_row(
         "service.freeze.node_off",
-        "freeze",
         NODE_LOST & NODE_OFF & ~DISARMING,
         "recovery",
         why="if it ran unguarded, it ended when its node was switched off",
     ),
-    Row(
+    state_row(
         "service.freeze.not_returned",
-        "freeze",
         NODE_OVERDUE & SUCCEEDED & ~DISARMING & ~CONFIGURED_ELSEWHERE,
         "recovery",
         why="its LRM has stopped it before the reboot, and only a thaw or a move by hand can start it again",
     ),
-    Row(
+    state_row(
         "service.freeze.acknowledge",
-        "freeze",
         NEW_RELEASE_REQUESTED,
         "freeze",
-        do=(ACKNOWLEDGE, NEW_REQUEST_ID),
+        ACKNOWLEDGE,
+        NEW_REQUEST_ID,
         why="each request for release is answered by its own generation",
     ),
     *start_or_stop_rows(
         "freeze", "thaw", LRM_GUARDS & ~DISARMING, why="its LRM owns its lock and has its watchdog armed again"
     ),
-    Row("service.freeze.stay", "freeze", ALWAYS, "freeze"),
+    state_row("service.freeze.stay", ALWAYS, "freeze"),
 )
 
 RECOVER = (ASSIGN_FOUND_NODE, RECORD_RELEASE)
 
 FENCE_ROWS = (
-    Row(
+    state_row(
         "service.fence.moved_live",
-        "fence",
         FENCED & MAY_RUN_AT_TARGET,
         "new",
-        do=(ASSIGN_TARGET_NODE, RECORD_RELEASE, RECORD_ARRIVAL),
+        ASSIGN_TARGET_NODE,
+        RECORD_RELEASE,
+        RECORD_ARRIVAL,
         why="it no longer runs on its source; if it runs at all, it runs on its target",
     ),
-    Row("service.fence.fenced", "fence", FENCED, "recovery", why="whatever ran on that node has ended"),
-    Row("service.fence.wait", "fence", ALWAYS, "fence"),
+    state_row("service.fence.fenced", FENCED, "recovery", why="whatever ran on that node has ended"),
+    state_row("service.fence.wait", ALWAYS, "fence"),
     arrival_row("recovery", NODE_FOUND, *RECOVER),
-    Row("service.recovery.start", "recovery", NODE_FOUND & WANT_STARTED, "started", do=RECOVER),
-    Row("service.recovery.stop", "recovery", NODE_FOUND, "request_stop", do=RECOVER),
-    Row("service.recovery.disabled", "recovery", WANT_DISABLED, "stopped"),
-    Row("service.recovery.blocked", "recovery", ~BLOCKED_REPORTED, "recovery", do=(REPORT_BLOCKED, RECORD_BLOCKED)),
-    Row(
-        "service.recovery.wait",
-        "recovery",
-        ALWAYS,
-        "recovery",
-        why="no node is available now: placement tries again next round",
+    state_row("service.recovery.start", NODE_FOUND & WANT_STARTED, "started", *RECOVER),
+    state_row("service.recovery.stop", NODE_FOUND, "request_stop", *RECOVER),
+    state_row("service.recovery.disabled", WANT_DISABLED, "stopped"),
+    state_row("service.recovery.blocked", ~BLOCKED_REPORTED, "recovery", REPORT_BLOCKED, RECORD_BLOCKED),
+    state_row(
+        "service.recovery.wait", ALWAYS, "recovery", why="no node is available now: placement tries again next round"
     ),
 )
 
 ERROR_ROWS = (
-    Row(
-        "service.error.lost",
-        "error",
-        NODE_LOST,
-        "fence",
-        do=(KEEP_TARGET,),
-        why="whatever still runs there ends with its node",
+    state_row(
+        "service.error.lost", NODE_LOST, "fence", KEEP_TARGET, why="whatever still runs there ends with its node"
     ),
-    Row(
+    state_row(
         "service.error.disabled",
-        "error",
         WANT_DISABLED & ~STOP_TRIED,
         "request_stop",
-        do=(CLEAR_FAILURES,),
+        CLEAR_FAILURES,
         why="it may run: its LRM must confirm that it does not",
     ),
-    Row("service.error.changed", "error", STOP_TRIED & ~WANT_DISABLED, "error", do=(CLEAR_STOP_TRIED,)),
-    Row("service.error.stay", "error", ALWAYS, "error"),
+    state_row("service.error.changed", STOP_TRIED & ~WANT_DISABLED, "error", CLEAR_STOP_TRIED),
+    state_row("service.error.stay", ALWAYS, "error"),
 )
 
 SERVICE = Table(

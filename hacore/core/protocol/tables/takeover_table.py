@@ -5,7 +5,8 @@ See :data:`THEORY`, and docs/protocol.md for how the tables work together.
 
 from __future__ import annotations
 
-from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
+from hacore.core.protocol.notation import device_action, device_fact, local_fact, make_states, state_row
+from hacore.core.protocol.table import ALWAYS, Action, Row, Table
 
 THEORY = """
 A *pair* is a cluster of two machines, each with a member of etcd and a device that switches the other one off. The
@@ -42,226 +43,189 @@ The LRMs of a pair list only themselves in their locks. So services keep running
 a lost node's services are recovered only when it is verified to be off, or has returned.
 """
 
-DECISION_RECORDED = Fact("DECISION_RECORDED", FactSource.DEVICE, "This machine's disk has the decision to take over.")
-MEMBER_HELD = Fact("MEMBER_HELD", FactSource.DEVICE, "This machine's etcd member is held down. A boot ends that.")
-MEMBER_CONFIRMS = Fact(
-    "MEMBER_CONFIRMS", FactSource.DEVICE, "This machine's etcd member has just confirmed a call, and its barrier."
+DECISION_RECORDED = device_fact("DECISION_RECORDED", "This machine's disk has the decision to take over.")
+MEMBER_HELD = device_fact("MEMBER_HELD", "This machine's etcd member is held down. A boot ends that.")
+MEMBER_CONFIRMS = device_fact(
+    "MEMBER_CONFIRMS", "This machine's etcd member has just confirmed a call, and its barrier."
 )
-MEMBER_EXCLUDED = Fact(
+MEMBER_EXCLUDED = device_fact(
     "MEMBER_EXCLUDED",
-    FactSource.DEVICE,
     "The peer's etcd member has just confirmed a call, has no lower generation, and lists itself as the only voter.",
 )
-MEMBER_CURRENT = Fact(
-    "MEMBER_CURRENT", FactSource.DEVICE, "This machine's etcd member is noted as current. A boot ends that."
+MEMBER_CURRENT = device_fact("MEMBER_CURRENT", "This machine's etcd member is noted as current. A boot ends that.")
+MEMBER_WORKS = device_fact(
+    "MEMBER_WORKS", "This machine's etcd member answers, with or without a quorum, and its disk has just taken a write."
 )
-MEMBER_WORKS = Fact(
-    "MEMBER_WORKS",
-    FactSource.DEVICE,
-    "This machine's etcd member answers, with or without a quorum, and its disk has just taken a write.",
-)
-TAKEOVER_ARMED = Fact(
-    "TAKEOVER_ARMED", FactSource.DEVICE, "In the last documents that were read, the cluster was not disarmed."
-)
-PEER_FAILED = Fact(
+TAKEOVER_ARMED = device_fact("TAKEOVER_ARMED", "In the last documents that were read, the cluster was not disarmed.")
+PEER_FAILED = device_fact(
     "PEER_FAILED",
-    FactSource.DEVICE,
     "The peer's CRM has just been asked. Neither it nor the store has answered for offline_s. Or the peer is stalled: "
     "it reports that its member or its disk has failed for hang_limit_s, while this machine's have worked.",
 )
-PEER_OVERDUE = Fact(
+PEER_OVERDUE = device_fact(
     "PEER_OVERDUE",
-    FactSource.DEVICE,
     "The peer is stalled. Or its devices have answered during its silence for outage_s, or for reboot_s after an "
     "orderly shutdown, and then until this machine's turn.",
 )
-RETRY_TOO_EARLY = Fact(
-    "RETRY_TOO_EARLY", FactSource.DEVICE, "An attempt to take over has failed. The pause after it doubles each time."
+RETRY_TOO_EARLY = device_fact(
+    "RETRY_TOO_EARLY", "An attempt to take over has failed. The pause after it doubles each time."
 )
-DEVICE_ANSWERS = Fact("DEVICE_ANSWERS", FactSource.DEVICE, "A fence device of the peer has just reported its power.")
-DEVICE_REPORTS_OFF = Fact("DEVICE_REPORTS_OFF", FactSource.DEVICE, "All devices that have answered report off.")
-MEMBER_ALONE = Fact(
-    "MEMBER_ALONE", FactSource.DEVICE, "The member has confirmed as the only voter, and the peer was once a node."
+DEVICE_ANSWERS = device_fact("DEVICE_ANSWERS", "A fence device of the peer has just reported its power.")
+DEVICE_REPORTS_OFF = device_fact("DEVICE_REPORTS_OFF", "All devices that have answered report off.")
+MEMBER_ALONE = device_fact("MEMBER_ALONE", "The member has confirmed as the only voter, and the peer was once a node.")
+MEMBER_OUTDATED = device_fact("MEMBER_OUTDATED", "This machine's disk marks its etcd member as outdated.")
+NEWER_STORE = device_fact(
+    "NEWER_STORE", "The peer's etcd member has just confirmed a higher generation than the disk has."
 )
-MEMBER_OUTDATED = Fact("MEMBER_OUTDATED", FactSource.DEVICE, "This machine's disk marks its etcd member as outdated.")
-NEWER_STORE = Fact(
-    "NEWER_STORE", FactSource.DEVICE, "The peer's etcd member has just confirmed a higher generation than the disk has."
+RECOVERY_REQUESTED = local_fact(
+    "RECOVERY_REQUESTED", "This process is `hacore cluster recover`, and has recorded no decision yet."
 )
-RECOVERY_REQUESTED = Fact(
-    "RECOVERY_REQUESTED",
-    FactSource.LOCAL,
-    "This process is `hacore cluster recover`, and has recorded no decision yet.",
-)
-OTHERS_OFF = Fact(
+OTHERS_OFF = device_fact(
     "OTHERS_OFF",
-    FactSource.DEVICE,
     "In `hacore cluster recover`: an operator has confirmed that the others are off, and none has answered since "
     "the hold. Otherwise: all devices of one of the peer's levels have just reported off, and none on.",
 )
-LEAVING = Fact("LEAVING", FactSource.LOCAL, "This process runs at the machine's shutdown, between hacore and etcd.")
-VOTE_SPARE = Fact(
+LEAVING = local_fact("LEAVING", "This process runs at the machine's shutdown, between hacore and etcd.")
+VOTE_SPARE = device_fact(
     "VOTE_SPARE",
-    FactSource.DEVICE,
     "Both members vote. According to the documents, this node has departed, has released its lock, and has stopped its "
     "frozen services. It has just claimed the departure there, which excludes that of the peer.",
 )
-PAIR_ENDS = Fact(
-    "PAIR_ENDS", FactSource.DEVICE, "In the documents that the member has just confirmed, the pair ends or has ended."
-)
-STEP_DONE = Fact("STEP_DONE", FactSource.LOCAL, "The last action has succeeded. After a failure, it may be half done.")
+PAIR_ENDS = device_fact("PAIR_ENDS", "In the documents that the member has just confirmed, the pair ends or has ended.")
+STEP_DONE = local_fact("STEP_DONE", "The last action has succeeded. After a failure, it may be half done.")
 
-NOTE_CURRENT = Action("NOTE_CURRENT", Scope.DEVICE, "Note until the next boot that the member is current.")
-WITHDRAW = Action("WITHDRAW", Scope.DEVICE, "Remove that note. Then record in the store that this machine has none.")
-HOLD_MEMBER = Action("HOLD_MEMBER", Scope.DEVICE, "Stop the member, and prevent its start.")
-RELEASE_MEMBER = Action("RELEASE_MEMBER", Scope.DEVICE, "Start the member that was held down.")
-SWITCH_PEER_OFF = Action("SWITCH_PEER_OFF", Scope.DEVICE, "Switch the peer off, and verify that it is off.")
-RECORD_DECISION = Action("RECORD_DECISION", Scope.DEVICE, "Record on disk that each start of the member forces it.")
-FORCE_MEMBER = Action("FORCE_MEMBER", Scope.DEVICE, "Start the member as the only one, out of reach of others.")
-CONFIRM_OTHERS_OFF = Action(
-    "CONFIRM_OTHERS_OFF", Scope.DEVICE, "Write to the forced member that the other nodes are confirmed to be off."
+NOTE_CURRENT = device_action("NOTE_CURRENT", "Note until the next boot that the member is current.")
+WITHDRAW = device_action("WITHDRAW", "Remove that note. Then record in the store that this machine has none.")
+HOLD_MEMBER = device_action("HOLD_MEMBER", "Stop the member, and prevent its start.")
+RELEASE_MEMBER = device_action("RELEASE_MEMBER", "Start the member that was held down.")
+SWITCH_PEER_OFF = device_action("SWITCH_PEER_OFF", "Switch the peer off, and verify that it is off.")
+RECORD_DECISION = device_action("RECORD_DECISION", "Record on disk that each start of the member forces it.")
+FORCE_MEMBER = device_action("FORCE_MEMBER", "Start the member as the only one, out of reach of others.")
+CONFIRM_OTHERS_OFF = device_action(
+    "CONFIRM_OTHERS_OFF", "Write to the forced member that the other nodes are confirmed to be off."
 )
-CLEAR_DECISION = Action("CLEAR_DECISION", Scope.DEVICE, "Remove the decision from the disk.")
-STOP_NODE = Action("STOP_NODE", Scope.DEVICE, "Stop hacore and its services on this machine.")
-RECORD_RECOVERY = Action("RECORD_RECOVERY", Scope.DEVICE, "Record the decision on disk, with a new generation.")
-MARK_OUTDATED = Action("MARK_OUTDATED", Scope.DEVICE, "Record that generation on disk, and keep the member down.")
-RESET_MACHINE = Action("RESET_MACHINE", Scope.DEVICE, "Reset this machine at once, as its watchdog would.")
-FORGET_CURRENT = Action("FORGET_CURRENT", Scope.DEVICE, "Remove the note that the member is current.")
-COPY_DATA = Action("COPY_DATA", Scope.DEVICE, "Copy the member's data, in case the peer is lost before the rejoin.")
-MOVE_LEADER = Action("MOVE_LEADER", Scope.DEVICE, "Make the peer's member the leader, which saves an election.")
-REMOVE_MEMBER = Action("REMOVE_MEMBER", Scope.DEVICE, "Remove this machine's member, through the peer's.")
-END_CLAIM = Action(
-    "END_CLAIM", Scope.DEVICE, "Delete the claim. Until such a write, etcd 3.4 and 3.5 forget the removal in a crash."
+CLEAR_DECISION = device_action("CLEAR_DECISION", "Remove the decision from the disk.")
+STOP_NODE = device_action("STOP_NODE", "Stop hacore and its services on this machine.")
+RECORD_RECOVERY = device_action("RECORD_RECOVERY", "Record the decision on disk, with a new generation.")
+MARK_OUTDATED = device_action("MARK_OUTDATED", "Record that generation on disk, and keep the member down.")
+RESET_MACHINE = device_action("RESET_MACHINE", "Reset this machine at once, as its watchdog would.")
+FORGET_CURRENT = device_action("FORGET_CURRENT", "Remove the note that the member is current.")
+COPY_DATA = device_action("COPY_DATA", "Copy the member's data, in case the peer is lost before the rejoin.")
+MOVE_LEADER = device_action("MOVE_LEADER", "Make the peer's member the leader, which saves an election.")
+REMOVE_MEMBER = device_action("REMOVE_MEMBER", "Remove this machine's member, through the peer's.")
+END_CLAIM = device_action(
+    "END_CLAIM", "Delete the claim. Until such a write, etcd 3.4 and 3.5 forget the removal in a crash."
 )
-RESTORE_COPY = Action("RESTORE_COPY", Scope.DEVICE, "Replace the data of the removed member with the copy.")
-REJOIN_STORE = Action(
-    "REJOIN_STORE",
-    Scope.DEVICE,
-    "Unless the member is a learner already, put its data aside and add it as one. Then let it vote.",
+RESTORE_COPY = device_action("RESTORE_COPY", "Replace the data of the removed member with the copy.")
+REJOIN_STORE = device_action(
+    "REJOIN_STORE", "Unless the member is a learner already, put its data aside and add it as one. Then let it vote."
 )
 
 
 def _step_rows(state: str, action: Action, target: str) -> tuple[Row, ...]:
     """Rows that go on to the next action only if the last one has succeeded."""
     return (
-        Row(f"takeover.{state}.continue", state, STEP_DONE, target, do=(action,)),
-        Row(f"takeover.{state}.failed", state, ALWAYS, "watching", ends_round=True),
+        state_row(f"takeover.{state}.continue", STEP_DONE, target, action),
+        state_row(f"takeover.{state}.failed", ALWAYS, "watching", ends_round=True),
     )
 
 
 TAKEOVER = Table(
     "takeover",
     THEORY,
-    (
-        State("watching", "The member and the peer are examined. Each process run begins here."),
-        State("suspecting", "The peer has failed, so its devices are queried."),
-        State("held", "The member was stopped, and the peer is asked once more."),
-        State("switched", "The peer's devices have answered."),
-        State("alone", "The member has booted as the only voter, so the peer's devices are queried."),
-        State("stopped", "The node was stopped for a recovery."),
-        State("recovering", "The member was stopped for a recovery, and the other machines are checked again."),
-        State("forced", "The member was started alone."),
-        State("confirmed", "The confirmation was written."),
-        State("closing", "The forced member was stopped."),
-        State("leaving", "The machine shuts down, so the documents are read."),
-        State("forgotten", "The member is no longer current."),
-        State("copied", "The member's data was copied."),
-        State("following", "The peer's member leads."),
-        State("removed", "The member was removed."),
-        State("departed", "The claim was deleted."),
+    make_states(
+        {
+            "watching": "The member and the peer are examined. Each process run begins here.",
+            "suspecting": "The peer has failed, so its devices are queried.",
+            "held": "The member was stopped, and the peer is asked once more.",
+            "switched": "The peer's devices have answered.",
+            "alone": "The member has booted as the only voter, so the peer's devices are queried.",
+            "stopped": "The node was stopped for a recovery.",
+            "recovering": "The member was stopped for a recovery, and the other machines are checked again.",
+            "forced": "The member was started alone.",
+            "confirmed": "The confirmation was written.",
+            "closing": "The forced member was stopped.",
+            "leaving": "The machine shuts down, so the documents are read.",
+            "forgotten": "The member is no longer current.",
+            "copied": "The member's data was copied.",
+            "following": "The peer's member leads.",
+            "removed": "The member was removed.",
+            "departed": "The claim was deleted.",
+        }
     ),
     (
-        Row("takeover.watching.leave", "watching", LEAVING, "leaving"),
-        Row("takeover.watching.force", "watching", DECISION_RECORDED, "forced", do=(FORCE_MEMBER,)),
-        Row(
+        state_row("takeover.watching.leave", LEAVING, "leaving"),
+        state_row("takeover.watching.force", DECISION_RECORDED, "forced", FORCE_MEMBER),
+        state_row(
             "takeover.watching.release",
-            "watching",
             MEMBER_HELD,
             "watching",
-            do=(RELEASE_MEMBER,),
+            RELEASE_MEMBER,
             ends_round=True,
             why="a takeover is complete, or was given up",
         ),
-        Row(
-            "takeover.watching.recover",
-            "watching",
-            RECOVERY_REQUESTED & MEMBER_CURRENT,
-            "recovering",
-            do=(HOLD_MEMBER,),
-        ),
-        Row(
+        state_row("takeover.watching.recover", RECOVERY_REQUESTED & MEMBER_CURRENT, "recovering", HOLD_MEMBER),
+        state_row(
             "takeover.watching.recover_old",
-            "watching",
             RECOVERY_REQUESTED,
             "stopped",
-            do=(STOP_NODE,),
+            STOP_NODE,
             why="the member's documents may be older than this machine's services",
         ),
-        Row(
+        state_row(
             "takeover.watching.reset",
-            "watching",
             MEMBER_OUTDATED & MEMBER_CURRENT,
             "watching",
-            do=(RESET_MACHINE,),
+            RESET_MACHINE,
             ends_round=True,
             why="the newer store has this machine confirmed as off, and starts its services",
         ),
-        Row("takeover.watching.give_up", "watching", NEWER_STORE, "watching", do=(MARK_OUTDATED,), ends_round=True),
-        Row(
-            "takeover.watching.rejoin",
-            "watching",
-            MEMBER_EXCLUDED & ~MEMBER_CURRENT,
-            "watching",
-            do=(REJOIN_STORE,),
-            ends_round=True,
+        state_row("takeover.watching.give_up", NEWER_STORE, "watching", MARK_OUTDATED, ends_round=True),
+        state_row(
+            "takeover.watching.rejoin", MEMBER_EXCLUDED & ~MEMBER_CURRENT, "watching", REJOIN_STORE, ends_round=True
         ),
-        Row("takeover.watching.outdated", "watching", MEMBER_OUTDATED, "watching", ends_round=True),
-        Row(
+        state_row("takeover.watching.outdated", MEMBER_OUTDATED, "watching", ends_round=True),
+        state_row(
             "takeover.watching.withdraw",
-            "watching",
             MEMBER_CONFIRMS & PAIR_ENDS,
             "watching",
-            do=(WITHDRAW,),
+            WITHDRAW,
             ends_round=True,
             why="a third machine gets a vote only after both have done this",
         ),
-        Row(
+        state_row(
             "takeover.watching.alone",
-            "watching",
             MEMBER_CONFIRMS & MEMBER_ALONE & ~MEMBER_CURRENT,
             "alone",
             why="an operator may have recovered the peer while this machine was off",
         ),
-        Row("takeover.watching.current", "watching", MEMBER_CONFIRMS, "watching", do=(NOTE_CURRENT,), ends_round=True),
-        Row(
+        state_row("takeover.watching.current", MEMBER_CONFIRMS, "watching", NOTE_CURRENT, ends_round=True),
+        state_row(
             "takeover.watching.maybe_old",
-            "watching",
             ~MEMBER_CURRENT,
             "watching",
             ends_round=True,
             why="the peer may have continued without this machine",
         ),
-        Row("takeover.watching.suspect", "watching", PEER_FAILED & MEMBER_WORKS & TAKEOVER_ARMED, "suspecting"),
-        Row("takeover.watching.wait", "watching", ALWAYS, "watching", ends_round=True),
-        Row(
+        state_row("takeover.watching.suspect", PEER_FAILED & MEMBER_WORKS & TAKEOVER_ARMED, "suspecting"),
+        state_row("takeover.watching.wait", ALWAYS, "watching", ends_round=True),
+        state_row(
             "takeover.suspecting.pause",
-            "suspecting",
             RETRY_TOO_EARLY,
             "watching",
             ends_round=True,
             why="each attempt stops the member, which the peer needs when it returns",
         ),
-        Row(
+        state_row(
             "takeover.suspecting.hold",
-            "suspecting",
             DEVICE_ANSWERS & (DEVICE_REPORTS_OFF | PEER_OVERDUE),
             "held",
-            do=(HOLD_MEMBER,),
+            HOLD_MEMBER,
             why="a peer that is off need not be waited for",
         ),
-        Row("takeover.suspecting.wait", "suspecting", ALWAYS, "watching", ends_round=True),
-        Row(
+        state_row("takeover.suspecting.wait", ALWAYS, "watching", ends_round=True),
+        state_row(
             "takeover.held.returned",
-            "held",
             ~PEER_FAILED,
             "watching",
             ends_round=True,
@@ -269,26 +233,25 @@ TAKEOVER = Table(
         ),
         *_step_rows("held", SWITCH_PEER_OFF, "switched"),
         *_step_rows("switched", RECORD_DECISION, "watching"),
-        Row("takeover.alone.resume", "alone", OTHERS_OFF, "watching", do=(NOTE_CURRENT,), ends_round=True),
-        Row("takeover.alone.wait", "alone", ALWAYS, "watching", ends_round=True),
+        state_row("takeover.alone.resume", OTHERS_OFF, "watching", NOTE_CURRENT, ends_round=True),
+        state_row("takeover.alone.wait", ALWAYS, "watching", ends_round=True),
         *_step_rows("stopped", HOLD_MEMBER, "recovering"),
-        Row("takeover.recovering.decide", "recovering", STEP_DONE & OTHERS_OFF, "watching", do=(RECORD_RECOVERY,)),
-        Row("takeover.recovering.refuse", "recovering", ALWAYS, "watching", ends_round=True),
+        state_row("takeover.recovering.decide", STEP_DONE & OTHERS_OFF, "watching", RECORD_RECOVERY),
+        state_row("takeover.recovering.refuse", ALWAYS, "watching", ends_round=True),
         *_step_rows("forced", CONFIRM_OTHERS_OFF, "confirmed"),
         *_step_rows("confirmed", HOLD_MEMBER, "closing"),
         *_step_rows("closing", CLEAR_DECISION, "watching"),
-        Row("takeover.leaving.forget", "leaving", VOTE_SPARE, "forgotten", do=(FORGET_CURRENT,)),
-        Row("takeover.leaving.stay", "leaving", ALWAYS, "watching", ends_round=True),
+        state_row("takeover.leaving.forget", VOTE_SPARE, "forgotten", FORGET_CURRENT),
+        state_row("takeover.leaving.stay", ALWAYS, "watching", ends_round=True),
         *_step_rows("forgotten", COPY_DATA, "copied"),
         *_step_rows("copied", MOVE_LEADER, "following"),
         *_step_rows("following", REMOVE_MEMBER, "removed"),
         *_step_rows("removed", END_CLAIM, "departed"),
-        Row(
+        state_row(
             "takeover.departed.restore",
-            "departed",
             ALWAYS,
             "watching",
-            do=(RESTORE_COPY,),
+            RESTORE_COPY,
             ends_round=True,
             why="even after a failed write: a peer that has forgotten the removal needs this member to repeat it",
         ),

@@ -5,7 +5,8 @@ See :data:`THEORY`, and docs/watchdog.md for what the hardware must do.
 
 from __future__ import annotations
 
-from hacore.core.protocol.table import ALWAYS, Action, Fact, FactSource, Row, Scope, State, Table
+from hacore.core.protocol.notation import device_action, device_fact, local_action, local_fact, state_row
+from hacore.core.protocol.table import ALWAYS, State, Table
 
 THEORY = """
 The multiplexer owns the node's one hardware watchdog and shares it among clients.
@@ -34,48 +35,43 @@ The multiplexer owns the node's one hardware watchdog and shares it among client
    to a deadline, the multiplexer feeds with the ordinary timeout.
 """
 
-OPEN_REQUESTED = Fact(
-    "OPEN_REQUESTED", FactSource.LOCAL, "A client that is not yet admitted requests to open the watchdog."
+OPEN_REQUESTED = local_fact("OPEN_REQUESTED", "A client that is not yet admitted requests to open the watchdog.")
+RESUME_REQUESTED = local_fact(
+    "RESUME_REQUESTED", "A client that is not yet admitted requests to replace one that has vanished."
 )
-RESUME_REQUESTED = Fact(
-    "RESUME_REQUESTED", FactSource.LOCAL, "A client that is not yet admitted requests to replace one that has vanished."
+MOVE_REQUESTED = local_fact("MOVE_REQUESTED", "An admitted client requests a new deadline.")
+CLOSE_REQUESTED = local_fact("CLOSE_REQUESTED", "An admitted client requests to close.")
+CLIENT_VANISHED = local_fact("CLIENT_VANISHED", "An admitted client has disconnected without closing.")
+MESSAGE_WAITING = local_fact("MESSAGE_WAITING", "A client is waiting for an answer.")
+CLIENT_LOST = local_fact("CLIENT_LOST", "An earlier client vanished without closing.")
+LAST_CLIENT = local_fact("LAST_CLIENT", "The client that sent the message is the only one admitted.")
+CLIENTS_LEFT = local_fact(
+    "CLIENTS_LEFT", "A killed multiplexer has left its clients and the open hardware to this one."
 )
-MOVE_REQUESTED = Fact("MOVE_REQUESTED", FactSource.LOCAL, "An admitted client requests a new deadline.")
-CLOSE_REQUESTED = Fact("CLOSE_REQUESTED", FactSource.LOCAL, "An admitted client requests to close.")
-CLIENT_VANISHED = Fact("CLIENT_VANISHED", FactSource.LOCAL, "An admitted client has disconnected without closing.")
-MESSAGE_WAITING = Fact("MESSAGE_WAITING", FactSource.LOCAL, "A client is waiting for an answer.")
-CLIENT_LOST = Fact("CLIENT_LOST", FactSource.LOCAL, "An earlier client vanished without closing.")
-LAST_CLIENT = Fact("LAST_CLIENT", FactSource.LOCAL, "The client that sent the message is the only one admitted.")
-CLIENTS_LEFT = Fact(
-    "CLIENTS_LEFT", FactSource.LOCAL, "A killed multiplexer has left its clients and the open hardware to this one."
-)
-HARDWARE_OPEN = Fact("HARDWARE_OPEN", FactSource.LOCAL, "The hardware watchdog is open.")
-DEADLINE_AHEAD = Fact("DEADLINE_AHEAD", FactSource.DEVICE, "The deadline in the message lies in the future.")
-ALL_DEADLINES_AHEAD = Fact(
-    "ALL_DEADLINES_AHEAD", FactSource.DEVICE, "Every admitted client's deadline lies in the future."
-)
-ALL_DEADLINES_FAR = Fact(
+HARDWARE_OPEN = local_fact("HARDWARE_OPEN", "The hardware watchdog is open.")
+DEADLINE_AHEAD = device_fact("DEADLINE_AHEAD", "The deadline in the message lies in the future.")
+ALL_DEADLINES_AHEAD = device_fact("ALL_DEADLINES_AHEAD", "Every admitted client's deadline lies in the future.")
+ALL_DEADLINES_FAR = device_fact(
     "ALL_DEADLINES_FAR",
-    FactSource.DEVICE,
     "There is a long timeout, and every deadline, also a requested one, lies far enough ahead for it.",
 )
-TIMEOUT_LONG = Fact("TIMEOUT_LONG", FactSource.LOCAL, "The last feeding has set the long timeout.")
-FEED_DUE = Fact("FEED_DUE", FactSource.DEVICE, "The next feeding is due.")
-FED_IN_ROUND = Fact("FED_IN_ROUND", FactSource.LOCAL, "The hardware was fed earlier in this round.")
+TIMEOUT_LONG = local_fact("TIMEOUT_LONG", "The last feeding has set the long timeout.")
+FEED_DUE = device_fact("FEED_DUE", "The next feeding is due.")
+FED_IN_ROUND = local_fact("FED_IN_ROUND", "The hardware was fed earlier in this round.")
 
-OPEN_HARDWARE = Action("OPEN_HARDWARE", Scope.DEVICE, "Open the hardware watchdog, which arms it.")
-FEED_HARDWARE = Action("FEED_HARDWARE", Scope.DEVICE, "Feed the hardware watchdog, with its ordinary timeout.")
-FEED_LONG = Action("FEED_LONG", Scope.DEVICE, "Feed the hardware watchdog, with the timeout that outlasts a pause.")
-SHORTEN_TIMEOUT = Action("SHORTEN_TIMEOUT", Scope.DEVICE, "Set the hardware watchdog's shortest timeout.")
-CLOSE_HARDWARE = Action("CLOSE_HARDWARE", Scope.DEVICE, "Disarm and close the hardware watchdog.")
-ACCEPT = Action("ACCEPT", Scope.DEVICE, "Save all deadlines for a next multiplexer, and confirm the client's request.")
-REFUSE = Action("REFUSE", Scope.DEVICE, "Refuse the client's request.")
-REPORT_CLIENTS = Action("REPORT_CLIENTS", Scope.LOCAL, "Report the clients that a killed multiplexer has left.")
-ADMIT_CLIENT = Action("ADMIT_CLIENT", Scope.LOCAL, "Record the client and its deadline.")
-REPLACE_CLIENT = Action("REPLACE_CLIENT", Scope.LOCAL, "Pass the deadline of a vanished client on to this one.")
-MOVE_DEADLINE = Action("MOVE_DEADLINE", Scope.LOCAL, "Record the client's new deadline.")
-REMOVE_CLIENT = Action("REMOVE_CLIENT", Scope.LOCAL, "Forget the client and its deadline.")
-BLOCK_RENEWAL = Action("BLOCK_RENEWAL", Scope.LOCAL, "Record that this client can no longer move its deadline.")
+OPEN_HARDWARE = device_action("OPEN_HARDWARE", "Open the hardware watchdog, which arms it.")
+FEED_HARDWARE = device_action("FEED_HARDWARE", "Feed the hardware watchdog, with its ordinary timeout.")
+FEED_LONG = device_action("FEED_LONG", "Feed the hardware watchdog, with the timeout that outlasts a pause.")
+SHORTEN_TIMEOUT = device_action("SHORTEN_TIMEOUT", "Set the hardware watchdog's shortest timeout.")
+CLOSE_HARDWARE = device_action("CLOSE_HARDWARE", "Disarm and close the hardware watchdog.")
+ACCEPT = device_action("ACCEPT", "Save all deadlines for a next multiplexer, and confirm the client's request.")
+REFUSE = device_action("REFUSE", "Refuse the client's request.")
+REPORT_CLIENTS = local_action("REPORT_CLIENTS", "Report the clients that a killed multiplexer has left.")
+ADMIT_CLIENT = local_action("ADMIT_CLIENT", "Record the client and its deadline.")
+REPLACE_CLIENT = local_action("REPLACE_CLIENT", "Pass the deadline of a vanished client on to this one.")
+MOVE_DEADLINE = local_action("MOVE_DEADLINE", "Record the client's new deadline.")
+REMOVE_CLIENT = local_action("REMOVE_CLIENT", "Forget the client and its deadline.")
+BLOCK_RENEWAL = local_action("BLOCK_RENEWAL", "Record that this client can no longer move its deadline.")
 
 WATCHDOG = Table(
     "watchdog",
@@ -92,99 +88,82 @@ WATCHDOG = Table(
         ),
     ),
     (
-        Row(
+        state_row(
             "watchdog.closed.resume",
-            "closed",
             CLIENTS_LEFT,
             "armed",
-            do=(REPORT_CLIENTS,),
+            REPORT_CLIENTS,
             why="the hardware is armed, and the deadlines still count",
         ),
-        Row("watchdog.closed.open", "closed", OPEN_REQUESTED & DEADLINE_AHEAD, "opening", do=(OPEN_HARDWARE,)),
-        Row("watchdog.closed.refuse", "closed", MESSAGE_WAITING, "closed", do=(REFUSE,), ends_round=True),
-        Row("watchdog.closed.wait", "closed", ALWAYS, "closed", ends_round=True),
-        Row(
-            "watchdog.opening.admit",
-            "opening",
-            HARDWARE_OPEN & DEADLINE_AHEAD,
-            "armed",
-            do=(ADMIT_CLIENT, ACCEPT),
-            ends_round=True,
+        state_row("watchdog.closed.open", OPEN_REQUESTED & DEADLINE_AHEAD, "opening", OPEN_HARDWARE),
+        state_row("watchdog.closed.refuse", MESSAGE_WAITING, "closed", REFUSE, ends_round=True),
+        state_row("watchdog.closed.wait", ALWAYS, "closed", ends_round=True),
+        state_row(
+            "watchdog.opening.admit", HARDWARE_OPEN & DEADLINE_AHEAD, "armed", ADMIT_CLIENT, ACCEPT, ends_round=True
         ),
-        Row(
+        state_row(
             "watchdog.opening.late",
-            "opening",
             HARDWARE_OPEN,
             "opening",
-            do=(CLOSE_HARDWARE,),
+            CLOSE_HARDWARE,
             why="opening fed the hardware after the deadline",
         ),
-        Row("watchdog.opening.fail", "opening", ALWAYS, "closed", do=(REFUSE,), ends_round=True),
-        Row(
+        state_row("watchdog.opening.fail", ALWAYS, "closed", REFUSE, ends_round=True),
+        state_row(
             "watchdog.armed.fed_late",
-            "armed",
             FED_IN_ROUND & ~ALL_DEADLINES_AHEAD,
             "expired",
-            do=(SHORTEN_TIMEOUT,),
+            SHORTEN_TIMEOUT,
             ends_round=True,
             why="the kernel may feed the hardware once more, if all processes of the node are killed",
         ),
-        Row(
+        state_row(
             "watchdog.armed.expire",
-            "armed",
             ~ALL_DEADLINES_AHEAD,
             "expired",
             ends_round=True,
             why="from here on the hardware is not fed",
         ),
-        Row(
+        state_row(
             "watchdog.armed.end_long_timeout",
-            "armed",
             TIMEOUT_LONG & ~ALL_DEADLINES_FAR,
             "armed",
-            do=(FEED_HARDWARE,),
+            FEED_HARDWARE,
             why="with the long timeout, the reset could come too late",
         ),
-        Row("watchdog.armed.feed_long", "armed", FEED_DUE & ALL_DEADLINES_FAR, "armed", do=(FEED_LONG,)),
-        Row("watchdog.armed.feed", "armed", FEED_DUE, "armed", do=(FEED_HARDWARE,)),
-        Row(
+        state_row("watchdog.armed.feed_long", FEED_DUE & ALL_DEADLINES_FAR, "armed", FEED_LONG),
+        state_row("watchdog.armed.feed", FEED_DUE, "armed", FEED_HARDWARE),
+        state_row(
             "watchdog.armed.admit",
-            "armed",
             OPEN_REQUESTED & DEADLINE_AHEAD & ~CLIENT_LOST,
             "armed",
-            do=(ADMIT_CLIENT, ACCEPT),
+            ADMIT_CLIENT,
+            ACCEPT,
             ends_round=True,
         ),
-        Row(
+        state_row(
             "watchdog.armed.replace_client",
-            "armed",
             RESUME_REQUESTED & CLIENT_LOST,
             "armed",
-            do=(REPLACE_CLIENT, ACCEPT),
+            REPLACE_CLIENT,
+            ACCEPT,
             ends_round=True,
             why="an LRM that was killed has restarted in time",
         ),
-        Row(
+        state_row(
             "watchdog.armed.move_deadline",
-            "armed",
             MOVE_REQUESTED & DEADLINE_AHEAD,
             "armed",
-            do=(MOVE_DEADLINE, ACCEPT),
+            MOVE_DEADLINE,
+            ACCEPT,
             ends_round=True,
         ),
-        Row("watchdog.armed.close", "armed", CLOSE_REQUESTED & LAST_CLIENT, "closing", do=(CLOSE_HARDWARE,)),
-        Row(
-            "watchdog.armed.remove_client",
-            "armed",
-            CLOSE_REQUESTED,
-            "armed",
-            do=(REMOVE_CLIENT, ACCEPT),
-            ends_round=True,
-        ),
-        Row("watchdog.armed.client_vanished", "armed", CLIENT_VANISHED, "armed", do=(BLOCK_RENEWAL,), ends_round=True),
-        Row("watchdog.armed.refuse", "armed", MESSAGE_WAITING, "armed", do=(REFUSE,), ends_round=True),
-        Row("watchdog.armed.wait", "armed", ALWAYS, "armed", ends_round=True),
-        Row("watchdog.closing.done", "closing", ALWAYS, "closed", do=(REMOVE_CLIENT, ACCEPT), ends_round=True),
+        state_row("watchdog.armed.close", CLOSE_REQUESTED & LAST_CLIENT, "closing", CLOSE_HARDWARE),
+        state_row("watchdog.armed.remove_client", CLOSE_REQUESTED, "armed", REMOVE_CLIENT, ACCEPT, ends_round=True),
+        state_row("watchdog.armed.client_vanished", CLIENT_VANISHED, "armed", BLOCK_RENEWAL, ends_round=True),
+        state_row("watchdog.armed.refuse", MESSAGE_WAITING, "armed", REFUSE, ends_round=True),
+        state_row("watchdog.armed.wait", ALWAYS, "armed", ends_round=True),
+        state_row("watchdog.closing.done", ALWAYS, "closed", REMOVE_CLIENT, ACCEPT, ends_round=True),
     ),
     assumptions=(
         ~(OPEN_REQUESTED & MOVE_REQUESTED),
