@@ -228,7 +228,7 @@ cluster = LazyGroup("cluster", CLUSTER_SECTIONS, help="Act on the whole cluster.
     sections=SECTIONS,
     help=HELP,
     options_metavar="[--version] [--help] [-C DIR]",
-    context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 120},
+    context_settings={"help_option_names": ["--help", "-h"], "max_content_width": 120},
 )
 @click.option(
     "-C",
