@@ -19,11 +19,19 @@ from hacore.core.errors import InvalidInputError
 from hacore.core.protocol.durations import PRESETS
 
 
-def _parse_seconds(value: object) -> float:
-    try:
-        return parse_duration(value)
-    except InvalidInputError as problem:
-        raise click.BadParameter(str(problem)) from None
+def as_type(parse: Function) -> Function:
+    """Return a type for click that shows the error of ``parse``. click 8.1 itself would only repeat the value."""
+
+    def convert(value: object) -> Any:
+        try:
+            return parse(value)
+        except (ValueError, InvalidInputError) as problem:
+            raise click.BadParameter(str(problem)) from None
+
+    return convert
+
+
+_parse_seconds = as_type(parse_duration)
 
 
 _CHECK_OPTIONS: dict[str, tuple[str, str, Any, str]] = {

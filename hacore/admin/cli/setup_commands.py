@@ -35,6 +35,7 @@ from hacore.admin.cli.options import (
     Json,
     TimingChanges,
     Yes,
+    as_type,
     needs_extra,
     seconds,
 )
@@ -235,7 +236,9 @@ def remove(
 def invite(
     directory: Directory,
     name: str,
-    addresses: tuple[IPv4Address | IPv6Address, ...] = argument(metavar="ADDRESS...", required=True, type=ip_address),
+    addresses: tuple[IPv4Address | IPv6Address, ...] = argument(
+        metavar="ADDRESS...", required=True, type=as_type(ip_address)
+    ),
     *,
     witness: bool = option("Invite a witness, whose etcd member gets the first ADDRESS."),
 ) -> None:

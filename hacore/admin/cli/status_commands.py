@@ -15,7 +15,7 @@ from msgspec import to_builtins
 from hacore.admin.api.node_queries import ask_peers, describe_outage
 from hacore.admin.api.status_reader import StatusReader, build_status, connect_reader, diagnose_outage
 from hacore.admin.cli.completion import OptionalService
-from hacore.admin.cli.options import EXISTING_FILE, Directory, Json, needs_extra, open_listener
+from hacore.admin.cli.options import EXISTING_FILE, Directory, Json, as_type, needs_extra, open_listener
 from hacore.admin.cli.output import format_problem, get_width, print_answer, print_json, wrap
 from hacore.admin.cli.parameters import command, option
 from hacore.admin.cli.status_text import PLUGIN_LEVELS, format_outage, format_service, format_status, judge_for_plugin
@@ -237,7 +237,7 @@ def web(
     proxies: tuple[IPv4Network | IPv6Network, ...] = option(
         "Answer only this proxy, which provides TLS and authentication; may be repeated.",
         "--proxy",
-        type=ip_network,
+        type=as_type(ip_network),
         metavar="ADDRESS",
     ),
     hosts: tuple[str, ...] = option("Also accept this host name; may be repeated.", "--host", metavar="NAME"),
