@@ -9,10 +9,7 @@ from msgspec.structs import replace
 
 from hacore.admin.api import change_checks, machine_checks, store_checks
 from hacore.admin.api.machine_checks import list_secret_files
-from hacore.admin.api.node_queries import (
-    ask_peers,
-    query_devices,
-)
+from hacore.admin.api.node_queries import ask_peers, query_devices
 from hacore.admin.api.status_reader import StatusReader, diagnose_outage
 from hacore.admin.api.store_access import connect_store, is_keyless_witness
 from hacore.admin.explain.cluster_view import ClusterView
@@ -50,17 +47,17 @@ def run_checks(directory: Path) -> Iterator[Condition]:
         yield from _run_checks(directory)
     except PermissionError as problem:
         text = f"{problem.filename}: {problem.strerror}, so not everything was checked"
-        yield Condition(WarningCode.CONFIG_INVALID, "", text, "run this as root")
+        yield WarningCode.CONFIG_INVALID("", text, "run this as root")
 
 
 def _run_checks(directory: Path) -> Iterator[Condition]:
     if exposure := find_exposure(directory):
-        yield Condition(WarningCode.FILE_EXPOSED, "", *exposure)
+        yield WarningCode.FILE_EXPOSED("", *exposure)
         return
     try:
         node = load_config(directory).node
     except ConfigError as problem:
-        yield Condition(WarningCode.CONFIG_INVALID, "", str(problem), "fix it, or delete it and run `hacore node join`")
+        yield WarningCode.CONFIG_INVALID("", str(problem), "fix it, or delete it and run `hacore node join`")
         return
     if is_keyless_witness(directory):
         yield from store_checks.check_own_member(directory)
@@ -68,12 +65,12 @@ def _run_checks(directory: Path) -> Iterator[Condition]:
     is_witness = store_checks.is_witness(directory)
     if is_witness and has_authority(directory):
         fix = 'once nodes have joined, remove them as "On a witness" in docs/howto/lost-majority.md shows'
-        yield Condition(WarningCode.FILE_EXPOSED, str(directory), "this witness has the keys of a node", fix)
+        yield WarningCode.FILE_EXPOSED(str(directory), "this witness has the keys of a node", fix)
     is_local_cluster = (directory / HARDWARE_EVENTS_FILE).exists()
     if not (node or is_local_cluster or is_witness):
         text = f"{directory / CONFIG_NAME} does not exist, or names no node"
         fix = "run `hacore cluster create` or `hacore node join`; if it is elsewhere, run `hacore -C DIR doctor`"
-        yield Condition(WarningCode.CONFIG_INVALID, "", text, fix)
+        yield WarningCode.CONFIG_INVALID("", text, fix)
         return
     yield from machine_checks.check_service_types()
     yield from store_checks.check_encryption(directory)
@@ -91,7 +88,7 @@ def check_store(directory: Path, node: str) -> Iterator[Condition]:
             view = StatusReader(directory, store).read_view(with_power=not node)
     except StoreError as problem:
         fix = "check that a majority of its members runs, and the network; see docs/etcd.md or docs/howto/proxmox.md"
-        yield Condition(WarningCode.STORE_UNAVAILABLE, "", str(problem), fix)
+        yield WarningCode.STORE_UNAVAILABLE("", str(problem), fix)
         yield from diagnose_outage(directory)
         yield from _check_peers(directory, None)
         return
@@ -134,9 +131,9 @@ def check_registration(directory: Path, node: str, snapshot: Snapshot) -> Iterat
     if node not in members_of(snapshot):
         problem = f"the store has no cluster with the node {node}"
         fix = "correct `node` in hacore.toml, or run `hacore cluster create` or `hacore node join`"
-        yield Condition(WarningCode.NODE_NOT_REGISTERED, node, problem, fix)
+        yield WarningCode.NODE_NOT_REGISTERED(node, problem, fix)
     elif reason := Registration(node, identify_machine(directory, node)).explain_refusal(snapshot):
-        yield Condition(WarningCode.NODE_NOT_REGISTERED, node, reason, advise_refused_machine(node))
+        yield WarningCode.NODE_NOT_REGISTERED(node, reason, advise_refused_machine(node))
 
 
 def _measure_write_s(store: Store, node: str) -> float:
@@ -154,7 +151,7 @@ def _check_latency(directory: Path, took_s: float, timing: Timing) -> Iterator[C
     if took_s >= limit_s:
         text = f"the slowest of {WRITE_PROBES} writes took {took_s * 1000:.0f} ms; the limit is {limit_s * 1000:.0f} ms"
         fix = f"use a faster network or disk, or run `hacore cluster set timing.store_timeout={2 * took_s:.2f}s`"
-        yield Condition(WarningCode.STORE_TOO_SLOW, "", text, fix)
+        yield WarningCode.STORE_TOO_SLOW("", text, fix)
 
 
 def _check_peers(directory: Path, snapshot: Snapshot | None) -> Iterator[Condition]:
@@ -166,14 +163,14 @@ def _check_peers(directory: Path, snapshot: Snapshot | None) -> Iterator[Conditi
                 f"{node} listens on UDP port {peer.port} instead of {config.peers.port}, which a firewall may block"
             )
             fix = "end the program that has the port, which `ss -ulpn` shows; then run `systemctl reload hacore`"
-            yield Condition(WarningCode.PEER_UNREACHABLE, node, problem, fix)
+            yield WarningCode.PEER_UNREACHABLE(node, problem, fix)
         if not peer.addresses:
             effect = "while it is online, an outage of the store stops the services here"
             if config.is_pair:
                 effect = "if it runs, an outage of the store may have it switched off"
             problem = f"{node} does not answer on UDP port {peer.port}; {effect}"
             fix = f"on {node}: systemctl status hacore; allow UDP port {peer.port} and its replies between all nodes"
-            yield Condition(WarningCode.PEER_UNREACHABLE, node, problem, fix)
+            yield WarningCode.PEER_UNREACHABLE(node, problem, fix)
 
 
 def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[Condition]:
@@ -185,32 +182,27 @@ def _check_services(directory: Path, node: str, snapshot: Snapshot) -> Iterator[
             search, risk = service.check_starters(), change_checks.check_recovery(service)
             parts[sid] = service.parts
         except ServiceError as problem:
-            yield Condition(
-                WarningCode.SERVICE_UNCHECKED, sid, str(problem), f"fix that on this node, or run `hacore set {sid}`"
-            )
+            yield WarningCode.SERVICE_UNCHECKED(sid, str(problem), f"fix that on this node, or run `hacore set {sid}`")
             continue
         if risk:
             fix = 'use shared storage as in docs/howto/production.md; for Proxmox, see "Disks" in docs/howto/proxmox.md'
-            yield Condition(WarningCode.LOCAL_DATA, sid, risk, fix)
+            yield WarningCode.LOCAL_DATA(sid, risk, fix)
         if search.found:
-            yield Condition(
-                WarningCode.SERVICE_OTHER_STARTER,
-                sid,
-                search.explain(sid, members_of(snapshot)),
-                "do that on every node",
+            yield WarningCode.SERVICE_OTHER_STARTER(
+                sid, search.explain(sid, members_of(snapshot)), "do that on every node"
             )
     for conflict in change_checks.find_disk_conflicts(resources, resources):
-        yield Condition(WarningCode.SERVICE_DISK_CONFLICT, "", conflict, change_checks.DISK_ADVICE)
+        yield WarningCode.SERVICE_DISK_CONFLICT("", conflict, change_checks.DISK_ADVICE)
     for starter in check_starters().found:
         fix = "do that if it belongs to a service of hacore, which could run twice"
-        yield Condition(WarningCode.AUTOSTART_FOUND, "", starter, fix)
+        yield WarningCode.AUTOSTART_FOUND("", starter, fix)
     try:
         for sid, volume, fix in find_autoactivation(parts):
             text = f"udev activates {volume} of {sid} on this machine, even while another node uses it"
-            yield Condition(WarningCode.AUTOSTART_FOUND, sid, text, fix)
+            yield WarningCode.AUTOSTART_FOUND(sid, text, fix)
     except ServiceError as problem:  # a failure would keep the machine from joining
         text = f"udev may activate shared volumes on this machine; that was not checked ({problem})"
-        yield Condition(WarningCode.AUTOSTART_FOUND, "", text, 'see "RAID and LVM" in docs/howto/production.md')
+        yield WarningCode.AUTOSTART_FOUND("", text, 'see "RAID and LVM" in docs/howto/production.md')
 
 
 def _check_fencing(directory: Path, settings: Settings) -> Iterator[Condition]:
@@ -221,4 +213,4 @@ def _check_fencing(directory: Path, settings: Settings) -> Iterator[Condition]:
         for device in seen:
             if device.problem:
                 fix = f"run `hacore node device {node}`"
-                yield Condition(WarningCode.FENCE_DEVICE_FAILED, node, f"{node}: {device.problem}", fix)
+                yield WarningCode.FENCE_DEVICE_FAILED(node, f"{node}: {device.problem}", fix)

@@ -38,7 +38,7 @@ CHRONY_RATE_PPM = 83333.333
 def check_service_types() -> Iterator[Condition]:
     """Load every installed type of service. The checks of the services report the types that are not installed."""
     for problem in SERVICE_TYPES.load_all()[1]:
-        yield Condition(WarningCode.SERVICE_UNCHECKED, "", problem)
+        yield WarningCode.SERVICE_UNCHECKED("", problem)
 
 
 def check_node(directory: Path, node: str) -> Iterator[Condition]:
@@ -51,13 +51,13 @@ def check_node(directory: Path, node: str) -> Iterator[Condition]:
     yield from _check_pauses(directory, config)
     yield from _check_kernel(node_pid)
     if not node_pid:
-        yield Condition(WarningCode.UNIT_INACTIVE, "hacore", "hacore is not running", "run `systemctl start hacore`")
+        yield WarningCode.UNIT_INACTIVE("hacore", "hacore is not running", "run `systemctl start hacore`")
     if SYSTEMD_DIR.exists():
         yield from _check_own_unit()
         yield from _check_other_units(config)
     else:
         fix = "start `hacore daemon node` at every boot by other means"
-        yield Condition(WarningCode.UNIT_INACTIVE, "hacore", "systemd is not running", fix)
+        yield WarningCode.UNIT_INACTIVE("hacore", "systemd is not running", fix)
 
 
 def _check_secrets(directory: Path, config: Config) -> Iterator[Condition]:
@@ -68,7 +68,7 @@ def _check_secrets(directory: Path, config: Config) -> Iterator[Condition]:
     for path in secrets:
         if not path.exists():
             fix = "create the file, or correct its name in hacore.toml"
-            yield Condition(WarningCode.CONFIG_INVALID, str(path), f"{path} does not exist", fix)
+            yield WarningCode.CONFIG_INVALID(str(path), f"{path} does not exist", fix)
     yield from check_secret_modes(config, [*secrets, directory / "authority"])
 
 
@@ -77,7 +77,7 @@ def check_secret_modes(config: Config, paths: Iterable[Path]) -> Iterator[Condit
     for path in filter(Path.exists, paths):
         if path.stat().st_mode & 0o007 and "readable-files" not in config.accepted_risks:
             problem = f"{path} is accessible to all users"
-            yield Condition(WarningCode.FILE_EXPOSED, str(path), problem, f"run `chmod o= {path}`")
+            yield WarningCode.FILE_EXPOSED(str(path), problem, f"run `chmod o= {path}`")
 
 
 def list_secret_files(snapshot: Snapshot, *, only_certain: bool = False) -> list[Path]:
@@ -105,7 +105,7 @@ def _check_state_directory(state: Path, config: Config) -> Iterator[Condition]:
     forbidden = 0o022 if "readable-files" in config.accepted_risks else 0o077
     if state.exists() and (mode := state.stat().st_mode) & forbidden:
         problem = f"{state} is accessible to other users ({mode & 0o777:o})"
-        yield Condition(WarningCode.FILE_EXPOSED, str(state), problem, f"run `chmod 700 {state}`")
+        yield WarningCode.FILE_EXPOSED(str(state), problem, f"run `chmod 700 {state}`")
 
 
 def check_clock_rate(timing: Timing) -> Iterator[Condition]:
@@ -116,26 +116,24 @@ def check_clock_rate(timing: Timing) -> Iterator[Condition]:
         rate_ppm = float(limits[-1]) if limits else CHRONY_RATE_PPM
         if rate_ppm > timing.drift * 1e6:
             text = f"chronyd may change the clock's rate by {rate_ppm / 1e4:.2g} %, so locks may expire too early"
-            yield Condition(
-                WarningCode.CLOCK_RATE, "", text, f"echo 'maxslewrate 400' >> {path} && systemctl restart chronyd"
-            )
+            yield WarningCode.CLOCK_RATE("", text, f"echo 'maxslewrate 400' >> {path} && systemctl restart chronyd")
 
 
 def _check_watchdog(directory: Path) -> Iterator[Condition]:
     report = read_watchdog_status(directory)
     if report.problem or not report.uses:
         fix = "see `hacore node watchdog`, and docs/watchdog.md"
-        yield Condition(WarningCode.WATCHDOG_UNUSABLE, "", report.problem or report.why, fix)
+        yield WarningCode.WATCHDOG_UNUSABLE("", report.problem or report.why, fix)
         return
     if report.warning:
         others = [module for module in report.modules if module != "softdog"]
         first = f"modprobe {' or '.join(others)}, and restart the node; or else, " if others else ""
         fix = f"{first}make the kernel reboot after a panic: sysctl kernel.panic=5 kernel.panic_on_oops=1"
-        yield Condition(WarningCode.WATCHDOG_SOFTDOG, report.uses, f"{report.uses}: {report.warning}", fix)
+        yield WarningCode.WATCHDOG_SOFTDOG(report.uses, f"{report.uses}: {report.warning}", fix)
     if not report.tested:
         text = f"{report.uses}: {NEVER_TESTED}; if it cannot, services may run twice"
         fix = f"run `{RESET_TEST_COMMAND}`, while hacore is stopped"
-        yield Condition(WarningCode.WATCHDOG_UNTESTED, report.uses, text, fix)
+        yield WarningCode.WATCHDOG_UNTESTED(report.uses, text, fix)
 
 
 def _check_pauses(directory: Path, config: Config) -> Iterator[Condition]:
@@ -146,7 +144,7 @@ def _check_pauses(directory: Path, config: Config) -> Iterator[Condition]:
             "exclude it from backups and snapshots that suspend it or save its memory; "
             f'then add "paused-vm" to accepted_risks at the top of {directory / CONFIG_NAME}'
         )
-        yield Condition(WarningCode.WATCHDOG_PAUSES, "", text, fix)
+        yield WarningCode.WATCHDOG_PAUSES("", text, fix)
 
 
 def _check_kernel(node_pid: int | None) -> Iterator[Condition]:
@@ -155,17 +153,17 @@ def _check_kernel(node_pid: int | None) -> Iterator[Condition]:
     if source in COARSE_CLOCKS:
         text = f"the kernel uses the clock source {source}, which stops while interrupts are disabled"
         fix = "find out why no better clock source is used: dmesg | grep -i clocksource"
-        yield Condition(WarningCode.CLOCK_COARSE, "", text, fix)
+        yield WarningCode.CLOCK_COARSE("", text, fix)
     pid = node_pid or "self"
     if reason := unavailable_reason(pid):
         text = f"{reason}, so a service may leave processes that hacore does not find"
         as_root = "run `hacore daemon node` as root; in a container, make /sys/fs/cgroup writable"
-        yield Condition(WarningCode.GROUPS_UNAVAILABLE, "", text, as_root if find_cgroup(pid) else MOUNT_COMMAND)
+        yield WarningCode.GROUPS_UNAVAILABLE("", text, as_root if find_cgroup(pid) else MOUNT_COMMAND)
     with suppress(OSError):  # only root can find that out
         if not can_abort_connections():
             text = "the kernel cannot abort TCP connections, so after an outage of storage every stop may fail"
             fix = "boot a kernel with CONFIG_INET_DIAG_DESTROY and the module tcp_diag, such as Debian's"
-            yield Condition(WarningCode.KERNEL_NO_TCP_ABORT, "", text, fix)
+            yield WarningCode.KERNEL_NO_TCP_ABORT("", text, fix)
 
 
 def _check_own_unit() -> Iterator[Condition]:
@@ -175,26 +173,26 @@ def _check_own_unit() -> Iterator[Condition]:
     if (state := properties.get("UnitFileState")) != "enabled":
         unit = "hacore" if state else Path(sys.prefix) / "lib/systemd/system/hacore.service"
         text = "hacore.service is missing, or not enabled"
-        yield Condition(WarningCode.UNIT_INACTIVE, "hacore", text, f"run `systemctl enable {unit}`")
+        yield WarningCode.UNIT_INACTIVE("hacore", text, f"run `systemctl enable {unit}`")
     if properties.get("Delegate") == "no":
         text = "hacore.service has no Delegate=yes, so systemd may interfere with the control groups of services"
-        yield Condition(WarningCode.GROUPS_UNAVAILABLE, "", text, "add that line with `systemctl edit hacore`")
+        yield WarningCode.GROUPS_UNAVAILABLE("", text, "add that line with `systemctl edit hacore`")
     # A running node sets its status text to "hacore VERSION ...".
     match properties.get("StatusText", "").split():
         case ["hacore", version, *_] if version != __version__:
             text = f"hacore {version} is running, but {__version__} is installed"
-            yield Condition(WarningCode.VERSION_DIFFERS, "", text, "run `hacore node update --installed`")
+            yield WarningCode.VERSION_DIFFERS("", text, "run `hacore node update --installed`")
 
 
 def _check_other_units(config: Config) -> Iterator[Condition]:
     if config.is_pair and not is_active("hacore-takeover"):
         text = "hacore-takeover.service is not active, so this machine neither takes over nor rejoins by itself"
         fix = "run `systemctl enable --now hacore-takeover`"
-        yield Condition(WarningCode.UNIT_INACTIVE, "hacore-takeover", text, fix)
+        yield WarningCode.UNIT_INACTIVE("hacore-takeover", text, fix)
     if is_active("pacemaker") or is_enabled("pacemaker"):  # its configuration is not read, so this only warns
         text = "pacemaker.service is active or enabled, so a service that both manage can run twice"
         fix = "follow steps 2 to 4 of docs/howto/move-from-pacemaker.md, which leave its services running"
-        yield Condition(WarningCode.AUTOSTART_FOUND, "", text, fix)
+        yield WarningCode.AUTOSTART_FOUND("", text, fix)
 
 
 def can_abort_connections() -> bool:

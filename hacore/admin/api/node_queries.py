@@ -18,9 +18,7 @@ from hacore.admin.explain.node_conditions import describe_failing_device
 from hacore.core.documents.schema import FenceDevice, Settings, dump, settings_of
 from hacore.core.errors import HacoreError, NotFoundError
 from hacore.core.protocol.locks import heartbeat_key
-from hacore.core.protocol.requests import (
-    Snapshot,
-)
+from hacore.core.protocol.requests import Snapshot
 from hacore.linux.clock import now_s
 from hacore.linux.peer_socket import PeerMessage, PeerSocket
 from hacore.linux.tasks import map_in_parallel
@@ -49,9 +47,7 @@ def describe_outage(directory: Path) -> Condition:
     if load_config(directory).is_pair:
         outlook = "a node of a pair keeps its services running without the store"
         remedy = "start no service by hand; run `systemctl status hacore-takeover` and `hacore doctor`"
-    return Condition(
-        WarningCode.STORE_UNAVAILABLE, "", "the store does not answer this machine", remedy, outlook=outlook
-    )
+    return WarningCode.STORE_UNAVAILABLE("", "the store does not answer this machine", remedy, outlook=outlook)
 
 
 def find_failing_devices(directory: Path) -> list[Condition]:

@@ -129,7 +129,7 @@ def build_status(view: ClusterView) -> ClusterStatus:
 def diagnose_outage(directory: Path) -> list[Condition]:
     """Return what is wrong with etcd's members and with the fence devices, for a store that does not answer."""
     if reason := explain_outdated(directory):  # the usual advice would be to recover this machine
-        return [Condition(WarningCode.MACHINE_OUTDATED, "", *reason)]
+        return [WarningCode.MACHINE_OUTDATED("", *reason)]
     found: list[Condition] = []
     with suppress(StoreError), closing(open_as_operator(directory)) as store:
         if isinstance(store, EtcdStore):

@@ -14,12 +14,7 @@ from msgspec.structs import replace
 from hacore.admin.api.store_access import connect_store
 from hacore.admin.explain.codes import Condition, WarningCode
 from hacore.admin.explain.etcd_conditions import CLOCK_OR_RENEWAL_ADVICE, MAKE_ROOM_ADVICE
-from hacore.admin.machine.etcd_health import (
-    find_version_risk,
-    read_expiry_s,
-    read_space,
-    read_version,
-)
+from hacore.admin.machine.etcd_health import find_version_risk, read_expiry_s, read_space, read_version
 from hacore.core.documents.schema import Settings
 from hacore.core.evidence.observations import EtcdHealth
 from hacore.core.membership.etcd_member import find_member, read_own_address
@@ -51,10 +46,10 @@ def check_own_member(directory: Path) -> Iterator[Condition]:
     address = run_steps(directory, read_own_address())
     if not (own := find_member(run_steps(directory, iter(AskMembers(address))), address)):
         fix = "see `systemctl status etcd` here, and `hacore status` on a node"
-        yield Condition(WarningCode.STORE_UNAVAILABLE, "", "this witness's etcd member does not answer", fix)
+        yield WarningCode.STORE_UNAVAILABLE("", "this witness's etcd member does not answer", fix)
     elif own.is_learner:
         fix = "repeat `hacore node invite --witness` on a node"
-        yield Condition(WarningCode.NODE_WITHOUT_VOTE, own.name, "this witness has no vote yet", fix)
+        yield WarningCode.NODE_WITHOUT_VOTE(own.name, "this witness has no vote yet", fix)
 
 
 def check_encryption(directory: Path) -> Iterator[Condition]:
@@ -66,16 +61,16 @@ def check_encryption(directory: Path) -> Iterator[Condition]:
     advice = "docs/etcd.md shows how; or accept the risk at the top of hacore.toml: accepted_risks"
     if not store.ca and "plain-http" not in config.accepted_risks:
         text = "etcd is used without TLS, so passwords and commands cross the network in plain text"
-        yield Condition(WarningCode.ETCD_UNPROTECTED, "plain-http", text, f'set up TLS: {advice} = ["plain-http"]')
+        yield WarningCode.ETCD_UNPROTECTED("plain-http", text, f'set up TLS: {advice} = ["plain-http"]')
     if not store.user and "no-authentication" not in config.accepted_risks:
         text = "etcd is used without a user, so every program that reaches it can run commands as root on all nodes"
         fix = f'set up users: {advice} = ["no-authentication"]'
-        yield Condition(WarningCode.ETCD_UNPROTECTED, "no-authentication", text, fix)
+        yield WarningCode.ETCD_UNPROTECTED("no-authentication", text, fix)
     if store.cert:
         try:
             read_expiry_s(directory / store.ca, directory / store.cert, directory / store.key)
         except StoreError as problem:
-            yield Condition(WarningCode.CERTIFICATE_INVALID, "", str(problem), CLOCK_OR_RENEWAL_ADVICE)
+            yield WarningCode.CERTIFICATE_INVALID("", str(problem), CLOCK_OR_RENEWAL_ADVICE)
 
 
 def check_endpoints(directory: Path, health: EtcdHealth | None) -> Iterator[Condition]:
@@ -87,10 +82,10 @@ def check_endpoints(directory: Path, health: EtcdHealth | None) -> Iterator[Cond
         with closing(replace(engine, endpoints=(url,)).open(directory, OPERATOR_TIMEOUT_S)) as store:
             if isinstance(answer := store.read(("members",)), Unavailable):
                 fix = "see `systemctl status etcd` there; if it has no member, let it join, or correct hacore.toml"
-                yield Condition(WarningCode.ETCD_MEMBER_DOWN, url, answer.reason, fix)
+                yield WarningCode.ETCD_MEMBER_DOWN(url, answer.reason, fix)
             elif isinstance(store, EtcdStore) and (risk := find_version_risk(read_version(store.gateway))):
                 fix = "upgrade this member: docs/etcd.md has the versions"
-                yield Condition(WarningCode.ETCD_UNSAFE_VERSION, url, f"{url}: {risk}", fix)
+                yield WarningCode.ETCD_UNSAFE_VERSION(url, f"{url}: {risk}", fix)
 
 
 def check_document_sizes(directory: Path, snapshot: Snapshot) -> Iterator[Condition]:
@@ -102,7 +97,7 @@ def check_document_sizes(directory: Path, snapshot: Snapshot) -> Iterator[Condit
         if size_mib > LARGE_DOCUMENT_MIB:
             text = f"the document {key} has {size_mib:.1f} MiB; by default etcd rejects requests of more than 1.5 MiB"
             fix = "raise --max-request-bytes on all members, unless you have done so"
-            yield Condition(WarningCode.STORE_FILLING, key, text, fix)
+            yield WarningCode.STORE_FILLING(key, text, fix)
 
 
 def check_etcd_space(directory: Path) -> Iterator[Condition]:
@@ -116,17 +111,17 @@ def check_etcd_space(directory: Path) -> Iterator[Condition]:
         return
     for url, problem in space.problems.items():
         fix = "compare size and quota yourself: etcdctl endpoint status"
-        yield Condition(WarningCode.STORE_UNCHECKED, url, f"not checked: {problem}", fix)
+        yield WarningCode.STORE_UNCHECKED(url, f"not checked: {problem}", fix)
     for url, member in space.members.items():
         if member.is_near_quota():
             text = (
                 f"{url} uses {member.size_bytes / 2**20:.1f} MiB of its quota of {member.quota_bytes / 2**20:.0f} MiB"
             )
-            yield Condition(WarningCode.STORE_FILLING, url, text, MAKE_ROOM_ADVICE)
+            yield WarningCode.STORE_FILLING(url, text, MAKE_ROOM_ADVICE)
     if any(member.is_compaction_overdue() for member in space.members.values()):
         text = "etcd keeps so many revisions that its compaction seems to be off"
         settings = "ETCD_AUTO_COMPACTION_MODE=periodic and ETCD_AUTO_COMPACTION_RETENTION=10m"
-        yield Condition(WarningCode.STORE_FILLING, "", text, f"set {settings}; restart one member at a time")
+        yield WarningCode.STORE_FILLING("", text, f"set {settings}; restart one member at a time")
 
 
 def check_corosync(directory: Path, planned: Settings | None = None, *, is_new: bool = False) -> Iterator[Condition]:
@@ -138,7 +133,7 @@ def check_corosync(directory: Path, planned: Settings | None = None, *, is_new: 
         timing = timing_of(settings)
     except (CorosyncError, StoreError, TimingError) as problem:
         fix = "run `pvecm status`, then `hacore doctor`"
-        yield Condition(WarningCode.STORE_UNCHECKED, "", f"the timing is unchecked: {problem}", fix)
+        yield WarningCode.STORE_UNCHECKED("", f"the timing is unchecked: {problem}", fix)
         return
     overrides = [name for name in ("watchdog_s", "lock_ttl_s") if settings.timing.get(name)]
     election_s = timeouts.election_s(timing.round_s)
@@ -153,10 +148,10 @@ def check_corosync(directory: Path, planned: Settings | None = None, *, is_new: 
     outage_s = round(timeouts.tolerated_outage_s(timing), 1)  # watchdog_s is rounded, too
     if outage_s < 0:
         text += ", the loss of one node may kill the services of all others"
-        yield Condition(WarningCode.STORE_TOO_SLOW, "", text, fix)
+        yield WarningCode.STORE_TOO_SLOW("", text, fix)
     elif outage_s < NETWORK_OUTAGE_S:
         text += f", services survive a network outage of only {int(outage_s)} s"
-        yield Condition(WarningCode.STORE_FRAGILE, "", text, fix)
+        yield WarningCode.STORE_FRAGILE("", text, fix)
 
 
 def check_pmxcfs_group(directory: Path) -> Iterator[Condition]:
@@ -167,14 +162,14 @@ def check_pmxcfs_group(directory: Path) -> Iterator[Condition]:
     try:
         group = PmxcfsStore.read_process_group(Path(backend.path), MAKE_TIMEOUT_S)
     except StoreError as problem:
-        yield Condition(WarningCode.STORE_UNCHECKED, "", str(problem), "run `hacore doctor` again")
+        yield WarningCode.STORE_UNCHECKED("", str(problem), "run `hacore doctor` again")
         return
     text = f"pmxcfs runs on {len(group.pids)} of {len(group.votes)} nodes"
     if needed := [node for node in group.pids if not group.is_majority(group.pids.keys() - {node})]:
         text += f"; the loss of {' or '.join(needed)} would stop the store and all services"
     if group.absent:
         fix = f"run `systemctl status pve-cluster corosync` on {', '.join(group.absent)}"
-        yield Condition(WarningCode.STORE_FRAGILE, "", text, fix)
+        yield WarningCode.STORE_FRAGILE("", text, fix)
     elif needed:
         fix = "add a node with `pvecm add`, or use etcd; a QDevice and two_node do not count"
-        yield Condition(WarningCode.STORE_FRAGILE, "", text, fix)
+        yield WarningCode.STORE_FRAGILE("", text, fix)
