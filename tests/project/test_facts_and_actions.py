@@ -7,6 +7,7 @@ from hacore.core.protocol.catalog import TABLES
 from tests.support.repository import ROOT
 
 NAMES = {str(name) for table in TABLES.values() for name in (*table.facts, *table.actions)}
+DECLARERS = ("Fact", "Action", "_fact", "_action")
 
 
 def walk(*packages: str) -> Iterator[ast.AST]:
@@ -35,7 +36,7 @@ def test_every_name_is_declared_once() -> None:
     declared = []
     for node in walk("hacore/core/protocol"):
         match node:
-            case ast.Call(func=ast.Name(id="Fact" | "Action"), args=[ast.Constant(value=name), *_]):
+            case ast.Call(func=ast.Name(id=kind), args=[ast.Constant(value=name), *_]) if kind.endswith(DECLARERS):
                 declared.append(name)
     assert [name for name in NAMES if declared.count(name) != 1] == []
 

@@ -28,7 +28,7 @@ WALL_CLOCK_ALLOWED = {
 }
 """Files that read dates for operators. No daemon decides anything by them."""
 
-OTHER_RECORD = re.compile("dataclass|NamedTuple|namedtuple")
+OTHER_RECORD = re.compile("dataclass(?!_transform)|NamedTuple|namedtuple")
 
 MODULES = sorted(path for top in ("hacore", "hacore_lab", "model_check") for path in (ROOT / top).rglob("*.py"))
 PRODUCT = [path for path in MODULES if not path.is_relative_to(ROOT / "model_check")]
