@@ -78,7 +78,7 @@ def find_fault_kinds(name: str, row: str) -> tuple[str, ...]:
     kinds = ["cut", "pause", "hanging", *(["pause_writer"] if config.managers > 1 else [])]
     kinds += ["policy", "request"] if "balance" in row or row == "worker.begin.ignore" else []
     kinds += ["maintenance"] if config.policy == "migrate" else []  # which the master treats like such a shutdown
-    kinds += [kind for event in sorted(config.events) for kind in FAULT_KINDS[event].split()]
+    kinds += [kind for event in sorted(config.events.split()) for kind in FAULT_KINDS[event].split()]
     if row.startswith(("service.request_stop.", "worker.begin.stop")):  # random runs rarely stop a service otherwise
         kinds += ["stop", "request", "stuck"]
     return tuple(dict.fromkeys(kinds))
