@@ -3,11 +3,31 @@
 from typing import Any, Generic, TypeVar
 
 from hacore.core.daemons.base import Daemon
-from hacore.core.documents.schema import dump
-from hacore.core.protocol import requests
+from hacore.core.documents.schema import STATUS, Status, dump
 from hacore.core.protocol.durations import Timing
 from hacore.core.protocol.locks import Lock
-from hacore.core.protocol.requests import Accepted, Request, RequestGenerator
+from hacore.core.protocol.requests import (
+    NO_DEADLINE,
+    Accepted,
+    Clock,
+    CloseWatchdog,
+    CollectCheckResults,
+    EmitEvent,
+    EndOrphans,
+    KeepAlive,
+    KillServices,
+    OpenWatchdog,
+    PendingSignals,
+    Read,
+    Request,
+    RequestGenerator,
+    ResumeWatchdog,
+    Sleep,
+    Snapshot,
+    Transact,
+    Unavailable,
+    WallClock,
+)
 from hacore.core.protocol.table import Action, Fact
 from hacore_lab.sim.cluster_state import MemoryStore
 from tests.unit.daemons.drive import drive, select
@@ -26,7 +46,7 @@ TIMING = Timing(
     lock_ttl_s=30,
 )
 """kill_s is 4."""
-TIMEOUT = requests.Unavailable("injected")
+TIMEOUT = Unavailable("injected")
 
 
 class ScriptedHost:
@@ -40,17 +60,17 @@ class ScriptedHost:
         self.asked: list[Request[Any]] = []
         """The requests of the last call of :meth:`serve`."""
         self.answers: dict[type, Any] = {
-            requests.WallClock: 0.123,
-            requests.PendingSignals: frozenset(),
-            requests.Read: lambda read: self.store.read(read.prefixes),
-            requests.Transact: lambda request: self.store.transact(request.checks, request.writes),
-            requests.OpenWatchdog: Accepted(),
-            requests.KeepAlive: Accepted(),
-            requests.CloseWatchdog: Accepted(),
-            requests.ResumeWatchdog: requests.NO_DEADLINE,
-            requests.EndOrphans: True,
-            requests.KillServices: True,
-            requests.CollectCheckResults: {},
+            WallClock: 0.123,
+            PendingSignals: frozenset(),
+            Read: lambda read: self.store.read(read.prefixes),
+            Transact: lambda request: self.store.transact(request.checks, request.writes),
+            OpenWatchdog: Accepted(),
+            KeepAlive: Accepted(),
+            CloseWatchdog: Accepted(),
+            ResumeWatchdog: NO_DEADLINE,
+            EndOrphans: True,
+            KillServices: True,
+            CollectCheckResults: {},
         }
 
     def serve(self, generator: RequestGenerator[A]) -> A:
@@ -58,7 +78,7 @@ class ScriptedHost:
         return result
 
     def _answer(self, request: Request[Any]) -> object:
-        if isinstance(request, requests.Clock):
+        if isinstance(request, Clock):
             return self.now_s
         self.now_s += self.delay_s
         answer = self.answers.get(type(request), ())
@@ -70,8 +90,17 @@ class ScriptedHost:
         return self.store.revision
 
     @property
-    def snapshot(self) -> requests.Snapshot:
+    def snapshot(self) -> Snapshot:
         return self.store.read(("",))
+
+    def put_status(self, **fields: Any) -> None:
+        self.put(STATUS, Status(**fields))
+
+    def get(self, key: str) -> Any:
+        return self.store[key].value
+
+    def get_revision(self, key: str) -> int:
+        return self.store[key].revision
 
     def get_lock(self, key: str) -> Lock:
         return Lock.from_document(self.store[key])
@@ -79,8 +108,11 @@ class ScriptedHost:
     def list_asked(self, kind: type[A]) -> list[A]:
         return select(self.asked, kind)
 
+    def get_first(self, kind: type[A]) -> A:
+        return self.list_asked(kind)[0]
+
     def list_events(self) -> list[str]:
-        return [request.event for request in self.list_asked(requests.EmitEvent)]
+        return [request.event for request in self.list_asked(EmitEvent)]
 
 
 class DaemonBench(ScriptedHost, Generic[D]):
@@ -93,6 +125,10 @@ class DaemonBench(ScriptedHost, Generic[D]):
     def enter(self, state: str) -> None:
         self.daemon.stepper.state = state
 
+    def signal(self, *names: str) -> None:
+        """Let the daemon have received these signals."""
+        self.daemon.signals = frozenset(names)
+
     def read(self, *facts: Fact, at_s: float | None = None) -> None:
         """Let the daemon read what it needs for these facts; with ``at_s``, in a round that begins then."""
         if at_s is not None:
@@ -102,10 +138,18 @@ class DaemonBench(ScriptedHost, Generic[D]):
     def holds(self, fact: Fact) -> bool:
         return bool(self.daemon.evaluators[fact](self.daemon))
 
+    def check(self, *facts: Fact) -> tuple[bool, ...]:
+        """Whether each of the facts holds."""
+        return tuple(map(self.holds, facts))
+
     def finds(self, fact: Fact, at_s: float | None = None) -> bool:
         """Whether the fact holds after a new read."""
         self.read(fact, at_s=at_s)
         return self.holds(fact)
+
+    def begins(self, fact: Fact, before_s: float, at_s: float) -> bool:
+        """Whether the fact does not hold at the first time, and holds at the second."""
+        return not self.finds(fact, before_s) and self.finds(fact, at_s)
 
     def perform(self, *actions: Action, given: tuple[Fact, ...] = ()) -> None:
         self.daemon.given = given
@@ -118,7 +162,7 @@ class DaemonBench(ScriptedHost, Generic[D]):
         self.daemon.given = facts
         return self.daemon.expected_revisions()
 
-    def run_round(self, at_s: float) -> requests.Sleep:
+    def run_round(self, at_s: float) -> Sleep:
         self.now_s = at_s
         sleep = self.serve(self.daemon.run_round())
         assert sleep

@@ -39,6 +39,14 @@ def record_in(state: str, node: str = "n1", **more: Any) -> ServiceRecord:
     return ServiceRecord(state, node, "7", **more)
 
 
+STARTED, ELSEWHERE = record_in("started"), record_in("started", "n2")
+
+
+def duties_in(state: str, node: str = "n1", **more: Any) -> NodeDuties:
+    """The duties for one service."""
+    return node_duties(record_in(state, node, **more))
+
+
 def make_job(duties: NodeDuties, tries: int = 0, *, executed: bool = False, restart: bool = False) -> Job:
     job = duties.make_job("proc:0", duties.status.services["proc:0"], executed=executed, tries=tries, restart=restart)
     assert job
@@ -51,9 +59,9 @@ def make_job(duties: NodeDuties, tries: int = 0, *, executed: bool = False, rest
 @pytest.mark.parametrize("state", STATES)
 def test_services_that_may_run_here_are_active(state: str) -> None:
     active = state not in {"stopped", "freeze", "request_start", "recovery"}
-    assert node_duties(record_in(state)).has_active_services() is active
-    assert node_duties(record_in(state, "n2", target="n1")).has_active_services() is active
-    assert node_duties(record_in(state, "n2", target="n3")).has_active_services() is False
+    assert duties_in(state).has_active_services() is active
+    assert duties_in(state, "n2", target="n1").has_active_services() is active
+    assert duties_in(state, "n2", target="n3").has_active_services() is False
 
 
 @pytest.mark.parametrize("state", STATES)
@@ -92,25 +100,15 @@ def test_idle_node_has_no_active_services(records: list[tuple[str, str, int]]) -
 
 @pytest.mark.parametrize("state", STATES)
 def test_service_in_fence_or_marked_node_requests_fencing(state: str) -> None:
-    assert node_duties(record_in(state)).is_fence_requested() is (state == "fence")
-    assert node_duties(record_in(state, "n2", target="n1")).is_fence_requested() is False
+    assert duties_in(state).is_fence_requested() is (state == "fence")
+    assert duties_in(state, "n2", target="n1").is_fence_requested() is False
     assert node_duties(record_in(state), node_state="fence").is_fence_requested() is True
 
 
-@pytest.mark.parametrize(
-    ("policy", "asked", "freezes"),
-    [
-        ("conditional", "reboot", True),
-        ("conditional", "shutdown", False),
-        ("freeze", "reboot", True),
-        ("freeze", "shutdown", True),
-        ("failover", "reboot", False),
-        ("failover", "shutdown", False),
-        ("migrate", "reboot", False),
-        ("migrate", "shutdown", False),
-    ],
-)
-def test_shutdown_policy_decides_whether_to_freeze(policy: str, asked: str, freezes: bool) -> None:
+@pytest.mark.parametrize("policy", ["conditional", "freeze", "failover", "migrate"])
+@pytest.mark.parametrize("asked", ["reboot", "shutdown"])
+def test_shutdown_policy_decides_whether_to_freeze(policy: str, asked: str) -> None:
+    freezes = policy == "freeze" or (policy, asked) == ("conditional", "reboot")
     assert node_duties(settings=Settings(policy)).policy_freezes({asked}) is freezes
 
 
@@ -118,7 +116,7 @@ def test_shutdown_policy_decides_whether_to_freeze(policy: str, asked: str, free
 
 
 def test_local_records_are_sorted() -> None:
-    duties = node_duties(record_in("started"), record_in("started", "n2", target="n1"), record_in("error"))
+    duties = node_duties(STARTED, record_in("started", "n2", target="n1"), record_in("error"))
     assert [sid for sid, _ in duties.local_records] == ["proc:0", "proc:2"]
     assert {sid for sid, _ in duties.records} == {"proc:0", "proc:1", "proc:2"}
 
@@ -139,19 +137,19 @@ def test_live_move_waits_until_the_target_is_guarded() -> None:
 
 
 def test_job_contains_placement_and_remaining_retries() -> None:
-    job = make_job(node_duties(record_in("started"), configured={"proc:0": Resource("n2", max_restart=2)}), tries=3)
+    job = make_job(node_duties(STARTED, configured={"proc:0": Resource("n2", max_restart=2)}), tries=3)
     assert (job.here, job.retries_left) == (False, -1)
 
 
 @pytest.mark.parametrize("state", sorted(set(STATES) - STATES_WITHOUT_JOB))
 def test_executed_start_becomes_a_check(state: str) -> None:
-    job = make_job(node_duties(record_in(state, target="n2")), executed=True)
+    job = make_job(duties_in(state, target="n2"), executed=True)
     assert job.state == ("watch" if state == "started" else state)
 
 
 def test_unconfigured_service_has_no_job() -> None:
-    assert node_duties().make_job("proc:9", record_in("started"), executed=False, tries=0) is None
-    assert not node_duties(record_in("started"), configured={}).shutdown_jobs
+    assert node_duties().make_job("proc:9", STARTED, executed=False, tries=0) is None
+    assert not node_duties(STARTED, configured={}).shutdown_jobs
 
 
 @pytest.mark.parametrize(
@@ -172,7 +170,7 @@ def test_started_and_stopped_services_are_monitored(state: str, outcome: str, ag
 
 
 def test_everything_here_is_stopped_for_a_shutdown() -> None:
-    duties = node_duties(record_in("started"), record_in("started", "n2"), record_in("freeze"))
+    duties = node_duties(STARTED, ELSEWHERE, record_in("freeze"))
     assert [(job.request_id, job.sid, job.state) for job in duties.shutdown_jobs] == [
         ("shutdown proc:0", "proc:0", "request_stop"),
         ("shutdown proc:2", "proc:2", "request_stop"),
@@ -205,9 +203,7 @@ def test_one_service_decides_for_the_whole_node() -> None:
 
 def test_only_a_configured_service_can_be_declared_safe_to_kill() -> None:
     configured = {"proc:0": Resource("n1", shared_storage=False), "proc:1": Resource("n1", if_isolated="reset")}
-    jobs = node_duties(
-        *[record_in("started")] * 3, configured=configured, settings=Settings(if_isolated="kill")
-    ).kill_jobs()
+    jobs = node_duties(*[STARTED] * 3, configured=configured, settings=Settings(if_isolated="kill")).kill_jobs()
     assert [(job.is_safe_to_kill, job.shared_storage) for job in jobs] == [(True, False), (False, True), (False, True)]
 
 
@@ -220,9 +216,8 @@ def test_shutdown_stops_invalid_services_and_those_moved_here_by_hand(disarm: Di
 
 
 def test_only_a_managed_service_of_another_node_is_a_second_copy() -> None:
-    started = record_in("started", "n2")
     duties = node_duties(
-        *(started, started, started, record_in("started"), record_in("migrate", "n2", target="n1")),
+        *(ELSEWHERE, ELSEWHERE, ELSEWHERE, STARTED, record_in("migrate", "n2", target="n1")),
         *(record_in("new", "n2"), record_in(UNREADABLE, "n2")),
     )
     configured = {f"proc:{number}": Resource("n2") for number in range(8)}
@@ -279,7 +274,7 @@ def test_host_monitors_started_services_and_aborts_only_cancelled_moves() -> Non
 @pytest.mark.parametrize("is_paused", [False, True])
 def test_job_follows_an_upgrade_that_has_paused_its_service(operation: str, is_paused: bool) -> None:
     status = LrmStatus(busy={"proc:0": Busy(operation, is_paused=is_paused)})
-    job = make_job(node_duties(record_in("started"), lrm_status=status), tries=2)
+    job = make_job(node_duties(STARTED, lrm_status=status), tries=2)
     assert (job.tries, job.follows_upgrade) == (2, is_paused and operation == PACKAGE_UPGRADE)
 
 
@@ -288,7 +283,7 @@ def test_job_follows_an_upgrade_that_has_paused_its_service(operation: str, is_p
 
 def make_duties_with_dependents(lrm_status: LrmStatus) -> NodeDuties:
     """Return duties in which a stop of proc:0 waits up to 10 s for proc:1, and up to 20 s for proc:2."""
-    duties = node_duties(*[record_in("started")] * 3, lrm_status=lrm_status)
+    duties = node_duties(*[STARTED] * 3, lrm_status=lrm_status)
     waits_s = {"proc:1": 10, "proc:2": 20}
     duties.status.dependent_stops = dict.fromkeys(waits_s, "proc:0")
     rules = [StartOrder([sid], ["proc:0"], wait_s, restart=True) for sid, wait_s in waits_s.items()]
@@ -321,7 +316,7 @@ def test_each_job_has_what_its_service_holds_and_what_is_unrelated_to_it() -> No
         "proc:0": Resource("n1", holds=["container:own"], dismissed=["mount:/dismissed"]),
         "proc:1": Resource("n1", holds=["mount:/of-another"]),
     }
-    duties = node_duties(record_in("started"), lrm_status=appeared, configured=configured)
+    duties = node_duties(STARTED, lrm_status=appeared, configured=configured)
     for job in (make_job(duties), *duties.shutdown_jobs):
         assert (job.holds, job.unrelated) == (("container:own",), ("mount:/dismissed", "mount:/of-another"))
 

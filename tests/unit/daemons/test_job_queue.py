@@ -1,7 +1,7 @@
 """Jobs run once per request, the longest waiting first, with a limit on workers, and no outcome is lost."""
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any
 
 import pytest
@@ -49,6 +49,22 @@ class QueueHarness:
         self.queue.select_jobs(self.duties, self.now_s, self.now_s)
         return self.queue.backlog.ready_job.sid if self.queue.backlog.ready_job else ""
 
+    @property
+    def is_idle(self) -> bool:
+        return not self.next_sid()
+
+    @property
+    def is_due(self) -> bool:
+        """Whether the next job is that of proc:a."""
+        return self.next_sid() == "proc:a"
+
+    @property
+    def running(self) -> Mapping[str, Job]:
+        return self.queue.workers.running
+
+    def wait(self, duration_s: float = MONITOR_S) -> None:
+        self.now_s += duration_s
+
     def spawn(self, *, stop: bool = False) -> str:
         """Start the next worker, if there is one; returns its request_id."""
         self.next_sid()
@@ -56,15 +72,17 @@ class QueueHarness:
         job = self.queue.stops.next_job if stop else self.queue.backlog.ready_job
         return self.queue.start(job, self.now_s).request_id if job else ""
 
-    def wait_for_job(self) -> None:
-        """Let whole seconds pass until a job is due."""
-        while not self.next_sid():
-            self.now_s += 1.0
+    def wait_for_job(self) -> float:
+        """Let whole seconds pass until a job is due, and return how many."""
+        began_s = self.now_s
+        while self.is_idle:
+            self.wait(1)
+        return self.now_s - began_s
 
     @property
     def job(self) -> Job:
         """The running job of proc:a."""
-        return self.queue.workers.running["proc:a"]
+        return self.running["proc:a"]
 
     def request(self, state: str, request_id: str = "8", **fields: Any) -> None:
         self.records["proc:a"] = make_record(state, request_id, **fields)
@@ -72,8 +90,17 @@ class QueueHarness:
     def receive(self, *outcomes: Outcome) -> None:
         self.queue.record_outcomes(outcomes, self.duties, self.now_s)
 
-    def end(self, code: str, sid: str = "proc:a", **fields: Any) -> None:
-        self.receive(Outcome(self.queue.workers.running[sid].request_id, sid, code, **fields))
+    def end(self, code: str = "success", sid: str = "proc:a", **fields: Any) -> None:
+        self.receive(Outcome(self.running[sid].request_id, sid, code, **fields))
+
+    def execute(self, code: str = "success", **fields: Any) -> None:
+        self.spawn()
+        self.end(code, **fields)
+
+    def stop(self, code: str = "success") -> None:
+        """Execute the stop for a shutdown."""
+        self.spawn(stop=True)
+        self.end(code)
 
     def has_stopped_all(self) -> bool:
         return self.queue.stops.has_stopped_all(self.duties)
@@ -90,14 +117,18 @@ class QueueHarness:
 
     def run(self, code: str = "success", **fields: Any) -> dict[str, str]:
         """Let the next job, which is that of proc:a, end with this outcome. Returns the results that are published."""
-        assert self.next_sid() == "proc:a"
-        self.spawn()
-        self.end(code, **fields)
+        assert self.is_due
+        self.execute(code, **fields)
         return self.publish()
 
 
 def make_record(state: str, request_id: str = "7", node: str = "n1", **fields: Any) -> ServiceRecord:
     return ServiceRecord(state, node, request_id, **fields)
+
+
+def make_node(state: str = "started", **fields: Any) -> QueueHarness:
+    """Return a node whose only service, proc:a, is in this state."""
+    return QueueHarness(a=make_record(state, **fields))
 
 
 def make_many(count: int, state: str = "started", **fields: Any) -> QueueHarness:
@@ -107,47 +138,40 @@ def make_many(count: int, state: str = "started", **fields: Any) -> QueueHarness
 @pytest.fixture
 def node() -> QueueHarness:
     """A node that must start proc:a."""
-    return QueueHarness(a=make_record("started"))
+    return make_node()
 
 
 # ---------------------------------------------------------------------------------------------------- selection
 
 
 def test_no_job_without_a_request() -> None:
-    assert (
-        QueueHarness(
-            a=make_record("started", node="n2"),
-            b=make_record("migrate", target="n1", node="n2"),
-            c=make_record("freeze"),
-        ).next_sid()
-        == ""
-    )
+    arriving = make_record("migrate", target="n1", node="n2")
+    assert QueueHarness(a=make_record("started", node="n2"), b=arriving, c=make_record("freeze")).is_idle
 
 
 def test_request_is_executed_once() -> None:
-    node = QueueHarness(a=make_record("request_stop"))
-    node.spawn()
-    node.end("success")
-    assert node.next_sid() == "", "although the outcome is not yet published"
+    node = make_node("request_stop")
+    node.execute()
+    assert node.is_idle, "although the outcome is not yet published"
     node.publish()
-    node.now_s += 1000.0
-    assert node.next_sid() == ""
+    node.wait(1000.0)
+    assert node.is_idle
     node.request("request_stop")
-    assert node.next_sid() == "proc:a"
+    assert node.is_due
 
 
 def test_request_executed_by_an_earlier_process_run_is_not_repeated() -> None:
-    node = QueueHarness(a=make_record("migrate", target="n2"))
+    node = make_node("migrate", target="n2")
     node.published = {"7": "success"}
-    assert node.next_sid() == ""
+    assert node.is_idle
 
 
 def test_service_has_one_worker_at_a_time(node: QueueHarness) -> None:
     node.spawn()
     node.request("request_stop")
-    assert node.next_sid() == ""
-    node.end("success")
-    assert node.next_sid() == "proc:a"
+    assert node.is_idle
+    node.end()
+    assert node.is_due
 
 
 def test_checks_of_many_services_need_one_round() -> None:
@@ -190,7 +214,7 @@ def test_light_jobs_and_guests_do_not_starve_each_other(stop: bool) -> None:
     node.settings = Settings()
     while node.spawn(stop=stop):
         pass
-    assert Counter(sid.partition(":")[0] for sid in node.queue.workers.running) == {"proc": 32, "vm": 4}
+    assert Counter(sid.partition(":")[0] for sid in node.running) == {"proc": 32, "vm": 4}
 
 
 def test_heavy_jobs_are_spawned_one_per_read() -> None:
@@ -222,9 +246,8 @@ def test_service_is_probed_rarely_only_while_its_exit_would_be_noticed(
     node.receive(NOTICE, NOTICE)  # further ones cause no early check
     node.spawn()
     node.receive(*outcomes)
-    began_s, node.options = node.now_s, options
-    node.wait_for_job()
-    assert node.now_s - began_s == interval_s
+    node.options = options
+    assert node.wait_for_job() == interval_s
 
 
 @pytest.mark.parametrize("forget", [JobQueue.forget_chosen, JobQueue.record_kill])
@@ -272,40 +295,39 @@ def test_number_of_workers_is_limited() -> None:
 def test_longest_waiting_job_is_first() -> None:
     node = QueueHarness(b=make_record("started", "1"))
     node.next_sid()
-    node.now_s += 1.0
+    node.wait(1.0)
     node.request("started", "2")
     assert node.next_sid() == "proc:b"
     node.records["proc:b"] = make_record("started", "3")
-    node.now_s += 1.0
-    assert node.next_sid() == "proc:a"
+    node.wait(1.0)
+    assert node.is_due
 
 
 def test_equal_waiting_times_are_ordered_by_name() -> None:
-    assert QueueHarness(b=make_record("started", "1"), a=make_record("started", "2")).next_sid() == "proc:a"
+    assert QueueHarness(b=make_record("started", "1"), a=make_record("started", "2")).is_due
 
 
 @pytest.mark.parametrize(("state", "job"), [("started", "watch"), ("stopped", "stopped")])
 def test_executed_requests_are_checked_periodically(state: str, job: str) -> None:
-    node = QueueHarness(a=make_record(state))
+    node = make_node(state)
     node.run()
-    node.now_s += MONITOR_S - 0.1
-    assert node.next_sid() == ""
-    node.now_s += 0.1
-    assert node.next_sid() == "proc:a"
+    node.wait(MONITOR_S - 0.1)
+    assert node.is_idle
+    node.wait(0.1)
+    assert node.is_due
     node.spawn()
     assert node.job.state == job
 
 
 def test_only_failed_checks_are_published(node: QueueHarness) -> None:
     node.run()
-    node.now_s += MONITOR_S
-    node.spawn()
-    node.end("success")
+    node.wait()
+    node.execute()
     assert node.queue.changes.results == {}
-    node.now_s += MONITOR_S
+    node.wait()
     assert node.run("down") == {"7": "down"}
-    node.now_s += MONITOR_S
-    assert node.next_sid() == ""
+    node.wait()
+    assert node.is_idle
 
 
 def test_failed_start_is_retried_before_it_is_published(node: QueueHarness) -> None:
@@ -333,26 +355,21 @@ def test_pause_grows_with_each_failed_start(node: QueueHarness) -> None:
     pauses = []
     for _ in range(9):
         node.wait_for_job()
-        node.spawn()
-        node.end("retry")
-        failed_s = node.now_s
-        node.wait_for_job()
-        pauses.append(node.now_s - failed_s)
+        node.execute("retry")
+        pauses.append(node.wait_for_job())
     assert pauses == [1, 2, 4, 8, 16, 32, 60, 60, 60]
 
 
 def test_start_pauses_after_cycles_in_which_every_node_has_failed() -> None:
-    node = QueueHarness(a=make_record("started", failed_cycles=3))
-    began_s = node.now_s
-    node.wait_for_job()
-    assert node.now_s - began_s == 4
+    node = make_node("started", failed_cycles=3)
+    assert node.wait_for_job() == 4
     node.run(started=True)
-    node.now_s += MONITOR_S
-    assert node.next_sid() == "proc:a", "checks do not pause"
+    node.wait()
+    assert node.is_due, "checks do not pause"
 
 
 def test_stop_does_not_pause() -> None:
-    assert QueueHarness(a=make_record("request_stop", failed_cycles=9)).next_sid() == "proc:a"
+    assert make_node("request_stop", failed_cycles=9).is_due
 
 
 # --------------------------------------------------------------------------------------- crashes and failed checks
@@ -363,9 +380,9 @@ def crash(node: QueueHarness, request_id: str, run_s: float = MONITOR_S) -> str:
     node.request("started", request_id)
     node.wait_for_job()
     node.run()
-    node.now_s += run_s
+    node.wait(run_s)
     node.run()
-    node.now_s += MONITOR_S
+    node.wait()
     node.spawn()
     code = "failed" if node.job.crash_looping else "down"
     node.end(code)
@@ -393,13 +410,12 @@ def test_requested_restart_is_no_exit() -> None:
 def test_service_with_an_unknown_state_is_monitored_until_its_state_is_known(node: QueueHarness) -> None:
     for before, code in (("success", "unknown"), ("unknown", "unknown"), ("unknown", "success"), ("success", "down")):
         node.published = {"7": before}
-        node.now_s += MONITOR_S
+        node.wait()
         assert node.run(code) == {"7": code}
 
 
 def test_problem_is_published_until_it_is_over(node: QueueHarness) -> None:
-    node.spawn()
-    node.end("retry", problem=Problem("no space left", 5.0))
+    node.execute("retry", problem=Problem("no space left", 5.0))
     assert node.queue.changes.has_news
     node.publish()
     assert node.problems == {"proc:a": Problem("no space left", 5.0, tries=1)}
@@ -409,8 +425,7 @@ def test_problem_is_published_until_it_is_over(node: QueueHarness) -> None:
 
 
 def test_failed_starts_of_an_old_request_do_not_count_for_a_new_one(node: QueueHarness) -> None:
-    node.spawn()
-    node.end("retry")
+    node.execute("retry")
     node.request("started")
     node.spawn()
     assert node.job.retries_left == 1
@@ -426,8 +441,7 @@ def test_only_outcomes_of_current_requests_are_published() -> None:
 
 
 def test_outcome_is_kept_until_it_is_published(node: QueueHarness) -> None:
-    node.spawn()
-    node.end("failed")
+    node.execute("failed")
     assert node.make_status().results == node.make_status().results == {"7": "failed"}
 
 
@@ -436,7 +450,7 @@ def test_outcome_is_kept_until_it_is_published(node: QueueHarness) -> None:
 
 def start_version(version: int) -> QueueHarness:
     """Return a node whose service was started with this version of its configuration."""
-    node = QueueHarness(a=make_record("started"))
+    node = make_node()
     node.version = version
     node.run(started=True)
     return node
@@ -464,7 +478,7 @@ def test_service_that_was_found_running_keeps_its_version() -> None:
 
 
 def test_new_service_is_taken_on_with_the_current_version() -> None:
-    node = QueueHarness(a=make_record("new"))
+    node = make_node("new")
     node.version = node.restart_version = 2
     node.run()
     assert node.versions == {"proc:a": 2}
@@ -480,20 +494,19 @@ def test_version_of_a_service_that_has_left_is_dropped() -> None:
 def test_requested_restart_is_carried_out_at_once_and_once() -> None:
     node = start_version(1)
     node.version = 2
-    assert node.next_sid() == "", "a change alone waits"
+    assert node.is_idle, "a change alone waits"
     node.restart_version = 2
-    assert node.next_sid() == "proc:a"
+    assert node.is_due
     node.spawn()
     assert (node.job.state, node.job.restart) == ("watch", True)
     node.end("down")
     node.publish()
-    assert node.next_sid() == "", "the master must request the start"
+    assert node.is_idle, "the master must request the start"
     node.request("started")
-    node.spawn()
-    node.end("success", started=True)
-    assert node.next_sid() == "", "although the new version is not yet published"
+    node.execute(started=True)
+    assert node.is_idle, "although the new version is not yet published"
     node.publish()
-    assert node.next_sid() == ""
+    assert node.is_idle
 
 
 @pytest.mark.parametrize("state", ["freeze", "error", "stopped", "request_stop", "migrate"])
@@ -501,8 +514,8 @@ def test_only_started_services_are_restarted(state: str) -> None:
     node = start_version(1)
     node.version = node.restart_version = 2
     node.request(state, "7", target="n2")
-    assert node.next_sid() == ""
-    node.now_s += MONITOR_S
+    assert node.is_idle
+    node.wait()
     assert not (node.spawn() and node.job.restart)
 
 
@@ -515,7 +528,7 @@ def test_everything_here_is_stopped_once_before_a_shutdown() -> None:
     )
     assert not node.has_stopped_all()
     assert [node.spawn(stop=True) for _ in range(3)] == ["shutdown proc:a", "shutdown proc:b", ""]
-    node.end("success")
+    node.end()
     assert not node.has_stopped_all()
     node.end("success", "proc:b")
     assert node.has_stopped_all()
@@ -524,26 +537,22 @@ def test_everything_here_is_stopped_once_before_a_shutdown() -> None:
 
 
 def test_failed_stop_is_retried(node: QueueHarness) -> None:
-    node.spawn(stop=True)
-    node.end("stuck")
+    node.stop("stuck")
     assert not node.has_stopped_all()
     assert node.spawn(stop=True) == ""
-    node.now_s += 1
+    node.wait(1)
     assert node.spawn(stop=True) == "shutdown proc:a"
 
 
 def test_service_is_not_started_after_its_stop_for_a_shutdown(node: QueueHarness) -> None:
-    node.spawn(stop=True)
-    node.end("success")
+    node.stop()
     assert node.spawn() == ""
 
 
 def test_service_must_be_stopped_again_after_another_job() -> None:
-    node = QueueHarness(a=make_record("new"))
-    node.spawn(stop=True)
-    node.end("success")
-    node.spawn()
-    node.end("success")
+    node = make_node("new")
+    node.stop()
+    node.execute()
     assert not node.has_stopped_all()
 
 
@@ -569,16 +578,16 @@ def test_request_is_executed_until_it_has_an_outcome(steps: list[tuple[str, str,
     for what, name, code, state in steps:
         sid = f"proc:{name}"
         if what in {"spawn", "stop"}:
-            before = {*node.queue.workers.running}
+            before = {*node.running}
             spawned = node.spawn(stop=what == "stop")
-            new = {*node.queue.workers.running} - before
+            new = {*node.running} - before
             assert len(new) == bool(spawned)
-            for job in (node.queue.workers.running[each] for each in new):
+            for job in (node.running[each] for each in new):
                 assert job.request_id not in done or job.state == "stopped" or done[job.request_id] == "success"
                 assert (job.state == "watch") == (job.request_id in done and job.state not in {"stopped", "started"})
                 assert job.state != "freeze"
-        elif what == "end" and sid in node.queue.workers.running:
-            job = node.queue.workers.running[sid]
+        elif what == "end" and sid in node.running:
+            job = node.running[sid]
             node.end(code, sid)
             if job.purpose is not Purpose.SHUTDOWN and code != "retry":
                 done[job.request_id] = code
@@ -589,10 +598,10 @@ def test_request_is_executed_until_it_has_an_outcome(steps: list[tuple[str, str,
             request_id += 1
             node.records[sid] = make_record(state, str(request_id))
         else:
-            node.now_s += MONITOR_S
-        assert sum(job.state not in {"watch", "stopped"} for job in node.queue.workers.running.values()) <= MAX_WORKERS
+            node.wait()
+        assert sum(job.state not in {"watch", "stopped"} for job in node.running.values()) <= MAX_WORKERS
     named = {record.request_id for record in node.records.values()}
-    running = {job.request_id for job in node.queue.workers.running.values()}
+    running = {job.request_id for job in node.running.values()}
     assert {each for each in done if each in named - running} <= {*node.make_status().results}
 
 
@@ -601,7 +610,7 @@ def test_request_is_executed_until_it_has_an_outcome(steps: list[tuple[str, str,
     [("started", "failed", "relocate"), ("request_stop", "stuck", "error"), ("relocate", "stuck", "started")],
 )
 def test_problem_outlasts_the_request_that_follows_from_it(state: str, code: str, next_state: str) -> None:
-    node, problem = QueueHarness(a=make_record(state)), Problem("disk is locked", 1.0)
+    node, problem = make_node(state), Problem("disk is locked", 1.0)
     node.run(code, problem=problem)
     node.request(next_state)
     node.run()
@@ -642,7 +651,7 @@ def test_check_without_a_worker_is_due_again_at_once(node: QueueHarness) -> None
     node.published = {"7": "success"}
     node.spawn()
     node.queue.forget_chosen()
-    assert node.next_sid() == "proc:a"
+    assert node.is_due
 
 
 def test_upkeep_pauses_in_a_crash_loop(node: QueueHarness) -> None:

@@ -28,28 +28,105 @@ from hacore.core.documents.schema import (
     Status,
     machine_key,
 )
-from hacore.core.protocol import requests
 from hacore.core.protocol.locks import FENCING_OWNER, Lock
 from hacore.core.protocol.requests import (
+    HANG_NOTICE,
     NO_ANSWER,
     PACKAGE_UPGRADE,
+    Accepted,
+    AskPeers,
     Busy,
+    CloseWatchdog,
+    CollectAgreements,
+    CollectCheckResults,
+    CollectOutcomes,
+    EmitEvent,
+    EndOrphans,
+    FindCopies,
+    FindResetReasons,
+    FindServices,
+    Job,
     KeepAlive,
+    KillServices,
     LeaseMessage,
+    ListStarted,
+    OpenWatchdog,
     Outcome,
+    PendingSignals,
+    Purpose,
     Read,
+    ResumeWatchdog,
     Sleep,
     Spawn,
+    StopCopy,
     Transact,
+    WallClock,
 )
 from hacore.core.protocol.table import Fact
 from hacore.core.protocol.tables import GRANTED, HEARTBEAT, MAINTENANCE_REQUESTED, QUORATE, RESTART_REQUESTED
 from hacore.core.protocol.tables import lrm_table as table
+from hacore.core.protocol.tables.lrm_table import (
+    ACCEPTED,
+    ACTIVE_SERVICES,
+    ALL_STOPPED,
+    ASK_PEERS,
+    CHOOSE_JOB,
+    CHOOSE_STOP,
+    CHOOSE_UPKEEP,
+    CLOSE_WATCHDOG,
+    DISARM_REQUESTED,
+    END_ORPHANS,
+    EXTEND_DEADLINE,
+    FENCE_REQUESTED,
+    FROZEN_SERVICES,
+    GUARD_ATTEMPTS_LEFT,
+    IDLE_TIMEOUT,
+    JOB_READY,
+    KEEP_ALIVE,
+    KILL_DUE,
+    KILL_SERVICES,
+    LIST_PEERS,
+    LOCK_AVAILABLE,
+    LOCK_LEFT_BEHIND,
+    LOCK_OWNED,
+    NO_FENCE_MARK,
+    NO_FREEZE_PENDING,
+    NOTHING_GUARDED,
+    NOTHING_LEFT,
+    OPEN_WATCHDOG,
+    PEERS_AGREED,
+    PEERS_KNOWN,
+    POLICY_FREEZE,
+    POLICY_MIGRATE,
+    PUBLISH,
+    RELEASABLE,
+    RELEASE_LOCK,
+    RELEASE_PUBLISHED,
+    RENEW_LOCK,
+    RESET_NEEDED,
+    RESULTS_NEW,
+    ROUND_LATE,
+    SERVICES_LEFT,
+    SET_MODE_ACTIVE,
+    SET_MODE_RESTART,
+    SPAWN_WORKER,
+    STATUS_UNCHANGED,
+    STOP_DUE,
+    STOP_READY,
+    STOP_UNGUARDED,
+    STOPS_DONE,
+    STOPS_UNREPORTED,
+    TAKE_LOCK,
+    UPKEEP_READY,
+    WATCHDOG_DEFECT,
+    WORKER_RUNNING,
+)
 from tests.unit.daemons.scripted_host import TIMEOUT, TIMING, DaemonBench
 
 LOCK, OWN_STATUS, WEB = "lock/agent/n1", "lrm/n1", "proc:web"
 NODES = {"n1": "online", "n2": "online"}
 MODES = ("active", "idle", "restart", "shutdown", "maintenance", "disarm")
+STARTED = LrmStatus("active", results={"7": "success"})
 GATEWAY_RULES = {"gateway": NodeCheck([WEB], CheckOfNode("ping"))}
 
 
@@ -62,30 +139,45 @@ class LrmBench(DaemonBench[Lrm]):
 
     def __init__(self) -> None:
         super().__init__(Lrm("n1", TIMING))
+        self.jobs = self.daemon.jobs
         self.put(MEMBERS, [*NODES])
         self.assign("started")
 
     def assign(self, state: str, sids: Sequence[str] = (WEB,), node: str = "n1", **fields: Any) -> None:
         records = {sid: ServiceRecord(state, node, str(number), **fields) for number, sid in enumerate(sids, 7)}
         self.put(RESOURCES, {sid: Resource(node) for sid in sids})
-        self.put(STATUS, Status(nodes=NODES, services=records))
+        self.put_status(nodes=NODES, services=records)
+
+    def reassign(self, state: str, **fields: Any) -> None:
+        """Assign the service, and let the LRM read that."""
+        self.assign(state, **fields)
+        self.read()
+
+    def remove_services(self) -> None:
+        self.assign("started", ())
+
+    def put_own(self, **fields: Any) -> int:
+        return self.put(OWN_STATUS, LrmStatus(**fields))
+
+    def answer_search(self, code: str) -> None:
+        self.answers[FindCopies] = (Outcome("", WEB, code),)
 
     def guard(self) -> None:
         """Take the lock at 100 s. The kill is then due at 116 s, and the deadline is at 120 s."""
         self.read(at_s=100)
-        self.perform(table.OPEN_WATCHDOG, table.LIST_PEERS, table.TAKE_LOCK, table.KEEP_ALIVE)
+        self.perform(OPEN_WATCHDOG, LIST_PEERS, TAKE_LOCK, KEEP_ALIVE)
         self.enter("active")
 
     def spawn(self) -> None:
-        assert self.finds(table.JOB_READY)
-        self.perform(table.CHOOSE_JOB, table.SPAWN_WORKER)
+        assert self.finds(JOB_READY)
+        self.perform(CHOOSE_JOB, SPAWN_WORKER)
 
     def finish(self, code: str = "success") -> None:
         """End all workers."""
-        jobs = self.daemon.jobs.workers.running.values()
-        self.answers[requests.CollectOutcomes] = tuple(Outcome(job.request_id, job.sid, code) for job in jobs)
+        jobs = self.jobs.workers.running.values()
+        self.answers[CollectOutcomes] = tuple(Outcome(job.request_id, job.sid, code) for job in jobs)
         self.read()
-        del self.answers[requests.CollectOutcomes]
+        del self.answers[CollectOutcomes]
 
     def run_jobs(self, code: str = "success") -> None:
         self.spawn()
@@ -101,8 +193,15 @@ class LrmBench(DaemonBench[Lrm]):
 
     def shut_down(self, policy: str = "failover") -> None:
         self.put(SETTINGS, Settings(policy))
-        self.daemon.signals = self.answers[requests.PendingSignals] = frozenset({"shutdown"})
+        self.daemon.signals = self.answers[PendingSignals] = frozenset({"shutdown"})
         self.read()
+
+    def spawn_stop(self) -> None:
+        self.perform(CHOOSE_STOP, SPAWN_WORKER)
+
+    def shut_down_unguarded(self) -> None:
+        self.shut_down()
+        self.perform(STOP_UNGUARDED)
 
     def interrupt(self) -> Sleep:
         with pytest.raises(OSError, match="injected") as raised:
@@ -110,7 +209,7 @@ class LrmBench(DaemonBench[Lrm]):
         return self.serve(self.daemon.abandon_round(raised.value))
 
     def agree(self, number: int) -> None:
-        self.answers[requests.CollectAgreements] = [LeaseMessage(node, number) for node in NODES]
+        self.answers[CollectAgreements] = [LeaseMessage(node, number) for node in NODES]
 
 
 @pytest.fixture
@@ -126,29 +225,28 @@ def lrm() -> LrmBench:
 @pytest.mark.parametrize(
     ("state", "facts"),
     [
-        ("started", {table.ACTIVE_SERVICES}),
-        ("new", {table.ACTIVE_SERVICES, table.NO_FREEZE_PENDING, table.NOTHING_GUARDED}),
-        ("fence", {table.ACTIVE_SERVICES, table.NO_FREEZE_PENDING, table.FENCE_REQUESTED}),
-        ("stopped", {table.RELEASABLE, table.NO_FREEZE_PENDING, table.NOTHING_GUARDED}),
-        ("freeze", {table.RELEASABLE, table.NO_FREEZE_PENDING, table.NOTHING_GUARDED, table.FROZEN_SERVICES}),
+        ("started", {ACTIVE_SERVICES}),
+        ("new", {ACTIVE_SERVICES, NO_FREEZE_PENDING, NOTHING_GUARDED}),
+        ("fence", {ACTIVE_SERVICES, NO_FREEZE_PENDING, FENCE_REQUESTED}),
+        ("stopped", {RELEASABLE, NO_FREEZE_PENDING, NOTHING_GUARDED}),
+        ("freeze", {RELEASABLE, NO_FREEZE_PENDING, NOTHING_GUARDED, FROZEN_SERVICES}),
     ],
 )
 def test_facts_of_a_new_lrm_come_only_from_the_records(state: str, facts: set[Fact]) -> None:
     lrm = LrmBench()
-    lrm.assign(state)
-    lrm.read()
-    assert set(filter(lrm.holds, Lrm.evaluators)) == {*facts, QUORATE, table.KILL_DUE}
+    lrm.reassign(state)
+    assert set(filter(lrm.holds, Lrm.evaluators)) == {*facts, QUORATE, KILL_DUE}
 
 
 @pytest.mark.parametrize(
     ("key", "value", "fact"),
     [
         (STATUS, Status(maintenance=["n1"]), MAINTENANCE_REQUESTED),
-        (STATUS, Status(disarm=Disarm("freeze", "disarming")), table.DISARM_REQUESTED),
-        (SETTINGS, Settings("freeze"), table.POLICY_FREEZE),
-        (SETTINGS, Settings("migrate"), table.POLICY_MIGRATE),
-        (DEFECTS_REPORT.key("n1"), {"watchdog": "absent"}, table.WATCHDOG_DEFECT),
-        (OWN_STATUS, LrmStatus(is_stop_overdue=True), table.RESULTS_NEW),
+        (STATUS, Status(disarm=Disarm("freeze", "disarming")), DISARM_REQUESTED),
+        (SETTINGS, Settings("freeze"), POLICY_FREEZE),
+        (SETTINGS, Settings("migrate"), POLICY_MIGRATE),
+        (DEFECTS_REPORT.key("n1"), {"watchdog": "absent"}, WATCHDOG_DEFECT),
+        (OWN_STATUS, LrmStatus(is_stop_overdue=True), RESULTS_NEW),
     ],
 )
 def test_fact_follows_its_document(lrm: LrmBench, key: str, value: object, fact: Fact) -> None:
@@ -159,7 +257,7 @@ def test_fact_follows_its_document(lrm: LrmBench, key: str, value: object, fact:
 def test_invalid_status_is_not_taken_for_an_empty_one(lrm: LrmBench) -> None:
     lrm.put(STATUS, "damaged")
     assert not lrm.finds(QUORATE)
-    assert not lrm.holds(table.RELEASABLE)
+    assert not lrm.holds(RELEASABLE)
 
 
 def test_earlier_quorum_does_not_count_if_no_time_is_left_to_read(lrm: LrmBench) -> None:
@@ -182,16 +280,16 @@ def test_live_move_needs_a_target_that_guards_its_node(lrm: LrmBench, owner: str
     lrm.assign("migrate", target="n2")
     lrm.put("lock/agent/n2", Lock(owner))
     lrm.put("lrm/n2", LrmStatus(mode))
-    assert lrm.finds(table.JOB_READY) == (owner == "n2" and mode not in {"idle", "shutdown"})
+    assert lrm.finds(JOB_READY) == (owner == "n2" and mode not in {"idle", "shutdown"})
 
 
 def test_idle_time_begins_after_the_last_record_and_the_last_worker(lrm: LrmBench) -> None:
-    assert not lrm.finds(table.IDLE_TIMEOUT, at_s=300)
+    assert not lrm.finds(IDLE_TIMEOUT, at_s=300)
     lrm.spawn()
-    lrm.assign("started", ())
+    lrm.remove_services()
     lrm.read(at_s=500)
     lrm.finish()
-    assert [lrm.finds(table.IDLE_TIMEOUT, at_s) for at_s in (620, 620.5)] == [False, True]
+    assert lrm.begins(IDLE_TIMEOUT, 620, 620.5)
 
 
 # --------------------------------------------------------------------------------------------------------- the lock
@@ -201,18 +299,17 @@ def test_idle_time_begins_after_the_last_record_and_the_last_worker(lrm: LrmBenc
 def test_only_a_free_or_own_lock_is_written(owner: str) -> None:
     lrm = LrmBench()
     seen = {LOCK: lrm.put(LOCK, Lock(owner))}
-    assert lrm.finds(table.LOCK_LEFT_BEHIND) == (owner == "n1")
-    assert lrm.get_checks(table.LOCK_AVAILABLE) == (seen if owner in {"", "n1"} else None)
-    assert lrm.get_checks(table.LOCK_OWNED) == (seen if owner == "n1" else None)
+    assert lrm.finds(LOCK_LEFT_BEHIND) == (owner == "n1")
+    assert lrm.get_checks(LOCK_AVAILABLE) == (seen if owner in {"", "n1"} else None)
+    assert lrm.get_checks(LOCK_OWNED) == (seen if owner == "n1" else None)
 
 
 def test_store_checks_the_mark_and_the_own_status(lrm: LrmBench) -> None:
-    seen = {STATUS: lrm.store[STATUS].revision, OWN_STATUS: lrm.put(OWN_STATUS, LrmStatus())}
+    seen = {STATUS: lrm.get_revision(STATUS), OWN_STATUS: lrm.put_own()}
     lrm.read()
-    assert lrm.get_checks(table.NO_FENCE_MARK, table.STATUS_UNCHANGED) == seen
-    lrm.assign("fence")
-    lrm.read()
-    assert lrm.get_checks(table.STATUS_UNCHANGED, table.NO_FENCE_MARK) is None
+    assert lrm.get_checks(NO_FENCE_MARK, STATUS_UNCHANGED) == seen
+    lrm.reassign("fence")
+    assert lrm.get_checks(STATUS_UNCHANGED, NO_FENCE_MARK) is None
 
 
 @pytest.mark.parametrize(
@@ -229,41 +326,41 @@ def test_store_checks_the_mark_and_the_own_status(lrm: LrmBench) -> None:
 def test_holder_does_not_adopt_a_lock_that_another_process_has_written(
     lrm: LrmBench, state: str, is_holding: bool, limit_s: float
 ) -> None:
-    own, foreign = lrm.store[LOCK].revision, lrm.put(LOCK, Lock("n1", 9))
+    own, foreign = lrm.get_revision(LOCK), lrm.put(LOCK, Lock("n1", 9))
     lrm.enter(state)
     lrm.read()
-    assert lrm.get_checks(table.LOCK_OWNED) == {LOCK: own if is_holding else foreign}
+    assert lrm.get_checks(LOCK_OWNED) == {LOCK: own if is_holding else foreign}
     lrm.daemon.call_timeout.record(110, 115, is_answered=True)
     assert lrm.daemon.call_timeout.choose_s(115) == min(limit_s - 115, TIMING.max_call_s)
 
 
 def test_lock_is_renewed_released_and_taken(lrm: LrmBench) -> None:
-    lrm.perform(table.RENEW_LOCK, table.RENEW_LOCK, given=(table.LOCK_OWNED,))
+    lrm.perform(RENEW_LOCK, RENEW_LOCK, given=(LOCK_OWNED,))
     assert lrm.get_lock(LOCK) == Lock("n1", 1, 2, 30, ("n1", "n2"))
-    assert lrm.store["heartbeat/n1"].revision == lrm.store[LOCK].revision
+    assert lrm.get_revision("heartbeat/n1") == lrm.get_revision(LOCK)
     assert lrm.daemon.has_written_heartbeat
-    lrm.perform(table.RELEASE_LOCK)
+    lrm.perform(RELEASE_LOCK)
     assert lrm.get_lock(LOCK) == Lock("", 1, 2, 30)
     lrm.read()
     for events in (["lock_acquired"], []):
-        lrm.perform(table.TAKE_LOCK, given=(table.LOCK_AVAILABLE,))
+        lrm.perform(TAKE_LOCK, given=(LOCK_AVAILABLE,))
         assert (lrm.list_events(), lrm.holds(GRANTED), lrm.get_lock(LOCK).token) == (events, bool(events), 2)
 
 
 def test_deadline_counts_from_before_the_renewal(lrm: LrmBench) -> None:
     lrm.now_s, lrm.delay_s = 102, 1  # the heartbeat's time of day is read first
-    lrm.perform(table.RENEW_LOCK, table.KEEP_ALIVE)
+    lrm.perform(RENEW_LOCK, KEEP_ALIVE)
     assert lrm.asked == [KeepAlive(123)]
-    assert [lrm.finds(table.KILL_DUE, at_s) for at_s in (118.5, 119)] == [False, True]
+    assert lrm.begins(KILL_DUE, 118.5, 119)
 
 
 def test_dropped_peer_is_needed_until_the_deadline_rests_on_the_new_lock(lrm: LrmBench) -> None:
     lrm.put(MEMBERS, [*NODES, "n3"])
     lrm.read(at_s=105)
-    for answer, peers in ((NO_ANSWER, ("n1", "n2", "n3")), (requests.Accepted(), ("n1", "n3"))):
+    for answer, peers in ((NO_ANSWER, ("n1", "n2", "n3")), (Accepted(), ("n1", "n3"))):
         lrm.answers[KeepAlive] = answer
-        lrm.perform(table.LIST_PEERS, table.RENEW_LOCK, table.KEEP_ALIVE, table.ASK_PEERS)
-        assert lrm.list_asked(requests.AskPeers)[0].peers == peers
+        lrm.perform(LIST_PEERS, RENEW_LOCK, KEEP_ALIVE, ASK_PEERS)
+        assert lrm.get_first(AskPeers).peers == peers
 
 
 # ------------------------------------------------------------------------------------------------ without the store
@@ -271,38 +368,38 @@ def test_dropped_peer_is_needed_until_the_deadline_rests_on_the_new_lock(lrm: Lr
 
 def test_extension_counts_once_and_from_before_the_request(lrm: LrmBench) -> None:
     for number, asked_s, events in ((1, 102, ["lease_extended"]), (2, 106, [])):
-        assert not lrm.finds(table.PEERS_AGREED, at_s=asked_s)
-        lrm.perform(table.ASK_PEERS)
+        assert not lrm.finds(PEERS_AGREED, at_s=asked_s)
+        lrm.perform(ASK_PEERS)
         lrm.agree(number)
-        assert lrm.finds(table.PEERS_AGREED, at_s=asked_s + 3)
+        assert lrm.finds(PEERS_AGREED, at_s=asked_s + 3)
         assert not lrm.list_asked(Read)
-        lrm.perform(table.EXTEND_DEADLINE)
+        lrm.perform(EXTEND_DEADLINE)
         assert (lrm.asked[0], lrm.list_events()) == (KeepAlive(asked_s + 20), events)
-    lrm.perform(table.RENEW_LOCK, table.KEEP_ALIVE, table.ASK_PEERS, table.EXTEND_DEADLINE)
+    lrm.perform(RENEW_LOCK, KEEP_ALIVE, ASK_PEERS, EXTEND_DEADLINE)
     assert lrm.list_events() == ["lease_extended"]
 
 
 def test_refused_extension_is_not_reported(lrm: LrmBench) -> None:
     lrm.answers[KeepAlive] = NO_ANSWER
-    lrm.perform(table.ASK_PEERS, table.EXTEND_DEADLINE)
-    assert (lrm.holds(table.ACCEPTED), lrm.list_events()) == (False, [])
+    lrm.perform(ASK_PEERS, EXTEND_DEADLINE)
+    assert (lrm.holds(ACCEPTED), lrm.list_events()) == (False, [])
 
 
 def test_cut_off_lrm_wakes_up_for_the_kill_and_no_longer_waits_for_the_store(lrm: LrmBench) -> None:
-    lrm.answers |= {Read: TIMEOUT, Transact: TIMEOUT, requests.KillServices: False}
+    lrm.answers |= {Read: TIMEOUT, Transact: TIMEOUT, KillServices: False}
     lrm.enter("lost_agent_lock")
     for now_s, until_s in ((110, 111), (115.5, 116)):
         assert lrm.run_round(now_s).until_s == until_s
         assert lrm.list_asked(Read)
     assert lrm.run_round(116) == Sleep(118)
     assert not lrm.list_asked(Read)
-    assert [kill.until_s for kill in lrm.list_asked(requests.KillServices)] == [120]
+    assert [kill.until_s for kill in lrm.list_asked(KillServices)] == [120]
 
 
 @pytest.mark.parametrize(("state", "has_retried"), [("lost_agent_lock", False), ("active", True)])
 def test_late_lrm_tries_the_store_once_before_it_kills(lrm: LrmBench, state: str, has_retried: bool) -> None:
     if has_retried:
-        lrm.read(table.KILL_DUE)
+        lrm.read(KILL_DUE)
     lrm.enter(state)
     lrm.daemon.round = lrm.daemon.round.make_next()
     assert lrm.finds(QUORATE, at_s=117)
@@ -311,42 +408,42 @@ def test_late_lrm_tries_the_store_once_before_it_kills(lrm: LrmBench, state: str
 @pytest.mark.parametrize("end", ["close", "kill", "shutdown", "exception"])
 def test_upkeep_ends(lrm: LrmBench, end: str) -> None:
     lrm.run_jobs()
-    assert lrm.finds(table.UPKEEP_READY, at_s=105)
-    lrm.perform(table.CHOOSE_UPKEEP, table.SPAWN_WORKER)
-    assert lrm.list_asked(Spawn)[0].job.purpose is requests.Purpose.UPKEEP
+    assert lrm.finds(UPKEEP_READY, at_s=105)
+    lrm.perform(CHOOSE_UPKEEP, SPAWN_WORKER)
+    assert lrm.get_first(Spawn).job.purpose is Purpose.UPKEEP
     lrm.finish()
     if end == "shutdown":
         lrm.shut_down()
     elif end == "exception":
         lrm.daemon.round.is_recovering = True
     else:
-        lrm.perform(table.CLOSE_WATCHDOG if end == "close" else table.KILL_SERVICES)
-    assert not lrm.finds(table.UPKEEP_READY, at_s=110)
+        lrm.perform(CLOSE_WATCHDOG if end == "close" else KILL_SERVICES)
+    assert not lrm.finds(UPKEEP_READY, at_s=110)
 
 
 def test_closed_watchdog_ends_the_lease(lrm: LrmBench) -> None:
-    assert lrm.holds(table.PEERS_KNOWN)
-    lrm.perform(table.CLOSE_WATCHDOG)
-    assert (lrm.asked, lrm.holds(table.PEERS_KNOWN)) == ([requests.CloseWatchdog()], False)
+    assert lrm.holds(PEERS_KNOWN)
+    lrm.perform(CLOSE_WATCHDOG)
+    assert (lrm.asked, lrm.holds(PEERS_KNOWN)) == ([CloseWatchdog()], False)
 
 
 def test_kill_discards_the_success_of_a_start(lrm: LrmBench) -> None:
     lrm.run_jobs()
-    lrm.answers[requests.FindResetReasons] = ("storage",)
-    lrm.perform(table.KILL_SERVICES)
-    assert (lrm.holds(table.RESULTS_NEW), lrm.holds(table.RESET_NEEDED)) == (False, True)
+    lrm.answers[FindResetReasons] = ("storage",)
+    lrm.perform(KILL_SERVICES)
+    assert lrm.check(RESULTS_NEW, RESET_NEEDED) == (False, True)
 
 
 def test_kill_before_the_first_read_verifies_nothing() -> None:
     lrm = LrmBench()
-    lrm.perform(table.KILL_SERVICES)
-    assert not lrm.holds(table.NOTHING_LEFT)
+    lrm.perform(KILL_SERVICES)
+    assert not lrm.holds(NOTHING_LEFT)
 
 
 def test_new_lrm_ends_orphans_and_is_guarded_before_it_starts_a_service() -> None:
     lrm = LrmBench()
     lrm.run_round(100)
-    order = [requests.EndOrphans, requests.ResumeWatchdog, requests.OpenWatchdog, KeepAlive, Spawn]
+    order = [EndOrphans, ResumeWatchdog, OpenWatchdog, KeepAlive, Spawn]
     assert [type(request) for request in lrm.asked if type(request) in order] == order
 
 
@@ -354,14 +451,14 @@ def test_new_lrm_ends_orphans_and_is_guarded_before_it_starts_a_service() -> Non
 
 
 def test_no_earlier_answer_counts_after_an_exception(lrm: LrmBench) -> None:
-    answers = (GRANTED, table.ACCEPTED, table.RELEASE_PUBLISHED, table.NOTHING_LEFT)
-    lrm.read(table.JOB_READY)
-    lrm.perform(table.SET_MODE_RESTART, table.PUBLISH, table.END_ORPHANS, table.CHOOSE_JOB)
+    answers = (GRANTED, ACCEPTED, RELEASE_PUBLISHED, NOTHING_LEFT)
+    lrm.read(JOB_READY)
+    lrm.perform(SET_MODE_RESTART, PUBLISH, END_ORPHANS, CHOOSE_JOB)
     assert all(map(lrm.holds, answers))
     for events in (["round_interrupted"], []):
         assert (lrm.interrupt(), lrm.list_events()) == (Sleep(101), events)
     assert not any(map(lrm.holds, answers))
-    lrm.perform(table.SPAWN_WORKER)
+    lrm.perform(SPAWN_WORKER)
     assert lrm.asked == []
 
 
@@ -372,7 +469,7 @@ def test_round_after_an_exception_only_renews_the_lock(lrm: LrmBench) -> None:
     assert (lrm.holds(QUORATE), lrm.daemon.now_s) == (False, 101)
     lrm.run_round(102)
     lrm.interrupt()
-    assert lrm.holds(table.WORKER_RUNNING)
+    assert lrm.holds(WORKER_RUNNING)
 
 
 # ------------------------------------------------------------------------------------------- publishing and workers
@@ -382,94 +479,93 @@ def test_round_after_an_exception_only_renews_the_lock(lrm: LrmBench) -> None:
 @pytest.mark.parametrize(("published", "frozen"), [(4, 2), (0, 4)])
 def test_no_earlier_freeze_answers_a_release(lrm: LrmBench, mode: str, published: int, frozen: int) -> None:
     is_release = mode in {"restart", "disarm"}
-    lrm.put(OWN_STATUS, LrmStatus("", published))
-    lrm.assign("freeze", generation=frozen)
-    lrm.read()
-    lrm.perform(getattr(table, f"SET_MODE_{mode.upper()}"), table.PUBLISH)
-    assert lrm.store[OWN_STATUS].value["generation"] == (5 if is_release else 4)
-    assert lrm.finds(table.RELEASE_PUBLISHED) == is_release
+    lrm.put_own(mode="", generation=published)
+    lrm.reassign("freeze", generation=frozen)
+    lrm.perform(getattr(table, f"SET_MODE_{mode.upper()}"), PUBLISH)
+    assert lrm.get(OWN_STATUS)["generation"] == (5 if is_release else 4)
+    assert lrm.finds(RELEASE_PUBLISHED) == is_release
     assert [it for it in MODES if lrm.holds(getattr(table, f"MODE_{it.upper()}"))] == [mode]
     lrm.answers[Transact] = TIMEOUT
-    lrm.perform(table.PUBLISH)
-    assert not lrm.holds(table.RELEASE_PUBLISHED)
+    lrm.perform(PUBLISH)
+    assert not lrm.holds(RELEASE_PUBLISHED)
 
 
 def test_mode_that_was_not_written_is_dropped_at_the_next_read(lrm: LrmBench) -> None:
-    lrm.perform(table.SET_MODE_RESTART)
+    lrm.perform(SET_MODE_RESTART)
     lrm.read()
-    lrm.perform(table.PUBLISH)
-    assert lrm.store[OWN_STATUS].value["mode"] == ""
+    lrm.perform(PUBLISH)
+    assert lrm.get(OWN_STATUS)["mode"] == ""
 
 
 def test_worker_and_its_unpublished_result_need_guarding(lrm: LrmBench) -> None:
     lrm.spawn()
     lrm.assign("stopped")
-    assert not lrm.finds(table.NOTHING_GUARDED)
+    assert not lrm.finds(NOTHING_GUARDED)
     lrm.answers[Read] = TIMEOUT
     lrm.finish()
-    assert not any(map(lrm.holds, (QUORATE, table.WORKER_RUNNING, table.NOTHING_GUARDED)))
-    lrm.perform(table.PUBLISH)
-    assert lrm.holds(table.NOTHING_GUARDED)
+    assert not any(lrm.check(QUORATE, WORKER_RUNNING, NOTHING_GUARDED))
+    lrm.perform(PUBLISH)
+    assert lrm.holds(NOTHING_GUARDED)
 
 
 def test_outcome_does_not_count_for_the_next_worker(lrm: LrmBench) -> None:
     lrm.run_jobs()
-    lrm.perform(table.SET_MODE_ACTIVE, table.PUBLISH)
+    lrm.perform(SET_MODE_ACTIVE, PUBLISH)
     sleep = lrm.run_round(105)
     assert sleep == Sleep(108, lrm.store.revision, Lrm.wake_on, frozenset({WEB}))
-    assert lrm.finds(table.WORKER_RUNNING)
+    assert lrm.finds(WORKER_RUNNING)
 
 
 @pytest.mark.parametrize(("key", "is_repeated"), [(OWN_STATUS, True), (machine_key("n1"), True), ("other", False)])
 def test_result_is_published_again_after_its_loss_or_a_boot(lrm: LrmBench, key: str, is_repeated: bool) -> None:
-    lrm.put(OWN_STATUS, LrmStatus("active", results={"7": "success"}))
+    lrm.put(OWN_STATUS, STARTED)
     lrm.spawn()
     lrm.put(key, {})
     lrm.finish()
-    assert lrm.holds(table.RESULTS_NEW) == is_repeated
+    assert lrm.holds(RESULTS_NEW) == is_repeated
 
 
 @pytest.mark.parametrize(("key", "is_kept"), [(machine_key("n1"), False), ("other", True)])
 def test_only_a_boot_withdraws_side_effects(lrm: LrmBench, key: str, is_kept: bool) -> None:
-    lrm.put(OWN_STATUS, LrmStatus("active", side_effects={WEB: ["mount:/srv"]}))
+    lrm.put_own(mode="active", side_effects={WEB: ["mount:/srv"]})
     lrm.put(key, {})
     lrm.read()
-    lrm.perform(table.PUBLISH)
-    assert bool(lrm.store[OWN_STATUS].value.get("side_effects")) == is_kept
+    lrm.perform(PUBLISH)
+    assert bool(lrm.get(OWN_STATUS).get("side_effects")) == is_kept
 
 
-@pytest.mark.parametrize("action", [table.PUBLISH, table.SPAWN_WORKER], ids=str)
+@pytest.mark.parametrize("action", [PUBLISH, SPAWN_WORKER], ids=str)
 def test_round_is_late_only_after_some_work(lrm: LrmBench, action: Any) -> None:
     lrm.now_s = 103
-    assert not lrm.finds(table.ROUND_LATE)
+    assert not lrm.finds(ROUND_LATE)
     lrm.read(at_s=104)
     lrm.perform(action)
     lrm.delay_s = 1  # a read has two requests
-    assert [lrm.finds(table.ROUND_LATE) for _ in range(2)] == [False, True]
+    assert [lrm.finds(ROUND_LATE) for _ in range(2)] == [False, True]
 
 
 def test_batch_ends_when_the_renewal_is_due(lrm: LrmBench) -> None:
     lrm.assign("stopped", list_sids(6))
-    assert lrm.finds(table.JOB_READY, at_s=104)
+    assert lrm.finds(JOB_READY, at_s=104)
     lrm.delay_s = 1
-    lrm.perform(table.CHOOSE_JOB, table.SPAWN_WORKER)
+    lrm.perform(CHOOSE_JOB, SPAWN_WORKER)
     assert lrm.list_spawned() == list_sids(3)
 
 
 def test_upkeep_waits_for_a_renewal_that_is_due(lrm: LrmBench) -> None:
     lrm.run_jobs()
     lrm.daemon.round_start_s, lrm.now_s = 105, 107
-    assert lrm.finds(table.UPKEEP_READY)
+    assert lrm.finds(UPKEEP_READY)
     lrm.now_s = 107.5
-    assert not lrm.finds(table.UPKEEP_READY)
+    assert not lrm.finds(UPKEEP_READY)
 
 
 def test_removed_service_is_forgotten(lrm: LrmBench) -> None:
     lrm.run_jobs()
-    assert WEB in lrm.daemon.jobs.workers.last_started_s
-    lrm.assign("started", ())
+    assert WEB in lrm.jobs.workers.last_started_s
+    lrm.remove_services()
     lrm.read()
-    assert not lrm.daemon.jobs.workers.last_started_s
+    assert not lrm.jobs.workers.last_started_s
 
 
 def test_batch_is_spawned_once(lrm: LrmBench) -> None:
@@ -479,13 +575,13 @@ def test_batch_is_spawned_once(lrm: LrmBench) -> None:
     assert lrm.list_spawned() == sids
     lrm.finish()
     lrm.shut_down()
-    lrm.perform(table.CHOOSE_STOP, table.SPAWN_WORKER)
+    lrm.spawn_stop()
     assert [spawn.job.is_urgent for spawn in lrm.list_asked(Spawn)] == [True]
 
 
 @pytest.mark.parametrize(("count", "waking"), [(4, range(4)), (6, [5])])
 def test_batch_needs_a_round_only_for_its_newest_job_or_a_failure(lrm: LrmBench, count: int, waking: Any) -> None:
-    lrm.put(OWN_STATUS, LrmStatus("active"))
+    lrm.put_own(mode="active")
     lrm.assign("started", list_sids(count))
     sleep = lrm.run_round(101)
     assert [it for it in range(count) if sleep.is_ended_by(Outcome("", f"proc:{it}", "success"))] == [*waking]
@@ -496,75 +592,78 @@ def test_batch_needs_a_round_only_for_its_newest_job_or_a_failure(lrm: LrmBench,
 
 @pytest.mark.parametrize("is_shutdown", [False, True])
 def test_stop_is_urgent_during_a_shutdown_of_the_cluster(lrm: LrmBench, is_shutdown: bool) -> None:
-    lrm.put(STATUS, Status(services={WEB: ServiceRecord("request_stop", "n1", "7")}, shutdown=is_shutdown))
+    lrm.put_status(services={WEB: ServiceRecord("request_stop", "n1", "7")}, shutdown=is_shutdown)
     lrm.spawn()
-    assert lrm.list_asked(Spawn)[0].job.is_urgent == is_shutdown
+    assert lrm.get_first(Spawn).job.is_urgent == is_shutdown
 
 
 # --------------------------------------------------------------------------------------------------------- shutdown
 
-BEFORE_STOP = {table.STOP_READY, table.STOP_DUE, table.SERVICES_LEFT, table.GUARD_ATTEMPTS_LEFT}
-AFTER_STOP = {table.ALL_STOPPED, table.STOPS_DONE, table.STOPS_UNREPORTED}
+BEFORE_STOP = {STOP_READY, STOP_DUE, SERVICES_LEFT, GUARD_ATTEMPTS_LEFT}
+AFTER_STOP = {ALL_STOPPED, STOPS_DONE, STOPS_UNREPORTED}
+
+
+def find_stop_facts(lrm: LrmBench) -> set[Fact]:
+    return set(filter(lrm.holds, BEFORE_STOP | AFTER_STOP))
 
 
 @pytest.mark.parametrize(
     ("state", "code", "facts"),
     [
         ("freeze", "success", AFTER_STOP),
-        ("started", "success", {table.ALL_STOPPED, table.STOPS_DONE}),
+        ("started", "success", {ALL_STOPPED, STOPS_DONE}),
         ("freeze", "stuck", set()),
     ],
 )
 def test_only_a_successful_stop_counts(lrm: LrmBench, state: str, code: str, facts: set[Fact]) -> None:
     lrm.assign(state)
     lrm.shut_down()
-    assert set(filter(lrm.holds, BEFORE_STOP | AFTER_STOP)) == BEFORE_STOP
-    lrm.perform(table.STOP_UNGUARDED)
-    assert set(filter(lrm.holds, BEFORE_STOP | AFTER_STOP)) == {table.SERVICES_LEFT}
+    assert find_stop_facts(lrm) == BEFORE_STOP
+    lrm.perform(STOP_UNGUARDED)
+    assert find_stop_facts(lrm) == {SERVICES_LEFT}
     lrm.finish(code)
-    assert set(filter(lrm.holds, BEFORE_STOP | AFTER_STOP)) == facts
+    assert find_stop_facts(lrm) == facts
 
 
 @pytest.mark.parametrize("obstacle", ["orphan", "handed over", "attempts", "thawed"])
 def test_stop_of_a_frozen_service_is_not_always_reported(lrm: LrmBench, obstacle: str) -> None:
     lrm.assign("freeze")
-    lrm.shut_down()
-    lrm.perform(table.STOP_UNGUARDED)
+    lrm.shut_down_unguarded()
     lrm.finish()
     if obstacle == "orphan":
-        lrm.answers[requests.CloseWatchdog] = NO_ANSWER
-        lrm.perform(table.CLOSE_WATCHDOG)
+        lrm.answers[CloseWatchdog] = NO_ANSWER
+        lrm.perform(CLOSE_WATCHDOG)
     elif obstacle == "handed over":
-        lrm.put(STATUS, {**lrm.store[STATUS].value, "disarm": Disarm("ignore", "disarmed")})
+        lrm.put(STATUS, {**lrm.get(STATUS), "disarm": Disarm("ignore", "disarmed")})
     elif obstacle == "thawed":
         lrm.assign("started")
     else:
         for _ in range(3):
             lrm.daemon.shutdown.count_unguarded_round(has_stops_left=False)
-    assert not lrm.finds(table.STOPS_UNREPORTED)
+    assert not lrm.finds(STOPS_UNREPORTED)
 
 
 def test_stops_are_done_only_in_a_shutdown_and_without_workers(lrm: LrmBench) -> None:
-    lrm.assign("started", ())
-    assert not lrm.finds(table.STOPS_DONE)
+    lrm.remove_services()
+    assert not lrm.finds(STOPS_DONE)
     lrm.assign("started")
     lrm.spawn()
-    lrm.assign("started", ())
+    lrm.remove_services()
     lrm.shut_down()
-    assert not lrm.holds(table.STOPS_DONE)
+    assert not lrm.holds(STOPS_DONE)
 
 
 def test_lrm_without_documents_stops_what_was_started_after_three_rounds() -> None:
     lrm = LrmBench()
-    lrm.answers |= {Read: TIMEOUT, Transact: TIMEOUT, requests.ListStarted: ("proc:old",)}
+    lrm.answers |= {Read: TIMEOUT, Transact: TIMEOUT, ListStarted: ("proc:old",)}
     lrm.run_round(98)
     lrm.shut_down()
     for now_s, sids in ((100, []), (102, []), (104, []), (106, ["proc:old"])):
         lrm.run_round(now_s)
         assert lrm.list_spawned() == sids
     lrm.finish()
-    assert not lrm.list_asked(requests.ListStarted)
-    assert not lrm.holds(table.STOPS_DONE)
+    assert not lrm.list_asked(ListStarted)
+    assert not lrm.holds(STOPS_DONE)
     assert lrm.serve(lrm.daemon.run_round()) is None
 
 
@@ -575,29 +674,29 @@ def test_moves_give_way_to_stops_when_the_kill_is_near(
     lrm: LrmBench, now_s: int, is_agreed: bool, is_due: bool
 ) -> None:
     lrm.shut_down("migrate")
-    lrm.perform(table.ASK_PEERS)
+    lrm.perform(ASK_PEERS)
     if is_agreed:
         lrm.agree(1)
-    lrm.read(table.PEERS_AGREED, at_s=now_s)
-    assert lrm.holds(table.POLICY_MIGRATE)
-    assert lrm.finds(table.STOP_DUE) == is_due
+    lrm.read(PEERS_AGREED, at_s=now_s)
+    assert lrm.holds(POLICY_MIGRATE)
+    assert lrm.finds(STOP_DUE) == is_due
     lrm.daemon.round.is_recovering = True
-    assert not lrm.holds(table.STOP_DUE)
+    assert not lrm.holds(STOP_DUE)
 
 
 @pytest.mark.parametrize("side_effects", [[], ["mount:/srv"]])
 def test_shutdown_drains_instead_of_stopping_a_service_with_a_side_effect(
     lrm: LrmBench, side_effects: list[str]
 ) -> None:
-    lrm.put(OWN_STATUS, LrmStatus("active", side_effects={WEB: side_effects}))
+    lrm.put_own(mode="active", side_effects={WEB: side_effects})
     lrm.shut_down("failover")
-    assert lrm.holds(table.POLICY_MIGRATE) == bool(side_effects)
+    assert lrm.holds(POLICY_MIGRATE) == bool(side_effects)
 
 
 def test_moves_are_given_up_without_a_target(lrm: LrmBench) -> None:
     lrm.put("lrm/n2", LrmStatus("shutdown"))
     lrm.shut_down("migrate")
-    assert not lrm.holds(table.POLICY_MIGRATE)
+    assert not lrm.holds(POLICY_MIGRATE)
 
 
 @pytest.mark.parametrize(
@@ -608,23 +707,22 @@ def test_stopped_service_moves_if_another_stop_is_overdue(
 ) -> None:
     lrm.assign("started", ("proc:quick", "proc:slow"))
     lrm.shut_down(policy)
-    lrm.perform(table.CHOOSE_STOP, table.SPAWN_WORKER)
+    lrm.spawn_stop()
     lrm.finish()
-    lrm.perform(table.CHOOSE_STOP, table.SPAWN_WORKER)
+    lrm.spawn_stop()
     if has_failed:
         lrm.finish("stuck")
-    assert [lrm.finds(table.POLICY_MIGRATE, at_s) for at_s in (100, 130)] == [False, must_move]
-    assert lrm.holds(table.POLICY_FREEZE) != must_move
-    lrm.perform(table.PUBLISH)
-    assert lrm.store[OWN_STATUS].value["is_stop_overdue"] == must_move
-    assert not lrm.finds(table.RESULTS_NEW)
+    assert [lrm.finds(POLICY_MIGRATE, at_s) for at_s in (100, 130)] == [False, must_move]
+    assert lrm.holds(POLICY_FREEZE) != must_move
+    lrm.perform(PUBLISH)
+    assert lrm.get(OWN_STATUS)["is_stop_overdue"] == must_move
+    assert not lrm.finds(RESULTS_NEW)
 
 
 def test_guarded_lrm_postpones_its_shutdown_for_an_arriving_service(lrm: LrmBench) -> None:
     assert not lrm.daemon.postpones_shutdown()
-    lrm.assign("migrate", node="n2", target="n1")
-    lrm.read()
-    lrm.answers[requests.PendingSignals] = frozenset({"shutdown"})
+    lrm.reassign("migrate", node="n2", target="n1")
+    lrm.answers[PendingSignals] = frozenset({"shutdown"})
     lrm.run_round(101)
     assert not lrm.daemon.is_shutting_down
     lrm.enter("lost_agent_lock")
@@ -641,20 +739,20 @@ def test_guarded_lrm_postpones_its_shutdown_for_an_arriving_service(lrm: LrmBenc
 def test_service_starts_with_its_admitted_configuration(lrm: LrmBench) -> None:
     lrm.put(ADMITTED, {WEB: Admitted({"command": "old"}, 1)})
     lrm.spawn()
-    assert lrm.list_asked(Spawn)[0].job.config == {"command": "old"}
+    assert lrm.get_first(Spawn).job.config == {"command": "old"}
 
 
 def test_start_follows_at_once_when_its_node_check_has_passed(lrm: LrmBench) -> None:
     lrm.put(RULES, GATEWAY_RULES)
-    lrm.answers[requests.CollectCheckResults] = {"gateway": ("passed", "")}
-    lrm.answers[requests.FindServices] = (Outcome("7", WEB, "absent"),)
+    lrm.answers[CollectCheckResults] = {"gateway": ("passed", "")}
+    lrm.answers[FindServices] = (Outcome("7", WEB, "absent"),)
     for now_s, until_s, starts in ((101, 104, 0), (102, 102, 0), (103, 106, 1)):
         assert (lrm.run_round(now_s).until_s, len(lrm.list_asked(Spawn))) == (until_s, starts)
-    assert lrm.store[CHECKS_REPORT.key("n1")].value
+    assert lrm.get(CHECKS_REPORT.key("n1"))
     lrm.put(RULES, {})
     for now_s in (104, 105):
         lrm.run_round(now_s)
-    assert not lrm.store[CHECKS_REPORT.key("n1")].value
+    assert not lrm.get(CHECKS_REPORT.key("n1"))
     assert CHECKS_REPORT.prefix not in lrm.list_asked(Read)[-1].prefixes
 
 
@@ -667,22 +765,22 @@ def test_search_for_a_new_service_waits_for_its_worker_and_is_repeated(lrm: LrmB
         (105, "absent", "running"),
         (106, "absent", "absent"),
     ):
-        lrm.answers[requests.FindServices] = (Outcome("7", WEB, code),)
+        lrm.answers[FindServices] = (Outcome("7", WEB, code),)
         lrm.read(at_s=now_s)
         lrm.perform(HEARTBEAT)
         assert PRESENCE_REPORT.read(lrm.snapshot, "n1").get("7") == reported
         lrm.finish()
     lrm.assign("started")
     lrm.beat()
-    assert not lrm.store[PRESENCE_REPORT.key("n1")].value
+    assert not lrm.get(PRESENCE_REPORT.key("n1"))
 
 
 def find_copy(lrm: LrmBench) -> None:
     lrm.assign("started", node="n2")
-    lrm.answers[requests.FindCopies] = (Outcome("", WEB, "running"),)
+    lrm.answer_search("running")
     lrm.beat()
-    assert not lrm.list_asked(requests.StopCopy)
-    del lrm.answers[requests.FindCopies]
+    assert not lrm.list_asked(StopCopy)
+    del lrm.answers[FindCopies]
 
 
 @pytest.mark.parametrize("change", ["outage", "lost lock", "moved here", "removed", "worker"])
@@ -693,30 +791,30 @@ def test_copy_is_left_alone_unless_newer_documents_confirm_it(lrm: LrmBench, cha
     elif change == "lost lock":
         lrm.enter("lost_agent_lock")
     elif change == "worker":
-        lrm.daemon.jobs.workers.record_start(requests.Job("6", WEB, "started", {}), 100)
+        lrm.jobs.workers.record_start(Job("6", WEB, "started", {}), 100)
     else:
         lrm.assign("started", (WEB,) if change == "moved here" else ())
     lrm.beat()
-    assert not lrm.list_asked(requests.StopCopy)
+    assert not lrm.list_asked(StopCopy)
 
 
 @pytest.mark.parametrize(("code", "event"), [("success", "stopped"), ("stuck", "stuck")])
 def test_service_does_not_start_while_its_copy_is_being_stopped(lrm: LrmBench, code: str, event: str) -> None:
     find_copy(lrm)
     lrm.perform(HEARTBEAT)
-    assert [stop.job.sid for stop in lrm.list_asked(requests.StopCopy)] == [WEB]
-    assert lrm.store[COPIES_REPORT.key("n1")].value[WEB]["state"] == "found"
+    assert [stop.job.sid for stop in lrm.list_asked(StopCopy)] == [WEB]
+    assert lrm.get(COPIES_REPORT.key("n1"))[WEB]["state"] == "found"
     lrm.assign("started")
     lrm.perform(HEARTBEAT)
-    assert not lrm.finds(table.JOB_READY)
-    lrm.answers[requests.FindCopies] = (Outcome("", WEB, code),)
+    assert not lrm.finds(JOB_READY)
+    lrm.answer_search(code)
     lrm.perform(HEARTBEAT)
-    assert lrm.list_asked(requests.EmitEvent)[0].fields["to"] == event
-    assert lrm.finds(table.JOB_READY)
+    assert lrm.get_first(EmitEvent).fields["to"] == event
+    assert lrm.finds(JOB_READY)
 
 
 def test_hang_is_reported_only_after_a_successful_read(lrm: LrmBench) -> None:
-    lrm.answers[requests.CollectOutcomes] = (Outcome("", WEB, requests.HANG_NOTICE),)
+    lrm.answers[CollectOutcomes] = (Outcome("", WEB, HANG_NOTICE),)
     for keys in (["hangs/n1"], []):
         lrm.read()
         assert [*lrm.serve(lrm.daemon.make_reports())] == keys
@@ -728,85 +826,82 @@ def test_outcome_outlasts_an_exception_during_the_read(lrm: LrmBench) -> None:
     lrm.answers[Read] = lambda _: 1 / 0
     with pytest.raises(ZeroDivisionError):
         lrm.finish()
-    lrm.answers |= {Read: TIMEOUT, requests.CollectOutcomes: ()}
-    assert lrm.finds(table.RESULTS_NEW)
+    lrm.answers |= {Read: TIMEOUT, CollectOutcomes: ()}
+    assert lrm.finds(RESULTS_NEW)
 
 
 def test_service_whose_configuration_becomes_invalid_requires_a_reset(lrm: LrmBench) -> None:
     lrm.put(RESOURCES, {WEB: "damaged"})
     lrm.read()
-    lrm.perform(table.KILL_SERVICES)
-    assert lrm.list_asked(requests.FindResetReasons)[0].known
+    lrm.perform(KILL_SERVICES)
+    assert lrm.get_first(FindResetReasons).known
 
 
 @pytest.mark.parametrize("code", ["absent", "unknown"])
 def test_search_that_finds_no_copy_stops_nothing_and_keeps_the_report(lrm: LrmBench, code: str) -> None:
     revision = lrm.put(COPIES_REPORT.key("n1"), {WEB: CopyReport("stopped", 1, 1)})
     lrm.assign("started", node="n2")
-    lrm.answers[requests.FindCopies] = (Outcome("", WEB, code),)
+    lrm.answer_search(code)
     lrm.read()
     lrm.perform(HEARTBEAT, HEARTBEAT)
-    assert (lrm.list_asked(requests.StopCopy), lrm.store[COPIES_REPORT.key("n1")].revision) == ([], revision)
+    assert (lrm.list_asked(StopCopy), lrm.get_revision(COPIES_REPORT.key("n1"))) == ([], revision)
 
 
 def test_start_does_not_overtake_a_new_node_check(lrm: LrmBench) -> None:
     lrm.put(RULES, GATEWAY_RULES)
-    assert not lrm.finds(table.JOB_READY)
+    assert not lrm.finds(JOB_READY)
 
 
 def test_upkeep_waits_for_a_new_node_check(lrm: LrmBench) -> None:
     lrm.run_jobs()
     lrm.put(RULES, GATEWAY_RULES)
     lrm.read()
-    assert not lrm.finds(table.UPKEEP_READY, at_s=110)
+    assert not lrm.finds(UPKEEP_READY, at_s=110)
 
 
 # ------------------------------------------------------------------------------------------------- rare sequences
 
 
 def test_restart_is_not_postponed_and_gives_way_to_a_shutdown(lrm: LrmBench) -> None:
-    lrm.assign("migrate", node="n2", target="n1")
-    lrm.read()
+    lrm.reassign("migrate", node="n2", target="n1")
     for signals in ({"restart"}, {"restart", "reboot"}):
-        lrm.answers[requests.PendingSignals] = signals
+        lrm.answers[PendingSignals] = signals
         lrm.run_round(101)
         assert lrm.holds(RESTART_REQUESTED) == (signals == {"restart"})
 
 
 def test_lrm_without_a_lock_or_valid_documents_writes_heartbeats(lrm: LrmBench) -> None:
-    lrm.perform(table.RENEW_LOCK)
+    lrm.perform(RENEW_LOCK)
     lrm.enter("wait_for_agent_lock")
     revision = lrm.put(STATUS, "damaged")
     assert lrm.run_round(101).until_s == 103
-    assert lrm.store["heartbeat/n1"].revision > revision
+    assert lrm.get_revision("heartbeat/n1") > revision
 
 
 def test_guarded_rounds_of_a_shutdown_use_up_no_attempts(lrm: LrmBench) -> None:
-    lrm.put(OWN_STATUS, LrmStatus("active", results={"7": "success"}))
+    lrm.put(OWN_STATUS, STARTED)
     lrm.spawn()
     lrm.shut_down()
     assert not any(lrm.run_round(now_s).deferred_sids for now_s in (101, 102, 103))
-    assert lrm.holds(table.GUARD_ATTEMPTS_LEFT)
+    assert lrm.holds(GUARD_ATTEMPTS_LEFT)
 
 
 def test_stop_before_the_arrival_of_a_service_does_not_count(lrm: LrmBench) -> None:
     lrm.assign("migrate", node="n2", target="n1")
-    lrm.shut_down()
-    lrm.perform(table.STOP_UNGUARDED)
-    lrm.assign("started")
-    lrm.read()
+    lrm.shut_down_unguarded()
+    lrm.reassign("started")
     for is_stopped in (False, True):
         lrm.finish()
-        assert lrm.holds(table.ALL_STOPPED) == lrm.finds(table.STOPS_DONE) == is_stopped
-        lrm.perform(table.STOP_UNGUARDED)
-    lrm.daemon.jobs.stops.record_start(requests.Job("8", WEB, "started", {}))
-    assert not lrm.holds(table.ALL_STOPPED)
+        assert lrm.holds(ALL_STOPPED) == lrm.finds(STOPS_DONE) == is_stopped
+        lrm.perform(STOP_UNGUARDED)
+    lrm.jobs.stops.record_start(Job("8", WEB, "started", {}))
+    assert not lrm.holds(ALL_STOPPED)
 
 
 def test_live_move_with_an_unknown_outcome_gets_no_answer(lrm: LrmBench) -> None:
     lrm.assign("migrate", target="n1")
     lrm.run_jobs("unknown")
-    assert not lrm.holds(table.RESULTS_NEW)
+    assert not lrm.holds(RESULTS_NEW)
 
 
 def test_worker_that_could_not_be_spawned_is_forgotten(lrm: LrmBench) -> None:
@@ -814,30 +909,30 @@ def test_worker_that_could_not_be_spawned_is_forgotten(lrm: LrmBench) -> None:
     with pytest.raises(ZeroDivisionError):
         lrm.spawn()
     lrm.interrupt()
-    assert lrm.finds(table.JOB_READY)
+    assert lrm.finds(JOB_READY)
 
 
 @pytest.mark.parametrize("state", ["started", "freeze", "error"])
 def test_only_services_that_were_stopped_are_published_as_such(lrm: LrmBench, state: str) -> None:
-    lrm.put(OWN_STATUS, LrmStatus(results={} if state == "freeze" else {"7": "success", "8": "success"}))
+    lrm.put_own(results={} if state == "freeze" else {"7": "success", "8": "success"})
     lrm.assign(state, ("proc:a", "proc:b"))
     lrm.shut_down()
-    lrm.perform(table.CHOOSE_STOP, table.SPAWN_WORKER)
+    lrm.spawn_stop()
     lrm.finish()
-    lrm.perform(table.PUBLISH)
-    status = lrm.store[OWN_STATUS].value
+    lrm.perform(PUBLISH)
+    status = lrm.get(OWN_STATUS)
     assert status["not_running"] == (["7"] if state == "started" else [])
     assert [*status["results"]] == (["7"] if state == "freeze" else ["7", "8"])
-    assert not lrm.finds(table.RESULTS_NEW)
+    assert not lrm.finds(RESULTS_NEW)
 
 
 def test_kill_forgets_workers_and_makes_checks_due(lrm: LrmBench) -> None:
-    lrm.put(OWN_STATUS, LrmStatus(results={"7": "success"}))
+    lrm.put_own(results={"7": "success"})
     lrm.spawn()
-    lrm.daemon.jobs.workers.outcomes = (Outcome("7", WEB, "success"),)
-    lrm.perform(table.KILL_SERVICES)
-    assert list(lrm.daemon.jobs.workers.outcomes) == []
-    assert lrm.finds(table.JOB_READY)
+    lrm.jobs.workers.outcomes = (Outcome("7", WEB, "success"),)
+    lrm.perform(KILL_SERVICES)
+    assert list(lrm.jobs.workers.outcomes) == []
+    assert lrm.finds(JOB_READY)
 
 
 @pytest.mark.parametrize("obstacle", ["worker", "stopped meanwhile", "error", "stuck"])
@@ -846,82 +941,79 @@ def test_upkeep_starts_only_what_should_run(lrm: LrmBench, obstacle: str) -> Non
     if obstacle != "worker":
         lrm.finish()
     if obstacle == "stopped meanwhile":
-        lrm.daemon.jobs.workers.record_start(requests.Job("6", WEB, "request_stop", {}), 100)
+        lrm.jobs.workers.record_start(Job("6", WEB, "request_stop", {}), 100)
         lrm.finish()
     elif obstacle == "error":
-        lrm.assign("error")
-        lrm.read()
+        lrm.reassign("error")
     elif obstacle == "stuck":
-        lrm.daemon.jobs.retries.record_outcome(Outcome(f"upkeep {WEB}", WEB, "stuck"), 110)
-    assert not lrm.finds(table.UPKEEP_READY, at_s=110)
+        lrm.jobs.retries.record_outcome(Outcome(f"upkeep {WEB}", WEB, "stuck"), 110)
+    assert not lrm.finds(UPKEEP_READY, at_s=110)
 
 
 def test_upkeep_starts_a_few_configured_services_at_a_time_and_answers_no_request(lrm: LrmBench) -> None:
     sids = list_sids(MAX_PROBES + 2)
     lrm.assign("started", sids)
-    lrm.put(OWN_STATUS, LrmStatus(results={str(number): "success" for number, _ in enumerate(sids, 7)}))
+    lrm.put_own(results={str(number): "success" for number, _ in enumerate(sids, 7)})
     lrm.spawn()
     lrm.put(RESOURCES, {sid: Resource("n1") for sid in sids[1:]})
     lrm.finish()
-    assert not lrm.finds(table.UPKEEP_READY, at_s=104)
-    while lrm.finds(table.UPKEEP_READY, at_s=105):
-        lrm.perform(table.CHOOSE_UPKEEP, table.SPAWN_WORKER)
-    jobs = lrm.daemon.jobs.workers.running.values()
+    assert not lrm.finds(UPKEEP_READY, at_s=104)
+    while lrm.finds(UPKEEP_READY, at_s=105):
+        lrm.perform(CHOOSE_UPKEEP, SPAWN_WORKER)
+    jobs = lrm.jobs.workers.running.values()
     assert [(job.sid, job.state, job.tries) for job in jobs] == [(sid, "started", 0) for sid in sids[1:-1]]
     lrm.finish()
-    assert not lrm.holds(table.RESULTS_NEW)
+    assert not lrm.holds(RESULTS_NEW)
 
 
 @pytest.mark.parametrize(("lock", "is_left"), [(None, True), (Busy(PACKAGE_UPGRADE), True), (Busy("backup"), False)])
 def test_stop_of_a_locked_service_has_not_stopped_it(lrm: LrmBench, lock: Busy | None, is_left: bool) -> None:
-    lrm.shut_down()
-    lrm.perform(table.STOP_UNGUARDED)
-    lrm.answers[requests.CollectOutcomes] = (Outcome(f"shutdown {WEB}", WEB, "busy", busy=lock),)
-    assert (lrm.finds(table.ALL_STOPPED), lrm.holds(table.SERVICES_LEFT)) == (False, is_left)
+    lrm.shut_down_unguarded()
+    lrm.answers[CollectOutcomes] = (Outcome(f"shutdown {WEB}", WEB, "busy", busy=lock),)
+    assert (lrm.finds(ALL_STOPPED), lrm.holds(SERVICES_LEFT)) == (False, is_left)
 
 
 def test_stop_for_a_shutdown_does_not_answer_a_request_to_start(lrm: LrmBench) -> None:
-    lrm.shut_down()
-    lrm.perform(table.STOP_UNGUARDED)
+    lrm.shut_down_unguarded()
     lrm.finish()
-    assert not lrm.holds(table.RESULTS_NEW)
+    assert not lrm.holds(RESULTS_NEW)
 
 
 def test_answer_ends_the_retries(lrm: LrmBench) -> None:
     for now_s, code in ((100, "retry"), (102, "success")):
         lrm.read(at_s=now_s)
         lrm.run_jobs(code)
-        assert bool(lrm.daemon.jobs.retries.failed_starts_s) == (code == "retry")
+        assert bool(lrm.jobs.retries.failed_starts_s) == (code == "retry")
 
 
 def test_renewal_has_the_time_of_the_last_complete_round(lrm: LrmBench) -> None:
     def renew(at_s: float) -> object:
         lrm.read(at_s=at_s)
-        lrm.perform(table.RENEW_LOCK)
-        return lrm.store["heartbeat/n1/lrm"].value
+        lrm.perform(RENEW_LOCK)
+        return lrm.get("heartbeat/n1/lrm")
 
-    lrm.answers[requests.WallClock] = lambda _: lrm.now_s + 1000.01
-    lrm.put(OWN_STATUS, LrmStatus("active", results={"7": "success"}))
+    lrm.answers[WallClock] = lambda _: lrm.now_s + 1000.01
+    lrm.put(OWN_STATUS, STARTED)
     assert renew(101) is None
     lrm.perform(HEARTBEAT)
     assert renew(110) == {"at_s": 1101, "unconfirmed": ["7"]}
     lrm.interrupt()
     lrm.perform(HEARTBEAT)
     assert renew(115) == {"at_s": 1101, "unconfirmed": ["7"]}
-    assert "heartbeat/n1/lrm" not in lrm.list_asked(Transact)[0].writes
+    assert "heartbeat/n1/lrm" not in lrm.get_first(Transact).writes
 
 
 @pytest.mark.parametrize("is_recovering", [False, True])
 def test_renewal_without_a_read_fails_after_the_crm_has_seen_a_mark(lrm: LrmBench, is_recovering: bool) -> None:
     lrm.daemon.round.is_recovering = is_recovering
     lrm.put("heartbeat/n1/mark", True)
-    lrm.perform(table.RENEW_LOCK, given=(table.LOCK_OWNED,))
+    lrm.perform(RENEW_LOCK, given=(LOCK_OWNED,))
     assert lrm.holds(GRANTED) != is_recovering
 
 
 def test_stop_is_published_also_after_a_service_that_still_runs(lrm: LrmBench) -> None:
     lrm.assign("started", ("proc:a", "proc:b"))
     lrm.shut_down()
-    lrm.daemon.jobs.stops.stopped.add("proc:b")
-    lrm.daemon.jobs.report_shutdown_stops(lrm.daemon.duties)
-    assert lrm.daemon.jobs.changes.not_running == {"8"}
+    lrm.jobs.stops.stopped.add("proc:b")
+    lrm.jobs.report_shutdown_stops(lrm.daemon.duties)
+    assert lrm.jobs.changes.not_running == {"8"}

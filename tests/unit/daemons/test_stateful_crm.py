@@ -13,9 +13,18 @@ from hypothesis.stateful import initialize, rule
 from hacore.core.daemons.crm import Crm
 from hacore.core.documents.schema import MEMBERS, RESOURCES, SETTINGS, STATUS, Resource, ServiceRecord, Status, dump
 from hacore.core.documents.service_facts import collect_facts
-from hacore.core.protocol import requests
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import JSON, LeaseMessage, PowerOutcome
+from hacore.core.protocol.requests import (
+    JSON,
+    CollectLeaseRequests,
+    CollectPowerOutcomes,
+    CountVotes,
+    DescribeServices,
+    LeaseMessage,
+    PowerOff,
+    PowerOutcome,
+    SendAgreement,
+)
 from hacore.services.registry import describe_service
 from tests.unit.daemons.faulty_host import (
     ROUNDING_S,
@@ -60,17 +69,17 @@ class CrmMachine(FaultyStoreHost):
         self.put_lock(MANAGER_LOCK, "")
         self._start_crm()
         self.handlers |= {
-            requests.DescribeServices: lambda request: collect_facts(request.snapshot, describe_service),
-            requests.CountVotes: lambda _: None,
-            requests.PowerOff: lambda request: self.power_offs.append((request, self.store[LOCK].revision)),
-            requests.CollectPowerOutcomes: self._collect_power_outcomes,
-            requests.CollectLeaseRequests: self._collect_lease_requests,
-            requests.SendAgreement: self._agree,
+            DescribeServices: lambda request: collect_facts(request.snapshot, describe_service),
+            CountVotes: lambda _: None,
+            PowerOff: lambda request: self.power_offs.append((request, self.store[LOCK].revision)),
+            CollectPowerOutcomes: self._collect_power_outcomes,
+            CollectLeaseRequests: self._collect_lease_requests,
+            SendAgreement: self._agree,
         }
 
     def _start_crm(self) -> None:
         self.crm = Crm("n1", TIMING)
-        self.power_offs: list[tuple[requests.PowerOff, int]] = []
+        self.power_offs: list[tuple[PowerOff, int]] = []
         """The unanswered requests, each with the true revision of the lock when the device received it."""
         self.power_outcomes: list[PowerOutcome] = []
         self.lease_requests: tuple[LeaseMessage, ...] = ()
@@ -174,16 +183,16 @@ class CrmMachine(FaultyStoreHost):
 
     # --------------------------------------------------------------------------------------------------- answers
 
-    def _collect_power_outcomes(self, _: requests.CollectPowerOutcomes) -> tuple[PowerOutcome, ...]:
+    def _collect_power_outcomes(self, _: CollectPowerOutcomes) -> tuple[PowerOutcome, ...]:
         outcomes, self.power_outcomes = self.power_outcomes, []
         return tuple(outcomes)
 
-    def _collect_lease_requests(self, _: requests.CollectLeaseRequests) -> tuple[LeaseMessage, ...]:
+    def _collect_lease_requests(self, _: CollectLeaseRequests) -> tuple[LeaseMessage, ...]:
         self.collected_s = self.now_s
         collected, self.lease_requests = self.lease_requests, ()
         return collected
 
-    def _agree(self, _: requests.SendAgreement) -> None:
+    def _agree(self, _: SendAgreement) -> None:
         if not self._has_expired():  # otherwise the watchdog has reset n2 already
             self.agreed_s["n1"] = self.collected_s
 

@@ -12,9 +12,27 @@ from hypothesis.stateful import initialize, rule
 
 from hacore.core.daemons.lrm import Lrm
 from hacore.core.documents.schema import MEMBERS, RESOURCES, STATUS, Resource, ServiceRecord, Status, dump
-from hacore.core.protocol import requests
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import JSON, NO_ANSWER, NO_DEADLINE, Accepted, LeaseMessage, Outcome, Refused
+from hacore.core.protocol.requests import (
+    JSON,
+    NO_ANSWER,
+    NO_DEADLINE,
+    Accepted,
+    AskPeers,
+    CloseWatchdog,
+    CollectAgreements,
+    CollectOutcomes,
+    EndOrphans,
+    FindResetReasons,
+    KeepAlive,
+    KillServices,
+    LeaseMessage,
+    OpenWatchdog,
+    Outcome,
+    Refused,
+    ResumeWatchdog,
+    Spawn,
+)
 from tests.unit.daemons.faulty_host import (
     ROUNDING_S,
     Fault,
@@ -52,17 +70,17 @@ class LrmMachine(FaultyStoreHost):
         self._boot()
         self._start_lrm()
         self.handlers |= {
-            requests.OpenWatchdog: self._open,
-            requests.ResumeWatchdog: self._resume,
-            requests.KeepAlive: self._keep_alive,
-            requests.CloseWatchdog: self._close,
-            requests.AskPeers: self._ask_peers,
-            requests.CollectAgreements: self._collect_agreements,
-            requests.Spawn: self._spawn,
-            requests.CollectOutcomes: self._collect_outcomes,
-            requests.FindResetReasons: self._find_reset_reasons,
-            requests.KillServices: self._kill_services,
-            requests.EndOrphans: self._end_orphans,
+            OpenWatchdog: self._open,
+            ResumeWatchdog: self._resume,
+            KeepAlive: self._keep_alive,
+            CloseWatchdog: self._close,
+            AskPeers: self._ask_peers,
+            CollectAgreements: self._collect_agreements,
+            Spawn: self._spawn,
+            CollectOutcomes: self._collect_outcomes,
+            FindResetReasons: self._find_reset_reasons,
+            KillServices: self._kill_services,
+            EndOrphans: self._end_orphans,
         }
 
     def _boot(self) -> None:
@@ -183,13 +201,13 @@ class LrmMachine(FaultyStoreHost):
 
     # ----------------------------------------------------------------------------------------- watchdog and peers
 
-    def _open(self, request: requests.OpenWatchdog) -> Accepted | Refused:
+    def _open(self, request: OpenWatchdog) -> Accepted | Refused:
         if self.deadline_s < inf or request.deadline_s <= self.now_s:
             return Refused("armed, or too late")
         self.is_connected, self.deadline_s = True, request.deadline_s
         return Accepted()
 
-    def _resume(self, _: requests.ResumeWatchdog) -> Accepted | Refused:
+    def _resume(self, _: ResumeWatchdog) -> Accepted | Refused:
         if self.deadline_s == inf:
             return NO_DEADLINE
         if self.is_connected or self.deadline_s <= self.now_s:
@@ -199,53 +217,53 @@ class LrmMachine(FaultyStoreHost):
         self.is_connected = True
         return Accepted(self.deadline_s)
 
-    def _keep_alive(self, request: requests.KeepAlive) -> Accepted | Refused:
+    def _keep_alive(self, request: KeepAlive) -> Accepted | Refused:
         if not self.is_connected or min(self.deadline_s, request.deadline_s) <= self.now_s:
             return NO_ANSWER
         self.deadline_s = request.deadline_s
         is_lost, self.is_mux_answer_lost = self.is_mux_answer_lost, False
         return NO_ANSWER if is_lost else Accepted()
 
-    def _close(self, _: requests.CloseWatchdog) -> Accepted | Refused:
+    def _close(self, _: CloseWatchdog) -> Accepted | Refused:
         was_connected, self.is_connected = self.is_connected, False
         if not was_connected or self.deadline_s <= self.now_s:
             return NO_ANSWER
         self.deadline_s = inf
         return Accepted()
 
-    def _ask_peers(self, request: requests.AskPeers) -> None:
+    def _ask_peers(self, request: AskPeers) -> None:
         for peer in request.peers:
             if peer in self.reachable:
                 self.agreed_s[peer] = self.now_s
                 self.agreements.append(LeaseMessage(peer, request.number))
 
-    def _collect_agreements(self, _: requests.CollectAgreements) -> tuple[LeaseMessage, ...]:
+    def _collect_agreements(self, _: CollectAgreements) -> tuple[LeaseMessage, ...]:
         """Return all agreements so far, because the network may repeat any of them."""
         return () if self.are_agreements_late else tuple(self.agreements)
 
     # -------------------------------------------------------------------------------------------------- services
 
-    def _spawn(self, request: requests.Spawn) -> None:
+    def _spawn(self, request: Spawn) -> None:
         assert request.job.sid == self.sid, "a service is started after its recovery on another node"
         self.outcomes.append(Outcome(request.job.request_id, self.sid, "success"))
         self.is_running = True
 
-    def _collect_outcomes(self, _: requests.CollectOutcomes) -> tuple[Outcome, ...]:
+    def _collect_outcomes(self, _: CollectOutcomes) -> tuple[Outcome, ...]:
         outcomes, self.outcomes = self.outcomes, []
         return tuple(outcomes)
 
-    def _find_reset_reasons(self, request: requests.FindResetReasons) -> tuple[str, ...]:
+    def _find_reset_reasons(self, request: FindResetReasons) -> tuple[str, ...]:
         found = [f"{job.sid} is not contained" for job in request.jobs if self.has_escaped]
         self.reset_reasons = self.reset_reasons or (*request.known, *found)
         return self.reset_reasons
 
-    def _kill_services(self, request: requests.KillServices) -> bool:
+    def _kill_services(self, request: KillServices) -> bool:
         self.outcomes = []
         if self.can_kill and any(job.sid == self.sid for job in request.jobs):
             self.is_running = self.has_escaped
         return self.can_kill
 
-    def _end_orphans(self, _: requests.EndOrphans) -> bool:
+    def _end_orphans(self, _: EndOrphans) -> bool:
         self.has_orphans = self.has_orphans and not self.can_kill
         return not self.has_orphans
 

@@ -11,9 +11,18 @@ from hypothesis import strategies as st
 from hypothesis.stateful import initialize, rule
 
 from hacore.core.daemons.watchdog_mux import WatchdogMux
-from hacore.core.protocol import requests
 from hacore.core.protocol.durations import Timing
-from hacore.core.protocol.requests import Accepted, Message
+from hacore.core.protocol.requests import (
+    Accepted,
+    CloseHardware,
+    FeedHardware,
+    Message,
+    OpenHardware,
+    Receive,
+    Reply,
+    SaveDeadlines,
+    ShortenTimeout,
+)
 from tests.unit.daemons.faulty_host import Fault, FaultyHost, ProcessEndedError, fault_lists, run_random_histories
 
 MIN_WAIT_S = 0.125
@@ -36,13 +45,13 @@ class MuxMachine(FaultyHost):
         self.message: Message | None = None
         self._boot()
         self.handlers |= {
-            requests.Receive: self._receive,
-            requests.Reply: self._reply,
-            requests.SaveDeadlines: self._save,
-            requests.OpenHardware: self._open,
-            requests.FeedHardware: self._feed,
-            requests.ShortenTimeout: lambda _: None,  # a pause before it is the known gap of docs/watchdog.md
-            requests.CloseHardware: self._close,
+            Receive: self._receive,
+            Reply: self._reply,
+            SaveDeadlines: self._save,
+            OpenHardware: self._open,
+            FeedHardware: self._feed,
+            ShortenTimeout: lambda _: None,  # a pause before it is the known gap of docs/watchdog.md
+            CloseHardware: self._close,
         }
 
     def _boot(self) -> None:
@@ -109,12 +118,12 @@ class MuxMachine(FaultyHost):
             self._boot()
             raise ProcessEndedError
 
-    def _receive(self, request: requests.Receive) -> Message | None:
+    def _receive(self, request: Receive) -> Message | None:
         if self.message is None:
             self.wait(max(MIN_WAIT_S, request.until_s - self.now_s))
         return self.message
 
-    def _reply(self, request: requests.Reply) -> None:
+    def _reply(self, request: Reply) -> None:
         assert self.message is not None
         assert request.client == self.message.client
         if not isinstance(request.answer, Accepted):
@@ -127,20 +136,20 @@ class MuxMachine(FaultyHost):
             self.deadlines[request.client] = request.answer.deadline_s
             assert request.answer.deadline_s <= self.deadlines.pop(replaced.pop()), "a resumed deadline is extended"
 
-    def _save(self, request: requests.SaveDeadlines) -> None:
+    def _save(self, request: SaveDeadlines) -> None:
         self.saved_before, self.saved = self.saved, dict(request.deadlines)
 
-    def _open(self, _: requests.OpenHardware) -> bool:
+    def _open(self, _: OpenHardware) -> bool:
         if self.reset_at_s < inf:
             return False
         self.reset_at_s = self.now_s + self.timing.hardware_s
         return True
 
-    def _feed(self, request: requests.FeedHardware) -> None:
+    def _feed(self, request: FeedHardware) -> None:
         assert self.reset_at_s < inf, "closed hardware is fed"
         self.reset_at_s = self.now_s + request.timeout_s
 
-    def _close(self, _: requests.CloseHardware) -> None:
+    def _close(self, _: CloseHardware) -> None:
         self.reset_at_s, self.saved = inf, {}
 
 

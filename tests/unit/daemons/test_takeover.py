@@ -47,7 +47,21 @@ from hacore.core.protocol.locks import (
     is_switched_off,
 )
 from hacore.core.protocol.table import Action
-from hacore.core.protocol.tables import takeover_table as table
+from hacore.core.protocol.tables.takeover_table import (
+    COPY_DATA,
+    FORCE_MEMBER,
+    FORGET_CURRENT,
+    HOLD_MEMBER,
+    MARK_OUTDATED,
+    MOVE_LEADER,
+    NOTE_CURRENT,
+    REJOIN_STORE,
+    RELEASE_MEMBER,
+    REMOVE_MEMBER,
+    RESET_MACHINE,
+    SWITCH_PEER_OFF,
+    WITHDRAW,
+)
 from tests.unit.daemons.scripted_host import TIMING, ScriptedHost
 
 DEVICES = [[FenceDevice("fence_ipmilan")]]
@@ -61,9 +75,13 @@ class Bench(ScriptedHost):
     def __init__(self, *power: str) -> None:
         super().__init__()
         self.daemon = Takeover()
-        self.answers |= {QueryPeerPower: frozenset(power), TakeoverStep: False}
+        self.set_power(*power)
+        self.answers[TakeoverStep] = False
         self.answers[AskPeerAgain] = lambda _: self.daemon.seen.peer_failing_s
         self.run_round(100)
+
+    def set_power(self, *power: str) -> None:
+        self.answers[QueryPeerPower] = frozenset(power)
 
     def run_round(self, at_s: float, **seen: Any) -> list[Action]:
         self.now_s, self.answers[ObservePair] = at_s, replace(SILENCE, **seen)
@@ -73,7 +91,7 @@ class Bench(ScriptedHost):
     def find_attempt_s(self, until_s: int = 400, **seen: Any) -> int | None:
         """Run a round per second, and return the time of the first that holds the member."""
         times_s = range(int(self.now_s) + 1, until_s)
-        return next((at_s for at_s in times_s if table.HOLD_MEMBER in self.run_round(at_s, **seen)), None)
+        return next((at_s for at_s in times_s if HOLD_MEMBER in self.run_round(at_s, **seen)), None)
 
 
 @pytest.mark.parametrize(
@@ -105,9 +123,9 @@ def test_carrier_that_returns_before_the_traffic_keeps_the_turns_apart(turn: int
 def test_time_counts_only_while_the_devices_answer(counted_s: int) -> None:
     bench = Bench("on")
     assert not bench.find_attempt_s(105 + counted_s)
-    bench.answers[QueryPeerPower] = frozenset()
+    bench.set_power()
     assert not bench.find_attempt_s(200)
-    bench.answers[QueryPeerPower] = frozenset({"on"})
+    bench.set_power("on")
     assert bench.find_attempt_s() == 210 - counted_s
 
 
@@ -118,30 +136,30 @@ def test_time_counts_only_while_the_devices_answer(counted_s: int) -> None:
 def test_peer_is_asked_again_before_its_power_off(first: int | None, second: int | None, is_switched_off: bool) -> None:
     bench = Bench("on")
     bench.answers[AskPeerAgain] = lambda _: second
-    bench.answers[TakeoverStep] = lambda step: step.action == table.HOLD_MEMBER
+    bench.answers[TakeoverStep] = lambda step: step.action == HOLD_MEMBER
     assert bench.find_attempt_s(peer_failing_s=first)
     actions = [step.action for step in bench.list_asked(TakeoverStep)]
-    assert actions == ([table.HOLD_MEMBER, table.SWITCH_PEER_OFF] if is_switched_off else [table.HOLD_MEMBER])
+    assert actions == ([HOLD_MEMBER, SWITCH_PEER_OFF] if is_switched_off else [HOLD_MEMBER])
 
 
 @pytest.mark.parametrize(
     ("seen", "actions"),
     [
-        ({}, [table.HOLD_MEMBER]),
+        ({}, [HOLD_MEMBER]),
         ({"noted": None}, []),
-        ({"member_confirms": True, "is_alone": True}, [table.NOTE_CURRENT]),
-        ({"member_confirms": True, "newer_generation": 7}, [table.MARK_OUTDATED]),
-        ({"is_outdated": True, "is_excluded": True, "newer_generation": 7}, [table.RESET_MACHINE]),
-        ({"noted": None, "is_outdated": True, "is_excluded": True}, [table.REJOIN_STORE]),
+        ({"member_confirms": True, "is_alone": True}, [NOTE_CURRENT]),
+        ({"member_confirms": True, "newer_generation": 7}, [MARK_OUTDATED]),
+        ({"is_outdated": True, "is_excluded": True, "newer_generation": 7}, [RESET_MACHINE]),
+        ({"noted": None, "is_outdated": True, "is_excluded": True}, [REJOIN_STORE]),
         ({"noted": None, "is_outdated": True, "member_confirms": True}, []),
         ({"noted": replace(NOTED, is_armed=False)}, []),
         ({"member_works": False}, []),
-        ({"noted": None, "is_excluded": True}, [table.REJOIN_STORE]),
-        ({"noted": None, "member_confirms": True}, [table.NOTE_CURRENT]),
-        ({"noted": None, "is_held": True, "has_decision": True}, [table.FORCE_MEMBER]),
-        ({"is_held": True}, [table.RELEASE_MEMBER]),
-        ({"member_confirms": True, "pair_ends": True}, [table.WITHDRAW]),
-        ({"noted": None, "member_confirms": True, "pair_ends": True, "is_alone": True}, [table.WITHDRAW]),
+        ({"noted": None, "is_excluded": True}, [REJOIN_STORE]),
+        ({"noted": None, "member_confirms": True}, [NOTE_CURRENT]),
+        ({"noted": None, "is_held": True, "has_decision": True}, [FORCE_MEMBER]),
+        ({"is_held": True}, [RELEASE_MEMBER]),
+        ({"member_confirms": True, "pair_ends": True}, [WITHDRAW]),
+        ({"noted": None, "member_confirms": True, "pair_ends": True, "is_alone": True}, [WITHDRAW]),
     ],
 )
 def test_observation_comes_before_the_silence(seen: dict[str, Any], actions: list[Action]) -> None:
@@ -154,7 +172,7 @@ def test_count_of_the_silence_begins_again(seen: dict[str, Any], power: str, due
     bench = Bench("on")
     assert not bench.find_attempt_s(111)
     bench.run_round(111, **seen)
-    bench.answers[QueryPeerPower] = frozenset({power})
+    bench.set_power(power)
     assert bench.find_attempt_s() == due_s
 
 
@@ -211,7 +229,7 @@ def find_turn_with(node: str, peer: str, placement: str) -> int:
     """Return the turn if a service runs on each node in ``placement``; a capital letter stands for a stopped one."""
     host, states = ScriptedHost(), {True: "started", False: "stopped"}
     records = [ServiceRecord(states[name.islower()], name.lower(), "") for name in placement]
-    host.put(STATUS, Status(services={f"ct:{number}": record for number, record in enumerate(records)}))
+    host.put_status(services={f"ct:{number}": record for number, record in enumerate(records)})
     return find_turn(host.snapshot, node, peer)
 
 
@@ -234,7 +252,7 @@ def test_only_voter_is_current_after_a_boot_only_if_its_peer_is_off(is_peer_off:
     bench = Bench()
     bench.answers[AreOthersOff] = is_peer_off
     actions = bench.run_round(101, noted=None, member_confirms=True, is_alone=True)
-    assert actions == ([table.NOTE_CURRENT] if is_peer_off else [])
+    assert actions == ([NOTE_CURRENT] if is_peer_off else [])
 
 
 FROZEN = Status(services={"ct:1": ServiceRecord("freeze", "b", "7")})
@@ -270,7 +288,7 @@ def test_claim_of_the_peer_lasts_until_it_returns(claimant: Any, has_returned: b
     assert is_peer_leaving(host.snapshot, "b") == (claimant == "a" and not has_returned)
 
 
-DEPARTURE = [table.FORGET_CURRENT, table.COPY_DATA, table.MOVE_LEADER, table.REMOVE_MEMBER]
+DEPARTURE = [FORGET_CURRENT, COPY_DATA, MOVE_LEADER, REMOVE_MEMBER]
 
 
 @pytest.mark.parametrize("count", range(len(DEPARTURE) + 1))
@@ -298,7 +316,7 @@ def test_confirmation_names_the_revision_of_each_other_lock() -> None:
 
 def test_replicas_are_distrusted_with_and_without_a_record() -> None:
     host = ScriptedHost()
-    host.put(STATUS, Status(replicas={"drbd:db": ["drbd:r0"]}))
+    host.put_status(replicas={"drbd:db": ["drbd:r0"]})
     host.put(record_key("drbd:r1"), {"current": ["a"]})
     keys = [record_key("drbd:r0"), record_key("drbd:r1")]
     assert distrust_replicas(host.snapshot) == {key: {"current": []} for key in keys}

@@ -1,6 +1,6 @@
 """Every row of the watchdog table fires, and a passed deadline is final for any behaviour of clients and clocks."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, ClassVar
 
@@ -79,8 +79,11 @@ def make_armed(*clients: int, ahead_s: float = 10.0) -> MuxHarness:
     return harness
 
 
-def accept_reply(client: int = 1) -> Reply:
+def accept_reply(client: int) -> Reply:
     return Reply(client, Accepted())
+
+
+ACCEPTED = accept_reply(1)
 
 
 def make_resumed(ahead_s: float = 10.0) -> MuxHarness:
@@ -107,53 +110,44 @@ def is_refused(requests: list[Request[Any]], client: int = 1) -> bool:
 # ---------------------------------------------------------------------------------------------------- every row
 
 
-def run_rows() -> Iterator[tuple[str, MuxHarness, list[Request[Any]], list[Request[Any]]]]:
-    """Yield each row, the harness after it fired, the requests of that round, and the expected requests."""
-    harness = MuxHarness()
-    yield "watchdog.closed.open", harness, harness.send("open"), [OpenHardware(), accept_reply()]
-    harness = MuxHarness()
-    yield "watchdog.opening.admit", harness, harness.send("open"), [OpenHardware(), accept_reply()]
-    harness = MuxHarness()
-    yield "watchdog.closed.wait", harness, harness.round(), []
-    harness = make_resumed()
-    yield "watchdog.closed.resume", harness, harness.send("keepalive"), [FEED, accept_reply()]
-    harness = make_armed()
-    yield "watchdog.armed.expire", harness, harness.advance(10.0).round(), []
-    harness = make_slow(1).advance(FED_S)
-    yield "watchdog.armed.fed_late", harness, harness.round(), [FEED, ShortenTimeout()]
-    harness = make_armed()
-    yield "watchdog.armed.feed", harness, harness.advance(FED_S).round(), [FEED]
-    harness = make_tolerant()
-    yield "watchdog.armed.feed_long", harness, harness.round(), [FeedHardware(4.0)]
-    harness = make_tolerant()
-    harness.round()
-    yield "watchdog.armed.end_long_timeout", harness, harness.send("open", 2, 6.0), [FEED, accept_reply(2)]
-    harness = make_armed()
-    yield "watchdog.armed.admit", harness, harness.send("open", 2), [accept_reply(2)]
-    harness = make_armed()
-    yield "watchdog.armed.move_deadline", harness, harness.send("keepalive", 1, 20.0), [accept_reply()]
-    harness = make_armed()
-    yield "watchdog.armed.close", harness, harness.send("close"), [CloseHardware(), accept_reply()]
-    harness = make_armed()
-    yield "watchdog.closing.done", harness, harness.send("close"), [CloseHardware(), accept_reply()]
-    harness = make_armed(1, 2)
-    yield "watchdog.armed.remove_client", harness, harness.send("close", 2), [accept_reply(2)]
-    harness = make_armed()
-    yield "watchdog.armed.client_vanished", harness, harness.send("gone"), []
+def make_vanished() -> MuxHarness:
     harness = make_armed()
     harness.send("gone")
-    yield "watchdog.armed.replace_client", harness, harness.send("resume", 2), [Reply(2, Accepted(110.0))]
-    harness = make_armed()
-    yield "watchdog.armed.wait", harness, harness.advance(FED_S / 2).round(), []
+    return harness
 
 
-REFUSALS = {"watchdog.closed.refuse", "watchdog.opening.late", "watchdog.opening.fail", "watchdog.armed.refuse"}
+def make_long_fed() -> MuxHarness:
+    harness = make_tolerant()
+    harness.round()
+    return harness
 
 
 def test_every_row_fires_with_the_expected_requests() -> None:
-    for row, harness, asked, expected in run_rows():
-        assert (row in harness.rows, asked) == (True, expected), row
-    assert set(WATCHDOG.by_id) - {row for row, *_ in run_rows()} == REFUSALS
+    opened, closed = [OpenHardware(), ACCEPTED], [CloseHardware(), ACCEPTED]
+    cases: dict[str, tuple[MuxHarness, Message | None, Sequence[object]]] = {
+        "closed.open": (MuxHarness(), Message(1, "open", 110), opened),
+        "opening.admit": (MuxHarness(), Message(1, "open", 110), opened),
+        "closed.wait": (MuxHarness(), None, []),
+        "closed.resume": (make_resumed(), Message(1, "keepalive", 110), [FEED, ACCEPTED]),
+        "armed.expire": (make_armed().advance(10.0), None, []),
+        "armed.fed_late": (make_slow(1).advance(FED_S), None, [FEED, ShortenTimeout()]),
+        "armed.feed": (make_armed().advance(FED_S), None, [FEED]),
+        "armed.feed_long": (make_tolerant(), None, [FeedHardware(4.0)]),
+        "armed.end_long_timeout": (make_long_fed(), Message(2, "open", 106), [FEED, accept_reply(2)]),
+        "armed.admit": (make_armed(), Message(2, "open", 110), [accept_reply(2)]),
+        "armed.move_deadline": (make_armed(), Message(1, "keepalive", 120), [ACCEPTED]),
+        "armed.close": (make_armed(), Message(1, "close"), closed),
+        "closing.done": (make_armed(), Message(1, "close"), closed),
+        "armed.remove_client": (make_armed(1, 2), Message(2, "close"), [accept_reply(2)]),
+        "armed.client_vanished": (make_armed(), Message(1, "gone"), []),
+        "armed.replace_client": (make_vanished(), Message(2, "resume"), [Reply(2, Accepted(110.0))]),
+        "armed.wait": (make_armed().advance(FED_S / 2), None, []),
+    }
+    for row, (harness, message, expected) in cases.items():
+        assert harness.round(message) == expected, row
+        assert f"watchdog.{row}" in harness.rows
+    refusals = "closed.refuse", "opening.late", "opening.fail", "armed.refuse"
+    assert {f"watchdog.{row}" for row in (*cases, *refusals)} == set(WATCHDOG.by_id)
 
 
 @pytest.mark.parametrize(("verb", "ahead_s"), [("open", 0.0), ("open", -1.0), ("keepalive", 9.0), ("close", 0.0)])
@@ -221,13 +215,13 @@ def test_deadline_that_passed_between_two_multiplexers_is_final() -> None:
 def test_deadlines_are_saved_before_they_are_confirmed() -> None:
     answers = {Receive: Message(1, "open", 9.0), Clock: 1.0, OpenHardware: True}
     _, asked = drive(WatchdogMux(TIMING).run_round(), lambda request: answers.get(type(request)))
-    saved, confirmed = (asked.index(request) for request in (SaveDeadlines({1: 9.0}), accept_reply()))
+    saved, confirmed = (asked.index(request) for request in (SaveDeadlines({1: 9.0}), ACCEPTED))
     assert saved < confirmed
 
 
 def test_deadline_may_be_moved_nearer() -> None:
     harness = make_armed()
-    assert harness.send("keepalive", 1, 1.0) == [accept_reply()]
+    assert harness.send("keepalive", 1, 1.0) == [ACCEPTED]
     harness.advance(1.0).round()
     assert harness.mux.is_finished
 
@@ -267,9 +261,9 @@ def test_hardware_can_be_opened_repeatedly() -> None:
 
 def test_feeding_comes_before_the_message_and_keeps_its_pace() -> None:
     harness = make_armed()
-    assert harness.send("keepalive") == [accept_reply()]
-    assert harness.advance(FED_S).send("keepalive") == [FEED, accept_reply()]
-    assert harness.send("keepalive") == [accept_reply()]
+    assert harness.send("keepalive") == [ACCEPTED]
+    assert harness.advance(FED_S).send("keepalive") == [FEED, ACCEPTED]
+    assert harness.send("keepalive") == [ACCEPTED]
 
 
 def test_multiplexer_wakes_for_the_next_feeding_or_deadline() -> None:
@@ -409,8 +403,7 @@ def test_new_multiplexer_assumes_nothing_and_does_not_spin() -> None:
     ("verb", "ahead_s", "is_short"), [("keepalive", 6.5, True), ("keepalive", 7, False), ("gone", 0, False)]
 )
 def test_long_timeout_ends_before_a_near_deadline_is_accepted(verb: str, ahead_s: float, is_short: bool) -> None:
-    harness = make_tolerant()
-    harness.round()
+    harness = make_long_fed()
     assert (FEED in harness.send(verb, 1, ahead_s)) == is_short
 
 
@@ -427,8 +420,7 @@ def test_resumed_multiplexer_reports_its_clients() -> None:
 
 
 def test_deadline_of_a_vanished_client_is_taken_over_once() -> None:
-    harness = make_armed()
-    harness.send("gone")
+    harness = make_vanished()
     assert harness.send("resume", 2) == [Reply(2, Accepted(110.0))]
     assert is_refused(harness.send("resume", 3), 3)
 

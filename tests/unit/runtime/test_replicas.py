@@ -23,6 +23,7 @@ __all__ = ["cluster"]
 
 NAME, A, B = "mirror:r0", "node1", "node2"
 KEY, BOTH = record_key(NAME), [A, B]
+ONLY_A = {"current": [A]}
 
 
 def view(*, primary: bool = True, own: bool = True, peer: bool = True) -> ReplicaReport:
@@ -103,7 +104,7 @@ def test_view_from_before_a_repeated_claim_has_no_effect(cluster: FakeCluster) -
         return view()
 
     record(cluster, [A])
-    assert (check(cluster, A, lose_link_after_inspection), cluster.value(KEY)) == ("again", {"current": [A]})
+    assert (check(cluster, A, lose_link_after_inspection), cluster.value(KEY)) == ("again", ONLY_A)
 
 
 @pytest.mark.parametrize("value", [{"current": []}, {"current": A}, {}, "text"])
@@ -159,7 +160,7 @@ def test_late_claim_is_refused(
     vars(cluster.store)["transact"] = arrive_late
     with pytest.raises(RefusedError, match=B):
         claim(cluster.store, A, NAME, print)
-    assert cluster.value(KEY) != {"current": [A]}
+    assert cluster.value(KEY) != ONLY_A
 
 
 def test_claim_waits_until_the_store_confirms_it(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -179,12 +180,12 @@ def test_claim_waits_until_the_store_confirms_it(cluster: FakeCluster, monkeypat
     reasons: list[str] = []
     claim(cluster.store, A, NAME, reasons.append)
     assert [reason.rpartition(": ")[2] for reason in reasons] == ["no space", "timed out"]
-    assert cluster.value(KEY) == {"current": [A]}
+    assert cluster.value(KEY) == ONLY_A
 
 
 def test_claim_imports_neither_drivers_of_services_nor_the_manager(cluster: FakeCluster) -> None:
     words = ["-C", str(cluster.directory), "node", "claim", NAME, "--node", A]
     script = f"import sys, hacore.admin.cli; hacore.admin.cli.main({words}, standalone_mode=False); print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", script], text=True).split()
-    assert cluster.value(KEY) == {"current": [A]}
+    assert cluster.value(KEY) == ONLY_A
     assert not {"hacore.services", "hacore.core.manager", "hacore.admin.api", "hacore.node.trace"} & {*loaded}

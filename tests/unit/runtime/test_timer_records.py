@@ -22,6 +22,7 @@ STOPPED = TimerObservation(JOB, False, False, 100.5, 0, False, 0, "success", boo
 WAITING = replace(STOPPED, is_active=True, next_run_at_s=200, began_at_s=100)
 RUNNING = replace(WAITING, stamp_s=200.5, next_run_at_s=0, is_running=True, began_at_s=200)
 LOST = TimerRun(200, "a", "unknown")
+RUNS_ON_A = update_record(ON_A, "a", RUNNING, 201)
 
 
 def test_new_timer_catches_up_on_nothing() -> None:
@@ -34,10 +35,9 @@ def test_timer_that_is_found_running_keeps_its_stamp() -> None:
 
 def test_record_changes_only_when_a_run_begins_or_ends() -> None:
     assert update_record(ON_A, "a", WAITING, 150) == ON_A
-    running = update_record(ON_A, "a", RUNNING, 201)
-    assert running == replace(ON_A, stamp_s=200.5, running_since_s=200)
-    assert update_record(running, "a", RUNNING, 250) == running
-    ended = update_record(running, "a", replace(RUNNING, is_running=False, result="timeout", next_run_at_s=300), 260)
+    assert replace(ON_A, stamp_s=200.5, running_since_s=200) == RUNS_ON_A
+    assert update_record(RUNS_ON_A, "a", RUNNING, 250) == RUNS_ON_A
+    ended = update_record(RUNS_ON_A, "a", replace(RUNNING, is_running=False, result="timeout", next_run_at_s=300), 260)
     assert ended == TimerRecord(JOB, "a", 200.5, 300, last_run=TimerRun(200, "a", "timeout"))
 
 
@@ -51,14 +51,14 @@ def test_move_keeps_the_stamp_of_the_last_run(own_stamp_s: float) -> None:
 def test_only_the_holder_releases_the_record_and_only_after_its_job() -> None:
     assert update_record(ON_A, "b", STOPPED, 150) == ON_A
     assert update_record(ON_A, "a", STOPPED, 150) == replace(ON_A, holder=None)
-    assert update_record(ON_A, "a", replace(RUNNING, is_active=False), 201) == update_record(ON_A, "a", RUNNING, 201)
+    assert update_record(ON_A, "a", replace(RUNNING, is_active=False), 201) == RUNS_ON_A
 
 
 def test_failover_before_the_next_run_changes_only_the_holder() -> None:
     assert take_record(ON_A, "b", STOPPED, 199) == replace(ON_A, holder="b")
 
 
-@pytest.mark.parametrize("record", [ON_A, update_record(ON_A, "a", RUNNING, 201)], ids=["due", "running"])
+@pytest.mark.parametrize("record", [ON_A, RUNS_ON_A], ids=["due", "running"])
 def test_failover_repeats_no_run_that_may_have_begun(record: TimerRecord) -> None:
     assert take_record(record, "b", STOPPED, 210) == TimerRecord(JOB, "b", 210, 210, last_run=LOST)
 

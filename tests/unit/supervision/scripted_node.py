@@ -14,7 +14,21 @@ from hacore.core.evidence.side_effects import Footprint
 from hacore.core.operations.driver import Claiming, Config, Lockable, Migratable, Part, ServiceError, Starters
 from hacore.core.operations.host import ServerPorts
 from hacore.core.protocol import requests
-from hacore.core.protocol.requests import Busy, Job, Outcome
+from hacore.core.protocol.requests import (
+    Busy,
+    CanMigrate,
+    EmitEvent,
+    Flush,
+    Handlers,
+    Job,
+    Migrate,
+    Outcome,
+    Probe,
+    RestartMembers,
+    RowFired,
+    Start,
+    Stop,
+)
 from hacore.core.supervision.jobs import JobOperations
 from hacore.core.supervision.parts import PartTask, Supervision, Waiting
 
@@ -96,14 +110,14 @@ class ScriptedNode:
         host: Any = self
         job = Job("1", self.sid, state, {**self.config}, **more)
         operations = JobOperations(host, self.supervision, job)
-        handlers: requests.Handlers = {
-            requests.Probe: operations.probe,
-            requests.Start: operations.start,
-            requests.RestartMembers: operations.start,
-            requests.Stop: operations.stop,
-            requests.Flush: operations.flush,
-            requests.Migrate: operations.migrate,
-            **dict.fromkeys((requests.RowFired, requests.EmitEvent, requests.CanMigrate), bool),
+        handlers: Handlers = {
+            Probe: operations.probe,
+            Start: operations.start,
+            RestartMembers: operations.start,
+            Stop: operations.stop,
+            Flush: operations.flush,
+            Migrate: operations.migrate,
+            **dict.fromkeys((RowFired, EmitEvent, CanMigrate), bool),
         }
         answering = {kind: partial(self._answer, handler) for kind, handler in handlers.items()}
         try:
@@ -114,14 +128,22 @@ class ScriptedNode:
         self.failure = operations.failure
         return operations.finish(outcome)
 
+    def answer(self, state: str, **more: Any) -> str:
+        """Run a job, and return the code of its outcome."""
+        return self.run(state, **more).code
+
     def work(self, state: str, **more: Any) -> tuple[str, str]:
         """Run a job, and return the code of its outcome and its :attr:`changes`."""
-        return self.run(state, **more).code, self.changes
+        return self.answer(state, **more), self.changes
 
     def launch(self, **more: Any) -> ScriptedNode:
         """Start the service, and return this node."""
-        assert self.run("started", **more).code == "success"
+        assert self.answer("started", **more) == "success"
         return self
+
+    def show_after(self, call: str, **shown: Observations) -> None:
+        """Make these answers of monitors the only effect of a call."""
+        self.effects[call] = lambda: self.shown.update(shown)
 
     def make_fail(self, call: str, kind: type[Exception] = ServiceError) -> None:
         def fail() -> None:

@@ -40,7 +40,7 @@ def test_service_that_runs_already_is_adopted_once(members: tuple[str, ...]) -> 
     assert (node.launch().changes, node.calls[-1], node.started.has(node.sid)) == ("", "claim db", True)
     assert node.started.parts == {f"ocf:{name}" for name in members}
     assert not any(task.is_routine for task in node.tasks)
-    assert (node.run("watch").code, node.calls[-1]) == ("success", "monitor db")
+    assert (node.answer("watch"), node.calls[-1]) == ("success", "monitor db")
 
 
 def test_group_whose_first_part_does_not_run_is_stopped_before_its_start() -> None:
@@ -86,7 +86,7 @@ def test_failed_repair_is_tried_once(shop: ScriptedNode) -> None:
 @pytest.mark.parametrize("follows_upgrade", [False, True])
 def test_end_after_an_upgrade_is_no_problem(node: ScriptedNode, follows_upgrade: bool) -> None:
     node.shown["db"] = ABSENT
-    assert node.run("watch", follows_upgrade=follows_upgrade).code == "down"
+    assert node.answer("watch", follows_upgrade=follows_upgrade) == "down"
     assert node.problems == ([] if follows_upgrade else ["ocf:db: it is not running"])
     node.effects["start db"] = bool
     node.run("started", follows_upgrade=follows_upgrade)
@@ -102,7 +102,7 @@ def test_part_without_a_clear_answer_is_unknown_and_left_running(shop: ScriptedN
     assert [task.is_routine for task in shop.tasks if task.part == "ocf:db"] == [True, False, False]
     assert 2 < shop.now_s < 4
     shop.shown["db"] = RUNS
-    assert (shop.run("watch").code, shop.states) == ("success", {})
+    assert (shop.answer("watch"), shop.states) == ("success", {})
 
 
 def test_new_request_leaves_an_unknown_service_running(node: ScriptedNode) -> None:
@@ -113,12 +113,12 @@ def test_new_request_leaves_an_unknown_service_running(node: ScriptedNode) -> No
 def test_only_three_timeouts_in_a_row_are_a_failure() -> None:
     node, answers = ScriptedNode().launch(), iter([[Report("error", "first")], SILENT, SILENT])
     node.effects["monitor db"] = lambda: node.shown.update(db=next(answers))
-    assert (node.run("watch").code, node.changes, node.problems[0]) == ("unknown", "", "ocf:db: first")
+    assert (node.answer("watch"), node.changes, node.problems[0]) == ("unknown", "", "ocf:db: first")
 
 
 def test_pending_start_does_not_hide_a_failure(node: ScriptedNode) -> None:
     node.shown["db"] = [*BROKEN, PendingStart()]
-    assert node.run("watch").code == "down"
+    assert node.answer("watch") == "down"
 
 
 def test_exception_in_a_monitor_is_no_answer(node: ScriptedNode) -> None:
@@ -141,12 +141,12 @@ def test_missing_agent_shows_an_end_only_if_nothing_was_started(
 ) -> None:
     node = ScriptedNode(*members)
     node.shown["db"] = [Report("missing")]
-    assert (node.run(state).code, len(node.calls)) == (code, monitors)
+    assert (node.answer(state), len(node.calls)) == (code, monitors)
 
 
 def test_unknown_part_does_not_keep_another_one_down(shop: ScriptedNode) -> None:
     shop.shown |= {"disk": ERROR, "db": ABSENT}
-    assert (shop.run("watch").code, shop.changes, shop.states) == ("success", REPAIR_OF_DB, {"disk": "unobserved"})
+    assert (shop.answer("watch"), shop.changes, shop.states) == ("success", REPAIR_OF_DB, {"disk": "unobserved"})
 
 
 def test_failure_is_repaired_while_another_monitor_hangs(shop: ScriptedNode) -> None:
@@ -165,7 +165,7 @@ def test_answer_from_before_a_job_does_not_count(shop: ScriptedNode) -> None:
     shop.run("watch")
     shop.pause(10)
     shop.shown["disk"] = ABSENT
-    assert shop.run("watch").code == "down"
+    assert shop.answer("watch") == "down"
 
 
 def test_each_failure_is_published_before_a_slow_stop(shop: ScriptedNode) -> None:
@@ -179,7 +179,7 @@ def test_each_failure_is_published_before_a_slow_stop(shop: ScriptedNode) -> Non
 def test_failure_is_published_before_a_quick_cleanup(node: ScriptedNode) -> None:
     node.shown["db"] = ABSENT
     assert (node.run("watch").health, node.notices) == ({}, [{"": "failed"}])
-    assert (node.launch().run("watch", restart=True).code, node.notices) == ("down", [{"": "stopping"}])
+    assert (node.launch().answer("watch", restart=True), node.notices) == ("down", [{"": "stopping"}])
 
 
 def test_exit_makes_its_part_unknown_until_the_next_monitor(shop: ScriptedNode) -> None:
@@ -198,7 +198,7 @@ def test_part_without_a_process_is_unmonitored_unless_it_is_checked(
     shop: ScriptedNode, checks: dict[str, object], states: dict[str, str]
 ) -> None:
     shop.shown["db"] = [*RUNS, Unmonitored()]
-    assert (shop.run("watch", checks=checks).code, shop.states) == ("success", states)
+    assert (shop.answer("watch", checks=checks), shop.states) == ("success", states)
 
 
 # ----------------------------------------------------------------------------------------------------- health checks
@@ -224,7 +224,7 @@ def test_unhealthy_part_is_restarted_with_a_new_check(shop: ScriptedNode) -> Non
 def test_unhealthy_group_is_stopped(shop: ScriptedNode) -> None:
     shop.run("watch", checks=WHOLE_CHECK)
     shop.end_check("", "failed")
-    assert shop.run("watch", checks=WHOLE_CHECK).code == "down"
+    assert shop.answer("watch", checks=WHOLE_CHECK) == "down"
     assert (shop.problems, shop.get_check("")) == (["group:shop: health check failed: no page"], None)
 
 
@@ -240,7 +240,7 @@ def test_unhealthy_service_stays_so_if_its_stop_fails() -> None:
     node.end_check("", "failed")
     node.make_fail("stop db")
     for _ in range(2):
-        assert node.run("watch", checks=WHOLE_CHECK).code == "unknown"
+        assert node.answer("watch", checks=WHOLE_CHECK) == "unknown"
         assert (node.changes, node.states) == ("stop db", {"": "unhealthy"})
 
 
@@ -248,7 +248,7 @@ def test_unhealthy_service_stays_so_if_its_stop_fails() -> None:
 def test_checks_end_before_a_stop(shop: ScriptedNode, state: str) -> None:
     shop.run("watch", checks=DISK_CHECK)
     shop.effects["stop app"] = lambda: shop.shown.update(app=RUNS if shop.get_check("disk") else ABSENT)
-    assert shop.run(state, restart=True, checks=DISK_CHECK).code in {"down", "success"}
+    assert shop.answer(state, restart=True, checks=DISK_CHECK) in {"down", "success"}
 
 
 @pytest.mark.parametrize(

@@ -41,7 +41,7 @@ def test_each_part_starts_when_the_one_before_it_is_found_running(shop: Scripted
 def test_records_precede_the_start(members: tuple[str, ...]) -> None:
     node, seen = ScriptedNode(*members), []
     node.effects["start db"] = lambda: seen.append((node.started.has(node.sid), bool(node.started.parts)))
-    assert node.run("started").code == "failed"
+    assert node.answer("started") == "failed"
     assert node.calls[-3:] == ["stop db", "monitor db", "barrier"]
     assert (seen, node.changes, node.started.configs) == ([(True, bool(members))], "start db, stop db", {})
 
@@ -54,7 +54,7 @@ def test_slow_start_action_does_not_postpone_the_later_parts() -> None:
 
 def test_later_check_continues_a_start_that_stays_pending() -> None:
     node = ScriptedNode("db", "app")
-    node.effects["start db"] = lambda: node.shown.update(db=[PendingStart()])
+    node.show_after("start db", db=[PendingStart()])
     assert (node.launch().changes, node.states) == ("start db", {"db": "waiting", "app": "waiting"})
     assert START_WAIT_S < node.now_s < START_WAIT_S + 2
     assert node.work("watch") == ("success", "")
@@ -102,14 +102,14 @@ def test_failed_start_is_undone_whatever_the_monitor_shows(kind: type[Exception]
 def test_refused_part_gets_no_stop(members: tuple[str, ...], call: str, kind: type[Exception]) -> None:
     node = ScriptedNode(*members)
     node.make_fail(call, kind)
-    assert (node.run("started").code, node.problems) == ("failed", [f"{call} fails"])
+    assert (node.answer("started"), node.problems) == ("failed", [f"{call} fails"])
     assert ("stop db" in node.calls, "stop disk" in node.calls) == (False, bool(members))
     assert (node.started.parts, node.started.configs) == (set(), {})
 
 
 def test_start_that_no_monitor_confirms_has_failed() -> None:
     node = ScriptedNode()
-    node.effects["start db"] = lambda: node.shown.update(db=ERROR)
+    node.show_after("start db", db=ERROR)
     assert node.work("started") == ("failed", "start db, stop db")
 
 
@@ -128,7 +128,7 @@ def test_unknown_part_is_stopped_before_its_start_if_its_agent_answers(shown: Ob
 
 def test_parts_stop_in_reverse_order_before_the_flush(shop: ScriptedNode) -> None:
     shop.durations_s["stop app"] = 20
-    assert (shop.run("request_stop").code, shop.changes, shop.calls[-1]) == ("success", STOP_OF_ALL, "flush")
+    assert (shop.answer("request_stop"), shop.changes, shop.calls[-1]) == ("success", STOP_OF_ALL, "flush")
     assert (shop.started.parts, shop.started.configs, shop.supervision.services) == (set(), {}, {})
     assert (shop.notices, shop.list_tasks().count("monitor disk")) == ([], 1)
 
@@ -138,7 +138,7 @@ def test_failed_stop_leaves_the_earlier_parts_running(shop: ScriptedNode) -> Non
     assert shop.work("request_stop") == ("stuck", "stop app, stop db")
     assert (str(shop.failure), shop.problems) == ("stop db fails", ["stop db fails"])
     assert (shop.states, shop.started.has(shop.sid)) == ({"db": "stuck", "app": "waiting"}, True)
-    assert (shop.run("started").code, shop.changes, shop.states) == ("success", "start app", {})
+    assert (shop.answer("started"), shop.changes, shop.states) == ("success", "start app", {})
 
 
 @pytest.mark.parametrize(
@@ -152,19 +152,19 @@ def test_failed_stop_leaves_the_earlier_parts_running(shop: ScriptedNode) -> Non
     ],
 )
 def test_only_a_sign_of_the_part_outweighs_its_stop(node: ScriptedNode, shown: Observations, code: str) -> None:
-    node.effects["stop db"] = lambda: node.shown.update(db=shown)
-    assert node.run("request_stop").code == code
+    node.show_after("stop db", db=shown)
+    assert node.answer("request_stop") == code
 
 
 def test_part_that_is_started_again_during_the_stop_of_an_earlier_one_is_noticed(shop: ScriptedNode) -> None:
-    shop.effects["stop disk"] = lambda: shop.shown.update(disk=ABSENT, db=RUNS)
-    assert (shop.run("relocate").code, str(shop.failure)) == ("stuck", "ocf:db: it still runs after its stop")
+    shop.show_after("stop disk", disk=ABSENT, db=RUNS)
+    assert (shop.answer("relocate"), str(shop.failure)) == ("stuck", "ocf:db: it still runs after its stop")
 
 
 def test_part_that_fails_during_a_stop_is_stopped_too(shop: ScriptedNode) -> None:
     shop.shown["db"] = BROKEN
     shop.durations_s |= {"monitor db": 5, "stop app": 10}
-    assert (shop.run("request_stop").code, shop.changes, shop.problems) == ("success", STOP_OF_ALL, [])
+    assert (shop.answer("request_stop"), shop.changes, shop.problems) == ("success", STOP_OF_ALL, [])
 
 
 @pytest.mark.parametrize("state", ["request_stop", "relocate"])
@@ -183,14 +183,14 @@ def test_stop_waits_for_the_monitor_of_a_part_without_a_record() -> None:
 
 def test_unknown_part_is_stopped_on_request(shop: ScriptedNode) -> None:
     shop.shown["db"] = [Unknown("no engine")]
-    assert shop.run("watch").code == "unknown"
+    assert shop.answer("watch") == "unknown"
     assert shop.work("request_stop") == ("success", STOP_OF_ALL)
 
 
 def test_errors_of_later_parts_do_not_count_while_the_first_is_stopped() -> None:
     node = ScriptedNode("disk", "db")
     node.shown["db"], node.durations_s["monitor disk"] = [*ERROR, Processes("")], 5
-    assert (node.run("stopped").code, node.calls, node.problems) == ("success", ["monitor disk", "monitor db"], [])
+    assert (node.answer("stopped"), node.calls, node.problems) == ("success", ["monitor disk", "monitor db"], [])
     assert (node.started.configs, node.supervision.services) == ({}, {})
 
 
@@ -206,29 +206,29 @@ def test_errors_of_a_part_without_a_record_count_unless_an_earlier_one_is_absent
 @pytest.mark.parametrize("held", [Leftover("it still runs"), Unknown("no engine")])
 def test_service_has_not_ended_before_what_it_has_declared(node: ScriptedNode, held: Leftover | Unknown) -> None:
     node.side_effects.held["container:db"] = held
-    assert node.run("request_stop", holds=HOLDS).code != "success"
+    assert node.answer("request_stop", holds=HOLDS) != "success"
     node.started.remove(node.sid)
     node.restart_lrm()
-    assert node.run("request_stop", holds=HOLDS).code == "stuck"
+    assert node.answer("request_stop", holds=HOLDS) == "stuck"
 
 
 def test_service_has_not_ended_before_its_writes(node: ScriptedNode) -> None:
     node.pending_writes = "it may have pending writes"
-    assert (node.run("relocate").code, node.started.has(node.sid)) == ("stuck", True)
+    assert (node.answer("relocate"), node.started.has(node.sid)) == ("stuck", True)
     node.pending_writes = ""
-    assert (node.run("relocate").code, node.calls[-1]) == ("success", "flush")
+    assert (node.answer("relocate"), node.calls[-1]) == ("success", "flush")
 
 
 @pytest.mark.parametrize("state", ["relocate", "migrate"])
 def test_flush_that_a_restart_has_left_out_precedes_a_move(node: ScriptedNode, state: str) -> None:
-    assert (node.run("watch", restart=True).code, node.calls[-1]) == ("down", "barrier")
+    assert (node.answer("watch", restart=True), node.calls[-1]) == ("down", "barrier")
     if state == "migrate":
         node.launch()
     node.pending_writes = "it may have pending writes"
-    assert (node.run(state, target="n2").code, "migrate db" in node.calls) == ("stuck", False)
+    assert (node.answer(state, target="n2"), "migrate db" in node.calls) == ("stuck", False)
     assert "pending writes" in str(node.failure)
     node.pending_writes = ""
-    assert (node.run(state, target="n2").code, node.unflushed.configs, node.started.configs) == ("success", {}, {})
+    assert (node.answer(state, target="n2"), node.unflushed.configs, node.started.configs) == ("success", {}, {})
 
 
 @pytest.mark.parametrize("cause", ["answer", "error", "writes", "group"])
@@ -247,17 +247,17 @@ def test_service_that_has_not_migrated_keeps_its_record(cause: str) -> None:
 
 
 def test_migration_needs_no_flush_unless_a_restart_has_left_it_out(node: ScriptedNode) -> None:
-    assert (node.run("migrate", target="n2").code, "flush" in node.calls) == ("success", False)
+    assert (node.answer("migrate", target="n2"), "flush" in node.calls) == ("success", False)
 
 
 def test_stop_waits_for_what_the_service_has_declared(node: ScriptedNode) -> None:
     node.pause(100)
     node.side_effects.find_held = lambda _: {"container:db": Leftover("it still runs")} if node.now_s < 108 else {}
     assert node.work("watch", holds=HOLDS) == ("success", "")
-    assert node.run("request_stop", holds=HOLDS).code == "success"
+    assert node.answer("request_stop", holds=HOLDS) == "success"
     node.side_effects.find_held = lambda _: {"container:db": Leftover("it still runs")} if node.changes else {}
     node.launch()
-    assert (node.run("relocate", holds=HOLDS).code, "flush" in node.calls) == ("stuck", False)
+    assert (node.answer("relocate", holds=HOLDS), "flush" in node.calls) == ("stuck", False)
 
 
 def test_stop_of_a_repair_has_the_current_timeout_of_its_part(shop: ScriptedNode) -> None:
@@ -269,7 +269,7 @@ def test_stop_of_a_repair_has_the_current_timeout_of_its_part(shop: ScriptedNode
 def test_group_has_not_ended_before_a_stop_has_removed_its_record() -> None:
     node = ScriptedNode("db")
     node.started.write(node.sid, node.config)
-    assert (node.run("relocate").code, node.calls[-1], node.started.configs) == ("success", "flush", {})
+    assert (node.answer("relocate"), node.calls[-1], node.started.configs) == ("success", "flush", {})
 
 
 def test_part_without_a_record_is_stopped_if_it_stays_unknown_during_a_stop(shop: ScriptedNode) -> None:
@@ -283,14 +283,14 @@ def test_part_without_a_record_is_stopped_if_it_stays_unknown_during_a_stop(shop
 def test_failed_stop_is_repeated_while_the_part_is_broken(shop: ScriptedNode) -> None:
     shop.shown["db"] = BROKEN
     shop.make_fail("stop app")
-    assert shop.run("watch").code == "unknown"
+    assert shop.answer("watch") == "unknown"
     assert (shop.run("watch").failed_member, shop.changes) == ("ocf:db", "stop app, stop app")
     shop.shown |= {"db": RUNS, "app": BROKEN}
     shop.run("watch")
     shop.durations_s["monitor app"] = 5
     assert (shop.run("watch").failed_member, shop.changes) == ("ocf:app", "stop app, stop app")
     shop.shown["app"] = RUNS
-    assert (shop.run("watch").code, shop.changes, shop.states) == ("success", "", {})
+    assert (shop.answer("watch"), shop.changes, shop.states) == ("success", "", {})
 
 
 # ------------------------------------------------------------------------------------------------ locks and changes
@@ -335,7 +335,7 @@ def test_changed_service_keeps_the_configuration_of_its_start(node: ScriptedNode
     node.config = {"name": "new"}
     assert (node.run("watch").side_effects, node.calls) == ((), ["monitor db"])
     node.shown["db"] = ABSENT
-    assert node.run("started").code == "success"
+    assert node.answer("started") == "success"
     assert (node.changes, node.started.read(node.sid)) == ("stop db, start new", node.config)
 
 
@@ -347,7 +347,7 @@ def test_stop_includes_the_instance_of_the_changed_configuration(node: ScriptedN
 
 def test_service_that_was_restarted_by_hand_with_its_change_is_adopted(node: ScriptedNode) -> None:
     node.config, node.shown = {"name": "new"}, {"new": RUNS}
-    assert (node.run("watch").code, node.changes, node.started.read(node.sid)) == ("success", "", node.config)
+    assert (node.answer("watch"), node.changes, node.started.read(node.sid)) == ("success", "", node.config)
 
 
 def test_new_member_that_runs_is_stopped_in_its_place(shop: ScriptedNode) -> None:
