@@ -19,6 +19,7 @@ from hacore.core.documents.schema import (
     STATIC_STATS,
     STATUS,
     Commands,
+    FenceDevice,
     LrmStatus,
     Resource,
     ServiceRecord,
@@ -33,7 +34,7 @@ from hacore.core.documents.service_facts import collect_facts
 from hacore.core.manager import round as master
 from hacore.core.manager.commands import append
 from hacore.core.manager.decision_cache import DecisionCache
-from hacore.core.manager.dry_run import with_documents
+from hacore.core.manager.dry_run import Plan, with_documents
 from hacore.core.manager.round import Decision
 from hacore.core.manager.round_state import NodeObservations
 from hacore.core.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
@@ -76,15 +77,30 @@ class ClusterState:
     observations: NodeObservations = field(default_factory=lambda: NodeObservations(online=frozenset(NODES)))
 
     def add_service(self, sid: str, record: ServiceRecord, resource: Resource | None = None) -> None:
-        """Add a service; by default it is configured on the node of its record."""
         self.status.services[sid] = record
         self.resources[sid] = resource or Resource(record.node)
 
-    def add(self, sid: str, state: str, node: str = "n1", request_id: str = REQUEST_ID, **fields: Any) -> None:
-        self.add_service(sid, ServiceRecord(state, node, request_id, **fields))
+    def add(
+        self,
+        sid: str,
+        state: str,
+        node: str = "n1",
+        request_id: str = REQUEST_ID,
+        resource: Resource | None = None,
+        **fields: Any,
+    ) -> None:
+        """Add a service; by default it is configured on the node of its record."""
+        self.add_service(sid, ServiceRecord(state, node, request_id, **fields), resource)
 
     def add_running(self, sid: str, node: str = "n1", request_id: str = REQUEST_ID) -> None:
         self.add(sid, "started", node, request_id, running=True)
+
+    def expire(self, *nodes: str) -> None:
+        """The locks of exactly these nodes have expired."""
+        self.observe(expired=frozenset(nodes))
+
+    def give_devices(self, *nodes: str) -> None:
+        self.settings.fencing = {node: [[FenceDevice("fence_dummy")]] for node in nodes}
 
     def observe(self, **observations: Any) -> None:
         """Change what the master has observed."""
@@ -143,6 +159,13 @@ class ClusterState:
         raise AssertionError(f"still writes after {max_rounds} rounds: {decision.writes}")
 
 
+def cluster_with(state: str, node: str = "n1", request_id: str = REQUEST_ID, **fields: Any) -> ClusterState:
+    """Return a cluster whose only service, WEB, has this record."""
+    cluster = ClusterState()
+    cluster.add(WEB, state, node, request_id, **fields)
+    return cluster
+
+
 def decide(node: str, snapshot: Snapshot, *arguments: Any, **options: Any) -> Decision:
     """The master's decision, with the facts of the real drivers."""
     return master.decide(node, snapshot, *arguments, facts=collect_facts(snapshot, describe_service), **options)
@@ -177,7 +200,12 @@ def event_kinds(decision: Decision) -> list[str]:
     return [event.kind for event in decision.events]
 
 
+def event_fields(result: Decision | Plan, kind: str) -> list[Mapping[str, Any]]:
+    """The fields of all events of this kind."""
+    return [event.fields for event in result.events if event.kind == kind]
+
+
 def only_event(decision: Decision, kind: str) -> Mapping[str, Any]:
     """The fields of the decision's one event of this kind."""
-    (found,) = (each for each in decision.events if each.kind == kind)
-    return found.fields
+    (found,) = event_fields(decision, kind)
+    return found

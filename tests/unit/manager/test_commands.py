@@ -16,7 +16,6 @@ from hacore.core.documents.schema import (
     InvalidNameError,
     LrmStatus,
     Resource,
-    ServiceRecord,
     commands_of,
     dump,
     lrm_key,
@@ -31,6 +30,8 @@ from tests.unit.manager.cluster_state import (
     VM,
     WEB,
     ClusterState,
+    cluster_with,
+    event_fields,
     event_kinds,
     only_event,
 )
@@ -45,27 +46,28 @@ def test_command_is_split_into_verb_and_arguments(verb: str) -> None:
     assert parse_command(f"  {'   '.join(words)}\n") == words
 
 
-@pytest.mark.parametrize(
-    ("text", "problem", "words"),
-    [
-        ("", CommandError, "unknown command ''"),
-        ("reboot n1", CommandError, "unknown command 'reboot'; known commands: migrate, "),
-        ("Migrate proc:web n2", CommandError, "unknown command"),
-        ("migrate proc:web", CommandError, "write: migrate SID NODE"),
-        ("migrate proc:web n2 n3", CommandError, "write: migrate SID NODE"),
-        ("arm-ha now", CommandError, "write: arm-ha"),
-        ("migrate web n2", InvalidNameError, "bad service id 'web'"),
-        ("migrate proc:web N2", InvalidNameError, "bad node name 'N2'"),
-        ("confirm-off n1 now", CommandError, "bad revision 'now'"),
-        ("stop proc:web soon", CommandError, "bad timeout 'soon'"),
-        ("stop proc:web -1", CommandError, "bad timeout '-1'"),
-        ("stop proc:web 1.5", CommandError, "bad timeout '1.5'"),
-        ("disarm-ha", CommandError, "write: disarm-ha MODE"),
-        ("disarm-ha off", CommandError, "bad mode 'off'"),
-        ("enable-node-maintenance ../n1", InvalidNameError, "bad node name"),
-    ],
-)
-def test_malformed_command_is_refused_with_its_reason(text: str, problem: type[ValueError], words: str) -> None:
+MALFORMED = {
+    "": "unknown command ''",
+    "reboot n1": "unknown command 'reboot'; known commands: migrate, ",
+    "Migrate proc:web n2": "unknown command",
+    "migrate proc:web": "write: migrate SID NODE",
+    "migrate proc:web n2 n3": "write: migrate SID NODE",
+    "arm-ha now": "write: arm-ha",
+    "migrate web n2": "bad service id 'web'",
+    "migrate proc:web N2": "bad node name 'N2'",
+    "confirm-off n1 now": "bad revision 'now'",
+    "stop proc:web soon": "bad timeout 'soon'",
+    "stop proc:web -1": "bad timeout '-1'",
+    "stop proc:web 1.5": "bad timeout '1.5'",
+    "disarm-ha": "write: disarm-ha MODE",
+    "disarm-ha off": "bad mode 'off'",
+    "enable-node-maintenance ../n1": "bad node name",
+}
+
+
+@pytest.mark.parametrize(("text", "words"), MALFORMED.items())
+def test_malformed_command_is_refused_with_its_reason(text: str, words: str) -> None:
+    problem = InvalidNameError if words.startswith(("bad service id", "bad node name")) else CommandError
     with pytest.raises(problem) as refused:
         parse_command(text)
     assert str(refused.value).startswith(words)
@@ -95,8 +97,7 @@ def idle_cluster(
     *, disarm: str = "", state: str = "started", requested_state: str = "started"
 ) -> tuple[ClusterState, Snapshot]:
     """A cluster in which the master has nothing to do: proc:web on n1, n2 not online."""
-    cluster = ClusterState()
-    cluster.add_service(WEB, ServiceRecord(state, "n1", "7", running=True), Resource("n1", requested_state))
+    cluster = cluster_with(state, running=True, resource=Resource("n1", requested_state))
     cluster.lose_nodes("n2", condition="away")
     cluster.lose_nodes("n4")
     if disarm:
@@ -109,6 +110,9 @@ def with_commands(snapshot: Snapshot, *texts: str) -> Snapshot:
     last = commands_of(snapshot).last_id
     queue = [Command(last + number, text) for number, text in enumerate(texts, 1)]
     return with_documents(snapshot, {COMMANDS: dump(Commands(last + len(texts), queue))})
+
+
+DISARMING = {"disarm": "disarming"}
 
 
 @pytest.mark.parametrize(
@@ -129,26 +133,25 @@ def with_commands(snapshot: Snapshot, *texts: str) -> Snapshot:
             "proc:web is in state request_stop",
             {"state": "request_stop", "requested_state": "stopped"},
         ),
-        ("migrate proc:web n3", "proc:web is in state freeze", {"disarm": "disarming"}),
+        ("migrate proc:web n3", "proc:web is in state freeze", DISARMING),
         ("enable-node-maintenance n9", "n9 is not a node of this cluster", {}),
-        ("enable-node-maintenance n1", "the cluster is paused", {"disarm": "disarming"}),
+        ("enable-node-maintenance n1", "the cluster is paused", DISARMING),
         ("fence n9", "n9 is not a node of this cluster", {}),
         ("fence n2", "no service is guarded on n2", {}),
         ("fence n1", "no service is guarded on n1", {"state": "stopped", "requested_state": "disabled"}),
-        ("fence n1", "the cluster is paused", {"disarm": "disarming"}),
+        ("fence n1", "the cluster is paused", DISARMING),
         ("arm-ha", "the cluster is armed", {}),
-        ("disarm-ha freeze", "the cluster is disarming", {"disarm": "disarming"}),
-        ("disarm-ha ignore", "the cluster is disarming", {"disarm": "disarming"}),
+        ("disarm-ha freeze", "the cluster is disarming", DISARMING),
+        ("disarm-ha ignore", "the cluster is disarming", DISARMING),
         ("confirm-off n1 0", "n1 was online a moment ago", {}),
         ("confirm-off n2 0", "n2 was online a moment ago", {}),
-        ("confirm-off n4 0", "the cluster is paused", {"disarm": "disarming"}),
+        ("confirm-off n4 0", "the cluster is paused", DISARMING),
         ("confirm-off n4 7", "n4 has been running since it was confirmed to be off", {}),
     ],
 )
 def test_impossible_command_is_refused_without_other_effects(text: str, reason: str, world: dict[str, Any]) -> None:
     cluster, before = idle_cluster(**world)
-    asked = with_commands(before, text)
-    decision = cluster.decide(asked)
+    decision = cluster.decide(with_commands(before, text))
     assert event_kinds(decision) == ["command_refused"]
     refusal_fields = only_event(decision, "command_refused")
     assert (refusal_fields["id"], refusal_fields["command"]) == (1, text)
@@ -162,8 +165,7 @@ def test_impossible_command_is_refused_without_other_effects(text: str, reason: 
 
 def test_only_the_last_few_refusals_are_kept() -> None:
     cluster, before = idle_cluster()
-    asked = with_commands(before, *(f"nonsense-{number}" for number in range(MAX_REFUSALS + 3)))
-    status = cluster.decide_status(asked)
+    status = cluster.decide_status(with_commands(before, *(f"nonsense-{number}" for number in range(MAX_REFUSALS + 3))))
     assert [refusal.id for refusal in status.refusals] == [*range(4, MAX_REFUSALS + 4)]
 
 
@@ -171,14 +173,13 @@ def test_refused_command_does_not_block_the_next() -> None:
     cluster, before = idle_cluster()
     asked = with_commands(before, "nonsense", "relocate proc:web n3", "stop proc:nope 1")
     decision = cluster.decide(asked)
-    assert [each.fields["id"] for each in decision.events if each.kind == "command_refused"] == [1, 3]
+    assert [fields["id"] for fields in event_fields(decision, "command_refused")] == [1, 3]
     assert cluster.decide_status(asked).services[WEB].target == "n3"
 
 
 def test_command_is_pending_for_one_round() -> None:
     cluster, before = idle_cluster()
-    asked = with_commands(before, "stop proc:web 5")
-    written = cluster.apply(asked)
+    written = cluster.apply(with_commands(before, "stop proc:web 5"))
     assert commands_of(written).queue == []
     assert cluster.decide(written).events == ()
 
@@ -193,8 +194,7 @@ def test_move_to_a_forbidden_node_is_refused() -> None:
 
 def test_service_that_could_not_leave_for_maintenance_stays_where_a_later_command_moves_it() -> None:
     """It has never left its node, so there is none to which it returns."""
-    cluster = ClusterState()
-    cluster.add(WEB, "relocate", "n1", "1", target="n2", maintenance_node="n1")
+    cluster = cluster_with("relocate", "n1", "1", target="n2", maintenance_node="n1")
     cluster.lrms["n1"].results["1"] = "failed"
     cluster.add_command("disable-node-maintenance n1")
     snapshot = cluster.settle()
@@ -217,8 +217,7 @@ def test_command_takes_effect_in_the_same_round(sid: str) -> None:
 
 def test_maintenance_is_requested_once_and_withdrawn() -> None:
     cluster, before = idle_cluster()
-    asked = with_commands(before, "enable-node-maintenance n1", "enable-node-maintenance n1")
-    written = cluster.apply(asked)
+    written = cluster.apply(with_commands(before, "enable-node-maintenance n1", "enable-node-maintenance n1"))
     assert status_of(written).maintenance == ["n1"]
     withdrawn = with_commands(written, "disable-node-maintenance n1", "disable-node-maintenance n3")
     assert cluster.decide_status(withdrawn).maintenance == []

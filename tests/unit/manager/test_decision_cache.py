@@ -14,7 +14,6 @@ from hacore.core.documents.schema import (
     Capacity,
     DocumentError,
     Resource,
-    ServiceRecord,
     StaticStats,
     dump,
     status_of,
@@ -24,7 +23,15 @@ from hacore.core.manager.decision_cache import DecisionCache
 from hacore.core.manager.dry_run import with_documents
 from hacore.core.manager.round_state import RoundState
 from hacore.core.protocol.requests import Document, Snapshot
-from tests.unit.manager.cluster_state import NODES, VM, WEB, ClusterState, apply_decision, make_snapshot
+from tests.unit.manager.cluster_state import (
+    NODES,
+    VM,
+    WEB,
+    ClusterState,
+    apply_decision,
+    cluster_with,
+    make_snapshot,
+)
 from tests.unit.manager.cluster_strategies import clusters
 
 
@@ -60,9 +67,7 @@ def test_cache_of_other_documents_changes_no_decision(turns: list[ClusterState])
 
 
 def running_cluster() -> ClusterState:
-    cluster = ClusterState()
-    cluster.add_running(WEB, "n1", "1")
-    return cluster
+    return cluster_with("started", "n1", "1", running=True)
 
 
 def test_unchanged_service_is_skipped() -> None:
@@ -94,7 +99,7 @@ def test_move_of_an_unrelated_service_ends_the_wait_after_a_failed_check() -> No
     reports = {CHECKS_REPORT.key(node): {"link": {"state": "passing"}} for node in NODES}
     failing = {CHECKS_REPORT.key("n1"): {"link": {"state": "failing", "failed_after": ["n2"]}}}
     for number, (node, state) in enumerate([("n1", "started"), ("n3", "relocate")]):
-        cluster.add_service(VM, ServiceRecord("started", node, "2", running=True), Resource(node, memory="2G"))
+        cluster.add(VM, "started", node, "2", running=True, resource=Resource(node, memory="2G"))
         snapshot = rewrite_documents(with_documents(cluster.snapshot(), reports | failing), number)
         assert status_of(apply_decision(snapshot, cluster.decide(snapshot, cache))).services[WEB].state == state
 
@@ -113,8 +118,7 @@ def test_skipping_a_service_whose_node_is_lost_is_detected() -> None:
 
 
 def test_change_of_a_cached_record_is_detected() -> None:
-    cluster = ClusterState()
-    cluster.add(WEB, "started", "n1", "1")
+    cluster = cluster_with("started", "n1", "1")
     cluster.lose_nodes("n1")
 
     with patch.object(round_state, "working_copy", lambda status: status), pytest.raises(AssertionError):

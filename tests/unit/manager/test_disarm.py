@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from hacore.core.documents.schema import Disarm, LrmStatus, Resource, ServiceRecord, status_of
+from hacore.core.documents.schema import Disarm, LrmStatus, Resource, status_of
 from hacore.core.protocol.locks import Lock
 from hacore.core.protocol.tables.disarm_table import DISARM
 from tests.unit.manager.cluster_state import (
@@ -12,6 +12,7 @@ from tests.unit.manager.cluster_state import (
     VM,
     WEB,
     ClusterState,
+    cluster_with,
     event_kinds,
     record_fired_rows,
 )
@@ -19,10 +20,9 @@ from tests.unit.manager.cluster_state import (
 
 @dataclass(frozen=True)
 class DisarmCase:
-    """The state of the disarm request before and after one decision; "" is armed."""
+    """A row, and the state of the disarm request after one decision; "" is armed."""
 
     row: str
-    state: str
     expected: str
     command: str = ""
     mode: str = "freeze"
@@ -32,12 +32,11 @@ class DisarmCase:
     """Every LRM has published mode disarm and freed its lock."""
 
     def build_cluster(self) -> ClusterState:
-        cluster = ClusterState()
-        cluster.add_service(WEB, ServiceRecord("freeze", "n1", "7", generation=4), Resource("n2"))
+        cluster = cluster_with("freeze", generation=4, resource=Resource("n2"))
         if self.busy:
             cluster.add(VM, "migrate", "n1", "8", target="n2")
-        if self.state:
-            cluster.status.disarm = Disarm(self.mode, self.state)
+        if (state := DISARM.by_id[self.row].state) != "armed":
+            cluster.status.disarm = Disarm(self.mode, state)
         if self.released:
             cluster.lrms = {node: LrmStatus("disarm", 4) for node in NODES}
         cluster.locks = {node: Lock("" if self.released else node, 3, 0, 9.0) for node in NODES}
@@ -46,19 +45,20 @@ class DisarmCase:
         return cluster
 
 
-ALL_RELEASED = DisarmCase("disarm.disarming.done", "disarming", "disarmed", released=True)
+REQUEST = DisarmCase("disarm.armed.request", "disarming", "disarm-ha freeze")
+ALL_RELEASED = DisarmCase("disarm.disarming.done", "disarmed", released=True)
 CASES = [
-    DisarmCase("disarm.armed.request", "", "disarming", "disarm-ha freeze"),
-    DisarmCase("disarm.armed.stay", "", ""),
-    DisarmCase("disarm.deferred.arm", "deferred", "", "arm-ha", busy=True),
-    DisarmCase("disarm.deferred.start", "deferred", "disarming"),
-    DisarmCase("disarm.deferred.wait", "deferred", "deferred", busy=True),
-    DisarmCase("disarm.disarming.arm", "disarming", "", "arm-ha"),
-    DisarmCase("disarm.disarming.defer", "disarming", "deferred", busy=True),
+    REQUEST,
+    DisarmCase("disarm.armed.stay", ""),
+    DisarmCase("disarm.deferred.arm", "", "arm-ha", busy=True),
+    DisarmCase("disarm.deferred.start", "disarming"),
+    DisarmCase("disarm.deferred.wait", "deferred", busy=True),
+    DisarmCase("disarm.disarming.arm", "", "arm-ha"),
+    DisarmCase("disarm.disarming.defer", "deferred", busy=True),
     ALL_RELEASED,
-    DisarmCase("disarm.disarming.wait", "disarming", "disarming"),
-    DisarmCase("disarm.disarmed.arm", "disarmed", "", "arm-ha", released=True),
-    DisarmCase("disarm.disarmed.stay", "disarmed", "disarmed", released=True),
+    DisarmCase("disarm.disarming.wait", "disarming"),
+    DisarmCase("disarm.disarmed.arm", "", "arm-ha", released=True),
+    DisarmCase("disarm.disarmed.stay", "disarmed", released=True),
 ]
 
 
@@ -74,7 +74,7 @@ def test_row_fires_with_the_expected_result(case: DisarmCase) -> None:
 
 
 def test_every_row_of_the_disarm_table_has_a_case() -> None:
-    assert sorted(set(DISARM.by_id) - {case.row for case in CASES}) == []
+    assert set(DISARM.by_id) <= {case.row for case in CASES}
 
 
 @pytest.mark.parametrize("mode", ["freeze", "ignore"])
@@ -102,11 +102,8 @@ def test_node_that_is_away_does_not_defer_the_end_of_disarming() -> None:
 def test_services_freeze_with_the_generation_of_their_lrm_and_stay_until_armed() -> None:
     cluster = ClusterState()
     for number, state in enumerate(("started", "stopped", "request_stop", "request_start"), 1):
-        want = "started" if state.endswith("start") or state == "started" else "stopped"
-        sid = f"proc:{state.replace('_', '-')}"
-        cluster.add_service(
-            sid, ServiceRecord(state, f"n{number % 3 + 1}", str(number)), Resource(f"n{number % 3 + 1}", want)
-        )
+        node, wanted = f"n{number % 3 + 1}", "started" if "start" in state else "stopped"
+        cluster.add(f"proc:{state.replace('_', '-')}", state, node, str(number), Resource(node, wanted))
     cluster.lrms = {node: LrmStatus("disarm", 10 + number) for number, node in enumerate(NODES)}
     cluster.add_command("disarm-ha freeze")
     settled = cluster.settle()
@@ -121,8 +118,7 @@ def test_services_freeze_with_the_generation_of_their_lrm_and_stay_until_armed()
 
 
 def test_records_are_kept_while_disarmed() -> None:
-    cluster = ClusterState()
-    cluster.add(WEB, "freeze")
+    cluster = cluster_with("freeze")
     cluster.status.disarm = Disarm("freeze", "disarmed")
     cluster.resources = {VM: Resource("n1")}
     assert set(cluster.decide_status().services) == {WEB}
@@ -138,13 +134,13 @@ def test_arming_is_reported_after_its_effects(state: str, event: str) -> None:
 
 
 def test_steps_are_recorded_and_their_command_is_not_refused() -> None:
-    decision = DisarmCase("", "", "", command="disarm-ha freeze").build_cluster().decide()
+    decision = REQUEST.build_cluster().decide()
     rows = [step.row for step in decision.row_decisions if step.row in DISARM.by_id]
     assert rows == ["disarm.armed.request", "disarm.deferred.start"]
     assert "command_refused" not in event_kinds(decision)
 
 
 def test_service_may_be_removed_while_it_is_handed_over() -> None:
-    cluster = DisarmCase("", "disarmed", "", command="arm-ha", mode="ignore").build_cluster()
+    cluster = DisarmCase("disarm.disarmed.arm", "", "arm-ha", mode="ignore").build_cluster()
     del cluster.resources[WEB]
     assert "rearmed" in event_kinds(cluster.decide())

@@ -3,7 +3,6 @@
 from collections.abc import Callable
 from copy import deepcopy
 from functools import partial
-from typing import Any
 from unittest.mock import patch
 
 import pytest
@@ -22,10 +21,10 @@ from hacore.core.documents.schema import (
 )
 from hacore.core.manager import dry_run as module
 from hacore.core.manager.commands import append
-from hacore.core.manager.dry_run import Plan, with_documents
+from hacore.core.manager.dry_run import with_documents
 from hacore.core.protocol.requests import Snapshot
 from hacore.services.registry import describe_service
-from tests.unit.manager.cluster_state import MASTER_NODE, VM, WEB, ClusterState
+from tests.unit.manager.cluster_state import MASTER_NODE, VM, WEB, ClusterState, cluster_with, event_fields
 from tests.unit.manager.cluster_strategies import clusters
 
 plan = partial(module.plan, describe=describe_service)
@@ -35,10 +34,12 @@ APART, TOGETHER = ResourceAffinity([WEB, VM], "negative"), ResourceAffinity([WEB
 
 
 def running_cluster() -> ClusterState:
-    cluster = ClusterState()
-    cluster.add_running(WEB, "n1", "1")
+    cluster = cluster_with("started", "n1", "1", running=True)
     cluster.add_running(VM, "n2", "2")
     return cluster
+
+
+RUNNING = running_cluster().snapshot()
 
 
 def with_command(text: str) -> Callable[[Snapshot], Snapshot]:
@@ -53,17 +54,13 @@ def keep_documents(seen: Snapshot) -> Snapshot:
     return seen
 
 
-def event_fields(result: Plan, kind: str) -> list[dict[str, Any]]:
-    return [dict(event.fields) for event in result.events if event.kind == kind]
-
-
 def test_nothing_happens_without_a_change() -> None:
-    found = plan(running_cluster().snapshot(), keep_documents)
+    found = plan(RUNNING, keep_documents)
     assert (found.events, found.unplaced, found.converged) == ((), {}, True)
 
 
 def test_failed_node_is_fenced_and_its_services_are_recovered() -> None:
-    found = plan(running_cluster().snapshot(), keep_documents, failed_nodes=["n1"])
+    found = plan(RUNNING, keep_documents, ["n1"])
     assert event_fields(found, "fence_done") == [{"node": "n1"}]
     assert event_fields(found, "service_recovered") == [{"sid": WEB, "node": "n1", "target": "n3"}]
     assert found.converged
@@ -89,22 +86,18 @@ def test_plan_includes_delayed_returns_only_if_the_change_causes_them() -> None:
 def test_failed_master_is_replaced() -> None:
     cluster = running_cluster()
     cluster.add_running("proc:c", MASTER_NODE, "3")
-    assert (
-        event_fields(plan(cluster.snapshot(), keep_documents, failed_nodes=[MASTER_NODE]), "service_recovered")[0][
-            "node"
-        ]
-        == MASTER_NODE
-    )
+    found = plan(cluster.snapshot(), keep_documents, [MASTER_NODE])
+    assert event_fields(found, "service_recovered")[0]["node"] == MASTER_NODE
 
 
 def test_service_bound_to_a_failed_node_is_unplaced() -> None:
-    before = with_rules(here=NodeAffinity([WEB], {"n1": 1}, strict=True))(running_cluster().snapshot())
-    found = plan(before, keep_documents, failed_nodes=["n1"])
+    before = with_rules(here=NodeAffinity([WEB], {"n1": 1}, strict=True))(RUNNING)
+    found = plan(before, keep_documents, ["n1"])
     assert found.unplaced == {WEB: "n1"}
 
 
 def test_plan_covers_all_steps_of_a_move() -> None:
-    moves = event_fields(plan(running_cluster().snapshot(), with_command(f"migrate {VM} n1")), "service_state")
+    moves = event_fields(plan(RUNNING, with_command(f"migrate {VM} n1")), "service_state")
     assert [(move["from"], move["to"], move["node"]) for move in moves] == [
         ("started", "migrate", "n2"),
         ("migrate", "new", "n1"),
@@ -113,14 +106,11 @@ def test_plan_covers_all_steps_of_a_move() -> None:
 
 
 def test_plan_reports_refused_commands() -> None:
-    assert (
-        plan(running_cluster().snapshot(), with_command(f"migrate {VM} n9")).refused_commands[0]["reason"]
-        == "n9 is not online"
-    )
+    assert plan(RUNNING, with_command(f"migrate {VM} n9")).refused_commands[0]["reason"] == "n9 is not online"
 
 
 def test_maintenance_moves_services_away() -> None:
-    found = plan(running_cluster().snapshot(), with_command("enable-node-maintenance n1"))
+    found = plan(RUNNING, with_command("enable-node-maintenance n1"))
     assert [
         (event["sid"], event["target"]) for event in event_fields(found, "service_state") if event["to"] == "relocate"
     ] == [(WEB, "n3")]
@@ -128,9 +118,9 @@ def test_maintenance_moves_services_away() -> None:
 
 
 def test_plan_reports_moves_and_infeasible_rules() -> None:
-    found = plan(running_cluster().snapshot(), with_rules(together=TOGETHER))
+    found = plan(RUNNING, with_rules(together=TOGETHER))
     assert {event["to"] for event in event_fields(found, "service_state")} & {"migrate", "relocate"}
-    found = plan(running_cluster().snapshot(), with_rules(together=TOGETHER, apart=APART))
+    found = plan(RUNNING, with_rules(together=TOGETHER, apart=APART))
     assert set(found.infeasible) == {"apart", "together"}
     assert not found.events
 
@@ -153,7 +143,7 @@ def test_round_without_end_is_reported() -> None:
     """The simulated lock has the wrong owner, so the master never sees the node as fenced."""
     cluster = running_cluster()
     cluster.lose_nodes("n1")
-    cluster.observe(expired=frozenset({"n1"}))
+    cluster.expire("n1")
     fenced = simulate_round(MASTER_NODE, cluster.snapshot(), cluster.observations)[0]
     assert fenced.revision > cluster.snapshot().revision
     with patch.object(module, "FENCING_OWNER", "unknown owner"), pytest.raises(RuntimeError, match="still writes"):
@@ -167,7 +157,7 @@ def test_stale_record_in_fence_does_not_cause_fencing() -> None:
     cluster.status.services[WEB] = ServiceRecord("fence", "n1", "1")
     del cluster.resources[WEB]
     cluster.status.disarm = Disarm("freeze", "disarming")
-    found = plan(cluster.snapshot(), keep_documents, failed_nodes=["n1"])
+    found = plan(cluster.snapshot(), keep_documents, ["n1"])
     assert found.converged
     assert not event_fields(found, "fence_started")
 
@@ -177,7 +167,7 @@ def test_stale_record_in_fence_does_not_cause_fencing() -> None:
 def test_any_plan_ends_and_leaves_the_documents_unchanged(cluster: ClusterState) -> None:
     before = cluster.snapshot()
     kept = deepcopy(before)
-    plan(before, keep_documents, failed_nodes=["n1"])
+    plan(before, keep_documents, ["n1"])
     assert before == kept
 
 
@@ -189,8 +179,7 @@ def test_service_in_error_does_not_leave_for_a_maintenance() -> None:
 
 
 def test_node_that_does_not_return_from_a_reboot() -> None:
-    cluster = ClusterState()
-    cluster.add(WEB, "freeze", "n1", "1")
+    cluster = cluster_with("freeze", "n1", "1")
     cluster.add(VM, "freeze", "n1", "2")
     cluster.lrms["n1"].results["1"] = "success"
     cluster.lose_nodes("n1")

@@ -13,11 +13,9 @@ from hacore.core.documents.schema import (
     Admitted,
     Command,
     Disarm,
-    FenceDevice,
     LrmStatus,
     Resource,
     ServiceRecord,
-    Settings,
     admitted_of,
     dump,
     status_of,
@@ -32,8 +30,33 @@ from hacore.core.manager.services import ACTIONS, FACTS, ServiceStep
 from hacore.core.protocol.locks import Lock, agent_lock_key
 from hacore.core.protocol.requests import Health, ServiceDescription, Votes
 from hacore.core.protocol.table import CompiledTable, Fact
-from hacore.core.protocol.tables import MAINTENANCE_REQUESTED, SERVICES_MAY_HAVE_MOVED, node_table, service_table
-from tests.unit.manager.cluster_state import MASTER_NODE, NODES, WEB, ClusterState, only_event
+from hacore.core.protocol.tables import MAINTENANCE_REQUESTED, SERVICES_MAY_HAVE_MOVED, node_table
+from hacore.core.protocol.tables.service_table import (
+    ASSIGN_FOUND_NODE,
+    CHANGE_HELD_BACK,
+    CONFIGURED_ELSEWHERE,
+    END_RELEASES,
+    FENCE_IF_STUCK,
+    FOUND_ELSEWHERE,
+    NODE_LOST,
+    NODE_OVERDUE,
+    REBALANCE,
+    RECORD_RELEASE,
+    RELEASE_OUTDATED,
+    REPORT_BLOCKED,
+    REPORT_FOUND_ELSEWHERE,
+    SERVICE,
+    START_RECORDED,
+    SUCCEEDED,
+)
+from tests.unit.manager.cluster_state import (
+    MASTER_NODE,
+    NODES,
+    WEB,
+    ClusterState,
+    cluster_with,
+    only_event,
+)
 
 
 def describe(sid: str, config: Any) -> ServiceDescription:
@@ -53,7 +76,7 @@ def make_cluster(condition: str) -> ClusterState:
     """Return a cluster whose node n1 is in this condition."""
     cluster = ClusterState(locks={"n1": Lock("n1")})
     if condition in {"idle", "expired"}:
-        cluster.observe(expired=frozenset({"n1"}))
+        cluster.expire("n1")
     if condition == "fenced":
         cluster.fence("n1")
     elif condition not in {"online", "idle"}:
@@ -91,7 +114,7 @@ def test_confirmation_is_passed_on() -> None:
 
 def test_power_off_does_not_count_for_a_node_that_has_received_a_service() -> None:
     cluster = make_cluster("off")
-    cluster.add_service("proc:a", ServiceRecord("stopped", "n1", "6"), Resource("n1", "disabled"))
+    cluster.add("proc:a", "stopped", "n1", "6", resource=Resource("n1", "disabled"))
     cluster.add(WEB, "started", "n2")
     cluster.lrms["n2"] = LrmStatus("active", results={"7": "down"}, holders={"7": "n1"})
     decision = cluster.decide()
@@ -111,7 +134,7 @@ def test_node_with_a_defect_or_a_command_is_lost_but_not_fenced() -> None:
 @pytest.mark.parametrize("obstacle", ["", "guarded", "not overdue", "disarmed", "master"])
 def test_overdue_node_is_powered_off_for_a_frozen_service(obstacle: str) -> None:
     cluster = make_cluster("lost" if obstacle == "not overdue" else "overdue")
-    cluster.settings = Settings(fencing={node: [[FenceDevice("fence_dummy")]] for node in NODES})
+    cluster.give_devices(*NODES)
     cluster.add(WEB, "started" if obstacle == "guarded" else "freeze")
     cluster.status.disarm = Disarm("freeze", "disarmed") if obstacle == "disarmed" else None
     state = begin_round(cluster)
@@ -162,12 +185,17 @@ class Admissions:
 
     def __init__(self) -> None:
         self.cluster = ClusterState()
+        self.resources = self.cluster.resources
         self.admitted: dict[str, Admitted] = {}
         self.configure(A, "x")
         assert self.decide() == {}
 
+    @property
+    def records(self) -> dict[str, ServiceRecord]:
+        return self.cluster.status.services
+
     def configure(self, sid: str, disks: str, **fields: Any) -> None:
-        self.cluster.resources[sid] = Resource("n1", config={"disks": disks}, **fields)
+        self.resources[sid] = Resource("n1", config={"disks": disks}, **fields)
 
     def decide(self, **answers: str) -> dict[str, str]:
         """Return why services are held back, after these answers of nodes to the current searches."""
@@ -180,7 +208,7 @@ class Admissions:
         return state.status.held_back
 
     def get_effective(self, sid: str = A) -> Resource:
-        return apply_admitted(self.cluster.resources, self.admitted)[sid]
+        return apply_admitted(self.resources, self.admitted)[sid]
 
 
 @pytest.fixture
@@ -194,11 +222,11 @@ def test_service_waits_until_the_holder_of_its_disk_has_no_record(master: Admiss
     assert [event.fields for event in master.events] == [{"sid": B, "reason": master.decide()[B]}]
     assert not master.events
     assert B in admit_nothing(master)
-    del master.cluster.resources[A]
+    del master.resources[A]
     assert master.get_effective(B).config == {"disks": "xy"}
-    assert ([*master.decide()], [*master.cluster.status.services], [*master.admitted]) == ([B], [A], [A])
-    del master.cluster.status.services[A]
-    assert (master.decide(), [*master.cluster.status.services]) == ({}, [B])
+    assert ([*master.decide()], [*master.records], [*master.admitted]) == ([B], [A], [A])
+    del master.records[A]
+    assert (master.decide(), [*master.records]) == ({}, [B])
 
 
 def admit_nothing(master: Admissions) -> dict[str, str]:
@@ -214,7 +242,7 @@ def test_only_one_of_two_new_services_gets_a_disk(master: Admissions, first: str
     master.configure("ocf:c", "y")
     assert [*master.decide()] == [*master.decide()] == ["ocf:c"]
     assert (first in master.admitted) == (first == B)
-    del master.cluster.resources["ocf:c"]
+    del master.resources["ocf:c"]
     assert not master.decide()
 
 
@@ -235,7 +263,7 @@ def test_change_takes_effect_when_all_other_nodes_report_it_absent(master: Admis
         assert "n2" in master.decide(n2=answer, n3="absent")[A]
         assert (master.get_effective(), bool(master.events)) == (before, bool(answer))
     assert not master.decide(n2="absent", n3="absent")
-    assert master.get_effective() == master.cluster.resources[A]
+    assert master.get_effective() == master.resources[A]
 
 
 @pytest.mark.parametrize("meanwhile", ["other change", "undone", "conflict"])
@@ -287,7 +315,7 @@ def test_earlier_disk_is_held_until_the_service_has_stopped(
         master.configure(A, disks, version=version, searched_version=version)
         master.decide()
         assert master.admitted[A].earlier_configs == [{"disks": "x"}]
-    master.cluster.status.services[A] = ServiceRecord(state, "n1", "7", target)
+    master.records[A] = ServiceRecord(state, "n1", "7", target)
     master.cluster.lrms["n1"] = LrmStatus(results={"7": evidence})
     if evidence == "fenced":
         master.cluster.fence("n1")
@@ -309,12 +337,12 @@ def test_running_services_come_first_if_the_admissions_are_lost(
     master.admitted = {}
     is_removed = A in master.decide()
     assert sorted(master.admitted) == admitted
-    assert (A not in master.cluster.status.services) == is_removed
+    assert (A not in master.records) == is_removed
     assert ({"sid": A, "reason": "held back"} in [event.fields for event in master.events]) == is_removed
 
 
 def test_service_whose_record_is_lost_keeps_its_admitted_configuration(master: Admissions) -> None:
-    del master.cluster.status.services[A]
+    del master.records[A]
     master.admitted[A].earlier_configs = [{"disks": "w"}]
     master.configure(A, "y")
     assert master.decide()[A].endswith("n1, n2, n3")
@@ -335,7 +363,7 @@ def test_each_adopted_service_holds_its_disk(master: Admissions) -> None:
     master.admitted = {}
     for sid, state in ((B, "started"), ("ocf:c", "stopped"), ("ocf:d", "stopped"), ("ocf:e", "stopped")):
         master.configure(sid, "y" if sid < "ocf:d" else "z")
-        master.cluster.status.services[sid] = ServiceRecord(state, "n1", "7")
+        master.records[sid] = ServiceRecord(state, "n1", "7")
     assert [*master.decide()] == ["ocf:c", "ocf:e"]
 
 
@@ -350,7 +378,7 @@ def begin_step(cluster: ClusterState, state: str = "started", **fields: Any) -> 
 @pytest.mark.parametrize("state", ["started", "request_stop"])
 def test_start_has_not_succeeded_before_the_service_is_healthy(state: str) -> None:
     lrm = LrmStatus(results={"7": "success"}, health={"7": {"": Health("starting")}})
-    assert FACTS[service_table.SUCCEEDED](begin_step(ClusterState(lrms={"n1": lrm}), state)) == (state != "started")
+    assert FACTS[SUCCEEDED](begin_step(ClusterState(lrms={"n1": lrm}), state)) == (state != "started")
 
 
 @pytest.mark.parametrize(
@@ -358,7 +386,7 @@ def test_start_has_not_succeeded_before_the_service_is_healthy(state: str) -> No
 )
 def test_start_is_recorded_when_nothing_of_earlier_attempts_is_left(rest: dict[str, Any]) -> None:
     fields: dict[str, Any] = {"running": True, **rest}
-    assert FACTS[service_table.START_RECORDED](begin_step(ClusterState(), **fields)) == (not rest)
+    assert FACTS[START_RECORDED](begin_step(ClusterState(), **fields)) == (not rest)
 
 
 @pytest.mark.parametrize(
@@ -368,19 +396,19 @@ def test_start_is_recorded_when_nothing_of_earlier_attempts_is_left(rest: dict[s
 def test_only_a_rebooting_node_is_awaited(condition: str, mode: str, is_overdue: bool) -> None:
     cluster = make_cluster(condition)
     cluster.lrms["n1"].mode = mode
-    assert FACTS[service_table.NODE_OVERDUE](begin_step(cluster)) == is_overdue
+    assert FACTS[NODE_OVERDUE](begin_step(cluster)) == is_overdue
     assert nodes.FACTS[node_table.LRM_LEAVING](nodes.NodeStep(begin_round(cluster), "n1", ()))
 
 
 def has_fact(cluster: ClusterState, fact: Fact) -> bool:
     """Whether the fact holds for WEB in a round that has read the side effects."""
     state = begin_round(cluster)
-    state.tables = {"service": CompiledTable(service_table.SERVICE, FACTS)}
+    state.tables = {"service": CompiledTable(SERVICE, FACTS)}
     state.begin_steps()
     return FACTS[fact](ServiceStep(state, WEB))
 
 
-@pytest.mark.parametrize("fact", [service_table.NODE_LOST, service_table.NODE_OVERDUE], ids=str)
+@pytest.mark.parametrize("fact", [NODE_LOST, NODE_OVERDUE], ids=str)
 @pytest.mark.parametrize(("owner", "is_off"), [("n1", False), ("", False), ("", True)])
 def test_service_with_a_side_effect_is_lost_only_with_a_reset_or_a_power_off(
     fact: Fact, owner: str, is_off: bool
@@ -396,13 +424,13 @@ def test_service_with_a_side_effect_is_lost_only_with_a_reset_or_a_power_off(
 @pytest.mark.parametrize("side_effects", [[], ["mount:/srv"]])
 def test_stopped_service_with_a_side_effect_does_not_follow_its_configured_node(side_effects: list[str]) -> None:
     cluster = ClusterState(lrms={"n1": LrmStatus(side_effects={WEB: side_effects})})
-    cluster.add_service(WEB, ServiceRecord("stopped", "n1", "7"), Resource("n2"))
-    assert has_fact(cluster, service_table.CONFIGURED_ELSEWHERE) == (not side_effects)
+    cluster.add(WEB, "stopped", resource=Resource("n2"))
+    assert has_fact(cluster, CONFIGURED_ELSEWHERE) == (not side_effects)
 
 
 def test_facts_follow_the_status_and_the_settings() -> None:
     cluster = ClusterState()
-    facts = (service_table.CHANGE_HELD_BACK, service_table.REBALANCE, MAINTENANCE_REQUESTED, SERVICES_MAY_HAVE_MOVED)
+    facts = (CHANGE_HELD_BACK, REBALANCE, MAINTENANCE_REQUESTED, SERVICES_MAY_HAVE_MOVED)
     assert not any(FACTS[fact](begin_step(cluster)) for fact in facts)
     cluster.status.held_back, cluster.settings.rebalance_on_start = {WEB: "a conflict"}, True
     cluster.status.maintenance, cluster.status.disarm = ["n1"], Disarm("ignore", "disarmed")
@@ -412,15 +440,14 @@ def test_facts_follow_the_status_and_the_settings() -> None:
 @pytest.mark.parametrize("arrived", [False, True])
 def test_reports_count_unless_the_service_has_arrived_by_a_move(arrived: bool) -> None:
     step = begin_step(ClusterState(presence={"n2": "running"}), "new", arrived=arrived)
-    assert FACTS[service_table.FOUND_ELSEWHERE](step) == step.depends_on_other_nodes != arrived
+    assert FACTS[FOUND_ELSEWHERE](step) == step.depends_on_other_nodes != arrived
 
 
 @pytest.mark.parametrize(
     ("may_fence", "is_counting", "answer"), [(True, True, ""), (True, False, "stuck"), (False, True, "stuck")]
 )
 def test_only_an_answer_that_may_fence_waits_for_the_votes(may_fence: bool, is_counting: bool, answer: str) -> None:
-    cluster = ClusterState()
-    cluster.add_service(WEB, ServiceRecord("request_stop", "n1", "7"), Resource("n1", fence_if_stuck=may_fence))
+    cluster = cluster_with("request_stop", resource=Resource("n1", fence_if_stuck=may_fence))
     cluster.lrms["n1"].results["7"] = "stuck"
     cluster.observe(is_counting_votes=is_counting)
     assert ServiceStep(begin_round(cluster), WEB).answer == answer
@@ -439,10 +466,10 @@ def test_only_a_followed_guest_waits_just_for_the_nodes_that_have_released_it(
 @pytest.mark.parametrize(("released_by", "is_outdated"), [(["n1"], False), (["n1", "n2"], True)])
 def test_release_ends_only_for_nodes_that_are_online(released_by: list[str], is_outdated: bool) -> None:
     cluster = make_cluster("fenced")
-    cluster.add_service(WEB, ServiceRecord("stopped", "n3", "7", released_by=released_by), Resource("n3"))
+    cluster.add(WEB, "stopped", "n3", released_by=released_by, resource=Resource("n3"))
     step = ServiceStep(begin_round(cluster), WEB)
-    assert FACTS[service_table.RELEASE_OUTDATED](step) == is_outdated
-    ACTIONS[service_table.END_RELEASES](step)
+    assert FACTS[RELEASE_OUTDATED](step) == is_outdated
+    ACTIONS[END_RELEASES](step)
     assert step.new.released_by == ["n1"]
 
 
@@ -452,7 +479,7 @@ def test_recovery_keeps_earlier_releases_and_adds_only_a_node_that_it_leaves(
 ) -> None:
     step = begin_step(make_cluster("fenced"), "recovery")
     step.new = ServiceRecord("new", new_node, "8", released_by=["n3"])
-    ACTIONS[service_table.RECORD_RELEASE](step)
+    ACTIONS[RECORD_RELEASE](step)
     assert step.new.released_by == released_by
 
 
@@ -460,7 +487,7 @@ def test_events_name_the_service_and_its_nodes() -> None:
     cluster = make_cluster("fenced")
     cluster.presence["n3"] = "running"
     step = begin_step(cluster, "recovery")
-    for action in (service_table.REPORT_BLOCKED, service_table.REPORT_FOUND_ELSEWHERE, service_table.ASSIGN_FOUND_NODE):
+    for action in (REPORT_BLOCKED, REPORT_FOUND_ELSEWHERE, ASSIGN_FOUND_NODE):
         ACTIONS[action](step)
     about = {"sid": WEB, "node": "n1"}
     assert [it.fields for it in step.round_state.events] == [
@@ -509,7 +536,7 @@ def test_marking_ends_at_a_node_that_can_be_fenced(condition: str) -> None:
 
 def test_node_with_waiting_services_is_fenced_first_and_once() -> None:
     cluster = ClusterState()
-    cluster.observe(expired=frozenset(NODES))
+    cluster.expire(*NODES)
     cluster.status.nodes |= {"n1": "fence", "n2": "fence"}
     assert nodes.mark_nodes(begin_round(cluster))
     cluster.add(WEB, "fence", "n2")
@@ -541,4 +568,4 @@ def test_stuck_service_has_no_node_fenced_that_the_quorum_needs(
     cluster.observe(votes=votes)
     state = begin_round(cluster)
     state.status.services[WEB] = ServiceRecord("request_stop", "n1", "7")
-    assert FACTS[service_table.FENCE_IF_STUCK](ServiceStep(state, WEB)) == holds
+    assert FACTS[FENCE_IF_STUCK](ServiceStep(state, WEB)) == holds

@@ -1,6 +1,7 @@
 """The choice of a node for a service."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from typing import Any
 
 import pytest
 from hypothesis import given
@@ -13,24 +14,27 @@ from hacore.core.manager.placement.filters import APART, Strategy
 from hacore.core.manager.placement.selection import choose_node
 from tests.pve.pve_daemons import choose_pve_node
 from tests.unit.manager.placement_case import NODES, PlacementCase, fill_nodes, record, running_record
+from tests.unit.manager.test_rules import name_rules
 
 VM = "vm:1"
+ON_N1, ON_N2, ON_N3 = map(record, NODES)
 
 
 def choose_for_vm(
     strategy: Strategy,
     vm_record: ServiceRecord,
-    counts: dict[str, int] | None = None,
-    others: dict[str, ServiceRecord] | None = None,
-    *,
-    rules: list[Rule] | None = None,
+    *rules: Rule,
+    others: Mapping[str, ServiceRecord] = {},
     failback: bool = True,
     online: str = "n1 n2 n3",
 ) -> str:
     """The node for vm:1, which itself occupies no node."""
-    named = {f"r{number}": rule for number, rule in enumerate(rules or [])}
-    cluster = PlacementCase(online.split(), {**fill_nodes(counts or {}), **(others or {})}, named)
+    cluster = PlacementCase(online.split(), {**others}, name_rules(*rules))
     return choose_node(strategy, VM, vm_record, cluster.placement(), failback=failback)
+
+
+def place(records: dict[str, ServiceRecord], *rules: Rule, **more: Any) -> PlacementCase:
+    return PlacementCase(records=records, rules=name_rules(*rules), **more)
 
 
 @pytest.mark.parametrize(
@@ -50,34 +54,32 @@ def choose_for_vm(
     ],
 )
 def test_service_counts_on_its_node_and_its_target(state: str, counted: str) -> None:
-    places = PlacementCase(records={VM: record("n1", state=state, to="n2")}).placement()
+    places = place({VM: record("n1", state=state, to="n2")}).placement()
     assert places.load.counts == {node: int(node in counted.split()) for node in NODES}
     places.set_record(VM, None)
     assert places.load.counts == dict.fromkeys(NODES, 0)
 
 
 def test_service_counts_on_online_nodes_only() -> None:
-    places = PlacementCase(
-        ["n1"], {"vm:1": record("n2", state="recovery"), "vm:2": record("n1"), "vm:3": record("n3")}
-    ).placement()
+    places = PlacementCase(["n1"], {"vm:1": record("n2", state="recovery"), "vm:2": ON_N1, "vm:3": ON_N3}).placement()
     assert places.load.counts == {"n1": 1}
 
 
 @pytest.mark.parametrize(
     ("strategy", "service", "used", "node"),
     [
-        ("stay", record("n1"), {"n1": 9}, "n1"),
-        ("best", record("n1"), {"n1": 9}, "n2"),
-        ("best", record("n1"), {"n1": 1, "n2": 1, "n3": 1}, "n1"),
-        ("best", record("n1"), {"n1": 2, "n2": 1, "n3": 1}, "n2"),
-        ("best", record("n1"), {"n1": 2, "n2": 2, "n3": 1}, "n3"),
+        ("stay", ON_N1, {"n1": 9}, "n1"),
+        ("best", ON_N1, {"n1": 9}, "n2"),
+        ("best", ON_N1, {"n1": 1, "n2": 1, "n3": 1}, "n1"),
+        ("best", ON_N1, {"n1": 2, "n2": 1, "n3": 1}, "n2"),
+        ("best", ON_N1, {"n1": 2, "n2": 2, "n3": 1}, "n3"),
         ("stay", record("n4"), {"n1": 1}, "n2"),
         ("next", record("n1", failed="n1"), {}, "n2"),
         ("next", record("n1", failed="n2 n1"), {}, "n3"),
         ("next", record("n1", failed="n1 n2 n3"), {}, ""),
-        ("next", record("n2"), {}, "n3"),
-        ("next", record("n3"), {}, "n1"),
-        ("next", record("n2"), {"n3": 1}, "n3"),
+        ("next", ON_N2, {}, "n3"),
+        ("next", ON_N3, {}, "n1"),
+        ("next", ON_N2, {"n3": 1}, "n3"),
         ("stay", record("n1", failed="n1 n2"), {}, "n1"),
         ("stay", record("n1", maintenance_node="n3"), {"n3": 9}, "n3"),
         ("best", record("n1", maintenance_node="n3"), {"n3": 9}, "n3"),
@@ -86,7 +88,7 @@ def test_service_counts_on_online_nodes_only() -> None:
     ],
 )
 def test_node_chosen(strategy: Strategy, service: ServiceRecord, used: dict[str, int], node: str) -> None:
-    assert choose_for_vm(strategy, service, used) == node
+    assert choose_for_vm(strategy, service, others=fill_nodes(used)) == node
 
 
 def test_without_failback_a_service_stays_while_it_can() -> None:
@@ -117,19 +119,19 @@ def keep_on(nodes: dict[str, int], *, strict: bool = False) -> NodeAffinity:
 def test_node_affinity_prefers_its_online_nodes_of_the_highest_priority(
     rule: NodeAffinity, online: str, node: str
 ) -> None:
-    assert choose_for_vm("stay", record("n1"), rules=[rule], online=online) == node
+    assert choose_for_vm("stay", ON_N1, rule, online=online) == node
 
 
 def test_without_failback_a_service_stays_on_a_node_that_is_allowed_though_not_preferred() -> None:
     for strict, node in ((False, "n1"), (True, "n3")):
-        assert choose_for_vm("stay", record("n1"), rules=[keep_on({"n3": 0}, strict=strict)], failback=False) == node
-    assert choose_for_vm("stay", record("n1"), rules=[keep_on({"n1": 1, "n3": 2}, strict=True)], failback=False) == "n1"
+        assert choose_for_vm("stay", ON_N1, keep_on({"n3": 0}, strict=strict), failback=False) == node
+    assert choose_for_vm("stay", ON_N1, keep_on({"n1": 1, "n3": 2}, strict=True), failback=False) == "n1"
 
 
 def test_service_is_tried_on_its_new_node_before_it_returns_to_one_on_which_it_has_failed() -> None:
-    rules: list[Rule] = [keep_on({"n3": 1})]
-    assert choose_for_vm("stay", record("n1", failed="n3"), rules=rules) == "n1"
-    assert choose_for_vm("stay", record("n1"), rules=rules) == "n3"
+    rule = keep_on({"n3": 1})
+    assert choose_for_vm("stay", record("n1", failed="n3"), rule) == "n1"
+    assert choose_for_vm("stay", ON_N1, rule) == "n3"
 
 
 def keep_apart(*others: str) -> ResourceAffinity:
@@ -142,59 +144,51 @@ def keep_together(*others: str) -> ResourceAffinity:
 
 def test_negative_affinity_excludes_nodes_that_others_occupy() -> None:
     others = {"vm:2": record("n1", state="migrate", to="n2")}
-    assert choose_for_vm("best", record("n1"), others=others, rules=[keep_apart("vm:2")]) == "n3"
-    assert choose_for_vm("stay", record("n2"), others=others, rules=[keep_apart("vm:2")], failback=False) == "n3"
-    assert (
-        choose_for_vm("best", record("n1"), others={"vm:2": record("n3")}, rules=[keep_apart("vm:2")], online="n3")
-        == ""
-    )
+    assert choose_for_vm("best", ON_N1, keep_apart("vm:2"), others=others) == "n3"
+    assert choose_for_vm("stay", ON_N2, keep_apart("vm:2"), others=others, failback=False) == "n3"
+    assert choose_for_vm("best", ON_N1, keep_apart("vm:2"), others={"vm:2": ON_N3}, online="n3") == ""
 
 
 def test_blockers_are_services_that_must_be_kept_apart() -> None:
-    rules: dict[str, Rule] = {
-        "apart": keep_apart("vm:2", "vm:4"),
-        "pair": ResourceAffinity(["vm:2", "vm:3"], "positive"),
-    }
+    rules = (keep_apart("vm:2", "vm:4"), ResourceAffinity(["vm:2", "vm:3"], "positive"))
     homes = {
         "vm:2": record("n1", state="migrate", to="n2"),
-        "vm:3": record("n2"),
+        "vm:3": ON_N2,
         "vm:4": record("n3", state="stopped"),
     }
-    places = PlacementCase(records=homes, rules=rules).placement()
+    places = place(homes, *rules).placement()
     assert [places.blockers(VM, node) for node in NODES] == [["vm:2"], ["vm:2", "vm:3"], []]
 
 
 @pytest.mark.parametrize(
     ("others", "node"),
     [
-        ({"vm:2": record("n3")}, "n3"),
-        ({"vm:2": record("n3"), "vm:3": record("n2")}, "n2"),
-        ({"vm:2": record("n3"), "vm:3": record("n2"), "vm:4": record("n3")}, "n3"),
+        ({"vm:2": ON_N3}, "n3"),
+        ({"vm:2": ON_N3, "vm:3": ON_N2}, "n2"),
+        ({"vm:2": ON_N3, "vm:3": ON_N2, "vm:4": ON_N3}, "n3"),
         ({"vm:2": record("n3", state="migrate", to="n2")}, "n2"),
         ({"vm:2": record("n3", state="stopped")}, "n1"),
         ({"vm:2": record("n4", state="recovery")}, "n1"),
     ],
 )
 def test_positive_affinity_keeps_the_node_with_most_companions(others: dict[str, ServiceRecord], node: str) -> None:
-    rules: list[Rule] = [keep_together("vm:2", "vm:3", "vm:4")]
-    assert choose_for_vm("stay", record("n1"), others=others, rules=rules) == node
-    assert choose_for_vm("best", record("n1"), others=others, rules=rules) == node
-    assert choose_for_vm("stay", record("n1"), others=others, rules=rules, failback=False) == node
+    rule = keep_together("vm:2", "vm:3", "vm:4")
+    assert choose_for_vm("stay", ON_N1, rule, others=others) == node
+    assert choose_for_vm("best", ON_N1, rule, others=others) == node
+    assert choose_for_vm("stay", ON_N1, rule, others=others, failback=False) == node
 
 
 def test_companions_on_nodes_that_are_not_preferred_do_not_count() -> None:
     node_rule = NodeAffinity([VM, "vm:2"], {"n1": 0, "n2": 0}, strict=True)
-    others = {"vm:2": record("n3")}
-    assert choose_for_vm("best", record("n3"), {"n1": 1}, others, rules=[node_rule, keep_together("vm:2")]) == "n2"
+    others = {"vm:2": ON_N3}
+    assert choose_for_vm("best", ON_N3, node_rule, keep_together("vm:2"), others=fill_nodes({"n1": 1}) | others) == "n2"
 
 
 def test_without_failback_companions_outweigh_services_to_be_kept_apart_from() -> None:
-    rules: list[Rule] = [keep_together("vm:2"), ResourceAffinity([VM, "vm:3"], "negative")]
-    beside = {"vm:2": record("n1"), "vm:3": record("n1")}
-    assert choose_for_vm("stay", record("n1"), others=beside, rules=rules, failback=False) == "n1"
-    assert (
-        choose_for_vm("stay", record("n1"), others=beside | {"vm:2": record("n2")}, rules=rules, failback=False) == "n2"
-    )
+    rules = keep_together("vm:2"), keep_apart("vm:3")
+    beside = {"vm:2": ON_N1, "vm:3": ON_N1}
+    assert choose_for_vm("stay", ON_N1, *rules, others=beside, failback=False) == "n1"
+    assert choose_for_vm("stay", ON_N1, *rules, others=beside | {"vm:2": ON_N2}, failback=False) == "n2"
 
 
 def test_two_groups_that_a_rule_keeps_apart_find_a_node_each() -> None:
@@ -202,17 +196,17 @@ def test_two_groups_that_a_rule_keeps_apart_find_a_node_each() -> None:
 
     In Proxmox VE HA (scenario resource-affinity-strict-mixed3) both groups leave n1.
     """
-    rules: dict[str, Rule] = {
-        "together-100s": ResourceAffinity(["vm:101", "vm:102", "vm:103"], "positive"),
-        "together-200s": ResourceAffinity(["vm:201", "vm:202", "vm:203"], "positive"),
-        "apart": ResourceAffinity(["vm:101", "vm:201"], "negative"),
-    }
+    rules = (
+        ResourceAffinity(["vm:101", "vm:102", "vm:103"], "positive"),
+        ResourceAffinity(["vm:201", "vm:202", "vm:203"], "positive"),
+        ResourceAffinity(["vm:101", "vm:201"], "negative"),
+    )
     homes = {"vm:101": "n1", "vm:102": "n2", "vm:103": "n1", "vm:201": "n1", "vm:202": "n2", "vm:203": "n1"}
-    cluster = PlacementCase(records={sid: record(node) for sid, node in homes.items()}, rules=rules)
+    cluster = place({sid: record(node) for sid, node in homes.items()}, *rules)
     expected = {"vm:101": "n1", "vm:102": "n2", "vm:103": "n1", "vm:201": "n3", "vm:202": "n3", "vm:203": "n3"}
     assert homes | move_services(cluster) == expected
     assert move_services(cluster) == {"vm:102": "n1"}
-    cluster = PlacementCase(records={sid: record(node) for sid, node in homes.items()}, rules=rules)
+    cluster = place({sid: record(node) for sid, node in homes.items()}, *rules)
     expected = {"vm:101": "n3", "vm:102": "n3", "vm:103": "n3", "vm:201": "n1", "vm:202": "n2", "vm:203": "n2"}
     assert homes | move_services(cluster, choose_pve_node) == expected
 
@@ -238,29 +232,29 @@ def move_services(cluster: PlacementCase, choose: Callable[..., str] = choose_no
 def test_nodes_of_lower_priority_are_used_when_no_better_node_is_available(strict: bool) -> None:
     """The better node may be offline, occupied by a service to be kept apart from, or the service has failed there."""
     rule = keep_on({"n1": 2, "n2": 1}, strict=strict)
-    assert choose_for_vm("best", record("n1"), rules=[rule], online="n2 n3") == "n2"
-    assert choose_for_vm("next", record("n1", failed="n1"), rules=[rule]) == "n2"
-    others = {"vm:2": record("n1")}
-    assert choose_for_vm("best", record("n3"), others=others, rules=[rule, keep_apart("vm:2")]) == "n2"
-    last = choose_for_vm("next", record("n2", failed="n1 n2"), rules=[rule])
+    assert choose_for_vm("best", ON_N1, rule, online="n2 n3") == "n2"
+    assert choose_for_vm("next", record("n1", failed="n1"), rule) == "n2"
+    others = {"vm:2": ON_N1}
+    assert choose_for_vm("best", ON_N3, rule, keep_apart("vm:2"), others=others) == "n2"
+    last = choose_for_vm("next", record("n2", failed="n1 n2"), rule)
     assert last == ("" if strict else "n3")
 
 
 def test_pve_placement_considers_the_highest_priority_only() -> None:
-    cluster = PlacementCase(rules={"home": keep_on({"n1": 2, "n2": 1})})
+    cluster = place({}, keep_on({"n1": 2, "n2": 1}))
     assert choose_pve_node("next", VM, record("n1", failed="n1"), cluster.placement()) == ""
 
 
 def test_services_that_are_apart_and_prefer_two_nodes_use_the_third_when_one_dies() -> None:
-    rules: list[Rule] = [NodeAffinity([VM, "vm:2"], {"n1": 0, "n2": 0}), keep_apart("vm:2")]
-    assert choose_for_vm("best", record("n1"), others={"vm:2": record("n2")}, rules=rules, online="n2 n3") == "n3"
+    rules = NodeAffinity([VM, "vm:2"], {"n1": 0, "n2": 0}), keep_apart("vm:2")
+    assert choose_for_vm("best", ON_N1, *rules, others={"vm:2": ON_N2}, online="n2 n3") == "n3"
 
 
 def test_companions_return_together_after_maintenance() -> None:
     """Also if one of them has already returned, or a move has failed."""
     for nodes in ({VM: "n1", "vm:2": "n1"}, {VM: "n3", "vm:2": "n1"}, {VM: "n1", "vm:2": "n2"}):
         records = {sid: record(node, maintenance_node="" if node == "n3" else "n3") for sid, node in nodes.items()}
-        cluster = PlacementCase(records=records, rules={"pair": keep_together("vm:2")})
+        cluster = place(records, keep_together("vm:2"))
         move_services(cluster)
         assert {service.node for service in cluster.records.values()} == {"n3"}
         assert move_services(cluster) == {}
@@ -269,19 +263,17 @@ def test_companions_return_together_after_maintenance() -> None:
 def test_services_do_not_return_to_a_node_that_has_failed_recently() -> None:
     rule, pair = keep_on({"n1": 1}), keep_together("vm:2")
     for failure in (NodeFailure("n1"), NodeFailure("n1", VM)):
-        cluster = PlacementCase(records={VM: record("n2")}, rules={"home": rule}, recent_failures=frozenset({failure}))
+        cluster = place({VM: ON_N2}, rule, recent_failures=frozenset({failure}))
         assert move_services(cluster) == {}
         cluster.online.remove("n2")  # now the service needs a node
         cluster.online.remove("n3")
-        assert choose_node("best", VM, record("n2"), cluster.placement()) == "n1"
-    cluster = PlacementCase(records={VM: record("n2")}, rules={"home": rule})
+        assert choose_node("best", VM, ON_N2, cluster.placement()) == "n1"
+    cluster = place({VM: ON_N2}, rule)
     assert move_services(cluster) == {VM: "n1"}
     failed_there = frozenset({NodeFailure("n1", VM)})
-    cluster = PlacementCase(records={VM: record("n1")}, recent_failures=failed_there)
+    cluster = place({VM: ON_N1}, recent_failures=failed_there)
     assert move_services(cluster) == {}, "it was started there in the end"
-    cluster = PlacementCase(
-        records={VM: record("n2"), "vm:2": record("n1")}, rules={"pair": pair}, recent_failures=failed_there
-    )
+    cluster = place({VM: ON_N2, "vm:2": ON_N1}, pair, recent_failures=failed_there)
     assert move_services(cluster) == {"vm:2": "n2"}, "a companion follows the service that could not be started"
 
 
@@ -303,26 +295,19 @@ def test_of_services_to_be_kept_apart_only_those_move_that_must(
     records: dict[str, str], rules: list[Rule], moves: dict[str, str]
 ) -> None:
     apart = ResourceAffinity([f"proc:{name}" for name in records if name != "d"], "negative")
-    cluster = PlacementCase(
-        records={f"proc:{name}": running_record(node) for name, node in records.items()},
-        rules={"apart": apart, **{str(number): rule for number, rule in enumerate(rules)}},
-    )
+    cluster = place({f"proc:{name}": running_record(node) for name, node in records.items()}, apart, *rules)
     assert move_services(cluster) == {f"proc:{name}": node for name, node in moves.items()}
     assert move_services(cluster) == {}
 
 
 def test_the_service_that_does_not_run_yet_leaves() -> None:
-    cluster = PlacementCase(
-        records={VM: record("n1"), "vm:2": running_record("n1")}, rules={"apart": keep_apart("vm:2")}
-    )
+    cluster = place({VM: ON_N1, "vm:2": running_record("n1")}, keep_apart("vm:2"))
     assert move_services(cluster) == {VM: "n2"}
 
 
 def test_no_service_leaves_because_of_one_that_is_moved_or_stopped() -> None:
     for passing in (record("n1", state="relocate", to="n2"), record("n1", state="request_stop")):
-        cluster = PlacementCase(
-            records={VM: running_record("n1"), "vm:2": passing}, rules={"apart": keep_apart("vm:2")}
-        )
+        cluster = place({VM: running_record("n1"), "vm:2": passing}, keep_apart("vm:2"))
         assert move_services(cluster) == {}
 
 
@@ -353,7 +338,7 @@ clusters = st.builds(
     PlacementCase,
     online=st.lists(st.sampled_from(NODES), unique=True),
     records=populations,
-    rules=rule_lists.map(lambda rules: {f"r{number}": rule for number, rule in enumerate(rules)}),
+    rules=rule_lists.map(lambda rules: name_rules(*rules)),
     scheduler=st.sampled_from(["basic", "static"]),
 )
 
@@ -448,8 +433,8 @@ def test_service_without_rules_moves_only_to_its_home_node(
 
 
 def test_of_two_services_kept_apart_the_one_on_its_preferred_node_stays() -> None:
-    rules: dict[str, Rule] = {"apart": keep_apart("vm:2"), "home": NodeAffinity(["vm:2"], {"n1": 0})}
-    assert move_services(PlacementCase(records={VM: record("n1"), "vm:2": record("n1")}, rules=rules)) == {VM: "n2"}
+    rules = keep_apart("vm:2"), NodeAffinity(["vm:2"], {"n1": 0})
+    assert move_services(place({VM: ON_N1, "vm:2": ON_N1}, *rules)) == {VM: "n2"}
 
 
 @pytest.mark.parametrize(
@@ -459,12 +444,12 @@ def test_of_two_services_kept_apart_the_one_on_its_preferred_node_stays() -> Non
 def test_avoided_node_is_the_last_choice_even_if_a_companion_avoids_it(
     online: str, strict: bool, expected: str
 ) -> None:
-    rules: dict[str, Rule] = {
-        "home": NodeAffinity([VM], {"n1": 1, "n3": 1}),
-        "near": ResourceAffinity([VM, "ct:1"], "positive"),
-        "spare": NodeAvoidance(["ct:1"], ["n1"], strict),
-        "spare too": NodeAvoidance(["ct:1"], ["n1"]),
-    }
-    places = PlacementCase(online.split(), rules=rules).placement()
+    rules = (
+        NodeAffinity([VM], {"n1": 1, "n3": 1}),
+        keep_together("ct:1"),
+        NodeAvoidance(["ct:1"], ["n1"], strict),
+        NodeAvoidance(["ct:1"], ["n1"]),
+    )
+    places = place({}, *rules, online=online.split()).placement()
     assert choose_node("best", VM, record("n1", state="recovery"), places) == expected
-    assert choose_node("stay", VM, record("n1"), places) == expected
+    assert choose_node("stay", VM, ON_N1, places) == expected

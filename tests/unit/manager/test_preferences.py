@@ -10,7 +10,7 @@ from hacore.core.documents.rules import Rule, compile_rules
 from hacore.core.manager.dry_run import Plan
 from tests.unit.manager.cluster_state import NODES, ClusterState
 from tests.unit.manager.test_dry_run import plan, with_rules
-from tests.unit.manager.test_rules import keep_apart, keep_on, keep_together
+from tests.unit.manager.test_rules import keep_apart, keep_on, keep_together, name_rules
 
 SPREAD = keep_apart("ab", strict=False)
 
@@ -38,7 +38,7 @@ def plan_rules(places: str, rules: Mapping[str, Rule], failed: str = "") -> Plan
     ],
 )
 def test_placement(before: str, rules: list[Rule], failed: str, after: str) -> None:
-    result = plan_rules(before, {str(number): rule for number, rule in enumerate(rules)}, failed)
+    result = plan_rules(before, name_rules(*rules), failed)
     assert " ".join(result.nodes.values()) == after
     assert bool(result.not_apart) == (SPREAD in rules and result.nodes["vm:a"] == result.nodes["vm:b"])
 
@@ -55,7 +55,7 @@ other_rules = st.one_of(
 @pytest.mark.thorough
 @given(st.lists(st.sampled_from(NODES), min_size=4, max_size=4), st.lists(other_rules, max_size=4), st.booleans())
 def test_placement_settles_and_leaves_no_better_node(places: list[str], others: list[Rule], fails: bool) -> None:
-    rules = {str(number): rule for number, rule in enumerate([SPREAD, *others])}
+    rules = name_rules(SPREAD, *others)
     failed = "n1" if fails else ""
     result, compiled = plan_rules(" ".join(places), rules, failed), compile_rules(rules, NODES)
     assert result.converged

@@ -11,7 +11,7 @@ from hacore.core.documents.rules import NodeAffinity, ResourceAffinity, Rule
 from hacore.core.documents.schema import Capacity, DynamicStats, StaticStats, Usage
 from hacore.core.manager.placement.capacity import Loads
 from hacore.core.manager.placement.selection import RebalanceMove, imbalance, rebalance
-from tests.unit.manager.placement_case import GIB, PlacementCase, record, running_record
+from tests.unit.manager.placement_case import GIB, NODES, PlacementCase, record, running_record
 
 
 def crowded_cluster(**rules: Rule) -> PlacementCase:
@@ -128,21 +128,22 @@ def test_dynamic_scheduler_moves_by_measured_usage() -> None:
 # ------------------------------------------------------------------------------------------------- reference cases
 
 
-def format_move(move: RebalanceMove | None) -> tuple[str, str, str, str]:
+PVE_NODE = Capacity(24, 48 * GIB)
+
+
+def format_move(move: RebalanceMove | None) -> tuple[str, ...]:
     assert move is not None
     return move.sid, move.target, f"{move.before:.2f}", f"{move.after:.2f}"
 
 
 def test_four_consecutive_moves_match_proxmox() -> None:
     """Reference case crs-static-auto-rebalance3."""
-    cluster = PlacementCase(
-        scheduler="static", static=StaticStats({f"n{number}": Capacity(24, 48 * GIB) for number in (1, 2, 3)})
-    )
+    cluster = PlacementCase(scheduler="static", static=StaticStats(dict.fromkeys(NODES, PVE_NODE)))
     for number, node in enumerate(("n1", "n1", "n2", "n2", "n3", "n3", "n3"), 101):
         cluster.records[f"vm:{number}"] = running_record(node)
         cluster.static.services[f"vm:{number}"] = Capacity(2, 2 * GIB) if number < 105 else Capacity(8, 8 * GIB)
 
-    def step() -> tuple[str, str, str, str]:
+    def step() -> tuple[str, ...]:
         move = format_move(run_rebalance(cluster))
         cluster.records[move[0]] = running_record(move[1])
         return move
@@ -178,7 +179,7 @@ def test_two_moves_by_topsis() -> None:
 
 def test_dynamic_rebalancing_matches_proxmox() -> None:
     """Reference case crs-dynamic-constrained-auto-rebalance1: three of four services may not leave n1."""
-    static = StaticStats({f"n{number}": Capacity(24, 48 * GIB) for number in (1, 2, 3)})
+    static = StaticStats(dict.fromkeys(NODES, PVE_NODE))
     mib = 2**20
     uses = {"vm:101": (0.9, 2500), "vm:102": (7.9, 8192), "vm:103": (4.7, 5000), "vm:104": (4.0, 4096)}
     dynamic = DynamicStats({"n1": Usage(17.5, 19788 * mib), "n2": Usage(), "n3": Usage()})

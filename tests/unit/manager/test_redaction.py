@@ -130,63 +130,72 @@ def test_requests_have_no_secrets(request_: Request[object]) -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "value", "secret"),
+    ("name", "value"),
     [
-        ("password", "a", True),
-        ("snmp_priv_passwd", "a", True),
-        ("PGPASSWORD", "a", True),
-        ("secret_key", 7, True),
-        ("uri", "ldap://admin:a@host/", True),
-        ("uri", "ldap://host:389/user@example.org", False),
-        ("password", {"file": "/etc/password"}, False),
-        ("passwd_script", "/usr/bin/get", False),
-        ("snmp_auth_prot", "SHA", False),
-        ("ip", "10.0.0.1", False),
-        ("hexadecimal_kg", "00ff", True),
-        ("erlang_cookie", "abc", True),
-        ("password", "password", True),
-        ("auth", "password", False),
-        ("auth", "md5", False),
-        ("check_passwd_use_empty", "true", False),
-        ("tlskey", "/etc/tls.key", False),
-        ("options", "username=u,password=x", True),
-        ("options", "user=u%x,ro", True),
-        ("options", "name=admin,secret=AQ==", True),
-        ("options", "credentials=/etc/cifs,sec=krb5,secretfile=/etc/ceph.key", False),
-        ("command", "PGPASSWORD=x exec sleep 9", True),
-        ("command", ["app", "--db-password", "x"], True),
-        ("command", "java -Ddb.password=x -jar app.jar", True),
-        ("command", "redis-server --requirepass x", True),
-        ("command", "ipmitool -H bmc -P x power status", True),
-        ("command", "app --tls-key /etc/app.key --auth md5", False),
-        ("command", "PASSWORD='&x' app", True),
-        ("command", "curl -H X-Api-Key:x host", True),
-        ("command", "mysql -e 'select 1;' -px", True),
-        ("options", "password=$x", True),
-        ("command", "PWD=/srv app --secret-name db --tls-key server.key --proxy-pass http://a", False),
-        ("command", "podman run --name mongo -p 27017:27017 mongo", False),
-        ("arguments", ["-v", "/etc/passwd:/etc/passwd:ro"], False),
-        ("image", "sonarqube-community:10", False),
-        ("key", "0x1a", False),
-        ("key", "0123456789abcdef01", True),
-        ("url", "http://host/?key=1a", True),
-        ("auth", "kerberos", False),
-        ("pkcs11_pin", "1234", True),
-        ("url", "postgres://me@corp:x@host/db", True),
-        ("url", "jdbc:oracle:thin:scott/x@host:1521:db", True),
-        ("url", "https://hooks.slack.com/services/T0/B0/x", True),
-        ("dsn", "app:x@unix(/run/mysql.sock)/db", True),
-        ("arguments", ["app", "-c", "app.conf", "--password", "$x"], True),
-        ("command", ["sh", "-c", "app --password $PASSWORD"], False),
-        ("command", "app --sort-key name --private-key /etc/app.key", False),
-        ("command", "app --db.password x", True),
-        ("command", "memcached -u memcache -p 11211", False),
-        ("config", "<password>x</password>", True),
-        pytest.param("command", "mysql a=h1:9092," * 5000 + " -px", True, id="long command"),
+        ("password", "a"),
+        ("snmp_priv_passwd", "a"),
+        ("PGPASSWORD", "a"),
+        ("secret_key", 7),
+        ("uri", "ldap://admin:a@host/"),
+        ("hexadecimal_kg", "00ff"),
+        ("erlang_cookie", "abc"),
+        ("password", "password"),
+        ("options", "username=u,password=x"),
+        ("options", "user=u%x,ro"),
+        ("options", "name=admin,secret=AQ=="),
+        ("command", "PGPASSWORD=x exec sleep 9"),
+        ("command", ["app", "--db-password", "x"]),
+        ("command", "java -Ddb.password=x -jar app.jar"),
+        ("command", "redis-server --requirepass x"),
+        ("command", "ipmitool -H bmc -P x power status"),
+        ("command", "PASSWORD='&x' app"),
+        ("command", "curl -H X-Api-Key:x host"),
+        ("command", "mysql -e 'select 1;' -px"),
+        ("options", "password=$x"),
+        ("key", "0123456789abcdef01"),
+        ("url", "http://host/?key=1a"),
+        ("pkcs11_pin", "1234"),
+        ("url", "postgres://me@corp:x@host/db"),
+        ("url", "jdbc:oracle:thin:scott/x@host:1521:db"),
+        ("url", "https://hooks.slack.com/services/T0/B0/x"),
+        ("dsn", "app:x@unix(/run/mysql.sock)/db"),
+        ("arguments", ["app", "-c", "app.conf", "--password", "$x"]),
+        ("command", "app --db.password x"),
+        ("config", "<password>x</password>"),
+        pytest.param("command", "mysql a=h1:9092," * 5000 + " -px", id="long command"),
     ],
 )
-def test_secret_parameters(name: str, value: JSON, secret: bool) -> None:
-    assert is_secret(name, value) == secret
+def test_secret_parameters(name: str, value: JSON) -> None:
+    assert is_secret(name, value)
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("uri", "ldap://host:389/user@example.org"),
+        ("password", {"file": "/etc/password"}),
+        ("passwd_script", "/usr/bin/get"),
+        ("snmp_auth_prot", "SHA"),
+        ("ip", "10.0.0.1"),
+        ("auth", "password"),
+        ("auth", "md5"),
+        ("check_passwd_use_empty", "true"),
+        ("tlskey", "/etc/tls.key"),
+        ("options", "credentials=/etc/cifs,sec=krb5,secretfile=/etc/ceph.key"),
+        ("command", "app --tls-key /etc/app.key --auth md5"),
+        ("command", "PWD=/srv app --secret-name db --tls-key server.key --proxy-pass http://a"),
+        ("command", "podman run --name mongo -p 27017:27017 mongo"),
+        ("arguments", ["-v", "/etc/passwd:/etc/passwd:ro"]),
+        ("image", "sonarqube-community:10"),
+        ("key", "0x1a"),
+        ("auth", "kerberos"),
+        ("command", ["sh", "-c", "app --password $PASSWORD"]),
+        ("command", "app --sort-key name --private-key /etc/app.key"),
+        ("command", "memcached -u memcache -p 11211"),
+    ],
+)
+def test_public_parameters(name: str, value: JSON) -> None:
+    assert not is_secret(name, value)
 
 
 @pytest.mark.parametrize(
@@ -214,33 +223,36 @@ def test_operators_see_no_environment_and_no_passwords() -> None:
     }
 
 
-@pytest.mark.parametrize(
-    ("command", "is_masked"),
-    [
-        ("curl 'http://host/?a=1&access_token=x'", True),
-        ("curl http://host/?key=x", True),
-        ("curl -H 'Authorization: Bearer x' host", True),
-        ("curl -H 'X-Api-Key: x' host", True),
-        ("""curl -d '{"password": "x"}' host""", True),
-        ("curl -fsu admin:x host", True),
-        ("MYSQL_PWD='x' mysqladmin ping", True),
-        ("mysqladmin -uroot -px ping", True),
-        ("redis-cli -a x ping", True),
-        ("probe --password x", True),
-        ("curl -u admin:x one && curl -u admin:$PASSWORD two", True),
-        ("sqlplus -s scott/x@db", True),
-        ("cqlsh -u admin -p x", True),
-        ("check_http -H host -a admin:x", True),
-        ("echo x | podman login --password-stdin", True),
-        ("""psql -c "ALTER USER app PASSWORD 'x'" db""", True),
-        ("mysqladmin ping && psql -p5432", False),
-        ('PGPASSWORD="$(cat /etc/password)" psql -p5432', False),
-        ('curl -H "Authorization: Bearer $(cat /etc/token)" host', False),
-        ("probe --password-file /etc/password --port 1", False),
-        ("psql --no-password -c 'select 1'", False),
-        ("mysqladmin --protocol tcp ping", False),
-        ("grep -q app /etc/passwd && ping -a host", False),
-    ],
-)
-def test_checks_are_masked_only_with_a_secret(command: str, is_masked: bool) -> None:
-    assert (mask_secrets({"health": {"command": command}})["health"]["command"] == "***") == is_masked
+WITH_SECRET = [
+    "curl 'http://host/?a=1&access_token=x'",
+    "curl http://host/?key=x",
+    "curl -H 'Authorization: Bearer x' host",
+    "curl -H 'X-Api-Key: x' host",
+    """curl -d '{"password": "x"}' host""",
+    "curl -fsu admin:x host",
+    "MYSQL_PWD='x' mysqladmin ping",
+    "mysqladmin -uroot -px ping",
+    "redis-cli -a x ping",
+    "probe --password x",
+    "curl -u admin:x one && curl -u admin:$PASSWORD two",
+    "sqlplus -s scott/x@db",
+    "cqlsh -u admin -p x",
+    "check_http -H host -a admin:x",
+    "echo x | podman login --password-stdin",
+    """psql -c "ALTER USER app PASSWORD 'x'" db""",
+]
+WITHOUT_SECRET = [
+    "mysqladmin ping && psql -p5432",
+    'PGPASSWORD="$(cat /etc/password)" psql -p5432',
+    'curl -H "Authorization: Bearer $(cat /etc/token)" host',
+    "probe --password-file /etc/password --port 1",
+    "psql --no-password -c 'select 1'",
+    "mysqladmin --protocol tcp ping",
+    "grep -q app /etc/passwd && ping -a host",
+]
+
+
+@pytest.mark.parametrize("command", WITH_SECRET + WITHOUT_SECRET)
+def test_checks_are_masked_only_with_a_secret(command: str) -> None:
+    shown = mask_secrets({"health": {"command": command}})["health"]["command"]
+    assert (shown == "***") == (command in WITH_SECRET)

@@ -1,5 +1,7 @@
 """Which nodes the rule for remedies lets the master fence, with each kind of store; and the times of a crash loop."""
 
+from typing import Any
+
 import pytest
 from msgspec.structs import replace
 
@@ -31,6 +33,9 @@ def count(total: int, working: str) -> Votes:
     return Votes(total, dict.fromkeys(working.split(), 1))
 
 
+ALL_THREE, TWO_OF_THREE, BOTH = count(3, "n1 n2 n3"), count(3, "n1 n2"), count(2, "n1 n2")
+
+
 def judge(states: str, votes: Votes | None, more: dict[str, object], expired: str = "") -> RoundState:
     """Judge the faults of the nodes n1, n2 and so on, which are in these states."""
     nodes = {f"n{number}": state for number, state in enumerate(states.split(), 1)}
@@ -40,45 +45,42 @@ def judge(states: str, votes: Votes | None, more: dict[str, object], expired: st
     return state
 
 
-@pytest.mark.parametrize(
-    ("states", "votes", "more", "reason"),
-    [
-        pytest.param("online online online", count(3, "n1 n2 n3"), {}, "", id="three nodes"),
-        pytest.param("online online unknown", count(3, "n1 n2"), {}, "quorum", id="a node is off"),
-        pytest.param("online online fence", count(3, "n1 n2 n3"), {}, "quorum", id="a node is about to be reset"),
-        pytest.param("online online maintenance", count(3, "n1 n2 n3"), {}, "quorum", id="maintenance"),
-        pytest.param(
-            "online online online", count(3, "n1 n2 n3"), {"lrm/n3": LrmStatus("shutdown")}, "quorum", id="shutdown"
-        ),
-        pytest.param("online online online", count(3, "n1 n2"), {}, "quorum", id="an online node's member is down"),
-        pytest.param("online online online", count(3, "n2 n3"), {}, "", id="its own member is down"),
-        pytest.param("online online online", count(3, "n2"), {}, "quorum", id="the count cannot be right"),
-        pytest.param("online online online", None, {}, "unknown whether", id="no count"),
-        pytest.param("online online", count(3, "n1 n2 witness"), {}, "", id="witness"),
-        pytest.param("online online", count(3, "n1 n2"), {}, "quorum", id="the witness is down"),
-        pytest.param("online online unknown", count(3, "e1 e2"), {}, "", id="external etcd"),
-        pytest.param("online online unknown", Votes(), {}, "", id="a store without votes"),
-        pytest.param("online online unknown online online", count(3, "n1 n2"), {}, "quorum", id="nodes without votes"),
-        pytest.param("online online online", Votes(4, {"n1": 2, "n2": 1, "n3": 1}), {}, "quorum", id="two votes"),
-        pytest.param("online online", count(2, "n1 n2"), PAIR | DEVICE, "", id="pair"),
-        pytest.param("online online", count(2, "n1 n2"), PAIR, "quorum", id="pair without a device"),
-        pytest.param("online online", count(1, "n1"), PAIR | DEVICE, "quorum", id="pair with one member"),
-        pytest.param("online online", count(2, "n1 n2"), DEVICE, "quorum", id="two nodes that are no pair"),
-        pytest.param("online maintenance", Votes(), {}, "no other node", id="no other node"),
-        pytest.param("online online online", Votes(), {"hangs/n2": {"proc:a": False}}, "same fault", id="shared"),
-        pytest.param("online online", Votes(), {"hangs/n1": {"proc:gone": True}}, "not expected", id="no gain"),
-    ],
-)
-def test_hanging_node_is_fenced_or_has_a_reason(
-    states: str, votes: Votes | None, more: dict[str, object], reason: str
-) -> None:
+CASES: dict[str, tuple[str, Votes | None, Any, str]] = {
+    "three nodes": ("online online online", ALL_THREE, {}, ""),
+    "a node is off": ("online online unknown", TWO_OF_THREE, {}, "quorum"),
+    "a node is about to be reset": ("online online fence", ALL_THREE, {}, "quorum"),
+    "maintenance": ("online online maintenance", ALL_THREE, {}, "quorum"),
+    "shutdown": ("online online online", ALL_THREE, {"lrm/n3": LrmStatus("shutdown")}, "quorum"),
+    "an online node's member is down": ("online online online", TWO_OF_THREE, {}, "quorum"),
+    "its own member is down": ("online online online", count(3, "n2 n3"), {}, ""),
+    "the count cannot be right": ("online online online", count(3, "n2"), {}, "quorum"),
+    "no count": ("online online online", None, {}, "unknown whether"),
+    "witness": ("online online", count(3, "n1 n2 witness"), {}, ""),
+    "the witness is down": ("online online", TWO_OF_THREE, {}, "quorum"),
+    "external etcd": ("online online unknown", count(3, "e1 e2"), {}, ""),
+    "a store without votes": ("online online unknown", Votes(), {}, ""),
+    "nodes without votes": ("online online unknown online online", TWO_OF_THREE, {}, "quorum"),
+    "two votes": ("online online online", Votes(4, {"n1": 2, "n2": 1, "n3": 1}), {}, "quorum"),
+    "pair": ("online online", BOTH, PAIR | DEVICE, ""),
+    "pair without a device": ("online online", BOTH, PAIR, "quorum"),
+    "pair with one member": ("online online", count(1, "n1"), PAIR | DEVICE, "quorum"),
+    "two nodes that are no pair": ("online online", BOTH, DEVICE, "quorum"),
+    "no other node": ("online maintenance", Votes(), {}, "no other node"),
+    "shared": ("online online online", Votes(), {"hangs/n2": {"proc:a": False}}, "same fault"),
+    "no gain": ("online online", Votes(), {"hangs/n1": {"proc:gone": True}}, "not expected"),
+}
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_hanging_node_is_fenced_or_has_a_reason(name: str) -> None:
+    states, votes, more, reason = CASES[name]
     state = judge(states, votes, HANG | more)
     assert state.node_condition("n1").lost == (reason == "")
     assert reason in state.status.spared.get("n1", "")
 
 
 def test_of_two_nodes_with_different_faults_only_one_is_fenced() -> None:
-    state = judge("online online online", count(3, "n1 n2 n3"), HANG | {"defects/n3": {"lrm": "its LRM fails"}})
+    state = judge("online online online", ALL_THREE, HANG | {"defects/n3": {"lrm": "its LRM fails"}})
     assert (state.faulty, [*state.status.spared]) == ({"n1"}, ["n3"])
 
 

@@ -23,7 +23,7 @@ from hacore.core.manager.decision_cache import DecisionCache
 from hacore.core.manager.dry_run import assign_first_nodes, plan, with_documents
 from hacore.core.manager.queries import find_shortages
 from hacore.services.registry import describe_service
-from tests.unit.manager.cluster_state import NODES, ClusterState, apply_decision, only_event
+from tests.unit.manager.cluster_state import NODES, ClusterState, apply_decision, event_fields, only_event
 
 GIB = 1 << 30
 
@@ -36,11 +36,17 @@ class SizedCluster(ClusterState):
         self.static.nodes.update(dict.fromkeys(NODES, Capacity(16, 64 * GIB)))
         for node, free in zip(NODES, free_gib, strict=True):
             if free != 64:
-                self.add_sized(f"vm:{node[1]}00", node, 64 - free, rebalance=False)
+                self.add_sized(f"vm:{node[1]}00", 64 - free, rebalance=False, node=node)
 
-    def add_sized(self, sid: str, node: str, gib: int, record: str = "started", **options: Any) -> None:
+    def add_sized(self, sid: str, gib: int, record: str = "started", node: str = "n1", **options: Any) -> None:
         added = ServiceRecord(record, node, f"of {sid}", running=record == "started")
         self.add_service(sid, added, Resource(node, memory=f"{gib}G", **options))
+
+    def prefer(self, sid: str, node: str) -> None:
+        self.rules["home"] = NodeAffinity([sid], {node: 1})
+
+    def keep_together(self, *sids: str) -> None:
+        self.rules["near"] = ResourceAffinity([*sids], "positive")
 
     def drain(self, node: str) -> None:
         self.status.nodes[node] = self.lrms[node].mode = "maintenance"
@@ -73,8 +79,8 @@ def test_memory_without_a_clear_meaning_is_refused(text: str) -> None:
 def test_recovery_uses_only_a_node_with_room(scheduler: str) -> None:
     cluster = SizedCluster(64, 15, 16)
     cluster.settings.scheduler = scheduler
-    cluster.rules["home"] = NodeAffinity(["proc:a"], {"n2": 1})
-    cluster.add_sized("proc:a", "n1", 16)
+    cluster.prefer("proc:a", "n2")
+    cluster.add_sized("proc:a", 16)
     cluster.fence("n1")
     assert cluster.find("proc:a") == "started n3"
     cluster.settings.memory_ratio = 0.99
@@ -84,9 +90,9 @@ def test_recovery_uses_only_a_node_with_room(scheduler: str) -> None:
 
 def test_unknown_sizes_and_stopped_services_are_not_limited() -> None:
     cluster = SizedCluster(64, -8, -8)
-    cluster.add_sized("proc:unsized", "n1", 0)
-    cluster.add_sized("proc:off", "n1", 16, "stopped", state="stopped")
-    cluster.add_sized("proc:sized", "n1", 16)
+    cluster.add_sized("proc:unsized", 0)
+    cluster.add_sized("proc:off", 16, "stopped", state="stopped")
+    cluster.add_sized("proc:sized", 16)
     cluster.fence("n1")
     assert cluster.find("proc:unsized", "proc:off", "proc:sized") == "started n3, request_stop n2, recovery n1"
     del cluster.static.nodes["n3"]
@@ -96,18 +102,18 @@ def test_unknown_sizes_and_stopped_services_are_not_limited() -> None:
 @pytest.mark.parametrize("state", ["stopped", "recovery"])
 def test_stopped_service_occupies_nothing(state: str) -> None:
     cluster = SizedCluster(64, 16, 0)
-    cluster.rules["home"] = NodeAffinity(["proc:off"], {"n2": 1})
-    cluster.add_sized("proc:off", "n2" if state == "stopped" else "n1", 32, state, state="stopped")
-    cluster.add_sized("proc:on", "n1", 16)
+    cluster.prefer("proc:off", "n2")
+    cluster.add_sized("proc:off", 32, state, state="stopped", node="n2" if state == "stopped" else "n1")
+    cluster.add_sized("proc:on", 16)
     cluster.fence("n1")
     assert cluster.find("proc:on") == "started n2"
 
 
 def test_stopped_guest_occupies_nothing_while_it_is_new_on_its_next_node() -> None:
     cluster = SizedCluster(64, 16, 0)
-    cluster.rules["home"] = NodeAffinity(["vm:101"], {"n2": 1})
-    cluster.add_sized("vm:101", "n1", 32, "recovery", state="stopped", priority=1)
-    cluster.add_sized("vm:102", "n1", 16)
+    cluster.prefer("vm:101", "n2")
+    cluster.add_sized("vm:101", 32, "recovery", state="stopped", priority=1)
+    cluster.add_sized("vm:102", 16)
     cluster.fence("n1")
     assert cluster.find("vm:101", "vm:102") == "new n2, new n2"
 
@@ -115,16 +121,16 @@ def test_stopped_guest_occupies_nothing_while_it_is_new_on_its_next_node() -> No
 def test_higher_priority_is_recovered_first_and_then_larger_services() -> None:
     cluster = SizedCluster(64, 20, 0)
     for sid, gib, priority in ("proc:a", 4, 0), ("proc:b", 8, 0), ("proc:c", 12, 1), ("proc:d", 32, 2):
-        cluster.add_sized(sid, "n1", gib, priority=priority)
+        cluster.add_sized(sid, gib, priority=priority)
     cluster.fence("n1")
     assert cluster.find("proc:a", "proc:b", "proc:c", "proc:d") == "recovery n1, started n2, started n2, recovery n1"
 
 
 def test_room_is_kept_for_a_service_of_higher_priority_whose_node_is_fenced_later() -> None:
     cluster = SizedCluster(64, 64, 24)
-    cluster.add_sized("proc:low", "n1", 16)
-    cluster.add_sized("proc:tiny", "n1", 8)
-    cluster.add_sized("proc:high", "n2", 16, priority=1)
+    cluster.add_sized("proc:low", 16)
+    cluster.add_sized("proc:tiny", 8)
+    cluster.add_sized("proc:high", 16, priority=1, node="n2")
     cluster.fence("n1")
     cluster.lose_nodes("n2")
     assert cluster.find("proc:low", "proc:tiny", "proc:high") == "recovery n1, started n3, fence n2"
@@ -134,24 +140,24 @@ def test_room_is_kept_for_a_service_of_higher_priority_whose_node_is_fenced_late
 def test_no_room_is_kept_for_a_service_that_may_not_return_to_its_node() -> None:
     cluster = SizedCluster(16, 0, 0)
     cluster.rules["pin"] = NodeAffinity(["proc:high"], {"n2": 1}, strict=True)
-    cluster.add_sized("proc:high", "n1", 12, "recovery", priority=9)
-    cluster.add_sized("proc:low", "n1", 12, "recovery")
+    cluster.add_sized("proc:high", 12, "recovery", priority=9)
+    cluster.add_sized("proc:low", 12, "recovery")
     assert cluster.find("proc:high", "proc:low") == "recovery n1, started n1"
 
 
 def test_no_room_is_kept_for_a_new_service_that_waits_for_its_lost_node() -> None:
     cluster = SizedCluster(64, 16, 0)
-    cluster.add_sized("proc:high", "n1", 12, "new", priority=9)
-    cluster.add_sized("proc:low", "n1", 12)
+    cluster.add_sized("proc:high", 12, "new", priority=9)
+    cluster.add_sized("proc:low", 12)
     cluster.fence("n1")
     assert cluster.find("proc:high", "proc:low") == "new n1, started n2"
 
 
 def test_companions_must_fit_together() -> None:
     cluster = SizedCluster(64, 16, 24)
-    cluster.rules["near"] = ResourceAffinity(["proc:a", "proc:c"], "positive")
+    cluster.keep_together("proc:a", "proc:c")
     for sid in "proc:a", "proc:b", "proc:c":
-        cluster.add_sized(sid, "n1", 12)
+        cluster.add_sized(sid, 12)
     cluster.fence("n1")
     assert cluster.find("proc:a", "proc:b", "proc:c") == "started n3, started n2, started n3"
     cluster.resources["proc:c"].memory = "13G"
@@ -160,9 +166,9 @@ def test_companions_must_fit_together() -> None:
 
 def test_running_companion_follows_to_a_node_with_room_for_both() -> None:
     cluster = SizedCluster(64, 8, 64)
-    cluster.rules["near"] = ResourceAffinity(["proc:a", "vm:200"], "positive")
+    cluster.keep_together("proc:a", "vm:200")
     cluster.resources["vm:200"].memory, cluster.static.nodes["n3"] = "56G", Capacity(16, 128 * GIB)
-    cluster.add_sized("proc:a", "n1", 12)
+    cluster.add_sized("proc:a", 12)
     cluster.fence("n1")
     assert cluster.find("proc:a", "vm:200") == "started n3, migrate n2 n3"
     cluster.static.nodes["n3"] = Capacity(16, 64 * GIB)
@@ -174,16 +180,16 @@ def test_running_companion_follows_to_a_node_with_room_for_both() -> None:
 
 def test_nothing_leaves_an_overcommitted_node_or_makes_way_for_a_higher_priority() -> None:
     cluster = SizedCluster(-8, 16, 16)
-    cluster.rules["home"] = NodeAffinity(["proc:a"], {"n1": 1})
-    cluster.add_sized("proc:a", "n1", 8)
-    cluster.add_sized("proc:high", "n2", 32, "stopped", priority=9)
+    cluster.prefer("proc:a", "n1")
+    cluster.add_sized("proc:a", 8)
+    cluster.add_sized("proc:high", 32, "stopped", priority=9, node="n2")
     assert cluster.find("proc:a", "vm:200", "proc:high") == "started n1, started n2, request_start n2"
 
 
 def test_drain_moves_what_fits() -> None:
     cluster = SizedCluster(64, 16, 8)
-    cluster.add_sized("proc:a", "n1", 16)
-    cluster.add_sized("proc:b", "n1", 16, priority=1)
+    cluster.add_sized("proc:a", 16)
+    cluster.add_sized("proc:b", 16, priority=1)
     cluster.drain("n1")
     assert cluster.find("proc:a", "proc:b") == "started n1, relocate n1 n2"
     assert cluster.shortages().keys() == {"proc:a"}
@@ -203,14 +209,14 @@ def test_drain_moves_what_fits() -> None:
 def test_service_occupies_memory_wherever_it_may_run(record: ServiceRecord) -> None:
     cluster = SizedCluster(64, 16, 0)
     cluster.add_service("vm:101", record, Resource(record.node, memory="1G"))
-    cluster.add_sized("proc:a", "n1", 16)
+    cluster.add_sized("proc:a", 16)
     cluster.drain("n1")
     assert cluster.find("proc:a") == "started n1"
 
 
 def test_failed_start_moves_only_to_a_node_with_room() -> None:
     cluster = SizedCluster(64, 8, 16)
-    cluster.add_sized("proc:a", "n1", 16)
+    cluster.add_sized("proc:a", 16)
     cluster.lrms["n1"].results["of proc:a"] = "failed"
     assert cluster.find("proc:a") == "relocate n1 n3"
 
@@ -218,7 +224,7 @@ def test_failed_start_moves_only_to_a_node_with_room() -> None:
 def test_second_move_of_a_round_is_refused_if_only_one_fits() -> None:
     cluster = SizedCluster(64, 24, 64)
     for sid in "proc:a", "proc:b":
-        cluster.add_sized(sid, "n1", 16)
+        cluster.add_sized(sid, 16)
         cluster.add_command(f"relocate {sid} n2")
     assert cluster.find("proc:a", "proc:b") == "relocate n1 n2, started n1"
     reason = only_event(cluster.decide(), "command_refused")["reason"]
@@ -227,8 +233,8 @@ def test_second_move_of_a_round_is_refused_if_only_one_fits() -> None:
 
 def test_failback_waits_for_room_also_with_a_cache() -> None:
     cluster, cache = SizedCluster(8, 64, 64), DecisionCache()
-    cluster.rules["home"] = NodeAffinity(["proc:a"], {"n1": 1})
-    cluster.add_sized("proc:a", "n2", 16)
+    cluster.prefer("proc:a", "n1")
+    cluster.add_sized("proc:a", 16, node="n2")
     cluster.resources["vm:100"].state, cluster.status.services["vm:100"].state = "stopped", "request_stop"
     snapshot = cluster.snapshot()
     assert not cluster.decide(snapshot, cache).writes
@@ -243,8 +249,8 @@ def test_rebalancing_needs_room_and_consent(options: dict[str, Any], target: str
     cluster.static.nodes["n2"] = Capacity(64, 16 * GIB)
     cluster.settings.scheduler, cluster.settings.rebalance = "static", True
     cluster.settings.rebalance_hold_rounds = 0
-    cluster.add_sized("proc:a", "n1", **{"gib": 16, "cpus": 16} | options)
-    assert "".join(event.fields["target"] for event in cluster.decide().events if event.kind == "rebalance") == target
+    cluster.add_sized("proc:a", **{"gib": 16, "cpus": 16} | options)
+    assert "".join(fields["target"] for fields in event_fields(cluster.decide(), "rebalance")) == target
 
 
 # ---------------------------------------------------------------------------------------------------------- starts
@@ -256,13 +262,13 @@ def test_rebalancing_needs_room_and_consent(options: dict[str, Any], target: str
 )
 def test_stopped_service_starts_where_it_fits(free_gib: tuple[int, ...], expected: str) -> None:
     cluster = SizedCluster(*free_gib)
-    cluster.add_sized("proc:a", "n1", 16, "stopped")
+    cluster.add_sized("proc:a", 16, "stopped")
     assert cluster.find("proc:a") == expected
 
 
 def test_start_does_not_use_the_room_of_a_drained_node() -> None:
     cluster = SizedCluster(64, 8, 8)
-    cluster.add_sized("proc:a", "n1", 16, "request_start")
+    cluster.add_sized("proc:a", 16, "request_start")
     cluster.drain("n1")
     assert cluster.find("proc:a") == "request_start n1"
     cluster.resources["proc:a"].memory = "8G"
@@ -271,14 +277,14 @@ def test_start_does_not_use_the_room_of_a_drained_node() -> None:
 
 def test_waiting_start_leaves_a_lost_node() -> None:
     cluster = SizedCluster(8, 8, 8)
-    cluster.add_sized("proc:a", "n1", 16, "request_start")
+    cluster.add_sized("proc:a", 16, "request_start")
     cluster.lose_nodes("n1")
     assert cluster.find("proc:a") == "fence n1"
 
 
 def test_waiting_start_can_be_stopped_and_is_not_frozen() -> None:
     cluster = SizedCluster(8, 8, 8)
-    cluster.add_sized("proc:a", "n1", 16, "request_start")
+    cluster.add_sized("proc:a", 16, "request_start")
     cluster.add_command("stop proc:a 5")
     assert cluster.find("proc:a") == "request_stop n1"
     cluster.status.disarm = Disarm("freeze", "disarming")
@@ -288,14 +294,14 @@ def test_waiting_start_can_be_stopped_and_is_not_frozen() -> None:
 @pytest.mark.parametrize(("is_running", "expected"), [(True, "started n1"), (False, "request_stop n1")])
 def test_new_service_on_a_full_node_is_started_only_if_it_runs_already(is_running: bool, expected: str) -> None:
     cluster = SizedCluster(8, 8, 8)
-    cluster.add_service("proc:a", ServiceRecord("new", "n1", "7"), Resource("n1", memory="16G"))
+    cluster.add("proc:a", "new", resource=Resource("n1", memory="16G"))
     cluster.lrms["n1"].results["7"], cluster.lrms["n1"].not_running = "success", [] if is_running else ["7"]
     assert cluster.find("proc:a") == expected
 
 
 def test_first_nodes_have_room() -> None:
     cluster = SizedCluster(8, 16, 32)
-    cluster.add_sized("proc:off", "n3", 32, "stopped", state="stopped")
+    cluster.add_sized("proc:off", 32, "stopped", state="stopped", node="n3")
     added = {"proc:a": Resource("", memory="16G"), "proc:b": Resource("", memory="32G")}
     placed = assign_first_nodes(cluster.snapshot(), cluster.resources | added)
     assert [placed[sid].node for sid in added] == ["n2", "n3"]
@@ -315,7 +321,7 @@ def test_no_node_is_exceeded_and_nothing_waits_that_fits(
     for sid, (node, size, priority) in zip(gib, services, strict=True):
         cluster.resources[sid] = Resource(node, memory=f"{size}G", priority=priority)
     if has_companions:
-        cluster.rules["near"] = ResourceAffinity(["proc:s0", "proc:s1"], "positive")
+        cluster.keep_together("proc:s0", "proc:s1")
     start = with_documents(cluster.snapshot(), {RESOURCES: {}})
     added = plan(
         start, lambda seen: with_documents(seen, {RESOURCES: dump(cluster.resources)}), describe=describe_service

@@ -15,7 +15,6 @@ from hacore.core.documents.schema import (
     STATUS,
     Capacity,
     DocumentError,
-    FenceDevice,
     LrmStatus,
     Resource,
     ServiceRecord,
@@ -29,15 +28,16 @@ from hacore.core.manager.round import MASTER_TABLES, can_be_master, has_pending_
 from hacore.core.manager.round_state import NodeObservations
 from hacore.core.protocol.locks import FENCING_OWNER, Lock, agent_lock_key
 from hacore.core.protocol.table import ALWAYS
-from hacore.core.protocol.tables import service_table
 from hacore.core.protocol.tables.node_table import NODE
-from hacore.core.protocol.tables.service_table import SERVICE
+from hacore.core.protocol.tables.service_table import ADOPT_CONFIGURED_NODE, NEW_REQUEST_ID, SERVICE, WANT_STOP
 from tests.unit.manager.cluster_state import (
     MASTER_NODE,
     VM,
     WEB,
     ClusterState,
+    cluster_with,
     decide,
+    event_fields,
     event_kinds,
     make_snapshot,
     only_event,
@@ -61,10 +61,9 @@ from tests.unit.manager.decision_properties import (
 
 @dataclass(frozen=True)
 class NodeCase:
-    """The state of n1, what is seen of it, and its state after the decision; "" is forgotten."""
+    """A row of n1's state, what is seen of n1, and its state after the decision; "" is forgotten."""
 
     row: str
-    state: str
     expected: str
     visibility: str = "online"
     """online, away (for short), lost, gone (for long)."""
@@ -77,13 +76,13 @@ class NodeCase:
     lock_fenced: bool = False
     """Its lock is held for fencing."""
     event: str = ""
-    """What is reported besides a change of the state."""
+    """What is reported besides a change of the state, unless that is to fence."""
 
     def build_cluster(self) -> ClusterState:
         cluster = ClusterState()
         if self.visibility != "online":
             cluster.lose_nodes("n1", condition=self.visibility)
-        cluster.status.nodes["n1"] = self.state
+        cluster.status.nodes["n1"] = NODE.by_id[self.row].state
         cluster.lrms["n1"] = LrmStatus(self.mode)
         cluster.members = ["n1", "n2", "n3"] if self.member else ["n2", "n3"]
         cluster.status.maintenance = ["n1"] if self.maintenance_requested else []
@@ -94,35 +93,27 @@ class NodeCase:
 
 
 CASES = [
-    NodeCase("node.unknown.fence", "unknown", "fence", "lost", service_in_fence=True, event="fence_started"),
-    NodeCase("node.unknown.maintenance", "unknown", "maintenance", maintenance_requested=True),
-    NodeCase("node.unknown.online", "unknown", "online"),
-    NodeCase("node.unknown.gone", "unknown", "gone", "lost", member=False),
-    NodeCase("node.unknown.wait", "unknown", "unknown", "lost"),
-    NodeCase("node.online.fence", "online", "fence", "lost", service_in_fence=True, event="fence_started"),
-    NodeCase("node.online.maintenance", "online", "maintenance", mode="maintenance", maintenance_requested=True),
-    NodeCase("node.online.lost", "online", "unknown", "away"),
-    NodeCase("node.online.stay", "online", "online"),
-    NodeCase(
-        "node.maintenance.fence",
-        "maintenance",
-        "fence",
-        "lost",
-        mode="maintenance",
-        service_in_fence=True,
-        event="fence_started",
-    ),
-    NodeCase("node.maintenance.back", "maintenance", "online"),
-    NodeCase("node.maintenance.lost", "maintenance", "unknown", "away", mode="maintenance"),
-    NodeCase("node.maintenance.stay", "maintenance", "maintenance", mode="shutdown"),
-    NodeCase("node.maintenance.stay", "maintenance", "maintenance", mode="maintenance"),
-    NodeCase("node.maintenance.stay", "maintenance", "maintenance", maintenance_requested=True),
-    NodeCase("node.fence.done", "fence", "unknown", "lost", lock_fenced=True, event="fence_done"),
-    NodeCase("node.fence.wait", "fence", "fence", service_in_fence=True),
-    NodeCase("node.gone.fence", "gone", "fence", "lost", member=False, service_in_fence=True, event="fence_started"),
-    NodeCase("node.gone.online", "gone", "online"),
-    NodeCase("node.gone.forget", "gone", "", "gone", member=False, event="node_removed"),
-    NodeCase("node.gone.stay", "gone", "gone", "lost", member=False),
+    NodeCase("node.unknown.fence", "fence", "lost", service_in_fence=True),
+    NodeCase("node.unknown.maintenance", "maintenance", maintenance_requested=True),
+    NodeCase("node.unknown.online", "online"),
+    NodeCase("node.unknown.gone", "gone", "lost", member=False),
+    NodeCase("node.unknown.wait", "unknown", "lost"),
+    NodeCase("node.online.fence", "fence", "lost", service_in_fence=True),
+    NodeCase("node.online.maintenance", "maintenance", mode="maintenance", maintenance_requested=True),
+    NodeCase("node.online.lost", "unknown", "away"),
+    NodeCase("node.online.stay", "online"),
+    NodeCase("node.maintenance.fence", "fence", "lost", mode="maintenance", service_in_fence=True),
+    NodeCase("node.maintenance.back", "online"),
+    NodeCase("node.maintenance.lost", "unknown", "away", mode="maintenance"),
+    NodeCase("node.maintenance.stay", "maintenance", mode="shutdown"),
+    NodeCase("node.maintenance.stay", "maintenance", mode="maintenance"),
+    NodeCase("node.maintenance.stay", "maintenance", maintenance_requested=True),
+    NodeCase("node.fence.done", "unknown", "lost", lock_fenced=True, event="fence_done"),
+    NodeCase("node.fence.wait", "fence", service_in_fence=True),
+    NodeCase("node.gone.fence", "fence", "lost", member=False, service_in_fence=True),
+    NodeCase("node.gone.online", "online"),
+    NodeCase("node.gone.forget", "", "gone", member=False, event="node_removed"),
+    NodeCase("node.gone.stay", "gone", "lost", member=False),
 ]
 
 
@@ -133,14 +124,15 @@ def test_row_fires_with_the_expected_result(case: NodeCase) -> None:
         decision = cluster.decide()
     assert case.row in rows
     assert cluster.decide_status().nodes.get("n1", "") == case.expected
+    event = "fence_started" if case.expected == "fence" else case.event
     events = [each.kind for each in decision.events if each.fields.get("node") == "n1"]
-    assert events == ([] if case.state == case.expected else ["node_state", *case.event.split()])
+    assert events == ([] if NODE.by_id[case.row].state == case.expected else ["node_state", *event.split()])
     freed = decision.writes.get(agent_lock_key("n1"))
     assert freed == (Lock("", 5, 3, 9.0).to_document() if case.row == "node.fence.done" else None)
 
 
 def test_every_row_of_the_node_table_has_a_case() -> None:
-    assert sorted(set(NODE.by_id) - {case.row for case in CASES}) == []
+    assert set(NODE.by_id) <= {case.row for case in CASES}
 
 
 # ---------------------------------------------------------------------------------------------- what a round is like
@@ -160,13 +152,12 @@ def test_records_follow_the_configured_services() -> None:
         "proc:a": ("new", "n1"),
         "proc:b": ("new", "n2"),
     }
-    removed = [dict(each.fields) for each in decision.events if each.kind == "service_removed"]
+    removed = event_fields(decision, "service_removed")
     assert removed == [{"sid": "proc:c", "reason": "ignored"}, {"sid": "proc:d", "reason": "unconfigured"}]
 
 
 def test_fenced_nodes_services_are_recovered_and_its_lock_freed_in_one_transaction() -> None:
-    cluster = ClusterState()
-    cluster.add(WEB, "fence")
+    cluster = cluster_with("fence")
     cluster.fence("n1")
     before = cluster.snapshot()
     decision = cluster.decide()
@@ -184,14 +175,14 @@ def test_node_is_marked_before_its_expired_lock_is_taken() -> None:
     assert (marking.node_to_fence, [*marking.writes]) == ("", [STATUS])
     marked = cluster.apply()
     assert cluster.decide(marked).node_to_fence == ""
-    cluster.observe(expired=frozenset({"n1", "n2"}))
+    cluster.expire("n1", "n2")
     decision = cluster.decide(marked)
     assert (decision.node_to_fence, decision.writes) == ("n1", {})
 
 
 def test_marked_node_is_powered_off_once_while_its_lock_cannot_be_taken() -> None:
     cluster = ClusterState(locks={"n1": Lock("n1", 4, 9, 9.0), "n2": Lock("n2", 4, 9, 9.0)})
-    cluster.settings = Settings(fencing={"n1": [[FenceDevice("fence_dummy")]]})
+    cluster.give_devices("n1")
     cluster.add_running(WEB)
     cluster.add_running(VM, "n2", "8")
     cluster.lose_nodes("n1", "n2")
@@ -212,8 +203,7 @@ def test_marked_node_is_powered_off_once_while_its_lock_cannot_be_taken() -> Non
 
 
 def test_lock_that_is_held_already_is_not_taken_again() -> None:
-    cluster = ClusterState()
-    cluster.add(WEB, "recovery", "n2")
+    cluster = cluster_with("recovery", "n2")
     cluster.fence("n1")
     cluster.observations = NodeObservations(
         online=frozenset({MASTER_NODE}), lost=frozenset({"n1", "n2"}), expired=frozenset({"n1"})
@@ -222,17 +212,15 @@ def test_lock_that_is_held_already_is_not_taken_again() -> None:
 
 
 def test_unknown_node_of_a_service_is_fenced() -> None:
-    cluster = ClusterState()
-    cluster.add(WEB, "started", "n9")
+    cluster = cluster_with("started", "n9")
     settled = cluster.settle()
     assert status_of(settled).nodes["n9"] == "fence"
-    cluster.observe(expired=frozenset({"n9"}))
+    cluster.expire("n9")
     assert cluster.decide(settled).node_to_fence == "n9"
 
 
 def test_fencing_lock_is_kept_until_it_was_used() -> None:
-    cluster = ClusterState()
-    cluster.add(WEB, "fence")
+    cluster = cluster_with("fence")
     cluster.fence("n1")
     cluster.lose_nodes(MASTER_NODE, condition="away")
     assert agent_lock_key("n1") not in cluster.decide().writes
@@ -263,24 +251,25 @@ def test_malformed_document_is_named(key: str) -> None:
         decide(MASTER_NODE, broken, NodeObservations())
 
 
+def is_eligible(cluster: ClusterState, node: str = MASTER_NODE) -> bool:
+    return can_be_master(node, cluster.snapshot(), cluster.observations)
+
+
 def test_node_with_work_that_is_not_being_fenced_can_be_master() -> None:
-    idle = ClusterState()
-    assert not can_be_master(MASTER_NODE, idle.snapshot(), idle.observations)
-    busy = ClusterState(resources={WEB: Resource("n1")})
-    assert can_be_master(MASTER_NODE, busy.snapshot(), busy.observations)
-    fencing = ClusterState()
-    fencing.add(WEB, "fence")
-    assert not can_be_master("n1", fencing.snapshot(), fencing.observations)
-    assert can_be_master(MASTER_NODE, fencing.snapshot(), fencing.observations)
+    assert not is_eligible(ClusterState())
+    assert is_eligible(ClusterState(resources={WEB: Resource("n1")}))
+    fencing = cluster_with("fence")
+    assert not is_eligible(fencing, "n1")
+    assert is_eligible(fencing)
 
 
 def test_master_clears_the_mark_of_its_own_node() -> None:
     """Otherwise it could never decide again, because an LRM that guards nothing is not reset by its watchdog."""
     cluster = ClusterState(resources={WEB: Resource("n1")})
     cluster.status.nodes[MASTER_NODE] = "fence"
-    cluster.settings = Settings(fencing={MASTER_NODE: [[FenceDevice("fence_dummy")]]})
+    cluster.give_devices(MASTER_NODE)
     assert cluster.decide().node_to_power_off == "", "that would be the end of the master"
-    cluster.observe(expired=frozenset({MASTER_NODE}))
+    cluster.expire(MASTER_NODE)
     assert cluster.decide(cluster.settle()).node_to_fence == MASTER_NODE
     cluster.locks[MASTER_NODE] = Lock(FENCING_OWNER, 5, 0, 9.0)
     assert status_of(cluster.settle()).nodes[MASTER_NODE] == "online"
@@ -303,11 +292,11 @@ def test_any_decision_has_the_safety_properties(cluster: ClusterState) -> None:
     [
         ("service.fence.fenced", {"guard": ALWAYS}, check_fence_needs_evidence),
         ("service.freeze.thaw", {"guard": ALWAYS}, check_frozen_untouched),
-        ("service.freeze.stay", {"do": (service_table.ADOPT_CONFIGURED_NODE,)}, check_frozen_untouched),
-        ("service.freeze.stay", {"do": (service_table.ADOPT_CONFIGURED_NODE,)}, check_no_move_while_running),
+        ("service.freeze.stay", {"do": (ADOPT_CONFIGURED_NODE,)}, check_frozen_untouched),
+        ("service.freeze.stay", {"do": (ADOPT_CONFIGURED_NODE,)}, check_no_move_while_running),
         ("service.error.stay", {"target": "started"}, check_error_untouched),
-        ("service.started.stay", {"do": (service_table.NEW_REQUEST_ID,)}, check_converges),
-        ("service.started.stay", {"do": (service_table.WANT_STOP,)}, check_operator_settings_kept),
+        ("service.started.stay", {"do": (NEW_REQUEST_ID,)}, check_converges),
+        ("service.started.stay", {"do": (WANT_STOP,)}, check_operator_settings_kept),
     ],
 )
 def test_violation_by_a_broken_row_is_detected(
@@ -318,7 +307,7 @@ def test_violation_by_a_broken_row_is_detected(
     cluster = ClusterState()
     for sid, state in (("proc:a", "fence"), ("proc:b", "freeze"), ("proc:c", "error"), ("proc:d", "started")):
         node = "n2" if state == "started" else "n1"
-        cluster.add_service(sid, ServiceRecord(state, node, sid[-1], running=True), Resource(node))
+        cluster.add(sid, state, node, sid[-1], running=True, resource=Resource(node))
     cluster.resources["proc:b"].node = "n2"
     cluster.lrms["n1"] = LrmStatus("idle")
     check(DecisionRun.of(cluster))
@@ -328,8 +317,7 @@ def test_violation_by_a_broken_row_is_detected(
 
 @pytest.mark.parametrize("powered_off", [(), ("n9",)])
 def test_frozen_service_leaves_a_removed_node_only_if_that_is_off(powered_off: tuple[str, ...]) -> None:
-    cluster = ClusterState()
-    cluster.add(WEB, "freeze", "n9")
+    cluster = cluster_with("freeze", "n9")
     cluster.observe(powered_off=frozenset(powered_off))
     run = DecisionRun.of(cluster)
     check_frozen_untouched(run)
@@ -337,7 +325,8 @@ def test_frozen_service_leaves_a_removed_node_only_if_that_is_off(powered_off: t
 
 
 def test_power_off_of_an_unmarked_node_is_detected() -> None:
-    cluster = ClusterState(settings=Settings(fencing={"n1": [[FenceDevice("fence_dummy")]]}))
+    cluster = ClusterState()
+    cluster.give_devices("n1")
     check_power_off(DecisionRun.of(cluster))
     with patch("hacore.core.manager.nodes._unfenced_nodes", lambda *_: iter(["n1"])), pytest.raises(AssertionError):
         check_power_off(DecisionRun.of(cluster))
@@ -354,10 +343,10 @@ def test_work_without_services_is_left_to_the_recorded_master() -> None:
     cluster = ClusterState()
     cluster.status.master = "n1"
     cluster.add_command("enable-node-maintenance n2")
-    assert not can_be_master(MASTER_NODE, cluster.snapshot(), cluster.observations)
-    assert can_be_master("n1", cluster.snapshot(), cluster.observations)
+    assert not is_eligible(cluster)
+    assert is_eligible(cluster, "n1")
     cluster.lose_nodes("n1")
-    assert can_be_master(MASTER_NODE, cluster.snapshot(), cluster.observations)
+    assert is_eligible(cluster)
 
 
 def test_configured_services_are_pending_work_and_commands_are_not() -> None:

@@ -1,6 +1,7 @@
 """Infeasible rules are dropped with their reasons, and the others are compiled."""
 
 import time
+from string import ascii_lowercase
 from typing import Any
 
 import pytest
@@ -50,6 +51,15 @@ def compile_named(**rules: Rule) -> CompiledRules:
     return compile_rules(rules, NODES)
 
 
+def name_rules(*rules: Rule) -> dict[str, Rule]:
+    """Call the rules a, b, c and so on."""
+    return dict(zip(ascii_lowercase, rules, strict=False))
+
+
+def compile_listed(*rules: Rule) -> CompiledRules:
+    return compile_rules(name_rules(*rules), NODES)
+
+
 def test_without_rules_a_service_is_a_group_by_itself() -> None:
     assert compile_rules({}, NODES) == NO_RULES
     assert (NO_RULES.leader_of("vm:1"), NO_RULES.companions("vm:1")) == ("vm:1", ("vm:1",))
@@ -69,43 +79,38 @@ def test_rules_that_forbid_a_node_are_found_also_through_companions() -> None:
 @pytest.mark.parametrize(
     ("rules", "dropped"),
     [
-        ({"a": keep_on("x", "n1"), "b": keep_on("xy", "n2"), "c": keep_on("z", "n1")}, "a b"),
-        ({"a": keep_together("x"), "b": keep_apart("y"), "c": keep_together("yz")}, "a b"),
-        ({"a": keep_apart("wxyz"), "b": keep_apart("xyz")}, "a"),
-        ({"a": keep_together("xy"), "b": keep_apart("xyz"), "c": keep_together("vw")}, "a b"),
-        ({"a": keep_together("xy"), "b": keep_together("yz"), "c": keep_apart("xz")}, "a b c"),
-        ({"a": keep_together("xy"), "b": keep_apart("xz")}, ""),
-        ({"a": keep_apart("wxyz", strict=False), "b": keep_on("xy", "n1")}, ""),
-        ({"a": keep_together("xy"), "b": keep_apart("xy", strict=False), "c": keep_apart("z", strict=False)}, "a b c"),
-        ({"a": keep_on("x", "n1=1 n2=1"), "b": keep_apart("xy")}, ""),
-        ({"a": keep_on("x", "n1=1 n2=2"), "b": keep_apart("yz")}, ""),
-        ({"a": keep_on("x", "n1"), "b": keep_on("y", "n1"), "c": keep_together("xyz")}, "a b c"),
+        ([keep_on("x", "n1"), keep_on("xy", "n2"), keep_on("z", "n1")], "a b"),
+        ([keep_together("x"), keep_apart("y"), keep_together("yz")], "a b"),
+        ([keep_apart("wxyz"), keep_apart("xyz")], "a"),
+        ([keep_together("xy"), keep_apart("xyz"), keep_together("vw")], "a b"),
+        ([keep_together("xy"), keep_together("yz"), keep_apart("xz")], "a b c"),
+        ([keep_together("xy"), keep_apart("xz")], ""),
+        ([keep_apart("wxyz", strict=False), keep_on("xy", "n1")], ""),
+        ([keep_together("xy"), keep_apart("xy", strict=False), keep_apart("z", strict=False)], "a b c"),
+        ([keep_on("x", "n1=1 n2=1"), keep_apart("xy")], ""),
+        ([keep_on("x", "n1=1 n2=2"), keep_apart("yz")], ""),
+        ([keep_on("x", "n1"), keep_on("y", "n1"), keep_together("xyz")], "a b c"),
         (
-            {"a": keep_on("x", "n1"), "b": keep_on("z", "n1"), "c": keep_together("xy"), "d": keep_together("yz")},
+            [keep_on("x", "n1"), keep_on("z", "n1"), keep_together("xy"), keep_together("yz")],
             "a b c d",
         ),
-        ({"a": keep_on("xy", "n1"), "c": keep_together("xyz")}, ""),
-        ({"a": keep_on("xy", "n1"), "b": keep_apart("xyz")}, "a b"),
-        ({"a": keep_on("x", "n1"), "b": keep_on("y", "n1"), "c": keep_apart("xyz")}, "a b c"),
-        ({"a": keep_on("x", "n1"), "b": keep_on("y", "n2"), "c": keep_apart("xyz")}, ""),
+        ([keep_on("xy", "n1"), keep_together("xyz")], ""),
+        ([keep_on("xy", "n1"), keep_apart("xyz")], "a b"),
+        ([keep_on("x", "n1"), keep_on("y", "n1"), keep_apart("xyz")], "a b c"),
+        ([keep_on("x", "n1"), keep_on("y", "n2"), keep_apart("xyz")], ""),
         # What one check drops, the others have seen all the same.
-        ({"a": keep_on("xy", "n1"), "b": keep_apart("xy"), "c": keep_together("xy")}, "a b c"),
+        ([keep_on("xy", "n1"), keep_apart("xy"), keep_together("xy")], "a b c"),
         # Disabled rules are seen by none.
-        ({"a": keep_on("x", "n1"), "b": keep_on("xy", "n2", disable=True)}, ""),
-        ({"a": keep_together("xy", disable=True), "b": keep_apart("xyz")}, ""),
+        ([keep_on("x", "n1"), keep_on("xy", "n2", disable=True)], ""),
+        ([keep_together("xy", disable=True), keep_apart("xyz")], ""),
     ],
 )
-def test_rules_that_cannot_be_followed_are_dropped(rules: dict[str, Rule], dropped: str) -> None:
-    assert sorted(compile_named(**rules).infeasible) == dropped.split()
+def test_rules_that_cannot_be_followed_are_dropped(rules: list[Rule], dropped: str) -> None:
+    assert sorted(compile_listed(*rules).infeasible) == dropped.split()
 
 
 def test_only_pve_drops_ranked_nodes_of_services_that_are_together_or_apart() -> None:
-    rules: dict[str, Rule] = {
-        "a": keep_on("x", "n1=1 n2=2"),
-        "b": keep_apart("xy"),
-        "c": keep_together("xz"),
-        "d": keep_on("y", "n1"),
-    }
+    rules = name_rules(keep_on("x", "n1=1 n2=2"), keep_apart("xy"), keep_together("xz"), keep_on("y", "n1"))
     assert compile_rules(rules, NODES).infeasible == {}
     assert compile_rules(rules, NODES, like_pve=True).infeasible.keys() == {"a", "b", "c"}
 
@@ -130,34 +135,34 @@ def test_reasons_name_the_conflicting_rules() -> None:
 @pytest.mark.parametrize("check", CHECKS, ids=lambda check: check.__name__.strip("_"))
 def test_each_check_is_needed(check: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     """For each check there is a set of rules that only this check rejects."""
-    needed: dict[str, dict[str, Rule]] = {
-        "_find_multiple_node_rules": {"a": keep_on("x", "n1"), "b": keep_on("x", "n2")},
-        "_find_single_resource": {"a": keep_apart("x")},
-        "_find_more_than_nodes": {"a": keep_apart("wxyz")},
-        "_find_contradictions": {"a": keep_together("xy"), "b": keep_apart("xy")},
-        "_find_split_companions": {"a": keep_on("x", "n1"), "b": keep_on("y", "n2"), "c": keep_together("xy")},
-        "_find_too_few_nodes": {"a": keep_on("xy", "n1"), "b": keep_apart("xy")},
-        "_find_all_nodes_avoided": {"a": keep_on("x", "n1", strict=True), "b": NodeAvoidance(["vm:x"], ["n1"], True)},
-        "_find_cyclic_orders": {"a": StartOrder(["vm:x"], ["vm:y"]), "b": StartOrder(["vm:y"], ["vm:x"])},
+    needed: dict[str, list[Rule]] = {
+        "_find_multiple_node_rules": [keep_on("x", "n1"), keep_on("x", "n2")],
+        "_find_single_resource": [keep_apart("x")],
+        "_find_more_than_nodes": [keep_apart("wxyz")],
+        "_find_contradictions": [keep_together("xy"), keep_apart("xy")],
+        "_find_split_companions": [keep_on("x", "n1"), keep_on("y", "n2"), keep_together("xy")],
+        "_find_too_few_nodes": [keep_on("xy", "n1"), keep_apart("xy")],
+        "_find_all_nodes_avoided": [keep_on("x", "n1", strict=True), NodeAvoidance(["vm:x"], ["n1"], True)],
+        "_find_cyclic_orders": [StartOrder(["vm:x"], ["vm:y"]), StartOrder(["vm:y"], ["vm:x"])],
     }
     rules = needed[check.__name__]
-    assert compile_named(**rules).infeasible
+    assert compile_listed(*rules).infeasible
     monkeypatch.setattr("hacore.core.documents.rules.CHECKS", [each for each in CHECKS if each is not check])
-    assert not compile_named(**rules).infeasible
+    assert not compile_listed(*rules).infeasible
 
 
 # ------------------------------------------------------------------------------------------------ transformations
 
 
 def test_connected_positive_rules_are_one_group() -> None:
-    rules = compile_named(a=keep_together("xy"), b=keep_together("vw"), c=keep_together("yz"))
+    rules = compile_listed(keep_together("xy"), keep_together("vw"), keep_together("yz"))
     assert rules.companions("vm:z") == ("vm:x", "vm:y", "vm:z")
     assert rules.companions("vm:v") == ("vm:v", "vm:w")
     assert {rules.leader_of(sid) for sid in sids_of("xyz")} == {"vm:x"}
 
 
 def test_node_affinity_of_one_member_holds_for_all() -> None:
-    rules = compile_named(a=keep_on("y", "n2", strict=True), b=keep_together("xyz"))
+    rules = compile_listed(keep_on("y", "n2", strict=True), keep_together("xyz"))
     assert {rules.node_rules[rules.leader_of(sid)].nodes["n2"] for sid in sids_of("xyz")} == {0}
 
 
@@ -181,7 +186,7 @@ def test_negative_rule_about_one_member_holds_for_all_but_not_between_two_that_i
 
 
 def test_dropped_rule_has_no_effect() -> None:
-    rules = compile_named(a=keep_together("xy"), b=keep_together("yz"), c=keep_apart("xz"), d=keep_on("x", "n1"))
+    rules = compile_listed(keep_together("xy"), keep_together("yz"), keep_apart("xz"), keep_on("x", "n1"))
     assert not any((rules.leader, rules.companions_by_leader, rules.rivals))
     assert rules.node_rules == {"vm:x": keep_on("x", "n1")}
 
@@ -194,7 +199,7 @@ any_rule = st.one_of(
     st.builds(NodeAffinity, sids, st.dictionaries(st.sampled_from(NODES), st.integers(0, 2), min_size=1)),
     st.builds(ResourceAffinity, sids, st.sampled_from(["positive", "negative"]), disable=st.booleans()),
 )
-any_rules = st.lists(any_rule, max_size=5).map(lambda rules: {f"r{number}": rule for number, rule in enumerate(rules)})
+any_rules = st.lists(any_rule, max_size=5).map(lambda rules: name_rules(*rules))
 
 
 @given(any_rules)
@@ -251,10 +256,7 @@ def test_compiling_rules_takes_linear_time() -> None:
 
 
 def test_rules_round_trip() -> None:
-    rules: dict[str, Rule] = {
-        "a": keep_on("xy", "n1=2 n2=1", strict=True),
-        "b": keep_apart("xy", comment="see ticket 17"),
-    }
+    rules = name_rules(keep_on("xy", "n1=2 n2=1", strict=True), keep_apart("xy", comment="see ticket 17"))
     assert rules_of(make_snapshot({RULES: rules})) == rules
     assert rules_of(Snapshot({}, 0)) == {}
 

@@ -1,6 +1,7 @@
 """Every row of the service table fires in a decision over real documents, and sets what it should, and no more."""
 
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Any
 
 import pytest
@@ -15,6 +16,9 @@ from tests.unit.manager.cluster_state import (
     VM,
     WEB,
     ClusterState,
+    cluster_with,
+    event_fields,
+    event_kinds,
     record_fired_rows,
 )
 
@@ -30,13 +34,13 @@ class ServiceCase:
     name: str
     """The id of the row that must fire, without the table's name."""
     before: str | dict[str, Any]
-    """The fields of the record, or only its state."""
+    """The fields of the record, or only its state. By default, the state is that of the row."""
     after: str | dict[str, Any] = ""
     """Empty if the record stays as it is, with its request id."""
+    lrm_result: str = ""
     can_migrate_live: bool = False
     """The service is of a type that can move while it runs, and that is registered with its node."""
     requested_state: str = "started"
-    lrm_result: str = ""
     command: str = ""
     node: str = "online"
     """The state of n1: online, away (for short), lost, off, maintenance, fenced."""
@@ -63,6 +67,14 @@ class ServiceCase:
         return f"service.{self.name}"
 
     @property
+    def old(self) -> dict[str, Any]:
+        return record(SERVICE.by_id[self.row].state) | list_fields(self.before)
+
+    @property
+    def new(self) -> dict[str, Any]:
+        return list_fields(self.after or self.old)
+
+    @property
     def sid(self) -> str:
         return VM if self.can_migrate_live else WEB
 
@@ -73,7 +85,7 @@ class ServiceCase:
             self.mode, self.generation, results, holders={REQUEST_ID: self.holder} if self.holder else {}
         )
         cluster.settings.rebalance_on_start = self.rebalance
-        record = ServiceRecord(**{"node": "n1", "request_id": REQUEST_ID, **list_fields(self.before)})
+        record = ServiceRecord(**{"node": "n1", "request_id": REQUEST_ID, **self.old})
         cluster.add_service(
             self.sid, record, Resource(**{"node": "n1", "state": self.requested_state, **self.resource})
         )
@@ -100,6 +112,11 @@ class ServiceCase:
         return cluster
 
 
+to_stop = partial(ServiceCase, requested_state="stopped")
+to_disable = partial(ServiceCase, requested_state="disabled")
+guest = partial(ServiceCase, can_migrate_live=True)
+
+
 def record(state: str, /, **more: Any) -> dict[str, Any]:
     return {"state": state, **more}
 
@@ -122,55 +139,33 @@ def move_cases(state: str) -> list[ServiceCase]:
         []
         if state == "migrate"
         else [
-            ServiceCase(
-                f"{state}.done_stop",
-                before,
-                record("request_stop", node="n2", **kept),
-                lrm_result="success",
-                requested_state="stopped",
-            ),
-            ServiceCase(
-                f"{state}.registered",
-                before,
-                record("new", node="n2", arrived=True, **kept),
-                lrm_result="success",
-                can_migrate_live=True,
-            ),
+            to_stop(f"{state}.done_stop", before, record("request_stop", node="n2", **kept), "success"),
+            guest(f"{state}.registered", before, record("new", node="n2", arrived=True, **kept), "success"),
         ]
     )
     return [
         *stopped,
-        ServiceCase(
-            f"{state}.done", before, {**arrived, "node": "n2", **kept}, node="maintenance", lrm_result="success"
-        ),
-        ServiceCase(f"{state}.wrong_node", before, refused, lrm_result="wrong_node"),
-        ServiceCase(
-            f"{state}.failed", before, record("started", **stayed, **failed, **interrupted), lrm_result="stuck"
-        ),
-        ServiceCase(
-            f"{state}.failed_stop",
-            before,
-            record("request_stop", **stayed, **failed),
-            lrm_result="ignored",
-            requested_state="disabled",
-        ),
+        ServiceCase(f"{state}.done", before, {**arrived, "node": "n2", **kept}, "success", node="maintenance"),
+        ServiceCase(f"{state}.wrong_node", before, refused, "wrong_node"),
+        ServiceCase(f"{state}.failed", before, record("started", **stayed, **failed, **interrupted), "stuck"),
+        to_disable(f"{state}.failed_stop", before, record("request_stop", **stayed, **failed), "ignored"),
         ServiceCase(f"{state}.lost", before, record("fence", **kept, **moving), node="lost"),
         ServiceCase(f"{state}.wait", before),
         ServiceCase(
-            f"{state}.done",
-            record(state, target="n2", maintenance_node="n2"),
-            {**arrived, "node": "n2"},
-            lrm_result="success",
+            f"{state}.done", record(state, target="n2", maintenance_node="n2"), {**arrived, "node": "n2"}, "success"
         ),
     ]
 
 
 FROZEN = record("freeze", generation=4)
+ARRIVED, OLD_FREEZE, STOP_TRIED = {"arrived": True}, {"generation": 3}, {"stop_tried": True}
+MAY_FENCE = {"fence_if_stuck": True}
 FOLLOWED = {"arrived": True, "followed": True}
 ARRIVED_AT_N2 = record("new", node="n2", arrived=True)
+STARTED_ON_N2 = record("started", node="n2")
 GUEST_ARRIVALS: list[tuple[str, Any, dict[str, Any]]] = [
     ("recovery.registered", "fence", {"node": "fenced"}),
-    ("new.lost", record("new", arrived=True), {"node": "lost"}),
+    ("new.lost", ARRIVED, {"node": "lost"}),
     ("stopped.registered", "stopped", {"resource": {"node": "n2"}}),
 ]
 WAS_STARTED = record("started", failed_nodes=["n2"], **STALE)
@@ -178,81 +173,54 @@ KEPT = {"failed_nodes": ["n2"]}
 
 CASES = [
     *(
-        ServiceCase(f"{state}.follow", state, record("new", node="n2", **FOLLOWED), lrm_result="success", holder="n2")
+        ServiceCase(f"{state}.follow", state, record("new", node="n2", **FOLLOWED), "success", holder="n2")
         for state in ("started", "request_stop", "stopped", "relocate", "request_start_balance")
     ),
-    ServiceCase("new.node_off", record("new", **FOLLOWED), record("started", node="n2"), node="off"),
+    ServiceCase("new.node_off", FOLLOWED, STARTED_ON_N2, node="off"),
     *(
-        ServiceCase("new.wait", record("new", **notes), node=node)
+        ServiceCase("new.wait", notes, node=node)
         for notes, node in ((FOLLOWED, "lost"), (FOLLOWED, "fenced"), ({}, "off"))
     ),
-    ServiceCase("new.start", "new", "started", lrm_result="success"),
-    ServiceCase("new.start", record("new", arrived=True), "started", lrm_result="success", rebalance=True),
+    ServiceCase("new.start", "new", "started", "success"),
+    ServiceCase("new.start", ARRIVED, "started", "success", rebalance=True),
+    *(guest(row, before, ARRIVED_AT_N2, **situation) for row, before, situation in GUEST_ARRIVALS),
     *(
-        ServiceCase(row, before, ARRIVED_AT_N2, can_migrate_live=True, **situation)
-        for row, before, situation in GUEST_ARRIVALS
+        ServiceCase("new.wait", notes, can_migrate_live=is_guest, node="lost")
+        for notes, is_guest in ((FOLLOWED, True), ({}, True), (ARRIVED, False))
     ),
-    *(
-        ServiceCase("new.wait", record("new", **notes), can_migrate_live=is_guest, node="lost")
-        for notes, is_guest in ((FOLLOWED, True), ({}, True), ({"arrived": True}, False))
+    to_disable(
+        "stopped.end_releases", {"released_by": ["n2"]}, "stopped", can_migrate_live=True, keeps_request_id=True
     ),
-    ServiceCase(
-        "stopped.end_releases",
-        record("stopped", released_by=["n2"]),
-        "stopped",
-        can_migrate_live=True,
-        requested_state="disabled",
-        keeps_request_id=True,
-    ),
-    ServiceCase(
-        "new.balance", "new", record("request_start_balance", target="n2"), lrm_result="success", rebalance=True
-    ),
-    ServiceCase("new.stop", "new", "request_stop", lrm_result="success", requested_state="stopped"),
+    ServiceCase("new.balance", "new", record("request_start_balance", target="n2"), "success", rebalance=True),
+    to_stop("new.stop", "new", "request_stop", "success"),
     *(
         ServiceCase(
             "new.found_elsewhere",
             "new",
             record("new", blocked_reported=True),
-            lrm_result="success",
+            "success",
             presence=presence,
             keeps_request_id=True,
         )
         for presence in ("running", "unknown")
     ),
-    ServiceCase("new.start", record("new", arrived=True), "started", lrm_result="success", presence="unknown"),
+    ServiceCase("new.start", ARRIVED, "started", "success", presence="unknown"),
     ServiceCase("new.wait", "new"),
     ServiceCase("new.wait", "new", lrm_result="success", presence=""),
     # ------------------------------------------------------------------------------------------------- to be started
-    ServiceCase("request_start.disarm", record("request_start", **STALE), FROZEN, disarm=True, mode="disarm"),
-    ServiceCase(
-        "request_start.balance",
-        record("request_start", **STALE),
-        record("request_start_balance", target="n2"),
-        rebalance=True,
-    ),
+    ServiceCase("request_start.disarm", STALE, FROZEN, disarm=True, mode="disarm"),
+    ServiceCase("request_start.balance", STALE, record("request_start_balance", target="n2"), rebalance=True),
     ServiceCase("request_start.no_room", "request_start", resource={"memory": "1G"}, small_nodes=("n1", "n2", "n3")),
-    ServiceCase("request_start.start", record("request_start", **STALE), "started"),
-    ServiceCase("request_start_balance.disarm", record("request_start_balance", target="n2"), FROZEN, disarm=True),
+    ServiceCase("request_start.start", STALE, "started"),
+    ServiceCase("request_start_balance.disarm", {"target": "n2"}, FROZEN, disarm=True),
     *move_cases("request_start_balance"),
     # ------------------------------------------------------------------------------------------------------- started
     ServiceCase("started.lost", WAS_STARTED, record("fence", **KEPT), node="lost"),
     ServiceCase("started.disarm", WAS_STARTED, record("freeze", **KEPT, generation=4), disarm=True, mode="disarm"),
     ServiceCase("started.node_offline", WAS_STARTED, node="away", lrm_result="down"),
-    ServiceCase("started.stop", WAS_STARTED, record("request_stop", **KEPT), requested_state="disabled"),
-    ServiceCase(
-        "started.migrate",
-        WAS_STARTED,
-        record("migrate", **KEPT, target="n2"),
-        can_migrate_live=True,
-        command="migrate {sid} n2",
-    ),
-    ServiceCase(
-        "started.relocate",
-        WAS_STARTED,
-        record("relocate", **KEPT, target="n2"),
-        can_migrate_live=True,
-        command="relocate {sid} n2",
-    ),
+    to_disable("started.stop", WAS_STARTED, record("request_stop", **KEPT)),
+    guest("started.migrate", WAS_STARTED, record("migrate", **KEPT, target="n2"), command="migrate {sid} n2"),
+    guest("started.relocate", WAS_STARTED, record("relocate", **KEPT, target="n2"), command="relocate {sid} n2"),
     ServiceCase("started.relocate", WAS_STARTED, record("relocate", **KEPT, target="n2"), command="migrate {sid} n2"),
     ServiceCase(
         "started.command_stop",
@@ -262,50 +230,36 @@ CASES = [
         expected_requested_state="stopped",
     ),
     ServiceCase("started.freeze", WAS_STARTED, record("freeze", **KEPT, generation=4), mode="restart"),
-    ServiceCase(
-        "started.start_elsewhere",
-        record("started", **STALE),
-        record("relocate", target="n2", failed_nodes=["n1"]),
-        lrm_result="failed",
-        can_migrate_live=True,
-    ),
-    ServiceCase(
-        "started.start_elsewhere",
-        record("started", **STALE),
-        record("relocate", target="n2", failed_nodes=["n1"]),
-        lrm_result="wrong_node",
-    ),
+    guest("started.start_elsewhere", STALE, record("relocate", target="n2", failed_nodes=["n1"]), "failed"),
+    ServiceCase("started.start_elsewhere", STALE, record("relocate", target="n2", failed_nodes=["n1"]), "wrong_node"),
     ServiceCase(
         "started.retry",
-        record("started", failed_nodes=["n2", "n3"], failed_cycles=1, **STALE),
+        {"failed_nodes": ["n2", "n3"], "failed_cycles": 1, **STALE},
         record("started", failed_cycles=2, **STALE_DOWN),
-        lrm_result="failed",
+        "failed",
     ),
-    ServiceCase("started.found_down", WAS_STARTED, record("started", **KEPT, **STALE_DOWN), lrm_result="down"),
-    ServiceCase(
-        "started.fence", WAS_STARTED, record("fence", **KEPT), lrm_result="stuck", resource={"fence_if_stuck": True}
-    ),
-    ServiceCase("started.error", WAS_STARTED, record("error", **KEPT), lrm_result="stuck"),
+    ServiceCase("started.found_down", WAS_STARTED, record("started", **KEPT, **STALE_DOWN), "down"),
+    ServiceCase("started.fence", WAS_STARTED, record("fence", **KEPT), "stuck", resource=MAY_FENCE),
+    ServiceCase("started.error", WAS_STARTED, record("error", **KEPT), "stuck"),
     ServiceCase("started.stay", WAS_STARTED, lrm_result="unknown"),
     ServiceCase(
         "started.record_start",
-        record("started", failed_nodes=["n2"], failed_cycles=3),
+        {"failed_nodes": ["n2"], "failed_cycles": 3},
         record("started", running=True),
-        lrm_result="success",
+        "success",
         keeps_request_id=True,
     ),
     ServiceCase(
         "started.pause_move",
         record("migrate", target="n2"),
         record("started", failed_target="n2"),
-        lrm_result="stuck",
+        "stuck",
         node="maintenance",
     ),
-    ServiceCase(
+    guest(
         "started.drain_live",
         WAS_STARTED,
         record("migrate", **KEPT, target="n3", maintenance_node="n1"),
-        can_migrate_live=True,
         node="maintenance",
     ),
     ServiceCase(
@@ -314,96 +268,42 @@ CASES = [
         record("relocate", **KEPT, target="n3", maintenance_node="n1"),  # its start has failed on n2
         node="maintenance",
     ),
-    ServiceCase(
-        "started.move_live",
-        record("started", maintenance_node="n2", **STALE),
-        record("migrate", target="n2", maintenance_node="n2"),
-        can_migrate_live=True,
+    guest(
+        "started.move_live", {"maintenance_node": "n2", **STALE}, record("migrate", target="n2", maintenance_node="n2")
     ),
     ServiceCase(
-        "started.move",
-        record("started", maintenance_node="n2", **STALE),
-        record("relocate", target="n2", maintenance_node="n2"),
+        "started.move", {"maintenance_node": "n2", **STALE}, record("relocate", target="n2", maintenance_node="n2")
     ),
     ServiceCase("started.stay", WAS_STARTED),
     # -------------------------------------------------------------------------------------------------- to be stopped
-    ServiceCase(
-        "request_stop.done",
-        record("request_stop", **STALE),
-        "stopped",
-        lrm_result="success",
-        requested_state="stopped",
-    ),
-    ServiceCase(
-        "request_stop.fence",
-        record("request_stop", **STALE),
-        "fence",
-        lrm_result="stuck",
-        requested_state="stopped",
-        resource={"fence_if_stuck": True},
-    ),
-    ServiceCase(
-        "relocate.fence",
-        record("relocate", target="n2"),
-        "fence",
-        lrm_result="stuck",
-        resource={"fence_if_stuck": True},
-    ),
-    ServiceCase(
-        "request_stop.stuck",
-        record("request_stop", **STALE),
-        record("error", stop_tried=True),
-        lrm_result="stuck",
-        requested_state="disabled",
-    ),
-    ServiceCase(
-        "request_stop.retry",
-        record("request_stop", failed_stops=1),
-        record("request_stop", failed_stops=2),
-        lrm_result="stuck",
-    ),
-    ServiceCase(
-        "request_stop.failed",
-        record("request_stop", **STALE),
-        "error",
-        lrm_result="stuck",
-        requested_state="stopped",
-    ),
-    ServiceCase("request_stop.lost", record("request_stop", **STALE), "fence", node="lost", requested_state="stopped"),
-    ServiceCase("request_stop.freeze", "request_stop", FROZEN, mode="restart", requested_state="stopped"),
-    ServiceCase("request_stop.freeze", "request_stop", FROZEN, disarm=True, requested_state="stopped"),
-    ServiceCase("request_stop.wait", record("request_stop", **STALE), requested_state="stopped"),
+    to_stop("request_stop.done", STALE, "stopped", "success"),
+    to_stop("request_stop.fence", STALE, "fence", "stuck", resource=MAY_FENCE),
+    ServiceCase("relocate.fence", {"target": "n2"}, "fence", "stuck", resource=MAY_FENCE),
+    to_disable("request_stop.stuck", STALE, record("error", stop_tried=True), "stuck"),
+    ServiceCase("request_stop.retry", {"failed_stops": 1}, record("request_stop", failed_stops=2), "stuck"),
+    to_stop("request_stop.failed", STALE, "error", "stuck"),
+    to_stop("request_stop.lost", STALE, "fence", node="lost"),
+    to_stop("request_stop.freeze", "request_stop", FROZEN, mode="restart"),
+    to_stop("request_stop.freeze", "request_stop", FROZEN, disarm=True),
+    to_stop("request_stop.wait", STALE),
     # ------------------------------------------------------------------------------------------------------- stopped
-    ServiceCase(
-        "stopped.configured_elsewhere",
-        "stopped",
-        record("stopped", node="n2"),
-        requested_state="stopped",
-        resource={"node": "n2"},
-    ),
+    to_stop("stopped.configured_elsewhere", "stopped", record("stopped", node="n2"), resource={"node": "n2"}),
     ServiceCase("stopped.disarm_lost", "stopped", disarm=True, node="away"),
-    ServiceCase("stopped.disarm_lost", "stopped", disarm=True, requested_state="disabled", node="lost"),
-    ServiceCase("stopped.disarm", "stopped", FROZEN, disarm=True, requested_state="stopped"),
-    ServiceCase(
+    to_disable("stopped.disarm_lost", "stopped", disarm=True, node="lost"),
+    to_stop("stopped.disarm", "stopped", FROZEN, disarm=True),
+    to_stop(
         "stopped.migrate",
         "stopped",
         record("migrate", target="n2", is_cold_move=True),
         can_migrate_live=True,
-        requested_state="stopped",
         command="migrate {sid} n2",
     ),
-    ServiceCase(
-        "stopped.relocate",
-        "stopped",
-        record("relocate", target="n2"),
-        requested_state="stopped",
-        command="migrate {sid} n2",
-    ),
-    ServiceCase("stopped.disabled", "stopped", requested_state="disabled", node="lost"),
-    ServiceCase("stopped.lost", "stopped", "fence", requested_state="stopped", node="lost"),
-    ServiceCase("stopped.start", record("stopped", failed_nodes=["n2"], failed_cycles=3), "started"),
-    ServiceCase("stopped.freeze", "stopped", FROZEN, requested_state="stopped", mode="restart"),
-    ServiceCase("stopped.stay", "stopped", requested_state="stopped"),
+    to_stop("stopped.relocate", "stopped", record("relocate", target="n2"), command="migrate {sid} n2"),
+    to_disable("stopped.disabled", "stopped", node="lost"),
+    to_stop("stopped.lost", "stopped", "fence", node="lost"),
+    ServiceCase("stopped.start", {"failed_nodes": ["n2"], "failed_cycles": 3}, "started"),
+    to_stop("stopped.freeze", "stopped", FROZEN, mode="restart"),
+    to_stop("stopped.stay", "stopped"),
     # -------------------------------------------------------------------------------------------------------- moving
     *move_cases("migrate"),
     *move_cases("relocate"),
@@ -418,44 +318,27 @@ CASES = [
     ),
     ServiceCase(
         "freeze.take_back",
-        record("freeze", generation=4, handed_over=True),
+        {"generation": 4, "handed_over": True},
         record("new", node="n2", followed=True),
         resource={"node": "n2"},
     ),
-    ServiceCase(
-        "freeze.take_back", record("freeze", generation=4, handed_over=True), record("new", followed=True), node="off"
-    ),
-    ServiceCase("freeze.node_off", FROZEN, record("started", node="n2"), mode="restart", node="off"),
-    ServiceCase(
-        "freeze.not_returned",
-        record("freeze", generation=3),
-        record("started", node="n2"),
-        mode="restart",
-        node="overdue",
-        lrm_result="success",
-    ),
-    ServiceCase("freeze.acknowledge", record("freeze", generation=3), FROZEN, mode="restart"),
-    ServiceCase("freeze.acknowledge", record("freeze", generation=3), FROZEN, mode="disarm", disarm=True),
-    ServiceCase("freeze.thaw", record("freeze", generation=3), "started"),
-    ServiceCase("freeze.thaw_stop", record("freeze", generation=3), "request_stop", requested_state="disabled"),
+    ServiceCase("freeze.take_back", {"generation": 4, "handed_over": True}, record("new", followed=True), node="off"),
+    ServiceCase("freeze.node_off", FROZEN, STARTED_ON_N2, mode="restart", node="off"),
+    ServiceCase("freeze.not_returned", OLD_FREEZE, STARTED_ON_N2, "success", mode="restart", node="overdue"),
+    ServiceCase("freeze.acknowledge", OLD_FREEZE, FROZEN, mode="restart"),
+    ServiceCase("freeze.acknowledge", OLD_FREEZE, FROZEN, mode="disarm", disarm=True),
+    ServiceCase("freeze.thaw", OLD_FREEZE, "started"),
+    to_disable("freeze.thaw_stop", OLD_FREEZE, "request_stop"),
     ServiceCase("freeze.stay", FROZEN, mode="restart"),
     ServiceCase("freeze.stay", FROZEN, disarm=True),
     ServiceCase("freeze.stay", FROZEN, mode="idle", node="lost"),
     # ------------------------------------------------------------------------------------------------------- fencing
-    ServiceCase(
-        "fence.moved_live", record("fence", target="n2"), record("new", node="n2", arrived=True), node="fenced"
-    ),
-    ServiceCase(
-        "fence.fenced",
-        record("fence", **STALE),
-        record("recovery", blocked_reported=True),
-        node="fenced",
-        has_no_target=True,
-    ),
+    ServiceCase("fence.moved_live", {"target": "n2"}, ARRIVED_AT_N2, node="fenced"),
+    ServiceCase("fence.fenced", STALE, record("recovery", blocked_reported=True), node="fenced", has_no_target=True),
     ServiceCase("fence.wait", "fence", node="lost"),
-    ServiceCase("recovery.start", record("fence", **STALE), record("started", node="n2"), node="fenced"),
-    ServiceCase("recovery.stop", "recovery", record("request_stop", node="n2"), node="lost", requested_state="stopped"),
-    ServiceCase("recovery.disabled", "recovery", "stopped", requested_state="disabled", has_no_target=True),
+    ServiceCase("recovery.start", record("fence", **STALE), STARTED_ON_N2, node="fenced"),
+    to_stop("recovery.stop", "recovery", record("request_stop", node="n2"), node="lost"),
+    to_disable("recovery.disabled", "recovery", "stopped", has_no_target=True),
     ServiceCase(
         "recovery.blocked",
         "recovery",
@@ -463,21 +346,13 @@ CASES = [
         has_no_target=True,
         keeps_request_id=True,
     ),
-    ServiceCase("recovery.wait", record("recovery", blocked_reported=True), has_no_target=True),
+    ServiceCase("recovery.wait", {"blocked_reported": True}, has_no_target=True),
     # --------------------------------------------------------------------------------------------------------- error
-    ServiceCase(
-        "error.disabled", record("error", failed_nodes=["n1", "n2"]), "request_stop", requested_state="disabled"
-    ),
-    ServiceCase(
-        "error.changed",
-        record("error", stop_tried=True),
-        "error",
-        requested_state="stopped",
-        keeps_request_id=True,
-    ),
-    ServiceCase("error.stay", record("error", stop_tried=True), requested_state="disabled"),
-    ServiceCase("error.stay", record("error", **STALE), lrm_result="success"),
-    ServiceCase("error.lost", record("error", stop_tried=True), "fence", node="lost"),
+    to_disable("error.disabled", {"failed_nodes": ["n1", "n2"]}, "request_stop"),
+    to_stop("error.changed", STOP_TRIED, "error", keeps_request_id=True),
+    to_disable("error.stay", STOP_TRIED),
+    ServiceCase("error.stay", STALE, lrm_result="success"),
+    ServiceCase("error.lost", STOP_TRIED, "fence", node="lost"),
 ]
 
 
@@ -497,13 +372,13 @@ def test_row_fires_with_the_expected_result(case: ServiceCase) -> None:
     assert made.pop("has_moved", False) == has_left
     assert made.pop("released_by", []) == (["n1"] if is_recovered else [])
     assert made.pop("recovered", False) == is_recovered
-    assert made == {"node": "n1", **list_fields(case.after or case.before)}
+    assert made == {"node": "n1", **case.new}
     assert (request_id == REQUEST_ID) == (case.keeps_request_id or not case.after)
     assert (resource.node, resource.state) == (made["node"], case.expected_requested_state or case.requested_state)
 
 
 def test_every_row_of_the_service_table_has_a_case() -> None:
-    assert sorted(set(SERVICE.by_id) - {case.row for case in CASES}) == []
+    assert set(SERVICE.by_id) <= {case.row for case in CASES}
 
 
 @each_case
@@ -520,10 +395,11 @@ def test_outcomes_of_other_requests_change_nothing(case: ServiceCase) -> None:
 
 @each_case
 def test_change_of_state_is_reported(case: ServiceCase) -> None:
-    changes = [each.fields for each in case.build_cluster().decide().events if each.kind == "service_state"]
-    path = [list_fields(case.before)["state"], *(fields["to"] for fields in changes if fields["sid"] == case.sid)]
-    assert [fields["from"] for fields in changes if fields["sid"] == case.sid] == path[:-1]
-    assert path[-1] == list_fields(case.after or case.before)["state"]
+    changes = event_fields(case.build_cluster().decide(), "service_state")
+    own = [fields for fields in changes if fields["sid"] == case.sid]
+    path = [case.old["state"], *(fields["to"] for fields in own)]
+    assert [fields["from"] for fields in own] == path[:-1]
+    assert path[-1] == case.new["state"]
 
 
 def test_case_fails_without_its_row() -> None:
@@ -537,30 +413,28 @@ def test_case_fails_without_its_row() -> None:
 @pytest.mark.parametrize("is_cleanup", [False, True])
 @pytest.mark.parametrize("fence_if_stuck", [False, True])
 def test_failed_cleanup_may_fence_but_a_failed_monitor_never_does(is_cleanup: bool, fence_if_stuck: bool) -> None:
-    cluster = ClusterState()
-    cluster.add_service(WEB, ServiceRecord("started", "n1", "1"), Resource("n1", fence_if_stuck=fence_if_stuck))
+    cluster = cluster_with("started", "n1", "1", resource=Resource("n1", fence_if_stuck=fence_if_stuck))
     cluster.lrms["n1"].results["1"] = "unknown"
     cluster.lrms["n1"].problems[WEB] = Problem("no route", 1.0, is_cleanup=is_cleanup)
-    is_fenced = any(event.kind == "fence_started" for event in cluster.decide().events)
+    is_fenced = "fence_started" in event_kinds(cluster.decide())
     assert is_fenced == (is_cleanup and fence_if_stuck)
 
 
 def test_releases_last_until_the_service_runs() -> None:
-    def step(before: ServiceRecord) -> ServiceRecord:
-        cluster = ClusterState()
-        cluster.add_service(WEB, before, Resource("n1"))
-        cluster.lrms["n1"].results["1"] = "success"
-        return cluster.decide_status().services[WEB]
+    def step(state: str, **fields: Any) -> list[str]:
+        cluster = cluster_with(state, **fields)
+        cluster.lrms["n1"].results[REQUEST_ID] = "success"
+        return cluster.decide_status().services[WEB].released_by
 
-    assert step(ServiceRecord("relocate", "n1", "1", "n2", released_by=["n2", "n3"])).released_by == ["n3"]
-    assert step(ServiceRecord("request_stop", "n1", "1", released_by=["n2"])).released_by == ["n2"]
-    assert step(ServiceRecord("started", "n1", "1", released_by=["n2"])).released_by == []
+    assert step("relocate", target="n2", released_by=["n2", "n3"]) == ["n3"]
+    assert step("request_stop", released_by=["n2"]) == ["n2"]
+    assert step("started", released_by=["n2"]) == []
 
 
 def test_guests_that_are_recovered_together_are_spread() -> None:
     cluster = ClusterState()
     for number in range(100, 104):
-        cluster.add_service(f"vm:{number}", ServiceRecord("fence", "n1", str(number)), Resource("n1"))
+        cluster.add(f"vm:{number}", "fence", "n1", str(number))
     cluster.fence("n1")
     records = cluster.decide_status().services.values()
     assert sorted((record.state, record.node) for record in records) == [("new", "n2")] * 2 + [("new", "n3")] * 2

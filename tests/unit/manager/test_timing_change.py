@@ -23,7 +23,7 @@ from hacore.core.protocol.locks import MANAGER_LOCK_KEY, Lock
 from tests.unit.manager.cluster_state import make_snapshot
 
 NODES = ["n1", "n2", "n3"]
-SLOW = Timing(round_s=10.0)
+DEFAULT, SLOW = Timing(), Timing(round_s=10.0)
 seconds = st.floats(0.1, 20.0)
 timings = st.builds(
     Timing, round_s=seconds, call_timeout_s=seconds, hardware_s=seconds, missed_rounds=st.integers(1, 4)
@@ -33,7 +33,7 @@ timings = st.builds(
 class Cluster:
     """Three nodes with a service each."""
 
-    def __init__(self, old: Timing, target: Timing) -> None:
+    def __init__(self, target: Timing = SLOW, old: Timing = DEFAULT) -> None:
         self.in_use, self.target = dict.fromkeys(NODES, old), target
         services = {f"proc:{node}": ServiceRecord("started", node, "1") for node in NODES}
         self.status = Status(nodes=dict.fromkeys(NODES, "online"), services=services)
@@ -51,6 +51,10 @@ class Cluster:
         }
         return TimingChange(make_snapshot(values))
 
+    def set_state(self, node: str, state: str) -> None:
+        """Change the state of the node's service."""
+        self.status.services[f"proc:{node}"] = ServiceRecord(state, node, "2")
+
     def restart_due_nodes(self) -> list[str]:
         change = self.change
         due = [node for node in NODES if change.is_restart_due(node)]
@@ -61,7 +65,7 @@ class Cluster:
 @pytest.mark.thorough
 @given(old=timings, abandoned=timings, steps=st.integers(0, 5), target=timings)
 def test_nodes_reach_the_target_and_always_coexist(old: Timing, abandoned: Timing, steps: int, target: Timing) -> None:
-    cluster = Cluster(old, abandoned)
+    cluster = Cluster(abandoned, old)
     for wanted in [abandoned] * steps + [target] * 2 * len(NODES):
         cluster.target = wanted
         assert len(cluster.restart_due_nodes()) <= 1
@@ -74,14 +78,14 @@ def test_nodes_reach_the_target_and_always_coexist(old: Timing, abandoned: Timin
 
 def test_only_a_large_change_needs_a_second_restart() -> None:
     for target, order in (Timing(reboot_s=60), NODES), (SLOW, [*NODES, "n1", "n2"]):
-        cluster = Cluster(Timing(), target)
+        cluster = Cluster(target)
         assert [node for _ in range(9) for node in cluster.restart_due_nodes()] == order
 
 
 def test_node_that_does_not_resume_stops_the_change_and_is_reverted_first() -> None:
-    cluster = Cluster(Timing(), Timing(hardware_s=900))
+    cluster = Cluster(Timing(hardware_s=900))
     assert cluster.restart_due_nodes() + cluster.restart_due_nodes() == ["n1", "n2"]
-    cluster.status.services["proc:n2"] = ServiceRecord("freeze", "n2", "2")
+    cluster.set_state("n2", "freeze")
     assert cluster.restart_due_nodes() == []
     assert cluster.change.describe().endswith("on n3: n2 has not resumed its services yet")
     cluster.target = Timing()
@@ -89,19 +93,19 @@ def test_node_that_does_not_resume_stops_the_change_and_is_reverted_first() -> N
 
 
 def test_node_that_is_off_delays_nothing() -> None:
-    cluster = Cluster(Timing(), SLOW)
+    cluster = Cluster()
     cluster.status.nodes["n1"] = "unknown"
     assert cluster.change.is_restart_due("n2")
     assert cluster.change.pending == ["n2", "n3"]
 
 
 def test_longer_call_timeout_applies_at_the_first_start() -> None:
-    assert Cluster(Timing(), Timing(round_s=10, call_timeout_s=3)).change.next_timing("n1").call_timeout_s == 3
+    assert Cluster(Timing(round_s=10, call_timeout_s=3)).change.next_timing("n1").call_timeout_s == 3
 
 
 def test_obstacles_are_named() -> None:
-    failed, disarmed, older = (Cluster(Timing(), SLOW) for _ in range(3))
-    failed.status.services["proc:n1"] = ServiceRecord("error", "n1", "2")
+    failed, disarmed, older = (Cluster() for _ in range(3))
+    failed.set_state("n1", "error")
     disarmed.status.disarm = Disarm("freeze", "disarmed")
     del older.in_use["n3"]
     for cluster, text in (
@@ -115,7 +119,7 @@ def test_obstacles_are_named() -> None:
 
 def test_change_pauses_while_the_cluster_is_shut_down() -> None:
     """A restart would freeze the services that the shutdown must stop."""
-    cluster = Cluster(Timing(), SLOW)
+    cluster = Cluster()
     cluster.status.shutdown = True
     assert cluster.restart_due_nodes() == []
     assert "the cluster is shut down" in cluster.change.describe()
@@ -124,20 +128,20 @@ def test_change_pauses_while_the_cluster_is_shut_down() -> None:
 
 
 def test_service_that_waits_for_room_delays_nothing() -> None:
-    cluster = Cluster(Timing(), SLOW)
-    cluster.status.services["proc:n1"] = ServiceRecord("request_start", "n1", "2")
+    cluster = Cluster()
+    cluster.set_state("n1", "request_start")
     assert cluster.restart_due_nodes() == ["n1"]
 
 
 def test_update_is_not_interrupted_in_a_cluster_without_services() -> None:
-    cluster = Cluster(Timing(), SLOW)
+    cluster = Cluster()
     cluster.status.services.clear()
     cluster.update = Update("n2")
     assert cluster.restart_due_nodes() == ["n1", "n3"]
 
 
 def test_node_that_is_off_with_frozen_services_is_named() -> None:
-    cluster = Cluster(Timing(), SLOW)
+    cluster = Cluster()
     cluster.status.nodes["n2"] = "unknown"
-    cluster.status.services["proc:n2"] = ServiceRecord("freeze", "n2", "2")
+    cluster.set_state("n2", "freeze")
     assert "n2 is not online" in cluster.change.describe()

@@ -7,7 +7,54 @@ from typing import Any
 from msgspec.structs import replace
 
 from hacore.core.protocol.table import Action, Fact, FactSource, Guard, Row, Scope, Table
-from hacore.core.protocol.tables import GRANTED, HEARTBEAT, QUORATE, crm_table, lrm_table
+from hacore.core.protocol.tables import GRANTED, HEARTBEAT, QUORATE
+from hacore.core.protocol.tables.crm_table import (
+    AGENT_LOCK_SEEN,
+    CHANGES_NEEDED,
+    FENCE_LOCK_DUE,
+    LOCK_EXPIRED,
+    LOCK_UNTOUCHED,
+    MANAGER_LOCK_SEEN,
+    MARK_WRITTEN,
+    POWER_OFF,
+    POWER_OFF_DUE,
+    POWERED_OFF,
+    TAKE_AGENT_LOCK,
+    TAKE_MANAGER_LOCK,
+    TOKEN_CURRENT,
+)
+from hacore.core.protocol.tables.lrm_table import (
+    ACCEPTED,
+    ALL_STOPPED,
+    CHOOSE_STOP,
+    CHOOSE_UPKEEP,
+    CLOSE_WATCHDOG,
+    FENCE_REQUESTED,
+    FROZEN_SERVICES,
+    IDLE_TIMEOUT,
+    JOB_READY,
+    KEEP_ALIVE,
+    KILL_SERVICES,
+    LOCK_AVAILABLE,
+    LOCK_OWNED,
+    MODE_ACTIVE,
+    MODE_FACTS,
+    NO_FENCE_MARK,
+    NOTHING_LEFT,
+    OPEN_WATCHDOG,
+    PUBLISH,
+    RELEASABLE,
+    RELEASE_LOCK,
+    RENEW_LOCK,
+    SET_MODE_ACTIVE,
+    SPAWN_WORKER,
+    STATUS_UNCHANGED,
+    STOP_DUE,
+    STOP_READY,
+    TAKE_LOCK,
+    UPKEEP_READY,
+    WORKER_RUNNING,
+)
 
 Problems = list[str]
 """The rows that violate a property."""
@@ -41,6 +88,15 @@ def _negate_fact(guard: Guard, fact: Fact) -> Guard:
 def rows_into(table: Table, state: str) -> list[Row]:
     """The rows that lead into a state from another one."""
     return [row for row in table.rows if row.target == state != row.state]
+
+
+def rows_with(table: Table, action: Action) -> list[Row]:
+    return [row for row in table.rows if action in row.do]
+
+
+def follows(table: Table, row: Row, *actions: Action) -> bool:
+    """Whether each row into the state of this row has one of the actions."""
+    return all({*actions} & {*before.do} for before in rows_into(table, row.state))
 
 
 def reachable_states(
@@ -95,34 +151,28 @@ def find_undocumented_names(table: Table) -> Problems:
 
 def is_guarded(row: Row) -> bool:
     """Whether the row fires only if the watchdog has accepted the deadline of a granted lock request."""
-    return row.state.endswith(".deadline_answered") and requires_any(row, lrm_table.ACCEPTED)
+    return row.state.endswith(".deadline_answered") and requires_any(row, ACCEPTED)
 
 
 def find_feeds_without_lock(table: Table) -> Problems:
     """Rows that move the deadline, or lead to where it counts as moved, other than by a granted lock request."""
-    feeding = {row.target for row in table.rows if lrm_table.KEEP_ALIVE in row.do}
+    feeding = {row.target for row in rows_with(table, KEEP_ALIVE)}
     return [
         row.id
         for row in table.rows
         if row.target in feeding | {"active.deadline_answered", "maintenance.deadline_answered"}
-        and not (
-            lrm_table.KEEP_ALIVE in row.do
-            and requires_any(row, GRANTED)
-            and all(
-                {lrm_table.TAKE_LOCK, lrm_table.RENEW_LOCK} & {*before.do} for before in rows_into(table, row.state)
-            )
-        )
+        and not (KEEP_ALIVE in row.do and requires_any(row, GRANTED) and follows(table, row, TAKE_LOCK, RENEW_LOCK))
     ]
 
 
 def find_unguarded(table: Table, action: Action) -> Problems:
     """Rows with this action that a round can reach without being guarded in it."""
     unguarded = reachable_states(table, round_start_states(table), is_excluded=is_guarded)
-    return [row.id for row in table.rows if action in row.do and row.state in unguarded]
+    return [row.id for row in rows_with(table, action) if row.state in unguarded]
 
 
 def is_stop_without_store(row: Row) -> bool:
-    return requires_any(row, lrm_table.STOP_DUE) and row.do == (lrm_table.CHOOSE_STOP,)
+    return requires_any(row, STOP_DUE) and row.do == (CHOOSE_STOP,)
 
 
 def find_spawns_on_stale_read(table: Table) -> Problems:
@@ -134,15 +184,15 @@ def find_spawns_on_stale_read(table: Table) -> Problems:
 
     def is_upkeep(row: Row) -> bool:
         extended = all(is_guarded(earlier) or earlier.state == row.target for earlier in rows_into(table, row.state))
-        return extended and requires_any(row, lrm_table.UPKEEP_READY) and row.do == (lrm_table.CHOOSE_UPKEEP,)
+        return extended and requires_any(row, UPKEEP_READY) and row.do == (CHOOSE_UPKEEP,)
 
-    spawning = {row.state for row in table.rows if lrm_table.SPAWN_WORKER in row.do}
+    spawning = {row.state for row in rows_with(table, SPAWN_WORKER)}
     return [
         row.id
         for state in sorted(spawning)
         for row in rows_into(table, state)
         if not is_upkeep(row) and not is_stop_without_store(row)
-        if not requires_any(row, lrm_table.JOB_READY, lrm_table.STOP_READY) or QUORATE not in table.facts_of(row.state)
+        if not requires_any(row, JOB_READY, STOP_READY) or QUORATE not in table.facts_of(row.state)
     ]
 
 
@@ -151,7 +201,7 @@ def find_work_before_mark_check(table: Table) -> Problems:
     wrong = []
     for state in ("active.working", "maintenance.working", "lost_agent_lock"):
         blind, marked, *_ = table.by_state[state]
-        if not (blind.guard == ~QUORATE and marked.guard == lrm_table.FENCE_REQUESTED):
+        if not (blind.guard == ~QUORATE and marked.guard == FENCE_REQUESTED):
             wrong.append(state)
         targets = (".extending", ".killing") if state == "lost_agent_lock" else (".round_done", ".round_done")
         rows = zip((blind, marked), targets, strict=True)
@@ -161,49 +211,39 @@ def find_work_before_mark_check(table: Table) -> Problems:
 
 def find_active_published_elsewhere(table: Table) -> Problems:
     shown = table.states_by_name
-    return [
-        row.id for row in table.rows if lrm_table.SET_MODE_ACTIVE in row.do and shown[row.state].public_name != "active"
-    ]
+    return [row.id for row in rows_with(table, SET_MODE_ACTIVE) if shown[row.state].public_name != "active"]
 
 
 def find_unjustified_closes(table: Table) -> Problems:
     """Rows that close the watchdog other than after a decision that allows it, a refused lock or a verified kill."""
     wrong = []
-    for row in table.rows:
-        if lrm_table.CLOSE_WATCHDOG not in row.do:
-            continue
-        refused = table.states_by_name[row.state].public_name == "wait_for_agent_lock" and all(
-            {*before.do} & {lrm_table.TAKE_LOCK} for before in rows_into(table, row.state)
+    for row in rows_with(table, CLOSE_WATCHDOG):
+        refused = table.states_by_name[row.state].public_name == "wait_for_agent_lock" and follows(
+            table, row, TAKE_LOCK
         )
-        killed = requires_any(row, lrm_table.NOTHING_LEFT) and all(
-            lrm_table.KILL_SERVICES in before.do for before in rows_into(table, row.state)
-        )
+        killed = requires_any(row, NOTHING_LEFT) and follows(table, row, KILL_SERVICES)
         if not refused and not killed:
             wrong += [before.id for before in rows_into(table, row.state) if not _may_release(before)]
     return wrong
 
 
 def _may_release(row: Row) -> bool:
-    idle = requires_any(row, lrm_table.IDLE_TIMEOUT)  # which holds with no worker only: the table assumes it
-    return idle or (
-        requires_any(row, lrm_table.RELEASABLE, lrm_table.ALL_STOPPED) and forbids(row, lrm_table.WORKER_RUNNING)
-    )
+    idle = requires_any(row, IDLE_TIMEOUT)  # which holds with no worker only: the table assumes it
+    return idle or (requires_any(row, RELEASABLE, ALL_STOPPED) and forbids(row, WORKER_RUNNING))
 
 
 def find_exits_while_active(table: Table) -> Problems:
     """Rows that release frozen services although mode active is published: the master may thaw them at any time."""
-    published = {fact: fact == lrm_table.MODE_ACTIVE for fact in lrm_table.MODE_FACTS}
+    published = {fact: fact == MODE_ACTIVE for fact in MODE_FACTS}
     settled = published | {
-        lrm_table.FROZEN_SERVICES: True,
-        lrm_table.RELEASABLE: True,
-        lrm_table.WORKER_RUNNING: False,
-        lrm_table.FENCE_REQUESTED: False,
+        FROZEN_SERVICES: True,
+        RELEASABLE: True,
+        WORKER_RUNNING: False,
+        FENCE_REQUESTED: False,
     }
-    closing = {row.state for row in table.rows if lrm_table.CLOSE_WATCHDOG in row.do}
+    closing = {row.state for row in rows_with(table, CLOSE_WATCHDOG)}
     wrong = set()
-    for state in {
-        row.state for row in table.rows if row.target in closing and lrm_table.RELEASABLE in {*row.guard.facts()}
-    }:
+    for state in {row.state for row in table.rows if row.target in closing and RELEASABLE in {*row.guard.facts()}}:
         free = [fact for fact in table.facts_of(state) if fact not in settled]
         for values in product((False, True), repeat=len(free)):
             case = {fact: False for guard in table.assumptions for fact in guard.facts()}
@@ -218,35 +258,30 @@ def find_releases_before_close(table: Table) -> Problems:
     """Rows that free the lock while the watchdog is still armed, so that it would reset a healthy node."""
 
     def closed(before: Row) -> bool:
-        return lrm_table.CLOSE_WATCHDOG in before.do or before.state == "wait_for_agent_lock"
+        return CLOSE_WATCHDOG in before.do or before.state == "wait_for_agent_lock"
 
     return [
         row.id
-        for row in table.rows
-        if lrm_table.RELEASE_LOCK in row.do and not all(closed(before) for before in rows_into(table, row.state))
+        for row in rows_with(table, RELEASE_LOCK)
+        if not all(closed(before) for before in rows_into(table, row.state))
     ]
 
 
 def find_unconditional_lock_requests(table: Table) -> Problems:
     """Lock requests that do not check the owner or, for a new token, the fence mark."""
     given = {
-        lrm_table.TAKE_LOCK: {lrm_table.LOCK_AVAILABLE, lrm_table.NO_FENCE_MARK},
-        lrm_table.RENEW_LOCK: {lrm_table.LOCK_OWNED},
-        lrm_table.RELEASE_LOCK: {lrm_table.LOCK_OWNED},
-        lrm_table.PUBLISH: {lrm_table.STATUS_UNCHANGED},
+        TAKE_LOCK: {LOCK_AVAILABLE, NO_FENCE_MARK},
+        RENEW_LOCK: {LOCK_OWNED},
+        RELEASE_LOCK: {LOCK_OWNED},
+        PUBLISH: {STATUS_UNCHANGED},
     }
     return [row.id for row in table.rows for action in row.do if not given.get(action, set()) <= {*row.given}]
 
 
 def find_unarmed_lock_requests(table: Table) -> Problems:
     """Rows of the waiting LRM that request the lock before the multiplexer has accepted the client."""
-    wait = [row for row in table.rows if lrm_table.TAKE_LOCK in row.do and row.state.startswith("wait")]
-    return [
-        row.id
-        for row in wait
-        if not requires_any(row, lrm_table.ACCEPTED)
-        or not all(lrm_table.OPEN_WATCHDOG in r.do for r in rows_into(table, row.state))
-    ]
+    wait = [row for row in rows_with(table, TAKE_LOCK) if row.state.startswith("wait")]
+    return [row.id for row in wait if not requires_any(row, ACCEPTED) or not follows(table, row, OPEN_WATCHDOG)]
 
 
 # --------------------------------------------------------------------------------------------- properties of the CRM
@@ -261,34 +296,30 @@ def find_writes_without_token(table: Table) -> Problems:
         and row.effect
         and row.effect.scope is Scope.STORE
         and row.effect is not HEARTBEAT
-        and crm_table.TOKEN_CURRENT not in row.given
+        and TOKEN_CURRENT not in row.given
     ]
 
 
 def find_fences_without_mark(table: Table) -> Problems:
     """Rows that take a node's lock without checking that the node is marked and its lock unchanged."""
-    looks = {"master.fencing": crm_table.AGENT_LOCK_SEEN, "master.claiming": crm_table.LOCK_UNTOUCHED}
-    return [
-        row.id
-        for row in table.rows
-        if crm_table.TAKE_AGENT_LOCK in row.do and not {crm_table.MARK_WRITTEN, looks[row.state]} <= {*row.given}
-    ]
+    looks = {"master.fencing": AGENT_LOCK_SEEN, "master.claiming": LOCK_UNTOUCHED}
+    return [row.id for row in rows_with(table, TAKE_AGENT_LOCK) if not {MARK_WRITTEN, looks[row.state]} <= {*row.given}]
 
 
 def find_fences_before_write(table: Table) -> Problems:
     """Pending changes must be written before a node to fence is chosen."""
     rows = [row.guard for row in table.by_state["master.deciding"]]
-    order = [crm_table.CHANGES_NEEDED, crm_table.FENCE_LOCK_DUE, crm_table.POWERED_OFF, crm_table.POWER_OFF_DUE]
+    order = [CHANGES_NEEDED, FENCE_LOCK_DUE, POWERED_OFF, POWER_OFF_DUE]
     return [] if [guard for guard in rows if guard in order] == order else ["master.deciding"]
 
 
 def find_undecided_power_offs(table: Table) -> Problems:
     """Rows that lead to a power-off without the decision that a power-off is due."""
-    shooting = {row.state for row in table.rows if crm_table.POWER_OFF in row.do}
+    shooting = {row.state for row in rows_with(table, POWER_OFF)}
     return [
         row.id
         for row in table.rows
-        if row.target in shooting and (row.guard, row.state) != (crm_table.POWER_OFF_DUE, "master.deciding")
+        if row.target in shooting and (row.guard, row.state) != (POWER_OFF_DUE, "master.deciding")
     ]
 
 
@@ -300,9 +331,7 @@ def find_masters_without_lock(table: Table) -> Problems:
         for row in table.rows
         if row.target in is_master
         and row.state not in is_master
-        and not (
-            requires_any(row, GRANTED) and all(crm_table.TAKE_MANAGER_LOCK in r.do for r in rows_into(table, row.state))
-        )
+        and not (requires_any(row, GRANTED) and follows(table, row, TAKE_MANAGER_LOCK))
     ]
 
 
@@ -310,9 +339,8 @@ def find_premature_campaigns(table: Table) -> Problems:
     """Rows that try to take a manager lock that has not expired, or may have changed since."""
     return [
         row.id
-        for row in table.rows
-        if crm_table.TAKE_MANAGER_LOCK in row.do
-        and not (requires_any(row, crm_table.LOCK_EXPIRED) and crm_table.MANAGER_LOCK_SEEN in row.given)
+        for row in rows_with(table, TAKE_MANAGER_LOCK)
+        if not (requires_any(row, LOCK_EXPIRED) and MANAGER_LOCK_SEEN in row.given)
     ]
 
 
@@ -326,9 +354,9 @@ def find_unconfirmed_masters(table: Table) -> Problems:
 
 def find_unguarded_spawns(table: Table) -> Problems:
     """Only a stop for a shutdown may begin after a renewal has failed."""
-    unguarded = (table.by_id[id_] for id_ in find_unguarded(table, lrm_table.SPAWN_WORKER))
+    unguarded = (table.by_id[id_] for id_ in find_unguarded(table, SPAWN_WORKER))
     return [row.id for row in unguarded if not all(map(is_stop_without_store, rows_into(table, row.state)))]
 
 
 def find_unguarded_active(table: Table) -> Problems:
-    return find_unguarded(table, lrm_table.SET_MODE_ACTIVE)
+    return find_unguarded(table, SET_MODE_ACTIVE)

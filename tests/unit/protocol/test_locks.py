@@ -30,6 +30,10 @@ def change_lock(lock: Lock, how: str, owner: str) -> Lock:
     return lock.renew() if how == "renewed" else lock.release()
 
 
+def read_back(lock: Lock) -> Lock:
+    return Lock.from_document(Document(lock.to_document(), 1))
+
+
 def snapshot(revision: int) -> Snapshot:
     """The lock's document with this revision; 0: there is none."""
     return Snapshot({KEY: Document({}, revision)} if revision else {}, revision)
@@ -64,28 +68,14 @@ def test_releasing_keeps_the_token() -> None:
 
 
 @given(changes)
-def test_token_is_raised_by_each_owner_and_never_lowered(steps: list[tuple[str, str]]) -> None:
-    lock = Lock()
+def test_each_owner_raises_the_token_and_the_lock_reads_back(steps: list[tuple[str, str]]) -> None:
+    lock, owner_of = Lock(), dict[int, str]()
     for how, owner in steps:
         before, lock = lock, change_lock(lock, how, owner)
         assert lock.token == before.token + (how == "taken")
-
-
-@given(changes)
-def test_owners_never_share_a_token(steps: list[tuple[str, str]]) -> None:
-    lock, owner_of = Lock(), dict[int, str]()
-    for how, owner in steps:
-        lock = change_lock(lock, how, owner)
+        assert read_back(lock) == lock
         if lock.owner:
-            assert owner_of.setdefault(lock.token, lock.owner) == lock.owner
-
-
-@given(changes)
-def test_lock_reads_back_from_its_document(steps: list[tuple[str, str]]) -> None:
-    lock = Lock()
-    for how, owner in steps:
-        lock = change_lock(lock, how, owner)
-        assert Lock.from_document(Document(lock.to_document(), 1)) == lock
+            assert owner_of.setdefault(lock.token, lock.owner) == lock.owner, "two owners share a token"
 
 
 @given(st.text(), st.text())
@@ -97,17 +87,6 @@ def test_keys_are_distinct(one: str, other: str) -> None:
 # ------------------------------------------------------------------------------------------------------- the tracker
 
 
-def test_time_is_counted_from_the_first_read_of_a_revision() -> None:
-    tracker = tracker_after((3, 100.0), (3, 104.0), (3, 107.0))
-    assert tracker.unchanged_s(KEY, 110.0) == 10.0
-
-
-@pytest.mark.parametrize("revision", [4, 99, 2], ids=["next", "later", "earlier"])
-def test_any_other_revision_starts_the_count_again(revision: int) -> None:
-    tracker = tracker_after((3, 100.0), (revision, 107.0))
-    assert tracker.unchanged_s(KEY, 110.0) == 3.0
-
-
 def test_removal_of_a_document_is_not_a_change() -> None:
     removed = tracker_after((3, 100.0), (4, 103.0), (0, 107.0))
     assert removed.unchanged_s(KEY, 110.0) == 7.0
@@ -115,18 +94,25 @@ def test_removal_of_a_document_is_not_a_change() -> None:
     assert tracker_after((3, 100.0), (0, 107.0), (3, 108.0)).has_changed_within(KEY, 60.0, 110.0)
 
 
-def test_new_document_restarts_the_count() -> None:
-    assert tracker_after((0, 100.0), (1, 107.0)).unchanged_s(KEY, 110.0) == 3.0
-
-
 def test_unobserved_document_has_not_been_unchanged() -> None:
     assert ChangeTracker().unchanged_s(KEY, 1e9) == 0.0
     assert tracker_after((3, 100.0)).unchanged_s(agent_lock_key("n2"), 1e9) == 0.0
 
 
-def test_absent_document_counts_as_unchanged() -> None:
-    """A node whose heartbeat was never written is lost after the delay, counted from the first read."""
-    assert tracker_after((0, 100.0)).unchanged_s(KEY, 110.0) == 10.0
+@pytest.mark.parametrize(
+    ("revisions", "unchanged_s"),
+    [
+        ((3, 3, 3), 10.0),
+        ((3, 3, 4), 3.0),
+        ((3, 3, 99), 3.0),
+        ((3, 3, 2), 3.0),
+        ((0, 0, 1), 3.0),
+        ((0,), 10.0),  # a node whose heartbeat was never written is lost after the delay
+    ],
+)
+def test_time_is_counted_from_the_first_read_of_a_revision(revisions: tuple[int, ...], unchanged_s: float) -> None:
+    tracker = tracker_after(*zip(revisions, (100.0, 104.0, 107.0), strict=False))
+    assert tracker.unchanged_s(KEY, 110.0) == unchanged_s
 
 
 @given(st.lists(st.tuples(st.integers(0, 3), st.floats(0.0, 5.0)), min_size=1, max_size=20))
@@ -151,22 +137,11 @@ def test_only_observed_changes_count_as_recent() -> None:
     assert not ChangeTracker().has_changed_within(KEY, 5.0, 0.0)
 
 
-@pytest.mark.parametrize(
-    ("theirs_s", "mine_s", "after_s", "is_expired"),
-    [
-        (9.0, 9.0, 8.9, False),
-        (9.0, 9.0, 9.0, True),
-        (20.0, 9.0, 19.9, False),
-        (20.0, 9.0, 20.0, True),
-        (9.0, 20.0, 19.9, False),
-        (9.0, 20.0, 20.0, True),
-    ],
-)
-def test_lock_expires_after_the_longer_lifetime(
-    theirs_s: float, mine_s: float, after_s: float, is_expired: bool
-) -> None:
-    lock = Lock("n1", 1, 0, theirs_s)
-    assert tracker_after((3, 100.0)).is_expired(KEY, lock, mine_s, 100.0 + after_s) is is_expired
+@pytest.mark.parametrize(("theirs_s", "mine_s", "expiry_s"), [(9, 9, 109), (20, 9, 120), (9, 20, 120)])
+def test_lock_expires_after_the_longer_lifetime(theirs_s: float, mine_s: float, expiry_s: float) -> None:
+    lock, tracker = Lock("n1", 1, 0, theirs_s), tracker_after((3, 100.0))
+    assert not tracker.is_expired(KEY, lock, mine_s, expiry_s - 0.1)
+    assert tracker.is_expired(KEY, lock, mine_s, expiry_s)
 
 
 def test_free_lock_counts_as_expired() -> None:
@@ -180,7 +155,7 @@ def test_unobserved_lock_is_not_expired() -> None:
 
 def test_lock_with_a_lease_keeps_it_until_it_is_released_or_taken() -> None:
     lock = Lock("n1", 3, 4, 0.5, ("n1", "n2"), 0.25)
-    assert Lock.from_document(Document(lock.renew().to_document(), 1)) == replace(lock, renewals=5)
+    assert read_back(lock.renew()) == replace(lock, renewals=5)
     assert lock.release().to_document() == {"owner": "", "token": 3, "renewals": 4, "lifetime_s": 0.5}
     assert [it.is_timed_by("n3") for it in (lock, lock.acquire("n1", 1))] == [False, True]
     assert lock.is_timed_by("n2")
@@ -226,7 +201,7 @@ def test_silence_leaves_out_the_outages_since_the_last_change() -> None:
 
 def test_whole_seconds_are_valid() -> None:
     lock = Lock("n1", lifetime_s=30, grace_s=180)
-    assert Lock.from_document(Document(lock.to_document(), 1)) == lock
+    assert read_back(lock) == lock
 
 
 def test_absent_document_does_not_hide_the_renewal_of_another() -> None:

@@ -67,12 +67,15 @@ def find_differences(table: Table, stepper: Stepper) -> Iterator[tuple[str, Valu
                 yield state, facts
 
 
-@pytest.mark.parametrize("table", TABLES.values(), ids=TABLES)
+each_table = pytest.mark.parametrize("table", TABLES.values(), ids=TABLES)
+
+
+@each_table
 def test_machine_takes_the_same_row_as_the_table(table: Table) -> None:
     assert list(find_differences(table, Stepper(table))) == []
 
 
-@pytest.mark.parametrize("table", TABLES.values(), ids=TABLES)
+@each_table
 def test_every_row_fires_in_some_case(table: Table) -> None:
     """The comparison is not vacuous: each row is the expected one in some case."""
     fired = {
@@ -83,7 +86,7 @@ def test_every_row_fires_in_some_case(table: Table) -> None:
     assert fired == set(table.by_id)
 
 
-@pytest.mark.parametrize("table", TABLES.values(), ids=TABLES)
+@each_table
 def test_machine_with_reversed_rows_is_detected(table: Table) -> None:
     copy = table.replace_rows({})  # it has a machine of its own
     for transitions in build_machine(copy).events["step"].transitions.values():
@@ -130,7 +133,7 @@ def test_steppers_of_one_table_are_independent() -> None:
     assert (one.state, other.state) == ("open", "shut")
 
 
-@pytest.mark.parametrize("table", TABLES.values(), ids=TABLES)
+@each_table
 def test_machine_uses_only_the_facts_of_its_state(table: Table) -> None:
     asked: list[object] = []
 

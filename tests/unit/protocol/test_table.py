@@ -138,35 +138,44 @@ def test_phase_has_the_public_name_of_its_parent() -> None:
 
 
 NOT_TOTAL_MESSAGE = "state off is not total: end it with a row guarded by ALWAYS"
-BROKEN_TABLES = [
-    ("state off is declared twice", (STAY, LEAVE), (OFF, ON, GONE, OFF)),
-    ("row id t.off.stay is used twice", (STAY, STAY, LEAVE), None),
-    ("state on lies within nowhere, which is not declared", (STAY, LEAVE), (OFF, State("on", "", "nowhere"), GONE)),
-    ("state gone is final, yet row t.back leaves it", (STAY, LEAVE, Row("t.back", "gone", ALWAYS, "off")), None),
-    ("state on is not total", (STAY,), None),
-    (NOT_TOTAL_MESSAGE, (row(A), LEAVE), None),
-    (NOT_TOTAL_MESSAGE, (row(A | ~A), LEAVE), None),
-    (NOT_TOTAL_MESSAGE, (STAY, row(A), LEAVE), None),
-    ("row id off.go does not begin with 't.'", (row(A, id="off.go"), STAY, LEAVE), None),
-    ("row id table.off.go does not begin with 't.'", (row(A, id="table.off.go"), STAY, LEAVE), None),
-    ("row t.off.go names the state nowhere", (row(A, target="nowhere"), STAY, LEAVE), None),
-    ("row t.lost names the state nowhere", (STAY, LEAVE, Row("t.lost", "nowhere", A, "off")), None),
-    ("row t.off.go has two effects", (row(A, FEED, NOTE, WRITE), STAY, LEAVE), None),
-    ("row t.off.go has two effects", (row(A, FEED, FEED), STAY, LEAVE), None),
-    ("only the store can check a fact whose source is 'store'", (row(A & ~KEPT, WRITE), STAY, LEAVE), None),
-    ("'given' is for facts that the store checks", (row(A, WRITE, given=(KEPT, B)), STAY, LEAVE), None),
-    ("'given' needs an effect on the store", (row(A, given=(KEPT,)), STAY, LEAVE), None),
-    ("'given' needs an effect on the store", (row(A, FEED, given=(KEPT,)), STAY, LEAVE), None),
-    ("has an effect, yet READ was merely read", (row(A & ~READ, FEED), STAY, LEAVE), None),
-]
 
 
-@pytest.mark.parametrize(("message", "rows", "states"), BROKEN_TABLES, ids=[message for message, _, _ in BROKEN_TABLES])
-def test_broken_table_is_rejected(message: str, rows: tuple[Row, ...], states: tuple[State, ...] | None) -> None:
-    with pytest.raises(TableError) as raised:
-        table(*rows, states=states or (OFF, ON, GONE))
-    assert str(raised.value).startswith("table t: ")
+def check_rejected(message: str, *rows: Row, states: tuple[State, ...] = (OFF, ON, GONE)) -> None:
+    with pytest.raises(TableError, match=r"^table t: ") as raised:
+        table(*rows, states=states)
     assert message in str(raised.value)
+
+
+def test_broken_table_is_rejected() -> None:
+    check_rejected("state off is declared twice", STAY, LEAVE, states=(OFF, ON, GONE, OFF))
+    orphan = State("on", "", "nowhere")
+    check_rejected("state on lies within nowhere, which is not declared", STAY, LEAVE, states=(OFF, orphan, GONE))
+    check_rejected("row id t.off.stay is used twice", STAY, STAY, LEAVE)
+    check_rejected("state gone is final, yet row t.back leaves it", STAY, LEAVE, Row("t.back", "gone", ALWAYS, "off"))
+    check_rejected("state on is not total", STAY)
+    check_rejected(NOT_TOTAL_MESSAGE, row(A), LEAVE)
+    check_rejected(NOT_TOTAL_MESSAGE, row(A | ~A), LEAVE)
+    check_rejected(NOT_TOTAL_MESSAGE, STAY, row(A), LEAVE)
+    check_rejected("row t.lost names the state nowhere", STAY, LEAVE, Row("t.lost", "nowhere", A, "off"))
+
+
+@pytest.mark.parametrize(
+    ("message", "broken"),
+    [
+        ("row id off.go does not begin with 't.'", row(A, id="off.go")),
+        ("row id table.off.go does not begin with 't.'", row(A, id="table.off.go")),
+        ("row t.off.go names the state nowhere", row(A, target="nowhere")),
+        ("row t.off.go has two effects", row(A, FEED, NOTE, WRITE)),
+        ("row t.off.go has two effects", row(A, FEED, FEED)),
+        ("only the store can check a fact whose source is 'store'", row(A & ~KEPT, WRITE)),
+        ("'given' is for facts that the store checks", row(A, WRITE, given=(KEPT, B))),
+        ("'given' needs an effect on the store", row(A, given=(KEPT,))),
+        ("'given' needs an effect on the store", row(A, FEED, given=(KEPT,))),
+        ("has an effect, yet READ was merely read", row(A & ~READ, FEED)),
+    ],
+)
+def test_broken_row_is_rejected(message: str, broken: Row) -> None:
+    check_rejected(message, broken, STAY, LEAVE)
 
 
 def test_fact_that_was_read_may_guard_a_row_without_effect() -> None:

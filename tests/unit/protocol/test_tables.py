@@ -9,9 +9,25 @@ from msgspec.structs import force_setattr, replace
 
 from hacore.core.protocol.catalog import TABLES, declared_names
 from hacore.core.protocol.table import ALWAYS, Action, Scope, Table
-from hacore.core.protocol.tables import RESTART_REQUESTED, crm_table, lrm_table
-from hacore.core.protocol.tables.crm_table import CRM
-from hacore.core.protocol.tables.lrm_table import LRM
+from hacore.core.protocol.tables import RESTART_REQUESTED
+from hacore.core.protocol.tables.crm_table import AGENT_LOCK_SEEN, BASIS_CURRENT, CRM, MARK_WRITTEN, TOKEN_CURRENT
+from hacore.core.protocol.tables.lrm_table import (
+    ACCEPTED,
+    CHOOSE_JOB,
+    CLOSE_WATCHDOG,
+    DISARM_DUE,
+    EXIT_REQUESTED,
+    LOCK_AVAILABLE,
+    LRM,
+    MODE_DISARM,
+    MODE_RESTART,
+    OPEN_WATCHDOG,
+    RELEASABLE,
+    RELEASE_LOCK,
+    SET_MODE_ACTIVE,
+    SPAWN_WORKER,
+    WORKER_RUNNING,
+)
 from tests.unit.protocol.table_properties import (
     Problems,
     find_active_published_elsewhere,
@@ -38,6 +54,10 @@ from tests.unit.protocol.table_properties import (
     find_work_before_mark_check,
     find_writes_without_token,
 )
+
+Check = Callable[[Table], Problems]
+Violation = tuple[Table, str]
+"""A broken table, and the row or name that a check must find in it."""
 
 TABLE_PROPERTIES = (
     find_effects_on_read_facts,
@@ -66,7 +86,7 @@ CRM_PROPERTIES = (
     find_premature_campaigns,
     find_unconfirmed_masters,
 )
-PROPERTIES: list[tuple[Callable[[Table], Problems], Table]] = [
+PROPERTIES: list[tuple[Check, Table]] = [
     *((check, table) for check in TABLE_PROPERTIES for table in TABLES.values()),
     *((find_endless_rounds, table) for table in TABLES.values() if table.name in {"crm", "lrm", "worker", "watchdog"}),
     *((check, LRM) for check in LRM_PROPERTIES),
@@ -77,7 +97,7 @@ PROPERTIES: list[tuple[Callable[[Table], Problems], Table]] = [
 @pytest.mark.parametrize(
     ("check", "table"), PROPERTIES, ids=lambda value: getattr(value, "__name__", getattr(value, "name", ""))
 )
-def test_table_has_the_property(check: Callable[[Table], Problems], table: Table) -> None:
+def test_table_has_the_property(check: Check, table: Table) -> None:
     assert check(table) == []
 
 
@@ -99,179 +119,106 @@ def test_every_effect_is_declared_with_its_sentence() -> None:
 # ------------------------------------------------------------------------------------------- broken copies are found
 
 
-def change_row(row: str, **changes: Any) -> Table:
-    """The table with one row changed, without the checks that a table makes itself."""
+def change_row(row: str, where: str = "", **changes: Any) -> Violation:
+    """Change one row, without the checks that a table makes itself. By default, that row must be found."""
     table = TABLES[row.partition(".")[0]]
     rows = tuple(replace(each, **changes) if each.id == row else each for each in table.rows)
     assert row in table.by_id
     changed = copy(table)
     force_setattr(changed, "rows", rows)
-    return changed
+    return changed, where or row
 
 
-def swap_rows(table: Table, one: str, other: str) -> Table:
-    """The table with two rows swapped."""
+def swap_rows(one: str, other: str, where: str) -> Violation:
+    table = TABLES[one.partition(".")[0]]
     of = {one: table.by_id[other], other: table.by_id[one]}
-    return replace(table, rows=tuple(of.get(row.id, row) for row in table.rows))
+    return replace(table, rows=tuple(of.get(row.id, row) for row in table.rows)), where
 
 
-UNDOCUMENTED_ACTION = replace(lrm_table.OPEN_WATCHDOG, sentence="")
-BROKEN_TABLES: list[tuple[Callable[[Table], Problems], Table, str]] = [
-    (
-        find_effects_on_read_facts,
-        change_row("lrm.active.job", do=(lrm_table.CHOOSE_JOB, lrm_table.SPAWN_WORKER)),
-        "lrm.active.job",
-    ),
-    (
-        find_double_effects,
-        change_row("lrm.active.close", do=(lrm_table.CLOSE_WATCHDOG, lrm_table.RELEASE_LOCK)),
-        "lrm.active.close",
-    ),
-    (find_unreachable_states, change_row("lrm.lost.quit", target="lost.round_done"), "lost.closing_to_exit"),
-    (
-        find_endless_rounds,
-        change_row("crm.master.end_round", target="master.round_done", ends_round=False),
-        "master.round_done",
-    ),
-    (find_undocumented_names, change_row("lrm.wait.arm", do=(UNDOCUMENTED_ACTION,)), "OPEN_WATCHDOG"),
-    (find_feeds_without_lock, change_row("lrm.active.confirmed", guard=ALWAYS), "lrm.active.confirmed"),
-    (
-        find_feeds_without_lock,
+UNDOCUMENTED_ACTION = replace(OPEN_WATCHDOG, sentence="")
+BROKEN_TABLES: dict[Check, list[Violation]] = {
+    find_effects_on_read_facts: [change_row("lrm.active.job", do=(CHOOSE_JOB, SPAWN_WORKER))],
+    find_double_effects: [change_row("lrm.active.close", do=(CLOSE_WATCHDOG, RELEASE_LOCK))],
+    find_unreachable_states: [change_row("lrm.lost.quit", "lost.closing_to_exit", target="lost.round_done")],
+    find_endless_rounds: [
+        change_row("crm.master.end_round", "master.round_done", target="master.round_done", ends_round=False)
+    ],
+    find_undocumented_names: [change_row("lrm.wait.arm", "OPEN_WATCHDOG", do=(UNDOCUMENTED_ACTION,))],
+    find_feeds_without_lock: [
+        change_row("lrm.active.confirmed", guard=ALWAYS),
         change_row("lrm.wait.refused", target="active.deadline_answered"),
-        "lrm.wait.refused",
-    ),
-    (find_unguarded_spawns, change_row("lrm.active.guarded", guard=~lrm_table.ACCEPTED), "lrm.active.spawn"),
-    (find_unguarded_spawns, change_row("lrm.active.unconfirmed", target="active.working"), "lrm.active.spawn"),
-    (
-        find_unguarded_spawns,
-        change_row("lrm.wait.granted", target="active.working", do=()),
-        "lrm.maintenance.spawn",
-    ),
-    (find_unguarded_spawns, change_row("lrm.active.end_round", target="active.working"), "lrm.active.spawn"),
-    (
-        find_unguarded_active,
-        change_row("lrm.active.deadline_passed", target="active.working"),
-        "lrm.active.set_mode_active",
-    ),
-    (
-        find_unguarded_active,
-        change_row("lrm.wait.set_mode_idle", do=(lrm_table.SET_MODE_ACTIVE,)),
-        "lrm.wait.set_mode_idle",
-    ),
-    (
-        find_spawns_on_stale_read,
-        change_row("lrm.active.spawn", state="active.publish_answered"),
-        "lrm.active.publish",
-    ),
-    (find_spawns_on_stale_read, change_row("lrm.active.guarded", target="active.spawning"), "lrm.active.guarded"),
-    (
-        find_work_before_mark_check,
-        change_row("lrm.active.marked", guard=lrm_table.WORKER_RUNNING),
-        "active.working",
-    ),
-    (
-        find_work_before_mark_check,
-        swap_rows(LRM, "lrm.maintenance.no_quorum", "lrm.maintenance.over"),
-        "maintenance.working",
-    ),
-    (
-        find_work_before_mark_check,
+    ],
+    find_unguarded_spawns: [
+        change_row("lrm.active.guarded", "lrm.active.spawn", guard=~ACCEPTED),
+        change_row("lrm.active.unconfirmed", "lrm.active.spawn", target="active.working"),
+        change_row("lrm.wait.granted", "lrm.maintenance.spawn", target="active.working", do=()),
+        change_row("lrm.active.end_round", "lrm.active.spawn", target="active.working"),
+    ],
+    find_unguarded_active: [
+        change_row("lrm.active.deadline_passed", "lrm.active.set_mode_active", target="active.working"),
+        change_row("lrm.wait.set_mode_idle", do=(SET_MODE_ACTIVE,)),
+    ],
+    find_spawns_on_stale_read: [
+        change_row("lrm.active.spawn", "lrm.active.publish", state="active.publish_answered"),
+        change_row("lrm.active.guarded", target="active.spawning"),
+    ],
+    find_work_before_mark_check: [
+        change_row("lrm.active.marked", "active.working", guard=WORKER_RUNNING),
+        swap_rows("lrm.maintenance.no_quorum", "lrm.maintenance.over", "maintenance.working"),
         change_row("lrm.lost.no_quorum", target="lost.retaking_lock"),
-        "lrm.lost.no_quorum",
-    ),
-    (
-        find_active_published_elsewhere,
-        change_row("lrm.wait.set_mode_disarm", do=(lrm_table.SET_MODE_ACTIVE,)),
-        "lrm.wait.set_mode_disarm",
-    ),
-    (
-        find_unjustified_closes,
-        change_row("lrm.active.exit_frozen", guard=RESTART_REQUESTED & ~lrm_table.WORKER_RUNNING),
-        "lrm.active.exit_frozen",
-    ),
-    (
-        find_unjustified_closes,
-        change_row("lrm.active.disarm", guard=lrm_table.DISARM_DUE & lrm_table.RELEASABLE),
-        "lrm.active.disarm",
-    ),
-    (find_unjustified_closes, change_row("lrm.active.idle", guard=~lrm_table.EXIT_REQUESTED), "lrm.active.idle"),
-    (
-        find_unjustified_closes,
-        change_row("lrm.lost.not_regained", do=(lrm_table.CLOSE_WATCHDOG,)),
-        "lrm.lost.take_lock",
-    ),
-    (find_unjustified_closes, change_row("lrm.lost.retry", target="lost.closing_to_exit"), "lrm.lost.retry"),
-    (
-        find_exits_while_active,
-        change_row("lrm.active.set_mode_restart", guard=lrm_table.MODE_RESTART),
-        "lrm.active.exit_frozen",
-    ),
-    (
-        find_exits_while_active,
-        change_row("lrm.active.set_mode_disarm", guard=lrm_table.MODE_DISARM),
-        "lrm.active.disarm",
-    ),
-    (find_releases_before_close, change_row("lrm.active.disarm", target="active.releasing"), "lrm.active.release"),
-    (
-        find_unconditional_lock_requests,
-        change_row("lrm.lost.take_lock", given=(lrm_table.LOCK_AVAILABLE,)),
-        "lrm.lost.take_lock",
-    ),
-    (find_unconditional_lock_requests, change_row("lrm.active.exit", given=()), "lrm.active.exit"),
-    (find_unconditional_lock_requests, change_row("lrm.active.publish", given=()), "lrm.active.publish"),
-    (find_unarmed_lock_requests, change_row("lrm.wait.take_lock", guard=ALWAYS), "lrm.wait.take_lock"),
-    (find_unarmed_lock_requests, change_row("lrm.wait.arm", do=()), "lrm.wait.take_lock"),
-    (
-        find_writes_without_token,
-        change_row("crm.master.write", given=(crm_table.BASIS_CURRENT,)),
-        "crm.master.write",
-    ),
-    (find_writes_without_token, change_row("crm.master.retire", given=()), "crm.master.retire"),
-    (
-        find_fences_without_mark,
-        change_row("crm.master.take_agent_lock", given=(crm_table.TOKEN_CURRENT, crm_table.AGENT_LOCK_SEEN)),
-        "crm.master.take_agent_lock",
-    ),
-    (
-        find_fences_without_mark,
-        change_row("crm.master.take_powered_off_lock", given=(crm_table.TOKEN_CURRENT, crm_table.MARK_WRITTEN)),
-        "crm.master.take_powered_off_lock",
-    ),
-    (find_fences_before_write, swap_rows(CRM, "crm.master.choose_changes", "crm.master.fence"), "master.deciding"),
-    (
-        find_fences_before_write,
-        swap_rows(CRM, "crm.master.choose_changes", "crm.master.choose_power_off"),
-        "master.deciding",
-    ),
-    (
-        find_undecided_power_offs,
-        change_row("crm.master.choose_power_off", guard=ALWAYS),
-        "crm.master.choose_power_off",
-    ),
-    (
-        find_masters_without_lock,
+    ],
+    find_active_published_elsewhere: [change_row("lrm.wait.set_mode_disarm", do=(SET_MODE_ACTIVE,))],
+    find_unjustified_closes: [
+        change_row("lrm.active.exit_frozen", guard=RESTART_REQUESTED & ~WORKER_RUNNING),
+        change_row("lrm.active.disarm", guard=DISARM_DUE & RELEASABLE),
+        change_row("lrm.active.idle", guard=~EXIT_REQUESTED),
+        change_row("lrm.lost.not_regained", "lrm.lost.take_lock", do=(CLOSE_WATCHDOG,)),
+        change_row("lrm.lost.retry", target="lost.closing_to_exit"),
+    ],
+    find_exits_while_active: [
+        change_row("lrm.active.set_mode_restart", "lrm.active.exit_frozen", guard=MODE_RESTART),
+        change_row("lrm.active.set_mode_disarm", "lrm.active.disarm", guard=MODE_DISARM),
+    ],
+    find_releases_before_close: [change_row("lrm.active.disarm", "lrm.active.release", target="active.releasing")],
+    find_unconditional_lock_requests: [
+        change_row("lrm.lost.take_lock", given=(LOCK_AVAILABLE,)),
+        change_row("lrm.active.exit", given=()),
+        change_row("lrm.active.publish", given=()),
+    ],
+    find_unarmed_lock_requests: [
+        change_row("lrm.wait.take_lock", guard=ALWAYS),
+        change_row("lrm.wait.arm", "lrm.wait.take_lock", do=()),
+    ],
+    find_writes_without_token: [
+        change_row("crm.master.write", given=(BASIS_CURRENT,)),
+        change_row("crm.master.retire", given=()),
+    ],
+    find_fences_without_mark: [
+        change_row("crm.master.take_agent_lock", given=(TOKEN_CURRENT, AGENT_LOCK_SEEN)),
+        change_row("crm.master.take_powered_off_lock", given=(TOKEN_CURRENT, MARK_WRITTEN)),
+    ],
+    find_fences_before_write: [
+        swap_rows("crm.master.choose_changes", "crm.master.fence", "master.deciding"),
+        swap_rows("crm.master.choose_changes", "crm.master.choose_power_off", "master.deciding"),
+    ],
+    find_undecided_power_offs: [change_row("crm.master.choose_power_off", guard=ALWAYS)],
+    find_masters_without_lock: [
         change_row("crm.standby.lost_election", target="master"),
-        "crm.standby.lost_election",
-    ),
-    (find_masters_without_lock, change_row("crm.lost.forget", target="master"), "crm.lost.forget"),
-    (find_premature_campaigns, change_row("crm.wait.campaign", guard=ALWAYS), "crm.wait.campaign"),
-    (find_premature_campaigns, change_row("crm.standby.campaign", given=()), "crm.standby.campaign"),
-    (
-        find_unconfirmed_masters,
-        change_row("crm.master.unconfirmed", target="master.deciding"),
-        "master.deciding",
-    ),
-]
+        change_row("crm.lost.forget", target="master"),
+    ],
+    find_premature_campaigns: [
+        change_row("crm.wait.campaign", guard=ALWAYS),
+        change_row("crm.standby.campaign", given=()),
+    ],
+    find_unconfirmed_masters: [change_row("crm.master.unconfirmed", "master.deciding", target="master.deciding")],
+}
 
 
-@pytest.mark.parametrize(
-    ("check", "table", "where"),
-    BROKEN_TABLES,
-    ids=lambda value: getattr(value, "__name__", value if isinstance(value, str) else "-"),
-)
-def test_violation_is_detected(check: Callable[[Table], Problems], table: Table, where: str) -> None:
-    assert where in check(table)
+@pytest.mark.parametrize("check", BROKEN_TABLES)
+def test_violation_is_detected(check: Check) -> None:
+    for table, where in BROKEN_TABLES[check]:
+        assert where in check(table)
 
 
 def test_every_property_has_a_table_that_violates_it() -> None:
-    assert {check for check, _ in PROPERTIES} | {find_exits_while_active} == {check for check, _, _ in BROKEN_TABLES}
+    assert {check for check, _ in PROPERTIES} | {find_exits_while_active} == set(BROKEN_TABLES)

@@ -21,7 +21,7 @@ MAY_BE_ZERO = DERIVED | {"outage_s", "pause_s", "election_s", "margin_s", "drift
 INTEGER_SETTINGS = {"missed_rounds", "idle_rounds"}
 
 seconds = st.floats(0.01, 100.0)
-basics = st.fixed_dictionaries(
+basics: st.SearchStrategy[dict[str, Any]] = st.fixed_dictionaries(
     {
         "outage_s": st.just(0.0) | seconds,
         "pause_s": st.just(0.0) | seconds,
@@ -33,6 +33,7 @@ basics = st.fixed_dictionaries(
         "missed_rounds": st.integers(1, 5),
     }
 )
+timings = basics.map(lambda settings: Timing(**settings))
 derived_factors = st.fixed_dictionaries({name: st.just(0.0) | st.floats(1.0, 3.0) for name in sorted(DERIVED)})
 """By what factor a derived duration is set longer than it must be; 0: it is left to be derived."""
 rates = st.floats(-1.0, 1.0)
@@ -95,9 +96,8 @@ def test_refusal_has_the_numbers(settings: dict[str, Any], part: float) -> None:
     assert "\n" not in message
 
 
-@given(basics)
-def test_minimum_lock_lifetime_is_tight(settings: dict[str, Any]) -> None:
-    timing = Timing(**settings)
+@given(timings)
+def test_minimum_lock_lifetime_is_tight(timing: Timing) -> None:
     assert slack(timing) <= 0.01 + rounding_error_s(timing)
 
 
@@ -120,11 +120,8 @@ def takeover_s(timing: Timing, lock_ttl_s: float, rate: float, seen_s: float) ->
     return seen_s + lock_ttl_s / (1 + rate * timing.drift)
 
 
-@given(basics, rates, rates, st.floats(0.0, 10.0))
-def test_lock_is_taken_after_the_owner_was_reset(
-    settings: dict[str, Any], owner: float, watcher: float, seen_s: float
-) -> None:
-    timing = Timing(**settings)
+@given(timings, rates, rates, st.floats(0.0, 10.0))
+def test_lock_is_taken_after_the_owner_was_reset(timing: Timing, owner: float, watcher: float, seen_s: float) -> None:
     assert takeover_s(timing, timing.lock_ttl_s, watcher, seen_s) >= node_end_s(timing, owner) - rounding_error_s(
         timing
     )
@@ -139,10 +136,9 @@ def test_lock_shorter_by_a_hundredth_allows_a_violation(settings: dict[str, Any]
     assert message.startswith("unsafe: ")
 
 
-@given(basics, rates, rates)
-def test_only_opposite_clock_errors_use_up_the_lifetime(settings: dict[str, Any], owner: float, watcher: float) -> None:
+@given(timings, rates, rates)
+def test_only_opposite_clock_errors_use_up_the_lifetime(timing: Timing, owner: float, watcher: float) -> None:
     """The inequality is exact: at the least lifetime, fast watcher and slow owner meet, to a rounded hundredth."""
-    timing = Timing(**settings)
     worst = takeover_s(timing, timing.lock_ttl_s, 1.0, 0.0) - node_end_s(timing, -1.0)
     here = takeover_s(timing, timing.lock_ttl_s, watcher, 0.0) - node_end_s(timing, owner)
     assert here >= worst - rounding_error_s(timing)
@@ -184,9 +180,8 @@ def test_unknown_setting_is_refused_by_name(name: str) -> None:
     assert message.startswith(f"unknown timing setting '{name}'; known settings: outage_s, ")
 
 
-@given(basics)
-def test_pause_fits_between_two_feedings_and_into_the_lease(settings: dict[str, Any]) -> None:
-    timing = Timing(**settings)
+@given(timings)
+def test_pause_fits_between_two_feedings_and_into_the_lease(timing: Timing) -> None:
     assert timing.feed_interval_s(timing.long_hardware_s) + timing.pause_s < timing.long_hardware_s
     assert timing.heartbeat_s + timing.long_lead_s < timing.watchdog_s
     assert timing.heartbeat_s + max(timing.pause_s, timing.outage_s) < timing.watchdog_s - timing.kill_s
@@ -249,9 +244,8 @@ def test_node_is_reset_before_its_lock_expires() -> None:
     assert reset_s <= moments["the node's lock has expired"]
 
 
-@given(basics, seconds)
-def test_power_fencing_shortens_only_failovers_that_wait_for_the_lock(settings: dict[str, Any], power_s: float) -> None:
-    timing = Timing(**settings)
+@given(timings, seconds)
+def test_power_fencing_shortens_only_failovers_that_wait_for_the_lock(timing: Timing, power_s: float) -> None:
     bound_s = timing.failover_with_power_fencing_s(power_s)
     assert bound_s <= timing.failover_s
     asked_s = timing.offline_delay_s + timing.heartbeat_s + 4 * timing.call_timeout_s
